@@ -46,6 +46,7 @@ type pendingCommand struct {
 	ctx     context.Context
 	encoded []byte
 	command *store.Command // nil unless it is forwarded
+	release func()         // is called once the command has its result, or is dropped
 	state   atomic.Int32
 	done    chan store.Result // holds one
 
@@ -68,7 +69,7 @@ func newBatcher(maxQueued, maxInflight int) *batcher {
 }
 
 func (b *batcher) do(ctx context.Context, encoded []byte, c *store.Command) (store.Result, error) {
-	queued, err := b.enqueue(ctx, encoded, c)
+	queued, err := b.enqueue(ctx, encoded, c, func() {})
 	if err != nil {
 		return store.Result{}, err
 	}
@@ -76,7 +77,7 @@ func (b *batcher) do(ctx context.Context, encoded []byte, c *store.Command) (sto
 }
 
 func (b *batcher) enqueue(
-	ctx context.Context, encoded []byte, command *store.Command,
+	ctx context.Context, encoded []byte, command *store.Command, release func(),
 ) (*pendingCommand, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, notWritten(err)
@@ -88,7 +89,7 @@ func (b *batcher) enqueue(
 	}
 	c := &pendingCommand{
 		ctx: ctx, encoded: encoded, command: command, done: make(chan store.Result, 1),
-		steps: steps.Of(ctx),
+		release: release, steps: steps.Of(ctx),
 	}
 	if c.steps != nil {
 		c.queued = time.Now()
@@ -156,7 +157,7 @@ func (b *batcher) run() {
 		b.inflight.Go(func() {
 			results, err := wait()
 			for i, c := range batch {
-				if err != nil {
+				if c.release(); err != nil {
 					c.done <- store.Result{Err: err}
 				} else {
 					c.done <- results[i]
@@ -184,6 +185,8 @@ func (b *batcher) collect(first *pendingCommand) []*pendingCommand {
 		if next.ctx.Err() == nil && next.state.CompareAndSwap(commandQueued, commandSubmitted) {
 			batch = append(batch, next)
 			bytes += len(next.encoded)
+		} else {
+			next.release()
 		}
 		if bytes >= maxBatchBytes || len(batch) >= maxBatchCommands {
 			break

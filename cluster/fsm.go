@@ -29,9 +29,9 @@ type fsm struct {
 	stopped  bool     // after an entry that couldn't be applied
 }
 
-// slowEntryFile describes the entry that is being applied, if that takes longer than a second. So
+// slowEntryFile describes the entry that is being applied, if that takes longer than slowEntry. So
 // the next start can tell why the process was killed.
-const slowEntryFile = "slow-entry"
+const slowEntryFile, slowEntry = "slow-entry", 250 * time.Millisecond
 
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
@@ -61,11 +61,11 @@ func (f *fsm) Apply(l *raft.Log) any {
 	return results
 }
 
-// noteSlow writes slowEntryFile after a second, unless applied is called before. Only a message
+// noteSlow writes slowEntryFile after slowEntry, unless applied is called before. Only a message
 // depends on the file, so its errors are ignored.
 func (f *fsm) noteSlow(index uint64) (applied func()) {
 	noted := make(chan struct{})
-	timer := time.AfterFunc(time.Second, func() {
+	timer := time.AfterFunc(slowEntry, func() {
 		defer close(noted)
 		text := fmt.Sprintf("entry %d", index)
 		if id := f.store.Reading(); id != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/store"
 )
 
 // slowHistory is a file system on which reading the ledger takes until unblock is called.
@@ -54,7 +55,10 @@ func TestKilledWhileApplying(t *testing.T) {
 		n := c.node(c.leader())
 		disk.block()
 		var written sync.WaitGroup
-		written.Go(func() { _, _ = n.Write(t.Context(), grant(t, "anna")) })
+		command := store.EncodeCommand(store.Command{ // its admission would read the history first
+			Write: n.pseudonymize(grant(t, "anna")), Rules: consent.NewestRules,
+		})
+		written.Go(func() { _, _ = n.writes.do(t.Context(), command, nil) })
 		testwait.For(t, "the note about the slow entry", func() bool {
 			_, err := c.replicas["n1"].fs.Stat(n.dir.join(slowEntryFile))
 			return err == nil

@@ -14,12 +14,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-const retentionInterval = time.Minute
+const retentionInterval, studyInterval = 5 * time.Second, 250 * time.Millisecond
 
-// removeDue removes evidence after its retention period, if this replica leads. Log entries do that
-// when they are applied. If nothing is written for long, there are none: then removeDue proposes
-// entries without commands until nothing is due any more, or the context ends. Each removes a
-// bounded number of events. nextDue returns when the next evidence is due.
+// removeDue removes evidence after its retention period, and the erased events of long histories,
+// if this replica leads. Each log entry removes a bounded number of them. So removeDue proposes
+// entries without commands until nothing is due any more, or the context ends. nextDue returns
+// when the next event is due.
 func (n *Node) removeDue(ctx context.Context, nextDue func() consent.Time) {
 	for n.leads() && ctx.Err() == nil {
 		at, err := n.clock.peek()

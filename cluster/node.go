@@ -80,6 +80,7 @@ type Node struct {
 	clock       *entryClock
 	writes      *proposer // local proposals, while this replica leads
 	forwards    *batcher  // commands forwarded to the leader
+	admission   admission
 	states      stateChecker
 	reports     sync.Map // the last one of each other member
 	warnings    sync.Map // for the cluster's status, by topic
@@ -313,7 +314,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	n.clock = newEntryClock(n.clocks, n.store, n.rules, o.Version, log)
 	n.writes = newProposer(n.transfer.Apply, n.clock, o.MaxWaiting)
 	n.writes.times = times
-	n.forwards = newBatcher(o.MaxWaiting, maxInflightCalls)
+	n.forwards, n.admission = newBatcher(o.MaxWaiting, maxInflightCalls), newAdmission()
 	n.forwards.submit = n.submitRemote
 	n.leader = newLeaderTracker(n, notices, n.freshness.rounds, log)
 	n.raft.RegisterObserver(raft.NewObserver(n.leader.observations, false,
@@ -400,7 +401,7 @@ func (n *Node) startWorkers() {
 		})
 	}
 	for _, run := range []func(context.Context){
-		n.waitConfirmed, n.leader.run, n.freshness.run, n.clocks.run, (&spaceHandover{node: n}).run, n.study,
+		n.waitConfirmed, n.leader.run, n.freshness.run, n.clocks.run, (&spaceHandover{node: n}).run,
 	} {
 		n.workers.Go(func() { run(ctx) })
 	}
@@ -433,6 +434,7 @@ func (n *Node) startWorkers() {
 	})
 	every(retentionInterval, func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
 	every(refoldInterval, n.refold)
+	every(studyInterval, n.study)
 	every(24*time.Hour, n.clearWarnings)
 	if schedule := n.options.Backups; schedule.Dir != "" {
 		s := &backupScheduler{

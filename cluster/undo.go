@@ -3,9 +3,11 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/store"
 	"golang.org/x/sync/errgroup"
 )
@@ -15,6 +17,7 @@ const (
 	undosPerCommand = 256
 	// undosInFlight is how many commands of a call are sent at once. They share log entries.
 	undosInFlight = 8
+	maxNamedRows  = 20
 )
 
 // BeginImport returns the number of a new import, or the one given if that import can go on. It
@@ -88,9 +91,18 @@ func (n *Node) UndoImport(
 		}
 	}
 	if len(subjects) == limit {
-		next = formatPageToken(&subjects[len(subjects)-1].Key)
+		return formatPageToken(&subjects[len(subjects)-1].Key), revision, nil
 	}
-	return next, revision, nil
+	if subjects, err = n.store.ImportedSubjects(tenant, number, nil, maxNamedRows); len(subjects) > 0 {
+		rows := make([]uint64, len(subjects))
+		for i := range subjects {
+			rows[i] = subjects[i].Row
+		}
+		err = apierrors.WithText(consent.ErrLongHistory, fmt.Sprintf("the import is undone, except "+
+			"for ids with too many events, such as those of the rows %v. Their events still apply: "+
+			"record the opposite for them, or erase them", rows))
+	}
+	return "", revision, err
 }
 
 // undoSome undoes an import for the subjects of one command, and describes them in undone.
@@ -123,14 +135,19 @@ func (n *Node) undoSome(
 	return revision, err
 }
 
-// undo undoes an import for some subjects, and waits until the local state has it.
+// undo undoes an import for some subjects, and waits until the local state has it. It leaves out
+// those with too long a history.
 func (n *Node) undo(
 	ctx context.Context, tenant string, number uint64, subjects []store.Key,
 ) (consent.Revision, error) {
 	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{
 		Tenant: tenant, Number: number, Subjects: subjects,
 	}})
-	if err == nil {
+	if half := len(subjects) / 2; errors.Is(err, consent.ErrLongHistory) && len(subjects) > 0 {
+		if result.Revision, err = n.undo(ctx, tenant, number, subjects[:half]); err == nil && half > 0 {
+			return n.undo(ctx, tenant, number, subjects[half:])
+		}
+	} else if err == nil {
 		_, err = n.View(ctx, consent.Consistency{AtLeast: result.Revision})
 	}
 	return result.Revision, err

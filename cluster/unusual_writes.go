@@ -61,18 +61,15 @@ const (
 	manyNames     = 10_000 // more than those of a large policy
 )
 
-// limitWrite returns a write that no history makes expensive, and that leaves a reserve of names.
+// limitNames returns a write that leaves a reserve of names.
 // Beyond maxEventNames, a denial with a new name covers everything, and other events with one are
 // refused, as in a tenant without any name left. Only the leader does this, before the write is in
 // the log: replicas of all versions get the same state from the same entry.
-func (n *Node) limitWrite(
+func (n *Node) limitNames(
 	ctx context.Context, w *store.WriteCommand,
 ) (limited *store.WriteCommand, err error) {
 	if w == nil {
 		return nil, nil
-	}
-	if w, err = n.store.LimitLate(w); err != nil {
-		return nil, err
 	}
 	var known *consent.Names
 	if t := n.store.Head().Tenants[w.Tenant]; t != nil {

@@ -17,6 +17,9 @@ type SubjectEvent struct {
 	Linked  []string // for the kind Linked: the normalized ids of the same person, without Subject
 }
 
+// MaxRowEvents is the number of events in one row of an import, which is never split.
+const MaxRowEvents = 64
+
 // Write is a set of events of one tenant that are written together or not at all.
 type Write struct {
 	Tenant    string

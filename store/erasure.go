@@ -9,52 +9,48 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// applyErasure removes the events that the subject's newest erasure covers. Events that must be
-// kept as evidence leave the history too, but stay in the ledger until they are due.
+// applyErasure removes the events that the subject's newest erasure covers, after an event of some
+// kind. erasedAt is the time of the erasure before that event. A long history is left to later
+// entries: its record is erased already, so no check has to wait.
 //
 // A retracted erasure covers nothing. It counts again once its retraction is retracted.
-//
-// After an event of another kind than an erasure, it leaves a gap in the subject's past.
 func (e *entryTxn) applyErasure(
-	key Key, s *pendingSubject, p *consent.Policy, after consent.EventKind,
+	key Key, s *pendingSubject, p *consent.Policy, after consent.EventKind, erasedAt consent.Time,
 ) {
-	erasure := consent.Event{Kind: consent.Erased, OccurredAt: s.record.ErasedAt()}
-	if erasure.OccurredAt == 0 {
+	if after == consent.Erased && e.rulesOf(s) >= consent.SixthRules {
+		n, err := countEvents(e.reader, key, e.store.options.erasedAtOnce)
+		if e.fail(err); n == e.store.options.erasedAtOnce {
+			s.erasing = cmp.Or(s.erasing, erasedAt, consent.MinTime)
+			return
+		}
+	}
+	e.eraseAll(key, s, p, after != consent.Erased)
+}
+
+// finishErasure removes what is left of erased events, before the erasure may be taken back. Some
+// of them without the others might allow more than all did.
+func (e *entryTxn) finishErasure(key Key, s *pendingSubject, p *consent.Policy) {
+	if s.record.FoldedBy() >= consent.SixthRules && s.record.ErasedAt() != 0 {
+		e.loadHistory(key, s)
+		e.eraseAll(key, s, p, false)
+	}
+}
+
+// eraseAll removes all events that the subject's newest erasure covers.
+func (e *entryTxn) eraseAll(key Key, s *pendingSubject, p *consent.Policy, leavesGap bool) {
+	if s.record.ErasedAt() == 0 {
 		return
 	}
-	gone := &consent.Event{} // the removed events themselves would take much memory
 	erase := func(_ Key, history []storedEvent, first, end int) error {
-		effects := consent.ErasureEffects(e.plainEvents(history), erasure, p)[first:end]
-		kept := history[first:first]
-		for i, event := range history[first:end] {
-			effect := &effects[i]
-			if after != consent.Erased && !effect.Folded &&
-				(effect.Answer == nil || effect.Answer.ID() != event.event.ID()) {
-				s.removed.add(&event)
-			}
-			switch {
-			case effect.Folded:
-				kept = append(kept, event)
-			case effect.Answer != nil && s.record.FoldedBy() >= consent.ThirdRules:
-				event.event = effect.Answer
-				kept = append(kept, event)
-				s.changes = append(s.changes, eventChange{event: event})
-			case effect.RetainedUntil > e.dueBy:
-				e.eraseEvidence(key, s, event.event)
-				event.retainedUntil = effect.RetainedUntil
-				s.changes = append(s.changes, eventChange{event: event})
-			default:
-				e.eraseEvidence(key, s, event.event)
-				event.event = gone
-				s.changes = append(s.changes, eventChange{event: event, removed: true})
-			}
+		if e.spend(workLoaded*len(history)) != nil {
+			return e.err
 		}
-		if s.loaded {
+		if kept := e.erase(key, s, p, history, first, end, leavesGap); s.loaded {
 			s.history = kept
 		}
 		return e.err
 	}
-	if s.loaded || after != consent.Erased || len(s.changes) > 1 {
+	if s.loaded || leavesGap || len(s.changes) > 1 {
 		e.loadHistory(key, s)
 		e.fail(erase(key, s.history, 0, len(s.history)))
 		return
@@ -63,19 +59,96 @@ func (e *entryTxn) applyErasure(
 		e.store.reading.Store(&key)
 	}
 	r := historyReader{
-		from: e.reader, long: e.longHistory, until: erasure.OccurredAt, handle: erase,
+		from: e.reader, long: e.longHistory, until: s.record.ErasedAt(), handle: erase,
 	}
 	e.fail(scanEvents(e.reader, subjectPrefix(nil, key), func(key, value []byte) error {
 		if in, _, _ := readEventHeader(value); in.err == nil && consent.EventKindOf(in.rest).IsDenial() {
-			return nil // it outlives the erasure, and there may be very many
+			return e.spend(workScanned) // it outlives the erasure, and there may be very many
 		}
 		return r.add(key, value)
 	}))
 	e.fail(r.flush())
 }
 
+// erase removes the erased events in history[first:end], and returns the others. Events that must
+// be kept as evidence leave the history too, but stay in the ledger until they are due.
+func (e *entryTxn) erase(
+	key Key, s *pendingSubject, p *consent.Policy, history []storedEvent, first, end int,
+	leavesGap bool,
+) (kept []storedEvent) {
+	erasure := consent.Event{Kind: consent.Erased, OccurredAt: s.record.ErasedAt()}
+	effects := consent.ErasureEffects(e.plainEvents(history), erasure, p)[first:end]
+	kept, gone := history[first:first], &consent.Event{} // the events would take much memory
+	for i, event := range history[first:end] {
+		effect := &effects[i]
+		if leavesGap && !effect.Folded &&
+			(effect.Answer == nil || effect.Answer.ID() != event.event.ID()) {
+			s.removed.add(&event)
+		}
+		switch {
+		case effect.Folded:
+			kept = append(kept, event)
+		case effect.Answer != nil && s.record.FoldedBy() >= consent.ThirdRules:
+			event.event = effect.Answer
+			kept = append(kept, event)
+			s.changes = append(s.changes, eventChange{event: event})
+		case effect.RetainedUntil > e.dueBy:
+			e.eraseEvidence(key, s, event.event)
+			event.retainedUntil = effect.RetainedUntil
+			s.changes = append(s.changes, eventChange{event: event})
+		default:
+			e.eraseEvidence(key, s, event.event)
+			event.event = gone
+			s.changes = append(s.changes, eventChange{event: event, removed: true})
+		}
+	}
+	return kept
+}
+
+// eraseLater has later entries remove the erased events of a subject, from an event's key on. The
+// task is a key among those of retained evidence, with a value.
+func (e *entryTxn) eraseLater(from []byte) {
+	due := max(e.dueBy, consent.MinTime)
+	e.nextDue = min(e.nextDue, due)
+	e.set(dueKey(nil, due, from), []byte{valueFormat})
+}
+
+// eraseSome removes erased events from a key on, until the entry has done enough. It looks at each
+// event alone, so it keeps the most that the others might demand: a guardian's refusal, and proofs
+// as if their consents were used until the erasure.
+func (e *entryTxn) eraseSome(from []byte) {
+	key := decodeKey(from[1:])
+	s := e.subject(key)
+	t, until := e.tenantsByNumber()[s.record.Tenant()], s.record.ErasedAt()
+	e.fail(scanEvents(e.reader, from, func(at, value []byte) error {
+		if t == nil || consent.Time(binary.BigEndian.Uint64(at[subjectPrefixBytes:])) > until {
+			return errStop
+		}
+		if e.hasErasedEnough() {
+			e.eraseLater(at)
+			return errStop
+		}
+		if in, h, _ := readEventHeader(value); in.err == nil &&
+			(h.retainedUntil != 0 || consent.EventKindOf(in.rest).IsDenial()) {
+			return e.spend(workScanned)
+		}
+		event, err := decodeEventValue(at, value)
+		if err != nil {
+			return err
+		}
+		use := consent.Event{Kind: consent.Used, OccurredAt: until, Scope: event.event.Scope}
+		e.erase(key, s, t.Policy, []storedEvent{event, {event: &use}}, 0, 1, false)
+		return e.spend(workChanged * max(1, len(use.Scope.Permissions)))
+	}))
+}
+
 // maxRemovals is the number of due events that one entry removes, so that no entry takes long.
 const maxRemovals = 256
+
+// hasErasedEnough does the same for erasures, at a tenth of what may be erased at once.
+func (e *entryTxn) hasErasedEnough() bool {
+	return 10*e.work > workChanged*e.store.options.erasedAtOnce
+}
 
 // neverDue is the next due time if there is no retained evidence.
 const neverDue = consent.MaxTime + 1
@@ -90,18 +163,23 @@ func (e *entryTxn) removeDue() {
 	// not from the beginning, where the tombstones of earlier removals are
 	first := binary.BigEndian.AppendUint64([]byte{prefixDue}, uint64(e.nextDue))
 	e.nextDue = neverDue
-	e.fail(scan(e.reader, first, prefixEnd(first[:1]), func(key, _ []byte) error {
+	e.fail(scan(e.reader, first, prefixEnd(first[:1]), func(key, task []byte) error {
 		due, event, err := parseDueKey(key)
 		if err != nil {
 			return err
 		}
-		if due > e.dueBy || removed == maxRemovals {
-			e.nextDue = due
+		// A subject gets one step, which doesn't see the changes of another.
+		if due > e.dueBy || removed == maxRemovals || e.hasErasedEnough() ||
+			e.subjects[decodeKey(event[1:])] != nil {
+			e.nextDue = min(e.nextDue, due)
 			return errStop
 		}
 		removed++
-		e.fail(e.batch.Delete(event, nil))
-		return e.batch.Delete(key, nil)
+		if e.fail(e.batch.Delete(key, nil)); len(task) > 0 {
+			e.eraseSome(event)
+			return e.err
+		}
+		return e.batch.Delete(event, nil)
 	}))
 }
 

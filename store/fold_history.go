@@ -19,6 +19,7 @@ import (
 type equalRow struct {
 	first      []byte       // encoded, or empty if it can't begin a row
 	key, value []byte       // of the newest event, which isn't loaded yet; empty if there is none
+	read       int          // events, with those that aren't loaded
 	leftOut    bool         // an event of some row isn't loaded
 	until      consent.Time // if not zero, later denials aren't loaded
 	// removed has the positions, as in keys, of the events that the entry has removed
@@ -57,7 +58,9 @@ func (e *entryTxn) loadTogether(most int, subjects ...Key) {
 		if len(s.history) == most {
 			return errStop
 		}
-		return e.loadEvent(s, key, value)
+		loaded := len(s.history)
+		s.row.read++
+		return cmp.Or(e.loadEvent(s, key, value), e.spend(workScanned+workLoaded*(len(s.history)-loaded)))
 	}))
 	for _, key := range subjects {
 		s := e.subjects[key]
@@ -130,26 +133,38 @@ func (e *entryTxn) loadEvent(s *pendingSubject, key, value []byte) error {
 func (e *entryTxn) isRetracted(s *pendingSubject, key, encoded []byte) bool {
 	if s.row.retracted == nil {
 		s.row.retracted = map[consent.EventID]bool{}
-		e.fail(scanEvents(e.reader, key[:subjectPrefixBytes], func(key, value []byte) error {
-			if isOfAnotherKind(value, consent.Retracted) {
-				return nil
-			}
-			retraction, err := decodeEventValue(key, value)
-			if err == nil {
-				s.row.retracted[retraction.event.Retraction.Of] = true
-			}
-			return err
-		}))
+		for _, h := range e.eventsOfKind(decodeKey(key[1:]), isRetraction) {
+			s.row.retracted[h.event.Retraction.Of] = true
+		}
 	}
 	if len(s.row.retracted)+len(e.retracts) == 0 {
 		return false
 	}
 	event, err := consent.DecodeEvent(encoded)
-	e.fail(err)
+	e.fail(cmp.Or(err, e.spend(workLoaded+workHashed)))
 	both := []consent.EventID{event.ID(), s.history[len(s.history)-1].event.ID()}
 	return slices.ContainsFunc(both, func(id consent.EventID) bool {
 		return s.row.retracted[id] || e.retracts[id]
 	})
+}
+
+func isRetraction(kind consent.EventKind) bool { return kind == consent.Retracted }
+
+// eventsOfKind returns some of a subject's events in the ledger, without decoding the others.
+func (e *entryTxn) eventsOfKind(
+	key Key, isWanted func(consent.EventKind) bool,
+) (events []storedEvent) {
+	e.fail(scanEvents(e.reader, subjectPrefix(nil, key), func(key, value []byte) error {
+		if in, _, _ := readEventHeader(value); in.err == nil && !isWanted(consent.EventKindOf(in.rest)) {
+			return e.spend(workScanned)
+		}
+		event, err := decodeEventValue(key, value)
+		if err == nil {
+			events = append(events, event)
+		}
+		return cmp.Or(err, e.spend(workScanned+workLoaded))
+	}))
+	return events
 }
 
 // retract notes what a write's events retract, before any history is loaded.
@@ -221,7 +236,7 @@ func (e *entryTxn) eventsAt(key Key, s *pendingSubject, at consent.Time) (events
 		if event.retainedUntil == 0 {
 			events = append(events, event)
 		}
-		return nil
+		return e.spend(workScanned + workLoaded)
 	}))
 	return withChanges(events, slices.DeleteFunc(slices.Clone(s.changes), func(c eventChange) bool {
 		return c.event.at != at

@@ -17,7 +17,10 @@ import (
 func TestFoldedWithoutHistory(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
-		s, err := Open(Options{Logger: discardLogger, longHistory: 1})
+		s, err := Open(Options{
+			Logger: discardLogger, longHistory: 1,
+			erasedAtOnce: rapid.SampledFrom([]int{1, 10, LongHistory}).Draw(rt, "erased at once"),
+		})
 		if err != nil {
 			rt.Fatal(err)
 		}
@@ -38,9 +41,66 @@ func TestFoldedWithoutHistory(t *testing.T) {
 			if commands := l.commands(); len(commands) > 0 {
 				f.applyBy(consent.NewestRules, commands...)
 			}
+			if key := nthKey(uint64(l.draw(8, "studied"))); len(f.record(key)) > 0 {
+				if err := s.studyOne(t.Context(), s.state.Load(), key); err != nil {
+					rt.Fatal(err)
+				}
+			}
 		}
 		if !f.replaysAlike() {
 			rt.Fatal("another state than with whole histories")
+		}
+	})
+}
+
+// TestErasedInSteps applies random logs with erasures in steps, and again with each erasure at once.
+// Nothing may be allowed by the steps alone, and in the end no erased event is left.
+func TestErasedInSteps(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(rt *rapid.T) {
+		s, err := Open(Options{Logger: discardLogger, erasedAtOnce: 1})
+		if err != nil {
+			rt.Fatal(err)
+		}
+		defer closeStore(t, s)
+		whole, err := Open(Options{Logger: discardLogger})
+		if err != nil {
+			rt.Fatal(err)
+		}
+		defer closeStore(t, whole)
+		f := newFeeder(t, s)
+		f.mustPutPolicy(shopPolicy(t, 1), "")
+		l := randomLog{rt: rt, f: f}
+		for i := range rapid.IntRange(1, 25).Draw(rt, "entries") {
+			switch l.draw(12, "erase or restore") {
+			case 0, 1:
+				erasure := KeyedEvent{nthKey(0), event(consent.Erased, f.stamp+1)}
+				l.written = append(l.written, erasure)
+				f.applyBy(consent.NewestRules, f.command(erasure.Key, erasure.Event))
+			case 2:
+				f.replaceBy(t, consent.NewestRules, uint64(i+1), snapshotOf(t, s)) //nolint:gosec // small
+			default:
+				f.applyBy(consent.NewestRules, l.commands()...)
+			}
+			f.applyLog(whole, f.index())
+			for _, p := range s.Head().Tenants[testTenant].Policy.Permissions {
+				isAllowed := func(in *Store) bool {
+					r := in.Record(nthKey(0), new(Buffer))
+					return consent.Decide(&p, r, consent.Question{}, f.stamp).Allowed
+				}
+				if isAllowed(s) && !isAllowed(whole) {
+					rt.Fatalf("the steps allow %s", p.Name)
+				}
+			}
+		}
+		for s.NextDue() <= f.stamp {
+			f.apply()
+		}
+		for _, h := range history(t, s, nthKey(0)) {
+			if h.Event.OccurredAt <= f.record(nthKey(0)).ErasedAt() && h.RetainedUntil == 0 &&
+				!h.Event.OutlivesErasure() {
+				rt.Fatalf("%+v is left", h)
+			}
 		}
 	})
 }

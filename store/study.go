@@ -2,24 +2,41 @@ package store
 
 import (
 	"context"
+	"time"
 
 	"github.com/consentd/consentd/consent"
 )
 
-// studiedAhead is the number of events that take a twentieth of a second to learn.
-const studiedAhead = 10_000
+// studiedAtOnce is the number of events that are learned between two entries, in a millisecond.
+const studiedAtOnce = 200
 
 // study learns what events said one after the other, so that long histories take little memory.
 type study struct {
-	said   map[Key]consent.Said
+	knownHistory
+	key    Key
 	record consent.Record  // of the events so far
 	newest []consent.Event // those of the record's newest time
 	next   []byte          // the key from which on events follow
-	// the events that are retracted; nil before the first one is read
+	// the events that are retracted
 	retracted map[consent.EventID]bool
 }
 
-// study loads a short history, and learns what a long one said, unless it is known.
+// newStudy finds the events that retractions name, unless these are retracted too.
+func (e *entryTxn) newStudy(key Key) *study {
+	l := &study{key: key, next: subjectPrefix(nil, key), retracted: map[consent.EventID]bool{}}
+	l.said = map[Key]consent.Said{}
+	retractions := e.plainEvents(e.eventsOfKind(key, isRetraction))
+	by := consent.Retractions(retractions)
+	for i := range retractions {
+		if by[i] < 0 {
+			l.retracted[retractions[i].Retraction.Of] = true
+		}
+	}
+	return l
+}
+
+// study loads a short history, and learns what a long one said, unless it is known. It takes over
+// what the background has learned so far.
 func (e *entryTxn) study(key Key, s *pendingSubject, event *consent.Event, in consent.FoldContext) {
 	// What is known never tells enough of a late event that may allow something.
 	isLate := event.OccurredAt < s.record.Newest() && event.Kind != consent.Used && !event.IsDenial()
@@ -30,66 +47,66 @@ func (e *entryTxn) study(key Key, s *pendingSubject, event *consent.Event, in co
 	if s.loaded || in.Rules < consent.FifthRules || len(s.erased) > 0 || e.hasEvidence(key, s) {
 		return
 	}
-	l := study{said: map[Key]consent.Said{}, next: subjectPrefix(nil, key)}
-	if l.read(e, key, s, in, nil) {
-		s.setKnown(l.said)
+	var l *study
+	if k := &e.state.known; !e.preview && k.studied != nil && k.studied.key == key {
+		l, k.studied = k.studied, nil
+	} else {
+		l = e.newStudy(key)
+	}
+	if isEnough, _ := l.read(e, s, in, readsAll); isEnough && l.record.IsFoldOf(s.record) {
+		s.setKnown(&l.knownHistory)
 	}
 }
 
-// read learns from the events that follow in the ledger and in the entry. It reports whether that
-// is enough. After a retraction, for example, it takes the whole history.
-func (l *study) read(
-	e *entryTxn, key Key, s *pendingSubject, in consent.FoldContext, limit func(bytes int) error,
-) (isEnough bool) {
-	isEnough = true
-	if l.retracted == nil {
-		l.findRetracted(e, key)
+// refoldLong folds a history by newer rules one event after the other, if all events together would
+// take much memory. It reports whether it did.
+func (e *entryTxn) refoldLong(key Key, s *pendingSubject, in consent.FoldContext) bool {
+	if s.loaded || in.Rules < consent.SixthRules || e.hasEvidence(key, s) {
+		return false
 	}
+	if e.loadTogether(maxLateHistory, key); s.loaded {
+		return false
+	}
+	l := e.newStudy(key)
+	isEnough, _ := l.read(e, s, in, readsAll)
+	if isEnough {
+		s.record = l.record
+		s.setKnown(&l.knownHistory)
+	}
+	return isEnough
+}
+
+// read learns from up to some events that follow in the ledger, and from those of the entry. It
+// reports whether that is enough, and whether more follow. After an erasure, for example, it takes
+// the whole history.
+func (l *study) read(
+	e *entryTxn, s *pendingSubject, in consent.FoldContext, most int,
+) (isEnough, more bool) {
+	isEnough, own := true, s.changes
 	e.fail(scanEvents(e.reader, l.next, func(at, value []byte) error {
-		event, err := decodeEventValue(at, value)
-		if err == nil && limit != nil {
-			err = limit(len(at) + len(value))
-		}
-		l.next = append(append(l.next[:0], at...), 0)
-		if err != nil || event.retainedUntil != 0 {
-			return err
-		}
-		if isEnough = l.add(e, key, event.event, in); !isEnough {
+		if most--; most < 0 || !isEnough {
 			return errStop
 		}
-		return nil
-	}))
-	for i := range s.changes {
-		c := &s.changes[i]
-		isEnough = isEnough && !c.removed && c.event.index == e.index && l.add(e, key, c.event.event, in)
-	}
-	return isEnough && l.record.IsFoldOf(s.record)
-}
-
-// findRetracted finds the events that retractions name, unless these are retracted too.
-func (l *study) findRetracted(e *entryTxn, key Key) {
-	var retractions []consent.Event
-	e.fail(scanEvents(e.reader, subjectPrefix(nil, key), func(at, value []byte) error {
-		if isOfAnotherKind(value, consent.Retracted) {
-			return nil
-		}
 		event, err := decodeEventValue(at, value)
-		if err == nil {
-			retractions = append(retractions, *event.event)
+		if err != nil {
+			return err
 		}
-		return err
+		l.next = append(append(l.next[:0], at...), 0)
+		if s.markStamped(&event, in.Rules); event.event.Kind.ChangesLinks() {
+			l.links = append(l.links, event)
+		}
+		isEnough = event.retainedUntil != 0 || l.add(e, event.event, in)
+		return e.spend(workStudied * max(1, len(event.event.Scope.Permissions)))
 	}))
-	l.retracted = map[consent.EventID]bool{}
-	by := consent.Retractions(retractions)
-	for i := range retractions {
-		if len(by) == 0 || by[i] < 0 {
-			l.retracted[retractions[i].Retraction.Of] = true
-		}
+	for i := range own {
+		c := &own[i]
+		isEnough = isEnough && !c.removed && c.event.index == e.index && l.add(e, c.event.event, in)
 	}
+	return isEnough && e.err == nil, most < 0
 }
 
 // add learns from an event that isn't earlier than any before.
-func (l *study) add(e *entryTxn, key Key, event *consent.Event, in consent.FoldContext) bool {
+func (l *study) add(e *entryTxn, event *consent.Event, in consent.FoldContext) bool {
 	if event.OccurredAt < l.record.Newest() {
 		return false
 	}
@@ -110,44 +127,33 @@ func (l *study) add(e *entryTxn, key Key, event *consent.Event, in consent.FoldC
 			if at == event.OccurredAt {
 				return l.newest
 			}
-			return e.plainEvents(e.eventsAt(key, &pendingSubject{}, at))
+			return e.plainEvents(e.eventsAt(l.key, &pendingSubject{}, at))
 		})
 	e.state.pseudonyms.say(l.said, known)
 	l.record, l.newest = record, append(l.newest, *event)
 	return isEnough && recorded == 0
 }
 
-// Study learns what long histories said, so that no event has to wait for that after a start. It
-// reads the whole ledger, beside checks and writes. A small ledger, of which much is older
-// versions, is compacted first.
+// Study learns what long histories said, beside checks and writes, so that no event has to wait for
+// that. The first call reads the whole ledger to find them. Later ones learn those that have grown
+// or changed since.
 func (s *Store) Study(ctx context.Context) error {
-	limiter := newCPULimiter()
-	limit := func(bytes int) error {
-		limiter.waitN(bytes)
-		return ctx.Err()
-	}
 	return s.withState(func(st *state) error {
-		if m := st.ledger.db.Metrics(); 3*m.Levels[0].TablesSize > m.Total().TablesSize {
-			if err := st.ledger.db.Compact(ctx, []byte{0}, []byte{0xff}, false); err != nil {
+		if !st.known.isScanned {
+			if err := st.findLong(ctx); err != nil {
 				return err
 			}
+			st.known.isScanned = true
 		}
-		var subject Key
-		var long []Key
-		events := 0
-		if err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
-			if next := decodeKey(key[1:]); next != subject {
-				subject, events = next, 0
-			}
-			if events++; events == studiedAhead {
-				long = append(long, subject)
-			}
-			return limit(len(key) + len(value))
-		}); err != nil {
-			return err
+		st.known.mu.Lock()
+		sampled := st.known.sampled
+		st.known.sampled = nil
+		st.known.mu.Unlock()
+		for _, key := range sampled {
+			st.lengthOf(key)
 		}
-		for _, key := range long {
-			if err := s.studyOne(st, key, limit); err != nil {
+		for _, key := range st.known.unstudied() {
+			if err := s.studyOne(ctx, st, key); err != nil {
 				return err
 			}
 		}
@@ -155,36 +161,62 @@ func (s *Store) Study(ctx context.Context) error {
 	})
 }
 
-// studyOne reads a history beside checks and writes, and then the events that came in the meantime.
-func (s *Store) studyOne(st *state, key Key, limit func(bytes int) error) error {
-	l := &study{said: map[Key]consent.Said{}, next: subjectPrefix(nil, key)}
-	read := func(e *entryTxn, limit func(bytes int) error) (subject *pendingSubject, isEnough bool) {
-		subject = e.subject(key)
-		t := e.tenantsByNumber()[subject.record.Tenant()]
-		if t == nil || subject.known != nil || subject.record.FoldedBy() < consent.NewestRules ||
-			e.hasEvidence(key, subject) {
-			return nil, false
+// findLong finds the long histories. A small ledger, of which much is older versions, is compacted
+// first.
+func (st *state) findLong(ctx context.Context) error {
+	if m := st.ledger.db.Metrics(); 3*m.Levels[0].TablesSize > m.Total().TablesSize {
+		if err := st.ledger.db.Compact(ctx, []byte{0}, []byte{0xff}, false); err != nil {
+			return err
 		}
-		return subject, l.read(e, key, subject, e.foldContext(key, subject, t), limit)
 	}
-	st.known.mu.Lock()
-	st.known.studied, st.known.isLate = key, false
-	st.known.mu.Unlock()
-	e, _, err := s.beginPreview(0)
-	if err != nil {
-		return err
+	limiter, subject, events := newCPULimiter(), Key{}, 0
+	return scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
+		if next := decodeKey(key[1:]); next != subject {
+			subject, events = next, 0
+		}
+		if events++; events == LongHistory {
+			st.known.setLength(subject, historyLength{events: events})
+		}
+		limiter.waitN(len(key) + len(value))
+		return ctx.Err()
+	})
+}
+
+// studyOne learns a history in pieces between entries. It ends early if an entry takes the study
+// over, or changes the subject's past.
+func (s *Store) studyOne(ctx context.Context, st *state, key Key) error {
+	l := (&entryTxn{reader: st.ledger.db, preview: true}).newStudy(key)
+	piece := func(isFirst bool) (more bool, err error) {
+		s.applying.Lock()
+		defer s.applying.Unlock()
+		if isFirst {
+			st.known.studied = l
+		} else if st.known.studied != l {
+			return false, nil
+		}
+		e := newEntryTxn(st, s.applied.get()+1, EntryTimes{}, false, 0)
+		subject, isEnough := e.subject(key), false
+		if t := e.tenantsByNumber()[subject.record.Tenant()]; t != nil && subject.known == nil &&
+			subject.record.FoldedBy() >= consent.FifthRules && !e.hasEvidence(key, subject) {
+			isEnough, more = l.read(e, subject, e.foldContext(key, subject, t), studiedAtOnce)
+		}
+		if isEnough && more {
+			return true, nil
+		}
+		if isEnough && l.record.IsFoldOf(subject.record) {
+			subject.setKnown(&l.knownHistory)
+			st.known.publish(s.applied.get(), e.subjects)
+		}
+		st.known.studied = nil
+		st.known.setLength(key, historyLength{isStudied: true})
+		return false, e.err
 	}
-	defer e.endPreview()
-	if _, isEnough := read(e, limit); !isEnough || e.err != nil {
-		return e.err
+	for isFirst := true; ctx.Err() == nil; isFirst = false {
+		began := time.Now()
+		if more, err := piece(isFirst); !more {
+			return err
+		}
+		time.Sleep(min(time.Since(began), limiterPause))
 	}
-	s.applying.Lock()
-	defer s.applying.Unlock()
-	e = newEntryTxn(st, s.applied.get(), EntryTimes{}, false, 0)
-	e.rules = consent.NewestRules
-	if subject, isEnough := read(e, nil); isEnough && e.err == nil && !st.known.isLate {
-		subject.setKnown(l.said)
-		st.known.publish(e.index, e.subjects)
-	}
-	return e.err
+	return ctx.Err()
 }

@@ -1,11 +1,42 @@
 package store
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
 )
+
+// pieceContext calls a function before each piece of a study.
+type pieceContext struct {
+	context.Context //nolint:containedctx // it is one
+	before          func()
+}
+
+func (c pieceContext) Err() error {
+	c.before()
+	return c.Context.Err()
+}
+
+// TestStudyGrown learns a history that has grown without any event that needed it.
+func TestStudyGrown(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "uses", 0, 0)
+	for i := 0; ; i++ {
+		if err := l.store.Study(t.Context()); err != nil || i == 30 {
+			t.Fatalf("%d events are still unknown: %v", 999*i, err)
+		}
+		if l.store.state.Load().known.of[nthKey(1)] != nil {
+			break
+		}
+		batch := make([]consent.Event, 999)
+		for i := range batch {
+			batch[i] = historyKinds["withdrawals in turns"](i, l.stamp+1+consent.Time(i))
+		}
+		l.applyBy(consent.NewestRules, l.command(nthKey(1), batch...))
+	}
+}
 
 // TestStudy learns a long history after a start, while further events arrive.
 func TestStudy(t *testing.T) {
@@ -20,7 +51,7 @@ func TestStudy(t *testing.T) {
 		e.Evidence.Reference = fmt.Sprint("form-", at)
 		return e
 	}
-	for range studiedAhead / 500 {
+	for range LongHistory / 500 {
 		events := make([]consent.Event, 500)
 		for i := range events {
 			events[i] = next(i)
@@ -32,27 +63,26 @@ func TestStudy(t *testing.T) {
 		t.Errorf("a long history isn't known after a start: %v", err)
 	}
 	for _, c := range []struct {
-		name    string
-		between *consent.Event
-		isKnown bool
+		name            string
+		between         *consent.Event
+		isKnown, goesOn bool
 	}{
-		{"quiet", nil, true},
-		{"further event", new(next(1)), true},
-		{"late event", new(granted(consent.MinTime, "newsletter/email")), false},
+		{"quiet", nil, true, true},
+		{"further event", new(next(1)), true, true},
+		{"event that takes the study over", new(form(1, 0)), true, false},
+		{"late event", new(granted(consent.MinTime, "newsletter/email")), false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			st := f.store.state.Load()
 			st.known.forget(nthKey(1))
-			isWritten := false
-			err := f.store.studyOne(st, nthKey(1), func(int) error {
-				if !isWritten && c.between != nil {
+			pieces := 0
+			ctx := pieceContext{t.Context(), func() {
+				if pieces++; pieces == 2 && c.between != nil {
 					f.applyBy(consent.NewestRules, f.command(nthKey(1), *c.between))
 				}
-				isWritten = true
-				return nil
-			})
-			if err != nil {
-				t.Fatal(err)
+			}}
+			if err := f.store.studyOne(ctx, st, nthKey(1)); err != nil || (pieces > 3) != c.goesOn {
+				t.Fatalf("%d pieces: %v", pieces, err)
 			}
 			if isKnown := st.known.of[nthKey(1)] != nil; isKnown != c.isKnown {
 				t.Errorf("known: %t, want %t", isKnown, c.isKnown)

@@ -1,0 +1,93 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+	"golang.org/x/sync/semaphore"
+)
+
+// admission bounds the events that all commands in flight may read, and with that each entry.
+// Commands about long histories wait for each other alone, so they delay nobody else for longer
+// than one of them takes.
+type admission struct {
+	ordinary *semaphore.Weighted // counts the events of ordinary histories
+	// long is held completely by a command that may read a long history, so that its trial run stays
+	// true. Commands that only add denials to such a history share it.
+	long *semaphore.Weighted
+}
+
+const (
+	admittedEvents = 2 * store.LongHistory
+	// A command waits so long for its admission before it is sent again. One from another replica
+	// delays the others in its batch.
+	admissionWait, forwardedAdmissionWait = time.Second, 100 * time.Millisecond
+	// denialWait is the age from which on a denial no longer waits for its admission.
+	denialWait = consent.Time(2 * time.Second / time.Millisecond)
+)
+
+var errBusy = errors.New("other calls about ids with long histories came first")
+
+func newAdmission() admission {
+	return admission{semaphore.NewWeighted(admittedEvents), semaphore.NewWeighted(admittedEvents)}
+}
+
+// admit waits until a command may be in flight, at most until a time. It returns the command within
+// the limits of store.Store.Limit. The caller calls release once the command is applied or dropped.
+func (n *Node) admit(
+	ctx context.Context, c store.Command, until time.Time,
+) (limited store.Command, release func(), err error) {
+	load, err := n.store.LoadOf(&c)
+	if err != nil {
+		return c, nil, notWritten(err)
+	}
+	if load.Events == 0 && len(load.Long) == 0 {
+		return c, func() {}, nil
+	}
+	var long, ordinary int64 // as acquired
+	release = func() {
+		n.admission.long.Release(long)
+		n.admission.ordinary.Release(ordinary)
+	}
+	acquire := func(s *semaphore.Weighted, events int) (weight int64, err error) {
+		ctx, cancel := context.WithDeadline(ctx, until)
+		defer cancel()
+		weight = int64(min(events, admittedEvents))
+		if weight > 0 && !s.TryAcquire(weight) && s.Acquire(ctx, weight) != nil {
+			return 0, errBusy
+		}
+		return weight, nil
+	}
+	now := func() consent.Time { return consent.TimeOf(n.clocks.time()) }
+	tried, readsLong := c, slices.Contains(slices.Collect(maps.Values(load.Long)), true)
+	tried.Rules = max(c.Rules, n.rules.newestKnown())
+	switch {
+	case tried.IsDivisible() && load.Events > admittedEvents:
+		err = consent.ErrLongHistory
+	case !readsLong:
+		long, err = acquire(n.admission.long, min(len(load.Long), 1))
+	default:
+		if long, err = acquire(n.admission.long, admittedEvents); err == nil {
+			c.Write, err = n.store.Limit(tried, load, now())
+		}
+	}
+	if err == nil {
+		ordinary, err = acquire(n.admission.ordinary, load.Events)
+	}
+	if errors.Is(err, errBusy) && c.Write != nil && c.Write.OnlyDenies() &&
+		(!readsLong || (now()-requestTime(c.Write.RequestID)).Abs() >= denialWait) {
+		c.Write, err = c.Write.FromArrival(load), nil
+	}
+	if err == nil {
+		return c, release, nil
+	}
+	if release(); !errors.Is(err, consent.ErrLongHistory) {
+		err = notWritten(err) // so it is sent again
+	}
+	return c, nil, err
+}

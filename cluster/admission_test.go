@@ -1,0 +1,155 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/store"
+)
+
+// newestCluster returns a cluster whose leader and one follower know that all members are new.
+func newestCluster(t *testing.T) (c *testCluster, leader, follower *Node) {
+	t.Helper()
+	c = newCluster(t, 3, 0, nil)
+	leader, follower = c.node(c.leader()), c.node(c.followers()[0])
+	testwait.For(t, "all versions to be known", func() bool {
+		return leader.allowAfterReport(t.Context(), consent.NewestRules) == nil &&
+			follower.allowAfterReport(t.Context(), consent.NewestRules) == nil
+	})
+	return c, leader, follower
+}
+
+// writeUses records mails to a subject, an hour ago. They are rows of an import if it has a number.
+func writeUses(t *testing.T, n *Node, subject string, uses int, number uint64) {
+	t.Helper()
+	first := consent.TimeOf(time.Now().Add(-time.Hour))
+	for done := 0; done < uses; done += 1000 {
+		w := grant(t, subject)
+		w.Import, w.ImportNumber = number != 0, number
+		w.Events, w.Rows = slices.Repeat(w.Events, 1000), slices.Repeat([]uint64{7}, 1000)
+		for i := range w.Events {
+			e := &w.Events[i].Event
+			e.Kind, e.OccurredAt, e.Evidence = consent.Used, first+consent.Time(done+i), consent.Evidence{}
+		}
+		mustWrite(t, n, w)
+	}
+}
+
+// TestLongHistoriesTakeTurns sends many late consents of one id at once. Each has an entry of its
+// own, so no entry reads the history twice.
+func TestLongHistoriesTakeTurns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, leader, follower := newestCluster(t)
+		writeUses(t, leader, "bot", store.LongHistory, 0)
+		var writers sync.WaitGroup
+		indexes := make([]uint64, 6)
+		for i := range indexes {
+			w := grant(t, "bot")
+			w.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-2 * time.Hour))
+			writers.Go(func() {
+				r, err := []*Node{leader, follower}[i%2].Write(t.Context(), w)
+				if indexes[i] = r.Revision.Index; err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		writers.Wait()
+		if slices.Sort(indexes); len(slices.Compact(slices.Clone(indexes))) != len(indexes) {
+			t.Errorf("the consents are in the entries %v", indexes)
+		}
+		c.waitEqual()
+	})
+}
+
+// TestNoDenialWaitsForEver: while commands about long histories have their turn, other people's
+// writes go on. Of that id, opt-outs are recorded all the same, and consents aren't.
+func TestNoDenialWaitsForEver(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, leader, follower := newestCluster(t)
+		writeUses(t, leader, "bot", store.LongHistory, 0)
+		mustWrite(t, leader, grant(t, "anna"))
+		if !leader.admission.long.TryAcquire(admittedEvents) {
+			t.Fatal("a write that is applied still has its turn")
+		}
+		for _, n := range []*Node{leader, follower} {
+			late := withdrawal(t, "bot")
+			late.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-2 * time.Hour))
+			for _, c := range []struct {
+				write consent.Write
+				most  time.Duration
+			}{
+				{grant(t, "anna"), forwardedAdmissionWait / 2},
+				{withdrawal(t, "bot"), 2 * admissionWait},
+				{late, 4 * time.Second},
+			} {
+				began := time.Now()
+				if mustWrite(t, n, c.write); time.Since(began) > c.most {
+					t.Errorf("%+v took %s of virtual time", c.write.Events, time.Since(began))
+				}
+			}
+			if _, err := n.Write(t.Context(), grant(t, "bot")); err == nil {
+				t.Error("a consent didn't wait for its turn")
+			}
+		}
+	})
+}
+
+// TestUndoOfLongHistories undoes an import for everybody but an id with too many rows, and names
+// that. Together, the others have more events than one command may read.
+func TestUndoOfLongHistories(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _, follower := newestCluster(t)
+		number, err := follower.BeginImport(t.Context(), "shop", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range 3 {
+			writeUses(t, follower, fmt.Sprint("reader ", i), 7000, number)
+		}
+		writeUses(t, follower, "bot", 3*store.LongHistory, number)
+		_, _, err = follower.UndoImport(t.Context(), "shop", number, "", 100, func(consent.UndoneSubject) {})
+		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "rows [7]") {
+			t.Errorf("the undo: %v", err)
+		}
+		for i := range 3 {
+			if left := historyOf(t, follower, fmt.Sprint("reader ", i)); len(left) > 0 {
+				t.Errorf("%d events are left", len(left))
+			}
+		}
+		c.waitEqual()
+	})
+}
+
+// TestErasureOfLongHistory: the events leave in steps, also if nothing else is written, and after a
+// change of the leader.
+func TestErasureOfLongHistory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, leader, follower := newestCluster(t)
+		writeUses(t, leader, "bot", store.LongHistory, 0)
+		erasure := withdrawal(t, "bot")
+		erasure.Events[0].Event.Kind = consent.Erased
+		mustWrite(t, leader, erasure)
+		hasUses := func(n *Node) bool {
+			uses, _, err := n.store.History(n.pseudonyms.Of("shop", "bot"),
+				consent.HistoryPage{Kind: consent.Used, Limit: 1})
+			return err != nil || len(uses) > 0
+		}
+		if !hasUses(leader) {
+			t.Error("one entry removed all events")
+		}
+		c.kill(c.leader())
+		testwait.For(t, "the events to be removed", func() bool { return !hasUses(follower) })
+	})
+}

@@ -1,0 +1,202 @@
+package store
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+)
+
+// Replicas apply one entry at a time, so everybody waits for a command that reads a long history.
+// Which commands do that depends on their events, on the history, and on what memory knows of it.
+// So the leader doesn't predict it. It runs the command beside the log, and counts the work.
+
+const (
+	// LongHistory is the number of events that a command may read of one id without a trial run.
+	LongHistory = 10_000
+	// maxLateHistory is the length beyond which no late event is folded into a history.
+	maxLateHistory = 100_000
+)
+
+// The work for one event, in units of about 0.2 µs. BenchmarkLargestEntry shows the result.
+const (
+	workScanned = 1
+	workLoaded  = 3
+	workFolded  = 3  // for each name of its scope
+	workConsent = 15 // likewise, in place of workFolded
+	workHashed  = 8  // beside a retraction, which names events by their hashes
+	workStudied = 25
+	workChanged = 25
+	maxWork     = 750_000
+)
+
+// ErrStudying is returned by Limit while a history is still being read in the background.
+var ErrStudying = errors.New("the long history of an id in this call is still being read")
+
+// Load is an estimate of the histories that a command reads.
+type Load struct {
+	Events int          // of the ids that aren't in Long
+	Long   map[Key]bool // ids with long histories; true if the command may read them
+}
+
+// spend counts work of a trial run. It returns the transaction's error.
+func (e *entryTxn) spend(work int) error {
+	if e.work += work; e.isTrial && e.work > maxWork {
+		e.fail(consent.ErrLongHistory)
+	}
+	return e.err
+}
+
+// LoadOf estimates what a write or an undo reads. Other commands have no load.
+func (s *Store) LoadOf(c *Command) (load Load, err error) {
+	var buf Buffer
+	st, reads := s.state.Load(), map[Key]int{} // how often each history may be read
+	load.Long = map[Key]bool{}
+	for i := 0; c.Import != nil && i < len(c.Import.Subjects); i++ {
+		reads[c.Import.Subjects[i]] = 1
+	}
+	for i := 0; c.Write != nil && i < len(c.Write.Events); i++ {
+		key, e := c.Write.Events[i].Key, &c.Write.Events[i].Event
+		isLong := st.known.length(key) >= LongHistory
+		if isLong {
+			load.Long[key] = false
+		}
+		if r := s.Record(key, &buf); !isNewDenial(e) && (isLong || r.HasLinks() ||
+			len(c.Write.Events) > 1 || e.Kind == consent.Erased || e.Kind.ChangesLinks() ||
+			e.NeedsHistory(r, consent.NewestRules)) {
+			reads[key]++
+		}
+	}
+	err = s.withState(func(st *state) error {
+		for key, n := range reads {
+			ids, length := storedLinks{}, 0
+			if s.Record(key, &buf).HasLinks() {
+				ids, _ = readLinks(st.ledger.db, key) // an unlink may have come between
+			}
+			for _, id := range append(ids.others, link{key: key}) {
+				if len(s.Record(id.key, &buf)) > 0 {
+					length += st.lengthOf(id.key)
+				}
+			}
+			if n*(length+n) > LongHistory {
+				load.Long[key] = true
+			} else {
+				load.Events += n * length
+			}
+		}
+		return nil
+	})
+	return load, err
+}
+
+// isNewDenial reports whether an event is a denial that follows all others, and removes none.
+func isNewDenial(e *consent.Event) bool {
+	return e.OccurredAt == 0 && !e.Undated && e.IsDenial() && e.Kind != consent.Erased
+}
+
+// IsDivisible reports whether the sender of a command sends it again in halves after
+// consent.ErrLongHistory.
+func (c *Command) IsDivisible() bool {
+	return c.Rules >= consent.SixthRules && (c.Import != nil && len(c.Import.Subjects) > 1 ||
+		c.Write != nil && c.Write.Import && len(c.Write.Events) > consent.MaxRowEvents)
+}
+
+// Limit makes sure that a command reads and writes a bounded number of events of long histories,
+// if no other command changes these before it. It returns the command's write. If need be, denials
+// of those ids apply from their arrival on. If that isn't enough, it returns
+// consent.ErrLongHistory or ErrStudying. A write of nothing but denials is at most divided.
+func (s *Store) Limit(c Command, load Load, now consent.Time) (*WriteCommand, error) {
+	err := s.try(c, load, now)
+	if errors.Is(err, consent.ErrLongHistory) && c.Write.HasDenials() && !c.IsDivisible() {
+		if c.Write = c.Write.FromArrival(load); c.Write.OnlyDenies() {
+			return c.Write, nil
+		}
+		err = s.try(c, load, now)
+	}
+	if errors.Is(err, consent.ErrLongHistory) && !c.IsDivisible() &&
+		slices.ContainsFunc(s.state.Load().known.unstudied(), func(k Key) bool { return load.Long[k] }) {
+		err = ErrStudying
+	}
+	return c.Write, err
+}
+
+// FromArrival returns a write whose denials of ids with long histories have no date. They then
+// follow all other events. That denies no less, and needs no history.
+func (w *WriteCommand) FromArrival(load Load) *WriteCommand {
+	limited := *w
+	limited.Events = slices.Clone(w.Events)
+	for i := range limited.Events {
+		if e := &limited.Events[i]; load.Long[e.Key] && e.Event.IsDenial() {
+			e.Event.OccurredAt, e.Event.Undated = 0, false
+		}
+	}
+	return &limited
+}
+
+// try runs the part of a command that concerns long histories, without changing anything. It
+// returns consent.ErrLongHistory if that is too much work.
+func (s *Store) try(c Command, load Load, now consent.Time) error {
+	e, _, err := s.beginPreview(now)
+	if err != nil {
+		return err
+	}
+	defer e.endPreview()
+	e.isTrial, e.rules = true, c.Rules
+	if c.Import != nil {
+		e.applyImport(c.Import)
+	} else {
+		w := *c.Write
+		w.Events = slices.DeleteFunc(slices.Clone(w.Events), func(k KeyedEvent) bool {
+			if k.Event.Opens() && e.state.known.isFull(k.Key) {
+				e.fail(consent.ErrLongHistory)
+			}
+			return !load.Long[k.Key] && k.Event.Kind != consent.Linked
+		})
+		e.retract(&w)
+		_, _ = e.write(&w) // the state machine refuses the same
+	}
+	e.serveLinked()
+	for _, subject := range e.subjects {
+		_ = e.spend(workChanged * len(subject.changes))
+	}
+	return e.err
+}
+
+// lengthOf returns the number of a subject's events, or at least LongHistory if there are more.
+func (st *state) lengthOf(key Key) int {
+	length := st.known.length(key)
+	if length == 0 { // the state machine reports a fault of the ledger
+		if length, _ = countEvents(st.ledger.db, key, LongHistory); length >= countedFrom {
+			st.known.setLength(key, historyLength{events: length})
+		}
+	}
+	return length
+}
+
+// countEvents counts a subject's events, up to a number.
+func countEvents(from pebble.Reader, key Key, most int) (n int, err error) {
+	err = scanEvents(from, subjectPrefix(nil, key), func(_, _ []byte) error {
+		if n++; n == most {
+			return errStop
+		}
+		return nil
+	})
+	return n, err
+}
+
+// foldWork returns the work of folding a history.
+func foldWork(history []storedEvent) (work int) {
+	hashed := 0
+	for i := range history {
+		e, each := history[i].event, workFolded
+		if e.Kind == consent.Retracted {
+			hashed = workHashed * len(history)
+		} else if e.Kind != consent.Used && !e.IsDenial() {
+			each = workConsent
+		}
+		work += each * cmp.Or(len(e.Scope.Permissions)+len(e.Scope.Purposes)+len(e.Scope.Channels), 1)
+	}
+	return work + hashed
+}

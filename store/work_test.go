@@ -1,0 +1,256 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// longID writes the history of one id as a leader does: each command within the limits.
+type longID struct {
+	*feeder
+	last consent.Event // of the history
+}
+
+// historyKinds has programs that write long histories, by the event of some number and time.
+var historyKinds = map[string]func(i int, at consent.Time) consent.Event{
+	"equal withdrawals": func(_ int, at consent.Time) consent.Event {
+		return event(consent.Withdrawn, at, "newsletter/email")
+	},
+	"withdrawals in turns": func(i int, at consent.Time) consent.Event {
+		return event(consent.Withdrawn, at, benchPermissions[i%2])
+	},
+	"uses": func(i int, at consent.Time) consent.Event {
+		e := event(consent.Used, at, "newsletter/email")
+		e.Evidence.Reference = fmt.Sprint("mail-", i)
+		return e
+	},
+	"consents": form,
+}
+
+func form(i int, at consent.Time) consent.Event {
+	e := granted(at, "newsletter/email")
+	e.Evidence.Reference = fmt.Sprint("form-of-", i)
+	return e
+}
+
+// newLongID writes a consent and a number of further events.
+func newLongID(tb testing.TB, o Options, kind string, events int, number uint64) *longID {
+	tb.Helper()
+	l := &longID{feeder: newFeeder(tb, openStore(tb, o))}
+	l.mustPutPolicy(shopPolicy(tb, 1), "")
+	l.applyBy(consent.NewestRules, l.command(nthKey(1), granted(0, "newsletter/email")))
+	for written := 0; written < events; {
+		batch := make([]consent.Event, min(events-written, 999))
+		for i := range batch {
+			batch[i] = historyKinds[kind](written+i, l.stamp+1+consent.Time(i))
+		}
+		c := l.command(nthKey(1), batch...)
+		c.Write.Import, c.Write.ImportNumber = number != 0, number
+		l.applyBy(consent.NewestRules, c)
+		l.last, written = batch[0], written+len(batch)
+	}
+	return l
+}
+
+// limit returns a command as the leader would propose it.
+func (l *longID) limit(c Command) (Command, error) {
+	c.Rules = consent.NewestRules
+	load, err := l.store.LoadOf(&c)
+	if err == nil && len(load.Long) > 0 {
+		c.Write, err = l.store.Limit(c, load, l.stamp+second)
+	}
+	return c, err
+}
+
+// longCommands has commands that may need a history.
+var longCommands = map[string]func(l *longID) Command{
+	"consent": func(l *longID) Command { return l.command(nthKey(1), form(-1, 0)) },
+	"late consent": func(l *longID) Command {
+		return l.command(nthKey(1), form(-2, firstStamp))
+	},
+	"late withdrawal": func(l *longID) Command {
+		return l.command(nthKey(1), event(consent.Withdrawn, firstStamp, "newsletter/email"))
+	},
+	"late withdrawals": func(l *longID) Command {
+		late := make([]consent.Event, 500)
+		for i := range late {
+			late[i] = event(consent.Withdrawn, firstStamp-consent.Time(i), "newsletter/email")
+		}
+		return l.command(nthKey(1), late...)
+	},
+	"opt-outs of two kinds": func(l *longID) Command {
+		return l.command(nthKey(1), event(consent.Suppressed, 0), event(consent.Erased, 0),
+			event(consent.Withdrawn, 0, "newsletter/email"))
+	},
+	"retraction": func(l *longID) Command {
+		return l.command(nthKey(1), retractionOf(0, l.last))
+	},
+	"link": func(l *longID) Command {
+		c := l.command(Key{})
+		c.Write.Events = linkEvents(0, nthKey(1), nthKey(2))
+		return c
+	},
+	"erasure": func(l *longID) Command { return l.command(nthKey(1), event(consent.Erased, 0)) },
+	"undo": func(*longID) Command {
+		return Command{Import: &ImportCommand{
+			Tenant: testTenant, Number: 1, Subjects: []Key{nthKey(1)},
+		}}
+	},
+}
+
+// TestLimit: up to maxLateHistory events, a late event keeps its date. Beyond, an opt-out applies
+// from its arrival on, and other late events are refused. Events that need no history go on.
+func TestLimit(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "equal withdrawals", maxLateHistory-1, 0)
+	check := func(name string, want error, keepsDates bool) {
+		t.Helper()
+		sent := longCommands[name](l)
+		c, err := l.limit(sent)
+		if !errors.Is(err, want) || err == nil && (c.Write == sent.Write) != keepsDates {
+			t.Errorf("%s: %v, want %v; keeps its dates: %t", name, err, want, c.Write == sent.Write)
+		}
+	}
+	check("late consent", nil, true)
+	check("late withdrawal", nil, true)
+	l.applyBy(consent.NewestRules, l.command(nthKey(1), event(consent.Suppressed, 0)))
+	check("late consent", ErrStudying, true)
+	if err := l.store.Study(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	check("late consent", consent.ErrLongHistory, true)
+	check("retraction", consent.ErrLongHistory, true)
+	check("late withdrawal", nil, false)
+	for _, name := range []string{"consent", "link", "erasure", "opt-outs of two kinds"} {
+		check(name, nil, true)
+	}
+
+	late := event(consent.Suppressed, firstStamp)
+	l.write(nthKey(2), granted(0, "newsletter/email"))
+	c := l.command(nthKey(1), late)
+	c.Write.Events = append(c.Write.Events, KeyedEvent{nthKey(2), late},
+		KeyedEvent{nthKey(2), form(1, firstStamp)})
+	c, err := l.limit(c)
+	if err != nil || c.Write.Events[0].Event.OccurredAt != 0 ||
+		c.Write.Events[1].Event.OccurredAt != firstStamp {
+		t.Errorf("late events of another id in the same call: %+v, %v", c.Write, err)
+	}
+}
+
+// TestLimitOfManyEvents: the events of a call count together, also if the history is short.
+func TestLimitOfManyEvents(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "consents", 1000, 1)
+	late := make([]consent.Event, 500)
+	for i := range late {
+		late[i] = form(-i, firstStamp-consent.Time(i))
+	}
+	for events, want := range map[int]error{20: nil, 500: consent.ErrLongHistory} {
+		if _, err := l.limit(l.command(nthKey(1), late[:events]...)); !errors.Is(err, want) {
+			t.Errorf("%d late consents: %v, want %v", events, err, want)
+		}
+	}
+	c := longCommands["late withdrawals"](l)
+	if limited, err := l.limit(c); err != nil || limited.Write.Events[0].Event.OccurredAt != 0 {
+		t.Errorf("many late opt-outs don't apply from their arrival on: %v", err)
+	}
+	c.Write.Import = true
+	if _, err := l.limit(c); !errors.Is(err, consent.ErrLongHistory) {
+		t.Errorf("an import that can be divided loses its dates: %v", err)
+	}
+	load, err := l.store.LoadOf(new(longCommands["undo"](l)))
+	if err != nil || load.Events != 1001 || len(load.Long) > 0 {
+		t.Errorf("the load of an undo is %+v, %v", load, err)
+	}
+}
+
+// TestRefoldLong upgrades the record of a history that is too long to be loaded.
+func TestRefoldLong(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("writes 100,000 events")
+	}
+	f := newFeeder(t, openStore(t, Options{}))
+	f.mustPutPolicy(shopPolicy(t, 1), "")
+	f.write(nthKey(1), granted(0, "newsletter/email", "games"))
+	for range maxLateHistory/999 + 1 {
+		batch := make([]consent.Event, 999)
+		for i := range batch {
+			batch[i] = historyKinds["withdrawals in turns"](i, f.stamp+1+consent.Time(i))
+		}
+		f.write(nthKey(1), batch...)
+	}
+	f.applyBy(consent.NewestRules, Command{Refold: &RefoldCommand{Subjects: []Key{nthKey(1)}}})
+	if f.store.state.Load().known.of[nthKey(1)] == nil {
+		t.Error("the whole history was loaded")
+	}
+	var events []consent.Event
+	all, _, err := f.store.History(nthKey(1), consent.HistoryPage{Limit: readsAll})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, h := range all {
+		events = append(events, h.ToFold())
+	}
+	tenant := f.store.Head().Tenants[testTenant]
+	whole := consent.FoldHistory(events, consent.FoldContext{
+		Tenant: tenant.Number, Names: tenant.Names, Rules: consent.NewestRules,
+	})
+	if !events[0].Stamped || !whole.IsFoldOf(f.record(nthKey(1))) {
+		t.Errorf("the record isn't that of the history, which begins with %+v", events[0])
+	}
+}
+
+// BenchmarkLargestEntry applies each of longCommands to histories of each kind, as far as Limit lets
+// it. largest-ms is the time of the slowest entry, with the later steps of an erasure.
+func BenchmarkLargestEntry(b *testing.B) {
+	sizes := []int{9_900, 15_000, 25_000, 35_000, 60_000, 99_000, 400_000}
+	if testing.Short() {
+		sizes = sizes[:1]
+	}
+	for _, kind := range slices.Sorted(maps.Keys(historyKinds)) {
+		for _, events := range sizes {
+			b.Run(fmt.Sprint(kind, "/", events), func(b *testing.B) {
+				l := newLongID(b, Options{Dir: b.TempDir()}, kind, events, 1)
+				before, stamp, log := snapshotOf(b, l.store), l.stamp, l.log
+				largest, report := time.Duration(0), ""
+				for _, name := range slices.Sorted(maps.Keys(longCommands)) {
+					l.stamp, l.log = stamp, log
+					err := errors.Join(l.store.Restore(bytes.NewReader(before)), l.store.Study(b.Context()))
+					if err != nil {
+						b.Fatal(err)
+					}
+					c, err := l.limit(longCommands[name](l))
+					if err != nil {
+						report += fmt.Sprintf("%s: refused; ", name)
+						continue
+					}
+					took := l.slowestEntry(c)
+					largest = max(largest, took)
+					report += fmt.Sprintf("%s: %d ms; ", name, took.Milliseconds())
+				}
+				b.Log(report)
+				b.ReportMetric(float64(largest.Milliseconds()), "largest-ms")
+			})
+		}
+	}
+}
+
+// slowestEntry applies a command, and empty entries until nothing is due.
+func (l *longID) slowestEntry(c Command) (slowest time.Duration) {
+	runtime.GC()
+	for commands := []Command{c}; commands != nil || l.store.NextDue() <= l.stamp; commands = nil {
+		began := time.Now()
+		l.apply(commands...)
+		slowest = max(slowest, time.Since(began))
+	}
+	return slowest
+}
