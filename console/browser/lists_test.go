@@ -12,6 +12,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+	"github.com/chromedp/chromedp/kb"
 )
 
 // check uploads a list of the example shop, and waits for its result.
@@ -275,7 +276,7 @@ func TestListPages(t *testing.T) {
 		b.inspect("list-questions")
 		b.checkFiles("fest.csv", "E-Mail\nanna@example.org\n", strings.Repeat("gekauft", 25)+".csv",
 			"E-Mail\nfremd@example.org\n")
-		b.do(chromedp.SendKeys(chromedp.CSS("#all"), b.consentOption()))
+		b.answerConsent()
 		b.inspect("list-two")
 		b.checkFiles("leer.csv", "")
 		b.inspect("list-unread")
@@ -297,17 +298,20 @@ func TestQuestionsAboutConsents(t *testing.T) {
 	if got := ask[[]bool](b, shown); !slices.Equal(got, []bool{false, false}) {
 		t.Errorf("the questions are shown: %v", got)
 	}
-	b.do(chromedp.SendKeys(chromedp.CSS("#all"), b.consentOption()))
+	b.answerConsent()
 	if got := ask[[]bool](b, shown); !slices.Equal(got, []bool{true, false}) {
 		t.Errorf("after the answer, the questions are shown: %v (%s)", got,
 			ask[string](b, `document.querySelector("#all").value`))
 	}
 }
 
-// consentOption returns the text of the answer that all people on a list gave consent.
-func (b *tab) consentOption() string {
+// answerConsent answers that all people on a list gave consent. It uses the arrow key, because a
+// browser on a busy machine takes typed letters for the beginnings of several answers.
+func (b *tab) answerConsent() {
 	b.t.Helper()
-	return ask[string](b, `document.querySelector("#all [value=EVENT_KIND_GRANTED]").innerText`)
+	const below = `document.querySelector("#all [value=EVENT_KIND_GRANTED]").index -
+		document.querySelector("#all").selectedIndex`
+	b.do(chromedp.SendKeys(chromedp.CSS("#all"), strings.Repeat(kb.ArrowDown, ask[int](b, below))))
 }
 
 // subscriber is allowed to get the newsletter by mailchimp.zip.
