@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/consentd/consentd/consent"
@@ -23,7 +21,7 @@ type admission struct {
 }
 
 const (
-	admittedEvents = 2 * store.LongHistory
+	admittedEvents = store.LongHistory
 	// A command waits so long for its admission before it is sent again. One from another replica
 	// delays the others in its batch.
 	admissionWait, forwardedAdmissionWait = time.Second, 100 * time.Millisecond
@@ -64,7 +62,7 @@ func (n *Node) admit(
 		return weight, nil
 	}
 	now := func() consent.Time { return consent.TimeOf(n.clocks.time()) }
-	tried, readsLong := c, slices.Contains(slices.Collect(maps.Values(load.Long)), true)
+	tried, readsLong := c, load.ReadsLong()
 	tried.Rules = max(c.Rules, n.rules.newestKnown())
 	switch {
 	case tried.IsDivisible() && load.Events > admittedEvents:

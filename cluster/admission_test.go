@@ -115,7 +115,7 @@ func TestUndoOfLongHistories(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 3 {
-			writeUses(t, follower, fmt.Sprint("reader ", i), 7000, number)
+			writeUses(t, follower, fmt.Sprint("reader ", i), 4000, number)
 		}
 		writeUses(t, follower, "bot", 3*store.LongHistory, number)
 		_, _, err = follower.UndoImport(t.Context(), "shop", number, "", 100, func(consent.UndoneSubject) {})

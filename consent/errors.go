@@ -43,8 +43,8 @@ var (
 	ErrTooManyLinks = errors.New("at most 100 ids can be linked with each other: unlink those " +
 		"that are no longer used, and link no ids that many people share")
 	// ErrLongHistory is returned if all of very many events of a subject would have to be folded
-	// again: for a retraction, an event that may allow something and isn't the newest, and a past
-	// answer.
+	// again: for a retraction, an undo, an event that may allow something and isn't the newest, and
+	// a past answer.
 	ErrLongHistory = errors.New("this id has too many events to evaluate all of them again, so " +
 		"nothing of this call was recorded: send the events of other ids without it. Look for the " +
 		"program that repeats itself in 'consentd subject history'. Send the dated events of this id " +

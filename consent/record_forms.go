@@ -84,8 +84,8 @@ func (r Record) markOf(g grant) (m formMark) {
 	return m
 }
 
-// HasForm reports whether the record has the time of a form: see Event.FormHash.
-func (r Record) HasForm(hash uint16) bool {
+// hasForm reports whether the record has the time of a form: see Event.FormHash.
+func (r Record) hasForm(hash uint16) bool {
 	return r.fact(factSubject, formFacts|NameID(hash)) != 0
 }
 

@@ -55,7 +55,7 @@ func (r Record) isUsedUnder(other Record, i int) bool {
 	first, end := other.grantsOf(g.permission)
 	isNamed := slices.ContainsFunc(other.forms(), func(word uint64) bool { return word&uint64(MaxTime) == uint64(used) })
 	if r.FoldedBy() >= SixthRules &&
-		(first == end && used >= g.at && !isNamed || other.HasForm(m.ofUse())) {
+		(first == end && used >= g.at && !isNamed || other.hasForm(m.ofUse())) {
 		return true
 	}
 	if m&markHash == 0 {

@@ -30,8 +30,7 @@ func (e *entryTxn) applyErasure(
 // finishErasure removes what is left of erased events, before the erasure may be taken back. Some
 // of them without the others might allow more than all did.
 func (e *entryTxn) finishErasure(key Key, s *pendingSubject, p *consent.Policy) {
-	if s.record.FoldedBy() >= consent.SixthRules && s.record.ErasedAt() != 0 {
-		e.loadHistory(key, s)
+	if s.record.FoldedBy() >= consent.SixthRules {
 		e.eraseAll(key, s, p, false)
 	}
 }
@@ -41,45 +40,21 @@ func (e *entryTxn) eraseAll(key Key, s *pendingSubject, p *consent.Policy, leave
 	if s.record.ErasedAt() == 0 {
 		return
 	}
-	erase := func(_ Key, history []storedEvent, first, end int) error {
-		if e.spend(workLoaded*len(history)) != nil {
-			return e.err
-		}
-		if kept := e.erase(key, s, p, history, first, end, leavesGap); s.loaded {
-			s.history = kept
-		}
-		return e.err
+	if e.loadHistory(key, s); e.spend(workLoaded*len(s.history)) == nil {
+		s.history = e.erase(key, s, p, s.history, leavesGap)
 	}
-	if s.loaded || leavesGap || len(s.changes) > 1 {
-		e.loadHistory(key, s)
-		e.fail(erase(key, s.history, 0, len(s.history)))
-		return
-	}
-	if !e.preview {
-		e.store.reading.Store(&key)
-	}
-	r := historyReader{
-		from: e.reader, long: e.longHistory, until: s.record.ErasedAt(), handle: erase,
-	}
-	e.fail(scanEvents(e.reader, subjectPrefix(nil, key), func(key, value []byte) error {
-		if in, _, _ := readEventHeader(value); in.err == nil && consent.EventKindOf(in.rest).IsDenial() {
-			return e.spend(workScanned) // it outlives the erasure, and there may be very many
-		}
-		return r.add(key, value)
-	}))
-	e.fail(r.flush())
 }
 
-// erase removes the erased events in history[first:end], and returns the others. Events that must
+// erase removes the erased events of a history, and returns the others. Events that must
 // be kept as evidence leave the history too, but stay in the ledger until they are due.
 func (e *entryTxn) erase(
-	key Key, s *pendingSubject, p *consent.Policy, history []storedEvent, first, end int,
-	leavesGap bool,
+	key Key, s *pendingSubject, p *consent.Policy, history []storedEvent, leavesGap bool,
+	assumed ...consent.Event,
 ) (kept []storedEvent) {
 	erasure := consent.Event{Kind: consent.Erased, OccurredAt: s.record.ErasedAt()}
-	effects := consent.ErasureEffects(e.plainEvents(history), erasure, p)[first:end]
-	kept, gone := history[first:first], &consent.Event{} // the events would take much memory
-	for i, event := range history[first:end] {
+	effects := consent.ErasureEffects(append(e.plainEvents(history), assumed...), erasure, p)
+	kept = history[:0]
+	for i, event := range history {
 		effect := &effects[i]
 		if leavesGap && !effect.Folded &&
 			(effect.Answer == nil || effect.Answer.ID() != event.event.ID()) {
@@ -98,7 +73,6 @@ func (e *entryTxn) erase(
 			s.changes = append(s.changes, eventChange{event: event})
 		default:
 			e.eraseEvidence(key, s, event.event)
-			event.event = gone
 			s.changes = append(s.changes, eventChange{event: event, removed: true})
 		}
 	}
@@ -137,7 +111,7 @@ func (e *entryTxn) eraseSome(from []byte) {
 			return err
 		}
 		use := consent.Event{Kind: consent.Used, OccurredAt: until, Scope: event.event.Scope}
-		e.erase(key, s, t.Policy, []storedEvent{event, {event: &use}}, 0, 1, false)
+		e.erase(key, s, t.Policy, []storedEvent{event}, false, use)
 		return e.spend(workChanged * max(1, len(use.Scope.Permissions)))
 	}))
 }

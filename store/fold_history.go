@@ -21,7 +21,7 @@ type equalRow struct {
 	key, value []byte       // of the newest event, which isn't loaded yet; empty if there is none
 	read       int          // events, with those that aren't loaded
 	leftOut    bool         // an event of some row isn't loaded
-	until      consent.Time // if not zero, later denials aren't loaded
+	until      consent.Time // if not zero, later denials, uses and consents aren't loaded
 	// removed has the positions, as in keys, of the events that the entry has removed
 	removed map[string]bool
 	// retracted has the events that retractions of the subject name. It is nil before the first row.
@@ -110,8 +110,9 @@ func (e *entryTxn) loadEvent(s *pendingSubject, key, value []byte) error {
 	if in.err == nil && event.retainedUntil != 0 || s.row.removed[string(key)] {
 		return nil
 	}
-	if at := consent.Time(binary.BigEndian.Uint64(key[subjectPrefixBytes:])); s.row.until != 0 &&
-		at > s.row.until && in.err == nil && consent.EventKindOf(in.rest).IsDenial() {
+	if kind := consent.EventKindOf(in.rest); s.row.until != 0 && in.err == nil &&
+		consent.Time(binary.BigEndian.Uint64(key[subjectPrefixBytes:])) > s.row.until &&
+		(kind.IsDenial() || kind == consent.Used || kind == consent.Granted) {
 		return nil
 	}
 	r, canRepeat := &s.row, in.err == nil && header.recordings == nil && e.longHistory != readsAll

@@ -27,7 +27,7 @@ func TestFoldedWithoutHistory(t *testing.T) {
 		defer closeStore(t, s)
 		f := newFeeder(t, s)
 		f.mustPutPolicy(shopPolicy(t, 1), "")
-		l := randomLog{rt: rt, f: f}
+		l := randomLog{rt: rt, f: f, relinks: rapid.Bool().Draw(rt, "relinks")}
 		var backup []byte
 		for i := range rapid.IntRange(1, 25).Draw(rt, "entries") {
 			switch l.draw(16, "backup or restore") {
@@ -173,6 +173,7 @@ type randomLog struct {
 	rt      *rapid.T
 	f       *feeder
 	written []KeyedEvent
+	relinks bool // many events link and unlink
 }
 
 func (l *randomLog) draw(of int, name string) int { return rapid.IntRange(0, of-1).Draw(l.rt, name) }
@@ -205,7 +206,11 @@ func (l *randomLog) addTo(w *WriteCommand) {
 		consent.ObjectionLifted, consent.Refused, consent.Objected, consent.Restricted,
 		consent.Unrestricted, consent.Unsuppressed,
 	}).Draw(l.rt, "kind"), 0, benchPermissions[l.draw(2, "permission")])
-	switch l.draw(40, "rare") {
+	rare := l.draw(40, "rare")
+	if l.relinks && rare > 28 {
+		rare = 5 + rare%2
+	}
+	switch rare {
 	case 0:
 		e = event(consent.Erased, 0)
 	case 1:

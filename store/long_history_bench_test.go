@@ -10,7 +10,7 @@ import (
 )
 
 // BenchmarkLongHistory measures one more event of a subject with a history, in an entry of its own.
-// cpu-us/op is the processor time, with that of the ledger's background work.
+// cpu-us/op is the processor time, with that of the leader's trial and the ledger's background work.
 func BenchmarkLongHistory(b *testing.B) {
 	of := func(kind consent.EventKind, at func(f *feeder) consent.Time) func(*feeder) consent.Event {
 		return func(f *feeder) consent.Event {
@@ -37,7 +37,11 @@ func BenchmarkLongHistory(b *testing.B) {
 				f := newFeeder(b, openStore(b, Options{Dir: b.TempDir()}))
 				f.mustPutPolicy(shopPolicy(b, 1), "")
 				write := func(events ...consent.Event) {
-					f.applyBy(consent.NewestRules, f.command(nthKey(1), events...))
+					c, err := (&longID{feeder: f}).limit(f.command(nthKey(1), events...))
+					if err != nil {
+						b.Fatal(err)
+					}
+					f.apply(c)
 					f.log[len(f.log)-1] = nil
 				}
 				write(of(consent.Granted, now)(f))
@@ -63,7 +67,7 @@ func BenchmarkLongHistory(b *testing.B) {
 	}
 }
 
-func processorTime(b *testing.B) time.Duration {
+func processorTime(b testing.TB) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)

@@ -10,9 +10,8 @@ import (
 
 // historyReader hands out the ledger's histories, in pieces that take little memory.
 type historyReader struct {
-	from  pebble.Reader
-	long  int          // the number of events from which on there are several pieces
-	until consent.Time // of the uses that decide on the retention of others
+	from pebble.Reader
+	long int // the number of events from which on there are several pieces
 	// handle gets each event once, in history[first:end], between the events that decide on them.
 	handle func(subject Key, history []storedEvent, first, end int) error
 
@@ -32,7 +31,7 @@ func (r *historyReader) add(key, value []byte) error {
 		r.subject, r.deciding = subject, nil
 	} else if n := len(r.events); n >= r.long+len(r.deciding) && r.events[n-1].at < event.at {
 		if r.deciding == nil {
-			r.deciding, err = decidingEvents(r.from, subject, r.until)
+			r.deciding, err = decidingEvents(r.from, subject)
 		}
 		if err == nil {
 			err = r.flush()
@@ -61,10 +60,8 @@ func (r *historyReader) flush() error {
 }
 
 // decidingEvents returns the events of a subject that decide on others: attributes, links,
-// retractions and what they retract, and the last use of each permission until a time.
-func decidingEvents(
-	from pebble.Reader, subject Key, until consent.Time,
-) (deciding []storedEvent, err error) {
+// retractions and what they retract, and the last use of each permission.
+func decidingEvents(from pebble.Reader, subject Key) (deciding []storedEvent, err error) {
 	deciding = []storedEvent{}
 	retracted, uses := map[consent.EventID]bool{}, map[string]storedEvent{}
 	each := func(isWanted func(consent.EventKind) bool, f func(storedEvent)) error {
@@ -86,7 +83,7 @@ func decidingEvents(
 	err = each(decides, func(h storedEvent) {
 		if h.event.Kind != consent.Used {
 			deciding = append(deciding, h)
-		} else if h.at <= until {
+		} else {
 			for _, name := range h.event.Scope.Permissions {
 				uses[name] = h
 			}

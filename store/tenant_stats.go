@@ -23,7 +23,7 @@ func (s *Store) TenantStats(ctx context.Context, tenant string) (h TenantStats, 
 		h.EvidenceUntil = max(h.EvidenceUntil, until)
 	}
 	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
-		r := historyReader{from: st.ledger.db, long: longHistory, until: consent.MaxTime}
+		r := historyReader{from: st.ledger.db, long: longHistory}
 		r.handle = func(_ Key, events []storedEvent, first, end int) error {
 			history := make([]consent.Event, len(events))
 			for i := range events {

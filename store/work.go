@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -18,14 +19,16 @@ const (
 	LongHistory = 10_000
 	// maxLateHistory is the length beyond which no late event is folded into a history.
 	maxLateHistory = 100_000
+	// removalReads is the number of times that an event can be read in the time of its removal.
+	removalReads = 2
 )
 
 // The work for one event, in units of about 0.2 µs. BenchmarkLargestEntry shows the result.
 const (
 	workScanned = 1
 	workLoaded  = 3
-	workFolded  = 3  // for each name of its scope
-	workConsent = 15 // likewise, in place of workFolded
+	workFolded  = 6  // for each name of its scope
+	workConsent = 20 // likewise, in place of workFolded
 	workHashed  = 8  // beside a retraction, which names events by their hashes
 	workStudied = 25
 	workChanged = 25
@@ -41,6 +44,9 @@ type Load struct {
 	Long   map[Key]bool // ids with long histories; true if the command may read them
 }
 
+// ReadsLong reports whether the command may read a long history, and so needs Store.Limit.
+func (l Load) ReadsLong() bool { return slices.Contains(slices.Collect(maps.Values(l.Long)), true) }
+
 // spend counts work of a trial run. It returns the transaction's error.
 func (e *entryTxn) spend(work int) error {
 	if e.work += work; e.isTrial && e.work > maxWork {
@@ -55,7 +61,7 @@ func (s *Store) LoadOf(c *Command) (load Load, err error) {
 	st, reads := s.state.Load(), map[Key]int{} // how often each history may be read
 	load.Long = map[Key]bool{}
 	for i := 0; c.Import != nil && i < len(c.Import.Subjects); i++ {
-		reads[c.Import.Subjects[i]] = 1
+		reads[c.Import.Subjects[i]] = removalReads
 	}
 	for i := 0; c.Write != nil && i < len(c.Write.Events); i++ {
 		key, e := c.Write.Events[i].Key, &c.Write.Events[i].Event
@@ -63,9 +69,12 @@ func (s *Store) LoadOf(c *Command) (load Load, err error) {
 		if isLong {
 			load.Long[key] = false
 		}
-		if r := s.Record(key, &buf); !isNewDenial(e) && (isLong || r.HasLinks() ||
-			len(c.Write.Events) > 1 || e.Kind == consent.Erased || e.Kind.ChangesLinks() ||
-			e.NeedsHistory(r, consent.NewestRules)) {
+		switch r := s.Record(key, &buf); {
+		case e.Kind == consent.Erased:
+			reads[key] += removalReads
+		case e.OccurredAt == 0 && !e.Undated && e.IsDenial(): // it follows all other events
+		case isLong, r.HasLinks(), len(c.Write.Events) > 1, e.Kind.ChangesLinks(),
+			e.NeedsHistory(r, consent.NewestRules):
 			reads[key]++
 		}
 	}
@@ -89,11 +98,6 @@ func (s *Store) LoadOf(c *Command) (load Load, err error) {
 		return nil
 	})
 	return load, err
-}
-
-// isNewDenial reports whether an event is a denial that follows all others, and removes none.
-func isNewDenial(e *consent.Event) bool {
-	return e.OccurredAt == 0 && !e.Undated && e.IsDenial() && e.Kind != consent.Erased
 }
 
 // IsDivisible reports whether the sender of a command sends it again in halves after

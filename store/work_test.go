@@ -64,7 +64,7 @@ func newLongID(tb testing.TB, o Options, kind string, events int, number uint64)
 func (l *longID) limit(c Command) (Command, error) {
 	c.Rules = consent.NewestRules
 	load, err := l.store.LoadOf(&c)
-	if err == nil && len(load.Long) > 0 {
+	if err == nil && load.ReadsLong() {
 		c.Write, err = l.store.Limit(c, load, l.stamp+second)
 	}
 	return c, err
@@ -167,8 +167,26 @@ func TestLimitOfManyEvents(t *testing.T) {
 		t.Errorf("an import that can be divided loses its dates: %v", err)
 	}
 	load, err := l.store.LoadOf(new(longCommands["undo"](l)))
-	if err != nil || load.Events != 1001 || len(load.Long) > 0 {
+	if err != nil || load.Events != removalReads*1001 || len(load.Long) > 0 {
 		t.Errorf("the load of an undo is %+v, %v", load, err)
+	}
+}
+
+// TestFormerLinkIsReadOnce: the writes of an id don't read the history of its former link again.
+func TestFormerLinkIsReadOnce(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "uses", 2*longHistory, 0)
+	l.applyBy(consent.NewestRules, longCommands["link"](l))
+	l.applyBy(consent.NewestRules, l.command(nthKey(1), event(consent.Unlinked, 0)))
+	for i := range 3 {
+		l.applyBy(consent.NewestRules, l.command(nthKey(1), event(consent.Withdrawn, 0)))
+		l.applyBy(consent.NewestRules, l.command(nthKey(2), event(consent.Withdrawn, 0)))
+		if read := l.store.reading.Load(); i > 0 && read != nil {
+			t.Errorf("write %d reads the history of %x", i, *read)
+		}
+	}
+	if !l.replaysAlike() {
+		t.Error("another state than with whole histories")
 	}
 }
 
@@ -210,7 +228,7 @@ func TestRefoldLong(t *testing.T) {
 }
 
 // BenchmarkLargestEntry applies each of longCommands to histories of each kind, as far as Limit lets
-// it. largest-ms is the time of the slowest entry, with the later steps of an erasure.
+// it. largest-ms is the processor time of the slowest entry, with the later steps of an erasure.
 func BenchmarkLargestEntry(b *testing.B) {
 	sizes := []int{9_900, 15_000, 25_000, 35_000, 60_000, 99_000, 400_000}
 	if testing.Short() {
@@ -248,9 +266,9 @@ func BenchmarkLargestEntry(b *testing.B) {
 func (l *longID) slowestEntry(c Command) (slowest time.Duration) {
 	runtime.GC()
 	for commands := []Command{c}; commands != nil || l.store.NextDue() <= l.stamp; commands = nil {
-		began := time.Now()
+		began := processorTime(l.tb)
 		l.apply(commands...)
-		slowest = max(slowest, time.Since(began))
+		slowest = max(slowest, processorTime(l.tb)-began)
 	}
 	return slowest
 }
