@@ -118,7 +118,12 @@ func TestUndoOfLongHistories(t *testing.T) {
 			writeUses(t, follower, fmt.Sprint("reader ", i), 4000, number)
 		}
 		writeUses(t, follower, "bot", 3*store.LongHistory, number)
-		_, _, err = follower.UndoImport(t.Context(), "shop", number, "", 100, func(consent.UndoneSubject) {})
+		began := time.Now()
+		_, _, err = follower.UndoImport(t.Context(), "shop", number, "", 100,
+			func(consent.UndoneSubject) {})
+		if took := time.Since(began); took > defaultWriteTimeout/2 {
+			t.Errorf("the follower took %s to believe a refusal", took)
+		}
 		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "rows [7]") {
 			t.Errorf("the undo: %v", err)
 		}

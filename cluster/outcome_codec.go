@@ -45,7 +45,7 @@ var peerErrors = map[uint64]error{
 }
 
 // firstReasonCode is the first number of the errors that only give a reason. Those before it say
-// whether the command was executed.
+// whether the command was executed, and so does consent.ErrLongHistory.
 const firstReasonCode = 32
 
 // errorByCode returns the error with a number, or nil for one of a later version.
@@ -182,7 +182,7 @@ func (in *outcomeReader) error() error {
 		code := in.Uvarint()
 		if err := errorByCode(code); err != nil {
 			known = append(known, err)
-			decisive = decisive || code < firstReasonCode
+			decisive = decisive || code < firstReasonCode || errors.Is(err, consent.ErrLongHistory)
 		}
 	}
 	var faults []consent.Fault

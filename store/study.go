@@ -2,6 +2,8 @@ package store
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/consentd/consentd/consent"
@@ -43,6 +45,11 @@ func (e *entryTxn) study(key Key, s *pendingSubject, event *consent.Event, in co
 	if s.loaded || s.known != nil || isLate {
 		return
 	}
+	defer func() {
+		if errors.Is(e.err, consent.ErrLongHistory) && slices.Contains(e.state.known.unstudied(), key) {
+			e.err = ErrStudying
+		}
+	}()
 	e.loadTogether(4*e.longHistory, key)
 	if s.loaded || in.Rules < consent.FifthRules || len(s.erased) > 0 || e.hasEvidence(key, s) {
 		return

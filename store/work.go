@@ -113,17 +113,13 @@ func (c *Command) IsDivisible() bool {
 // consent.ErrLongHistory or ErrStudying. A write of nothing but denials is at most divided.
 func (s *Store) Limit(c Command, load Load, now consent.Time) (*WriteCommand, error) {
 	err := s.try(c, load, now)
-	if errors.Is(err, consent.ErrLongHistory) && c.Write.HasDenials() && !c.IsDivisible() {
-		if c.Write = c.Write.FromArrival(load); c.Write.OnlyDenies() {
-			return c.Write, nil
-		}
-		err = s.try(c, load, now)
+	if err == nil || !c.Write.HasDenials() || c.IsDivisible() {
+		return c.Write, err
 	}
-	if errors.Is(err, consent.ErrLongHistory) && !c.IsDivisible() &&
-		slices.ContainsFunc(s.state.Load().known.unstudied(), func(k Key) bool { return load.Long[k] }) {
-		err = ErrStudying
+	if c.Write = c.Write.FromArrival(load); c.Write.OnlyDenies() {
+		return c.Write, nil
 	}
-	return c.Write, err
+	return c.Write, s.try(c, load, now)
 }
 
 // FromArrival returns a write whose denials of ids with long histories have no date. They then

@@ -122,10 +122,6 @@ func TestLimit(t *testing.T) {
 	check("late consent", nil, true)
 	check("late withdrawal", nil, true)
 	l.applyBy(consent.NewestRules, l.command(nthKey(1), event(consent.Suppressed, 0)))
-	check("late consent", ErrStudying, true)
-	if err := l.store.Study(t.Context()); err != nil {
-		t.Fatal(err)
-	}
 	check("late consent", consent.ErrLongHistory, true)
 	check("retraction", consent.ErrLongHistory, true)
 	check("late withdrawal", nil, false)
@@ -142,6 +138,25 @@ func TestLimit(t *testing.T) {
 	if err != nil || c.Write.Events[0].Event.OccurredAt != 0 ||
 		c.Write.Events[1].Event.OccurredAt != firstStamp {
 		t.Errorf("late events of another id in the same call: %+v, %v", c.Write, err)
+	}
+}
+
+// TestLimitWhileStudying: a consent waits until the background has learned the history. An opt-out
+// doesn't.
+func TestLimitWhileStudying(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "withdrawals in turns", maxWork/workStudied+1, 0)
+	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrStudying) {
+		t.Errorf("a consent: %v, want %v", err, ErrStudying)
+	}
+	if _, err := l.limit(longCommands["late withdrawal"](l)); err != nil {
+		t.Errorf("an opt-out: %v", err)
+	}
+	if err := l.store.Study(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := l.limit(longCommands["consent"](l)); err != nil {
+		t.Errorf("a consent afterwards: %v", err)
 	}
 }
 
