@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"log"
@@ -244,6 +245,63 @@ func TestForgottenConnections(t *testing.T) {
 			t.Errorf("%d of 6 questions were allowed, within %s", allowed, took)
 		}
 	})
+}
+
+// TestSlowFirstAttempt: the reply on an idle connection takes more than half of the time, so that the
+// client tries a new connection too. Whatever happens to that one, the reply is the answer.
+func TestSlowFirstAttempt(t *testing.T) {
+	t.Parallel()
+	for _, second := range []string{"hangs", "is closed", "has no handshake"} {
+		t.Run(second, func(t *testing.T) {
+			t.Parallel()
+			eachLanguage(t, func(t language) {
+				var requests, handshakes atomic.Int32
+				tried, end := make(chan struct{}), make(chan struct{})
+				try := sync.OnceFunc(func() { close(tried) })
+				server := httptest.NewUnstartedServer(http.HandlerFunc(
+					func(w http.ResponseWriter, r *http.Request) {
+						_, _ = io.Copy(io.Discard, r.Body)
+						switch requests.Add(1) {
+						case 1:
+						case 2:
+							select {
+							case <-tried:
+								time.Sleep(100 * time.Millisecond) // the server is slow
+							case <-end:
+							}
+						default:
+							if try(); second == "hangs" {
+								<-end
+							}
+							panic(http.ErrAbortHandler)
+						}
+						_, _ = io.WriteString(w, yes)
+					}))
+				server.TLS = &tls.Config{
+					GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+						if handshakes.Add(1) > 1 && second == "has no handshake" {
+							try()
+							<-end
+						}
+						return nil, nil
+					},
+				}
+				server.Config.ErrorLog = log.New(io.Discard, "", 0) // of abandoned handshakes
+				server.StartTLS()
+				t.Cleanup(server.Close)
+				file := filepath.Join(t.TempDir(), "ca.pem")
+				ca := &pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}
+				if err := os.WriteFile(file, pem.EncodeToMemory(ca), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				client := t.start(server.URL, "6", file)
+				defer close(end)
+				if allowed, took := client.ask(2, "in-turn"); allowed != 2 {
+					t.Errorf("%d of 2 questions were allowed, within %s", allowed, took)
+				}
+			})
+		})
+	}
 }
 
 // TestHangingServer: only the first questions wait for a server that hangs, so that a site goes on.

@@ -4,6 +4,7 @@ import inspect
 import os
 import selectors
 import socket
+import ssl
 import time
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Iterator
@@ -95,9 +96,11 @@ class Consentd(Client):
         opened, reusable = [old] if old else [], None
         try:
             if old and old.is_silent(message, began + request.time_left() / 2):
-                # A firewall may have forgotten the connection. The first reply counts.
+                # A firewall may have forgotten the connection. The first reply counts, so a new
+                # connection that hangs has to leave some time for reading it.
                 with suppress(OSError):
-                    opened.append(_Connection(request.server, request.deadline))
+                    opened.append(
+                        _Connection(request.server, request.deadline - request.time_left() / 4))
                     opened[1].send(message)
             elif not old:
                 opened.append(_Connection(request.server, request.deadline))
@@ -187,8 +190,14 @@ class _Connection:
     def is_empty(self) -> bool:
         return not self._data
 
-    def _receive(self) -> None:
-        self.sock.settimeout(self._left())
+    def has_reply(self) -> bool:
+        """Returns whether a reply has begun, without waiting. TLS has messages of its own."""
+        with suppress(BlockingIOError, ssl.SSLWantReadError):
+            self._receive(waits=False)
+        return not self.is_empty()
+
+    def _receive(self, waits: bool = True) -> None:
+        self.sock.settimeout(self._left() if waits else 0)
         part = self.sock.recv(1 << 16)
         if not part:
             raise EOFError("the server closed the connection")
@@ -233,11 +242,18 @@ def _take(idle: list[_Connection]) -> _Connection | None:
 
 
 def _first(connections: list[_Connection], deadline: float) -> _Connection:
-    """Returns the connection whose reply begins first."""
+    """Returns the connection whose reply begins first. Raises the error of the last one to fail."""
     with selectors.DefaultSelector() as selector:
         for connection in connections:
             selector.register(connection.sock, selectors.EVENT_READ, connection)
-        for key, _ in selector.select(max(0, deadline - time.monotonic())):
-            found: _Connection = key.data
-            return found
+        while (left := deadline - time.monotonic()) > 0:
+            for key, _ in selector.select(left):
+                found: _Connection = key.data
+                try:
+                    if found.has_reply():
+                        return found
+                except (OSError, EOFError):
+                    selector.unregister(found.sock)
+                    if not selector.get_map():
+                        raise
     raise TimeoutError("timed out")
