@@ -329,10 +329,12 @@ class TestTime(unittest.TestCase):
         self.addCleanup(thread.join)
         self.addCleanup(server.shutdown, socket.SHUT_RDWR)
 
-    def ask(self, client: type[Consentd] | type[AsyncConsentd], found: Any) -> tuple[bool, float]:
+    def ask(
+        self, client: type[Consentd] | type[AsyncConsentd], found: Any, timeout: float = 1,
+    ) -> tuple[bool, float]:
         """Returns the answer, and how long it took."""
         asked: Any = client(
-            f"http://consentd.internal:{self.port}", timeout=1, on_error=lambda _: None)
+            f"http://consentd.internal:{self.port}", timeout=timeout, on_error=lambda _: None)
 
         async def wait() -> Any:
             async with asked:
@@ -364,6 +366,30 @@ class TestTime(unittest.TestCase):
         def found(_: str, port: int, **__: object) -> list[Any]:
             return [(0, 0, 0, "", (f"127.0.0.{number}", port)) for number in (2, 1)]
         self.assertTrue(self.ask(AsyncConsentd, found)[0])
+
+    def test_first_address_is_slow_with_asyncio(self) -> None:
+        """The connection to the right address is ready only after the next one was tried."""
+        connect, tried = asyncio.BaseEventLoop.create_connection, asyncio.Event()
+
+        async def connect_late(loop: Any, new: Any, address: str, *args: Any, **more: Any) -> Any:
+            if address != "127.0.0.1":
+                tried.set()
+                raise OSError("Network is unreachable")
+            tried.clear()
+            await tried.wait()
+            return await connect(loop, new, address, *args, **more)
+
+        def found(_: str, port: int, **__: object) -> list[Any]:
+            return [(0, 0, 0, "", (address, port)) for address in ("127.0.0.1", "::1")]
+        with mock.patch.object(asyncio.BaseEventLoop, "create_connection", connect_late):
+            self.assertTrue(self.ask(AsyncConsentd, found, timeout=4)[0])
+
+    def test_no_thread_can_start(self) -> None:
+        """Python 3.12 starts none in atexit, where programs deliver their last withdrawals."""
+        def found(_: str, port: int, **__: object) -> list[Any]:
+            return [(0, 0, 0, "", ("127.0.0.1", port))]
+        with mock.patch("threading.Thread.start", side_effect=RuntimeError):
+            self.assertTrue(self.ask(Consentd, found, timeout=60)[0])
 
 
 class TestLog(unittest.TestCase):

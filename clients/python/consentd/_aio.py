@@ -6,7 +6,6 @@ import os
 from collections import deque
 from collections.abc import (
     AsyncIterable, AsyncIterator, Callable, Coroutine, Generator, Iterable)
-from contextlib import suppress
 from functools import partial, update_wrapper
 from types import FunctionType, MethodType
 from typing import Any, NoReturn, TypeVar
@@ -308,29 +307,47 @@ class _Pool:
 
     async def _open(self) -> None:
         try:
-            self._give(await asyncio.wait_for(self._connect(), self._patience))
+            await asyncio.wait_for(self._connect(), self._patience)
         except _NO_REPLY as error:
             self._fail(error)
 
-    async def _connect(self) -> "_Connection":
+    async def _connect(self) -> None:
+        """Adds a connection. A machine that is away doesn't refuse it, so the next address is tried
+        after a while. Earlier attempts go on, because they may only be slow.
+        """
         server, loop = self._server, asyncio.get_running_loop()
         new = partial(_Connection, self._all)
         if server.socket:
-            return (await loop.create_unix_connection(new, server.socket))[1]
-        tls = server.tls()
-        name = server.host if tls else None
-        *others, last = await asyncio.wrap_future(server.addresses())
-        for address in others:
-            with suppress(*_NO_REPLY):  # a machine that is away doesn't refuse the connection
-                connecting = loop.create_connection(
-                    new, address, server.port, ssl=tls, server_hostname=name)
-                _, connection = await asyncio.wait_for(connecting, self._timeout / 4)
-                server.good = address
-                return connection
-        _, connection = await loop.create_connection(
-            new, last, server.port, ssl=tls, server_hostname=name)
-        server.good = last
-        return connection
+            return self._give((await loop.create_unix_connection(new, server.socket))[1])
+        tls, failures = server.tls(), list[Exception]()
+
+        async def is_reached(address: str) -> bool:
+            try:
+                _, connection = await loop.create_connection(
+                    new, address, server.port, ssl=tls,
+                    server_hostname=server.host if tls else None)
+            except _NO_REPLY as error:
+                failures.append(error)
+                return False
+            server.good = address
+            self._give(connection)
+            return True
+
+        addresses = await asyncio.wrap_future(server.addresses())
+        untried, attempts = deque(addresses), set[asyncio.Task[bool]]()
+        try:
+            while untried or attempts:
+                if untried:
+                    attempts.add(asyncio.create_task(is_reached(untried.popleft())))
+                done, attempts = await asyncio.wait(
+                    attempts, timeout=self._timeout / 4, return_when=asyncio.FIRST_COMPLETED)
+                if any(attempt.result() for attempt in done):
+                    return
+        finally:
+            for attempt in attempts:
+                attempt.cancel()
+            await asyncio.gather(*attempts, return_exceptions=True)
+        raise failures[-1] if failures else OSError(f"{server.host} has no address")
 
     def _fail(self, error: Exception) -> None:
         while self._is_awaited():

@@ -95,7 +95,10 @@ class Server:
             new.set_result([self.host])
         else:
             self._lookups[os.getpid()] = new, 0.0
-            threading.Thread(target=look_up, daemon=True).start()
+            try:
+                threading.Thread(target=look_up, daemon=True).start()
+            except RuntimeError:  # Python 3.12 starts no thread after the end of the main one
+                look_up()
         return new
 
     def token(self) -> str:
