@@ -50,9 +50,9 @@ function knownOf(options, names) {
 function idOf(id) {
   if (typeof id === 'string' || typeof id === 'object' && id) return id;
   const number = typeof id === 'bigint' ? Number(id) : id;
-  if (Number.isSafeInteger(number) && number > 0) return String(number);
+  if (Number.isSafeInteger(number) && number !== 0) return String(number);
   throw new ConsentdError(
-    'an id must be a text, or a whole number from 1 to 2^53 - 1', 'INVALID_ARGUMENT');
+    'an id must be a text, or a whole number other than 0 and below 2^53', 'INVALID_ARGUMENT');
 }
 
 module.exports = { checkOptions, checkPlain, idOf, knownOf };

@@ -292,8 +292,8 @@ class TestIds(unittest.TestCase):
         self.assertEqual(client.unanswered, 0)
 
     def test_numbers(self) -> None:
-        self.assertEqual(["42", "7", "a"], [id_of(one) for one in (42, 7.0, "a")])
-        for wrong in True, -1, 1.5, 1 << 53, 10 ** 400, float("inf"), None:
+        self.assertEqual(["42", "7", "-1", "a"], [id_of(one) for one in (42, 7.0, -1, "a")])
+        for wrong in True, -1 << 53, 1.5, 1 << 53, 10 ** 400, float("inf"), None:
             with self.subTest(wrong), self.assertRaisesRegex(ConsentdError, "INVALID_ARGUMENT"):
                 id_of(wrong)
 

@@ -431,11 +431,10 @@ final class Consentd implements Client
     private static function subjectOf(mixed $subject): string
     {
         $isNumber = is_int($subject) || is_float($subject) && fmod($subject, 1) === 0.0
-            && $subject < 2 ** 53; // from there on, it is rounded
-        if (self::isNobody($subject) || is_scalar($subject) && !is_string($subject)
-            && !($isNumber && $subject > 0)) {
-            throw new ConsentdError(
-                'an id must be a text, or a whole number from 1 to 2^53 - 1', 'INVALID_ARGUMENT');
+            && abs($subject) < 2 ** 53; // from there on, it is rounded
+        if (self::isNobody($subject) || is_scalar($subject) && !is_string($subject) && !$isNumber) {
+            throw new ConsentdError('an id must be a text, or a whole number other than 0 and '
+                . 'below 2^53', 'INVALID_ARGUMENT');
         }
         return self::idOf($subject);
     }
