@@ -183,6 +183,17 @@ test('a name server that is away leaves the time-out as it is', async (t) => {
   assert.ok(performance.now() - began < 3000);
 });
 
+test('a withdrawal waits for an address longer than a question', async (t) => {
+  const { url } = await serve(t, () => ({ revision: 'AQ', effects: ['EFFECT_APPLIED'] }));
+  t.mock.method(dns, 'lookup', (_, __, done) => setImmediate(() => {
+    done(null, ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 })));
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100); // the connection is slow
+  }));
+  const consentd = new client.Consentd(
+    url.replace('127.0.0.1', 'consentd.internal'), { timeout: 200, writeTimeout: 20_000 });
+  await consentd.withdraw('anna', 'news');
+});
+
 test('a segment is asked again after a write during its question', async (t) => {
   let asked = 0;
   let finish;

@@ -16,7 +16,7 @@ class Server {
   #module;
   #agents;
 
-  constructor(url, { tokenFile, ca, timeout = 5000 }) {
+  constructor(url, { tokenFile, ca }) {
     const socketPath = /^unix:\/\/(\/.+)$/s.exec(url)?.[1];
     const { protocol, hostname, href } = new URL(socketPath ? 'http://localhost' : url);
     if (!['http:', 'https:'].includes(protocol)) {
@@ -30,11 +30,7 @@ class Server {
     this.#tokenFile = tokenFile;
     this.#ca = protocol === 'https:' ? ca : undefined;
     this.#module = protocol === 'https:' ? https : http;
-    this.#options = {
-      keepAlive: true, maxSockets: 256, socketPath,
-      // If the first of several addresses is away, the next one still has time.
-      autoSelectFamily: true, autoSelectFamilyAttemptTimeout: Math.max(10, Math.ceil(timeout / 8)),
-    };
+    this.#options = { keepAlive: true, maxSockets: 256, socketPath, autoSelectFamily: true };
     this.#renewAgents();
   }
 
@@ -78,8 +74,12 @@ class Server {
     if (this.#tokenFile) headers.Authorization = `Bearer ${readToken(this.#tokenFile)}`; // renewed
     const began = performance.now();
     const requests = [];
+    // If the first of several addresses is away, the next one still has time. Node gives up an
+    // address after this time, so that of a question would be too short for a write.
+    const autoSelectFamilyAttemptTimeout = Math.max(10, Math.ceil(milliseconds / 4));
+    const options = { method: 'POST', headers, autoSelectFamilyAttemptTimeout };
     const send = (by) => {
-      requests.push(this.#module.request(this.#url + path, { method: 'POST', agent: by, headers }));
+      requests.push(this.#module.request(this.#url + path, { ...options, agent: by }));
       return readResponse(requests.at(-1).end(body));
     };
     const timers = [];
