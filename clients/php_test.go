@@ -2,6 +2,7 @@ package clients_test
 
 import (
 	"bufio"
+	"bytes"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -204,6 +205,25 @@ func TestPHPIds(t *testing.T) {
 	want := []string{`["news"]`, `["81","cookie-82",""]`, `["1001","cookie-82"]`}
 	if diff := cmp.Diff(want, ids); diff != "" {
 		t.Errorf("the server got other ids (-want +got):\n%s", diff)
+	}
+}
+
+// TestPHPNamesFromRequests swaps the arguments, so that each person is another unknown permission.
+// Each name with a line of its own in the log also has a file.
+func TestPHPNamesFromRequests(t *testing.T) {
+	t.Parallel()
+	lookFor(t, "php", "php")
+	command := exec.CommandContext(t.Context(), "php", "-d", "error_log=", "-r", `
+		spl_autoload_register(
+			fn ($name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
+		for ($i = 0; $i < 300; $i++) {
+			Consentd\Log::unanswered(new Consentd\ConsentdError("id-$i", 'UNKNOWN_PERMISSION'));
+		}
+		Consentd\Log::unanswered(new Consentd\ConsentdError('outage'));`)
+	out, err := command.CombinedOutput()
+	kept := regexp.MustCompile(`(?s)id-0\n.*id-1\n.*outage\n`)
+	if lines := bytes.Count(out, []byte("\n")); err != nil || lines > 30 || !kept.Match(out) {
+		t.Errorf("%v, %d lines:\n%.300s", err, lines, out)
 	}
 }
 

@@ -194,6 +194,18 @@ test('a withdrawal waits for an address longer than a question', async (t) => {
   await consentd.withdraw('anna', 'news');
 });
 
+test('names from requests do not fill the log', async (t) => {
+  const { url } = await serve(t, ({ permissions: [permission] }) => {
+    const status = { code: 5, message: permission, details: [{ reason: 'UNKNOWN_PERMISSION' }] };
+    return { results: [{ permission, status }] };
+  });
+  const { mock } = t.mock.method(console, 'error', () => {});
+  const consentd = new client.Consentd(url);
+  for (let i = 0; i < 60; i += 1) await consentd.allowed('news', `id-${i}`); // swapped arguments
+  assert.match(mock.calls[1].arguments[0], /id-1/);
+  assert.ok(mock.calls.length < 30, `${mock.calls.length} lines`);
+});
+
 test('a segment is asked again after a write during its question', async (t) => {
   let asked = 0;
   let finish;

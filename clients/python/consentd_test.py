@@ -403,6 +403,17 @@ class TestLog(unittest.TestCase):
         self.assertIn("questions: 4,", second)
         self.assertEqual(client.unanswered, 5)
 
+    def test_names_from_requests(self) -> None:
+        """With swapped arguments, each person is another unknown permission."""
+        client = Canned(URL)
+        with self.assertLogs("consentd") as logs:
+            for number in range(300):
+                error = {"message": f"id-{number}", "details": [{"reason": "UNKNOWN_PERMISSION"}]}
+                client.reply = Reply(404, "", json.dumps(error).encode())
+                client.allowed("news", f"id-{number}")
+        self.assertIn("id-1", logs.output[1])
+        self.assertLess(len(logs.output), 30)
+
     def test_doubts(self) -> None:
         client = Canned(URL)
         client.reply = Reply(

@@ -16,12 +16,14 @@ final class Log
 
     public static function unanswered(ConsentdError $error): void
     {
-        // Mistakes are logged by their names, and not hidden by an outage.
-        $kind = $error->reason === 'UNKNOWN_PERMISSION' ? $error->getMessage() : $error->reason;
         $count = 1;
         set_error_handler(fn () => true); // without its file, this logs every question
         try {
-            $file = self::open($kind);
+            // Mistakes are logged by their names, and not hidden by an outage. Only the first names
+            // get a file of their own, because they may come from requests.
+            $isNamed = $error->reason === 'UNKNOWN_PERMISSION';
+            $file = ($isNamed ? self::open($error->getMessage(), 20) : false)
+                ?: self::open($error->reason);
             for ($i = 0; $i < 20 && !flock($file, LOCK_EX | LOCK_NB); $i++) {
                 usleep(100);
             }
@@ -45,19 +47,26 @@ final class Log
     /**
      * Returns the file with the time of the last line of a kind, and the number of questions since
      * then. All pages of an application share it, because PHP forgets everything else after each
-     * page.
+     * page. It creates no file if there are $most already.
      *
      * @return resource|false
      */
-    private static function open(string $kind)
+    private static function open(string $kind, int $most = PHP_INT_MAX)
     {
         if (PHP_SAPI === 'cli') {
+            if (!isset(self::$ownFiles[$kind]) && count(self::$ownFiles) >= $most) {
+                return false;
+            }
             self::$ownFiles[$kind] ??= tmpfile();
             rewind(self::$ownFiles[$kind]);
             return self::$ownFiles[$kind];
         }
-        $folder = self::folder();
-        return $folder === null ? false : fopen("$folder/" . md5(__DIR__ . $kind), 'c+');
+        if (($folder = self::folder()) === null) {
+            return false;
+        }
+        $prefix = "$folder/" . md5(__DIR__) . '-';
+        $path = $prefix . md5($kind);
+        return is_file($path) || count(glob("$prefix*") ?: []) < $most ? fopen($path, 'c+') : false;
     }
 
     /** Returns the folder that all pages share, or null if there is none. */

@@ -168,12 +168,15 @@ class RareLog:
     def __init__(self) -> None:
         self._kinds = dict[str, tuple[int, float]]()  # the events since the last line, and its end
 
-    def count(self, kind: str) -> int:
-        """Counts an event, and returns the number of events to log now, or 0. It takes no lock."""
+    def count(self, kind: str, name: str = "") -> int:
+        """Counts an event, and returns the number of events to log now, or 0. It takes no lock.
+
+        The first names are kinds of their own. Not all are, because they may come from requests.
+        """
+        if name and (name in self._kinds or len(self._kinds) < 20):
+            kind = name
         count, log_at = self._kinds.get(kind, (0, 0.0))
         is_due = time.monotonic() >= log_at
-        if is_due and len(self._kinds) > 100:  # names may come from requests
-            self._kinds.clear()
         self._kinds[kind] = (0, time.monotonic() + 60) if is_due else (count + 1, log_at)
         return count + 1 if is_due else 0
 
@@ -401,8 +404,8 @@ class Client:
         with self._lock:
             self.unanswered += 1
         # Mistakes are logged by their names, and not hidden by an outage.
-        kind = str(error) if error.reason == "UNKNOWN_PERMISSION" else error.reason
-        if not self._on_error and (count := self._rare_log.count(kind)):
+        name = str(error) if error.reason == "UNKNOWN_PERMISSION" else ""
+        if not self._on_error and (count := self._rare_log.count(error.reason, name)):
             log.error("unanswered questions: %d, last error: %s", count, error)
 
     def _doubt(self, message: str) -> None:
