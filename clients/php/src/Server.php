@@ -62,6 +62,9 @@ final class Server
             CURLOPT_DNS_SHUFFLE_ADDRESSES => true, // the first one may be away
         ] + ($this->ca === null ? [] : [CURLOPT_CAINFO => $this->ca])
             + ($this->socket === '' ? [] : [CURLOPT_UNIX_SOCKET_PATH => $this->socket]);
+        if (defined('CURLOPT_QUICK_EXIT')) { // from PHP 8.3 on
+            $options[CURLOPT_QUICK_EXIT] = true; // or curl waits for the name server after its time
+        }
         [$curl, $fault] = self::first($this->connections(), $options, $left / 2000);
         if ($fault !== CURLE_OK) {
             $isLate = $fault === CURLE_OPERATION_TIMEDOUT;
