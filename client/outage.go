@@ -100,8 +100,8 @@ type unanswered struct {
 }
 
 // Unanswered returns how many calls of Allowed, Check and CheckAll got no answer, apart from those
-// that were cancelled or had no subject. While the number rises, people with a consent are denied. The log has a line
-// at the first, and then at most one a minute, see WithLogger.
+// that were cancelled or had no subject. While the number rises, people with a consent are denied.
+// The log has a line at the first, and then at most one a minute, see WithLogger.
 func (c *Client) Unanswered() uint64 { return c.unanswered.count.Load() }
 
 // errNobody is returned for a question without a subject, such as a visitor who isn't logged in.
