@@ -14,6 +14,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { promisify } = require('node:util');
 const { runInNewContext } = require('node:vm');
 const client = require('./consentd.js');
+const { Server } = require('./server.js');
 
 const execute = promisify(execFile);
 
@@ -193,6 +194,30 @@ test('a withdrawal waits for an address longer than a question', async (t) => {
   const consentd = new client.Consentd(
     url.replace('127.0.0.1', 'consentd.internal'), { timeout: 200, writeTimeout: 20_000 });
   await consentd.withdraw('anna', 'news');
+});
+
+test('questions fail at once for a second while a server hangs', async (t) => {
+  let [now, sent] = [0, 0];
+  t.mock.method(performance, 'now', () => now);
+  t.mock.method(Server.prototype, 'exchange', async () => {
+    sent += 1;
+    await sleep(0);
+    now += 5000;
+    throw new Error('the time is over');
+  });
+  const consentd = new client.Consentd('http://127.0.0.1', { onError() {} });
+  const ask = async (length) => { // returns how many of some questions at once were sent
+    const before = sent;
+    await Promise.all(Array.from({ length }, () => consentd.allowed('anna', 'news')));
+    return sent - before;
+  };
+  assert.deepEqual([await ask(3), await ask(5)], [3, 0]);
+  now += 1000;
+  assert.deepEqual([await ask(5), await ask(5)], [1, 0], 'after each further silence');
+  now += 1000;
+  await ask(1);
+  now += 1000;
+  assert.equal(await ask(5), 5, 'after a second without questions');
 });
 
 test('names from requests do not fill the log', async (t) => {

@@ -392,6 +392,34 @@ class TestTime(unittest.TestCase):
             self.assertTrue(self.ask(Consentd, found, timeout=60)[0])
 
 
+class TestHangingServer(unittest.IsolatedAsyncioTestCase):
+    async def test_questions_fail_at_once_for_a_second(self) -> None:
+        client, now, sent = AsyncConsentd(URL, on_error=lambda _: None), 0.0, 0
+
+        async def hang(_: Request) -> Reply:
+            nonlocal now, sent
+            sent += 1
+            await asyncio.sleep(0)
+            now += 5
+            return Reply(failure=TimeoutError())
+
+        async def ask(questions: int) -> int:
+            """Returns how many of some questions at once were sent."""
+            before = sent
+            await asyncio.gather(*(client.allowed("anna", "news") for _ in range(questions)))
+            return sent - before
+
+        setattr(client, "_exchange", hang)
+        with mock.patch("consentd._client.time", mock.Mock(monotonic=lambda: now)):
+            self.assertEqual([await ask(3), await ask(5)], [3, 0])
+            now += 1
+            self.assertEqual([await ask(5), await ask(5)], [1, 0], "after each further silence")
+            now += 1
+            await ask(1)
+            now += 1
+            self.assertEqual(await ask(5), 5, "after a second without questions")
+
+
 class TestLog(unittest.TestCase):
     def test_outage(self) -> None:
         client = Canned(URL, timeout=0.01)

@@ -250,6 +250,7 @@ class Client:
         self._on_error, self._rare_log = on_error, RareLog()
         # Questions in a row that got no answer in time, and when to send the next one.
         self._silences, self._ask_at = 0, 0.0
+        self._is_busy = False  # a question has failed at once since the last one that was sent
         self._on_difference = on_difference
         self._servers = [Server(url, token_file, ca)]
         for fallback in fallbacks:
@@ -379,22 +380,25 @@ class Client:
 
     async def _ask_in_time(self, question: Coroutine[Any, Any, _T]) -> _T:
         """Returns the answer to a question. After three that got none in time, only one a second is
-        sent, and the others fail at once, so that a server that hangs doesn't hang a site.
+        sent, and the others fail at once, so that a server that hangs doesn't hang a site. After a
+        second without questions, all are sent again: they may be those of one page.
         """
         began = time.monotonic()
         if self._silences >= 3:
             if began < self._ask_at:
+                self._is_busy = True
                 question.close()
                 raise ConsentdError("the last questions got no answer in time: the next one is "
                                     "sent within a second")
-            self._ask_at = began + 1
+            if self._is_busy:
+                self._ask_at, self._is_busy = began + 1, False
         try:
             answer = await question
         except ConsentdError:
             now = time.monotonic()
             is_silent = now - began > self._timeout / 2
             self._silences = self._silences + 1 if is_silent else 0
-            if self._silences == 3:
+            if self._silences >= 3:
                 self._ask_at = now + 1
             raise
         self._silences = 0
