@@ -247,8 +247,8 @@ func TestForgottenConnections(t *testing.T) {
 	})
 }
 
-// TestSlowFirstAttempt: the reply on an idle connection takes more than half of the time, so that the
-// client tries a new connection too. Whatever happens to that one, the reply is the answer.
+// TestSlowFirstAttempt: the reply on an idle connection takes more than half of the time, so that
+// the client tries a new connection too. Whatever happens to that one, the reply is the answer.
 func TestSlowFirstAttempt(t *testing.T) {
 	t.Parallel()
 	for _, second := range []string{"hangs", "is closed", "has no handshake"} {
