@@ -248,11 +248,9 @@ func (p *lbPolicy) openExtraConns() {
 		delay = urgentConnDelay
 	}
 	p.mu.Unlock()
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
 	for range maxExtraConns {
 		select {
-		case <-timer.C:
+		case <-time.After(delay):
 		case <-p.done:
 			return
 		}
@@ -261,7 +259,6 @@ func (p *lbPolicy) openExtraConns() {
 		}
 		p.addGroup()
 		delay *= 2
-		timer.Reset(delay)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -78,15 +78,13 @@ func batchRequest(
 	request := &consentv1.BatchCheckRequest{
 		Tenant: tenant, Questions: make([]*consentv1.CheckQuestion, len(questions)),
 	}
+	bad = map[int]error{}
 	for i := range questions {
 		q := &questions[i]
 		if q.SubjectType > consent.Business {
 			return nil, nil, invalid(fmt.Sprintf("questions[%d].subject_type", i), noSuchType)
 		}
 		if err := cmp.Or(q.check(), q.checkText("", nil)); err != nil {
-			if bad == nil {
-				bad = map[int]error{}
-			}
 			bad[i] = err
 			request.Questions[i] = &consentv1.CheckQuestion{Permissions: []string{""}}
 			continue

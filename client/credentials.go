@@ -200,11 +200,8 @@ func (c *tokenCredentials) GetRequestMetadata(
 func (c *tokenCredentials) load() (map[string]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.path == "" {
-		return c.header, nil
-	}
 	now := time.Now()
-	if c.header != nil && now.Sub(c.looked) < tokenInterval {
+	if c.path == "" || c.header != nil && now.Sub(c.looked) < tokenInterval {
 		return c.header, nil
 	}
 	c.looked = now

@@ -107,12 +107,9 @@ func (e *Error) GRPCStatus() *status.Status { return e.status }
 // errorOf converts the error of a call to an *Error. It returns nil for nil, and an *Error or an
 // error without a status unchanged.
 func errorOf(err error) error {
-	//nolint:errorlint // one that is wrapped may be of an earlier attempt
-	if _, isError := err.(*Error); isError {
-		return err
-	}
 	var withStatus interface{ GRPCStatus() *status.Status }
-	if err == nil || !errors.As(err, &withStatus) {
+	//nolint:errorlint // one that is wrapped may be of an earlier attempt
+	if _, isError := err.(*Error); isError || !errors.As(err, &withStatus) {
 		return err
 	}
 	return statusError(withStatus.GRPCStatus())
@@ -172,11 +169,8 @@ func statusError(s *status.Status) error {
 // asError converts an error to an *Error, and returns nil for nil. So callers get the same types
 // from a replica, the near cache and the client.
 func asError(err error) error {
-	if err == nil {
-		return nil
-	}
 	//nolint:errorlint // one that is wrapped may be of an earlier attempt
-	if _, isError := err.(*Error); isError {
+	if _, isError := err.(*Error); isError || err == nil {
 		return err
 	}
 	return newError(err, err)

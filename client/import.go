@@ -271,11 +271,8 @@ func (r *importRun) accept(
 		return errMismatch
 	}
 	for _, result := range reply.GetResults() {
-		if result.GetStatus() == nil {
-			continue
-		}
-		if err := itemError(result.GetStatus()); isWriteRetryable(err) {
-			return err
+		if s := result.GetStatus(); s != nil && isWriteRetryable(itemError(s)) {
+			return itemError(s)
 		}
 	}
 	if !r.options.ValidateOnly {
@@ -323,9 +320,19 @@ func (c *Client) UndoImport(
 ) (undone UndoneImport, err error) {
 	r := &consentv1.UndoImportRequest{Tenant: c.requestTenant, Number: number}
 	for {
-		reply, err := c.undoPage(ctx, r)
+		var reply *consentv1.UndoImportResponse
+		epoch := c.session.revision().Epoch
+		page, cancel := context.WithTimeout(ctx, undoPageTimeout)
+		err := c.Retry(page, func(ctx context.Context) (err error) { // a repeat does no harm
+			reply, err = c.records.UndoImport(ctx, r)
+			return err
+		})
+		cancel()
 		if err != nil {
 			return undone, err
+		}
+		if err := c.session.updateBy(reply, epoch); err != nil {
+			return undone, asError(err)
 		}
 		undone.Subjects += reply.GetSubjects()
 		undone.NowAllowed += reply.GetNowAllowed()
@@ -338,22 +345,4 @@ func (c *Client) UndoImport(
 			return undone, nil
 		}
 	}
-}
-
-// undoPage sends a request until it succeeds. A repeat does no harm.
-func (c *Client) undoPage(
-	ctx context.Context, r *consentv1.UndoImportRequest,
-) (*consentv1.UndoImportResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, undoPageTimeout)
-	defer cancel()
-	epoch := c.session.revision().Epoch
-	var reply *consentv1.UndoImportResponse
-	err := c.Retry(ctx, func(ctx context.Context) (err error) {
-		reply, err = c.records.UndoImport(ctx, r)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return reply, asError(c.session.updateBy(reply, epoch))
 }

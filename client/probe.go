@@ -378,11 +378,8 @@ type trackedAddr struct {
 
 // connOf returns the connection of the call with the given context, or nil.
 func connOf(ctx context.Context) *trackedConn {
-	p, _ := peer.FromContext(ctx)
-	if p == nil {
-		return nil
-	}
-	if local, ok := p.LocalAddr.(trackedAddr); ok {
+	if p, _ := peer.FromContext(ctx); p != nil {
+		local, _ := p.LocalAddr.(trackedAddr)
 		return local.conn
 	}
 	return nil

@@ -94,15 +94,13 @@ func (r *dnsResolver) run(ctx context.Context) {
 		if pause.For(ctx, minLookupInterval) != nil {
 			return
 		}
-		timer := time.NewTimer(interval - minLookupInterval)
 		select {
 		case <-r.requests:
 			interval = minLookupInterval
-		case <-timer.C:
+		case <-time.After(interval - minLookupInterval):
 			interval = min(2*interval, maxLookupInterval)
 		case <-ctx.Done():
 		}
-		timer.Stop()
 	}
 }
 

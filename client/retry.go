@@ -177,10 +177,8 @@ func (e *endedError) Unwrap() []error { return []error{e.end, e.before} }
 // withPrevious returns the error of the last attempt. If that only timed out, the error of the
 // attempt before is added, because it is the real cause.
 func withPrevious(previous, err error) error {
-	if previous == nil || !isAny(err, context.DeadlineExceeded, context.Canceled) {
-		return err
-	}
-	if _, isEnded := errors.AsType[*endedError](err); isEnded {
+	_, isEnded := errors.AsType[*endedError](err)
+	if previous == nil || isEnded || !isAny(err, context.DeadlineExceeded, context.Canceled) {
 		return err
 	}
 	return newError(err, &endedError{err, previous})
