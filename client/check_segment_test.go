@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/logtest"
 )
 
 // TestSegmentsOutliveReplicas checks that a segment continues after its stream broke, without gaps
@@ -109,6 +110,42 @@ func TestSegmentsWithLongAnswers(t *testing.T) {
 		if err != nil || chunk.Reason(0) != 0 {
 			t.Fatal(chunk.Age, err)
 		}
+	}
+}
+
+// TestSubjectsWithoutID checks that bad rows don't end a job. They are never allowed, and are
+// counted. The log has one line, without the rows.
+func TestSubjectsWithoutID(t *testing.T) {
+	ids := []string{"", anna, "row\xff", nobody, strings.Repeat("row", 100)}
+	people := func(yield func(string, []string) bool) {
+		for i := 0; i < len(ids) && yield(ids[i], nil); i++ {
+		}
+	}
+	log := new(logtest.Recorder)
+	c := readOnlyFixture(t, 1).dial(t, WithLogger(log.Logger()))
+	s := Segment{Permission: newsletter}
+	for name, job := range map[string]iter.Seq2[Chunk, error]{
+		"CheckSegment": c.CheckSegment(t.Context(), s, slices.Values(ids)),
+		"CheckPeople":  c.CheckPeople(t.Context(), s, people),
+	} {
+		var allowed []string
+		without := 0
+		for chunk, err := range job {
+			if err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			allowed = slices.AppendSeq(allowed, chunk.AllowedSubjects())
+			without += chunk.WithoutID()
+		}
+		if !slices.Equal(allowed, []string{anna}) || without != 3 {
+			t.Errorf("%s allows %q, and counts %d without an id, want 3", name, allowed, without)
+		}
+	}
+	if lines := log.Lines("usable id"); len(lines) != 1 || strings.Contains(lines[0], "rowrow") {
+		t.Errorf("the log has %q, want one line without ids", lines)
+	}
+	if failed := deniedChunk(ids); failed.WithoutID() != 0 {
+		t.Errorf("the chunk beside an error counts %d", failed.WithoutID())
 	}
 }
 
