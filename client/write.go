@@ -103,6 +103,9 @@ func (c *Client) Write(
 // to everything, use Write. Retries and errors are those of Write, but a name that the policy
 // doesn't declare is an error here, with the reason UNCOVERED: an ErrUnknownPermission. The others
 // are withdrawn then.
+//
+// If the context's deadline comes first, Withdraw returns a consent.ErrOutcomeUnknown then. The
+// write goes on in the background for the rest of WithWriteTimeout, and its failure is logged.
 func (c *Client) Withdraw(ctx context.Context, subject string, permissions ...string) error {
 	return c.record(ctx, consentv1.EventKind_EVENT_KIND_WITHDRAWN, subject, nil, permissions)
 }
@@ -138,13 +141,32 @@ func (c *Client) record(
 	ctx context.Context, kind consentv1.EventKind, subject string, proof *consentv1.Evidence,
 	permissions []string,
 ) error {
-	if len(permissions) == 0 { // the event could cover everything
+	switch {
+	case len(permissions) == 0: // the event could cover everything
 		return invalid("permissions", "is empty: name at least one")
+	case subject == "":
+		return invalid("subject", "is empty: pass the person's id")
 	}
-	reply, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
+	request := &consentv1.WriteEventsRequest{Tenant: c.requestTenant, Events: []*consentv1.Event{{
 		Subject: subject, Kind: kind, Evidence: proof,
-		Scope: &consentv1.Scope{Permissions: permissions},
-	}}})
+		Scope: &consentv1.Scope{Permissions: slices.Clone(permissions)},
+	}}}
+	end := time.Now().Add(c.o.writeTimeout)
+	reply, err := c.Write(ctx, request)
+	if failed, ok := errors.AsType[*WriteError](err); ok && time.Now().Before(end) &&
+		kind == consentv1.EventKind_EVENT_KIND_WITHDRAWN &&
+		(errors.Is(err, context.DeadlineExceeded) || isWriteRetryable(failed.Err)) {
+		failed.Unknown, request.RequestId = true, failed.RequestID
+		c.streams.spawn(func() { // without the caller; Close leaves it a second
+			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), end)
+			defer cancel()
+			defer context.AfterFunc(c.streams.ctx, func() { time.AfterFunc(time.Second, cancel) })()
+			reply, err := sendWrite(ctx, c, request, c.records.WriteEvents)
+			if c.logDoubts(request, reply); err != nil {
+				c.mistakeLog().Error("withdrawal may be lost: record it again", "error", err)
+			}
+		})
+	}
 	if err != nil || len(reply.GetUncovered()) == 0 {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -183,6 +184,88 @@ func TestWithdrawalOutlivesItsRequest(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestWithdrawalOutlivesItsDeadline covers handlers with little time left, as under
+// http.TimeoutHandler. The caller goes on at its deadline, and the withdrawal in the background.
+func TestWithdrawalOutlivesItsDeadline(t *testing.T) {
+	const short = 50 * time.Millisecond
+	for _, tt := range []struct {
+		name             string
+		deadline, outage time.Duration
+		hangs, closes    bool // the replica during the outage; the client after the call
+		recorded         bool
+	}{
+		{name: "passed", deadline: -time.Second, recorded: true},
+		{name: "passed, then Close", deadline: -time.Second, closes: true, recorded: true},
+		{name: "no leader", deadline: short, outage: 2 * time.Second, recorded: true},
+		{name: "slow", deadline: short, outage: 2 * time.Second, hangs: true, recorded: true},
+		{name: "long outage", deadline: short, outage: time.Hour},
+		{name: "long outage, then Close", deadline: short, outage: time.Hour, hangs: true,
+			closes: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			resetCallPool(t)
+			synctest.Test(t, func(t *testing.T) {
+				log := new(logtest.Recorder)
+				c, replicas := dialMemory(t, oneAddress, WithLogger(log.Logger()))
+				began := time.Now()
+				var written atomic.Pointer[consentv1.WriteEventsRequest]
+				replicas[0].write = func(ctx context.Context, w *consentv1.WriteEventsRequest) error {
+					if tt.hangs {
+						_ = pause.For(ctx, tt.outage-time.Since(began))
+					}
+					if time.Since(began) < tt.outage {
+						return status.Error(codes.Unavailable, consent.ErrNoLeader.Error())
+					}
+					written.Store(w)
+					return nil
+				}
+				names := []string{newsletter}
+				err := c.ForTenant("shop").Withdraw(contextFor(t, tt.deadline), anna, names...)
+				names[0] = "reused"
+				failed, ok := errors.AsType[*WriteError](err)
+				if !ok || !failed.Unknown || time.Since(began) > max(tt.deadline, 0) {
+					t.Fatalf("%v after %s, want an unknown outcome at the deadline", err,
+						time.Since(began))
+				}
+				if tt.closes {
+					if c.Close(); time.Since(began) > short+time.Second {
+						t.Errorf("Close returned after %s", time.Since(began))
+					}
+				}
+				time.Sleep(c.o.writeTimeout)
+				synctest.Wait()
+				w := written.Load()
+				if lost := log.Lines(failed.RequestID); (w != nil) != tt.recorded ||
+					(len(lost) == 0) != tt.recorded {
+					t.Fatalf("written: %v, logged: %q, want recorded: %t", w, lost, tt.recorded)
+				}
+				if w != nil && (w.GetRequestId() != failed.RequestID || w.GetTenant() != "shop" ||
+					w.GetEvents()[0].GetScope().GetPermissions()[0] != newsletter) {
+					t.Errorf("another request was written: %v", w)
+				}
+			})
+		})
+	}
+}
+
+// TestConsentEndsAtItsDeadline checks that only withdrawals go on in the background.
+func TestConsentEndsAtItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := new(scriptedRecords)
+		c := dial(t, oneAddress, fakeMemoryServer(t, func(g *grpc.Server) {
+			consentv1.RegisterRecordServiceServer(g, server)
+		}))
+		proof := &consentv1.Evidence{
+			Method: consentv1.Method_METHOD_WEB_FORM, Source: "test", Reference: "forms/2",
+		}
+		err := c.Grant(contextFor(t, -time.Second), anna, proof, newsletter)
+		synctest.Wait()
+		if err == nil || errors.Is(err, consent.ErrOutcomeUnknown) || len(server.requestIDs()) > 0 {
+			t.Errorf("error %v, requests %q", err, server.requestIDs())
+		}
+	})
 }
 
 // TestUnsentWritesAreKnown checks that a write without a connection certainly didn't happen.
