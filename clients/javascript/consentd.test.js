@@ -6,7 +6,7 @@ const { execFile } = require('node:child_process');
 const dns = require('node:dns');
 const { once } = require('node:events');
 const { mkdtempSync, readFileSync, rmSync, writeFileSync } = require('node:fs');
-const { createServer } = require('node:http');
+const { Agent, createServer } = require('node:http');
 const { tmpdir } = require('node:os');
 const { join } = require('node:path');
 const { test } = require('node:test');
@@ -309,6 +309,28 @@ test('answers of a segment expire while the machine is suspended', async (t) => 
   t.mock.method(Date, 'now', () => later);
   assert.equal((await segment.next()).done, true);
   assert.equal(asked, 2);
+});
+
+test('a burst opens its connections a few at a time, and as many as it needs', async (t) => {
+  let asked = 0;
+  let finish;
+  const allAsked = new Promise((resolve) => { finish = resolve; });
+  const { url } = await serve(t, async (question) => {
+    if (question.events) return { revision: 'AQ', effects: ['EFFECT_APPLIED'] };
+    asked += 1;
+    if (asked === 100) finish();
+    await allAsked;
+    return allow(question);
+  });
+  const connect = t.mock.method(Agent.prototype, 'createConnection');
+  const consentd = new client.Consentd(url, { timeout: 60_000 });
+  const answers = Promise.all(Array.from({ length: 100 }, () => consentd.allowed('anna', 'news')));
+  const withdrawal = consentd.withdraw('ben', 'news');
+  const signal = AbortSignal.abort();
+  await assert.rejects(consentd.check('anna', 'news', { signal }), signal.reason);
+  assert.equal(connect.mock.callCount(), 8 + 1); // a write doesn't wait behind questions
+  await withdrawal;
+  assert.deepEqual(await answers, Array(100).fill(true));
 });
 
 test('a connection survives a question that is late', async (t) => {

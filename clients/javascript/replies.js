@@ -25,12 +25,12 @@ function readReply(text, read) {
 function parse(text) {
   const value = JSON.parse(text);
   const objects = [];
-  for (const [token, colon] of text.matchAll(/"(?:[^"\\]|\\.)*"\s*(:)?|[{}]/g)) {
+  for (const [token, raw, colon] of text.matchAll(/"((?:[^"\\]|\\.)*)"\s*(:)?|[{}]/g)) {
     if (token === '{') objects.push(new Set());
     else if (token === '}') objects.pop();
     else if (colon) {
       const fields = objects.at(-1);
-      const name = JSON.parse(token.slice(0, -1));
+      const name = raw.includes('\\') ? JSON.parse(`"${raw}"`) : raw; // most have no escapes
       if (fields.has(name)) throw new SyntaxError('a field is there twice');
       fields.add(name);
     }

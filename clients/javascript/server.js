@@ -6,6 +6,50 @@ const [{ once }, { readFileSync, statSync }, http, https] = [
   'events', 'fs', 'http', 'https',
 ].map((name) => process.getBuiltinModule(`node:${name}`));
 
+const maxSockets = 256;
+const firstSockets = 8;
+
+// Lets questions take turns on the connections. A new connection takes more processor time than a
+// question, so a burst that opened one for each would time out before it read a reply. The limit
+// grows fast while the process waits for the server, and slowly while the process is busy.
+class Throttle {
+  #limit = firstSockets;
+  #running = new Set();
+  #waiting = new Set();
+  #timer;
+
+  // Calls start when it is its turn. The caller has to call leave, also if it gives up before.
+  enter(start, agent) {
+    if (this.#running.size === 0) {
+      this.#limit = Math.max(firstSockets, Object.values(agent.freeSockets).flat().length);
+    }
+    this.#waiting.add(start);
+    this.#admit();
+  }
+
+  leave(start) {
+    this.#waiting.delete(start);
+    if (this.#running.delete(start)) this.#admit();
+  }
+
+  #admit() {
+    for (const start of this.#waiting) {
+      if (this.#running.size >= this.#limit) break;
+      this.#waiting.delete(start);
+      this.#running.add(start);
+      start();
+    }
+    if (this.#waiting.size === 0 || this.#timer || this.#limit >= maxSockets) return;
+    const before = performance.eventLoopUtilization();
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined;
+      const { idle } = performance.eventLoopUtilization(before); // in milliseconds
+      this.#limit = Math.min(maxSockets, this.#limit + 2 + Math.floor(4 * idle));
+      this.#admit();
+    }, 5);
+  }
+}
+
 // The address of a server, with its token and connections.
 class Server {
   #url;
@@ -15,6 +59,7 @@ class Server {
   #options;
   #module;
   #agents;
+  #throttle = new Throttle();
 
   constructor(url, { tokenFile, ca }) {
     const socketPath = /^unix:\/\/(\/.+)$/s.exec(url)?.[1];
@@ -30,7 +75,7 @@ class Server {
     this.#tokenFile = tokenFile;
     this.#ca = protocol === 'https:' ? ca : undefined;
     this.#module = protocol === 'https:' ? https : http;
-    this.#options = { keepAlive: true, maxSockets: 256, socketPath, autoSelectFamily: true };
+    this.#options = { keepAlive: true, maxSockets, socketPath, autoSelectFamily: true };
     this.#renewAgents();
   }
 
@@ -67,13 +112,42 @@ class Server {
   async exchange(path, body, milliseconds, isWrite, signal) {
     this.#renewAgents();
     const agent = this.#agents[isWrite ? 'writes' : 'questions'];
+    const deadline = performance.now() + milliseconds;
+    const requests = [];
+    const timers = [];
+    let start;
+    let abort;
+    try {
+      return await new Promise((resolve, reject) => {
+        const end = () => reject(new Error('the time is over'));
+        timers.push(setTimeout(end, Math.ceil(milliseconds))); // Node would round down
+        abort = () => reject(signal.reason);
+        signal?.throwIfAborted();
+        signal?.addEventListener('abort', abort);
+        start = () => {
+          const left = deadline - performance.now();
+          if (left <= 0) end(); // in the queue
+          else this.#send(agent, path, body, left, { requests, timers }).then(resolve, reject);
+        };
+        if (isWrite) start();
+        else this.#throttle.enter(start, agent);
+      });
+    } finally {
+      timers.forEach(clearTimeout);
+      signal?.removeEventListener('abort', abort);
+      requests.filter((request) => !request.destroyed).forEach(abandon);
+      this.#throttle.leave(start);
+    }
+  }
+
+  // Returns the first reply. The caller ends the requests and timers that it adds to the lists.
+  async #send(agent, path, body, milliseconds, { requests, timers }) {
     const headers = {
       'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body),
       'Grpc-Timeout': `${Math.ceil(milliseconds)}m`,
     };
     if (this.#tokenFile) headers.Authorization = `Bearer ${readToken(this.#tokenFile)}`; // renewed
     const began = performance.now();
-    const requests = [];
     // If the first of several addresses is away, the next one still has time. Node gives up an
     // address after this time, so that of a question would be too short for a write.
     const autoSelectFamilyAttemptTimeout = Math.max(10, Math.ceil(milliseconds / 4));
@@ -82,11 +156,10 @@ class Server {
       requests.push(this.#module.request(this.#url + path, { ...options, agent: by }));
       return readResponse(requests.at(-1).end(body));
     };
-    const timers = [];
-    const after = (time) => new Promise((resolve) => { timers.push(setTimeout(resolve, time)); });
+    const half = new Promise((resolve) => { timers.push(setTimeout(resolve, milliseconds / 2)); });
 
     const first = send(agent);
-    const second = after(milliseconds / 2).then(async () => {
+    const second = half.then(async () => {
       if (!requests[0].reusedSocket) return first;
       // A firewall may have forgotten the idle connection. The first reply counts.
       const reply = await send(new agent.constructor({ ...agent.options, keepAlive: false }));
@@ -95,21 +168,10 @@ class Server {
       }
       return reply;
     });
-    const end = after(milliseconds).then(() => { throw new Error('the time is over'); });
-    let abort;
-    const aborted = new Promise((_, reject) => { abort = () => reject(signal.reason); });
-    if (signal?.aborted) abort();
-    signal?.addEventListener('abort', abort);
-    try {
-      return await Promise.race([end, aborted, second.catch(() => first), first.catch((error) => {
-        if (requests.length === 1) throw error;
-        return second;
-      })]);
-    } finally {
-      timers.forEach(clearTimeout);
-      signal?.removeEventListener('abort', abort);
-      requests.filter((request) => !request.destroyed).forEach(abandon);
-    }
+    return Promise.race([second.catch(() => first), first.catch((error) => {
+      if (requests.length === 1) throw error;
+      return second;
+    })]);
   }
 }
 
