@@ -187,10 +187,11 @@ func TestPHPIds(t *testing.T) {
 		} catch (Consentd\ConsentdError) {
 		}
 		foreach ([['cookie-81'], [], 8.1, true, new stdClass] as $id) {
-			foreach ([
-				fn () => $consentd->allowed('anna', 'news', alsoKnownAs: [$id]),
-				fn () => $consentd->segment('news', ['anna', $id])->next(),
-			] as $ask) {
+			$asks = [fn () => $consentd->allowed('anna', 'news', alsoKnownAs: [$id])];
+			if (!is_scalar($id)) { // others are bad rows, and no mistakes of the program
+				$asks[] = fn () => $consentd->segment('news', ['anna', $id])->next();
+			}
+			foreach ($asks as $ask) {
 				try {
 					$ask();
 					echo json_encode($id), " is an id\n";
@@ -205,6 +206,25 @@ func TestPHPIds(t *testing.T) {
 	want := []string{`["news"]`, `["81","cookie-82",""]`, `["1001","cookie-82"]`}
 	if diff := cmp.Diff(want, ids); diff != "" {
 		t.Errorf("the server got other ids (-want +got):\n%s", diff)
+	}
+}
+
+// TestPHPBadRows checks that rows of a segment that are no ids are counted, and logged once.
+func TestPHPBadRows(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
+		t.Skip(err)
+	}
+	out, err := exec.CommandContext(t.Context(), "php", "-r", `
+		spl_autoload_register(
+			fn ($name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
+		$consentd = new Consentd\Consentd('http://127.0.0.1:7436');
+		$rows = [true, 1.5, 2.0 ** 53, INF, NAN, '', null, "\xff"];
+		echo count([...$consentd->segment('news', $rows)]), " allowed, $consentd->withoutId left out";
+	`).CombinedOutput()
+	if text := string(out); err != nil || strings.Count(text, "usable id") != 1 ||
+		!strings.Contains(text, "0 allowed, 8 left out") {
+		t.Errorf("%v\n%s", err, out)
 	}
 }
 

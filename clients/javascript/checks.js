@@ -45,15 +45,20 @@ function knownOf(options, names) {
   };
 }
 
-// Returns an id as a text. Objects such as those of MongoDB become texts in JSON. Whole numbers
-// from 2^53 on are rounded, so that they may be somebody else's.
-function idOf(id) {
-  if (typeof id === 'string' || typeof id === 'object' && id) return id;
+// Returns whether a value can be an id. Whole numbers from 2^53 on are rounded, so that they may be
+// somebody else's.
+function isId(id) {
+  if (typeof id === 'string' || typeof id === 'object' && id) return true;
   const number = typeof id === 'bigint' ? Number(id) : id;
-  if (Number.isSafeInteger(number) && number !== 0) return String(number);
+  return Number.isSafeInteger(number) && number !== 0;
+}
+
+// Returns an id as a text. Objects such as those of MongoDB become texts in JSON.
+function idOf(id) {
+  if (isId(id)) return typeof id === 'object' ? id : String(id);
   throw new ConsentdError(
     'an id must be a text, or a whole number other than 0 and below 2^53', 'INVALID_ARGUMENT');
 }
 
-module.exports = { checkOptions, checkPlain, idOf, knownOf };
+module.exports = { checkOptions, checkPlain, idOf, isId, knownOf };
 

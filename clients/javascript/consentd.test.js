@@ -311,6 +311,15 @@ test('answers of a segment expire while the machine is suspended', async (t) => 
   assert.equal(asked, 2);
 });
 
+test('rows that are no ids are left out of a segment, and logged once', async (t) => {
+  const log = t.mock.method(console, 'error', () => {});
+  const consentd = new client.Consentd('http://127.0.0.1:7436');
+  const rows = [true, 1.5, 2 ** 53, 2n ** 53n, Infinity, NaN, '', null, '\ud800'];
+  assert.equal((await consentd.segment('news', rows).next()).done, true);
+  assert.equal(consentd.withoutId, rows.length);
+  assert.equal(log.mock.calls.filter((call) => /usable id/.test(call.arguments[0])).length, 1);
+});
+
 test('a burst opens its connections a few at a time, and as many as it needs', async (t) => {
   let asked = 0;
   let finish;

@@ -206,6 +206,14 @@ class TestAnswers(unittest.TestCase):
 
 
 class TestSegment(unittest.TestCase):
+    def test_bad_rows(self) -> None:
+        """They are left out, counted, and logged once."""
+        client = Canned(URL)
+        rows: list[Any] = [True, 1.5, 1 << 53, float("inf"), float("nan"), "", None, "\ud800"]
+        with self.assertLogs("consentd") as logged:
+            self.assertEqual([], list(client.segment("news", rows)))
+        self.assertEqual((len(rows), 1), (client.without_id, len(logged.output)))
+
     def test_write_meanwhile(self) -> None:
         """Another thread withdraws while the segment is asked, and gets an error."""
         class Busy(Canned):

@@ -237,9 +237,10 @@ final class Consentd implements Client
     {
         $chunk = [];
         foreach ($subjects as $subject) {
-            $id = self::isNobody($subject) ? '' : self::idOf($subject);
+            $id = self::isUnusable($subject) ? '' : self::idOf($subject);
             if ($id === '' || preg_match('//u', $id) !== 1) { // a bad row doesn't end a job
                 $this->withoutId++;
+                Log::withoutId();
                 continue;
             }
             $chunk[] = $id;
@@ -427,12 +428,19 @@ final class Consentd implements Client
         return in_array($subject, [null, false, '', 0, 0.0], true);
     }
 
-    /** Returns the subject of a question or event as a text. PHP would make true the customer 1. */
-    private static function subjectOf(mixed $subject): string
+    /** Returns whether a value is nobody's id. PHP would make true the customer 1. */
+    private static function isUnusable(mixed $subject): bool
     {
         $isNumber = is_int($subject) || is_float($subject) && fmod($subject, 1) === 0.0
             && abs($subject) < 2 ** 53; // from there on, it is rounded
-        if (self::isNobody($subject) || is_scalar($subject) && !is_string($subject) && !$isNumber) {
+        return self::isNobody($subject)
+            || is_scalar($subject) && !is_string($subject) && !$isNumber;
+    }
+
+    /** Returns the subject of a question or event as a text. */
+    private static function subjectOf(mixed $subject): string
+    {
+        if (self::isUnusable($subject)) {
             throw new ConsentdError('an id must be a text, or a whole number other than 0 and '
                 . 'below 2^53', 'INVALID_ARGUMENT');
         }

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * Logs questions without an answer: the first one of each kind, and then at most one a minute.
+ * Logs questions without an answer, and bad rows: the first of each kind, and then one a minute.
  *
  * @internal
  */
@@ -16,14 +16,23 @@ final class Log
 
     public static function unanswered(ConsentdError $error): void
     {
+        self::write($error->getMessage(), $error->reason, 'questions without an answer');
+    }
+
+    public static function withoutId(): void
+    {
+        self::write('a subject without a usable id is left out of a segment', 'segment', 'rows');
+    }
+
+    private static function write(string $message, string $kind, string $counted): void
+    {
         $count = 1;
         set_error_handler(fn () => true); // without its file, this logs every question
         try {
             // Mistakes are logged by their names, and not hidden by an outage. Only the first names
             // get a file of their own, because they may come from requests.
-            $isNamed = $error->reason === 'UNKNOWN_PERMISSION';
-            $file = ($isNamed ? self::open($error->getMessage(), 20) : false)
-                ?: self::open($error->reason);
+            $isNamed = $kind === 'UNKNOWN_PERMISSION';
+            $file = ($isNamed ? self::open($message, 20) : false) ?: self::open($kind);
             for ($i = 0; $i < 20 && !flock($file, LOCK_EX | LOCK_NB); $i++) {
                 usleep(100);
             }
@@ -40,8 +49,8 @@ final class Log
         } finally {
             restore_error_handler();
         }
-        $more = $count > 1 ? " ($count questions without an answer since the last such line)" : '';
-        error_log("consentd: {$error->getMessage()}$more");
+        $more = $count > 1 ? " ($count $counted since the last such line)" : '';
+        error_log("consentd: $message$more");
     }
 
     /**

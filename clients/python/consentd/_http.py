@@ -53,7 +53,7 @@ class Consentd(Client):
         timeout: float = 60,
     ) -> Iterator[_S]:
         """Yields the subjects that are allowed. Raises ConsentdError where answers are missing.
-        Subjects without an id are left out, and counted in without_id.
+        Subjects without a usable id are left out, logged, and counted in without_id.
 
         It asks about 5,000 subjects at a time, and again once the answers have expired, or the
         client has recorded something. Each question is repeated until timeout, so that a job
