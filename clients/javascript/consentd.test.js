@@ -6,7 +6,7 @@ const { execFile } = require('node:child_process');
 const dns = require('node:dns');
 const { once } = require('node:events');
 const { mkdtempSync, readFileSync, rmSync, writeFileSync } = require('node:fs');
-const { createServer } = require('node:http');
+const { Agent, createServer } = require('node:http');
 const { tmpdir } = require('node:os');
 const { join } = require('node:path');
 const { test } = require('node:test');
@@ -14,6 +14,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { promisify } = require('node:util');
 const { runInNewContext } = require('node:vm');
 const client = require('./consentd.js');
+const { Server } = require('./server.js');
 
 const execute = promisify(execFile);
 
@@ -168,7 +169,8 @@ test('the lines for edge functions need nothing but fetch', async (t) => {
   const readme = readFileSync(join(__dirname, 'README.md'), 'utf8');
   const [, lines] = /## Edge functions.*?```javascript\n(.*?)```/s.exec(readme);
   const allowed = (address) => runInNewContext(`${lines}; allowed`, {
-    fetch, AbortSignal, CONSENTD_URL: address, CONSENTD_TOKEN: 'cd_example',
+    fetch, CONSENTD_URL: address, CONSENTD_TOKEN: 'cd_example',
+    AbortSignal: { timeout: () => AbortSignal.timeout(60_000) }, // the machine may be busy
   });
   assert.equal(await allowed(url)('anna', 'news'), true);
   assert.equal(await allowed(url)(undefined, 'news'), false);
@@ -181,6 +183,53 @@ test('a name server that is away leaves the time-out as it is', async (t) => {
   const began = performance.now();
   assert.equal(await consentd.allowed('anna', 'news'), false);
   assert.ok(performance.now() - began < 3000);
+});
+
+test('a withdrawal waits for an address longer than a question', async (t) => {
+  const { url } = await serve(t, () => ({ revision: 'AQ', effects: ['EFFECT_APPLIED'] }));
+  t.mock.method(dns, 'lookup', (_, __, done) => setImmediate(() => {
+    done(null, ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 })));
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100); // the connection is slow
+  }));
+  const consentd = new client.Consentd(
+    url.replace('127.0.0.1', 'consentd.internal'), { timeout: 200, writeTimeout: 20_000 });
+  await consentd.withdraw('anna', 'news');
+});
+
+test('questions fail at once for a second while a server hangs', async (t) => {
+  let [now, sent] = [0, 0];
+  t.mock.method(performance, 'now', () => now);
+  t.mock.method(Server.prototype, 'exchange', async () => {
+    sent += 1;
+    await sleep(0);
+    now += 5000;
+    throw new Error('the time is over');
+  });
+  const consentd = new client.Consentd('http://127.0.0.1', { onError() {} });
+  const ask = async (length) => { // returns how many of some questions at once were sent
+    const before = sent;
+    await Promise.all(Array.from({ length }, () => consentd.allowed('anna', 'news')));
+    return sent - before;
+  };
+  assert.deepEqual([await ask(3), await ask(5)], [3, 0]);
+  now += 1000;
+  assert.deepEqual([await ask(5), await ask(5)], [1, 0], 'after each further silence');
+  now += 1000;
+  await ask(1);
+  now += 1000;
+  assert.equal(await ask(5), 5, 'after a second without questions');
+});
+
+test('names from requests do not fill the log', async (t) => {
+  const { url } = await serve(t, ({ permissions: [permission] }) => {
+    const status = { code: 5, message: permission, details: [{ reason: 'UNKNOWN_PERMISSION' }] };
+    return { results: [{ permission, status }] };
+  });
+  const { mock } = t.mock.method(console, 'error', () => {});
+  const consentd = new client.Consentd(url);
+  for (let i = 0; i < 60; i += 1) await consentd.allowed('news', `id-${i}`); // swapped arguments
+  assert.match(mock.calls[1].arguments[0], /id-1/);
+  assert.ok(mock.calls.length < 30, `${mock.calls.length} lines`);
 });
 
 test('a segment is asked again after a write during its question', async (t) => {
@@ -260,6 +309,37 @@ test('answers of a segment expire while the machine is suspended', async (t) => 
   t.mock.method(Date, 'now', () => later);
   assert.equal((await segment.next()).done, true);
   assert.equal(asked, 2);
+});
+
+test('rows that are no ids are left out of a segment, and logged once', async (t) => {
+  const log = t.mock.method(console, 'error', () => {});
+  const consentd = new client.Consentd('http://127.0.0.1:7436');
+  const rows = [true, 1.5, 2 ** 53, 2n ** 53n, Infinity, NaN, '', null, '\ud800'];
+  assert.equal((await consentd.segment('news', rows).next()).done, true);
+  assert.equal(consentd.withoutId, rows.length);
+  assert.equal(log.mock.calls.filter((call) => /usable id/.test(call.arguments[0])).length, 1);
+});
+
+test('a burst opens its connections a few at a time, and as many as it needs', async (t) => {
+  let asked = 0;
+  let finish;
+  const allAsked = new Promise((resolve) => { finish = resolve; });
+  const { url } = await serve(t, async (question) => {
+    if (question.events) return { revision: 'AQ', effects: ['EFFECT_APPLIED'] };
+    asked += 1;
+    if (asked === 100) finish();
+    await allAsked;
+    return allow(question);
+  });
+  const connect = t.mock.method(Agent.prototype, 'createConnection');
+  const consentd = new client.Consentd(url, { timeout: 60_000 });
+  const answers = Promise.all(Array.from({ length: 100 }, () => consentd.allowed('anna', 'news')));
+  const withdrawal = consentd.withdraw('ben', 'news');
+  const signal = AbortSignal.abort();
+  await assert.rejects(consentd.check('anna', 'news', { signal }), signal.reason);
+  assert.equal(connect.mock.callCount(), 8 + 1); // a write doesn't wait behind questions
+  await withdrawal;
+  assert.deepEqual(await answers, Array(100).fill(true));
 });
 
 test('a connection survives a question that is late', async (t) => {

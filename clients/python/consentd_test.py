@@ -206,6 +206,14 @@ class TestAnswers(unittest.TestCase):
 
 
 class TestSegment(unittest.TestCase):
+    def test_bad_rows(self) -> None:
+        """They are left out, counted, and logged once."""
+        client = Canned(URL)
+        rows: list[Any] = [True, 1.5, 1 << 53, float("inf"), float("nan"), "", None, "\ud800"]
+        with self.assertLogs("consentd") as logged:
+            self.assertEqual([], list(client.segment("news", rows)))
+        self.assertEqual((len(rows), 1), (client.without_id, len(logged.output)))
+
     def test_write_meanwhile(self) -> None:
         """Another thread withdraws while the segment is asked, and gets an error."""
         class Busy(Canned):
@@ -292,8 +300,8 @@ class TestIds(unittest.TestCase):
         self.assertEqual(client.unanswered, 0)
 
     def test_numbers(self) -> None:
-        self.assertEqual(["42", "7", "a"], [id_of(one) for one in (42, 7.0, "a")])
-        for wrong in True, -1, 1.5, 1 << 53, 10 ** 400, float("inf"), None:
+        self.assertEqual(["42", "7", "-1", "a"], [id_of(one) for one in (42, 7.0, -1, "a")])
+        for wrong in True, -1 << 53, 1.5, 1 << 53, 10 ** 400, float("inf"), None:
             with self.subTest(wrong), self.assertRaisesRegex(ConsentdError, "INVALID_ARGUMENT"):
                 id_of(wrong)
 
@@ -329,10 +337,12 @@ class TestTime(unittest.TestCase):
         self.addCleanup(thread.join)
         self.addCleanup(server.shutdown, socket.SHUT_RDWR)
 
-    def ask(self, client: type[Consentd] | type[AsyncConsentd], found: Any) -> tuple[bool, float]:
+    def ask(
+        self, client: type[Consentd] | type[AsyncConsentd], found: Any, timeout: float = 1,
+    ) -> tuple[bool, float]:
         """Returns the answer, and how long it took."""
         asked: Any = client(
-            f"http://consentd.internal:{self.port}", timeout=1, on_error=lambda _: None)
+            f"http://consentd.internal:{self.port}", timeout=timeout, on_error=lambda _: None)
 
         async def wait() -> Any:
             async with asked:
@@ -365,6 +375,58 @@ class TestTime(unittest.TestCase):
             return [(0, 0, 0, "", (f"127.0.0.{number}", port)) for number in (2, 1)]
         self.assertTrue(self.ask(AsyncConsentd, found)[0])
 
+    def test_first_address_is_slow_with_asyncio(self) -> None:
+        """The connection to the right address is ready only after the next one was tried."""
+        connect, tried = asyncio.BaseEventLoop.create_connection, asyncio.Event()
+
+        async def connect_late(loop: Any, new: Any, address: str, *args: Any, **more: Any) -> Any:
+            if address != "127.0.0.1":
+                tried.set()
+                raise OSError("Network is unreachable")
+            tried.clear()
+            await tried.wait()
+            return await connect(loop, new, address, *args, **more)
+
+        def found(_: str, port: int, **__: object) -> list[Any]:
+            return [(0, 0, 0, "", (address, port)) for address in ("127.0.0.1", "::1")]
+        with mock.patch.object(asyncio.BaseEventLoop, "create_connection", connect_late):
+            self.assertTrue(self.ask(AsyncConsentd, found, timeout=4)[0])
+
+    def test_no_thread_can_start(self) -> None:
+        """Python 3.12 starts none in atexit, where programs deliver their last withdrawals."""
+        def found(_: str, port: int, **__: object) -> list[Any]:
+            return [(0, 0, 0, "", ("127.0.0.1", port))]
+        with mock.patch("threading.Thread.start", side_effect=RuntimeError):
+            self.assertTrue(self.ask(Consentd, found, timeout=60)[0])
+
+
+class TestHangingServer(unittest.IsolatedAsyncioTestCase):
+    async def test_questions_fail_at_once_for_a_second(self) -> None:
+        client, now, sent = AsyncConsentd(URL, on_error=lambda _: None), 0.0, 0
+
+        async def hang(_: Request) -> Reply:
+            nonlocal now, sent
+            sent += 1
+            await asyncio.sleep(0)
+            now += 5
+            return Reply(failure=TimeoutError())
+
+        async def ask(questions: int) -> int:
+            """Returns how many of some questions at once were sent."""
+            before = sent
+            await asyncio.gather(*(client.allowed("anna", "news") for _ in range(questions)))
+            return sent - before
+
+        setattr(client, "_exchange", hang)
+        with mock.patch("consentd._client.time", mock.Mock(monotonic=lambda: now)):
+            self.assertEqual([await ask(3), await ask(5)], [3, 0])
+            now += 1
+            self.assertEqual([await ask(5), await ask(5)], [1, 0], "after each further silence")
+            now += 1
+            await ask(1)
+            now += 1
+            self.assertEqual(await ask(5), 5, "after a second without questions")
+
 
 class TestLog(unittest.TestCase):
     def test_outage(self) -> None:
@@ -376,6 +438,17 @@ class TestLog(unittest.TestCase):
         self.assertIn("questions: 1,", first)
         self.assertIn("questions: 4,", second)
         self.assertEqual(client.unanswered, 5)
+
+    def test_names_from_requests(self) -> None:
+        """With swapped arguments, each person is another unknown permission."""
+        client = Canned(URL)
+        with self.assertLogs("consentd") as logs:
+            for number in range(300):
+                error = {"message": f"id-{number}", "details": [{"reason": "UNKNOWN_PERMISSION"}]}
+                client.reply = Reply(404, "", json.dumps(error).encode())
+                client.allowed("news", f"id-{number}")
+        self.assertIn("id-1", logs.output[1])
+        self.assertLess(len(logs.output), 30)
 
     def test_doubts(self) -> None:
         client = Canned(URL)

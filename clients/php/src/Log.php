@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * Logs questions without an answer: the first one of each kind, and then at most one a minute.
+ * Logs questions without an answer, and bad rows: the first of each kind, and then one a minute.
  *
  * @internal
  */
@@ -16,12 +16,23 @@ final class Log
 
     public static function unanswered(ConsentdError $error): void
     {
-        // Mistakes are logged by their names, and not hidden by an outage.
-        $kind = $error->reason === 'UNKNOWN_PERMISSION' ? $error->getMessage() : $error->reason;
+        self::write($error->getMessage(), $error->reason, 'questions without an answer');
+    }
+
+    public static function withoutId(): void
+    {
+        self::write('a subject without a usable id is left out of a segment', 'segment', 'rows');
+    }
+
+    private static function write(string $message, string $kind, string $counted): void
+    {
         $count = 1;
         set_error_handler(fn () => true); // without its file, this logs every question
         try {
-            $file = self::open($kind);
+            // Mistakes are logged by their names, and not hidden by an outage. Only the first names
+            // get a file of their own, because they may come from requests.
+            $isNamed = $kind === 'UNKNOWN_PERMISSION';
+            $file = ($isNamed ? self::open($message, 20) : false) ?: self::open($kind);
             for ($i = 0; $i < 20 && !flock($file, LOCK_EX | LOCK_NB); $i++) {
                 usleep(100);
             }
@@ -38,26 +49,33 @@ final class Log
         } finally {
             restore_error_handler();
         }
-        $more = $count > 1 ? " ($count questions without an answer since the last such line)" : '';
-        error_log("consentd: {$error->getMessage()}$more");
+        $more = $count > 1 ? " ($count $counted since the last such line)" : '';
+        error_log("consentd: $message$more");
     }
 
     /**
      * Returns the file with the time of the last line of a kind, and the number of questions since
      * then. All pages of an application share it, because PHP forgets everything else after each
-     * page.
+     * page. It creates no file if there are $most already.
      *
      * @return resource|false
      */
-    private static function open(string $kind)
+    private static function open(string $kind, int $most = PHP_INT_MAX)
     {
         if (PHP_SAPI === 'cli') {
+            if (!isset(self::$ownFiles[$kind]) && count(self::$ownFiles) >= $most) {
+                return false;
+            }
             self::$ownFiles[$kind] ??= tmpfile();
             rewind(self::$ownFiles[$kind]);
             return self::$ownFiles[$kind];
         }
-        $folder = self::folder();
-        return $folder === null ? false : fopen("$folder/" . md5(__DIR__ . $kind), 'c+');
+        if (($folder = self::folder()) === null) {
+            return false;
+        }
+        $prefix = "$folder/" . md5(__DIR__) . '-';
+        $path = $prefix . md5($kind);
+        return is_file($path) || count(glob("$prefix*") ?: []) < $most ? fopen($path, 'c+') : false;
     }
 
     /** Returns the folder that all pages share, or null if there is none. */

@@ -95,7 +95,10 @@ class Server:
             new.set_result([self.host])
         else:
             self._lookups[os.getpid()] = new, 0.0
-            threading.Thread(target=look_up, daemon=True).start()
+            try:
+                threading.Thread(target=look_up, daemon=True).start()
+            except RuntimeError:  # Python 3.12 starts no thread after the end of the main one
+                look_up()
         return new
 
     def token(self) -> str:
@@ -165,12 +168,15 @@ class RareLog:
     def __init__(self) -> None:
         self._kinds = dict[str, tuple[int, float]]()  # the events since the last line, and its end
 
-    def count(self, kind: str) -> int:
-        """Counts an event, and returns the number of events to log now, or 0. It takes no lock."""
+    def count(self, kind: str, name: str = "") -> int:
+        """Counts an event, and returns the number of events to log now, or 0. It takes no lock.
+
+        The first names are kinds of their own. Not all are, because they may come from requests.
+        """
+        if name and (name in self._kinds or len(self._kinds) < 20):
+            kind = name
         count, log_at = self._kinds.get(kind, (0, 0.0))
         is_due = time.monotonic() >= log_at
-        if is_due and len(self._kinds) > 100:  # names may come from requests
-            self._kinds.clear()
         self._kinds[kind] = (0, time.monotonic() + 60) if is_due else (count + 1, log_at)
         return count + 1 if is_due else 0
 
@@ -244,6 +250,7 @@ class Client:
         self._on_error, self._rare_log = on_error, RareLog()
         # Questions in a row that got no answer in time, and when to send the next one.
         self._silences, self._ask_at = 0, 0.0
+        self._is_busy = False  # a question has failed at once since the last one that was sent
         self._on_difference = on_difference
         self._servers = [Server(url, token_file, ca)]
         for fallback in fallbacks:
@@ -373,22 +380,25 @@ class Client:
 
     async def _ask_in_time(self, question: Coroutine[Any, Any, _T]) -> _T:
         """Returns the answer to a question. After three that got none in time, only one a second is
-        sent, and the others fail at once, so that a server that hangs doesn't hang a site.
+        sent, and the others fail at once, so that a server that hangs doesn't hang a site. After a
+        second without questions, all are sent again: they may be those of one page.
         """
         began = time.monotonic()
         if self._silences >= 3:
             if began < self._ask_at:
+                self._is_busy = True
                 question.close()
                 raise ConsentdError("the last questions got no answer in time: the next one is "
                                     "sent within a second")
-            self._ask_at = began + 1
+            if self._is_busy:
+                self._ask_at, self._is_busy = began + 1, False
         try:
             answer = await question
         except ConsentdError:
             now = time.monotonic()
             is_silent = now - began > self._timeout / 2
             self._silences = self._silences + 1 if is_silent else 0
-            if self._silences == 3:
+            if self._silences >= 3:
                 self._ask_at = now + 1
             raise
         self._silences = 0
@@ -398,8 +408,8 @@ class Client:
         with self._lock:
             self.unanswered += 1
         # Mistakes are logged by their names, and not hidden by an outage.
-        kind = str(error) if error.reason == "UNKNOWN_PERMISSION" else error.reason
-        if not self._on_error and (count := self._rare_log.count(kind)):
+        name = str(error) if error.reason == "UNKNOWN_PERMISSION" else ""
+        if not self._on_error and (count := self._rare_log.count(error.reason, name)):
             log.error("unanswered questions: %d, last error: %s", count, error)
 
     def _doubt(self, message: str) -> None:
