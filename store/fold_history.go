@@ -35,6 +35,18 @@ func (e *entryTxn) loadHistory(key Key, s *pendingSubject) {
 	}
 }
 
+// loadToFold loads a history that is folded next, perhaps with a late event. It returns the
+// transaction's error.
+func (e *entryTxn) loadToFold(key Key, s *pendingSubject, isLate bool) error {
+	if e.loadHistory(key, s); isLate && s.row.read > maxLateHistory {
+		e.work += maxWork
+	}
+	for i := range s.history {
+		s.markStamped(&s.history[i], e.rulesOf(s))
+	}
+	return e.spend(foldWork(s.history))
+}
+
 // loadTogether reads the histories of subjects that have up to some events. In key order, that is
 // faster than one after the other.
 func (e *entryTxn) loadTogether(most int, subjects ...Key) {
