@@ -37,3 +37,16 @@ func TestToolExports(t *testing.T) {
 		})
 	}
 }
+
+// TestRegionIsNoStatus: ON is Ontario under "Mailing State", and no consent.
+func TestRegionIsNoStatus(t *testing.T) {
+	o := exportOptions
+	o.At = now.AddDate(0, -1, 0)
+	for list, want := range map[string]string{
+		"Email,EmailOptOut,SecondaryEmail,MailingState\na@x.example,0,,ON\n": "nothing",
+		"Email,HasOptedOutOfEmail,MailingState\na@x.example,false,TX\n":      "nothing",
+		"Email,Mailing State\na@x.example,ON\n":                              "UNKNOWN_STATUS",
+	} {
+		equal(t, list, outcomes(t, o, list), want)
+	}
+}
