@@ -50,3 +50,27 @@ func TestRegionIsNoStatus(t *testing.T) {
 		equal(t, list, outcomes(t, o, list), want)
 	}
 }
+
+// TestOwnersCellsInExports: a sentence in a tool's column of notes is a question. So is a yes or no
+// in a column that only a pattern names. The tool's own texts, counts and tags are harmless.
+func TestOwnersCellsInExports(t *testing.T) {
+	for cell, want := range map[string]string{
+		"Note=fed up with us":             "UNKNOWN_STATUS",
+		"Memo=bitte in Ruhe lassen":       "UNKNOWN_STATUS",
+		"Description=fed up with us":      "UNKNOWN_STATUS",
+		"Custom field 3=fed up with us":   "UNKNOWN_STATUS",
+		"Extra mail=no":                   "UNKNOWN_STATUS",
+		"Recent mails ok=no":              "UNKNOWN_STATUS",
+		"Last warning=Yes":                "UNKNOWN_STATUS",
+		"Note=likes tea":                  "agreed",
+		"Open count=0":                    "agreed",
+		"Country code=NO":                 "agreed",
+		"Tags=met at the spring tea fair": "agreed",
+		"Job title=head of tea sales":     "agreed",
+	} {
+		column, value, _ := strings.Cut(cell, "=")
+		list := "Email,Accepts Email Marketing,Created At," + column +
+			"\na@x.example,yes,2024-01-02," + value
+		equal(t, cell, outcomes(t, exportOptions, list), want)
+	}
+}

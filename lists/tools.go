@@ -57,14 +57,16 @@ func (s *status) UnmarshalText(name []byte) (err error) {
 	return err
 }
 
-// toolColumns are columns of many tools about something else. Those for texts of the owner are
-// among them: only their denials count.
-const toolColumns = "note notes additionalnotes comment comments memo tag tags taglist label labels " +
-	"list lists emaillists segment segments group groups category categories description metadata " +
-	"customfield* extra* utm* *ip ip*address *host *rate *count *score *code *timezone *source* " +
+// ownerColumns are the columns of many tools in which the owner writes texts.
+const ownerColumns = "*note *notes comment comments memo description customfield* extra* misc"
+
+// toolColumns are columns of many tools about something else.
+const toolColumns = ownerColumns + " tag tags taglist label labels list lists emaillists segment " +
+	"segments group groups category categories metadata " +
+	"utm* *ip ip*address *host *rate *count *score *code *timezone *source* " +
 	"*domain *owner *by number* total* average* *url* first*active last* recent* time*seen " +
 	"organization associatedcompany jobtitle zipcode zip extid foreignid linkedin twitter skypeid " +
-	"mailingstreet mailingcity mailingstate* mailingzip* mailingcountry message adtracking misc"
+	"mailingstreet mailingcity mailingstate* mailingzip* mailingcountry message adtracking"
 
 // auditColumns are the columns that consentd audit adds to a list. They repeat the records, so they
 // are no answers of the people.
@@ -101,7 +103,7 @@ func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 	if p := parseName(name); t.Name != "" && !t.IsAddressBook && role == roleUnclear &&
 		!p.has(denialWords|endedWord|notWord|limitWord|wishWord|allowWord) &&
 		matchesName(toolColumns, folded) {
-		return roleOther, true
+		return roleOther, false // the owner may have added it
 	}
 	return role, t.Name != "" && role == roleOther
 }
