@@ -180,6 +180,14 @@ func TestHarmlessColumns(t *testing.T) {
 				"a@x.example,yes,2024-01-02,%q\nb@x.example,yes,2024-01-02,%q\n", column, a, b)), "agreed agreed")
 		}
 	}
+	// A day as a spreadsheet counts it, in a few rows, and the yes of a database.
+	for cells, want := range map[[2]string]string{
+		{"45321", ""}: "UNKNOWN_STATUS agreed", {"12.03", ""}: "UNKNOWN_STATUS agreed",
+		{"-1", "0"}: "UNKNOWN_STATUS UNKNOWN_STATUS",
+	} {
+		equal(t, cells[0], outcomes(t, exportOptions, "Email,Newsletter,Since,Odhlášen\n"+
+			"a@x.example,yes,2024-01-02,"+cells[0]+"\nb@x.example,yes,2024-01-02,"+cells[1]), want)
+	}
 	for _, column := range []string{"Xyz", "GDPR"} { // codes, perhaps
 		equal(t, column, outcomes(t, exportOptions, "Email,Newsletter,Since,"+column+"\n"+
 			"a@x.example,yes,2024-01-02,2\n"), "UNKNOWN_STATUS")
