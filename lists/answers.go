@@ -159,10 +159,7 @@ func (l *answeredList) of(column, value string) Answer {
 	if l == nil {
 		return ""
 	}
-	if answer := l.ofOwn(column, value); answer != "" {
-		return answer
-	}
-	return l.general.of(column, value)
+	return cmp.Or(l.ofOwn(column, value), l.general.of(column, value))
 }
 
 func (l *answeredList) ofOwn(column, value string) Answer {
@@ -182,9 +179,10 @@ func (l *answeredList) ofOwn(column, value string) Answer {
 	}
 	all, others := values[""].answer, values[OtherTexts].answer
 	yes, isBool := lookupBool(value)
-	mayDeny := isBool && !yes || !isFigure(value) && words().mayDeny(value)
+	mayDeny := isBool && !yes ||
+		words().mayDeny(value) && (!isFigure(value) || parseName(column).has(noteWord)) // "STOP24"
 	p := words().parse(value)
-	isText := !isBool && !isFigure(value) && p.status() == statusUnknown
+	isText := !isBool && !isFigure(value) && p.status() > statusConfirmed
 	switch {
 	case all == "" && (others == WantsNoMail || others == LeftOut || !mayDeny):
 		return others

@@ -121,7 +121,9 @@ func TestNewValues(t *testing.T) {
 	o.Answers = must[*Answers](t)(LoadAnswers(writeList(t, "a.yaml", "- permission: newsletter/email\n"+
 		"  columns: [Email, Newsletter since, Remark]\n  answers:\n    Remark: nothing\n")))
 	for value, want := range map[string]string{
-		"41": "agreed", "2024-05-06": "agreed", "EX-417": "agreed", "120.00 €": "agreed", "yes": "agreed",
+		"41": "agreed", "2024-05-06": "agreed", "K-417": "agreed", "120.00 €": "agreed",
+		"yes": "agreed", "STOP2024": "no", "raus24": "no",
+		"unconfirmed": "UNKNOWN_STATUS", "waiting": "UNKNOWN_STATUS",
 		"fed up with us": "UNKNOWN_STATUS", "sauer": "UNKNOWN_STATUS", "no mails": "no",
 	} {
 		equal(t, value, outcomes(t, o, "Email,Newsletter since,Remark\na@x.example,2024-01-02,"+value+"\n"), want)
