@@ -170,6 +170,9 @@ func TestNotes(t *testing.T) {
 	for note, isAsked := range map[string]bool{
 		"5.11. Krause will keine Rundmails mehr": true,
 		"Krause (krause@x.example) ist verzogen": true,
+		"Krause gekündigt":                       true,
+		"Krause: nein":                           true,
+		"Krause;ausgetreten":                     true, // two cells
 		"Printer: printer@x.example":             true,
 		"Kuchenspenden fürs Sommerfest anfragen": false,
 		"3.11. Quittungen drucken":               false,

@@ -201,7 +201,7 @@ func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	for _, f := range r.unread {
 		look := func(line int, text string) {
 			p, key := words().parse(text), questionKey{0, NotesColumn, answerKey(text)}
-			isSentence := len(strings.Fields(text)) > 2 && p.has(endedWord|notWord|noWord|limitWord)
+			isSentence := len(p.words)+p.unknown > 1 && p.has(endedWord|notWord|noWord|limitWord)
 			isContact := (f.sheet == nil || !f.sheet.Hidden) && hasAddress(text)
 			if (p.has(denialWords) || isSentence || isContact) && found[key] == nil &&
 				len(found) < 100*maxWords {
@@ -221,9 +221,7 @@ func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 		} else {
 			err = f.read(func(in io.Reader) error {
 				return each(f.sheet.Rows(in, 1).Next, func(row xlsx.Row) bool {
-					for _, cell := range row.Cells {
-						look(row.Line, cell)
-					}
+					look(row.Line, strings.Join(row.Cells, " ")) // the name may be in another cell
 					return true
 				})
 			})
