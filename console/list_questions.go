@@ -210,7 +210,7 @@ func (c *listCheck) form(language int) listForm {
 // isSettled reports whether a choice is about a title with an unknown word, such as "Fair". Whoever
 // says who is on the list has answered it.
 func isSettled(c lists.Choice) bool {
-	return c.Column == lists.TitleColumn && c.Questions[0].Proposal == ""
+	return c.Column == lists.TitleColumn && c.Proposal == lists.SaysNothing
 }
 
 // choiceOf returns a choice with the answer that was given, or else with a proposal.

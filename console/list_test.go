@@ -322,3 +322,14 @@ func TestDownloadOfSeveralLists(t *testing.T) {
 	b.get(page.path+"/all", http.StatusOK).mustHave(t, ",consentd: list\n",
 		"anna@example.org,yes,no,", ",2023.csv\n", "berta@example.org,yes,no,", ",2024.csv\n")
 }
+
+// TestSentenceInPlainList: saying who is on a list doesn't answer a sentence between its rows.
+func TestSentenceInPlainList(t *testing.T) {
+	t.Parallel()
+	b := open(t, newClient(t))
+	page := b.uploadAll([2]string{"list.csv",
+		"E-Mail,Name\nanna@example.org,Anna\nFed up with us:,\nberta@example.org,Berta\n"})
+	page = b.result(b.post(page.path, http.StatusOK,
+		url.Values{"all_rows": {"EVENT_KIND_GRANTED"}, "at": {"2026-06-01"}}))
+	page.mustHave(t, "The title: “Fed up with us:”", "for an answer")
+}

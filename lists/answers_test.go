@@ -216,3 +216,24 @@ func TestChoicesEnd(t *testing.T) {
 		}
 	})
 }
+
+// TestNoProposalForUnknownWords: "says nothing" isn't proposed for words that may be a no in
+// another language, nor for a sentence above some of the rows.
+func TestNoProposalForUnknownWords(t *testing.T) {
+	const list = "Email,Newsletter since,Hírlevelet kér\na@x.example,2024-01-02,%s\n%s\n" +
+		"b@x.example,2024-01-02,%s\n"
+	for cells, want := range map[[3]string]Answer{
+		{"igen", "", "nem"}:         Unanswered,
+		{"", "Fed up with us:", ""}: Unanswered,
+		{"", "Nechtějí poštu", ""}:  Unanswered,
+		{"", "Choir", ""}:           SaysNothing,
+	} {
+		text := fmt.Sprintf(list, cells[0], cells[1], cells[2])
+		choices := openList(t, exportOptions, writeList(t, "list.csv", text)).Choices()
+		last := choices[len(choices)-1]
+		if last.HasRemarks {
+			last = last.Texts()[0]
+		}
+		equal(t, text, last.Proposal, want)
+	}
+}

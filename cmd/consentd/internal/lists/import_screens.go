@@ -212,11 +212,11 @@ func newLine(c *lists.Choice) meaningLine {
 		isDenial: c.Proposal == lists.WantsNoMail,
 	}
 	column.isSet = column.isDenial || c.ReadAs != "" || c.Proposal == "" // "rest" isn't about a "no"
-	for _, q := range c.Questions {
+	for _, one := range c.Texts() {
+		q := one.Questions[0]
 		text := meaningLine{name: fmt.Sprintf("%s (%d)", cli.OneLine(q.Value), q.Rows),
-			namesOther: q.Proposal == lists.DeniesOther,
-			meaning:    q.Proposal, isRest: q.Value == lists.OtherTexts, isSet: q.Proposal != "" ||
-				q.IsNo() || c.ReadAs != ""}
+			namesOther: q.Proposal == lists.DeniesOther, isRest: q.Value == lists.OtherTexts,
+			meaning: one.Proposal, isSet: q.Proposal != "" || q.IsNo() || c.ReadAs != ""}
 		switch {
 		case c.ReadAs != "":
 			text.meaning = lists.AsRead
@@ -224,12 +224,8 @@ func newLine(c *lists.Choice) meaningLine {
 			text.meaning = lists.SaysNothing
 		case q.IsNo():
 			text.meaning = lists.WantsNoMail
-		case q.Proposal == "" && c.Column == lists.TitleColumn:
-			text.meaning = lists.SaysNothing
 		case q.Value == lists.OtherTexts:
 			text.meaning = lists.LeftOut
-		case q.Proposal == "":
-			text.meaning = lists.Unanswered
 		}
 		if len(q.Examples) > 0 {
 			text.values = cli.OneLine(q.Examples[0])
