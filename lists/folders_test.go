@@ -197,3 +197,14 @@ func TestNotes(t *testing.T) {
 		}
 	}
 }
+
+// TestNotesAsCSV searches a table without contacts if its name says that it has notes. Reports of
+// campaigns count opt-outs, and name nobody.
+func TestNotesAsCSV(t *testing.T) {
+	for name, want := range map[string]int{"Notizen.csv": 1, "campaigns.csv": 0} {
+		r := openList(t, exportOptions, writeZIP(t,
+			"list.csv", "E-Mail,Newsletter since\nkrause@x.example,2024-01-02\n",
+			name, "Datum,Text\n5.11.,Krause will keine Rundmails mehr\n"))
+		equal(t, name, len(r.Notes()), want)
+	}
+}

@@ -183,7 +183,8 @@ func (f *file) classify(inspected error) fileContent {
 // mayHoldNotes reports whether a file without a list may be one in which people write who opted
 // out.
 func (f *file) mayHoldNotes() bool {
-	return f.sheet != nil || strings.EqualFold(path.Ext(f.name), ".txt")
+	return f.sheet != nil || strings.EqualFold(path.Ext(f.name), ".txt") ||
+		words().parse(path.Base(f.name)).has(noteWord)
 }
 
 // skip leaves a file out.
