@@ -62,6 +62,8 @@ func TestOwnersCellsInExports(t *testing.T) {
 		"Extra mail=no":                   "UNKNOWN_STATUS",
 		"Recent mails ok=no":              "UNKNOWN_STATUS",
 		"Last warning=Yes":                "UNKNOWN_STATUS",
+		"Hobby=fed up":                    "UNKNOWN_STATUS",
+		"Created by=Eve Boss":             "agreed",
 		"Note=likes tea":                  "agreed",
 		"Open count=0":                    "agreed",
 		"Country code=NO":                 "agreed",

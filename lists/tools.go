@@ -64,7 +64,7 @@ const ownerColumns = "*note *notes comment comments memo description customfield
 const toolColumns = ownerColumns + " tag tags taglist label labels list lists emaillists segment " +
 	"segments group groups category categories metadata " +
 	"utm* *ip ip*address *host *rate *count *score *code *timezone *source* " +
-	"*domain *owner *by number* total* average* *url* first*active last* recent* time*seen " +
+	"*domain *owner *edby number* total* average* *url* first*active last* recent* time*seen " +
 	"organization associatedcompany jobtitle zipcode zip extid foreignid linkedin twitter skypeid " +
 	"mailingstreet mailingcity mailingstate* mailingzip* mailingcountry message adtracking"
 
