@@ -198,13 +198,23 @@ func TestNotes(t *testing.T) {
 	}
 }
 
-// TestNotesAsCSV searches a table without contacts if its name says that it has notes. Reports of
-// campaigns count opt-outs, and name nobody.
+// TestNotesAsCSV searches a table without contacts, whatever its name. Reports of campaigns count
+// opt-outs, and name nobody.
 func TestNotesAsCSV(t *testing.T) {
-	for name, want := range map[string]int{"Notizen.csv": 1, "campaigns.csv": 0} {
+	const note = "Datum,Text\n5.11.,Krause will keine Rundmails mehr\n"
+	for _, tt := range []struct {
+		name, text string
+		want       int
+	}{
+		{"Notizen.csv", note, 1}, {"Anrufe.csv", note, 1}, {"campaigns.tsv", note, 1},
+		{"2024.csv", "Wer,Abgemeldet\nKrause,x\n", 1},
+		{"calls.csv", "Opened,Note\n5.11.,Krause wants no more mail\n", 1},
+		{"prices.csv", "Item,Price\nTea,3\n", 0},
+		{"campaigns.csv", "Title,Unique Opens,Unsubscribes\nNo fees in May,40,2\n", 0},
+		{"opens.csv", "Email,Opens\nkrause@x.example,3\n", 0},
+	} {
 		r := openList(t, exportOptions, writeZIP(t,
-			"list.csv", "E-Mail,Newsletter since\nkrause@x.example,2024-01-02\n",
-			name, "Datum,Text\n5.11.,Krause will keine Rundmails mehr\n"))
-		equal(t, name, len(r.Notes()), want)
+			"list.csv", "E-Mail,Newsletter since\nkrause@x.example,2024-01-02\n", tt.name, tt.text))
+		equal(t, tt.name, len(r.Notes()), tt.want)
 	}
 }

@@ -180,17 +180,17 @@ func (f *file) classify(inspected error) fileContent {
 	return contactList
 }
 
-// mayHoldNotes reports whether a file without a list may be one in which people write who opted
-// out.
+// mayHoldNotes reports whether a file may be a text about people, and no broken table.
 func (f *file) mayHoldNotes() bool {
 	return f.sheet != nil || strings.EqualFold(path.Ext(f.name), ".txt") ||
-		words().parse(path.Base(f.name)).has(noteWord)
+		words().parse(f.name+" "+strings.Join(f.header, " ")).has(noteWord)
 }
 
-// skip leaves a file out.
+// skip leaves a file out. It is searched for opt-outs, unless a tool wrote it: JSON, or a report of
+// opens and clicks, which only counts opt-outs.
 func (s *fileSet) skip(f *file) {
 	s.skipped = append(s.skipped, f.fullName())
-	if f.mayHoldNotes() {
+	if f.mayHoldNotes() || f.format != NDJSON && !slices.ContainsFunc(f.header, isActivityColumn) {
 		s.unread = append(s.unread, f)
 	}
 }
@@ -277,24 +277,25 @@ func looksLikePrefixedPhone(cell string) bool {
 var activityColumns = []string{
 	"opens", "opened", "openedat", "totalopens", "uniqueopens", "lastopened", "clicks", "clicked",
 	"clickedat", "totalclicks", "uniqueclicks", "clickedurl", "url", "linkurl", "öffnungen",
-	"geöffnet", "klicks", "geklickt",
+	"geöffnet", "klicks", "geklickt", "openrate", "clickrate",
+}
+
+func isActivityColumn(name string) bool {
+	return slices.Contains(activityColumns, normalizeName(name))
 }
 
 // isActivityReport reports whether a table only describes which mails contacts opened and clicked.
 // Any column that isn't about something else makes the table a list.
 func (f *file) isActivityReport() bool {
-	found := statusOfTitle(f.name) != statusMissing
-	if found || namesSubscribers(f.name) {
+	if statusOfTitle(f.name) != statusMissing || namesSubscribers(f.name) {
 		return false
 	}
 	for _, name := range f.header {
-		isActivity := slices.Contains(activityColumns, normalizeName(name))
-		if role := roleOfName(name); !isActivity && role != roleOther && !role.in(subjectRoles) {
+		if !isActivityColumn(name) && !roleOfName(name).in(subjectRoles|1<<roleOther) {
 			return false
 		}
-		found = found || isActivity
 	}
-	return found
+	return slices.ContainsFunc(f.header, isActivityColumn)
 }
 
 // hasAmbiguousHeader reports whether the only sign of a list is a column named subject or id, which
