@@ -153,8 +153,8 @@ func (l *answeredList) set(given givenAnswer) {
 }
 
 // of returns the answer for a value, or else the one for all values of the column or its other
-// texts, or "". An answer that allows contact doesn't count for a text or a "no" that it wasn't
-// about.
+// texts, or "". An answer that allows contact doesn't apply to a text that it wasn't about. If the
+// column is one of consents, a no in it is an opt-out.
 func (l *answeredList) of(column, value string) Answer {
 	if l == nil {
 		return ""
@@ -177,20 +177,22 @@ func (l *answeredList) ofOwn(column, value string) Answer {
 	if given := values[answerKey(value)]; given.answer != "" {
 		return given.answer
 	}
-	all, others := values[""].answer, values[OtherTexts].answer
+	all := values[""].answer
+	answer := cmp.Or(all, values[OtherTexts].answer)
 	yes, isBool := lookupBool(value)
 	mayDeny := isBool && !yes ||
 		words().mayDeny(value) && (!isFigure(value) || parseName(column).has(noteWord)) // "STOP24"
 	p := words().parse(value)
 	isText := !isBool && !isFigure(value) && p.status() > statusConfirmed
 	switch {
-	case all == "" && (others == WantsNoMail || others == LeftOut || !mayDeny):
-		return others
-	case (mayDeny || isText) && (all == WantsMail || all == ConfirmedMail ||
-		(all == SaysNothing || all == DeniesOther) && !isBool):
-		return ""
+	case answer == WantsNoMail, answer == LeftOut, answer == AsRead, !mayDeny && !isText:
+		return answer
+	case isBool && !yes && (all == WantsMail || all == ConfirmedMail):
+		return WantsNoMail
+	case isBool:
+		return all
 	}
-	return all
+	return ""
 }
 
 // amount matches a number, perhaps with its currency, but no date.
@@ -330,7 +332,8 @@ const answersComment = `# What the values of mailing lists say about contact.
 #   left out   nobody knows: leave these people out
 #
 # An answer behind the name of a column is kept for all of its numbers, dates and codes. For texts,
-# only "no" and "left out" are: each new text is a question.
+# only "no" and "left out" are: each new text is a question. In a column with yes and no, "yes"
+# means that who said yes wants mail, and who said no wants none.
 `
 
 // isAbout reports whether there are answers for a column.
@@ -348,7 +351,9 @@ func (a *Answers) Save(path string, r *Reader) error {
 		merged := all.listFor(list.permission, list.header, list.about)
 		for _, values := range list.columns {
 			for _, given := range values {
-				merged.set(given)
+				if given.answer != "" || list.of(given.column, given.value) == "" {
+					merged.set(given)
+				}
 			}
 		}
 	}

@@ -104,7 +104,7 @@ func TestAnswersFile(t *testing.T) {
 		filled: "agreed agreed no",
 		strings.Replace(text, "Xyz:", "Xyz: nothing", 1): "agreed agreed UNKNOWN_STATUS",
 		about + "    Xyz: nothing":                       "agreed agreed UNKNOWN_STATUS",
-		about + "    Xyz: yes":                           "UNKNOWN_STATUS agreed UNKNOWN_STATUS",
+		about + "    Xyz: yes":                           "no agreed UNKNOWN_STATUS",
 	} {
 		o.Answers = must[*Answers](t)(LoadAnswers(writeList(t, "a.yaml", answers)))
 		equal(t, answers, outcomesOf(t, openList(t, o, list)), want)
@@ -128,6 +128,43 @@ func TestNewValues(t *testing.T) {
 	} {
 		equal(t, value, outcomes(t, o, "Email,Newsletter since,Remark\na@x.example,2024-01-02,"+value+"\n"), want)
 	}
+}
+
+// TestOtherTexts: released versions wrote an answer for the texts beyond a limit. It is loaded, and
+// lets no new text pass.
+func TestOtherTexts(t *testing.T) {
+	const list = "Email,Newsletter since,Remark\na@x.example,2024-01-02,fed up with us\n" +
+		"b@x.example,2024-01-02,K-417\nc@x.example,2024-01-02,no\n"
+	for answer, want := range map[Answer]string{
+		SaysNothing: "UNKNOWN_STATUS agreed UNKNOWN_STATUS",
+		WantsMail:   "UNKNOWN_STATUS agreed UNKNOWN_STATUS",
+		WantsNoMail: "no no no",
+		LeftOut:     "LEFT_OUT LEFT_OUT LEFT_OUT",
+	} {
+		o := exportOptions
+		o.Answers = must[*Answers](t)(LoadAnswers(writeList(t, "a.yaml",
+			"- permission: newsletter/email\n  columns: [Email, Newsletter since, Remark]\n"+
+				"  answers:\n    Remark:\n      (other texts): "+string(answer)+"\n")))
+		equal(t, string(answer), outcomes(t, o, list), want)
+	}
+}
+
+// TestAnswerAboveValues writes yes behind the name of a column with yes and no. Neither value is a
+// question then, and the saved file lists only the text as open.
+func TestAnswerAboveValues(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "answers.yaml")
+	list := writeList(t, "list.csv", "Email,Keep me posted,Since\na@x.example,yes,2024-01-05\n"+
+		"b@x.example,no,2024-01-06\nc@x.example,sometimes,2024-01-06\n")
+	o := exportOptions
+	noError(t, (&Answers{}).Save(path, openList(t, o, list)))
+	text := string(must[[]byte](t)(os.ReadFile(path)))
+	text = strings.Replace(text, "Keep me posted:\n", "Keep me posted: yes\n", 1)
+	o.Answers = must[*Answers](t)(LoadAnswers(writeList(t, "a.yaml", text)))
+	r := openList(t, o, list)
+	equal(t, "rows", outcomesOf(t, r), "agreed no UNKNOWN_STATUS")
+	noError(t, o.Answers.Save(path, r))
+	_, saved, _ := strings.Cut(string(must[[]byte](t)(os.ReadFile(path))), "Keep me posted:\n")
+	equal(t, "the file", saved, "      (all others): yes\n      sometimes: # rows: 1\n")
 }
 
 // TestWrongAnswers reads files with answers that aren't known, or contradict each other.

@@ -221,7 +221,7 @@ func TestCodes(t *testing.T) {
 }
 
 // TestManyTexts reads a column with more texts than can be shown. One question stands for those
-// beyond the limit, but not for a text that may be a denial.
+// beyond the limit. Its answer lets none of them pass, because nobody has read them.
 func TestManyTexts(t *testing.T) {
 	var list strings.Builder
 	list.WriteString("Email,Newsletter since,Remark\n")
@@ -242,7 +242,8 @@ func TestManyTexts(t *testing.T) {
 		}
 	}
 	rows := readAll(t, r)
-	for i, want := range map[int]string{maxWords + 4: "agreed", maxWords + 5: "UNKNOWN_STATUS"} {
+	for i, want := range map[int]string{maxWords + 4: "UNKNOWN_STATUS",
+		maxWords + 5: "UNKNOWN_STATUS"} {
 		if got := outcome(rows[i]); got != want {
 			t.Errorf("%s: %s, want %s", rows[i].Subject, got, want)
 		}
