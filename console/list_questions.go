@@ -193,7 +193,7 @@ func (c *listCheck) form(language int) listForm {
 			q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
 		}
 		for _, choice := range c.choices {
-			if choice.File == checked.List && (!checked.IsPlain || !isSettled(choice)) {
+			if choice.File == checked.List {
 				q.add(c.choiceOf(choice))
 			}
 		}
@@ -205,12 +205,6 @@ func (c *listCheck) form(language int) listForm {
 		}
 	}
 	return f
-}
-
-// isSettled reports whether a choice is about a title with an unknown word, such as "Fair". Whoever
-// says who is on the list has answered it.
-func isSettled(c lists.Choice) bool {
-	return c.Column == lists.TitleColumn && c.Proposal == lists.SaysNothing
 }
 
 // choiceOf returns a choice with the answer that was given, or else with a proposal.
@@ -259,9 +253,6 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 	for _, choice := range c.choices {
 		field := answerField(choice)
 		given := r.PostForm.Get(field)
-		if isSettled(choice) && given == "" && r.PostForm.Has("all_rows"+c.fieldsOf(choice.File)) {
-			given = string(lists.SaysNothing)
-		}
 		if given == "" && choice.HasRemarks && !mayDeny(choice) {
 			given = r.PostForm.Get(fieldOfOthers(choice))
 		}

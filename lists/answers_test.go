@@ -255,7 +255,7 @@ func TestChoicesEnd(t *testing.T) {
 }
 
 // TestNoProposalForUnknownWords: "says nothing" isn't proposed for words that may be a no in
-// another language, nor for a sentence above some of the rows.
+// another language, nor for a title above some of the rows.
 func TestNoProposalForUnknownWords(t *testing.T) {
 	const list = "Email,Newsletter since,Hírlevelet kér\na@x.example,2024-01-02,%s\n%s\n" +
 		"b@x.example,2024-01-02,%s\n"
@@ -263,7 +263,7 @@ func TestNoProposalForUnknownWords(t *testing.T) {
 		{"igen", "", "nem"}:         Unanswered,
 		{"", "Fed up with us:", ""}: Unanswered,
 		{"", "Nechtějí poštu", ""}:  Unanswered,
-		{"", "Choir", ""}:           SaysNothing,
+		{"", "Odhlášení", ""}:       Unanswered,
 	} {
 		text := fmt.Sprintf(list, cells[0], cells[1], cells[2])
 		choices := openList(t, exportOptions, writeList(t, "list.csv", text)).Choices()
