@@ -115,12 +115,10 @@ func (f *file) denialTitle() (text string, meaning status) {
 			others = append(others, other.text)
 			continue
 		}
-		found := statusOfTitle(other.text)
-		if p := words().parse(other.text); p.hasNothingBut(limitWord | untilWord | pastWord) {
-			continue // "expire.csv"
-		}
-		if other.explainsDashes() {
-			continue // each dash is a question then
+		found, p := statusOfTitle(other.text), words().parse(other.text)
+		if p.hasNothingBut(limitWord|untilWord|pastWord) || // "expire.csv"
+			other.explainsDashes() { // each dash is a question then
+			continue
 		}
 		if other.isPartial {
 			found = min(found, statusUnknown)

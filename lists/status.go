@@ -108,15 +108,8 @@ func (p *phrase) status() status {
 
 // remark is the meaning of a text about a subject.
 type remark struct {
-	denial  status // statusMissing if it isn't one
-	isOpen  bool   // only a person knows what it means
-	mayDeny bool   // it has a word for a denial
-}
-
-// isMixed reports whether a text has a yes and a no to several channels: "calls: no, mail: yes".
-func (p *phrase) isMixed() bool {
-	named := p.all & channelWords
-	return p.has(yesWord) && p.has(noWord) && named&(named-1) != 0
+	denial status // statusMissing if it isn't one
+	isOpen bool   // only a person knows what it means
 }
 
 // remark returns the meaning of a text about a subject: a denial, if each of its words belongs to
@@ -124,17 +117,18 @@ func (p *phrase) isMixed() bool {
 func (p *phrase) remark(channel string) remark {
 	const about = reachWords | wishWord | allowWord | subscribedWord
 	possible, _ := p.concerns(channel)
+	named := p.all & channelWords
 	switch {
-	case p.unknown > 0, !possible, p.has(limitWord | pastWord), p.isMixed(),
-		p.has(otherWord) && !p.isOnly(objectedWord): // "Robinson" is a register here
+	case p.unknown > 0, !possible, p.has(limitWord | pastWord),
+		p.has(yesWord) && p.has(noWord) && named&(named-1) != 0, // "calls: no, mail: yes"
+		p.has(otherWord) && !p.isOnly(objectedWord):             // "Robinson" is a register here
 	case p.has(denialWords) && !p.has(notWord):
 		return remark{denial: p.denial()}
 	case p.has(endedWord) && !p.has(notWord), p.has(notWord|noWord) && p.has(about) &&
 		!p.has(denialWords|endedWord):
 		return remark{denial: statusUnsubscribed}
 	}
-	return remark{isOpen: true,
-		mayDeny: p.has(denialWords | endedWord | notWord | noWord | limitWord | pastWord)}
+	return remark{isOpen: true}
 }
 
 // widest returns the denial of a subscription, or of all marketing if the text names neither a

@@ -191,8 +191,7 @@ func (t *wordTrie) add(word string, means meaning) {
 			t.nodes[at].next[c-'a'] = next
 		}
 		at = next
-		t.nodes[at].leadsToNo = t.nodes[at].leadsToNo ||
-			means&(denialWords|endedWord|notWord|noWord|limitWord|pastWord) != 0
+		t.nodes[at].leadsToNo = t.nodes[at].leadsToNo || means&partOfDenial != 0
 	}
 	n := &t.nodes[at]
 	n.means, n.borders, n.hasEnding = n.means|means, n.borders|borders, n.hasEnding || hasEnding
@@ -264,10 +263,7 @@ func (t *wordTrie) match(l *letters, at int, p *phrase) int {
 // matchRest reads the letters of a written word after a known one: the rest of a compound, or an
 // ending.
 func (t *wordTrie) matchRest(l *letters, at, from int, n *wordNode, p *phrase) int {
-	border := l.next(from - 1)
-	if from-1 >= at && border == from {
-		border = l.next(from)
-	}
+	border := l.next(from)
 	rest := string(l.text[from:border])
 	isLong := from-at > 3 || n.means&(channelWords|subscribedWord) != 0
 	if isLong {
@@ -322,8 +318,7 @@ func (t *wordTrie) mayDeny(text string) bool {
 				break
 			}
 			means := t.nodes[node].means
-			if means&denialWords != 0 && (i-at > 3 || l.starts[at]) ||
-				means&(endedWord|notWord|noWord|limitWord|pastWord) != 0 && l.starts[at] {
+			if means&denialWords != 0 && i-at > 3 || means&partOfDenial != 0 && l.starts[at] {
 				return true
 			}
 		}

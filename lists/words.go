@@ -80,7 +80,9 @@ const (
 	channelWords = newsletterWord | emailWord | mailWord | letterWord | postWord | phoneWord |
 		autocallWord | messengerWord | whatsappWord | smsWord | pushWord | faxWord
 	phoneWords = phoneWord | autocallWord | messengerWord | whatsappWord | smsWord | faxWord
-	reachWords = contactWord | marketingWord | channelWords
+	// partOfDenial are the words of which an opt-out has at least one.
+	partOfDenial = denialWords | endedWord | notWord | noWord | limitWord | pastWord
+	reachWords   = contactWord | marketingWord | channelWords
 )
 
 // meaningNames are the names of the meanings in the vocabulary.
