@@ -154,27 +154,31 @@ func (f *file) wrapError(err error, files int) error {
 
 // classify looks for contacts in a file. The error is the result of its inspection.
 func (f *file) classify(inspected error) fileContent {
+	var err error // a file that can't be read may be a list
+	hasContact := false
 	switch {
 	case f.sheet != nil && errors.Is(inspected, errEmpty), errors.Is(inspected, errWatched):
-		return noContacts
 	case f.format == NDJSON && errors.Is(inspected, errNotEvents):
-		return f.classifyText()
+		err = f.eachLine(func(l textfile.Line) bool {
+			hasContact = l.TooLong || hasAddress(l.Text)
+			return !hasContact
+		})
 	case f.header == nil:
 		return contactList
-	}
-	hasContact := false
-	err := f.eachRecord(func(r textfile.Record) bool {
-		hasContact = r.Err != nil || slices.ContainsFunc(r.Cells, func(cell string) bool {
-			isNote := f.mayHoldNotes() && inspected != nil && countFilled(r.Cells) == 1 &&
-				remarkBeside(cell) != ""
-			return holdsContact(cell) && !isNote // "Printer: printer@example.org"
+	default:
+		err = f.eachRecord(func(r textfile.Record) bool {
+			hasContact = r.Err != nil || slices.ContainsFunc(r.Cells, func(cell string) bool {
+				isNote := f.mayHoldNotes() && inspected != nil && countFilled(r.Cells) == 1 &&
+					remarkBeside(cell) != ""
+				return holdsContact(cell) && !isNote // "Printer: printer@example.org"
+			})
+			return !hasContact
 		})
-		return !hasContact
-	})
+	}
 	switch {
 	case err == nil && !hasContact:
 		return noContacts
-	case err == nil && f.isActivityReport():
+	case err == nil && f.format != NDJSON && f.isActivityReport():
 		return activityReport
 	}
 	return contactList
@@ -200,7 +204,8 @@ func (s *fileSet) skip(f *file) {
 func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	list := r.files[0]
 	for _, f := range r.unread {
-		look := func(line int, text string) {
+		look := func(l textfile.Line) bool {
+			text := l.Text
 			p, key := words().parse(text), questionKey{0, NotesColumn, answerKey(text)}
 			isSentence := len(p.words)+p.unknown > 1 && p.has(endedWord|notWord|noWord|limitWord)
 			isContact := (f.sheet == nil || !f.sheet.Hidden) && hasAddress(text)
@@ -208,26 +213,11 @@ func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 				len(found) < 100*maxWords {
 				found[key] = &waitingRows{at: len(list.header), Question: Question{File: list.list,
 					Column: NotesColumn, Value: questionValue(text), Rows: 1, Proposal: WantsNoMail,
-					Line: line, Examples: []string{f.fullName()}}}
+					Line: l.Number, Examples: []string{f.fullName()}}}
 			}
+			return true
 		}
-		var err error
-		if f.sheet == nil {
-			err = f.readLines(func(lines *textfile.Lines) error {
-				return each(lines.Next, func(l textfile.Line) bool {
-					look(l.Number, l.Text)
-					return true
-				})
-			})
-		} else {
-			err = f.read(func(in io.Reader) error {
-				return each(f.sheet.Rows(in, 1).Next, func(row xlsx.Row) bool {
-					look(row.Line, strings.Join(row.Cells, " ")) // the name may be in another cell
-					return true
-				})
-			})
-		}
-		if err != nil {
+		if err := f.eachLine(look); err != nil {
 			return f.wrapError(err, len(r.files)+1)
 		}
 	}
@@ -245,19 +235,17 @@ func (r *Reader) Notes() []Question {
 	})
 }
 
-// classifyText looks for addresses in any text file.
-func (f *file) classifyText() fileContent {
-	hasAddresses := false
-	err := f.readLines(func(lines *textfile.Lines) error {
-		return each(lines.Next, func(l textfile.Line) bool {
-			hasAddresses = l.TooLong || hasAddress(l.Text)
-			return !hasAddresses
+// eachLine calls a function for each line of a text or row of a sheet, until it returns false.
+func (f *file) eachLine(visit func(textfile.Line) bool) error {
+	if f.sheet == nil {
+		return f.readLines(func(lines *textfile.Lines) error { return each(lines.Next, visit) })
+	}
+	return f.read(func(in io.Reader) error {
+		return each(f.sheet.Rows(in, 1).Next, func(row xlsx.Row) bool {
+			// The name may be in another cell than the opt-out.
+			return visit(textfile.Line{Number: row.Line, Text: strings.Join(row.Cells, " ")})
 		})
 	})
-	if err != nil || hasAddresses { // a file that can't be read may be a list
-		return contactList
-	}
-	return noContacts
 }
 
 var datePattern = regexp.MustCompile(`^\d{1,4}[./-]\d{1,2}[./-]\d{1,4}$`)
