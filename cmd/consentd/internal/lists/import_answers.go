@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -108,26 +109,32 @@ func withList(
 
 // onlyDenies reports whether a list has events, and all of them are denials. These are recorded
 // even without a policy. It returns false for a list that can be read only once.
-func onlyDenies(list *lists.Reader) (only bool, err error) {
+func onlyDenies(list *lists.Reader) (bool, error) {
+	denies, allows := false, false
+	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
+		for _, event := range row.Events {
+			denies, allows = true, allows || !timeline.IsDenial(event)
+		}
+		return !allows
+	})
+	return denies && !allows, err
+}
+
+// preview visits the first rows of a list until visit returns false, and rewinds the list. It
+// reports whether it ended below the limit. It visits no row of a list that can be read only once.
+func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bool, err error) {
 	if again, err := list.Rewind(); !again {
 		return false, err
 	}
-	for {
+	for ; most > 0 && !ended; most-- {
 		row, err := list.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
+		if err != nil && !errors.Is(err, io.EOF) {
 			return false, err
 		}
-		for _, event := range row.Events {
-			if only = timeline.IsDenial(event); !only {
-				return false, nil
-			}
-		}
+		ended = err != nil || !visit(row)
 	}
 	_, err = list.Rewind()
-	return only, err
+	return ended, err
 }
 
 // saveAnswers writes the answers and the open questions of a list to a file.

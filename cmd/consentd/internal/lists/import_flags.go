@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nyaruka/phonenumbers"
 	"github.com/spf13/pflag"
 
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
@@ -56,7 +55,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	flags.Func("country", "country of phone numbers without a country `code`, such as "+
 		"DE", func(code string) error {
 		o.Country = strings.ToUpper(strings.TrimSpace(code))
-		if phonenumbers.GetCountryCodeForRegion(o.Country) == 0 {
+		if lists.CallingCode(o.Country) == "" {
 			return fmt.Errorf("%q is not a country code: use two letters, such as DE", o.Country)
 		}
 		return nil
@@ -96,11 +95,7 @@ func setAllRows(o *lists.Options, text string) error {
 		list, name = strings.TrimSpace(text[:at]), text[at+1:]
 	}
 	kind, _ := cli.ParseEnum[consentv1.EventKind](strings.TrimSpace(name)) // 0 for an unknown name
-	switch kind {
-	case consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-		consentv1.EventKind_EVENT_KIND_OBJECTED, consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
-		consentv1.EventKind_EVENT_KIND_SUPPRESSED:
-	default:
+	if kind == 0 || (lists.Options{Format: lists.Auto, AllRows: kind}).Validate() != nil {
 		return fmt.Errorf("%q says nothing of a person: choose %s", name, allRowsNames)
 	}
 	if list == "" {

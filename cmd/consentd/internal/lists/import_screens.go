@@ -65,9 +65,6 @@ func (s *listScreens) ask(
 			return s.reopen(list)
 		}
 	}
-	if err == nil {
-		_, err = list.Rewind()
-	}
 	if err != nil && list != nil {
 		err = errors.Join(err, list.Close())
 	}
@@ -425,19 +422,15 @@ func (s *listScreens) askForMeanings(
 // It reports whether the user gave any.
 func (s *listScreens) askForProof(ctx context.Context, list *lists.Reader) (given bool, err error) {
 	undated, gaps := 0, proofGaps{}
-	for range maxPreviewRows {
-		row, err := list.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return false, err
-		}
+	if _, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
 		var why *lists.RowError
 		if errors.As(row.Err, &why) && why.Missing() == lists.OptionAt {
 			undated++
 		}
 		gaps.add(row.Events)
+		return true
+	}); err != nil {
+		return false, err
 	}
 	f, o := s.flags, &s.flags.options
 	isMissing := func(flag int, isGiven bool) bool {

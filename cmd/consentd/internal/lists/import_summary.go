@@ -2,7 +2,6 @@ package lists
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -92,10 +91,10 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 	if c.Format != cli.FormatTable || len(files) == 0 {
 		return nil
 	}
-	preview := ""
+	counts := ""
 	if counted {
 		var err error
-		if preview, err = previewCounts(list); err != nil {
+		if counts, err = previewCounts(list); err != nil {
 			return err
 		}
 	}
@@ -109,8 +108,8 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 		if leftOut := list.SkippedFiles(); len(leftOut) > 0 {
 			fmt.Fprintf(w, "not read, for want of a list in it: %s\n", strings.Join(leftOut, ", "))
 		}
-		if preview != "" {
-			fmt.Fprintln(w, preview)
+		if counts != "" {
+			fmt.Fprintln(w, counts)
 		}
 		fmt.Fprintln(w)
 	})
@@ -268,17 +267,8 @@ const maxPreviewRows = 100_000
 // previewCounts describes the number of events in a list, or in its first rows, before anything is
 // written. It returns nothing for a list that can only be read once.
 func previewCounts(list *lists.Reader) (string, error) {
-	if again, err := list.Rewind(); !again {
-		return "", err
-	}
 	counts, others := eventCounts{}, map[string]int{}
-	rows, ended := 0, false
-	for ; rows < maxPreviewRows && !ended; rows++ {
-		row, err := list.Next()
-		if err != nil && !errors.Is(err, io.EOF) {
-			return "", err
-		}
-		ended = err != nil
+	ended, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
 		for _, event := range row.Events {
 			if row.IsCounted(event) {
 				counts[cli.NameOf(event.GetKind())]++
@@ -287,15 +277,14 @@ func previewCounts(list *lists.Reader) (string, error) {
 		for _, channel := range row.OtherChannels {
 			others[channel]++
 		}
-	}
-	preview := strings.Trim(counts.text()+", "+otherChannelsText(others), ", ")
+		return true
+	})
+	text := strings.Trim(counts.text()+", "+otherChannelsText(others), ", ")
 	switch {
-	case preview == "":
+	case text == "" || err != nil:
+		return "", err
 	case ended:
-		preview = "the list says: " + preview
-	default:
-		preview = fmt.Sprintf("the first %d rows say: %s", rows, preview)
+		return "the list says: " + text, nil
 	}
-	_, err := list.Rewind()
-	return preview, err
+	return fmt.Sprintf("the first %d rows say: %s", maxPreviewRows, text), nil
 }
