@@ -167,9 +167,7 @@ func (l *subjectLayout) read(row *Row, cells []string) {
 	for i := range l.further {
 		ids, err := l.further[i].readFurther(cells)
 		row.AlsoKnownAs = append(row.AlsoKnownAs, ids...)
-		if err != nil && row.Err == nil {
-			row.Err = err
-		}
+		row.Err = cmp.Or(row.Err, err)
 	}
 }
 
@@ -228,8 +226,7 @@ func (s *inferredSchema) phoneColumns(header []string) (found []column) {
 	return found
 }
 
-func (s *inferredSchema) columnsWithRole(role columnRole) []int {
-	var found []int
+func (s *inferredSchema) columnsWithRole(role columnRole) (found []int) {
 	for i, other := range s.roles {
 		if other == role {
 			found = append(found, i)

@@ -2,6 +2,7 @@ package lists
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -178,12 +179,9 @@ func (f *file) inspectSheet(o *Options, in io.Reader) error {
 		rows = append(rows, row)
 		return len(rows) < maxHeaderRows
 	})
-	if err != nil {
-		return err
-	}
 	found, ok := findHeader(o, rows)
-	if !ok {
-		return errEmpty
+	if err != nil || !ok {
+		return cmp.Or(err, errEmpty)
 	}
 	return f.inspectHeader(o, rows, found)
 }

@@ -140,11 +140,9 @@ func (w *Writer) write(cells []string) error {
 // encoding. Files in several encodings are written as UTF-8. Cells that a spreadsheet would execute
 // as formulas get a leading apostrophe. Numbers with a sign don't change.
 func NewCopyWriter(w io.Writer, r *Reader) (*Writer, error) {
-	encoding, needsMark, header := "", true, []string(nil)
-	for i, f := range r.files {
-		if i == 0 {
-			encoding, needsMark = f.encoding, f.hasBOM
-		} else if f.encoding != encoding {
+	encoding, needsMark, header := r.files[0].encoding, r.files[0].hasBOM, []string(nil)
+	for _, f := range r.files {
+		if f.encoding != encoding {
 			encoding, needsMark = textfile.UTF8, true
 		}
 		if !f.noHeader {

@@ -106,13 +106,8 @@ func guessEncoding(in *bufio.Reader) (string, error) {
 			return "", err
 		case c == utf8.RuneError && size == 1:
 			invalid++
-			if err := in.UnreadRune(); err != nil {
-				return "", err
-			}
-			b, err := in.ReadByte()
-			if err != nil {
-				return "", err
-			}
+			_ = in.UnreadRune() // neither call can fail after ReadRune
+			b, _ := in.ReadByte()
 			words.add(b)
 		case size > 1:
 			valid++
