@@ -112,17 +112,6 @@ func (f *auditFlags) outName() string {
 	return f.out
 }
 
-// newWriter returns the writer for --out, or nil without it.
-func (f *auditFlags) newWriter(to io.Writer, list *lists.Reader) (*audit.Writer, error) {
-	switch {
-	case f.only != "":
-		return audit.NewAllowedWriter(to, list)
-	case f.out != "":
-		return audit.NewWriter(to, list, false)
-	}
-	return nil, nil //nolint:nilnil // nothing is written
-}
-
 // runAudit decides all rows, writes the list back and prints the summary.
 func runAudit(
 	ctx context.Context, c *cli.Context, f *auditFlags, server *client.Client, list *lists.Reader,
@@ -157,7 +146,12 @@ func runAudit(
 		defer file.Discard()
 		to = file
 	}
-	writer, err := f.newWriter(to, list)
+	var writer *audit.Writer
+	if f.only != "" {
+		writer, err = audit.NewAllowedWriter(to, list)
+	} else if f.out != "" {
+		writer, err = audit.NewWriter(to, list, false)
+	}
 	if err != nil {
 		return err
 	}

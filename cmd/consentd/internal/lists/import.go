@@ -209,8 +209,7 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 		if err := f.setOptions(c.Stdin); err != nil {
 			return err
 		}
-		f.findAnswers(paths)
-		if f.options.Answers, err = lists.LoadAnswers(f.answers); err != nil {
+		if err := f.loadAnswers(paths); err != nil {
 			return err
 		}
 		spooled, remove, err := c.SpoolStdin(paths)

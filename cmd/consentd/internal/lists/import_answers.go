@@ -25,16 +25,15 @@ import (
 // answersName is the name of the file with the answers, in the folder of the list.
 const answersName = "consentd-answers.yaml"
 
-// findAnswers sets the default of --answers: a file in the folder of the first list.
-func (f *listFlags) findAnswers(lists []string) {
-	if f.answers != "" {
-		return
-	}
-	folder := lists[0]
+// loadAnswers reads the file of --answers. By default it is in the folder of the first list.
+func (f *listFlags) loadAnswers(paths []string) (err error) {
+	folder := paths[0]
 	if info, err := os.Stat(folder); err != nil || !info.IsDir() {
 		folder = filepath.Dir(folder) // "." for standard input
 	}
-	f.answers = filepath.Join(folder, answersName)
+	f.answers = cmp.Or(f.answers, filepath.Join(folder, answersName))
+	f.options.Answers, err = lists.LoadAnswers(f.answers)
+	return err
 }
 
 // withList opens a list and a connection for use. Standard input is kept in a file if it is read
@@ -50,7 +49,9 @@ func withList(
 		return cli.UsageErrorf("%w", err)
 	}
 	f.times.Report(c)
-	f.findAnswers(paths)
+	if err := f.loadAnswers(paths); err != nil {
+		return err
+	}
 	if rereads {
 		spooled, remove, err := c.SpoolStdin(paths)
 		if err != nil {
@@ -78,9 +79,6 @@ func withList(
 			// Without it, a "no" counts for the channels that are named after their kinds.
 			f.options.Policy, _ = consent.ParsePolicy([]byte(policy.GetDocument()))
 		}
-	}
-	if f.options.Answers, err = lists.LoadAnswers(f.answers); err != nil {
-		return err
 	}
 	reading := c.NewProgress()
 	reading.Wait("reading the list")

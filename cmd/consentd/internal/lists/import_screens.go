@@ -46,13 +46,11 @@ func (s *listScreens) ask(
 	}
 	for err == nil && len(list.Choices()) > 0 { // answers can open further questions
 		for rest := list.SharedChoices(); len(rest) > 0 && err == nil; {
-			file := rest[0].File
-			n := slices.IndexFunc(rest, func(c lists.Choice) bool { return c.File != file })
-			if n < 0 {
-				n = len(rest)
+			n := 1
+			for n < len(rest) && rest[n].File == rest[0].File {
+				n++
 			}
-			err = s.askAboutFile(ctx, list, rest[:n])
-			rest = rest[n:]
+			err, rest = s.askAboutFile(ctx, list, rest[:n]), rest[n:]
 		}
 		if err == nil {
 			list, err = s.reopen(list)
