@@ -204,12 +204,10 @@ func isFigure(value string) bool {
 	return value == AnyDate || isCode(value) || amount.MatchString(value)
 }
 
-// ask notes a question about a cell that is open.
-func (c *consentState) ask(column *consentColumn, cell string, isOpen bool) {
-	if isOpen {
-		c.open = append(c.open, openCell{column: strings.TrimSpace(column.name),
-			value: questionValue(cell)})
-	}
+// ask notes a question about a cell.
+func (c *consentState) ask(column *consentColumn, cell string) {
+	c.open = append(c.open, openCell{column: strings.TrimSpace(column.name),
+		value: questionValue(cell)})
 }
 
 // answer applies a person's answer about a cell, which may have a time.

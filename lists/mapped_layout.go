@@ -39,7 +39,7 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	uses := map[column]string{}
 	for _, fd := range fields {
 		name, isMapped := o.Columns[fd.name]
-		if !isMapped || fd.group == subjectField {
+		if !isMapped {
 			continue
 		}
 		c, err := requireColumn(f.header, name)

@@ -66,10 +66,7 @@ func (f numberFormat) format(value string, from1904 bool) string {
 	}
 	if strings.Trim(value, "0123456789") != "" && math.Abs(number) < 1e21 {
 		// Spreadsheets calculate with 15 digits, and files store 17.
-		short, err := strconv.ParseFloat(strconv.FormatFloat(number, 'g', 15, 64), 64)
-		if err != nil {
-			return value
-		}
+		short, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'g', 15, 64), 64) // a number
 		value = strconv.FormatFloat(short, 'f', -1, 64)
 	}
 	if missing := f.digits - len(value); missing > 0 && strings.Trim(value, "0123456789") == "" {

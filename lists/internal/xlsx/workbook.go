@@ -133,9 +133,9 @@ func (w *Workbook) unmarshal(part string, into any) error {
 	return in.Close()
 }
 
-// damagedError returns the error for a part that ends too early, if err is nil, or is broken.
+// damagedError returns the error for a part that ends too early, or is broken.
 func damagedError(err error) error {
-	if err == nil || errors.Is(err, io.EOF) {
+	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
 	return fmt.Errorf("the workbook is damaged (%w): open it in a spreadsheet, and save it again",
@@ -189,12 +189,9 @@ func (w *Workbook) comments(sheet string) (map[int]string, error) {
 		return nil, nil //nolint:nilnil // no comments, which is no error
 	}
 	related, err := w.relationships(sheet)
-	if err != nil {
-		return nil, err
-	}
 	part := cmp.Or(findRelated(related, "/threadedComment"), findRelated(related, "/comments"))
 	if part == "" {
-		return nil, nil //nolint:nilnil // as above
+		return nil, err
 	}
 	type comment struct {
 		Cell string `xml:"ref,attr"`
