@@ -3,6 +3,8 @@ package lists
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -97,13 +99,25 @@ var plainLists = map[string]string{
 		"a@x.example;Lee;Ann;Yes;0;2024-01-02 03:04:05;2024-01-02 03:04:05\n",
 }
 
-// TestPlainLists imports lists without a terminal and without questions.
+// TestPlainLists imports lists and exports without a terminal and without questions. Nightly
+// imports rely on that.
 func TestPlainLists(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
+	paths := map[string]string{}
 	for name, list := range plainLists {
-		got := clitest.Ask(t, addr, importArgs(clitest.WriteFile(t, "list.csv", list), "--dry-run",
-			"--at", "2024-06-01")...)
+		paths[name] = clitest.WriteFile(t, "list.csv", list)
+	}
+	exports, err := os.ReadDir("testdata/exports")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, export := range exports {
+		paths[export.Name()] = filepath.Join("testdata", "exports", export.Name())
+	}
+	for name, path := range paths {
+		got := clitest.Ask(t, addr, importArgs(path, "--dry-run", "--at", "2024-06-01", "--answers",
+			filepath.Join(t.TempDir(), answersName))...)
 		if got.Code != cli.ExitDone {
 			t.Errorf("%s: exit code %d\n%s%s", name, got.Code, got.Stdout, got.Stderr)
 		}
