@@ -180,6 +180,14 @@ func TestHarmlessColumns(t *testing.T) {
 				"a@x.example,yes,2024-01-02,%q\nb@x.example,yes,2024-01-02,%q\n", column, a, b)), "agreed agreed")
 		}
 	}
+	// A day as a spreadsheet counts it, in a few rows, and the yes of a database.
+	for cells, want := range map[[2]string]string{
+		{"45321", ""}: "UNKNOWN_STATUS agreed", {"12.03", ""}: "UNKNOWN_STATUS agreed",
+		{"-1", "0"}: "UNKNOWN_STATUS UNKNOWN_STATUS",
+	} {
+		equal(t, cells[0], outcomes(t, exportOptions, "Email,Newsletter,Since,Odhlášen\n"+
+			"a@x.example,yes,2024-01-02,"+cells[0]+"\nb@x.example,yes,2024-01-02,"+cells[1]), want)
+	}
 	for _, column := range []string{"Xyz", "GDPR"} { // codes, perhaps
 		equal(t, column, outcomes(t, exportOptions, "Email,Newsletter,Since,"+column+"\n"+
 			"a@x.example,yes,2024-01-02,2\n"), "UNKNOWN_STATUS")
@@ -213,7 +221,7 @@ func TestCodes(t *testing.T) {
 }
 
 // TestManyTexts reads a column with more texts than can be shown. One question stands for those
-// beyond the limit, but not for a text that may be a denial.
+// beyond the limit. Its answer lets none of them pass, because nobody has read them.
 func TestManyTexts(t *testing.T) {
 	var list strings.Builder
 	list.WriteString("Email,Newsletter since,Remark\n")
@@ -234,7 +242,8 @@ func TestManyTexts(t *testing.T) {
 		}
 	}
 	rows := readAll(t, r)
-	for i, want := range map[int]string{maxWords + 4: "agreed", maxWords + 5: "UNKNOWN_STATUS"} {
+	for i, want := range map[int]string{maxWords + 4: "UNKNOWN_STATUS",
+		maxWords + 5: "UNKNOWN_STATUS"} {
 		if got := outcome(rows[i]); got != want {
 			t.Errorf("%s: %s, want %s", rows[i].Subject, got, want)
 		}

@@ -170,6 +170,9 @@ func TestNotes(t *testing.T) {
 	for note, isAsked := range map[string]bool{
 		"5.11. Krause will keine Rundmails mehr": true,
 		"Krause (krause@x.example) ist verzogen": true,
+		"Krause gekündigt":                       true,
+		"Krause: nein":                           true,
+		"Krause;ausgetreten":                     true, // two cells
 		"Printer: printer@x.example":             true,
 		"Kuchenspenden fürs Sommerfest anfragen": false,
 		"3.11. Quittungen drucken":               false,
@@ -192,5 +195,26 @@ func TestNotes(t *testing.T) {
 				equal(t, note, len(r.Notes()), 0)
 			}
 		}
+	}
+}
+
+// TestNotesAsCSV searches a table without contacts, whatever its name. Reports of campaigns count
+// opt-outs, and name nobody.
+func TestNotesAsCSV(t *testing.T) {
+	const note = "Datum,Text\n5.11.,Krause will keine Rundmails mehr\n"
+	for _, tt := range []struct {
+		name, text string
+		want       int
+	}{
+		{"Notizen.csv", note, 1}, {"Anrufe.csv", note, 1}, {"campaigns.tsv", note, 1},
+		{"2024.csv", "Wer,Abgemeldet\nKrause,x\n", 1},
+		{"calls.csv", "Opened,Note\n5.11.,Krause wants no more mail\n", 1},
+		{"prices.csv", "Item,Price\nTea,3\n", 0},
+		{"campaigns.csv", "Title,Unique Opens,Unsubscribes\nNo fees in May,40,2\n", 0},
+		{"opens.csv", "Email,Opens\nkrause@x.example,3\n", 0},
+	} {
+		r := openList(t, exportOptions, writeZIP(t,
+			"list.csv", "E-Mail,Newsletter since\nkrause@x.example,2024-01-02\n", tt.name, tt.text))
+		equal(t, tt.name, len(r.Notes()), tt.want)
 	}
 }

@@ -154,42 +154,47 @@ func (f *file) wrapError(err error, files int) error {
 
 // classify looks for contacts in a file. The error is the result of its inspection.
 func (f *file) classify(inspected error) fileContent {
+	var err error // a file that can't be read may be a list
+	hasContact := false
 	switch {
 	case f.sheet != nil && errors.Is(inspected, errEmpty), errors.Is(inspected, errWatched):
-		return noContacts
 	case f.format == NDJSON && errors.Is(inspected, errNotEvents):
-		return f.classifyText()
+		err = f.eachLine(func(l textfile.Line) bool {
+			hasContact = l.TooLong || hasAddress(l.Text)
+			return !hasContact
+		})
 	case f.header == nil:
 		return contactList
-	}
-	hasContact := false
-	err := f.eachRecord(func(r textfile.Record) bool {
-		hasContact = r.Err != nil || slices.ContainsFunc(r.Cells, func(cell string) bool {
-			isNote := f.mayHoldNotes() && inspected != nil && countFilled(r.Cells) == 1 &&
-				remarkBeside(cell) != ""
-			return holdsContact(cell) && !isNote // "Printer: printer@example.org"
+	default:
+		err = f.eachRecord(func(r textfile.Record) bool {
+			hasContact = r.Err != nil || slices.ContainsFunc(r.Cells, func(cell string) bool {
+				isNote := f.mayHoldNotes() && inspected != nil && countFilled(r.Cells) == 1 &&
+					remarkBeside(cell) != ""
+				return holdsContact(cell) && !isNote // "Printer: printer@example.org"
+			})
+			return !hasContact
 		})
-		return !hasContact
-	})
+	}
 	switch {
 	case err == nil && !hasContact:
 		return noContacts
-	case err == nil && f.isActivityReport():
+	case err == nil && f.format != NDJSON && f.isActivityReport():
 		return activityReport
 	}
 	return contactList
 }
 
-// mayHoldNotes reports whether a file without a list may be one in which people write who opted
-// out.
+// mayHoldNotes reports whether a file may be a text about people, and no broken table.
 func (f *file) mayHoldNotes() bool {
-	return f.sheet != nil || strings.EqualFold(path.Ext(f.name), ".txt")
+	return f.sheet != nil || strings.EqualFold(path.Ext(f.name), ".txt") ||
+		words().parse(f.name+" "+strings.Join(f.header, " ")).has(noteWord)
 }
 
-// skip leaves a file out.
+// skip leaves a file out. It is searched for opt-outs, unless a tool wrote it: JSON, or a report of
+// opens and clicks, which only counts opt-outs.
 func (s *fileSet) skip(f *file) {
 	s.skipped = append(s.skipped, f.fullName())
-	if f.mayHoldNotes() {
+	if f.mayHoldNotes() || f.format != NDJSON && !slices.ContainsFunc(f.header, isActivityColumn) {
 		s.unread = append(s.unread, f)
 	}
 }
@@ -199,36 +204,20 @@ func (s *fileSet) skip(f *file) {
 func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	list := r.files[0]
 	for _, f := range r.unread {
-		look := func(line int, text string) {
+		look := func(l textfile.Line) bool {
+			text := l.Text
 			p, key := words().parse(text), questionKey{0, NotesColumn, answerKey(text)}
-			isSentence := len(strings.Fields(text)) > 2 && p.has(endedWord|notWord|noWord|limitWord)
+			isSentence := len(p.words)+p.unknown > 1 && p.has(endedWord|notWord|noWord|limitWord)
 			isContact := (f.sheet == nil || !f.sheet.Hidden) && hasAddress(text)
 			if (p.has(denialWords) || isSentence || isContact) && found[key] == nil &&
 				len(found) < 100*maxWords {
 				found[key] = &waitingRows{at: len(list.header), Question: Question{File: list.list,
 					Column: NotesColumn, Value: questionValue(text), Rows: 1, Proposal: WantsNoMail,
-					Line: line, Examples: []string{f.fullName()}}}
+					Line: l.Number, Examples: []string{f.fullName()}}}
 			}
+			return true
 		}
-		var err error
-		if f.sheet == nil {
-			err = f.readLines(func(lines *textfile.Lines) error {
-				return each(lines.Next, func(l textfile.Line) bool {
-					look(l.Number, l.Text)
-					return true
-				})
-			})
-		} else {
-			err = f.read(func(in io.Reader) error {
-				return each(f.sheet.Rows(in, 1).Next, func(row xlsx.Row) bool {
-					for _, cell := range row.Cells {
-						look(row.Line, cell)
-					}
-					return true
-				})
-			})
-		}
-		if err != nil {
+		if err := f.eachLine(look); err != nil {
 			return f.wrapError(err, len(r.files)+1)
 		}
 	}
@@ -246,19 +235,17 @@ func (r *Reader) Notes() []Question {
 	})
 }
 
-// classifyText looks for addresses in any text file.
-func (f *file) classifyText() fileContent {
-	hasAddresses := false
-	err := f.readLines(func(lines *textfile.Lines) error {
-		return each(lines.Next, func(l textfile.Line) bool {
-			hasAddresses = l.TooLong || hasAddress(l.Text)
-			return !hasAddresses
+// eachLine calls a function for each line of a text or row of a sheet, until it returns false.
+func (f *file) eachLine(visit func(textfile.Line) bool) error {
+	if f.sheet == nil {
+		return f.readLines(func(lines *textfile.Lines) error { return each(lines.Next, visit) })
+	}
+	return f.read(func(in io.Reader) error {
+		return each(f.sheet.Rows(in, 1).Next, func(row xlsx.Row) bool {
+			// The name may be in another cell than the opt-out.
+			return visit(textfile.Line{Number: row.Line, Text: strings.Join(row.Cells, " ")})
 		})
 	})
-	if err != nil || hasAddresses { // a file that can't be read may be a list
-		return contactList
-	}
-	return noContacts
 }
 
 var datePattern = regexp.MustCompile(`^\d{1,4}[./-]\d{1,2}[./-]\d{1,4}$`)
@@ -278,24 +265,25 @@ func looksLikePrefixedPhone(cell string) bool {
 var activityColumns = []string{
 	"opens", "opened", "openedat", "totalopens", "uniqueopens", "lastopened", "clicks", "clicked",
 	"clickedat", "totalclicks", "uniqueclicks", "clickedurl", "url", "linkurl", "öffnungen",
-	"geöffnet", "klicks", "geklickt",
+	"geöffnet", "klicks", "geklickt", "openrate", "clickrate",
+}
+
+func isActivityColumn(name string) bool {
+	return slices.Contains(activityColumns, normalizeName(name))
 }
 
 // isActivityReport reports whether a table only describes which mails contacts opened and clicked.
 // Any column that isn't about something else makes the table a list.
 func (f *file) isActivityReport() bool {
-	found := statusOfTitle(f.name) != statusMissing
-	if found || namesSubscribers(f.name) {
+	if statusOfTitle(f.name) != statusMissing || namesSubscribers(f.name) {
 		return false
 	}
 	for _, name := range f.header {
-		isActivity := slices.Contains(activityColumns, normalizeName(name))
-		if role := roleOfName(name); !isActivity && role != roleOther && !role.in(subjectRoles) {
+		if !isActivityColumn(name) && !roleOfName(name).in(subjectRoles|1<<roleOther) {
 			return false
 		}
-		found = found || isActivity
 	}
-	return found
+	return slices.ContainsFunc(f.header, isActivityColumn)
 }
 
 // hasAmbiguousHeader reports whether the only sign of a list is a column named subject or id, which

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,16 +25,15 @@ import (
 // answersName is the name of the file with the answers, in the folder of the list.
 const answersName = "consentd-answers.yaml"
 
-// findAnswers sets the default of --answers: a file in the folder of the first list.
-func (f *listFlags) findAnswers(lists []string) {
-	if f.answers != "" {
-		return
-	}
-	folder := lists[0]
+// loadAnswers reads the file of --answers. By default it is in the folder of the first list.
+func (f *listFlags) loadAnswers(paths []string) (err error) {
+	folder := paths[0]
 	if info, err := os.Stat(folder); err != nil || !info.IsDir() {
 		folder = filepath.Dir(folder) // "." for standard input
 	}
-	f.answers = filepath.Join(folder, answersName)
+	f.answers = cmp.Or(f.answers, filepath.Join(folder, answersName))
+	f.options.Answers, err = lists.LoadAnswers(f.answers)
+	return err
 }
 
 // withList opens a list and a connection for use. Standard input is kept in a file if it is read
@@ -49,7 +49,9 @@ func withList(
 		return cli.UsageErrorf("%w", err)
 	}
 	f.times.Report(c)
-	f.findAnswers(paths)
+	if err := f.loadAnswers(paths); err != nil {
+		return err
+	}
 	if rereads {
 		spooled, remove, err := c.SpoolStdin(paths)
 		if err != nil {
@@ -78,9 +80,6 @@ func withList(
 			f.options.Policy, _ = consent.ParsePolicy([]byte(policy.GetDocument()))
 		}
 	}
-	if f.options.Answers, err = lists.LoadAnswers(f.answers); err != nil {
-		return err
-	}
 	reading := c.NewProgress()
 	reading.Wait("reading the list")
 	list, err := lists.Open(paths, f.options)
@@ -108,26 +107,32 @@ func withList(
 
 // onlyDenies reports whether a list has events, and all of them are denials. These are recorded
 // even without a policy. It returns false for a list that can be read only once.
-func onlyDenies(list *lists.Reader) (only bool, err error) {
+func onlyDenies(list *lists.Reader) (bool, error) {
+	denies, allows := false, false
+	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
+		for _, event := range row.Events {
+			denies, allows = true, allows || !timeline.IsDenial(event)
+		}
+		return !allows
+	})
+	return denies && !allows, err
+}
+
+// preview visits the first rows of a list until visit returns false, and rewinds the list. It
+// reports whether it ended below the limit. It visits no row of a list that can be read only once.
+func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bool, err error) {
 	if again, err := list.Rewind(); !again {
 		return false, err
 	}
-	for {
+	for ; most > 0 && !ended; most-- {
 		row, err := list.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
+		if err != nil && !errors.Is(err, io.EOF) {
 			return false, err
 		}
-		for _, event := range row.Events {
-			if only = timeline.IsDenial(event); !only {
-				return false, nil
-			}
-		}
+		ended = err != nil || !visit(row)
 	}
 	_, err = list.Rewind()
-	return only, err
+	return ended, err
 }
 
 // saveAnswers writes the answers and the open questions of a list to a file.

@@ -46,13 +46,11 @@ func (s *listScreens) ask(
 	}
 	for err == nil && len(list.Choices()) > 0 { // answers can open further questions
 		for rest := list.SharedChoices(); len(rest) > 0 && err == nil; {
-			file := rest[0].File
-			n := slices.IndexFunc(rest, func(c lists.Choice) bool { return c.File != file })
-			if n < 0 {
-				n = len(rest)
+			n := 1
+			for n < len(rest) && rest[n].File == rest[0].File {
+				n++
 			}
-			err = s.askAboutFile(ctx, list, rest[:n])
-			rest = rest[n:]
+			err, rest = s.askAboutFile(ctx, list, rest[:n]), rest[n:]
 		}
 		if err == nil {
 			list, err = s.reopen(list)
@@ -64,9 +62,6 @@ func (s *listScreens) ask(
 		if given, err = s.askForProof(ctx, list); given && err == nil {
 			return s.reopen(list)
 		}
-	}
-	if err == nil {
-		_, err = list.Rewind()
 	}
 	if err != nil && list != nil {
 		err = errors.Join(err, list.Close())
@@ -212,11 +207,11 @@ func newLine(c *lists.Choice) meaningLine {
 		isDenial: c.Proposal == lists.WantsNoMail,
 	}
 	column.isSet = column.isDenial || c.ReadAs != "" || c.Proposal == "" // "rest" isn't about a "no"
-	for _, q := range c.Questions {
+	for _, one := range c.Texts() {
+		q := one.Questions[0]
 		text := meaningLine{name: fmt.Sprintf("%s (%d)", cli.OneLine(q.Value), q.Rows),
-			namesOther: q.Proposal == lists.DeniesOther,
-			meaning:    q.Proposal, isRest: q.Value == lists.OtherTexts, isSet: q.Proposal != "" ||
-				q.IsNo() || c.ReadAs != ""}
+			namesOther: q.Proposal == lists.DeniesOther, isRest: q.Value == lists.OtherTexts,
+			meaning: one.Proposal, isSet: q.Proposal != "" || q.IsNo() || c.ReadAs != ""}
 		switch {
 		case c.ReadAs != "":
 			text.meaning = lists.AsRead
@@ -224,12 +219,8 @@ func newLine(c *lists.Choice) meaningLine {
 			text.meaning = lists.SaysNothing
 		case q.IsNo():
 			text.meaning = lists.WantsNoMail
-		case q.Proposal == "" && c.Column == lists.TitleColumn:
-			text.meaning = lists.SaysNothing
 		case q.Value == lists.OtherTexts:
 			text.meaning = lists.LeftOut
-		case q.Proposal == "":
-			text.meaning = lists.Unanswered
 		}
 		if len(q.Examples) > 0 {
 			text.values = cli.OneLine(q.Examples[0])
@@ -429,19 +420,15 @@ func (s *listScreens) askForMeanings(
 // It reports whether the user gave any.
 func (s *listScreens) askForProof(ctx context.Context, list *lists.Reader) (given bool, err error) {
 	undated, gaps := 0, proofGaps{}
-	for range maxPreviewRows {
-		row, err := list.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return false, err
-		}
+	if _, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
 		var why *lists.RowError
 		if errors.As(row.Err, &why) && why.Missing() == lists.OptionAt {
 			undated++
 		}
 		gaps.add(row.Events)
+		return true
+	}); err != nil {
+		return false, err
 	}
 	f, o := s.flags, &s.flags.options
 	isMissing := func(flag int, isGiven bool) bool {
