@@ -13,20 +13,25 @@ func ConnectionCause(message string) string {
 		return "no replica is ready"
 	}
 	if _, cause, found := strings.Cut(message, "health check failure: "); found {
-		return cause
+		parts := strings.Split(cause, " desc = ") // the last one is the server's own text
+		return parts[len(parts)-1]
 	}
 	_, cause, found := strings.Cut(message, "error reading server preface: ")
 	if found && strings.Contains(cause, "http2: ") { // or else it refused the certificate, or is silent
 		return WrongPort
 	}
 	if _, dialing, isDial := strings.Cut(message, "Error while dialing: "); isDial {
-		cause = strings.TrimPrefix(dialing, "dial tcp ")
+		cause = strings.TrimPrefix(strings.TrimPrefix(dialing, "dial tcp: "), "dial tcp ")
 	}
 	if cause = strings.TrimRight(cause, `"`); cause == "" {
 		return message
 	}
 	if address, isRefused := strings.CutSuffix(cause, ": connect: connection refused"); isRefused {
 		return "connection refused by " + address
+	}
+	// gRPC closes a connection on which the server stays silent.
+	if ends, isClosed := strings.CutSuffix(cause, ": use of closed network connection"); isClosed {
+		return "no answer from " + ends[strings.LastIndex(ends, ">")+1:]
 	}
 	return cause
 }

@@ -19,6 +19,15 @@ func TestConnectionCause(t *testing.T) {
 		{`connection error: desc = "` + preface + `read tcp 127.0.0.1:2->127.0.0.1:1: i/o timeout"`,
 			"read tcp 127.0.0.1:2->127.0.0.1:1: i/o timeout"},
 		{`connection error: desc = "` + preface + `http2: frame too large"`, WrongPort},
+		{`connection error: desc = "` + preface + "read tcp 127.0.0.1:2->127.0.0.1:1: " +
+			`use of closed network connection"`, "no answer from 127.0.0.1:1"},
+		{`connection error: desc = "` + preface + "read unix @->/run/s.sock: " +
+			`use of closed network connection"`, "no answer from /run/s.sock"},
+		{`connection error: desc = "` + dialing + `dial tcp: lookup n1: no such host"`,
+			"lookup n1: no such host"},
+		{"pickfirst: health check failure: connection active but received health check RPC " +
+			"error: rpc error: code = FailedPrecondition desc = this address has the HTTP API",
+			"this address has the HTTP API"},
 	} {
 		if got := ConnectionCause(tt.message); got != tt.want {
 			t.Errorf("%s becomes %q, want %q", tt.message, got, tt.want)

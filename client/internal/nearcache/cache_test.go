@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -124,6 +125,18 @@ func (r *fixture) shop() *consent.Tenant {
 		r.t.Fatal(err)
 	}
 	return v.Tenants["shop"]
+}
+
+// TestSilentReplicaIsTheReason: a replica that hangs, or that a firewall hides, has said nothing
+// about its data.
+func TestSilentReplicaIsTheReason(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.waitReopened()
+		if err := r.Ready(); !errors.Is(err, consent.ErrNotReady) ||
+			!strings.Contains(err.Error(), "the replica doesn't answer") {
+			r.t.Errorf("ready: %v", err)
+		}
+	})
 }
 
 func TestCacheAnswersOnceProven(t *testing.T) {

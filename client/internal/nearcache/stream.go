@@ -69,8 +69,9 @@ func (s *changeStream) run(ctx context.Context) (err error) {
 		writing.Go(func() { s.sendPings(ctx) })
 		err = s.read()
 	}
-	if cause := context.Cause(ctx); cause != nil {
-		return cause
+	err = cmp.Or(context.Cause(ctx), err)
+	if errors.Is(err, errUnproven) && s.reader.sequence == 0 {
+		return errNoPong
 	}
 	return err
 }
