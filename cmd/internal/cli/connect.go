@@ -204,7 +204,7 @@ func TLSFilesError(flags string, files client.TLSFiles, err error) error {
 func RefuseClientFlags(cmd *cobra.Command, remedies map[string]string) (err error) {
 	cmd.Flags().Visit(func(flag *pflag.Flag) {
 		if remedy, found := remedies[flag.Name]; found && err == nil {
-			err = UsageErrorf("--%s is for commands that ask a server: %s", flag.Name, remedy)
+			err = UsageErrorf("%s has no --%s: %s", cmd.Name(), flag.Name, remedy)
 		}
 	})
 	return err

@@ -92,10 +92,10 @@ func applySettings(c *Context, root, cmd *cobra.Command) error {
 
 // settingsOfOthers are the settings that only other commands than sidecar have. The program
 // consentd-sidecar passes over them, because all commands can share one file.
-const settingsOfOthers = "addr advertise allow_plaintext_peers backup_every backup_keep backup_to " +
-	"bootstrap_expect ca cert cert_key country data_dir dev election_timeout join learner " +
-	"max_connection_age no_browser node_id output peer_tls_ca peer_tls_cert peer_tls_key policy " +
-	"pseudonym_key_file raft_listen raft_log_retention server_name tenant timeout timezone token_file"
+const settingsOfOthers = "advertise allow_plaintext_peers backup_every backup_keep backup_to " +
+	"bootstrap_expect country data_dir dev election_timeout join learner max_connection_age " +
+	"no_browser node_id peer_tls_ca peer_tls_cert peer_tls_key policy pseudonym_key_file " +
+	"raft_listen raft_log_retention timezone"
 
 // SettingNames returns the keys of the file. The environment has them in upper case.
 func SettingNames(root *cobra.Command) []string {

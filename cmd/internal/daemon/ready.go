@@ -53,11 +53,8 @@ func CheckReady(ctx context.Context, opsListen string) error {
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
 	}}
 	for _, scheme := range []string{"http", "https"} { // to HTTP, a server with TLS answers 400
-		var reply *http.Response
-		r, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://consentd/readyz", nil)
-		if err == nil {
-			reply, err = asker.Do(r)
-		}
+		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://consentd/readyz", nil)
+		reply, err := asker.Do(r)
 		if err != nil {
 			return fmt.Errorf("no server answers at %s: %w", opsListen, errors.Unwrap(err))
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 
 	"github.com/consentd/consentd/client"
@@ -42,18 +43,12 @@ gets the signal at the same time.`,
   consentd sidecar --upstream n1:7433,n2:7433,n3:7433 --upstream-tls-ca ca.pem --cache-size 1GiB --max-staleness 1s`,
 		Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Changed("addr") {
-				return cli.UsageErrorf("sidecar has no --addr: set the replicas with --upstream, " +
-					"and the listen address with --listen")
-			}
-			if cmd.Flags().Changed("tenant") {
-				return cli.UsageErrorf("sidecar has no --tenant: it serves all tenants. Limit " +
-					"its cache with --tenants")
-			}
 			if err := cli.RefuseClientFlags(cmd, map[string]string{
 				"ca": "use --upstream-tls-ca", "cert": "use --upstream-tls-cert",
 				"cert-key": "use --upstream-tls-key", "token-file": "use --upstream-token-file",
 				"server-name": "use --upstream-tls-server-name",
+				"addr":        "set the replicas with --upstream, and the address with --listen",
+				"tenant":      "it serves all tenants. Limit its cache with --tenants",
 			}); err != nil {
 				return err
 			}
@@ -72,6 +67,8 @@ func NewRoot(c *cli.Context) *cobra.Command {
 	root := NewCommand(c)
 	root.Use, root.Version = "consentd-sidecar", c.Version.Version
 	root.Example = strings.ReplaceAll(root.Example, "consentd sidecar", root.Use)
+	c.AddFlags(root.PersistentFlags()) // as in consentd, so that errors name the flag to use
+	root.PersistentFlags().VisitAll(func(flag *pflag.Flag) { flag.Hidden = true })
 	c.Prepare(root)
 	return root
 }
@@ -291,12 +288,9 @@ func (s *sidecarConfig) validate() error {
 	case len(s.upstream) == 0:
 		return cli.UsageErrorf("no replicas: set --upstream, such as n1:7433,n2:7433,n3:7433, or " +
 			"dns:///NAME:7433 for all addresses of a name")
-	case s.cacheSize < minCacheSize:
-		return cli.UsageErrorf("--cache-size %s must be at least %s", &s.cacheSize,
-			new(minCacheSize))
-	case s.cacheSize > maxCacheSize:
-		return cli.UsageErrorf("--cache-size %s must be at most %s", &s.cacheSize,
-			new(maxCacheSize))
+	case s.cacheSize < minCacheSize || s.cacheSize > maxCacheSize:
+		return cli.UsageErrorf("--cache-size %s must be at least %s and at most %s", &s.cacheSize,
+			new(minCacheSize), new(maxCacheSize))
 	case s.maxStaleness != 0 &&
 		(s.maxStaleness < 100*time.Millisecond || s.maxStaleness > time.Hour):
 		return cli.UsageErrorf("--max-staleness %s must be between 100ms and 1h", s.maxStaleness)
@@ -314,9 +308,8 @@ func (s *sidecarConfig) validate() error {
 			plaintextUpstreamFlag)
 	}
 	for _, addr := range s.upstream {
-		if addr = strings.TrimPrefix(strings.TrimSpace(addr), "dns:///"); slices.Contains(
-			s.endpoints.Listen, addr,
-		) {
+		addr = strings.TrimPrefix(strings.TrimSpace(addr), "dns:///")
+		if slices.Contains(s.endpoints.Listen, addr) {
 			return cli.UsageErrorf("--upstream %s is a --listen address of this sidecar: set the "+
 				"addresses of replicas", addr)
 		}

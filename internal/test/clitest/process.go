@@ -72,6 +72,9 @@ func (p Program) Command(t *testing.T, args ...string) *exec.Cmd {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if small := os.Getenv("RUN_AS_SIDECAR"); small != "" && slices.Index(args, "sidecar") == 0 {
+		path, args = small, args[1:] // the program consentd-sidecar takes the command's place
+	}
 	cmd := exec.Command(path, args...)
 	cmd.Env = append(os.Environ(), runAsConsentd+"=1", "GOCOVERDIR="+Dir)
 	return cmd

@@ -46,8 +46,12 @@ exits. A second signal exits at once. Acknowledged writes are never lost. Behind
   consentd serve --config /etc/consentd.yaml`,
 		Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Changed("addr") {
-				return cli.UsageErrorf("serve has no --addr: set the address with --listen")
+			if err := cli.RefuseClientFlags(cmd, map[string]string{
+				"addr": "set the address with --listen", "server-name": "omit it",
+				"ca": "use --tls-client-ca", "cert": "use --tls-cert", "cert-key": "use --tls-key",
+				"token-file": "use --callers",
+			}); err != nil {
+				return err
 			}
 			if err := s.setDev(cmd); err != nil {
 				return err
@@ -62,12 +66,6 @@ exits. A second signal exits at once. Acknowledged writes are never lost. Behind
 			}
 			if s.endpoints.RequireTenant && s.policy != "" && !c.TenantNamed {
 				return cli.UsageErrorf("--policy with --require-tenant requires --tenant NAME")
-			}
-			if err := cli.RefuseClientFlags(cmd, map[string]string{
-				"ca": "use --tls-client-ca", "cert": "use --tls-cert", "cert-key": "use --tls-key",
-				"token-file": "use --callers", "server-name": "omit it",
-			}); err != nil {
-				return err
 			}
 			return serve(cmd.Context(), c, &s)
 		}),

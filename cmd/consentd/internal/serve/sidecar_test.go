@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,12 +26,37 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
+	"github.com/consentd/consentd/cmd/internal/sidecar"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
+
+// TestSmallProgram runs the tests of sidecars again, with the program consentd-sidecar in place of
+// the command. It lacks whatever the other imports of consentd register.
+func TestSmallProgram(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds a program, and repeats tests")
+	}
+	path := filepath.Join(t.TempDir(), "consentd-sidecar")
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false",
+		"-o", path, "github.com/consentd/consentd/cmd/consentd-sidecar",
+	).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	tests := exec.CommandContext(t.Context(), self, "-test.run=Sidecar", "-test.v")
+	tests.Env = append(os.Environ(), "RUN_AS_CONSENTD=", "RUN_AS_SIDECAR="+path)
+	out, err := tests.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS: TestSidecarOfACluster") {
+		t.Errorf("%v:\n%s", err, out)
+	}
+}
 
 // TestSidecarReflectionAndHealth checks that reflection and health match those of a replica.
 func TestSidecarReflectionAndHealth(t *testing.T) {
@@ -384,14 +410,18 @@ func TestSidecarUsage(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := clitest.Run(
-				t, append([]string{"sidecar", "--ops-listen", "127.0.0.1:0"}, tt.args...)...,
-			)
-			if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, tt.words) {
-				t.Errorf(
-					"exit code %d, want %d and %q:\n%s", got.Code, cli.ExitUsage, tt.words,
-					got.Stderr,
-				)
+			args := append([]string{"sidecar", "--ops-listen", "127.0.0.1:0"}, tt.args...)
+			var stderr strings.Builder
+			code := cli.Run(t.Context(), sidecar.NewRoot, args[1:], cli.Process{
+				Stdout: io.Discard, Stderr: &stderr, Environ: func() []string { return nil },
+			})
+			for _, got := range []clitest.Result{
+				clitest.Run(t, args...), {Code: code, Stderr: stderr.String()},
+			} {
+				if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, tt.words) {
+					t.Errorf("exit code %d, want %d and %q:\n%s", got.Code, cli.ExitUsage,
+						tt.words, got.Stderr)
+				}
 			}
 		})
 	}
