@@ -246,9 +246,11 @@ func (f *callerFlags) add(name string) error {
 		f.Messagef("consentd: added %s, which proves who it is by its certificate", name)
 		return f.Print(out, func(io.Writer) {})
 	}
-	f.Messagef("consentd: added %s. This is its token, which can't be shown again: write it into "+
-		"a file that only the application reads, and name that by --token-file. A person signs in to "+
-		"the console with it", name)
+	use := "write it into a file that only the application reads, and name that by --token-file"
+	if slices.Contains(roles, "read") {
+		use += ". A person signs in to the console with it"
+	}
+	f.Messagef("consentd: added %s. This is its token, which can't be shown again: %s", name, use)
 	return f.printToken(out, f.entry.Token)
 }
 

@@ -27,6 +27,18 @@ type shownCaller struct {
 	MaxChecksPerSecond *int64 `json:"max_checks_per_second"`
 }
 
+// TestConsoleIsNamedForPeople: the token of a program isn't for the console.
+func TestConsoleIsNamedForPeople(t *testing.T) {
+	t.Parallel()
+	for role, want := range map[string]bool{"check,follow": false, "officer": true, "read": true} {
+		got := clitest.Run(t, "caller", "add", "x", "--role", role,
+			"--callers", filepath.Join(t.TempDir(), "callers.yaml"))
+		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "console") != want {
+			t.Errorf("%s: exit code %d: %s", role, got.Code, got.Stderr)
+		}
+	}
+}
+
 // TestCallerCommands adds a caller, changes its token without an outage, and removes it. The file
 // comes from the environment.
 func TestCallerCommands(t *testing.T) {

@@ -206,14 +206,15 @@ func (out *applyOutput) table(w io.Writer) {
 		fmt.Fprintf(w,
 			"removed permissions, which could no longer be checked: %s\n", strings.Join(out.Removed, ", "))
 	}
+	subjects := cli.CountOf(out.Subjects, "subject")
 	if len(out.Flips) == 0 {
 		if out.DryRun {
-			fmt.Fprintf(w, "no decision would change, of %d subjects\n", out.Subjects)
+			fmt.Fprintf(w, "no decision would change, of %s\n", subjects)
 		}
 		return
 	}
-	fmt.Fprintf(w, "changed decisions, of %d subjects:\n\nPERMISSION\tFROM\tTO\tSUBJECTS\t"+
-		"SAID NO TO SOMETHING\n", out.Subjects)
+	fmt.Fprintf(w, "changed decisions, of %s:\n\nPERMISSION\tFROM\tTO\tSUBJECTS\t"+
+		"SAID NO TO SOMETHING\n", subjects)
 	for _, flip := range out.Flips {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\n", flip.Permission,
 			decisionText(flip.From, flip.FromReason), decisionText(flip.To, flip.ToReason),
