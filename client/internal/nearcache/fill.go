@@ -126,7 +126,8 @@ var errNameID = fmt.Errorf("%w: numbers of names go up to %d", errTenant, math.M
 // tenantOf decodes a tenant of an epoch.
 func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	t := &consent.Tenant{Name: m.GetName(), Number: m.GetNumber(), Epoch: epoch}
-	switch version := m.GetPolicyVersion(); {
+	version := m.GetPolicyVersion()
+	switch {
 	case t.Name == "" || t.Number > consent.MaxTenant:
 		return nil, fmt.Errorf("%w: no name, or number %d", errTenant, t.Number)
 	case version < 0 || (version == 0) != (len(m.GetPolicyDocument()) == 0):
@@ -137,8 +138,7 @@ func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	}
 	parsed, err := consent.ParsePolicyBy(m.GetPolicyDocument(), consent.Rules(m.GetPolicyRules()))
 	if err != nil {
-		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, m.GetPolicyVersion(),
-			err)
+		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, version, err)
 	}
 	bindings := make(map[string]consent.Binding, len(m.GetPermissions()))
 	for _, p := range m.GetPermissions() {
@@ -150,9 +150,8 @@ func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 			ChannelID: consent.NameID(p.GetChannelId()),
 		}
 	}
-	if t.Policy, err = parsed.BindTo(m.GetPolicyVersion(), bindings); err != nil {
-		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, m.GetPolicyVersion(),
-			err)
+	if t.Policy, err = parsed.BindTo(version, bindings); err != nil {
+		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, version, err)
 	}
 	sameAddress := map[consent.NameID][]consent.ScopeID{} // direct marketing, by channel
 	for _, same := range m.GetSameAddress() {
@@ -182,13 +181,12 @@ var errBuckets = errors.New("invalid buckets in the change stream")
 // appendBuckets decodes the buckets of a change: ascending, and each once. It returns errBuckets if
 // they are invalid, because then the cache can't know which subjects are unchanged.
 func appendBuckets(dst []uint32, encoded []byte) ([]uint32, error) {
-	bucket, first := uint64(0), true
-	for at := 0; at < len(encoded); first = false {
+	for at, bucket := 0, uint64(0); at < len(encoded); {
 		difference, n := binary.Uvarint(encoded[at:])
 		switch {
 		case n <= 0:
 			return dst, fmt.Errorf("%w: no number at byte %d of %d", errBuckets, at, len(encoded))
-		case difference == 0 && !first:
+		case difference == 0 && at > 0:
 			return dst, fmt.Errorf("%w: duplicate bucket", errBuckets)
 		case difference >= consent.Buckets || bucket+difference >= consent.Buckets:
 			return dst, fmt.Errorf("%w: the highest bucket is %d", errBuckets, consent.Buckets-1)

@@ -34,7 +34,6 @@ type changeStream struct {
 	stream    grpc.BidiStreamingClient[consentv1.WatchRequest, consentv1.WatchResponse]
 	reader    reader
 	cancel    context.CancelCauseFunc
-	ended     <-chan struct{}
 	fills     chan streamFill // requests for records that aren't sent yet
 	idleTimer *time.Timer     // ends the stream unless it is reset
 
@@ -45,7 +44,6 @@ type changeStream struct {
 // always returns an error.
 func (s *changeStream) run(ctx context.Context) (err error) {
 	ctx, s.cancel = context.WithCancelCause(ctx)
-	s.ended = ctx.Done()
 	s.idleTimer = time.AfterFunc(s.bounds.proofTimeout(), func() { s.cancel(errUnproven) })
 	var writing sync.WaitGroup
 	defer func() {

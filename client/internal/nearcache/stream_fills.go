@@ -36,26 +36,21 @@ func (w *watcher) requestRecord(
 	own := streamFill{request, make(chan *consentv1.FillResponse, 1)}
 	silence := time.NewTimer(maxFillSilence)
 	defer silence.Stop()
-	select {
-	case s.fills <- own:
-	case <-silence.C:
-		return nil
-	case <-s.ended:
-		return nil
-	case <-ctx.Done():
-		return nil
-	}
-	select {
-	case reply := <-own.reply:
-		if reply.GetEpoch() != 0 {
-			return reply
+	for queue := s.fills; ; queue = nil {
+		select {
+		case queue <- own:
+			continue
+		case reply := <-own.reply:
+			if reply.GetEpoch() != 0 {
+				return reply
+			}
+		case <-silence.C:
+			w.filling.CompareAndSwap(s, nil) // until the replica sends something
+		case <-s.stream.Context().Done():
+		case <-ctx.Done():
 		}
-	case <-silence.C:
-		w.filling.CompareAndSwap(s, nil) // until the replica sends something
-	case <-s.ended:
-	case <-ctx.Done():
+		return nil
 	}
-	return nil
 }
 
 // sendFills sends a request and those that wait behind it. Their ping has no time limit, because a

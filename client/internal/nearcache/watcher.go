@@ -79,14 +79,12 @@ func (w *watcher) run(ctx context.Context) {
 			err = apierrors.WithText(err, "a replica refuses to send changes: "+err.Error())
 		}
 		w.failure.Store(&err)
+		text := "change stream ended, reconnecting; cached records age until then"
+		if w.cache.Reached() == (consent.Revision{}) {
+			text = "waiting for a change stream from a replica; calls fail until then"
+		}
 		if warnings.Allow("") {
-			if w.cache.Reached() == (consent.Revision{}) {
-				w.log.Warn("waiting for a change stream from a replica; calls fail until then",
-					"error", err)
-			} else {
-				w.log.Warn("change stream ended, reconnecting; cached records age until then",
-					"error", err)
-			}
+			w.log.Warn(text, "error", err)
 		}
 		// Jitter, so that the readers of a failed replica don't reconnect at the same time.
 		if pause.For(ctx, delay/2+rand.N(delay/2)) != nil {
@@ -134,10 +132,7 @@ func (b *bounds) clusterBound() time.Duration { return time.Duration(b.cluster.L
 // effective returns the lower of the cache's own and the cluster's bound.
 func (b *bounds) effective() time.Duration {
 	clusterBound := cmp.Or(b.clusterBound(), DefaultBound)
-	if b.own > 0 {
-		return min(b.own, clusterBound)
-	}
-	return clusterBound
+	return min(cmp.Or(b.own, clusterBound), clusterBound)
 }
 
 // renewInterval returns the interval between freshness proofs.
