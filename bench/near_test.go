@@ -168,7 +168,7 @@ func timePerLookup(ids []string, lookUp func(id string)) float64 {
 }
 
 // BenchmarkNearCacheMiss measures the processor time of the first check of a person with a near
-// cache, which loads the record, beside the same check without one. Client and server share the
+// cache, beside the same check without one. The checks overlap, and client and server share the
 // process.
 func BenchmarkNearCacheMiss(b *testing.B) {
 	node := startNode(b)

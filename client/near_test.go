@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -262,8 +264,10 @@ func inBubbleWithReplica(t *testing.T, test func(*checkerFixture)) {
 		stream := replica.Next(t)
 		stream.Begin(10)
 		test(&checkerFixture{
-			nearChecker: &nearChecker{NearCache: near, tenants: []string{"shop"}},
-			t:           t, replica: replica, stream: stream,
+			nearChecker: &nearChecker{
+				NearCache: near, tenants: []string{"shop"}, seed: maphash.MakeSeed(),
+			},
+			t: t, replica: replica, stream: stream,
 			client: &Client{shared: &shared{o: options{now: time.Now}}, tenant: "shop"},
 		})
 	})
@@ -517,5 +521,62 @@ func TestFullyConsistentSeesWritesOfOthers(t *testing.T) {
 		if err != nil || answer.Allowed || !includes(answer.Revision, at) {
 			t.Fatalf("turn %d, after a write at %+v: %+v, %v", turn, at, answer, err)
 		}
+	}
+}
+
+// TestNearMissesInBulk checks that overlapping misses are left to replicas, and that the cache
+// warms up nevertheless.
+func TestNearMissesInBulk(t *testing.T) {
+	for name, others := range map[string]*IDs{"one id": nil, "further ids": NewIDs("cookie")} {
+		t.Run(name, func(t *testing.T) {
+			inBubbleWithReplica(t, func(r *checkerFixture) {
+				answered := make(chan struct{})
+				r.replica.OnFill = func(
+					ctx context.Context, q *consentv1.FillRequest,
+				) (*consentv1.FillResponse, error) {
+					<-answered
+					return unknownSubject(ctx, q)
+				}
+				var remote atomic.Int64
+				// ask starts a check of some people at once, and counts those for replicas.
+				ask := func(first, people int) int {
+					remote.Store(0)
+					for i := range people {
+						q := Question{
+							Subject: fmt.Sprint("id", first+i), Permission: "newsletter",
+							AlsoKnownAs: others,
+						}
+						go func() {
+							if _, err := r.check(limited(r.t), r.client, &q); isLocalError(err) {
+								remote.Add(1)
+							} else if err != nil {
+								r.t.Error(err)
+							}
+						}()
+						synctest.Wait()
+					}
+					return int(remote.Load())
+				}
+				if n := ask(0, 20); n != 19 {
+					r.t.Errorf("%d of 20 overlapping first questions go to replicas, want 19", n)
+				}
+				if n := ask(1, 19); n < 10 || n == 19 {
+					r.t.Errorf("%d of 19 overlapping second questions go to replicas, want most", n)
+				}
+				close(answered)
+				synctest.Wait()
+				if first, second := ask(100, 1), ask(100, 1); first != 1 || second != 0 {
+					r.t.Errorf("%d first and %d second questions go to replicas", first, second)
+				}
+				ask(1000, 300)
+				if n := ask(2000, 20); n != 0 {
+					r.t.Errorf("%d questions of a lone caller go to replicas", n)
+				}
+				fills := r.Stats().Fills
+				if n := ask(100, 1); n != 0 || r.Stats().Fills != fills {
+					r.t.Error("a loaded record isn't held")
+				}
+			})
+		})
 	}
 }

@@ -85,5 +85,5 @@ var comparisons = []comparison{
 	{"bench.Many/batch/check", "bench.Many/batch/map", 4},
 	{"bench.Many/segment/check", "bench.Many/segment/map", 10},
 	{"bench.HTTPCost/check", "bench.HTTPCost/empty", 1.5},
-	{"bench.NearCacheMiss/near", "bench.NearCacheMiss/remote", 5},
+	{"bench.NearCacheMiss/near", "bench.NearCacheMiss/remote", 2},
 }
