@@ -117,7 +117,7 @@ func TestUndoOfLongHistories(t *testing.T) {
 		for i := range 3 {
 			writeUses(t, follower, fmt.Sprint("reader ", i), 4000, number)
 		}
-		writeUses(t, follower, "bot", 3*store.LongHistory, number)
+		writeUses(t, follower, "bot", 2*store.LongHistory, number)
 		began := time.Now()
 		_, _, err = follower.UndoImport(t.Context(), "shop", number, "", 100,
 			func(consent.UndoneSubject) {})

@@ -67,7 +67,7 @@ func BenchmarkLongHistory(b *testing.B) {
 	}
 }
 
-func processorTime(b testing.TB) time.Duration {
+func processorTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)

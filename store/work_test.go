@@ -243,9 +243,9 @@ func TestRefoldLong(t *testing.T) {
 }
 
 // BenchmarkLargestEntry applies each of longCommands to histories of each kind, as far as Limit lets
-// it. largest-ms is the processor time of the slowest entry, with the later steps of an erasure.
+// it. largest-ms is the time of the slowest entry, with the later steps of an erasure.
 func BenchmarkLargestEntry(b *testing.B) {
-	sizes := []int{9_900, 15_000, 25_000, 35_000, 60_000, 99_000, 400_000}
+	sizes := []int{4_900, 9_900, 14_000, 20_000, 49_000, 99_000, 400_000}
 	if testing.Short() {
 		sizes = sizes[:1]
 	}
@@ -281,9 +281,9 @@ func BenchmarkLargestEntry(b *testing.B) {
 func (l *longID) slowestEntry(c Command) (slowest time.Duration) {
 	runtime.GC()
 	for commands := []Command{c}; commands != nil || l.store.NextDue() <= l.stamp; commands = nil {
-		began := processorTime(l.tb)
+		began := time.Now()
 		l.apply(commands...)
-		slowest = max(slowest, processorTime(l.tb)-began)
+		slowest = max(slowest, time.Since(began))
 	}
 	return slowest
 }
