@@ -163,20 +163,30 @@ func (e *entryTxn) isRetracted(s *pendingSubject, key, encoded []byte) bool {
 
 func isRetraction(kind consent.EventKind) bool { return kind == consent.Retracted }
 
-// eventsOfKind returns some of a subject's events in the ledger, without decoding the others.
-func (e *entryTxn) eventsOfKind(
-	key Key, isWanted func(consent.EventKind) bool,
-) (events []storedEvent) {
-	e.fail(scanEvents(e.reader, subjectPrefix(nil, key), func(key, value []byte) error {
-		if in, _, _ := readEventHeader(value); in.err == nil && !isWanted(consent.EventKindOf(in.rest)) {
+// eachEvent is scanEvents for the events that aren't retained as evidence. With isWanted, it decodes
+// only those of some kinds.
+func (e *entryTxn) eachEvent(
+	first []byte, isWanted func(consent.EventKind) bool, f func(storedEvent) error,
+) {
+	e.fail(scanEvents(e.reader, first, func(key, value []byte) error {
+		if in, h, _ := readEventHeader(value); in.err == nil &&
+			(h.retainedUntil != 0 || isWanted != nil && !isWanted(consent.EventKindOf(in.rest))) {
 			return e.spend(workScanned)
 		}
 		event, err := decodeEventValue(key, value)
-		if err == nil {
-			events = append(events, event)
+		if err = cmp.Or(err, e.spend(workScanned+workLoaded)); err != nil {
+			return err
 		}
-		return cmp.Or(err, e.spend(workScanned+workLoaded))
+		return f(event)
 	}))
+}
+
+// eventsOfKind returns some of a subject's events in the ledger.
+func (e *entryTxn) eventsOfKind(key Key, is func(consent.EventKind) bool) (events []storedEvent) {
+	e.eachEvent(subjectPrefix(nil, key), is, func(h storedEvent) error {
+		events = append(events, h)
+		return nil
+	})
 	return events
 }
 
@@ -240,17 +250,13 @@ func withChanges(events []storedEvent, changes []eventChange) []storedEvent {
 
 // eventsAt returns the events of one time.
 func (e *entryTxn) eventsAt(key Key, s *pendingSubject, at consent.Time) (events []storedEvent) {
-	first := eventKey(nil, key, eventPosition{at: at})
-	e.fail(scanEvents(e.reader, first, func(key, value []byte) error {
-		event, err := decodeEventValue(key, value)
-		if err != nil || event.at != at {
-			return cmp.Or(err, errStop)
+	e.eachEvent(eventKey(nil, key, eventPosition{at: at}), nil, func(h storedEvent) error {
+		if h.at != at {
+			return errStop
 		}
-		if event.retainedUntil == 0 {
-			events = append(events, event)
-		}
-		return e.spend(workScanned + workLoaded)
-	}))
+		events = append(events, h)
+		return nil
+	})
 	return withChanges(events, slices.DeleteFunc(slices.Clone(s.changes), func(c eventChange) bool {
 		return c.event.at != at
 	}))

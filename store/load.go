@@ -41,6 +41,7 @@ func (s *Store) openState(dir string, newLimiter func() *cpuLimiter) (_ *state, 
 		pseudonyms: s.options.Pseudonyms,
 	}
 	st.checksums.Store(&[]Checksum{})
+	st.known.of, st.known.lengths = map[Key]*knownHistory{}, map[Key]historyLength{}
 	value, err := get(db, []byte{prefixMeta})
 	if err != nil {
 		return nil, err

@@ -61,26 +61,14 @@ func (r *historyReader) flush() error {
 
 // decidingEvents returns the events of a subject that decide on others: attributes, links,
 // retractions and what they retract, and the last use of each permission.
-func decidingEvents(from pebble.Reader, subject Key) (deciding []storedEvent, err error) {
-	deciding = []storedEvent{}
+func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
+	deciding := []storedEvent{}
 	retracted, uses := map[consent.EventID]bool{}, map[string]storedEvent{}
-	each := func(isWanted func(consent.EventKind) bool, f func(storedEvent)) error {
-		return scanEvents(from, subjectPrefix(nil, subject), func(key, value []byte) error {
-			in, event, _ := readEventHeader(value)
-			if in.err == nil && (event.retainedUntil != 0 || !isWanted(consent.EventKindOf(in.rest))) {
-				return nil
-			}
-			event, err := decodeEventValue(key, value)
-			if err == nil {
-				f(event)
-			}
-			return err
-		})
-	}
+	e, first := entryTxn{reader: from}, subjectPrefix(nil, subject)
 	decides := func(kind consent.EventKind) bool {
 		return kind == consent.AttributesSet || kind == consent.Used || kind.ChangesLinks()
 	}
-	err = each(decides, func(h storedEvent) {
+	e.eachEvent(first, decides, func(h storedEvent) error {
 		if h.event.Kind != consent.Used {
 			deciding = append(deciding, h)
 		} else {
@@ -91,18 +79,19 @@ func decidingEvents(from pebble.Reader, subject Key) (deciding []storedEvent, er
 		if h.event.Kind == consent.Retracted {
 			retracted[h.event.Retraction.Of] = true
 		}
+		return nil
 	})
 	deciding = slices.AppendSeq(deciding, maps.Values(uses))
-	if len(retracted) > 0 && err == nil {
-		isAny := func(consent.EventKind) bool { return true }
-		err = each(isAny, func(h storedEvent) {
+	if len(retracted) > 0 {
+		e.eachEvent(first, nil, func(h storedEvent) error {
 			if retracted[h.event.ID()] {
 				deciding = append(deciding, h)
 			}
+			return nil
 		})
 	}
 	slices.SortFunc(deciding, func(a, b storedEvent) int { return a.compare(b.eventPosition) })
 	return slices.CompactFunc(deciding, func(a, b storedEvent) bool {
 		return a.eventPosition == b.eventPosition
-	}), err
+	}), e.err
 }

@@ -90,21 +90,17 @@ func (l *study) read(
 	e *entryTxn, s *pendingSubject, in consent.FoldContext, most int,
 ) (isEnough, more bool) {
 	isEnough, own := true, s.changes
-	e.fail(scanEvents(e.reader, l.next, func(at, value []byte) error {
+	e.eachEvent(l.next, nil, func(h storedEvent) error {
 		if most--; most < 0 || !isEnough {
 			return errStop
 		}
-		event, err := decodeEventValue(at, value)
-		if err != nil {
-			return err
+		l.next = append(eventKey(nil, l.key, h.eventPosition), 0)
+		if s.markStamped(&h, in.Rules); h.event.Kind.ChangesLinks() {
+			l.links = append(l.links, h)
 		}
-		l.next = append(append(l.next[:0], at...), 0)
-		if s.markStamped(&event, in.Rules); event.event.Kind.ChangesLinks() {
-			l.links = append(l.links, event)
-		}
-		isEnough = event.retainedUntil != 0 || l.add(e, event.event, in)
-		return e.spend(workStudied * max(1, len(event.event.Scope.Permissions)))
-	}))
+		isEnough = l.add(e, h.event, in)
+		return e.spend(workStudied * max(1, len(h.event.Scope.Permissions)))
+	})
 	for i := range own {
 		c := &own[i]
 		isEnough = isEnough && !c.removed && c.event.index == e.index && l.add(e, c.event.event, in)

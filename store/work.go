@@ -167,7 +167,7 @@ func (s *Store) try(c Command, load Load, now consent.Time) error {
 // lengthOf returns the number of a subject's events, or at least LongHistory if there are more.
 func (st *state) lengthOf(key Key) int {
 	length := st.known.length(key)
-	if length == 0 { // the state machine reports a fault of the ledger
+	if length < countedFrom { // the state machine reports a fault of the ledger
 		if length, _ = countEvents(st.ledger.db, key, LongHistory); length >= countedFrom {
 			st.known.setLength(key, historyLength{events: length})
 		}
