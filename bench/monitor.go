@@ -98,9 +98,7 @@ func (r *run) result(figures []Figure) (*Result, error) {
 	if len(r.o.slo) > 0 {
 		i := newIntervals(r.total.samples, r.o.Duration)
 		result.Usual = i.usual(result.Latency)
-		result.Extra = append(
-			result.Extra, newFigure(figureLeftOut, 100*i.missing(r.o.slo), "%"),
-		)
+		result.Extra = append(result.Extra, newFigure(figureLeftOut, 100*i.missing(r.o.slo), "%"))
 	}
 	if r.o.usual || r.o.BesideEmpty { // of the checks alone
 		checks := slices.DeleteFunc(r.total.samples, func(s sample) bool {

@@ -61,9 +61,7 @@ type identity struct {
 }
 
 // update passes the health of a replica on. A ready one of several is asked for its cluster first.
-func (o *oneCluster) update(
-	r *replica, s balancer.SubConnState, tell func(balancer.SubConnState),
-) {
+func (o *oneCluster) update(r *replica, s balancer.SubConnState, tell func(balancer.SubConnState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.ready, r)

@@ -217,9 +217,7 @@ type proposer struct {
 }
 
 func newProposer(apply func([]byte) raft.ApplyFuture, clock *entryClock, maxWaiting int) *proposer {
-	p := &proposer{
-		batcher: newBatcher(maxWaiting, maxInflightEntries), apply: apply, clock: clock,
-	}
+	p := &proposer{batcher: newBatcher(maxWaiting, maxInflightEntries), apply: apply, clock: clock}
 	p.submit, p.throttle = p.submitEntry, clock.waitForClock
 	return p
 }

@@ -437,9 +437,7 @@ func (n *Node) startWorkers() {
 	every(studyInterval, n.study)
 	every(24*time.Hour, n.clearWarnings)
 	if schedule := n.options.Backups; schedule.Dir != "" {
-		s := &backupScheduler{
-			BackupSchedule: schedule, node: n, verified: map[string]os.FileInfo{},
-		}
+		s := &backupScheduler{BackupSchedule: schedule, node: n, verified: map[string]os.FileInfo{}}
 		n.workers.Go(func() { s.run(ctx) })
 	}
 	every(refoldInterval, n.endLostRestore)

@@ -21,9 +21,7 @@ type promoter struct {
 }
 
 func newPromoter(m *membership, interval time.Duration) *promoter {
-	p := &promoter{
-		membership: m, interval: interval, slowDisk: slowDiskHandover{membership: m},
-	}
+	p := &promoter{membership: m, interval: interval, slowDisk: slowDiskHandover{membership: m}}
 	p.failuresTolerated.Store(-1)
 	p.unhealthy.Store(new(map[string]int64))
 	return p

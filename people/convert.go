@@ -64,9 +64,7 @@ func dateOf(text *string) *consent.Date {
 	if err != nil {
 		return &consent.Date{}
 	}
-	return &consent.Date{
-		Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day()),
-	}
+	return &consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
 }
 
 func timeOf(t *timestamppb.Timestamp) consent.Time {

@@ -19,9 +19,7 @@ type personEvent struct {
 // setEvents sets the events that may decide: those of the subject and of its further ids, each with
 // the ids that it is linked with. For a question in hindsight, then has the events of other ids
 // that counted at the past time already.
-func (x *explainer) setEvents(
-	further []string, ids []consent.PersonRecord, then []personEvent,
-) {
+func (x *explainer) setEvents(further []string, ids []consent.PersonRecord, then []personEvent) {
 	type position struct{ index, ordinal uint64 }
 	known := map[position]bool{}
 	for _, e := range then {

@@ -188,9 +188,7 @@ func (c *core) handlePanic(ctx context.Context, value any) error {
 	return apierrors.ErrInternal
 }
 
-func logPanic(
-	ctx context.Context, log *slog.Logger, message string, value any, more ...slog.Attr,
-) {
+func logPanic(ctx context.Context, log *slog.Logger, message string, value any, more ...slog.Attr) {
 	stack := make([]byte, maxStackDump)
 	stack = stack[:runtime.Stack(stack, false)]
 	log.LogAttrs(ctx, slog.LevelError, message,

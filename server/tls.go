@@ -225,9 +225,7 @@ func (t *TLS) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 }
 
 // callerConfig returns the configuration for a caller with one of the protocols.
-func (t *TLS) callerConfig(
-	hello *tls.ClientHelloInfo, protocols ...string,
-) (*tls.Config, error) {
+func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tls.Config, error) {
 	if t.certs == nil {
 		return nil, errNoCertificate
 	}

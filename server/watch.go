@@ -335,9 +335,7 @@ func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
 	if err := r.sendUpTo(view.Revision); err != nil {
 		return err
 	}
-	return r.send(&consentv1.WatchResponse{
-		Message: &consentv1.WatchResponse_Filled{Filled: reply},
-	})
+	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Filled{Filled: reply}})
 }
 
 // send sends the next message. If that takes too long, the stream ends.

@@ -199,9 +199,7 @@ func (r *request) ids() (all []string) {
 	add(r.User.ID)
 	add(r.User.BuyerUID)
 	d := r.Device
-	for _, hash := range []string{
-		d.DIDSHA1, d.DIDMD5, d.DPIDSHA1, d.DPIDMD5, d.MACSHA1, d.MACMD5,
-	} {
+	for _, hash := range []string{d.DIDSHA1, d.DIDMD5, d.DPIDSHA1, d.DPIDMD5, d.MACSHA1, d.MACMD5} {
 		add(hash)
 	}
 	addEIDs(false)

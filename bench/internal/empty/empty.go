@@ -36,9 +36,7 @@ func NewHandler() Handler {
 }
 
 // Check returns the answer.
-func (h Handler) Check(
-	context.Context, *consentv1.CheckRequest,
-) (*consentv1.CheckResponse, error) {
+func (h Handler) Check(context.Context, *consentv1.CheckRequest) (*consentv1.CheckResponse, error) {
 	return h.Reply, nil
 }
 

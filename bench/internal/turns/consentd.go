@@ -179,9 +179,7 @@ func allows(results []*consentv1.CheckResult) (bool, error) {
 }
 
 // Start starts a program that ends with the benchmark, and waits until it listens at an address.
-func Start(
-	tb testing.TB, network, address, program string, args ...string,
-) *processes.Process {
+func Start(tb testing.TB, network, address, program string, args ...string) *processes.Process {
 	tb.Helper()
 	p := processes.New(tb.TempDir(), filepath.Base(program), program, args...)
 	if err := p.Start(); err != nil {

@@ -29,9 +29,7 @@ type Side struct {
 
 // Rate returns the answers per second that callers get in a closed loop during one turn. Every
 // answer is verified, and the duration of each call is added to its caller's histogram.
-func (p *People) Rate(
-	b *testing.B, callers int, s Side, took []*hdrhistogram.Histogram,
-) float64 {
+func (p *People) Rate(b *testing.B, callers int, s Side, took []*hdrhistogram.Histogram) float64 {
 	b.Helper()
 	var answers atomic.Int64
 	var over atomic.Bool

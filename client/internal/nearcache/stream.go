@@ -163,9 +163,7 @@ func (s *changeStream) sendPing(r *answers.Round) error {
 		s.calls.Probe(s.stream.Context())
 		s.cancel(errNoPong)
 	})
-	message := &consentv1.WatchRequest_Ping{
-		Ping: &consentv1.WatchPing{Id: sent.id, Full: r != nil},
-	}
+	message := &consentv1.WatchRequest_Ping{Ping: &consentv1.WatchPing{Id: sent.id, Full: r != nil}}
 	return s.stream.Send(&consentv1.WatchRequest{Message: message})
 }
 

@@ -15,9 +15,7 @@ import (
 // NewGroup returns a command that only has subcommands. Its RunE returns an error, because cobra
 // would print the help and succeed, whatever the arguments are.
 func NewGroup(use, short string, commands ...*cobra.Command) *cobra.Command {
-	group := &cobra.Command{
-		Use: use, Short: short, Args: cobra.ArbitraryArgs,
-	}
+	group := &cobra.Command{Use: use, Short: short, Args: cobra.ArbitraryArgs}
 	group.AddCommand(commands...)
 	group.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {

@@ -95,9 +95,7 @@ func startShop(
 }
 
 // scope has the permissions that the shop asks for.
-var scope = &consentv1.Scope{
-	Permissions: []string{"recommendations/web", "ad_personalization/web"},
-}
+var scope = &consentv1.Scope{Permissions: []string{"recommendations/web", "ad_personalization/web"}}
 
 // consent returns the event of a visitor who agreed before the demo.
 func consent(visitor string) *consentv1.Event {

@@ -180,9 +180,7 @@ func Changes(
 	changes := &consentv1.WatchChanges{
 		Position: position, Buckets: EncodeBuckets(buckets), Tenants: tenants,
 	}
-	return &consentv1.WatchResponse{
-		Message: &consentv1.WatchResponse_Changes{Changes: changes},
-	}
+	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Changes{Changes: changes}}
 }
 
 // CaughtUp returns the message after which a stream is up to date.
@@ -197,9 +195,7 @@ const Bound = 2 * time.Second
 
 // Pong answers a ping with a freshness proof, or without one if the age is negative.
 func Pong(ping *consentv1.WatchPing, position uint64, age time.Duration) *consentv1.WatchResponse {
-	pong := &consentv1.WatchPong{
-		Id: ping.GetId(), Position: position, Bound: durationpb.New(Bound),
-	}
+	pong := &consentv1.WatchPong{Id: ping.GetId(), Position: position, Bound: durationpb.New(Bound)}
 	if age >= 0 {
 		pong.Age = durationpb.New(age)
 	}

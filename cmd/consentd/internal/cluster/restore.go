@@ -288,9 +288,7 @@ func sendChunks(
 	in io.Reader, options restoreOptions, send func(*consentv1.RestoreRequest) error,
 	sent func(int64),
 ) error {
-	request := &consentv1.RestoreRequest{
-		Replace: options.replace, DropDenials: options.dropDenials,
-	}
+	request := &consentv1.RestoreRequest{Replace: options.replace, DropDenials: options.dropDenials}
 	for total := int64(0); ; {
 		// A new buffer each time: gRPC may still be reading the previous one.
 		chunk := make([]byte, restoreChunkSize)
