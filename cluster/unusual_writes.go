@@ -46,9 +46,8 @@ func (b *busySubjects) count(ctx context.Context, n *Node, w *store.WriteCommand
 			continue
 		}
 		caller := cmp.Or(consent.CallerOf(ctx), "an unnamed caller")
-		text := fmt.Sprintf("%s has recorded one event after the other of the same id: %d within a "+
-			"day, the newest of the kind %q. Look for a program that repeats itself. The id has the "+
-			"pseudonym %s",
+		text := fmt.Sprintf("%s has recorded %d events of one id within a day, the newest of the kind "+
+			"%q. Look for a program that repeats itself. The id has the pseudonym %s",
 			caller, b.events[key], w.Events[i].Event.Kind, key)
 		n.warnings.Store(fmt.Sprintf("events of the pseudonym %s from %s", key, caller), text)
 		n.log.Warn("one id has very many events", "tenant", w.Tenant, "hint", text)

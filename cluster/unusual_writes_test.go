@@ -25,7 +25,7 @@ func TestRepeatedEvents(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		wantWarning(t, leader, "shop-web has recorded", "10000 within a day", "withdrawn", "pseudonym")
+		wantWarning(t, leader, "shop-web has recorded 10000 events", "withdrawn", "pseudonym")
 		want := fmt.Sprintf("events of the pseudonym %s from shop-web",
 			leader.pseudonyms.Of("shop", "anna"))
 		if diff := cmp.Diff([]string{want}, leader.Stats().Warnings); diff != "" {

@@ -163,8 +163,8 @@ func (e *entryTxn) isRetracted(s *pendingSubject, key, encoded []byte) bool {
 
 func isRetraction(kind consent.EventKind) bool { return kind == consent.Retracted }
 
-// eachEvent is scanEvents for the events that aren't retained as evidence. With isWanted, it decodes
-// only those of some kinds.
+// eachEvent is scanEvents for the events that aren't retained as evidence. With isWanted, it
+// decodes only those of some kinds.
 func (e *entryTxn) eachEvent(
 	first []byte, isWanted func(consent.EventKind) bool, f func(storedEvent) error,
 ) {
@@ -174,10 +174,10 @@ func (e *entryTxn) eachEvent(
 			return e.spend(workScanned)
 		}
 		event, err := decodeEventValue(key, value)
-		if err = cmp.Or(err, e.spend(workScanned+workLoaded)); err != nil {
-			return err
+		if err == nil {
+			err = f(event)
 		}
-		return f(event)
+		return cmp.Or(e.spend(workScanned+workLoaded), err)
 	}))
 }
 

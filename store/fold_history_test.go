@@ -53,7 +53,7 @@ func TestFoldedWithoutHistory(t *testing.T) {
 	})
 }
 
-// TestErasedInSteps applies random logs with erasures in steps, and again with each erasure at once.
+// TestErasedInSteps applies random logs with erasures in steps, and again with erasures at once.
 // Nothing may be allowed by the steps alone, and in the end no erased event is left.
 func TestErasedInSteps(t *testing.T) {
 	t.Parallel()

@@ -10,7 +10,7 @@ import (
 )
 
 // BenchmarkLongHistory measures one more event of a subject with a history, in an entry of its own.
-// cpu-us/op is the processor time, with that of the leader's trial and the ledger's background work.
+// cpu-us/op is the processor time, with the leader's trial and the ledger's background work.
 func BenchmarkLongHistory(b *testing.B) {
 	of := func(kind consent.EventKind, at func(f *feeder) consent.Time) func(*feeder) consent.Event {
 		return func(f *feeder) consent.Event {
