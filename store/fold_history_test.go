@@ -236,6 +236,9 @@ func (l *randomLog) addTo(w *WriteCommand) {
 	if !e.IsDenial() && e.Kind != consent.Retracted && e.Kind != consent.Requested {
 		e.Evidence.Reference = []string{"", "a", "b", "c"}[l.draw(4, "reference")]
 	}
+	if e.Kind == consent.Used && l.draw(2, "mail") == 0 {
+		e.Evidence.Reference = "mail"
+	}
 	if e.Kind == consent.Used && l.draw(2, "dormant") == 0 {
 		e.Dormant = e.Scope.Permissions
 	}

@@ -287,3 +287,19 @@ func (l *longID) slowestEntry(c Command) (slowest time.Duration) {
 	}
 	return slowest
 }
+
+// TestUseFoldsNoHistory: a call with the mails of many people reads each history, but folds none.
+// Only a use that names a form needs that.
+func TestUseFoldsNoHistory(t *testing.T) {
+	t.Parallel()
+	for reference, want := range map[string]bool{"another mail": false, "form-1": true} {
+		l := newLongID(t, Options{}, "uses", 2*longHistory, 0)
+		l.store.state.Load().known.forget(nthKey(1))
+		use := event(consent.Used, 0, "newsletter/email")
+		use.Evidence.Reference = reference
+		l.applyBy(consent.NewestRules, l.command(nthKey(1), use))
+		if isLoaded := l.store.reading.Load() != nil; isLoaded != want {
+			t.Errorf("a use of %s loads the history: %t", reference, isLoaded)
+		}
+	}
+}
