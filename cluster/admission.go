@@ -22,21 +22,22 @@ type admission struct {
 
 const (
 	admittedEvents = store.LongHistory
-	// A command waits so long for its admission before it is sent again. One from another replica
+	// A command waits so long for its turn before it is sent again. One from another replica
 	// delays the others in its batch.
 	admissionWait, forwardedAdmissionWait = time.Second, 100 * time.Millisecond
-	// denialWait is the age from which on a denial no longer waits for its admission.
+	// denialWait is the age from which on a denial no longer waits for its turn. An import does.
 	denialWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
-var errBusy = errors.New("other calls about ids with long histories came first")
+var errBusy = errors.New("other calls about ids with many events came first")
 
 func newAdmission() admission {
 	return admission{semaphore.NewWeighted(admittedEvents), semaphore.NewWeighted(admittedEvents)}
 }
 
-// admit waits until a command may be in flight, at most until a time. It returns the command within
-// the limits of store.Store.Limit. The caller calls release once the command is applied or dropped.
+// admit waits until a command may be in flight, and returns it within the limits of
+// store.Store.Limit. until ends the wait for its turn at long histories. The caller calls release
+// once the command is applied or dropped.
 func (n *Node) admit(
 	ctx context.Context, c store.Command, until time.Time,
 ) (limited store.Command, release func(), err error) {
@@ -47,45 +48,49 @@ func (n *Node) admit(
 	if load.Events == 0 && len(load.Long) == 0 {
 		return c, func() {}, nil
 	}
+	tried, readsLong, turn := c, load.ReadsLong(), min(len(load.Long), 1)
+	if tried.Rules = max(c.Rules, n.rules.newestKnown()); readsLong {
+		turn = admittedEvents
+	}
+	if tried.IsDivisible() && load.Events > admittedEvents {
+		return c, nil, consent.ErrLongHistory
+	}
 	var long, ordinary int64 // as acquired
-	release = func() {
+	giveBack := func() {
 		n.admission.long.Release(long)
 		n.admission.ordinary.Release(ordinary)
 	}
-	acquire := func(s *semaphore.Weighted, events int) (weight int64, err error) {
-		ctx, cancel := context.WithDeadline(ctx, until)
-		defer cancel()
-		weight = int64(min(events, admittedEvents))
-		if weight > 0 && !s.TryAcquire(weight) && s.Acquire(ctx, weight) != nil {
-			return 0, errBusy
+	defer func() {
+		if release == nil {
+			giveBack()
 		}
-		return weight, nil
-	}
-	now := func() consent.Time { return consent.TimeOf(n.clocks.time()) }
-	tried, readsLong := c, load.ReadsLong()
-	tried.Rules = max(c.Rules, n.rules.newestKnown())
-	switch {
-	case tried.IsDivisible() && load.Events > admittedEvents:
-		err = consent.ErrLongHistory
-	case !readsLong:
-		long, err = acquire(n.admission.long, min(len(load.Long), 1))
-	default:
-		if long, err = acquire(n.admission.long, admittedEvents); err == nil {
-			c.Write, err = n.store.Limit(tried, load, now())
-		}
-	}
-	if err == nil {
-		ordinary, err = acquire(n.admission.ordinary, load.Events)
-	}
-	if errors.Is(err, errBusy) && c.Write != nil && c.Write.OnlyDenies() &&
-		(!readsLong || (now()-requestTime(c.Write.RequestID)).Abs() >= denialWait) {
+	}()
+	waiting, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	long, err = acquire(waiting, n.admission.long, turn)
+	switch now := consent.TimeOf(n.clocks.time()); {
+	case err == nil && readsLong:
+		c.Write, err = n.store.Limit(tried, load, now)
+	case err != nil && c.Write != nil && c.Write.OnlyDenies() &&
+		(!readsLong || !c.Write.Import && (now-requestTime(c.Write.RequestID)).Abs() >= denialWait):
 		c.Write, err = c.Write.FromArrival(load), nil
 	}
 	if err == nil {
-		return c, release, nil
+		ordinary, err = acquire(ctx, n.admission.ordinary, load.Events)
 	}
-	if release(); !errors.Is(err, consent.ErrLongHistory) {
+	if err == nil {
+		return c, giveBack, nil
+	} else if !errors.Is(err, consent.ErrLongHistory) {
 		err = notWritten(err) // so it is sent again
 	}
 	return c, nil, err
+}
+
+// acquire returns the weight that it has acquired for some events, or errBusy.
+func acquire(ctx context.Context, s *semaphore.Weighted, events int) (int64, error) {
+	weight := int64(min(events, admittedEvents))
+	if weight > 0 && !s.TryAcquire(weight) && s.Acquire(ctx, weight) != nil {
+		return 0, errBusy
+	}
+	return weight, nil
 }

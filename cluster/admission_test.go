@@ -155,6 +155,10 @@ func TestErasureOfLongHistory(t *testing.T) {
 			t.Error("one entry removed all events")
 		}
 		c.kill(c.leader())
+		began := time.Now()
 		testwait.For(t, "the events to be removed", func() bool { return !hasUses(follower) })
+		if took := time.Since(began); took > 3*retentionInterval {
+			t.Errorf("ten steps took %s of virtual time", took)
+		}
 	})
 }

@@ -48,8 +48,8 @@ var (
 	ErrLongHistory = errors.New("this id has too many events to evaluate all of them again, so " +
 		"nothing of this call was recorded: send the events of other ids without it. Look for the " +
 		"program that repeats itself in 'consentd subject history'. Send the dated events of this id " +
-		"one in a call. If that fails too, only a consent that is given now can be recorded, and the " +
-		"opposite of a mistake in place of its retraction")
+		"oldest first, and one in a call. If that fails too, only a consent that is given now can be " +
+		"recorded, and the opposite of a mistake in place of its retraction")
 	// ErrUpgrade is returned for a command that some replicas can't apply yet, because they run an
 	// older version. The wrapping error names them.
 	ErrUpgrade = errors.New("not every replica can apply this yet")

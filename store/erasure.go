@@ -17,10 +17,12 @@ import (
 func (e *entryTxn) applyErasure(
 	key Key, s *pendingSubject, p *consent.Policy, after consent.EventKind, erasedAt consent.Time,
 ) {
-	if after == consent.Erased && e.rulesOf(s) >= consent.SixthRules {
+	if after == consent.Erased && s.erasing != 0 {
+		return
+	} else if after == consent.Erased && e.rulesOf(s) >= consent.SixthRules {
 		n, err := countEvents(e.reader, key, e.store.options.erasedAtOnce)
 		if e.fail(err); n == e.store.options.erasedAtOnce {
-			s.erasing = cmp.Or(s.erasing, erasedAt, consent.MinTime)
+			s.erasing = max(erasedAt, consent.MinTime)
 			return
 		}
 	}
@@ -82,7 +84,7 @@ func (e *entryTxn) erase(
 // eraseLater has later entries remove the erased events of a subject, from an event's key on. The
 // task is a key among those of retained evidence, with a value.
 func (e *entryTxn) eraseLater(from []byte) {
-	due := max(e.dueBy, consent.MinTime)
+	due := max(e.dueBy-60*second, consent.MinTime) // by every clock
 	e.nextDue = min(e.nextDue, due)
 	e.set(dueKey(nil, due, from), []byte{valueFormat})
 }
@@ -110,10 +112,15 @@ func (e *entryTxn) eraseSome(from []byte) {
 		if err != nil {
 			return err
 		}
+		if a := event.event.Attributes; a.GuardianAuthorised != nil &&
+			a != (consent.Attributes{GuardianAuthorised: a.GuardianAuthorised}) {
+			event.event.Evidence.Reference += " (erased)" // what is left mustn't equal a retracted event
+		}
 		use := consent.Event{Kind: consent.Used, OccurredAt: until, Scope: event.event.Scope}
 		e.erase(key, s, t.Policy, []storedEvent{event}, false, use)
 		return e.spend(workChanged * max(1, len(use.Scope.Permissions)))
 	}))
+	s.erasedChanges = len(s.changes)
 }
 
 // maxRemovals is the number of due events that one entry removes, so that no entry takes long.

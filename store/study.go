@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -138,51 +139,50 @@ func (l *study) add(e *entryTxn, event *consent.Event, in consent.FoldContext) b
 }
 
 // Study learns what long histories said, beside checks and writes, so that no event has to wait for
-// that. The first call reads the whole ledger to find them. Later ones learn those that have grown
-// or changed since.
+// that. The first call reads the whole ledger to find them, and compacts a small one, of which much
+// is older versions. Later calls learn the histories that have grown or changed since.
 func (s *Store) Study(ctx context.Context) error {
 	return s.withState(func(st *state) error {
-		if !st.known.isScanned {
-			if err := st.findLong(ctx); err != nil {
-				return err
-			}
-			st.known.isScanned = true
+		if st.known.isScanned {
+			return s.studyFound(ctx, st)
 		}
-		st.known.mu.Lock()
-		sampled := st.known.sampled
-		st.known.sampled = nil
-		st.known.mu.Unlock()
-		for _, key := range sampled {
-			st.lengthOf(key)
-		}
-		for _, key := range st.known.unstudied() {
-			if err := s.studyOne(ctx, st, key); err != nil {
+		if m := st.ledger.db.Metrics(); 3*m.Levels[0].TablesSize > m.Total().TablesSize {
+			if err := st.ledger.db.Compact(ctx, []byte{0}, []byte{0xff}, false); err != nil {
 				return err
 			}
 		}
-		return nil
+		limiter, subject, events, all := newCPULimiter(), Key{}, 0, 0
+		err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
+			if next := decodeKey(key[1:]); next != subject {
+				subject, events = next, 0
+			}
+			if events++; events == LongHistory {
+				st.known.setLength(subject, historyLength{events: events})
+			}
+			limiter.waitN(len(key) + len(value))
+			if all++; all%maxLateHistory == 0 { // a write may wait for one
+				return s.studyFound(ctx, st)
+			}
+			return ctx.Err()
+		})
+		st.known.isScanned = err == nil
+		return cmp.Or(err, s.studyFound(ctx, st))
 	})
 }
 
-// findLong finds the long histories. A small ledger, of which much is older versions, is compacted
-// first.
-func (st *state) findLong(ctx context.Context) error {
-	if m := st.ledger.db.Metrics(); 3*m.Levels[0].TablesSize > m.Total().TablesSize {
-		if err := st.ledger.db.Compact(ctx, []byte{0}, []byte{0xff}, false); err != nil {
-			return err
-		}
+// studyFound learns the long histories that were found so far.
+func (s *Store) studyFound(ctx context.Context, st *state) (err error) {
+	st.known.mu.Lock()
+	sampled := st.known.sampled
+	st.known.sampled = nil
+	st.known.mu.Unlock()
+	for _, key := range sampled {
+		st.lengthOf(key)
 	}
-	limiter, subject, events := newCPULimiter(), Key{}, 0
-	return scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
-		if next := decodeKey(key[1:]); next != subject {
-			subject, events = next, 0
-		}
-		if events++; events == LongHistory {
-			st.known.setLength(subject, historyLength{events: events})
-		}
-		limiter.waitN(len(key) + len(value))
-		return ctx.Err()
-	})
+	for _, key := range st.known.unstudied() {
+		err = cmp.Or(err, s.studyOne(ctx, st, key))
+	}
+	return err
 }
 
 // studyOne learns a history in pieces between entries. It ends early if an entry takes the study

@@ -72,7 +72,7 @@ func (s *Store) LoadOf(c *Command) (load Load, err error) {
 		switch r := s.Record(key, &buf); {
 		case e.Kind == consent.Erased:
 			reads[key] += removalReads
-		case e.OccurredAt == 0 && !e.Undated && e.IsDenial(): // it follows all other events
+		case e.OccurredAt == 0 && !e.Undated && e.Kind.IsDenial(): // it follows all other events
 		case isLong, r.HasLinks(), len(c.Write.Events) > 1, e.Kind.ChangesLinks(),
 			e.NeedsHistory(r, consent.NewestRules):
 			reads[key]++
@@ -110,10 +110,12 @@ func (c *Command) IsDivisible() bool {
 // Limit makes sure that a command reads and writes a bounded number of events of long histories,
 // if no other command changes these before it. It returns the command's write. If need be, denials
 // of those ids apply from their arrival on. If that isn't enough, it returns
-// consent.ErrLongHistory or ErrStudying. A write of nothing but denials is at most divided.
+// consent.ErrLongHistory or ErrStudying. A write of nothing but denials is refused only if it is
+// an import, which is sent again.
 func (s *Store) Limit(c Command, load Load, now consent.Time) (*WriteCommand, error) {
 	err := s.try(c, load, now)
-	if err == nil || !c.Write.HasDenials() || c.IsDivisible() {
+	if err == nil || !c.Write.HasDenials() || c.IsDivisible() ||
+		c.Write.Import && errors.Is(err, ErrStudying) { // a list mostly repeats old denials
 		return c.Write, err
 	}
 	if c.Write = c.Write.FromArrival(load); c.Write.OnlyDenies() {
@@ -122,15 +124,23 @@ func (s *Store) Limit(c Command, load Load, now consent.Time) (*WriteCommand, er
 	return c.Write, s.try(c, load, now)
 }
 
-// FromArrival returns a write whose denials of ids with long histories have no date. They then
-// follow all other events. That denies no less, and needs no history.
+// FromArrival returns a write whose denials of ids with long histories need no history, and deny no
+// less. They lose their dates, and so follow all other events. An invalid consent becomes an
+// invalidation, and an erasure that another one follows becomes a suppression.
 func (w *WriteCommand) FromArrival(load Load) *WriteCommand {
-	limited := *w
+	limited, erased := *w, map[Key]bool{}
 	limited.Events = slices.Clone(w.Events)
-	for i := range limited.Events {
-		if e := &limited.Events[i]; load.Long[e.Key] && e.Event.IsDenial() {
-			e.Event.OccurredAt, e.Event.Undated = 0, false
+	for i, k := range slices.Backward(w.Events) {
+		e := &limited.Events[i].Event
+		switch {
+		case !load.Long[k.Key] || !e.IsDenial():
+			continue
+		case e.Kind == consent.Granted:
+			*e = consent.Event{Kind: consent.Invalidated, Scope: e.Scope, Evidence: e.Evidence}
+		case e.Kind == consent.Erased && erased[k.Key]:
+			e.Kind = consent.Suppressed
 		}
+		e.OccurredAt, e.Undated, erased[k.Key] = 0, false, erased[k.Key] || e.Kind == consent.Erased
 	}
 	return &limited
 }

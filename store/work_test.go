@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"pgregory.net/rapid"
 )
 
 // longID writes the history of one id as a leader does: each command within the limits.
@@ -68,6 +69,15 @@ func (l *longID) limit(c Command) (Command, error) {
 		c.Write, err = l.store.Limit(c, load, l.stamp+second)
 	}
 	return c, err
+}
+
+func (l *longID) mustLimit(c Command) Command {
+	l.tb.Helper()
+	c, err := l.limit(c)
+	if err != nil {
+		l.tb.Fatal(err)
+	}
+	return c
 }
 
 // longCommands has commands that may need a history.
@@ -152,12 +162,70 @@ func TestLimitWhileStudying(t *testing.T) {
 	if _, err := l.limit(longCommands["late withdrawal"](l)); err != nil {
 		t.Errorf("an opt-out: %v", err)
 	}
+	nightly := l.command(nthKey(1), l.last)
+	nightly.Write.Import = true
+	if _, err := l.limit(nightly); !errors.Is(err, ErrStudying) {
+		t.Errorf("an old opt-out in a list: %v, want %v", err, ErrStudying)
+	}
 	if err := l.store.Study(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.limit(longCommands["consent"](l)); err != nil {
-		t.Errorf("a consent afterwards: %v", err)
+	l.mustLimit(longCommands["consent"](l))
+	if l.mustLimit(nightly).Write != nightly.Write {
+		t.Error("an old opt-out in a list applies anew")
 	}
+}
+
+// TestDenialsFromArrival: whatever denials a call has, they end a consent without the history.
+func TestDenialsFromArrival(t *testing.T) {
+	t.Parallel()
+	void := form(-1, 0)
+	void.Evidence.Method = consent.MethodPreTicked
+	for _, denial := range []consent.Event{
+		void, event(consent.Erased, 0), event(consent.Withdrawn, firstStamp, "newsletter/email"),
+	} {
+		l := newLongID(t, Options{erasedAtOnce: 10}, "uses", 20, 0)
+		c := l.command(nthKey(1), denial, event(consent.Refused, 0, "games"), denial, denial)
+		c.Write = c.Write.FromArrival(Load{Long: map[Key]bool{nthKey(1): true}})
+		l.applyBy(consent.NewestRules, c)
+		if l.store.reading.Load() != nil || l.consent("newsletter/email").State == consent.StateGiven {
+			t.Errorf("%+v reads the history, or doesn't end the consent", denial)
+		}
+	}
+}
+
+// TestTrialEndsAnywhere ends trials after any amount of work. None may panic or change anything.
+func TestTrialEndsAnywhere(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(rt *rapid.T) {
+		s, err := Open(Options{Logger: discardLogger, longHistory: 1})
+		if err != nil {
+			rt.Fatal(err)
+		}
+		defer closeStore(t, s)
+		f := newFeeder(t, s)
+		f.mustPutPolicy(shopPolicy(t, 1), "")
+		l := randomLog{rt: rt, f: f, relinks: rapid.Bool().Draw(rt, "relinks")}
+		for range 8 {
+			commands := l.commands()
+			f.applyBy(consent.NewestRules, commands...)
+			for left := 0; left < 500 && commands[0].Write != nil; left += 1 + left {
+				e, _, err := s.beginPreview(f.stamp + second)
+				if err != nil {
+					rt.Fatal(err)
+				}
+				defer e.endPreview() //nolint:gocritic,revive // before the store closes, also after a panic
+				again := *commands[0].Write
+				again.Events, e.isTrial, e.work = slices.Clone(again.Events), true, maxWork-left
+				e.retract(&again)
+				_, _ = e.write(&again)
+				e.serveLinked()
+			}
+		}
+		if !f.replaysAlike() {
+			rt.Fatal("another state than without trials")
+		}
+	})
 }
 
 // TestLimitOfManyEvents: the events of a call count together, also if the history is short.

@@ -1,0 +1,68 @@
+package store
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// TestLengthAfterSteps: a history that has lost more events than were counted is counted anew.
+func TestLengthAfterSteps(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "uses", LongHistory+2000, 0)
+	if err := l.store.Restore(bytes.NewReader(snapshotOf(t, l.store))); err != nil { // as a start
+		t.Fatal(err)
+	}
+	l.slowestEntry(l.mustLimit(longCommands["erasure"](l)))
+	load, err := l.store.LoadOf(new(longCommands["consent"](l)))
+	if left := len(history(t, l.store, nthKey(1))); err != nil || load.Events != left {
+		t.Errorf("%d events are left, and the load is %+v, %v", left, load, err)
+	}
+}
+
+// TestStepsBesideFormerLink: no step reads the history for an id that was linked with it.
+func TestStepsBesideFormerLink(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{erasedAtOnce: 100}, "uses", 200, 0)
+	l.apply(l.mustLimit(longCommands["link"](l)))
+	l.apply(l.mustLimit(l.command(nthKey(1), event(consent.Unlinked, 0))))
+	l.apply(l.mustLimit(longCommands["erasure"](l)))
+	steps := 0
+	for ; l.store.NextDue() <= l.stamp; steps++ {
+		l.apply()
+		if read := l.store.reading.Load(); read != nil && *read == nthKey(1) {
+			t.Fatalf("step %d reads the whole history", steps)
+		}
+	}
+	if steps < 10 || !l.replaysAlike() {
+		t.Errorf("%d steps, or another state than with whole histories", steps)
+	}
+}
+
+// TestGuardianInSteps: a guardian's refusal outlives an erasure in steps, also if what is left of
+// its event equals one that was retracted.
+func TestGuardianInSteps(t *testing.T) {
+	t.Parallel()
+	f := newFeeder(t, openStore(t, Options{erasedAtOnce: 1}))
+	f.mustPutPolicy(shopPolicy(t, 1), "")
+	bare := consent.Event{
+		Kind: consent.AttributesSet, OccurredAt: f.stamp - hour,
+		Attributes: consent.Attributes{GuardianAuthorised: new(false)},
+	}
+	full, confirmed := bare, granted(0, "newsletter/email")
+	full.Attributes.Country, confirmed.Kind = new("DE"), consent.Confirmed
+	for _, e := range []consent.Event{
+		bare, retractionOf(0, bare), full, event(consent.Erased, 0), event(consent.Unsuppressed, 0),
+		granted(0, "newsletter/email"), confirmed,
+	} {
+		f.applyBy(consent.NewestRules, f.command(nthKey(1), e))
+		for f.store.NextDue() <= f.stamp {
+			f.apply()
+		}
+	}
+	p := f.store.Head().Tenants[testTenant].Policy.Permission("newsletter/email")
+	if d := consent.Decide(p, f.record(nthKey(1)), consent.Question{}, f.stamp); d.Allowed {
+		t.Errorf("allowed: %v", d.Reason)
+	}
+}
