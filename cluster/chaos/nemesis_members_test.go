@@ -140,7 +140,8 @@ func (r *run) waitRemoved() {
 		o.start()
 	}
 	testwait.For(r.t, o.id+", which was removed, to end by itself", o.ended)
-	if tail := o.logTail(); !strings.Contains(tail, "has no replica "+o.id) {
+	if tail := o.logTail(); !o.logsElsewhere && !strings.Contains(tail, "has no replica "+o.id) &&
+		!strings.Contains(tail, "has removed "+o.id) { // as the first release says
 		r.t.Errorf("%s doesn't say that it was removed:\n%s", o.id, tail)
 	}
 	r.effects[r.removalFault]++

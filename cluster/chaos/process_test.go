@@ -84,9 +84,11 @@ type replica struct {
 	members     consentv1.ClusterServiceClient
 	unexpected  *unexpectedErrors
 
-	output  *os.File           // gets the log of the next process instead of the log file; may be nil
-	process *processes.Process // nil while it doesn't run, unless it ended by itself
-	stopped bool               // by SIGSTOP
+	output *os.File // gets the log of the next process instead of the log file; may be nil
+	// the current process has such an output
+	logsElsewhere bool
+	process       *processes.Process // nil while it doesn't run, unless it ended by itself
+	stopped       bool               // by SIGSTOP
 }
 
 // newReplica prepares a replica that isn't started yet. Its peers can only reach it through a
@@ -164,7 +166,7 @@ func (r *replica) start() {
 	// The log is so short that a replica needs a snapshot after an absence. The first release
 	// ignores this setting.
 	r.process.Env = []string{"CONSENTD_RAFT_LOG_RETENTION=1KiB"}
-	r.process.Output, r.output = r.output, nil
+	r.process.Output, r.output, r.logsElsewhere = r.output, nil, r.output != nil
 	if err := r.process.Start(); err != nil {
 		r.t.Fatal(err)
 	}
