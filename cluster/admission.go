@@ -48,7 +48,7 @@ func (n *Node) admit(
 	if load.Events == 0 && len(load.Long) == 0 {
 		return c, func() {}, nil
 	}
-	tried, readsLong, turn := c, load.ReadsLong(), min(len(load.Long), 1)
+	tried, readsLong, turn := c, load.ReadsLong, min(len(load.Long), 1)
 	if tried.Rules = max(c.Rules, n.rules.newestKnown()); readsLong {
 		turn = admittedEvents
 	}

@@ -17,7 +17,6 @@ const (
 	undosPerCommand = 256
 	// undosInFlight is how many commands of a call are sent at once. They share log entries.
 	undosInFlight = 8
-	maxNamedRows  = 20
 )
 
 // BeginImport returns the number of a new import, or the one given if that import can go on. It
@@ -93,10 +92,10 @@ func (n *Node) UndoImport(
 	if len(subjects) == limit {
 		return formatPageToken(&subjects[len(subjects)-1].Key), revision, nil
 	}
-	if subjects, err = n.store.ImportedSubjects(tenant, number, nil, maxNamedRows); len(subjects) > 0 {
-		rows := make([]uint64, len(subjects))
+	if subjects, err = n.store.ImportedSubjects(tenant, number, nil, 20); len(subjects) > 0 {
+		var rows []uint64
 		for i := range subjects {
-			rows[i] = subjects[i].Row
+			rows = append(rows, subjects[i].Row)
 		}
 		err = apierrors.WithText(consent.ErrLongHistory, fmt.Sprintf("the import is undone, except "+
 			"for ids with too many events, such as those of the rows %v. Their events still apply: "+

@@ -12,12 +12,8 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-const (
-	// busyEvents is more than people cause in a day. Programs that are stuck and repeat one event do.
-	busyEvents = 10_000
-	// countedSubjects limits the memory for counting. Beyond, those with few events are forgotten.
-	countedSubjects = 1 << 16
-)
+// countedSubjects limits the memory for counting. Beyond, those with few events are forgotten.
+const countedSubjects = 1 << 16
 
 // busySubjects counts events by subject, so that an unusual history is noticed before it is long.
 type busySubjects struct {
@@ -33,16 +29,17 @@ func (n *Node) clearWarnings(context.Context) {
 	n.warnings.Clear()
 }
 
-// count counts the events of a write on the leader, and warns of each busyEvents of one subject.
+// count counts the events of a write on the leader, and warns of very many of one subject.
 func (b *busySubjects) count(ctx context.Context, n *Node, w *store.WriteCommand) {
+	const many, few = store.LongHistory, store.LongHistory / 10 // no person causes many in a day
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.events) >= countedSubjects {
-		maps.DeleteFunc(b.events, func(_ store.Key, events int) bool { return events < busyEvents/10 })
+		maps.DeleteFunc(b.events, func(_ store.Key, events int) bool { return events < few })
 	}
 	for i := range w.Events {
 		key := w.Events[i].Key
-		if b.events[key]++; b.events[key]%busyEvents != 0 {
+		if b.events[key]++; b.events[key]%many != 0 {
 			continue
 		}
 		caller := cmp.Or(consent.CallerOf(ctx), "an unnamed caller")

@@ -120,8 +120,7 @@ func isSymbol(c rune) bool {
 }
 
 // latinLetters are the letters of U+00C0 to U+00FF without their accents.
-const latinLetters = "aaaaaaaceeeeiiiidnooooo\x00ouuuuyts" +
-	"aaaaaaaceeeeiiiidnooooo\x00ouuuuyty"
+const latinLetters = "aaaaaaaceeeeiiiidnooooo\x00ouuuuytsaaaaaaaceeeeiiiidnooooo\x00ouuuuyty"
 
 // otherLatin are letters that Unicode doesn't decompose.
 var otherLatin = map[rune]byte{'ł': 'l', 'đ': 'd', 'ı': 'i', 'œ': 'o', 'ħ': 'h', 'ŧ': 't'}

@@ -73,8 +73,7 @@ func newWriter(w io.Writer, r *Reader, isDefused bool, extra []string) (*Writer,
 }
 
 // start writes the byte order mark, if any, and the header, and returns the writer.
-func (w *Writer) start(out io.Writer, r *Reader, needsMark bool,
-	header []string) (*Writer, error) {
+func (w *Writer) start(out io.Writer, r *Reader, needsMark bool, header []string) (*Writer, error) {
 	if len(r.header) == 0 {
 		return nil, errNoColumns
 	}

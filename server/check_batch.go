@@ -292,8 +292,7 @@ func (b *batch) answerPerson(ctx context.Context, view consent.View, index int) 
 	names := permissionsOf(b.questions, one)
 	results := b.resultsFor(names)
 	m, _ := answers.At(view, b.Now()) // after the records
-	answerAll(results, names, b.tenant, p.Record(b.tenant), question, one.Signals, &m,
-		nil)
+	answerAll(results, names, b.tenant, p.Record(b.tenant), question, one.Signals, &m, nil)
 	b.items[index] = wire.Item{
 		Results: results, Considered: wire.ConsideredAll(len(one.AlsoKnownAs), one.Signals),
 	}

@@ -110,8 +110,7 @@ func (a *checkStream) answerMessage() error {
 // optimization: it covers the tenant of the first question, and ids that are already normalized.
 func (a *checkStream) prefetch() {
 	questions := a.questions.List
-	if a.service.cache == nil ||
-		len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0 {
+	if a.service.cache == nil || len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0 {
 		return
 	}
 	_, tenant, err := a.service.viewTenant(a.stream.Context(), questions[0].Check.Tenant, nil,

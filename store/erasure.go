@@ -17,16 +17,15 @@ import (
 func (e *entryTxn) applyErasure(
 	key Key, s *pendingSubject, p *consent.Policy, after consent.EventKind, erasedAt consent.Time,
 ) {
-	if after == consent.Erased && s.erasing != 0 {
-		return
-	} else if after == consent.Erased && e.rulesOf(s) >= consent.SixthRules {
+	if after == consent.Erased && s.erasing == 0 && e.rulesOf(s) >= consent.SixthRules {
 		n, err := countEvents(e.reader, key, e.store.options.erasedAtOnce)
 		if e.fail(err); n == e.store.options.erasedAtOnce {
 			s.erasing = max(erasedAt, consent.MinTime)
-			return
 		}
 	}
-	e.eraseAll(key, s, p, after != consent.Erased)
+	if after != consent.Erased || s.erasing == 0 {
+		e.eraseAll(key, s, p, after != consent.Erased)
+	}
 }
 
 // finishErasure removes what is left of erased events, before the erasure may be taken back. Some

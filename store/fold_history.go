@@ -22,8 +22,6 @@ type equalRow struct {
 	read       int          // events, with those that aren't loaded
 	leftOut    bool         // an event of some row isn't loaded
 	until      consent.Time // if not zero, later denials, uses and consents aren't loaded
-	// removed has the positions, as in keys, of the events that the entry has removed
-	removed map[string]bool
 	// retracted has the events that retractions of the subject name. It is nil before the first row.
 	retracted map[consent.EventID]bool
 }
@@ -53,26 +51,15 @@ func (e *entryTxn) loadTogether(most int, subjects ...Key) {
 	if !e.preview && len(subjects) > 0 {
 		e.store.reading.Store(&subjects[0])
 	}
-	for _, key := range subjects {
-		if s := e.subjects[key]; len(s.changes) > 0 {
-			s.row.removed = map[string]bool{}
-			for i := range s.changes {
-				c := &s.changes[i]
-				s.row.removed[string(eventKey(nil, key, c.event.eventPosition))] = c.removed
-			}
-		}
-	}
 	e.fail(scanSubjects(e.reader, subjects, func(i int, key, value []byte) error {
 		s := e.subjects[subjects[i]]
-		if len(s.history) == 0 && !e.preview {
-			e.store.reading.Store(&subjects[i])
-		}
 		if len(s.history) == most {
 			return errStop
 		}
 		loaded := len(s.history)
 		s.row.read++
-		return cmp.Or(e.loadEvent(s, key, value), e.spend(workScanned+workLoaded*(len(s.history)-loaded)))
+		err := e.loadEvent(s, key, value)
+		return cmp.Or(err, e.spend(workScanned+workLoaded*(len(s.history)-loaded)))
 	}))
 	for _, key := range subjects {
 		s := e.subjects[key]
@@ -119,7 +106,7 @@ func (e *entryTxn) loadShort(w *WriteCommand) {
 // loadEvent adds the next event of the ledger to a history.
 func (e *entryTxn) loadEvent(s *pendingSubject, key, value []byte) error {
 	in, event, header := readEventHeader(value)
-	if in.err == nil && event.retainedUntil != 0 || s.row.removed[string(key)] {
+	if in.err == nil && event.retainedUntil != 0 {
 		return nil
 	}
 	if kind := consent.EventKindOf(in.rest); s.row.until != 0 && in.err == nil &&

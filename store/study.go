@@ -16,11 +16,10 @@ const studiedAtOnce = 200
 // study learns what events said one after the other, so that long histories take little memory.
 type study struct {
 	knownHistory
-	key    Key
-	record consent.Record  // of the events so far
-	newest []consent.Event // those of the record's newest time
-	next   []byte          // the key from which on events follow
-	// the events that are retracted
+	key       Key
+	record    consent.Record  // of the events so far
+	newest    []consent.Event // those of the record's newest time
+	next      []byte          // the key from which on events follow
 	retracted map[consent.EventID]bool
 }
 

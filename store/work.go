@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -16,6 +15,7 @@ import (
 
 const (
 	// LongHistory is the number of events that a command may read of one id without a trial run.
+	// A past answer folds no more.
 	LongHistory = 10_000
 	// maxLateHistory is the length beyond which no late event is folded into a history.
 	maxLateHistory = 100_000
@@ -40,12 +40,10 @@ var ErrStudying = errors.New("the long history of an id in this call is still be
 
 // Load is an estimate of the histories that a command reads.
 type Load struct {
-	Events int          // of the ids that aren't in Long
-	Long   map[Key]bool // ids with long histories; true if the command may read them
+	Events    int          // of the ids that aren't in Long
+	Long      map[Key]bool // ids with long histories; true if the command may read them
+	ReadsLong bool         // any of them, so that it needs Store.Limit
 }
-
-// ReadsLong reports whether the command may read a long history, and so needs Store.Limit.
-func (l Load) ReadsLong() bool { return slices.Contains(slices.Collect(maps.Values(l.Long)), true) }
 
 // spend counts work of a trial run. It returns the transaction's error.
 func (e *entryTxn) spend(work int) error {
@@ -90,7 +88,7 @@ func (s *Store) LoadOf(c *Command) (load Load, err error) {
 				}
 			}
 			if n*(length+n) > LongHistory {
-				load.Long[key] = true
+				load.Long[key], load.ReadsLong = true, true
 			} else {
 				load.Events += n * length
 			}

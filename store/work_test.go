@@ -65,7 +65,7 @@ func newLongID(tb testing.TB, o Options, kind string, events int, number uint64)
 func (l *longID) limit(c Command) (Command, error) {
 	c.Rules = consent.NewestRules
 	load, err := l.store.LoadOf(&c)
-	if err == nil && load.ReadsLong() {
+	if err == nil && load.ReadsLong {
 		c.Write, err = l.store.Limit(c, load, l.stamp+second)
 	}
 	return c, err

@@ -197,8 +197,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 			r.summary.Done, r.summary.Total = r.list.Progress()
 		}
 		r.mutex.Unlock()
-		if isSendable(row) &&
-			!yield(&consentv1.ImportRow{Row: number, Events: row.Events}, nil) {
+		if isSendable(row) && !yield(&consentv1.ImportRow{Row: number, Events: row.Events}, nil) {
 			return
 		}
 	}

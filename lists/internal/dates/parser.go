@@ -224,10 +224,7 @@ func (p *parsedDate) addField(field string) bool {
 		return p.addParts(field)
 	}
 	word := normalizeWord(field)
-	if fillers[word] || p.addMeridiem(word) {
-		return true
-	}
-	if p.addParts(field) {
+	if fillers[word] || p.addMeridiem(word) || p.addParts(field) {
 		return true
 	}
 	if day := weekdayNumbers()[word]; day != 0 && p.weekday == 0 {

@@ -137,8 +137,7 @@ func (b *benchConfig) add(cmd *cobra.Command) {
 	})
 	flags.IntVar(&b.local.replicas, "replicas", 0,
 		"number of replicas to start (default: 1; 3 for leader-kill)")
-	flags.IntVar(&b.local.sidecars, "sidecars", 0,
-		"number of sidecars to start; they get the load")
+	flags.IntVar(&b.local.sidecars, "sidecars", 0, "number of sidecars to start; they get the load")
 	flags.IntVar(&b.local.processors, "server-processors", 0,
 		"GOMAXPROCS of each started server (default: all processors)")
 	flags.IntVar(&b.local.maxInFlight, "server-max-in-flight", 0,
