@@ -119,12 +119,14 @@ func TestUndoOfLongHistories(t *testing.T) {
 		}
 		writeUses(t, follower, "bot", 2*store.LongHistory, number)
 		began := time.Now()
-		_, _, err = follower.UndoImport(t.Context(), "shop", number, "", 100,
-			func(consent.UndoneSubject) {})
+		for page, more := "", true; more; more = page != "" {
+			page, _, err = follower.UndoImport(t.Context(), "shop", number, page, 100,
+				func(consent.UndoneSubject) {})
+		}
 		if took := time.Since(began); took > defaultWriteTimeout/2 {
 			t.Errorf("the follower took %s to believe a refusal", took)
 		}
-		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "rows [7]") {
+		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "except for ids") {
 			t.Errorf("the undo: %v", err)
 		}
 		for i := range 3 {

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
@@ -89,19 +88,18 @@ func (n *Node) UndoImport(
 			revision = r
 		}
 	}
-	if len(subjects) == limit {
-		return formatPageToken(&subjects[len(subjects)-1].Key), revision, nil
+	var left []store.ImportedSubject // their error follows the figures of the last page
+	if len(subjects) < limit {
+		left, err = n.store.ImportedSubjects(tenant, number, nil, 1)
 	}
-	if subjects, err = n.store.ImportedSubjects(tenant, number, nil, 20); len(subjects) > 0 {
-		var rows []uint64
-		for i := range subjects {
-			rows = append(rows, subjects[i].Row)
-		}
-		err = apierrors.WithText(consent.ErrLongHistory, fmt.Sprintf("the import is undone, except "+
-			"for ids with too many events, such as those of the rows %v. Their events still apply: "+
-			"record the opposite for them, or erase them", rows))
+	if len(subjects) == limit || len(left) > 0 && len(subjects) > 0 {
+		next = formatPageToken(&subjects[len(subjects)-1].Key)
+	} else if len(left) > 0 {
+		err = apierrors.WithText(consent.ErrLongHistory, "the import is undone, except for ids with "+
+			"too many events. Their rows are among those with later events, and still apply: record "+
+			"the opposite for them, or erase them")
 	}
-	return "", revision, err
+	return next, revision, err
 }
 
 // undoSome undoes an import for the subjects of one command, and describes them in undone.

@@ -81,7 +81,8 @@ func (t *Tenant) receipts(
 		return nil, err
 	}
 	var after [][]*consentv1.RecordedEvent
-	if r.GetValidateOnly() {
+	isErasedInSteps := func(events []*consentv1.RecordedEvent) bool { return len(events) >= 10_000 }
+	if r.GetValidateOnly() || slices.ContainsFunc(before, isErasedInSteps) {
 		after = expectedHoldings(r, reply, before, p.Policy)
 	} else if after, err = t.holdings(ctx, r, AtLeast(reply.GetRevision())); err != nil {
 		return nil, err

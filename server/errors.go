@@ -173,8 +173,8 @@ func statusOf(err error) *status.Status {
 		return infoStatus(e.Reason, stale.Error(),
 			map[string]string{"reached": stale.Reached.String()})
 	case errors.Is(e.Err, consent.ErrUpgrade), errors.Is(e.Err, consent.ErrStorageFull),
-		errors.Is(e.Err, consent.ErrPastUnknown), errors.Is(e.Err, consent.ErrRestoring):
-		// the message names replicas, imports and times, never subjects
+		errors.Is(e.Err, consent.ErrPastUnknown), errors.Is(e.Err, consent.ErrRestoring),
+		errors.Is(e.Err, consent.ErrLongHistory): // they name replicas, imports and times, never subjects
 		return newStatus(e.Reason, truncate(err.Error()))
 	default:
 		return newStatus(e.Reason, e.Err.Error())

@@ -10,9 +10,6 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// studiedAtOnce is the number of events that are learned between two entries, in a millisecond.
-const studiedAtOnce = 200
-
 // study learns what events said one after the other, so that long histories take little memory.
 type study struct {
 	knownHistory
@@ -187,6 +184,7 @@ func (s *Store) studyFound(ctx context.Context, st *state) (err error) {
 // studyOne learns a history in pieces between entries. It ends early if an entry takes the study
 // over, or changes the subject's past.
 func (s *Store) studyOne(ctx context.Context, st *state, key Key) error {
+	const studiedAtOnce = 200 // events, which take a millisecond
 	l := (&entryTxn{reader: st.ledger.db, preview: true}).newStudy(key)
 	piece := func(isFirst bool) (more bool, err error) {
 		s.applying.Lock()

@@ -19,8 +19,7 @@ const (
 	LongHistory = 10_000
 	// maxLateHistory is the length beyond which no late event is folded into a history.
 	maxLateHistory = 100_000
-	// removalReads is the number of times that an event can be read in the time of its removal.
-	removalReads = 2
+	removalReads   = 2 // an event can be read so often in the time of its removal
 )
 
 // The work for one event, in units of about 0.2 µs. BenchmarkLargestEntry shows the result.
