@@ -17,11 +17,9 @@ import (
 func (e *entryTxn) applyErasure(
 	key Key, s *pendingSubject, p *consent.Policy, after consent.EventKind, erasedAt consent.Time,
 ) {
-	if after == consent.Erased && s.erasing == 0 && e.rulesOf(s) >= consent.SixthRules {
-		n, err := countEvents(e.reader, key, e.store.options.erasedAtOnce)
-		if e.fail(err); n == e.store.options.erasedAtOnce {
-			s.erasing = max(erasedAt, consent.MinTime)
-		}
+	if after == consent.Erased && s.erasing == 0 && e.rulesOf(s) >= consent.SixthRules &&
+		e.countEvents(key, e.store.options.erasedAtOnce) == e.store.options.erasedAtOnce {
+		s.erasing = max(erasedAt, consent.MinTime)
 	}
 	if after != consent.Erased || s.erasing == 0 {
 		e.eraseAll(key, s, p, after != consent.Erased)

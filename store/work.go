@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
 )
 
@@ -15,7 +14,6 @@ import (
 
 const (
 	// LongHistory is the number of events that a command may read of one id without a trial run.
-	// A past answer folds no more.
 	LongHistory = 10_000
 	// maxLateHistory is the length beyond which no late event is folded into a history.
 	maxLateHistory = 100_000
@@ -175,7 +173,8 @@ func (s *Store) try(c Command, load Load, now consent.Time) error {
 func (st *state) lengthOf(key Key) int {
 	length := st.known.length(key)
 	if length < countedFrom { // the state machine reports a fault of the ledger
-		if length, _ = countEvents(st.ledger.db, key, LongHistory); length >= countedFrom {
+		e := entryTxn{reader: st.ledger.db}
+		if length = e.countEvents(key, LongHistory); length >= countedFrom {
 			st.known.setLength(key, historyLength{events: length})
 		}
 	}
@@ -183,14 +182,14 @@ func (st *state) lengthOf(key Key) int {
 }
 
 // countEvents counts a subject's events, up to a number.
-func countEvents(from pebble.Reader, key Key, most int) (n int, err error) {
-	err = scanEvents(from, subjectPrefix(nil, key), func(_, _ []byte) error {
+func (e *entryTxn) countEvents(key Key, most int) (n int) {
+	e.fail(scanEvents(e.reader, subjectPrefix(nil, key), func(_, _ []byte) error {
 		if n++; n == most {
 			return errStop
 		}
 		return nil
-	})
-	return n, err
+	}))
+	return n
 }
 
 // foldWork returns the work of folding a history.

@@ -184,13 +184,28 @@ func TestDenialsFromArrival(t *testing.T) {
 	for _, denial := range []consent.Event{
 		void, event(consent.Erased, 0), event(consent.Withdrawn, firstStamp, "newsletter/email"),
 	} {
-		l := newLongID(t, Options{erasedAtOnce: 10}, "uses", 20, 0)
+		l := newLongID(t, Options{erasedAtOnce: 10}, "uses", countedFrom, 0)
 		c := l.command(nthKey(1), denial, event(consent.Refused, 0, "games"), denial, denial)
 		c.Write = c.Write.FromArrival(Load{Long: map[Key]bool{nthKey(1): true}})
 		l.applyBy(consent.NewestRules, c)
 		if l.store.reading.Load() != nil || l.consent("newsletter/email").State == consent.StateGiven {
 			t.Errorf("%+v reads the history, or doesn't end the consent", denial)
 		}
+	}
+}
+
+// TestDenialsOfOneCall: the opt-outs of an ordinary call have the time of their arrival, so a
+// consent that follows at once is later.
+func TestDenialsOfOneCall(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "uses", 300, 0)
+	var denials []consent.Event
+	for i := range 20 {
+		denials = append(denials, event(consent.Withdrawn, 0, fmt.Sprint("purpose-", i)))
+	}
+	r := l.applyBy(consent.NewestRules, l.command(nthKey(1), denials...))[0]
+	if newest := l.record(nthKey(1)).Newest(); newest != r.Stamp {
+		t.Errorf("the last opt-out is %d ms after its arrival", newest-r.Stamp)
 	}
 }
 
@@ -214,7 +229,7 @@ func TestTrialEndsAnywhere(t *testing.T) {
 				if err != nil {
 					rt.Fatal(err)
 				}
-				defer e.endPreview() //nolint:gocritic,revive // before the store closes, also after a panic
+				defer e.endPreview() //nolint:gocritic // before the store closes, also after a panic
 				again := *commands[0].Write
 				again.Events, e.isTrial, e.work = slices.Clone(again.Events), true, maxWork-left
 				e.retract(&again)
