@@ -285,7 +285,8 @@ $0`,
 	},
 	{
 		"forget the staleness bound of near caches", []string{"near caches cut off"}, []chaosEdit{{
-			"client/internal/nearcache/watcher.go", "	if b.own > 0 {\n", `
+			"client/internal/nearcache/watcher.go",
+			"	return min(cmp.Or(b.own, clusterBound), clusterBound)\n", `
 	if deliberate("forget the staleness bound of near caches") {
 		return time.Hour
 	}
