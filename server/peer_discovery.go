@@ -106,10 +106,12 @@ func callDiscovery[Q, A any](
 
 var errWrongPort = errors.New(apierrors.WrongPort)
 
-// simplifyDialError shortens the library's error for a failed connection to its cause. Other errors
-// stay unchanged.
+// simplifyDialError shortens the library's error for a failed connection to its cause.
 func simplifyDialError(err error) error {
-	if cause := apierrors.ConnectionCause(err.Error()); cause != err.Error() {
+	switch cause := apierrors.ConnectionCause(err.Error()); {
+	case cause == "EOF", strings.HasSuffix(cause, "connection reset by peer"): // it hung up at once
+		return errWrongPort
+	case cause != err.Error():
 		return errors.New(cause)
 	}
 	return err

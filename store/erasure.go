@@ -12,7 +12,6 @@ import (
 // applyErasure removes the events that the subject's newest erasure covers, after an event of some
 // kind. erasedAt is the time of the erasure before that event. A long history is left to later
 // entries: its record is erased already, so no check has to wait.
-//
 // A retracted erasure covers nothing. It counts again once its retraction is retracted.
 func (e *entryTxn) applyErasure(
 	key Key, s *pendingSubject, p *consent.Policy, after consent.EventKind, erasedAt consent.Time,
@@ -78,8 +77,7 @@ func (e *entryTxn) erase(
 	return kept
 }
 
-// eraseLater has later entries remove the erased events of a subject, from an event's key on. The
-// task is a key among those of retained evidence, with a value.
+// eraseLater has later entries remove erased events from a key on. A due key with a value says so.
 func (e *entryTxn) eraseLater(from []byte) {
 	due := max(e.dueBy-60*second, consent.MinTime) // by every clock
 	e.nextDue = min(e.nextDue, due)
