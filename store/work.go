@@ -29,7 +29,7 @@ const (
 	workHashed  = 8  // beside a retraction, which names events by their hashes
 	workStudied = 25
 	workChanged = 25
-	maxWork     = 500_000
+	maxWork     = 350_000
 )
 
 // ErrStudying is returned by Limit while a history is still being read in the background.

@@ -251,7 +251,7 @@ func TestLimitOfManyEvents(t *testing.T) {
 	for i := range late {
 		late[i] = form(-i, firstStamp-consent.Time(i))
 	}
-	for events, want := range map[int]error{20: nil, 500: consent.ErrLongHistory} {
+	for events, want := range map[int]error{10: nil, 500: consent.ErrLongHistory} {
 		if _, err := l.limit(l.command(nthKey(1), late[:events]...)); !errors.Is(err, want) {
 			t.Errorf("%d late consents: %v, want %v", events, err, want)
 		}
@@ -328,7 +328,7 @@ func TestRefoldLong(t *testing.T) {
 // BenchmarkLargestEntry applies each of longCommands to histories of each kind, as far as Limit
 // lets it. largest-ms is the time of the slowest entry, with the later steps of an erasure.
 func BenchmarkLargestEntry(b *testing.B) {
-	sizes := []int{4_900, 9_900, 14_000, 20_000, 49_000, 99_000, 400_000}
+	sizes := []int{4_900, 9_900, 14_000, 34_000, 99_000, 400_000}
 	if testing.Short() {
 		sizes = sizes[:1]
 	}
