@@ -15,40 +15,29 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
-// TestCommandsAreDocumented checks that docs/cli.md has every command, flag and key=value.
+// TestCommandsAreDocumented checks that every command and flag has a help text. The manual doesn't
+// list them.
 func TestCommandsAreDocumented(t *testing.T) {
-	text, err := os.ReadFile("../../docs/cli.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	docs := string(text)
-	commands, flags := 0, map[string]bool{}
+	commands, flags := 0, 0
 	var walk func(*cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		commands++
-		if !cmd.Hidden && !strings.Contains(docs, cmd.CommandPath()) {
-			t.Errorf("%s isn't mentioned", cmd.CommandPath())
-		}
-		see := func(flag *pflag.Flag) { flags[flag.Name] = true }
-		cmd.Flags().VisitAll(see)
-		cmd.PersistentFlags().VisitAll(see)
 		if cmd.Short == "" {
-			t.Errorf("%s has no word of help", cmd.CommandPath())
+			t.Errorf("%s has no help text", cmd.CommandPath())
 		}
+		cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+			flags++
+			if len(strings.Fields(flag.Usage)) < 2 {
+				t.Errorf("--%s of %s has no help text: %q", flag.Name, cmd.CommandPath(), flag.Usage)
+			}
+		})
 		for _, sub := range cmd.Commands() {
 			walk(sub)
 		}
 	}
 	walk(root.NewCommand(&cli.Context{}))
-	for name := range flags {
-		if !strings.Contains(docs, "`--"+name+"`") && !strings.Contains(docs, "--"+name+"`") {
-			t.Errorf("--%s isn't mentioned", name)
-		}
-	}
-	if commands < 30 || len(flags) < 40 {
-		t.Errorf(
-			"%d commands and %d flags were looked for, which can't be all", commands, len(flags),
-		)
+	if commands < 30 || flags < 100 {
+		t.Errorf("%d commands and %d flags were looked at, which can't be all", commands, flags)
 	}
 }
 

@@ -58,23 +58,23 @@ type EndpointConfig struct {
 func (f *EndpointConfig) Add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.Listen, "listen", []string{cli.DefaultAddr},
-		"listen address of the gRPC API: host:port or unix:///path; repeatable")
+		"listen address of the gRPC API: host:port (0: any) or unix:///path (mode 0660); repeatable")
 	flags.StringVar(&f.OpsListen, opsFlag, defaultOps,
 		"listen address of /metrics, /livez and /readyz")
 	flags.DurationVar(&f.DrainTimeout, "drain-timeout", 30*time.Second,
-		"time for calls in progress to finish after SIGTERM")
+		"time for calls in progress to finish after SIGTERM and --shutdown-delay")
 	flags.DurationVar(&f.ShutdownDelay, "shutdown-delay", 0,
 		"time to keep serving after SIGTERM while /readyz already fails, for load balancers and "+
 			"applications that stop at the same time")
 	flags.StringVar(&f.readyFile, "ready-file", "",
-		"`FILE` that is created with the listen addresses when the server is ready, and "+
-			"removed at the end")
+		"`FILE` that is created when the server is ready, and removed at the end: JSON with "+
+			"listen, ops_listen, http_listen and pid")
 	flags.TextVar(&f.LogLevel, "log-level", slog.LevelInfo, "log level: debug, info, warn or error")
-	flags.BoolVar(&f.pprof, "pprof", false, "serve profiles on --ops-listen")
+	flags.BoolVar(&f.pprof, "pprof", false, "serve profiles at /debug/pprof/ of --ops-listen")
 	flags.IntVar(&f.maxInFlight, "max-in-flight", server.DefaultInFlight,
 		"maximum number of concurrent calls; more are refused with OVERLOADED, large batches first")
 	flags.BoolVar(&f.RequireTenant, "require-tenant", false,
-		"refuse calls without a tenant (default: they use the tenant \"default\")")
+		"refuse calls without a tenant; set it on all servers (default: they use \"default\")")
 	flags.BoolVar(&f.AllowNetwork, AllowNetworkFlag, false,
 		"allow --listen addresses that other machines can reach without --callers: anybody who "+
 			"reaches them can read and change every record")

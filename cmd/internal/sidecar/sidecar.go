@@ -262,7 +262,7 @@ func (s *sidecarConfig) add(cmd *cobra.Command) {
 	flags.StringVar(&s.serverName, "upstream-tls-server-name", "",
 		"`NAME` in the certificates of the replicas (default: the host of --upstream)")
 	flags.StringVar(&s.tokenFile, "upstream-token-file", "",
-		"`FILE` with the sidecar's token, of a caller with the roles check and follow")
+		"`FILE` with the sidecar's token, with the roles check and follow; read again on changes")
 	flags.BoolVar(&s.plaintext, plaintextUpstreamFlag, false,
 		"allow replicas on other machines without TLS: anybody on the network path can read "+
 			"and forge answers")

@@ -3,7 +3,6 @@ package record
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -80,22 +79,18 @@ func startFakeRecords(t *testing.T) (addr string, records *fakeRecords) {
 	}), records
 }
 
-// TestVerbs checks that record can write every kind of event.
-// TestDetailsAreDocumented checks that docs/cli.md has every key=value.
+// TestDetailsAreDocumented checks that the help of each command explains its every key=value.
 func TestDetailsAreDocumented(t *testing.T) {
-	docs, err := os.ReadFile("../../../../docs/cli.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	for _, v := range verbs() {
-		for _, key := range detailKeys(v) {
-			if !strings.Contains(string(docs), "`"+key+"=") {
-				t.Errorf("%s= isn't mentioned", key)
+		for _, d := range details(v) {
+			if d.value == "" || d.help == "" || !strings.Contains(detailHelp(v), d.key+"="+d.value) {
+				t.Errorf("%s= of record %s has no help text", d.key, v.name)
 			}
 		}
 	}
 }
 
+// TestVerbs checks that record can write every kind of event.
 func TestVerbs(t *testing.T) {
 	kinds := []consentv1.EventKind{consentv1.EventKind_EVENT_KIND_RETRACTED} // by newRetractCommand
 	for _, v := range verbs() {

@@ -46,7 +46,7 @@ func (p *peersConfig) add(cmd *cobra.Command) {
 	flags.IntVar(&p.bootstrapExpect, "bootstrap-expect", 0,
 		"create a new cluster when `N` replicas have found each other; the same number on each")
 	flags.BoolVar(&p.learner, "learner", false,
-		"join as a learner, which never votes: for reads near the traffic")
+		"join as a learner, which never votes: for reads near the traffic. It demotes no voter")
 	flags.StringVar(&p.tls.Cert, "peer-tls-cert", "",
 		"certificate `FILE` of this replica for other replicas; it contains the node id")
 	flags.StringVar(&p.tls.Key, "peer-tls-key", "", "private key `FILE` of the certificate")

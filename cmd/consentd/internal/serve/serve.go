@@ -265,15 +265,15 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 		"pseudonym key `FILE` (default: pseudonym.key in --data-dir)")
 	flags.DurationVar(&s.maxStaleness, "max-staleness", 0,
 		"staleness bound: maximum time until a withdrawal takes effect on every replica "+
-			"(default: the cluster's; 2s for a new one)")
+			"(default: the cluster's, which is also the maximum; 2s for a new one)")
 	flags.DurationVar(&s.maxConnectionAge, "max-connection-age", 10*time.Minute,
-		"maximum age of a connection before the client is asked to reconnect; 0 for no limit")
+		"age, ±10 %, at which a client is asked to reconnect, which fails no call; 0 for no limit")
 	s.logRetention = 256 << 20
 	flags.Var(&s.logRetention, "raft-log-retention",
 		"disk space for old log entries, which bring replicas up to date that were offline")
 	flags.DurationVar(&s.electionTimeout, "election-timeout", 250*time.Millisecond,
-		"time without a heartbeat until a new leader is elected; at most a quarter of the "+
-			"staleness bound")
+		"time without a heartbeat until a new leader is elected; the same on all replicas, "+
+			"at least two round trips between them, and at most a quarter of the staleness bound")
 	s.endpoints.Add(cmd)
 	s.peers.add(cmd)
 	flags.StringVar(&s.backups.Dir, "backup-to", "",
