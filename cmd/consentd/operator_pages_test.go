@@ -70,7 +70,34 @@ func TestCertificatesOfPages(t *testing.T) {
 	}
 }
 
-// TestBackupsInObjectStorage runs the scripts of docs/cluster.md with a folder in place of a
+// TestCommandsOfOperators runs the commands of the operator's pages that need a single replica or
+// a sidecar.
+func TestCommandsOfOperators(t *testing.T) {
+	t.Parallel()
+	lookRuntime(t, "curl")
+	folder, api := clitest.ShortDir(t), testnet.FreeAddress(t)
+	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
+	sidecar := clitest.Plain.Sidecar(t, replica.Addr, "--http-listen", api)
+	local := strings.NewReplacer("127.0.0.1:7434", replica.Ops, "127.0.0.1:7436", api,
+		"unix://$PWD/consentd.sock", sidecar.Addr, "pprof/profile", "pprof/profile?seconds=1",
+		"curl ", "curl --fail ")
+	for _, c := range []struct{ page, word, want string }{
+		{"docs/sidecar.md", "consentd check", "NO_CONSENT"},
+		{"docs/sidecar.md", "curl", `"allowed":false`},
+		{"docs/operating.md", "curl", "log-level=DEBUG pprof=true"},
+		{"docs/backup.md", "cluster inspect", "consentd-2026-11-24.backup"},
+		{"docs/cluster.md", "cluster set", "30s"},
+	} {
+		script := "set -e\n" + local.Replace(pageBlocks(t, c.page, c.word)[0])
+		script = strings.ReplaceAll(script, "# DENY", "|| test $? = 3 #")
+		out, err := runScript(t, folder, script, "CONSENTD_ADDR="+replica.Addr)
+		if err != nil || !strings.Contains(out, c.want) {
+			t.Errorf("%s: %v, and %q is expected from\n%s\n%s", c.page, err, c.want, script, out)
+		}
+	}
+}
+
+// TestBackupsInObjectStorage runs the scripts of docs/backup.md with a folder in place of a
 // provider. A failed backup never looks complete.
 func TestBackupsInObjectStorage(t *testing.T) {
 	t.Parallel()
@@ -84,7 +111,7 @@ func TestBackupsInObjectStorage(t *testing.T) {
 		"--listen", "unix://"+filepath.Join(folder, "empty.sock"), "--ops-listen", "127.0.0.1:0")
 	empty.WaitReady(t)
 
-	scripts := pageBlocks(t, "docs/cluster.md", "rclone")
+	scripts := pageBlocks(t, "docs/backup.md", "rclone")
 	backUp := func(addr string) error {
 		out, err := runScript(t, folder, strings.ReplaceAll(scripts[0],
 			"n1.example.net:7433,n2.example.net:7433", addr),
@@ -114,8 +141,8 @@ func TestBackupsInObjectStorage(t *testing.T) {
 	clitest.CheckWithdrawn(t, empty.Addr, []string{clitest.Subject})
 }
 
-// TestMoveToNewKey follows docs/security.md after the theft of a pseudonym key: a "no" that the old
-// cluster got after the first import arrives with the second.
+// TestMoveToNewKey follows docs/security.md after the theft of a pseudonym key: an opt-out that the
+// old cluster got after the first import arrives with the second.
 func TestMoveToNewKey(t *testing.T) {
 	t.Parallel()
 	folder := clitest.ShortDir(t)

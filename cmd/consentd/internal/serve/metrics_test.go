@@ -15,32 +15,36 @@ import (
 	"github.com/consentd/consentd/server/callers"
 )
 
-// TestMetricsAreDocumented checks that docs/cluster.md has exactly the metrics of a replica.
+// TestMetricsAreDocumented checks that /metrics describes each metric of a replica in a sentence,
+// and that the metrics on the operator's pages exist.
 func TestMetricsAreDocumented(t *testing.T) {
-	docs, err := os.ReadFile("../../../../docs/cluster.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var names []string
+	helps := serverMetrics(t)
 	for _, m := range slices.Concat(nodeMetrics(cluster.Stats{}), daemon.Security{}.Metrics()) {
-		names = append(names, "consentd_"+m.Name)
+		helps["consentd_"+m.Name] = m.Help
 	}
-	for _, name := range names {
-		if !strings.Contains(string(docs), "`"+name+"`") {
-			t.Errorf("%s isn't mentioned", name)
+	for name, help := range helps {
+		if strings.HasPrefix(name, "consentd_") && !strings.HasSuffix(help, ".") {
+			t.Errorf("the help of %s is no sentence: %q", name, help)
 		}
 	}
-	names = append(names, serverMetrics(t)...)
-	for _, name := range regexp.MustCompile(`consentd_[a-z_]+`).FindAllString(string(docs), -1) {
-		if !slices.Contains(names, name) &&
-			!strings.HasPrefix(name, "consentd_peers_grpc_server_") {
-			t.Errorf("%s is mentioned, and there is none", name)
+	for _, page := range []string{
+		"docs/cluster.md", "docs/operating.md", "docs/backup.md", "docs/repair.md",
+		"docs/security.md", "deploy/monitoring/README.md",
+	} {
+		text, err := os.ReadFile("../../../../" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range regexp.MustCompile(`consentd_[a-z_]+`).FindAllString(string(text), -1) {
+			if _, exists := helps[name]; !exists && name != "consentd_peers_grpc_server_" {
+				t.Errorf("%s mentions %s, and there is none", page, name)
+			}
 		}
 	}
 }
 
-// serverMetrics returns the names of the metrics that a replica registers at the start.
-func serverMetrics(t *testing.T) (names []string) {
+// serverMetrics returns the help of each metric that a replica registers at the start, by name.
+func serverMetrics(t *testing.T) map[string]string {
 	t.Helper()
 	c := &cli.Context{Process: cli.Process{Stderr: t.Output()}}
 	r := &replica{
@@ -56,9 +60,10 @@ func serverMetrics(t *testing.T) (names []string) {
 		defer close(descs)
 		r.Metrics.Describe(descs)
 	}()
-	name := regexp.MustCompile(`fqName: "([^"]+)"`)
+	helps, fields := map[string]string{}, regexp.MustCompile(`fqName: "([^"]+)", help: "(.*?)", `)
 	for desc := range descs {
-		names = append(names, name.FindStringSubmatch(desc.String())[1])
+		found := fields.FindStringSubmatch(desc.String())
+		helps[found[1]] = found[2]
 	}
-	return names
+	return helps
 }
