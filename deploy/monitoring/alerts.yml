@@ -30,7 +30,7 @@ groups:
             addresses. For an old copy of a disk, they are 'systemctl stop consentd', 'consentd cluster backup lost.backup
             --data-dir /var/lib/consentd', 'consentd cluster restore lost.backup --replace --addr ADDR' and 'consentd cluster
             remove {{ $labels.member }} --addr ADDR' on the machine of {{ $labels.member }}, with the address of another
-            replica. Until then, people who said no may be contacted.
+            replica. Until then, people who opted out may be contacted.
 
       - alert: ConsentdReplicaStopped
         expr: max by (job, member) (consentd_member_stopped) == 1 unless max by (job, member) (consentd_member_has_last_copy) == 1
@@ -144,8 +144,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: replicas have different records, so a withdrawal may be missing on one of them"
           runbook: >-
-            Run 'consentd cluster status' to find the replicas. Then follow "Different records" in docs/cluster.md, to keep
-            each "no" that one of them lacks.
+            Run 'consentd cluster status' to find the replicas. Then follow "Different records" in docs/repair.md, to keep
+            each opt-out that one of them lacks.
 
       - alert: ConsentdDiskFull
         expr: consentd_storage_full == 1 or consentd_disk_free_bytes < 2^30

@@ -40,7 +40,7 @@ const (
 		"opt_out_notice_given=true"
 )
 
-// upgradeCases has the changed answers that docs/cluster.md lists, and answers that stay.
+// upgradeCases has the changed answers that CHANGELOG.md lists, and answers that stay.
 var upgradeCases = []upgradeCase{
 	{"consented", "games", []string{"grant SUBJECT games" + upgradeForm}, "ALLOW", "ALLOW", "ALLOW"},
 	{"withdrawn", "games",
