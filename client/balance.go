@@ -341,6 +341,9 @@ func (p *lbPolicy) onStateChange(r *replica, s connectivity.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.states[r] = s
+	if p.client != nil {
+		p.client.breaker.timeouts.Store(0)
+	}
 	switch s {
 	case connectivity.Connecting:
 		r.dialedAt = time.Now()

@@ -175,8 +175,12 @@ func (c *Client) checkRemote(
 		ctx = withRoute(ctx)
 	}
 	end, stream := deadline, c.streams.current.Load()
-	if left, limited := timeLeft(ctx, deadline); hasFallbacks && limited {
-		end = time.Now().Add(left / 2) // of the first attempt
+	limit, _ := timeLeft(ctx, deadline)
+	if !c.breaker.admit(limit) {
+		return reply{}, errBreakerOpen
+	}
+	if hasFallbacks {
+		end = time.Now().Add(limit / 2) // of the first attempt
 	}
 	err = c.query(ctx, deadline, q.Consistency, func(d consent.Consistency) (err error) {
 		r, err = c.checkOnce(ctx, end, q, permissions, d)
@@ -187,6 +191,9 @@ func (c *Client) checkRemote(
 		end = deadline
 		return err
 	})
+	if err == nil || q.Consistency == (consent.Consistency{}) { // others may wait for the leader
+		c.breaker.note(err, limit)
+	}
 	return r, err
 }
 

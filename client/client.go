@@ -52,6 +52,7 @@ type shared struct {
 	batchThrottle  throttle
 	mistakeLimiter *logs.Limiter
 	unanswered     unanswered
+	breaker        breaker
 	comparisons    comparisons
 	closeOnce      sync.Once
 }

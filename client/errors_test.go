@@ -252,7 +252,9 @@ func TestWritesHaveReasons(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
 	past, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
-	_, err := c.Write(past, withdrawal(anna))
+	tried := withdrawal(anna)
+	tried.ValidateOnly = true // a real one would go on in the background
+	_, err := c.Write(past, tried)
 	wantError(t, err, "DEADLINE_EXCEEDED", codes.DeadlineExceeded, context.DeadlineExceeded)
 	_, err = c.Write(t.Context(), withdrawal("J\xfcrgen"))
 	wantError(t, err, "INVALID_ARGUMENT", codes.InvalidArgument, ErrInvalid)

@@ -3,10 +3,12 @@ package client
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/logs"
 )
 
@@ -87,6 +89,65 @@ func (c *Client) isRetryUseless(
 		}
 	}
 	return left <= pause || left*outagePart < lasted
+}
+
+// A server may answer health checks, and still hang in each question. After breakerCount questions
+// in a row have timed out, over breakerSilence at least, only one question in each breakerPause is
+// sent. The others fail at once, so that a hanging server doesn't hang a site.
+const (
+	breakerCount   = 3
+	breakerSilence = 500 * time.Millisecond // a shorter pause of a server denies nobody afterwards
+	breakerPause   = time.Second
+)
+
+var errBreakerOpen = asError(apierrors.WithText(ErrUnreachable, "the last questions got no "+
+	"answer in time, so only one a second is sent: check the server and its load"))
+
+// breaker is a circuit breaker for questions. An answer resets it, and so does each change of a
+// connection: the next question may reach another server.
+type breaker struct {
+	timeouts     atomic.Int64 // in a row
+	mu           sync.Mutex
+	since, until time.Time     // of the first of these questions, and of the pause
+	limit        time.Duration // the time that the last of them had
+}
+
+// admit reports whether to send a question that has the given time. One with much more time than
+// the unanswered ones may still get an answer.
+func (b *breaker) admit(limit time.Duration) bool {
+	if b.timeouts.Load() < breakerCount {
+		return true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	if b.until.Sub(b.since) < breakerSilence+breakerPause || limit > 2*b.limit {
+		return true
+	}
+	if now.Before(b.until) {
+		return false
+	}
+	b.until = now.Add(breakerPause)
+	return true
+}
+
+// note takes the result of a question that had the given time. A question that was refused before
+// its time was over, as by a stale replica, has had a reply.
+func (b *breaker) note(err error, limit time.Duration) {
+	if !errors.Is(err, context.DeadlineExceeded) ||
+		isReplicaError(err) && !errors.Is(err, errHalfTime) {
+		if b.timeouts.Load() > 0 && !errors.Is(err, context.Canceled) {
+			b.timeouts.Store(0)
+		}
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	if b.timeouts.Add(1) == 1 {
+		b.since = now.Add(-limit)
+	}
+	b.until, b.limit = now.Add(breakerPause), limit
 }
 
 // unansweredInterval is the minimum time between two log lines about unanswered questions.

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"runtime"
 	"strings"
 	"testing"
@@ -131,6 +133,54 @@ func TestFrozenReplicas(t *testing.T) {
 					return err
 				}); longest > time.Second {
 					t.Errorf("the replicas were back for %s before they were asked", longest)
+				}
+			})
+		})
+	}
+}
+
+// TestHangingQuestions covers a server that answers health checks, but no questions.
+func TestHangingQuestions(t *testing.T) {
+	for _, tt := range []struct {
+		name           string
+		timeout        time.Duration
+		unanswered     int           // questions in a row
+		pause, patient time.Duration // before the next question, and its time if that is another
+		failsAtOnce    bool
+	}{
+		{name: "three questions", timeout: 200 * time.Millisecond, unanswered: 3, failsAtOnce: true},
+		{name: "two questions", timeout: time.Second, unanswered: 2},
+		{name: "a short hiccup", timeout: 20 * time.Millisecond, unanswered: 10},
+		{name: "a long one", timeout: 20 * time.Millisecond, unanswered: 30, failsAtOnce: true},
+		{name: "a second later", timeout: 200 * time.Millisecond, unanswered: 3, pause: time.Second},
+		{name: "a patient caller", timeout: 200 * time.Millisecond, unanswered: 3,
+			patient: time.Second},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			resetCallPool(t)
+			synctest.Test(t, func(t *testing.T) {
+				c, replicas := dialMemory(t, oneAddress)
+				back := make(chan struct{})
+				replicas[0].question = func(context.Context) error { <-back; return nil }
+				for range tt.unanswered {
+					if _, err := shortCheck(t, c, tt.timeout); err == nil {
+						t.Fatal("a hanging server answered")
+					}
+				}
+				close(back)
+				time.Sleep(tt.pause)
+				took, err := shortCheck(t, c, cmp.Or(tt.patient, tt.timeout))
+				if took > 0 || errors.Is(err, ErrUnreachable) != tt.failsAtOnce ||
+					!tt.failsAtOnce && err != nil {
+					t.Fatalf("%v after %s, want a failure at once: %t", err, took, tt.failsAtOnce)
+				}
+				if tt.failsAtOnce {
+					time.Sleep(time.Second)
+				}
+				for range 2 {
+					if _, err := shortCheck(t, c, tt.timeout); err != nil {
+						t.Errorf("after the outage: %v", err)
+					}
 				}
 			})
 		})

@@ -52,24 +52,27 @@ func (e *WriteError) Unwrap() []error {
 // an older state. If the request has no tenant, the client's is used. Later answers to this client
 // include the write.
 //
-// A denial is never refused, so a mistake in it is no error. Look at the response:
+// An opt-out is never refused, so a mistake in it is no error. Look at the response:
 //
-//   - An effect is EFFECT_UNCOVERED if the denial covers no permission, as after a spelling
+//   - An effect is EFFECT_UNCOVERED if the event applies to no permission, as after a spelling
 //     mistake. Uncovered has the names.
-//   - LaterConsents are newer than the denial, and stay in force. If the subject said no after
-//     them, write the denial again without OccurredAt.
-//   - UnknownSubjects are denials of ids that had no record. Are the ids spelt right?
+//   - LaterConsents are newer than the opt-out, and stay valid. If the person opted out after
+//     them, write the opt-out again without OccurredAt.
+//   - UnknownSubjects are opt-outs of ids that had no record. Are the ids spelt right?
 //
 // Write also logs these, with the name or the permission and without the id: see WithLogger.
 //
 // Write adds a request id if there is none. Until the deadline, or that of WithWriteTimeout, it
-// retries a write that isn't known to have succeeded, with the same id. An opt-out also goes on if
-// its context is cancelled: people close the page. Errors are *WriteError, see docs/grpc.md.
+// retries a write that isn't known to have succeeded, with the same id. Errors are *WriteError.
+//
+// An opt-out goes on if its context is cancelled: people close the page. At a deadline well before
+// WithWriteTimeout, Write returns a consent.ErrOutcomeUnknown, and the opt-out goes on in the
+// background for the rest of that time. A failure there is logged.
 //
 // An event without OccurredAt has happened now. If it can allow something, Write dates it by the
-// request id, so that it can't arrive late and override a denial. So use a request id of your own
-// for one write and its retries, and create it when the event happens. Attributes that say both yes
-// and no are two events in the history, because a "no" has the time of its arrival.
+// request id, so that it can't arrive late and override an opt-out. So use a request id of your own
+// for one write and its retries, and create it when the event happens. Attributes that both allow
+// and block are two events in the history, because a blocking event has the time of its arrival.
 func (c *Client) Write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -77,35 +80,35 @@ func (c *Client) Write(
 	if err := c.identify(&request.Tenant, &request.RequestId); err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(request.GetEvents(), onlyRefuses) {
-		var end context.CancelFunc
-		ctx, end = outlive(ctx, c.o.writeTimeout)
-		defer end()
-	}
-	ctx, cancel := withTimeout(ctx, c.o.writeTimeout)
-	defer cancel()
+	blocks := !r.GetValidateOnly() && slices.ContainsFunc(request.GetEvents(), canBlock)
 	var split refusals
 	if _, certain := c.leader.time(c.o.now()); certain {
 		split = dateConsents(request)
 	}
-	var reply *consentv1.WriteEventsResponse
-	var err error
 	if len(split.events) > 0 {
-		reply, err = c.writeSplit(ctx, r, request, split)
-	} else {
-		reply, err = sendWrite(ctx, c, request, c.records.WriteEvents)
+		r = proto.CloneOf(r) // the write may outlive the call
 	}
-	c.logDoubts(request, reply)
-	return reply, err
+	write := func(ctx context.Context) (reply *consentv1.WriteEventsResponse, err error) {
+		if len(split.events) > 0 {
+			reply, err = c.writeSplit(ctx, r, request, split)
+		} else {
+			reply, err = sendWrite(ctx, c, request, c.records.WriteEvents)
+		}
+		c.logDoubts(request, reply)
+		return reply, err
+	}
+	if blocks {
+		return outliveCaller(ctx, c, write)
+	}
+	ctx, cancel := withTimeout(ctx, c.o.writeTimeout)
+	defer cancel()
+	return write(ctx)
 }
 
 // Withdraw records that a subject doesn't want these permissions any more, one at least. To say no
 // to everything, use Write. Retries and errors are those of Write, but a name that the policy
 // doesn't declare is an error here, with the reason UNCOVERED: an ErrUnknownPermission. The others
 // are withdrawn then.
-//
-// If the context's deadline comes first, Withdraw returns a consent.ErrOutcomeUnknown then. The
-// write goes on in the background for the rest of WithWriteTimeout, and its failure is logged.
 func (c *Client) Withdraw(ctx context.Context, subject string, permissions ...string) error {
 	return c.record(ctx, consentv1.EventKind_EVENT_KIND_WITHDRAWN, subject, nil, permissions)
 }
@@ -147,26 +150,10 @@ func (c *Client) record(
 	case subject == "":
 		return invalid("subject", "is empty: pass the person's id")
 	}
-	request := &consentv1.WriteEventsRequest{Tenant: c.requestTenant, Events: []*consentv1.Event{{
+	reply, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject: subject, Kind: kind, Evidence: proof,
-		Scope: &consentv1.Scope{Permissions: slices.Clone(permissions)},
-	}}}
-	end := time.Now().Add(c.o.writeTimeout)
-	reply, err := c.Write(ctx, request)
-	if failed, ok := errors.AsType[*WriteError](err); ok && time.Now().Before(end) &&
-		kind == consentv1.EventKind_EVENT_KIND_WITHDRAWN &&
-		(errors.Is(err, context.DeadlineExceeded) || isWriteRetryable(failed.Err)) {
-		failed.Unknown, request.RequestId = true, failed.RequestID
-		c.streams.spawn(func() { // without the caller; Close leaves it a second
-			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), end)
-			defer cancel()
-			defer context.AfterFunc(c.streams.ctx, func() { time.AfterFunc(time.Second, cancel) })()
-			reply, err := sendWrite(ctx, c, request, c.records.WriteEvents)
-			if c.logDoubts(request, reply); err != nil {
-				c.mistakeLog().Error("withdrawal may be lost: record it again", "error", err)
-			}
-		})
-	}
+		Scope: &consentv1.Scope{Permissions: permissions},
+	}}})
 	if err != nil || len(reply.GetUncovered()) == 0 {
 		return err
 	}
@@ -189,9 +176,9 @@ func (c *Client) RecordSignal(
 	if err := c.identify(&request.Tenant, &request.RequestId); err != nil {
 		return nil, err
 	}
-	ctx, cancel := outlive(ctx, c.o.writeTimeout)
-	defer cancel()
-	return sendWrite(ctx, c, request, c.records.RecordSignal)
+	return outliveCaller(ctx, c, func(ctx context.Context) (*consentv1.RecordSignalResponse, error) {
+		return sendWrite(ctx, c, request, c.records.RecordSignal)
+	})
 }
 
 // identify sets the client's tenant and a new request id, where a request has none.
@@ -260,14 +247,32 @@ func sendWrite[Q writeRequest, R writeReply](
 	return reply, c.session.updateBy(reply, epoch)
 }
 
-// outlive returns a context that goes on for d after its parent is cancelled, until the deadline.
-// People close the page on which they withdraw, and that cancels the context of its request.
-func outlive(parent context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	deadline, _ := parent.Deadline()
-	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
-	stop := context.AfterFunc(parent, func() { time.AfterFunc(d, cancel) })
-	ctx, end := withDeadline(ctx, deadline)
-	return ctx, func() { stop(); end(); cancel() }
+// outliveCaller runs a write that may carry an opt-out. People close the page on which they
+// withdraw, so the write goes on for the write timeout after the caller's context is cancelled.
+// If the caller's deadline comes much earlier, the caller returns, and the write goes on alone.
+func outliveCaller[R any](
+	caller context.Context, c *Client, write func(context.Context) (R, error),
+) (R, error) {
+	end := time.Now().Add(c.o.writeTimeout)
+	deadline, _ := caller.Deadline()
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), cmp.Or(deadline, end))
+	defer cancel()
+	defer context.AfterFunc(caller, func() { time.AfterFunc(c.o.writeTimeout, cancel) })()
+	reply, err := write(ctx)
+	failed, ok := errors.AsType[*WriteError](err)
+	if ok && time.Until(end) > c.o.writeTimeout/10 &&
+		(errors.Is(err, context.DeadlineExceeded) || isWriteRetryable(failed.Err)) {
+		failed.Unknown = true
+		c.streams.spawn(func() { // Close leaves it a second
+			ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), end)
+			defer cancel()
+			defer context.AfterFunc(c.streams.ctx, func() { time.AfterFunc(time.Second, cancel) })()
+			if _, err := write(ctx); err != nil {
+				c.mistakeLog().Error("opt-out may be lost: record it again", "error", err)
+			}
+		})
+	}
+	return reply, err
 }
 
 // errSlowWrite is returned for an attempt that was cancelled because another replica may be faster.

@@ -250,7 +250,67 @@ func TestWithdrawalOutlivesItsDeadline(t *testing.T) {
 	}
 }
 
-// TestConsentEndsAtItsDeadline checks that only withdrawals go on in the background.
+// TestOptOutsOutliveTheirDeadline covers the other calls that can carry an opt-out.
+func TestOptOutsOutliveTheirDeadline(t *testing.T) {
+	write := func(events ...*consentv1.Event) func(context.Context, *Client) error {
+		return func(ctx context.Context, c *Client) error {
+			_, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: events})
+			for _, e := range events {
+				e.Subject = "reused"
+			}
+			return err
+		}
+	}
+	for name, call := range map[string]func(context.Context, *Client) error{
+		"objection": write(&consentv1.Event{
+			Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_OBJECTED,
+		}),
+		"attributes that also allow": write(&consentv1.Event{
+			Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET,
+			Attributes: &consentv1.Attributes{ContractActive: new(true), Business: new(false)},
+		}),
+		"consent string": func(ctx context.Context, c *Client) error {
+			_, err := c.RecordSignal(ctx, &consentv1.RecordSignalRequest{Subject: anna})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := new(subjectRecords)
+				c := dial(t, oneAddress, fakeMemoryServer(t, func(g *grpc.Server) {
+					consentv1.RegisterRecordServiceServer(g, server)
+				}))
+				err := call(contextFor(t, -time.Second), c)
+				synctest.Wait()
+				if got := server.subject.Load(); !errors.Is(err, consent.ErrOutcomeUnknown) || got != anna {
+					t.Errorf("error %v, written for %v", err, got)
+				}
+			})
+		})
+	}
+}
+
+// subjectRecords remembers the subject of the last write.
+type subjectRecords struct {
+	consentv1.UnimplementedRecordServiceServer
+	subject atomic.Value
+}
+
+func (s *subjectRecords) WriteEvents(
+	_ context.Context, r *consentv1.WriteEventsRequest,
+) (*consentv1.WriteEventsResponse, error) {
+	s.subject.Store(r.GetEvents()[0].GetSubject())
+	return new(consentv1.WriteEventsResponse), nil
+}
+
+func (s *subjectRecords) RecordSignal(
+	_ context.Context, r *consentv1.RecordSignalRequest,
+) (*consentv1.RecordSignalResponse, error) {
+	s.subject.Store(r.GetSubject())
+	return new(consentv1.RecordSignalResponse), nil
+}
+
+// TestConsentEndsAtItsDeadline checks that only opt-outs go on in the background.
 func TestConsentEndsAtItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(scriptedRecords)

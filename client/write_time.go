@@ -123,6 +123,12 @@ func onlyRefuses(e *consentv1.Event) bool {
 	}.Opens()
 }
 
+// canBlock reports whether an event, or one of its attributes, takes permissions away.
+func canBlock(e *consentv1.Event) bool {
+	refused, _ := refusalsIn(e.GetAttributes())
+	return refused != nil || onlyRefuses(e)
+}
+
 // refusalsIn returns the attributes that say no, or nil if there are none. It reports whether an
 // event with the others can allow something.
 func refusalsIn(a *consentv1.Attributes) (refused *consentv1.Attributes, allows bool) {

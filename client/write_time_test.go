@@ -162,7 +162,7 @@ func (r *fixture) sendLate(
 ) (deliver func()) {
 	t.Helper()
 	conns := make(chan *hangingConn, 10)
-	hanging := r.dial(t, WithTenant(tenant), WithWriteTimeout(time.Minute),
+	hanging := r.dial(t, WithTenant(tenant), WithWriteTimeout(time.Millisecond),
 		WithDialOptions(grpc.WithContextDialer(
 			func(ctx context.Context, address string) (net.Conn, error) {
 				conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -176,7 +176,7 @@ func (r *fixture) sendLate(
 				conns <- wrapped
 				return wrapped, nil
 			})))
-	ctx, giveUp := context.WithCancel(t.Context())
+	ctx, giveUp := context.WithTimeout(t.Context(), time.Minute)
 	failed := make(chan error)
 	go func() {
 		_, err := hanging.Write(ctx, w)
