@@ -228,6 +228,28 @@ func TestPHPBadRows(t *testing.T) {
 	}
 }
 
+// TestPHPDoubts checks that withdrawals of people without a record are logged once.
+func TestPHPDoubts(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
+		t.Skip(err)
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte(`{"revision": "AQAAAAAAAAABAAAAAAAAAAI",
+			"effects": ["EFFECT_APPLIED"], "unknown_subjects": [0]}`))
+	}))
+	defer server.Close()
+	out, err := exec.CommandContext(t.Context(), "php", "-r", `
+		spl_autoload_register(
+			fn ($name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
+		$consentd = new Consentd\Consentd($argv[1]);
+		foreach (['anna', 'ben', 'cleo'] as $person) $consentd->withdraw($person, 'news');
+	`, server.URL).CombinedOutput()
+	if err != nil || strings.Count(string(out), "without a record") != 1 {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 // TestPHPNamesFromRequests swaps the arguments, so that each person is another unknown permission.
 // Each name with a line of its own in the log also has a file.
 func TestPHPNamesFromRequests(t *testing.T) {

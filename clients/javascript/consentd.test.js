@@ -320,6 +320,15 @@ test('rows that are no ids are left out of a segment, and logged once', async (t
   assert.equal(log.mock.calls.filter((call) => /usable id/.test(call.arguments[0])).length, 1);
 });
 
+test('withdrawals of people without a record are logged once', async (t) => {
+  const log = t.mock.method(console, 'error', () => {});
+  const { url } = await serve(t, () => (
+    { revision: 'AQAAAAAAAAABAAAAAAAAAAI', effects: ['EFFECT_APPLIED'], unknown_subjects: [0] }));
+  const consentd = new client.Consentd(url);
+  for (const person of ['anna', 'ben', 'cleo']) await consentd.withdraw(person, 'news');
+  assert.equal(log.mock.calls.filter((call) => /without a record/.test(call.arguments[0])).length, 1);
+});
+
 test('a burst opens its connections a few at a time, and as many as it needs', async (t) => {
   let asked = 0;
   let finish;

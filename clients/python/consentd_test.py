@@ -451,13 +451,14 @@ class TestLog(unittest.TestCase):
         self.assertLess(len(logs.output), 30)
 
     def test_doubts(self) -> None:
-        client = Canned(URL)
+        reported = list[ConsentdError]()
+        client = Canned(URL, on_error=reported.append)
         client.reply = Reply(
             200, "", b'{"revision": "AQ", "effects": ["EFFECT_APPLIED"], "unknown_subjects": [0]}')
         with self.assertLogs("consentd") as logs:
             client.withdraw("anna", "news")
             client.withdraw("anna", "news")
-        self.assertEqual(len(logs.records), 2)
+        self.assertEqual((len(logs.records), len(reported)), (1, 2))
 
 
 class TestHTTP(unittest.IsolatedAsyncioTestCase):

@@ -41,8 +41,8 @@ final class Consentd implements Client
      * @param ?string $ca a PEM file with the authority that signed the server's certificate
      * @param float $timeout of a question with its repetitions, in seconds
      * @param ?callable(ConsentdError): void $onError gets the errors that allowed() answers with
-     *     false, and doubts about recorded events. By default, the log has these doubts, and at
-     *     most one line a minute about questions without an answer
+     *     false, and doubts about recorded events. By default, the log has one line a minute
+     *     about each kind
      * @param ?float $writeTimeout that of a write. By default 5, or $timeout if it is longer
      * @param list<self> $fallbacks clients of further servers, for calls that this one doesn't
      *     answer
@@ -364,14 +364,14 @@ final class Consentd implements Client
                 . 'a source and a reference';
         }
         if ($reply['later_consents'] ?? []) {
-            $doubts[] = 'a later consent stands against a recorded event';
+            $doubts[] = 'a later consent is stronger than this event: if the person opted out '
+                . 'after it, record the opt-out again without occurred_at';
         }
         if (($reply['unknown_subjects'] ?? []) && $kind === 'EVENT_KIND_WITHDRAWN') {
             $doubts[] = 'recorded for an id without a record: is it right?';
         }
-        $log = fn (ConsentdError $doubt) => error_log("consentd: {$doubt->getMessage()}");
         foreach ($doubts as $doubt) {
-            ($this->onError ?? $log)(new ConsentdError($doubt));
+            ($this->onError ?? Log::doubt(...))(new ConsentdError($doubt));
         }
     }
 

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * Logs questions without an answer, and bad rows: the first of each kind, and then one a minute.
+ * Logs questions without an answer, and mistakes: the first of each kind, and then one a minute.
  *
  * @internal
  */
@@ -17,6 +17,11 @@ final class Log
     public static function unanswered(ConsentdError $error): void
     {
         self::write($error->getMessage(), $error->reason, 'questions without an answer');
+    }
+
+    public static function doubt(ConsentdError $doubt): void
+    {
+        self::write($doubt->getMessage(), $doubt->getMessage(), 'events');
     }
 
     public static function withoutId(): void

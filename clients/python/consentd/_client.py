@@ -413,6 +413,7 @@ class Client:
             log.error("unanswered questions: %d, last error: %s", count, error)
 
     def _doubt(self, message: str) -> None:
-        log.warning("%s", message)
+        if count := self._rare_log.count(message):
+            log.warning("%s%s", message, f" ({count} times since the last line)" * (count > 1))
         if self._on_error:
             self._on_error(ConsentdError(message))
