@@ -457,20 +457,9 @@ func TestDocumentHasEveryRoute(t *testing.T) {
 	}
 }
 
-// TestHTTPIsDocumented compares docs/http.md with the paths and errors.
+// TestHTTPIsDocumented compares docs/http.md with the errors. The OpenAPI document has the paths.
 func TestHTTPIsDocumented(t *testing.T) {
 	docs := string(must[[]byte](t)(os.ReadFile("../docs/http.md")))
-	for path, methods := range must[map[string]map[string]route](t)(newRoutes()) {
-		_, verb, _ := strings.Cut(path, ":")
-		if !strings.Contains(docs, path+"`") && !strings.Contains(docs, "`:"+verb+"`") {
-			t.Errorf("%s isn't mentioned", path)
-		}
-		for method := range methods {
-			if !strings.Contains(docs, "| `"+method+" /v1/") && !strings.Contains(docs, "; `"+method) {
-				t.Errorf("%s isn't mentioned", method)
-			}
-		}
-	}
 	for _, err := range []error{
 		errUnknownPath, errWrongMethod, errNotJSON, errForeignHost, errForeignOrigin, errBodyTooLarge,
 		errSlowBody, errCutBody, errPlainToken,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -28,7 +29,7 @@ func TestTableIsComplete(t *testing.T) {
 			}
 			continue
 		}
-		row := "(?m)^\\| `" + name + "` \\| `" + known.Code.String() + "` \\|"
+		row := "(?m)^\\| `" + known.Code.String() + "` \\| .*`" + name + "`"
 		if known.Err == nil {
 			row = "`" + name + "`"
 		}
@@ -36,10 +37,12 @@ func TestTableIsComplete(t *testing.T) {
 			t.Errorf("the docs lack %s, or its code %s", name, known.Code)
 		}
 	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([A-Z_]+)` \\|").FindAllStringSubmatch(
+	for _, row := range regexp.MustCompile("(?m)^\\| `[A-Z_]+` \\| (.*) \\|$").FindAllStringSubmatch(
 		pages[false], -1) {
-		if Named(row[1]) == nil {
-			t.Errorf("%s is documented, and never returned", row[1])
+		for name := range strings.SplitSeq(row[1], ", ") {
+			if Named(strings.Trim(name, "`")) == nil {
+				t.Errorf("%s is documented, and never returned", name)
+			}
 		}
 	}
 }
