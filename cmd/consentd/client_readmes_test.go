@@ -103,6 +103,12 @@ func TestPythonReadme(t *testing.T) {
 	}
 }
 
+// TestTestingPage runs the program of docs/testing.md.
+func TestTestingPage(t *testing.T) {
+	t.Parallel()
+	runPage(t, "testing.md", "## In other languages", "\nAlso test", "", "http://127.0.0.1:")
+}
+
 func TestJavaScriptReadme(t *testing.T) {
 	t.Parallel()
 	node, page := lookRuntime(t, "node"), testnet.FreeAddress(t)
