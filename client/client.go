@@ -208,7 +208,7 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 
 // WithWriteTimeout limits a write whose context has no deadline, including all retries, and for how
 // long an import waits without progress. The default is 5 s, or the value of WithTimeout if that is
-// longer, because a "no" that gets lost is worse than a slow page.
+// longer, because an opt-out that gets lost is worse than a slow page.
 func WithWriteTimeout(d time.Duration) Option { return func(o *options) { o.writeTimeout = d } }
 
 // WithMaxStaleness rejects answers from data that may be d old or older. It can only lower the

@@ -64,7 +64,7 @@ type comparison struct {
 // ones.
 //
 // Comparisons go to a server, also those of a client with a near cache, and the question's
-// Consistency doesn't count. If they get no answer, or are more than a server can answer, they are
+// Consistency is ignored. If they get no answer, or are more than a server can answer, they are
 // counted as unanswered.
 func (c *Client) Compare(q Question, own bool) {
 	err := cmp.Or(q.check(), q.checkText(c.requestTenant, nil))

@@ -26,11 +26,11 @@ type Question struct {
 	// staleness bound that includes this client's writes.
 	Consistency consent.Consistency
 	// AlsoKnownAs lists up to 7 further ids of the same person, such as a cookie and a customer
-	// number; nil for none. Their denials count as if they were recorded for Subject. Their consents
-	// don't count.
+	// number; nil for none. Their opt-outs apply as if they were recorded for Subject. Their
+	// consents are ignored.
 	AlsoKnownAs *IDs
 	// Signals are the consent strings and objections that the person's request carries; nil for
-	// none. They count for this question only, and nothing is recorded.
+	// none. They apply to this question only, and nothing is recorded.
 	Signals *Signals
 }
 

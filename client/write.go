@@ -105,7 +105,7 @@ func (c *Client) Write(
 	return write(ctx)
 }
 
-// Withdraw records that a subject doesn't want these permissions any more, one at least. To say no
+// Withdraw records that a subject doesn't want these permissions any more, one at least. To object
 // to everything, use Write. Retries and errors are those of Write, but a name that the policy
 // doesn't declare is an error here, with the reason UNCOVERED: an ErrUnknownPermission. The others
 // are withdrawn then.
@@ -145,7 +145,7 @@ func (c *Client) record(
 	permissions []string,
 ) error {
 	switch {
-	case len(permissions) == 0: // the event could cover everything
+	case len(permissions) == 0: // the event could apply to everything
 		return invalid("permissions", "is empty: name at least one")
 	case subject == "":
 		return invalid("subject", "is empty: pass the person's id")
@@ -337,21 +337,21 @@ func (c *Client) logDoubts(r *consentv1.WriteEventsRequest, reply *consentv1.Wri
 				continue
 			}
 			if i < len(effects) && effects[i] == consentv1.Effect_EFFECT_UNCOVERED {
-				level, text = slog.LevelError, "denial covers no permission, so the refused use may "+
+				level, text = slog.LevelError, "opt-out applies to no permission, so the use may "+
 					"still be allowed: correct the name, and write the event again"
 				break
 			}
 			if e.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED {
-				text = "confirmation doesn't cover a permission with another address: confirm that " +
-					"address too"
+				text = "confirmation doesn't apply to a permission with another address: " +
+					"confirm that address too"
 				break
 			}
 		}
 		c.logDoubt(level, text, r, n.GetKind(), n.GetName())
 	}
 	for _, later := range reply.GetLaterConsents() {
-		c.logDoubt(slog.LevelWarn, "later consent stands against a denial: if the subject said no "+
-			"after it, write the denial again without a time", r, "permission",
+		c.logDoubt(slog.LevelWarn, "later consent is stronger than an opt-out: if the person "+
+			"opted out after it, write the opt-out again without a time", r, "permission",
 			later.GetPermission())
 	}
 	for i, e := range r.GetEvents() {
@@ -360,7 +360,7 @@ func (c *Client) logDoubts(r *consentv1.WriteEventsRequest, reply *consentv1.Wri
 		isConsent := isGrant || e.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
 		switch {
 		case slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
-			text = "denial for a subject without a record: check the spelling of its id"
+			text = "opt-out of an id without a record: check its spelling"
 		case isConsent && i < len(effects) && effects[i] == consentv1.Effect_EFFECT_SUPERSEDED:
 			text = "consent has no effect: an opt-out is stronger, or its reference was used before"
 		case isGrant && reply != nil && missingProof(e.GetEvidence()) != "":

@@ -506,7 +506,7 @@ func TestDoubtsAreLogged(t *testing.T) {
 			[]string{"level=WARN", "kind=permission name=" + newsletter, "without a proof"}},
 		{"nothing", withdrawn(anna, over(newsletter)), nil},
 		{"a misspelt permission", withdrawn(anna, over(misspelt)),
-			[]string{"level=ERROR", "kind=permission name=" + misspelt, "covers no permission"}},
+			[]string{"level=ERROR", "kind=permission name=" + misspelt, "applies to no permission"}},
 		{"one of two names", withdrawn(anna, over(newsletter, misspelt)),
 			[]string{"level=WARN", "kind=permission name=" + misspelt, "check the spelling"}},
 		{"a click for mail and calls", confirmed,

@@ -15,22 +15,22 @@ import (
 )
 
 // A request can hang in a connection, and arrive after its caller has given up. If the leader dated
-// a consent in it by its arrival, the consent would override a denial that the person recorded
-// elsewhere in the meantime. So the client dates every event that can allow something. A denial is
-// dated by its arrival, because a clock that is behind would place it before the consent that it
+// a consent in it by its arrival, the consent would override an opt-out that the person recorded
+// elsewhere in the meantime. So the client dates every event that can allow something. An opt-out
+// is dated by its arrival, because a clock that is behind would place it before the consent that it
 // ends.
 //
 // Attributes may allow and deny at once, such as the beginning of a consumer's contract. Write
-// splits such an event: each "no" goes into an undated event of its own, at the end of the same
-// request, so that the caller's events keep their indexes. If that would exceed the limit of a
-// request, the event stays whole and gets the date, and a second request repeats each "no" without
-// one. The write has no success until both have happened.
+// splits such an event: each blocking attribute goes into an undated event of its own, at the end
+// of the same request, so that the caller's events keep their indexes. If that would exceed the
+// limit of a request, the event stays whole and gets the date, and a second request repeats those
+// attributes without one. The write has no success until both have happened.
 //
 // The date is the time in the request id. A retry with the same id is then the same request, also
 // after a WriteError: servers refuse an id with other events.
 
 // leaderClock estimates the leader's time for clients whose own clock is behind. Otherwise a
-// consent could get an earlier time than a denial that the same client has written before.
+// consent could get an earlier time than an opt-out that the same client has written before.
 type leaderClock struct {
 	mu        sync.Mutex
 	stamp     time.Time // the latest of all replies; zero before the first
@@ -71,7 +71,7 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 // maxEvents is the largest number of events that a server takes in a request.
 const maxEvents = 1000
 
-// refusals are undated events with each "no" of events that can also allow something.
+// refusals are undated events with the blocking attributes of events that can also allow something.
 type refusals struct {
 	events []*consentv1.Event
 	of     []int // the indexes of the caller's events
@@ -129,7 +129,7 @@ func canBlock(e *consentv1.Event) bool {
 	return refused != nil || onlyRefuses(e)
 }
 
-// refusalsIn returns the attributes that say no, or nil if there are none. It reports whether an
+// refusalsIn returns the blocking attributes, or nil if there are none. It reports whether an
 // event with the others can allow something.
 func refusalsIn(a *consentv1.Attributes) (refused *consentv1.Attributes, allows bool) {
 	refused = proto.CloneOf(a)

@@ -1,4 +1,4 @@
-// Checks what the caller passes, because a mistake in it may hide a "no".
+// Checks what the caller passes, because a mistake in it may hide an opt-out.
 'use strict';
 
 const { ConsentdError } = require('./replies.js');
@@ -6,7 +6,7 @@ const { ConsentdError } = require('./replies.js');
 const signalNames = ['tc_string', 'gpp', 'gpp_sid', 'gpc', 'vendors'];
 
 // Throws for anything but a plain object. The fields of a promise or Map would be left out, and one
-// of them may be a "no".
+// of them may be an opt-out.
 function checkPlain(what, value) {
   const prototype = Object(value) === value ? Object.getPrototypeOf(value) : undefined;
   // The prototype of all objects differs between the contexts of node:vm, which some tests use.
@@ -16,7 +16,7 @@ function checkPlain(what, value) {
   throw new TypeError(`${what} must be a plain object such as {}, not ${type}`);
 }
 
-// Throws for an option that isn't there, because it may be a "no", and for a time in a text.
+// Throws for an option that isn't there, because it may be an opt-out, and for a time in a text.
 function checkOptions(what, options, names) {
   checkPlain(what, options);
   for (const [name, value] of Object.entries(options)) {

@@ -3,7 +3,7 @@
 
 const mayPass = Symbol('another try may succeed');
 
-/** There is no answer, neither a yes nor a no, or an event may not be recorded. */
+/** There is no answer, or an event may not be recorded. */
 class ConsentdError extends Error {
   constructor(message, reason = '', options = undefined) {
     super(reason ? `${reason}: ${message}` : message, options);

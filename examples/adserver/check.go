@@ -64,7 +64,8 @@ func check(
 	for _, choice := range r.choices {
 		choice.Vendors = vendors
 		q := client.Question{Subject: ids[0], Signals: &choice}
-		// A "no" under any of the ids counts, so those that one question can't take go into the next.
+		// An opt-out under any of the ids applies, so those that one question can't take go into
+		// the next.
 		for others := ids[1:]; ; {
 			n := min(len(others), maxFurtherIDs)
 			q.AlsoKnownAs = client.NewIDs(others[:n]...)

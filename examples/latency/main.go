@@ -1,6 +1,6 @@
 // Latency asks a running consentd one question many times, and prints how long the answers took.
 //
-// It is also a short Go program that asks: dial, Check, and treat everything but ALLOW as a no.
+// It is also a short Go program that asks: dial, Check, and treat everything but ALLOW as a denial.
 package main
 
 import (

@@ -113,7 +113,8 @@ func saveAnswer(w http.ResponseWriter, r *http.Request, c consentd) {
 		http.Error(w, "answer yes or no", http.StatusBadRequest)
 		return
 	}
-	// A "no" must not be lost, so it gets more time than a check, and outlives a closed browser.
+	// An opt-out must not be lost, so it gets more time than a check, and outlives a closed
+	// browser.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeTimeout)
 	defer cancel()
 	_, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{event}})

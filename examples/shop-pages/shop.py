@@ -37,7 +37,7 @@ database = sqlite3.connect("forms.db", check_same_thread=False, isolation_level=
 database.execute("CREATE TABLE IF NOT EXISTS forms (id TEXT PRIMARY KEY, address, fields, at)")
 database.execute("""CREATE TABLE IF NOT EXISTS undelivered
     (number INTEGER PRIMARY KEY AUTOINCREMENT, address, kind, permissions)""")
-stored = threading.Event()  # there is a new "no" to deliver
+stored = threading.Event()  # there is a new opt-out to deliver
 
 
 class BadRequest(Exception):
@@ -53,7 +53,7 @@ class Undeclared(Refused):
 
 
 def call(path: str, message: dict[str, Any]) -> Any:
-    """Returns consentd's reply. An exception means that there is none: neither a yes nor a no."""
+    """Returns consentd's reply. An exception means that there is none."""
     headers = {"Content-Type": "application/json"}
     request = urllib.request.Request(CONSENTD + path, json.dumps(message).encode(), headers)
     try:
@@ -90,20 +90,20 @@ def record(address: str, kind: str, permissions: list[str], **details: Any) -> N
 
 
 def record_yes(address: str, kind: str, permissions: list[str], **evidence: Any) -> None:
-    """Records a "yes" with the time of the click: it may arrive after a later "no"."""
+    """Records a consent with the time of the click: it may arrive after a later opt-out."""
     now = datetime.now(timezone.utc).isoformat()
     record(address, kind, permissions, evidence=evidence, occurred_at=now, stamped=True)
 
 
 def record_no(address: str, kind: str, permissions: list[str]) -> None:
-    """Stores a "no", which counts from now on. Mail programs send it once, and show no error."""
+    """Stores an opt-out, which applies at once. Mail programs send it once, and show no error."""
     insert = "INSERT INTO undelivered (address, kind, permissions) VALUES (?, ?, ?)"
     database.execute(insert, [address, kind, json.dumps(permissions)])
     stored.set()
 
 
 def deliver() -> None:
-    """Records each stored "no" with consentd, also those from before a restart of the shop."""
+    """Records each stored opt-out with consentd, also those from before a restart of the shop."""
     while True:
         stored.clear()
         try:
@@ -202,7 +202,7 @@ def submit(page: str, form: str, address: str, fields: Fields) -> str:
     save(address, fields)
     try:
         return "Saved. These are your settings now:" + show(page, address)
-    except OSError:  # consentd is away, and will get the "no" later
+    except OSError:  # consentd is away, and will get the opt-out later
         return "Saved. You can see your settings here again in a moment."
 
 

@@ -24,7 +24,7 @@ interface Client
     ): bool;
 
     /**
-     * Returns the answer if the permission is allowed, and null for a no. The rest is as in
+     * Returns the answer if the permission is allowed, and null for a denial. The rest is as in
      * allowed().
      *
      * @throws ConsentdError without an answer
@@ -48,7 +48,7 @@ interface Client
     ): ?array;
 
     /**
-     * Returns a yes with its reason, and throws Denied for a no. Its reason is NO_ID for somebody
+     * Returns an allowing answer, and throws Denied for a denial. Its reason is NO_ID for somebody
      * without an id. The rest is as in allowed().
      *
      * @throws Denied
@@ -113,8 +113,8 @@ interface Client
     ): \Generator;
 
     /**
-     * Records an event of docs/events.md. A "no" without permissions covers everything. $onError
-     * gets a warning if a consent has no effect.
+     * Records an event of docs/events.md. An opt-out without permissions applies to everything.
+     * $onError gets a warning if a consent has no effect.
      *
      * @param string|int $subject
      * @param string $kind such as granted, confirmed or refused

@@ -7,7 +7,7 @@ namespace Consentd;
 /** Asks consentd for permissions, and records what people say. README.md has examples. */
 final class Consentd implements Client
 {
-    /** Kinds of events that can turn a "no" into a "yes", unless they have a value of these: */
+    /** Kinds of events that can allow something, unless they have a value of these: */
     private const OPENING = [
         'granted', 'confirmed', 'objection_lifted', 'evidence_added', 'unsuppressed',
         'deliverable', 'unrestricted', 'attributes_set', 'grounds_recorded', 'unlinked',
@@ -259,7 +259,7 @@ final class Consentd implements Client
         array $evidence = [], array $fields = [],
     ): void {
         if ($permissions === []) {
-            throw new \ValueError('no permissions: an event without names covers everything');
+            throw new \ValueError('no permissions: an event without names applies to everything');
         }
         if ($permissions !== null && isset($fields['scope'])) {
             throw new \ValueError('the scope would replace the permissions: use one of them');
@@ -276,7 +276,8 @@ final class Consentd implements Client
         }
         $event = $fields + [
             'subject' => self::subjectOf($subject), 'kind' => 'EVENT_KIND_' . strtoupper($kind),
-            // The server refuses an event that ends a "no" if this is empty, but not without it.
+            // The server refuses an event that lifts an opt-out if this is empty, but not without
+            // it.
             'scope' => ['permissions' => array_values((array) $permissions)],
         ];
         if ($evidence !== []) {
@@ -296,8 +297,8 @@ final class Consentd implements Client
 
     /**
      * Returns the event, with a time in milliseconds if it can allow something: the request may
-     * arrive late, and a withdrawal before it has to win. A "no" counts from its arrival, because
-     * this clock may be behind. Attributes with both become two events.
+     * arrive late, and a withdrawal before it has to win. An opt-out has the time of its arrival,
+     * because this clock may be behind. Attributes with both become two events.
      *
      * @return non-empty-list<array<string, mixed>>
      */

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** There is no answer, neither a yes nor a no, or an event may not be recorded. */
+/** There is no answer, or an event may not be recorded. */
 final class ConsentdError extends \RuntimeException
 {
     /**

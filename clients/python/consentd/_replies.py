@@ -73,7 +73,7 @@ class Difference:
 
 
 class ConsentdError(Exception):
-    """There is no answer, neither a yes nor a no, or an event may not be recorded."""
+    """There is no answer, or an event may not be recorded."""
 
     def __init__(self, message: str, reason: str = "") -> None:
         super().__init__(f"{reason}: {message}" if reason else message)

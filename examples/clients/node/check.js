@@ -23,7 +23,7 @@ function report(step, answer) {
   console.log(JSON.stringify({ step, ...answer }));
 }
 
-// answerOf returns the answer of a result. A result without one is an error: neither a yes nor a no.
+// answerOf returns the answer of a result. A result without one is an error, not a denial.
 function answerOf({ permission, result, answer, status }) {
   assert.equal(result, 'answer', `${permission} wasn't decided: ${status && status.message}`);
   return {
@@ -162,7 +162,7 @@ async function explain(consentd) {
   assert.ok(mended.some(({ reason }) => reason === 'NO_CONSENT'));
 }
 
-// askWithFurtherId asks for a person whose browser has a cookie. A "no" under its id counts for the address too.
+// askWithFurtherId asks for a person whose browser has a cookie. An opt-out under its id applies to the address too.
 async function askWithFurtherId(consentd) {
   const cookie = `cookie-${name}`;
   const question = { subject, also_known_as: [cookie], permissions: [newsletter] };

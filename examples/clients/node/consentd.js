@@ -61,7 +61,7 @@ const options = {
  * @property {(request: object) => Promise<any>} explain
  * @property {() => grpc.ClientDuplexStream<object, any>} streamCheck
  * @property {(request: object, options?: {everything?: boolean}) => Promise<any>} writeEvents everything allows events that take back each
- *   "no" of their kind, because they have no scope
+ *   opt-out of their kind, because they have no scope
  * @property {() => void} close
  */
 
@@ -113,7 +113,7 @@ function connect(address, { ca = process.env.CONSENTD_CA, tokenFile = process.en
 
 /**
  * Returns a response, and throws an Error if it doesn't consider all further ids and signals of its question. Servers of the first release
- * ignore them, and a "no" in them.
+ * ignore them, and an opt-out in them.
  *
  * @param {any} question
  * @param {any} response
@@ -127,7 +127,7 @@ function checkConsidered(question, response) {
   const sent = [(question.also_known_as || []).length, ...['tc_string', 'gpp', 'gpc'].map((name) => Boolean(signals[name]))];
   const { also_known_as: ids = 0, tc_string: tc = false, gpp = false, gpc = false } = response.considered || {};
   if ([ids, tc, gpp, gpc].some((value, i) => value !== sent[i])) {
-    throw new Error('the server ignored also_known_as or signals, and maybe a "no" in them: upgrade it');
+    throw new Error('the server ignored also_known_as or signals, and maybe an opt-out in them: upgrade it');
   }
   return response;
 }

@@ -4,7 +4,7 @@
 
 const protobuf = require('protobufjs');
 
-// These events take a "no" back. Without a scope they take back all that there are.
+// These events take an opt-out back. Without a scope they take back all that there are.
 const lifting = ['EVENT_KIND_OBJECTION_LIFTED', 'EVENT_KIND_DELIVERABLE', 'EVENT_KIND_GROUNDS_RECORDED'];
 
 /**
@@ -88,7 +88,7 @@ function areAlike(a, b) {
 }
 
 /**
- * Throws a TypeError for an event that takes every "no" of a kind back, which is easily written by mistake: the API takes an empty scope for
+ * Throws a TypeError for an event that takes every opt-out of a kind back, which is easily written by mistake: the API takes an empty scope for
  * everything.
  *
  * @param {{events?: Array<{kind?: string | number, scope?: Record<string, string[]>}>}} request

@@ -141,7 +141,7 @@ func (s *Servers) StartReplica(
 	}
 	ctx, cancel := context.WithTimeout(replica.Running, StartTimeout)
 	defer cancel()
-	// A "no" of somebody who never consented is no mistake here.
+	// An opt-out of somebody who never consented is no mistake here.
 	c, err := client.Dial(ctx, addr, client.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		return nil, "", errors.Join(context.Cause(ctx), err)
