@@ -150,9 +150,9 @@ func (n *Node) dateByFirstCopy(key store.Key, e *consent.Event) {
 // encodeForMembers encodes a command for the log. sent is its encoding if another replica has sent
 // it. encodeForMembers also returns the rules that the result needs. A write, a policy or a step of
 // a restore gets the newest rules that every member knows, since the state is more exact then. A
-// write also gets the name of its caller, from the context. Only the leader adds it, at the last
-// moment, so that no write is refused or repeated because of the name: if a member may not know the
-// encoding, the write goes without.
+// write or a policy also gets the name of its caller, from the context. Only the leader adds it, at
+// the last moment, so that nothing is refused or repeated because of the name: if a member may not
+// know the encoding, the command goes without.
 func (n *Node) encodeForMembers(
 	ctx context.Context, c store.Command, sent []byte,
 ) (encoded []byte, needs consent.Rules) {
@@ -160,7 +160,8 @@ func (n *Node) encodeForMembers(
 	if c.Write != nil || c.Restore != nil || c.Policy != nil {
 		by = n.rules.newestKnown()
 	}
-	if c.Write != nil && by > consent.FirstRules && c.Write.Caller == "" {
+	if c.Write != nil && by > consent.FirstRules && c.Write.Caller == "" ||
+		c.Policy != nil && by >= consent.SixthRules {
 		caller = consent.CallerOf(ctx)
 	}
 	if c.Write != nil && c.Rules > by {
@@ -172,6 +173,9 @@ func (n *Node) encodeForMembers(
 	switch {
 	case sent == nil:
 		c.Rules, c.Writer = by, n.options.Version
+		if caller != "" && c.Policy != nil {
+			return store.WithCaller(store.EncodeCommand(c), caller, by, c.Writer), needs
+		}
 		if caller != "" {
 			named := *c.Write // the next leader may have to encode it without the name
 			named.Caller, c.Write = caller, &named

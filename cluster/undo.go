@@ -39,6 +39,46 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 	return uint64(result.Stamp), err //nolint:gosec // a number, and never negative
 }
 
+// Imports returns up to limit imports of a tenant, from the number newest down, as the leader has
+// them. It counts up to most subjects of each.
+func (n *Node) Imports(
+	ctx context.Context, tenant string, newest uint64, limit, most int,
+) ([]consent.ListedImport, error) {
+	if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
+		return nil, err
+	}
+	return n.store.Imports(tenant, newest, limit, most)
+}
+
+// PreviewUndo calls visit once for each record that an undo of an import may change, also for those
+// of linked ids. It reads the disk, and writes nothing.
+func (n *Node) PreviewUndo(
+	ctx context.Context, tenant string, number uint64, visit func(consent.RecordChange),
+) error {
+	seen := map[store.Key]bool{}
+	for after := (*store.Key)(nil); ctx.Err() == nil; {
+		subjects, err := n.store.ImportedSubjects(tenant, number, after, undosPerCommand)
+		if err != nil || len(subjects) == 0 {
+			return err
+		}
+		c := store.ImportCommand{Tenant: tenant, Number: number}
+		for i := range subjects {
+			c.Subjects, after = append(c.Subjects, subjects[i].Key), &subjects[i].Key
+		}
+		records, err := n.store.PreviewUndo(c, consent.TimeOf(n.now()))
+		if err != nil {
+			return err
+		}
+		for key, change := range records {
+			if !seen[key] && !change.Before.HasFactsOf(change.After) {
+				seen[key] = true
+				visit(change)
+			}
+		}
+	}
+	return ctx.Err()
+}
+
 // UndoImport takes back what an import recorded of a page of up to limit subjects, and calls visit
 // for each of them. It returns the token of the next page, or "" after the last one. An undo that
 // broke off can begin again.

@@ -41,6 +41,14 @@ type UndoneSubject struct {
 	HasLater      bool // events that were recorded after the import began stand
 }
 
+// ListedImport is an import that has a number, which is the time at which it began.
+type ListedImport struct {
+	Number   uint64
+	UndoneAt Time   // 0 if no undo has begun
+	Caller   string // empty if unknown
+	Subjects int    // with events that it recorded first, and that aren't undone
+}
+
 // WriteResult is the result of a write. A repeated request gets the first result.
 type WriteResult struct {
 	Revision Revision
@@ -75,7 +83,8 @@ type PolicyVersion struct {
 	Document []byte
 	PutAt    Time
 	Revision Revision
-	Rules    Rules // the rules by which the document is read
+	Rules    Rules  // the rules by which the document is read
+	Caller   string // that put it; empty if unknown
 }
 
 type callerKey struct{}

@@ -120,6 +120,7 @@ func checkedSubject(id string, keepCase bool) (string, error) {
 const (
 	historyPages byte = 1
 	policyPages  byte = 2
+	importPages  byte = 3
 )
 
 // pageSize returns the number of results of a page. As AIP-158 specifies, a larger value than the

@@ -36,6 +36,18 @@ func (m *memoryBackend) UndoImport(
 	return "", consent.Revision{Epoch: m.epoch, Index: m.index}, nil
 }
 
+func (m *memoryBackend) Imports(
+	context.Context, string, uint64, int, int,
+) ([]consent.ListedImport, error) {
+	return []consent.ListedImport{{Number: memoryImport}}, m.injectedError("Imports")
+}
+
+func (m *memoryBackend) PreviewUndo(
+	context.Context, string, uint64, func(consent.RecordChange),
+) error {
+	return m.injectedError("PreviewUndo")
+}
+
 // TestUndoImport counts the answers that an undo changes, and names the rows with later events.
 func TestUndoImport(t *testing.T) {
 	r := newRig(t)

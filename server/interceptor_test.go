@@ -120,6 +120,10 @@ func everyCall(
 			})
 			return err
 		},
+		"ListImports": func(ctx context.Context) error {
+			_, err := r.records.ListImports(ctx, &consentv1.ListImportsRequest{Tenant: tenant, Number: 7})
+			return err
+		},
 		"GetRecord": func(ctx context.Context) error {
 			_, err := r.records.GetRecord(ctx, &consentv1.GetRecordRequest{
 				Tenant: tenant, Subject: subject, Consistency: c,
@@ -331,6 +335,7 @@ var backendCalls = map[string][]string{
 	"ImportEvents":       {"View", "Write"},
 	"BeginImport":        {"View", "BeginImport"},
 	"UndoImport":         {"View", "UndoImport"},
+	"ListImports":        {"View", "Imports", "PreviewUndo"},
 	"GetRecord":          {"View", "Record"},
 	"ListEvents":         {"View", "History"},
 	"Watch":              {"Changes", "Policy"},

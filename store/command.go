@@ -98,6 +98,7 @@ type PolicyCommand struct {
 	RequestID consent.RequestID
 	Document  []byte
 	ETag      string // if not empty: the version that must be the newest, or consent.ETagNone
+	Caller    string // of a decoded command: see WithCaller
 }
 
 // TermStart is the first command of a new leader.
@@ -130,7 +131,7 @@ type BoundCommand struct {
 //	kindVersioned | rules | length and version of the program that wrote it | command
 //
 // So the first release can apply the log for as long as no command needs newer rules. In such a
-// wrapper, a write may follow the name of its caller:
+// wrapper, a write may follow the name of its caller, and from SixthRules on a policy too:
 //
 //	kindNamed | length and name | write
 //
@@ -227,7 +228,7 @@ func WithRules(text []byte, rules consent.Rules, writer string) []byte {
 	return WithCaller(text, "", rules, writer)
 }
 
-// WithCaller returns an encoded write without a caller, wrapped with the caller's name, and with
+// WithCaller returns an encoded command without a caller, wrapped with the caller's name, and with
 // rules and the writer's version in place of its own.
 func WithCaller(text []byte, caller string, rules consent.Rules, writer string) []byte {
 	const maxHeaders = 2 + 3*binary.MaxVarintLen32
@@ -303,7 +304,8 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	kind, caller := in.byte(), ""
 	if kind == kindNamed && c.Rules >= consent.SecondRules {
 		caller, kind = string(in.bytes()), in.byte()
-		if in.err == nil && kind != kindWrite && kind != kindImport && kind != kindNumbered {
+		if in.err == nil && kind != kindWrite && kind != kindImport && kind != kindNumbered &&
+			(kind != kindPolicy || c.Rules < consent.SixthRules) {
 			in.fail(fmt.Errorf("it names a caller, and is of kind %d, which writes no event", kind))
 		}
 	}
@@ -325,7 +327,7 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 		c.payload = hashPayload(in.rest)
 		decodeWrite(&in, &rows, c.Write)
 	case kind == kindPolicy:
-		c.Policy = &PolicyCommand{RequestID: consent.RequestID(in.array())}
+		c.Policy = &PolicyCommand{RequestID: consent.RequestID(in.array()), Caller: caller}
 		c.payload = hashPayload(in.rest)
 		c.Policy.Tenant, c.Policy.ETag = string(in.bytes()), string(in.bytes())
 		c.Policy.Document, in.rest = in.rest, nil

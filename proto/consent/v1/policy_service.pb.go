@@ -37,7 +37,9 @@ type Policy struct {
 	PutAt    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=put_at,json=putAt,proto3" json:"put_at,omitempty"`
 	Revision string                 `protobuf:"bytes,6,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The declared permissions, in the order of the document.
-	Permissions   []string `protobuf:"bytes,7,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	Permissions []string `protobuf:"bytes,7,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	// The caller that stored it. Empty without callers, and if a replica had an older version.
+	Caller        string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -119,6 +121,13 @@ func (x *Policy) GetPermissions() []string {
 		return x.Permissions
 	}
 	return nil
+}
+
+func (x *Policy) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
 }
 
 type PutPolicyRequest struct {
@@ -546,7 +555,9 @@ type GetPolicyResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Policy *Policy                `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
 	// With compare_with. Unset if the time was too short to count.
-	Opened        *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
+	Opened *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
+	// With opened: the decisions that differ, by today's records.
+	Flips         []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,6 +602,13 @@ func (x *GetPolicyResponse) GetPolicy() *Policy {
 func (x *GetPolicyResponse) GetOpened() *PeopleCount {
 	if x != nil {
 		return x.Opened
+	}
+	return nil
+}
+
+func (x *GetPolicyResponse) GetFlips() []*Flip {
+	if x != nil {
+		return x.Flips
 	}
 	return nil
 }
@@ -713,7 +731,7 @@ var File_consent_v1_policy_service_proto protoreflect.FileDescriptor
 const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"\x1fconsent/v1/policy_service.proto\x12\n" +
-	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfe\x01\n" +
+	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x02\n" +
 	"\x06Policy\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x03R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x03R\aversion\x12\x17\n" +
@@ -721,7 +739,8 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\bdocument\x18\x04 \x01(\tB\x03\xe0A\x03R\bdocument\x126\n" +
 	"\x06put_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\x05putAt\x12\x1f\n" +
 	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\x12%\n" +
-	"\vpermissions\x18\a \x03(\tB\x03\xe0A\x03R\vpermissions\"\xa2\x02\n" +
+	"\vpermissions\x18\a \x03(\tB\x03\xe0A\x03R\vpermissions\x12\x1b\n" +
+	"\x06caller\x18\b \x01(\tB\x03\xe0A\x03R\x06caller\"\xa2\x02\n" +
 	"\x10PutPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1f\n" +
 	"\bdocument\x18\x02 \x01(\tB\x03\xe0A\x02R\bdocument\x12\x17\n" +
@@ -760,10 +779,11 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\x10GetPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x01R\aversion\x12&\n" +
-	"\fcompare_with\x18\x03 \x01(\x03B\x03\xe0A\x01R\vcompareWith\"z\n" +
+	"\fcompare_with\x18\x03 \x01(\x03B\x03\xe0A\x01R\vcompareWith\"\xa7\x01\n" +
 	"\x11GetPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x124\n" +
-	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\"x\n" +
+	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x12+\n" +
+	"\x05flips\x18\x03 \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\"x\n" +
 	"\x13ListPoliciesRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12 \n" +
 	"\tpage_size\x18\x02 \x01(\x05B\x03\xe0A\x01R\bpageSize\x12\"\n" +
@@ -822,18 +842,19 @@ var file_consent_v1_policy_service_proto_depIdxs = []int32{
 	3,  // 9: consent.v1.PutPolicyResponse.retitled:type_name -> consent.v1.Retitled
 	0,  // 10: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
 	13, // 11: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
-	0,  // 12: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
-	1,  // 13: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
-	5,  // 14: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
-	7,  // 15: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
-	4,  // 16: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
-	6,  // 17: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
-	8,  // 18: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
-	16, // [16:19] is the sub-list for method output_type
-	13, // [13:16] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	2,  // 12: consent.v1.GetPolicyResponse.flips:type_name -> consent.v1.Flip
+	0,  // 13: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
+	1,  // 14: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
+	5,  // 15: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
+	7,  // 16: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
+	4,  // 17: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
+	6,  // 18: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
+	8,  // 19: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
+	17, // [17:20] is the sub-list for method output_type
+	14, // [14:17] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_policy_service_proto_init() }

@@ -1743,6 +1743,227 @@ func (x *UndoImportResponse) GetRevision() string {
 	return ""
 }
 
+type ListImportsRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Up to 1,000; larger values mean 1,000, and 0 means 100.
+	PageSize  int32  `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Return only the import with this number, and the flips of its undo. That reads the histories
+	// of all its ids.
+	Number        uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListImportsRequest) Reset() {
+	*x = ListImportsRequest{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListImportsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListImportsRequest) ProtoMessage() {}
+
+func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListImportsRequest.ProtoReflect.Descriptor instead.
+func (*ListImportsRequest) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ListImportsRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ListImportsRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListImportsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListImportsRequest) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+// ListedImport is an import that has a number. consentd doesn't store the name of its file.
+type ListedImport struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Number  uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	BeganAt *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=began_at,json=beganAt,proto3" json:"began_at,omitempty"`
+	// When its undo began. Unset if none has.
+	UndoneAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=undone_at,json=undoneAt,proto3" json:"undone_at,omitempty"`
+	// The caller that recorded it. Empty without callers, and if subjects is 0.
+	Caller string `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The number of ids with events that this import recorded first, and that aren't undone.
+	Subjects uint64 `protobuf:"varint,5,opt,name=subjects,proto3" json:"subjects,omitempty"`
+	// There are more ids: without a number, the server counts up to 10,000.
+	MoreSubjects  bool `protobuf:"varint,6,opt,name=more_subjects,json=moreSubjects,proto3" json:"more_subjects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListedImport) Reset() {
+	*x = ListedImport{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListedImport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListedImport) ProtoMessage() {}
+
+func (x *ListedImport) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListedImport.ProtoReflect.Descriptor instead.
+func (*ListedImport) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ListedImport) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *ListedImport) GetBeganAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BeganAt
+	}
+	return nil
+}
+
+func (x *ListedImport) GetUndoneAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.UndoneAt
+	}
+	return nil
+}
+
+func (x *ListedImport) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *ListedImport) GetSubjects() uint64 {
+	if x != nil {
+		return x.Subjects
+	}
+	return 0
+}
+
+func (x *ListedImport) GetMoreSubjects() bool {
+	if x != nil {
+		return x.MoreSubjects
+	}
+	return false
+}
+
+type ListImportsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Imports       []*ListedImport        `protobuf:"bytes,1,rep,name=imports,proto3" json:"imports,omitempty"`
+	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// With a number: the decisions that an undo would change now, also those of linked ids.
+	Flips         []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListImportsResponse) Reset() {
+	*x = ListImportsResponse{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListImportsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListImportsResponse) ProtoMessage() {}
+
+func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListImportsResponse.ProtoReflect.Descriptor instead.
+func (*ListImportsResponse) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ListImportsResponse) GetImports() []*ListedImport {
+	if x != nil {
+		return x.Imports
+	}
+	return nil
+}
+
+func (x *ListImportsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListImportsResponse) GetFlips() []*Flip {
+	if x != nil {
+		return x.Flips
+	}
+	return nil
+}
+
 type GetRecordRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -1754,7 +1975,7 @@ type GetRecordRequest struct {
 
 func (x *GetRecordRequest) Reset() {
 	*x = GetRecordRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1987,7 @@ func (x *GetRecordRequest) String() string {
 func (*GetRecordRequest) ProtoMessage() {}
 
 func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +2000,7 @@ func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordRequest.ProtoReflect.Descriptor instead.
 func (*GetRecordRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetRecordRequest) GetTenant() string {
@@ -1823,7 +2044,7 @@ type PermissionRecord struct {
 
 func (x *PermissionRecord) Reset() {
 	*x = PermissionRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +2056,7 @@ func (x *PermissionRecord) String() string {
 func (*PermissionRecord) ProtoMessage() {}
 
 func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +2069,7 @@ func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermissionRecord.ProtoReflect.Descriptor instead.
 func (*PermissionRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PermissionRecord) GetPermission() string {
@@ -1935,7 +2156,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2168,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2181,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Mark) GetKind() EventKind {
@@ -2019,7 +2240,7 @@ type SubjectRecord struct {
 
 func (x *SubjectRecord) Reset() {
 	*x = SubjectRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2031,7 +2252,7 @@ func (x *SubjectRecord) String() string {
 func (*SubjectRecord) ProtoMessage() {}
 
 func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2044,7 +2265,7 @@ func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubjectRecord.ProtoReflect.Descriptor instead.
 func (*SubjectRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SubjectRecord) GetPermissions() []*PermissionRecord {
@@ -2145,7 +2366,7 @@ type GetRecordResponse struct {
 
 func (x *GetRecordResponse) Reset() {
 	*x = GetRecordResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2378,7 @@ func (x *GetRecordResponse) String() string {
 func (*GetRecordResponse) ProtoMessage() {}
 
 func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2391,7 @@ func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordResponse.ProtoReflect.Descriptor instead.
 func (*GetRecordResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetRecordResponse) GetRecord() *SubjectRecord {
@@ -2219,7 +2440,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2452,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2465,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListEventsRequest) GetTenant() string {
@@ -2320,7 +2541,7 @@ type RecordedEvent struct {
 
 func (x *RecordedEvent) Reset() {
 	*x = RecordedEvent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2332,7 +2553,7 @@ func (x *RecordedEvent) String() string {
 func (*RecordedEvent) ProtoMessage() {}
 
 func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2345,7 +2566,7 @@ func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedEvent.ProtoReflect.Descriptor instead.
 func (*RecordedEvent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RecordedEvent) GetEvent() *Event {
@@ -2437,7 +2658,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2670,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2683,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListEventsResponse) GetEvents() []*RecordedEvent {
@@ -2491,7 +2712,7 @@ var File_consent_v1_record_service_proto protoreflect.FileDescriptor
 const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"\x1fconsent/v1/record_service.proto\x12\n" +
-	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x16consent/v1/event.proto\x1a#consent/v1/permission_service.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\"\xa4\x02\n" +
+	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x16consent/v1/event.proto\x1a#consent/v1/permission_service.proto\x1a\x1fconsent/v1/policy_service.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\"\xa4\x02\n" +
 	"\x12WriteEventsRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\"\n" +
 	"\n" +
@@ -2625,7 +2846,24 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"later_rows\x18\x04 \x03(\x04B\x03\xe0A\x03R\tlaterRows\x12+\n" +
 	"\x0fnext_page_token\x18\x05 \x01(\tB\x03\xe0A\x03R\rnextPageToken\x12\x1f\n" +
-	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\"\x8e\x01\n" +
+	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\"\x94\x01\n" +
+	"\x12ListImportsRequest\x12\x1b\n" +
+	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12 \n" +
+	"\tpage_size\x18\x02 \x01(\x05B\x03\xe0A\x01R\bpageSize\x12\"\n" +
+	"\n" +
+	"page_token\x18\x03 \x01(\tB\x03\xe0A\x01R\tpageToken\x12\x1b\n" +
+	"\x06number\x18\x04 \x01(\x04B\x03\xe0A\x01R\x06number\"\x8d\x02\n" +
+	"\fListedImport\x12\x1b\n" +
+	"\x06number\x18\x01 \x01(\x04B\x03\xe0A\x03R\x06number\x12:\n" +
+	"\bbegan_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\abeganAt\x12<\n" +
+	"\tundone_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\bundoneAt\x12\x1b\n" +
+	"\x06caller\x18\x04 \x01(\tB\x03\xe0A\x03R\x06caller\x12\x1f\n" +
+	"\bsubjects\x18\x05 \x01(\x04B\x03\xe0A\x03R\bsubjects\x12(\n" +
+	"\rmore_subjects\x18\x06 \x01(\bB\x03\xe0A\x03R\fmoreSubjects\"\xa8\x01\n" +
+	"\x13ListImportsResponse\x127\n" +
+	"\aimports\x18\x01 \x03(\v2\x18.consent.v1.ListedImportB\x03\xe0A\x03R\aimports\x12+\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tB\x03\xe0A\x03R\rnextPageToken\x12+\n" +
+	"\x05flips\x18\x03 \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\"\x8e\x01\n" +
 	"\x10GetRecordRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\asubject\x18\x02 \x01(\tB\x03\xe0A\x02R\asubject\x12>\n" +
@@ -2710,7 +2948,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x16PERMISSION_STATE_GIVEN\x10\x02\x12\x1c\n" +
 	"\x18PERMISSION_STATE_REFUSED\x10\x03\x12\x1e\n" +
 	"\x1aPERMISSION_STATE_WITHDRAWN\x10\x04\x12 \n" +
-	"\x1cPERMISSION_STATE_INVALIDATED\x10\x052\xce\x06\n" +
+	"\x1cPERMISSION_STATE_INVALIDATED\x10\x052\xb3\a\n" +
 	"\rRecordService\x12e\n" +
 	"\vWriteEvents\x12\x1e.consent.v1.WriteEventsRequest\x1a\x1f.consent.v1.WriteEventsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
 	"/v1/events\x12`\n" +
@@ -2720,7 +2958,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\fImportEvents\x12\x1f.consent.v1.ImportEventsRequest\x1a .consent.v1.ImportEventsResponse\"\x16\x82\xd3\xe4\x93\x02\x10:\x01*\"\v/v1/imports(\x010\x01\x12k\n" +
 	"\vBeginImport\x12\x1e.consent.v1.BeginImportRequest\x1a\x1f.consent.v1.BeginImportResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/import:begin\x12g\n" +
 	"\n" +
-	"UndoImport\x12\x1d.consent.v1.UndoImportRequest\x1a\x1e.consent.v1.UndoImportResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/import:undo\x12_\n" +
+	"UndoImport\x12\x1d.consent.v1.UndoImportRequest\x1a\x1e.consent.v1.UndoImportResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/import:undo\x12c\n" +
+	"\vListImports\x12\x1e.consent.v1.ListImportsRequest\x1a\x1f.consent.v1.ListImportsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/imports\x12_\n" +
 	"\tGetRecord\x12\x1c.consent.v1.GetRecordRequest\x1a\x1d.consent.v1.GetRecordResponse\"\x15\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
 	"/v1/record\x12c\n" +
 	"\n" +
@@ -2740,7 +2979,7 @@ func file_consent_v1_record_service_proto_rawDescGZIP() []byte {
 }
 
 var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_consent_v1_record_service_proto_goTypes = []any{
 	(WaitFor)(0),                  // 0: consent.v1.WaitFor
 	(PermissionState)(0),          // 1: consent.v1.PermissionState
@@ -2766,112 +3005,122 @@ var file_consent_v1_record_service_proto_goTypes = []any{
 	(*BeginImportResponse)(nil),   // 21: consent.v1.BeginImportResponse
 	(*UndoImportRequest)(nil),     // 22: consent.v1.UndoImportRequest
 	(*UndoImportResponse)(nil),    // 23: consent.v1.UndoImportResponse
-	(*GetRecordRequest)(nil),      // 24: consent.v1.GetRecordRequest
-	(*PermissionRecord)(nil),      // 25: consent.v1.PermissionRecord
-	(*Mark)(nil),                  // 26: consent.v1.Mark
-	(*SubjectRecord)(nil),         // 27: consent.v1.SubjectRecord
-	(*GetRecordResponse)(nil),     // 28: consent.v1.GetRecordResponse
-	(*ListEventsRequest)(nil),     // 29: consent.v1.ListEventsRequest
-	(*RecordedEvent)(nil),         // 30: consent.v1.RecordedEvent
-	(*ListEventsResponse)(nil),    // 31: consent.v1.ListEventsResponse
-	(*Event)(nil),                 // 32: consent.v1.Event
-	(Effect)(0),                   // 33: consent.v1.Effect
-	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
-	(*PeopleCount)(nil),           // 35: consent.v1.PeopleCount
-	(*Answer)(nil),                // 36: consent.v1.Answer
-	(*SubjectList)(nil),           // 37: consent.v1.SubjectList
-	(*Signals)(nil),               // 38: consent.v1.Signals
-	(EventKind)(0),                // 39: consent.v1.EventKind
-	(*status.Status)(nil),         // 40: google.rpc.Status
-	(*Consistency)(nil),           // 41: consent.v1.Consistency
-	(ObjectionKind)(0),            // 42: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 43: consent.v1.Scope
-	(*Attributes)(nil),            // 44: consent.v1.Attributes
-	(*durationpb.Duration)(nil),   // 45: google.protobuf.Duration
+	(*ListImportsRequest)(nil),    // 24: consent.v1.ListImportsRequest
+	(*ListedImport)(nil),          // 25: consent.v1.ListedImport
+	(*ListImportsResponse)(nil),   // 26: consent.v1.ListImportsResponse
+	(*GetRecordRequest)(nil),      // 27: consent.v1.GetRecordRequest
+	(*PermissionRecord)(nil),      // 28: consent.v1.PermissionRecord
+	(*Mark)(nil),                  // 29: consent.v1.Mark
+	(*SubjectRecord)(nil),         // 30: consent.v1.SubjectRecord
+	(*GetRecordResponse)(nil),     // 31: consent.v1.GetRecordResponse
+	(*ListEventsRequest)(nil),     // 32: consent.v1.ListEventsRequest
+	(*RecordedEvent)(nil),         // 33: consent.v1.RecordedEvent
+	(*ListEventsResponse)(nil),    // 34: consent.v1.ListEventsResponse
+	(*Event)(nil),                 // 35: consent.v1.Event
+	(Effect)(0),                   // 36: consent.v1.Effect
+	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
+	(*PeopleCount)(nil),           // 38: consent.v1.PeopleCount
+	(*Answer)(nil),                // 39: consent.v1.Answer
+	(*SubjectList)(nil),           // 40: consent.v1.SubjectList
+	(*Signals)(nil),               // 41: consent.v1.Signals
+	(EventKind)(0),                // 42: consent.v1.EventKind
+	(*status.Status)(nil),         // 43: google.rpc.Status
+	(*Flip)(nil),                  // 44: consent.v1.Flip
+	(*Consistency)(nil),           // 45: consent.v1.Consistency
+	(ObjectionKind)(0),            // 46: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 47: consent.v1.Scope
+	(*Attributes)(nil),            // 48: consent.v1.Attributes
+	(*durationpb.Duration)(nil),   // 49: google.protobuf.Duration
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
-	32, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
+	35, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
 	0,  // 1: consent.v1.WriteEventsRequest.wait_for:type_name -> consent.v1.WaitFor
-	33, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
-	34, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
+	36, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
+	37, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
 	8,  // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
 	7,  // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
 	4,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
 	5,  // 7: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
-	35, // 8: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
+	38, // 8: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
 	6,  // 9: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
-	36, // 10: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
-	36, // 11: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
-	36, // 12: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
-	36, // 13: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
-	34, // 14: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
-	34, // 15: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
-	37, // 16: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
-	38, // 17: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
-	34, // 18: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
+	39, // 10: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
+	39, // 11: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
+	39, // 12: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
+	39, // 13: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
+	37, // 14: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
+	37, // 15: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
+	40, // 16: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
+	41, // 17: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
+	37, // 18: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
 	0,  // 19: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
-	39, // 20: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
-	33, // 21: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
+	42, // 20: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
+	36, // 21: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
 	12, // 22: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
-	34, // 23: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
-	32, // 24: consent.v1.ImportRow.events:type_name -> consent.v1.Event
+	37, // 23: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
+	35, // 24: consent.v1.ImportRow.events:type_name -> consent.v1.Event
 	15, // 25: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
 	14, // 26: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
 	16, // 27: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
-	33, // 28: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
-	40, // 29: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
+	36, // 28: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
+	43, // 29: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
 	18, // 30: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
 	8,  // 31: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	41, // 32: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
-	1,  // 33: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	34, // 34: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	34, // 35: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	34, // 36: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	34, // 37: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	34, // 38: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	39, // 39: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	42, // 40: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	43, // 41: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	34, // 42: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	25, // 43: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	26, // 44: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	44, // 45: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	34, // 46: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	34, // 47: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	34, // 48: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	34, // 49: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	34, // 50: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	34, // 51: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	26, // 52: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	27, // 53: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	45, // 54: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	41, // 55: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	32, // 56: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	34, // 57: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	34, // 58: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	34, // 59: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	30, // 60: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
-	2,  // 61: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
-	9,  // 62: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
-	11, // 63: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
-	17, // 64: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
-	20, // 65: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
-	22, // 66: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	24, // 67: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	29, // 68: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	3,  // 69: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	10, // 70: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	13, // 71: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	19, // 72: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	21, // 73: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	23, // 74: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	28, // 75: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	31, // 76: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	69, // [69:77] is the sub-list for method output_type
-	61, // [61:69] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	37, // 32: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
+	37, // 33: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
+	25, // 34: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
+	44, // 35: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
+	45, // 36: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	1,  // 37: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
+	37, // 38: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	37, // 39: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	37, // 40: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	37, // 41: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	37, // 42: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	42, // 43: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	46, // 44: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	47, // 45: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	37, // 46: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	28, // 47: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	29, // 48: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	48, // 49: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	37, // 50: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	37, // 51: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	37, // 52: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	37, // 53: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	37, // 54: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	37, // 55: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	29, // 56: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	30, // 57: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	49, // 58: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	45, // 59: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	35, // 60: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	37, // 61: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	37, // 62: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	37, // 63: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	33, // 64: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	2,  // 65: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
+	9,  // 66: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
+	11, // 67: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
+	17, // 68: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
+	20, // 69: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
+	22, // 70: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
+	24, // 71: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	27, // 72: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	32, // 73: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	3,  // 74: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	10, // 75: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	13, // 76: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	19, // 77: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	21, // 78: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	23, // 79: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	26, // 80: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	31, // 81: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	34, // 82: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	74, // [74:83] is the sub-list for method output_type
+	65, // [65:74] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_record_service_proto_init() }
@@ -2882,18 +3131,19 @@ func file_consent_v1_record_service_proto_init() {
 	file_consent_v1_decision_proto_init()
 	file_consent_v1_event_proto_init()
 	file_consent_v1_permission_service_proto_init()
+	file_consent_v1_policy_service_proto_init()
 	file_consent_v1_record_service_proto_msgTypes[15].OneofWrappers = []any{
 		(*ImportEventsRequest_Import)(nil),
 		(*ImportEventsRequest_Rows)(nil),
 	}
-	file_consent_v1_record_service_proto_msgTypes[28].OneofWrappers = []any{}
+	file_consent_v1_record_service_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_record_service_proto_rawDesc), len(file_consent_v1_record_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   30,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,7 @@ const (
 	RecordService_ImportEvents_FullMethodName = "/consent.v1.RecordService/ImportEvents"
 	RecordService_BeginImport_FullMethodName  = "/consent.v1.RecordService/BeginImport"
 	RecordService_UndoImport_FullMethodName   = "/consent.v1.RecordService/UndoImport"
+	RecordService_ListImports_FullMethodName  = "/consent.v1.RecordService/ListImports"
 	RecordService_GetRecord_FullMethodName    = "/consent.v1.RecordService/GetRecord"
 	RecordService_ListEvents_FullMethodName   = "/consent.v1.RecordService/ListEvents"
 )
@@ -55,6 +56,9 @@ type RecordServiceClient interface {
 	// UndoImport takes back what an import recorded, a page of subjects with each call. Events that
 	// were also recorded elsewhere stay. What is undone counts again once it is imported again.
 	UndoImport(ctx context.Context, in *UndoImportRequest, opts ...grpc.CallOption) (*UndoImportResponse, error)
+	// ListImports returns the tenant's imports, newest first. For a single one, it also says what
+	// UndoImport would change.
+	ListImports(ctx context.Context, in *ListImportsRequest, opts ...grpc.CallOption) (*ListImportsResponse, error)
 	// GetRecord returns a subject's record.
 	GetRecord(ctx context.Context, in *GetRecordRequest, opts ...grpc.CallOption) (*GetRecordResponse, error)
 	// ListEvents returns the subject's history, oldest first.
@@ -132,6 +136,16 @@ func (c *recordServiceClient) UndoImport(ctx context.Context, in *UndoImportRequ
 	return out, nil
 }
 
+func (c *recordServiceClient) ListImports(ctx context.Context, in *ListImportsRequest, opts ...grpc.CallOption) (*ListImportsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListImportsResponse)
+	err := c.cc.Invoke(ctx, RecordService_ListImports_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *recordServiceClient) GetRecord(ctx context.Context, in *GetRecordRequest, opts ...grpc.CallOption) (*GetRecordResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetRecordResponse)
@@ -176,6 +190,9 @@ type RecordServiceServer interface {
 	// UndoImport takes back what an import recorded, a page of subjects with each call. Events that
 	// were also recorded elsewhere stay. What is undone counts again once it is imported again.
 	UndoImport(context.Context, *UndoImportRequest) (*UndoImportResponse, error)
+	// ListImports returns the tenant's imports, newest first. For a single one, it also says what
+	// UndoImport would change.
+	ListImports(context.Context, *ListImportsRequest) (*ListImportsResponse, error)
 	// GetRecord returns a subject's record.
 	GetRecord(context.Context, *GetRecordRequest) (*GetRecordResponse, error)
 	// ListEvents returns the subject's history, oldest first.
@@ -207,6 +224,9 @@ func (UnimplementedRecordServiceServer) BeginImport(context.Context, *BeginImpor
 }
 func (UnimplementedRecordServiceServer) UndoImport(context.Context, *UndoImportRequest) (*UndoImportResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UndoImport not implemented")
+}
+func (UnimplementedRecordServiceServer) ListImports(context.Context, *ListImportsRequest) (*ListImportsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListImports not implemented")
 }
 func (UnimplementedRecordServiceServer) GetRecord(context.Context, *GetRecordRequest) (*GetRecordResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetRecord not implemented")
@@ -332,6 +352,24 @@ func _RecordService_UndoImport_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RecordService_ListImports_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListImportsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RecordServiceServer).ListImports(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RecordService_ListImports_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RecordServiceServer).ListImports(ctx, req.(*ListImportsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _RecordService_GetRecord_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetRecordRequest)
 	if err := dec(in); err != nil {
@@ -394,6 +432,10 @@ var RecordService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UndoImport",
 			Handler:    _RecordService_UndoImport_Handler,
+		},
+		{
+			MethodName: "ListImports",
+			Handler:    _RecordService_ListImports_Handler,
 		},
 		{
 			MethodName: "GetRecord",
