@@ -93,7 +93,8 @@ type Options struct {
 	// WITHDRAWN, OBJECTED, UNDELIVERABLE or SUPPRESSED. If it is zero, Auto rejects such lists.
 	// It doesn't count for lists with consents of their own, if there are others.
 	AllRows consentv1.EventKind
-	// Method, Source and Proof are the default evidence of grants.
+	// Method, Source and Proof are the default evidence of grants. With METHOD_BOUGHT_LIST, the list
+	// comes from somebody else: see IsBought.
 	Method        consentv1.Method
 	Source, Proof string
 	// Statuses map words of a status column or a remark to a meaning: subscribed, confirmed,
@@ -151,6 +152,10 @@ type Options struct {
 	held HeldDenials // of Reader.KeepDenials
 }
 
+// IsBought reports whether the list comes from somebody else, such as an agency. Only its opt-outs
+// and bounces are events then. Its consents prove nothing, and end none that the people gave to you.
+func (o Options) IsBought() bool { return o.Method == consentv1.Method_METHOD_BOUGHT_LIST }
+
 func (o *Options) now() time.Time { return cmp.Or(o.Now, time.Now()) }
 
 // defaultTime returns the time of rows without a time.
@@ -178,6 +183,7 @@ func (o *Options) normalize() error {
 	if _, err := ParseFormat(string(o.Format)); err != nil {
 		return err
 	}
+	o.DenialsOnly = o.DenialsOnly || o.IsBought()
 	var err error
 	if o.Encoding, err = textfile.ParseEncoding(o.Encoding); err != nil {
 		return err

@@ -86,8 +86,8 @@ type OutputWriter struct {
 	end  io.Closer // of the encoding; nil for UTF-8
 }
 
-// NewWriter returns a writer of the list's columns, followed by others. All cells are texts: where a
-// spreadsheet would execute one as a formula, CSV has an apostrophe before it.
+// NewWriter returns a writer of the list's columns, followed by others. No cell is a formula: where
+// a spreadsheet would execute one, CSV has an apostrophe before it.
 //
 // CSV keeps the encoding of the list if no column is added, and is UTF-8 otherwise. Spreadsheets read
 // UTF-8 as Windows-1252 unless it has a byte order mark, which is only needed if not all is ASCII.

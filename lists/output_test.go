@@ -1,7 +1,10 @@
 package lists
 
 import (
+	"archive/zip"
 	"bytes"
+	"fmt"
+	"io/fs"
 	"strings"
 	"testing"
 
@@ -48,6 +51,10 @@ func TestOutputKeepsTheForm(t *testing.T) {
 			"\ufeffE-Mail;Name\r\na@example.org;Müller\r\n",
 		},
 		{"ASCII", "Email,Name\na@example.org,=1+1\n", "Email,Name\na@example.org,'=1+1\n"},
+		{
+			"sums", "Email,A,B,C,D,E\na@example.org,-2+3,+2-3,-2.5,+49 171 234-567,-4.91E+11\n",
+			"Email,A,B,C,D,E\na@example.org,'-2+3,'+2-3,-2.5,+49 171 234-567,-4.91E+11\n",
+		},
 		{
 			"Windows-1252", "E-Mail;Name\na@example.org;M\xfcller\n",
 			"E-Mail;Name\na@example.org;M\xfcller\n",
@@ -98,6 +105,54 @@ func TestOutputOfWorkbook(t *testing.T) {
 		if len(row.Events) > 0 {
 			t.Errorf("the added column counts: %v", row.Events)
 		}
+	}
+}
+
+// TestNumbersInWorkbook: numbers and dates are written as such, unless Excel would change them.
+func TestNumbersInWorkbook(t *testing.T) {
+	for cell, isText := range map[string]bool{
+		"10417": false, "-2.5": false, "0": false, "2024-05-25": false, "2024-05-25 10:11": false,
+		"2024-05-25 10:11:00": false, "2024-05-25 00:00": true, "1899-05-25": true,
+		"01067": true, "491711234567": true, "1.10": true, "-2+3": true, "-0": true,
+	} {
+		var out bytes.Buffer
+		w, err := (&Output{isWorkbook: true, header: []string{"E-Mail", "Note"}}).NewWriter(&out, true)
+		noError(t, err)
+		noError(t, w.Write([]string{"a@example.org", cell}))
+		noError(t, w.Close())
+		archive := must[*zip.Reader](t)(zip.NewReader(bytes.NewReader(out.Bytes()), int64(out.Len())))
+		sheet := must[[]byte](t)(fs.ReadFile(archive, "xl/worksheets/sheet1.xml"))
+		equal(t, cell+" is a text", !bytes.Contains(sheet, []byte("<v>")), isText)
+		r := openList(t, Options{Format: Auto, Permission: "newsletter/email", Undecided: true},
+			writeList(t, "list.xlsx", out.String()))
+		equal(t, "read again", readAll(t, r)[0].Fields[1], cell)
+	}
+}
+
+// TestBoughtList: in each format, only the opt-outs of a bought list are events.
+func TestBoughtList(t *testing.T) {
+	const table = "Email,Subscribed at,Unsubscribed at,Method\n" +
+		"a@example.org,2024-05-25,,web_form\nb@example.org,2024-05-25,,\n" +
+		"c@example.org,2024-05-25,,pre_ticked\nd@example.org,2024-05-25,2024-06-01,\n"
+	const event = `{"subject": "%s@example.org", "kind": "EVENT_KIND_%s", ` +
+		`"occurred_at": "2024-05-25T00:00:00Z", "scope": {"permissions": ["newsletter/email"]}}` + "\n"
+	for text, o := range map[string]Options{
+		table: {Format: Auto, Confirmed: true},
+		table + "\n": {Format: CSV, Columns: map[string]string{
+			"subject": "Email", "granted_at": "Subscribed at", "withdrawn_at": "Unsubscribed at",
+			"method": "Method",
+		}},
+		fmt.Sprintf(event+event, "a", "GRANTED", "d", "WITHDRAWN"): {Format: NDJSON},
+	} {
+		o.Permission, o.Method = "newsletter/email", consentv1.Method_METHOD_BOUGHT_LIST
+		var got []string
+		for _, row := range readList(t, o, text) {
+			noError(t, row.Err)
+			for _, e := range row.Events {
+				got = append(got, e.GetSubject()+" "+e.GetKind().String())
+			}
+		}
+		equal(t, string(o.Format), got, []string{"d@example.org EVENT_KIND_WITHDRAWN"})
 	}
 }
 

@@ -277,6 +277,12 @@ func (r *Reader) completeRow(row *Row, f *file) {
 		row.Events = nil
 		return
 	}
+	if o := f.options; o.DenialsOnly { // also in files of events, which have no layout
+		row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
+			isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED // also an invalid one
+			return isConsent(e) || o.IsBought() && (isGrant || !isDenial(e))
+		})
+	}
 	if r.options.Unmarked {
 		return
 	}

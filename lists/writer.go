@@ -181,7 +181,6 @@ func escapeFormulas(cells []string) []string {
 // isFormula reports whether a spreadsheet would execute a cell. Numbers with a sign and phone
 // numbers aren't formulas.
 func isFormula(cell string) bool {
-	const inNumbers = "0123456789 \u00a0().,/+-"
 	trimmed := strings.TrimSpace(cell)
 	if trimmed == "" {
 		return false
@@ -190,10 +189,12 @@ func isFormula(cell string) bool {
 	case '=', '@':
 		return true
 	case '+', '-':
-		return strings.Trim(trimmed, inNumbers) != "" && !scientificCell.MatchString(trimmed)
+		return !signedCell.MatchString(trimmed)
 	}
 	return cell[0] == '\t' || cell[0] == '\r'
 }
 
-// scientificCell matches a number in the scientific notation of spreadsheets, such as -4.91E+11.
-var scientificCell = regexp.MustCompile(`^[-+0-9.,]*[eE][-+0-9]+$`)
+// signedCell matches what begins with a sign and is no sum: dashes, a number such as -4.91E+11, or a
+// phone number.
+var signedCell = regexp.MustCompile(
+	`^(-+|[-+][0-9., \x{a0}]*([eE][-+0-9]+)?|\+[0-9 \x{a0}()./-]{7,})$`)

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf16"
 )
 
@@ -18,8 +20,8 @@ const (
 	maxCellUnits = 32767   // of UTF-16
 )
 
-// Writer writes a workbook of texts as a stream. Nothing in it is a formula, a number or a date. Rows
-// beyond the limit of a sheet go into further ones, with the same header.
+// Writer writes a workbook as a stream. Its cells are texts, numbers and dates, and never formulas.
+// Rows beyond the limit of a sheet go into further ones, with the same header.
 type Writer struct {
 	archive *zip.Writer
 	sheet   *bufio.Writer // nil before the first row
@@ -94,6 +96,10 @@ func (w *Writer) writeRow(cells []string, style int) error {
 		if text == "" {
 			continue
 		}
+		if value, format := numberIn(text); value != "" && style == 0 {
+			fmt.Fprintf(w.sheet, `<c r="%s%d" s="%d"><v>%s</v></c>`, columnName(i), w.rows, format, value)
+			continue
+		}
 		if strings.Contains(text, "_x") { // Excel would read the number of a character
 			text = escapedCharacter.ReplaceAllString(text, "_x005F$0")
 		}
@@ -106,6 +112,30 @@ func (w *Writer) writeRow(cells []string, style int) error {
 	}
 	_, err := w.sheet.WriteString("</row>")
 	return err
+}
+
+// plainNumber matches the numbers that a spreadsheet shows as they are written. It would drop a
+// leading zero, and give a phone number an exponent.
+var plainNumber = regexp.MustCompile(`^(0|-?[1-9][0-9]{0,8}|-?(0|[1-9][0-9]{0,5})\.[0-9]{0,3}[1-9])$`)
+
+// numberIn returns the value and the style of a number or a date as numberFormat.format writes
+// them, or "" for any other text.
+func numberIn(text string) (value string, style int) {
+	const general, day = 2, 24 * 60 * 60 // the styles of the layouts follow general
+	if plainNumber.MatchString(text) {
+		return text, general
+	}
+	for i, layout := range [...]string{time.DateOnly, "2006-01-02 15:04", time.DateTime} {
+		if len(text) != len(layout) {
+			continue
+		}
+		at, err := time.Parse(layout, text)
+		if err == nil && at.Year() > 1900 && (i == 0 || at.Unix()%day != 0) { // midnight would be a day
+			const unixEpoch = 25569 // in the days of spreadsheets
+			return strconv.FormatFloat(unixEpoch+float64(at.Unix())/day, 'f', -1, 64), general + 1 + i
+		}
+	}
+	return "", 0
 }
 
 // shorten cuts a text to the length that a cell may have.
@@ -143,7 +173,7 @@ func (w *Writer) Close() error {
 	for n := 1; n <= w.sheets; n++ {
 		fmt.Fprintf(&kinds, `<Override PartName="/xl/worksheets/sheet%d.xml" ContentType="%s`+
 			`worksheet+xml"/>`, n, partKind)
-		fmt.Fprintf(&sheets, `<sheet name="%d" sheetId="%[1]d" r:id="s%[1]d"/>`, n)
+		fmt.Fprintf(&sheets, `<sheet name="List %d" sheetId="%[1]d" r:id="s%[1]d"/>`, n)
 		fmt.Fprintf(&parts, `<Relationship Id="s%d" Type="%s/worksheet" `+
 			`Target="worksheets/sheet%[1]d.xml"/>`, n, relations)
 	}
@@ -161,13 +191,17 @@ func (w *Writer) Close() error {
 		{"xl/_rels/workbook.xml.rels", `<Relationships ` + partSpace + `>` + parts.String() +
 			`<Relationship Id="styles" Type="` + relations + `/styles" Target="styles.xml"/>` +
 			`</Relationships>`},
-		{"xl/styles.xml", `<styleSheet ` + mainSpace + `><fonts count="2"><font><sz val="11"/>` +
+		{"xl/styles.xml", `<styleSheet ` + mainSpace + `><numFmts count="1"><numFmt numFmtId="164" ` +
+			`formatCode="yyyy-mm-dd hh:mm:ss"/></numFmts><fonts count="2"><font><sz val="11"/>` +
 			`<name val="Calibri"/></font><font><b/><sz val="11"/><name val="Calibri"/></font></fonts>` +
 			`<fills count="2"><fill><patternFill patternType="none"/></fill><fill><patternFill ` +
 			`patternType="gray125"/></fill></fills><borders count="1"><border/></borders>` +
-			`<cellStyleXfs count="1"><xf/></cellStyleXfs><cellXfs count="2">` +
+			`<cellStyleXfs count="1"><xf/></cellStyleXfs><cellXfs count="6">` +
 			`<xf numFmtId="49" xfId="0" applyNumberFormat="1"/><xf numFmtId="49" fontId="1" xfId="0" ` +
-			`applyNumberFormat="1" applyFont="1"/></cellXfs><cellStyles count="1"><cellStyle ` +
+			`applyNumberFormat="1" applyFont="1"/><xf numFmtId="0" xfId="0"/>` +
+			`<xf numFmtId="14" xfId="0" applyNumberFormat="1"/><xf numFmtId="22" xfId="0" ` +
+			`applyNumberFormat="1"/><xf numFmtId="164" xfId="0" applyNumberFormat="1"/>` +
+			`</cellXfs><cellStyles count="1"><cellStyle ` +
 			`name="Normal" xfId="0" builtinId="0"/></cellStyles></styleSheet>`},
 	} {
 		if w.err != nil {
