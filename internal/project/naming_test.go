@@ -10,27 +10,29 @@ import (
 )
 
 var (
-	codeSpan = regexp.MustCompile("`([\\w./]+)`") // a single word of code
+	// codeSpan matches a single word of code, and the Go file that it links to.
+	codeSpan = regexp.MustCompile("`([\\w./]+)`(?:\\]\\(([\\w/]+\\.go)\\))?")
 	goFile   = regexp.MustCompile(`[\w/]+\.go\b`)
 )
 
-// TestContributingNamesCode: the functions on the paths of a check and a write exist.
+// TestContributingNamesCode: the functions and files that CONTRIBUTING.md names exist, and each
+// function of the walk is in the file that its link leads to.
 func TestContributingNamesCode(t *testing.T) {
-	declared, packages := map[string]bool{}, map[string]bool{}
-	for _, file := range goFiles(t) {
+	declared, packages := map[string]string{}, map[string]bool{} // declared has the files
+	for path, file := range goFiles(t) {
 		pkg := file.Name.Name
 		packages[pkg] = true
 		for _, decl := range file.Decls {
 			switch d := decl.(type) {
 			case *ast.FuncDecl:
-				declared[pkg+"."+receiverType(d)+d.Name.Name] = true
+				declared[pkg+"."+receiverType(d)+d.Name.Name] = path
 			case *ast.GenDecl:
 				for _, spec := range d.Specs {
 					if s, is := spec.(*ast.TypeSpec); is {
-						declared[pkg+"."+s.Name.Name] = true
+						declared[pkg+"."+s.Name.Name] = path
 					}
 					if s, is := spec.(*ast.ValueSpec); is {
-						declared[pkg+"."+s.Names[0].Name] = true
+						declared[pkg+"."+s.Names[0].Name] = path
 					}
 				}
 			}
@@ -42,19 +44,24 @@ func TestContributingNamesCode(t *testing.T) {
 	}
 	found := 0
 	for _, span := range codeSpan.FindAllSubmatch(page, -1) {
-		name := string(span[1])
+		name, file := string(span[1]), string(span[2])
 		pkg, _, qualified := strings.Cut(name, ".")
-		if !qualified || !packages[pkg] || strings.HasSuffix(name, ".go") {
-			continue
-		}
-		found++
-		if !declared[name] {
+		switch {
+		case strings.HasSuffix(name, ".go"):
+			if strings.Contains(name, "/") && !isFile(name) {
+				t.Errorf("CONTRIBUTING.md names the file %s, which doesn't exist", name)
+			}
+		case file == "" && (!qualified || !packages[pkg]):
+		case declared[name] == "":
 			t.Errorf("CONTRIBUTING.md names %s, which doesn't exist", name)
+		case file != "" && declared[name] != file:
+			t.Errorf("CONTRIBUTING.md looks for %s in %s, but it is in %s", name, file, declared[name])
+		case file != "":
+			found++
 		}
 	}
 	if found < 10 {
-		t.Errorf("CONTRIBUTING.md names only %d functions: the paths of a check and a write are gone",
-			found)
+		t.Errorf("CONTRIBUTING.md links only %d functions: the walk through the code is gone", found)
 	}
 }
 
