@@ -152,8 +152,8 @@ func (a *Auditor) read() (*chunk, error) {
 		}
 		if len(row.events) > maxSupposedEvents && row.Rejected == nil {
 			// A dropped event could be a withdrawal.
-			row.Rejected = fmt.Errorf("the list has %d events of this subject, and at most %d can "+
-				"be checked without an import: import the list first", len(row.events),
+			row.Rejected = fmt.Errorf("the list has %d events of this id, and at most %d can be "+
+				"checked without an import: import the list first", len(row.events),
 				maxSupposedEvents)
 		}
 		c.rows = append(c.rows, row)

@@ -118,7 +118,7 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 	explanations := make([]*consentv1.Explanation, len(replies))
 	for i, one := range replies {
 		if len(replies) > len(rows) || len(one.GetExplanations()) != 1 {
-			return nil, errors.New("the server's explanations don't fit the questions")
+			return nil, errors.New("the server's explanations don't match the questions")
 		}
 		explanations[i] = one.GetExplanations()[0]
 	}

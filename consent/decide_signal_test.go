@@ -199,7 +199,7 @@ func TestExplainSignals(t *testing.T) {
 			[]string{
 				`signal = "the consent string agrees"`, "string_changed_at = 2024-03-05T09:00:00Z",
 				"last_no = none", "now = 2024-03-31T09:00:00Z",
-				"denied_by = row 11, MINOR_NO_GUARDIAN",
+				"denied_by = MINOR_NO_GUARDIAN",
 			}, 2},
 		{"it says nothing", Question{Signal: Signal{Why: "too old"}}, nil, false,
 			[]string{`signal = "too old"`}, 2},

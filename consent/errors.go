@@ -45,11 +45,11 @@ var (
 	// ErrLongHistory is returned if all of very many events of a subject would have to be folded
 	// again: for a retraction, an undo, an event that may allow something and isn't the newest, and
 	// a past answer.
-	ErrLongHistory = errors.New("this id has too many events to evaluate all of them again, so " +
-		"nothing of this call was recorded: send the events of other ids without it. Look for the " +
-		"program that repeats itself in 'consentd subject history'. Send the dated events of this id " +
-		"oldest first, and one in a call. If that fails too, only a consent that is given now can be " +
-		"recorded, and the opposite of a mistake in place of its retraction")
+	ErrLongHistory = errors.New("this id has too many events to evaluate again, so nothing in " +
+		"this call was recorded. Send the events of other ids in a separate call. Use 'consentd " +
+		"subject history' to find the program that repeats events. Send this id's dated events " +
+		"oldest first, one per call. If that fails too, you can only record a consent that is " +
+		"given now, or the opposite of a mistaken event instead of retracting it")
 	// ErrUpgrade is returned for a command that some replicas can't apply yet, because they run an
 	// older version. The wrapping error names them.
 	ErrUpgrade = errors.New("not every replica can apply this yet")
@@ -70,8 +70,8 @@ var (
 	// written.
 	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
 	// ErrRestoring is returned for writes of anything but denials while a backup is restored.
-	ErrRestoring = errors.New("a backup is being restored, and only denials are written " +
-		"meanwhile, such as withdrawals: try again after it")
+	ErrRestoring = errors.New("a backup is being restored: try again afterwards. Until then, " +
+		"only blocking events such as withdrawals are written")
 	// ErrNoLeader is returned for an operation that only a leader can do, while none can be
 	// reached.
 	ErrNoLeader = errors.New("no leader: try again in a moment. If that doesn't help, run " +
@@ -90,7 +90,7 @@ var (
 	ErrPositionGone = errors.New("the changes after this position are no longer available: start " +
 		"again without a position")
 	// ErrOverrun is the ErrPositionGone of a subscriber that has fallen too far behind.
-	ErrOverrun = fmt.Errorf("more has changed than is remembered: %w", ErrPositionGone)
+	ErrOverrun = fmt.Errorf("too much has changed since this position: %w", ErrPositionGone)
 	// ErrBackup is returned for a file that isn't a complete, unaltered backup, or that can't be
 	// restored here. The wrapping error gives the reason.
 	ErrBackup = errors.New("invalid backup")
@@ -119,24 +119,24 @@ func (e *RequestTimeError) Error() string {
 	switch {
 	case isNear && wasAhead && !e.Agreed:
 		return times + fmt.Sprintf(". The newest entry is stamped %s: either the clock is slow, "+
-			"or one was ahead then, and nobody can tell which. So this may have been written "+
-			"before: set the clock if it is slow, or look at the record, then use a new id. "+
-			"If a member runs the first release or can't be asked, upgrade, start or remove it",
+			"or a clock was ahead then. So this write may have been executed before: set the "+
+			"clock if it is slow, or look at the record, then use a new id. If a replica runs "+
+			"the first release or is unreachable, upgrade, start or remove it",
 			e.Stamp)
 	case isNear && wasAhead:
 		return times + fmt.Sprintf(". A replica's clock was ahead: it stamped the newest entry "+
-			"%s, and the cluster goes by that as long as a member runs the first release or "+
-			"can't be asked: upgrade, start or remove it", e.Stamp)
+			"%s. The cluster uses that time as long as a replica runs the first release or is "+
+			"unreachable: upgrade, start or remove it", e.Stamp)
 	case isNear:
-		return times + ". The replica that leads had another time: try again with the same id, " +
-			"and look at the cluster's status if that lasts"
+		return times + ". The leader had another time: try again with the same id. If that " +
+			"doesn't help, run 'consentd cluster status'"
 	case errors.Is(e.Err, ErrRequestFuture) && e.Agreed:
 		return times + ": set the clock that made it, which is ahead"
 	case errors.Is(e.Err, ErrRequestFuture):
 		return times + ": set the clock that is wrong"
 	}
-	return times + ". An id counts for ten minutes. If it is that old, look at the record, then " +
-		"use a new one; if it was just made, " + wrong
+	return times + ". An id is valid for ten minutes. If it is that old, look at the record, " +
+		"then use a new one; if it was just made, " + wrong
 }
 
 func (e *RequestTimeError) Unwrap() error { return e.Err }
@@ -145,8 +145,8 @@ func (e *RequestTimeError) Unwrap() error { return e.Err }
 type StaleError struct{ Reached Revision }
 
 func (e *StaleError) Error() string {
-	return "the state here is only at " + e.Reached.String() +
-		", older than the question allows: ask again, or ask another replica"
+	return "this server is only at revision " + e.Reached.String() +
+		", older than the request allows: ask again, or ask another replica"
 }
 
 // Unwrap returns ErrStale.

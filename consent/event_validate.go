@@ -58,7 +58,7 @@ func checkTime(field string, t Time) error {
 
 func checkText(field, text string, most int) error {
 	if len(text) > most {
-		return fault(field, "%d bytes, allowed are %d: shorten it", len(text), most)
+		return fault(field, "%d bytes, but the limit is %d: shorten it", len(text), most)
 	}
 	if !utf8.ValidString(text) {
 		return fault(field, "not valid UTF-8: convert it")
@@ -86,10 +86,10 @@ func checkScope(e *Event) error {
 			return fault(field, "%s applies to single permissions: set only scope.permissions",
 				e.Kind)
 		case len(names) > 0 && !allowed:
-			return fault(field, "%s applies to the whole subject: omit the scope, or write a "+
+			return fault(field, "%s applies to the whole person: omit the scope, or write a "+
 				"withdrawal or an objection with it", e.Kind)
 		case len(names) > maxNames:
-			return fault(field, "%d names, allowed are %d: write several events", len(names),
+			return fault(field, "%d names, but the limit is %d: write several events", len(names),
 				maxNames)
 		}
 		for _, name := range names {
@@ -110,8 +110,8 @@ func checkEvidence(e *Event) error {
 	case e.Kind == EvidenceAdded && *v == (Evidence{}):
 		return fault("evidence", "missing: send method, source and reference of the proof")
 	case e.Kind == EvidenceAdded && v.Method.void():
-		return fault("evidence.method", "a pre-ticked box, silence or a bought list is no consent: "+
-			"write invalidated ('consentd record invalidate')")
+		return fault("evidence.method", "a pre-ticked box, silence or a bought list isn't "+
+			"consent: write invalidated ('consentd record invalidate')")
 	case n != 0 && n != hashBytes:
 		return fault("evidence.notice_hash", "%d bytes aren't a SHA-256 hash: send all %d bytes, "+
 			"or none", n, hashBytes)
@@ -127,7 +127,7 @@ func checkEvidence(e *Event) error {
 func checkTerms(e *Event) error {
 	t := &e.Terms
 	if e.Kind != Granted && *t != (Terms{}) {
-		return fault("terms", "%s can't have terms: omit them, or write granted", e.Kind)
+		return fault("terms", "%s can't have start or end dates: omit them, or write granted", e.Kind)
 	}
 	if err := cmp.Or(checkTime("terms.valid_from", t.ValidFrom),
 		checkTime("terms.expires_at", t.ExpiresAt)); err != nil {
@@ -138,18 +138,18 @@ func checkTerms(e *Event) error {
 		return fault("terms.expires_at", "%s isn't after valid_from, %s: use a later time",
 			t.ExpiresAt, t.ValidFrom)
 	case t.ExpiresAt != 0 && t.ExpiresAt <= e.OccurredAt:
-		return fault("terms.expires_at", "%s isn't after the grant, %s: use a later time",
+		return fault("terms.expires_at", "%s isn't after the consent, %s: use a later time",
 			t.ExpiresAt, e.OccurredAt)
 	case e.Objection > ObjectionProfiling:
 		return fault("objection", "unknown objection kind %d: use one of the enum, or omit it "+
 			"for all kinds", e.Objection)
 	case e.Objection != ObjectionUnclear && e.Kind != Objected && e.Kind != ObjectionLifted:
-		return fault("objection", "%s can't have it: omit it, or write objected or "+
+		return fault("objection", "%s can't have this field: omit it, or write objected or "+
 			"objection_lifted", e.Kind)
 	case e.GrantAt != 0 && e.Kind != EvidenceAdded:
-		return fault("grant_at", "%s can't have it: omit it, or write evidence_added", e.Kind)
+		return fault("grant_at", "%s can't have this field: omit it, or write evidence_added", e.Kind)
 	case e.GrantAt != 0 && e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:
-		return fault("grant_at", "%s is after the evidence, %s: use the time of an earlier grant",
+		return fault("grant_at", "%s is after the evidence, %s: use the time of an earlier consent",
 			e.GrantAt, e.OccurredAt)
 	}
 	return checkTime("grant_at", e.GrantAt)
@@ -192,7 +192,7 @@ func checkRetraction(e *Event) error {
 	case e.Kind != Retracted:
 		return nil
 	case r.Of == EventID{}:
-		return fault("retraction", "missing: copy revision and position from the subject's history")
+		return fault("retraction", "missing: copy revision and position from the person's history")
 	case r.Reason == "":
 		return fault("retraction.reason", "missing: describe what was wrong with the event")
 	case r.Author == "":

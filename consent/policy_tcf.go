@@ -33,8 +33,8 @@ func purposesText(set uint32) string {
 
 func (p *policyParser) iabPurposes(n node) (set uint32, ok bool) {
 	if n.Kind != yaml.SequenceNode {
-		p.Add(n, "this is %s, but numbers of the IAB's purposes are needed: write them as "+
-			"[1, 3, 4]", n.Describe())
+		p.Add(n, "expected numbers of the IAB's purposes, found %s: write them as [1, 3, "+
+			"4]", n.Describe())
 		return 0, false
 	}
 	ok = p.NotEmpty(n)
@@ -71,8 +71,8 @@ func (p *policyParser) registration(n node) bool {
 			"tenant for the other")
 		return false
 	case r.Vendor == 0 && !r.Publisher:
-		p.Add(n, "nothing says whose answers count in a consent string: write vendor with your "+
-			"id in the Global Vendor List, or publisher: true")
+		p.Add(n, "it isn't clear whose answers to read from a consent string: write vendor with "+
+			"your id in the Global Vendor List, or publisher: true")
 		return false
 	case r.Publisher:
 		for key, at := range set {
@@ -87,13 +87,13 @@ func (p *policyParser) registration(n node) bool {
 		key, format string
 		purposes    uint32
 	}{
-		{"interest", "legitimate interest can't carry %s since TCF 2.2: move that to consent",
+		{"interest", "legitimate interest isn't allowed for %s since TCF 2.2: move it to consent",
 			r.Interest & needConsent},
-		{"interest", "consent lists %s too: keep that where the vendor is registered",
+		{"interest", "consent lists %s too: keep it only where the vendor is registered",
 			r.Interest & r.Consent &^ needConsent},
-		{"flexible", "neither consent nor interest lists %s: add that there, or leave it out",
+		{"flexible", "neither consent nor interest lists %s: add it there, or remove it here",
 			r.Flexible &^ (r.Consent | r.Interest)},
-		{"flexible", "only consent can carry %s: leave that out",
+		{"flexible", "only consent is allowed for %s: remove it here",
 			r.Flexible & (r.Consent | r.Interest) & needConsent},
 	} {
 		if wrong.purposes != 0 {
@@ -116,15 +116,15 @@ func (p *policyParser) checkSignals(d *draft) {
 	}
 	closed := strings.Join(names, " and ")
 	if d.HonoursGPC && closed != "" {
-		p.Add(d.at("gpc"), "%s rests on %s too, which no objection ends: take that basis out, or "+
-			"write gpc: ignore", d.Name, closed)
+		p.Add(d.at("gpc"), "%s rests on %s too, to which people can't object: remove that basis, "+
+			"or write gpc: ignore", d.Name, closed)
 	}
 	if d.TCF == 0 || p.tcfInvalid {
 		return
 	}
 	refuse := func(isBroken bool, reason string) {
 		if isBroken {
-			p.Add(d.at("tcf"), "%s can't follow consent strings: %s", d.Name, reason)
+			p.Add(d.at("tcf"), "%s can't use consent strings: %s", d.Name, reason)
 		}
 	}
 	r := &p.policy.TCF
@@ -134,25 +134,25 @@ func (p *policyParser) checkSignals(d *draft) {
 	if r.Publisher {
 		asked = needConsent
 	}
-	refuse(!isRegistered, "nothing says whose answers count in them: write tcf at the top, with "+
-		"vendor or publisher")
+	refuse(!isRegistered, "it isn't clear whose answers to read from them: write tcf at the top, "+
+		"with vendor or publisher")
 	refuse(isVendor && missing != 0, "vendor "+strconv.Itoa(r.Vendor)+" isn't registered for "+
-		purposesText(missing)+": leave that out, or complete tcf at the top")
-	refuse(!onConsent && !onInterest, "they answer for consent and legitimate_interest alone: list "+
-		"one of these bases, or take tcf out")
+		purposesText(missing)+": remove it, or complete tcf at the top")
+	refuse(!onConsent && !onInterest, "they only apply to consent and legitimate_interest: list "+
+		"one of these bases, or remove tcf")
 	// An ALLOW on such a basis would outlast a "no" in the string.
-	refuse((onConsent || onInterest) && closed != "", `a "no" in them doesn't end `+closed+
-		": take that basis out, or tcf")
+	refuse((onConsent || onInterest) && closed != "", `an opt-out in them has no effect on `+closed+
+		": remove that basis, or tcf")
 	refuse(isVendor && onConsent && d.TCF&asked == 0, // a publisher may ask for any
-		"a consent is never asked for "+purposesText(d.TCF)+": list legitimate_interest in place "+
-			"of consent, or another purpose of the IAB")
+		"dialogs never ask for consent to "+purposesText(d.TCF)+": list legitimate_interest "+
+			"in place of consent, or another purpose of the IAB")
 	// Without a string, it would allow what nobody has agreed to.
-	refuse(onInterest && d.TCF&asked != 0, "legitimate_interest can't carry "+
-		purposesText(d.TCF&asked)+": take out one of the two")
+	refuse(onInterest && d.TCF&asked != 0, "legitimate_interest isn't allowed for "+
+		purposesText(d.TCF&asked)+": remove one of the two")
 	refuse(d.TerminalEquipment && !d.StrictlyNecessary && d.TCF&storeOnDevice == 0, // Sec. 25 TDDDG
 		"terminal_equipment needs the consent to purpose 1, access to devices: add 1")
-	refuse(d.Kind.reachesPeople(), "they are about pages and apps, and "+d.Kind.String()+" needs a "+
-		"consent of its own: write tcf at other channels alone")
+	refuse(d.Kind.reachesPeople(), "they are about pages and apps, and "+d.Kind.String()+" needs "+
+		"a consent of its own: write tcf only at other channels")
 	key, such := "", "explicit" // what the answer to a dialog never is
 	switch {
 	case d.DoubleOptIn:
@@ -162,6 +162,6 @@ func (p *policyParser) checkSignals(d *draft) {
 	case d.SignificantDecision:
 		key = "significant_decision"
 	}
-	refuse(key != "" && onConsent, "their consent is never "+such+", as "+key+" demands: take out "+
+	refuse(key != "" && onConsent, "their consent is never "+such+", as "+key+" requires: remove "+
 		"one of the two")
 }

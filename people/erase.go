@@ -36,11 +36,11 @@ type Kept struct {
 // The reasons for which an erasure keeps events.
 var (
 	keptDenials = Kept{
-		Reason: `every "no", so that nobody contacts the person again`,
+		Reason: `every opt-out, so that nobody contacts the person again`,
 		Law:    "Art. 17(3)(b), 21(3) GDPR",
 	}
 	keptLinks = Kept{
-		Reason: `links and retractions, so that each "no" still counts where it has to`,
+		Reason: `links and retractions, so that each opt-out still applies to the right ids`,
 		Law:    "Art. 17(3)(b), 21(3) GDPR",
 	}
 	keptCalls = Kept{

@@ -47,8 +47,8 @@ func (s *permissionService) explainPast(
 	case unknown != nil:
 		return nil, unknown
 	case then.Policy == nil:
-		return nil, invalid("at", "it is before the tenant's first policy: 'consentd policy list' "+
-			"shows when that came")
+		return nil, invalid("at", "it is before the tenant's first policy: 'consentd policy "+
+			"list' shows when that was applied")
 	}
 	if err := checkExplained(r, then); err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func pastTime(r *consentv1.ExplainRequest, now consent.Time) (consent.Time, erro
 	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
 		return 0, invalid("at", "it isn't a time since 1970")
 	case at > now:
-		return 0, invalid("at", "it is in the future: omit it for the answer of now")
+		return 0, invalid("at", "it is in the future: omit it for the current answer")
 	}
 	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
 		if len(q.GetSuppose()) > 0 {

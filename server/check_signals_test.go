@@ -92,7 +92,7 @@ func TestExplainSignals(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, web))
 	for text, why := range map[string]string{
-		refused: "refused purpose 1", undisclosed: "vendor 755 isn't among those that were shown",
+		refused: "refused purpose 1", undisclosed: "vendor 755 wasn't shown to the person",
 	} {
 		reply := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(background(t),
 			&consentv1.ExplainRequest{

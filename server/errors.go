@@ -48,15 +48,15 @@ var (
 	)
 	// errTooLarge is returned for a check above its size limit.
 	errTooLarge = withText(apierrors.ErrTooLarge,
-		"the message is too large for a check, which takes 64 KiB: ask in several calls")
+		"the message is too large for a check, whose limit is 64 KiB: split it into several calls")
 	// errNoPolicy is returned for the newest policy of a tenant that has records but no policy.
-	errNoPolicy = withText(consent.ErrUnknownVersion, "this tenant has no policy yet: put one")
+	errNoPolicy = withText(consent.ErrUnknownVersion, "this tenant has no policy yet: apply one")
 	// errUnimplemented is returned for an unknown method or service.
 	errUnimplemented = withText(apierrors.ErrUnimplemented,
-		"there is no such method here: compare the versions of client and server")
+		"unknown method: compare the versions of client and server")
 	// errUnlogged is returned for a read of a person's record that can't be logged.
-	errUnlogged = withText(consent.ErrNotReady, "this replica can't log who reads the record, "+
-		"so it refuses: ask another replica, and look at what reads the log of this one")
+	errUnlogged = withText(consent.ErrNotReady, "this replica can't log who reads the record, so it "+
+		"refuses the call: ask another replica, and check the program that reads this replica's log")
 	// errDraining ends open streams when the server drains.
 	errDraining = fmt.Errorf("the server is shutting down: %w", consent.ErrNotReady)
 )
@@ -151,7 +151,7 @@ func statusOf(err error) *status.Status {
 				&errdetails.BadRequest_FieldViolation{Field: "document", Description: f.String()})
 		}
 		return newStatus(consentv1.ErrorReason_INVALID_POLICY,
-			"the policy can't be used: mend the faults that the details list", faults)
+			"the policy can't be used: fix the faults listed in the details", faults)
 	case errors.As(err, &public):
 		if known := lookupError(public.error); known.Reason != consentv1.ErrorReason_INTERNAL {
 			return newStatus(known.Reason, truncate(public.Error()))
@@ -278,7 +278,7 @@ const (
 	maxFieldText, maxFaultText = 128, 384
 	// moreFaults is the description of the last violation where faults are omitted. Errors of
 	// policies use the same text.
-	moreFaults = "%d more faults follow: mend these first"
+	moreFaults = "%d more faults follow: fix these first"
 )
 
 // moreFaultsPattern finds the number in such a description.

@@ -153,8 +153,8 @@ type callerLoads struct {
 func newCallerLoads() *callerLoads {
 	return &callerLoads{
 		requests: newCounter("consentd_caller_requests_total", "Total number of requests, by "+
-			"caller. Each check in a stream, batch or segment counts, and each event and imported "+
-			"row.", "caller"),
+			"caller. Each check in a stream, batch or segment is a request, and so is each event "+
+			"and imported row.", "caller"),
 		refused: newCounter("consentd_caller_overloads_total", "Total number of calls and checks "+
 			"refused because their caller would have crowded out others, by caller.", "caller"),
 	}

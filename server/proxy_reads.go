@@ -260,8 +260,8 @@ func (s *segment) proxyChunk(
 
 // errNotConsidered is returned for the reply of a replica that ignores further ids or signals, and
 // the denials in them.
-var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, "+
-	"and would ignore denials: upgrade the replicas: %w", consent.ErrUpgrade)
+var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
+	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
 
 // hasConsidered returns an error if a replica's reply doesn't consider all of a question.
 func hasConsidered(reply *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals) error {

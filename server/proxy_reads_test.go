@@ -192,7 +192,7 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 							return err
 						}
 					}
-					return errors.New("no such method")
+					return errors.New("unknown method")
 				}
 				began := time.Now()
 				if err := write(t.Context()); err != nil || asked != tt.asked ||

@@ -83,7 +83,7 @@ func TestRecordSignal(t *testing.T) {
 		{name: "cut", signals: &consentv1.Signals{TcString: agreed[:50]}, field: "signals.tc_string",
 			says: "the string ends too soon"},
 		{name: "the vendor wasn't shown", signals: &consentv1.Signals{TcString: undisclosed},
-			field: "signals.tc_string", says: "vendor 755 isn't among those that were shown"},
+			field: "signals.tc_string", says: "vendor 755 wasn't shown to the person"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRig(t)

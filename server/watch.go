@@ -358,13 +358,14 @@ func newWatchMetrics() *watchMetrics {
 	return &watchMetrics{
 		readers: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "consentd_change_readers",
-			Help: "Number of near caches connected to the change stream.",
+			Help: "Number of sidecars and other caches connected to the change stream.",
 		}),
 		changes: newCounter("consentd_change_buckets_sent_total",
-			"Total number of changed buckets sent to near caches.").WithLabelValues(),
+			"Total number of changed buckets sent to sidecars and other caches.").WithLabelValues(),
 		cutOff: newCounter("consentd_change_readers_cut_off_total",
-			"Total number of near caches disconnected because they were too slow.").WithLabelValues(),
-		resets: newCounter("consentd_change_resets_total", "Total number of near caches told to "+
-			"empty themselves, by reason: start, position_gone or epoch.", "reason"),
+			"Total number of sidecars and other caches disconnected because they were too "+
+				"slow.").WithLabelValues(),
+		resets: newCounter("consentd_change_resets_total", "Total number of sidecars and other "+
+			"caches told to empty themselves, by reason: start, position_gone or epoch.", "reason"),
 	}
 }

@@ -40,7 +40,7 @@ func (c *core) resolveRetraction(
 		return invalid("retraction.revision", "%v", err)
 	}
 	if at == (consent.Revision{}) {
-		return invalid("retraction.revision", "missing: copy it from the subject's history")
+		return invalid("retraction.revision", "missing: copy it from the person's history")
 	}
 	view, err := c.view(ctx, consent.Consistency{AtLeast: at})
 	if err != nil {
@@ -86,17 +86,17 @@ func findRetracted(
 	}
 	switch {
 	case len(found) == 0:
-		return nil, invalid("retraction", "the subject has no such event: copy revision and "+
-			"position from the subject's history")
+		return nil, invalid("retraction", "this id has no such event: copy revision and position "+
+			"from its history")
 	case len(found) > 1 && named.Position == nil:
-		return nil, invalid("retraction.position", "%d events of the subject have this revision: "+
-			"copy the position from the subject's history", len(found))
+		return nil, invalid("retraction.position", "%d events of this id have this revision: "+
+			"copy the position from its history", len(found))
 	case len(found) > 1:
-		return nil, invalid("retraction.event_occurred_at", "%d events of the subject have this "+
+		return nil, invalid("retraction.event_occurred_at", "%d events of this id have this "+
 			"revision and position: also send the time of the event", len(found))
 	case found[0].RetainedUntil != 0:
 		return nil, invalid("retraction", "the event has no effect any more: an erasure kept it "+
-			"only as evidence")
+			"only as a proof")
 	}
 	return &found[0].Event, nil
 }

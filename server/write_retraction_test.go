@@ -186,7 +186,7 @@ func TestSameRevisionAndPosition(t *testing.T) {
 		t.Errorf("with its time: %v, %v", e, err)
 	}
 	named.EventOccurredAt = timestamp(at)
-	wantError("kept it only as evidence")
+	wantError("kept it only as a proof")
 }
 
 // TestRetractionsAreNotImported: a list from another system can't name recorded events.

@@ -20,9 +20,8 @@ const clockDriftParts = 100
 type shortDeadlineError struct{ left, takes time.Duration }
 
 func (e *shortDeadlineError) Error() string {
-	return fmt.Sprintf("the deadline is in %s, and it takes %s after a write until it is in "+
-		"effect everywhere: nothing was written, allow "+
-		"more time", max(e.left, 0).Round(time.Millisecond), e.takes)
+	return fmt.Sprintf("the deadline is in %s, but a write takes %s to be in effect everywhere. "+
+		"Nothing was written: allow more time", max(e.left, 0).Round(time.Millisecond), e.takes)
 }
 
 // awaitedWrite is a request whose caller chooses when it is acknowledged.

@@ -60,7 +60,7 @@ func TestChecksum(t *testing.T) {
 		t.Errorf("after a difference the checksums are %v and %v", newest(one), newest(other))
 	}
 	if !one.RecountChecksum() {
-		t.Error("the checksum isn't that of the records")
+		t.Error("the checksum doesn't match the records")
 	}
 	one.state.Load().recordSum.Add(1)
 	if one.RecountChecksum() || !one.RecountChecksum() || len(one.Checksums()) > 0 {

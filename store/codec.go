@@ -105,7 +105,7 @@ func (in *fieldReader) milliseconds() time.Duration {
 func (in *fieldReader) bool() bool {
 	b := in.byte()
 	if b > 1 {
-		in.fail(fmt.Errorf("%d is neither yes nor no", b))
+		in.fail(fmt.Errorf("%d is neither true nor false", b))
 	}
 	return b == 1
 }

@@ -33,7 +33,7 @@ func OpenDatabase(dir string, o *pebble.Options) (*pebble.DB, error) {
 		if hasTables && !slices.ContainsFunc(names, func(name string) bool {
 			return strings.HasPrefix(name, marker)
 		}) {
-			return nil, fmt.Errorf("%w: %s has tables, and no file %s* that tells of them",
+			return nil, fmt.Errorf("%w: %s has tables, and no file %s* that lists them",
 				errMissingMarker, dir, marker)
 		}
 	}

@@ -56,9 +56,9 @@ type newerVersionError struct {
 
 func (e *newerVersionError) Error() string {
 	version := cmp.Or(e.writer, "a newer version")
-	return fmt.Sprintf("consentd %s wrote %s, which this version can't apply: install %s, or a "+
-		"later one, and start this replica again with its data directory; nothing is lost, and "+
-		"it goes on from there", version, e.item, version)
+	return fmt.Sprintf("consentd %s wrote %s, which this version can't apply: install %s or a "+
+		"later version, and restart this replica with its data directory. Nothing is "+
+		"lost", version, e.item, version)
 }
 
 // Is makes the error an ErrFormat, because the entry isn't damaged.

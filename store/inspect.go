@@ -146,7 +146,7 @@ func checkLength(key []byte, want int) error {
 // finish verifies that everything that the records refer to is in the stream and readable.
 func (i *inspector) finish() error {
 	if i.linked != (Key{}) {
-		return fmt.Errorf("%w: a linked subject lacks one of its records", ErrLedger)
+		return fmt.Errorf("%w: a linked id lacks one of its records", ErrLedger)
 	}
 	value, err := get(i.ledger.db, []byte{prefixMeta})
 	if err != nil {
@@ -212,7 +212,7 @@ func (s *Store) StateHash() ([32]byte, error) {
 			}
 			var buf Buffer
 			if got := st.memory.Get(decodeKey(key[1:]), &buf); !slices.Equal(got, want) {
-				return fmt.Errorf("%w: the record %x is another one in memory", ErrLedger, key)
+				return fmt.Errorf("%w: the record %x differs from the one in memory", ErrLedger, key)
 			}
 		}
 		out.writeBytes(key)
@@ -224,7 +224,7 @@ func (s *Store) StateHash() ([32]byte, error) {
 			ErrLedger, records, st.memory.Len())
 	}
 	if err == nil && st.countRecords() != st.recordSum.Load() {
-		err = fmt.Errorf("%w: the checksum isn't that of the records", ErrLedger)
+		err = fmt.Errorf("%w: the checksum doesn't match the records", ErrLedger)
 	}
 	if err == nil {
 		err = out.to.Flush()

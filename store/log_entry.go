@@ -95,7 +95,7 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 	}
 	body := entry[:len(entry)-checksumBytes]
 	if crc32.Checksum(body, castagnoli) != binary.LittleEndian.Uint32(entry[len(body):]) {
-		return decodedEntry{}, fmt.Errorf("%w: its checksum doesn't fit its %d bytes", ErrEntry,
+		return decodedEntry{}, fmt.Errorf("%w: its checksum doesn't match its %d bytes", ErrEntry,
 			len(entry))
 	}
 	in := fieldReader{rest: body}
@@ -115,7 +115,7 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 			writer: string(in.bytes()), item: fmt.Sprintf("an entry of format %d", format),
 		})
 	default:
-		in.fail(fmt.Errorf("it has format %d, and no version that was released wrote that", format))
+		in.fail(fmt.Errorf("it has format %d, which no released version wrote", format))
 	}
 	for len(in.rest) > 0 && in.err == nil {
 		var c decodedCommand

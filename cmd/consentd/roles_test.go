@@ -89,7 +89,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{centreCaller, "record refuse anna newsletter/email", cli.ExitDone, ""},
 		{"record", "record withdraw anna --all --dry-run", cli.ExitDone, "nothing was written"},
 		{"record", "record withdraw anna newsletter/email --at 2020-01-10T09:00:00Z", cli.ExitDone,
-			"something later stands against it"},
+			"a later event still applies"},
 		{"record", "record withdraw anna --consents-only", cli.ExitDone, "everything is withdrawn"},
 		{"record", "record withdraw anna newsletter/pigeon", cli.ExitUncovered,
 			`the permission "newsletter/pigeon"`},

@@ -125,8 +125,8 @@ var Table = []Error{
 
 // Errors that package consent lacks. Package client describes those that it exports.
 var (
-	ErrUnreachable = WithText(consent.ErrNotReady, "no replica could be reached that is ready: "+
-		"ask again, or look at the replicas")
+	ErrUnreachable = WithText(consent.ErrNotReady, "no ready replica could be reached: try "+
+		"again, or run 'consentd cluster status'")
 	ErrInvalid           = errors.New("the request is invalid: correct it")
 	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: correct its " +
 		"name, or add it to the policy")
@@ -143,14 +143,14 @@ var (
 
 	// ErrFutureTime is returned for a row of an import with a grant, or another event that isn't a
 	// denial, in the future.
-	ErrFutureTime = WithText(ErrInvalid, `only a "no" may lie in the future: import the row again `+
-		`once its time has passed, or each "no" apart`)
+	ErrFutureTime = WithText(ErrInvalid, "only blocking events may be dated in the future: "+
+		"import the row again once its time has passed, or import its opt-outs separately")
 	// ErrUnknownService is returned by the health service for an unknown service.
-	ErrUnknownService = WithText(ErrUnimplemented, "there is no such service here: ask for one "+
-		"that server reflection lists, or for the empty name")
+	ErrUnknownService = WithText(ErrUnimplemented, "unknown service: use one that server "+
+		"reflection lists, or the empty name")
 	// ErrSlowReader disconnects a near cache that doesn't keep up with the changes.
-	ErrSlowReader = WithText(ErrUnreachable, "this reader of changes was too slow, and was cut "+
-		"off: watch again, from the position that it has come to")
+	ErrSlowReader = WithText(ErrUnreachable, "this reader of changes was too slow, and was "+
+		"disconnected: watch again from its last position")
 )
 
 // UnknownPermission returns an ErrUnknownPermission. It includes the name only if a policy could

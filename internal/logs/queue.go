@@ -20,7 +20,8 @@ const (
 )
 
 // ErrDropped is returned for a line that the log will never have.
-var ErrDropped = errors.New("the log takes no more lines: its reader hangs, or it can't be written")
+var ErrDropped = errors.New("the log accepts no more lines: its reader hangs, or it can't be " +
+	"written")
 
 // Queue writes lines to an output that may hang or fail, such as a pipe or a file on a full disk.
 // Nobody waits for the output, except Flush.

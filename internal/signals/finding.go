@@ -162,7 +162,7 @@ func (f *finding) words(r *consent.TCF) string {
 	case agreed:
 		return "the consent string agrees"
 	case byInterest:
-		return "the consent string has no objection, which is no consent"
+		return "the consent string has no objection, but no consent either"
 	case notAllowed:
 		switch f.basis {
 		case tcf.VendorRefused:
@@ -172,7 +172,7 @@ func (f *finding) words(r *consent.TCF) string {
 			return fmt.Sprintf("the publisher doesn't allow vendor %d purpose %d", r.Vendor,
 				f.purpose)
 		case tcf.Undisclosed:
-			return fmt.Sprintf("vendor %d isn't among those that were shown", r.Vendor)
+			return fmt.Sprintf("vendor %d wasn't shown to the person", r.Vendor)
 		case tcf.Unregistered:
 			return fmt.Sprintf("vendor %d isn't registered for purpose %d", r.Vendor, f.purpose)
 		default:
@@ -193,10 +193,10 @@ func (f *finding) words(r *consent.TCF) string {
 		}
 		return fmt.Sprintf("section %d of the GPP string has an opt-out", f.section)
 	case notAnswered:
-		return fmt.Sprintf("no consent string that counts here has an answer to vendor %d", r.Vendor)
+		return fmt.Sprintf("no consent string that applies here has an answer for vendor %d", r.Vendor)
 	case onlyByConsent:
-		return fmt.Sprintf("vendor %d may pursue purpose %d by consent, and not by legitimate "+
-			"interest, with which it may be registered", r.Vendor, f.purpose)
+		return fmt.Sprintf("vendor %d may only use purpose %d with consent, but may be "+
+			"registered for it with legitimate interest", r.Vendor, f.purpose)
 	default:
 		return ""
 	}

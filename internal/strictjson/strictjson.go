@@ -250,5 +250,5 @@ func expected(field protoreflect.FieldDescriptor) string {
 	case protoreflect.Uint32Kind, protoreflect.Uint64Kind:
 		return "it must be a whole number from 0"
 	}
-	return "its value has another type than the field"
+	return "its value has the wrong type"
 }

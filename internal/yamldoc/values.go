@@ -80,7 +80,7 @@ func (f Faults) Sorted(lastLine int) []Fault {
 	if len(f) > MaxFaults {
 		last := f[MaxFaults-1]
 		more := Fault{Line: last.Line, Column: last.Column,
-			Message: fmt.Sprintf("%d more faults follow: mend these first", len(f)-MaxFaults)}
+			Message: fmt.Sprintf("%d more faults follow: fix these first", len(f)-MaxFaults)}
 		f = append(f[:MaxFaults:MaxFaults], more)
 	}
 	return f
@@ -164,8 +164,7 @@ var plainKey = regexp.MustCompile(`^([a-z0-9_.-]{1,64}|[A-Z]{2})$`)
 func (f *Faults) Mapping(n Node, read func(key, value Node) bool) bool {
 	pairs, ok := Pairs(n.Node)
 	if !ok {
-		f.Add(n, "this is %s, but a mapping is needed: write lines of key: value, one level "+
-			"further in", n.Describe())
+		f.Add(n, "expected a mapping, found %s: write indented lines of key: value", n.Describe())
 		return false
 	}
 	for _, pair := range pairs {
@@ -194,7 +193,7 @@ func (f *Faults) Mapping(n Node, read func(key, value Node) bool) bool {
 // NotEmpty reports whether a list has items.
 func (f *Faults) NotEmpty(list Node) bool {
 	if len(list.Content) == 0 {
-		f.Add(list, "this list is empty: list something, or leave the key out")
+		f.Add(list, "this list is empty: add an item, or remove the key")
 	}
 	return len(list.Content) > 0
 }
@@ -202,7 +201,7 @@ func (f *Faults) NotEmpty(list Node) bool {
 // List reads a list of texts that isn't empty. Duplicates are faults.
 func (f *Faults) List(n Node, read func(item Node) bool) bool {
 	if n.Kind != yaml.SequenceNode {
-		f.Add(n, "this is %s, but a list is needed: write it as [one, two]", n.Describe())
+		f.Add(n, "expected a list, found %s: write it as [one, two]", n.Describe())
 		return false
 	}
 	ok, seen := f.NotEmpty(n), map[string]bool{}
@@ -221,11 +220,11 @@ func (f *Faults) List(n Node, read func(item Node) bool) bool {
 // Text reads a text.
 func (f *Faults) Text(n Node) (string, bool) {
 	if n.Kind != yaml.ScalarNode || n.IsNull() {
-		f.Add(n, "this is %s, but a text is needed: write one", n.Describe())
+		f.Add(n, "expected a text, found %s: write one", n.Describe())
 		return "", false
 	}
 	if n.ShortTag() != "!!str" {
-		f.Add(n, "%s is no text in YAML: put it in quotes", Quote(n.Value))
+		f.Add(n, "YAML doesn't read %s as a text: put it in quotes", Quote(n.Value))
 		return "", false
 	}
 	return n.Value, true
@@ -241,12 +240,12 @@ func (f *Faults) FreeText(n Node) (string, bool) {
 	case !ok:
 		return "", false
 	case strings.TrimSpace(text) == "":
-		f.Add(n, "this text is empty: write one, or leave the key out")
+		f.Add(n, "this text is empty: write one, or remove the key")
 	case len(text) > maxTextBytes:
-		f.Add(n, "this text has %d bytes, which is more than %d: shorten it, and refer to the rest",
+		f.Add(n, "this text has %d bytes, but the limit is %d: shorten it, and refer to the rest",
 			len(text), maxTextBytes)
 	case strings.ContainsFunc(text, isControl):
-		f.Add(n, "this text has control characters: take them out")
+		f.Add(n, "this text has control characters: remove them")
 	default:
 		return strings.TrimSpace(text), true
 	}
@@ -259,7 +258,7 @@ func (f *Faults) Boolean(n Node) (value, ok bool) {
 		(n.Value == "true" || n.Value == "false") {
 		return n.Value == "true", true
 	}
-	f.Add(n, "this is %s, but a yes or no is needed: write true or false", n.Describe())
+	f.Add(n, "expected true or false, found %s: write one of the two", n.Describe())
 	return false, false
 }
 
@@ -271,7 +270,7 @@ func (f *Faults) Integer(n Node, least, most uint64) (uint64, bool) {
 			return value, true
 		}
 	}
-	f.Add(n, "this is %s, but a number from %d to %d is needed: write its digits", n.Describe(),
+	f.Add(n, "found %s, but expected a number from %d to %d: write it in digits", n.Describe(),
 		least, most)
 	return 0, false
 }
@@ -301,8 +300,8 @@ func (f *Faults) Duration(n Node) (int64, bool) {
 			return 0, true
 		}
 	}
-	f.Add(n, "this is %s, but a duration is needed: write a number with min, h, d, w, mo (30 days) "+
-		"or y (365 days), as 90d, up to 100y; or none", n.Describe())
+	f.Add(n, "expected a duration, found %s: write a number with min, h, d, w, mo (30 days) or y "+
+		"(365 days), such as 90d, up to 100y; or none", n.Describe())
 	return 0, false
 }
 

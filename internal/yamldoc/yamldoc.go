@@ -121,7 +121,7 @@ func Pairs(n *yaml.Node) (pairs []Pair, ok bool) {
 		case p.Key.Kind != yaml.ScalarNode:
 			p.Mistake = "this key isn't a text: write a name"
 		case twice:
-			p.Mistake = fmt.Sprintf("the key %s stands on line %d already: keep one of the two",
+			p.Mistake = fmt.Sprintf("the key %s is already on line %d: keep one of the two",
 				Quote(p.Key.Value), line)
 		default:
 			lines[p.Key.Value] = p.Key.Line

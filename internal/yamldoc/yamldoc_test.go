@@ -51,7 +51,7 @@ func TestPairs(t *testing.T) {
 		got = append(got, p.Key.Value+p.Value.Value+" "+p.Mistake)
 	}
 	want := "a1 |b2 |3 this key isn't a text: write a name|" +
-		`a4 the key "a" stands on line 1 already: keep one of the two`
+		`a4 the key "a" is already on line 1: keep one of the two`
 	if text := strings.Join(got, "|"); !ok || text != want {
 		t.Errorf("the pairs are %s, want %s", text, want)
 	}

@@ -225,7 +225,7 @@ func TestRefusedEdits(t *testing.T) {
 	}{
 		"a misspelt role": {
 			add(sample, Entry{Name: "app", Roles: []string{"chekc"}, Token: newToken}),
-			`app: there is no role "chekc" (did you mean check?)`,
+			`app: unknown role "chekc" (did you mean check?)`,
 		},
 		"no name": {add("", Entry{Roles: check, Token: newToken}), "not a valid caller name"},
 		"a taken name": {
@@ -237,7 +237,7 @@ func TestRefusedEdits(t *testing.T) {
 		},
 		"a broken file": {
 			add("callers:\n  crm: {role: check}\n", Entry{Name: "a", Roles: check, Token: newToken}),
-			`line 2: crm: "role" is unknown`,
+			`line 2: crm: unknown key "role"`,
 		},
 		"another encoding": {
 			add("\xff\xfec\x00", Entry{Name: "a", Roles: check, Token: newToken}), "UTF-8",

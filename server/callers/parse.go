@@ -43,8 +43,8 @@ func Parse(text []byte, now time.Time) (*List, error) {
 		return nil, &FileError{[]Fault{{fault.Line, fault.Message}}}
 	}
 	if root == nil {
-		return nil, &FileError{[]Fault{{Message: "the file is empty: write \"callers: {}\" to admit " +
-			"nobody, or add callers by 'consentd caller add'"}}}
+		return nil, &FileError{[]Fault{{Message: "the file is empty: write \"callers: {}\" to " +
+			"admit nobody, or add callers with 'consentd caller add'"}}}
 	}
 	p := parser{uses: map[string]string{}}
 	found, unset := false, false
@@ -138,7 +138,7 @@ func (p *parser) caller(name, entry *yaml.Node) {
 			p.list(name.Value, key.Value, value, func(item *yaml.Node) {
 				role := RoleOf(item.Value)
 				if role == 0 {
-					p.fail(item, "%s: there is no role %q%s: there are %s", name.Value, item.Value,
+					p.fail(item, "%s: unknown role %q%s: choose from %s", name.Value, item.Value,
 						didYouMean(item.Value, roleNames), strings.Join(roleNames, ", "))
 				}
 				c.Roles |= role
@@ -152,9 +152,9 @@ func (p *parser) caller(name, entry *yaml.Node) {
 				raw, err := hex.DecodeString(item.Value)
 				if err != nil || len(raw) != len(tokenHash{}) {
 					// the text isn't repeated: it may be a token
-					p.fail(item, "%s: this is no SHA-256, which has 64 hexadecimal digits. If it is "+
-						"the token itself, others may have read it: make a new one by 'consentd "+
-						"caller rotate %s'", name.Value, name.Value)
+					p.fail(item, "%s: this isn't a SHA-256, which has 64 hexadecimal digits. If "+
+						"it is the token itself, others may have read it: create a new one with "+
+						"'consentd caller rotate %s'", name.Value, name.Value)
 					return
 				}
 				p.claim(item, name.Value, strings.ToLower(item.Value), "this token")
@@ -179,10 +179,10 @@ func (p *parser) caller(name, entry *yaml.Node) {
 			}
 			c.MaxChecksPerSecond = most
 		case "token":
-			p.fail(key, "%s: a token in clear text doesn't belong here, where others may read it: "+
-				"make a new one by 'consentd caller rotate %s'", name.Value, name.Value)
+			p.fail(key, "%s: a token in clear text doesn't belong here, where others may read "+
+				"it: create a new one with 'consentd caller rotate %s'", name.Value, name.Value)
 		default:
-			p.fail(key, "%s: %q is unknown%s: there are %s", name.Value, key.Value,
+			p.fail(key, "%s: unknown key %q%s: choose from %s", name.Value, key.Value,
 				didYouMean(key.Value, callerKeys), strings.Join(callerKeys, ", "))
 		}
 	})
@@ -194,11 +194,11 @@ func (p *parser) caller(name, entry *yaml.Node) {
 		p.fail(name, "%s has no roles: write \"roles: [check]\", or others of %s", c.Name,
 			strings.Join(roleNames, ", "))
 	case len(c.tokens)+len(c.Certificates) == 0:
-		p.fail(name, "%s has neither token_sha256 nor certificate: make a token by 'consentd "+
+		p.fail(name, "%s has neither token_sha256 nor certificate: create a token with 'consentd "+
 			"caller rotate %s', or write the name in its certificate", c.Name, c.Name)
 	case c.Roles&clusterRoles != 0 && c.Tenants != nil:
 		p.fail(name, "%s: the role %s is about the whole cluster, and can't be limited to "+
-			"tenants: leave one of them out", c.Name, c.Roles&clusterRoles)
+			"tenants: remove the role or the tenants", c.Name, c.Roles&clusterRoles)
 	default:
 		p.callers = append(p.callers, c)
 	}
@@ -216,7 +216,7 @@ func (p *parser) list(caller, key string, value *yaml.Node, visit func(*yaml.Nod
 	}
 	for _, item := range items {
 		if item = resolve(item); item.Kind != yaml.ScalarNode || item.Value == "" {
-			p.fail(item, "%s: %s has something else than a text", caller, key)
+			p.fail(item, "%s: %s must contain only texts", caller, key)
 			continue
 		}
 		visit(item)
@@ -226,7 +226,7 @@ func (p *parser) list(caller, key string, value *yaml.Node, visit func(*yaml.Nod
 // claim makes a token or a certificate the caller's own.
 func (p *parser) claim(at *yaml.Node, caller, key, what string) {
 	if other, taken := p.uses[key]; taken {
-		p.fail(at, "%s: %s is %s's already: each caller needs its own", caller, what, other)
+		p.fail(at, "%s: %s already belongs to %s: each caller needs its own", caller, what, other)
 		return
 	}
 	p.uses[key] = caller

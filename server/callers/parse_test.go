@@ -92,13 +92,13 @@ func TestRefusedFiles(t *testing.T) {
 		{"an open brace", "callers:\n  a: {roles: [check]\n", "this isn't YAML"},
 		{
 			"a misspelt role", "callers:\n  a:\n    certificate: a\n    roles: [check, reed]\n",
-			`line 4: a: there is no role "reed" (did you mean read?): there are check, record`,
+			`line 4: a: unknown role "reed" (did you mean read?): choose from check, record`,
 		},
 		{"no roles", "callers:\n  a: {certificate: a}\n", "line 2: a has no roles"},
 		{"empty roles", "callers:\n  a: {certificate: a, roles: []}\n", "line 2: a: roles is empty"},
 		{
 			"a misspelt key", "callers:\n  a: {certificat: a, roles: check}\n",
-			`line 2: a: "certificat" is unknown (did you mean certificate?)`,
+			`line 2: a: unknown key "certificat" (did you mean certificate?)`,
 		},
 		{
 			"a token in clear text", "callers:\n  a: {roles: check, token: cd_secret}\n",
@@ -106,7 +106,7 @@ func TestRefusedFiles(t *testing.T) {
 		},
 		{
 			"a token in place of its hash", "callers:\n  a: {roles: check, token_sha256: cd_secret}\n",
-			"line 2: a: this is no SHA-256",
+			"line 2: a: this isn't a SHA-256",
 		},
 		{
 			"neither token nor certificate", "callers:\n  a: {roles: check}\n",
@@ -114,16 +114,16 @@ func TestRefusedFiles(t *testing.T) {
 		},
 		{
 			"a name twice", "callers:\n  a: {certificate: a, roles: check}\n" +
-				"  a: {certificate: b, roles: operate}\n", `line 3: the key "a" stands on line 2 already`,
+				"  a: {certificate: b, roles: operate}\n", `line 3: the key "a" is already on line 2`,
 		},
 		{
 			"a token twice", "callers:\n  a: {roles: check, token_sha256: " + hash + "}\n" +
 				"  b: {roles: check, token_sha256: " + strings.ToUpper(hash) + "}\n",
-			"line 3: b: this token is a's already",
+			"line 3: b: this token already belongs to a",
 		},
 		{
 			"a certificate twice", "callers:\n  a: {roles: check, certificate: x}\n" +
-				"  b: {roles: check, certificate: x}\n", "line 3: b: x is a's already",
+				"  b: {roles: check, certificate: x}\n", "line 3: b: x already belongs to a",
 		},
 		{
 			"no day", "callers:\n  a: {roles: check, certificate: a, expires: 30.06.2027}\n",

@@ -71,10 +71,10 @@ func NoArguments(_ *cobra.Command, args []string) error {
 // RequireSubject requires a subject as the first argument.
 func RequireSubject(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return UsageErrorf("name a subject")
+		return UsageErrorf("name the person's id, such as anna@example.com")
 	}
 	if strings.TrimSpace(args[0]) == "" {
-		return UsageErrorf("the subject is empty")
+		return UsageErrorf("the id is empty")
 	}
 	return nil
 }

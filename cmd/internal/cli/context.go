@@ -74,7 +74,7 @@ func (c *Context) AddFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&c.Addr, "addr", DefaultAddr,
 		"server addresses, separated by commas: host:port or unix:///path")
 	c.Tenant = DefaultTenant
-	flags.Var(tenantFlag{c}, "tenant", "tenant: the controller or brand")
+	flags.Var(tenantFlag{c}, "tenant", "tenant: the company or brand")
 	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second,
 		"time limit of a call, such as 500ms or 1m")
 	flags.StringVar(&c.Credentials.files.CA, "ca", "", "CA certificates for TLS, a PEM `FILE`")

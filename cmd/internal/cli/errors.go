@@ -109,10 +109,10 @@ func (c *Context) unreachableText(message string) string {
 		return text
 	}
 	if strings.Contains(message, "server preface") || strings.Contains(message, "broken pipe") {
-		return fmt.Sprintf("something else answers at %s than the API of consentd: name a "+
-			"--listen address with --addr or CONSENTD_ADDR, not that of --raft-listen or "+
-			"--ops-listen. If the server has TLS, name its CA with --ca. If its log says "+
-			"\"refusing connections\", follow the hint there", c.Addr)
+		return fmt.Sprintf("the server at %s isn't the API of consentd: set --addr or "+
+			"CONSENTD_ADDR to a --listen address, not one of --raft-listen or --ops-listen. If "+
+			"the server uses TLS, set its CA with --ca. If its log says \"refusing "+
+			"connections\", follow the hint there", c.Addr)
 	}
 	cause := message
 	if at := strings.LastIndex(message, "dial "); at >= 0 {
@@ -130,7 +130,7 @@ func StatusText(s *statuspb.Status) string {
 	text := fmt.Sprintf("%s (%s)", shortField(s.GetMessage()), reason)
 	switch reason {
 	case "UNKNOWN_PERMISSION":
-		text += ": 'consentd policy show' prints the permissions that there are"
+		text += ": 'consentd policy show' lists the permissions"
 	case "UNKNOWN_TENANT":
 		text += ": 'consentd policy apply FILE' gives the tenant its first policy; --tenant " +
 			"names another one"

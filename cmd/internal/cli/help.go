@@ -41,7 +41,7 @@ var (
 // FlagGroups are the groups of flags, by command. The help shows all other flags first.
 var FlagGroups = map[string][]FlagGroup{
 	"check": {
-		{"Request signal flags", []string{"gpc", "gpp", "gpp-sid", "tc-string", "vendor"}},
+		{"Consent string flags", []string{"gpc", "gpp", "gpp-sid", "tc-string", "vendor"}},
 		freshnessFlags,
 	},
 	"subject": {

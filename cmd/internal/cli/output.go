@@ -411,6 +411,6 @@ func (c *Context) ReportUnusedIDs(columns []string) {
 		}
 		flags = append(flags, "--also-column "+name)
 	}
-	c.Messagef(`consentd: a "no" under other ids of these people doesn't count, and there may be `+
+	c.Messagef("consentd: opt-outs under other ids of these people are ignored, and there may be "+
 		"such ids in %s: add %s", strings.Join(names, ", "), strings.Join(flags, " "))
 }

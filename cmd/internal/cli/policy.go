@@ -150,7 +150,7 @@ func NoPolicyText(tenant string) string {
 func UncoveredText(kind, name string, isDenial bool) string {
 	effect := "this may change no decision"
 	if isDenial {
-		effect = `a "no" there ends nothing`
+		effect = `this opt-out has no effect on it`
 	}
-	return fmt.Sprintf("no policy covers the %s %q, so that %s", kind, name, effect)
+	return fmt.Sprintf("no policy covers the %s %q, so %s", kind, name, effect)
 }

@@ -85,7 +85,7 @@ func applySettings(c *Context, root, cmd *cobra.Command) error {
 		}
 	})
 	if faults == nil && c.Timeout <= 0 && cmd.Flag("timeout") != nil {
-		return UsageErrorf("--timeout %s must be more than nothing", c.Timeout)
+		return UsageErrorf("--timeout %s must be greater than 0s", c.Timeout)
 	}
 	return faults
 }
@@ -159,7 +159,7 @@ func setFlag(flag *pflag.Flag, value any) error {
 	case []any:
 		list, ok := flag.Value.(pflag.SliceValue)
 		if !ok {
-			return fmt.Errorf("%v is a list, and one value is asked for", value)
+			return fmt.Errorf("%v is a list, and must be a single value", value)
 		}
 		if len(value) == 0 {
 			return errors.New("the list is empty: add a value, or remove the setting")
@@ -215,7 +215,7 @@ func warnOfMisspelt(c *Context, root, cmd *cobra.Command) {
 			continue
 		}
 		text := fmt.Sprintf(
-			"%s isn't a setting, and is passed over: is %s%s meant?", key, EnvironmentPrefix,
+			"%s isn't a setting, and is ignored: did you mean %s%s?", key, EnvironmentPrefix,
 			strings.ToUpper(nearest),
 		)
 		if serves := cmd.Flag("ops-listen") != nil; serves {
@@ -237,7 +237,7 @@ func valueError(flag *pflag.Flag, value string, err error) error {
 	case kind == "bool":
 		return fmt.Errorf("%q is neither true nor false", value)
 	case flag.Name == "log-level":
-		return fmt.Errorf("%q is none: choose debug, info, warn or error", value)
+		return fmt.Errorf("%q is not a log level: choose debug, info, warn or error", value)
 	}
 	return err
 }

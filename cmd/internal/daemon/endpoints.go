@@ -112,9 +112,9 @@ func (f *EndpointConfig) Validate() error {
 	}
 	switch {
 	case f.maxInFlight < 1:
-		return cli.UsageErrorf("--max-in-flight %d must be 1 at least", f.maxInFlight)
+		return cli.UsageErrorf("--max-in-flight %d must be at least 1", f.maxInFlight)
 	case f.DrainTimeout <= 0:
-		return cli.UsageErrorf("--drain-timeout %s must be more than nothing", f.DrainTimeout)
+		return cli.UsageErrorf("--drain-timeout %s must be greater than 0s", f.DrainTimeout)
 	case f.ShutdownDelay < 0:
 		return cli.UsageErrorf("--shutdown-delay %s must be 0s or more", f.ShutdownDelay)
 	case (f.Cert == "") != (f.key == ""):

@@ -140,9 +140,9 @@ func (s Security) Metrics() []Metric {
 			"Absent for callers without an expiry date.", callerExpiry},
 		{"tls_files_current", "1 while the newest content of the files for TLS is in use, 0 " +
 			"while it can't be.", filesCurrent},
-		{"tls_certificate_expiry_timestamp_seconds", "When callers stop taking this server's " +
-			"certificate. Left out without TLS.", expires},
-		{"upstream_certificate_expiry_timestamp_seconds", "When replicas stop taking this " +
-			"sidecar's certificate. Left out without one.", upstreamExpires},
+		{"tls_certificate_expiry_timestamp_seconds", "Unix time in seconds at which this " +
+			"server's certificate expires for callers. Absent without TLS.", expires},
+		{"upstream_certificate_expiry_timestamp_seconds", "Unix time in seconds at which this " +
+			"sidecar's certificate expires for replicas. Absent without one.", upstreamExpires},
 	}
 }

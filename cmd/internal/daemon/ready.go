@@ -21,7 +21,7 @@ import (
 func NewReadyCommand(c *cli.Context) *cobra.Command {
 	opsListen := ""
 	cmd := &cobra.Command{
-		Use: "ready [ADDR]", Short: "Say whether a server can answer, as a health check of containers",
+		Use: "ready [ADDR]", Short: "Check whether a server can answer, for health checks of containers",
 		Long: `Ask the server with the address ADDR of --ops-listen whether it can answer checks. The exit code is 0 if it
 can, and else 1, with the reason. Without ADDR, it is the server with the same settings. The
 health check of an image doesn't see the container's arguments: set CONSENTD_OPS_LISTEN or CONSENTD_CONFIG there.`,
@@ -68,6 +68,6 @@ func CheckReady(ctx context.Context, opsListen string) error {
 			return errors.New(strings.TrimSpace(string(text)))
 		}
 	}
-	return fmt.Errorf("something else than consentd answers at %s: use the address of --%s", opsListen,
+	return fmt.Errorf("the server at %s isn't consentd: use the address of --%s", opsListen,
 		opsFlag)
 }

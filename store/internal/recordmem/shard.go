@@ -196,7 +196,7 @@ func (m *Memory) grow(s *shard, old tableRef, number int) []uint64 {
 func (m *Memory) newTable(number, slots int) (tableRef, []uint64) {
 	n := uint64(tableHeaderWords + slots)
 	if n > chunkWords-reservedWords {
-		panic(fmt.Sprintf("store: record memory is full: shard %d holds %d subjects; split the "+
+		panic(fmt.Sprintf("store: record memory is full: shard %d holds %d ids; split the "+
 			"tenants over several clusters",
 			number, m.shards[number].count.Load()))
 	}

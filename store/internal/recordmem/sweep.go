@@ -108,7 +108,7 @@ func (m *Memory) evacuate(at location) uint64 {
 	if n := key[0]; n > 0 && n <= uint64(m.unswept.end-at) {
 		return n
 	}
-	panic(fmt.Sprintf("store: a block of %d words at %d can't be: the record memory is damaged",
+	panic(fmt.Sprintf("store: invalid block of %d words at %d: the record memory is damaged",
 		key[0], at))
 }
 

@@ -79,19 +79,21 @@ func NewCheckCommand(c *cli.Context) *cobra.Command {
 	var explain, steps bool
 	cmd := &cobra.Command{
 		Use:   "check SUBJECT [PERMISSION ...]",
-		Short: "Check permissions of a subject, with the reasons",
-		Long: `Check permissions of a subject, with the reasons. Without a PERMISSION, all permissions of the policy are
-checked. Nothing is recorded.
+		Short: "Check a person's permissions, with the reasons",
+		Long: `Check a person's permissions, with the reasons. SUBJECT is the person's id, such as an
+e-mail address. Without a PERMISSION, all permissions of the policy are checked. Nothing is
+recorded.
 
-If a person has several ids, name the others with --also. Refusals, withdrawals and objections under any
-id count; consents count under SUBJECT alone. Consent strings of the request count for purposes with tcf
-or gpc in the policy. With several --vendor, the answer is ALLOW only if all vendors are allowed.
+If a person has several ids, name the others with --also. An opt-out under any of them applies. Only
+consents that are recorded under SUBJECT apply. Consent strings and Global Privacy Control apply to
+purposes with tcf or gpc in the policy. With several --vendor, the answer is ALLOW only if all
+vendors are allowed.
 
-With --at, the answer is the one that a check gave at that time. What was recorded later about that time
-is shown apart from it.
+With --at, you get the answer that a check gave at that time. Events that were recorded later about
+that time are listed separately.
 
 The exit code is 0 if every answer is ALLOW, 3 if any is DENY, 1 after an error, and 2 for invalid
-arguments. Treat every code but 0 as a no.`,
+arguments. Treat every code but 0 as a denial.`,
 		Example: `  consentd check anna@example.com newsletter/email
   consentd check anna@example.com --explain
   consentd check anna@example.com newsletter/email newsletter/post -o json
@@ -111,8 +113,8 @@ arguments. Treat every code but 0 as a no.`,
 					return cli.UsageErrorf("--at: %w", err)
 				}
 				if past.After(time.Now()) {
-					return cli.UsageErrorf("--at %s is in the future%s: omit it for the answer "+
-						"of now",
+					return cli.UsageErrorf("--at %s is in the future%s: omit it for the current "+
+						"answer",
 						cli.TimeText(past), times.ZoneHint())
 				}
 				times.Report(c)
@@ -127,17 +129,17 @@ arguments. Treat every code but 0 as a no.`,
 			return check(cmd.Context(), c, &q, args[0], args[1:], how)
 		}),
 	}
-	cmd.Flags().BoolVar(&explain, "explain", false, "say why, with date, source and proof")
+	cmd.Flags().BoolVar(&explain, "explain", false, "show the reason, with date, source and proof")
 	cmd.Flags().BoolVar(&steps, "steps", false,
-		"like --explain, with all events, conditions and rows of the decision table")
+		"like --explain, and also show the events and each evaluated condition")
 	q.AddConsistency(cmd)
 	q.AddSubject(cmd)
 	cmd.Flags().StringArrayVar(&q.Also, "also", nil, fmt.Sprintf(
-		"another `ID` of the same person, whose denials count too; up to %d times",
+		"another `ID` of the same person, whose opt-outs apply too; up to %d times",
 		answers.MaxFurtherIDs))
 	signals.Add(cmd)
-	cmd.Flags().Func("at", "give the answer of this past `time`, such as \"2026-03-15 10:00\"; "+
-		"a date means its start (default: now)", at.Set)
+	cmd.Flags().Func("at", "show the answer at this past `time`, such as \"2026-03-15 10:00\"; a "+
+		"date means its start (default: now)", at.Set)
 	times.AddFlag(cmd.Flags(), "UTC")
 	return cmd
 }

@@ -146,7 +146,7 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 	}
 	label := "Recorded under"
 	if len(d.byOthers) > 0 && d.decidingEvent() == nil { // the sentence is about something else
-		label = "A \"no\" that counts too is recorded under"
+		label = "An opt-out that also applies is recorded under"
 		if e := d.byOthers[0]; e.GetEvent().GetAttributes().GetCountry() != "" {
 			label = fmt.Sprintf("Recorded on %s (%s) under", e.GetEvent().GetOccurredAt().AsTime().Format(
 				"2 Jan 2006"), cli.EventDetails(recordedEvent(e)))
@@ -239,18 +239,15 @@ func evidenceText(evidence *consentv1.Evidence) string {
 
 // printSteps prints the evaluated rows of the decision table.
 func (d *decisionOutput) printSteps(w io.Writer) {
-	fmt.Fprintln(w, "  Rows of the decision table:")
+	fmt.Fprintln(w, "  Conditions, in the order of evaluation:")
 	for _, step := range d.details.GetSteps() {
 		answer, verdict := "-  ", ""
 		if step.GetMatched() {
-			answer, verdict = "YES", fmt.Sprintf(
-				" => %s %s", cli.DecisionName(step.GetDecision()), cli.NameOf(step.GetReason()),
-			)
+			answer, verdict = "YES", " => "+cli.DecisionName(step.GetDecision())
 		}
-		fmt.Fprintf(
-			w, "    %s  row %s%s: %s%s%s\n", answer, step.GetRow(), basisSuffix(step.GetBasis()),
-			step.GetCondition(), verdict, sourceSuffix(step.GetSource()),
-		)
+		reason := cli.NameOf(cmp.Or(step.GetReason(), step.GetWouldDecideReason()))
+		fmt.Fprintf(w, "    %s  %s%s: %s%s%s\n", answer, reason, basisSuffix(step.GetBasis()),
+			step.GetCondition(), verdict, sourceSuffix(step.GetSource()))
 		if len(step.GetFacts()) > 0 {
 			fmt.Fprintf(w, "           %s\n", strings.Join(step.GetFacts(), "; "))
 		}
@@ -259,10 +256,8 @@ func (d *decisionOutput) printSteps(w io.Writer) {
 		fmt.Fprintln(w, "  Failed conditions:")
 	}
 	for _, failed := range d.details.GetFailed() {
-		fmt.Fprintf(
-			w, "    %s (row %s%s): %s\n", cli.NameOf(failed.GetReason()), failed.GetRow(),
-			basisSuffix(failed.GetBasis()), failed.GetDetail(),
-		)
+		fmt.Fprintf(w, "    %s%s: %s\n", cli.NameOf(failed.GetReason()),
+			basisSuffix(failed.GetBasis()), failed.GetDetail())
 		fmt.Fprintf(w, "      %s: %s\n", cli.NameOf(failed.GetRemedy()), failed.GetAdvice())
 	}
 }
@@ -271,7 +266,7 @@ func basisSuffix(basis consentv1.Basis) string {
 	if basis == consentv1.Basis_BASIS_UNSPECIFIED {
 		return ""
 	}
-	return ", " + cli.NameOf(basis)
+	return " (basis " + strings.ToLower(cli.NameOf(basis)) + ")"
 }
 
 func sourceSuffix(source string) string {
@@ -291,8 +286,8 @@ func addEvents(ctx context.Context, c *cli.Context, out *CheckOutput, q *cli.Che
 			return reason.Events() != nil && reason != consent.ReasonNoConsent &&
 				len(d.details.GetDecidedBy()) == 0
 		}) {
-			c.Messagef("consentd: the event behind an answer isn't known: the server is too old, or " +
-				"the event was removed, or the id has more than 10,000 of them")
+			c.Messagef("consentd: the event behind an answer isn't known: the server is too old, " +
+				"the event was removed, or the id has more than 10,000 events")
 		}
 		return
 	}

@@ -103,7 +103,8 @@ func TestExplainSentence(t *testing.T) {
 		}
 		wantLines(t, text, "EXISTING_CUSTOMER_CONDITIONS")
 	}
-	wantLines(t, x.explain("newsletter/email", "--steps"), "EXISTING_CUSTOMER_CONDITIONS", "row 28")
+	wantLines(t, x.explain("newsletter/email", "--steps"), "EXISTING_CUSTOMER_CONDITIONS",
+		`\(basis existing_customer\): `)
 }
 
 // TestExplainAdvice warns against asking by a message only where messages are sent.

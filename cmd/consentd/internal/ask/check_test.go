@@ -110,7 +110,8 @@ func (fakeExplain) Explain(
 			Steps: []*consentv1.Step{
 				{
 					Row: "3", Condition: "erased", Decision: consentv1.Decision_DECISION_DENY,
-					Facts: []string{"erased_at = none"}, Source: "Art. 17 GDPR",
+					WouldDecideReason: consentv1.Reason_REASON_ERASED,
+					Facts:             []string{"erased_at = none"}, Source: "Art. 17 GDPR",
 				},
 				{
 					Row: "21", Basis: consentv1.Basis_BASIS_CONSENT, Condition: "not confirmed",
@@ -144,13 +145,13 @@ func TestExplain(t *testing.T) {
 `
 	for flag, want := range map[string]string{
 		"--explain": first + "\n",
-		"--steps": first + `  Rows of the decision table:
-    -    row 3: erased [Art. 17 GDPR]
+		"--steps": first + `  Conditions, in the order of evaluation:
+    -    ERASED: erased [Art. 17 GDPR]
            erased_at = none
-    YES  row 21, CONSENT: not confirmed => DENY UNCONFIRMED [BGH I ZR 164/09]
+    YES  UNCONFIRMED (basis consent): not confirmed => DENY [BGH I ZR 164/09]
            double_opt_in = true; confirmed_at = never
   Failed conditions:
-    UNCONFIRMED (row 21, CONSENT): nothing confirms it (confirmed_at = never)
+    UNCONFIRMED (basis consent): nothing confirms it (confirmed_at = never)
       RECORD_CONFIRMATION: record the confirmation, if it came
 
 `,

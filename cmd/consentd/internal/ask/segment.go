@@ -44,19 +44,19 @@ func NewSegmentCommand(c *cli.Context) *cobra.Command {
 		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: c.Stdin,
 	}}
 	cmd := &cobra.Command{
-		Use: "segment PERMISSION", Short: "Check a permission of many subjects",
-		Long: `Decide one permission for a list of subjects, one a line or in a column of a CSV file.
+		Use: "segment PERMISSION", Short: "Check one permission for a list of people",
+		Long: `Check one permission for a list of ids, one per line or in a column of a CSV file.
 
-The ids that are allowed go to --out, one a line, or to standard output. An --out that ends in .csv
-gets every subject with its decision and reason instead. With -o json or yaml, standard output
-holds the summary, and the ids go to --out alone.
+The allowed ids are written to --out or to standard output, one per line. If --out ends in .csv, it
+gets every id with its decision and reason instead. With -o json or yaml, standard output has only
+the summary, and the ids are written to --out.
 
-If a person has several ids, --also-column names the columns with the others. What the person
-refused, withdrew or objected to under any of them counts.`,
+If a person has several ids, name the columns of the others with --also-column. An opt-out under any
+of them applies.`,
 		Example: `  consentd segment newsletter/email --in subjects.txt --out allowed.txt
   consentd segment recommendations/web --in users.csv --column user_id --out decided.csv
   consentd segment newsletter/email --in users.csv --column email --also-column customer`,
-		Args: cli.ExactArgs(1, "name one permission, as newsletter/email"),
+		Args: cli.ExactArgs(1, "name one permission, such as newsletter/email"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			return checkSegment(cmd.Context(), c, &f, args[0])
 		}),
@@ -81,7 +81,7 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	}
 	defer list.Close() //nolint:errcheck // it was only read
 	if names := list.SkippedFiles(); len(names) > 0 {
-		c.Messagef("consentd: not read, for want of a list in it: %s", strings.Join(names, ", "))
+		c.Messagef("consentd: skipped, because no list was found in it: %s", strings.Join(names, ", "))
 	}
 	c.ReportUnusedIDs(list.UnusedIDColumns())
 	question, err := f.Question("")
@@ -135,7 +135,7 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 		return err
 	}
 	table := func(w io.Writer) {
-		fmt.Fprintf(w, "%d subjects: %d allowed, %d denied, %d unusable, at revision %s\n",
+		fmt.Fprintf(w, "%d ids: %d allowed, %d denied, %d unusable, at revision %s\n",
 			s.out.Subjects, s.out.Allowed, s.out.Denied, s.out.Unusable, s.out.Revision)
 		cli.PrintCounts(w, s.out.ByReason)
 	}
@@ -228,8 +228,8 @@ func (s *segment) subjects(yield func(string) bool) {
 	})
 }
 
-var errOtherRow = errors.New("the server refuses the id, or another row of the subject can't be " +
-	"used, so a \"no\" could be missed")
+var errOtherRow = errors.New("the server refuses the id, or another row of this person can't be " +
+	"used, so an opt-out could be missed")
 
 // refusedID returns the reason why a check refuses an id.
 func refusedID(id string) error {

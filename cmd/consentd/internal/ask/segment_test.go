@@ -32,7 +32,7 @@ func TestSegment(t *testing.T) {
 	}
 	table := list.Run(t)
 	if table.Code != cli.ExitDone || table.Stdout != "berta\ndora@example.com\n" ||
-		!strings.Contains(table.Stderr, "5 subjects: 2 allowed, 1 denied, 2 unusable") ||
+		!strings.Contains(table.Stderr, "5 ids: 2 allowed, 1 denied, 2 unusable") ||
 		!strings.Contains(table.Stderr, "unset variable") {
 		t.Errorf("%+v", table)
 	}
@@ -189,7 +189,7 @@ func TestSegmentWithFurtherIDs(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	for _, want := range []string{
-		"7 subjects: 2 allowed, 2 denied, 3 unusable, at revision AQAAAAAAAAABAAAAAAAAAAE", "users.csv:5: ",
+		"7 ids: 2 allowed, 2 denied, 3 unusable, at revision AQAAAAAAAAABAAAAAAAAAAE", "users.csv:5: ",
 		"users.csv:6: ", "users.csv:8: ",
 	} {
 		if !strings.Contains(got.Stderr, want) {

@@ -26,16 +26,16 @@ func NewWatchCommand(c *cli.Context) *cobra.Command {
 		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: c.Stdin,
 	}}
 	cmd := &cobra.Command{
-		Use: "watch PERMISSION", Short: "Print the answers for many subjects, and each change",
-		Long: `Print the answer for each subject of a list, and then each change of an answer: because of an event,
-such as a withdrawal, because time has passed, or because of another policy.
+		Use: "watch PERMISSION", Short: "Print the answers for a list of people, and each change",
+		Long: `Print the answer for each id of a list, and then each change. An answer changes
+because of an event such as a withdrawal, because time has passed, or because of a new policy.
 
-The latest line about a subject has its answer. After an interruption, such as a lost connection, and
-after a change of the list, all answers are printed again. Treat every answer as a no once the command
-has ended, and while it is interrupted.`,
+The latest line about an id is its current answer. All answers are printed again after the list has
+changed, and after an interruption such as a lost connection. Treat every answer as a denial during
+an interruption, and once the command has ended.`,
 		Example: `  consentd watch newsletter/email --ids subscribers.txt
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
-		Args: cli.ExactArgs(1, "name one permission, as newsletter/email"),
+		Args: cli.ExactArgs(1, "name one permission, such as newsletter/email"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if c.Format == cli.FormatYAML {
 				return cli.UsageErrorf("watch has no -o yaml: choose ndjson or table")
@@ -50,8 +50,8 @@ has ended, and while it is interrupted.`,
 			})
 		}),
 	}
-	cmd.Flags().StringVar(&list.path, "ids", "", "list `FILE` of ids, one a line or in a CSV column, "+
-		"or - for standard input")
+	cmd.Flags().StringVar(&list.path, "ids", "", "list `FILE` of ids, one per line or in a CSV "+
+		"column, or - for standard input")
 	cmd.Flags().StringVar(&list.options.Column, "column", "", "CSV column with the ids")
 	cobra.CheckErr(cmd.MarkFlagRequired("ids"))
 	q.AddSubject(cmd)
@@ -174,7 +174,7 @@ func (l *watchList) read() error {
 	}
 	defer list.Close() //nolint:errcheck // it was only read
 	if columns := list.UnusedIDColumns(); len(columns) > 0 {
-		l.cli.Messagef(`consentd: a "no" under the ids in %s doesn't count: join the ids of each `+
+		l.cli.Messagef("consentd: opt-outs under the ids in %s are ignored: link the ids of each "+
 			"person with 'consentd record link'", strings.Join(columns, ", "))
 	}
 	var subjects []string
@@ -214,7 +214,7 @@ func (l *watchList) changed() bool {
 		return false
 	}
 	if err := l.read(); err != nil {
-		l.cli.Messagef("consentd: kept the former list: %s", err)
+		l.cli.Messagef("consentd: kept the previous list: %s", err)
 		return false
 	}
 	return true

@@ -95,7 +95,7 @@ func (o *watchOutput) current(reasons []consent.Reason) error {
 		}
 	}
 	o.cli.Messagef("%s, %d allowed. Changes follow until Ctrl-C.",
-		cli.CountOf(len(reasons), "subject"), allowed)
+		cli.CountOf(len(reasons), "id"), allowed)
 	return nil
 }
 

@@ -51,15 +51,15 @@ afterwards. With --addr it measures a running server, and writes test data to it
 or the one of --tenant, which must not be used for anything else. The next run uses the same data, and
 --remove erases it.
 
-Requests follow a schedule (an open loop), and their latency counts from the time at which they were
-due. So a server that stalls is charged for every request that it delays. With --closed, each caller
-sends its next request after an answer. Every answer is compared with the test data.
+Requests follow a schedule (an open loop), and their latency is measured from the time at which they
+were due. So a server that stalls is charged for every request that it delays. With --closed, each
+caller sends its next request after an answer. Every answer is compared with the test data.
 
 Scenarios:
 ` + scenarios.String() + `
 Exit codes: 0 success, 1 failure, wrong answers, or a machine too busy to measure without --require,
-2 invalid arguments, 99 --require or --slo not met, 130 interrupted (the report covers the time until
-then).`,
+2 invalid arguments, 99 --require or --slo not met, 130 interrupted (the report is for the time
+until then).`,
 		Example: `  # Highest rate at which 99 % of the checks take less than a millisecond
   consentd bench --find-max --slo 'p99<1ms'
 
@@ -99,11 +99,11 @@ func (b *benchConfig) add(cmd *cobra.Command) {
 	flags.DurationVar(&b.Duration, "duration", 10*time.Second, "length of a run")
 	flags.DurationVar(&b.Warmup, "warmup", 0,
 		"load before the run (default: a fifth of --duration, at most 5s)")
-	flags.IntVar(&b.Repeats, "repeats", 1, "number of runs; the median counts")
-	flags.IntVar(&b.Subjects, "subjects", 100_000, "number of subjects in the test data")
+	flags.IntVar(&b.Repeats, "repeats", 1, "number of runs; the median is reported")
+	flags.IntVar(&b.Subjects, "subjects", 100_000, "number of people in the test data")
 	flags.Float64Var(&b.Skew, "zipf", 0,
-		"exponent of a Zipf distribution of the subjects, below 1 (default: uniform)")
-	flags.Func("allowed", "share of the subjects whose answer is ALLOW, in `percent` (default 50%)",
+		"exponent of a Zipf distribution of the people, below 1 (default: uniform)")
+	flags.Func("allowed", "share of the people whose answer is ALLOW, in `percent` (default 50%)",
 		func(text string) error {
 			digits, found := strings.CutSuffix(text, "%")
 			value, err := strconv.ParseFloat(digits, 64)
@@ -303,7 +303,7 @@ func reportBench(
 		return err
 	case r.Interrupted:
 		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted: the " +
-			"report covers the time until then")}
+			"report is for the time until then")}
 	case r.Wrong() > 0:
 		return fmt.Errorf("%d answers are wrong", r.Wrong())
 	case !r.Met():
@@ -440,15 +440,15 @@ func removeDataset(c *cli.Context, cmd *cobra.Command) error {
 		return err
 	}
 	if !bench.IsPolicy(policy.GetDocument()) {
-		return fmt.Errorf("tenant %s has a policy that isn't bench's, so its subjects may be "+
-			"real: 'consentd tenant remove %s' erases them",
+		return fmt.Errorf("tenant %s has a policy that isn't bench's, so its people may be real: "+
+			"'consentd tenant remove %s' erases them",
 			tenant, tenant)
 	}
 	erased, err := c.EraseTenant(ctx, tenant)
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(c.Stdout, "erased %s of tenant %s\n", cli.CountOf(erased, "subject"),
+	_, err = fmt.Fprintf(c.Stdout, "erased %s of tenant %s\n", cli.CountOf(erased, "id"),
 		tenant)
 	return err
 }

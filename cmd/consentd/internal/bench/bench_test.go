@@ -319,7 +319,7 @@ func TestBenchRemove(t *testing.T) {
 	)
 	// One is a marker.
 	if got := clitest.Must(t, addr, "bench", "--addr", addr, "--remove"); !strings.Contains(got,
-		"erased 501 subjects of tenant bench") {
+		"erased 501 ids of tenant bench") {
 		t.Error(got)
 	}
 	if got := clitest.Ask(

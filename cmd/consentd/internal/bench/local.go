@@ -56,16 +56,16 @@ func startLocalCluster(
 	}
 	switch {
 	case b.Scenario == scenarioLeaderKill && o.replicas < 3:
-		return nil, cli.UsageErrorf("--replicas %d: leader-kill takes the leader from 3 or more, "+
-			"of which the others elect another", o.replicas)
+		return nil, cli.UsageErrorf("--replicas %d: leader-kill needs 3 or more, so that the "+
+			"others can elect a new leader", o.replicas)
 	case o.replicas < 1 || o.replicas > maxLocalProcesses:
 		return nil, cli.UsageErrorf("--replicas %d must be 1 to %d", o.replicas, maxLocalProcesses)
 	case o.sidecars < 0 || o.sidecars > maxLocalProcesses:
 		return nil, cli.UsageErrorf("--sidecars %d must be 0 to %d", o.sidecars, maxLocalProcesses)
 	case o.processors < 0:
-		return nil, cli.UsageErrorf("--server-processors %d must be 1 at least", o.processors)
+		return nil, cli.UsageErrorf("--server-processors %d must be at least 1", o.processors)
 	case o.maxInFlight < 0:
-		return nil, cli.UsageErrorf("--server-max-in-flight %d must be 1 at least", o.maxInFlight)
+		return nil, cli.UsageErrorf("--server-max-in-flight %d must be at least 1", o.maxInFlight)
 	}
 	self, err := os.Executable()
 	if err != nil {

@@ -76,10 +76,10 @@ The exit code is 0 for PASS, 99 for FAIL and 1 for UNDECIDED.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&load, "load", load, "size of the load: s, m or l")
-	flags.Float64Var(&chosen.rate, "rate", 0, "requests per second (default: that of --load)")
+	flags.Float64Var(&chosen.rate, "rate", 0, "requests per second (default: from --load)")
 	flags.DurationVar(&chosen.duration, "duration", 10*time.Second,
-		"time under load, the same again for the handler")
-	flags.IntVar(&chosen.subjects, "subjects", 10_000, "number of subjects in the test data")
+		"time under load; the empty handler gets the same time")
+	flags.IntVar(&chosen.subjects, "subjects", 10_000, "number of people in the test data")
 	cmd.Hidden = name == "check"
 	return cmd
 }

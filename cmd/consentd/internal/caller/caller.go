@@ -30,7 +30,7 @@ func NewCommand(c *cli.Context) *cobra.Command {
 	group := cli.NewGroup("caller", "Manage callers, their tokens and roles", f.addCommand(),
 		f.command(cobra.Command{
 			Use: "list", Short: "List the callers",
-			Long:    "List the callers. Tokens are named by the first eight digits of their SHA-256.",
+			Long:    "List the callers. A token is shown as the first eight digits of its SHA-256.",
 			Example: "  consentd caller list --callers /etc/consentd/callers.yaml",
 			Args:    cli.NoArguments,
 		}, f.list), f.rotateCommand(),
@@ -64,24 +64,26 @@ func (f *callerFlags) command(cmd cobra.Command, run func(name string) error) *c
 func (f *callerFlags) addCommand() *cobra.Command {
 	cmd := f.command(cobra.Command{
 		Use: "add NAME", Short: "Add a caller, and print its token",
-		Long: `Add a caller to the callers file, and print its token, once: the file only has its hash. Servers that
-run with the file admit the caller within a second. The file is made if there is none.
+		Long: `Add a caller to the callers file, and print its token. The token can't be shown again,
+because the file only stores its hash. Servers that use the file accept the caller within a second.
+The file is created if it doesn't exist.
 
-With --certificate the caller gets no token, and proves who it is by a certificate with that name.
+With --certificate, the caller gets no token. It authenticates with a certificate that has this
+name.
 
 Roles:
   check    checks, and the RPC RecordUses
   record   events and imports, except for erasures
-  refuse   events that can only deny: withdrawals, objections and the like
+  refuse   blocking events only: withdrawals, objections and the like
   read     records, histories, explanations and policies
   erase    erasures
   policy   policies
   operate  the cluster and its backups
   observe  the status of the cluster, and metrics
   back-up  backups
-  follow   the changes, for sidecars and near caches
+  follow   the stream of changes, for sidecars and caches in programs
 
-People who use the console need several. These names stand for them:
+Users of the console need several roles. These names are short for them:
   officer    ` + strings.Join(jobs["officer"], ", ") + `
   marketing  ` + strings.Join(jobs["marketing"], ", ") + `
 Operators have the role operate.`,
@@ -93,7 +95,7 @@ Operators have the role operate.`,
 	}, f.add)
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.entry.Roles, "role", nil,
-		"what it may do: `ROLE,...` of "+strings.Join(callers.RoleNames(), ", ")+
+		"roles of the caller: `ROLE,...` of "+strings.Join(callers.RoleNames(), ", ")+
 			", officer, marketing")
 	flags.StringSliceVar(&f.entry.Tenants, "tenants", nil,
 		"tenants `NAME,...` that the caller may use (default: all)")
@@ -103,7 +105,7 @@ Operators have the role operate.`,
 	flags.StringVar(&f.entry.Certificate, "certificate", "",
 		"URI or DNS `NAME` in the caller's certificate")
 	flags.Int64Var(&f.entry.MaxChecksPerSecond, "max-checks-per-second", 0,
-		"number of checks that each server answers the caller in a second (default: any number)")
+		"maximum checks per second of this caller on each server (default: no limit)")
 	return cmd
 }
 
@@ -116,10 +118,10 @@ var jobs = map[string][]string{
 func (f *callerFlags) rotateCommand() *cobra.Command {
 	cmd := f.command(cobra.Command{
 		Use: "rotate NAME", Short: "Give a caller a new token",
-		Long: `Give a caller a new token, and print it. The old ones stay valid, so that the application can change over
-without an outage: write the new token into another file, and let that take the place of the old one
-once all servers have the changed callers file. Then --revoke-old removes all tokens but the newest, and
-makes none.`,
+		Long: `Give a caller a new token, and print it. Old tokens stay valid, so the application
+can switch without an outage. Write the new token to a second file. Once all servers have the
+changed callers file, rename it to the application's token file. Then run the command with
+--revoke-old, which removes all tokens but the newest and creates none.`,
 		Example: `  consentd caller rotate shop-web > new.token
   mv new.token shop-web.token                      # a second later, or once all servers have the file
   consentd caller rotate shop-web --revoke-old`,
@@ -137,7 +139,7 @@ makes none.`,
 		}
 		if old := out.Hashes[1:]; len(old) > 0 {
 			f.Messagef("consentd: %s has a new token, %s. The old one stays valid (%s): once the "+
-				"application has the new one, say 'consentd caller rotate %s --revoke-old'", name,
+				"application has the new one, run 'consentd caller rotate %s --revoke-old'", name,
 				tokenNames(out.Hashes[:1]), tokenNames(old), name)
 		} else {
 			f.Messagef("consentd: %s has its first token, %s", name, tokenNames(out.Hashes))
@@ -145,13 +147,13 @@ makes none.`,
 		return f.printToken(out, token)
 	})
 	cmd.Flags().BoolVar(&f.revokeOld, "revoke-old", false,
-		"remove all tokens but the newest; do this when the application uses that one")
+		"remove all tokens but the newest; do this when the application uses the new token")
 	return cmd
 }
 
 func callerName(_ *cobra.Command, args []string) error {
 	if len(args) != 1 {
-		return cli.UsageErrorf("name one caller, as shop-web")
+		return cli.UsageErrorf("name one caller, such as shop-web")
 	}
 	if err := callers.CheckName(args[0]); err != nil {
 		return cli.UsageErrorf("%w", err)
@@ -240,13 +242,14 @@ func (f *callerFlags) add(name string) error {
 		return err
 	}
 	if created {
-		f.Messagef("consentd: made %s: start every server with --callers and this file", f.file)
+		f.Messagef("consentd: created %s: start every server with --callers and this file", f.file)
 	}
 	if f.entry.Certificate != "" {
-		f.Messagef("consentd: added %s, which proves who it is by its certificate", name)
+		f.Messagef("consentd: added %s, which authenticates with its certificate", name)
 		return f.Print(out, func(io.Writer) {})
 	}
-	use := "write it into a file that only the application reads, and name that by --token-file"
+	use := "write it to a file that only the application can read, and pass that file with " +
+		"--token-file"
 	if slices.Contains(roles, "read") {
 		use += ". A person signs in to the console with it"
 	}
@@ -258,8 +261,8 @@ func (f *callerFlags) add(name string) error {
 func (f *callerFlags) printToken(out callerOutput, token string) error {
 	out.Token = token
 	if err := f.Print(out, func(w io.Writer) { fmt.Fprintln(w, token) }); err != nil {
-		return fmt.Errorf("the token of %s is lost, because %w: make another one with 'consentd "+
-			"caller rotate %[1]s'", out.Name, err)
+		return fmt.Errorf("the token of %s is lost, because %w: create another one with "+
+			"'consentd caller rotate %[1]s'", out.Name, err)
 	}
 	return nil
 }
@@ -303,7 +306,7 @@ func (f *callerFlags) edit(
 	now := time.Now()
 	err = callers.EditFile(f.file, func(text []byte) ([]byte, error) {
 		if text == nil && f.entry.Name == "" {
-			return nil, fmt.Errorf("%s: %w: 'consentd caller add' makes one", f.file, fs.ErrNotExist)
+			return nil, fmt.Errorf("%s: %w: 'consentd caller add' creates one", f.file, fs.ErrNotExist)
 		}
 		var old callerOutput
 		if list, err := callers.Parse(text, now); err == nil { // change reports an error

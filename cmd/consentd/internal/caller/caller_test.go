@@ -132,9 +132,9 @@ func TestRefusedCallerCommands(t *testing.T) {
 	}{
 		{"list", "", cli.ExitUsage, "--callers FILE or CONSENTD_CALLERS"},
 		{"list", missing, cli.ExitFailed, "no such file"},
-		{"remove a", missing, cli.ExitFailed, "'consentd caller add' makes one"},
+		{"remove a", missing, cli.ExitFailed, "'consentd caller add' creates one"},
 		{"list", broken, cli.ExitFailed,
-			"line 2: a: there is no role \"chek\" (did you mean check?)"},
+			"line 2: a: unknown role \"chek\" (did you mean check?)"},
 		{"add b --role check", broken, cli.ExitFailed, "nothing was changed:\nline 2"},
 		{"add b", one, cli.ExitUsage, "no role for b: set --role"},
 		{"add b --role chek", one, cli.ExitUsage, "did you mean check?"},

@@ -280,7 +280,7 @@ func TestRestoreNamesPeople(t *testing.T) {
 	for _, want := range []string{
 		"kept 1 fact that the backup lacked", "kept version 3 of the policy of tenant default",
 		"policy show --tenant default --version 2 | ",
-		"1 person becomes allowed, who had said no to something",
+		"1 person becomes allowed, who had opted out of something",
 		pseudonym + "  letters/post of tenant default",
 	} {
 		if pseudonym == "" || !strings.Contains(got, want) {

@@ -41,14 +41,15 @@ type consoleFlags struct {
 func NewCommand(c *cli.Context) *cobra.Command {
 	f := &consoleFlags{}
 	cmd := &cobra.Command{
-		Use: "console", Short: "Open web pages about people and what they allow",
-		Long: `Open web pages in the browser: who on a mailing list may be written to, what a person may be contacted
-for and why, and forms for what people say, such as "stop this" or "I have a new address".
+		Use: "console", Short: "Open the web console to look up people and check lists",
+		Long: `Open the web console in the browser. It shows who on a mailing list may be contacted, and
+what a person may be contacted for and why. It has forms to record what people say, such as "stop
+this" or "I have a new address".
 
 The console runs until Ctrl-C, and acts for the caller of --token-file. Only this machine can reach it.
 
-With --tls-cert and --tls-key it serves several people. Each signs in with a token of the callers file,
-and may do what the token's roles allow. Its addresses are the names in the certificate.`,
+With --tls-cert and --tls-key, several people can use it. Each signs in with a token of the callers
+file, and may do what the token's roles allow. They reach it under the names in the certificate.`,
 		Example: `  consentd console --addr n1:7433 --token-file me.token
   consentd console --addr n1:7433 --listen 10.0.0.5:7440 --tls-cert console.pem --tls-key console.key`,
 		Args: cli.NoArguments,
@@ -91,7 +92,7 @@ and may do what the token's roles allow. Its addresses are the names in the cert
 		}
 		return nil
 	})
-	flags.BoolVar(&f.noBrowser, "no-browser", false, "print the link, and open no browser")
+	flags.BoolVar(&f.noBrowser, "no-browser", false, "print the link instead of opening a browser")
 	return cmd
 }
 
@@ -129,8 +130,8 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 		}
 	} else {
 		if c.Credentials.Token != "" {
-			return cli.UsageErrorf("--token-file doesn't go with --tls-cert: everybody signs in " +
-				"with a token of their own")
+			return cli.UsageErrorf("--token-file and --tls-cert can't be combined: each user " +
+				"signs in with their own token")
 		}
 		if listener, o.Hosts, err = f.secure(listener, o.Logger); err != nil {
 			return cli.UsageErrorf("--tls-cert: %w", err)

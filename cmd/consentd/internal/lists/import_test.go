@@ -181,7 +181,7 @@ func TestImportReportsUncoveredNames(t *testing.T) {
 			t.Errorf("%d of %d rows are written", out.Written, out.Rows)
 		}
 		for _, text := range []string{
-			`the permission "newsleter/email", so that a "no" there ends nothing: correct`,
+			`the permission "newsleter/email", so that this opt-out has no effect on it: correct`,
 			"(2 rows, first at list.ndjson:3)",
 			`the channel "mail"`, "(1 row, ",
 		} {

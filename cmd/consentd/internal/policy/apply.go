@@ -27,8 +27,8 @@ func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
 		Long: `Make a policy the tenant's current one. It takes effect at once. Applying the current policy again
 changes nothing.
 
-The output shows for how many subjects a decision changes, and a warning how many people become
-allowed something. With --dry-run, nothing is written.`,
+The output shows for how many people a decision changes. A warning says how many of them go from
+DENY to ALLOW. With --dry-run, nothing is written.`,
 		Example: `  consentd policy apply policy.yaml --dry-run
   consentd policy apply policy.yaml`,
 		Args: cli.ExactArgs(1, "name one file, or - for standard input"),
@@ -117,8 +117,8 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	}
 	switch {
 	case out.Changed && out.Opened == nil:
-		c.Messagef("warning: it wasn't counted who becomes allowed something: the server is " +
-			"older, or --timeout too short")
+		c.Messagef("warning: the people who become allowed weren't counted: the server is too " +
+			"old, or --timeout is too short")
 	case out.Changed && out.Opened.Number > 0:
 		text := out.Opened.Opening()
 		if names := reply.GetOpened().GetRefusedNames(); len(names) > 0 {
@@ -131,8 +131,8 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 			"them as existing customers until you record last_sale=DATE", comparison.People{Number: n})
 	}
 	for _, r := range out.Retitled {
-		c.Messagef("warning: %s has another title, but the same notice: what %s agreed to by the "+
-			"former title stays allowed. If it is something else now, raise notice.current and "+
+		c.Messagef("warning: %s has a new title, but the same notice: what %s agreed to under "+
+			"the old title stays allowed. If the purpose has changed, raise notice.current and "+
 			"notice.min_material", r.Permission, comparison.People{Number: r.People}.String())
 	}
 	if out.Changed { // permissions matter even if no subject is recorded
@@ -206,15 +206,15 @@ func (out *applyOutput) table(w io.Writer) {
 		fmt.Fprintf(w,
 			"removed permissions, which could no longer be checked: %s\n", strings.Join(out.Removed, ", "))
 	}
-	subjects := cli.CountOf(out.Subjects, "subject")
+	subjects := cli.CountOf(out.Subjects, "id")
 	if len(out.Flips) == 0 {
 		if out.DryRun {
 			fmt.Fprintf(w, "no decision would change, of %s\n", subjects)
 		}
 		return
 	}
-	fmt.Fprintf(w, "changed decisions, of %s:\n\nPERMISSION\tFROM\tTO\tSUBJECTS\t"+
-		"SAID NO TO SOMETHING\n", subjects)
+	fmt.Fprintf(w, "changed decisions, of %s:\n\nPERMISSION\tFROM\tTO\tIDS\tWITH AN "+
+		"OPT-OUT\n", subjects)
 	for _, flip := range out.Flips {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\n", flip.Permission,
 			decisionText(flip.From, flip.FromReason), decisionText(flip.To, flip.ToReason),

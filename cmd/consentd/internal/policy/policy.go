@@ -85,14 +85,14 @@ func newPolicyShowCommand(c *cli.Context) *cobra.Command {
 		Example: "  consentd policy show --version 2", Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
 			if version < 0 {
-				return cli.UsageErrorf("--version %d: versions are counted from 1", version)
+				return cli.UsageErrorf("--version %d: versions start at 1", version)
 			}
 			policy, err := c.Policy(cmd.Context(), version)
 			if err != nil {
 				return err
 			}
 			if c.Format == cli.FormatTable { // the document as it was put can be put again
-				c.Messagef("version %d of tenant %s, put at %s, etag %s", policy.GetVersion(),
+				c.Messagef("version %d of tenant %s, applied at %s, etag %s", policy.GetVersion(),
 					policy.GetTenant(), cli.TimeCell(policy.GetPutAt()), policy.GetEtag())
 				return c.Write([]byte(policy.GetDocument()), nil)
 			}
@@ -137,14 +137,14 @@ func newPolicyListCommand(c *cli.Context) *cobra.Command {
 func NewTenantCommand(c *cli.Context) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "remove NAME", Short: "Erase all subjects of a tenant",
-		Long: `Erase all subjects of a tenant, as 'consentd record erase' does for one. The command shows what will be
-erased and what the law requires to be kept, and asks for confirmation. This can't be undone: make a
-backup first.
+		Use: "remove NAME", Short: "Erase all people of a tenant",
+		Long: `Erase all people of a tenant, as 'consentd record erase' does for one. The command
+shows what it will erase and what the law requires you to keep, and asks for confirmation. This
+can't be undone: make a backup first.
 
-These stay: denials, so that nobody who said no is contacted again; proofs of consent, until their
-retention period ends; and the policy. Stop the tenant's applications first, because data that they
-write meanwhile may stay. An interrupted removal can be run again.`,
+Opt-outs stay, so that these people aren't contacted again. Proofs of consent stay until their
+retention period ends. The policy stays too. Stop the tenant's applications first, because data that
+they write meanwhile may stay. If the removal is interrupted, run it again.`,
 		Example: `  consentd tenant remove old_shop
   consentd tenant remove old_shop --yes`,
 		Args: cli.ExactArgs(1, "expected one tenant"),
@@ -156,7 +156,7 @@ write meanwhile may stay. An interrupted removal can be run again.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
-	return cli.NewGroup("tenant", "Remove the subjects of a tenant", cmd)
+	return cli.NewGroup("tenant", "Remove the people of a tenant", cmd)
 }
 
 type removalOutput struct {
@@ -184,9 +184,9 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 		Tenant: tenant, Denials: contents.GetDenials(), Evidence: contents.GetEvidence(),
 	}
 	fmt.Fprintf(c.Stderr, "Tenant %s has %s with %s. Removing it erases them, except what has to "+
-		"be kept:\n  %s, as by a withdrawal, an objection or an earlier erasure "+
-		"(Art. 17(3)(b), 21(3) GDPR)\n", tenant, cli.CountOf(contents.GetSubjects(), "subject"),
-		cli.CountOf(contents.GetEvents(), "event"), cli.CountOf(out.Denials, "denial"))
+		"be kept:\n  %s, such as a withdrawal, an objection or an earlier erasure (Art. "+
+		"17(3)(b), 21(3) GDPR)\n", tenant, cli.CountOf(contents.GetSubjects(), "id"),
+		cli.CountOf(contents.GetEvents(), "event"), cli.CountOf(out.Denials, "blocking event"))
 	if until := contents.GetEvidenceUntil(); until != nil {
 		day := until.AsTime().Format("2006-01-02")
 		out.EvidenceUntil = &day
@@ -201,7 +201,7 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 		return err
 	}
 	return c.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "erased %s of tenant %s\n", cli.CountOf(out.Subjects, "subject"), tenant)
+		fmt.Fprintf(w, "erased %s of tenant %s\n", cli.CountOf(out.Subjects, "id"), tenant)
 	})
 }
 

@@ -30,11 +30,12 @@ func newPolicyTemplateCommand(c *cli.Context) *cobra.Command {
 	var countries []string
 	var fallback, preset string
 	cmd := &cobra.Command{
-		Use: "template", Short: "Print a policy to start with, for a case or for some countries",
-		Long: `Print a policy to start with. With --for, it is the shortest one for a common case, and rests on consent.
+		Use: "template", Short: "Print a starter policy, for a use case or for some countries",
+		Long: `Print a starter policy. With --for, it is the shortest one for a common use case, and rests
+on consent.
 
-With --country, its comments say what the law on advertising allows in each country, and whether that was
-checked against the law. Let a lawyer check the lines that you need.`,
+With --country, its comments say what the law on advertising allows in each country, and whether
+that was checked against the law. Have a lawyer check the lines that you need.`,
 		Example: `  consentd policy template --for newsletter > policy.yaml
   consentd policy template --country DE,AT,FR > policy.yaml`,
 		Args: cli.NoArguments,
@@ -64,7 +65,7 @@ checked against the law. Let a lawyer check the lines that you need.`,
 	cmd.Flags().StringSliceVar(&countries, "country", nil,
 		"countries of your customers, such as `DE,AT`")
 	cmd.Flags().StringVar(&fallback, "default", "",
-		"`COUNTRY` whose law counts for people without a recorded one (default: the only "+
+		"`COUNTRY` whose law applies to people without a recorded country (default: the only "+
 			"country, or none)")
 	cmd.Flags().StringVar(&preset, "for", "", "`CASE`: "+strings.Join(presetNames, ", "))
 	return cmd
@@ -125,7 +126,8 @@ func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
 	for _, name := range countries {
 		law, found := laws[cli.CountryCode(strings.TrimSpace(name))]
 		if !found {
-			return nil, cli.UsageErrorf("--country %q: no law is known here: choose from %s", name,
+			return nil, cli.UsageErrorf("--country %q: there is no template for this country: choose from "+
+				"%s", name,
 				strings.Join(slices.Sorted(maps.Keys(laws)), ", "))
 		}
 		if !slices.Contains(data.Countries, law) {

@@ -201,10 +201,10 @@ func TestTemplateCountries(t *testing.T) {
 	for want, args := range map[string][]string{
 		"--country is missing": {},
 		"--country is empty":   {"--country", ""},
-		`--country "US": no law is known here: choose from AT, BE, BG`: {"--country", "DE,US"},
-		"--default AT isn't among":                                     {"--country", "DE", "--default", "AT"},
-		`--for "shops": choose from ads, recommendations`:              {"--for", "shops"},
-		"leave out --country":                                          {"--for", "shop", "--country", "DE"},
+		`--country "US": there is no template for this country: choose from AT`: {"--country", "DE,US"},
+		"--default AT isn't among":                        {"--country", "DE", "--default", "AT"},
+		`--for "shops": choose from ads, recommendations`: {"--for", "shops"},
+		"leave out --country":                             {"--for", "shop", "--country", "DE"},
 	} {
 		got := clitest.Run(t, append([]string{"policy", "template"}, args...)...)
 		if got.Code != cli.ExitUsage || got.Stdout != "" || !strings.Contains(got.Stderr, want) {

@@ -40,7 +40,7 @@ func TestTenantRemove(t *testing.T) {
 		t.Errorf("unconfirmed: %+v", got)
 	}
 	got := clitest.Run(t, append(remove, "--yes", "-o", "json")...)
-	for _, kept := range []string{"has 2 subjects with 2 events", "  1 denial, ",
+	for _, kept := range []string{"has 2 ids with 2 events", "  1 blocking event, ",
 		"  1 proof of consent to marketing by phone"} {
 		if !strings.Contains(got.Stderr, kept) {
 			t.Errorf("%q isn't in\n%s", kept, got.Stderr)
@@ -67,7 +67,7 @@ func TestTenantRemove(t *testing.T) {
 	}
 	if got := clitest.Must(
 		t, addr, "tenant", "remove", "old", "--yes",
-	); !strings.Contains(got, "0 subjects") {
+	); !strings.Contains(got, "0 ids") {
 		t.Errorf("a second time: %s", got)
 	}
 	if got := clitest.Ask(t, addr, "tenant", "remove", "nobody",

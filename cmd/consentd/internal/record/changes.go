@@ -197,12 +197,12 @@ func warnBroadWithdrawal(ctx context.Context, c *cli.Context, changes []changeOu
 	switch {
 	case len(ended) == 0:
 	case dryRun:
-		c.Messagef("consentd: --all would also end what doesn't rest on consent: %s. "+
-			"--consents-only leaves that alone", joinNames(ended))
+		c.Messagef("consentd: --all would also deny what doesn't rest on consent: %s. Use "+
+			"--consents-only to keep that allowed", joinNames(ended))
 	default:
-		c.Messagef("consentd: --all also ended what doesn't rest on consent: %s. "+
-			"If the subject withdrew consents alone, take this event back with "+
-			"'consentd record retract', and use --consents-only", joinNames(ended))
+		c.Messagef("consentd: --all also denied what doesn't rest on consent: %s. If the person "+
+			"only withdrew consents, undo this event with 'consentd record retract', and use "+
+			"--consents-only", joinNames(ended))
 	}
 }
 

@@ -33,38 +33,39 @@ func details(v verb) (all []detail) {
 	const boolean = "true|false"
 	if v.scope == anyScope {
 		all = []detail{
-			{"purposes", "newsletter,ads", "each over every channel", "scope"},
-			{"channels", "email,post", "each for every purpose", "scope"},
+			{"purposes", "newsletter,ads", "these purposes, over every channel", "scope"},
+			{"channels", "email,post", "these channels, for every purpose", "scope"},
 		}
 	}
 	noticeHash := detail{"notice_hash", "HEX", "SHA-256 of the notice that was shown", "evidence"}
 	switch v.kind {
 	case consentv1.EventKind_EVENT_KIND_GRANTED:
 		return []detail{
-			{"valid_from", "TIME", "not before; a date means its start", "terms"},
-			{"expires_at", "TIME", "not from then on; a date means its start", "terms"},
-			{"overrides_restriction", boolean, "Art. 18(2) GDPR", "terms"},
+			{"valid_from", "TIME", "start of the consent; a date means its start", "terms"},
+			{"expires_at", "TIME", "end of the consent; a date means its start", "terms"},
+			{"overrides_restriction", boolean, "valid despite a restriction: Art. 18(2) GDPR", "terms"},
 			noticeHash,
 		}
 	case consentv1.EventKind_EVENT_KIND_REQUESTED:
 		return []detail{noticeHash}
 	case consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED:
 		return []detail{noticeHash,
-			{"grant_at", "TIME", "of the grant that it proves; the last one if left out", ""}}
+			{"grant_at", "TIME", "time of the consent that it proves (default: the latest)", ""}}
 	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
 		return []detail{
 			{"relationship", "customer", "or former_customer, none", "attributes"},
 			{"address_from_sale", boolean, "the address was obtained in a sale", "attributes"},
-			{"opt_out_notice_given", boolean, "the subject was told how to object", "attributes"},
+			{"opt_out_notice_given", boolean, "the person was told how to object", "attributes"},
 			{"contract_active", boolean, "a contract is in force", "attributes"},
 			{"business", boolean, "acts for a business: Sec. 7(2) no. 1 UWG", "attributes"},
-			{"guardian_authorised", boolean, "the consents of a child: Art. 8 GDPR", "attributes"},
+			{"guardian_authorised", boolean, "a guardian authorised the child's consents: Art. 8 " +
+				"GDPR", "attributes"},
 			{"last_sale", "2026-07-24", "the day of the newest sale, or none", "attributes"},
 			{"birth_date", "2011-07-24", "or none", "attributes"},
 			{"country", "DE", "or none; UK means GB", "attributes"},
 		}
 	case consentv1.EventKind_EVENT_KIND_OBJECTED, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED:
-		return append(all, detail{"objection", "marketing", "or profiling, for marketing alone " +
+		return append(all, detail{"objection", "marketing", "or profiling, only for marketing " +
 			"(Art. 21(2) GDPR), or processing (Art. 21(1) GDPR)", ""})
 	}
 	return all
@@ -99,7 +100,7 @@ func (f *recordFlags) setDetail(event *consentv1.Event, v verb, key, value strin
 	case i < 0 && len(all) == 0:
 		return cli.UsageErrorf("record %s takes no %s=", v.name, key)
 	case i < 0:
-		return cli.UsageErrorf("record %s takes no %s=; there are %s", v.name, key,
+		return cli.UsageErrorf("record %s takes no %s=; available: %s", v.name, key,
 			strings.Join(detailKeys(v), ", "))
 	case value == "":
 		return cli.UsageErrorf("%s= has no value", key)
@@ -118,7 +119,7 @@ func (f *recordFlags) setDetail(event *consentv1.Event, v verb, key, value strin
 	parsed, err := f.parseDetail(field, value)
 	if err == nil && key == "objection" && event.GetObjection() != 0 &&
 		event.GetObjection().Number() != parsed.Enum() {
-		err = errors.New("--marketing says another kind")
+		err = errors.New("--marketing sets another kind: remove one of the two")
 	}
 	if err != nil {
 		return cli.UsageErrorf("%s=%s: %w", key, value, err)

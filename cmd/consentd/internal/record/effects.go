@@ -20,15 +20,16 @@ func reportEffects(ctx context.Context, c *cli.Context, w *recordWrite) {
 		later = append(later, l.GetPermission()+" since "+cli.TimeCell(l.GetGivenAt()))
 	}
 	if len(later) > 0 {
-		c.Messagef("consentd: a later consent stands against it: %s. If the subject said no after "+
-			"that, record it again with the right time, or without --at for now", joinNames(later))
+		c.Messagef("consentd: a later consent still applies: %s. If the person opted out after that, "+
+			"record the opt-out again with the right time, or without --at if it was just "+
+			"now", joinNames(later))
 		return
 	}
 	var reported []string
 	for i, effect := range w.reply.GetEffects() {
 		if w.unlinks != nil && effect == consentv1.Effect_EFFECT_SUPERSEDED {
 			if i == len(w.reply.GetEffects())-1 {
-				c.Messagef("consentd: only this link ends: the subject stays linked with other ids")
+				c.Messagef("consentd: only this link is removed: the id stays linked with other ids")
 			}
 			continue
 		}
@@ -54,34 +55,34 @@ func effectText(event *consentv1.Event, effect consentv1.Effect) string {
 	unchanged := effect == consentv1.Effect_EFFECT_UNCHANGED
 	switch kind := event.GetKind(); {
 	case superseded && kind == consentv1.EventKind_EVENT_KIND_RETRACTED:
-		return "the event doesn't count any more, and the record stays as it is, because other " +
-			"events or links say the same" + history + "which"
+		return "the event is retracted, but the record stays as it is, because other events or " +
+			"links say the same" + history + "which"
 	case unchanged && kind == consentv1.EventKind_EVENT_KIND_RETRACTED:
-		return "the event didn't count before: it was retracted already, or an erasure has removed it"
+		return "the event had no effect before: it was retracted already, or an erasure has removed it"
 	case superseded && (kind == consentv1.EventKind_EVENT_KIND_LINKED ||
 		kind == consentv1.EventKind_EVENT_KIND_UNLINKED):
-		return "the subject was linked or unlinked after that: leave --at out if it holds now"
+		return "the id was linked or unlinked after that time: omit --at if this is true now"
 	case superseded && kind == consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED:
-		return `no grant that counts is the one that it is for: a "no" stands against that, ` +
-			"a later grant says as much, it was left out beside others, or there is none of that " +
-			"time" + history + "what there is"
+		return "the proof belongs to no current consent: there is none of that time, or it was " +
+			"replaced by an opt-out, a later consent, or stronger consents" + history + "the events"
 	case (superseded && event.GetAttributes() != nil ||
 		unchanged && event.GetAttributes().GetGuardianAuthorised()) && event.GetOccurredAt() == nil:
-		return "without a date, some of this may be older than what was recorded or erased since: say " +
-			"since when it holds, as --at \"2026-07-24 14:30:05\", or, unless erased, add a new --proof"
+		return "without a date, some of this may be older than what was recorded or erased since. Add " +
+			"its time, such as --at \"2026-07-24 14:30:05\". If the person wasn't erased, a new --proof " +
+			"works too"
 	case !superseded && !unchanged && event.GetAttributes().GetAddressFromSale() &&
 		event.GetOccurredAt() == nil && event.GetAttributes().LastSale == nil:
-		return "1 person without a known day of the last sale: a policy with customer_for denies " +
-			"marketing as to an existing customer until you record last_sale=DATE"
+		return "1 person without a known day of the last sale: if the policy has customer_for, " +
+			"marketing to them as an existing customer is denied until you record last_sale=DATE"
 	case superseded && timeline.IsDenial(event):
-		return "something later stands against it, as a consent" + history + "what. If the " +
-			"subject said no after that, record it again with the right time, or without --at"
+		return "a later event still applies, such as a consent" + history + "which. If the person " +
+			"opted out after that, record the opt-out again with the right time, or without --at"
 	case superseded:
-		return `something that counts more stands against it, as a later "no" or grant, its own ` +
-			"retraction, or for a use that the consent was dormant" + history + "what"
+		return "the event has no effect, because another one is stronger: a later opt-out or consent, " +
+			"or its own retraction. A use has no effect if the consent was dormant" + history + "which"
 	case unchanged && kind == consentv1.EventKind_EVENT_KIND_CONFIRMED:
-		return `no earlier consent is left to confirm: there is none, it is confirmed already, a "no" ` +
-			`has ended it, or the --method doesn't confirm it` + history + "the events"
+		return "there is no earlier consent to confirm: none is recorded, it is confirmed already, the " +
+			"person has opted out, or this --method can't confirm it" + history + "the events"
 	}
 	return ""
 }
@@ -108,17 +109,17 @@ func (w *recordWrite) repeatedText(
 			agreed = at
 		}
 	}
-	const remedy = ". For a new one, add a --proof of its own, or its time with --at"
+	const remedy = ". To record a new one, add its own --proof, or its time with --at"
 	switch proof := sent.Evidence.Reference; {
 	case sent.IsDenial() && (agreed == "" || proof == ""):
 		return ""
 	case sent.IsDenial():
-		return fmt.Sprintf("%s%s is known already, and the person agreed again on %s. This ends that "+
-			"consent. If nobody said no again, take it back with 'consentd record retract', and send "+
-			"known events with their time (--at)", proof, of, agreed)
+		return fmt.Sprintf("%s%s is known already, and the person agreed again on %s. This event "+
+			"cancels that consent. If the person didn't opt out again, undo it with 'consentd "+
+			"record retract', and send known events with their time (--at)", proof, of, agreed)
 	case effect == consentv1.Effect_EFFECT_SUPERSEDED:
-		return fmt.Sprintf("without a date, this may be the event%s, sent again, and an opt-out, an "+
-			"erasure or a retraction has come since%s", of, remedy)
+		return fmt.Sprintf("without a date, this may be the event%s, sent again. An opt-out, an "+
+			"erasure or a retraction has been recorded since%s", of, remedy)
 	}
 	return fmt.Sprintf("the event%s is recorded already%s", of, remedy)
 }
@@ -172,7 +173,7 @@ func warnUncovered(ctx context.Context, c *cli.Context, names []uncoveredName, i
 			text = cli.NoPolicyText(name.Name)
 		case slices.Contains(permissions, name.Name): // in a confirmation
 			text = fmt.Sprintf("%s isn't confirmed: name the --method that reached this address, such as "+
-				"sms. A click in a mail, and a confirmation without a method, confirm mails alone", name.Name)
+				"sms. A click in a mail, or a confirmation without a method, only confirms e-mail", name.Name)
 		case err == nil:
 			suggestion := ""
 			if likely := name.likely(permissions); name.Name == "all" {

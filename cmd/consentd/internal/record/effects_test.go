@@ -21,7 +21,7 @@ func TestChangesOfWithdrawal(t *testing.T) {
 
 	all := clitest.Ask(t, addr, append(withdraw, "--all", "--dry-run")...)
 	if !strings.Contains(all.Stderr,
-		"would also end what doesn't rest on consent: "+letters+". --consents-only leaves") {
+		"would also deny what doesn't rest on consent: "+letters+". Use --consents-only") {
 		t.Errorf("standard error:\n%s", all.Stderr)
 	}
 	calls := changeOutput{"", "newsletter/phone", "ALLOW", "CONSENT", "DENY", "WITHDRAWN"}
@@ -47,7 +47,7 @@ func TestChangesOfWithdrawal(t *testing.T) {
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--all")
 	if !strings.Contains(got.Stdout,
 		"newsletter/post  ALLOW LEGITIMATE_INTEREST  DENY WITHDRAWN\n") ||
-		!strings.Contains(got.Stderr, "also ended what doesn't rest on consent: "+letters) {
+		!strings.Contains(got.Stderr, "also denied what doesn't rest on consent: "+letters) {
 		t.Errorf("%+v", got)
 	}
 	if again := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com",
@@ -187,7 +187,7 @@ func TestLaterConsentsAreNamed(t *testing.T) {
 	addr, records := startFakeRecords(t)
 	records.effect = consentv1.Effect_EFFECT_SUPERSEDED
 	withdraw := []string{"record", "withdraw", "anna", "news", "--at", "2026-07-10T09:00:00Z"}
-	const generic = "something later stands against it"
+	const generic = "a later event still applies"
 	if got := clitest.Ask(t, addr, withdraw...); !strings.Contains(got.Stderr, generic) {
 		t.Errorf("of an older server: %+v", got)
 	}
@@ -196,8 +196,8 @@ func TestLaterConsentsAreNamed(t *testing.T) {
 		{Permission: "news/post", GivenAt: timestampAt(t, "2026-07-13T09:00:00Z")},
 	}
 	if got := clitest.Ask(t, addr, withdraw...); strings.Contains(got.Stderr, generic) ||
-		!strings.Contains(got.Stderr, "a later consent stands against it: news/email since "+
-			"2026-07-12T09:00:00Z, news/post since 2026-07-13T09:00:00Z. If the subject said no") {
+		!strings.Contains(got.Stderr, "a later consent still applies: news/email since "+
+			"2026-07-12T09:00:00Z, news/post since 2026-07-13T09:00:00Z. If the person opted out") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -212,8 +212,8 @@ func TestWithdrawalBeforeConsent(t *testing.T) {
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--all", "--at",
 		"2026-07-09")
 	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
-		!strings.Contains(got.Stderr, "stands against it") ||
-		!strings.Contains(got.Stderr, "If the subject said no after that, record it again") {
+		!strings.Contains(got.Stderr, "still applies") ||
+		!strings.Contains(got.Stderr, "If the person opted out after that, record the opt-out again") {
 		t.Errorf("%+v", got)
 	}
 	clitest.Must(t, addr, "check", "anna@example.com", "newsletter/phone")
@@ -229,8 +229,8 @@ func TestRepeatedConsent(t *testing.T) {
 	)
 	clitest.Must(t, addr, append(grant, "--at", "2026-07-10T09:00:00Z")...)
 	const (
-		again  = ", sent again, and an opt-out"
-		remedy = ". For a new one, add a --proof of its own, or its time with --at"
+		again  = ", sent again. An opt-out"
+		remedy = ". To record a new one, add its own --proof, or its time with --at"
 	)
 	for _, tt := range []struct{ name, event, effect, says string }{
 		{"at once", "", "UNCHANGED",
@@ -269,9 +269,9 @@ func TestKnownEvents(t *testing.T) {
 	const crm, page = " --source crm", " newsletter/phone"
 	for _, tt := range []struct{ name, first, since, effect, says string }{
 		{"a lifted objection", "lift-objection anna" + page + crm, "object anna" + page, "SUPERSEDED",
-			", sent again, and an opt-out"},
+			", sent again. An opt-out"},
 		{"a lifted objection, alone", "lift-objection ben" + page + crm, "set ben business=true",
-			"UNCHANGED", " is recorded already. For a new one, add a --proof"},
+			"UNCHANGED", " is recorded already. To record a new one, add its own --proof"},
 		{"one of two facts", "set carla country=DE business=true" + crm, "set carla country=PL",
 			"SUPERSEDED", "some of this may be older"},
 		{"a refusal with a reference", "refuse dora --proof notes/17" + page + crm, "grant dora" + page +
@@ -302,7 +302,7 @@ func TestFactsAfterErasure(t *testing.T) {
 		set := []string{"record", "set", subject, fact}
 		got := clitest.Ask(t, addr, set...)
 		if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
-			!strings.Contains(got.Stderr, "say since when it holds, as --at") {
+			!strings.Contains(got.Stderr, "Add its time, such as --at") {
 			t.Errorf("%s: %+v", fact, got)
 		}
 		got = clitest.Ask(t, addr, append(set, "--at", "2026-07-24T14:30:00Z")...)
@@ -347,10 +347,10 @@ func TestStrict(t *testing.T) {
 		`{"subject": "anna@example.com", "kind": "EVENT_KIND_OBJECTION_LIFTED", `+
 			`"occurred_at": "2026-07-10T09:00:00Z", "scope": {"channels": ["mail"]}}`)
 	for args, want := range map[string]string{
-		"record lift-objection anna newsletter/fone": `"newsletter/fone", so that this may`,
-		"record deliverable anna channels=mail":      `"mail", so that this may change no`,
+		"record lift-objection anna newsletter/fone": `"newsletter/fone", so this may`,
+		"record deliverable anna channels=mail":      `"mail", so this may change no`,
 		"record deliverable anna channels=email":     "",
-		"import " + events + " --format ndjson":      `the channel "mail", so that this may`,
+		"import " + events + " --format ndjson":      `the channel "mail", so this may`,
 	} {
 		code := cli.ExitUncovered
 		if want == "" {

@@ -22,8 +22,9 @@ func newEraseCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &recordFlags{}
 	cmd := &cobra.Command{
 		Use: v.name + " ID ...", Short: v.short,
-		Long: `Erase the data of one or several ids, and print a receipt: what was erased, and what stays, by
-which right and until when. Each "no" stays, so that nobody contacts the person again.
+		Long: `Erase the data of one or several ids, and print a receipt. It says what was erased, and
+what stays, on which legal ground and until when. Opt-outs stay, so that nobody contacts the person
+again.
 
 The data of linked ids stays too: name each id of the person.`,
 		Example: v.example(), Args: cli.RequireSubject,
@@ -52,7 +53,7 @@ func (f *recordFlags) erasures(v verb, ids []string) (events []*consentv1.Event,
 				return nil, err
 			}
 		case strings.Contains(id, "/") && consent.ValidPermission(strings.ToLower(id)) == nil:
-			return nil, cli.UsageErrorf("record %s applies to the whole subject: remove the "+
+			return nil, cli.UsageErrorf("record %s applies to the whole person: remove the "+
 				"permission %s, or name it first if it is an id", v.name, id)
 		case strings.TrimSpace(id) == "":
 			return nil, cli.UsageErrorf("one of the ids is empty")

@@ -45,16 +45,16 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	f.times.AddFlag(flags, "UTC")
 	flags.Uint32Var(&f.noticeVersion, "notice-version", 0, "version of the notice that was shown")
 	flags.Func("method",
-		"`method` by which it was obtained: "+
+		"`method` by which the person gave it: "+
 			strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", "), f.method.Set)
 	flags.StringVar(&f.source, "source", "", "source of the event, such as checkout")
 	flags.StringVar(&f.proof, "proof", "",
-		"reference of the proof, such as forms/8812: one for each consent, without personal data")
+		"reference of the proof, such as forms/8812; unique for each consent, without personal data")
 	f.addWrite(flags)
-	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if no policy covers a name in "+
-		"the event; always on for denials")
+	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if the event names something "+
+		"that isn't in the policy; always on for blocking events")
 	if v.scope != permissionsOnly && v.scope != otherIDs {
-		flags.BoolVar(&f.all, "all", false, "cover all permissions")
+		flags.BoolVar(&f.all, "all", false, "apply to all permissions")
 	}
 	if v.scope == wholeSubject { // the flag changes nothing there
 		flags.Lookup("all").Hidden = true
@@ -78,7 +78,7 @@ func (f *recordFlags) addWrite(flags *pflag.FlagSet) {
 		"idempotency key of this write, a UUIDv7: a repeated request isn't written twice")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would change, and write nothing")
 	flags.BoolVar(&f.everywhere, "everywhere", false, "wait until the event is in effect on "+
-		"every server, up to the staleness bound longer than --timeout")
+		"every server; may exceed --timeout by the staleness bound")
 }
 
 // event returns the event that the arguments and flags describe.
@@ -103,7 +103,7 @@ func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
 			return nil, cli.UsageErrorf("expected the other ids of the person, such as " +
 				"anna@example.com")
 		case slices.Contains(event.GetLinked(), event.GetSubject()):
-			return nil, cli.UsageErrorf("one of the ids is the subject itself: remove it")
+			return nil, cli.UsageErrorf("one of the other ids is the same as the first: remove it")
 		}
 		return event, cmp.Or(cli.CheckFurtherIDs(event.GetLinked()), f.setTime(event))
 	}
@@ -144,14 +144,14 @@ func permissionName(arg string) (string, error) {
 		return arg, nil // gRPC reports invalid UTF-8 when the request is sent
 	}
 	name := strings.ToLower(arg)
-	remedy := "write one as newsletter/email"
+	remedy := "use a name such as newsletter/email"
 	switch {
 	case consent.ValidPermission(name) == nil:
 		return name, nil
 	case strings.Contains(arg, "@"):
-		remedy = "name one subject first, and then permissions, as newsletter/email"
+		remedy = "name one id first, and then permissions, such as newsletter/email"
 	case strings.Contains(arg, ":"):
-		remedy = `put quotes around a date with its time, as --at "2026-01-10 09:00"`
+		remedy = `put quotes around a date with its time, such as --at "2026-01-10 09:00"`
 	}
 	return "", cli.UsageErrorf("%q can't be a permission: %s", arg, remedy)
 }
@@ -177,8 +177,8 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 	case revokes && ahead > 0 && ahead <= day:
 		return nil // the date is today, so the current time is used
 	case ahead > 0 && facts != nil:
-		return cli.UsageErrorf("--at %s is in the future%s: record it on that day. Until then, what is "+
-			"recorded already counts", cli.TimeText(at), f.times.ZoneHint())
+		return cli.UsageErrorf("--at %s is in the future%s: record it on that day. Until then, "+
+			"what is already recorded applies", cli.TimeText(at), f.times.ZoneHint())
 	case ahead > 0 && !timeline.IsDenial(event):
 		return cli.UsageErrorf("--at %s is in the future%s: omit it. For a consent that starts "+
 			"later, set valid_from=TIME", cli.TimeText(at), f.times.ZoneHint())
@@ -203,7 +203,7 @@ func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 	}
 	switch {
 	case v.scope == wholeSubject && scoped:
-		return cli.UsageErrorf("record %s applies to the whole subject: remove the permissions, "+
+		return cli.UsageErrorf("record %s applies to the whole person: remove the permissions, "+
 			"purposes and channels", v.name)
 	case setsFacts && event.GetAttributes() == nil:
 		return cli.UsageErrorf(
@@ -218,14 +218,14 @@ func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 		return cli.UsageErrorf("--consents-only can't be combined with --request-id: repeat the " +
 			"command without --request-id, which is safe")
 	case f.consentsOnly && scoped:
-		return cli.UsageErrorf("--consents-only covers every consent: remove the permissions")
+		return cli.UsageErrorf("--consents-only applies to every consent: remove the permissions")
 	case f.consentsOnly:
 		return nil
 	case v.scope == anyScope && !scoped && !f.all:
 		return cli.UsageErrorf("expected one or more permissions, such as newsletter/email, or " +
 			"--all")
 	case v.scope == anyScope && scoped && f.all:
-		return cli.UsageErrorf("--all covers everything: remove the permissions")
+		return cli.UsageErrorf("--all applies to everything: remove the permissions")
 	}
 	return nil
 }

@@ -88,7 +88,8 @@ func TestObjectionKinds(t *testing.T) {
 	}
 	got := clitest.Ask(t, addr, "record", "object", "anna", "--all", "--marketing",
 		"objection=profiling")
-	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "--marketing says another kind") {
+	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "--marketing sets another kind: "+
+		"remove one of the two") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -105,7 +106,7 @@ func TestRecordedTimes(t *testing.T) {
 	}{
 		{"the day of a no", "withdraw|anna|p|--at|2026-07-10", "2026-07-10T23:59:59.999Z",
 			`--at 2026-07-10 is read as 2026-07-10T23:59:59Z, the end of that day, ` +
-				`as for every "no" (time zone UTC; set another one with --timezone`},
+				`as for every opt-out (time zone UTC; set another one with --timezone`},
 		{"the day of a yes", "grant|anna|p|--at|2026-07-10", "2026-07-10T00:00:00Z",
 			"--at 2026-07-10 is read as 2026-07-10T00:00:00Z (time zone"},
 		{"the day of a void grant", "grant|anna|p|--method|pre_ticked|--at|10.07.2026",
@@ -134,9 +135,9 @@ func TestRecordedTimes(t *testing.T) {
 		{"the day of a guardian's yes", "set|anna|guardian_authorised=true|--at|2026-07-10",
 			"2026-07-10T00:00:00Z", "--at 2026-07-10 is read as 2026-07-10T00:00:00Z"},
 		{"a no to come", "withdraw|anna|p|--at|2062-07-10", "2062-07-10T23:59:59.999Z",
-			"that time lies ahead, so that it counts from now"},
+			"that time is in the future, so it applies from now"},
 		{"a no to come, with its zone", "withdraw|anna|p|--at|2062-07-10T09:00:00Z",
-			"2062-07-10T09:00:00Z", "that time lies ahead, so that it counts from now"},
+			"2062-07-10T09:00:00Z", "that time is in the future, so it applies from now"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -218,7 +219,7 @@ func TestImportedTimes(t *testing.T) {
 		`{"subject":"berta@example.com","kind":"EVENT_KIND_WITHDRAWN"}`+"\n")
 	got := clitest.Ask(t, addr, "import", events, "--format", "ndjson", "--at", "2026-07-10")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr,
-		`is read as 2026-07-10T00:00:00Z, and for a "no" the end of that day`) {
+		`is read as 2026-07-10T00:00:00Z, and for an opt-out the end of that day`) {
 		t.Errorf("%+v", got)
 	}
 	if got := clitest.Must(t, addr, "subject", "history",

@@ -68,7 +68,7 @@ func TestOpenedAndClosed(t *testing.T) {
 	for _, test := range []struct{ args, says string }{
 		{"link 1001 anna@example.com", "no longer allowed: newsletter/post for " +
 			"anna@example.com, newsletter/phone for anna@example.com"},
-		{"unlink 1001 anna@example.com", "1 person becomes allowed, who had said no to something: " +
+		{"unlink 1001 anna@example.com", "1 person becomes allowed, who had opted out of something: " +
 			"newsletter/post for anna@example.com, newsletter/phone for anna@example.com"},
 		{"set anna@example.com birth_date=2015-01-01",
 			"no longer allowed: newsletter/post, newsletter/phone"},
@@ -95,7 +95,7 @@ func TestEraseLinked(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	own, linked, found := strings.Cut(clitest.Must(t, addr, "subject", "show", "anna@example.com"),
-		"\n\"No\"s of linked ids, which count here too:\n")
+		"\nOpt-outs of linked ids, which apply here too:\n")
 	if !found || !strings.Contains(own, "newsletter/phone  GIVEN") ||
 		strings.Contains(own, "erased") || strings.Contains(own, "WITHDRAWN") ||
 		!strings.Contains(linked, "ERASED  everything") || strings.Contains(linked, "WITHDRAWN") {
@@ -119,7 +119,7 @@ func TestLinkArguments(t *testing.T) {
 	}
 	for args, fault := range map[string]string{
 		"1001":                   "expected the other ids",
-		"1001 1001":              "the subject itself",
+		"1001 1001":              "the same as the first",
 		"1001 a b c d e f g h":   "name up to 7",
 		"1001 anna --all":        "unknown flag",
 		"1001 anna --at 2999-01": "--at",

@@ -49,29 +49,29 @@ func verbs() []verb {
 		{"refuse", consentv1.EventKind_EVENT_KIND_REFUSED, permissionsOnly,
 			"Consent was refused", []string{permission}},
 		{"withdraw", consentv1.EventKind_EVENT_KIND_WITHDRAWN, anyScope,
-			"The subject unsubscribed, or withdrew consent (Art. 7(3) GDPR)", []string{
+			"The person unsubscribed, or withdrew consent (Art. 7(3) GDPR)", []string{
 				permission,
 				permission + ` --at "10.07.2026 09:00" --timezone Europe/Berlin`,
 				subject + " --consents-only",
 			}},
 		{"object", consentv1.EventKind_EVENT_KIND_OBJECTED, anyScope,
-			"The subject objected (Art. 21 GDPR)", []string{
+			"The person objected (Art. 21 GDPR)", []string{
 				subject + " --marketing --all",
 				subject + " objection=profiling --all",
 			}},
 		{"lift-objection", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, anyScope,
-			"The subject took an objection back", []string{permission}},
+			"The person took an objection back", []string{permission}},
 		{"invalidate", consentv1.EventKind_EVENT_KIND_INVALIDATED, anyScope,
 			"The consent is invalid, for example after an audit", []string{permission}},
 		{"evidence", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, permissionsOnly,
-			"Evidence for an earlier grant was found",
+			"A proof of an earlier consent was found",
 			[]string{permission + " --method paper --source fair --proof scans/17"}},
 		{"use", consentv1.EventKind_EVENT_KIND_USED, permissionsOnly,
 			"The permission was used", []string{permission}},
 		{"suppress", consentv1.EventKind_EVENT_KIND_SUPPRESSED, wholeSubject,
-			"The subject was put on the suppression list", []string{subject}},
+			"The person was put on the suppression list", []string{subject}},
 		{"unsuppress", consentv1.EventKind_EVENT_KIND_UNSUPPRESSED, wholeSubject,
-			"The subject was taken off the suppression list", []string{subject}},
+			"The person was taken off the suppression list", []string{subject}},
 		{"undeliverable", consentv1.EventKind_EVENT_KIND_UNDELIVERABLE, anyScope,
 			"Messages bounce", []string{subject + " channels=email"}},
 		{"deliverable", consentv1.EventKind_EVENT_KIND_DELIVERABLE, anyScope,
@@ -81,7 +81,7 @@ func verbs() []verb {
 		{"unrestrict", consentv1.EventKind_EVENT_KIND_UNRESTRICTED, wholeSubject,
 			"Processing is no longer restricted", []string{subject}},
 		{"set", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, wholeSubject,
-			"Facts about the subject were learned", []string{
+			"Facts about the person were learned", []string{
 				subject + " relationship=customer address_from_sale=true opt_out_notice_given=true",
 				subject + " last_sale=2026-07-24",
 				"lena@example.com newsletter/email guardian_authorised=true",
@@ -90,17 +90,17 @@ func verbs() []verb {
 			"Grounds that override an objection were found (Art. 21(1) GDPR)",
 			[]string{permission}},
 		{"erase", consentv1.EventKind_EVENT_KIND_ERASED, wholeSubject,
-			"The subject's data was erased (Art. 17 GDPR)", []string{
+			"The person's data was erased (Art. 17 GDPR)", []string{
 				subject,
 				subject + " customer-1001 --dry-run",
 			}},
 		{"link", consentv1.EventKind_EVENT_KIND_LINKED, otherIDs,
-			"The subject and other ids belong to one person", []string{
+			"Several ids belong to one person", []string{
 				"customer-1001 anna@example.com +491713920001",
 				"anna.new@example.com anna.old@example.com",
 			}},
 		{"unlink", consentv1.EventKind_EVENT_KIND_UNLINKED, wholeSubject,
-			"The subject isn't linked with other ids any more", []string{
+			"An id is no longer linked with other ids", []string{
 				"customer-1001 customer-1002",
 				"+491713920001",
 			}},
@@ -137,8 +137,8 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 				return err
 			}
 			if flags.soldToday != nil {
-				c.Messagef("consentd: this is taken for a sale of today, last_sale=%s. If it was earlier, "+
-					"take it back with 'consentd record retract', and record the day", *flags.soldToday)
+				c.Messagef("consentd: this is recorded as a sale of today, last_sale=%s. If the sale was "+
+					"earlier, undo the event with 'consentd record retract', and record the day", *flags.soldToday)
 			}
 			return writeAll(cmd.Context(), c, &recordWrite{
 				events: []*consentv1.Event{event}, flags: flags,
@@ -158,17 +158,17 @@ func (v verb) arguments() (operands, help string) {
 		return "[PERMISSION ...] [key=value ...]", "Name the permissions, or whole purposes or " +
 			"channels\n(purposes=newsletter channels=email,post), or use --all."
 	case v.scope == otherIDs:
-		return "ID ...", fmt.Sprintf("Name up to %d other ids of the person that last, as a "+
+		return "ID ...", fmt.Sprintf("Name up to %d other permanent ids of the person, such as a "+
 			"customer number or an address.\n", answers.MaxFurtherIDs) +
-			"What the person refused, withdrew or objected to under any of them counts for all,\n" +
-			"before and after. Consents count under their own id alone. For cookies and other\n" +
-			"short-lived ids, use 'consentd check --also'."
+			"An opt-out under any of them applies to all, whether it came before or after the " +
+			"link.\nA consent only applies to its own id. For cookies and other short-lived ids, " +
+			"use\n'consentd check --also'."
 	case v.kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
-		return "[PERMISSION ...] key=value ...", "This applies to the whole subject. A " +
-			"guardian's authorisation may name the\n" +
-			"permissions that it is for; without them it is for all consents given until then."
+		return "[PERMISSION ...] key=value ...", "This applies to the whole person. A guardian's " +
+			"authorisation may name permissions.\nWithout them, it applies to all consents given " +
+			"until then."
 	}
-	return "[key=value ...]", "This applies to the whole subject."
+	return "[key=value ...]", "This applies to the whole person."
 }
 
 func (v verb) example() string {

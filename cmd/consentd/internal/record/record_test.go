@@ -164,7 +164,7 @@ func TestEveryVerb(t *testing.T) {
 func TestConfirmationWithoutGrant(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
-	const why = "no earlier consent is left to confirm"
+	const why = "no earlier consent to confirm"
 	if got := clitest.Ask(
 		t, addr, "record", "confirm", "anna@example.com", "newsletter/email",
 	); !strings.Contains(got.Stderr, why) {

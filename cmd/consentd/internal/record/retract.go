@@ -30,18 +30,16 @@ func newRetractCommand(c *cli.Context) *cobra.Command {
 		Use:   "retract SUBJECT REVISION/POSITION --reason TEXT",
 		Short: "An event was recorded by mistake",
 		Long: "An event was recorded by mistake: the record is then as if it had never " +
-			"counted.\n\n" +
-			"'consentd subject history SUBJECT' lists REVISION/POSITION of each event. The " +
-			"position\n" +
-			"may be left out if the subject has a single event at the revision. The history " +
-			"keeps the\n" +
-			"event and its retraction, which can be retracted too. Retracting an erasure lifts " +
-			"its\nsuppression. What the erasure removed is gone: record it again.",
+			"happened.\n\n'consentd subject history SUBJECT' lists REVISION/POSITION of each " +
+			"event. The position\nmay be left out if the id has a single event at the revision. " +
+			"The history keeps the\nevent and its retraction, which can be retracted too. " +
+			"Retracting an erasure lifts its\nsuppression. What the erasure removed is gone: " +
+			"record it again.",
 		Example: "  consentd record retract anna@example.com AQAAAAAAAAAFAAAAAAAAAAc/0 " +
 			"--reason \"it was another Anna\"",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 2 {
-				return cli.UsageErrorf("name one subject and one event: %s", eventNameHelp)
+				return cli.UsageErrorf("name one id and one event: %s", eventNameHelp)
 			}
 			if err := cli.RequireSubject(cmd, args); err != nil {
 				return err
@@ -109,19 +107,19 @@ func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &retractFlags{}
 	cmd := &cobra.Command{
 		Use: "unlink SUBJECT [ID ...]", Short: v.short,
-		Long: `Without ids, the subject isn't linked any more, as after a number was given up. What was
-refused, withdrawn or objected to until now goes on to apply to all ids that were linked,
-until it is lifted where it was recorded. The other ids stay together.
+		Long: `Without further ids, SUBJECT is no longer linked, for example because a phone number
+was given up. Opt-outs until now still apply to all ids that were linked, until they are lifted
+under the id that has them. The other ids stay linked with each other.
 
-With ids, they never belonged to one person: links that name both are retracted, and opt-outs
-apply to their own id alone. All other links of the subject stay.`,
+With further ids, you say that they never belonged to the same person as SUBJECT. Links that name
+both are retracted, and opt-outs only apply to their own id. All other links of SUBJECT stay.`,
 		Example: v.example(), Args: cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return unlinkIDs(c, cmd, args[0], args[1:], flags)
 			}
 			if flags.reason != "" || flags.author != "" {
-				return cli.UsageErrorf("--reason and --author require ids after the subject")
+				return cli.UsageErrorf("--reason and --author require ids after SUBJECT")
 			}
 			event, err := flags.event(v, args)
 			if err != nil {
@@ -146,7 +144,8 @@ func unlinkIDs(
 ) error {
 	for _, flag := range []string{"at", "notice-version", "method", "source", "proof"} {
 		if cmd.Flags().Changed(flag) {
-			return cli.UsageErrorf("--%s doesn't go with ids: their links never counted", flag)
+			return cli.UsageErrorf("--%s can't be combined with further ids: their links are retracted, "+
+				"as if they had never existed", flag)
 		}
 	}
 	if err := cli.CheckFurtherIDs(ids); err != nil {
@@ -220,9 +219,9 @@ func linksBetween(
 			named[name][strings.ToLower(strings.TrimSpace(id))] = true
 		}
 		if !found {
-			return nil, fmt.Errorf("nothing was written, because no link names both the subject and "+
-				"id %d of %d: they aren't linked, or only through another id. Name that one, or no id to "+
-				"cut the subject from all", i+1, len(ids))
+			return nil, fmt.Errorf("nothing was written, because no link names both SUBJECT and "+
+				"id %d of %d: they aren't linked, or only through another id. Name that id, or "+
+				"no id to unlink SUBJECT from all", i+1, len(ids))
 		}
 	}
 	for _, link := range links {
@@ -231,9 +230,9 @@ func linksBetween(
 			continue
 		}
 		if all := int(link.GetLinkedIds()); n < all {
-			return nil, fmt.Errorf("nothing was written, because the link of %s names %s, and the "+
-				"subject would be cut from all of them: name the others too, and link those that "+
-				"belong to it again, or use 'consentd record retract SUBJECT %s'",
+			return nil, fmt.Errorf("nothing was written, because the link of %s names %s, and "+
+				"SUBJECT would be unlinked from all of them: name the others too and link the "+
+				"right ones again, or use 'consentd record retract SUBJECT %s'",
 				cli.TimeCell(link.GetEvent().GetOccurredAt()), cli.CountOf(uint64(all), "other id"),
 				cli.NamedEvent(link.GetRevision(), link.Position))
 		}
@@ -261,7 +260,7 @@ func effectiveLinks(
 
 // reportLinked tells what a write means for ids that are linked with the subject, or were.
 func reportLinked(c *cli.Context, w *recordWrite) {
-	takeBack := "take this back with 'consentd record retract', and "
+	takeBack := "undo this with 'consentd record retract', and "
 	if w.flags.dryRun {
 		takeBack = ""
 	}
@@ -273,20 +272,20 @@ func reportLinked(c *cli.Context, w *recordWrite) {
 	switch kind := w.events[0].GetKind(); {
 	case kind == consentv1.EventKind_EVENT_KIND_UNLINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
-		c.Messagef("consentd: opt-outs until now go on to apply to all ids that were linked, and "+
-			"later ones to their own id. If they never belonged to one person, as with a shared "+
-			"address, %sretract the links: 'consentd record unlink SUBJECT ID'", takeBack)
+		c.Messagef("consentd: opt-outs until now still apply to all ids that were linked. Later "+
+			"ones only apply to their own id. If the ids never belonged to one person, as with a "+
+			"shared address, %sretract the links: 'consentd record unlink SUBJECT ID'", takeBack)
 	case !isLinked:
 	case kind == consentv1.EventKind_EVENT_KIND_LINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
-		c.Messagef("consentd: one of these ids was linked with others before, and a \"no\" under "+
-			"any of them now counts for all. If several people share it, %sask about each "+
+		c.Messagef("consentd: one of these ids was already linked with others, so an opt-out "+
+			"under any of them now applies to all. If several people share that id, %scheck each "+
 			"person's own id",
 			takeBack)
 	case kind == consentv1.EventKind_EVENT_KIND_ERASED && keepsData:
-		c.Messagef(`consentd: this "no" counts for the linked ids too. It doesn't erase their ` +
+		c.Messagef("consentd: this opt-out applies to the linked ids too. It doesn't erase their " +
 			"data: erase each of them")
 	case people.EventOf(w.events[0]).CountsForLinked():
-		c.Messagef(`consentd: this "no" counts for the linked ids too`)
+		c.Messagef(`consentd: this opt-out applies to the linked ids too`)
 	}
 }

@@ -74,7 +74,7 @@ func TestRetractUsage(t *testing.T) {
 		args string
 		says string
 	}{
-		{"", "name a subject"},
+		{"", "name the person's id"},
 		{"anna", "name the event by revision and position"},
 		{"anna A/0 B/0 --reason x", "one event"},
 		{"anna A/0", "--reason"},
@@ -132,7 +132,7 @@ func TestUnlinkIDs(t *testing.T) {
 	back := changeOutput{
 		"6001", "newsletter/post", "DENY", "OBJECTED_MARKETING", "ALLOW", "LEGITIMATE_INTEREST",
 	}
-	const opened = "2 people become allowed; 2 of them had said no to something: " +
+	const opened = "2 people become allowed; 2 of them had opted out of something: " +
 		"newsletter/post for 6001, newsletter/post for other linked ids"
 	for _, got := range []clitest.Result{trial, clitest.Ask(t, addr, unlink...)} {
 		out := clitest.Decode[Output](t, got.Stdout)
@@ -192,8 +192,8 @@ func TestUnlinkRefuses(t *testing.T) {
 		"anna@example.com 1002":                  "only through another id",
 		"1001 anna@example.com":                  "names 2 other ids",
 		"1001 anna@example.com Anna@Example.com": "names 2 other ids",
-		"1001 1002 --at 2026-01-10":              "--at doesn't go with ids",
-		"1001 --reason mistake":                  "require ids after the subject",
+		"1001 1002 --at 2026-01-10":              "--at can't be combined with further ids",
+		"1001 --reason mistake":                  "require ids after SUBJECT",
 	} {
 		got := clitest.Ask(t, addr, append([]string{"record", "unlink"},
 			strings.Fields(args)...)...)
@@ -218,7 +218,7 @@ func expectNoCheckAfterDryRun(t *testing.T, addr string, args ...string) {
 	got := clitest.Ask(t, addr, append(args, "--dry-run")...)
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, "APPLIED") ||
 		strings.Contains(got.Stderr, "consentd check") ||
-		strings.Contains(got.Stderr, "take this back") {
+		strings.Contains(got.Stderr, "undo this") {
 		t.Errorf("%v: %+v", args, got)
 	}
 }
@@ -227,7 +227,7 @@ func expectNoCheckAfterDryRun(t *testing.T, addr string, args ...string) {
 func TestWritesForLinkedIDs(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
-	const note = `this "no" counts for the linked ids too`
+	const note = `this opt-out applies to the linked ids too`
 	clitest.Must(t, addr, "record", "link", "1001", "anna@example.com")
 	for args, noted := range map[string]bool{
 		"withdraw 1001 newsletter/email":                      true,

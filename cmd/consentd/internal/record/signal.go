@@ -45,8 +45,8 @@ func newSignalCommand(c *cli.Context) *cobra.Command {
 	flags := &recordSignalFlags{}
 	cmd := &cobra.Command{
 		Use: "signal SUBJECT", Short: "A consent dialog was answered",
-		Long: `A consent dialog was answered, as its consent string says. A consent or a refusal is recorded for
-each permission with tcf in the policy. The string itself isn't stored, only its hash.`,
+		Long: `A consent dialog was answered, as its consent string says. A consent or a refusal is
+recorded for each permission with tcf in the policy. Only the hash of the string is stored.`,
 		Example: "  consentd record signal anna@example.com --tc-string CQSbk4AQSbk4ANwAAAEN...\n" +
 			"  consentd record signal anna@example.com --tc-string - < consent.txt",
 		Args: oneSubject,
@@ -56,7 +56,7 @@ each permission with tcf in the policy. The string itself isn't stored, only its
 				return err
 			}
 			if signals == nil {
-				return cli.UsageErrorf("name the string by --tc-string or --gpp")
+				return cli.UsageErrorf("no consent string: set --tc-string or --gpp")
 			}
 			request := &consentv1.RecordSignalRequest{
 				Tenant: c.NamedTenant(), Subject: args[0], Signals: signals,
@@ -81,9 +81,9 @@ each permission with tcf in the policy. The string itself isn't stored, only its
 	}
 	flags.AddStrings(cmd)
 	flags.addWrite(cmd.Flags())
-	cmd.Flags().Func("at", "`time` of the person's answer, such as \"2026-01-10 "+
-		"09:00\"; without it, a consent overrides no denial, and a refusal counts from the end "+
-		"of the string's day", flags.at.Set)
+	cmd.Flags().Func("at", "`time` of the person's answer, such as \"2026-01-10 09:00\"; without "+
+		"it, a consent doesn't undo an opt-out, and a refusal is dated at the end of the "+
+		"string's day", flags.at.Set)
 	flags.times.AddFlag(cmd.Flags(), "UTC")
 	return cmd
 }
@@ -130,8 +130,8 @@ func recordSignal(
 		}
 	}
 	if len(out.Recorded) == 0 {
-		c.Messagef("consentd: nothing was written: the string has neither a refusal nor a consent "+
-			"that counts; 'consentd check %s --explain' with the same string says why",
+		c.Messagef("consentd: nothing was written: the string has neither a refusal nor a valid "+
+			"consent; 'consentd check %s --explain' with the same string says why",
 			request.GetSubject())
 	}
 	if f.dryRun {
@@ -220,14 +220,14 @@ func reportStanding(
 		}
 	}
 	if len(agreed) > 0 {
-		c.Messagef(`consentd: an earlier "no" stands for %s: a consent string names only the `+
-			`day of its last change. If the person agreed after the "no", repeat this with --at and `+
+		c.Messagef("consentd: an earlier opt-out still applies to %s: a consent string names only the "+
+			"day of its last change. If the person agreed after the opt-out, repeat this with --at and "+
 			"the time of the answer", joinNames(agreed))
 	}
 	if len(silent) > 0 {
-		c.Messagef(`consentd: an earlier "no" stands for %s, because the string holds no consent `+
-			"to it: if the person took the \"no\" back, record that with "+
-			"'consentd record lift-objection'", joinNames(silent))
+		c.Messagef("consentd: an earlier opt-out still applies to %s, because the string has no "+
+			"consent to it: if the person took the opt-out back, record that with 'consentd record "+
+			"lift-objection'", joinNames(silent))
 	}
 	return agreed
 }

@@ -58,7 +58,7 @@ func TestRecordSignalOutput(t *testing.T) {
 		"ads/web              REFUSED  APPLIED     -\n" +
 		"recommendations/web  GRANTED  SUPERSEDED  -\n\nat revision " + clitest.FakeRevision + "\n"
 	if diff := cmp.Diff(want, got.Stdout); diff != "" || got.Code != cli.ExitDone ||
-		!strings.Contains(got.Stderr, "recommendations/web: something that counts more") {
+		!strings.Contains(got.Stderr, "recommendations/web: the event has no effect") {
 		t.Errorf("%+v\n%s", got, diff)
 	}
 	if at := cli.TimeCell(fake.request.GetOccurredAt()); at != "2026-01-10T09:00:00Z" ||
@@ -86,7 +86,7 @@ func TestRecordSignalFailures(t *testing.T) {
 		{"no string", "", nil, cli.ExitUsage, "--tc-string or --gpp"},
 		{"tomorrow", "--tc-string C --at 2999-01-01", nil, cli.ExitUsage, "is in the future"},
 		{"nothing in it", "--tc-string C", nil, cli.ExitDone,
-			"neither a refusal nor a consent that counts"},
+			"neither a refusal nor a valid consent"},
 		{"a trial", "--tc-string C --dry-run", nil, cli.ExitDone,
 			"nothing was written (--dry-run)"},
 		{"an old server", "--tc-string C", status.Error(codes.Unimplemented, "unknown method"),
@@ -208,8 +208,8 @@ purposes:
 	for _, tt := range []struct{ name, text, says string }{
 		{"yes", allAgreed, ""},
 		{"no", allRefused, ""},
-		{"yes again", allAgreed, "stands for ads/web: a consent string names only the day"},
-		{"yes again", allAgreed, "stands for reports/web, because the string holds no consent"},
+		{"yes again", allAgreed, "still applies to ads/web: a consent string names only the day"},
+		{"yes again", allAgreed, "still applies to reports/web, because the string has no consent"},
 	} {
 		got := clitest.Ask(t, addr, "record", "signal", "anna", "--tc-string", tt.text)
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, tt.says) ||

@@ -16,14 +16,14 @@ import (
 
 // NewSubjectCommand returns the command subject.
 func NewSubjectCommand(c *cli.Context) *cobra.Command {
-	return cli.NewGroup("subject", "Show and export what is held on a subject",
+	return cli.NewGroup("subject", "Show and export what is stored about a person",
 		newSubjectShowCommand(c), newSubjectHistoryCommand(c), newSubjectExportCommand(c))
 }
 
 func newSubjectShowCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	cmd := &cobra.Command{
-		Use: "show SUBJECT", Short: "Show the record: what counts now",
+		Use: "show SUBJECT", Short: "Show the current record of an id",
 		Example: "  consentd subject show anna@example.com", Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			var reply *consentv1.GetRecordResponse
@@ -43,7 +43,7 @@ func newSubjectShowCommand(c *cli.Context) *cobra.Command {
 				{Name: "revision", Value: reply.GetRevision()}, {Name: "record"},
 			}
 			if reply.GetRecord() == nil {
-				c.Messagef("consentd: nothing is recorded of this subject")
+				c.Messagef("consentd: nothing is recorded for this id")
 				return c.Print(out, func(io.Writer) {})
 			}
 			out[len(out)-1].Value = cli.MessageOutput(reply.GetRecord())
@@ -56,7 +56,7 @@ func newSubjectShowCommand(c *cli.Context) *cobra.Command {
 
 func oneSubject(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
-		return cli.UsageErrorf("name one subject, and nothing else")
+		return cli.UsageErrorf("name one id, and nothing else")
 	}
 	return cli.RequireSubject(cmd, args)
 }
@@ -105,13 +105,13 @@ func printRecord(w io.Writer, reply *consentv1.GetRecordResponse) {
 		fmt.Fprintf(w, "pseudonym in logs:\t%s\n", pseudonym)
 	}
 	if denials := record.GetLinkedDenials(); len(denials) > 0 {
-		fmt.Fprint(w, "\n\"No\"s of linked ids, which count here too:\n")
+		fmt.Fprint(w, "\nOpt-outs of linked ids, which apply here too:\n")
 		printMarks(w, denials)
 	}
 }
 
 func printMarks(w io.Writer, marks []*consentv1.Mark) {
-	fmt.Fprintln(w, "LATEST\tCOVERS\tAT")
+	fmt.Fprintln(w, "LATEST\tAPPLIES TO\tAT")
 	for _, m := range marks {
 		text := cli.NameOf(m.GetKind())
 		switch {
@@ -140,7 +140,7 @@ func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
 				{Name: "events", Value: cli.MessageOutputs(events)},
 			}
 			if len(events) == 0 {
-				c.Messagef("consentd: nothing is recorded of this subject")
+				c.Messagef("consentd: nothing is recorded for this id")
 			}
 			return c.Print(out, func(w io.Writer) { printHistory(w, events) })
 		}),
@@ -155,7 +155,7 @@ func printHistory(w io.Writer, events []*consentv1.RecordedEvent) {
 	if len(events) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "OCCURRED\tEVENT\tCOVERS\tDETAILS\tWRITTEN\tREVISION/POSITION")
+	fmt.Fprintln(w, "OCCURRED\tEVENT\tAPPLIES TO\tDETAILS\tWRITTEN\tREVISION/POSITION")
 	for _, recorded := range events {
 		event := recorded.GetEvent()
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", cli.TimeCell(event.GetOccurredAt()),

@@ -45,13 +45,13 @@ func newSubjectExportCommand(c *cli.Context) *cobra.Command {
 	}}
 	cmd := &cobra.Command{
 		Use:   "export SUBJECT",
-		Short: "Export what is held on a person, for that person or another tenant",
-		Long: `Export what is held on a person: a page that answers their request (Art. 15 and 20 GDPR), or
-a document that 'consentd import' reads into another tenant or cluster.
+		Short: "Export what is stored about a person, for that person or another tenant",
+		Long: `Export what is stored about a person: a page that answers their request (Art. 15 and
+20 GDPR), or a document that 'consentd import' reads into another tenant or cluster.
 
 If the person has several ids, name the others with --also. The page names neither callers nor
-authors. The document has each "no" of linked and other ids as the person's own, so that nobody is
-allowed there who is denied here.
+authors. The document includes the opt-outs of linked and other ids, so that nobody who is denied
+here is allowed after the import.
 
 --ids exports many people, each as one line of JSON.`,
 		Example: `  consentd subject export anna@example.com --also customer-1001 > anna.html
@@ -86,14 +86,14 @@ allowed there who is denied here.
 		"`language` of the page: "+strings.Join(people.Languages(), " or "))
 	flags.Func("timezone", "time `zone` of the page, such as Europe/Berlin (default: UTC)",
 		f.zone.Set)
-	flags.StringVar(&f.ids, "ids", "", "list `FILE` of ids, one a line or in a CSV column, or - "+
-		"for standard input")
+	flags.StringVar(&f.ids, "ids", "", "list `FILE` of ids, one per line or in a CSV column, or "+
+		"- for standard input")
 	flags.StringVar(&f.options.Column, "column", "", "CSV column with the ids")
 	flags.StringArrayVar(&f.options.FurtherColumns, "also-column", nil,
 		"CSV `COLUMN` with further ids of the same people; repeatable")
 	flags.StringVar(&f.options.Country, "country", "",
 		"country of phone numbers in --also-column without a country code, such as DE")
-	flags.IntVar(&f.skip, "skip", 0, "`number` of rows of --ids that were exported before")
+	flags.IntVar(&f.skip, "skip", 0, "`number` of rows of --ids to skip, to continue an export")
 	f.AddConsistency(cmd)
 	return cmd
 }
@@ -153,12 +153,12 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 			"data, how long it is kept and where it comes from (recipients, storage_period, origin)")
 	}
 	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
-		c.Messagef("consentd: the page says that the data was used after a \"no\": %s",
+		c.Messagef("consentd: the page says that the data was used after an opt-out: %s",
 			cli.CountOf(n, "time"))
 	}
 	if n := file.LinkedIDs(); n > 0 {
-		c.Messagef("consentd: what is recorded under %s isn't in it, but for each \"no\": name "+
-			"them with --also", cli.CountOf(n, "linked id"))
+		c.Messagef("consentd: only the opt-outs of %s are included: to export all their events, "+
+			"name them with --also", cli.CountOf(n, "linked id"))
 	}
 	return out.Flush()
 }
@@ -208,10 +208,10 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		c.Messagef("consentd: the documents of %s were written, up to row %d of the list. To go "+
 			"on, add --skip %[2]d, and append the output to this one (>>)",
-			cli.CountOf(exported, "subject"), rows)
+			cli.CountOf(exported, "id"), rows)
 		return err
 	}
-	c.Messagef("consentd: the documents of %s were written", cli.CountOf(exported, "subject"))
+	c.Messagef("consentd: the documents of %s were written", cli.CountOf(exported, "id"))
 	if unknown > 0 {
 		c.Messagef("consentd: nothing is recorded of %d of them: is it the right column, and the "+
 			"right --tenant?", unknown)

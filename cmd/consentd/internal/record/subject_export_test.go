@@ -98,7 +98,7 @@ func TestExportPeople(t *testing.T) {
 		{"anna --skip 3", "for the list of --ids"},
 		{"anna --language fr", "choose de or en"},
 		{"anna -o xml", "choose html or json"},
-		{"", "name a subject"},
+		{"", "name the person's id"},
 	} {
 		got := clitest.Ask(t, addr, append([]string{"subject", "export"},
 			strings.Fields(tt.args)...)...)

@@ -197,7 +197,7 @@ func callWrite(
 	if failed, is := errors.AsType[*client.WriteError](err); is && failed.Unknown && !f.dryRun {
 		repeat := "with --request-id " + failed.RequestID
 		if f.consentsOnly { // the repeated events may name other permissions
-			repeat = "as it is, which does no harm if it was"
+			repeat = "unchanged, which is safe"
 		}
 		c.Messagef("consentd: it may or may not have been written: repeat the command %s", repeat)
 	}
@@ -247,12 +247,12 @@ func withdrawConsents(
 	switch {
 	case err != nil:
 		text, _ := c.ErrorText(err)
-		c.Messagef("consentd: it isn't known what rests on consent, %s: %s", everything, text)
+		c.Messagef("consentd: it isn't known which permissions rest on consent, %s: %s", everything, text)
 		return []*consentv1.Event{event}, nil
 	case len(names) == 0:
 		return nil, errors.New("nothing was written, because there is no consent to withdraw: no " +
-			"permission of the policy rests on consent, and none is recorded of this subject; " +
-			"'consentd record object' ends what rests on another basis")
+			"permission of the policy rests on consent, and none is recorded for this id. Use " +
+			"'consentd record object' for permissions on another basis")
 	case len(names) > maxScopeNames*maxWriteEvents:
 		c.Messagef("consentd: one write can't name %d permissions, %s", len(names), everything)
 		return []*consentv1.Event{event}, nil

@@ -129,7 +129,7 @@ func TestWrongPort(t *testing.T) {
 		}
 	}()
 	got := clitest.Run(t, "cluster", "status", "--addr", listener.Addr().String())
-	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "something else answers at") ||
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "isn't the API of consentd") ||
 		!strings.Contains(got.Stderr, "--raft-listen") {
 		t.Errorf("%+v", got)
 	}
@@ -291,7 +291,7 @@ func TestCredentials(t *testing.T) {
 			"no token file", plainAddr, []string{"--token-file", "nowhere"}, cli.ExitFailed,
 			"the token file can't be used: stat nowhere",
 		},
-		{"TLS asked in plaintext", tlsAddr, nil, cli.ExitFailed, "name its CA with --ca"},
+		{"TLS asked in plaintext", tlsAddr, nil, cli.ExitFailed, "set its CA with --ca"},
 		{"plaintext asked over TLS", plainAddr, named, cli.ExitFailed, "it speaks no TLS"},
 		{
 			"another CA", tlsAddr, append(named, "--ca", foreign.CA), cli.ExitFailed,

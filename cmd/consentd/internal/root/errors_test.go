@@ -55,7 +55,7 @@ func TestErrorsInWords(t *testing.T) {
 			),
 			cli.ExitFailed,
 			`consentd: the policy doesn't declare "a/b" (UNKNOWN_PERMISSION): ` +
-				"'consentd policy show' prints the permissions that there are\n",
+				"'consentd policy show' lists the permissions\n",
 		},
 		{
 			"one fault",

@@ -42,15 +42,16 @@ func Run(
 func NewCommand(c *cli.Context) *cobra.Command {
 	root := &cobra.Command{
 		Use: "consentd",
-		Short: "May we pursue this purpose, for this person, over this channel, right now, and " +
-			"why?",
+		Short: "May we use this person's data for this purpose, over this channel, right now, " +
+			"and why?",
 		Long: `consentd answers on every request: may we use this person's data for this purpose, over this
 channel, right now, and why?
 
 A permission is a purpose over a channel, such as newsletter/email, or a purpose alone if the policy
 gives it no channels, such as crm_storage.
 
-Flags override environment variables (CONSENTD_ADDR for --addr), and these the settings file (--config).`,
+Flags override environment variables (CONSENTD_ADDR for --addr), which override the settings file
+(--config).`,
 		Example: `  consentd serve --data-dir ./data --policy policy.yaml
   consentd record grant anna@example.com newsletter/email --notice-version 3 \
       --method web_form --source checkout --proof forms/8812

@@ -230,7 +230,7 @@ func TestMisspeltVariables(t *testing.T) {
 				t.Fatalf("%+v", got)
 			}
 			if tt.meant == "" && got.Stderr != "" ||
-				tt.meant != "" && !strings.Contains(got.Stderr, "is "+tt.meant+" meant?") {
+				tt.meant != "" && !strings.Contains(got.Stderr, "did you mean "+tt.meant+"?") {
 				t.Errorf("it says %q, want a word on %q", got.Stderr, tt.meant)
 			}
 		})

@@ -103,7 +103,7 @@ func (r *TimeParser) Parse(name, text string, rounding timeRounding) (time.Time,
 func (r *TimeParser) note(typed string, at time.Time, isDate bool, rounding timeRounding) {
 	shown := at.Format("2006-01-02T15:04:05Z07:00")
 	if rounding == LatestTime && isDate {
-		shown += `, the end of that day, as for every "no"`
+		shown += `, the end of that day, as for every opt-out`
 	}
 	if rounding == LatestTime {
 		shown += ReplacementNote(at)
@@ -116,9 +116,9 @@ func (r *TimeParser) note(typed string, at time.Time, isDate bool, rounding time
 func ReplacementNote(at time.Time) string {
 	switch {
 	case at.After(time.Now()):
-		return "; that time lies ahead, so that it counts from now"
+		return "; that time is in the future, so it applies from now"
 	case at.Before(consent.MinTime.Std()):
-		return "; that is too long ago to be recorded, so that it counts from now"
+		return "; that is too long ago to be recorded, so it applies from now"
 	}
 	return ""
 }
@@ -137,7 +137,7 @@ func (r *TimeParser) SetRowTimes(o *lists.Options, at *Instant) error {
 	if !t.HasZone {
 		r.note("--at "+cli.Quoted(at.Text), t.Earliest, false, EarliestTime)
 		if t.IsDate {
-			r.notes[0] += `, and for a "no" the end of that day`
+			r.notes[0] += `, and for an opt-out the end of that day`
 		}
 	}
 	return nil
