@@ -43,9 +43,8 @@ func (k *addressKeeper) check(ctx context.Context) {
 		n.failStop.report(k.removedError())
 		return
 	}
-	isRegistered := !slices.ContainsFunc(n.servers(), func(s raft.Server) bool {
-		return string(s.ID) == n.dir.nodeID && s.Address != n.address()
-	})
+	self, _ := n.splitSelf(n.servers())
+	isRegistered := self.ID == "" || self.Address == n.address()
 	lastContact := n.raft.LastContact()
 	if lastContact.Before(k.startedAt) {
 		lastContact = k.startedAt
@@ -54,6 +53,10 @@ func (k *addressKeeper) check(ctx context.Context) {
 		time.Since(lastContact) < maxSilentElections*n.options.tuning.electionTimeout) {
 		k.unknownAnswers = 0
 		k.waitLog.since = time.Time{}
+		return
+	}
+	if err := n.confirmStart(ctx, n.servers()); err != nil { // a copy must not take the address
+		n.failStop.report(err)
 		return
 	}
 	switch err := n.register(ctx); {
@@ -93,10 +96,8 @@ func (n *Node) register(ctx context.Context) error {
 		return n.ChangeMembership(ctx, change)
 	}
 	err := errors.New("no other replica is known")
-	for _, s := range n.servers() {
-		if string(s.ID) == n.dir.nodeID {
-			continue
-		}
+	_, others := n.splitSelf(n.servers())
+	for _, s := range others {
 		memberCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 		err = n.peers.ChangeMembership(memberCtx, peerOf(s), change)
 		cancel()

@@ -49,12 +49,13 @@ const (
 
 // dataDir is an open data directory. Its lock keeps other processes out.
 type dataDir struct {
-	fs         vfs.FS
-	path       string
-	lock       io.Closer
-	nodeID     string
-	starts     []byte // the numbers of the first start and of the newest ones
-	exchanging bool   // the databases are being replaced by those in offlineDir
+	fs          vfs.FS
+	path        string
+	lock        io.Closer
+	nodeID      string
+	starts      []byte // the numbers of the first start and of the newest ones
+	interrupted bool   // the last process with this data is not known to have stopped cleanly
+	exchanging  bool   // the databases are being replaced by those in offlineDir
 
 	mu      sync.Mutex // held while the binding is written
 	bound   binding
@@ -153,12 +154,18 @@ func (d *dataDir) addStart(number []byte) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return dataDirError(err)
 	}
+	d.interrupted = len(starts)%startBytes == 0
 	starts = append(starts[:len(starts)-len(starts)%startBytes], number...)
 	if len(starts) > maxStarts*startBytes {
 		starts = slices.Delete(starts, startBytes, 2*startBytes)
 	}
 	d.starts = starts
 	return dataDirError(durable.WriteFile(d.fs, d.path, startsFile, starts))
+}
+
+// noteCleanStop appends one byte to the starts. A failure only makes the next start more careful.
+func (d *dataDir) noteCleanStop() {
+	_ = durable.WriteFile(d.fs, d.path, startsFile, slices.Concat(d.starts, []byte{0}))
 }
 
 // start returns the numbers of the first and of the newest start.

@@ -48,31 +48,34 @@ func collectHealth(
 ) health {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	r := health{leader: leader, members: make([]member, len(servers))}
-	var asked sync.WaitGroup
-	for i, s := range servers {
-		m := &r.members[i]
-		*m = member{Peer: peerOf(s), voter: s.Suffrage == raft.Voter}
-		asked.Go(func() {
-			var err error
-			m.report, err = report(ctx, m.Peer)
-			switch {
-			case err == nil:
-				return
-			case errors.Is(err, consent.ErrUnreached):
-				m.unhealthy = "can't be reached" + certificateFault(err)
-			case ctx.Err() != nil:
-				m.unhealthy = "doesn't answer"
-			default:
-				m.unhealthy = fmt.Sprintf("can't be asked (%s)", err)
-			}
-			m.report = nil
-		})
-	}
-	asked.Wait()
+	r := health{leader: leader, members: askAll(servers, func(s raft.Server) member {
+		m := member{Peer: peerOf(s), voter: s.Suffrage == raft.Voter}
+		switch answer, err := report(ctx, m.Peer); {
+		case err == nil:
+			m.report = answer
+		case errors.Is(err, consent.ErrUnreached):
+			m.unhealthy = "can't be reached" + certificateFault(err)
+		case ctx.Err() != nil:
+			m.unhealthy = "doesn't answer"
+		default:
+			m.unhealthy = fmt.Sprintf("can't be asked (%s)", err)
+		}
+		return m
+	})}
 	slices.SortFunc(r.members, func(a, b member) int { return cmp.Compare(a.ID, b.ID) })
 	r.evaluate(silence)
 	return r
+}
+
+// askAll calls ask for all targets in parallel, and returns the answers in the same order.
+func askAll[T, A any](targets []T, ask func(T) A) []A {
+	answers := make([]A, len(targets))
+	var asking sync.WaitGroup
+	for i, target := range targets {
+		asking.Go(func() { answers[i] = ask(target) })
+	}
+	asking.Wait()
+	return answers
 }
 
 // certificateFault returns the reason of a failed connection, for the end of a sentence, if it is
@@ -297,13 +300,13 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		LastContactMs: n.lastContactMs(), Ready: n.Ready() == nil, Version: n.options.Version,
 		Listen: n.options.Listen, Instance: n.instance[:], StorageFull: n.space.full.Load(),
 		Rules: uint32(n.rules.newest), LogSyncUs: n.logs.SyncTime().Microseconds(),
-		Checksums: n.states.checksums(), OthersApplied: n.othersApplied(),
-		OthersStarted: n.othersStarted(),
-		LastBackupS:   unixSeconds(n.lastBackup()), DiskFreeBytes: max(n.space.free.Load(), 0),
+		Checksums:   n.states.checksums(),
+		LastBackupS: unixSeconds(n.lastBackup()), DiskFreeBytes: max(n.space.free.Load(), 0),
 		UnhealthySinceS:   *n.promoter.unhealthy.Load(),
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(), Stopped: n.notes.all(),
 	}
+	n.addMemories(report)
 	n.warnings.Range(func(_, text any) bool {
 		report.Warnings = append(report.Warnings, fmt.Sprint(text))
 		return true

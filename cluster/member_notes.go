@@ -67,18 +67,18 @@ func (m *memberNotes) record(of Peer, report *peerv1.ReportResponse) {
 	}
 	m.mu.Unlock()
 	if changed {
-		m.save()
+		_ = m.save() // logged
 	}
 }
 
 // noteStart remembers the first and the newest start of a member's data.
-func (m *memberNotes) noteStart(id, start string) {
+func (m *memberNotes) noteStart(id, start string) error {
 	m.mu.Lock()
 	last := m.reported[id]
 	last.start = start
 	m.reported[id] = last
 	m.mu.Unlock()
-	m.save()
+	return m.save()
 }
 
 func (m *memberNotes) startOf(id string) string {
@@ -125,7 +125,7 @@ func (m *memberNotes) update(id string, change func(*peerv1.StoppedMember)) {
 	}
 	m.take(note)
 	m.mu.Unlock()
-	m.save()
+	_ = m.save() // logged
 }
 
 // stopOf returns why a member has stopped, or nil.
@@ -207,15 +207,17 @@ func (m *memberNotes) olderThan(rules consent.Rules, members []raft.Server) (rea
 	return reasons
 }
 
-func (m *memberNotes) save() {
+func (m *memberNotes) save() error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
 	m.mu.Lock()
 	reported, stopped := maps.Clone(m.reported), maps.Clone(m.stopped)
 	m.mu.Unlock()
-	if err := m.dir.writeMemberNotes(reported, stopped); err != nil {
+	err := m.dir.writeMemberNotes(reported, stopped)
+	if err != nil {
 		m.log.Warn("failed to save the notes about other replicas", "error", err)
 	}
+	return err
 }
 
 // memberNotesFile holds the notes, as lines of the forms "id rules version address start" and

@@ -2,39 +2,46 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
 
-// A replica is its data, not its name. A voter with an old copy of its disk lacks entries that it has
-// acknowledged, and so does the clone of a voter. With either of them, a majority could elect a
-// leader without these entries, and they would be lost.
+// A replica is its data, not its name. An old copy of a voter's disk lacks entries that the voter
+// has acknowledged, and so does a clone. With its vote, a majority could elect a leader that lacks
+// these entries too.
 //
-// So each start adds its own number to the data directory, and a replica votes only once a majority of
-// the voters remembers that number. Data that lacks the number that they remember is an old copy, and
-// a second process beside a member that answers has a clone. They also remember how far each member
-// had applied the log. Applied entries are always in a log that was synced, so a crash never lowers
-// that index.
+// So each start adds a random number to the data directory, and a replica votes only once a
+// majority remembers that number. The others also remember how far each voter has applied the log,
+// which a crash never lowers. Data that lacks either is a copy, and is refused for good. The
+// comparison is repeated while the replica runs, because the member that knows more may be down.
+//
+// A clone of a running voter has the newest number, and looks like a voter that has crashed and
+// moved. Such a replica doesn't trust its own log. It waits for so many other voters that one of
+// them has each committed entry, and votes only for logs that are as new as theirs.
 
-// othersApplied returns the index that each other voter had applied at its last report. Learners
-// may return without their data.
-func (n *Node) othersApplied() map[string]uint64 {
-	voters := map[string]uint64{}
+// errOldCopy is the cause of the stop of a replica whose data lacks what the others remember.
+var errOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes", ErrDataDir)
+
+// addMemories adds to a report what this replica remembers of the other voters. Learners may return
+// without their data.
+func (n *Node) addMemories(to *peerv1.ReportResponse) {
+	to.OthersApplied, to.OthersStarted = map[string]uint64{}, map[string][]byte{}
 	for _, m := range n.servers() {
-		if last := n.lastReport(string(m.ID)); last != nil && m.Suffrage == raft.Voter {
-			voters[string(m.ID)] = last.GetApplied()
+		if id := string(m.ID); m.Suffrage == raft.Voter && id != n.dir.nodeID {
+			to.OthersApplied[id] = n.lastReport(id).GetApplied()
+			to.OthersStarted[id] = []byte(n.notes.startOf(id))
 		}
 	}
-	return voters
 }
 
 // lastReport returns the last report of another member since the start, or nil.
@@ -44,95 +51,175 @@ func (n *Node) lastReport(id string) *peerv1.ReportResponse {
 	return report
 }
 
-// othersStarted returns what is remembered of the starts of each other voter.
-func (n *Node) othersStarted() map[string][]byte {
-	voters := map[string][]byte{}
-	for _, m := range n.servers() {
-		if start := n.notes.startOf(string(m.ID)); start != "" && m.Suffrage == raft.Voter {
-			voters[string(m.ID)] = []byte(start)
-		}
-	}
-	return voters
+// mayVote reports whether this replica may vote for a log with this last entry, also for its own.
+func (n *Node) mayVote(term, index uint64) bool {
+	floor := n.voteFloor.Load()
+	return floor != nil &&
+		compareLogs(&peerv1.ReportResponse{LastTerm: term, LastIndex: index}, floor) >= 0
 }
 
-// confirmStart asks the other members to remember this start, and lets the replica vote if a majority
-// does. It returns ErrDataDir if one of them remembers newer data of this replica, and ErrRemoved if
-// the replica itself answers elsewhere. A member that doesn't answer takes reportTimeout.
-func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
-	others := slices.DeleteFunc(slices.Clone(members), func(m raft.Server) bool {
-		return string(m.ID) == n.dir.nodeID
-	})
-	faults := make(chan error, len(others))
-	h := collectHealth(ctx, others, "", 0, func(
-		ctx context.Context, of Peer,
-	) (*peerv1.ReportResponse, error) {
-		report, err := n.peers.Report(ctx, of)
-		if err != nil {
-			return nil, err
+// compareLogs compares how new the logs of two replicas are, as an election does.
+func compareLogs(a, b *peerv1.ReportResponse) int {
+	return cmp.Or(cmp.Compare(a.GetLastTerm(), b.GetLastTerm()),
+		cmp.Compare(a.GetLastIndex(), b.GetLastIndex()))
+}
+
+// splitSelf returns this replica's entry in a configuration, which may be zero, and the others.
+func (n *Node) splitSelf(members []raft.Server) (self raft.Server, others []raft.Server) {
+	for _, m := range members {
+		if string(m.ID) == n.dir.nodeID {
+			self = m
+		} else {
+			others = append(others, m)
 		}
-		_, last := n.logs.Bounds()
-		last = max(last, n.store.Applied()) // a received snapshot may be ahead of the log
-		known, start := report.GetOthersApplied()[n.dir.nodeID], report.GetOthersStarted()[n.dir.nodeID]
-		if known > last || !n.dir.hasStart(start) {
-			faults <- n.replaceError(fmt.Errorf("%w: its log ends at %d, and %s remembers newer data "+
-				"(%d): an old copy of the disk was put back, or the disk has lost writes", ErrDataDir,
-				last, of.ID, known))
-			return report, nil
-		}
-		err = n.peers.ChangeMembership(ctx, of, &peerv1.ChangeMembershipRequest{
-			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED, NodeId: n.dir.nodeID,
-			Address: string(n.address()), Instance: n.instance[:], Start: n.dir.start(),
-		})
-		switch {
-		case errors.Is(err, consent.ErrUnknownMember):
-			err = fmt.Errorf("%w: %s. To make another replica of this machine, start it with an empty "+
-				"data directory and another --node-id", ErrRemoved,
-				strings.TrimPrefix(err.Error(), consent.ErrUnknownMember.Error()+": "))
-			// for good, because the other one may not always answer
-			faults <- errors.Join(err,
-				durable.WriteFile(n.dir.fs, n.dir.path, lastCopyFile, []byte(err.Error())))
-		case errors.Is(err, consent.ErrNoLeader), errors.Is(err, consent.ErrMembership):
-			return report, nil // of a version that doesn't remember starts
-		}
-		return report, err
-	})
-	select {
-	case err := <-faults:
-		return err
-	default:
 	}
-	if len(h.answering(""))+1 >= quorumSize(len(h.voters())+1) {
-		n.mayVote.Store(true)
+	return self, others
+}
+
+// confirmStart compares this replica's data with what the other members remember, and asks them to
+// remember this start. The replica may vote once enough of them do. An error means that the data
+// is a copy.
+func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
+	confirmed := n.voteFloor.Load() != nil
+	self, others := n.splitSelf(members)
+	if confirmed && (self.ID == "" || self.Suffrage != raft.Voter) {
+		return nil // the others may still remember a removed voter with this id
+	}
+	h := collectHealth(ctx, others, "", 0, n.peers.Report)
+	if err := n.checkCopy(ctx, &h); err != nil {
+		return err
+	}
+	voters := len(h.voters()) + 1
+	needed, floor := quorumSize(voters)-1, new(peerv1.ReportResponse)
+	if !confirmed && n.dir.interrupted && self.ID != "" && self.Address != n.address() {
+		needed = min(voters-needed, voters-1)
+		for _, m := range h.answering("") {
+			floor = slices.MaxFunc([]*peerv1.ReportResponse{floor, m.report}, compareLogs)
+		}
+		if len(h.answering("")) < needed {
+			n.warnOnce(movedWarning, fmt.Sprintf("%s has moved from %s to %s without a clean stop, "+
+				"so it may be a clone: it votes once %d other voters answer. Start them, or move "+
+				"it back", self.ID, self.Address, n.address(), needed))
+			return nil // otherwise they would refuse the original
+		}
+	}
+	remembering, err := n.announceStart(ctx, &h, n.dir.start())
+	if err != nil {
+		return n.refuseForGood(err)
+	}
+	if remembering >= needed && n.voteFloor.CompareAndSwap(nil, floor) {
+		n.warnings.Delete(movedWarning)
 	}
 	return nil
 }
 
-// waitConfirmed calls confirmStart until the replica may vote.
-func (n *Node) waitConfirmed(ctx context.Context) {
-	for wait := minBackoff; !n.mayVote.Load() && pause.For(ctx, wait) == nil; wait = maxBackoff {
+const movedWarning = "waiting for other voters"
+
+// checkCopy returns an error if a member remembers newer data of this replica, unless a majority
+// has accepted this start already.
+func (n *Node) checkCopy(ctx context.Context, h *health) error {
+	_, last := n.logs.Bounds()
+	last = max(last, n.store.Applied()) // a received snapshot may be ahead of the log
+	id, witness, accepting := n.dir.nodeID, "", 1
+	for _, m := range h.members {
+		start := m.report.GetOthersStarted()[id]
+		if m.report.GetOthersApplied()[id] > last || !n.dir.hasStart(start) {
+			witness = m.ID
+		} else if m.voter && bytes.Equal(start, n.dir.start()) {
+			accepting++
+		}
+	}
+	if witness == "" || accepting >= quorumSize(len(h.voters())+1) {
+		return nil
+	}
+	if _, err := n.announceStart(ctx, h, nil); err != nil {
+		return n.refuseForGood(err)
+	}
+	why := fmt.Sprintf("%s remembers newer data of %s", witness, id)
+	if n.voteFloor.Load() == nil {
+		return n.refuseForGood(n.replaceError(fmt.Errorf("%w: %s", errOldCopy, why)))
+	}
+	// It has taken part, so it may have writes that the others lack.
+	n.stopWithLastCopy(n.lostError(fmt.Errorf("%w: %s", raftfix.ErrCommittedLost, why)))
+	return n.failStop.err()
+}
+
+// announceStart asks the members that have reported to remember a start, and returns how many
+// voters do. An empty start says that this replica is a copy. It returns ErrRemoved if a member
+// knows the original at another address.
+func (n *Node) announceStart(ctx context.Context, h *health, start []byte) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*reportTimeout) // they ask the original
+	defer cancel()
+	var voters int
+	var refusal error
+	for i, err := range askAll(h.members, func(m member) error {
+		if m.report == nil {
+			return consent.ErrUnreached
+		}
+		if consent.Rules(m.report.GetRules()) < consent.SixthRules || // it remembers no starts
+			start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], start) {
+			return nil
+		}
+		return n.peers.ChangeMembership(ctx, m.Peer, &peerv1.ChangeMembershipRequest{
+			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED, NodeId: n.dir.nodeID,
+			Address: string(n.address()), Instance: n.instance[:], Start: start,
+		})
+	}) {
+		if err == nil && h.members[i].voter {
+			voters++
+		} else if errors.Is(err, consent.ErrUnknownMember) {
+			refusal = fmt.Errorf("%w: %s. To make another replica of this machine, start it with "+
+				"an empty data directory and another --node-id", ErrRemoved,
+				strings.TrimPrefix(err.Error(), consent.ErrUnknownMember.Error()+": "))
+		}
+	}
+	return voters, refusal
+}
+
+// keepConfirming calls confirmStart until the replica stops.
+func (n *Node) keepConfirming(ctx context.Context) {
+	for wait := minBackoff; pause.For(ctx, wait) == nil; {
 		if err := n.confirmStart(ctx, n.servers()); err != nil {
 			n.failStop.report(err)
 			return
 		}
+		if wait = maxBackoff; n.voteFloor.Load() != nil {
+			wait = n.options.tuning.registerInterval
+		}
 	}
 }
 
-// noteStart remembers the start of another member. It returns consent.ErrUnknownMember if the member
-// answers at its address, so that the other process has a clone of its data.
+// noteStart remembers the start of another member. It returns consent.ErrUnknownMember if the
+// caller is a copy of a member that runs, or that has another address.
 func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest) error {
-	for _, s := range n.servers() {
-		if string(s.ID) != c.GetNodeId() {
-			continue
-		}
-		report, err := n.peers.Report(ctx, peerOf(s))
-		if err == nil && !bytes.Equal(report.GetInstance(), c.GetInstance()) {
-			err := fmt.Errorf("%w: %s runs at %s, and the replica at %s has a copy of its data",
-				consent.ErrUnknownMember, s.ID, s.Address, c.GetAddress())
-			n.warnings.Store("a copy of a replica", err.Error())
-			n.log.Error("refused a replica", "error", err)
-			return err
-		}
+	servers, id := n.servers(), c.GetNodeId()
+	at := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
+	if at < 0 {
+		return nil
 	}
-	n.notes.noteStart(c.GetNodeId(), string(c.GetStart()))
-	return nil
+	known, address := peerOf(servers[at]), string(servers[at].Address)
+	if n.options.Wire != nil {
+		address = n.options.Wire.AddressOf(id, address)
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	report, err := n.peers.Report(ctx, known)
+	switch isCopy, moved := len(c.GetStart()) == 0, address != c.GetAddress(); {
+	case isCopy && moved, err == nil && !bytes.Equal(report.GetInstance(), c.GetInstance()):
+		text := fmt.Sprintf("%s is at %s, and the replica at %s has a copy of its data", id, address,
+			c.GetAddress())
+		n.warnings.Store("a copy of a replica", text)
+		n.log.Error("refused a replica", "error", text)
+		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
+	case isCopy:
+		return nil
+	case moved && errors.Is(err, consent.ErrNotReady):
+		return err // the original is starting too
+	case moved && n.options.Wire != nil:
+		n.options.Wire.Redirect(id, known.Address, c.GetAddress()) // there may be no leader
+	}
+	if servers[at].Suffrage != raft.Voter {
+		return nil
+	}
+	return n.notes.noteStart(id, string(c.GetStart()))
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -96,8 +97,8 @@ type Node struct {
 	wake       chan struct{}          // ends a pause of bootstrapOrJoin; holds one
 	waitReason atomic.Pointer[string] // the reason why bootstrapOrJoin waits; nil for none
 	started    atomic.Bool
-	mayVote    atomic.Bool               // see confirmStart
-	leaving    atomic.Pointer[time.Time] // when HandOver was called; nil before
+	voteFloor  atomic.Pointer[peerv1.ReportResponse] // see mayVote; nil before confirmStart
+	leaving    atomic.Pointer[time.Time]             // when HandOver was called; nil before
 	workers    sync.WaitGroup
 	closers    []func() error // run by Close in reverse order
 	closeOnce  sync.Once
@@ -142,17 +143,13 @@ func (n *Node) openDir() (err error) {
 		n.backedUp.at, _ = time.Parse(time.RFC3339, strings.TrimSpace(string(text)))
 	}
 	if entry, err := durable.ReadFile(n.dir.fs, n.dir.join(slowEntryFile)); err == nil {
-		text := fmt.Sprintf("the last process was killed while it applied %s. It is applied again "+
-			"now. If that repeats, start this replica with more memory", entry)
-		n.warnings.Store("a kill while an entry was applied", text)
-		n.log.Warn("killed while applying an entry", "hint", text)
+		n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed "+
+			"while it applied %s. It is applied again now. If that repeats, start this replica "+
+			"with more memory", entry))
 		_ = n.dir.fs.Remove(n.dir.join(slowEntryFile)) // the next start would only repeat it
 	}
 	if n.space, err = openDiskSpace(n.dir, o.MinFreeBytes, o.Logger); err != nil {
 		return dataDirError(err)
-	}
-	if err := n.dir.addStart(n.instance[:]); err != nil {
-		return err
 	}
 	// before the node joins a cluster under an id that its certificate doesn't cover
 	if o.Wire != nil {
@@ -277,6 +274,10 @@ func (n *Node) startRaft(ctx context.Context) error {
 			"configured", n.options.tuning.electionTimeout, "effective", most)
 		n.options.tuning.electionTimeout = most
 	}
+	// late, so that a loop of failed starts doesn't push the remembered one out
+	if err := n.dir.addStart(n.instance[:]); err != nil {
+		return err
+	}
 	network, err := n.openTransport()
 	if err != nil {
 		return err
@@ -291,7 +292,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	times := new(entryProgress)
 	n.notes.setMembers(n.lastMembers)
 	n.transport = raftfix.New(network, timedLog{n.logs, times}, n.snapshots, raftfix.Ledger{
-		Applied: func() uint64 { return max(n.store.Applied(), before) }, MayVote: n.mayVote.Load,
+		Applied: func() uint64 { return max(n.store.Applied(), before) }, MayVote: n.mayVote,
 		Lost: func(err error) {
 			n.stopWithLastCopy(n.lostError(fmt.Errorf("%w (other replicas run with an old copy of "+
 				"their data, such as an image of a disk)", err)))
@@ -369,6 +370,13 @@ func (n *Node) otherLeader() Peer {
 	return Peer{ID: string(id), Address: string(address)}
 }
 
+// warnOnce logs a warning and shows it in the cluster's status, unless the status has its topic.
+func (n *Node) warnOnce(topic, text string) {
+	if _, shown := n.warnings.LoadOrStore(topic, text); !shown {
+		n.log.Warn(topic, "hint", text)
+	}
+}
+
 // ID returns the node id, which is Options.NodeID or the one recorded in the data directory.
 func (n *Node) ID() string { return n.dir.nodeID }
 
@@ -391,6 +399,10 @@ func (n *Node) startWorkers() {
 		n.forwards.close()
 		cancel()
 		n.workers.Wait()
+		if self, _ := n.splitSelf(n.servers()); self.Address == n.address() &&
+			n.failStop.err() == nil {
+			n.dir.noteCleanStop()
+		}
 		return nil
 	})
 	every := func(interval time.Duration, f func(context.Context)) {
@@ -401,7 +413,7 @@ func (n *Node) startWorkers() {
 		})
 	}
 	for _, run := range []func(context.Context){
-		n.waitConfirmed, n.leader.run, n.freshness.run, n.clocks.run, (&spaceHandover{node: n}).run,
+		n.keepConfirming, n.leader.run, n.freshness.run, n.clocks.run, (&spaceHandover{node: n}).run,
 	} {
 		n.workers.Go(func() { run(ctx) })
 	}

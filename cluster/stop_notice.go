@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,8 +100,12 @@ func (n *Node) stopWithLastCopy(e *stopError) {
 	if n.logs.GetLog(e.note.GetApplied(), &entry) == nil {
 		e.note.Term, e.note.WrittenUs = entry.Term, entry.AppendedAt.UnixMicro()
 	}
-	n.failStop.report(errors.Join(e,
-		durable.WriteFile(n.dir.fs, n.dir.path, lastCopyFile, []byte(e.Error()))))
+	n.failStop.report(n.refuseForGood(e))
+}
+
+// refuseForGood records an error that all later starts return too, and returns it.
+func (n *Node) refuseForGood(err error) error {
+	return errors.Join(err, durable.WriteFile(n.dir.fs, n.dir.path, lastCopyFile, []byte(err.Error())))
 }
 
 // checkLastCopy returns ErrDataDir if this replica has stopped for good.
@@ -116,6 +119,9 @@ func (n *Node) checkLastCopy() error {
 	reason, _, _ := strings.Cut(string(text), ". ") // the commands follow
 	if why, found := strings.CutPrefix(string(text), ErrRemoved.Error()); found {
 		return fmt.Errorf("%w%s", ErrRemoved, why)
+	}
+	if why, found := strings.CutPrefix(reason, errOldCopy.Error()); found {
+		return n.replaceError(fmt.Errorf("%w%s", errOldCopy, why))
 	}
 	cause := fmt.Errorf("%w: %s", ErrDataDir, reason)
 	if strings.HasPrefix(reason, raftfix.ErrCommittedLost.Error()) {
@@ -168,9 +174,7 @@ func (n *Node) newClusterOf(h *health) (id, advice string) {
 			continue
 		}
 		others = append(others, m)
-		if m.report != nil && (voter == nil || cmp.Or(
-			cmp.Compare(m.report.GetLastTerm(), voter.report.GetLastTerm()),
-			cmp.Compare(m.report.GetLastIndex(), voter.report.GetLastIndex())) > 0) {
+		if m.report != nil && (voter == nil || compareLogs(m.report, voter.report) > 0) {
 			voter = &m
 		}
 	}

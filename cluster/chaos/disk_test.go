@@ -58,7 +58,7 @@ func TestDamagedFiles(t *testing.T) {
 // two voters is no majority.
 func (r *run) damage(d *rand.Rand) func() {
 	target := r.anyFollower(d)
-	if target == nil || r.removed != nil || len(r.demoted) > 0 {
+	if target == nil || r.removed != nil || len(r.demoted) > 0 || !r.takeRisk("loss") {
 		return nil
 	}
 	r.exclude(target)

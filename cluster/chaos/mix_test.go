@@ -59,6 +59,8 @@ type run struct {
 	removalFault string   // the fault that removes it
 	damaged      string   // description of the damage to its disk
 	lagging      []*replica
+	risk         string // see takeRisk
+	cloned       []*replica
 
 	backupCount  int
 	backups      []*backupFile
@@ -155,6 +157,7 @@ func (r *run) endFaults() {
 	}
 	r.restart(r.replicas)
 	r.endSidecarFaults()
+	r.replaceSuperseded()
 	r.waitRemoved()
 	r.waitReady()
 	for _, o := range r.joining {

@@ -8,7 +8,7 @@ import (
 // changeAddress restarts a member at a new address.
 func (r *run) changeAddress(d *rand.Rand) func() {
 	target := r.anyFollower(d)
-	if target == nil {
+	if target == nil || !r.takeRisk("move") {
 		return nil
 	}
 	end := r.kill(target)
@@ -20,7 +20,8 @@ func (r *run) changeAddress(d *rand.Rand) func() {
 // release wouldn't find them.
 func (r *run) changeAllAddresses(d *rand.Rand) func() {
 	isOld := func(o *replica) bool { return o.program != "" }
-	if len(r.running()) < len(r.replicas) || slices.ContainsFunc(r.replicas, isOld) {
+	if len(r.running()) < len(r.replicas) || slices.ContainsFunc(r.replicas, isOld) ||
+		!r.takeRisk("move") {
 		return nil
 	}
 	end := r.kill(r.replicas...)
@@ -45,7 +46,7 @@ func (r *run) changeAllAddresses(d *rand.Rand) func() {
 // address.
 func (r *run) reuseAddress(d *rand.Rand) func() {
 	first := r.anyFollower(d)
-	if first == nil || len(r.running()) < len(r.replicas) {
+	if first == nil || len(r.running()) < len(r.replicas) || !r.takeRisk("move") {
 		return nil
 	}
 	address := first.proxy

@@ -94,7 +94,7 @@ func (r *run) remove(d *rand.Rand) func() {
 	if d.IntN(3) == 0 {
 		target = r.knownLeader()
 	}
-	if target == nil || r.removed != nil {
+	if target == nil || r.removed != nil || !r.takeRisk("loss") {
 		return nil
 	}
 	r.exclude(target)

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"syscall"
@@ -34,6 +35,8 @@ var nemeses = map[string]func(*run, *rand.Rand) func(){
 	"address passed on":                   (*run).reuseAddress,
 	"new address":                         (*run).changeAddress,
 	"new addresses of all":                (*run).changeAllAddresses,
+	"clone":                               (*run).startClone,
+	"clone after a loss of power":         (*run).cloneAfterPowerLoss,
 	"kill -9 while installing a snapshot": (*run).killInstalling,
 	"leader cut off": func(r *run, d *rand.Rand) func() {
 		return r.isolate(d, r.knownLeader())
@@ -119,6 +122,14 @@ func stretch(p Plan) Plan {
 
 // countEffect records that the current fault had an effect.
 func (r *run) countEffect() { r.effects[r.step]++ }
+
+// takeRisk reports whether a fault of a kind may begin. A run has one kind of "loss", "move" and
+// "clone": a voter that has crashed and moved waits for all others of three, and a clone may cost a
+// voter.
+func (r *run) takeRisk(kind string) bool {
+	r.risk = cmp.Or(r.risk, kind)
+	return r.risk == kind
+}
 
 // anyFollower returns a running voter that doesn't lead, or nil.
 func (r *run) anyFollower(d *rand.Rand) *replica {

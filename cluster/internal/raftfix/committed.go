@@ -25,11 +25,21 @@ type Ledger struct {
 	// Lost receives an error that wraps ErrCommittedLost. The replica has to stop: requests of that
 	// leader are refused.
 	Lost func(error)
-	// MayVote reports whether this replica takes part in elections. Nil means always.
-	MayVote func() bool
+	// MayVote reports whether this replica may vote for a candidate whose log ends with this entry.
+	// The candidate may be the replica itself. Nil means always.
+	MayVote func(term, index uint64) bool
 }
 
-func (l *Ledger) mayVote() bool { return l.MayVote == nil || l.MayVote() }
+// forbids reports whether a request asks for a vote that this replica may not give.
+func (l *Ledger) forbids(request any) bool {
+	switch r := request.(type) {
+	case *raft.RequestVoteRequest:
+		return l.MayVote != nil && !l.MayVote(r.LastLogTerm, r.LastLogIndex)
+	case *raft.RequestPreVoteRequest:
+		return l.MayVote != nil && !l.MayVote(r.LastLogTerm, r.LastLogIndex)
+	}
+	return false
+}
 
 var errMayNotVote = errors.New("this replica doesn't take part in elections yet")
 

@@ -71,7 +71,7 @@ func (b *electionBackoff) RequestVote(
 		b.lengthen()
 	}
 	b.mu.Unlock()
-	return b.measure(func() error {
+	return b.measure(request, func() error {
 		for {
 			began := time.Now()
 			err := b.Network.RequestVote(id, address, request, response)
@@ -87,18 +87,18 @@ func (b *electionBackoff) RequestPreVote(
 	id raft.ServerID, address raft.ServerAddress, request *raft.RequestPreVoteRequest,
 	response *raft.RequestPreVoteResponse,
 ) error {
-	return b.measure(func() error {
+	return b.measure(request, func() error {
 		return b.Network.RequestPreVote(id, address, request, response)
 	})
 }
 
-// measure calls a function that requests a vote, and adapts the timeout to how long it takes.
-func (b *electionBackoff) measure(request func() error) error {
-	if !b.ledger.mayVote() {
+// measure sends a request for a vote, and adapts the timeout to how long it takes.
+func (b *electionBackoff) measure(request any, send func() error) error {
+	if b.ledger.forbids(request) {
 		return errMayNotVote
 	}
 	began := time.Now()
-	err := request()
+	err := send()
 	took := time.Since(began)
 	b.mu.Lock()
 	defer b.mu.Unlock()

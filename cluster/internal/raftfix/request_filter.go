@@ -75,9 +75,7 @@ func (f *requestFilter) run() {
 	for {
 		select {
 		case request := <-f.Network.Consumer():
-			_, isVote := request.Command.(*raft.RequestVoteRequest)
-			_, isPreVote := request.Command.(*raft.RequestPreVoteRequest)
-			if (isVote || isPreVote) && !f.ledger.mayVote() {
+			if f.ledger.forbids(request.Command) {
 				request.Respond(nil, errMayNotVote)
 				continue
 			}
