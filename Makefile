@@ -84,7 +84,7 @@ test-browser: build ## Run the tests of the console's pages in Chromium; PICTURE
 		$(GO) -C console/browser test -count=1 -parallel=6 -timeout=20m -v ./...
 
 .PHONY: picture
-picture: build ## Take the picture of the console for docs/requests.md, docs/console.png, in Chromium
+picture: build ## Take the picture of the console for docs/console.md, docs/console.png, in Chromium
 	CONSENTD='$(CURDIR)/bin/consentd' PICTURE='$(CURDIR)/docs/console.png' \
 		$(GO) -C console/browser test -count=1 -run=TestPicture ./...
 

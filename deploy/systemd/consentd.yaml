@@ -1,4 +1,4 @@
-# /etc/consentd/consentd.yaml, the same on every node of a cluster of three. docs/cli.md says what each setting does.
+# /etc/consentd/consentd.yaml, the same on every node of a cluster of three. 'consentd serve --help' explains each setting.
 data_dir: /var/lib/consentd
 listen:
   - 0.0.0.0:7433

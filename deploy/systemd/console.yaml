@@ -1,4 +1,4 @@
-# /etc/consentd/console.yaml. docs/cli.md says what each setting does.
+# /etc/consentd/console.yaml. 'consentd console --help' explains each setting.
 addr: consentd-1:7433,consentd-2:7433,consentd-3:7433
 ca: /etc/consentd/ca.pem
 

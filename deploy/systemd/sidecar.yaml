@@ -1,4 +1,4 @@
-# /etc/consentd/sidecar.yaml. docs/cli.md says what each setting does.
+# /etc/consentd/sidecar.yaml. 'consentd sidecar --help' explains each setting.
 upstream:
   - consentd-1:7433
   - consentd-2:7433

@@ -1,4 +1,4 @@
-# What an ad server may do with the personal data of bid requests. This is an example and no legal advice. docs/policy.md describes
+# What an ad server may do with the personal data of bid requests. This is an example and no legal advice. docs/policy-keys.md describes
 # every key.
 
 # The ad server's own entry in the Global Vendor List of the IAB. Replace it by yours: this one is Google's of June 2023. The ids of the

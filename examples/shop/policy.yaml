@@ -1,5 +1,5 @@
 # What a web shop may do with its customers' and readers' data, and what each permission rests on. This is an example and no legal
-# advice. docs/policy.md describes every key. To check and use a changed copy:
+# advice. docs/policy-keys.md describes every key. To check and use a changed copy:
 #
 #   consentd policy validate policy.yaml
 #   consentd policy apply policy.yaml --dry-run     how many decisions would change

@@ -9,7 +9,7 @@ import (
 )
 
 // TestQuietClusterKeepsItsLeader: round trips of up to half the election timeout cause no election,
-// as docs/cli.md promises. If they are longer than the whole timeout, no leader lasts.
+// as the help of serve promises. If they are longer than the whole timeout, no leader lasts.
 func TestQuietClusterKeepsItsLeader(t *testing.T) {
 	for _, tt := range []struct {
 		trip time.Duration
