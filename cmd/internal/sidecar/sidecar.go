@@ -256,7 +256,7 @@ func (s *sidecarConfig) add(cmd *cobra.Command) {
 		"addresses `ADDR,...` of the replicas: host:port, unix:///path, or dns:///host:port "+
 			"for all addresses of a name; repeatable")
 	flags.StringVar(&s.ca, "upstream-tls-ca", "",
-		"CA certificate `FILE` for the replicas; turns TLS on")
+		"CA certificate `FILE` for the replicas; turns TLS on. Each connection reads the files anew")
 	flags.StringVar(&s.cert, "upstream-tls-cert", "", "client certificate `FILE` for the replicas")
 	flags.StringVar(&s.key, "upstream-tls-key", "", "private key `FILE` of the certificate")
 	flags.StringVar(&s.serverName, "upstream-tls-server-name", "",
