@@ -49,7 +49,8 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 		states: map[*replica]connectivity.State{},
 	}
 	p.addresses.Store(new([]string))
-	p.cluster = &oneCluster{policy: p, ready: map[*replica]*identity{}, had: map[string]string{}}
+	p.cluster = &oneCluster{policy: p, connected: map[*replica]*identity{},
+		answered: map[string]bool{}}
 	p.cluster.timer = time.AfterFunc(time.Hour, p.cluster.recheck)
 	if creds, ok := o.DialCreds.(trackedCredentials); ok {
 		p.client = creds.client
@@ -154,11 +155,20 @@ func (p *lbPolicy) UpdateClientConnState(s balancer.ClientConnState) error {
 	return p.forEach(func(b balancer.Balancer) error { return b.UpdateClientConnState(s) })
 }
 
-// ResolverError passes the error to all groups.
+// ResolverError makes calls fail with the error while no address is known. A round robin would
+// replace it by "no children to pick from".
 func (p *lbPolicy) ResolverError(err error) {
 	p.callMu.Lock()
 	defer p.callMu.Unlock()
-	_ = p.forEach(func(b balancer.Balancer) error { b.ResolverError(err); return nil })
+	if len(*p.addresses.Load()) > 0 {
+		return
+	}
+	p.mu.Lock()
+	only := p.groups[0]
+	p.mu.Unlock()
+	only.UpdateState(balancer.State{
+		ConnectivityState: connectivity.TransientFailure, Picker: base.NewErrPicker(err),
+	})
 }
 
 // UpdateSubConnState is never called, because each connection has a listener.

@@ -21,20 +21,19 @@ import (
 )
 
 // A client talks to one cluster at a time. An address may have been copied from a test environment,
-// or its machine was set up anew, and then some answers would lack what people have said elsewhere,
-// and opt-outs would be recorded where nobody asks. So a replica is used once it has said to which
-// cluster it belongs, unless its version can't.
+// or its machine was set up anew. Some answers would then lack opt-outs, and new opt-outs would be
+// recorded in the wrong cluster. So one of several replicas is used only once it has named its
+// cluster, unless its version can't.
 //
-// At the start, the cluster is that of the first address, also if this one answers later. After
-// that, the client changes only to a cluster that has taken an address of its own, as a new
-// installation or 'force-new' does, and only if no other replica has the former one.
+// At the start, the cluster is that of the first address, even if its answer is a little late. The
+// client keeps that cluster while any connected replica has it, ready or not.
 const (
 	// How long the first replicas wait for those at the other addresses.
 	firstClusterWait = 200 * time.Millisecond
 	// How long none of several addresses has the client's cluster before that is replaced. It is the
 	// default staleness bound, after which nobody relies on an older answer.
 	otherClusterWait = 2 * time.Second
-	// The time between two questions to a replica that can't say its cluster yet.
+	// The time between two questions to a replica that can't name its cluster yet.
 	clusterRetry = 100 * time.Millisecond
 )
 
@@ -42,52 +41,59 @@ const (
 type oneCluster struct {
 	policy *lbPolicy
 
-	mu     sync.Mutex // also held while gRPC is told
-	ready  map[*replica]*identity
-	had    map[string]string // the cluster that each address had last
-	chosen string            // the id of the cluster; empty before there is one
-	isHere bool              // whether a ready replica belongs to it
-	seenAt time.Time         // when one last did; of the first replica before there was one
-	timer  *time.Timer       // for the end of a wait
+	mu        sync.Mutex // also held while gRPC is told
+	connected map[*replica]*identity
+	chosen    string          // the id of the cluster; empty before there is one
+	chosenAt  string          // the address that had it last
+	isHere    bool            // whether a connected replica belongs to it
+	startedAt time.Time       // when the first replica answered
+	answered  map[string]bool // the addresses that have ever named a cluster
+	seenAt    time.Time       // when a connected replica last belonged to it
+	timer     *time.Timer     // for the end of a wait
 }
 
-// identity is what is known of a replica that can answer.
+// identity is what is known of a connected replica.
 type identity struct {
-	tell     func(balancer.SubConnState)
-	answered bool
-	cluster  string // empty if its version doesn't say it
-	before   string // what its address had before
+	tell     func(balancer.SubConnState) // nil if the replica isn't ready
 	told     connectivity.State
+	answered bool
+	isLate   bool   // the first answer of its address, shortly after the start
+	cluster  string // empty if its version doesn't name it
+	conn     *trackedConn
 }
 
-// update passes the health of a replica on. A ready one of several is asked for its cluster first.
+// update passes the health of a replica on. A ready one of several has to name its cluster first.
 func (o *oneCluster) update(r *replica, s balancer.SubConnState, tell func(balancer.SubConnState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.ready, r)
-	if s.ConnectivityState != connectivity.Ready || len(*o.policy.addresses.Load()) == 1 {
+	said := new(identity)
+	if s.ConnectivityState == connectivity.Ready && len(*o.policy.addresses.Load()) > 1 {
+		said.tell = tell
+	} else {
 		tell(s)
-		o.choose()
-		return
 	}
-	said := &identity{tell: tell}
-	o.ready[r] = said
-	go o.ask(r, said)
+	if o.connected[r] = said; s.ConnectivityState != connectivity.Connecting {
+		go o.ask(r, said, s.ConnectivityState == connectivity.Ready)
+	}
+	o.choose()
 }
 
-// ask asks a ready replica for its cluster until it says it.
-func (o *oneCluster) ask(r *replica, said *identity) {
+// ask asks a replica for its cluster. A ready one is asked until it answers.
+func (o *oneCluster) ask(r *replica, said *identity, isReady bool) {
 	for {
-		cluster, err := r.askCluster()
+		cluster, conn, err := r.askCluster()
 		o.mu.Lock()
-		isReady := o.ready[r] == said
-		if isReady && err == nil {
-			said.answered, said.cluster, said.before = true, cluster, o.had[r.address]
-			o.had[r.address] = cmp.Or(cluster, said.before)
+		isCurrent := o.connected[r] == said
+		if isCurrent && err == nil {
+			said.answered, said.cluster, said.conn = true, cluster, conn
+			o.startedAt = cmp.Or(o.startedAt, time.Now())
+			said.isLate = !o.answered[r.address] && time.Since(o.startedAt) < otherClusterWait
+			o.answered[r.address] = true
 			o.choose()
+			said.isLate = false
 		}
 		o.mu.Unlock()
-		if !isReady || err == nil {
+		if !isCurrent || !isReady || err == nil {
 			return
 		}
 		select {
@@ -98,9 +104,9 @@ func (o *oneCluster) ask(r *replica, said *identity) {
 	}
 }
 
-// askCluster returns the id of the replica's cluster, or an empty text if its version doesn't say
+// askCluster returns the id of the replica's cluster, or an empty text if its version doesn't name
 // it.
-func (r *replica) askCluster() (string, error) {
+func (r *replica) askCluster() (string, *trackedConn, error) {
 	calls, release := r.calls()
 	defer release()
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
@@ -110,16 +116,16 @@ func (r *replica) askCluster() (string, error) {
 		err = errors.Join(sendCheck(check), check.RecvMsg(new(healthpb.HealthCheckResponse)))
 	}
 	if status.Code(err) == codes.Unimplemented {
-		return "", nil
+		return "", nil, nil
 	} else if err != nil {
-		return "", err
+		return "", nil, err
 	}
 	header, err := check.Header()
 	id := header.Get(apierrors.ClusterHeader)
 	if len(id) == 1 && id[0] == "" {
 		err = errors.New("the sidecar doesn't know its cluster yet")
 	}
-	return strings.Join(id, ""), err
+	return strings.Join(id, ""), connOf(check.Context()), err
 }
 
 func (o *oneCluster) recheck() {
@@ -130,67 +136,82 @@ func (o *oneCluster) recheck() {
 
 // choose chooses the cluster, and tells gRPC which replicas to use. The caller holds the lock.
 func (o *oneCluster) choose() {
-	addresses := *o.policy.addresses.Load()
-	connected, answered := o.policy.connected()
-	own := slices.IndexFunc(addresses, func(a string) bool { return o.had[a] == o.chosen })
-	var next *replica // that the client may change to
-	wait, isHere := otherClusterWait, false
-	for r, said := range o.ready {
+	addresses, now := *o.policy.addresses.Load(), time.Now()
+	connected, settled := o.policy.connected()
+	var first *replica // with a cluster, in the order of the addresses
+	wasHere := o.isHere
+	o.isHere = false
+	for r, said := range o.connected {
 		if !connected[r] {
-			delete(o.ready, r) // gRPC says no more of its health
+			delete(o.connected, r) // gRPC says no more of its health
 			continue
 		}
 		if said.answered {
-			answered++
+			settled++
 		}
-		isHere = isHere || said.cluster != "" && said.cluster == o.chosen
-		order := slices.Index(addresses, r.address)
-		isFirst := said.before == "" && order < own
-		if said.cluster == "" || said.cluster == o.chosen ||
-			o.chosen != "" && !isFirst && said.before != o.chosen ||
-			next != nil && slices.Index(addresses, next.address) < order {
+		if said.cluster == "" {
 			continue
 		}
-		if next = r; isFirst {
-			wait = 0
+		if said.cluster == o.chosen {
+			o.isHere, o.chosenAt = true, r.address
+		}
+		if first == nil || slices.Index(addresses, r.address) < slices.Index(addresses, first.address) {
+			first = r
 		}
 	}
-	switch {
-	case o.chosen == "":
-		wait = firstClusterWait
-		if answered >= len(addresses) {
-			wait = 0
+	if o.isHere || wasHere {
+		o.seenAt = now
+	}
+	if first != nil && o.connected[first].cluster != o.chosen {
+		var wait time.Duration
+		switch {
+		case len(addresses) == 1: // no other address can have the former cluster
+		case o.chosen == "" && settled < len(addresses):
+			wait = firstClusterWait - now.Sub(o.startedAt)
+		case o.chosen == "", o.isHere && o.connected[first].isLate:
+		default:
+			wait = otherClusterWait - now.Sub(o.seenAt)
 		}
-	case isHere && wait > 0:
-		next = nil
-	}
-	if isHere || o.isHere || o.seenAt.IsZero() {
-		o.seenAt = time.Now()
-	}
-	o.isHere = isHere
-	if left := wait - time.Since(o.seenAt); next != nil && left > 0 {
-		o.timer.Reset(left)
-	} else if next != nil {
-		cluster := o.ready[next].cluster
-		if o.chosen != "" {
-			o.log().Warn("changing to another cluster", "address", next.address, "cluster", cluster,
-				"before", o.chosen)
+		if wait > 0 {
+			o.timer.Reset(wait)
+		} else {
+			o.changeTo(first)
 		}
-		o.chosen, o.isHere = cluster, true
 	}
-	for r, said := range o.ready {
+	o.tellAll()
+}
+
+// changeTo chooses the cluster of a replica. It closes the connections to the former cluster,
+// because their streams would go on.
+func (o *oneCluster) changeTo(r *replica) {
+	cluster := o.connected[r].cluster
+	if o.chosen != "" {
+		o.log().Warn("changing to another cluster", "address", r.address, "cluster", cluster,
+			"former_address", o.chosenAt, "former_cluster", o.chosen)
+	}
+	for _, said := range o.connected {
+		if o.chosen != "" && said.cluster == o.chosen && said.conn != nil {
+			go said.conn.Close() //nolint:errcheck // it is given up in any case
+		}
+	}
+	o.chosen, o.chosenAt, o.isHere = cluster, r.address, true
+}
+
+// tellAll tells gRPC which of the ready replicas belong to the chosen cluster.
+func (o *oneCluster) tellAll() {
+	for r, said := range o.connected {
+		if said.tell == nil || !said.answered || said.cluster != "" && o.chosen == "" {
+			continue
+		}
 		s := balancer.SubConnState{ConnectivityState: connectivity.Ready}
 		if said.cluster != "" && said.cluster != o.chosen {
-			if o.chosen == "" {
-				continue // it waits for the others
-			}
 			s.ConnectivityState = connectivity.TransientFailure
-			s.ConnectionError = fmt.Errorf("%s belongs to cluster %s, and the other addresses to %s: "+
-				"correct the list of addresses", r.address, said.cluster, o.chosen)
+			s.ConnectionError = fmt.Errorf("%s belongs to cluster %s, and %s to cluster %s: "+
+				"correct the list of addresses", r.address, said.cluster, o.chosenAt, o.chosen)
 		}
-		if said.answered && said.told != s.ConnectivityState {
+		if said.told != s.ConnectivityState {
 			if said.told = s.ConnectivityState; s.ConnectionError != nil {
-				o.log().Warn("a server is left out", "error", s.ConnectionError)
+				o.log().Warn("refused a server of another cluster", "error", s.ConnectionError)
 			}
 			said.tell(s)
 		}

@@ -11,8 +11,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
+	"google.golang.org/grpc/status"
 )
 
 // fakeResolverConn records the updates of a resolver.
@@ -161,5 +166,25 @@ func TestAddressesNeedNoLookup(t *testing.T) {
 		if addresses, _, _ := conn.state(); !slices.Equal(addresses, []string{want}) {
 			t.Errorf("%s: %v", endpoint, addresses)
 		}
+	}
+}
+
+// TestUnknownHost checks that a call names the error of the lookup.
+func TestUnknownHost(t *testing.T) {
+	t.Parallel()
+	unknown := dnsBuilder{func(_ context.Context, host string) ([]string, error) {
+		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+	}}
+	conn, err := grpc.NewClient("dns:///replicas.example:7433", grpc.WithResolvers(unknown),
+		grpc.WithDefaultServiceConfig(serviceConfig),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_, err = healthpb.NewHealthClient(conn).Check(t.Context(), new(healthpb.HealthCheckRequest))
+	if s := status.Convert(err); s.Code() != codes.Unavailable ||
+		s.Message() != "lookup replicas.example: no such host" {
+		t.Errorf("the call returned %v", err)
 	}
 }
