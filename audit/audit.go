@@ -26,7 +26,7 @@ const (
 type Options struct {
 	Permission   string // required
 	SimilarGoods bool   // what is advertised is similar to what the people bought
-	RecordsOnly  bool   // the events of the list don't count beside the records
+	RecordsOnly  bool   // the events of the list are ignored
 	Detailed     bool   // each row needs its own failed conditions, as NewWriter writes them
 }
 

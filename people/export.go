@@ -26,7 +26,7 @@ type Document struct {
 	// LinkedIDs is the number of further ids that are linked with the person's. Their denials are
 	// among the events, and their other data isn't.
 	LinkedIDs int `json:"linked_ids"`
-	// Events are those that count, as consent.v1.Event, each with its subject. Denials come first,
+	// Events are those that apply, as consent.v1.Event, each with its subject. Denials come first,
 	// so that an import allows nothing before it has read them.
 	Events []json.RawMessage `json:"events"`
 	// Closed are the permissions that the events would allow, though they are denied here. The
@@ -163,7 +163,7 @@ func (f *File) portableEvents(i int) (events []*consentv1.Event, closed []string
 	return f.closeDenied(s, f.withoutOutdated(s, events))
 }
 
-// otherDenials returns the denials that count for one id of the person, and are recorded under others.
+// otherDenials returns the denials under other ids of the person that apply to one id.
 func (f *File) otherDenials(i int) []*consentv1.Event {
 	denials := f.Subjects[i].linkedDenials()
 	for other := range f.Subjects {
@@ -183,7 +183,7 @@ func (s *Subject) linkedDenials() (denials []*consentv1.Event) {
 	return denials
 }
 
-// eventOfMark returns the denial that a mark stands for. Attributes are a guardian's "no".
+// eventOfMark returns the denial behind a mark. Attributes are a guardian's refusal.
 func eventOfMark(m *consentv1.Mark) *consentv1.Event {
 	e := &consentv1.Event{
 		Kind: m.GetKind(), Objection: m.GetObjection(), Scope: m.GetScope(), OccurredAt: m.GetAt(),
@@ -194,7 +194,7 @@ func eventOfMark(m *consentv1.Mark) *consentv1.Event {
 	return e
 }
 
-// personDenials returns the subject's own denials that count for all ids of the person.
+// personDenials returns the subject's own denials that apply to all ids of the person.
 func (s *Subject) personDenials() (denials []*consentv1.Event) {
 	history := make([]consent.Event, 0, len(s.Events))
 	for _, e := range counting(s.Events) {
@@ -221,7 +221,7 @@ func (s *Subject) personDenials() (denials []*consentv1.Event) {
 	return denials
 }
 
-// denialsOfPerson returns a denial of another id of the person as it counts for this one. An
+// denialsOfPerson returns a denial of another id of the person as it applies to this one. An
 // erasure of the other id's data is a withdrawal from everything, and puts the person on the
 // suppression list.
 func denialsOfPerson(e *consentv1.Event) []*consentv1.Event {
@@ -295,7 +295,7 @@ func isOpened(here *consentv1.Answer, there consent.Decision) bool {
 // maxOutdated limits how many events of a subject withoutOutdated tries to leave out.
 const maxOutdated = 100
 
-// withoutOutdated corrects the events that count from an earlier time here than their own: a
+// withoutOutdated corrects the events that apply from an earlier time here than their own: a
 // consent that was sent again after an erasure, or first under another id. They get the time of the
 // consent in the record, or are left out if they had ended by then. consentd knows their first time
 // by a hash alone, so they are found by the answers.
@@ -311,7 +311,7 @@ func (f *File) withoutOutdated(s *Subject, events []*consentv1.Event) []*consent
 		}
 		tries++
 		rest := slices.DeleteFunc(slices.Clone(events), func(e *consentv1.Event) bool {
-			again := EventOf(e) // all copies of a form count from one time
+			again := EventOf(e) // all copies of a form apply from one time
 			return again.MayRepeat() && again.RepeatsForm(&event, consent.NewestRules)
 		})
 		dated := slices.Clone(events)
