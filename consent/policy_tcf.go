@@ -140,7 +140,7 @@ func (p *policyParser) checkSignals(d *draft) {
 		purposesText(missing)+": remove it, or complete tcf at the top")
 	refuse(!onConsent && !onInterest, "they only apply to consent and legitimate_interest: list "+
 		"one of these bases, or remove tcf")
-	// An ALLOW on such a basis would outlast a "no" in the string.
+	// An ALLOW on such a basis would outlast an opt-out in the string.
 	refuse((onConsent || onInterest) && closed != "", `an opt-out in them has no effect on `+closed+
 		": remove that basis, or tcf")
 	refuse(isVendor && onConsent && d.TCF&asked == 0, // a publisher may ask for any

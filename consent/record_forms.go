@@ -6,7 +6,7 @@ import (
 )
 
 // Systems also copy forms from one id of a person to another, mostly without a date. Such a copy
-// must not look newer than a "no" that came in between. So records know their forms, and
+// must not look newer than an opt-out that came in between. So records know their forms, and
 // WithDenialsOf dates a copy by the other id's form.
 //
 // A whole reference would take too much room. A record has a short hash of it: beside each
@@ -258,7 +258,7 @@ func (r Record) hasFormsOf(other Record) bool {
 }
 
 // dateForms gives copies of the other id's forms the time, the confirmation and the terms that they
-// have there. A copy of a void form has ended. What the copies limited here stays limited.
+// have there. A copy of an invalid form has ended. What the copies limited here stays limited.
 func (m *denialMerger) dateForms(other Record) {
 	for end := m.record.grantCount(); end > 0; {
 		id := m.record.grant(end - 1).permission
@@ -299,7 +299,7 @@ func (m *denialMerger) dateForms(other Record) {
 				}
 			}
 			for _, h := range before {
-				if isFirst { // the terms of the first consent may count for other bases
+				if isFirst { // the first consent's dates may apply to other bases
 					dated.limit(h.validFrom, h.expiresAt)
 				}
 			}
@@ -332,14 +332,14 @@ func (m *denialMerger) dateForm(h limitedGrant, at Time, other Record,
 	forms []limitedGrant) limitedGrant {
 	purpose, channel := m.t.parts(h.permission)
 	void := other.mark(MarkInvalidated, h.permission, purpose, channel)
-	// A void form that left others in force has no time.
+	// An invalid form that left others in force has no time.
 	isVoid := at <= void || void != 0 && len(forms) == 0 && other.FoldedBy() >= SixthRules
 	// An objection that was lifted since takes no terms back that were sent later.
 	lifted := m.record.lastLifted(MarkWithdrawn, ScopeID{h.permission, purpose})
 	if (h.validFrom != 0 || h.expiresAt != 0) && lifted > at && m.endedAt(h.permission) < at {
 		at = min(h.at, lifted+1)
 	}
-	// A guardian's "yes" from before the copy arrived doesn't cover it.
+	// A guardian's authorisation from before the copy arrived doesn't apply to it.
 	if until := Time(m.record.fact(factAuthorised, 0)); at <= until && until < h.at {
 		m.set(factAuthorised, 0, uint64(max(at-1, MinTime)))
 	}

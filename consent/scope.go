@@ -84,7 +84,7 @@ type LaterConsent struct {
 	At         Time
 }
 
-// LaterConsents returns the consents in the record that stand against a denial, because they were
+// LaterConsents returns the consents in the record that override an opt-out, because they were
 // given later. It returns the latest for each permission.
 func (r Record) LaterConsents(denial Event, n *Names) (later []LaterConsent) {
 	if !denial.isOptOut() && denial.Kind != Invalidated {

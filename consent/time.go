@@ -56,8 +56,8 @@ func (i Interval) AtLatest(now time.Time) time.Time {
 	return now.Add(time.Duration(i.Latest-TimeOf(now)) * time.Millisecond)
 }
 
-// maxStampLead is the maximum lead of a stamp over the local clock at which it still counts as a
-// possible time. With a larger lead, the clock that made the stamp was certainly wrong.
+// maxStampLead is the maximum lead of a stamp over the local clock at which it is still a possible
+// time. With a larger lead, the clock that made the stamp was certainly wrong.
 const maxStampLead = 24 * time.Hour
 
 // Clocks compares the local clock with other clocks at one moment. It is immutable.
@@ -82,8 +82,8 @@ func (c *Clocks) Interval(now time.Time) Interval {
 }
 
 // Interval returns the possible times at a reading of the local clock. If the clocks don't agree,
-// the newest stamp counts as a possible time: either the clock that made it was ahead, or the local
-// one is behind.
+// the newest stamp is a possible time: either the clock that made it was ahead, or the local one is
+// behind.
 func (v View) Interval(now time.Time) Interval {
 	i := Instant(TimeOf(now))
 	if v.Clocks != nil {

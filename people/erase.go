@@ -179,7 +179,7 @@ func (r *Receipt) keep(e *consentv1.RecordedEvent, p *consent.Policy) {
 }
 
 // isKeptByLaw reports whether an event proves a consent to marketing calls, and the policy has no
-// term of its own for that. The channel's name counts for a permission that it no longer declares.
+// term of its own for that. The channel's name decides for a permission that it no longer declares.
 func isKeptByLaw(e *consentv1.Event, p *consent.Policy) bool {
 	return slices.ContainsFunc(e.GetScope().GetPermissions(), func(name string) bool {
 		if permission := p.Permission(name); permission != nil {

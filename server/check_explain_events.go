@@ -18,7 +18,7 @@ type personEvent struct {
 
 // setEvents sets the events that may decide: those of the subject and of its further ids, each with
 // the ids that it is linked with. For a question in hindsight, then has the events of other ids
-// that counted at the past time already.
+// that applied at the past time already.
 func (x *explainer) setEvents(further []string, ids []consent.PersonRecord, then []personEvent) {
 	type position struct{ index, ordinal uint64 }
 	known := map[position]bool{}
@@ -60,7 +60,7 @@ func (x *explainer) setEvents(further []string, ids []consent.PersonRecord, then
 		x.history = append(x.history, personEvent{RecordedEvent: &subject.Events[i]})
 	}
 	slices.Reverse(x.history)
-	for _, events := range [...][]personEvent{x.history, x.others} { // to name the latest "no"
+	for _, events := range [...][]personEvent{x.history, x.others} { // to name the latest opt-out
 		slices.SortStableFunc(events, func(a, b personEvent) int {
 			return cmp.Compare(a.Event.OccurredAt, b.Event.OccurredAt)
 		})

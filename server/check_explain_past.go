@@ -14,7 +14,7 @@ type PastRecords interface {
 	// PastTenant returns a tenant with the policy of a past time, or without one if there was none.
 	PastTenant(ctx context.Context, name string, at consent.Time) (*consent.Tenant, error)
 	// PastRecord returns the records of a subject at the time of a tenant from PastTenant. It
-	// returns consent.ErrPastUnknown if events that counted then have been removed since.
+	// returns consent.ErrPastUnknown if events that applied then have been removed since.
 	PastRecord(
 		ctx context.Context, t *consent.Tenant, subject string, at consent.Time,
 	) (consent.PastRecord, error)

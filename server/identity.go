@@ -41,7 +41,7 @@ func tlsInfo(state *tls.ConnectionState) *connInfo {
 const extraHeader = "consentd-extra"
 
 // forwardedHeader marks the calls that a sidecar passes on for its own caller. The sidecar's
-// certificate doesn't count for them.
+// certificate is ignored for them.
 const forwardedHeader = "consentd-forwarded"
 
 // knownCaller is the caller whom a certificate belongs to by one list.
@@ -86,7 +86,7 @@ func (i *connInfo) callerBy(list *callers.List) *callers.Caller {
 }
 
 // certificateNames returns the URIs and the DNS names of a certificate, which identify a caller. A
-// DNS name that looks like a URI doesn't count.
+// DNS name that looks like a URI is ignored.
 func certificateNames(c *x509.Certificate) []string {
 	names := make([]string, 0, len(c.URIs)+len(c.DNSNames))
 	for _, uri := range c.URIs {

@@ -162,7 +162,7 @@ func newSignalAnswers(r *consentv1.RecordSignalRequest, t *target) ([]consent.Ev
 		case consent.SignalRefused:
 			event.Kind = consent.Refused
 			if r.GetOccurredAt() == nil || wrongTime != nil {
-				// at any time of that day, so it counts from the latest
+				// at any time of that day, so it applies from the latest
 				const period = consent.Time(answerPeriod / time.Millisecond)
 				event.OccurredAt = min(at+period-1, t.now)
 			}

@@ -91,7 +91,7 @@ func (c *core) propagationTime() (time.Duration, error) {
 	return bound + bound/clockDriftParts, nil
 }
 
-// everywhereWithin returns the staleness bound that counts for a write: the cluster's, or the
+// everywhereWithin returns the staleness bound that applies to a write: the cluster's, or the
 // former one for a while after it was lowered. It returns 0 while the bound is unknown. A sidecar
 // gets it from replicas.
 func (c *core) everywhereWithin() time.Duration {

@@ -397,7 +397,7 @@ func decodeWrite(in, rows *fieldReader, w *WriteCommand) {
 		w.Rows[i] = last
 	}
 	if in.err == nil && (rows.err != nil || len(rows.rest) > 0) {
-		in.fail(errors.New("its rows are others than its events"))
+		in.fail(errors.New("its rows don't match its events"))
 	}
 }
 

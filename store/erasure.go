@@ -11,8 +11,8 @@ import (
 
 // applyErasure removes the events that the subject's newest erasure covers, after an event of some
 // kind. erasedAt is the time of the erasure before that event. A long history is left to later
-// entries: its record is erased already, so no check has to wait.
-// A retracted erasure covers nothing. It counts again once its retraction is retracted.
+// entries: its record is erased already, so no check has to wait. A retracted erasure covers
+// nothing. It applies again once its retraction is retracted.
 func (e *entryTxn) applyErasure(
 	key Key, s *pendingSubject, p *consent.Policy, after consent.EventKind, erasedAt consent.Time,
 ) {

@@ -13,7 +13,7 @@ import (
 //
 //   - A restore, or the start of a new cluster from one replica, removes everything that was
 //     recorded since a time.
-//   - The undo of an import removes events of some subjects, and so does an erasure that counts
+//   - The undo of an import removes events of some subjects, and so does an erasure that applies
 //     again because its retraction was retracted.
 //
 // Other erasures need none, because their events stay.

@@ -20,7 +20,7 @@ type historyReader struct {
 	deciding []storedEvent // nil in the first piece
 }
 
-// add takes the next event of the ledger, unless that no longer counts.
+// add takes the next event of the ledger, unless that no longer applies.
 func (r *historyReader) add(key, value []byte) error {
 	event, err := decodeEventValue(key, value)
 	if err != nil || event.retainedUntil != 0 {

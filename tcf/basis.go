@@ -45,7 +45,7 @@ type Vendor struct {
 // value means that it may not.
 type Basis uint8
 
-// The bases, and the reasons for a "no".
+// The bases, and the reasons for a denial.
 const (
 	Refused       Basis = iota // the person didn't agree, or objected
 	ByConsent                  // the person agreed
@@ -115,7 +115,7 @@ func (c *Consent) PublisherBasis(purpose int) Basis {
 	}
 }
 
-// Errors of strings that can be read, and whose "yes" doesn't count.
+// Errors of strings that can be read, and whose consents aren't valid.
 var (
 	ErrGlobal      = errors.New("tcf: the answers aren't for one site or app")
 	ErrTooOld      = errors.New("tcf: the answers are older than 13 months: ask again")
@@ -139,11 +139,11 @@ var (
 	disclosureSince = time.Date(2026, time.March, 1, 0, 0, 0, 0, time.UTC)
 )
 
-// Expiry returns the instant from which a "yes" of the string is too old to count.
+// Expiry returns the instant from which the consents in the string are too old.
 func (c *Consent) Expiry() time.Time { return c.Updated().AddDate(0, maxMonths, 0) }
 
-// Valid returns nil if a "yes" of the string counts at a time. A "no" counts in any string that can
-// be read. ErrTooOld means that nothing else is wrong with the string.
+// Valid returns nil if the consents in the string are valid at a time. An opt-out applies in any
+// string that can be read. ErrTooOld means that nothing else is wrong with the string.
 func (c *Consent) Valid(now time.Time) error {
 	const firstPolicy4 = 4
 	made := c.Updated()

@@ -23,7 +23,8 @@ const (
 	canadaFirst     = 1 // the only version
 )
 
-// Counts reports whether a "yes" of the section counts at a time: for 13 months, as in a TC string.
+// Counts reports whether the section's consents are valid at a time: for 13 months, as in a TC
+// string.
 func (c *Canada) Counts(now time.Time) bool {
 	if c.core == "" {
 		return false

@@ -3,7 +3,8 @@
 // the states of the US.
 //
 // Strings are read in place: parsing and every question allocate nothing. Parse checks the whole
-// string, so the methods of its result can't fail. What a string doesn't say reads as "no".
+// string, so the methods of its result can't fail. What a string doesn't say reads as refused.
 //
-// The package decides nothing by itself about a person who said no elsewhere: see package consent.
+// The package decides nothing by itself about a person who opted out elsewhere: see package
+// consent.
 package tcf

@@ -1,5 +1,5 @@
 // Package answers has the rules by which records become answers. Replicas, sidecars and the SDK
-// share them, so that no "no" counts in one of them and is lost in another.
+// share them, so that no opt-out applies in one of them and is lost in another.
 package answers
 
 import (
@@ -130,7 +130,7 @@ func ConsidersAll(q *consentv1.ExplainRequest, r *consentv1.ExplainResponse) boo
 	return true
 }
 
-// Receive adjusts an answer of another process: how long it may be cached counts from now, and
+// Receive adjusts an answer of another process: how long it may be cached is measured from now, and
 // older versions leave out whether it allows.
 func Receive(a *consentv1.Answer, elapsed, left time.Duration) {
 	a.CacheFor = ReceiveCacheFor(a.GetCacheFor(), elapsed, left)

@@ -12,10 +12,10 @@ import (
 // Person has the ids of a question, first its subject's, and their records. Its size is fixed, so
 // that it stays on the stack or in a pool.
 //
-// The records have to be of one state. A write may move a denial from one id to another, for
+// The records have to be of one state. A write may move an opt-out from one id to another, for
 // example when an address changes. If one record were read before the write and the other after it,
-// the denial would be in neither. Reading all records under a lock would stop writes. So they are
-// read one by one, and count as of the earliest state that one was read from. If one has changed
+// the opt-out would be in neither. Reading all records under a lock would stop writes. So they are
+// read one by one, and are dated by the earliest state that one was read from. If one has changed
 // since, all are read again.
 type Person struct {
 	IDs     [1 + MaxFurtherIDs]string // normalized

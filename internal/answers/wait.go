@@ -78,7 +78,7 @@ func WaitRevision(ctx context.Context, s Replicated, r consent.Revision) error {
 }
 
 // Rounds lets callers wait for a proof that a local copy of the state is the newest. Callers may
-// share a round that hasn't begun yet. One that has begun doesn't count for them, because its proof
+// share a round that hasn't begun yet. One that has begun is of no use to them, because its proof
 // may be older than their call.
 type Rounds struct {
 	Requested chan struct{} // holds one request for a round

@@ -28,7 +28,7 @@ type Flip struct {
 // People is a number of people. Each id with a record counts as one.
 type People struct {
 	Number  int64 `json:"people"`
-	Refused int64 `json:"refused"` // those of them who said no to something
+	Refused int64 `json:"refused"` // those of them who opted out of something
 }
 
 func (c People) with(saidNo bool) People {

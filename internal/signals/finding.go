@@ -34,7 +34,7 @@ const (
 	notAsked             // purpose 1 wasn't asked
 	noPublisher          // the string has no answers for the publisher itself
 	unreadable           // the string can't be read
-	invalid              // the string can be read, and its "yes" doesn't count
+	invalid              // the string can be read, and its consent isn't valid
 	privacyControl       // Global Privacy Control
 	optedOut             // a section of the GPP string for Canada or the US
 	notAnswered          // the request has no answer to the vendor
@@ -44,7 +44,7 @@ const (
 // isPersonal reports whether the person answered, not the publisher or a dialog that didn't ask.
 func (f *finding) isPersonal() bool { return f.cause != notAsked && f.basis != tcf.Restricted }
 
-// denies reports whether the finding of a TC string is a "no".
+// denies reports whether the finding of a TC string is an opt-out.
 func (f *finding) denies() bool { return f.rank() >= rankInvalid }
 
 // The ranks of the findings of TC strings. The highest one decides.
@@ -131,7 +131,7 @@ func (s *tcString) readPurpose(r *consent.TCF, purpose int) finding {
 	}
 }
 
-// limit applies the age and the validity of the TC string to an answer without a "no".
+// limit applies the age and the validity of the TC string to an answer without an opt-out.
 func (s *tcString) limit(answer finding, now time.Time) finding {
 	updated := s.Updated()
 	err := s.Valid(now)
@@ -146,7 +146,7 @@ func (s *tcString) limit(answer finding, now time.Time) finding {
 		}
 	case answer.signal.Kind == consent.SignalGiven && updated.After(now):
 		// The clock that made the string was ahead. The answer may be older than it says, and must
-		// not override a "no" that came after it.
+		// not override an opt-out that came after it.
 		answer.signal.At = consent.TimeOf(updated.Add(-tcf.MaxLead))
 		answer.signal.Until = consent.TimeOf(updated)
 	case answer.signal.Kind == consent.SignalGiven:

@@ -26,8 +26,8 @@ func sectionsOf(id tcf.Section) sections { return 1 << min(max(id, 0), 63) }
 // means that the dialog doesn't know yet.
 const notApplicable = -1
 
-// inForce returns the sections of the GPP string that count, and those of them that the request
-// names. All count if the request names none, if it says that the dialog doesn't know yet, and if
+// inForce returns the sections of the GPP string that apply, and those of them that the request
+// names. All apply if the request names none, if it says that the dialog doesn't know yet, and if
 // it names sections without the answers of a person: those of the string itself, and of the first
 // version of the IAB's framework.
 func inForce(gppSID []int32) (counting, named sections) {
@@ -49,8 +49,8 @@ func (s sections) has(id tcf.Section) bool { return s&sectionsOf(id) != 0 }
 // Answers are decoded signals. They refer to the strings of the request.
 type Answers struct {
 	tc tcString // by itself, or else in the GPP string
-	// inGPP is the TC string in the GPP string, if it differs from the one by itself. Only its "no"
-	// counts.
+	// inGPP is the TC string in the GPP string, if it differs from the one by itself. Only its
+	// opt-outs apply.
 	inGPP tcString
 
 	gppErr    error
@@ -65,7 +65,7 @@ type Answers struct {
 }
 
 // Decode reads the strings of a request. It doesn't allocate, unless the request names vendors. An
-// unreadable string is an answer too: a "no".
+// unreadable string denies.
 func Decode(s *wire.Signals) (a Answers) {
 	a.readStrings(s)
 	if len(s.Vendors) == 0 {
@@ -193,8 +193,8 @@ func (a *Answers) Ignored(permission *consent.Permission) string {
 	return strings.Join(names, "; ")
 }
 
-// Answered returns the signal of Explain, if it is what the person answered. A "no" of the
-// publisher or of a dialog that didn't ask is no answer.
+// Answered returns the signal of Explain, if it is what the person answered. A denial because of
+// the publisher, or of a dialog that didn't ask, is no answer.
 func (a *Answers) Answered(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {
@@ -206,7 +206,7 @@ func (a *Answers) Answered(
 	return f.signal
 }
 
-// find returns the finding that decides for a registration. Answers that may mean "no" come first.
+// find returns the finding that decides for a registration. Answers that may deny come first.
 func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.Time) finding {
 	if permission.TCF == 0 && !permission.HonoursGPC {
 		return finding{}

@@ -135,7 +135,7 @@ func (a *Answers) vendorGroups(
 	return groups
 }
 
-// findOthers returns the vendors for which findOther has no "no", and their common finding.
+// findOthers returns the vendors for which findOther finds no opt-out, and their common finding.
 func (a *Answers) findOthers(
 	permission *consent.Permission, now time.Time,
 ) (f finding, allowed tcf.Positions) {
@@ -165,7 +165,7 @@ func (a *Answers) findOthers(
 	return f, allowed
 }
 
-// agreesInCanada reports whether a "yes" of the section for Canada counts.
+// agreesInCanada reports whether a consent in the section for Canada is valid.
 func (a *Answers) agreesInCanada(now time.Time) bool { return a.hasCanada && a.canada.Counts(now) }
 
 func (s *tcString) allowedVendors(l *tcf.VendorList, purposes tcf.Purposes) tcf.Positions {

@@ -12,8 +12,8 @@ type Signals struct {
 	// TCString is a string of the IAB's Transparency and Consent Framework. OpenRTB has it in
 	// user.consent.
 	TCString string
-	// GPP is a string of the IAB's Global Privacy Platform. OpenRTB has it in regs.gpp. A "yes"
-	// in its section for the EU counts only without a TCString.
+	// GPP is a string of the IAB's Global Privacy Platform. OpenRTB has it in regs.gpp. A consent
+	// in its section for the EU only applies without a TCString.
 	GPP    string
 	GPPSID []int32 // the sections of GPP that are in force, as in regs.gpp_sid; nil for all
 	GPC    bool    // Global Privacy Control: the header Sec-GPC is 1

@@ -19,7 +19,7 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// reloadInterval is the time between two looks at the file. New content counts once two looks have
+// reloadInterval is the time between two looks at the file. New content is used once two looks have
 // found it, because the first may find a file that is half written.
 const reloadInterval = 400 * time.Millisecond
 

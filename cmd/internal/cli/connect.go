@@ -223,15 +223,15 @@ func IsDenied(err error) bool { return status.Code(err) == codes.PermissionDenie
 var tlsFailures = []struct{ part, text string }{
 	{
 		"first record does not look like a TLS handshake",
-		"it speaks no TLS: leave out --ca, --cert and --server-name, or name another address",
+		"the server doesn't use TLS: omit --ca, --cert and --server-name, or use another address",
 	},
 	{
 		"certificate signed by unknown authority",
-		"its certificate is of an unknown CA: name the file with that CA's certificate by --ca",
+		"its certificate is from an unknown CA: set --ca to the file with that CA's certificate",
 	},
 	{
 		"certificate has expired or is not yet valid",
-		"its certificate is out of date, or this machine's clock is wrong: renew it",
+		"its certificate has expired, or this machine's clock is wrong: renew it",
 	},
 	{"certificate is valid for", serverNameRemedy},
 	{"certificate is not valid for any names", serverNameRemedy},
@@ -240,10 +240,10 @@ var tlsFailures = []struct{ part, text string }{
 }
 
 const (
-	serverNameRemedy = "its certificate has another name: ask that one by --addr, or name it by " +
+	serverNameRemedy = "its certificate is for another name: use that name in --addr, or set " +
 		"--server-name"
-	certificateRemedy = "it demands a valid certificate of a CA that it trusts: name one by --cert " +
-		"and --cert-key, and renew one that has expired"
+	certificateRemedy = "it requires a valid client certificate from a CA that it trusts: set " +
+		"--cert and --cert-key, and renew the certificate if it has expired"
 )
 
 // closedConnections are the parts of messages about a connection that was closed. With TLS 1.3, a

@@ -63,7 +63,7 @@ func firstVendors(n int) []int {
 	return ids
 }
 
-// with returns the choice with a "yes" to the first vendors only.
+// with returns the choice with a consent to the first vendors only.
 func (c choice) with(vendors int) choice {
 	c.vendors = firstVendors(vendors)
 	return c

@@ -20,7 +20,7 @@ type story struct {
 	out    io.Writer
 }
 
-// The reasons for a "yes", and without an answer of consentd.
+// The reasons for an ALLOW, and without an answer of consentd.
 const (
 	agreed   = "CONSENT"
 	noAnswer = "NO_ANSWER"

@@ -55,7 +55,7 @@ type decisionOutput struct {
 	Steps      []cli.Object `json:"steps,omitempty"`
 	Failed     []cli.Object `json:"failed,omitempty"`
 	DeniedBy   []string     `json:"denied_by,omitempty"`
-	// DeniedByLinked is set if the "no" is recorded under an id that the subject is linked with.
+	// DeniedByLinked is set if the opt-out is recorded under a linked id.
 	DeniedByLinked bool `json:"denied_by_linked,omitempty"`
 	// Events are the recorded events that decided, with their evidence.
 	Events []cli.Object `json:"events,omitempty"`

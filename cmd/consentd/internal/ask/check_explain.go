@@ -122,7 +122,7 @@ func (d *decisionOutput) printExplanation(w io.Writer, e explanation, isPast boo
 	fmt.Fprintln(w)
 }
 
-// printIDs prints the person's other ids with a "no": first the one that the sentence is about.
+// printIDs prints the person's other ids with an opt-out: first the one that the sentence is about.
 func (d *decisionOutput) printIDs(w io.Writer) {
 	var ids []string
 	hint := ""
@@ -160,7 +160,7 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 	}
 }
 
-// printSignals prints what the signals of the question say, and which of them don't count.
+// printSignals prints what the signals of the question say, and which of them are ignored.
 func (d *decisionOutput) printSignals(w io.Writer) {
 	for _, step := range d.details.GetSteps() {
 		for _, fact := range step.GetFacts() {

@@ -164,7 +164,7 @@ type segmentRow struct {
 	err           error
 }
 
-// run decides the list. With further ids, the "no" of one row counts for all rows of its subject.
+// run decides the list. With further ids, an opt-out in one row applies to all rows of the person.
 func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs bool) error {
 	chunks := server.CheckSegment(ctx, s.question, s.subjects)
 	if furtherIDs {
@@ -198,7 +198,7 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 }
 
 // people yields the subjects of the list with their further ids. A row that can't be used has an
-// empty id, so that its subject gets no answer: a "no" could be missed.
+// empty id, so that its subject gets no answer: an opt-out could be missed.
 func (s *segment) people(yield func(string, []string) bool) {
 	for {
 		var row lists.Row

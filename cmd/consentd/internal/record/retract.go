@@ -241,7 +241,7 @@ func linksBetween(
 	return between, nil
 }
 
-// effectiveLinks returns the links in a subject's history that count.
+// effectiveLinks returns the links in a subject's history that are in effect.
 func effectiveLinks(
 	ctx context.Context, c *cli.Context, subject string,
 ) (links []*consentv1.RecordedEvent, err error) {

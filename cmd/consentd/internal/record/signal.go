@@ -195,7 +195,7 @@ func answersToSignal(
 }
 
 // reportStanding names the permissions that stay denied although the string doesn't refuse them,
-// because an earlier "no" stands. It returns those that the string allows.
+// because an earlier opt-out still applies. It returns those that the string allows.
 func reportStanding(
 	c *cli.Context, reply *consentv1.RecordSignalResponse, held map[string]*consentv1.Answer,
 	settable []string,

@@ -292,22 +292,22 @@ func TestCredentials(t *testing.T) {
 			"the token file can't be used: stat nowhere",
 		},
 		{"TLS asked in plaintext", tlsAddr, nil, cli.ExitFailed, "set its CA with --ca"},
-		{"plaintext asked over TLS", plainAddr, named, cli.ExitFailed, "it speaks no TLS"},
+		{"plaintext asked over TLS", plainAddr, named, cli.ExitFailed, "doesn't use TLS"},
 		{
 			"another CA", tlsAddr, append(named, "--ca", foreign.CA), cli.ExitFailed,
-			"name the file with that CA's certificate by --ca",
+			"set --ca to the file with that CA's certificate",
 		},
 		{
 			"another name", tlsAddr, append(named, "--server-name", "other.example"),
 			cli.ExitFailed, "certificate is valid for consentd.example, not other.example",
 		},
 		{"no name", tlsAddr, []string{"--ca", files.CA}, cli.ExitFailed,
-			"name it by --server-name"},
-		{"no certificate", mutualAddr, named, cli.ExitFailed, "name one by --cert and --cert-key"},
+			"or set --server-name"},
+		{"no certificate", mutualAddr, named, cli.ExitFailed, "set --cert and --cert-key"},
 		{
 			"a certificate of another CA", mutualAddr,
 			append(named, "--cert", foreign.Cert, "--cert-key", foreign.Key), cli.ExitFailed,
-			"a valid certificate of a CA that it trusts",
+			"a valid client certificate from a CA that it trusts",
 		},
 		{
 			"a key that everybody can read", mutualAddr,

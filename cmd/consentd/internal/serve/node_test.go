@@ -127,7 +127,7 @@ func callsWhileStarting() []startingCall {
 			[]proto.Message{&consentv1.PutPolicyRequest{}}},
 		{policies + "GetPolicy", notReady, []proto.Message{&consentv1.GetPolicyRequest{}}},
 		{policies + "GetPolicy",
-			invalidArgument + "version: invalid version -1: versions are counted from 1, and 0 is the newest",
+			invalidArgument + "version: invalid version -1: versions start at 1, and 0 is the newest",
 			[]proto.Message{&consentv1.GetPolicyRequest{Version: -1}}},
 		{policies + "ListPolicies", notReady, []proto.Message{&consentv1.ListPoliciesRequest{}}},
 		{watch + "Watch", notReady, []proto.Message{&consentv1.WatchRequest{
