@@ -33,6 +33,8 @@ type ImportOptions struct {
 	Interrupted func(error)
 	// Number continues the import of an earlier reply, so that both are undone together. 0 begins one.
 	Number uint64
+	// Live is for rows that a running system sends in their order: see consentv1.Import.Live.
+	Live bool
 }
 
 // ImportError is returned for an import that ended early. Importing its rows again is safe, because
@@ -216,7 +218,7 @@ func (r *importRun) send(
 	err := stream.Send(&consentv1.ImportEventsRequest{
 		Message: &consentv1.ImportEventsRequest_Import{Import: &consentv1.Import{
 			Tenant: r.client.requestTenant, ValidateOnly: r.options.ValidateOnly,
-			Number: number,
+			Number: number, Live: r.options.Live,
 		}},
 	})
 	for err == nil {

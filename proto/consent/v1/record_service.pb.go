@@ -1116,7 +1116,10 @@ type Import struct {
 	ValidateOnly bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	// The number of the import that the rows belong to, from BeginImport, or from a reply before the
 	// stream broke. 0: a new import.
-	Number        uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// The rows come from a running system, whose clocks may differ. A new opt-out then overrides a
+	// recorded consent even if it is dated up to five minutes before that consent.
+	Live          bool `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1170,6 +1173,13 @@ func (x *Import) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Import) GetLive() bool {
+	if x != nil {
+		return x.Live
+	}
+	return false
 }
 
 // ImportRow is one row of the caller's file. Its events are written atomically.
@@ -2803,11 +2813,12 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\brecorded\x18\x02 \x03(\v2\x1a.consent.v1.RecordedSignalB\x03\xe0A\x03R\brecorded\x125\n" +
 	"\x05stamp\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\x05stamp\x12\"\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tB\x03\xe0A\x03R\trequestId\"l\n" +
+	"request_id\x18\x04 \x01(\tB\x03\xe0A\x03R\trequestId\"\x85\x01\n" +
 	"\x06Import\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12(\n" +
 	"\rvalidate_only\x18\x02 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x12\x1b\n" +
-	"\x06number\x18\x03 \x01(\x04B\x03\xe0A\x01R\x06number\"R\n" +
+	"\x06number\x18\x03 \x01(\x04B\x03\xe0A\x01R\x06number\x12\x17\n" +
+	"\x04live\x18\x04 \x01(\bB\x03\xe0A\x01R\x04live\"R\n" +
 	"\tImportRow\x12\x15\n" +
 	"\x03row\x18\x01 \x01(\x04B\x03\xe0A\x02R\x03row\x12.\n" +
 	"\x06events\x18\x02 \x03(\v2\x11.consent.v1.EventB\x03\xe0A\x02R\x06events\"<\n" +

@@ -13,26 +13,29 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // follower records a stream of events.
 //
 // It writes the lines that are there while the next ones arrive. So a single event is recorded at
-// once, and those of a fast stream together. It uses imports, whose events count by their own times
-// alone: a line that is sent again changes nothing, whatever was recorded since.
+// once, and those of a fast stream together. It uses live imports: a line that is sent again changes
+// nothing, and a new opt-out overrides the consents before it although its clock is behind.
 //
 // A position means that its line and all before it are recorded. So a line that the server can't
 // take yet keeps its position and all later ones, while later lines are recorded nevertheless: a
 // consent that waits for a restore holds up no withdrawal. All kept lines are then sent again in
-// their order, because the server gives a "no" from the future the time of its arrival. That may
-// be before the time of the consent that it ends.
+// their order, because the server dates an opt-out from the future at its arrival. That may be
+// before the time of the consent that it overrides.
 type follower struct {
 	cli    *cli.Context
 	strict bool
@@ -41,6 +44,8 @@ type follower struct {
 	epoch  uint64          // of the last reply's revision; a restore changes it
 	open   []streamLine    // from the first one on that isn't settled
 	last   string          // position printed last
+	// byPerson has the events of the open lines as they were read, by normalized id.
+	byPerson map[string][]consent.Event
 
 	retryAt   time.Time // zero if no line is kept
 	hindrance string    // why lines are kept, as it was reported
@@ -80,7 +85,8 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	go readStream(ctx, c.Stdin, lists.Options{
 		Format: lists.NDJSON, NoticeVersion: f.options.NoticeVersion,
 	}, lines)
-	s := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{}}
+	s := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{},
+		byPerson: map[string][]consent.Event{}}
 	defer func() {
 		if s.server != nil {
 			s.server.Close()
@@ -103,7 +109,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	return nil
 }
 
-// run records lines until the stream or the context ends, or until one may be an unreadable "no".
+// run records lines until the stream or the context ends, or until one may be an unreadable opt-out.
 func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 	for lines != nil || len(f.open) > 0 {
 		from := len(f.open)
@@ -124,11 +130,11 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 				return fmt.Errorf("%w. Start again %s", line.err, f.resumeText())
 			}
 			if uncovered := (*cli.ExitError)(nil); errors.As(line.err, &uncovered) {
-				return fmt.Errorf("%s: %w. Correct the name, or apply a policy that covers it, and "+
+				return fmt.Errorf("%s: %w. Correct the name, or apply a policy that has it, and "+
 					"start again %s", line.name(), line.err, f.resumeText())
 			}
-			return fmt.Errorf("%s may be a \"no\", and can't be recorded: %w.\nCorrect it and start again "+
-				"%s. Or record it by 'consentd record', and start after it", line.name(), line.err,
+			return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nCorrect it and start again "+
+				"%s. Or record it with 'consentd record', and start after it", line.name(), line.err,
 				f.resumeText())
 		}
 		if isLast && len(f.open) > 0 {
@@ -170,9 +176,28 @@ func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan 
 }
 
 // add adds a line. It leaves out a consent that can't be used.
+//
+// The server corrects the time of an opt-out by the consents that are recorded. Those of the open
+// lines may be recorded after the opt-out, so add corrects it by these.
 func (f *follower) add(line streamLine) {
 	if line.err != nil && onlyAllows(line.event) {
 		f.leaveOut(&line, fmt.Sprintf("%v (%s)", line.err, rowReason(line.err)))
+	}
+	if line.event != nil {
+		line.person, _ = subjectid.Normalize(line.event.GetSubject(), false)
+	}
+	event := people.EventOf(line.event)
+	for _, earlier := range f.byPerson[line.person] {
+		if earlier.OccurredAt == event.OccurredAt && earlier.ID() == event.ID() {
+			break // a copy gets the same time as the first one
+		}
+		at := earlier.OccurredAt.Std()
+		if event.IsSkewedBefore(&earlier) && at.After(line.event.GetOccurredAt().AsTime()) {
+			line.event.OccurredAt = timestamppb.New(at)
+		}
+	}
+	if line.person != "" {
+		f.byPerson[line.person] = append(f.byPerson[line.person], event)
 	}
 	line.settled = line.settled || line.event == nil && line.err == nil
 	f.open = append(f.open, line)
@@ -189,7 +214,7 @@ func (f *follower) leaveOut(line *streamLine, reason string) {
 // record writes the open lines from an index on. It returns only errors that a retry would get too.
 func (f *follower) record(ctx context.Context, from int) error {
 	err := f.write(ctx, f.open[from:], func(*consentv1.Event) bool { return true })
-	if errors.Is(err, consent.ErrRestoring) { // each "no" is accepted nevertheless
+	if errors.Is(err, consent.ErrRestoring) { // blocking events are accepted nevertheless
 		err = cmp.Or(f.write(ctx, f.open, timeline.IsDenial), err)
 	}
 	switch code := status.Code(err); {
@@ -255,7 +280,7 @@ func (f *follower) write(
 	}
 	answered := 0
 	for reply, err := range f.server.Import(ctx, rows, client.ImportOptions{
-		Number: f.number, Interrupted: f.reportWaiting,
+		Number: f.number, Live: true, Interrupted: f.reportWaiting,
 	}) {
 		if err != nil && answered == len(sent) { // each line has its own error
 			return nil
@@ -314,8 +339,8 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	}
 }
 
-// noteUncovered notes which lines have a name that no policy covers. A "no" there keeps its
-// position, because it ends nothing. Each name in a consent is reported once.
+// noteUncovered notes which lines have a name that no policy has. A blocking event with one
+// keeps its position, because it changes no answer. Each name in a consent is reported once.
 func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*streamLine) {
 	for _, name := range names {
 		kind, key := name.GetKind(), name.GetKind()+name.GetName()
@@ -344,6 +369,11 @@ func (f *follower) printPositions() error {
 		line := &f.open[settled]
 		if line.event != nil {
 			f.recorded++
+		}
+		if events := f.byPerson[line.person]; len(events) > 1 {
+			f.byPerson[line.person] = events[1:]
+		} else {
+			delete(f.byPerson, line.person)
 		}
 		if line.position != "" {
 			f.last = line.position

@@ -24,12 +24,13 @@ type streamLine struct {
 	number   uint64
 	position string
 	event    *consentv1.Event // nil for a line with a position alone, and for an unreadable one
+	person   string           // the event's normalized id
 	err      error            // why the event can't be recorded
 
 	settled bool // it is recorded, or left out
 }
 
-// isUnreadable reports whether the line may be a "no" that can't be recorded.
+// isUnreadable reports whether the line may be an opt-out that can't be recorded.
 func (l streamLine) isUnreadable() bool { return l.err != nil && !l.settled }
 
 // name returns the line's number and position for messages.
@@ -89,8 +90,8 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	if line.event, line.err = lists.ParseEvent(event, o); line.err != nil {
 		return line
 	}
-	// An import takes a "no" without a time for a repeated one. This one is new: it counts from its
-	// arrival, because the server replaces a time that lies ahead.
+	// An import takes a blocking event without a time for a repeated one. This one is new: it applies
+	// from its arrival, because the server replaces a time in the future.
 	known := people.EventOf(line.event)
 	if known.IsDenial() && !known.Undated && known.WithPlausibleTime().OccurredAt == 0 {
 		line.event.OccurredAt = timestamppb.New(consent.MaxTime.Std())
@@ -105,7 +106,7 @@ var errSourceFailed = errors.New("the source failed")
 func splitStreamLine(text []byte) (position string, event []byte, err error) {
 	object := json.NewDecoder(bytes.NewReader(text))
 	if start, err := object.Token(); err != nil || start != json.Delim('{') {
-		return "", nil, errors.New("it is no JSON object")
+		return "", nil, errors.New("it is not a JSON object")
 	}
 	seen := map[any]bool{}
 	for object.More() {
@@ -118,7 +119,7 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 		}
 		var value json.RawMessage
 		if err := object.Decode(&value); err != nil {
-			return position, nil, fmt.Errorf("its %s is no JSON: %w", key, err)
+			return position, nil, fmt.Errorf("its %s is not JSON: %w", key, err)
 		}
 		switch {
 		case seen[key]:

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -148,7 +150,7 @@ func TestFollow(t *testing.T) {
 	f.want(t, "3", "1", "2")
 	wantAnswer(t, addr, "CONSENT")
 
-	// Each "no" without a time is a new one, although it equals the last.
+	// Each opt-out without a time is a new one, although it equals the last.
 	for range 2 {
 		f.send(t, eventLine("4", "WITHDRAWN", noTime))
 		f.want(t, "4")
@@ -170,14 +172,14 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// TestFollowUnusableLines sends lines that can't be recorded. Only one that is certainly a "yes"
+// TestFollowUnusableLines sends lines that can't be recorded. Only one that is certainly a consent
 // stops nothing.
 func TestFollowUnusableLines(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	first, last := eventLine("a", "WITHDRAWN", time.Hour), eventLine("c", "WITHDRAWN", 0)
 	unreadable := []string{
-		`may be a "no", and can't be recorded: `, "start again after the position a",
+		`may be an opt-out, and can't be recorded: `, "start again after the position a",
 	}
 	tests := []struct {
 		name, line string
@@ -271,12 +273,16 @@ func TestFollowClockAhead(t *testing.T) {
 	f.send(t, eventLine("3", "WITHDRAWN", lead), eventLine("4", "GRANTED", lead-time.Millisecond))
 	f.want(t, "3", "4")
 	wantAnswer(t, addr, "CONSENT")
+	f.send(t, eventLine("5", "GRANTED", lead)) // it waits, and the opt-out is recorded before it
+	f.send(t, eventLine("6", "WITHDRAWN", 0))
+	f.want(t, "5", "6")
+	wantAnswer(t, addr, "WITHDRAWN")
 	if code, stderr := f.finish(); code != cli.ExitDone || strings.Contains(stderr, "waiting") {
 		t.Errorf("exit code %d:\n%s", code, stderr)
 	}
 }
 
-// TestFollowUncoveredDenial sends a "no" to a permission, and to a tenant, that no policy covers.
+// TestFollowUncoveredDenial sends an opt-out from a permission, and to a tenant, that no policy covers.
 // It ends the command each time, until a policy covers the name. A consent waits for the policy.
 func TestFollowUncoveredDenial(t *testing.T) {
 	t.Parallel()
@@ -444,4 +450,71 @@ func FuzzStreamLine(f *testing.F) {
 			t.Errorf("no error for %v", event)
 		}
 	})
+}
+
+// TestFollowClockBehind sends a consent, and then an opt-out that is dated before it.
+func TestFollowClockBehind(t *testing.T) {
+	t.Parallel()
+	const old = 48 * time.Hour
+	line := func(kind string, age time.Duration) string { return eventLine("p", kind, age) }
+	yes, no := line("GRANTED", old), line("WITHDRAWN", old+time.Second)
+	var others []string // more than fit into one message
+	for i := range 1200 {
+		others = append(others, strings.Replace(yes, clitest.Subject, fmt.Sprint("other-", i), 1))
+	}
+	addr := clitest.ShareServer(t)
+	tests := []struct {
+		name string
+		runs [][]string // the lines of each run of the command
+		want string
+	}{
+		{"at once", [][]string{{yes, no}}, "WITHDRAWN"},
+		{"far apart", [][]string{slices.Concat([]string{yes}, others, []string{no})}, "WITHDRAWN"},
+		{"after a restart", [][]string{{yes}, {no}}, "WITHDRAWN"},
+		{"sent again", [][]string{{yes, no}, {yes}}, "WITHDRAWN"},
+		{"another spelling", [][]string{{strings.Replace(yes, "anna@", "Anna@", 1), no}}, "WITHDRAWN"},
+		{"an old opt-out", [][]string{{yes, line("WITHDRAWN", old+6*time.Minute)}}, "CONSENT"},
+		{"an old opt-out later", [][]string{{yes}, {line("WITHDRAWN", old+6*time.Minute)}}, "CONSENT"},
+		{"a new consent", [][]string{slices.Concat([]string{no}, others, []string{yes})}, "CONSENT"},
+		{"a new consent, sent again", [][]string{{no, yes, no, yes}, {no}, {no, yes}}, "CONSENT"},
+	}
+	for i, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			own := fmt.Sprintf("nna-%d@", i) // the cases share a tenant
+			for _, lines := range tt.runs {
+				f := startFollow(t, addr)
+				f.send(t, strings.ReplaceAll(strings.Join(lines, "\n"), "nna@", own))
+				if code, stderr := f.finish(); code != cli.ExitDone {
+					t.Fatalf("exit code %d:\n%s", code, stderr)
+				}
+			}
+			got := clitest.Ask(t, addr, "check", strings.Replace(clitest.Subject, "nna@", own, 1),
+				"newsletter/phone", "--fully-consistent")
+			if !strings.Contains(got.Stdout, " "+tt.want) {
+				t.Errorf("%s, want %s", got.Stdout, tt.want)
+			}
+		})
+	}
+}
+
+// TestFollowClockBehindOtherSource sends an opt-out that is dated before a consent from elsewhere,
+// under another id of the person. A plain import goes by the dates.
+func TestFollowClockBehindOtherSource(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	clitest.Must(t, addr, "record", "link", "customer-1", clitest.Subject)
+	clitest.Must(t, addr, append([]string{"record", "grant", clitest.Subject, "newsletter/phone"},
+		clitest.ProofArgs...)...)
+	file := filepath.Join(t.TempDir(), "events.ndjson")
+	if err := os.WriteFile(file, fmt.Appendf(nil, `{"subject": %q, "kind": "WITHDRAWN", "occurred_at": %q}`,
+		clitest.Subject, time.Now().Add(-time.Minute).Format(time.RFC3339)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	clitest.Must(t, addr, "import", file, "--format", "ndjson")
+	wantAnswer(t, addr, "CONSENT")
+	f := startFollow(t, addr)
+	f.send(t, strings.Replace(eventLine("1", "WITHDRAWN", time.Minute), clitest.Subject, "customer-1", 1))
+	f.want(t, "1")
+	wantAnswer(t, addr, "WITHDRAWN")
+	f.finish()
 }
