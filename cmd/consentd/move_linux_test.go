@@ -28,6 +28,7 @@ type movingShop struct {
 	log      changeLog
 	replica  *clitest.ServerProcess
 	consumer *exec.Cmd
+	errors   string // the file with the consumer's standard error
 }
 
 type subscription struct {
@@ -78,7 +79,13 @@ func (s *movingShop) export() {
 func (s *movingShop) follow() {
 	s.t.Helper()
 	s.consumer = exec.Command("bash", "-c", "PATH=$PWD:$PATH\n"+s.log.recipe(s.t))
-	s.consumer.Dir, s.consumer.Stderr = s.folder, s.t.Output()
+	stderr, err := os.CreateTemp(s.folder, "errors")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer stderr.Close()
+	s.consumer.Dir, s.consumer.Stderr, s.errors = s.folder, stderr, stderr.Name()
+	s.t.Cleanup(func() { s.t.Log(readText(s.t, stderr.Name())) })
 	s.consumer.Env = append(slices.Clip(clitest.Plain.Command(s.t).Env), "CONSENTD_ADDR="+s.replica.Addr)
 	s.consumer.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := s.consumer.Start(); err != nil {
@@ -98,29 +105,37 @@ func (s *movingShop) kill() {
 // awaitRecorded waits until the position of the last message is printed.
 func (s *movingShop) awaitRecorded() {
 	s.t.Helper()
-	last := "\n" + s.log.last(s.t) + "\n"
+	last := s.log.last(s.t)
 	testwait.For(s.t, "the last message's position", func() bool {
-		files, err := filepath.Glob(filepath.Join(s.folder, "position*")) // Kafka has one a partition
-		if err != nil || len(files) == 0 {
-			return false
-		}
-		positions, err := os.ReadFile(files[0])
-		return err == nil && strings.HasSuffix("\n"+string(positions), last)
+		printed, err := os.ReadFile(filepath.Join(s.folder, "position"))
+		return err == nil && !slices.ContainsFunc(last, func(position string) bool {
+			return !strings.Contains("\n"+string(printed), "\n"+position+"\n")
+		})
 	})
 }
 
-// awaitFailure waits until the recipe ends with an error.
-func (s *movingShop) awaitFailure() {
+// awaitFailure waits until the recipe ends with an error that has a text.
+func (s *movingShop) awaitFailure(text string) {
 	s.t.Helper()
 	late := time.AfterFunc(time.Minute, func() {
 		_ = syscall.Kill(-s.consumer.Process.Pid, syscall.SIGKILL)
 	})
 	defer late.Stop()
 	_ = s.consumer.Wait() // the exit code says it
-	if code := s.consumer.ProcessState.ExitCode(); code != cli.ExitFailed {
-		s.t.Errorf("exit code %d after the source has failed", code)
+	if code := s.consumer.ProcessState.ExitCode(); code != cli.ExitFailed ||
+		!strings.Contains(readText(s.t, s.errors), text) {
+		s.t.Errorf("exit code %d, want %d and %q", code, cli.ExitFailed, text)
 	}
-	s.consumer = nil
+	s.kill() // as a service manager does
+}
+
+func readText(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 // compare returns the differences between the table and the decisions of consentd.
@@ -176,7 +191,7 @@ func TestMoveShop(t *testing.T) {
 		s.log = kafka
 		s.move()
 		kafka.stop()
-		s.awaitFailure()
+		s.awaitFailure("the source failed")
 	})
 	t.Run("PostgreSQL", func(t *testing.T) {
 		t.Parallel()
@@ -197,8 +212,29 @@ func TestMoveShop(t *testing.T) {
 			t.Errorf("after a restore of the database, these decisions differ: %q", found)
 		}
 		database.stop()
-		s.awaitFailure()
+		s.awaitFailure("the source failed")
 	})
+}
+
+// start starts a replica with the page's policy, writes the page's files, and returns the replica's
+// data directory.
+func (s *movingShop) start() (data string) {
+	s.t.Helper()
+	lookRuntime(s.t, "jq")
+	data = s.t.TempDir()
+	s.replica = clitest.Plain.ReplicaAt(s.t, "unix://"+filepath.Join(s.folder, "s.sock"), data)
+	s.run("consentd policy template --for newsletter > policy.yaml\nconsentd policy apply policy.yaml\n" +
+		pageBlocks(s.t, "docs/streams.md", "> events.jq")[0])
+	return data
+}
+
+func (s *movingShop) run(script string) (output string) {
+	s.t.Helper()
+	output, err := runScript(s.t, s.folder, "set -e\n"+script, "CONSENTD_ADDR="+s.replica.Addr)
+	if err != nil {
+		s.t.Fatalf("%v\n%s", err, output)
+	}
+	return output
 }
 
 // move moves the shop while its customers go on changing their minds, and both the consumer of its
@@ -206,23 +242,14 @@ func TestMoveShop(t *testing.T) {
 func (s *movingShop) move() {
 	t := s.t
 	t.Helper()
-	data, addr := t.TempDir(), "unix://"+filepath.Join(s.folder, "s.sock")
-	s.replica = clitest.Plain.ReplicaAt(t, addr, data)
-	run := func(script string) {
-		t.Helper()
-		if out, err := runScript(t, s.folder, script, "CONSENTD_ADDR="+addr); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-	}
-	run("set -e\nconsentd policy template --for newsletter > policy.yaml\nconsentd policy apply policy.yaml\n" +
-		pageBlocks(t, "docs/streams.md", "> events.jq")[0])
-
+	data := s.start()
+	addr := s.replica.Addr
 	s.set(false, 0, 2)
 	s.set(true, 1, 3)
 	s.export()
 	s.set(false, 1, 4)
 	s.set(true, 0, 5, 20)
-	run(pageBlocks(t, "docs/streams.md", "customers.csv")[0])
+	s.run(pageBlocks(t, "docs/streams.md", "customers.csv")[0])
 	if found := s.compare(); len(found) != 5 { // the changes since the export
 		t.Errorf("before the messages, these decisions differ: %q", found)
 	}
@@ -300,8 +327,12 @@ func TestUnreadableMessages(t *testing.T) {
 			t.Errorf("%q: %v\n%s", message, err, out)
 		}
 	}
-	broken, err := run("printf '9\\n10\\n1' > position\n. ./from.sh position\necho $from\ncat position")
-	if err != nil || broken != "10\n10\n" {
-		t.Errorf("%v: from a position that was cut off: %q", err, broken)
+	for file, want := range map[string]string{
+		`9\n10\n1`: "10\n", `0:9\n1:5\n0:10\n1:6`: "0:10\n1:5\n",
+	} {
+		kept, err := run("printf '" + file + "' > position\n. ./from.sh\nsort position")
+		if err != nil || kept != want {
+			t.Errorf("%v: from a position that was cut off: %q, want %q", err, kept, want)
+		}
 	}
 }

@@ -2,8 +2,10 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"os"
 	"os/exec"
@@ -22,8 +24,8 @@ type changeLog interface {
 	// recipe returns the commands that record the changes.
 	recipe(t *testing.T) string
 	write(t *testing.T, email string, subscribed bool, at time.Time)
-	// last returns the position of the last change.
-	last(t *testing.T) string
+	// last returns the position of the last change in each partition.
+	last(t *testing.T) []string
 }
 
 func message(t *testing.T, email string, subscribed bool, at time.Time) []byte {
@@ -59,13 +61,13 @@ func (l *fileLog) write(t *testing.T, email string, subscribed bool, at time.Tim
 	l.lines++
 }
 
-func (l *fileLog) last(*testing.T) string { return fmt.Sprint(l.lines) }
+func (l *fileLog) last(*testing.T) []string { return []string{fmt.Sprint(l.lines)} }
 
-// kafkaLog is a topic of a broker that an idle producer imitates.
+// kafkaLog is a topic with four partitions, of a broker that an idle producer imitates.
 type kafkaLog struct {
 	addr     string
 	broker   *exec.Cmd
-	messages int
+	messages [4]int // in each partition
 }
 
 func startKafka(t *testing.T) *kafkaLog {
@@ -102,20 +104,34 @@ func (l *kafkaLog) stop() {
 
 func (l *kafkaLog) recipe(t *testing.T) string {
 	t.Helper()
-	return strings.ReplaceAll(pageBlocks(t, "docs/streams.md", "kcat")[0], "127.0.0.1:9092", l.addr)
+	return strings.NewReplacer("127.0.0.1:9092", l.addr, "sleep 10", "sleep 0.5").
+		Replace(pageBlocks(t, "docs/streams.md", "kcat")[0])
 }
 
 func (l *kafkaLog) write(t *testing.T, email string, subscribed bool, at time.Time) {
 	t.Helper()
-	producer := exec.Command("kcat", "-P", "-b", l.addr, "-t", "newsletter", "-p", "0")
-	producer.Stdin = strings.NewReader(string(message(t, email, subscribed, at)))
+	l.produce(t, int(crc32.ChecksumIEEE([]byte(email))%4), message(t, email, subscribed, at))
+}
+
+// produce has a new producer write each line as a message.
+func (l *kafkaLog) produce(t *testing.T, partition int, lines []byte) {
+	t.Helper()
+	producer := exec.Command("kcat", "-P", "-b", l.addr, "-t", "newsletter", "-p", fmt.Sprint(partition))
+	producer.Stdin = bytes.NewReader(lines)
 	if out, err := producer.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	l.messages++
+	l.messages[partition] += bytes.Count(lines, []byte("\n"))
 }
 
-func (l *kafkaLog) last(*testing.T) string { return fmt.Sprint(l.messages - 1) }
+func (l *kafkaLog) last(*testing.T) (positions []string) {
+	for partition, n := range l.messages {
+		if n > 0 {
+			positions = append(positions, fmt.Sprintf("%d:%d", partition, n-1))
+		}
+	}
+	return positions
+}
 
 // databaseLog is a PostgreSQL server with the table customers, and the trigger for it.
 type databaseLog struct {
@@ -151,7 +167,8 @@ func startDatabase(t *testing.T, folder string, customers map[string]subscriptio
 	}
 	l := &databaseLog{
 		folder, programs[len(programs)-1],
-		program("postgres", "-D", "database", "-k", folder, "-h", "", "-F"),
+		program("postgres", "-D", "database", "-k", folder, "-h", "", "-F",
+			"-c", "wal_level=logical", "-c", "wal_retrieve_retry_interval=100ms"),
 	}
 	if err := l.server.Start(); err != nil {
 		t.Fatal(err)
@@ -165,8 +182,7 @@ func startDatabase(t *testing.T, folder string, customers map[string]subscriptio
 	for email, row := range customers {
 		table += fmt.Sprintf("INSERT INTO customers VALUES ('%s', %t);\n", email, row.subscribed)
 	}
-	l.run(t, "psql -v ON_ERROR_STOP=1 <<'END'\n"+table+
-		pageBlocks(t, "docs/streams.md", "CREATE TABLE newsletter_log")[0]+"END\n")
+	l.sql(t, table+pageBlocks(t, "docs/streams.md", "CREATE TABLE newsletter_log")[0])
 	return l
 }
 
@@ -188,6 +204,12 @@ func (l *databaseLog) run(t *testing.T, script string) (output string) {
 	return output
 }
 
+// sql runs statements, each in a transaction of its own.
+func (l *databaseLog) sql(t *testing.T, statements string) (output string) {
+	t.Helper()
+	return l.run(t, "psql -XAtq -v ON_ERROR_STOP=1 <<'END'\n"+statements+"\nEND\n")
+}
+
 func (l *databaseLog) recipe(t *testing.T) string {
 	t.Helper()
 	recipe := pageBlocks(t, "docs/streams.md", "psql")[0]
@@ -200,8 +222,8 @@ func (l *databaseLog) write(t *testing.T, email string, subscribed bool, _ time.
 		"DO UPDATE SET newsletter = excluded.newsletter\"", email, subscribed))
 }
 
-func (l *databaseLog) last(t *testing.T) string {
+func (l *databaseLog) last(t *testing.T) []string {
 	t.Helper()
-	return strings.TrimSpace(l.run(t,
+	return strings.Fields(l.run(t,
 		"psql -XAtqc 'SELECT position FROM newsletter_log ORDER BY id DESC LIMIT 1'"))
 }

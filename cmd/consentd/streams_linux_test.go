@@ -1,0 +1,234 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testwait"
+)
+
+// These tests run the recipes of docs/streams.md in situations that can lose an opt-out.
+
+// want waits until the log is recorded, and then checks some people at example.com.
+func (s *movingShop) want(decision string, names ...string) {
+	s.t.Helper()
+	s.awaitRecorded()
+	for _, name := range names {
+		answer := s.run("consentd check " + name + "@example.com newsletter/email || true")
+		if !strings.Contains(answer, decision) {
+			s.t.Errorf("%s: want %s, got\n%s", name, decision, answer)
+		}
+	}
+}
+
+func TestFileRecipeAfterRotation(t *testing.T) {
+	t.Parallel()
+	s := newMovingShop(t)
+	s.log = &fileLog{path: filepath.Join(s.folder, "events.ndjson")}
+	s.start()
+	s.set(true, 1, 2)
+	s.follow()
+	s.awaitRecorded()
+	s.kill()
+	s.run("mv events.ndjson old.ndjson")
+	s.log = &fileLog{path: filepath.Join(s.folder, "events.ndjson")}
+	s.set(false, 1)
+	s.follow()
+	s.awaitFailure("has shrunk")
+	s.run("rm position")
+	s.follow()
+	s.want("WITHDRAWN", "customer-1")
+}
+
+func TestKafkaRecipe(t *testing.T) {
+	t.Parallel()
+	s, kafka := newMovingShop(t), startKafka(t)
+	s.log = kafka
+	s.start()
+	yesterday := time.Now().Add(-24 * time.Hour)
+	send := func(partition int, name string, subscribed bool, after time.Duration) {
+		t.Helper()
+		kafka.produce(t, partition, message(t, name+"@example.com", subscribed, yesterday.Add(after)))
+	}
+
+	// The imitated broker can't add partitions, so the last one is hidden from kcat -L at first.
+	s.run(`real=$(command -v kcat); cat > kcat <<END
+#!/bin/bash
+[[ " \$* " = *" -L "* ]] || exec $real "\$@"
+$real "\$@" | jq 'del(.topics[].partitions[] | select(.partition == 3))'
+END
+chmod +x kcat`)
+	for _, name := range []string{"anna", "ben", "cleo", "dora", "emil"} {
+		send(0, name, true, 0)
+	}
+	send(1, "finn", false, time.Second)
+	s.follow()
+	s.want("ALLOW", "anna", "ben", "cleo", "dora", "emil")
+
+	t.Log("other partitions, and producers whose clocks are behind")
+	send(1, "anna", false, time.Hour)
+	send(0, "cleo", false, -time.Second)
+	send(2, "dora", false, -time.Second)
+	send(2, "finn", true, 0)
+	s.want("WITHDRAWN", "anna", "cleo", "dora", "finn")
+
+	t.Log("a partition is added")
+	send(3, "ben", false, time.Hour)
+	s.run("rm kcat")
+	s.awaitFailure("the source failed")
+	send(0, "emil", false, -time.Second)
+	s.follow()
+	s.want("WITHDRAWN", "ben", "emil")
+
+	t.Log("a bad message stops the recipe until it is skipped")
+	kafka.produce(t, 1, []byte("unsubscribe anna\n"))
+	send(1, "anna", true, 2*time.Hour)
+	s.awaitFailure("(position 1:2)")
+	s.follow()
+	s.awaitFailure("(position 1:2)")
+	s.run("echo 1:2 >> position")
+	s.follow()
+	s.want("ALLOW", "anna")
+
+	t.Log("the broker deletes an unread opt-out, because it keeps 5 MiB of a partition")
+	s.kill()
+	send(2, "anna", false, 3*time.Hour)
+	kafka.produce(t, 2, bytes.Repeat([]byte(strings.Repeat("x", 900_000)+"\n"), 8))
+	s.follow()
+	s.awaitFailure("Offset out of range")
+	s.run("sed -i /^2:/d position") // a partition without a position isn't read from its middle either
+	s.follow()
+	s.awaitFailure("Offset out of range")
+}
+
+func TestDatabaseRecipe(t *testing.T) {
+	t.Parallel()
+	s := newMovingShop(t)
+	database := startDatabase(t, s.folder, nil)
+	s.log = database
+	s.start()
+	s.follow()
+	// change runs statements in which @ stands for the end of an address.
+	change := func(statements string) {
+		t.Helper()
+		database.sql(t, strings.ReplaceAll(statements, "@", "@example.com"))
+	}
+	names := []string{"anna", "ben", "cleo", "dora", "emil", "finn", "gus"}
+	change("INSERT INTO customers VALUES ('" + strings.Join(names, "@', true), ('") + "@', true)")
+	s.want("ALLOW", names...)
+
+	t.Log("a role without rights on the log, another search_path, and each kind of change")
+	change(`CREATE ROLE app; GRANT ALL ON customers TO app; SET ROLE app;
+		UPDATE customers SET newsletter = false WHERE email = 'anna@';
+		UPDATE customers SET newsletter = NULL WHERE email = 'ben@';
+		DELETE FROM customers WHERE email = 'cleo@';
+		UPDATE customers SET email = 'new@' WHERE email = 'dora@';
+		UPDATE customers SET email = '' WHERE email = 'emil@';
+		UPDATE customers SET email = 'other@' WHERE email = '';
+		SET search_path = pg_catalog;
+		CREATE TEMPORARY TABLE newsletter_log (LIKE public.customers);
+		UPDATE public.customers SET newsletter = false WHERE email = 'finn@';`)
+	s.want("WITHDRAWN", "anna", "ben", "cleo", "dora", "new", "emil", "other", "finn")
+
+	t.Log("transactions that commit late")
+	commit := database.begin(t, `UPDATE customers SET newsletter = true WHERE email LIKE 'anna%';
+		UPDATE customers SET newsletter = false WHERE email LIKE 'gus%';`)
+	s.run("consentd record withdraw anna@example.com newsletter/email")
+	change("UPDATE customers SET newsletter = true WHERE email = 'ben@'")
+	s.want("ALLOW", "ben")
+	commit()
+	s.want("WITHDRAWN", "anna", "gus")
+
+	change("SET ROLE app; TRUNCATE customers")
+	s.want("WITHDRAWN", "ben")
+
+	t.Log("what the recipe can't see")
+	for _, trigger := range []string{"log_newsletter", "log_truncate"} {
+		change("ALTER TABLE customers ENABLE TRIGGER " + trigger) // not for replicated rows
+		s.awaitFailure("ENABLE ALWAYS TRIGGER")
+		s.follow()
+		s.awaitFailure("ENABLE ALWAYS TRIGGER")
+		change("ALTER TABLE customers ENABLE ALWAYS TRIGGER " + trigger)
+		s.follow()
+	}
+	change("ALTER ROLE shop SET role = app")
+	s.awaitFailure("permission denied for table newsletter_log")
+}
+
+// begin runs statements in a transaction, and returns a function that commits it.
+func (l *databaseLog) begin(t *testing.T, statements string) (commit func()) {
+	t.Helper()
+	psql := exec.CommandContext(t.Context(), "bash", "-c", l.settings()+"exec psql -Xq -v ON_ERROR_STOP=1")
+	psql.Dir, psql.Stderr = l.folder, t.Output()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	in, err := psql.StdinPipe()
+	must(err)
+	out, err := psql.StdoutPipe()
+	must(err)
+	must(psql.Start())
+	_, err = io.WriteString(in, "BEGIN; "+statements+"\n\\echo begun\n")
+	must(err)
+	_, err = bufio.NewReader(out).ReadString('\n')
+	must(err)
+	return func() {
+		t.Helper()
+		_, err := io.WriteString(in, "COMMIT;\n\\q\n")
+		must(err)
+		must(psql.Wait())
+	}
+}
+
+// TestDatabaseRecipeOnSubscriber fills the table by logical replication from another server.
+func TestDatabaseRecipeOnSubscriber(t *testing.T) {
+	t.Parallel()
+	s := newMovingShop(t)
+	crm, database := startDatabase(t, clitest.ShortDir(t), nil), startDatabase(t, s.folder, nil)
+	s.log = database
+	s.start()
+	s.follow()
+	replicated := func(decision string, names ...string) {
+		t.Helper()
+		const rows = "SELECT * FROM customers ORDER BY email"
+		testwait.For(t, "the replication", func() bool { return database.sql(t, rows) == crm.sql(t, rows) })
+		s.want(decision, names...)
+	}
+	for _, name := range []string{"anna", "ben", "cleo", "dora"} {
+		crm.write(t, name+"@example.com", true, time.Time{})
+	}
+	s.run("consentd record withdraw dora@example.com newsletter/email")
+	crm.sql(t, "CREATE PUBLICATION crm FOR TABLE customers")
+	database.sql(t, fmt.Sprintf("CREATE SUBSCRIPTION crm CONNECTION 'host=%s user=shop dbname=postgres' "+
+		"PUBLICATION crm", crm.folder))
+	replicated("ALLOW", "anna", "ben", "cleo")
+	s.want("WITHDRAWN", "dora") // the first copy has no new consents
+
+	crm.write(t, "anna@example.com", false, time.Time{})
+	crm.sql(t, "DELETE FROM customers WHERE email LIKE 'ben%'")
+	replicated("WITHDRAWN", "anna", "ben")
+
+	t.Log("consents with their own times, of which one is replicated after an opt-out")
+	database.sql(t, "ALTER TABLE customers ADD newsletter_at timestamptz; ALTER SUBSCRIPTION crm DISABLE")
+	crm.sql(t, `ALTER TABLE customers ADD newsletter_at timestamptz;
+		UPDATE customers SET newsletter = true, newsletter_at = now() WHERE email LIKE 'anna%';
+		INSERT INTO customers VALUES ('ben@example.com', true, now())`)
+	s.run("consentd record withdraw ben@example.com newsletter/email")
+	database.sql(t, "ALTER SUBSCRIPTION crm ENABLE")
+	replicated("ALLOW", "anna")
+	s.want("WITHDRAWN", "ben")
+
+	crm.sql(t, "TRUNCATE customers")
+	replicated("WITHDRAWN", "anna", "cleo")
+}
