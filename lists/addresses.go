@@ -12,7 +12,7 @@ import (
 // removes the text around them: names, brackets, quotes, mailto:, punctuation, the apostrophe by
 // which spreadsheets mark a text, and invisible characters.
 //
-// It returns none if any part of the cell looks like an address but can't be parsed. A denial in
+// It returns none if any part of the cell looks like an address but can't be parsed. An opt-out in
 // the row may concern that address, so the whole row must be reported.
 func findAddresses(cell string) []string {
 	if isPlainAddress(cell) && isValidAddress(cell) {

@@ -25,12 +25,12 @@ type Answer string
 const (
 	WantsNoMail Answer = "no"
 	WantsMail   Answer = "yes"
-	// ConfirmedMail also says that the subject confirmed the address, as by a link in an e-mail.
+	// ConfirmedMail also says that the person confirmed the address, as by a link in an e-mail.
 	ConfirmedMail Answer = "confirmed"
 	SaysNothing   Answer = "nothing"
 	// LeftOut keeps the rows with the value from being a consent, and records nothing.
 	LeftOut Answer = "left out"
-	// DeniesOther says that the subject refuses only what the text names, such as calls in a list for
+	// DeniesOther says that the person refuses only what the text names, such as calls in a list for
 	// e-mails.
 	DeniesOther Answer = "other"
 	// Unanswered is the proposal for what nobody but the owner knows.
@@ -49,8 +49,8 @@ func ParseAnswer(name string) (Answer, error) {
 		name)
 }
 
-// Answers are a person's answers to questions. An answer counts for lists about the same permission
-// with the same names of columns, unless the name of the file or sheet states a denial.
+// Answers are a person's answers to questions. An answer applies to lists about the same permission
+// with the same names of columns, unless the name of the file or sheet states an opt-out.
 type Answers struct {
 	lists []*answeredList
 }
@@ -78,8 +78,8 @@ func answerKey(text string) string {
 	return strings.ToLower(strings.Join(strings.Fields(text), " "))
 }
 
-// Set answers a question of a reader. If a is the reader's Options.Answers, it counts for the rows
-// that are read from then on. A question without a value stands for all values of its column.
+// Set answers a question of a reader. If a is the reader's Options.Answers, it applies to the rows
+// that are read from then on. A question without a value applies to all values of its column.
 func (a *Answers) Set(r *Reader, q Question, answer Answer) {
 	for _, list := range a.listsOf(r, q) {
 		list.set(givenAnswer{column: q.Column, value: q.Value, answer: answer})
@@ -168,7 +168,7 @@ func (l *answeredList) ofOwn(column, value string) Answer {
 	}
 	values := l.columns[answerKey(column)]
 	if values == nil && strings.Contains(column, titleEnd) {
-		// The title may turn a yes into a "no", as in "No advertising: Phone".
+		// The title may turn a yes into an opt-out, as in "No advertising: Phone".
 		given := l.columns[columnKey(column)][answerKey(value)].answer
 		if given == WantsNoMail || given == LeftOut {
 			return given
@@ -260,7 +260,7 @@ func LoadAnswers(path string) (*Answers, error) {
 var answerAbove = regexp.MustCompile(
 	`(?m)^(    \S.*:)[ \t]+([A-Za-z][A-Za-z ]*?)[ \t]*(?:#.*)?\r?\n(      )`)
 
-// otherValues stands in the file for the values of a column that have no answer of their own.
+// otherValues is the name in the file for the values of a column that have no answer of their own.
 const otherValues = "(all others)"
 
 // answersYAML are the answers for a list as the file has them.

@@ -24,7 +24,7 @@ const (
 )
 
 // readEvent sets the event of a row, if it can be recorded. In a document, an event may be within
-// what a history adds to it. readEvent returns false for one that no longer counts: a retracted
+// what a history adds to it. readEvent returns false for one that no longer applies: a retracted
 // one, a retraction, and a proof that an erasure kept.
 func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	var recorded struct {
@@ -56,7 +56,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		return false
 	case isHistory && kind == consentv1.EventKind_EVENT_KIND_LINKED:
 		row.Err = rowError(reasonLostDenial, "a history doesn't name the linked ids, whose "+
-			"\"no\"s may be missing: import the output of 'consentd subject export', which has "+
+			"opt-outs may be missing: import the output of 'consentd subject export', which has "+
 			"them, or record the link again")
 		return true
 	}
@@ -125,28 +125,28 @@ func parseEvent(text []byte) (*consentv1.Event, error) {
 	return event, err
 }
 
-// HeldDenials returns the denials that a tenant holds on a subject.
+// HeldDenials returns the blocking events that a tenant has of a person.
 type HeldDenials func(subject string) ([]*consentv1.RecordedEvent, error)
 
-// KeepDenials protects the denials that a tenant holds from the documents of people, which come
-// from another tenant. A consent there is a later one only in that tenant, and so is a lifted
-// objection. Next rejects the events that could end a held denial, and returns an error of held,
-// which is called for several subjects at a time.
+// KeepDenials protects the blocking events that a tenant holds from the documents of people, which
+// come from another tenant. A consent there is a later one only in that tenant, and so is a lifted
+// objection. Next rejects the events that could undo a held blocking event, and returns an error of
+// held, which is called for several people at a time.
 func (r *Reader) KeepDenials(held HeldDenials) {
 	for _, f := range r.files {
 		f.options.held = held
 	}
 }
 
-// errHeld is returned for an event that could end a denial.
-var errHeld = rowError(reasonHeldDenial, "this tenant holds a \"no\" of the person, which a "+
-	"\"yes\" to another one doesn't end: if the person has taken it back here too, record that by "+
+// errHeld is returned for an event that could undo a blocking event.
+var errHeld = rowError(reasonHeldDenial, "the person has opted out in this tenant, and a "+
+	"consent from another one doesn't undo that: if they agreed here too, record it with "+
 	"'consentd record'")
 
-// heldRowsAhead is the number of rows in a lookup of held denials.
+// heldRowsAhead is the number of rows in a lookup of held blocking events.
 const heldRowsAhead = 64
 
-// heldRows are the next rows of documents, for a tenant that holds denials.
+// heldRows are the next rows of documents, for a tenant that holds blocking events.
 type heldRows struct {
 	rows     []heldRow
 	end      error // after them
@@ -159,13 +159,14 @@ type heldRow struct {
 	subject *heldSubject // nil for an unusable row
 }
 
-// heldSubject has the denials that the tenant held on a subject before the import of its document.
+// heldSubject has the blocking events that the tenant had of a person before the import of its
+// document.
 type heldSubject struct {
 	read    func() ([]*consentv1.RecordedEvent, error)
 	denials []*consentv1.RecordedEvent // once the first row is returned
 }
 
-// keepHeld leaves out of a row what could end a denial that the tenant holds.
+// keepHeld leaves out of a row what could undo a blocking event that the tenant holds.
 func (r *heldRow) keepHeld() (err error) {
 	s := r.subject
 	if s == nil {
@@ -179,7 +180,7 @@ func (r *heldRow) keepHeld() (err error) {
 		s.read = nil
 	}
 	if isDenial(event) {
-		// An import of the same document was interrupted. Documents have their denials first.
+		// An import of the same document was interrupted. Documents have their blocking events first.
 		s.denials = slices.DeleteFunc(s.denials, func(h *consentv1.RecordedEvent) bool {
 			return h.GetImportNumber() != 0 && isSameDenial(h.GetEvent(), event)
 		})
@@ -203,8 +204,8 @@ func isSameDenial(a, b *consentv1.Event) bool {
 		a.GetOccurredAt().AsTime().Equal(b.GetOccurredAt().AsTime())
 }
 
-// mayEnd reports whether an event could end a denial over a scope. One without permissions, such as
-// a lifted objection, could end any.
+// mayEnd reports whether an event could undo a blocking event over a scope. One without
+// permissions, such as a lifted objection, could undo any.
 func mayEnd(event *consentv1.Event, denied *consentv1.Scope) bool {
 	permissions := event.GetScope().GetPermissions()
 	return len(permissions) == 0 || slices.ContainsFunc(permissions, func(name string) bool {

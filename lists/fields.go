@@ -21,8 +21,8 @@ type fieldGroup uint8
 const (
 	subjectField  fieldGroup = iota
 	eventField               // the time of an event about the permission
-	evidenceField            // evidence of a grant or request
-	factField                // a fact about the subject, stored as an attribute
+	evidenceField            // evidence of a consent or request
+	factField                // a fact about the person, stored as an attribute
 )
 
 // field is a target of the column mapping for CSV.
@@ -95,7 +95,7 @@ func lookupBool(cell string) (value, ok bool) {
 	return value, ok
 }
 
-// setField reads a cell that isn't empty into the evidence, terms or attributes of an event.
+// setField reads a cell that isn't empty into the evidence, dates or attributes of an event.
 func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err error) {
 	a := e.Attributes
 	switch name {

@@ -63,8 +63,8 @@ type file struct {
 // title is the name of a file or sheet, or a row above its table.
 type title struct {
 	text string
-	// isPartial is set if the title may hold for some of the rows or columns only: it explains a
-	// mark, as in "red = unsubscribed", or doesn't stand alone above the first column.
+	// isPartial is set if the title may hold for some of the rows or columns only: it explains a mark,
+	// as in "red = unsubscribed", or isn't alone above the first column.
 	isPartial bool
 }
 
@@ -94,8 +94,8 @@ func newTitle(cells []string) title {
 }
 
 // denialTitle returns the file's name, its sheet's name or a title above the table, if it states
-// that everybody in the list left, or may state it. If there is none, it returns those that say no
-// to other channels.
+// that everybody in the list left, or may state it. If there is none, it returns those that opt out
+// of other channels.
 func (f *file) denialTitle() (text string, meaning status) {
 	channel := f.options.channel()
 	var others []string

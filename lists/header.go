@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/lists/internal/textfile"
 )
 
-// subjectNames are the names of subject columns, compared by foldName, in order of preference.
-// Tools translate them.
+// subjectNames are the names of id columns, compared by foldName, in order of preference. Tools
+// translate them.
 var subjectNames = []string{
 	"emailaddress", "email", "emailadresse", "mailadresse",
 	"adresseemail", "adressemail", "adressedemessagerie", "adressecourriel", "courriel", // French
@@ -89,7 +89,7 @@ func findColumn(header []string, name string) (column, error) {
 		case 1:
 			return column(found[0]), nil
 		default:
-			return noColumn, fmt.Errorf("the column %q stands there %d times: rename those that "+
+			return noColumn, fmt.Errorf("the column %q appears %d times: rename those that "+
 				"aren't meant", name, len(found))
 		}
 	}
@@ -105,7 +105,7 @@ func requireColumn(header []string, name string) (column, error) {
 	return c, err
 }
 
-// findSubjectColumn returns the subjects' column: the one from the options, or the one with the
+// findSubjectColumn returns the column of the ids: the one from the options, or the one with the
 // best name.
 func findSubjectColumn(o *Options, header []string) (column, error) {
 	if o.Column != "" {
@@ -121,7 +121,7 @@ func findSubjectColumn(o *Options, header []string) (column, error) {
 			return column(found[0]), nil
 		default:
 			return noColumn, optionError(OptionColumn, reasonSeveralSubjects,
-				"the columns %q and %q could both hold the subjects", header[found[0]],
+				"the columns %q and %q could both hold the ids", header[found[0]],
 				header[found[1]])
 		}
 	}
@@ -149,14 +149,14 @@ var errNoHeader = errors.New(
 // headerCandidate is a possible header of a table.
 type headerCandidate struct {
 	row            textfile.Record // the header, or the first row if there is none
-	hasKnownColumn bool            // it names a subject column or a column from the options
+	hasKnownColumn bool            // it names an id column or a column from the options
 	isData         bool            // the row is data: there is no header
 	isEven         bool            // all data rows have the same number of cells
 	hasDataBelow   bool            // there are contacts below it
 }
 
 // findHeader finds the header in the first rows of a table. It is the first row above the data that
-// names a subject column or a column from the options. Otherwise it is the row with the most cells,
+// names an id column or a column from the options. Otherwise it is the row with the most cells,
 // because titles have fewer. It returns false if all rows are blank.
 func findHeader(o *Options, rows []textfile.Record) (headerCandidate, bool) {
 	rows = slices.DeleteFunc(slices.Clone(rows), isBlank)
@@ -388,7 +388,7 @@ func (f *file) joinRows(upper, lower textfile.Record, data []textfile.Record, mu
 }
 
 // contactColumns returns the columns in which rows have addresses or phone numbers, or else the one
-// that is named after the subjects, or else the first.
+// that is named after the ids, or else the first.
 func contactColumns(rows []textfile.Record, names []string) []int {
 	var found []int
 	for i := range names {

@@ -44,7 +44,7 @@ func (f *file) events(o *Options, in io.Reader) (rowSource, error) {
 	return events, nil
 }
 
-// next is like read, and looks up the denials on the subjects of the next rows meanwhile.
+// next is like read, and looks up the blocking events of the people of the next rows meanwhile.
 func (e *eventRows) next() (Row, error) {
 	if e.documents == nil || e.options.held == nil {
 		row, _, err := e.read()
@@ -80,7 +80,7 @@ func (e *eventRows) next() (Row, error) {
 	return next.Row, err
 }
 
-// read returns the next event that counts, with the subject of its document if it is in one.
+// read returns the next event that applies, with the id of its document if it is in one.
 func (e *eventRows) read() (row Row, document string, err error) {
 	for {
 		var text json.RawMessage
@@ -113,8 +113,8 @@ func (e *eventRows) read() (row Row, document string, err error) {
 }
 
 // applyDefaults sets missing fields of an event from the options, and rejects an event without a
-// kind. It also rejects one without a usable time, except for a denial: the server counts that from
-// the time of the import.
+// kind. It also rejects one without a usable time, except for a blocking event: the server applies
+// that from the time of the import.
 func (e *eventRows) applyDefaults(event *consentv1.Event) error {
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_UNSPECIFIED {
 		return rowError(reasonUnusableValue, "the event has no kind")
@@ -352,7 +352,7 @@ func scalarText(value json.Token) string {
 }
 
 // set sets the cell of a key, and adds a column for a new key. It refuses a second value, because
-// either may be a "no".
+// either may be an opt-out.
 func (r *objectReader) set(row *textfile.Record, name, text string) error {
 	at, known := r.columns[name]
 	if !known {

@@ -20,7 +20,7 @@ type mailchimpExport struct {
 
 	optinTime, confirmIP column
 	lastChanged          consentColumn
-	// others are the columns of tool.Others. Only an abuse complaint counts there.
+	// others are the columns of tool.Others. Only an abuse complaint is read there.
 	others []column
 }
 
@@ -77,7 +77,7 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 //
 // Without OPTIN_TIME the address was imported, and CONFIRM_TIME is the time of the import. With
 // OPTIN_TIME the row proves an opt-in. It is a double opt-in if CONFIRM_TIME is later and
-// CONFIRM_IP shows that the subject confirmed. LAST_CHANGED dates what has no other time.
+// CONFIRM_IP shows that the person confirmed. LAST_CHANGED dates what has no other time.
 func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	for _, c := range m.others {
 		if strings.Contains(strings.ToLower(c.cell(cells)), "abuse complaint") {

@@ -44,7 +44,7 @@ func TestMailchimpRows(t *testing.T) {
 				"! 2026-06-01 13:00:00 UTC lies in the future: import the row again once that has passed"},
 			{"now", "a,A,,2026-06-01 12:00:00,ip,,,,", "granted 2026-06-01T12:00:00 proven"},
 			{"no address", "nobody,A,,1,,,,,", "! the row holds no e-mail address"},
-			{"empty address", ",A,,1,,,,,", "! the row names no subject"},
+			{"empty address", ",A,,1,,,,,", "! the row names no person"},
 			{"too few cells", "a,A,", "! " + errNoTime.Error()},
 		}},
 		{unsubscribedHeader, [][3]string{
@@ -229,7 +229,7 @@ func TestGroupBySubject(t *testing.T) {
 	)
 	const unread = `OPTIN_TIME: "long ago" is no time`
 	want := []string{anna, bert, cleo,
-		"! another row of the same subject, line 6 of in.csv, can't be used: " + unread,
+		"! another row of the same person, line 6 of in.csv, can't be used: " + unread,
 		"! " + unread, anna, cleo}
 	for i := range want {
 		if !strings.HasPrefix(got[i], want[i]) {

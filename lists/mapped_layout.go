@@ -13,7 +13,7 @@ type mappedLayout struct {
 	subjects        subjectReader
 	fields          []mappedField
 	consent         *consentColumns // the columns that aren't mapped
-	defaultsToGrant bool            // a row without any event is a grant
+	defaultsToGrant bool            // a row without any event is a consent
 }
 
 // mappedField is a field with its column.
@@ -29,7 +29,7 @@ var (
 	errFactsTime       = optionError(OptionAt, reasonNoTime, "nothing says since when the facts "+
 		"hold: map facts_at to a column, and fill it")
 	errGrantTime = optionError(OptionAt, reasonNoTime,
-		"the grant has no time: map granted_at to a column, and fill it")
+		"the consent has no time: map granted_at to a column, and fill it")
 )
 
 func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
@@ -86,12 +86,13 @@ func (l *mappedLayout) read(row *Row, cells []string) {
 	b.addOtherChannels(row, state.elsewhere, nil, nil)
 }
 
-// addEvents adds all events that can be read, and returns the first error. A denial counts even if
-// its time can't be read.
+// addEvents adds all events that can be read, and returns the first error. A blocking event is
+// recorded even if its time can't be read.
 //
-// A row without any event is a grant with the default time. There is no default grant in lists of
-// facts, nor in lists that map another event but not granted_at, such as a list of withdrawals. A
-// row with another event doesn't get one either: dated after a denial, the grant would override it.
+// A row without any event is a consent with the default time. There is no default consent in lists
+// of facts, nor in lists that map another event but not granted_at, such as a list of withdrawals.
+// A row with another event doesn't get one either: dated after a blocking event, the consent would
+// override it.
 func (l *mappedLayout) addEvents(b *eventBuilder, cells []string) error {
 	details := &consentv1.Event{Evidence: l.options.evidence(), Terms: &consentv1.GrantTerms{},
 		Attributes: &consentv1.Attributes{}}

@@ -70,7 +70,7 @@ func TestMappedColumns(t *testing.T) {
 		{"deleted facts", "birth_date=None;country=none",
 			"attributes_set default all born=none country=none"},
 
-		{"an early date", "granted_at=1969-12-31", `! granted_at: "1969-12-31" stands for no date`},
+		{"an early date", "granted_at=1969-12-31", `! granted_at: "1969-12-31" is a placeholder, not a date`},
 		{"an unknown method", "method=telepathy", `! method: "telepathy" isn't known: write one of ` +
 			"app, banner, bought_list, email, implied, in_person, paper, phone, pre_ticked, sms, web_form"},
 		{"no number", "notice_version=-3", `! notice_version: "-3" is no number`},
@@ -83,7 +83,7 @@ func TestMappedColumns(t *testing.T) {
 			"time: write it as 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
 		{"no subject", "subject= ;source=x", "! " + errNoSubject.Error()},
 		{"too long a subject", "subject=" + long[:257] + ";source=x",
-			"! the subject's id has 257 bytes, and may have 256"},
+			"! the id has 257 bytes, and may have 256"},
 	} {
 		t.Run(tt[0], func(t *testing.T) {
 			at := time.Date(2021, 7, 8, 9, 10, 11, 0, time.UTC)
@@ -180,7 +180,7 @@ func TestNDJSON(t *testing.T) {
 	}
 }
 
-// TestMappedSubject checks that a mapped column holds the subjects, whatever its name is, and that
+// TestMappedSubject checks that a mapped column holds the ids, whatever its name is, and that
 // facts alone need no permission.
 func TestMappedSubject(t *testing.T) {
 	o := Options{

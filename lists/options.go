@@ -68,20 +68,21 @@ type Options struct {
 	// Format is required.
 	Format Format
 	// Permission is the permission that the list's consents are for, such as "newsletter/email".
-	// Mailchimp requires one with a channel. CSV requires one unless only facts about subjects are
+	// Mailchimp requires one with a channel. CSV requires one unless only facts about people are
 	// mapped. NDJSON ignores it, because events name their permissions.
 	Permission string
-	// Policy has the channels that a "no" in the list may be about. Nil means that they are unknown.
+	// Policy has the channels that an opt-out in the list may be about. Nil means that they are
+	// unknown.
 	Policy *consent.Policy
-	// NoticeVersion is the default notice version of grants. 0 means unknown.
+	// NoticeVersion is the default notice version of consents. 0 means unknown.
 	NoticeVersion uint32
 	// At is the default time of rows without a time. If it is zero, such rows can't be used.
 	At time.Time
-	// AtLatest is the last instant of At if At is a whole day. Denials without a time get it. Zero
-	// means At.
+	// AtLatest is the last instant of At if At is a whole day. Blocking events without a time get it.
+	// Zero means At.
 	AtLatest time.Time
-	// Zone is the time zone of times that don't name one. Nil means unknown: a consent then gets
-	// the earliest possible time, and a denial the latest. Mailchimp exports UTC.
+	// Zone is the time zone of times that don't name one. Nil means unknown: a consent then gets the
+	// earliest possible time, and a blocking event the latest. Mailchimp exports UTC.
 	Zone *time.Location
 	// DateOrder is the order of numeric dates such as 05/06/2019. DateOrderUnknown selects the
 	// order that fits all dates of a column.
@@ -89,11 +90,11 @@ type Options struct {
 	// Country is the ISO 3166-1 code, such as DE, for phone numbers without a country prefix. If it
 	// is empty, such numbers can't be used.
 	Country string
-	// AllRows is the event that each row of a plain list of subjects stands for: GRANTED,
-	// WITHDRAWN, OBJECTED, UNDELIVERABLE or SUPPRESSED. If it is zero, Auto rejects such lists.
-	// It doesn't count for lists with consents of their own, if there are others.
+	// AllRows is the event that each row of a plain list of ids records: GRANTED, WITHDRAWN, OBJECTED,
+	// UNDELIVERABLE or SUPPRESSED. If it is zero, Auto rejects such lists. It doesn't apply to lists
+	// with consents of their own, if there are others.
 	AllRows consentv1.EventKind
-	// Method, Source and Proof are the default evidence of grants. With METHOD_BOUGHT_LIST, the list
+	// Method, Source and Proof are the default evidence of consents. With METHOD_BOUGHT_LIST, the list
 	// comes from somebody else: see IsBought.
 	Method        consentv1.Method
 	Source, Proof string
@@ -114,19 +115,19 @@ type Options struct {
 	// except for those about the files: Format, Permission, Answers, SubjectsOnly, Unmarked, Stdin,
 	// MaxUnpacked and Now.
 	Lists map[string]Options
-	// Undecided also accepts a plain list of subjects without AllRows. Only the denials in it count,
-	// and Schema.IsPlain tells that a meaning is missing.
+	// Undecided also accepts a plain list of ids without AllRows. Only the blocking events in it are
+	// read, and Schema.IsPlain tells that a meaning is missing.
 	Undecided bool
-	// NewConsents declares that the consents without a time were given at At. Otherwise such a
-	// grant never overrides a denial, whether the denial was recorded earlier or later.
+	// NewConsents declares that the consents without a time were given at At. Otherwise such a consent
+	// never overrides a blocking event, whether the blocking event was recorded earlier or later.
 	NewConsents bool
-	// DenialsOnly drops all events except denials. Auto then also accepts a plain list of subjects.
+	// DenialsOnly drops all events except blocking events. Auto then also accepts a plain list of ids.
 	DenialsOnly bool
 	// Columns map the fields of CSV (see Fields) to column names.
 	Columns map[string]string
-	// Column is the name of the column with the subjects. If it is empty, the column is detected.
+	// Column is the name of the column with the ids. If it is empty, the column is detected.
 	Column string
-	// FurtherColumns are the columns with further ids of a row's subject, for Row.AlsoKnownAs. They
+	// FurtherColumns are the columns with further ids of a row's person, for Row.AlsoKnownAs. They
 	// require SubjectsOnly.
 	FurtherColumns []string
 	// Delimiter separates the cells of CSV. 0 means that it is detected for each file: comma,
@@ -134,8 +135,8 @@ type Options struct {
 	Delimiter rune
 	// Encoding is utf-8, windows-1252 or utf-16. If it is empty, it is detected for each file.
 	Encoding string
-	// SubjectsOnly reads only the subjects of CSV, without events. A file with one column may then
-	// lack a header.
+	// SubjectsOnly reads only the ids of CSV, without events. A file with one column may then lack a
+	// header.
 	SubjectsOnly bool
 	// Unmarked disables Row.Duplicate, so that memory use doesn't depend on the length of the list.
 	Unmarked bool
@@ -164,9 +165,9 @@ func (o *Options) defaultTime() interval {
 	return interval{start: o.At.UTC(), length: length, undated: true}
 }
 
-// importTime returns the time of denials without a time: the default time, or now. Auto uses now
-// unless all rows are denials, because At is then the time of the consents, and a denial beside
-// them came later.
+// importTime returns the time of blocking events without a time: the default time, or now. Auto
+// uses now unless all rows are blocking events, because At is then the time of the consents, and a
+// blocking event beside them came later.
 func (o *Options) importTime() interval {
 	if !o.At.IsZero() && (o.Format != Auto || isDenialKind(o.AllRows)) {
 		return o.defaultTime()
@@ -225,7 +226,7 @@ func (o *Options) normalize() error {
 			o.Format)
 	}
 	if o.Column != "" && o.Format == NDJSON {
-		return fmt.Errorf("there are no columns in the format %s: each event says its subject",
+		return fmt.Errorf("there are no columns in the format %s: each event names its person",
 			NDJSON)
 	}
 	if o.Format == Mailchimp && o.channel() == "" {
@@ -250,7 +251,7 @@ func (o *Options) roleGiven(name string) (role columnRole, given bool) {
 	return roleUnclear, false
 }
 
-// normalizeColumns validates the mapping, and moves the subject's column to Column.
+// normalizeColumns validates the mapping, and moves the id column to Column.
 func (o *Options) normalizeColumns() error {
 	hasEvents, hasFacts := false, false
 	for name, column := range o.Columns {
@@ -271,7 +272,7 @@ func (o *Options) normalizeColumns() error {
 	}
 	if subject := o.Columns["subject"]; subject != "" {
 		if o.Column != "" && o.Column != subject {
-			return fmt.Errorf("the subject is said to be in column %q and in column %q: name one",
+			return fmt.Errorf("the id is mapped to both column %q and column %q: name one",
 				o.Column, subject)
 		}
 		o.Column, o.Columns = subject, maps.Clone(o.Columns)
@@ -289,7 +290,7 @@ func (o *Options) normalizeColumns() error {
 }
 
 // UndatedFacts returns the mapped facts if neither facts_at nor At gives their time. Only the
-// denials of rows with such facts can be used.
+// blocking events of rows with such facts can be used.
 func (o Options) UndatedFacts() []string {
 	if o.Columns["facts_at"] != "" || !o.At.IsZero() {
 		return nil

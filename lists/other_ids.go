@@ -12,9 +12,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// addOtherIDs adds the row's denials for the further addresses and phone numbers of its subject,
+// addOtherIDs adds the row's opt-outs for the further addresses and phone numbers of its person,
 // each for what it is used for: "no advertising" in a list for e-mails ends the permission's
-// purpose for the phone number, and "no e-mails" nothing there. Denials of other channels come
+// purpose for the phone number, and "no e-mails" nothing there. Opt-outs from other channels come
 // last.
 func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelDenial,
 	cells []string) {
@@ -42,8 +42,8 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	b.addOtherChannels(row, elsewhere, phones, addresses)
 }
 
-// readWithoutAddress reads a row whose subject can't be read, for the reason err. Its denials count
-// for its phone numbers. A number that only lacks a country can be read as soon as that is known.
+// readWithoutAddress reads a row whose id can't be read, for the reason err. Its opt-outs apply to
+// its phone numbers. A number that only lacks a country can be read as soon as that is known.
 func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consentState,
 	cells []string, err error) {
 	cell := l.subjects.cell(cells)
@@ -56,10 +56,10 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	isNational := errors.Is(err, errNoCountry)
 	if isLost && !isNational {
 		err = rowError(reasonLostDenial,
-			"the row says \"no\", and %w: correct it, and import it again", err)
+			"the row has an opt-out, and %w: correct it, and import it again", err)
 	}
 	b.subject, b.otherSubjects = "", nil
-	_ = l.addEvents(b, state, cells)   // only the denials are used
+	_ = l.addEvents(b, state, cells)   // only the opt-outs are used
 	row.Events = slices.Clip(b.events) // as in fillRow
 	if l.addOtherIDs(row, b, state.elsewhere, cells); isLost && isNational {
 		row.MissedPhone = err
@@ -67,7 +67,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	row.Events = slices.DeleteFunc(row.Events,
 		func(e *consentv1.Event) bool { return e.GetSubject() == "" || !isDenial(e) })
 	if cell == "" && len(row.Events) == 0 {
-		// The row may say "no" about another number.
+		// The row may have an opt-out for another number.
 		if doubt := state.doubt(); doubt != nil && len(phones) > 0 {
 			row.Subject, err = phones[0], doubt
 		} else if errors.Is(row.MissedPhone, errNoCountry) {
@@ -82,7 +82,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	}
 }
 
-// phonesOf returns the phone numbers of the subject, and an error if one can't be read.
+// phonesOf returns the phone numbers of the person, and an error if one can't be read.
 func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 	for _, c := range l.phones {
 		cell := c.cell(cells)
@@ -100,9 +100,9 @@ func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 
 func coversEverything(e *consentv1.Event) bool { return isDenial(e) && e.GetScope() == nil }
 
-// deniesGenerally reports whether a row has a denial that isn't about single channels. The exports
-// of mailing tools are about e-mails. A row that agrees to calls says of each channel what it
-// means.
+// deniesGenerally reports whether a row has an opt-out that isn't about single channels. The
+// exports of mailing tools are about e-mails. A row that agrees to calls says of each channel what
+// it means.
 func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 	if l.consent.tool.Name != "" {
 		return false
@@ -127,8 +127,8 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 	return found
 }
 
-// copyDenials adds the row's denials of the permission for another id of the subject. Of an id that
-// the permission's channel doesn't reach, a general denial ends the whole purpose.
+// copyDenials adds the row's opt-outs of the permission for another id of the person. Of an id that
+// the permission's channel doesn't reach, a general opt-out applies to the whole purpose.
 func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	if strings.EqualFold(id, strings.TrimSpace(b.subject)) {
 		return
@@ -150,9 +150,9 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	}
 }
 
-// readFurther returns the further ids in a cell: none if it is empty. A number stands for two if it
-// may be recorded in another spelling. A cell that can't be read is an error: the denials of its id
-// would be lost.
+// readFurther returns the further ids in a cell: none if it is empty. A number gives two ids if it
+// may be recorded in another spelling. A cell that can't be read is an error: the opt-outs of its
+// id would be lost.
 func (s *subjectReader) readFurther(cells []string) ([]string, error) {
 	cell := strings.TrimSpace(cells[s.column])
 	if cell == "" {
@@ -167,7 +167,7 @@ func (s *subjectReader) readFurther(cells []string) ([]string, error) {
 	}
 	if len(found) > 1 {
 		return nil, rowError(reasonSeveralSubjects, "a cell holds several further ids of the "+
-			"subject: give each a column of its own")
+			"person: give each a column of its own")
 	}
 	id := strings.TrimSpace(found[0])
 	other, err := respell(id)
@@ -218,9 +218,9 @@ func respell(id string) (string, error) {
 	return whole, nil
 }
 
-// UnusedIDColumns returns the columns that may hold further ids of the subjects by their names, and
-// that neither Options.Column nor Options.FurtherColumns names. It is empty unless only subjects
-// are read.
+// UnusedIDColumns returns the columns that may hold further ids of the people by their names, and
+// that neither Options.Column nor Options.FurtherColumns names. It is empty unless only ids are
+// read.
 func (r *Reader) UnusedIDColumns() (names []string) {
 	for _, f := range r.files {
 		l, isList := f.layout.(*subjectLayout)

@@ -26,8 +26,8 @@ func (i interval) first() *timestamppb.Timestamp {
 	return timestamppb.New(i.start)
 }
 
-// last returns the latest possible instant, which is the time of a denial: a grant on the same day
-// mustn't override it.
+// last returns the latest possible instant, which is the time of an opt-out: a consent on the same
+// day mustn't override it.
 func (i interval) last() *timestamppb.Timestamp {
 	return timestamppb.New(i.start.Add(i.length - time.Millisecond))
 }
@@ -62,7 +62,7 @@ func ParseDate(value string) (string, error) {
 type TimeRange struct {
 	// Earliest is the time of a consent with this text.
 	Earliest time.Time
-	// Latest is the time of a denial with this text, so that a consent on the same day doesn't
+	// Latest is the time of an opt-out with this text, so that a consent on the same day doesn't
 	// override it.
 	Latest time.Time
 	// Start is the instant from which a condition holds that starts at the written time.

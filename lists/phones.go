@@ -14,14 +14,14 @@ import (
 	"github.com/consentd/consentd/lists/internal/dates"
 )
 
-// The errors for phone numbers don't quote the cell, because a phone number is a subject's id.
+// The errors for phone numbers don't quote the cell, because a phone number is an id.
 var (
 	errNoPhone = rowError(reasonUnusableSubject, "the row holds no phone number")
 	errRounded = rowError(reasonUnusableSubject, "a spreadsheet has rounded the phone number, as "+
 		"4.91714E+11, and its last digits are lost: export the list again, and don't "+
 		"save it by a spreadsheet, or give the column the format Text there first")
 	errBesidePhone = rowError(reasonUnusableSubject, "a cell for a phone number holds something "+
-		`else, and a "no" could be missed: leave the number alone in it, or nothing`)
+		"else, and an opt-out could be missed: keep only the number in it")
 	errNoCountry = optionError(OptionCountry, reasonUnusableSubject,
 		"the phone number names no country, as +49 does")
 	errAmbiguousPhone = rowError(reasonUnusableSubject, "the phone number may begin with the "+
@@ -116,7 +116,7 @@ func findPhones(cell, country string) (found []string, err error) {
 	last := ""
 	for i := 0; i < len(parts); i++ {
 		ending := otherEnding.FindStringSubmatch(parts[i])
-		if ending != nil { // "030 2810001/02" may have an extension too, so each reading counts
+		if ending != nil { // "030 2810001/02" may have an extension too, so each reading is used
 			parts = slices.Insert(parts, i+1, ending[1:]...)
 		}
 		for part := parts[i]; part != ""; {
@@ -307,7 +307,7 @@ var phonePlace = regexp.MustCompile(`^(?:buro|office|bureau|oficina|ufficio|kant
 	`geschaftlich|dienstlich|notfall|emergency|urgence|zentrale)[0-9]*$`)
 
 // phoneText matches digits and the usual separators, with an optional extension. "XXXX" is none,
-// but stands for lost digits. The library would convert words to digits by the letters on phone
-// keys, and extract numbers from sentences.
+// but has lost digits. The library would convert words to digits by the letters on phone keys, and
+// extract numbers from sentences.
 var phoneText = regexp.MustCompile(`^[ +–‐‑/().·-]*\p{Nd}[\p{Nd} +–‐‑/().·-]*` +
 	`(?:(?i:x|ext|extn|extension)[ .:]*[0-9]+)?$`)

@@ -18,18 +18,18 @@ type Row struct {
 	List   string // as in Schema.List
 	Line   int    // where the row begins in the file, from 1
 	Number uint64 // counts the rows of all files, from 1
-	// Subject is the id that the list gives the row's subject. It is also set in unusable rows, if
-	// it could be read.
+	// Subject is the id that the list gives the row's person. It is also set in unusable rows, if it
+	// could be read.
 	Subject string
 	// AlsoKnownAs are the ids in the cells of Options.FurtherColumns that aren't empty.
 	AlsoKnownAs []string
-	// OtherIDs are further addresses and phone numbers of the subject. They share its denials.
+	// OtherIDs are further addresses and phone numbers of the person. They share its opt-outs.
 	OtherIDs []string
-	// Duplicate is set if an earlier usable row had the same subject. E-mail addresses are compared
-	// without regard to letter case.
+	// Duplicate is set if an earlier usable row had the same id. E-mail addresses are compared without
+	// regard to letter case.
 	Duplicate bool
-	// Events are the events that the row records. It is empty if only subjects are read, and for
-	// Mailchimp contacts without a subscription.
+	// Events are the events that the row records. It is empty if only ids are read, and for Mailchimp
+	// contacts without a subscription.
 	Events []*consentv1.Event
 	// Fields are the row's cells, one for each column of Reader.Header. It is nil for NDJSON, and
 	// if the row couldn't be split.
@@ -37,17 +37,17 @@ type Row struct {
 	// Err is the reason why the row can't be used, and wraps a *RowError. It is nil for usable
 	// rows.
 	Err error
-	// LeftOut is set if only the denials of the row can be used: Events then holds nothing else. It
+	// LeftOut is set if only the opt-outs of the row can be used: Events then holds nothing else. It
 	// gives the reason, and wraps a *RowError.
 	LeftOut error
 	// OtherChannels are the channels that the row says no to beside that of Options.Permission, such
 	// as phone. Each has an event, whose scope may name others of its kind: see OtherChannel.
 	OtherChannels []string
-	// Undecided is set if the row has denials of other channels only, and LeftOut may hide one of
-	// the permission. The subject can't be taken for allowed then.
+	// Undecided is set if the row has opt-outs from other channels only, and LeftOut may hide one of
+	// the permission. The person can't be taken for allowed then.
 	Undecided bool
-	// MissedPhone is set if the row has a "no" that would count for a phone number in it, too, which
-	// can't be read. It gives the reason, and wraps a *RowError.
+	// MissedPhone is set if the row has an opt-out that would apply to a phone number in it, too,
+	// which can't be read. It gives the reason, and wraps a *RowError.
 	MissedPhone error
 }
 
@@ -61,9 +61,9 @@ type Reader struct {
 	number     uint64              // rows returned so far
 	in         io.Closer           // the current file
 	read       int64               // bytes read so far
-	seen       map[uint64]struct{} // hashes of the subjects so far
+	seen       map[uint64]struct{} // hashes of the ids so far
 	seed       maphash.Seed
-	duplicates uint64 // rows with a subject that was seen before
+	duplicates uint64 // rows with an id that was seen before
 }
 
 // rowSource returns the rows of one file, and io.EOF after the last.
@@ -125,8 +125,8 @@ func open(sources []source, o Options) (*Reader, error) {
 	return r, nil
 }
 
-// separateAnswers gives files with the same columns answers of their own, so that none counts for a
-// file that it wasn't about. They count for a later file of that name, too.
+// separateAnswers gives files with the same columns answers of their own, so that none applies to a
+// file that it wasn't about. They apply to a later file of that name, too.
 func (r *Reader) separateAnswers() {
 	for i, f := range r.files {
 		if f.consent == nil || f.consent.answers == nil {
@@ -195,7 +195,7 @@ func (r *Reader) mergeHeader(header []string) []int {
 // It is nil for NDJSON.
 func (r *Reader) Header() []string { return slices.Clone(r.header) }
 
-// Duplicates returns how many usable rows so far had the subject of an earlier row.
+// Duplicates returns how many usable rows so far had the id of an earlier row.
 func (r *Reader) Duplicates() uint64 { return r.duplicates }
 
 // Progress returns the number of bytes read so far, and the size of all lists. The total is 0 if it
@@ -321,7 +321,7 @@ type RowError struct {
 	reason, message string
 	missing         Option
 	open            []openCell // the open questions of the row
-	columns         []string   // that could hold the subjects
+	columns         []string   // that could hold the ids
 	cause           error      // nil if there is none
 }
 
@@ -349,7 +349,7 @@ const (
 // Missing returns the option that can make the row or list usable, or "" if there is none.
 func (e *RowError) Missing() Option { return e.missing }
 
-// Columns returns the columns that could all hold the subjects, if OptionColumn is missing.
+// Columns returns the columns that could all hold the ids, if OptionColumn is missing.
 func (e *RowError) Columns() []string { return e.columns }
 
 // Unwrap returns the cause.
@@ -364,17 +364,17 @@ func (e *RowError) Reason() string { return e.reason }
 // The reasons.
 const (
 	reasonUnreadableRow = "UNREADABLE_ROW" // can't be split, decoded or parsed
-	reasonNoSubject     = "NO_SUBJECT"     // the subject is missing
+	reasonNoSubject     = "NO_SUBJECT"     // the id is missing
 	// The id is too long, or isn't the required address or phone number.
 	reasonUnusableSubject = "UNUSABLE_SUBJECT"
-	reasonSeveralSubjects = "SEVERAL_SUBJECTS" // a consent of more than one subject
+	reasonSeveralSubjects = "SEVERAL_SUBJECTS" // a consent of more than one person
 	reasonNoTime          = "NO_TIME"          // the event has no time
 	reasonUnreadableTime  = "UNREADABLE_TIME"  // ambiguous, impossible, or not a time
 	reasonFutureTime      = "FUTURE_TIME"      // a consent in the future
 	reasonUnusableValue   = "UNUSABLE_VALUE"   // a cell that is invalid for its field
 	reasonUnknownStatus   = "UNKNOWN_STATUS"   // a word without a known meaning
-	reasonLostDenial      = "LOST_DENIAL"      // a denial of an unusable subject
-	reasonHeldDenial      = "HELD_DENIAL"      // the tenant holds a denial that the event could end
+	reasonLostDenial      = "LOST_DENIAL"      // an opt-out of an unusable id
+	reasonHeldDenial      = "HELD_DENIAL"      // the tenant holds an opt-out that the event could undo
 	reasonLeftOut         = "LEFT_OUT"         // by an answer
 	reasonNothing         = "NOTHING_TO_RECORD"
 )

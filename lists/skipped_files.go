@@ -32,7 +32,7 @@ const (
 
 // addInspected adds the files of a source and inspects them. If there are several, files without a
 // list are skipped. A file that contains contacts but can't be used is an error, because it may
-// contain a denial. So is a list in a format that can't be read.
+// contain an opt-out. So is a list in a format that can't be read.
 func (r *Reader) addInspected(from source) error {
 	before := len(r.files)
 	if err := from.add(&r.fileSet); err != nil {
@@ -85,7 +85,7 @@ func (r *Reader) addInspected(from source) error {
 		return cmp.Or(failures...)
 	}
 	if lists := r.files[before:]; len(lists) > 1 &&
-		r.options.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED { // some may list denials
+		r.options.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED { // some may list opt-outs
 		return fmt.Errorf("%s and %s both name people, and can't all be consents unseen: save the "+
 			"one that is meant as a file of its own, and name that", lists[0].label(len(lists)),
 			lists[1].label(len(lists)))
@@ -93,8 +93,8 @@ func (r *Reader) addInspected(from source) error {
 	return nil
 }
 
-// namesLeavers reports whether a file or sheet without addresses is named after a denial, and has a
-// column of names or numbers of people. Reports have others: "Reason", "Month".
+// namesLeavers reports whether a file or sheet without addresses is named after an opt-out, and has
+// a column of names or numbers of people. Reports have others: "Reason", "Month".
 func (f *file) namesLeavers() bool {
 	_, meaning := f.denialTitle()
 	return meaning.isDenial() && slices.ContainsFunc(f.header, func(name string) bool {
@@ -286,8 +286,8 @@ func (f *file) isActivityReport() bool {
 	return slices.ContainsFunc(f.header, isActivityColumn)
 }
 
-// hasAmbiguousHeader reports whether the only sign of a list is a column named subject or id, which
-// reports have too, or a generated header of a sheet.
+// hasAmbiguousHeader reports whether the only sign of a list is a column named "subject" or "id",
+// which reports have too, or a generated header of a sheet.
 func (f *file) hasAmbiguousHeader(o *Options) bool {
 	return o.Column == "" && !slices.ContainsFunc(f.header, func(name string) bool {
 		plain := normalizeName(name)

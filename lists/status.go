@@ -8,7 +8,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// status is the status of a subscription. If a row has several, the greatest one counts.
+// status is the status of a subscription. If a row has several, the greatest one applies.
 type status uint8
 
 const (
@@ -56,7 +56,7 @@ func statusKey(word string) string {
 	return strings.TrimSpace(word)
 }
 
-// denial returns the kind of denial that the words of a text are by themselves.
+// denial returns the kind of opt-out that the words of a text are by themselves.
 func (p *phrase) denial() status {
 	switch {
 	case p.has(complainedWord):
@@ -106,13 +106,13 @@ func (p *phrase) status() status {
 	return statusUnknown
 }
 
-// remark is the meaning of a text about a subject.
+// remark is the meaning of a text about a person.
 type remark struct {
 	denial status // statusMissing if it isn't one
 	isOpen bool   // only a person knows what it means
 }
 
-// remark returns the meaning of a text about a subject: a denial, if each of its words belongs to
+// remark returns the meaning of a text about a person: an opt-out, if each of its words belongs to
 // one. Any other text is open.
 func (p *phrase) remark(channel string) remark {
 	const about = reachWords | wishWord | allowWord | subscribedWord
@@ -131,7 +131,7 @@ func (p *phrase) remark(channel string) remark {
 	return remark{isOpen: true}
 }
 
-// widest returns the denial of a subscription, or of all marketing if the text names neither a
+// widest returns the opt-out from a subscription, or of all marketing if the text names neither a
 // channel nor a subscription, as in "no advertising" and "deceased".
 func (p *phrase) widest() status {
 	if !p.has(channelWords|subscribedWord) &&
@@ -141,7 +141,7 @@ func (p *phrase) widest() status {
 	return statusUnsubscribed
 }
 
-// statusOfTitle returns the denial that the name of a file or sheet, or a title above a table,
+// statusOfTitle returns the opt-out that the name of a file or sheet, or a title above a table,
 // states of everybody in it. It is statusUnknown if the title may mean that they left.
 func statusOfTitle(title string) status {
 	p := words().parse(title)
@@ -184,7 +184,7 @@ func namesSubscribers(title string) bool {
 	return p.has(subscribedWord|confirmedWord|activeWord) && !p.has(denialWords|endedWord|notWord)
 }
 
-// denialKinds are the events for a denial of everybody in a list.
+// denialKinds are the events for an opt-out of everybody in a list.
 var denialKinds = map[status]consentv1.EventKind{
 	statusUnsubscribed: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
 	statusBounced:      consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
@@ -197,7 +197,7 @@ func isNull(cell string) bool {
 		"nan", "#n/a"}, strings.ToLower(strings.TrimSpace(cell)))
 }
 
-// isDash reports whether a cell has a dash or the like, which means "no" if others are empty.
+// isDash reports whether a cell has a dash or the like, which means no if others are empty.
 func isDash(cell string) bool {
 	return slices.Contains([]string{"-", "--", "–", "—", "n/a", "k.a.", "entfällt"},
 		strings.ToLower(strings.TrimSpace(cell)))

@@ -13,9 +13,9 @@ import (
 )
 
 var errSeveralSubjects = rowError(reasonSeveralSubjects,
-	"the row names several subjects, and a consent is that of one: write a row for each")
+	"the row names several people, and a consent belongs to one: write a row for each")
 
-// subjectReader reads the subjects of rows.
+// subjectReader reads the ids of rows.
 type subjectReader struct {
 	column
 	channel string
@@ -26,8 +26,8 @@ type subjectReader struct {
 	isPhone bool
 }
 
-// read returns the subjects of a row. A cell can name several. The result has at least one element
-// even if there is an error.
+// read returns the ids of a row. A cell can name several. The result has at least one element even
+// if there is an error.
 func (s *subjectReader) read(cells []string) ([]string, error) {
 	cell := cells[s.column]
 	if isPlainAddress(strings.TrimSpace(cell)) {
@@ -112,7 +112,7 @@ func isAlphanumeric(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
 }
 
-// subjectLayout reads only the subjects of a file, and their further ids.
+// subjectLayout reads only the ids of a file, and their further ids.
 type subjectLayout struct {
 	subjects subjectReader
 	further  []subjectReader
@@ -131,7 +131,7 @@ func newSubjectLayout(o *Options, f *file) (*subjectLayout, error) {
 		}
 		if c == subject {
 			return nil, optionError(OptionColumn, reasonSeveralSubjects, "the column %s holds "+
-				"the subjects, and can't hold further ids too", quoteValue(name))
+				"the ids, and can't hold further ids too", quoteValue(name))
 		}
 		further := o.newSubjectReader(c, f.header)
 		further.columnGiven = true
@@ -140,7 +140,7 @@ func newSubjectLayout(o *Options, f *file) (*subjectLayout, error) {
 	return l, nil
 }
 
-// findListedSubject returns the column of the subjects. It reads the rows only if the names are
+// findListedSubject returns the column of the ids. It reads the rows only if the names are
 // ambiguous.
 func findListedSubject(o *Options, f *file) (column, error) {
 	holdsAddresses := func(name string) bool { return roleOfName(name) == roleAddress }
@@ -171,8 +171,8 @@ func (l *subjectLayout) read(row *Row, cells []string) {
 	}
 }
 
-// findSubject returns the column of the subjects: the one from the options, the tool's own column,
-// or the only one that could hold them.
+// findSubject returns the column of the ids: the one from the options, the tool's own column, or
+// the only one that could hold them.
 func (s *inferredSchema) findSubject(o *Options, header []string) (column, error) {
 	if o.Column != "" {
 		return requireColumn(header, o.Column)
@@ -216,7 +216,7 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 	return found, err
 }
 
-// phoneColumns returns the columns with phone numbers of the subject.
+// phoneColumns returns the columns with phone numbers of the person.
 func (s *inferredSchema) phoneColumns(header []string) (found []column) {
 	for i := range s.profile.columns {
 		if s.profile.columns[i].holdsPhones() && !namesOtherPerson(header[i]) {
@@ -258,28 +258,28 @@ func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column,
 	}
 	return noColumn, &RowError{
 		reason: reasonSeveralSubjects, missing: OptionColumn, columns: names,
-		message: fmt.Sprintf("the columns %s could both hold the subjects", quoteNames(names)),
+		message: fmt.Sprintf("the columns %s could both hold the ids", quoteNames(names)),
 	}
 }
 
-// namesOtherPerson reports whether a column's name identifies somebody other than the subject.
+// namesOtherPerson reports whether a column's name identifies somebody other than the person.
 func namesOtherPerson(name string) bool { return words().parse(name).has(ownerWord) }
 
-// SubjectGroups holds the events of the subjects that have several rows, such as a contact in the
+// SubjectGroups holds the events of the people that have several rows, such as a contact in the
 // exports of both the subscribed and the unsubscribed. The events of a single row would miss the
 // withdrawal.
 type SubjectGroups struct {
 	subjects map[string]*subjectGroup
 }
 
-// subjectGroup holds the events of one subject from all of its rows.
+// subjectGroup holds the events of one person from all of its rows.
 type subjectGroup struct {
-	first  uint64 // the number of the subject's first row as long as its events are missing, else 0
+	first  uint64 // the number of the person's first row as long as its events are missing, else 0
 	events []*consentv1.Event
 	err    error
 }
 
-// GroupBySubject merges the rows of each subject. It returns the errors of Open and Next. Standard
+// GroupBySubject merges the rows of each person. It returns the errors of Open and Next. Standard
 // input can't be read twice.
 func GroupBySubject(paths []string, o Options) (*SubjectGroups, error) {
 	r, err := Open(paths, o)
@@ -293,15 +293,15 @@ func GroupBySubject(paths []string, o Options) (*SubjectGroups, error) {
 	return g, errors.Join(err, r.Close())
 }
 
-// GroupBySubject merges the rows of each subject, and rewinds the reader. Standard input can't be
+// GroupBySubject merges the rows of each person, and rewinds the reader. Standard input can't be
 // read twice.
 //
-// It reads the lists once, and keeps only the events of further rows of a subject in memory. The
+// It reads the lists once, and keeps only the events of further rows of a person in memory. The
 // first row shows too late that others follow, so Events adds its events. Therefore Events has to
 // be called for every row, in the order of Next.
 func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 	g := &SubjectGroups{subjects: map[string]*subjectGroup{}}
-	first := map[uint64]uint64{} // the number of the first row by the hash of the subject
+	first := map[uint64]uint64{} // the number of the first row by the hash of the id
 	unmarked := r.options.Unmarked
 	r.options.Unmarked = true // the rows are compared here
 	defer func() { r.options.Unmarked = unmarked }()
@@ -324,7 +324,7 @@ func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 	})
 }
 
-// subjects returns the normalized subjects of a row. A cell can name several.
+// subjects returns the normalized ids of a row. A cell can name several.
 func (r *Row) subjects() []string {
 	if r.Subject == "" {
 		return nil
@@ -354,7 +354,7 @@ func (g *SubjectGroups) addFirst(row Row) {
 	}
 }
 
-// undecided returns why the row doesn't say whether its subject may be contacted, or nil.
+// undecided returns why the row doesn't say whether its person may be contacted, or nil.
 func (r *Row) undecided() error {
 	if r.Undecided {
 		return r.LeftOut
@@ -362,26 +362,26 @@ func (r *Row) undecided() error {
 	return r.Err
 }
 
-// groupError returns the error of a row for the other rows of its subject.
+// groupError returns the error of a row for the other rows of its person.
 func (r *Row) groupError() error {
 	err := r.undecided()
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("another row of the same subject, line %d of %s, can't be used: %w",
+	return fmt.Errorf("another row of the same person, line %d of %s, can't be used: %w",
 		r.Line, r.File, err)
 }
 
-// eventsOf returns the row's events of one subject.
+// eventsOf returns the row's events of one person.
 func (r *Row) eventsOf(subject string) []*consentv1.Event {
 	return slices.DeleteFunc(slices.Clone(r.Events), func(event *consentv1.Event) bool {
 		return normalizeSubject(event.GetSubject()) != subject
 	})
 }
 
-// Events returns the events of the row's subject from all rows, in the order of the rows. It
-// returns an error if this row or another row of the subject can't be used, because that row may
-// contain a withdrawal.
+// Events returns the events of the row's person from all rows, in the order of the rows. It returns
+// an error if this row or another row of the person can't be used, because that row may contain a
+// withdrawal.
 func (g *SubjectGroups) Events(row Row) ([]*consentv1.Event, error) {
 	g.addFirst(row)
 	if err := row.undecided(); err != nil {
@@ -413,6 +413,6 @@ func (r *Reader) eachRow(visit func(Row)) error {
 	return err
 }
 
-// errMissingFirst is returned for a row before the first one of its subject.
+// errMissingFirst is returned for a row before the first one of its person.
 var errMissingFirst = errors.New(
-	"the first row of the subject is missing: pass every row to Events, in the order of Next")
+	"the first row of the person is missing: pass every row to Events, in the order of Next")

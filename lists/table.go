@@ -26,7 +26,7 @@ var errEncoding = rowError(reasonUnreadableRow,
 
 // layout turns the cells of a file's rows into events.
 type layout interface {
-	// read sets the row's subject, and its events or its error.
+	// read sets the row's id, and its events or its error.
 	read(row *Row, cells []string)
 }
 
@@ -254,7 +254,7 @@ func (f *file) hasMixedLineEnds() (bool, error) {
 	if err != nil || !found {
 		return false, err
 	}
-	// With a single column, cells that contain a carriage return count as mismatched.
+	// With a single column, cells that contain a carriage return are treated as mismatched.
 	var mismatched [2]int
 	defer func() { f.crEndsLine = false }()
 	for i := range mismatched {
@@ -273,9 +273,8 @@ func (f *file) hasMixedLineEnds() (bool, error) {
 	return mismatched[1] < mismatched[0], nil
 }
 
-// syntheticHeader generates column names for a table without a header from its first row. The
-// subjects are in the only column, or else in the only one that holds addresses, or else phone
-// numbers.
+// syntheticHeader generates column names for a table without a header from its first row. The ids
+// are in the only column, or else in the only one that holds addresses, or else phone numbers.
 func syntheticHeader(o *Options, cells []string) ([]string, error) {
 	subject := 0
 	if len(cells) > 1 {

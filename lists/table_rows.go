@@ -63,8 +63,8 @@ func (t *tableRows) row(rec textfile.Record) Row {
 				width)
 			return row
 		}
-		row.Err = rowError(reasonLostDenial, "the row has %d cells beside the table, which may be a "+
-			"\"no\": save the list as a file, and name that", beyond)
+		row.Err = rowError(reasonLostDenial, "the row has %d cells beside the table, which may be an "+
+			"opt-out: save the list as a file, and name that", beyond)
 		return row
 	}
 	cells = append(slices.Clip(cells), make([]string, len(t.file.header)-len(cells))...)
@@ -80,7 +80,7 @@ func (t *tableRows) row(rec textfile.Record) Row {
 	return row
 }
 
-// leaverColumns returns the columns that are named after denials, but not after their author.
+// leaverColumns returns the columns that are named after opt-outs, but not after their author.
 func leaverColumns(header []string) []column {
 	var found []column
 	for i, name := range header {
@@ -97,8 +97,8 @@ func leaverColumns(header []string) []column {
 }
 
 // readCells reads a row by the file's layout. Unsubscribed addresses may be beside the table: in a
-// column of denials, or in a text such as "anna@example.org wants no mail" in a row without a
-// subject. The denial is theirs, and not that of the row's subject.
+// column of opt-outs, or in a text such as "anna@example.org wants no mail" in a row without an id.
+// The opt-out is theirs, and not that of the row's person.
 func (t *tableRows) readCells(row *Row, cells []string) {
 	t.file.layout.read(row, cells)
 	var denials []*consentv1.Event
@@ -128,7 +128,7 @@ func (t *tableRows) readCells(row *Row, cells []string) {
 	row.Events = append(row.Events, denials...)
 }
 
-// deniesAddress reports whether a cell has an address, and a denial beside it.
+// deniesAddress reports whether a cell has an address, and an opt-out beside it.
 func deniesAddress(cell string) bool {
 	if !strings.Contains(cell, "@") || isPlainAddress(strings.TrimSpace(cell)) {
 		return false
@@ -140,8 +140,8 @@ func deniesAddress(cell string) bool {
 var errBesideAddress = rowError(reasonUnknownStatus, "the text beside the address may be an answer "+
 	"about contact: write it in a column of its own")
 
-// hasRemark reports whether there is a text beside the subject's address or phone number. A consent
-// can't count then.
+// hasRemark reports whether there is a text beside the person's address or phone number. A consent
+// is ignored then.
 func (t *tableRows) hasRemark(r *Row) bool {
 	subject, country := strings.TrimSpace(r.Subject), t.options.Country
 	isAddress := strings.Contains(subject, "@")
@@ -183,7 +183,7 @@ func joinCells(cells []string, columns int) []string {
 }
 
 // readDenials reads a row that isn't reliable, for example because of bytes in another encoding.
-// Only its denials count, and only if the subject can be read.
+// Only its opt-outs are used, and only if the id can be read.
 func (t *tableRows) readDenials(row *Row, why error) {
 	cells := make([]string, len(row.Fields))
 	for i, cell := range row.Fields {
@@ -197,7 +197,7 @@ func (t *tableRows) readDenials(row *Row, why error) {
 	row.keepDenials(why)
 }
 
-// keepDenials removes everything but the denials from a row that isn't reliable.
+// keepDenials removes everything but the opt-outs from a row that isn't reliable.
 func (r *Row) keepDenials(why error) {
 	events := onlyDenials(r.Events)
 	r.Events, r.Err, r.LeftOut = events, nil, why

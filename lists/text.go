@@ -29,7 +29,7 @@ type letters struct {
 	symbols int
 }
 
-// otherLetter stands for a letter that isn't Latin.
+// otherLetter represents a letter that isn't Latin.
 const otherLetter = '?'
 
 // newLetters returns a buffer that stays on the stack, because it is inlined.
@@ -153,7 +153,7 @@ type wordNode struct {
 	means     meaning // 0 if no word ends here
 	borders   uint32  // the positions at which the word may be written as two
 	hasEnding bool    // the word may have any ending
-	leadsToNo bool    // a word that ends here or further down may be part of a denial
+	leadsToNo bool    // a word that ends here or further down may be part of an opt-out
 }
 
 // words returns the vocabulary.
@@ -287,7 +287,7 @@ func (t *wordTrie) matchRest(l *letters, at, from int, n *wordNode, p *phrase) i
 // wordEndings are the endings that every longer word may have.
 var wordEndings = []string{"s", "e", "n", "en", "er", "es", "em"}
 
-// denialAt returns the denial that starts at a position within a word, or 0.
+// denialAt returns the opt-out that starts at a position within a word, or 0.
 func (t *wordTrie) denialAt(l *letters, at int) meaning {
 	const shortest = 5 // shorter ones are parts of other words
 	node := 0
@@ -305,8 +305,8 @@ func (t *wordTrie) denialAt(l *letters, at int) meaning {
 	return 0
 }
 
-// mayDeny reports whether a text has a word that is part of denials. It is fast, because most texts
-// have none.
+// mayDeny reports whether a text has a word that is part of opt-outs. It is fast, because most
+// texts have none.
 func (t *wordTrie) mayDeny(text string) bool {
 	l := newLetters().add(text)
 	for at := range l.text {

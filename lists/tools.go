@@ -108,7 +108,7 @@ func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 	return role, t.Name != "" && role == roleOther
 }
 
-// matchesName reports whether a folded name is one of a list, in which * stands for any letters.
+// matchesName reports whether a folded name is one of a list, in which * matches any letters.
 func matchesName(list, folded string) bool {
 	return slices.ContainsFunc(strings.Fields(umlauts.Replace(list)), func(own string) bool {
 		isOne, _ := path.Match(own, folded)

@@ -50,7 +50,7 @@ func ParseSubject(text, country string) (ids []string, err error) {
 		if name := nameWithComma.FindStringSubmatch(text); name != nil {
 			found = append(found, name[1]+"."+name[2])
 		}
-		// The text may have a number too, and a "no" for one of them isn't recorded for the other.
+		// The text may have a number too, and an opt-out for one of them isn't recorded for the other.
 		beside := numberInText.FindString(wordWithAt.ReplaceAllString(text, " "))
 		number, err := parsePhone(strings.TrimLeft(beside, notDialled), country)
 		var failed *RowError

@@ -11,7 +11,7 @@ const (
 	objectedWord
 	complainedWord
 	bouncedWord
-	endedWord // the end of anything: a denial if nothing else ended
+	endedWord // the end of anything: an opt-out if nothing else ended
 	offWord   // means that only if no other word is beside it
 	notWord
 	limitWord // contact is limited to the other words: "only invoices"
@@ -60,7 +60,7 @@ const (
 
 	otherWord // about something else than contact
 	factWord  // the same with yes or no
-	ownerWord // somebody other than the subject
+	ownerWord // somebody other than the person
 	fillerWord
 	yesWord
 	noWord
@@ -107,7 +107,7 @@ var meaningNames = map[string]meaning{
 
 // vocabulary has the words of column names, cells, and names of files and sheets alike: each line
 // is a meaning, a language and its words. A hyphen is a border at which a word may be written as
-// two, and * stands for any ending. Accents don't count. It grows no further: a new word for an
+// two, and * matches any ending. Accents are ignored. It grows no further: a new word for an
 // opt-out is a question, because it isn't written like a name.
 //
 //go:embed words.txt

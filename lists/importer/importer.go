@@ -29,7 +29,7 @@ const (
 
 // Options configure an import.
 type Options struct {
-	Tenant string // whose denials stand; empty for the server's default tenant
+	Tenant string // whose blocking events are kept; empty for the server's default tenant
 	// ValidateOnly returns the effects of each row as if it were the only one, and writes nothing.
 	ValidateOnly bool
 	// RefusalsOnly records only events that can do nothing but deny. The role refuse is enough for
@@ -39,10 +39,10 @@ type Options struct {
 	Interrupted func(error)
 }
 
-// Counts are the rows of an import by their results. Each row counts once: as rejected if it can't be
-// used; else as written if any of its events changed the record; else as superseded if an existing
-// event overrides any of them; else as unchanged. Partial counts the rows among the latter three of
-// which only the denials were used.
+// Counts are the rows of an import by their results. Each row is counted once: as rejected if it
+// can't be used; else as written if any of its events changed the record; else as superseded if an
+// existing event overrides any of them; else as unchanged. Partial counts the rows among the latter
+// three of which only the blocking events were used.
 type Counts struct {
 	Rows       int            `json:"rows"`
 	Written    int            `json:"written"`
@@ -59,16 +59,16 @@ type Counts struct {
 type Contents struct {
 	// Events are those that lists.Row.IsCounted counts, by the name of their kind.
 	Events map[string]int `json:"events"`
-	// Undated counts the consents that are only dated by Options.At of the list. Any denial overrides
-	// them.
+	// Undated counts the consents that are only dated by Options.At of the list. Any blocking event
+	// overrides them.
 	Undated int `json:"undated_consents"`
 	// FromSale counts the addresses that came from a sale. Only the seller may use them without a
 	// consent.
 	FromSale int `json:"addresses_from_sale"`
-	// OtherChannels counts the rows that say no to another channel than that of the permission.
+	// OtherChannels counts the rows that opt out of another channel than that of the permission.
 	OtherChannels map[string]int `json:"other_channels,omitempty"`
-	// UnknownChannels are those among them that no permission of the policy has. Each "no" is
-	// recorded, and counts as soon as one has it.
+	// UnknownChannels are those among them that no permission of the policy has. Each opt-out is
+	// recorded, and applies as soon as one has it.
 	UnknownChannels []string `json:"unknown_channels,omitempty"`
 }
 
@@ -85,7 +85,7 @@ type Summary struct {
 	Done, Total int64
 }
 
-// UncoveredName is a name in an imported list that no policy covers. Events with that name alone
+// UncoveredName is a name in an imported list that no policy has. Events with that name alone
 // change no decision.
 type UncoveredName struct {
 	Kind string `json:"kind"` // tenant, permission, purpose or channel
@@ -94,7 +94,7 @@ type UncoveredName struct {
 	File string `json:"file"` // of the first row
 	Line int    `json:"line"`
 
-	IsDenied bool `json:"-"` // a denial has the name
+	IsDenied bool `json:"-"` // a blocking event has the name
 }
 
 // Row is a row with its result.
@@ -203,7 +203,8 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 	}
 }
 
-// IsRefusal reports whether an event is a denial by its kind alone. A void grant isn't one.
+// IsRefusal reports whether an event is a blocking event by its kind alone. An invalid consent
+// isn't one.
 func IsRefusal(e *consentv1.Event) bool {
 	kind := consent.Event{Kind: consent.EventKind(e.GetKind())} //nolint:gosec // small numbers
 	return kind.IsDenial() && e.GetKind() != consentv1.EventKind_EVENT_KIND_ERASED
@@ -318,8 +319,8 @@ func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row
 	}
 }
 
-// LaterRow is a row of an import whose subject has events that were recorded after the import began.
-// They stand after an undo. All but the row's number need the list.
+// LaterRow is a row of an import whose person has events that were recorded after the import began.
+// They still apply after an undo. All but the row's number need the list.
 type LaterRow struct {
 	Row     uint64 `json:"row"`
 	Subject string `json:"subject,omitempty"`

@@ -35,7 +35,7 @@ func (e Error) Error() string { return string(e) }
 const (
 	// ErrNoDate is returned for a placeholder that tools write for a missing date: 0000-00-00, the
 	// first day of Unix time, of spreadsheets or of Go, or the year 9999.
-	ErrNoDate Error = " stands for no date"
+	ErrNoDate Error = " is a placeholder, not a date"
 	// ErrUnknownOrder is returned for a date that may be two days. The order of the column helps.
 	ErrUnknownOrder Error = ": day and month can't be told apart"
 	// ErrNoTime is returned for anything else than a time.

@@ -103,7 +103,7 @@ func TestInvalidDates(t *testing.T) {
 			"25-05-23", "01 02 2023"},
 		"no such day": {"31/02/2026 12:00", "2026-02-30", "2026-13-01", "32.01.2026",
 			"30 Feb 2026", "Fri, 25 May 2023", "13/13/2023"},
-		"stands for no date": {"0", "0000-00-00", "0000-00-00 00:00:00", "00.00.0000",
+		"is a placeholder, not a date": {"0", "0000-00-00", "0000-00-00 00:00:00", "00.00.0000",
 			"1970-01-01", "1970-01-01 00:00:00", "1970-01-01T00:00:00Z", "0001-01-01T00:00:00Z",
 			"0001-01-01 00:00:00 +0000 UTC", "00/01/1900", "9999-12-31 23:59:59"},
 		"is no time: write": {"########", "now", "2023", "2023-05", "May 2023", "25 May",
@@ -120,7 +120,7 @@ func TestInvalidDates(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%q is %s, %v; want %q", value, got.format(), err, want)
 			}
-			if errors.Is(err, ErrNoDate) != (want == "stands for no date") {
+			if errors.Is(err, ErrNoDate) != (want == "is a placeholder, not a date") {
 				t.Errorf("%q: %v is the wrong error", value, err)
 			}
 		}

@@ -52,7 +52,7 @@ func parseNumberFormat(code string) numberFormat {
 }
 
 // format returns a number as it was typed: without an exponent, and a date as 2006-01-02 15:04:05
-// without missing parts. The missing parts matter, because a denial on a day gets the end of the
+// without missing parts. The missing parts matter, because an opt-out on a day gets the end of the
 // day.
 func (f numberFormat) format(value string, from1904 bool) string {
 	number, err := strconv.ParseFloat(value, 64)

@@ -31,7 +31,7 @@ type Sheet struct {
 	usualColors map[string]bool      // that mark no rows, as those of every second one
 }
 
-// mergedCell is a cell that covers several rows or columns. The sheet has its value only in the
+// mergedCell is a cell that spans several rows or columns. The sheet has its value only in the
 // first.
 type mergedCell struct {
 	column, lastColumn, lastRow int
@@ -77,7 +77,7 @@ func (s *Sheet) Scan(in io.Reader) error {
 	}
 }
 
-// MergedColumns returns the number of columns that a merged cell covers, or 0 if there is none. The
+// MergedColumns returns the number of columns that a merged cell spans, or 0 if there is none. The
 // sheet may be nil.
 func (s *Sheet) MergedColumns(line, column int) int {
 	if s != nil {

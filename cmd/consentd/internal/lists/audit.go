@@ -29,16 +29,16 @@ func NewAuditCommand(c *cli.Context) *cobra.Command {
 	var f auditFlags
 	cmd := &cobra.Command{
 		Use: "audit FILE ...", Short: "Check who on old lists may still be contacted",
-		Long: `Find out which addresses of old lists may still be contacted, why not the others, and what would mend
-each: attach the proof, record the sale, use another channel, or don't contact. Nothing is written
-to the records.
+		Long: `Find out which addresses on old lists may still be contacted. For the others, audit gives the
+reason and a remedy: attach the proof, record the sale, use another channel, or don't contact.
+It records nothing.
 
-Every "no" in the list counts beside what is recorded. With --format auto its consents count as well,
-so that a first audit needs no import.
+The opt-outs in the list apply in addition to the recorded events. With --format auto, its consents
+apply too, so a first audit needs no import.
 
 --out writes the list back with the columns decision, reason, basis, obligations, failed_conditions,
-remedy and advice. Write only to rows whose decision is ALLOW. With --only allow, it writes just these
-rows, as they stand in the list.`,
+remedy and advice. Contact only rows whose decision is ALLOW. With --only allow, it writes just these
+rows, unchanged.`,
 		Example: `  consentd audit subscribers.csv --permission newsletter/email --format auto --out audited.csv
   consentd audit subscribers.csv --permission newsletter/email --format auto --only allow --out allowed.csv
   consentd audit customers.csv --permission newsletter/post --column Mail -o json`,
@@ -59,8 +59,8 @@ rows, as they stand in the list.`,
 	flags := cmd.Flags()
 	f.add(flags)
 	flags.StringVar(&f.format, "format", "",
-		"auto or mailchimp: the list's consents count as well; csv: nothing but the records "+
-			"counts; if left out, the records and each \"no\" of the list")
+		"auto or mailchimp: also use the list's consents; csv: use only the records "+
+			"(default: the records and the list's opt-outs)")
 	flags.StringVar(&f.out, "out", "", "output CSV `FILE`, or - for standard output")
 	flags.StringVar(&f.only, "only", "", "allow: write only the rows that may be contacted, with "+
 		"the columns of the list")
@@ -97,7 +97,7 @@ func (f *auditFlags) setOptions() error {
 		{"all-rows granted", o.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED},
 	} {
 		if consents.isGiven && (o.DenialsOnly || o.SubjectsOnly) {
-			return cli.UsageErrorf("--%s requires --format auto, which counts the consents of the "+
+			return cli.UsageErrorf("--%s requires --format auto, which uses the consents of the "+
 				"list", consents.flag)
 		}
 	}
@@ -202,7 +202,7 @@ func runAudit(
 type AuditOutput struct {
 	audit.Summary
 
-	// Set if the list's consents count, as in the output of import.
+	// Set if the list's consents apply, as in the output of import.
 	Lists   []fileOutput `json:"lists,omitempty"`
 	LeftOut []string     `json:"left_out,omitempty"`
 }
@@ -224,7 +224,7 @@ func (out *AuditOutput) table(w io.Writer) {
 // proofAdvice says how to give what could prove more consents of a list.
 var proofAdvice = map[lists.Option]string{
 	lists.OptionNoticeVersion: "--notice-version says which notice was shown: the exports don't, and " +
-		"an unknown one counts as outdated",
+		"an unknown one is treated as outdated",
 	lists.OptionMethod: "--method METHOD --source SOURCE --proof REFERENCE says what proves the " +
 		"consents of the whole list",
 	lists.OptionConfirmed: "--confirmed says that the mailing tool always demanded a confirmation",
@@ -256,14 +256,14 @@ func adviseAudit(c *cli.Context, f *auditFlags, out *AuditOutput, unsplit int) {
 	}
 	switch {
 	case f.options.DenialsOnly:
-		next = append(next, `only the records and each "no" of the list were counted: `+
-			"--format auto counts its consents too, and 'consentd import' records them")
+		next = append(next, "only the records and the list's opt-outs were used: "+
+			"--format auto uses its consents too, and 'consentd import' records them")
 	case f.options.SubjectsOnly:
-		next = append(next, "only the records were asked: "+
-			"what the list itself says counts once 'consentd import' has recorded it")
+		next = append(next, "only the records were used: "+
+			"the list itself applies once 'consentd import' has recorded it")
 	default:
 		next = append(next,
-			"'consentd import' records what the lists say, so that it counts from now on")
+			"'consentd import' records what the lists say, so that it applies from now on")
 	}
 	c.Messagef("Next: %s.", strings.Join(next, "; "))
 }

@@ -54,7 +54,7 @@ func TestAuditCountsDenials(t *testing.T) {
 	grantAndConfirm(t, addr, "berta@example.com", "carla@example.com", "dora@example.com")
 	list := clitest.WriteFile(t, "list.csv", statusList)
 	got := clitest.Ask(t, addr, "audit", list, "--permission", "newsletter/email")
-	for _, want := range []string{"--format auto counts its consents too", "consentd import"} {
+	for _, want := range []string{"--format auto uses its consents too", "consentd import"} {
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, want) {
 			t.Errorf("exit code %d, want %q in\n%s", got.Code, want, got.Stderr)
 		}
@@ -346,7 +346,7 @@ func TestAuditOfRecords(t *testing.T) {
 		"Mail")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, "LEGITIMATE_INTEREST  ALLOW") ||
 		!strings.Contains(got.Stderr, "Next: --out") ||
-		!strings.Contains(got.Stderr, "only the records and each") {
+		!strings.Contains(got.Stderr, "only the records and the list") {
 		t.Errorf("%+v", got)
 	}
 	out := clitest.Decode[AuditOutput](

@@ -35,24 +35,24 @@ func NewImportCommand(c *cli.Context) *cobra.Command {
 	var f importFlags
 	cmd := &cobra.Command{
 		Use: "import FILE ...", Short: "Import mailing lists",
-		Long: `Import mailing lists. The export of any mailing tool is read as it is: what its columns mean
-is found out, and said before anything is written. --dry-run ends there. Files may be CSV, Excel
-workbooks (.xlsx), ZIPs, folders, or - for standard input.
+		Long: `Import mailing lists, as any mailing tool exports them. import first prints how it reads each
+column. Files may be CSV, Excel workbooks (.xlsx), ZIPs, folders, or - for standard input.
 
-On a terminal, import asks what each value means that it doesn't understand, before anything is
-written. The answers are kept in ` + answersName + `, in the folder of the list, and count for
-later lists too. Without a terminal, the questions are written to that file, and their rows wait until
-you have filled it in.
+On a terminal, import asks about each value that it doesn't understand. It keeps the answers in
+` + answersName + `, in the folder of the list, and applies them to later lists. Without a
+terminal, it writes the questions to that file. Their rows wait until you have filled it in.
 
-A row that can't be used is reported with its line and reason, and stops nothing. A file that can't
-be read, or a column that isn't there, is an error before anything is written. The same import again
-changes nothing (but where a "no" is dated later than now), so one that was interrupted is run again.
-The exit code is 1 if rows wait for an answer, or if no row could be used.
+An unusable row is reported with its line and reason, and the import goes on. Repeat an interrupted
+import: the same list changes nothing, unless an opt-out in it is dated in the future. The exit code
+is 1 if rows wait for an answer, or if no row could be used.
 
-With --follow, it records events as they arrive on standard input, each a line of JSON, until that
-ends. It prints the position of each line, from which the next run goes on.
+--follow records events from standard input, one JSON object a line. It prints each line's position
+once the line is stored. After SIGTERM, it records what it has read. Consents wait while the server
+has no policy or accepts only blocking events, and opt-outs don't wait behind them. An opt-out
+without a time applies from its arrival. The line {"error": "text"} stops the command. So does an
+opt-out with a name that no policy has: it is recorded, and the exit code is 4.
 
---format csv reads nothing but the columns that --map names. Fields that these can be mapped to:
+--format csv reads only the columns that --map names, and the opt-outs in others. The fields are:
 ` + strings.Join(lists.Fields(), ", ") + `.`,
 		Example: `  consentd import subscribers.csv --permission newsletter/email
   consentd import unsubscribed.csv --permission newsletter/email --all-rows withdrawn
@@ -84,8 +84,8 @@ ends. It prints the position of each line, from which the next run goes on.
 	flags.StringVar(&f.options.Encoding, "encoding", "",
 		"utf-8, windows-1252 or utf-16 (default: detected)")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would be recorded, and record nothing")
-	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if no policy covers a name in "+
-		"the event; always on for denials")
+	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if no policy has a name in "+
+		"an event; always on for blocking events")
 	flags.BoolVar(&f.follow, "follow", false, "record events as they arrive on standard input, and "+
 		"print the position of each that is recorded")
 	flags.StringVar(&f.undo, "undo", "",
@@ -169,9 +169,8 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 	return withList(ctx, c, &f.listFlags, paths, asks,
 		func(server *client.Client, list *lists.Reader, _ []string) error {
 			if facts := f.options.UndatedFacts(); len(facts) > 0 {
-				c.Messagef("consentd: nothing says since when %s hold, so that rows that state "+
-					"one aren't used, but for a \"no\": map facts_at, or give --at",
-					strings.Join(facts, ", "))
+				c.Messagef("consentd: the list has no time for %s, so only the opt-outs of "+
+					"such rows are used: map facts_at, or give --at", strings.Join(facts, ", "))
 			}
 			i := &importRun{
 				cli: c, flags: f, list: list, failOnQuestions: asks, progress: c.NewProgress(),
@@ -189,12 +188,12 @@ type undoOutput struct {
 	Subjects   uint64 `json:"subjects"` // from whom something was taken back
 	NowAllowed uint64 `json:"now_allowed"`
 	NowDenied  uint64 `json:"now_denied"`
-	// Later are the people with events that were recorded after the import began. These stand.
+	// Later are the people with events that were recorded after the import began. These still apply.
 	Later []importer.LaterRow `json:"later"`
 }
 
 // undoImport takes back what an import recorded. With the list and the flags of that import, it
-// names the people whose later events stand. The server knows no ids.
+// names the people whose later events stay. The server knows no ids.
 func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []string) error {
 	number, err := strconv.ParseUint(strings.TrimSpace(f.undo), 10, 64)
 	if err != nil || number == 0 {
@@ -230,7 +229,7 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 	progress := c.NewProgress()
 	progress.Wait("undoing the import")
 	undone, err := server.UndoImport(ctx, number, func(u client.UndoneImport) {
-		progress.Renew(0, 0, func() string { return cli.CountOf(u.Subjects, "subject") + " undone" })
+		progress.Renew(0, 0, func() string { return cli.CountOf(u.Subjects, "id") + " undone" })
 	})
 	progress.Clear()
 	if err != nil && undone.Subjects == 0 {
@@ -249,14 +248,14 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 func (out *undoOutput) table(w io.Writer) {
 	switch {
 	case out.Subjects == 0:
-		fmt.Fprintf(w, "import %d is undone, and changed nothing: what earlier imports have too stays\n", out.Number)
+		fmt.Fprintf(w, "import %d is undone, and changed nothing: events that earlier imports "+
+			"recorded too stay\n", out.Number)
 		return
 	case out.Complete:
-		fmt.Fprintf(w, "import %d is undone: %s\n", out.Number,
-			cli.CountOf(out.Subjects, "subject"))
+		fmt.Fprintf(w, "import %d is undone: %s\n", out.Number, cli.CountOf(out.Subjects, "id"))
 	default:
 		fmt.Fprintf(w, "import %d is undone for %s so far: run the command again for the rest\n",
-			out.Number, cli.CountOf(out.Subjects, "subject"))
+			out.Number, cli.CountOf(out.Subjects, "id"))
 	}
 	fmt.Fprintf(w, "%s changed: %d now ALLOW, %d now DENY\n",
 		cli.CountOf(out.NowAllowed+out.NowDenied, "answer"), out.NowAllowed, out.NowDenied)
@@ -265,9 +264,9 @@ func (out *undoOutput) table(w io.Writer) {
 	}
 	rows := ""
 	if out.Later[0].Subject == "" {
-		rows = ", in these rows of the list (headers don't count)"
+		rows = ", in these rows of the list (numbered without headers)"
 	}
-	fmt.Fprintf(w, "later events stand of %s%s:\n", cli.CountOf(len(out.Later), "subject"), rows)
+	fmt.Fprintf(w, "later events still apply to %s%s:\n", cli.CountOf(len(out.Later), "id"), rows)
 	for i, row := range out.Later {
 		if i == maxListed {
 			fmt.Fprintf(w, "  and %d more, which -o json names\n", len(out.Later)-i)

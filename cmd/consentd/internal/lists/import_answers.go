@@ -76,7 +76,7 @@ func withList(
 			return err
 		}
 		if policy, err := c.Policy(cli.ExtraCall(ctx), 0); err == nil {
-			// Without it, a "no" counts for the channels that are named after their kinds.
+			// Without it, an opt-out applies to the channels that are named after their kinds.
 			f.options.Policy, _ = consent.ParsePolicy([]byte(policy.GetDocument()))
 		}
 	}
@@ -105,8 +105,8 @@ func withList(
 	return use(server.Client, list, paths)
 }
 
-// onlyDenies reports whether a list has events, and all of them are denials. These are recorded
-// even without a policy. It returns false for a list that can be read only once.
+// onlyDenies reports whether a list has events, and all of them are blocking events. These are
+// recorded even without a policy. It returns false for a list that can be read only once.
 func onlyDenies(list *lists.Reader) (bool, error) {
 	denies, allows := false, false
 	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
@@ -138,7 +138,7 @@ func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bo
 // saveAnswers writes the answers and the open questions of a list to a file.
 func saveAnswers(c *cli.Context, f *listFlags, list *lists.Reader) {
 	if err := f.options.Answers.Save(f.answers, list); err != nil {
-		c.Messagef("consentd: the answers can't be kept: %v: name another file by --answers", err)
+		c.Messagef("consentd: the answers can't be kept: %v: name another file with --answers", err)
 	}
 }
 
@@ -149,7 +149,7 @@ const maxShownRows = 3
 const (
 	unknownStatus = "UNKNOWN_STATUS"
 	leftOut       = "LEFT_OUT"    // by an answer
-	lostDenial    = "LOST_DENIAL" // a "no" of somebody who can't be recognised
+	lostDenial    = "LOST_DENIAL" // an opt-out of somebody who can't be recognised
 )
 
 // questionOutput is a step that makes rows usable.
@@ -195,7 +195,7 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	case !errors.As(err, &why):
 		return 0
 	case why.Reason() == lostDenial:
-		message = "correct the row: it holds a \"no\" of somebody who can't be recognised"
+		message = "correct the row: it has an opt-out of somebody who can't be recognised"
 	case why.Missing() == lists.OptionAnswers:
 		message = "fill in " + answersPath + ", which asks what some values mean"
 	case why.Reason() == unknownStatus && why.Missing() == "":

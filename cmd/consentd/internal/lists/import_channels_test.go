@@ -27,9 +27,9 @@ func TestImportOtherChannels(t *testing.T) {
 		"anna@example.com;;nicht anrufen\nberta@example.com;;Keine Post\ncarla@example.com;;kein Fax\n")
 	preview := clitest.Ask(t, addr, "import", list, "--permission", "newsletter/email", "--dry-run")
 	got := clitest.Ask(t, addr, "import", list, "--permission", "newsletter/email")
-	for _, want := range []string{`anna@example.com: "no" to phone`,
-		`the list says: 1 "no" to fax, 1 "no" to phone, 1 "no" to post`,
-		`recorded for other channels: 1 "no" to fax, 1 "no" to phone, 1 "no" to post`,
+	for _, want := range []string{`anna@example.com: opt-out from phone`,
+		`the list says: 1 opt-out from fax, 1 opt-out from phone, 1 opt-out from post`,
+		`recorded for other channels: 1 opt-out from fax, 1 opt-out from phone, 1 opt-out from post`,
 		"the policy has no permission for fax"} {
 		if !strings.Contains(got.Stdout, want) {
 			t.Errorf("%q is missing in\n%s", want, got.Stdout)
@@ -60,7 +60,7 @@ func TestImportOtherIDs(t *testing.T) {
 		"E-Mail;Telefon;Abgemeldet\nanna@example.com;0171 1234567;ja\n")
 	args := []string{"import", list, "--permission", "newsletter/email"}
 	if got := clitest.Must(t, addr, args...); !strings.Contains(got,
-		`1 row with a "no" that doesn't count for the phone number: the phone number names no `) ||
+		`1 row with an opt-out that isn't recorded for the phone number: the phone number names no `) ||
 		!strings.Contains(got, "--country DE") {
 		t.Error(got)
 	}

@@ -28,17 +28,17 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	o := &f.options
 	flags.StringVar(&o.Permission, "permission", "", "permission that the list is about, such "+
 		"as newsletter/email")
-	flags.StringVar(&o.Column, "column", "", "column with the subjects (default: detected)")
+	flags.StringVar(&o.Column, "column", "", "column with the ids of the people (default: detected)")
 	flags.Uint32Var(&o.NoticeVersion, "notice-version", 0,
 		"version of the notice that was shown, for rows without one")
 	flags.Func("at", "`time` of consents that have none in the list; without it, they are skipped",
 		f.at.Set)
 	f.times.AddFlag(flags, "UTC for flags, and unknown for lists")
-	flags.Func("all-rows", "the `kind` of event that a list of addresses alone says of "+
-		"each: "+allRowsNames+". 'NAME=withdrawn' is for one file or sheet; may be repeated",
+	flags.Func("all-rows", "`kind` of event for everybody on a list that has only "+
+		"addresses: "+allRowsNames+". 'NAME=withdrawn' is for one file or sheet; may be repeated",
 		func(text string) error { return setAllRows(o, text) })
 	flags.BoolVar(&o.NewConsents, "new-consents", false, "consents without a time were given at "+
-		"the time of --at, and override earlier denials")
+		"the time of --at, and override earlier opt-outs")
 	flags.Func("method", "`method` by which the consents were obtained, where the list doesn't say: "+
 		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", "),
 		(*cli.Method)(&o.Method).Set)
@@ -64,13 +64,13 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 		"address, because the mailing tool requires it")
 	flags.StringVar(&f.answers, "answers", "", "`FILE` with your answers about values that aren't "+
 		"understood (default: "+answersName+" in the folder of the list)")
-	flags.Func("status", "what a `word=meaning` of a status column says: "+
+	flags.Func("status", "meaning of a word in a status column, as `word=meaning`: "+
 		"subscribed, pending, unsubscribed, bounced, complained or none; may be repeated",
 		func(text string) error {
 			return setMeaning(&o.Statuses, text, "Archived=unsubscribed",
 				"subscribed", "pending", "unsubscribed", "bounced", "complained", "none")
 		})
-	flags.Func("column-means", "what a column is about whose name doesn't show it, as "+
+	flags.Func("column-means", "meaning of a column with an unknown name, as "+
 		"`column=meaning`: consent, denial or nothing; may be repeated", func(text string) error {
 		return setMeaning(&o.ColumnMeanings, text, "Aktiv=consent", "consent", "denial", "nothing")
 	})
@@ -87,7 +87,7 @@ func (f *listFlags) setTimes() error {
 
 const allRowsNames = "withdrawn, objected, undeliverable, suppressed or granted"
 
-// setAllRows accepts an event kind that needs only a subject, also behind the name of a file or
+// setAllRows accepts an event kind that needs only an id, also behind the name of a file or
 // sheet.
 func setAllRows(o *lists.Options, text string) error {
 	list, name := "", text
@@ -96,7 +96,7 @@ func setAllRows(o *lists.Options, text string) error {
 	}
 	kind, _ := cli.ParseEnum[consentv1.EventKind](strings.TrimSpace(name)) // 0 for an unknown name
 	if kind == 0 || (lists.Options{Format: lists.Auto, AllRows: kind}).Validate() != nil {
-		return fmt.Errorf("%q says nothing of a person: choose %s", name, allRowsNames)
+		return fmt.Errorf("%q is not a kind for a whole list: choose %s", name, allRowsNames)
 	}
 	if list == "" {
 		o.AllRows = kind

@@ -35,7 +35,7 @@ type ImportOutput struct {
 
 	Questions questions `json:"questions,omitempty"`
 
-	// MissedPhones is the number of rows with a "no" that doesn't hold for their phone.
+	// MissedPhones is the number of rows whose opt-out lacks a readable phone number.
 	MissedPhones int   `json:"missed_phones,omitempty"`
 	missedPhone  error // of the first one
 	// WithoutSaleDay is the number of rows with a sale of which nobody knows the day.
@@ -65,8 +65,8 @@ type importRun struct {
 }
 
 // errRestored is returned for an import during which a backup was restored.
-var errRestored = errors.New("a backup was restored during the import, so that consents from before " +
-	"are missing: import the list again, what is still recorded changes nothing")
+var errRestored = errors.New("a backup was restored during the import, so some consents " +
+	"are missing: import the list again. Nothing is recorded twice")
 
 // run prints the interpretation of the files, imports the rows and prints the summary.
 func (i *importRun) run(ctx context.Context, server *client.Client) error {
@@ -82,7 +82,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	out.Counts, out.Contents = summary.Counts, summary.Contents
 	out.Uncovered, out.isRestored = summary.Uncovered, summary.IsRestored
 	i.progress.Clear()
-	isWrong := false // a name that no policy covers fails the import
+	isWrong := false // a name that no policy has fails the import
 	for _, n := range out.Uncovered {
 		isWrong = isWrong || n.IsDenied || i.flags.strict
 		if n.Kind == uncoveredTenant {
@@ -95,8 +95,8 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	}
 	if failed != nil {
 		if out.Rows > 0 && !dryRun {
-			i.cli.Messagef("consentd: %d rows were dealt with (%d written) before the import "+
-				"failed: run it again, what is written changes nothing", out.Rows, out.Written)
+			i.cli.Messagef("consentd: %d rows were processed (%d written) before the import "+
+				"failed: run it again. Nothing is recorded twice", out.Rows, out.Written)
 		}
 		if out.Number != 0 {
 			i.cli.Messagef("consentd: to undo what was written, run the command again with "+
@@ -197,18 +197,18 @@ func (i *importRun) table(w io.Writer) {
 			otherChannelsText(out.OtherChannels))
 	}
 	if len(out.UnknownChannels) > 0 {
-		fmt.Fprintf(w, "the policy has no permission for %s: each \"no\" to it counts as soon as "+
+		fmt.Fprintf(w, "the policy has no permission for %s: its opt-outs apply as soon as "+
 			"there is one\n", strings.Join(out.UnknownChannels, ", "))
 	}
 	if i.withoutEvent > 0 {
 		fmt.Fprintf(w, "people with neither a consent nor an opt-out in the list: %d\n", i.withoutEvent)
 	}
 	if out.MissedPhones > 0 {
-		fmt.Fprintf(w, "%s with a \"no\" that doesn't count for the phone number: %v\n",
+		fmt.Fprintf(w, "%s with an opt-out that isn't recorded for the phone number: %v\n",
 			cli.CountOf(out.MissedPhones, "row"), withMissingFlag(out.missedPhone))
 	}
 	if out.Undated > 0 {
-		fmt.Fprintf(w, "consents without a date: %d. They bring back nobody who ever said \"no\" "+
+		fmt.Fprintf(w, "consents without a date: %d. They override no opt-out "+
 			"(--new-consents, if all were given on the day of --at)\n", out.Undated)
 	}
 	if out.Rejected > 0 {
@@ -216,7 +216,7 @@ func (i *importRun) table(w io.Writer) {
 		cli.PrintCounts(w, out.ByReason)
 	}
 	if out.ByReason[leftOut] > 0 {
-		fmt.Fprintln(w, "what was recorded earlier of people who are left out still counts")
+		fmt.Fprintln(w, "earlier events of people who are left out still apply")
 	}
 	var proof []string // that is missing
 	for n, flag := range proofFlags {
@@ -256,7 +256,7 @@ func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 	case row.Refused != nil:
 		_, details := cli.StatusDetails(status.FromProto(row.Refused))
 		reject.Message = row.Refused.GetMessage() + details
-		// these refuse all consents alike
+		// these reject all consents alike
 		shown = !slices.Contains([]string{"STORAGE_FULL", "RESTORING", "IMPORT_UNDONE"},
 			reject.Reason) || s.ByReason[reject.Reason] <= maxShownRows
 	default:
@@ -272,7 +272,7 @@ func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 		if row.LeftOut == nil {
 			return
 		}
-		// Without a question no action is needed, since the denials count.
+		// Without a question no action is needed, since the opt-outs are recorded.
 		shown = !i.failOnQuestions || s.Partial <= maxShownRows
 		if reason := rowReason(row.LeftOut); reason == unknownStatus ||
 			row.Undecided && reason != leftOut {
@@ -310,9 +310,9 @@ func (i *importRun) addQuestion(row lists.Row, err error) bool {
 	return i.out.Questions.add(row, err, i.flags.answers) <= maxShownRows
 }
 
-// partialText returns the message for a row of which only the denials were used.
+// partialText returns the message for a row of which only the blocking events were used.
 func partialText(row lists.Row) string {
-	return fmt.Sprintf("%s:%d: used in part, for its \"no\" alone: %s (%s)", row.File, row.Line,
+	return fmt.Sprintf("%s:%d: used in part, only for its opt-out: %s (%s)", row.File, row.Line,
 		row.LeftOut, rowReason(row.LeftOut))
 }
 

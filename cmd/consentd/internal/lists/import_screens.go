@@ -44,7 +44,7 @@ func (s *listScreens) ask(
 	if err != nil {
 		return nil, err
 	}
-	for err == nil && len(list.Choices()) > 0 { // answers can open further questions
+	for err == nil && len(list.Choices()) > 0 { // answers can lead to further questions
 		for rest := list.SharedChoices(); len(rest) > 0 && err == nil; {
 			n := 1
 			for n < len(rest) && rest[n].File == rest[0].File {
@@ -131,7 +131,7 @@ func (s *listScreens) askForContacts(ctx context.Context, names []string) error 
 	for i, name := range names {
 		s.cli.Messagef("  %d  %s", i+1, cli.OneLine(name))
 	}
-	s.cli.Messagef("A \"no\" in a row counts for its other addresses too.")
+	s.cli.Messagef("An opt-out in a row applies to its other addresses too.")
 	if s.flags.readsSeveral {
 		s.cli.Messagef("If they belong to different people, type all numbers, such as 1 2: then " +
 			"each column is\nread on its own.")
@@ -169,10 +169,10 @@ type meaningLine struct {
 	meaning              lists.Answer
 	isSet                bool          // by the user, or by what the words say
 	hasNo                bool          // some people said no, and others yes
-	isDenial             bool          // by its name, a yes is a denial
+	isDenial             bool          // by its name, a yes is an opt-out
 	texts                []meaningLine // of a column
 	isLong               bool          // not all texts are in values
-	isRest               bool          // it stands for texts that aren't shown
+	isRest               bool          // it represents texts that aren't shown
 	namesOther           bool          // it names another channel
 }
 
@@ -206,7 +206,7 @@ func newLine(c *lists.Choice) meaningLine {
 		name: cli.OneLine(c.Column), readAs: c.ReadAs, meaning: c.Proposal,
 		isDenial: c.Proposal == lists.WantsNoMail,
 	}
-	column.isSet = column.isDenial || c.ReadAs != "" || c.Proposal == "" // "rest" isn't about a "no"
+	column.isSet = column.isDenial || c.ReadAs != "" || c.Proposal == "" // rest skips opt-outs
 	for _, one := range c.Texts() {
 		q := one.Questions[0]
 		text := meaningLine{name: fmt.Sprintf("%s (%d)", cli.OneLine(q.Value), q.Rows),
@@ -269,7 +269,7 @@ func (l *meaningLine) set(word string) error {
 	case !known, word == "read" && l.readAs == "", word == "other" && !l.namesOther,
 		word == "reversed" && !l.hasNo,
 		word == "texts" && len(l.texts) == 0:
-		return fmt.Errorf("%q is no meaning of %s", word, l.name)
+		return fmt.Errorf("%q is not a meaning of %s", word, l.name)
 	case l.readAs != "" && !isWhole && word != "read":
 		return fmt.Errorf("%s was read as %s: type nothing, out, or texts to change what single "+
 			"values mean", l.name, l.readAs)
@@ -449,7 +449,7 @@ func (s *listScreens) askForProof(ctx context.Context, list *lists.Reader) (give
 			"which day had they all agreed, such as 2024-05-25?", func(text string) error {
 			at, err := lists.ParseTime(text, time.UTC)
 			if err == nil && at.Earliest.After(time.Now()) {
-				return fmt.Errorf("%s lies in the future", text)
+				return fmt.Errorf("%s is in the future", text)
 			}
 			return f.at.Set(text)
 		}},
@@ -462,7 +462,7 @@ func (s *listScreens) askForProof(ctx context.Context, list *lists.Reader) (give
 			"Which version of the privacy notice did they see, such as 3?", func(text string) error {
 				version, err := strconv.ParseUint(text, 10, 32)
 				if o.NoticeVersion = uint32(version); err != nil {
-					return fmt.Errorf("%q is no version: type a number, such as 3", text)
+					return fmt.Errorf("%q is not a version: type a number, such as 3", text)
 				}
 				return nil
 			}},

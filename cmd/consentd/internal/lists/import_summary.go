@@ -33,7 +33,7 @@ type columnOutput struct {
 	Meaning string `json:"meaning"`
 }
 
-// exampleOutput is a row with the events that it stands for.
+// exampleOutput is a row with the events that it records.
 type exampleOutput struct {
 	Line    int            `json:"line"`
 	Subject string         `json:"subject"`
@@ -43,7 +43,7 @@ type exampleOutput struct {
 
 type exampleEvent struct {
 	Kind string `json:"kind"`
-	// Channel is the one that a "no" is about, if it isn't that of the list.
+	// Channel is the one that an opt-out is about, if it isn't that of the list.
 	Channel string `json:"channel,omitempty"`
 	At      string `json:"at,omitempty"` // empty: the list has no time
 }
@@ -106,7 +106,7 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 			fmt.Fprintf(w, "and %s, which -o json describes\n", cli.CountOf(more, "more file"))
 		}
 		if leftOut := list.SkippedFiles(); len(leftOut) > 0 {
-			fmt.Fprintf(w, "not read, for want of a list in it: %s\n", strings.Join(leftOut, ", "))
+			fmt.Fprintf(w, "skipped, because they contain no list: %s\n", strings.Join(leftOut, ", "))
 		}
 		if counts != "" {
 			fmt.Fprintln(w, counts)
@@ -119,6 +119,10 @@ const (
 	maxShownFiles  = 5
 	maxShownUnused = 12
 )
+
+// plainMeaning translates the meanings of columns for people. In JSON, they are fixed values.
+var plainMeaning = strings.NewReplacer("subject", "contact", `a "no" counts`, "opt-outs",
+	`a "no"`, "opt-outs")
 
 // table prints the interpretation of a file, so that the user can check it.
 func (l *fileOutput) table(w io.Writer) {
@@ -133,8 +137,8 @@ func (l *fileOutput) table(w io.Writer) {
 	}
 	for _, column := range l.Columns {
 		if names := byMeaning[column.Meaning]; names[0] == column.Column {
-			meaning := strings.Replace(column.Meaning, "subject", "contact", 1)
-			fmt.Fprintf(w, "  %s\t%s\n", meaning, cli.OneLine(strings.Join(names, ", ")))
+			fmt.Fprintf(w, "  %s\t%s\n", plainMeaning.Replace(column.Meaning),
+				cli.OneLine(strings.Join(names, ", ")))
 		}
 	}
 	if len(l.Unused) > 0 {
@@ -151,9 +155,8 @@ func (l *fileOutput) table(w io.Writer) {
 		fmt.Fprint(w, "  dates\tthe month comes first: 05/06/2024 is 6 May\n")
 	}
 	if l.MinutesOnly && len(byMeaning["opt-out"]) == 0 {
-		fmt.Fprint(w,
-			"  times\twithout seconds: who confirmed within a minute counts as unconfirmed, so "+
-				"export the list again\n")
+		fmt.Fprint(w, "  times\twithout seconds: a confirmation within a minute is ignored, so "+
+			"export the list again\n")
 	}
 	hasDatedConsents := slices.ContainsFunc(l.Examples, func(example exampleOutput) bool {
 		return slices.ContainsFunc(example.Events, func(e exampleEvent) bool {
@@ -186,7 +189,7 @@ func (e *exampleOutput) text(zone string) string {
 	for _, event := range e.Events {
 		text := kindText(event.Kind, 1)
 		if event.Channel != "" {
-			text = `"no" to ` + event.Channel
+			text = "opt-out from " + event.Channel
 		}
 		at, parseErr := time.Parse(time.RFC3339, event.At)
 		if zone != "" && err == nil && parseErr == nil {
@@ -234,11 +237,11 @@ func kindText(name string, count int) string {
 
 type eventCounts map[string]int
 
-// otherChannelsText says how many rows say no to other channels than that of the list.
+// otherChannelsText says how many rows opt out of other channels than the list's.
 func otherChannelsText(rows map[string]int) string {
 	texts := make([]string, 0, len(rows))
 	for _, channel := range cli.ByCount(rows) {
-		texts = append(texts, fmt.Sprintf(`%d "no" to %s`, rows[channel], channel))
+		texts = append(texts, cli.CountOf(rows[channel], "opt-out")+" from "+channel)
 	}
 	return strings.Join(texts, ", ")
 }

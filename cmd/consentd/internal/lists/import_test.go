@@ -92,7 +92,7 @@ func TestImportQuestions(t *testing.T) {
 			"/consentd-answers.yaml, which asks"},
 		{"a denial of an unreadable address",
 			"Email,Unsubscribed at\nberta@example.com,2024-05-25\nanna(at)example.com,2024-05-25\n",
-			`correct the row: it holds a "no"`},
+			`correct the row: it has an opt-out`},
 		{"consents without a date",
 			"Email,Newsletter\nanna@example.com,yes\nberta@example.com,no\n", "--at DATE"},
 	}
@@ -181,7 +181,7 @@ func TestImportReportsUncoveredNames(t *testing.T) {
 			t.Errorf("%d of %d rows are written", out.Written, out.Rows)
 		}
 		for _, text := range []string{
-			`the permission "newsleter/email", so that this opt-out has no effect on it: correct`,
+			`the permission "newsleter/email", so this opt-out has no effect on it: correct`,
 			"(2 rows, first at list.ndjson:3)",
 			`the channel "mail"`, "(1 row, ",
 		} {
@@ -208,7 +208,7 @@ func TestUndatedFacts(t *testing.T) {
 		"import", list, "--format", "csv", "--permission", "newsletter/email", "--map",
 		"granted_at=Since", "--map", "customer=Kunde",
 	}
-	const warning = "nothing says since when customer hold"
+	const warning = "the list has no time for customer"
 	if got := clitest.Ask(t, addr, args...); got.Code != cli.ExitDone ||
 		strings.Count(got.Stderr, warning) != 1 ||
 		!strings.HasPrefix(got.Stderr, "consentd: "+warning) {
@@ -269,7 +269,7 @@ func TestDenialOfUnusableRowCounts(t *testing.T) {
 		t.Errorf("%+v", out)
 	}
 	if !strings.Contains(
-		got.Stderr, `list.csv:2: used in part, for its "no" alone: granted_at: `,
+		got.Stderr, `list.csv:2: used in part, only for its opt-out: granted_at: `,
 	) ||
 		!strings.Contains(got.Stderr, "(UNREADABLE_TIME)") {
 		t.Errorf("standard error:\n%s", got.Stderr)

@@ -44,7 +44,7 @@ func TestUndoImport(t *testing.T) {
 	number := fmt.Sprint(first.Number)
 	text := clitest.Must(t, addr, append(wrong[:len(wrong)-2:len(wrong)-2], "--undo", number)...)
 	for _, want := range []string{
-		"2 answers changed: 2 now ALLOW, 0 now DENY", "later events stand of 2 subjects:",
+		"2 answers changed: 2 now ALLOW, 0 now DENY", "later events still apply to 2 ids:",
 		"berta@example.com (list.csv:3)", "carla@example.com (list.csv:4)",
 	} {
 		if !strings.Contains(text, want) {
