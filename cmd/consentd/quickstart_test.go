@@ -37,13 +37,14 @@ func TestQuickstart(t *testing.T) {
 // TestComparing runs docs/comparing.md.
 func TestComparing(t *testing.T) {
 	t.Parallel()
-	runPage(t, "comparing.md", "", "\nOnly `visitor-1` gets", "",
+	runPage(t, "comparing.md", "", "\nOnly `visitor-1` gets",
+		"consentd check visitor-3 ad_personalization --explain || true\n",
 		"visitor-3 gets a personalized ad",
 		"Difference(subject='visitor-2', permission='ad_personalization', own=True, reason='NO_CONSENT')",
 		"Difference(subject='visitor-3', permission='ad_personalization', own=True, reason='WITHDRAWN')",
 		`{decision="DENY",own="ALLOW",permission="ad_personalization",reason="NO_CONSENT"} 1`,
 		"visitor-1 gets a personalized ad", "visitor-2 gets a contextual ad",
-		"visitor-3 gets a contextual ad", "visitor-4 gets a contextual ad")
+		"visitor-3 gets a contextual ad", "visitor-4 gets a contextual ad", "WITHDRAWN")
 }
 
 // runPage runs the commands and programs of a page in an empty folder, with other ports, and the
