@@ -75,7 +75,7 @@ func newLoad(ctx context.Context, o *Options, s *Scenario) (_ *load, err error) 
 	if exists {
 		return l, nil
 	}
-	o.Message("writing %d subjects", l.data.subjects)
+	o.Message("writing %d ids", l.data.subjects)
 	began := time.Now()
 	if err := l.writeDataset(ctx); err != nil {
 		return nil, fmt.Errorf("writing the data set: %w", err)

@@ -148,7 +148,7 @@ func (o *Options) validate() error {
 	case o.Repeats < 1 || o.Repeats > 1000:
 		return invalid("%d repeats: 1 to 1000", o.Repeats)
 	case o.Subjects < 1 || o.Subjects > maxSubjects:
-		return invalid("%d subjects: 1 to %d", o.Subjects, maxSubjects)
+		return invalid("%d ids: 1 to %d", o.Subjects, maxSubjects)
 	case o.Skew < 0 || o.Skew >= 1 || math.IsNaN(o.Skew):
 		return invalid("a skew of %v: 0 to 0.99", o.Skew)
 	case !(o.Allowed >= 0 && o.Allowed <= 1):

@@ -183,7 +183,7 @@ func (r Record) withFormsOf(other Record) Record {
 	return f.record
 }
 
-// formBefore returns the time from which a copy counts that arrived at a time: that of the latest
+// formBefore returns the time from which a copy applies that arrived at a time: that of the latest
 // consent with the form until then, and its index. If the permission has none, it is the first time
 // of the form, and the index is -1. The time is zero for an unknown form.
 func (r Record) formBefore(permission NameID, m formMark, arrived Time) (at Time, index int) {
@@ -308,7 +308,7 @@ func (m *denialMerger) dateForms(other Record) {
 		if end = first; len(copies) == 0 {
 			continue
 		}
-		// At equal times, the terms of this id's own consents count.
+		// At equal times, the dates of this id's own consents apply.
 		list := slices.Concat(copies, rest)
 		slices.SortStableFunc(list, func(a, b limitedGrant) int { return cmp.Compare(a.at, b.at) })
 		limitEarlier(list, false)
@@ -358,7 +358,7 @@ func (m *denialMerger) dateForm(h limitedGrant, at Time, other Record,
 			}
 		}
 	}
-	if isVoid { // without it, another consent could count that has less
+	if isVoid { // without it, another consent with less could apply
 		h.limit(0, at)
 	}
 	return h

@@ -20,8 +20,9 @@ func (s *Scope) IsEmpty() bool { return len(s.Permissions)+len(s.Purposes)+len(s
 // scope that the event can't have. sent is nil if the event came without a scope, which covers
 // everything like the word.
 //
-// An event that opens something has to say what. So it can't have a list without names, such as the
-// boxes that nobody ticked, nor names beside everything. A denial then covers everything.
+// An event that allows something has to say what. So it can't have a list without names, such as
+// the boxes that nobody ticked, nor names beside everything. A blocking event then applies to
+// everything.
 func (e *Event) SetScope(sent *Scope, everything bool) error {
 	const field = "scope.everything"
 	isEmpty := sent == nil || sent.IsEmpty()
@@ -41,7 +42,7 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 	return nil
 }
 
-// opensScope reports whether the event may open whatever its scope covers. A retraction is about
+// opensScope reports whether the event may allow whatever is in its scope. A retraction is about
 // the event that it names, and of the attributes only a guardian's authorisation has a scope.
 func (e *Event) opensScope() bool {
 	switch yes := e.Attributes.GuardianAuthorised; {
@@ -55,7 +56,7 @@ func (e *Event) opensScope() bool {
 }
 
 // CoversPurpose reports whether a permission without a channel in the event's scope stands for the
-// whole purpose. It does in denials, and in events that end one.
+// whole purpose. It does in blocking events, and in events that lift one.
 func (e Event) CoversPurpose() bool { return e.IsDenial() || e.Kind.rule().endsDenial }
 
 // Covers reports whether the event is about a permission.

@@ -51,7 +51,8 @@ func (v View) Age(now time.Time) (age time.Duration, fresh bool) {
 }
 
 // withinBound reports whether a proof is still valid, given the time that has passed on the
-// monotonic and on the wall clock. Either may stop while a machine is suspended, so both count.
+// monotonic and on the wall clock. Either may stop while a machine is suspended, so both are
+// checked.
 func withinBound(monotonic, wall, bound time.Duration) bool {
 	return monotonic < bound && wall < bound && monotonic-wall < bound
 }

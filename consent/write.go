@@ -38,7 +38,7 @@ type Write struct {
 type UndoneSubject struct {
 	Row           uint64 // of the import; 0 if it isn't known
 	Before, After Record
-	HasLater      bool // events that were recorded after the import began stand
+	HasLater      bool // events that were recorded after the import began stay
 }
 
 // ListedImport is an import that has a number, which is the time at which it began.

@@ -145,7 +145,7 @@ func (f *File) portableEvents(i int) (events []*consentv1.Event, closed []string
 		case kind.ChangesLinks(), kind == consent.Confirmed && len(event.GetScope().GetPermissions()) == 0:
 			continue // the latter named no method that confirms an address
 		case EventOf(event).IsDenial():
-			event.Terms = nil // of a void consent, which may have ended before the server's time
+			event.Terms = nil // of an invalid consent, which may have ended before the server's time
 		}
 		events = append(events, event)
 	}

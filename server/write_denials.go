@@ -36,7 +36,7 @@ type finishedWrite struct {
 	soon   soonView
 }
 
-// laterConsents returns the consents that stand against denials of the write. Only a denial with a
+// laterConsents returns the consents that override opt-outs of the write. Only an opt-out with a
 // time of its own can have any.
 func (w *finishedWrite) laterConsents(ctx context.Context) (list []*consentv1.LaterConsent) {
 	buf := new(consent.Buffer)

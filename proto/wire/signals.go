@@ -6,8 +6,8 @@ import (
 )
 
 // Signals are a person's choices as a web or ad request carries them. Only permissions with tcf or
-// gpc in their policy depend on them: see docs/policy-keys.md. A "no" denies. A "yes" counts as a
-// consent unless a denial of its time or later is recorded. A string that can't be read denies too.
+// gpc in their policy depend on them: see docs/policy-keys.md. An opt-out denies. A consent applies
+// unless an opt-out of the same time or later is recorded. A string that can't be read denies too.
 type Signals struct {
 	// TCString is a string of the IAB's Transparency and Consent Framework. OpenRTB has it in
 	// user.consent.

@@ -63,7 +63,7 @@ var FlagGroups = map[string][]FlagGroup{
 		securityFlags, monitoringFlags, limitFlags,
 	},
 	"sidecar": {
-		{"Upstream flags", []string{
+		{"Replica flags", []string{
 			"allow-plaintext-upstream", "upstream-tls-ca", "upstream-tls-cert", "upstream-tls-key",
 			"upstream-tls-server-name", "upstream-token-file",
 		}},

@@ -41,7 +41,7 @@ func (q *CheckFlags) AddConsistency(cmd *cobra.Command) {
 // AddSubject adds --business and --similar-goods.
 func (q *CheckFlags) AddSubject(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&q.Business, "business", false,
-		"check the subject as a business, not as a consumer (Sec. 7(2) no. 1 UWG)")
+		"check the person as a business, not as a consumer (Sec. 7(2) no. 1 UWG)")
 	q.AddSimilarGoods(cmd)
 }
 

@@ -3,5 +3,5 @@ purposes:
   ad_personalization:
     terminal_equipment: true # reads a cookie or a device's id
     profiling_for_marketing: true
-    gpc: objection # a browser that sends Global Privacy Control says no
+    gpc: objection # Global Privacy Control from a browser is an objection
     bases: [consent]

@@ -16,5 +16,5 @@ purposes:
   ad_personalization:
     terminal_equipment: true
     profiling_for_marketing: true
-    gpc: objection # a browser that sends Global Privacy Control says no
+    gpc: objection # Global Privacy Control from a browser is an objection
     bases: [consent]
