@@ -9,6 +9,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -154,6 +155,15 @@ func (s *failStopFS) ReuseForWrite(
 ) (vfs.File, error) {
 	f, err := s.FS.ReuseForWrite(from, to, category)
 	return s.wrap(f, to), s.checkWrite("renaming "+from+" to", to, err)
+}
+
+// Link implements vfs.FS. Pebble copies a file that it can't link, except after an EPERM, which is
+// how Linux says that a file system has no hard links.
+func (s *failStopFS) Link(from, to string) error {
+	if err := s.FS.Link(from, to); !errors.Is(err, syscall.EPERM) {
+		return err
+	}
+	return vfs.ErrUnsupported
 }
 
 func (s *failStopFS) Remove(name string) error {

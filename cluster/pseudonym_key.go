@@ -23,7 +23,7 @@ const keyHeader = `# The pseudonym key of a consentd cluster. Every replica need
 func NewKeyFile(path string) error {
 	var key [16]byte
 	rand.Read(key[:])
-	err := writeKey(path, key)
+	err := writeKey(vfs.Default, path, key)
 	if errors.Is(err, os.ErrExist) {
 		return fmt.Errorf("%w: %s exists, and may be the key of a cluster: choose another name",
 			ErrPseudonymKey, path)
@@ -91,7 +91,7 @@ func parseKey(path, text string) (key [16]byte, err error) {
 }
 
 // writeKey creates the file atomically, and fails if it exists.
-func writeKey(path string, key [16]byte) error {
+func writeKey(fs vfs.FS, path string, key [16]byte) error {
 	// with mode 0600
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*"+durable.TemporarySuffix)
 	if err != nil {
@@ -102,9 +102,16 @@ func writeKey(path string, key [16]byte) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	// a rename would replace an existing file
-	if err := errors.Join(os.Link(f.Name(), path), os.Remove(f.Name())); err != nil {
+	// A rename would replace an existing file. Without hard links, an empty file reserves the name.
+	if err = fs.Link(f.Name(), path); err != nil {
+		var empty *os.File
+		//nolint:gosec // the operator names the file
+		if empty, err = os.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+			err = errors.Join(empty.Close(), fs.Rename(f.Name(), path))
+		}
+	}
+	if err := errors.Join(err, fs.RemoveAll(f.Name())); err != nil {
 		return err
 	}
-	return durable.SyncDir(vfs.Default, filepath.Dir(path))
+	return durable.SyncDir(fs, filepath.Dir(path))
 }
