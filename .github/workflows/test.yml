@@ -18,4 +18,12 @@ jobs:
         with:
           fetch-depth: 0 # some tests run the releases beside this version
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # Debian's Node is too old for the client. One test needs the SQLite of Node 24.
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - run: ln -s "$(command -v node)" /usr/local/bin/node24
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20 # the oldest that the client supports
       - run: .ci/run
