@@ -206,8 +206,8 @@ func (o *oneCluster) tellAll() {
 		s := balancer.SubConnState{ConnectivityState: connectivity.Ready}
 		if said.cluster != "" && said.cluster != o.chosen {
 			s.ConnectivityState = connectivity.TransientFailure
-			s.ConnectionError = fmt.Errorf("%s belongs to cluster %s, and %s to cluster %s: "+
-				"correct the list of addresses", r.address, said.cluster, o.chosenAt, o.chosen)
+			s.ConnectionError = fmt.Errorf("%s has cluster %s, but this client uses cluster %s of "+
+				"%s: correct the list of addresses", r.address, said.cluster, o.chosen, o.chosenAt)
 		}
 		if said.told != s.ConnectivityState {
 			if said.told = s.ConnectivityState; s.ConnectionError != nil {

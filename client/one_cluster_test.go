@@ -82,7 +82,8 @@ func TestOneCluster(t *testing.T) {
 	reused.stop(t)
 	_, askedOther := serve(reused.address, "other")
 	isStale.Store(true)
-	refusal := reused.address + " belongs to cluster other, and " + own.address + " to cluster own"
+	refusal := reused.address + " has cluster other, but this client uses cluster own of " +
+		own.address
 	testwait.For(t, "the refusal", func() bool { return strings.Contains(log.String(), refusal) })
 	for began := time.Now(); time.Since(began) < otherClusterWait+time.Second/2; {
 		if _ = check(); askedOther.asked.Load() > 0 {

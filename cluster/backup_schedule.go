@@ -293,9 +293,9 @@ func (f *syncingFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteBackupFile writes a backup to the file part, compressed, reads it back from the disk to
-// verify it, and renames it to path. It replaces existing files. After an error, it has removed
-// part and left path alone.
+// WriteBackupFile writes a backup to the file part, compressed, syncs it, verifies it, and renames
+// it to path. The verification may read the operating system's cache, and not the disk. It replaces
+// existing files. After an error, it has removed part and left path alone.
 func WriteBackupFile(
 	ctx context.Context, path, part string, write func(io.Writer) error,
 ) (*BackupInfo, error) {

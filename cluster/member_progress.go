@@ -168,9 +168,9 @@ func (n *Node) announceStart(ctx context.Context, h *health, start []byte) (int,
 		if err == nil && h.members[i].voter {
 			voters++
 		} else if errors.Is(err, consent.ErrUnknownMember) {
+			_, why, _ := strings.Cut(err.Error(), consent.ErrUnknownMember.Error()+": ")
 			refusal = fmt.Errorf("%w: %s. To make another replica of this machine, start it with "+
-				"an empty data directory and another --node-id", ErrRemoved,
-				strings.TrimPrefix(err.Error(), consent.ErrUnknownMember.Error()+": "))
+				"an empty data directory and another --node-id", ErrRemoved, why)
 		}
 	}
 	return voters, refusal
