@@ -18,7 +18,7 @@ const maxManualWords = 33_000
 
 // notProse matches code, the targets of links, and the GDPR's own term for a person.
 var notProse = regexp.MustCompile(
-	"(?ms)^ *```.*?^ *```|^    [^\n]*|`[^`]*`|\\]\\([^)]*\\)|data subject")
+	"(?s)```.*?```|\n    [^\n]*|`[^`]*`|\\]\\([^)]*\\)|data subject")
 
 // privateWords are patterns of words that only the authors understand, with what to write instead.
 // Words that are also plain English, such as "ends" or "form", need a reader.
