@@ -241,6 +241,9 @@ func (g *group) UpdateState(s balancer.State) {
 		}
 	}
 	p.isUnready.Store(!p.outage.since.IsZero())
+	if p.client != nil {
+		p.client.breaker.timeouts.Store(0)
+	}
 	switch {
 	case shown.ConnectivityState != connectivity.TransientFailure:
 		p.failingSince = time.Time{}
@@ -351,9 +354,6 @@ func (p *lbPolicy) onStateChange(r *replica, s connectivity.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.states[r] = s
-	if p.client != nil {
-		p.client.breaker.timeouts.Store(0)
-	}
 	switch s {
 	case connectivity.Connecting:
 		r.dialedAt = time.Now()

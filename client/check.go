@@ -175,12 +175,14 @@ func (c *Client) checkRemote(
 		ctx = withRoute(ctx)
 	}
 	end, stream := deadline, c.streams.current.Load()
-	limit, _ := timeLeft(ctx, deadline)
-	if !c.breaker.admit(limit) {
+	began := time.Now()
+	ends, _ := ctx.Deadline()
+	limit := cmp.Or(deadline, ends).Sub(began)
+	if !c.breaker.admit(began, limit) {
 		return reply{}, errBreakerOpen
 	}
 	if hasFallbacks {
-		end = time.Now().Add(limit / 2) // of the first attempt
+		end = began.Add(limit / 2) // of the first attempt
 	}
 	err = c.query(ctx, deadline, q.Consistency, func(d consent.Consistency) (err error) {
 		r, err = c.checkOnce(ctx, end, q, permissions, d)
@@ -192,7 +194,7 @@ func (c *Client) checkRemote(
 		return err
 	})
 	if err == nil || q.Consistency == (consent.Consistency{}) { // others may wait for the leader
-		c.breaker.note(err, limit)
+		c.breaker.note(err, began, limit)
 	}
 	return r, err
 }

@@ -29,7 +29,7 @@ var (
 	// ErrUnknownPermission is returned for a permission that the tenant's policy doesn't declare.
 	ErrUnknownPermission = apierrors.ErrUnknownPermission
 	// ErrDeadlineTooShort is returned for a write that waits until it is in effect everywhere, if
-	// that takes longer than its deadline. Nothing was written.
+	// that takes longer than its deadline. Nothing was written, but an opt-out may go on, see Write.
 	ErrDeadlineTooShort = apierrors.ErrDeadlineTooShort
 	// ErrUnauthenticated is returned for a call without a token or certificate that the server
 	// knows. A token file that can't be read is a cause too.

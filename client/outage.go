@@ -104,24 +104,28 @@ var errBreakerOpen = asError(apierrors.WithText(ErrUnreachable, "the last questi
 	"answer in time, so only one a second is sent: check the server and its load"))
 
 // breaker is a circuit breaker for questions. An answer resets it, and so does each change of a
-// connection: the next question may reach another server.
+// connection or its health: the next question may reach another server.
 type breaker struct {
-	timeouts     atomic.Int64 // in a row
-	mu           sync.Mutex
-	since, until time.Time     // of the first of these questions, and of the pause
-	limit        time.Duration // the time that the last of them had
+	timeouts atomic.Int64 // in a row
+	// When the newest question with an answer began, in nanoseconds of Unix time. It lags by up to
+	// 10 ms, so that most answers write nothing.
+	answered atomic.Int64
+
+	mu            sync.Mutex
+	since         time.Time     // when the first question that timed out began
+	opened, until time.Time     // zero while the breaker is closed
+	limit         time.Duration // the time that the last question had
 }
 
 // admit reports whether to send a question that has the given time. One with much more time than
 // the unanswered ones may still get an answer.
-func (b *breaker) admit(limit time.Duration) bool {
+func (b *breaker) admit(now time.Time, limit time.Duration) bool {
 	if b.timeouts.Load() < breakerCount {
 		return true
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now := time.Now()
-	if b.until.Sub(b.since) < breakerSilence+breakerPause || limit > 2*b.limit {
+	if b.opened.IsZero() || limit > 2*b.limit {
 		return true
 	}
 	if now.Before(b.until) {
@@ -131,23 +135,35 @@ func (b *breaker) admit(limit time.Duration) bool {
 	return true
 }
 
-// note takes the result of a question that had the given time. A question that was refused before
-// its time was over, as by a stale replica, has had a reply.
-func (b *breaker) note(err error, limit time.Duration) {
-	if !errors.Is(err, context.DeadlineExceeded) ||
-		isReplicaError(err) && !errors.Is(err, errHalfTime) {
-		if b.timeouts.Load() > 0 && !errors.Is(err, context.Canceled) {
+// note takes the result of a question. An error of a replica, such as STALE, is a reply too.
+func (b *breaker) note(err error, began time.Time, limit time.Duration) {
+	timedOut := err != nil && (errors.Is(err, errAged) || errors.Is(err, context.DeadlineExceeded) &&
+		(!isReplicaError(err) || errors.Is(err, ErrUnreachable)))
+	sinceAnswer := time.Duration(began.UnixNano() - b.answered.Load())
+	switch {
+	case timedOut && sinceAnswer < 0, errors.Is(err, context.Canceled):
+		return // a later question got an answer, or nobody waited for this one
+	case !timedOut:
+		if sinceAnswer > 10*time.Millisecond {
+			b.answered.Store(began.UnixNano())
+		}
+		if b.timeouts.Load() > 0 {
 			b.timeouts.Store(0)
 		}
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now := time.Now()
-	if b.timeouts.Add(1) == 1 {
-		b.since = now.Add(-limit)
+	now, count := time.Now(), b.timeouts.Add(1)
+	if count == 1 {
+		b.since, b.opened = began, time.Time{}
 	}
-	b.until, b.limit = now.Add(breakerPause), limit
+	if b.opened.IsZero() && count >= breakerCount && now.Sub(b.since) >= breakerSilence {
+		b.opened, b.until = now, now.Add(breakerPause)
+	} else if began.After(b.opened) { // questions from before don't prolong the pause
+		b.until = now.Add(breakerPause)
+	}
+	b.limit = limit
 }
 
 // unansweredInterval is the minimum time between two log lines about unanswered questions.

@@ -149,6 +149,7 @@ func TestHangingQuestions(t *testing.T) {
 		failsAtOnce    bool
 	}{
 		{name: "three questions", timeout: 200 * time.Millisecond, unanswered: 3, failsAtOnce: true},
+		{name: "the default time", timeout: defaultTimeout, unanswered: 3, failsAtOnce: true},
 		{name: "two questions", timeout: time.Second, unanswered: 2},
 		{name: "a short hiccup", timeout: 20 * time.Millisecond, unanswered: 10},
 		{name: "a long one", timeout: 20 * time.Millisecond, unanswered: 30, failsAtOnce: true},
@@ -160,6 +161,9 @@ func TestHangingQuestions(t *testing.T) {
 			resetCallPool(t)
 			synctest.Test(t, func(t *testing.T) {
 				c, replicas := dialMemory(t, oneAddress)
+				if _, err := shortCheck(t, c, time.Second); err != nil {
+					t.Fatal(err)
+				}
 				back := make(chan struct{})
 				replicas[0].question = func(context.Context) error { <-back; return nil }
 				for range tt.unanswered {
@@ -181,6 +185,43 @@ func TestHangingQuestions(t *testing.T) {
 					if _, err := shortCheck(t, c, tt.timeout); err != nil {
 						t.Errorf("after the outage: %v", err)
 					}
+				}
+			})
+		})
+	}
+}
+
+// TestBreaker has concurrent questions. Times are milliseconds, and each question has 900.
+func TestBreaker(t *testing.T) {
+	const limit = 900 * time.Millisecond
+	for _, tt := range []struct {
+		name     string
+		answered []int // when questions began that got an answer at once
+		timedOut []int
+		next     int
+		admitted bool
+	}{
+		{name: "all hang", timedOut: []int{0, 1, 2}, next: 1000},
+		{name: "others are answered", answered: []int{50}, timedOut: []int{0, 1, 2}, next: 1000,
+			admitted: true},
+		{name: "earlier questions prolong nothing", timedOut: []int{0, 1, 2, 800}, next: 1950,
+			admitted: true},
+		{name: "a trial does", timedOut: []int{0, 1, 2, 2000}, next: 3500},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var b breaker
+				start := time.Now()
+				at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
+				for _, ms := range tt.answered {
+					b.note(nil, at(ms), limit)
+				}
+				for _, ms := range tt.timedOut {
+					time.Sleep(time.Until(at(ms).Add(limit)))
+					b.note(context.DeadlineExceeded, at(ms), limit)
+				}
+				if got := b.admit(at(tt.next), limit); got != tt.admitted {
+					t.Errorf("admitted: %t", got)
 				}
 			})
 		})

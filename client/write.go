@@ -66,7 +66,7 @@ func (e *WriteError) Unwrap() []error {
 // retries a write that isn't known to have succeeded, with the same id. Errors are *WriteError.
 //
 // An opt-out goes on if its context is cancelled: people close the page. At a deadline well before
-// WithWriteTimeout, Write returns a consent.ErrOutcomeUnknown, and the opt-out goes on in the
+// WithWriteTimeout, Write returns a consent.ErrOutcomeUnknown, and the whole write goes on in the
 // background for the rest of that time. A failure there is logged.
 //
 // An event without OccurredAt has happened now. If it can allow something, Write dates it by the
@@ -261,7 +261,7 @@ func outliveCaller[R any](
 	reply, err := write(ctx)
 	failed, ok := errors.AsType[*WriteError](err)
 	if ok && time.Until(end) > c.o.writeTimeout/10 &&
-		(errors.Is(err, context.DeadlineExceeded) || isWriteRetryable(failed.Err)) {
+		(isAny(err, context.DeadlineExceeded, ErrDeadlineTooShort) || isWriteRetryable(failed.Err)) {
 		failed.Unknown = true
 		c.streams.spawn(func() { // Close leaves it a second
 			ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), end)

@@ -321,6 +321,10 @@ func TestConsentEndsAtItsDeadline(t *testing.T) {
 			Method: consentv1.Method_METHOD_WEB_FORM, Source: "test", Reference: "forms/2",
 		}
 		err := c.Grant(contextFor(t, -time.Second), anna, proof, newsletter)
+		use := withdrawal(anna)
+		use.Events[0].Kind = consentv1.EventKind_EVENT_KIND_USED
+		_, useErr := c.Write(contextFor(t, -time.Second), use)
+		err = errors.Join(err, useErr)
 		synctest.Wait()
 		if err == nil || errors.Is(err, consent.ErrOutcomeUnknown) || len(server.requestIDs()) > 0 {
 			t.Errorf("error %v, requests %q", err, server.requestIDs())

@@ -117,16 +117,21 @@ func dateConsents(r *consentv1.WriteEventsRequest) (split refusals) {
 // onlyRefuses reports whether an event can't allow anything.
 func onlyRefuses(e *consentv1.Event) bool {
 	_, allows := refusalsIn(e.GetAttributes())
-	return !allows || !consent.Event{
+	return !allows || !ruleOf(e).Opens()
+}
+
+// ruleOf returns the parts of an event that say whether it allows or blocks.
+func ruleOf(e *consentv1.Event) consent.Event {
+	return consent.Event{
 		Kind:     consent.EventKind(e.GetKind()),
 		Evidence: consent.Evidence{Method: consent.Method(e.GetEvidence().GetMethod())},
-	}.Opens()
+	}
 }
 
 // canBlock reports whether an event, or one of its attributes, takes permissions away.
 func canBlock(e *consentv1.Event) bool {
 	refused, _ := refusalsIn(e.GetAttributes())
-	return refused != nil || onlyRefuses(e)
+	return refused != nil || ruleOf(e).IsDenial()
 }
 
 // refusalsIn returns the blocking attributes, or nil if there are none. It reports whether an

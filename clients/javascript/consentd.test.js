@@ -220,6 +220,25 @@ test('questions fail at once for a second while a server hangs', async (t) => {
   assert.equal(await ask(5), 5, 'after a second without questions');
 });
 
+test('a few slow questions make no others fail', async (t) => {
+  let now = 0;
+  const hanging = [];
+  t.mock.method(performance, 'now', () => now);
+  t.mock.method(Server.prototype, 'exchange', async (_, body) => {
+    if (body.includes('slow')) await new Promise((_, reject) => { hanging.push(reject); });
+    return { status: 200, text: JSON.stringify(allow(JSON.parse(body))) };
+  });
+  const consentd = new client.Consentd('http://127.0.0.1', { onError() {} });
+  const slow = [1, 2, 3].map(async () => consentd.allowed('slow', 'news'));
+  now += 10;
+  assert.equal(await consentd.allowed('anna', 'news'), true);
+  now += 5000;
+  hanging.forEach((reject) => reject(new Error('the time is over')));
+  assert.deepEqual(await Promise.all(slow), [false, false, false]);
+  assert.equal(await consentd.allowed('anna', 'news'), true);
+  await assert.rejects(consentd.record('anna', undefined, 'news'), /kind must be a text/);
+});
+
 test('names from requests do not fill the log', async (t) => {
   const { url } = await serve(t, ({ permissions: [permission] }) => {
     const status = { code: 5, message: permission, details: [{ reason: 'UNKNOWN_PERMISSION' }] };

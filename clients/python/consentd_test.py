@@ -427,6 +427,27 @@ class TestHangingServer(unittest.IsolatedAsyncioTestCase):
             now += 1
             self.assertEqual(await ask(5), 5, "after a second without questions")
 
+    async def test_slow_questions_make_no_others_fail(self) -> None:
+        client, now = AsyncConsentd(URL, on_error=lambda _: None), 0.0
+        is_over = asyncio.Event()
+
+        async def question(is_slow: bool) -> bool:
+            if is_slow:
+                await is_over.wait()
+                raise ConsentdError("the time is over")
+            return True
+
+        with mock.patch("consentd._client.time", mock.Mock(monotonic=lambda: now)):
+            slow = asyncio.gather(*(client._ask_in_time(question(True)) for _ in range(3)),
+                                  return_exceptions=True)
+            await asyncio.sleep(0)
+            now += 1
+            await client._ask_in_time(question(False))
+            now += 5
+            is_over.set()
+            await slow
+            self.assertTrue(await client._ask_in_time(question(False)))
+
 
 class TestLog(unittest.TestCase):
     def test_outage(self) -> None:

@@ -250,6 +250,7 @@ class Client:
         self._on_error, self._rare_log = on_error, RareLog()
         # Questions in a row that got no answer in time, and when to send the next one.
         self._silences, self._ask_at = 0, 0.0
+        self._answered_at = 0.0
         self._is_busy = False  # a question has failed at once since the last one that was sent
         self._on_difference = on_difference
         self._servers = [Server(url, token_file, ca)]
@@ -395,13 +396,15 @@ class Client:
         try:
             answer = await question
         except ConsentdError:
+            if self._answered_at > began:  # the server answers other questions
+                raise
             now = time.monotonic()
             is_silent = now - began > self._timeout / 2
             self._silences = self._silences + 1 if is_silent else 0
             if self._silences >= 3:
                 self._ask_at = now + 1
             raise
-        self._silences = 0
+        self._silences, self._answered_at = 0, time.monotonic()
         return answer
 
     def _count_unanswered(self, error: ConsentdError) -> None:

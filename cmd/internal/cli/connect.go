@@ -93,7 +93,7 @@ func (c *Context) Dial(
 	return client.Dial(ctx, c.Addr, client.WithoutWaiting(), client.WithUnaryCalls(),
 		client.WithTenant(c.NamedTenant()), client.WithTimeout(c.Timeout), client.WithTLS(secured),
 		client.WithPlaintext(), client.WithTokenFile(c.Credentials.Token), client.WithToken(token),
-		client.WithWriteTimeout(c.Timeout), client.WithDialOptions(more...),
+		client.WithWriteTimeout(c.WriteTimeout), client.WithDialOptions(more...),
 		client.WithLogger(slog.New(slog.DiscardHandler))) // commands and pages report mistakes
 }
 

@@ -60,7 +60,8 @@ type Context struct {
 	Format  Format
 	Config  string
 
-	Credentials ClientCredentials
+	Credentials  ClientCredentials
+	WriteTimeout time.Duration // of the SDK; 0 for its default
 
 	TenantNamed bool // a setting names the tenant
 

@@ -190,6 +190,7 @@ func callWrite(
 	ctx context.Context, c *cli.Context, f *recordFlags,
 	write func(context.Context, *cli.Connection) error,
 ) error {
+	c.WriteTimeout = time.Nanosecond // the command reports a failure, so no write goes on after it
 	err := c.Call(ctx, write)
 	if takes := requiredWait(err); takes > 0 {
 		err = c.CallWithin(ctx, c.Timeout+takes, write)
