@@ -126,7 +126,7 @@ func (c *Console) routes() http.Handler {
 		"GET /{$}":    func(r *request) error { return r.redirect(r.session.start()) },
 		"GET /people": showSearch,
 
-		"GET /lists":                 func(r *request) error { return r.showLists(http.StatusOK, "", "") },
+		"GET /lists":                 func(r *request) error { return r.showLists(http.StatusOK, "") },
 		"POST /lists":                uploadList,
 		"GET /lists/{check}":         aboutList(showList),
 		"POST /lists/{check}":        aboutList(answerList),
@@ -134,13 +134,14 @@ func (c *Console) routes() http.Handler {
 		"POST /lists/{check}/stop":   aboutList(stopList),
 		"GET /lists/{check}/{file}":  aboutList(downloadList),
 
-		"GET /lists/{check}/import":                  aboutList(previewList),
-		"POST /lists/{check}/import":                 aboutList(recordList),
-		"GET /lists/{check}/refusals":                aboutList(previewList),
-		"POST /lists/{check}/refusals":               aboutList(recordList),
-		"GET /lists/{check}/recorded/{number}":       aboutList(showRecordedList),
-		"POST /lists/{check}/recorded/{number}/undo": aboutList(undoRecordedList),
-		"POST /lists/undo":                           undoByNumber,
+		"GET /lists/{check}/import":            aboutList(previewList),
+		"POST /lists/{check}/import":           aboutList(recordList),
+		"GET /lists/{check}/refusals":          aboutList(previewList),
+		"POST /lists/{check}/refusals":         aboutList(recordList),
+		"GET /lists/{check}/recorded/{number}": aboutList(showRecordedList),
+		"GET /lists/imports":                   showImports,
+		"GET /lists/undo":                      showImports,
+		"POST /lists/undo":                     undoImport,
 
 		"POST /people":                                        findPerson,
 		"GET /people/{person}":                                aboutPerson(showPerson),
@@ -156,6 +157,8 @@ func (c *Console) routes() http.Handler {
 
 		"GET /policy":                showPolicy,
 		"GET /policy/compare":        comparePolicies,
+		"GET /policy/try":            tryPolicy,
+		"POST /policy/try":           tryPolicy,
 		"GET /policy/{version}":      showPolicy,
 		"GET /policy/{version}/yaml": downloadPolicy,
 		"GET /cluster":               showCluster,
@@ -197,6 +200,9 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		size := int64(maxForm)
 		if r.Method == http.MethodPost && r.URL.Path == "/lists" {
 			size = 8 * maxUpload // what is above maxUpload is read and dropped
+		}
+		if r.URL.Path == "/policy/try" {
+			size = 4 << 20 // a policy of 1 MiB, escaped
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, size)
 		next.ServeHTTP(w, r)

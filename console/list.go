@@ -10,36 +10,49 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/lists"
-	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listData is the data of a page about a list.
+// listData is the data of the pages about a list and its import.
 type listData struct {
 	Path, Name, Permission, At string
 	ByPhone                    bool // the permission is for calls
+	IsBought                   bool // any of its lists is
+	Form                       listForm
+	Recorded                   []importData
 
-	People, Allowed                        int
-	Waiting, LeftOut, Unusable, Duplicates int            // rows
-	Sums                                   map[string]int // of all rows, by class
-	Bar                                    []barPart
-	Reasons                                []listReason
-	Rows                                   []rejectedRow
-	Skipped                                []string
-	HasRows                                bool // for download
-	IsBook                                 bool // the download is a workbook
-
+	*listResult
 	Refusals, Bounces, Consents int // people in the list that can be recorded
-	Missed                      missedRefusals
-	Recorded                    []recordedLink
 	Read                        []readList
+	Sums                        map[string]int // of all rows, by class
+	Bar                         []barPart
+	Reasons                     []listReason
+	Rows                        []rejectedRow
+	Download                    string // its extension; empty if there is none
 
 	Problem    string // why there is no result
 	File       string // with the problem, if there are several
 	Detail     string // the error, in English
 	Unanswered bool   // consentd is the cause, and not the list
+}
 
-	Form listForm
+// describeCheck returns what all pages say about a check that has ended.
+func (r *request) describeCheck(c *listCheck) listData {
+	words := r.words(0)
+	data := listData{
+		Path: c.path, Name: c.name, Permission: words.Permission(c.options.Permission),
+		ByPhone: c.isFor(consent.KindPhone, consent.KindAutocall), Form: c.form(r.language),
+		Recorded: r.recordedLists(c), listResult: c.result,
+	}
+	for _, list := range c.lists {
+		data.IsBought = data.IsBought || c.optionsOf(list).IsBought()
+	}
+	if c.result != nil {
+		data.At, data.Read = words.Time(c.result.at), c.result.describeLists(r.language)
+		data.Refusals, data.Bounces = len(c.result.refusals), len(c.result.bounces)
+		data.Consents = len(c.result.consents)
+	}
+	return data
 }
 
 // barPart is a part of the bar over a list, in percent of its width.
@@ -87,8 +100,7 @@ func (r *listResult) describeLists(language int) (all []readList) {
 			read.Format = list.Format
 		}
 		for _, column := range list.Columns {
-			name := strings.TrimSpace(column.Column)
-			meaning := cmp.Or(meanings[column.Meaning][language], column.Meaning)
+			name, meaning := strings.TrimSpace(column.Column), column.Meaning
 			at := slices.IndexFunc(read.Columns, func(c readColumn) bool { return c.Meaning == meaning })
 			if at < 0 {
 				read.Columns = append(read.Columns, readColumn{name, meaning})
@@ -105,12 +117,10 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	if c.stop != nil {
 		return r.redirect(c.path + "/running")
 	}
-	words := r.words(0)
-	data := listData{
-		Path: c.path, Name: c.name, Permission: words.Permission(c.options.Permission),
-		ByPhone: c.isFor(consent.KindPhone, consent.KindAutocall), Form: c.form(r.language),
-		Recorded: r.recordedLinks(&c),
+	if c.result == nil && c.err == nil { // an undo, or an import of an earlier session
+		return r.redirect(c.next)
 	}
+	data, result := r.describeCheck(&c), c.result
 	if c.err != nil {
 		data.Problem, data.Detail = fileProblem(c.err, r.language), c.err.Error()
 		unreadable, found := errors.AsType[*lists.FileError](c.err)
@@ -120,35 +130,23 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 		data.Unanswered = errors.As(c.err, new(*client.Error))
 		return r.render(http.StatusOK, "list-unread", data)
 	}
-	result := c.result
-	if result == nil { // only an undo by number
-		return r.redirect(c.next)
+	if result.rows != nil {
+		data.Download = result.rows.output.Extension()
 	}
-	data.At, data.Skipped = words.Time(result.at), result.skipped
-	if data.HasRows = result.rows != nil; data.HasRows {
-		data.IsBook = result.rows.output.Extension() == ".xlsx"
-	}
-	data.Refusals, data.Bounces = len(result.effects.refusals), len(result.effects.bounces)
-	data.Consents, data.Missed = len(result.effects.consents), result.effects.missed
 	if c.holds(recordRefusals) {
 		data.Refusals, data.Bounces = 0, 0
 	}
 	if c.holds(recordAll) {
 		data.Consents = 0
 	}
-	data.Read = result.describeLists(r.language)
-	var sums map[string]int
-	data.Reasons, sums = r.listReasons(words, result)
+	data.Reasons, data.Sums = r.listReasons(result)
 	x := 0.0
 	for _, class := range listClasses {
-		if width := 100 * float64(sums[class]) / float64(max(1, result.Rows)); width > 0 {
+		if width := 100 * float64(data.Sums[class]) / float64(max(1, result.Rows)); width > 0 {
 			data.Bar = append(data.Bar, barPart{class, x, width})
 			x += width
 		}
 	}
-	data.People, data.Allowed, data.Sums = result.Allowed+result.Denied, result.Allowed, sums
-	data.Waiting, data.LeftOut, data.Duplicates = result.waiting, result.leftOut, result.Duplicates
-	data.Unusable = result.Rejected - result.waiting - result.leftOut
 	for _, row := range result.rejected {
 		data.Rows = append(data.Rows, rejectedRow{
 			listTitle(row.File, r.language), row.Line, rowProblem(reasonOfRow(row.Rejected))[r.language],
@@ -162,9 +160,8 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 var listClasses = []string{"yes", "mend", "no", "rest"}
 
 // listReasons returns the reasons with their people, and the number of rows of each class.
-func (r *request) listReasons(
-	words *people.Words, result *listResult,
-) (reasons []listReason, sums map[string]int) {
+func (r *request) listReasons(result *listResult) (reasons []listReason, sums map[string]int) {
+	words := r.words(0)
 	sums = map[string]int{"mend": 0, "no": 0, "rest": result.Rejected + result.Duplicates}
 	for name, seen := range result.Reasons {
 		n := result.ByReason[name]

@@ -26,27 +26,33 @@ const (
 // listResult says who on a list may be contacted.
 type listResult struct {
 	audit.Summary
+	People int // allowed and denied
+	// Of the rejected rows, those that an answer can make usable, those that one has left out, and
+	// the others.
+	Waiting, LeftOut, Unusable int
+	Skipped                    []string // files without a list
+
 	at       time.Time
 	people   map[string][]string // the first subjects by reason
 	rejected []*audit.Row        // the first ones
-	waiting  int                 // of these, rows that an answer can make usable
-	leftOut  int                 // of these, rows that an answer has left out
 	lists    []*checkedList
-	skipped  []string  // files without a list
 	rows     *listRows // nil for a list that can't be written back
-	effects  listEffects
+
+	listPeople                      // whom an import records
+	others     map[string]peopleSet // who opt out of other channels than the list's
+	Missed     missedRefusals
 }
 
 // checkedList is a file or sheet that was read.
 type checkedList struct {
 	lists.Schema
-	missing map[lists.Option]bool // what could make more rows count
+	missing map[lists.Option]bool // what could make more rows usable
 	ids     int                   // rows with an id in the column of the people
 	noIDs   int                   // rows with another text there
 }
 
-// wrongColumnError is returned for a column that somebody chose, and that identifies nobody. A "no"
-// in its rows would be lost.
+// wrongColumnError is returned for a column that somebody chose, and that identifies nobody. An
+// opt-out in its rows would be lost.
 type wrongColumnError struct{ list, column string }
 
 func (e *wrongColumnError) Error() string {
@@ -103,26 +109,22 @@ func isID(text string) bool {
 	return err == nil && (!isSplit || len(start) <= longestPrefix && !strings.Contains(rest, " "))
 }
 
-// listEffects are what an import of a checked list records. All but lost count people.
-type listEffects struct {
-	listPeople
-	others map[string]peopleSet // who say no to other channels than the list's
-	lost   int                  // rows with a "no" that can't be used
-	missed missedRefusals
-}
-
-// missedRefusals counts the rows with a "no" that an import of the list misses as it was read.
+// missedRefusals counts the rows with an opt-out that an import of the list would miss.
 type missedRefusals struct {
-	Open      int // may say no: a question about them is open
+	Open      int // may be an opt-out: a question about them is open
 	NoCountry int // phone numbers in them need a country
 	Unread    int // phone numbers in them can't be read
+	Lost      int // nobody can tell whose it is
 }
 
 func (m missedRefusals) Any() bool { return m != missedRefusals{} }
 
 func (m *missedRefusals) add(row *lists.Row) {
+	if why, found := errors.AsType[*lists.RowError](row.Err); found && why.Reason() == "LOST_DENIAL" {
+		m.Lost++
+	}
 	open := row.Err
-	if row.Undecided { // else another "no" of the row counts
+	if row.Undecided { // else another opt-out of the row applies
 		open = row.LeftOut
 	}
 	if missingIn(open) == lists.OptionAnswers {
@@ -158,13 +160,13 @@ type listPeople struct{ refusals, bounces, consents peopleSet }
 
 func newListPeople() listPeople { return listPeople{peopleSet{}, peopleSet{}, peopleSet{}} }
 
-// add adds the person of a row, whose events may count for several ids.
+// add adds the person of a row, whose events may apply to several ids.
 func (p *listPeople) add(row *lists.Row) {
 	for _, e := range row.Events {
 		switch {
 		case isConsent(e):
 			p.consents.add(row.Subject)
-		case e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE: // another denial
+		case e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE: // another blocking event
 			p.bounces.add(row.Subject)
 		case importer.IsRefusal(e):
 			p.refusals.add(row.Subject)
@@ -239,7 +241,7 @@ func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error)
 		err = errors.Join(err, result.rows.close())
 	}
 	if err != nil {
-		return nil, err // a part of the answers could lack a "no"
+		return nil, err // a part of the answers could lack an opt-out
 	}
 	c.checks.update(func() { err = l.refuseColumn(result.lists) })
 	if err != nil {
@@ -250,8 +252,8 @@ func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error)
 
 func newListResult(list *lists.Reader) *listResult {
 	result := &listResult{
-		at: time.Now(), people: map[string][]string{}, skipped: list.SkippedFiles(),
-		effects: listEffects{listPeople: newListPeople(), others: map[string]peopleSet{}},
+		at: time.Now(), people: map[string][]string{}, Skipped: list.SkippedFiles(),
+		listPeople: newListPeople(), others: map[string]peopleSet{},
 	}
 	for _, schema := range list.Schemas() {
 		result.lists = append(result.lists,
@@ -267,25 +269,24 @@ func newListResult(list *lists.Reader) *listResult {
 func (r *listResult) add(row *audit.Row) {
 	r.Add(row)
 	r.addMissing(row)
-	e := &r.effects
-	if why, found := errors.AsType[*lists.RowError](row.Err); found && why.Reason() == "LOST_DENIAL" {
-		e.lost++
-	}
-	e.missed.add(&row.Row)
+	r.Missed.add(&row.Row)
 	if row.Err == nil {
-		e.add(&row.Row)
+		r.listPeople.add(&row.Row)
 		for _, channel := range row.OtherChannels {
-			if e.others[channel] == nil {
-				e.others[channel] = peopleSet{}
+			if r.others[channel] == nil {
+				r.others[channel] = peopleSet{}
 			}
-			e.others[channel].add(row.Subject)
+			r.others[channel].add(row.Subject)
 		}
 	}
 	if row.Rejected != nil {
-		if missingIn(row.Rejected) != "" {
-			r.waiting++
-		} else if reasonOfRow(row.Rejected) == leftOutRow {
-			r.leftOut++
+		switch {
+		case missingIn(row.Rejected) != "":
+			r.Waiting++
+		case reasonOfRow(row.Rejected) == leftOutRow:
+			r.LeftOut++
+		default:
+			r.Unusable++
 		}
 		if len(r.rejected) < maxShownRows {
 			r.rejected = append(r.rejected, row)
@@ -295,6 +296,7 @@ func (r *listResult) add(row *audit.Row) {
 	if row.Duplicate {
 		return
 	}
+	r.People++
 	if reason := row.Reason(); len(r.people[reason]) < maxShownPeople {
 		r.people[reason] = append(r.people[reason], strings.Clone(row.Subject))
 	}

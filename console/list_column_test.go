@@ -31,7 +31,7 @@ func (p reply) offered(t *testing.T) (columns []string, chosen string) {
 }
 
 // TestColumnOfPeople: only columns with addresses or numbers are offered, and none is chosen unless
-// somebody did. A "no" for a name would count for nobody.
+// somebody did. An opt-out for a name would count for nobody.
 func TestColumnOfPeople(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -94,5 +94,5 @@ func TestColumnWithoutIDs(t *testing.T) {
 		}
 	}
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{"column": {"Karte"}}))
-	page.mustHave(t, "Record this refusal", "K-4711")
+	page.mustHave(t, "Record this opt-out", "K-4711")
 }

@@ -20,35 +20,21 @@ import (
 
 // listChanges are the people whose answers an import changes, by permission.
 type listChanges struct {
-	opened, closed map[string]peopleSet
-	isUnclear      bool // some answers couldn't be read
+	allowed, denied map[string]peopleSet
+	isUnclear       bool // some answers couldn't be read
 }
 
 // recordData is the data of the page that says what an import will change.
 type recordData struct {
-	Path, Name, Permission, At  string
-	ByPhone                     bool // the permission is for calls
-	Part                        string
-	Sequence                    int // of the import, so that a form that is sent twice writes once
-	Refusals, Bounces, Consents int
-	Opened, Closed              int          // of the list's permission
-	Others                      []listChange // of other permissions
-	Ways                        []deniedWay
-	IsUnclear                   bool
-	Lost                        int
-	Missed                      missedRefusals
-	Held                        bool
-	Read                        []readList
-	Recorded                    []recordedLink
+	listData
+	Part      string
+	Sequence  int // of the import, so that a form that is sent twice writes once
+	Changes   []answerChange
+	Ways      []deniedWay
+	IsUnclear bool
 }
 
-// listChange are the people who become allowed or denied something.
-type listChange struct {
-	Permission     string
-	Opened, Closed int
-}
-
-// deniedWay is a way of contact to which people say no, beside that of the list.
+// deniedWay is a way of contact that people opt out of, beside that of the list.
 type deniedWay struct {
 	Way       string // such as "by phone"
 	People    int
@@ -66,9 +52,7 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 		return r.redirect(now.path)
 	}
 	if now.holds(part) { // after Back
-		return r.render(http.StatusOK, "list-record-done", recordData{
-			Path: now.path, Name: now.name, Recorded: r.recordedLinks(&now),
-		})
+		return r.render(http.StatusOK, "list-record-done", r.describeCheck(&now))
 	}
 	changes := now.changes[part]
 	if changes == nil && now.files != nil {
@@ -80,7 +64,7 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			changes := &listChanges{opened: map[string]peopleSet{}, closed: map[string]peopleSet{}}
+			changes := &listChanges{allowed: map[string]peopleSet{}, denied: map[string]peopleSet{}}
 			err := r.console.compareList(ctx, now.upload, c, part, changes)
 			changes.isUnclear = changes.isUnclear || err != nil
 			r.console.checks.update(func() {
@@ -99,15 +83,8 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 		}
 		return r.redirect(now.path + "/running")
 	}
-	words, e := r.words(0), &now.result.effects
-	data := recordData{
-		Path: now.path, Name: now.name, Permission: words.Permission(now.options.Permission),
-		ByPhone: now.isFor(consent.KindPhone, consent.KindAutocall),
-		At:      words.Time(now.result.at), Part: part, Sequence: len(now.recorded),
-		Refusals: len(e.refusals), Bounces: len(e.bounces), Consents: len(e.consents),
-		Lost: e.lost, Missed: e.missed, Held: now.files != nil,
-		Read: now.result.describeLists(r.language),
-	}
+	words, e := r.words(0), now.result
+	data := recordData{listData: r.describeCheck(&now), Part: part, Sequence: len(now.recorded)}
 	if part == recordRefusals {
 		data.Consents = 0
 	}
@@ -122,12 +99,9 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 	if changes != nil {
 		data.IsUnclear = changes.isUnclear
 		for _, name := range words.Permissions() {
-			change := listChange{words.Permission(name), len(changes.opened[name]),
-				len(changes.closed[name])}
-			if name == now.options.Permission {
-				data.Opened, data.Closed = change.Opened, change.Closed
-			} else if change.Opened+change.Closed > 0 {
-				data.Others = append(data.Others, change)
+			allowed, denied := len(changes.allowed[name]), len(changes.denied[name])
+			if allowed+denied > 0 {
+				data.Changes = append(data.Changes, answerChange{words.Permission(name), allowed, denied, 0})
 			}
 		}
 	}
@@ -205,9 +179,9 @@ func (s *listChanges) add(
 		// consentd doesn't know the names of linked ids
 		person := cmp.Or(people[subject.GetSubject()], fmt.Sprint("linked ", i))
 		for _, a := range subject.GetAnswers() {
-			changed := s.opened
+			changed := s.allowed
 			if a.GetBefore().GetAllowed() {
-				changed = s.closed
+				changed = s.denied
 			}
 			if a.GetBefore().GetAllowed() == a.GetAfter().GetAllowed() {
 				continue

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -18,7 +17,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listForm asks what would make more rows count.
+// listForm asks what would make more rows usable.
 type listForm struct {
 	Path   string
 	Held   bool // the list is still in memory
@@ -26,7 +25,8 @@ type listForm struct {
 	Lists  []listQuestions
 }
 
-// listQuestions are the questions about one file or sheet. An answer counts for no other.
+// listQuestions are the questions about one file or sheet. An answer applies to no other, unless
+// the user says so.
 type listQuestions struct {
 	Name        string // empty if the upload has only one list
 	Field       string // ends the names of the fields
@@ -37,6 +37,8 @@ type listQuestions struct {
 	Choices     []listChoice
 	Texts       []columnTexts
 	IsEmail     bool
+	IsLike      bool   // it may get the answers about the first list
+	IsBought    bool   // so is the whole upload
 	WrongColumn string // that somebody chose, and that identifies nobody
 	IsOpen      bool   // an answer is missing. The others can be corrected
 }
@@ -45,7 +47,7 @@ type listQuestions struct {
 type listChoice struct {
 	lists.Choice
 	Field, Given string
-	IsOther      bool // one answer counts for all such texts without one of their own
+	IsOther      bool // one answer applies to all such texts without one of their own
 }
 
 // IsDate reports whether it asks what the days in a column mean.
@@ -53,12 +55,12 @@ func (c listChoice) IsDate() bool {
 	return len(c.Questions) == 1 && c.Questions[0].Value == lists.AnyDate
 }
 
-// mayDeny reports whether a text may be a "no", unless an answer about it alone says otherwise.
+// mayDeny reports whether a text may be an opt-out, unless an answer about it alone says otherwise.
 func mayDeny(c lists.Choice) bool {
 	return c.Proposal == lists.WantsNoMail || c.Proposal == lists.DeniesOther || c.Questions[0].IsNo()
 }
 
-// columnTexts asks for the meaning of a column's texts: of each possible "no", and of all others.
+// columnTexts asks for the meaning of a column's texts: of each possible opt-out, and of the rest.
 type columnTexts struct {
 	lists.Choice
 	Field, Given    string // of the answer for the others
@@ -111,7 +113,7 @@ func (t *columnTexts) join() {
 	}
 }
 
-// Open reports whether an answer is missing that could make more rows count.
+// Open reports whether an answer is missing that could make more rows usable.
 func (f listForm) Open() bool {
 	return slices.ContainsFunc(f.Lists, func(q listQuestions) bool { return q.IsOpen })
 }
@@ -144,6 +146,7 @@ func (c *listCheck) form(language int) listForm {
 		q := listQuestions{
 			Field: c.fieldsOf(list), Options: c.optionsOf(list), Asks: map[string]bool{},
 			IsEmail: channel == "email", Columns: c.columns[list],
+			IsLike: c.isLikeFirst(list), IsBought: c.options.IsBought(),
 		}
 		if len(c.lists) > 1 || c.err != nil && len(c.files) > 1 {
 			q.Name = listTitle(list, language)
@@ -181,14 +184,14 @@ func (c *listCheck) form(language int) listForm {
 			lists.OptionCountry: o.Country != all.Country, lists.OptionAt: !o.At.IsZero(),
 			lists.OptionDateOrder:     o.DateOrder != 0,
 			lists.OptionNoticeVersion: o.NoticeVersion != all.NoticeVersion,
-			lists.OptionMethod:        o.Method != 0, lists.OptionConfirmed: o.Confirmed,
+			lists.OptionMethod:        o.Method != all.Method, lists.OptionConfirmed: o.Confirmed,
 		} {
 			if isGiven || checked.missing[option] {
 				q.Asks[string(option)] = true
 			}
 		}
 		q.IsOpen = len(checked.missing) > 0 || checked.IsPlain && o.AllRows == 0 && !o.DenialsOnly
-		if q.Asks["At"] || q.Asks["AllRows"] { // in one round with what proves the consents
+		if !q.IsBought && (q.Asks["At"] || q.Asks["AllRows"]) { // in one round with the proof
 			q.Asks["At"], q.Asks["Method"], q.Asks["NoticeVersion"] = true, true, true
 			q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
 		}
@@ -205,6 +208,28 @@ func (c *listCheck) form(language int) listForm {
 		}
 	}
 	return f
+}
+
+// isLikeFirst reports whether a list is a further one with the columns of the first.
+func (c *listCheck) isLikeFirst(list string) bool {
+	return c.result != nil && slices.ContainsFunc(c.result.lists, func(l *checkedList) bool {
+		first := c.result.lists[0]
+		return l.List == list && l != first && l.IsPlain == first.IsPlain &&
+			slices.Equal(l.Columns, first.Columns) && slices.Equal(l.Unused, first.Unused)
+	})
+}
+
+// asksTheSame reports whether the answer to a choice is one to another, too. Titles may differ in
+// their numbers, as "Fair 2024" and "Fair 2025".
+func asksTheSame(answered, other *lists.Choice) bool {
+	isNew := func(q lists.Question) bool {
+		return !slices.ContainsFunc(answered.Questions, func(known lists.Question) bool {
+			return known.Value == q.Value || other.Column == lists.TitleColumn &&
+				strings.Trim(known.Value, "0123456789 ") == strings.Trim(q.Value, "0123456789 ")
+		})
+	}
+	return answered.Column == other.Column && answered.ReadAs == other.ReadAs &&
+		answered.HasRemarks == other.HasRemarks && !slices.ContainsFunc(other.Questions, isNew)
 }
 
 // choiceOf returns a choice with the answer that was given, or else with a proposal.
@@ -231,15 +256,19 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 		return err
 	}
 	changed := c.upload
-	changed.options.Lists = maps.Clone(changed.options.Lists)
-	if changed.options.Lists == nil {
-		changed.options.Lists = map[string]lists.Options{}
+	changed.options.Lists = map[string]lists.Options{}
+	answeredFor := func(list string) string { // the list whose fields have the answers
+		if r.PostForm.Has("same") && c.isLikeFirst(list) {
+			return c.result.lists[0].List
+		}
+		return list
 	}
 	for _, name := range c.lists {
 		own := c.optionsOf(name)
 		if err == nil {
-			err = r.setListOptions(&own, r.PostForm, c.fieldsOf(name))
+			err = r.setListOptions(&own, r.PostForm, c.fieldsOf(answeredFor(name)))
 		}
+		own.Method = cmp.Or(c.options.Method, own.Method) // a bought upload stays one
 		changed.options.Lists[name] = own
 	}
 	if err == nil && c.files == nil {
@@ -251,10 +280,15 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 	}
 	changed.given = map[string]string{}
 	for _, choice := range c.choices {
-		field := answerField(choice)
-		given := r.PostForm.Get(field)
-		if given == "" && choice.HasRemarks && !mayDeny(choice) {
-			given = r.PostForm.Get(fieldOfOthers(choice))
+		field, asked, list := answerField(choice), choice, answeredFor(choice.File)
+		for i := 0; i < len(c.choices) && asked.File != list; i++ {
+			if c.choices[i].File == list && asksTheSame(&c.choices[i], &choice) {
+				asked = c.choices[i]
+			}
+		}
+		given := r.PostForm.Get(answerField(asked))
+		if given == "" && asked.HasRemarks && !mayDeny(asked) {
+			given = r.PostForm.Get(fieldOfOthers(asked))
 		}
 		if answer, err := lists.ParseAnswer(given); err == nil || given == "only-no" {
 			changed.options.Answers.Choose(c.list, choice, answer)
@@ -269,10 +303,9 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 }
 
 // setListOptions sets what a form says about a list, in the fields whose names have this end. What
-// the form lacks stays as it is, and values that nobody can choose count as unknown.
+// the form lacks stays as it is, and values that nobody can choose are unknown.
 func (r *request) setListOptions(o *lists.Options, form url.Values, end string) error {
 	for name, set := range map[string]func(string){
-		"format":     func(text string) { o.DenialsOnly = text == "records" },
 		"column":     func(text string) { o.Column = text },
 		"country":    func(text string) { o.Country = strings.ToUpper(text) },
 		"source":     func(text string) { o.Source = text },

@@ -64,7 +64,7 @@ func TestListAsksForProof(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
 	page := b.result(b.upload(http.StatusOK, "list.csv", twoStatuses, toNewsletter...))
-	page.mustHave(t, "Nobody on this list may be written to", `name="method"`, "Said no to it")
+	page.mustHave(t, "Answer these questions first", `name="method"`, "Said no to it")
 	for _, id := range []string{"anna", "berta", "list.csv"} {
 		if strings.Contains(page.path, id) {
 			t.Errorf("the address has %s: %s", id, page.path)
@@ -164,13 +164,13 @@ func TestHeldLists(t *testing.T) {
 	}
 }
 
-// TestFailedListHasNoDownload: a part of the answers could lack a "no".
+// TestFailedListHasNoDownload: a part of the answers could lack an opt-out.
 func TestFailedListHasNoDownload(t *testing.T) {
 	t.Parallel()
 	b := newConsole(t, Options{Client: unreachable(t), AnswerTimeout: 50 * time.Millisecond})
 	b.openLink()
 	page := b.result(b.upload(http.StatusOK, "a.csv", twoStatuses, toNewsletter...))
-	page.mustHave(t, "No answer is not a yes")
+	page.mustHave(t, "nobody is allowed")
 	b.get(page.path+"/allowed", http.StatusNotFound)
 	b.get(page.path+"/all", http.StatusNotFound)
 }
@@ -252,8 +252,8 @@ func TestWaitingRows(t *testing.T) {
 	const list = "E-Mail;Newsletter;Bemerkung\nanna@example.org;ja;\nberta@example.org;ja;\n" +
 		"carla@example.org;ja;DSGVO gelöscht\n"
 	for language, texts := range map[string][]string{
-		"en": {"3 rows wait for an answer</h1>", "3 wait for an answer"},
-		"de": {"3 Zeilen warten auf eine Antwort</h1>", "3 warten auf eine Antwort"},
+		"en": {"questions first</h1>", "3 rows wait for an answer.", "3 wait for an answer"},
+		"de": {"Fragen beantworten</h1>", "3 Zeilen warten auf eine Antwort.", "3 warten auf eine Antwort"},
 	} {
 		b := open(t, newClient(t))
 		if language == "de" {
@@ -271,7 +271,7 @@ func TestWaitingRows(t *testing.T) {
 	}
 }
 
-// TestOtherTextsAtOnce: one answer counts for all texts of a column but those that may be a "no".
+// TestOtherTextsAtOnce: one answer counts for all texts of a column but those that may be an opt-out.
 func TestOtherTextsAtOnce(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -299,7 +299,7 @@ func TestOtherTextsAtOnce(t *testing.T) {
 	}
 	page = b.result(b.post(page.path, http.StatusOK,
 		url.Values{field[1]: {"nothing"}, one[1]: {"no"}}))
-	page.mustHave(t, "1 waits for an answer", "Record this refusal")
+	page.mustHave(t, "1 waits for an answer", "Record this opt-out")
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{}))
 	page.mustHave(t, "5 wait for an answer")
 }
@@ -331,5 +331,5 @@ func TestSentenceInPlainList(t *testing.T) {
 		"E-Mail,Name\nanna@example.org,Anna\nFed up with us:,\nberta@example.org,Berta\n"})
 	page = b.result(b.post(page.path, http.StatusOK,
 		url.Values{"all_rows": {"EVENT_KIND_GRANTED"}, "at": {"2026-06-01"}}))
-	page.mustHave(t, "The title: “Fed up with us:”", "for an answer")
+	page.mustHave(t, "the people below it? “Fed up with us:”", "for an answer")
 }

@@ -80,7 +80,7 @@ var rowProblems = map[string]phrase{
 		"Etwas in der Zeile könnte eine Antwort zum Kontakt sein",
 	},
 	"LOST_DENIAL": {
-		"A “no”, and nobody can tell whose", "Ein Nein, und niemand weiß, von wem",
+		"An opt-out, and nobody can tell whose", "Eine Abmeldung, und niemand weiß, von wem",
 	},
 	leftOutRow: {"Left out, as you have answered", "Ausgelassen, wie Sie geantwortet haben"},
 	"NOTHING_TO_RECORD": {
@@ -91,8 +91,8 @@ var rowProblems = map[string]phrase{
 		"Eine Formel in der Zeile hat kein Ergebnis: die Mappe in Excel öffnen und neu speichern",
 	},
 	otherRow: {
-		"Another row of the same person can't be read, and may say no",
-		"Eine andere Zeile derselben Person ist nicht lesbar und könnte Nein sagen",
+		"Another row of the same person can't be read, and may be an opt-out",
+		"Eine andere Zeile derselben Person ist nicht lesbar und könnte eine Abmeldung sein",
 	},
 }
 
@@ -130,37 +130,6 @@ func reasonOfRow(err error) string {
 		return otherRow
 	}
 	return why.Reason()
-}
-
-// meanings say in German what a column was read as, by lists.ColumnMapping.Meaning.
-var meanings = map[string]phrase{
-	"subject": {"the person", "die Person"}, "address": {"another address", "weitere Adresse"},
-	"phone": {"phone number", "Telefonnummer"}, "status": {"status", "Status"},
-	"consent": {"consent", "Einwilligung"}, "confirmation": {"confirmation", "Bestätigung"},
-	"double opt-in":      {"confirmed by e-mail", "per E-Mail bestätigt"},
-	"end of the consent": {"end of the consent", "Ende der Einwilligung"},
-	"unconfirmed":        {"not confirmed yet", "noch nicht bestätigt"},
-	"end of the subscription": {
-		"end of the subscription", "Ende des Abonnements",
-	},
-	"opt-out": {"“no”", "Nein"}, "objection": {"objection", "Widerspruch"},
-	"bounce":             {"messages came back", "Nachrichten kamen zurück"},
-	"complaint":          {"complaint", "Beschwerde"},
-	"time of the status": {"date of the status", "Datum des Status"},
-	"entry":              {"added to the list", "in die Liste aufgenommen"},
-	"last change":        {"last change", "letzte Änderung"},
-	"method":             {"how they agreed", "wie zugestimmt wurde"},
-	"source":             {"where they agreed", "wo zugestimmt wurde"},
-	"proof":              {"proof", "Nachweis"},
-	"notice version":     {"version of the privacy notice", "Fassung des Datenschutzhinweises"},
-	"answered":           {"as you have answered", "wie Sie geantwortet haben"},
-	`another channel (only a "no" counts)`: {
-		"another way of contact, where only a “no” counts", "ein anderer Weg, bei dem nur ein Nein zählt",
-	},
-	"a question":       {"not clear: see the questions", "unklar: siehe Fragen"},
-	`only a "no"`:      {"only a “no” counts", "nur ein Nein zählt"},
-	"something else":   {"something else", "etwas anderes"},
-	"an earlier audit": {"an earlier check: doesn't count", "eine frühere Prüfung: zählt nicht"},
 }
 
 // sheetName matches the part of a list's name that has the sheet.

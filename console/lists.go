@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -18,6 +19,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 const (
@@ -41,7 +43,7 @@ type listCheck struct {
 	owner *session
 	stop  context.CancelFunc // nil unless the list is being received or checked
 	next  string             // path of the page that follows once it has stopped
-	task  string             // what is being done: "" for a check, else "record" or "undo"
+	task  string             // what is being done: "" for a check, else as recordedList.part
 	// expiry forgets the check. unwatch does nothing more once the session has ended.
 	expiry  *time.Timer
 	unwatch func() bool
@@ -87,12 +89,9 @@ func (u *upload) addList(name string) {
 
 // setColumns sets the columns that may identify the people of a list.
 func (u *upload) setColumns(list string, columns []string) {
-	known := map[string][]string{list: columns}
-	for other, columns := range u.columns { // pages may still read the other map
-		if other != list {
-			known[other] = columns
-		}
-	}
+	known := map[string][]string{} // pages may still read the other map
+	maps.Copy(known, u.columns)
+	known[list] = columns
 	u.columns = known
 }
 
@@ -256,8 +255,6 @@ type listsData struct {
 	Words  *people.Words
 	Checks []listLink // newest first
 	Wrong  string     // what is wrong with the form that was sent
-	// WrongNumber is what is wrong with the number of an import.
-	WrongNumber string
 }
 
 type listLink struct {
@@ -266,11 +263,11 @@ type listLink struct {
 }
 
 // showLists shows the form for a list, with what is wrong with the one that was sent.
-func (r *request) showLists(status int, wrong, wrongNumber string) error {
-	if _, err := r.document(0); err != nil {
+func (r *request) showLists(status int, wrong string) error {
+	if _, err := r.document(0, 0); err != nil {
 		return err
 	}
-	data := listsData{Words: r.words(0), Wrong: wrong, WrongNumber: wrongNumber}
+	data := listsData{Words: r.words(0), Wrong: wrong}
 	if len(data.Words.Permissions()) == 0 {
 		return consent.ErrUnknownVersion
 	}
@@ -284,11 +281,16 @@ func (r *request) showLists(status int, wrong, wrongNumber string) error {
 	return r.render(status, "lists", data)
 }
 
+// newListCheck returns a check of the session that has no list yet.
+func (r *request) newListCheck() *listCheck {
+	id := uuid.NewString()
+	path := "/lists/" + r.session.seal("list "+id)
+	return &listCheck{id: id, owner: r.session, path: path, next: path}
+}
+
 // uploadList receives a list and starts its check.
 func uploadList(r *request) error {
-	c := &listCheck{id: uuid.NewString(), owner: r.session}
-	c.path = "/lists/" + r.session.seal("list "+c.id)
-	c.next = c.path
+	c := r.newListCheck()
 	ctx, err := r.console.checks.reserve(r.session.ended, c)
 	if err == nil {
 		var received upload
@@ -298,7 +300,7 @@ func uploadList(r *request) error {
 		r.console.checks.update(func() { c.upload = received })
 	}
 	if mistake, found := errors.AsType[*mistakeError](err); found {
-		return r.showLists(http.StatusBadRequest, mistake[r.language], "")
+		return r.showLists(http.StatusBadRequest, mistake[r.language])
 	}
 	if err != nil {
 		return err
@@ -355,6 +357,10 @@ func (r *request) receiveList() (u upload, err error) {
 	u.options = lists.Options{
 		Format: lists.Auto, Permission: form.Get("permission"), MaxUnpacked: maxUpload,
 		Answers: &lists.Answers{}, Undecided: true, Country: r.country(), Policy: r.words(0).Policy(),
+	}
+	origin := form.Get("format")
+	if u.options.DenialsOnly = origin != "auto"; origin != "auto" && origin != "records" {
+		u.options.Method = consentv1.Method_METHOD_BOUGHT_LIST // also if nobody knows
 	}
 	u.similarGoods = form.Get("similar_goods") == "yes"
 	if err = r.setListOptions(&u.options, form, ""); len(u.files) > 1 {

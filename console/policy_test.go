@@ -19,12 +19,12 @@ func TestPolicyPage(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
 	b := open(t, c)
-	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,", "consent", "New:")
+	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,", "consent", "The first policy")
 	changed := strings.Replace(testPolicy, "email: {}", "email: {double_opt_in: true}", 1)
 	changed = strings.Replace(changed, "post: {}", "phone: {}", 1)
 	putPolicy(t, c, changed)
 	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 2,",
-		"New: Newsletter by phone", "Changed: Newsletter by e-mail (double opt-in)",
+		"New: Newsletter by phone", "Newsletter by e-mail</strong><br>Double opt-in: until now no, now yes",
 		"Removed, so denied: Newsletter")
 	putPolicy(t, c, strings.Replace(changed, "{en: Newsletter,", "{en: News,", 1))
 	if news := b.get("/policy", http.StatusOK).text; strings.Count(news, ">version 2<") != 2 {
@@ -104,7 +104,8 @@ func TestComparePolicies(t *testing.T) {
 	putPolicy(t, c, strings.Replace(testPolicy, "post: {}", "post: {expires_after: 2y}", 1))
 	putPolicy(t, c, testPolicy+"# checked\n")
 	b.get("/policy/compare", http.StatusOK).mustHave(t, "between version 2 and 3",
-		"Changed: Newsletter by post (how long a consent lasts)", "<ins class=\"in\">+ # checked</ins>",
+		"by post</strong><br>Days for which a consent lasts: until now 730, now not set",
+		"<ins class=\"in\">+ # checked</ins>",
 		"<del class=\"out\">-     channels: {email: {}, post: {expires_after: 2y}}</del>")
 	b.get("/policy/compare?from=3&to=1", http.StatusOK).mustHave(t, "between version 1 and 3",
 		"The permissions are the same", "+ # checked")
@@ -121,12 +122,27 @@ func TestCompareSaysWhoIsAllowed(t *testing.T) {
 	write(t, c, grant(time.Hour, "newsletter/email"))
 	putPolicy(t, c, strings.Replace(testPolicy, "bases:", "double_opt_in: true\n    bases:", 1))
 	putPolicy(t, c, testPolicy)
-	const says = "People who become allowed something: 1. Of them, so many had said no to something: 0."
+	const says = "Newsletter by e-mail: become allowed</dt><dd>1</dd>"
 	b := open(t, c)
-	b.get("/policy/compare", http.StatusOK).mustHave(t, says)
+	b.get("/policy/compare", http.StatusOK).mustHave(t, says, "the records of this moment")
 	if strings.Contains(b.get("/policy/compare?from=1&to=2", http.StatusOK).text, "become allowed") {
 		t.Error("a stricter policy allows something")
 	}
+}
+
+// TestPreviewStoresNothing tries a stricter policy, and one with a mistake.
+func TestPreviewStoresNothing(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	write(t, c, grant(time.Hour, "newsletter/email"))
+	b := open(t, c)
+	b.get("/policy/try", http.StatusOK).mustHave(t, "bases: [consent]")
+	stricter := strings.Replace(testPolicy, "email: {}", "email: {double_opt_in: true}", 1)
+	b.post("/policy/try", http.StatusOK, url.Values{"document": {stricter}}).mustHave(t,
+		"Double opt-in: until now no, now yes", "e-mail: no longer allowed</dt><dd>1</dd>")
+	b.post("/policy/try", http.StatusBadRequest, url.Values{"document": {testPolicy + "oops: <b>"}}).
+		mustHave(t, `id="document-wrong"`, "oops: &lt;b&gt;</textarea>")
+	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,")
 }
 
 // TestDiff compares the number of common lines with all possible choices.

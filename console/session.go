@@ -185,6 +185,7 @@ var neededRoles = map[string][]string{
 	recordAll:      {"record"},
 	recordRefusals: {"record", "refuse"},
 	undoList:       {"record"},
+	"try":          {"policy"},
 
 	actionWithdraw: {"record", "refuse"},
 	"object":       {"record", "refuse"},

@@ -31,6 +31,7 @@ func (b *tab) choose(list string) {
 		b.t.Fatal(err)
 	}
 	b.do(chromedp.SetUploadFiles(chromedp.CSS("#file"), []string{path}),
+		chromedp.Click(chromedp.CSS("#auto")),
 		chromedp.Click(chromedp.CSS(".more summary")))
 	b.enter("#notice", "3")
 }
@@ -139,8 +140,14 @@ func TestDropBesideTheForm(t *testing.T) {
 	}
 }
 
-// checkFiles uploads new files, by name and text, and waits for the result.
+// checkFiles uploads new lists of the shop's own, by name and text, and waits for the result.
 func (b *tab) checkFiles(files ...string) {
+	b.t.Helper()
+	b.checkFrom("#auto", files...)
+}
+
+// checkFrom is checkFiles with another answer to where the lists come from.
+func (b *tab) checkFrom(origin string, files ...string) {
 	b.t.Helper()
 	dir := b.t.TempDir()
 	var paths []string
@@ -152,8 +159,14 @@ func (b *tab) checkFiles(files ...string) {
 		paths = append(paths, path)
 	}
 	b.open("/lists")
-	b.do(chromedp.SetUploadFiles(chromedp.CSS("#file"), paths))
-	b.click("main .first")
+	b.do(chromedp.SetUploadFiles(chromedp.CSS("#file"), paths), chromedp.Click(chromedp.CSS(origin)))
+	b.proceed("main .first")
+}
+
+// proceed clicks, and waits until the work on a list has ended.
+func (b *tab) proceed(selector string) {
+	b.t.Helper()
+	b.click(selector)
 	b.wait(`!location.pathname.endsWith("/running") && document.readyState === "complete"`)
 }
 
@@ -161,46 +174,6 @@ func (b *tab) checkFiles(files ...string) {
 func (b *tab) outcome() {
 	b.t.Helper()
 	b.wait(`location.pathname.includes("/recorded/") && document.readyState === "complete"`)
-}
-
-// TestRecordRefusals records each "no" of a list and undoes it, with scripts off and by keyboard.
-func TestRecordRefusals(t *testing.T) {
-	t.Parallel()
-	s := newShop(t)
-	s.record(anna, customer()...)
-	b := s.officer()
-	b.checkFiles("liste.csv", "E-Mail;nicht anschreiben\n"+anna+";x\nbert@example.org;\n")
-	b.mustSay("The check has recorded nothing")
-	b.reach(`[href$="/refusals"]`)
-	b.follow(chromedp.KeyEvent(kb.Enter))
-	b.mustSay("Record this refusal?", "may no longer be written to")
-	b.disableScripts()
-	b.reach("main .first")
-	b.follow(chromedp.KeyEvent(kb.Enter))
-	for range 100 { // without a script, people follow the link
-		if !ask[bool](b, `location.pathname.endsWith("/running")`) {
-			break
-		}
-		b.click("main .button")
-	}
-	b.outcome()
-	b.mustSay("1 refusal is recorded")
-	if s.isAllowed(anna, "newsletter/email") {
-		t.Error("the refusal doesn't count")
-	}
-	b.follow(chromedp.Reload())
-	b.mustSay("1 refusal is recorded")
-	b.click("main form button")
-	for range 100 {
-		if !ask[bool](b, `location.pathname.endsWith("/running")`) {
-			break
-		}
-		b.click("main .button")
-	}
-	b.mustSay("The import is undone")
-	if !s.isAllowed(anna, "newsletter/email") {
-		t.Error("the undone refusal counts")
-	}
 }
 
 // TestBackFromOutcome: Back leads to the page before the click, and not to one that waits for the
@@ -218,32 +191,12 @@ func TestBackFromOutcome(t *testing.T) {
 	result := ask[string](b, "location.pathname")
 	back()
 	b.open(result)
-	b.click(`[href$="/refusals"]`)
+	b.proceed(`[href$="/refusals"]`)
 	b.click("main .first")
 	b.outcome()
 	back()
 	b.wait(`document.querySelector("h1").textContent === "This is recorded already"`)
-	b.mustSay("1 refusal was recorded")
-}
-
-// TestImportList imports a list with consents, and compares what the page promises with the
-// records.
-func TestImportList(t *testing.T) {
-	t.Parallel()
-	s := newShop(t)
-	b := s.officer()
-	b.check("mailchimp.zip")
-	allowed := b.sums()[0]
-	b.click(`[href$="/import"]`)
-	promised := ask[string](b, `document.querySelector("main .facts dd").innerText`)
-	if promised != strconv.Itoa(allowed) {
-		t.Errorf("the import promises %s people, want %d", promised, allowed)
-	}
-	b.click("main .first")
-	b.outcome()
-	b.mustSay("The list is imported")
-	b.checkFiles("again.csv", "Email\n"+subscriber+"\n")
-	b.mustSay("1 of 1 people may be written to")
+	b.mustSay("1 opt-out is recorded")
 }
 
 // TestListPages asks the pages about lists for their faults.
@@ -253,24 +206,20 @@ func TestListPages(t *testing.T) {
 		b.inspect("lists")
 		b.check("mailchimp.zip")
 		b.inspect("list")
-		b.click(`[href$="/refusals"]`)
+		b.proceed(`[href$="/refusals"]`)
 		b.inspect("list-record")
 		preview := ask[string](b, "location.pathname")
 		b.click("main .first")
 		b.outcome()
 		b.inspect("list-recorded")
-		recorded := ask[string](b, "location.pathname")
 		b.open(preview)
 		b.inspect("list-record-done")
-		b.open(recorded)
-		b.click("main form button")
-		b.wait(`document.querySelector("main dl") !== null && document.querySelector("main form") === null`)
-		b.inspect("list-undone")
-		b.open("/lists")
-		b.do(chromedp.Click(chromedp.CSS("aside .more summary")))
-		b.enter("#number", "1700000000000")
-		b.click("aside form button")
+		b.open("/lists/imports")
+		b.inspect("list-imports")
+		b.click("tbody a")
 		b.inspect("list-undo")
+		b.proceed("main .first")
+		b.inspect("list-undone")
 		b.check("newsletter.csv")
 		b.inspect("list-questions")
 		b.checkFiles("fest.csv", "E-Mail\nanna@example.org\n", strings.Repeat("gekauft", 25)+".csv",
@@ -282,26 +231,9 @@ func TestListPages(t *testing.T) {
 		b.checkFiles("spalten.csv", "Privat;Büro;Remark\na@example.org;b@example.org;\n")
 		b.inspect("list-column")
 		ask[int](b, `document.querySelector("#column").selectedIndex = 1`)
-		b.click("main .first")
-		b.wait(`!location.pathname.endsWith("/running") && document.readyState === "complete"`)
+		b.proceed("main .first")
 		b.inspect("list-column-chosen")
 	})
-}
-
-// TestQuestionsAboutConsents: they are only shown for a list of people who gave consent.
-func TestQuestionsAboutConsents(t *testing.T) {
-	t.Parallel()
-	b := newShop(t).officer()
-	b.checkFiles("fair.csv", "E-Mail\nanna@example.org\n", "bought.csv", "E-Mail\nbert@example.org\n")
-	const shown = `[...document.querySelectorAll(".if-consent")].map(e => e.checkVisibility())`
-	if got := ask[[]bool](b, shown); !slices.Equal(got, []bool{false, false}) {
-		t.Errorf("the questions are shown: %v", got)
-	}
-	b.answerConsent()
-	if got := ask[[]bool](b, shown); !slices.Equal(got, []bool{true, false}) {
-		t.Errorf("after the answer, the questions are shown: %v (%s)", got,
-			ask[string](b, `document.querySelector("#all").value`))
-	}
 }
 
 // answerConsent answers that all people on a list gave consent. It uses the arrow key, because a
@@ -312,6 +244,3 @@ func (b *tab) answerConsent() {
 		document.querySelector("#all").selectedIndex`
 	b.do(chromedp.SendKeys(chromedp.CSS("#all"), strings.Repeat(kb.ArrowDown, ask[int](b, below))))
 }
-
-// subscriber is allowed to get the newsletter by mailchimp.zip.
-const subscriber = "joerg.mueller@example.org"

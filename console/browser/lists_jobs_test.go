@@ -1,0 +1,277 @@
+package browser
+
+import (
+	"archive/zip"
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// These tests do the jobs of a marketing manager and of a data-protection officer with lists and
+// the policy, by the pages alone.
+
+// signedInAs returns a tab in which a caller has signed in to a console.
+func (s *shop) signedInAs(console, caller string) *tab {
+	s.t.Helper()
+	b := newTab(s.t)
+	b.visit(console)
+	b.enter("#token", s.token(caller))
+	b.click("main .first")
+	return b
+}
+
+// fact returns the figure behind the first term of the page that contains a text.
+func (b *tab) fact(term string) string {
+	b.t.Helper()
+	return ask[string](b, fmt.Sprintf(`[...document.querySelectorAll("main dt")]
+		.find(e => e.innerText.includes(%q))?.nextElementSibling.firstChild.textContent ?? "none"`, term))
+}
+
+// mustHaveFacts compares terms and their figures, which alternate.
+func (b *tab) mustHaveFacts(facts ...string) {
+	b.t.Helper()
+	for pair := range slices.Chunk(facts, 2) {
+		if got := b.fact(pair[0]); got != pair[1] {
+			b.t.Errorf("%s is %s, want %s:\n%s", pair[0], got, pair[1], b.text())
+		}
+	}
+}
+
+// fill sets fields of a form, whose selectors and values alternate.
+func (b *tab) fill(fields ...string) {
+	b.t.Helper()
+	for pair := range slices.Chunk(fields, 2) {
+		ask[string](b, fmt.Sprintf("document.querySelector(%q).value = %q", pair[0], pair[1]))
+	}
+}
+
+// workbookOf returns an Excel workbook. The names of its sheets alternate with their rows, whose
+// cells are separated by semicolons.
+func workbookOf(t *testing.T, sheets ...string) string {
+	t.Helper()
+	const relations = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
+	var packed bytes.Buffer
+	archive := zip.NewWriter(&packed)
+	add := func(name, text string) {
+		part, err := archive.Create(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		part.Write([]byte(text))
+	}
+	var names, parts string
+	for i := 0; i < len(sheets); i += 2 {
+		names += fmt.Sprintf(`<sheet name="%s" r:id="s%d"/>`, sheets[i], i)
+		parts += fmt.Sprintf(`<Relationship Id="s%d" Type="%s/worksheet" Target="%[1]d.xml"/>`, i, relations)
+		const begin, end = `<c t="inlineStr"><is><t>`, `</t></is></c>`
+		rows := strings.NewReplacer(";", end+begin, "\n", end+"</row><row>"+begin).Replace(sheets[i+1])
+		add(fmt.Sprintf("xl/%d.xml", i),
+			"<worksheet><sheetData><row>"+begin+rows+end+"</row></sheetData></worksheet>")
+	}
+	add("[Content_Types].xml", "<Types/>")
+	add("xl/workbook.xml", `<workbook xmlns:r="`+relations+`"><sheets>`+names+`</sheets></workbook>`)
+	add("xl/_rels/workbook.xml.rels", "<Relationships>"+parts+"</Relationships>")
+	if err := archive.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return packed.String()
+}
+
+// TestJobFairContacts: of 800 contacts from two fairs, those who ticked the box may get the mail.
+// The questions are answered once, and the import does what it has promised.
+func TestJobFairContacts(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	var sheets []string
+	for _, year := range []string{"2024", "2025"} {
+		rows := "Name;E-Mail;Newsletter\nAnna 🎄;anna" + year + "@example.org;ja"
+		for i := 1; i < 400; i++ {
+			rows += fmt.Sprintf("\nKim Vogt;%s.%d@example.org;%s", year, i,
+				[...]string{"ja", "nein"}[min(i/5, 1)])
+		}
+		sheets = append(sheets, "Messe "+year, rows)
+	}
+	b := s.officer()
+	b.checkFiles("Messen.xlsx", workbookOf(t, sheets...))
+	b.mustSay("Answer these questions first", "10 rows wait for an answer")
+	b.do(chromedp.Click(chromedp.CSS("#same")))
+	b.inspect("list-fair")
+	if ask[bool](b, `document.querySelector(".like").checkVisibility()`) {
+		t.Error("the questions about the second sheet are still shown")
+	}
+	b.fill(`[name^="answer-"]:has([value="yes"])`, "nothing")
+	b.proceed("main form .first")
+	b.do(chromedp.Click(chromedp.CSS("#same")), chromedp.Click(chromedp.CSS("#confirmed-yes")))
+	b.fill("#at", "2025-10-01", "#method", "METHOD_PAPER", "#source", "fair", "#proof", "cards/fair",
+		"#notice", "3")
+	b.proceed("main form .first")
+	b.mustSay("10 of 800 people may be written to")
+	b.proceed(`[href$="/import"]`)
+	b.mustHaveFacts("gave consent", "10", "opted out", "790", "by e-mail: become allowed", "10")
+	b.proceed("main .first")
+	b.mustSay("The list is imported")
+	b.checkFrom("#records", "again.csv", "E-Mail\nanna2025@example.org\n2025.5@example.org\n")
+	b.mustSay("1 of 2 people may be written to")
+}
+
+// TestJobAgencyList: a bought list allows no stranger, whatever it says of them. The shop's own
+// subscriber stays allowed, and an opt-out in the list is recorded.
+func TestJobAgencyList(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	const joerg = "joerg@example.org"
+	s.record(anna, customer()...)
+	s.record(joerg, customer()...)
+	b := s.signedInAs(s.team(), "jonas.brandt")
+	b.open("/lists")
+	if ask[bool](b, `document.querySelector("main form input").validity.valid`) {
+		t.Error("the first question, where the list comes from, needs no answer")
+	}
+	const proof = ";2026-05-01;2026-05-02;web_form;MediaLeads;contract/1;3;"
+	b.checkFrom("#bought", "MediaLeads.csv",
+		"Email;Subscribed at;Confirmed at;Method;Source;Proof;Notice version;Unsubscribed at\n"+
+			anna+proof+"\nstranger@example.org"+proof+"\n"+joerg+proof+"2026-06-01\n")
+	b.mustSay("1 of 3 people may be written to", "allows nobody")
+	b.inspect("list-bought")
+	b.proceed(`[href$="/refusals"]`)
+	b.mustHaveFacts("gave consent", "none", "by e-mail: no longer allowed", "1")
+	b.proceed("main .first")
+	for person, want := range map[string]bool{anna: true, joerg: false, "stranger@example.org": false} {
+		if got := s.isAllowed(person, "newsletter/email"); got != want {
+			t.Errorf("%s is allowed: %t, want %t", person, got, want)
+		}
+	}
+}
+
+// TestJobSmallerAudience: last month's list says who has left, why, and when.
+func TestJobSmallerAudience(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	list := "E-Mail\n"
+	for person, kind := range map[string]consentv1.EventKind{
+		anna: 0, "left@example.org": consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		"gone@example.org": consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
+	} {
+		events := customer()
+		if kind != 0 {
+			events = append(events, &consentv1.Event{
+				Kind: kind, Scope: &consentv1.Scope{Channels: []string{"email"}},
+				OccurredAt: timestamppb.New(events[0].GetOccurredAt().AsTime().AddDate(0, 1, 0)),
+			})
+		}
+		s.record(person, events...)
+		list += person + "\n"
+	}
+	b := s.signedInAs(s.team(), "jonas.brandt")
+	b.mustSay("Is the audience smaller than last time?")
+	b.checkFrom("#records", "March.csv", list)
+	b.mustSay("1 of 3 people may be written to")
+	if rows := ask[int](b, `document.querySelectorAll("#reasons + table tbody tr").length`); rows != 3 {
+		t.Errorf("the page has %d reasons, want one for each person:\n%s", rows, b.text())
+	}
+	b.open(ask[string](b, `[...document.links].find(a => a.textContent === "left@example.org").pathname`))
+	b.mustSay("2 April 2026")
+}
+
+// TestJobUndoImport: marketing records the opt-outs of a wrong list, and learns beforehand who can
+// undo that. The officer finds the import, and reads whom its undo allows again. Marketing works by
+// keyboard, and the officer without scripts.
+func TestJobUndoImport(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.record(anna, customer()...)
+	console := s.team()
+	b := s.signedInAs(console, "jonas.brandt")
+	b.checkFiles("liste.csv", "E-Mail;Abgemeldet\n"+anna+";ja\nbert@example.org;ja\nkim@example.org;\n")
+	b.mustSay("The check has recorded nothing")
+	b.reach(`[href$="/refusals"]`)
+	b.follow(chromedp.KeyEvent(kb.Enter))
+	b.wait(`location.pathname.endsWith("/refusals") && document.readyState === "complete"`)
+	b.mustSay("Record these 2 opt-outs?", "You can't undo an import yourself. Ask data protection")
+	b.reach("main .first")
+	b.follow(chromedp.KeyEvent(kb.Enter))
+	b.outcome()
+	b.mustSay("2 opt-outs are recorded")
+
+	b = s.signedInAs(console, "mara.vogel")
+	b.disableScripts()
+	b.open("/lists")
+	b.click(`[href="/lists/imports"]`)
+	b.mustSay("liste.csv", "jonas.brandt")
+	b.click("tbody a")
+	b.mustSay("may be contacted again")
+	b.mustHaveFacts("Recorded by", "jonas.brandt", "Addresses and numbers", "2",
+		"by e-mail: become allowed", "1")
+	if s.isAllowed(anna, "newsletter/email") {
+		t.Error("the opt-out doesn't apply before its undo")
+	}
+	b.click("main .first")
+	for ask[bool](b, `location.pathname.endsWith("/running")`) { // people follow the link
+		b.click("main .button")
+	}
+	b.mustSay("The import is undone")
+	b.mustHaveFacts("Addresses and numbers", "2")
+	if !s.isAllowed(anna, "newsletter/email") {
+		t.Error("the undone opt-out applies")
+	}
+}
+
+// TestJobsOfPolicy: the owner of the policy previews a change and applies it. The officer then reads
+// what has changed, who changed it, and whom it concerns.
+func TestJobsOfPolicy(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.record(anna, customer()...)
+	s.record("bert@example.org", customer()[0])
+	s.addCaller("lea.roth", "policy")
+	testwait.For(t, "the replica to know the new caller", func() bool {
+		return consentd(t, "policy", "show", "--addr", s.address, "--token-file",
+			s.tokenFile("lea.roth")).Run() == nil
+	})
+	console := s.team()
+	b := s.signedInAs(console, "lea.roth")
+	b.click(`[href="/policy/try"]`)
+	changed := strings.Replace(ask[string](b, `document.querySelector("#document").value`),
+		"bases: [legitimate_interest]\n        assessment: LIA-2026-01, letters to customers\n"+
+			"        notice_at_collection: true\n        relationships: [customer]", "bases: [consent]", 1)
+	b.fill("#document", changed)
+	b.click("main .first")
+	says := []string{
+		"Newsletter by post", "Legal basis: until now legitimate interest, now consent",
+		"For whom: until now customers, now everybody",
+	}
+	b.mustSay(says...)
+	b.mustHaveFacts("by post: no longer allowed", "2", "become allowed", "none")
+	b.inspect("policy-try")
+	if !s.isAllowed(anna, "newsletter/post") {
+		t.Fatal("the preview has changed the policy")
+	}
+
+	file := filepath.Join(s.dir, "changed.yaml")
+	if err := os.WriteFile(file, []byte(changed), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := consentd(t, "policy", "apply", file, "--addr", s.address, "--token-file",
+		s.tokenFile("lea.roth")).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	b = s.signedInAs(console, "mara.vogel")
+	b.click(`nav [href="/policy"]`)
+	b.mustSay(append(says, "ask whoever maintains the policy", "by lea.roth")...)
+	b.inspect("policy-changed")
+	b.click(`[href^="/policy/compare"]`)
+	b.mustSay(append(says, "by lea.roth", "the records of this moment")...)
+	b.mustHaveFacts("by post: no longer allowed", "2")
+	b.inspect("policy-compare")
+}

@@ -1,0 +1,115 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/lists/importer"
+	"github.com/consentd/consentd/people"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// importsData is the data of the list of imports, and of the question whether to undo one.
+type importsData struct {
+	Imports []listedImport
+	Next    string // the token of the next page
+	Changes []answerChange
+	IsOld   bool // the replica can't list imports
+	Number  uint64
+}
+
+// listedImport is an import of anybody, also one by the command line.
+type listedImport struct {
+	*consentv1.ListedImport
+	At, Undone string
+	Name       string // of the list; empty if this console doesn't know it
+}
+
+// showImports shows a page of imports, or one with what its undo would change.
+func showImports(r *request) error {
+	const pageSize = 20
+	data, page := importsData{}, "list-imports"
+	if r.URL.Path != "/lists/imports" {
+		data.Number, _ = strconv.ParseUint(r.FormValue("number"), 10, 64)
+		page = "list-undo"
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), previewTimeout)
+	defer cancel()
+	reply, err := people.Ask(ctx, r.session.client,
+		consentv1.NewRecordServiceClient(r.session.client.Conn()).ListImports,
+		&consentv1.ListImportsRequest{
+			Tenant: r.console.o.Tenant, Number: data.Number, PageSize: pageSize,
+			PageToken: r.FormValue("page"),
+		})
+	data.IsOld = errors.Is(err, client.ErrUnimplemented)
+	if errors.Is(err, consent.ErrUnknownImport) || page == "list-undo" && data.Number == 0 {
+		return r.redirect("/lists/imports")
+	}
+	if err != nil && !data.IsOld {
+		return err
+	}
+	words := r.words(0)
+	data.Next, data.Changes = reply.GetNextPageToken(), changesOf(words, reply.GetFlips())
+	for _, one := range reply.GetImports() {
+		_, u := r.console.checks.recorded(one.GetNumber())
+		data.Imports = append(data.Imports, listedImport{
+			one, words.Time(one.GetBeganAt().AsTime()), words.Time(one.GetUndoneAt().AsTime()), u.name,
+		})
+	}
+	return r.render(http.StatusOK, page, data)
+}
+
+// recorded returns the import with a number and its list, of any session. Both are empty if this
+// console didn't make the import, or has forgotten it.
+func (l *listChecks) recorded(number uint64) (*recordedList, upload) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	for _, c := range l.all {
+		for _, one := range c.recorded {
+			if (c.stop == nil || c.task == "") && one.part != undoList && one.number == number {
+				return one, c.upload
+			}
+		}
+	}
+	return &recordedList{}, upload{}
+}
+
+// undoImport takes an import back. If its list is still in memory, the outcome names the people
+// with later events.
+func undoImport(r *request) error {
+	number, err := strconv.ParseUint(r.PostFormValue("number"), 10, 64)
+	if err != nil || number == 0 {
+		return errNotFound
+	}
+	imported, u := r.console.checks.recorded(number)
+	c := r.newListCheck()
+	c.name = u.name
+	ctx, err := r.console.checks.reserve(r.console.closed, c)
+	if err != nil {
+		return err
+	}
+	undo := &recordedList{part: undoList, number: number, at: time.Now()}
+	server := r.session.client.ForTenant(r.console.o.Tenant)
+	return r.begin(c, undo, func() {
+		undo.undone, undo.err = server.UndoImport(ctx, number, func(so client.UndoneImport) {
+			imported.isUndone.Store(true)
+			r.console.checks.update(func() { c.rows = int(so.Subjects) }) //nolint:gosec // a count
+		})
+		r.console.o.Logger.Info("undid an import", "number", number, "people", undo.undone.Subjects,
+			"error", undo.err)
+		var list *lists.Reader
+		if len(undo.undone.LaterRows) > 0 && u.files != nil {
+			if opened, err := u.open(ctx, imported.part); err == nil {
+				defer opened.Close() //nolint:errcheck // it is in memory
+				list = opened
+			}
+		}
+		undo.later, _ = importer.LaterRows(list, undo.undone.LaterRows) // nameless ones have a row
+	})
+}
