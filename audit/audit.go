@@ -224,7 +224,7 @@ func (r *Row) Reason() string {
 
 // MissingProof returns the options that could prove more consents: most tools' exports lack them.
 func (s *Summary) MissingProof(o lists.Options) (missing []lists.Option) {
-	if o.DenialsOnly || o.SubjectsOnly {
+	if o.DenialsOnly || o.SubjectsOnly || o.IsBought() {
 		return nil
 	}
 	for _, one := range []struct {

@@ -91,7 +91,7 @@ func (f *auditFlags) setOptions() error {
 		flag    string
 		isGiven bool
 	}{
-		{"notice-version", o.NoticeVersion != 0}, {"method", o.Method != 0},
+		{"notice-version", o.NoticeVersion != 0}, {"method", o.Method != 0 && !o.IsBought()},
 		{"source", o.Source != ""}, {"proof", o.Proof != ""}, {"new-consents", o.NewConsents},
 		{"confirmed", o.Confirmed},
 		{"all-rows granted", o.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED},
@@ -255,6 +255,8 @@ func adviseAudit(c *cli.Context, f *auditFlags, out *AuditOutput, unsplit int) {
 		next = append(next, proofAdvice[missing])
 	}
 	switch {
+	case f.options.IsBought():
+		next = append(next, "a bought list allows nobody: 'consentd import' records its opt-outs")
 	case f.options.DenialsOnly:
 		next = append(next, "only the records and the list's opt-outs were used: "+
 			"--format auto uses its consents too, and 'consentd import' records them")

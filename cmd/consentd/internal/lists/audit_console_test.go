@@ -41,17 +41,17 @@ func TestConsoleAuditsAlike(t *testing.T) {
 	if len(sums) != 4 {
 		t.Fatalf("%d sums in\n%s", len(sums), page)
 	}
-	rejected, doubled := 0, 0
+	rejected, duplicates := 0, 0
 	for _, left := range regexp.MustCompile(`"hint">(\d+) ([a-z]+)`).FindAllStringSubmatch(page, -1) {
 		rows, _ := strconv.Atoi(left[1]) // digits
-		if left[2] == "doubled" {
-			doubled = rows
+		if left[2] == "duplicates" {
+			duplicates = rows
 		} else {
 			rejected += rows
 		}
 	}
 	got := fmt.Sprintf("%s allowed, %s and %s denied, %d and %d left out", sums[0][1], sums[1][1],
-		sums[2][1], rejected, doubled)
+		sums[2][1], rejected, duplicates)
 	refused := want.ByReason["WITHDRAWN"] + want.ByReason["OBJECTED_MARKETING"]
 	if same := fmt.Sprintf("%d allowed, %d and %d denied, %d and %d left out", want.Allowed,
 		want.Denied-refused, refused, want.Rejected, want.Duplicates); got != same ||

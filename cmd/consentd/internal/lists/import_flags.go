@@ -40,7 +40,8 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.NewConsents, "new-consents", false, "consents without a time were given at "+
 		"the time of --at, and override earlier opt-outs")
 	flags.Func("method", "`method` by which the consents were obtained, where the list doesn't say: "+
-		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", "),
+		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", ")+
+		". With bought_list, only the list's opt-outs apply",
 		(*cli.Method)(&o.Method).Set)
 	flags.StringVar(&o.Source, "source", "", "source of the consents, such as checkout, for rows "+
 		"without one")

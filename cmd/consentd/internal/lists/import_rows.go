@@ -200,7 +200,10 @@ func (i *importRun) table(w io.Writer) {
 		fmt.Fprintf(w, "the policy has no permission for %s: its opt-outs apply as soon as "+
 			"there is one\n", strings.Join(out.UnknownChannels, ", "))
 	}
-	if i.withoutEvent > 0 {
+	if i.flags.options.IsBought() {
+		fmt.Fprintln(w, "a bought list allows nobody, and ends no consent: only its opt-outs apply. "+
+			"If you imported it as your own before, undo that with --undo")
+	} else if i.withoutEvent > 0 {
 		fmt.Fprintf(w, "people with neither a consent nor an opt-out in the list: %d\n", i.withoutEvent)
 	}
 	if out.MissedPhones > 0 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/lists"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // listScreens asks on a terminal what a list means.
@@ -29,13 +30,17 @@ type listScreens struct {
 var errUnanswered = errors.New("some questions have no answer, so nothing was recorded: run " +
 	"the command again to answer the rest")
 
-// ask takes a list, or the error of opening it. It asks for the column of the contacts, the meaning
-// of other columns, and the time and proof of the consents, if they are missing. It returns the
-// list with the answers.
+// ask takes a list, or the error of opening it. It asks for the origin of the list, the column of
+// the contacts, the meaning of other columns, and the time and proof of the consents, if they are
+// missing. It returns the list with the answers.
 func (s *listScreens) ask(
 	ctx context.Context, list *lists.Reader, err error,
 ) (*lists.Reader, error) {
 	var why *lists.RowError
+	if o := &s.flags.options; (err == nil || errors.As(err, &why)) && o.Method == 0 &&
+		!o.DenialsOnly && !s.flags.proofAsked {
+		list, err = s.askForOrigin(ctx, list)
+	}
 	if errors.As(err, &why) && len(why.Columns()) > 1 {
 		if err = s.askForContacts(ctx, why.Columns()); err == nil {
 			list, err = lists.Open(s.paths, s.flags.options)
@@ -56,7 +61,7 @@ func (s *listScreens) ask(
 			list, err = s.reopen(list)
 		}
 	}
-	if err == nil && !s.flags.options.DenialsOnly && !s.flags.proofAsked {
+	if o := &s.flags.options; err == nil && !o.DenialsOnly && !o.IsBought() && !s.flags.proofAsked {
 		s.flags.proofAsked = true
 		var given bool
 		if given, err = s.askForProof(ctx, list); given && err == nil {
@@ -72,6 +77,28 @@ func (s *listScreens) ask(
 func (s *listScreens) reopen(list *lists.Reader) (*lists.Reader, error) {
 	if err := list.Close(); err != nil {
 		return nil, err
+	}
+	return lists.Open(s.paths, s.flags.options)
+}
+
+// askForOrigin asks whether the list is bought, and opens it again. The list may be nil. The answers
+// file doesn't keep the origin, because an agency's list may have the columns of an own one.
+func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*lists.Reader, error) {
+	s.cli.Messagef("\nWhere does this list come from?\n  1  From our own forms, shop or events\n" +
+		"  2  From somebody else, such as an agency: only its opt-outs apply")
+	var typed string
+	var err error
+	if list != nil {
+		err = list.Close()
+	}
+	for err == nil && typed != "1" && typed != "2" {
+		typed, err = s.readLine(ctx, "Type 1 or 2: ")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if typed == "2" {
+		s.flags.options.Method = consentv1.Method_METHOD_BOUGHT_LIST
 	}
 	return lists.Open(s.paths, s.flags.options)
 }
