@@ -80,6 +80,8 @@ func workbookOf(t *testing.T, sheets ...string) string {
 			"<worksheet><sheetData><row>"+begin+rows+end+"</row></sheetData></worksheet>")
 	}
 	add("[Content_Types].xml", "<Types/>")
+	add("_rels/.rels", `<Relationships><Relationship Id="r" Type="`+relations+
+		`/officeDocument" Target="xl/workbook.xml"/></Relationships>`)
 	add("xl/workbook.xml", `<workbook xmlns:r="`+relations+`"><sheets>`+names+`</sheets></workbook>`)
 	add("xl/_rels/workbook.xml.rels", "<Relationships>"+parts+"</Relationships>")
 	if err := archive.Close(); err != nil {
