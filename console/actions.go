@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
@@ -39,6 +40,7 @@ type action struct {
 // The names of actions that other files need.
 const (
 	actionWithdraw = "withdraw"
+	actionProfile  = "profile"
 	actionCorrect  = "correct"
 	actionAgain    = "again"
 	actionConfirm  = "confirm"
@@ -58,6 +60,13 @@ var actions = []action{
 		Name: "object", Says: phrase{"Stop everything", "Ich möchte gar nichts mehr"},
 		Hint:   phrase{"Or all advertising", "Oder gar keine Werbung"},
 		Fields: []string{"kind", "received"},
+		Done:   phrase{"The objection is recorded", "Der Widerspruch ist erfasst"},
+		events: (*request).objection,
+	},
+	{
+		Name: actionProfile, Says: phrase{"Don't profile me", "Bilden Sie kein Profil von mir"},
+		Hint:   phrase{"Other advertising goes on", "Andere Werbung geht weiter"},
+		Fields: []string{"profiling", "received"},
 		Done:   phrase{"The objection is recorded", "Der Widerspruch ist erfasst"},
 		events: (*request).objection,
 	},
@@ -115,8 +124,8 @@ var actions = []action{
 		events: aboutScope(consentv1.EventKind_EVENT_KIND_CONFIRMED),
 	},
 	{
-		Name: "prove", Says: phrase{"Prove it", "Beweisen Sie das"},
-		Hint: phrase{"A consent, or all that is recorded", "Eine Einwilligung, oder alles Erfasste"},
+		Name: "prove", Says: phrase{"Prove it, or send me my data", "Ich möchte Auskunft"},
+		Hint: phrase{"One consent, or a full copy", "Zu einer Einwilligung oder zu allem"},
 		Page: "letter",
 	},
 	{
@@ -175,10 +184,8 @@ func (r *request) said(kind consentv1.EventKind) (*consentv1.Event, error) {
 	}
 	read, err := r.parseTime(at)
 	if read.Start.After(time.Now().Add(clockError)) {
-		err = &mistakeError{
-			"This time is in the future: leave it empty for now",
-			"Diese Zeit liegt in der Zukunft: für jetzt bitte leer lassen",
-		}
+		err = r.mistake("at", "This time is in the future: choose an earlier one",
+			"Diese Zeit liegt in der Zukunft: bitte eine frühere wählen")
 	}
 	switch {
 	case !isDenial:
@@ -188,6 +195,12 @@ func (r *request) said(kind consentv1.EventKind) (*consentv1.Event, error) {
 		e.OccurredAt = timestamppb.New(read.Latest)
 	}
 	return e, err
+}
+
+// mistake returns the error for a mistake in a field, which the form then marks.
+func (r *request) mistake(field, english, german string) error {
+	r.wrong = field
+	return &mistakeError{english, german}
 }
 
 // timeIn returns the time in a form: a day, and a time of day if that is known.
@@ -212,7 +225,7 @@ func (r *request) scope() (*consentv1.Scope, error) {
 		return &consentv1.Scope{Everything: true}, nil
 	}
 	if len(chosen) == 0 {
-		return nil, &mistakeError{"Choose what it is about", "Bitte wählen, worum es geht"}
+		return nil, r.mistake("scope", "Choose what it is about", "Bitte wählen, worum es geht")
 	}
 	return &consentv1.Scope{Permissions: chosen}, nil
 }
@@ -230,37 +243,37 @@ func aboutScope(kind consentv1.EventKind) func(*request) ([]*consentv1.Event, er
 	}
 }
 
-// objection returns an objection to advertising, or a "no" to everything.
+// objection returns an objection to advertising or to profiling, or a withdrawal from everything.
 func (r *request) objection() ([]*consentv1.Event, error) {
+	e, err := r.said(consentv1.EventKind_EVENT_KIND_OBJECTED)
 	switch r.PostFormValue("kind") {
 	case "marketing":
-		e, err := r.said(consentv1.EventKind_EVENT_KIND_OBJECTED)
 		e.Objection = consentv1.ObjectionKind_OBJECTION_KIND_MARKETING
-		return list(e, err)
+	case "profiling":
+		e.Objection = consentv1.ObjectionKind_OBJECTION_KIND_PROFILING
 	case "all":
-		e, err := r.said(consentv1.EventKind_EVENT_KIND_WITHDRAWN)
-		e.Scope = &consentv1.Scope{Everything: true}
-		return list(e, err)
+		e.Kind, e.Scope = consentv1.EventKind_EVENT_KIND_WITHDRAWN, &consentv1.Scope{Everything: true}
+	default:
+		return nil, &mistakeError{"Choose what it is about", "Bitte wählen, worum es geht"}
 	}
-	return nil, &mistakeError{"Choose what it is about", "Bitte wählen, worum es geht"}
+	return list(e, err)
 }
 
-// move links the person's new address, and stops messages to the old one. Each "no" stays in force,
-// and no consent comes along.
+// move links the person's new address, and stops messages to the old one. Each opt-out applies to
+// both, and no consent comes along.
 func (r *request) move() ([]*consentv1.Event, error) {
 	ids, err := parseID(r.PostFormValue("address"), r.country())
 	if err == nil && len(ids) > 1 && kindsOf(ids[0]) != nil {
 		question := whichOne(ids)
-		return nil, &mistakeError{question[0], question[1]}
+		return nil, r.mistake("address", question[0], question[1])
 	}
 	if err != nil || len(ids) != 1 || kindsOf(ids[0]) == nil {
-		return nil, &mistakeError{
+		return nil, r.mistake("address",
 			"Write one e-mail address, or one phone number as +49 30 12345678",
-			"Bitte eine E-Mail-Adresse oder eine Telefonnummer als +49 30 12345678 schreiben",
-		}
+			"Bitte eine E-Mail-Adresse oder eine Telefonnummer als +49 30 12345678 schreiben")
 	}
 	if strings.EqualFold(ids[0], r.who.ID) {
-		return nil, &mistakeError{"This is the old address", "Das ist die alte Adresse"}
+		return nil, r.mistake("address", "This is the old address", "Das ist die alte Adresse")
 	}
 	events := []*consentv1.Event{{
 		Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: ids,
@@ -313,32 +326,23 @@ func (r *request) channels(kinds []consent.Kind) (names []string) {
 	return names
 }
 
-// child records a birth date, and what the guardians say.
+// child records an age or a birth date, and what the guardians say.
 func (r *request) child() (events []*consentv1.Event, err error) {
-	add := func(a *consentv1.Attributes) error {
-		e, err := r.said(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
-		e.Attributes = a
-		events = append(events, e)
-		return err
+	born, err := r.described()
+	if err != nil {
+		return nil, err
 	}
-	if text := strings.TrimSpace(r.PostFormValue("birth")); text != "" {
-		born, err := r.birthDate(text)
-		if err != nil {
-			return nil, err
-		}
-		if err := add(&consentv1.Attributes{BirthDate: &born}); err != nil {
-			return nil, err
-		}
+	if born.Attributes.BirthDate != nil {
+		events = append(events, born)
 	}
 	if answer := r.PostFormValue("guardian"); answer != "" {
-		if err := add(&consentv1.Attributes{GuardianAuthorised: new(answer == "yes")}); err != nil {
-			return nil, err
-		}
+		e, _ := r.said(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET) // its time was read above
+		e.Attributes = &consentv1.Attributes{GuardianAuthorised: new(answer == "yes")}
+		events = append(events, e)
 	}
 	if len(events) == 0 {
-		return nil, &mistakeError{
-			"Write the child's age or date of birth", "Bitte Alter oder Geburtsdatum des Kindes angeben",
-		}
+		return nil, r.mistake("birth", "Write the child's age or date of birth",
+			"Bitte Alter oder Geburtsdatum des Kindes angeben")
 	}
 	return events, nil
 }
@@ -347,36 +351,37 @@ func (r *request) child() (events []*consentv1.Event, err error) {
 var writtenAge = regexp.MustCompile(
 	`(?i)^(\d+)[\s-]*(?:jährig|(?:years?|yrs?|y|jahre?|j)\.?[\s-]*(?:old|o|alt)?)?\.?$`)
 
-// birthDate reads a date of birth. For an age alone, it is the latest that fits, so that the person
-// is protected for long enough.
-func (r *request) birthDate(text string) (string, error) {
+// described returns an event with attributes: the age or the date of birth, if the form has one.
+func (r *request) described() (*consentv1.Event, error) {
 	const oldest = 120
-	today := time.Now().In(r.console.o.Zone)
+	e, err := r.said(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
+	e.Attributes = &consentv1.Attributes{}
+	text := strings.TrimSpace(r.PostFormValue("birth"))
+	if text == "" || err != nil {
+		return e, err
+	}
 	if written := writtenAge.FindStringSubmatch(text); written != nil {
 		if age, err := strconv.Atoi(written[1]); err == nil && age <= oldest {
-			return today.AddDate(-age, 0, 0).Format(time.DateOnly), nil
+			people.SetAge(e, age, r.console.o.Zone)
+			return e, nil
 		}
 	}
-	day, err := r.day(text)
-	if err != nil || day < today.AddDate(-oldest, 0, 0).Format(time.DateOnly) {
-		return "", &mistakeError{
+	if e.Attributes.BirthDate = r.pastDay(text); e.GetAttributes().GetBirthDate() <
+		time.Now().AddDate(-oldest, 0, 0).Format(time.DateOnly) {
+		return nil, r.mistake("birth",
 			"This is neither an age nor a date of birth: write it as 13 or 2013-05-24",
-			"Das ist weder ein Alter noch ein Geburtsdatum: bitte als 13 oder 24.05.2013 schreiben",
-		}
+			"Das ist weder ein Alter noch ein Geburtsdatum: bitte als 13 oder 24.05.2013 schreiben")
 	}
-	return day, nil
+	return e, nil
 }
 
-// day reads a day until today.
-func (r *request) day(text string) (string, error) {
+// pastDay reads a day until today. It returns nil for any other text.
+func (r *request) pastDay(text string) *string {
 	read, err := lists.ParseTime(text, r.console.o.Zone)
 	if err != nil || !read.IsDate || read.Start.After(time.Now()) {
-		return "", &mistakeError{
-			"This isn't a day in the past: write it as 2013-05-24",
-			"Das ist kein vergangener Tag: bitte als 24.05.2013 schreiben",
-		}
+		return nil
 	}
-	return read.Start.In(r.console.o.Zone).Format(time.DateOnly), nil
+	return new(read.Start.In(r.console.o.Zone).Format(time.DateOnly))
 }
 
 func (r *request) restriction() ([]*consentv1.Event, error) {
@@ -391,9 +396,7 @@ func (r *request) correction() ([]*consentv1.Event, error) {
 	revision, position, found := strings.Cut(r.PostFormValue("event"), "/")
 	number, err := strconv.ParseUint(position, 10, 32)
 	if !found || err != nil {
-		return nil, &mistakeError{
-			"Choose the entry that is wrong", "Bitte den falschen Eintrag wählen",
-		}
+		return nil, &mistakeError{"Choose the wrong entry", "Bitte den falschen Eintrag wählen"}
 	}
 	return []*consentv1.Event{{
 		Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
@@ -407,51 +410,30 @@ func (r *request) correction() ([]*consentv1.Event, error) {
 
 // facts records the right values of facts about the person.
 func (r *request) facts() ([]*consentv1.Event, error) {
-	a, isEmpty := &consentv1.Attributes{}, true
-	text := func(name string) *string {
-		value := strings.TrimSpace(r.PostFormValue(name))
-		if value == "" {
-			return nil
-		}
-		isEmpty = false
-		return &value
-	}
-	answer := func(name string) *bool {
-		value := text(name)
-		if value == nil {
-			return nil
-		}
-		return new(*value == "yes")
-	}
-	if a.Country = text("country"); a.Country != nil {
-		*a.Country = strings.ToUpper(*a.Country)
-		if *a.Country != "UK" && lists.CallingCode(*a.Country) == "" { // the server reads it as GB
-			return nil, &mistakeError{
-				"No country has this code: write two letters, such as DE",
-				"Kein Land hat dieses Kürzel: bitte zwei Buchstaben schreiben, etwa DE",
-			}
-		}
-	}
-	var err error
-	if a.BirthDate = text("birth"); a.BirthDate != nil {
-		*a.BirthDate, err = r.birthDate(*a.BirthDate)
-	}
-	if a.LastSale = text("sale"); a.LastSale != nil && err == nil {
-		*a.LastSale, err = r.day(*a.LastSale)
-	}
+	e, err := r.described()
 	if err != nil {
 		return nil, err
 	}
-	if value := text("relationship"); value != nil {
-		a.Relationship = consentv1.Relationship(consentv1.Relationship_value[*value])
+	a := e.GetAttributes()
+	text := func(name string) string { return strings.TrimSpace(r.PostFormValue(name)) }
+	if country := strings.ToUpper(text("country")); country != "" {
+		if country != "UK" && lists.CallingCode(country) == "" { // the server reads it as GB
+			return nil, r.mistake("country", "No country has this code: write two letters, such as DE",
+				"Kein Land hat dieses Kürzel: bitte zwei Buchstaben schreiben, etwa DE")
+		}
+		a.Country = &country
 	}
-	a.ContractActive, a.Business = answer("contract"), answer("business")
-	if isEmpty {
+	if a.LastSale = r.pastDay(text("sale")); a.LastSale == nil && text("sale") != "" {
+		return nil, r.mistake("sale", "This isn't a day in the past: write it as 2013-05-24",
+			"Das ist kein vergangener Tag: bitte als 24.05.2013 schreiben")
+	}
+	answers := map[string]*bool{"yes": new(true), "no": new(false)}
+	a.ContractActive, a.Business = answers[text("contract")], answers[text("business")]
+	a.Relationship = consentv1.Relationship(consentv1.Relationship_value[text("relationship")])
+	if proto.Size(a) == 0 {
 		return nil, &mistakeError{"Fill in what is wrong", "Bitte ausfüllen, was nicht stimmt"}
 	}
-	e, err := r.said(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
-	e.Attributes = a
-	return list(e, err)
+	return list(e, nil)
 }
 
 // bounce records that messages come back, or that they arrive again.

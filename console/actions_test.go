@@ -124,12 +124,12 @@ func TestNewAddressOfCustomerNumber(t *testing.T) {
 	}
 }
 
-// TestAges reads ages as people write them, and shows the date of birth that they stand for.
+// TestAges reads ages as people write them, and shows them as ages.
 func TestAges(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
 	path := b.find(anna).path + "/record/child"
-	birth := time.Now().UTC().AddDate(-13, 0, 0).Format("Date of birth: 2 January 2006")
+	birth := "Age: 13 years old on "
 	for _, typed := range []string{
 		"13", "13 Jahre", "13 J.", "13 Jahre alt", "13 years", "13 years old", "13yo", "13-jährig",
 	} {
@@ -138,7 +138,7 @@ func TestAges(t *testing.T) {
 	}
 	for _, typed := range []string{"13 months", "130 years", "-13", "13 14", "years"} {
 		b.post(path, http.StatusBadRequest, url.Values{"birth": {typed}}).
-			mustHave(t, "neither an age nor a date of birth", `value="`+typed+`"`)
+			mustHave(t, "neither an age nor a date of birth", `value="`+typed+`" aria-invalid="true" autofocus`)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestWhatPeopleSay(t *testing.T) {
 		{
 			name: "stop everything", before: []*consentv1.Event{consents}, action: "object",
 			fields:  url.Values{"kind": {"all"}},
-			preview: []string{"Said no to everything.", "Said no to it."}, // letters never had a consent
+			preview: []string{"Opted out of everything.", "Opted out."}, // letters never had a consent
 			newAnna: "newsletter/post offers/post",
 		},
 		{

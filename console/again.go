@@ -21,7 +21,7 @@ var hindrances = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_RESTRICTED:         "restriction",
 }
 
-// consentAgain returns a new consent, and the events that lift what stands against it.
+// consentAgain returns a new consent, and the events that lift what blocks it.
 func (r *request) consentAgain() ([]*consentv1.Event, error) {
 	scope, err := r.scope()
 	if err != nil {
@@ -50,7 +50,7 @@ func (r *request) consentAgain() ([]*consentv1.Event, error) {
 	return r.withLifts(given), nil
 }
 
-// findHindrances puts what stands against a consent into the form. It asks the server what would be
+// findHindrances puts what blocks a consent into the form. It asks the server what would be
 // denied if the consent were recorded and confirmed.
 func (r *request) findHindrances(given *consentv1.Event) error {
 	confirmed := &consentv1.Event{
@@ -80,7 +80,7 @@ func (r *request) findHindrances(given *consentv1.Event) error {
 	return nil
 }
 
-// withLifts returns a consent behind the events that lift what stands against it.
+// withLifts returns a consent behind the events that lift what blocks it.
 func (r *request) withLifts(given *consentv1.Event) (events []*consentv1.Event) {
 	lifted := func(kind consentv1.EventKind, scope *consentv1.Scope) {
 		events = append(events, &consentv1.Event{
@@ -106,7 +106,7 @@ func (r *request) withLifts(given *consentv1.Event) (events []*consentv1.Event) 
 	return append(events, given)
 }
 
-// denied returns the answers that are still a "no" after a consent or its confirmation.
+// denied returns the answers that are still denials after a consent or its confirmation.
 func denied(reply *consentv1.WriteEventsResponse, e *consentv1.Event) []*consentv1.ComparedAnswer {
 	for _, s := range reply.GetComparison().GetSubjects() {
 		if s.GetSubject() == e.GetSubject() {

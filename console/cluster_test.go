@@ -117,7 +117,7 @@ func TestClusterPageSaysWhatIsWrong(t *testing.T) {
 			"consentd cluster status --wait-healthy --addr n1:7433</pre>",
 		}},
 		"no leader": {func(s *consentv1.GetClusterStatusResponse) { s.Leader = "" }, []string{
-			"Nobody leads: nothing can be written", "More than half of the voters",
+			"consentd is down", "Tell IT.", "More than half of the voters",
 		}},
 		"certificate": {func(s *consentv1.GetClusterStatusResponse) {
 			s.Members[0].CertificateExpires = timestamppb.New(time.Now().Add(100 * 24 * time.Hour))

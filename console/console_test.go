@@ -286,8 +286,11 @@ func TestFormOutlivesSession(t *testing.T) {
 	form := url.Values{"scope": {"newsletter/email"}, "proof": {"tickets/4471"}}
 
 	lapse()
-	lost := b.post(path+"/record/withdraw", http.StatusForbidden, form)
+	lost := b.post(path+"/record/withdraw", http.StatusOK, form)
 	lost.mustHave(t, "The form is kept")
+	if lost.path != "/sign-in" { // Back would ask to send the form again
+		t.Errorf("the answer to the form is at %s", lost.path)
+	}
 	if strings.Contains(lost.text, anna) || strings.Contains(lost.text, "4471") {
 		t.Error("the page without a session shows the form")
 	}
@@ -296,22 +299,22 @@ func TestFormOutlivesSession(t *testing.T) {
 
 	confirmed := b.post(path+"/record/withdraw", http.StatusOK, form).fields()
 	lapse()
-	again := signIn(b.post(path+"/record/withdraw", http.StatusForbidden, confirmed), "mara")
+	again := signIn(b.post(path+"/record/withdraw", http.StatusOK, confirmed), "mara")
 	again.mustHave(t, "Record this?", "tickets/4471", anna)
 
 	lapse()
-	signIn(b.post("/people", http.StatusForbidden, url.Values{"subject": {anna}}), "mara").
+	signIn(b.post("/people", http.StatusOK, url.Values{"subject": {anna}}), "mara").
 		mustHave(t, `name="subject" value="`+anna+`"`)
 	lapse()
 	signIn(b.get(path, http.StatusOK), "mara").mustHave(t, "<h1>"+anna+"</h1>")
 
 	lapse()
-	lost = b.post(path+"/record/withdraw", http.StatusForbidden, form)
+	lost = b.post(path+"/record/withdraw", http.StatusOK, form)
 	fields := lost.fields()
 	fields.Set("token", "jonas")
 	if other := b.post("/sign-in", http.StatusNotFound, fields); strings.Contains(other.text, anna) {
 		t.Error("another caller sees the form")
 	}
 	b.post("/sign-out", http.StatusOK, nil)
-	b.post(path+"/record/withdraw", http.StatusForbidden, form).mustHave(t, "Fill in the form again")
+	b.post(path+"/record/withdraw", http.StatusOK, form).mustHave(t, "Fill in the form again")
 }

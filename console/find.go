@@ -21,17 +21,6 @@ type person struct {
 	Path string // of the person's page
 }
 
-// Kind returns what the id is: "address", "phone" or "".
-func (p person) Kind() string {
-	switch {
-	case strings.Contains(p.ID, "@"):
-		return "address"
-	case strings.HasPrefix(p.ID, "+"):
-		return "phone"
-	}
-	return ""
-}
-
 // aboutPerson returns a page that is about the person that the address names.
 func aboutPerson(p page) page {
 	return func(r *request) error {
@@ -61,10 +50,11 @@ func (r *request) pathOf(id, typed string) string {
 
 // findData is the data of the page that finds a person, and of its questions.
 type findData struct {
-	Subject string   // as typed
-	Mistake string   // in it
-	IDs     []string // that it may mean, or addresses beside a phone number
-	Code    string   // proposed for a phone number that lacks the country's
+	Subject string     // as typed
+	Mistake string     // in it
+	IDs     []string   // that it may mean, or addresses beside a phone number
+	Code    string     // proposed for a phone number that lacks the country's
+	Done    []*outcome // in this session, newest first
 }
 
 // Meant returns the id that was probably meant, if the other choice is the text as it was typed.
@@ -78,7 +68,15 @@ func (d findData) Meant() string {
 // showSearch shows the page that finds a person.
 func showSearch(r *request) error {
 	r.openDraft(r.URL.Query().Get("change"))
-	return r.render(http.StatusOK, "people", findData{Subject: r.PostForm.Get("subject")})
+	data := findData{Subject: r.PostForm.Get("subject")}
+	for _, kept := range r.session.outcomes.Range {
+		if o, found := kept.(*outcome); found && o.isRecorded() {
+			data.Done = append(data.Done, o)
+		}
+	}
+	slices.SortFunc(data.Done, // request ids begin with their time
+		func(a, b *outcome) int { return strings.Compare(b.RequestID, a.RequestID) })
+	return r.render(http.StatusOK, "people", data)
 }
 
 // findPerson goes to a person's page. The form is posted, so that the id is in no address line.
@@ -147,14 +145,18 @@ func parseID(typed, country string) ([]string, error) {
 	return ids, nil
 }
 
-// subjectsIn returns the ids that a typed text may mean. Only e-mail addresses are sure: a person
-// may also be recorded under another spelling of a phone number, or under a customer number that
-// looks like one. So the known ids count if there are any.
+// subjectsIn returns the ids that a typed text may mean. A person may be recorded under another
+// spelling of a phone number, or under a customer number that looks like one. So it returns the
+// known ids if there are any. An unknown id comes behind the known ones that it may be a typo of.
 //
 // If a phone number lacks its country, the ids are the addresses beside it.
 func (r *request) subjectsIn(typed, country string) ([]string, error) {
 	ids, err := parseID(typed, country)
 	if len(ids) > 0 && strings.Contains(ids[0], "@") {
+		if len(ids) == 1 && err == nil && r.isUnknown(ids[0]) {
+			similar, _ := r.tenant().Similar(r.Context(), ids[0]) // the address is usable without
+			ids = append(similar, ids[0])
+		}
 		return ids, err
 	}
 	if err == nil && !isPhone(typed, country) { // it may be a number of another country
@@ -165,14 +167,14 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 		return known, failed
 	}
 	if err == nil && len(ids) == 1 {
-		// A "no" for an id in another spelling would be recorded for nobody.
+		// An opt-out for an id in another spelling would be recorded for nobody.
 		known, err = r.knownOf(otherSpellings(strings.TrimPrefix(typed, "+")))
 		return append(known, ids[0]), err
 	}
 	return ids, err
 }
 
-// otherSpellings returns the ids that one may stand for: K-4471 for k4471 and "customer k-4471".
+// otherSpellings returns the ids that one may mean: K-4471 for 4471, k4471 and "customer k-4471".
 func otherSpellings(id string) (list []string) {
 	const most = 24 // each is looked up
 	words := []string{id}
@@ -180,6 +182,9 @@ func otherSpellings(id string) (list []string) {
 		if strings.ContainsAny(word, "0123456789") {
 			words = append(words, strings.Trim(word, ".,;:#()"))
 		}
+	}
+	if number := words[len(words)-1]; strings.Trim(number, "0123456789") == "" {
+		words = append(words, "customer-"+number, "kunde-"+number, "K-"+number, "C-"+number)
 	}
 	for _, word := range words {
 		parts := idPart.FindAllString(word, -1)

@@ -15,7 +15,7 @@ func TestFindPerson(t *testing.T) {
 	c := newClient(t)
 	for _, id := range []string{
 		annaTel, "0171 999", "491711111111", "+49 171 2222222", "+491712222222", "K-4471",
-		"01715550100",
+		"01715550100", "customer-10417", "clara@gmail.com",
 	} {
 		write(t, c, by(id, event(consentv1.EventKind_EVENT_KIND_SUPPRESSED)))
 	}
@@ -55,6 +55,9 @@ func TestFindPerson(t *testing.T) {
 		"k-4471":               {"Did you mean K-4471?", "No, k-4471"},
 		"K 4471":               {"Did you mean K-4471?"},
 		"customer k4471":       {"Did you mean K-4471?"},
+		"10417":                {"Did you mean customer-10417?"},
+		"clara@gmial.com":      {"Did you mean clara@gmail.com?", "No, clara@gmial.com"},
+		"clara@gmail.com":      {"<h1>clara@gmail.com</h1>"},
 		"K-4472":               {"<h1>K-4472</h1>", "Nothing is recorded"},
 		"ida@b.test, 0815/1":   {"<h1>ida@b.test</h1>"},
 		"0664 1234567890123":   {"Which country is this number"}, // none of Germany

@@ -13,18 +13,16 @@ import (
 // eventData is an entry of the history.
 type eventData struct {
 	people.EventText
-	Caller string
-	Name   string // "REVISION/POSITION" of an event that can be corrected, for the form
-	Late   string // in the answers of a past time: when the event was recorded, if that was later
+	Name  string // "REVISION/POSITION" of an event that can be corrected, for the form
+	IsUse bool
 
 	Denied string    // of a use that wasn't allowed: why
 	Asks   []useLink // of a use: pages that say whether it was allowed
 	Uses   []eventData
 	Hidden int // number of uses that aren't in Uses
 
-	isUse bool
-	what  string    // of a use: the text without its evidence
-	at    time.Time // the same
+	what string    // of a use: the text without its evidence
+	at   time.Time // the same
 }
 
 // useLink leads to the page that says whether one permission was given.
@@ -49,38 +47,33 @@ const (
 	historyDenied  = "denied" // uses that weren't allowed
 )
 
-// describeEvents returns a history in words, newest first.
-func describeEvents(words *people.Words, events []*consentv1.RecordedEvent) (texts []eventData) {
-	for _, e := range slices.Backward(events) {
-		text := eventData{EventText: words.Event(e), Caller: e.GetCaller()}
-		if e.Position != nil && e.GetRetractedAt() == nil && e.GetRetainedUntil() == nil {
-			text.Name = fmt.Sprintf("%s/%d", e.GetRevision(), e.GetPosition())
-		}
-		texts = append(texts, text)
+// describeEvent returns an entry of the history in words.
+func describeEvent(words *people.Words, e *consentv1.RecordedEvent) eventData {
+	entry := eventData{
+		EventText: words.Event(e), IsUse: e.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_USED,
 	}
-	return texts
+	if e.Position != nil && e.GetRetractedAt() == nil && e.GetRetainedUntil() == nil {
+		entry.Name = fmt.Sprintf("%s/%d", e.GetRevision(), e.GetPosition())
+	}
+	return entry
 }
 
+// Evidence returns the text of a use without the part that its group has already said.
+func (e eventData) Evidence() string { return strings.Trim(strings.TrimPrefix(e.Text, e.what), ".") }
+
 // history returns the part of a person's history that the address names. Denied are the uses that
-// weren't allowed. For a history up to a past time, it marks what was recorded later.
+// weren't allowed.
 func (r *request) history(
 	words *people.Words, events []*consentv1.RecordedEvent,
-	denied map[*consentv1.RecordedEvent]*people.Verdict, until time.Time,
+	denied map[*consentv1.RecordedEvent]*people.Verdict,
 ) (h historyData) {
-	chosen := r.URL.Query().Get("show")
-	counts := map[string]int{"": len(events)}
-	all := describeEvents(words, events)
-	shown := all[:0]
-	for i, e := range slices.Backward(events) {
-		entry := all[len(events)-1-i]
-		if recorded := e.GetStamp().AsTime(); !until.IsZero() && recorded.After(until) {
-			entry.Late = words.Time(recorded)
-		}
-		kinds := []string{"", historyAnswers}
-		if e.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_USED {
-			kinds[1] = historyUses
+	chosen, counts := r.URL.Query().Get("show"), map[string]int{}
+	var shown []eventData
+	for _, e := range slices.Backward(events) {
+		entry, kinds := describeEvent(words, e), []string{"", historyAnswers}
+		if entry.IsUse {
 			scope := e.GetEvent().GetScope()
-			entry.isUse, entry.at = true, e.GetEvent().GetOccurredAt().AsTime()
+			kinds[1], entry.at = historyUses, e.GetEvent().GetOccurredAt().AsTime()
 			entry.what = strings.TrimSuffix(words.Event(&consentv1.RecordedEvent{
 				Event: &consentv1.Event{Kind: e.GetEvent().GetKind(), Scope: scope},
 			}).Text, ".")
@@ -88,12 +81,11 @@ func (r *request) history(
 				entry.Asks = append(entry.Asks,
 					useLink{words.Permission(name), r.who.rulingPath(name, entry.at)})
 			}
-			if v := denied[e]; v != nil {
-				entry.Denied = words.Verdict(v)
-				kinds = append(kinds, historyDenied)
-			}
 		}
-		for _, kind := range kinds[1:] {
+		if v := denied[e]; v != nil {
+			entry.Denied, kinds = words.Verdict(v), append(kinds, historyDenied)
+		}
+		for _, kind := range kinds {
 			counts[kind]++
 		}
 		if slices.Contains(kinds, chosen) {
@@ -121,7 +113,7 @@ func groupUses(words *people.Words, entries []eventData) (list []eventData) {
 	type group struct{ what, denied string }
 	groups := map[group]int{} // of the current run of uses: the index in list
 	for _, e := range entries {
-		if !e.isUse || len(e.Details) > 0 {
+		if !e.IsUse || len(e.Details) > 0 {
 			clear(groups)
 			list = append(list, e)
 			continue
@@ -130,7 +122,7 @@ func groupUses(words *people.Words, entries []eventData) (list []eventData) {
 		if !found {
 			at = len(list)
 			groups[group{e.what, e.Denied}] = at
-			list = append(list, eventData{isUse: true, what: e.what, Denied: e.Denied})
+			list = append(list, eventData{what: e.what, Denied: e.Denied})
 		}
 		list[at].Uses = append(list[at].Uses, e)
 	}

@@ -1,9 +1,11 @@
 package console
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,52 +19,28 @@ const maxFurtherIDs = 7
 
 // letterData is the data of the page that proves a consent, or everything in a letter.
 type letterData struct {
-	person
-	Answers   []people.AnswerText
-	Linked    int      // ids that are linked with the person's, and not in the letter yet
-	Denied    int      // uses after a "no", which the letter admits
-	HasTexts  bool     // the policy answers the questions of Art. 15(1) GDPR
-	Languages []string // of the letter
-	Mistake   string
-	Unknown   string     // further ids of which nothing is recorded
-	Fields    url.Values // that were sent
+	*personData
+	Mistake string
+	Unknown string     // further ids of which nothing is recorded
+	Sent    url.Values // the fields of the form
 }
 
-// RulingPath returns the path of the page with the proof of an answer.
-func (d letterData) RulingPath(permission string) string {
-	return d.rulingPath(permission, time.Time{})
-}
-
-// showLetter offers the proof of each consent, and the letter.
+// showLetter offers the proof of each consent, and the letter with everything.
 func showLetter(r *request) error {
-	file, err := r.tenant().Read(r.Context(), r.who.ID)
+	data, err := r.readPerson(time.Time{})
 	if err != nil {
 		return err
 	}
 	r.openDraft(r.URL.Query().Get("change"))
-	return r.renderLetter(http.StatusOK, file, "")
+	return r.render(http.StatusOK, "letter", letterData{personData: data, Sent: r.PostForm})
 }
 
-// renderLetter shows the form for the letter, with the mistake in the one that was sent.
-func (r *request) renderLetter(status int, file *people.File, mistake string) error {
-	words, err := file.Words(r.tag())
-	if err != nil {
-		return err
-	}
-	answers, _ := describeAnswers(words, file.Subjects[0].Answers)
-	return r.render(status, "letter", letterData{
-		person: r.who, Answers: answers, Linked: file.LinkedIDs(), Denied: file.UsesAfterDenials(),
-		HasTexts: !file.LacksTexts(), Languages: people.Languages(), Mistake: mistake,
-		Unknown: strings.Join(file.Unknown(), ", "), Fields: r.PostForm,
-	})
-}
-
-// sendLetter sends the letter as a page in the language of the person.
-func sendLetter(r *request) error {
+// sendCopy sends the letter with everything that is recorded.
+func sendCopy(r *request) error {
 	if err := r.ParseForm(); err != nil {
-		return &mistakeError{"This form is too long", "Dieses Formular ist zu lang"}
+		return errLongForm
 	}
-	ids := []string{r.who.ID}
+	var also []string
 	var mistake phrase
 	for typed := range strings.Lines(r.PostFormValue("also")) {
 		if typed = strings.TrimSpace(typed); typed == "" {
@@ -82,47 +60,86 @@ func sendLetter(r *request) error {
 				"One address or number a line, complete: " + typed,
 				"Bitte eine ganze Adresse oder Nummer je Zeile: " + typed,
 			}
-		case !slices.Contains(ids, found[0]):
-			ids = append(ids, found[0])
+		case found[0] != r.who.ID && !slices.Contains(also, found[0]):
+			also = append(also, found[0])
 		}
 	}
-	if len(ids) > 1+maxFurtherIDs {
-		mistake = phrase{
+	if len(also) > maxFurtherIDs {
+		also, mistake = nil, phrase{
 			"A letter has room for seven further ids", "Ein Brief fasst sieben weitere Kennungen",
 		}
-		ids = ids[:1]
 	}
-	file, err := r.tenant().Read(r.Context(), ids...)
+	data, err := r.readPerson(time.Time{}, also...)
 	if err != nil {
 		return err
 	}
-	language := r.PostFormValue("language")
-	if !slices.Contains(people.Languages(), language) {
-		mistake = phrase{"Choose the person's language", "Bitte die Sprache der Person wählen"}
-	}
-	if mistake != (phrase{}) {
-		return r.renderLetter(http.StatusBadRequest, file, r.say(mistake))
+	form := letterData{data, r.say(mistake), strings.Join(data.File.Unknown(), ", "), r.PostForm}
+	if form.Mistake != "" {
+		return r.render(http.StatusBadRequest, "letter", form)
 	}
 	// Somebody else's id, or a misspelt one, has to be seen before the letter goes out.
-	if unknown := file.Unknown(); len(ids) > 1 && len(unknown) > 0 &&
-		r.PostFormValue("unknown") != strings.Join(unknown, ", ") {
-		return r.renderLetter(http.StatusOK, file, "")
+	if len(also) > 0 && form.Unknown != "" && r.PostFormValue("unknown") != form.Unknown {
+		return r.render(http.StatusOK, "letter", form)
 	}
-	file.Zone = r.console.o.Zone
-	return r.download("letter.html", "text/html; charset=utf-8",
-		func(w io.Writer) error { return file.HTML(w, language) })
+	return r.sendLetter("copy", data.File.Letter)
 }
 
-// exportPerson sends a person's file: a page for the person, or a document for another tenant.
+// sendRuling sends a ruling as a letter to the person, or as a page for an authority.
+func sendRuling(r *request) error {
+	ruling, err := r.ruling()
+	if err != nil {
+		return err
+	}
+	about := ruling.Permission + " " + ruling.At.In(r.console.o.Zone).Format(time.DateOnly)
+	if r.PostFormValue("authority") == "" {
+		return r.sendLetter("answer "+about, ruling.Letter)
+	}
+	return r.sendLetter("proof "+about,
+		func(w io.Writer, l people.Letter) error { return ruling.HTML(w, l.Language, l.Zone) })
+}
+
+// sendConfirmation sends a letter that confirms what a form has recorded.
+func sendConfirmation(r *request) error {
+	o := r.outcome(r.PathValue("request"))
+	if o == nil {
+		return errNotFound
+	}
+	file, err := r.tenant().Read(r.Context(), r.who.ID)
+	if err != nil {
+		return err
+	}
+	return r.sendLetter("confirmation "+o.Name, func(w io.Writer, l people.Letter) error {
+		return file.Confirmation(w, l, o.Events, o.Receipt)
+	})
+}
+
+// sendLetter sends a letter in the language and to the addressee of the form.
+func (r *request) sendLetter(kind string, write func(io.Writer, people.Letter) error) error {
+	l := people.Letter{
+		Language: r.PostFormValue("language"), Zone: r.console.o.Zone,
+		Addressee: strings.TrimSpace(r.PostFormValue("addressee")),
+	}
+	if !slices.Contains(people.Languages(), l.Language) {
+		return &mistakeError{"Choose the language", "Bitte die Sprache wählen"}
+	}
+	return r.download(r.fileName(kind)+".html", "text/html; charset=utf-8",
+		func(w io.Writer) error { return write(w, l) })
+}
+
+// fileName returns a name with the day and the person, so that downloads don't get mixed up.
+func (r *request) fileName(kind string) string {
+	name := fmt.Sprintf("%s %.50s %s", time.Now().In(r.console.o.Zone).Format(time.DateOnly),
+		r.who.ID, kind)
+	return notInName.ReplaceAllString(name, "-")
+}
+
+var notInName = regexp.MustCompile(`[^\pL\pN@.]+`)
+
+// exportPerson sends a person's file as a document for another tenant.
 func exportPerson(r *request) error {
 	file, err := r.tenant().Read(r.Context(), r.who.ID)
 	if err != nil {
 		return err
 	}
-	file.Zone = r.console.o.Zone
-	if r.URL.Query().Get("format") == "json" {
-		return r.download("person.json", "application/json", file.JSON)
-	}
-	return r.download("person.html", "text/html; charset=utf-8",
-		func(w io.Writer) error { return file.HTML(w, r.tag()) })
+	return r.download(r.fileName("export")+".json", "application/json", file.JSON)
 }

@@ -64,7 +64,7 @@ func TestListAsksForProof(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
 	page := b.result(b.upload(http.StatusOK, "list.csv", twoStatuses, toNewsletter...))
-	page.mustHave(t, "Answer these questions first", `name="method"`, "Said no to it")
+	page.mustHave(t, "Answer these questions first", `name="method"`, "Opted out")
 	for _, id := range []string{"anna", "berta", "list.csv"} {
 		if strings.Contains(page.path, id) {
 			t.Errorf("the address has %s: %s", id, page.path)
@@ -80,7 +80,7 @@ func TestListAsksForProof(t *testing.T) {
 	}
 	all := b.get(page.path+"/all", http.StatusOK)
 	all.mustHave(t, "anna@example.com,'=cmd(),subscribed,2024-05-25 10:11:12,yes,",
-		"berta@example.com,Berta,unsubscribed,2024-05-25 10:11:12,no,Said no to it.,",
+		"berta@example.com,Berta,unsubscribed,2024-05-25 10:11:12,no,Opted out.,",
 		",WITHDRAWN\n")
 
 	link, _ := url.Parse(b.console.Link()) // opens another session
@@ -104,10 +104,10 @@ func TestListQuestions(t *testing.T) {
 	_, field, _ = strings.Cut(field, `name="answer-`)
 	field, _, _ = strings.Cut(field, `"`)
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{"answer-" + field: {"no"}}))
-	page.mustHave(t, "Said no to it", `value="no" selected`)
+	page.mustHave(t, "Opted out", `value="no" selected`)
 	page = b.result(b.post(page.path, http.StatusOK, url.Values{"answer-" + field: {"nothing"}}))
 	page.mustHave(t, `value="nothing" selected`)
-	if strings.Contains(page.text, "Said no to it") {
+	if strings.Contains(page.text, "Opted out") {
 		t.Error("a corrected answer still counts")
 	}
 }

@@ -24,10 +24,12 @@ import (
 type outcome struct {
 	person
 	*action
-	Events []*consentv1.Event // as in the form: a "no" of now has no time
+	RequestID string
 
 	// mutex is for the fields below.
 	mutex sync.Mutex
+	// Events are as in the form, where an opt-out of now has no time. Once written, all have one.
+	Events []*consentv1.Event
 	// attempt is closed at the end of the current attempt to write. It is nil if there is none.
 	attempt chan struct{}
 	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
@@ -53,7 +55,7 @@ func (r *request) record(events []*consentv1.Event) error {
 	now := r.console.clock.now()
 	a := r.action()
 	if _, isSent := r.session.outcomes.Load(requestID); !isSent &&
-		r.PostFormValue("unknown") == "" && r.isUnknown() {
+		r.PostFormValue("unknown") == "" && r.isUnknown(r.who.ID) {
 		mistake := r.say(phrase{
 			"Say whether this is the right person", "Bitte sagen, ob das die richtige Person ist",
 		})
@@ -62,7 +64,7 @@ func (r *request) record(events []*consentv1.Event) error {
 		}
 		return r.preview(http.StatusBadRequest, events, mistake)
 	}
-	next := &outcome{person: r.who, action: a, Events: events, sent: now}
+	next := &outcome{person: r.who, action: a, RequestID: requestID, Events: events, sent: now}
 	if first := r.firstSent(); !first.IsZero() {
 		next.sent, next.isAgain = first, true
 	}
@@ -70,7 +72,7 @@ func (r *request) record(events []*consentv1.Event) error {
 	o := kept.(*outcome) //nolint:errcheck // it holds nothing else
 	// The write goes on if the browser leaves, or has to be told that there is no answer yet.
 	select {
-	case <-o.begin(r, requestID):
+	case <-o.begin(r):
 	case <-r.Context().Done():
 	}
 	o.mutex.Lock()
@@ -93,7 +95,7 @@ func (r *request) record(events []*consentv1.Event) error {
 }
 
 // begin starts an attempt to write, unless one runs or succeeded. The channel is closed at its end.
-func (o *outcome) begin(r *request, requestID string) <-chan struct{} {
+func (o *outcome) begin(r *request) <-chan struct{} {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
 	if o.attempt != nil {
@@ -115,7 +117,7 @@ func (o *outcome) begin(r *request, requestID string) <-chan struct{} {
 			*consentv1.WriteEventsResponse, *people.Receipt, error,
 		) {
 			return r.write(ctx, &consentv1.WriteEventsRequest{
-				RequestId: requestID, Events: events, Compare: true,
+				RequestId: o.RequestID, Events: events, Compare: true,
 				WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE,
 			})
 		}
@@ -131,7 +133,7 @@ func (o *outcome) begin(r *request, requestID string) <-chan struct{} {
 		}
 		o.err, o.isAgain, o.attempt = err, true, nil
 		if err == nil {
-			o.Reply, o.Receipt = reply, receipt
+			o.Reply, o.Receipt, o.Events = reply, receipt, stamped(events, reply)
 		}
 		close(ended)
 	}()
@@ -151,7 +153,7 @@ func (r *request) firstSent() time.Time {
 	return at
 }
 
-// datedDenials returns events in which each "no" without a time has happened at one. Erasures stay
+// datedDenials returns events in which each blocking event without a time has one. Erasures stay
 // without a time, because they are for everything until they are done.
 func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 	if at.IsZero() {
@@ -169,8 +171,8 @@ func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 }
 
 // serverClock estimates the time of the servers from their replies. This machine's clock may be
-// behind, and would place a "no" before the consent that it ends. If servers differ, the latest
-// time counts for the same reason.
+// behind, and would place an opt-out before the consent that it ends. If servers differ, the latest
+// time applies for the same reason.
 type serverClock struct {
 	mutex   sync.Mutex
 	stamp   time.Time
@@ -239,16 +241,16 @@ func (r *request) write(
 // outcome returns what a form about the person has recorded, or nil.
 func (r *request) outcome(requestID string) *outcome {
 	kept, _ := r.session.outcomes.Load(requestID)
-	o, found := kept.(*outcome)
-	if !found || o.ID != r.who.ID {
-		return nil
+	if o, found := kept.(*outcome); found && o.ID == r.who.ID && o.isRecorded() {
+		return o
 	}
+	return nil
+}
+
+func (o *outcome) isRecorded() bool {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
-	if o.Reply == nil {
-		return nil
-	}
-	return o
+	return o.Reply != nil
 }
 
 // showOutcome shows what a form has recorded, as long as the session lasts.
@@ -264,7 +266,16 @@ func showOutcome(r *request) error {
 		// Unconfirmed are the fields for the confirmation that is missing.
 		Unconfirmed template.URL
 		New         *person // the person's new address
+		Entries     []people.EventText
+		Denied      int // number of uses that weren't allowed
 	}{outcome: o, Words: r.words(0)}
+	var linked string
+	if data.Entries, linked = describeWrite(data.Words, o.Events); linked != "" {
+		data.New = &person{linked, r.pathOf(linked, linked)}
+	}
+	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil { // it is recorded in any case
+		data.Denied = len(file.Subjects[0].Denied)
+	}
 	data.Missing = findMissing(data.Words, o.Reply, o.Events)
 	unconfirmed := url.Values{}
 	for _, m := range data.Missing {
@@ -274,10 +285,5 @@ func showOutcome(r *request) error {
 		}
 	}
 	data.Unconfirmed = template.URL(unconfirmed.Encode())
-	for _, e := range o.Events {
-		if linked := e.GetLinked(); len(linked) > 0 {
-			data.New = &person{linked[0], r.pathOf(linked[0], linked[0])}
-		}
-	}
 	return r.render(http.StatusOK, "recorded", data)
 }

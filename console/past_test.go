@@ -3,6 +3,7 @@ package console
 import (
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +35,15 @@ func (p reply) links(text string) (paths []string) {
 	return paths
 }
 
+// mustBeNamed checks that a download is named by the day, by anna, and by its kind.
+func (p reply) mustBeNamed(t *testing.T, kind string) {
+	t.Helper()
+	name := regexp.MustCompile(`^attachment; filename="\d{4}-\d\d-\d\d-` + anna + "-" + kind + `"$`)
+	if got := p.header.Get("Content-Disposition"); !name.MatchString(got) {
+		t.Errorf("Content-Disposition: %s, want %s", got, name)
+	}
+}
+
 // TestWasThatAllowed follows the link at a message that was sent after a withdrawal.
 func TestWasThatAllowed(t *testing.T) {
 	t.Parallel()
@@ -45,21 +55,19 @@ func TestWasThatAllowed(t *testing.T) {
 		use(6*testDay, "newsletter/email"))
 	b := open(t, c)
 	page := b.find(anna)
-	page.mustHave(t, "Not allowed", "the person had said no on ")
+	page.mustHave(t, "Not allowed", "the person had opted out on ")
 	asks := page.links("Was that allowed, and why?")
 	if len(asks) != 2 {
 		t.Fatalf("the links are %q", asks)
 	}
 	denied := b.get(asks[0], http.StatusOK)
 	denied.mustHave(t, "<h1>No: the consent was withdrawn 14 days before</h1>", "forms/8812",
-		"tickets/4471", "Art. 7(3) GDPR", "today&#39;s rules")
+		"tickets/4471", "Art. 7(3) GDPR", "today&#39;s applies")
 	b.get(asks[1], http.StatusOK).mustHave(t, "<h1>Yes: consent was given 10 days before</h1>",
 		"Art. 6(1)(a) GDPR")
-	file := b.get(asks[0]+"/file?language=de", http.StatusOK)
+	file := b.post(asks[0], http.StatusOK, url.Values{"language": {"de"}, "authority": {"yes"}})
 	file.mustHave(t, "Nein: die Einwilligung wurde 14 Tage vorher widerrufen", "Art. 7 Abs. 3 DSGVO")
-	if got := file.header.Get("Content-Disposition"); got != "attachment; filename=consent.html" {
-		t.Errorf("Content-Disposition: %s", got)
-	}
+	file.mustBeNamed(t, `proof-newsletter-email-[\d-]+.html`)
 	now := page.links("Details")
 	b.get(now[0], http.StatusOK).mustHave(t, "<h1>No: the consent was withdrawn on ")
 	b.get(strings.Replace(now[0], "email", "fax", 1), http.StatusOK).mustHave(t,
@@ -121,9 +129,8 @@ func TestLetter(t *testing.T) {
 	write(t, c, grant(testDay, "newsletter/email"), withdrawn, use(time.Minute, "newsletter/email"), other)
 	b := open(t, c)
 	path := b.find(anna).path + "/letter"
-	b.get(path, http.StatusOK).mustHave(t, "used after a “no”: 1.", "The policy doesn&#39;t fully say")
-	b.post(path, http.StatusBadRequest, url.Values{"also": {"customer-1001"}}).
-		mustHave(t, "Choose the person&#39;s language", "customer-1001")
+	b.get(path, http.StatusOK).mustHave(t, "used after an opt-out: 1.", "The policy doesn&#39;t fully say")
+	b.post(path, http.StatusBadRequest, nil).mustHave(t, "Choose the language")
 	b.post(path, http.StatusBadRequest, url.Values{"language": {"de"}, "also": {"customer 1001"}}).
 		mustHave(t, "Did you mean customer-1001 or customer 1001?")
 	b.post(path, http.StatusBadRequest, url.Values{"language": {"de"}, "also": {"0171 1234567"}}).
@@ -134,10 +141,8 @@ func TestLetter(t *testing.T) {
 	fields.Set("unknown", unknown.fields().Get("unknown"))
 	letter := b.post(path, http.StatusOK, fields)
 	letter.mustHave(t, "Was wir über Sie gespeichert haben", anna, "customer-1001", "bitte ergänzen",
-		"Sie hatten am ")
-	if got := letter.header.Get("Content-Disposition"); got != "attachment; filename=letter.html" {
-		t.Errorf("Content-Disposition: %s", got)
-	}
+		"Sie hatten dem am ")
+	letter.mustBeNamed(t, "copy.html")
 }
 
 // TestPastBeforeErasure asks about a time whose entries are gone.

@@ -68,13 +68,17 @@ func TestPersonPage(t *testing.T) {
 	c := newClient(t)
 	b := open(t, c)
 	for id, kind := range map[string]string{anna: "address", "+493012345678": "number", "K-1": "id"} {
-		b.find(id).mustHave(t, "Nothing is recorded under this "+kind+".")
+		page := b.find(id)
+		page.mustHave(t, "Nothing is recorded under this "+kind+".", "Record an opt-out all the same")
+		if strings.Contains(page.text, "<table") {
+			t.Errorf("the page of a stranger has answers:\n%s", page.text)
+		}
 	}
 	write(t, c, grant(time.Hour, "newsletter/email"))
-	b.find(anna).mustHave(t, "1 of 2 uses is allowed.", "Gave consent, with all that it needs.",
+	b.find(anna).mustHave(t, "Allowed: 1 of 2 permissions.", "Gave consent, with all that it needs.",
 		"No consent is recorded.", "forms/8812")
 	b.post("/settings", http.StatusOK, url.Values{"language": {"de"}})
-	b.find(anna).mustHave(t, "1 von 2 Verwendungen ist erlaubt.", "Keine Einwilligung ist erfasst.")
+	b.find(anna).mustHave(t, "Erlaubt: 1 von 2 Nutzungsarten.", "Keine Einwilligung ist erfasst.")
 	b.get("/people/AAAA", http.StatusNotFound)
 }
 
@@ -88,12 +92,12 @@ func TestPastAnswers(t *testing.T) {
 		http.StatusBadRequest).mustHave(t, "in the future")
 	b.get(path+"yesterday", http.StatusBadRequest).mustHave(t, "Nothing was recorded")
 	now := time.Now().UTC().Format(time.RFC3339Nano)
-	b.get(path+url.QueryEscape(now), http.StatusOK).mustHave(t, "1 of 2 uses were allowed then.")
+	b.get(path+url.QueryEscape(now), http.StatusOK).mustHave(t, "Allowed: 1 of 2 permissions.")
 	late := grant(time.Minute, "newsletter/email")
 	late.Kind, late.Evidence = consentv1.EventKind_EVENT_KIND_WITHDRAWN, nil
 	write(t, c, late)
-	b.get(path+url.QueryEscape(now), http.StatusOK).mustHave(t, "1 of 2 uses were allowed then.",
-		"By what is known today: denied. Said no to it.")
+	b.get(path+url.QueryEscape(now), http.StatusOK).mustHave(t, "Allowed: 0 of 2 permissions.",
+		"By what was recorded then, consentd answered: Allowed.")
 }
 
 func TestExport(t *testing.T) {
@@ -101,64 +105,9 @@ func TestExport(t *testing.T) {
 	c := newClient(t)
 	write(t, c, grant(time.Hour, "newsletter/email"))
 	b := open(t, c)
-	path := b.find(anna).path + "/export"
-	page := b.get(path, http.StatusOK)
-	page.mustHave(t, "What we hold on you", anna)
-	if kind := page.header.Get("Content-Disposition"); kind != "attachment; filename=person.html" {
-		t.Errorf("Content-Disposition: %s", kind)
-	}
-	b.get(path+"?format=json", http.StatusOK).mustHave(t, `{"subject":"`+anna+`"`)
-}
-
-// TestDenialsAreRecordedOnce fills in each form, confirms the preview twice, and asks the server.
-func TestDenialsAreRecordedOnce(t *testing.T) {
-	t.Parallel()
-	tests := []struct {
-		name, action string
-		fields       url.Values
-		stays        bool // newsletter/post
-	}{
-		{"withdrawal", "withdraw", url.Values{"scope": {"newsletter/email"}}, true},
-		{"withdrawal from everything", "withdraw", url.Values{"scope": {"*"}}, false},
-		{"objection to marketing", "object", url.Values{"kind": {"marketing"}}, false},
-		{"no to everything", "object", url.Values{"kind": {"all"}}, false},
-		{
-			"withdrawal of this minute", "withdraw", url.Values{
-				"scope": {"newsletter/email"}, "at": {"this minute"},
-			}, true,
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			c := newClient(t)
-			write(t, c, grant(time.Second, "newsletter/email", "newsletter/post"))
-			if tt.fields.Has("at") { // a minute may have ended since the test began
-				tt.fields.Set("at", time.Now().UTC().Format("2006-01-02T15:04"))
-			}
-			b := open(t, c)
-			path := b.find(anna).path + "/record/" + tt.action
-			b.get(path, http.StatusOK)
-			preview := b.post(path, http.StatusOK, tt.fields)
-			preview.mustHave(t, "Nothing is recorded yet.", "Afterwards")
-			if !isAllowed(t, c, "newsletter/email") {
-				t.Fatal("the preview has recorded something")
-			}
-			before := countEvents(t, c)
-			for range 2 {
-				b.post(path, http.StatusOK, preview.fields()).mustHave(t, "is recorded</h1>")
-			}
-			if n := countEvents(t, c) - before; n != 1 {
-				t.Errorf("%d events were recorded, want 1", n)
-			}
-			if isAllowed(t, c, "newsletter/email") {
-				t.Error("newsletter/email is still allowed")
-			}
-			if got := isAllowed(t, c, "newsletter/post"); got != tt.stays {
-				t.Errorf("newsletter/post: allowed = %t, want %t", got, tt.stays)
-			}
-		})
-	}
+	file := b.get(b.find(anna).path+"/export", http.StatusOK)
+	file.mustHave(t, `{"subject":"`+anna+`"`)
+	file.mustBeNamed(t, "export.json")
 }
 
 func TestIncompleteFormsRecordNothing(t *testing.T) {
@@ -213,7 +162,7 @@ func TestCorrection(t *testing.T) {
 	preview := b.post(path, http.StatusOK, url.Values{
 		"event": {event}, "reason": {"it was another Anna"}, "author": {"service desk"},
 	})
-	preview.mustHave(t, "Afterwards", "This entry won&#39;t count any more", "<li>Gave consent to")
+	preview.mustHave(t, "Afterwards", "This entry will no longer apply", "<li>Gave consent to")
 	b.post(path, http.StatusOK, preview.fields()).mustHave(t, "The correction is recorded",
 		"Did somebody else say it?")
 	b.find(anna).mustHave(t, "Reason: it was another Anna", "Corrected by: service desk")
@@ -238,7 +187,7 @@ func TestErasure(t *testing.T) {
 	old := url.Values{"again": {anna}, "request_id": {"01900000-0000-7000-8000-000000000000"}}
 	b.post(path, http.StatusConflict, old).mustHave(t, "open for too long")
 	first := b.post(path, http.StatusOK, fields)
-	first.mustHave(t, "The person is erased", "1 consent")
+	first.mustHave(t, "The person is erased", "consent (1)")
 	if second := b.post(path, http.StatusOK, fields); second.text != first.text {
 		t.Errorf("the second receipt differs:\n%s", second.text)
 	}
@@ -267,7 +216,7 @@ func TestErasureOfOldProof(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	for years, want := range map[int]string{
-		4: "<dt>Kept</dt><dd>1 consent", 6: "<dt>Erased</dt><dd>1 consent",
+		4: "<dt>Kept</dt><dd>consent (1)", 6: "<dt>Erased</dt><dd>consent (1)",
 	} {
 		c := newClient(t)
 		putPhonePolicy(t, c)
@@ -357,12 +306,9 @@ func TestPastBeforePolicy(t *testing.T) {
 	b := open(t, c)
 	at := time.Now().Add(-24 * time.Hour).UTC().Format(time.RFC3339)
 	past := b.get(b.find(anna).path+"/past?at="+url.QueryEscape(at), http.StatusOK)
-	past.mustHave(t, "Nothing was allowed then: there were no rules in consentd yet.",
-		"By today&#39;s rules and what is known today: allowed.", "by e-mail (on a web form",
-		"Recorded later, so it didn&#39;t count yet")
-	if strings.Contains(past.text, "Allowed</span>") {
-		t.Errorf("the page says that something was allowed:\n%s", past.text)
-	}
+	past.mustHave(t, "Allowed: 1 of 2 permissions.", "no policy yet, so today&#39;s applies",
+		"by e-mail (on a web form")
+	b.get(past.links("Proof")[0], http.StatusOK).mustHave(t, "<h1>Yes: consent was given 1 day before")
 	if strings.Contains(past.text, "Gave consent to Newsletter by post") {
 		t.Errorf("the page has events of a later time:\n%s", past.text)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"html/template"
 	"maps"
 	"net/http"
 	"net/url"
@@ -36,6 +37,7 @@ type formData struct {
 	IsUnknown    bool            // nothing is recorded of the person to erase
 	RequestID    string
 	Mistake      string     // in the form that was sent, which is shown again
+	Wrong        string     // the field with the mistake, if it is one
 	Sent         url.Values // the fields that were sent, or that a link has filled in
 }
 
@@ -51,6 +53,14 @@ func (d formData) Field(name string, f frame) fieldData { return fieldData{d, na
 
 // Has reports whether a field was sent with a value.
 func (d formData) Has(field, value string) bool { return slices.Contains(d.Sent[field], value) }
+
+// Marks returns the attributes that mark a field and give it the focus, if it has the mistake.
+func (d formData) Marks(field string) template.HTMLAttr {
+	if field != d.Wrong {
+		return ""
+	}
+	return ` aria-invalid="true" autofocus`
+}
 
 // IsOpen reports whether there is something to choose in the form.
 func (d formData) IsOpen() bool {
@@ -68,7 +78,7 @@ type channel struct {
 func (r *request) renderForm(status int, mistake string) error {
 	data := formData{
 		person: r.who, action: r.action(), Words: r.words(0), RequestID: newRequestID(),
-		Mistake: mistake,
+		Mistake: mistake, Wrong: r.wrong,
 	}
 	if data.action == nil {
 		return errNotFound
@@ -77,9 +87,8 @@ func (r *request) renderForm(status int, mistake string) error {
 		return errNotFound
 	}
 	data.Sent = r.Form
-	var record *consentv1.SubjectRecord
-	var err error
 	for _, field := range data.Fields {
+		var err error
 		switch field {
 		case "entry":
 			data.Events, err = r.correctable(data.Words)
@@ -91,11 +100,14 @@ func (r *request) renderForm(status int, mistake string) error {
 					data.Notice = max(data.Notice, policy.Permissions[i].NoticeCurrent)
 				}
 			}
+			var record *consentv1.SubjectRecord
 			record, err = r.recordOf(data.ID)
 			data.IsSuppressed = record.GetSuppressedAt() != nil
 		case "facts":
-			record, err = r.recordOf(data.ID)
-			data.Facts = data.Words.Facts(record.GetAttributes())
+			var file *people.File
+			if file, err = r.tenant().Read(r.Context(), data.ID); err == nil {
+				data.Facts = data.Words.FactsOf(&file.Subjects[0])
+			}
 		case "bounce":
 			data.Channels = r.messages(data.Words)
 		}
@@ -116,16 +128,19 @@ func (r *request) renderForm(status int, mistake string) error {
 	}
 	data.Receipt, data.IsUnclear = receipt, reply.GetComparison() == nil
 	data.Changes = describeChanges(data.Words, reply.GetComparison())
-	data.IsUnknown = r.isUnknown()
+	data.IsUnknown = r.isUnknown(r.who.ID)
 	return r.render(status, "person-erase", data)
 }
 
-// correctable returns the events of the person that can be corrected.
-func (r *request) correctable(words *people.Words) ([]eventData, error) {
+// correctable returns the events of the person that can be corrected, newest first.
+func (r *request) correctable(words *people.Words) (entries []eventData, err error) {
 	events, _, err := r.tenant().Events(r.Context(), r.who.ID, current(), false)
-	return slices.DeleteFunc(describeEvents(words, events), func(e eventData) bool {
-		return e.Name == ""
-	}), err
+	for _, e := range slices.Backward(events) {
+		if entry := describeEvent(words, e); entry.Name != "" {
+			entries = append(entries, entry)
+		}
+	}
+	return entries, err
 }
 
 // messages returns the policy's channels, and chooses the one that reaches the person's id.
@@ -147,11 +162,13 @@ func (r *request) messages(words *people.Words) (list []channel) {
 // newRequestID returns a request id, so that a form writes once however often it is sent.
 func newRequestID() string { return uuid.Must(uuid.NewV7()).String() }
 
+var errLongForm = &mistakeError{"This form is too long", "Dieses Formular ist zu lang"}
+
 // submitForm shows what a form will change. Once that is confirmed, it records the events. An
 // erasure is confirmed by the id that was typed once more.
 func submitForm(r *request) error {
 	if err := r.ParseForm(); err != nil {
-		return &mistakeError{"This form is too long", "Dieses Formular ist zu lang"}
+		return errLongForm
 	}
 	a := r.action()
 	if a == nil {
@@ -235,7 +252,7 @@ func showForm(r *request) error {
 		err = r.preview(http.StatusOK, events, "")
 	}
 	if _, kind := failureOf(err); kind == silent && !now.IsZero() && r.firstSent().IsZero() {
-		// After the outage, a "no" has the time at which the person at the desk has sent it.
+		// After the outage, an opt-out has the time at which the person at the desk has sent it.
 		r.PostForm.Set("sent", now.Format(time.RFC3339Nano))
 		r.session.drafts.Store(draftKey(id, r.PathValue("action"), r.who.ID), r.PostForm)
 	}
@@ -254,7 +271,7 @@ type previewData struct {
 	Missing   []missing
 	NewID     string // that the person will be linked with
 	IsUnknown bool   // nothing is recorded of the person, so the form asks once more
-	// IsUnclear is set if the answers can't be read. That keeps nobody from recording a "no".
+	// IsUnclear is set if the answers can't be read. That keeps nobody from recording an opt-out.
 	IsUnclear bool
 	Mistake   string
 }
@@ -284,25 +301,15 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 	}
 	data := previewData{
 		person: r.who, action: r.action(), Words: r.words(0), Reply: reply, Sent: r.PostForm,
-		IsUnknown: r.isUnknown(), IsUnclear: reply.GetComparison() == nil, Mistake: mistake,
+		IsUnknown: r.isUnknown(r.who.ID), IsUnclear: reply.GetComparison() == nil, Mistake: mistake,
 	}
-	if data.IsUnclear && !slices.ContainsFunc(events, isNo) {
+	if data.IsUnclear && !slices.ContainsFunc(events, isBlocking) {
 		return &mistakeError{
 			"This may allow something, and that isn't known at the moment: try again later.",
 			"Das kann etwas erlauben, und das ist im Moment nicht bekannt: bitte später noch einmal.",
 		}
 	}
-	for _, e := range events {
-		supposed := proto.CloneOf(e)
-		if supposed.GetOccurredAt() == nil {
-			supposed.OccurredAt = reply.GetStamp()
-		}
-		data.Events = append(data.Events,
-			data.Words.Event(&consentv1.RecordedEvent{Event: supposed}))
-		if linked := e.GetLinked(); len(linked) > 0 {
-			data.NewID = linked[0]
-		}
-	}
+	data.Events, data.NewID = describeWrite(data.Words, stamped(events, reply))
 	if data.Name == actionCorrect {
 		entries, err := r.correctable(data.Words)
 		if err != nil {
@@ -319,8 +326,31 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 	return r.render(status, "preview", data)
 }
 
-// isNo reports whether an event only takes permissions away.
-func isNo(e *consentv1.Event) bool {
+// stamped returns the events of a write with the times that the server has given them.
+func stamped(events []*consentv1.Event, reply *consentv1.WriteEventsResponse) []*consentv1.Event {
+	events = slices.Clone(events)
+	for i, e := range events {
+		events[i] = proto.CloneOf(e)
+		events[i].OccurredAt = cmp.Or(e.GetOccurredAt(), reply.GetStamp())
+	}
+	return events
+}
+
+// describeWrite returns the events of a write in words, and the id that it links the person with.
+func describeWrite(
+	words *people.Words, events []*consentv1.Event,
+) (texts []people.EventText, linked string) {
+	for _, e := range events {
+		texts = append(texts, words.Event(&consentv1.RecordedEvent{Event: e}))
+		if ids := e.GetLinked(); len(ids) > 0 {
+			linked = ids[0]
+		}
+	}
+	return texts, linked
+}
+
+// isBlocking reports whether an event only takes permissions away.
+func isBlocking(e *consentv1.Event) bool {
 	a := e.GetAttributes()
 	return people.EventOf(e).IsDenial() || a != nil && a.GuardianAuthorised != nil &&
 		!a.GetGuardianAuthorised()
@@ -359,13 +389,13 @@ func describeChanges(words *people.Words, compared *consentv1.Comparison) (list 
 	return list
 }
 
-// isUnknown reports whether nothing is recorded of the person. If that can't be read, it is false,
-// because a "no" has to be possible.
-func (r *request) isUnknown() bool {
+// isUnknown reports whether nothing is recorded of an id. If that can't be read, it is false,
+// because an opt-out has to be possible.
+func (r *request) isUnknown(id string) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout/2)
 	defer cancel()
 	asking := *r
 	asking.Request = r.WithContext(ctx) // a write needs the rest of the time
-	record, err := asking.recordOf(r.who.ID)
+	record, err := asking.recordOf(id)
 	return err == nil && record == nil
 }

@@ -100,6 +100,7 @@ type request struct {
 	session  *session // nil before somebody signs in
 	who      person   // of a page about a person
 	typed    string   // to find the person, if that wasn't the id
+	wrong    string   // the field of the form that has a mistake
 	language int      // index of languages
 }
 
@@ -231,7 +232,7 @@ type failure struct {
 	Again url.Values
 }
 
-// failures are the kinds of errors, with their HTTP status. The first one counts that fits: a write
+// failures are the kinds of errors, with their HTTP status. The first that fits applies: a write
 // with an unknown outcome has its last error, too. All others are "silent".
 var failures = []struct {
 	kind   string

@@ -37,9 +37,12 @@ func TestRolesDecideOnPages(t *testing.T) {
 	}{
 		{
 			"officer", "check, record, read, erase, observe", "/people", "people policy cluster",
-			"withdraw object restrict move child correct fact bounce again confirm erase",
+			"withdraw object profile restrict move child correct fact bounce again confirm erase",
 		},
-		{"marketing", "check, refuse, read", "/lists", "people policy", "withdraw object restrict"},
+		{
+			"marketing", "check, refuse, read", "/lists", "people policy",
+			"withdraw object profile restrict",
+		},
 		{"operator", "operate", "/cluster", "policy cluster", ""},
 		{"author", "policy", "/policy", "policy", ""},
 		{"reader", "read", "/people", "people policy", ""},

@@ -189,6 +189,7 @@ var neededRoles = map[string][]string{
 
 	actionWithdraw: {"record", "refuse"},
 	"object":       {"record", "refuse"},
+	actionProfile:  {"record", "refuse"},
 	"restrict":     {"record", "refuse"},
 	"move":         {"record"},
 	"child":        {"record"},

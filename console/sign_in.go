@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"github.com/consentd/consentd/people"
 	"net"
 	"net/http"
 	"net/url"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -32,14 +32,10 @@ func signedIn(p page) page {
 				}
 			}
 			return p(r)
-		case r.Method != http.MethodGet:
-			data := signInData{To: r.keepForm(), Lost: true}
-			if r.console.o.SignIn == nil {
-				return r.render(http.StatusForbidden, "closed", data)
-			}
-			return r.render(http.StatusForbidden, "sign-in", data)
+		case r.Method != http.MethodGet: // a page that answers a form can't be gone back to
+			return r.redirect("/sign-in?" + url.Values{"to": {r.keepForm()}, "lost": {"yes"}}.Encode())
 		case r.console.o.SignIn == nil:
-			return r.render(http.StatusForbidden, "closed", signInData{})
+			return showSignIn(r)
 		}
 		return r.redirect("/sign-in?" + url.Values{"to": {r.URL.RequestURI()}}.Encode())
 	}
@@ -128,10 +124,11 @@ type signInData struct {
 func (d signInData) IsKept() bool { return d.Lost && d.To != "/" }
 
 func showSignIn(r *request) error {
+	data := signInData{To: localPath(r.URL.Query().Get("to")), Lost: r.URL.Query().Has("lost")}
 	if r.console.o.SignIn == nil {
-		return r.render(http.StatusForbidden, "closed", signInData{})
+		return r.render(http.StatusForbidden, "closed", data)
 	}
-	return r.render(http.StatusOK, "sign-in", signInData{To: localPath(r.URL.Query().Get("to"))})
+	return r.render(http.StatusOK, "sign-in", data)
 }
 
 func signIn(r *request) error {

@@ -3,9 +3,12 @@ package people
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -19,12 +22,13 @@ type Verdict struct {
 	Allowed bool
 	Reason  consent.Reason
 	At      time.Time // that the verdict is about
-	Since   time.Time // of the consent or the "no" that decided; zero if no event did
+	Since   time.Time // of the consent or the opt-out that decided; zero if no event did
 	// ByLaterRules is set if there was no policy yet, so that the newest one decided.
 	ByLaterRules bool
 
 	next        consent.Time // when time alone may change the verdict; 0 for never
 	explanation consent.Explanation
+	record      consent.Record
 }
 
 // widest is the question to which a person's record allows the most.
@@ -33,7 +37,8 @@ var widest = consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 // judge gives verdicts on one subject. One pass over the history answers for all uses in it,
 // because asking a server about thousands of them would take too long.
 type judge struct {
-	events   []consent.Event // that count, by time, without uses, with the denials of other ids
+	subject  *Subject
+	events   []consent.Event // that apply, by time, without uses, with the denials of other ids
 	uses     []consent.Event // by time
 	erased   consent.Time    // what is before the last erasure isn't known
 	names    *consent.Names
@@ -43,13 +48,13 @@ type judge struct {
 
 // newJudge returns the judge of a subject. Denials are those of other ids of the person.
 func (t *Tenant) newJudge(
-	ctx context.Context, events []*consentv1.RecordedEvent, denials []*consentv1.Event,
+	ctx context.Context, s *Subject, denials []*consentv1.Event,
 ) (j *judge, err error) {
-	j = &judge{bound: map[int64]*consent.Policy{}}
+	j = &judge{subject: s, bound: map[int64]*consent.Policy{}}
 	if j.policies, err = t.Versions(ctx); err != nil && !isWithoutPolicy(err) {
 		return nil, err
 	}
-	for _, recorded := range counting(events) {
+	for _, recorded := range counting(s.Events) {
 		e := EventOf(recorded.GetEvent())
 		e.Recorded.At, e.Recorded.Import = timeOf(recorded.GetStamp()), recorded.GetImportNumber()
 		switch e.Kind {
@@ -123,10 +128,13 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 		return &Verdict{Permission: permission, Reason: consent.ReasonNoBasis, At: at.Std()}
 	}
 	history := slices.Clone(j.events[:j.before(at)])
+	for _, learned := range consent.LearnedLater(j.events, at) {
+		history = append(history, learned)
+	}
 	for _, use := range slices.Backward(j.uses) {
 		if use.OccurredAt < at && use.Covers(permission) {
 			history = append(history, use)
-			// More than the latest use counts only then, or if that was of a dormant consent.
+			// More than the latest use matters only then, or if that was of a dormant consent.
 			if !p.Once && !slices.Contains(use.Dormant, permission) {
 				break
 			}
@@ -136,7 +144,7 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 	x := consent.Explain(p, record, q, at)
 	v := &Verdict{
 		Permission: permission, Allowed: x.Decision.Allowed, Reason: x.Decision.Reason, At: at.Std(),
-		ByLaterRules: isLater, next: x.Decision.NextChange, explanation: x,
+		ByLaterRules: isLater, next: x.Decision.NextChange, explanation: x, record: record,
 	}
 	if since := decidedAt(x.Decision.Reason, p, record); since > 0 {
 		v.Since = since.Std()
@@ -152,7 +160,7 @@ func (j *judge) before(at consent.Time) int {
 	return n
 }
 
-// decidedAt returns the time of the consent or the "no" behind a reason, or 0.
+// decidedAt returns the time of the consent or the opt-out behind a reason, or 0.
 func decidedAt(reason consent.Reason, p *consent.Permission, r consent.Record) consent.Time {
 	switch reason {
 	case consent.ReasonErased:
@@ -180,9 +188,9 @@ func decidedAt(reason consent.Reason, p *consent.Permission, r consent.Record) c
 
 // judgeUses returns the uses that weren't allowed, by event, with the reason for one permission.
 func (t *Tenant) judgeUses(
-	ctx context.Context, events []*consentv1.RecordedEvent, denials []*consentv1.Event,
+	ctx context.Context, s *Subject, denials []*consentv1.Event,
 ) (map[*consentv1.RecordedEvent]*Verdict, error) {
-	uses := slices.DeleteFunc(counting(events), func(e *consentv1.RecordedEvent) bool {
+	uses := slices.DeleteFunc(counting(s.Events), func(e *consentv1.RecordedEvent) bool {
 		return e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_USED
 	})
 	if len(uses) == 0 {
@@ -191,7 +199,7 @@ func (t *Tenant) judgeUses(
 	slices.SortStableFunc(uses, func(a, b *consentv1.RecordedEvent) int {
 		return cmp.Compare(timeOf(a.GetEvent().GetOccurredAt()), timeOf(b.GetEvent().GetOccurredAt()))
 	})
-	j, err := t.newJudge(ctx, events, denials)
+	j, err := t.newJudge(ctx, s, denials)
 	if err != nil {
 		return nil, err
 	}
@@ -210,18 +218,18 @@ func (t *Tenant) judgeUses(
 	}
 	latest, denied := map[string]known{}, map[*consentv1.RecordedEvent]*Verdict{}
 	for i, e := range uses {
-		version, _ := j.versionAt(times[i])
+		version, isLater := j.versionAt(times[i])
 		for _, permission := range e.GetEvent().GetScope().GetPermissions() {
 			last, now := latest[permission], known{nil, j.before(times[i]), version.GetVersion()}
 			p := j.bound[now.version].Permission(permission)
 			if p != nil && last.Verdict != nil && last.events == now.events && last.version == now.version &&
 				(last.next == 0 || times[i] < last.next) && last.Reason != consent.ReasonDormant &&
-				!p.Once {
+				!p.Once && last.ByLaterRules == isLater {
 				again := *last.Verdict
 				again.At = times[i].Std()
 				now.Verdict = &again
-			} else {
-				now.Verdict = j.verdict(permission, times[i], widest)
+			} else if now.Verdict, err = t.judgeUse(ctx, j, permission, times[i]); err != nil {
+				return nil, err
 			}
 			latest[permission] = now
 			if now.Verdict != nil && !now.Allowed && denied[e] == nil {
@@ -232,30 +240,92 @@ func (t *Tenant) judgeUses(
 	return denied, nil
 }
 
-// AnswersInHindsight returns what the newest rules say about a past time, by everything that is
-// recorded today about it, and the version of the rules. It is for times before the first policy.
-// An answer is left out if entries of that time have been removed since.
+// judgeUse returns the verdict on a use. It asks the server about a linked id, because only the
+// server has the birth date and the country that are recorded under the other ids.
+func (t *Tenant) judgeUse(
+	ctx context.Context, j *judge, permission string, at consent.Time,
+) (*Verdict, error) {
+	v := j.verdict(permission, at, widest)
+	if v == nil || !v.Allowed || v.ByLaterRules || j.subject.Record.GetLinkedAt() == nil {
+		return v, nil
+	}
+	answers, err := t.answersAt(ctx, j, at, permission)
+	if err != nil { // the server has no past answer after an erasure, or for a long history
+		return v, ctx.Err()
+	}
+	if today := answers[0].today().best(); !isAllowed(today) {
+		v.Allowed, v.Reason, v.Since = false, consent.Reason(today.GetReason()), time.Time{}
+	}
+	return v, nil
+}
+
+// AnswersInHindsight returns the answers for a past time, and the version of the policy behind
+// them. Before the first policy, the newest one decides by everything that is recorded today about
+// that time. There are no answers if entries of that time have been removed since.
 func (t *Tenant) AnswersInHindsight(
 	ctx context.Context, f *File, at time.Time,
 ) (answers []Answer, version int64, err error) {
-	j, err := t.newJudge(ctx, f.Subjects[0].Events, f.otherDenials(0))
+	j, err := t.newJudge(ctx, &f.Subjects[0], f.otherDenials(0))
 	if err != nil || len(j.policies) == 0 {
 		return nil, 0, err
 	}
-	j.policies = j.policies[:1]
 	when := consent.TimeOf(at)
 	if err := j.bind(ctx, t, when); err != nil {
 		return nil, 0, err
 	}
-	version = j.policies[0].GetVersion()
-	for i := range j.bound[version].Permissions {
-		name := j.bound[version].Permissions[i].Name
-		usual, most := j.verdict(name, when, consent.Question{}), j.verdict(name, when, widest)
-		if usual != nil {
-			answers = append(answers, Answer{Permission: name, Usual: usual.answer(), Widest: most.answer()})
-		}
+	policy, _ := j.versionAt(when)
+	if answers, err = t.answersAt(ctx, j, when); errors.Is(err, consent.ErrPastUnknown) {
+		err = nil
 	}
-	return answers, version, nil
+	return answers, policy.GetVersion(), err
+}
+
+// answersAt returns the answers for some permissions of the policy at a past time, or else for all.
+// They are the server's, unless there was no policy yet. It returns consent.ErrPastUnknown.
+func (t *Tenant) answersAt(
+	ctx context.Context, j *judge, at consent.Time, permissions ...string,
+) (answers []Answer, err error) {
+	version, isLater := j.versionAt(at)
+	if !isLater {
+		if j.before(at-1) == j.before(at) && timeOf(version.GetPutAt()) < at {
+			at-- // a use at that time would renew a dormant consent, or end one
+		}
+		answers, _, err = t.Answers(ctx, &consentv1.ExplainRequest{
+			Subject: j.subject.ID, Permissions: permissions, At: timestamppb.New(at.Std()),
+			Consistency: t.Consistency,
+		})
+		return answers, err
+	}
+	if permissions == nil {
+		permissions = permissionNames(j.bound[version.GetVersion()])
+	}
+	for _, name := range permissions {
+		usual := j.verdict(name, at, consent.Question{})
+		if usual == nil {
+			return nil, consent.ErrPastUnknown
+		}
+		answers = append(answers, Answer{
+			Permission: name, Usual: usual.answer(), Widest: j.verdict(name, at, widest).answer(),
+			ByLaterRules: true,
+		})
+	}
+	return answers, nil
+}
+
+// LearnedLater returns the events of a history that are dated after a time, and have facts that
+// were already true then: see consent.LearnedLater.
+func LearnedLater(
+	events []*consentv1.RecordedEvent, at time.Time,
+) (learned []*consentv1.RecordedEvent) {
+	events = counting(events)
+	history := make([]consent.Event, len(events))
+	for i, e := range events {
+		history[i] = EventOf(e.GetEvent())
+	}
+	for i := range consent.LearnedLater(history, consent.TimeOf(at)) {
+		learned = append(learned, events[i])
+	}
+	return learned
 }
 
 func (v *Verdict) answer() *consentv1.Answer {

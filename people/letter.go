@@ -1,10 +1,75 @@
 package people
 
 import (
+	"io"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
+
+// Letter is the form of a letter to a person. Each letter is a page that needs no other file, with
+// the policy's controller as its sender, the date, and a line for a signature.
+type Letter struct {
+	Language  string         // one of Languages
+	Zone      *time.Location // nil means UTC
+	Addressee string         // name and postal address, in lines; may be empty
+}
+
+// write writes a template, with the data that body returns as .Body.
+func (l Letter) write(
+	to io.Writer, name string, p *consent.Policy, at time.Time, body func(*Words) any,
+) error {
+	w, err := newWords(l.Language, l.Zone, p)
+	if err != nil {
+		return err
+	}
+	w.forStaff = false
+	data := struct {
+		Sender, Addressee, Date, Zone string
+		Body                          any
+	}{"", l.Addressee, w.day(at.In(w.zone)), w.zone.String(), body(w)}
+	if p != nil {
+		data.Sender = p.Controller.In(w.tag)
+	}
+	var text strings.Builder
+	if err := pages[w.language].ExecuteTemplate(&text, name, data); err != nil {
+		return err
+	}
+	_, err = directions.WriteString(to, text.String())
+	return err
+}
+
+// Confirmation writes a letter that confirms some recorded events to the person, and says what
+// their data may still be used for. The receipt is that of an erasure, or nil.
+func (f *File) Confirmation(
+	to io.Writer, l Letter, events []*consentv1.Event, receipt *Receipt,
+) error {
+	return l.write(to, "confirmation", f.policy.Policy, f.ReadAt, func(w *Words) any {
+		var body struct {
+			Subject string
+			Events  []EventText
+			Kept    []Fact // why entries are kept, and until when
+			Allowed []pageAnswer
+		}
+		body.Subject = f.Subjects[0].ID
+		for _, e := range events {
+			body.Events = append(body.Events, w.Event(&consentv1.RecordedEvent{Event: e}))
+		}
+		for i := 0; receipt != nil && i < len(receipt.Kept); i++ {
+			kept := Fact{Name: w.Kept(receipt.Kept[i])}
+			if until := receipt.Kept[i].Until; until != nil {
+				kept.Value = w.day(until.In(w.zone))
+			}
+			body.Kept = append(body.Kept, kept)
+		}
+		body.Allowed = slices.DeleteFunc(w.answers(f),
+			func(a pageAnswer) bool { return !a.Allowed && !a.Partly })
+		return body
+	})
+}
 
 // pageTexts are a policy's answers to one question of Art. 15(1) GDPR.
 type pageTexts struct {
@@ -83,7 +148,7 @@ func (f *File) LacksTexts() bool {
 	return false
 }
 
-// UsesAfterDenials returns how often the letter says that data was used after the person's "no".
+// UsesAfterDenials returns how often the letter says that data was used after an opt-out.
 func (f *File) UsesAfterDenials() (n int) {
 	for i := range f.Subjects {
 		for _, v := range f.Subjects[i].Denied {
@@ -95,7 +160,7 @@ func (f *File) UsesAfterDenials() (n int) {
 	return n
 }
 
-// afterDenial says to a person that a use came after their "no", or returns "".
+// afterDenial says to a person that a use came after their opt-out, or returns "".
 func (w *Words) afterDenial(v *Verdict) string {
 	sentence, said := denialWords[v.Reason]
 	if !said {
@@ -108,13 +173,13 @@ func (w *Words) afterDenial(v *Verdict) string {
 	return w.dated(sentence, when)
 }
 
-// denialWords say to a person that their "no" was earlier than a use.
+// denialWords say to a person that their opt-out was earlier than a use.
 var denialWords = map[consent.Reason]words{
-	consent.ReasonWithdrawn:         saidNo,
-	consent.ReasonRefused:           saidNo,
-	consent.ReasonObjected:          saidNo,
-	consent.ReasonObjectedMarketing: saidNo,
-	consent.ReasonSuppressed:        saidNo,
+	consent.ReasonWithdrawn:         optedOut,
+	consent.ReasonRefused:           optedOut,
+	consent.ReasonObjected:          optedOut,
+	consent.ReasonObjectedMarketing: optedOut,
+	consent.ReasonSuppressed:        optedOut,
 	consent.ReasonRestricted: {
 		"The use of your data had been restricted %s.",
 		"Die Nutzung Ihrer Daten war %s eingeschränkt worden.",
@@ -124,4 +189,4 @@ var denialWords = map[consent.Reason]words{
 	},
 }
 
-var saidNo = words{"You had said no %s.", "Sie hatten %s Nein gesagt."}
+var optedOut = words{"You had opted out %s.", "Sie hatten dem %s widersprochen."}

@@ -1,15 +1,14 @@
 package people
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -24,9 +23,10 @@ type Ruling struct {
 
 	Allowed bool
 	Partly  bool // allowed only to a business, or for goods similar to those bought
-	Reason  consent.Reason
-	Source  string    // of the rule, as in docs/decisions.md; "" if unknown
-	Since   time.Time // of the consent or the "no" that decided; zero if no event did
+	// Reason is that of the allowed use if Partly is set.
+	Reason consent.Reason
+	Source string    // of the rule, as in docs/decisions.md; "" if unknown
+	Since  time.Time // of the consent or the opt-out that decided; zero if no event did
 	// Unknown is set if entries of that time have been removed since. Nothing was allowed then, as
 	// far as anybody can prove.
 	Unknown bool
@@ -42,7 +42,10 @@ type Ruling struct {
 	// Events are those about the permission, but for uses, oldest first.
 	Events []*consentv1.RecordedEvent
 
-	policy *consent.Policy // the rules of that version
+	policy   *consent.Policy // the rules of that version
+	newest   *consent.Policy // for the sender of a letter, and the texts of notices
+	isLinked bool
+	lastSale *consent.Date // at that time; it may follow from the day of another fact
 }
 
 // Ruling returns the ruling on a permission at a time. The zero time is now.
@@ -59,100 +62,56 @@ func (t *Tenant) Ruling(ctx context.Context, id, permission string, at time.Time
 	if s.Record, err = t.Record(ctx, id, AtLeast(revision)); err != nil {
 		return nil, err
 	}
-	j, err := t.newJudge(ctx, events, s.linkedDenials())
+	j, err := t.newJudge(ctx, &s, s.linkedDenials())
 	if err != nil {
 		return nil, err
 	}
 	when := consent.TimeOf(r.At)
-	if err := j.bind(ctx, t, when); err != nil {
+	if err := j.bind(ctx, t, when, consent.MaxTime); err != nil {
 		return nil, err
 	}
 	r.Policy, r.ByLaterRules = j.versionAt(when)
-	r.policy = j.bound[r.Policy.GetVersion()]
-	r.Events = aboutPermission(events, permission)
+	newest, _ := j.versionAt(consent.MaxTime)
+	r.policy, r.newest = j.bound[r.Policy.GetVersion()], j.bound[newest.GetVersion()]
+	r.Events, r.isLinked = aboutPermission(events, permission), s.Record.GetLinkedAt() != nil
 	if r.policy.Permission(permission) == nil {
 		r.Reason = consent.ReasonNoBasis
 		return r, nil
 	}
-	usual := j.verdict(permission, when, consent.Question{})
-	if !r.ByLaterRules {
-		return r, t.askRuling(ctx, r, usual)
+	var answers []Answer
+	if r.IsNow {
+		answers, _, err = t.Answers(ctx, &consentv1.ExplainRequest{
+			Subject: id, Permissions: []string{permission}, Consistency: t.Consistency,
+		})
+	} else {
+		answers, err = t.answersAt(ctx, j, when, permission)
 	}
-	if r.Unknown = usual == nil; !r.Unknown {
-		r.set(usual.Allowed, usual.Reason, usual)
-		r.Partly = !r.Allowed && j.verdict(permission, when, widest).Allowed
-	}
-	return r, nil
-}
-
-// askRuling completes a ruling with the server's answer. The verdict here has the time of the event
-// behind the answer, if it is the same.
-func (t *Tenant) askRuling(ctx context.Context, r *Ruling, here *Verdict) error {
-	question := &consentv1.ExplainRequest{
-		Tenant: t.Name, Subject: r.Subject, Permissions: []string{r.Permission},
-		Consistency: t.Consistency,
-	}
-	isThen := func(e *consentv1.RecordedEvent) bool {
-		return timeOf(e.GetEvent().GetOccurredAt()) == consent.TimeOf(r.At)
-	}
-	if !r.IsNow && slices.ContainsFunc(r.Events, isThen) {
-		question.At = timestamppb.New(r.At)
-	} else if !r.IsNow { // a use at that time would renew a dormant consent, or end one
-		question.At = timestamppb.New(r.At.Add(-time.Millisecond))
-	}
-	explained := func() (*consentv1.Explanation, *consentv1.Answer, error) {
-		reply, err := t.explain(ctx, question)
-		if err != nil {
-			return nil, nil, err
-		}
-		if len(reply.GetExplanations()) != 1 {
-			return nil, nil, errPolicyChanged
-		}
-		x := reply.GetExplanations()[0]
-		if x.GetAnswer() == nil {
-			return nil, nil, noAnswer(x)
-		}
-		return x, cmp.Or(x.GetInHindsight(), x.GetAnswer()), nil
-	}
-	x, answer, err := explained()
-	if errors.Is(err, consent.ErrPastUnknown) {
-		r.Unknown = true
-		return nil
+	if r.Unknown = errors.Is(err, consent.ErrPastUnknown); r.Unknown {
+		return r, nil
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if x.GetInHindsight() != nil {
-		r.Then = x.GetAnswer()
+	then, today := answers[0].best(), answers[0].today()
+	r.Allowed, r.Reason = isAllowed(today.Usual), consent.Reason(today.best().GetReason())
+	r.Partly, r.Source = !r.Allowed && isAllowed(today.Widest), r.Reason.Source()
+	if then.GetReason() != today.best().GetReason() {
+		r.Then = then
 	}
-	r.set(isAllowed(answer), consent.Reason(answer.GetReason()), here)
-	for _, step := range x.GetSteps() {
-		if step.GetMatched() && step.GetReason() == answer.GetReason() {
-			r.Source = step.GetSource()
+	question := consent.Question{}
+	if r.Partly {
+		question = widest
+	}
+	// The verdict here has the time of the event behind the answer, and the source of its row.
+	if v := j.verdict(permission, when, question); v != nil && v.Reason == r.Reason {
+		r.Since, r.lastSale = v.Since, v.record.Expand(j.names).Attributes.LastSale
+		for _, step := range v.explanation.Steps {
+			if step.Matched && step.Reason == r.Reason {
+				r.Source = step.Source
+			}
 		}
 	}
-	if r.Allowed {
-		return nil
-	}
-	question.SimilarGoods, question.SubjectType = true, consentv1.SubjectType_SUBJECT_TYPE_BUSINESS
-	question.OmitSteps = true
-	_, most, err := explained()
-	r.Partly = err == nil && isAllowed(most)
-	return err
-}
-
-// set sets the answer, with what a verdict knows about it.
-func (r *Ruling) set(allowed bool, reason consent.Reason, known *Verdict) {
-	r.Allowed, r.Reason = allowed, reason
-	if known == nil || known.Reason != reason {
-		return
-	}
-	r.Since = known.Since
-	for _, step := range known.explanation.Steps {
-		if step.Matched && step.Reason == reason {
-			r.Source = step.Source
-		}
-	}
+	return r, nil
 }
 
 // aboutPermission returns the events about a permission that aren't uses, with the corrected ones
@@ -178,7 +137,7 @@ func aboutPermission(
 	return list
 }
 
-// consentEvent returns the consent that decided, or that a "no" ended; nil if there was none.
+// consentEvent returns the consent that decided, or that an opt-out ended; nil if there was none.
 func (r *Ruling) consentEvent() *consentv1.RecordedEvent {
 	until := r.At
 	if isConsentReason(r.Reason) && !r.Since.IsZero() {
@@ -194,7 +153,7 @@ func (r *Ruling) consentEvent() *consentv1.RecordedEvent {
 	return nil
 }
 
-// denialEvent returns the "no" that decided, or nil if it wasn't one under this id.
+// denialEvent returns the opt-out that decided, or nil if it wasn't one under this id.
 func (r *Ruling) denialEvent() *consentv1.RecordedEvent {
 	for _, e := range r.Events {
 		if !r.Since.IsZero() && EventOf(e.GetEvent()).IsDenial() && e.GetRetractedAt() == nil &&
@@ -215,16 +174,58 @@ func isConsentReason(reason consent.Reason) bool {
 	return false
 }
 
+// facts returns the facts about the person that the answer rests on, and the event with the age.
+func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEvent) {
+	if !restsOnFacts(r.Reason) {
+		return nil, nil
+	}
+	all = &consentv1.Attributes{}
+	learned := LearnedLater(r.Events, r.At)
+	for _, e := range counting(r.Events) {
+		a := e.GetEvent().GetAttributes()
+		if a == nil || e.GetEvent().GetOccurredAt().AsTime().After(r.At) &&
+			!(r.isOfMinor() && slices.Contains(learned, e)) {
+			continue
+		}
+		proto.Merge(all, a)
+		if a.BirthDate != nil && a.GetBirthDate() != cleared {
+			born = e
+		}
+	}
+	if !r.isOfMinor() {
+		all.BirthDate, all.GuardianAuthorised = nil, nil
+		if d := r.lastSale; d != nil {
+			all.LastSale = new(fmt.Sprintf("%04d-%02d-%02d", d.Year, d.Month, d.Day))
+		}
+		return all, nil
+	}
+	all = &consentv1.Attributes{GuardianAuthorised: all.GuardianAuthorised}
+	if born != nil {
+		all.BirthDate = born.GetEvent().GetAttributes().BirthDate
+	}
+	return all, born
+}
+
+func (r *Ruling) isOfMinor() bool {
+	return r.Reason == consent.ReasonMinorProtected || r.Reason == consent.ReasonMinorNoGuardian
+}
+
 // HTML writes the ruling as a page for an authority, in one of Languages. It needs no other file,
 // and names who recorded each event.
 func (r *Ruling) HTML(w io.Writer, tag string, zone *time.Location) error {
-	words, err := newWords(tag, zone, r.policy)
-	if err != nil {
-		return err
-	}
-	return write(w, words.language, "ruling.html", struct {
-		*RulingText
-		Subject, Zone, WrittenAt string
-		IsNow                    bool
-	}{words.Ruling(r), r.Subject, words.zone.String(), words.Time(time.Now()), r.IsNow})
+	return r.write(w, "ruling", Letter{Language: tag, Zone: zone})
+}
+
+// Letter writes the ruling as a letter to the person. It names no callers.
+func (r *Ruling) Letter(w io.Writer, l Letter) error { return r.write(w, "ruling-letter", l) }
+
+func (r *Ruling) write(w io.Writer, name string, l Letter) error {
+	return l.write(w, name, r.newest, time.Now(), func(words *Words) any {
+		words.forStaff = name == "ruling"
+		return struct {
+			*RulingText
+			Subject string
+			IsNow   bool
+		}{words.Ruling(r), r.Subject, r.IsNow}
+	})
 }

@@ -21,14 +21,14 @@ func TestWithoutScripts(t *testing.T) {
 	b.enter("#token", s.token("mara.vogel"))
 	b.click("main .first")
 	path := b.find(anna)
-	b.mustSay("4 of 8 uses are allowed.", "Gave consent, with all that it needs.")
+	b.mustSay("Allowed: 4 of 8 permissions.", "Gave consent, with all that it needs.")
 
 	b.click(`a[href$="/record/withdraw"]`)
 	b.do(chromedp.Click(chromedp.CSS("#scope0")))
 	b.do(chromedp.SendKeys(chromedp.CSS("#method"), "on the phone"))
 	b.enter("#proof", "tickets/4471")
 	b.click("main .first")
-	b.mustSay("Nothing is recorded yet.", "Said no to it.")
+	b.mustSay("Nothing is recorded yet.", "Opted out.")
 	if !s.isAllowed(anna, "newsletter/email") {
 		t.Fatal("the preview has recorded the withdrawal")
 	}
@@ -38,7 +38,7 @@ func TestWithoutScripts(t *testing.T) {
 		t.Error("newsletter/email is still allowed")
 	}
 	b.click("main .first")
-	b.mustSay("3 of 8 uses are allowed.", "on the phone", "tickets/4471", "Recorded by mara.vogel")
+	b.mustSay("Allowed: 3 of 8 permissions.", "on the phone", "tickets/4471", ", by mara.vogel")
 
 	b.click(`a[href$="/record/object"]`)
 	b.click("main .first")
@@ -50,7 +50,7 @@ func TestWithoutScripts(t *testing.T) {
 	b.enter("#reason", "another Anna called")
 	b.enter("#author", "service desk")
 	b.click("main .first")
-	b.mustSay("This entry won't count any more", "Said no to everything.")
+	b.mustSay("This entry will no longer apply", "Opted out of everything.")
 	b.click("main .first")
 	b.mustSay("The correction is recorded")
 
@@ -59,7 +59,7 @@ func TestWithoutScripts(t *testing.T) {
 	b.click("main .danger")
 	b.mustSay("The person is erased")
 	b.click("main .first")
-	b.mustSay("1 of 8 uses is allowed.", "A statute demands it.")
+	b.mustSay("Allowed: 1 of 8 permissions.", "A statute demands it.")
 }
 
 // TestMarketing records a withdrawal as somebody of marketing, who may erase nobody.
@@ -184,5 +184,5 @@ func TestBack(t *testing.T) {
 		ask[any](b, "history.back()")
 		b.wait(`document.querySelector("h1")?.textContent === "` + page + `"`)
 	}
-	b.wait(`document.querySelector(".says").textContent === "3 of 8 uses are allowed."`)
+	b.wait(`document.querySelector(".says").textContent === "Allowed: 3 of 8 permissions."`)
 }

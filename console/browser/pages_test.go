@@ -158,7 +158,7 @@ func (b *tab) inspectForms() {
 		b.inspect("person-" + form.action + "-recorded")
 	}
 	for _, action := range []string{
-		"move", "child", "restrict", "fact", "bounce", "again", "confirm",
+		"profile", "move", "child", "restrict", "fact", "bounce", "again", "confirm",
 	} {
 		b.open(path + "/record/" + action)
 		b.inspect("person-" + action)

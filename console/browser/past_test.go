@@ -48,7 +48,7 @@ func weekly(weeks int) (events []*consentv1.Event) {
 	return events
 }
 
-// TestWasThatAllowed asks about the message after a "no", and about a consent that stands.
+// TestWasThatAllowed asks about the message after an opt-out.
 func TestWasThatAllowed(t *testing.T) {
 	withShop(t, func(b *tab, s *shop) {
 		say := b.language()
@@ -59,8 +59,8 @@ func TestWasThatAllowed(t *testing.T) {
 			t.Errorf("the page of a weekly reader is %d pixels high", height)
 		}
 		b.mustSay(say("350 times", "350-mal"), say(
-			"Not allowed: the person had said no on 29 September 2025.",
-			"Nicht erlaubt: die Person hatte am 29. September 2025 Nein gesagt."))
+			"Not allowed: the person had opted out on 29 September 2025.",
+			"Nicht erlaubt: die Person hatte am 29. September 2025 widersprochen."))
 		b.click(`.events > li:first-child a`)
 		b.inspect("ruling-denied")
 		b.mustSay(say("No: the consent was withdrawn 14 days before",
@@ -69,13 +69,6 @@ func TestWasThatAllowed(t *testing.T) {
 		b.open(path + "?show=answers")
 		b.mustSay("forms/8812", "tickets/4471")
 		b.inspect("person-weekly-answers")
-
-		b.find(anna)
-		b.click(`[href$="/allowed/newsletter:email/now"]`)
-		b.inspect("ruling-allowed")
-		b.mustSay(say("Yes: consent was given on 2 March 2026",
-			"Ja: die Einwilligung wurde am 2. März 2026 erteilt"),
-			"forms/8812", "shop-checkout", say("Art. 6(1)(a) GDPR", "Art. 6 Abs. 1 lit. a DSGVO"))
 	})
 }
 
@@ -112,7 +105,7 @@ func TestLetter(t *testing.T) {
 			}
 		}
 		b.mustSay("Was wir über Sie gespeichert haben", anna, "customer-1001", "unser Versanddienst",
-			"Sie hatten am 21. Januar 2019")
+			"Sie hatten dem am 21. Januar 2019")
 	})
 }
 

@@ -20,25 +20,10 @@ type request struct {
 	was, is string
 }
 
-func choose(selector string) func(*tab) {
-	return func(b *tab) {
-		b.t.Helper()
-		b.do(chromedp.Click(chromedp.CSS(selector)))
-	}
-}
-
 const mails = "newsletter/email newsletter/post recommendations/web"
 
-// requests are all that the menu of a person's page offers.
+// requests are those of the menu that are no job of TestJobsAboutPeople.
 var requests = []request{
-	{
-		action: "withdraw", sentence: [2]string{"“Stop this”", "„Das möchte ich nicht mehr“"},
-		steps: choose("#scope0"), was: mails, is: "newsletter/post recommendations/web",
-	},
-	{
-		action: "object", sentence: [2]string{"“Stop everything”", "„Ich möchte gar nichts mehr“"},
-		steps: func(*tab) {}, was: mails,
-	},
 	{
 		action: "move", sentence: [2]string{"“I have a new address”", "„Ich habe eine neue Adresse“"},
 		steps: func(b *tab) { b.enter("#address", "Anna <new-anna@example.org>") },
@@ -46,23 +31,9 @@ var requests = []request{
 		was:   mails, is: "newsletter/post recommendations/web",
 	},
 	{
-		action: "child", sentence: [2]string{"“My child is 13”", "„Mein Kind ist 13“"},
-		steps: func(b *tab) { b.enter("#birth", "13") }, was: mails,
-	},
-	{
 		action:   "restrict",
 		sentence: [2]string{"“Restrict my data”", "„Schränken Sie meine Daten ein“"},
 		steps:    func(*tab) {}, was: mails,
-	},
-	{
-		action: "correct", sentence: [2]string{"“That is wrong”", "„Das stimmt nicht“"},
-		before: []*consentv1.Event{{Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED}},
-		steps: func(b *tab) {
-			b.do(chromedp.Click(chromedp.CSS("#event0")))
-			b.enter("#reason", "it was another Anna")
-			b.enter("#author", "service desk")
-		},
-		was: "recommendations/web", is: mails,
 	},
 	{
 		action: "again", sentence: [2]string{"“I want it again”", "„Ich möchte es wieder“"},
@@ -78,11 +49,6 @@ var requests = []request{
 		},
 		says: [2]string{"What is still missing", "Was noch fehlt"},
 		was:  "recommendations/web", is: "recommendations/web",
-	},
-	{
-		action: "erase", sentence: [2]string{"“Delete me”", "„Löschen Sie mich“"},
-		steps: func(b *tab) { b.enter("#again", ask[string](b, "document.querySelector('header a').text")) },
-		was:   mails,
 	},
 }
 
@@ -115,14 +81,12 @@ func TestRequests(t *testing.T) {
 				}
 				b.click(link)
 				r.steps(b)
-				b.click("main .first, main .danger")
+				b.click("main .first")
 				if r.action == "move" {
 					b.inspect("preview-move")
 				}
-				if r.action != "erase" {
-					s.mustAllow(person, r.was) // the preview records nothing
-					b.click("main .first")
-				}
+				s.mustAllow(person, r.was) // the preview records nothing
+				b.click("main .first")
 				b.mustSay(person, r.says[i])
 				if r.says[i] != "" {
 					b.inspect("recorded-" + r.action)
@@ -157,20 +121,7 @@ func (s *shop) mustAllow(person, want string) {
 	}
 }
 
-// TestProof shows the proof of a consent to a person who says "prove it".
-func TestProof(t *testing.T) {
-	t.Parallel()
-	s := newShop(t)
-	s.record(anna, customer()...)
-	b := s.officer()
-	b.find(anna)
-	b.click(`aside a[href$="/letter"]`)
-	b.mustSay("“Prove it”")
-	b.click(`a[href$="/allowed/newsletter:email/now"]`)
-	b.mustSay("Yes: consent was given on 2 March 2026", "forms/8812", "checkout")
-}
-
-// TestUnknownPerson records a "no" for somebody who is unknown only after a second yes.
+// TestUnknownPerson records an opt-out for somebody who is unknown only after it was confirmed.
 func TestUnknownPerson(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -179,7 +130,7 @@ func TestUnknownPerson(t *testing.T) {
 	b.click("main .first")
 	b.mustSay("This is neither an e-mail address nor a phone number.")
 	b.inspect("preview-unknown")
-	b.do(chromedp.Click(chromedp.CSS("main .first"))) // the browser asks for the second yes
+	b.do(chromedp.Click(chromedp.CSS("main .first"))) // the browser asks for the tick
 	b.wait(`document.activeElement.id === "unknown"`)
 	if n := len(s.events("Ida Kern")); n != 0 {
 		t.Fatalf("%d events are recorded, want none yet", n)
@@ -202,7 +153,7 @@ func TestMistypedNumber(t *testing.T) {
 	b.mustSay("Did you mean K-4471?")
 	b.inspect("find-choice")
 	b.click("main .first")
-	b.mustSay("K-4471", "Understood from “k 4471”", "4 of 8 uses are allowed.")
+	b.mustSay("K-4471", "Understood from “k 4471”", "Allowed: 4 of 8 permissions.")
 }
 
 // TestPhoneNumber finds a number without a country's code.

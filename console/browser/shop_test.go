@@ -119,7 +119,9 @@ func shortDir(t *testing.T) string {
 
 func (s *shop) callers() string { return filepath.Join(s.dir, "callers.yaml") }
 
-// policy returns the shop's policy with titles of its own, which the tests name.
+const noticeText = "https://shop.example/privacy/3"
+
+// policy returns the shop's policy with titles and texts of its own, which the tests name.
 func (s *shop) policy() (path string) {
 	s.t.Helper()
 	text, err := os.ReadFile(shopFiles + "policy.yaml")
@@ -136,6 +138,8 @@ func (s *shop) policy() (path string) {
 		purpose := []byte("\n  " + name + ":\n")
 		text = bytes.Replace(text, purpose, fmt.Appendf(purpose, "    title: %s\n", title), 1)
 	}
+	text = bytes.Replace(text, []byte("min_material: 2}"), []byte("min_material: 2, texts: {3: "+
+		noticeText+"}}\ncontroller: \"Beispiel-Shop GmbH\\nMarkt 1\\n50667 Köln\""), 1)
 	path = filepath.Join(s.dir, "policy.yaml")
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		s.t.Fatal(err)

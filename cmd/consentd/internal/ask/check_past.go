@@ -3,6 +3,7 @@ package ask
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -31,15 +32,17 @@ type hindsightOutput struct {
 }
 
 // recordedLater returns the events that were recorded or retracted after a time, about that time.
-// Links count whatever their time is.
+// Links apply whatever their time is, and so do the facts of people.LearnedLater.
 func recordedLater(
 	history []*consentv1.RecordedEvent, at *timestamppb.Timestamp,
 ) (later []*consentv1.RecordedEvent) {
 	isAfter := func(t *timestamppb.Timestamp) bool { return t.AsTime().After(at.AsTime()) }
+	learned := people.LearnedLater(history, at.AsTime())
 	for _, recorded := range history {
 		retracted, event := recorded.GetRetractedAt(), recorded.GetEvent()
 		if isAfter(recorded.GetStamp()) {
-			if retracted == nil && (!isAfter(event.GetOccurredAt()) || isLink(event)) {
+			if retracted == nil && (!isAfter(event.GetOccurredAt()) || isLink(event) ||
+				slices.Contains(learned, recorded)) {
 				later = append(later, recorded)
 			}
 		} else if retracted != nil && isAfter(retracted) {

@@ -96,3 +96,23 @@ func TestCheckAtOldServer(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+// TestCheckAtWithLaterBirthDate keeps the answer of that time, and says what is known today.
+func TestCheckAtWithLaterBirthDate(t *testing.T) {
+	t.Parallel()
+	const lena, permission = "lena.young@example.com", "recommendations/web"
+	addr := clitest.ShareServer(t)
+	clitest.Must(t, addr, "record", "grant", lena, permission, "--method", "web_form", "--source",
+		"form", "--proof", "forms/1", "--notice-version", "3")
+	at := time.Now()
+	for time.Since(at) < 2*time.Millisecond { // the next write has to be later
+		time.Sleep(time.Millisecond)
+	}
+	born := at.AddDate(-12, 0, 0).Format(time.DateOnly)
+	clitest.Must(t, addr, "record", "attributes", lena, "birth_date="+born)
+	got := clitest.Ask(t, addr, "check", lena, permission, "--at", cli.TimeText(at))
+	const later = "  In hindsight: DENY MINOR_NO_GUARDIAN\n  Recorded later: attributes set "
+	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, later) {
+		t.Errorf("%+v", got)
+	}
+}

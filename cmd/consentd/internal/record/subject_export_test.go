@@ -26,7 +26,7 @@ func TestExportPerson(t *testing.T) {
 		"--notice-version", "3", "--method", "web_form", "--source", "checkout", "--proof", "forms/3",
 		"notice_hash="+strings.Repeat("ab", 32))
 	for args, want := range map[string]string{
-		"":                                       "You said no to ",
+		"":                                       "You opted out of ",
 		"--language de --timezone europe/berlin": "(Europe/Berlin)",
 		"-o html --also customer-1001":           "customer-1001",
 	} {

@@ -1,0 +1,206 @@
+package people
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const hindsightPolicy = `age_of_consent: {default: 14, by_country: {DE: 16}}
+controller: "Shop <GmbH>\nMarkt 1"
+notice:
+  current: 3
+  min_material: 0
+  texts: {1: "javascript:alert(1)", 2: "archive, folder 7", 3: {de: "https://shop.example/de?v=3"}}
+purposes:
+  newsletter:
+    title: Newsletter
+    direct_marketing: true
+    channels: {email: {bases: [consent, existing_customer]}}
+`
+
+// described returns an event with attributes that gets the server's time.
+func described(id string, a *consentv1.Attributes) *consentv1.Event {
+	return &consentv1.Event{
+		Subject: id, Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, Attributes: a,
+	}
+}
+
+// TestFactsLearnedLater asks about a mail in each way: by the mark in the history, by its ruling
+// and by all answers of its time. Before the first policy and after it, they have to agree.
+func TestFactsLearnedLater(t *testing.T) {
+	f := newFixture(t)
+	aged := func(id string, years int) *consentv1.Event {
+		born := time.Now().AddDate(-years, 0, 0).Format(time.DateOnly)
+		return described(id, &consentv1.Attributes{BirthDate: &born})
+	}
+	guardian := func(agrees bool) *consentv1.Event {
+		return described(anna, &consentv1.Attributes{GuardianAuthorised: &agrees})
+	}
+	authorised := guardian(true)
+	authorised.OccurredAt = onDay(1)
+	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1)
+	link.Linked = []string{"1001"}
+	type events = []*consentv1.Event
+	const minor = consent.ReasonMinorNoGuardian
+	for _, tt := range []struct {
+		name          string
+		before, later events
+		want          consent.Reason
+	}{
+		{"a birth date", nil, events{aged(anna, 12)}, minor},
+		{"old enough", nil, events{aged(anna, 30)}, consent.ReasonConsent},
+		{"a country", events{aged(anna, 15)},
+			events{described(anna, &consentv1.Attributes{Country: new("DE")})}, minor},
+		{"a guardian's refusal", nil, events{guardian(false)}, minor},
+		{"a later authorisation", nil, events{aged(anna, 12), guardian(true)}, minor},
+		{"a change of mind", events{authorised}, events{aged(anna, 12), guardian(false)},
+			consent.ReasonConsent},
+		{"under a linked id", events{link}, events{aged("1001", 12)}, minor},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			tenant := f.tenant(t, hindsightPolicy)
+			early := event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
+			late := event(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
+			late.OccurredAt = nil
+			for _, e := range slices.Concat(events{proven(0, news), early}, tt.before, events{late}, tt.later) {
+				for written := time.Now(); time.Since(written) < 3*time.Millisecond; {
+					time.Sleep(time.Millisecond) // times are recorded in milliseconds
+				}
+				tenant.write(t, e)
+			}
+			file := tenant.read(t, anna)
+			for _, e := range file.Subjects[0].Events {
+				at := e.GetEvent().GetOccurredAt().AsTime()
+				isEarly := at.Equal(early.GetOccurredAt().AsTime())
+				if e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_USED ||
+					isEarly && slices.Contains(tt.before, link) { // see DESIGN.md
+					continue
+				}
+				marked := consent.ReasonConsent
+				if v := file.Subjects[0].Denied[e]; v != nil {
+					marked = v.Reason
+				}
+				ruling, err := tenant.Ruling(t.Context(), anna, news, at)
+				if err != nil {
+					t.Fatal(err)
+				}
+				all, _, err := tenant.AnswersInHindsight(t.Context(), file, at)
+				if err != nil {
+					t.Fatal(err)
+				}
+				listed := consent.Reason(all[0].today().Usual.GetReason())
+				if marked != tt.want || ruling.Reason != tt.want || listed != tt.want {
+					t.Errorf("%s: marked %s, ruled %s, listed %s; want %s", at, marked, ruling.Reason,
+						listed, tt.want)
+				}
+				if !isEarly && !isAllowed(all[0].Usual) {
+					t.Errorf("the answer of that time has changed to %v", all[0].Usual)
+				}
+			}
+		})
+	}
+}
+
+// rulingPages returns the file for an authority and the letter to the person, about day 20.
+func (tenant testTenant) rulingPages(t *testing.T, language string) (file, letter string) {
+	t.Helper()
+	ruling, err := tenant.Ruling(t.Context(), anna, news, onDay(20).AsTime())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var first, second strings.Builder
+	if err := ruling.HTML(&first, language, time.UTC); err != nil {
+		t.Fatal(err)
+	}
+	if err := ruling.Letter(&second, Letter{Language: language, Addressee: "<Anna>"}); err != nil {
+		t.Fatal(err)
+	}
+	return first.String(), second.String()
+}
+
+func mustHave(t *testing.T, page string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(page, part) {
+			_, body, _ := strings.Cut(page, "<main>")
+			t.Errorf("the page lacks %q:\n%s", part, body)
+		}
+	}
+}
+
+func TestGroundsOfCustomer(t *testing.T) {
+	tenant := newFixture(t).tenant(t, hindsightPolicy)
+	sale := described(anna, &consentv1.Attributes{
+		Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, AddressFromSale: new(true),
+		OptOutNoticeGiven: new(true), LastSale: new("2026-02-14"),
+	})
+	sale.OccurredAt = onDay(0)
+	tenant.write(t, sale, described(anna, &consentv1.Attributes{LastSale: new("2026-06-01")}))
+	file, letter := tenant.rulingPages(t, "en")
+	mustHave(t, file, "Only for similar goods: the person is an existing customer", "Sec. 7(3) UWG",
+		"Address from a sale</th><td>yes", "Told how to object</th><td>yes",
+		"Last purchase</th><td>14 February 2026")
+	mustHave(t, letter, "Shop &lt;GmbH&gt;\nMarkt 1", "&lt;Anna&gt;", "Only for similar goods",
+		"Your address comes from a sale", "Name and signature")
+}
+
+// TestAgeStaysAge records an age around New Year, where the year depends on the zone.
+func TestAgeStaysAge(t *testing.T) {
+	tenant := newFixture(t).tenant(t, hindsightPolicy)
+	e := described(anna, &consentv1.Attributes{})
+	e.Evidence = &consentv1.Evidence{}
+	e.OccurredAt = timestamppb.New(time.Date(2025, 12, 31, 23, 30, 0, 0, time.UTC))
+	SetAge(e, 12, time.FixedZone("", 3600))
+	tenant.write(t, e, proven(0, news))
+	var letter strings.Builder
+	if err := tenant.read(t, anna).HTML(&letter, "de"); err != nil {
+		t.Fatal(err)
+	}
+	file, _ := tenant.rulingPages(t, "de")
+	for _, page := range []string{letter.String(), file} {
+		mustHave(t, page, "Alter</th><td>12 Jahre alt am 1. Januar 2026")
+		if strings.Contains(page, "2014") || strings.Contains(page, statedAge) {
+			t.Errorf("the page has the date of birth that was derived:\n%s", page)
+		}
+	}
+}
+
+// TestTextOfNotice: only the address of a web page becomes a link.
+func TestTextOfNotice(t *testing.T) {
+	f := newFixture(t)
+	for version, want := range map[uint32]string{
+		1: "<td>javascript:alert(1)</td>",
+		2: "<td>archive, folder 7</td>",
+		3: `<td><a href="https://shop.example/de?v=3"`,
+	} {
+		tenant, given := f.tenant(t, hindsightPolicy), proven(0, news)
+		given.Evidence.NoticeVersion = version
+		tenant.write(t, given)
+		file, letter := tenant.rulingPages(t, "de")
+		mustHave(t, file, "Text des Hinweises</th>"+want)
+		mustHave(t, letter, "Text des Hinweises</th>"+want)
+	}
+}
+
+func TestSimilar(t *testing.T) {
+	tenant := newFixture(t).tenant(t, hindsightPolicy)
+	const clara = "clara.voss1@gmail.com"
+	tenant.write(t, event(clara, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, news))
+	for typed, isNear := range map[string]bool{
+		"clara.voss1@gmial.com": true, "clara.voss1@gmail.con": true, "klara.voss1@gmail.com": true,
+		"clara.vos1@gmail.com": true, "claraa.voss1@gmail.com": true, "claravoss1@gmail.com": true,
+		"clara.voss2@gmail.com": false, "klara.voss1@gmial.com": false, "jörg@gmail.com": false,
+	} {
+		got, err := tenant.Similar(t.Context(), typed)
+		if err != nil || slices.Equal(got, []string{clara}) != isNear || !isNear && got != nil {
+			t.Errorf("%s: %q, %v", typed, got, err)
+		}
+	}
+}
