@@ -332,7 +332,7 @@ func (r *Result) readAnswer(from *fieldReader) {
 		case 6<<3 | bytesType:
 			r.CacheFor = p.duration()
 		case 7<<3 | varintType:
-			p.varint() // allowed: the decision counts, because older servers send nothing else
+			p.varint() // allowed: the decision is used, because older servers send nothing else
 		case 8<<3 | bytesType:
 			p.once()
 			if vendors := packedVarints[uint32](&p, nil); len(vendors) > 0 {

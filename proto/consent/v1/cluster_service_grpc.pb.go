@@ -66,7 +66,7 @@ type ClusterServiceClient interface {
 	// Restore replaces the whole state by a backup, and starts a new epoch. An incomplete file
 	// changes nothing.
 	Restore(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[RestoreRequest, RestoreResponse], error)
-	// RemoveTenant erases the subjects of a tenant, one page per call, like an erased event for each.
+	// RemoveTenant erases the people of a tenant, one page per call, like an erased event for each.
 	// Data that the law requires to be kept stays.
 	RemoveTenant(ctx context.Context, in *RemoveTenantRequest, opts ...grpc.CallOption) (*RemoveTenantResponse, error)
 }
@@ -233,7 +233,7 @@ type ClusterServiceServer interface {
 	// Restore replaces the whole state by a backup, and starts a new epoch. An incomplete file
 	// changes nothing.
 	Restore(grpc.ClientStreamingServer[RestoreRequest, RestoreResponse]) error
-	// RemoveTenant erases the subjects of a tenant, one page per call, like an erased event for each.
+	// RemoveTenant erases the people of a tenant, one page per call, like an erased event for each.
 	// Data that the law requires to be kept stays.
 	RemoveTenant(context.Context, *RemoveTenantRequest) (*RemoveTenantResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()

@@ -26,8 +26,8 @@ const (
 // ErrorReason has the names that the field `reason` of google.rpc.ErrorInfo may have. Its domain is
 // "consentd". Later versions add reasons.
 //
-// Replicas send each other the numbers. Those below 32 say whether a write was executed: if an error
-// has none of them, the write counts as OUTCOME_UNKNOWN.
+// Replicas send each other the numbers. Those below 32 say whether a write was executed: if an
+// error has none of them, the write is treated as OUTCOME_UNKNOWN.
 type ErrorReason int32
 
 const (
@@ -60,8 +60,8 @@ const (
 	ErrorReason_UNKNOWN_IMPORT ErrorReason = 17
 	// The import was undone meanwhile.
 	ErrorReason_IMPORT_UNDONE ErrorReason = 18
-	// A backup is being restored. Only "no"s are written until it has ended. RetryInfo has the delay
-	// before the next attempt.
+	// A backup is being restored. Only blocking events, such as withdrawals, are written until it has
+	// ended. RetryInfo has the delay before the next attempt.
 	ErrorReason_RESTORING ErrorReason = 19
 	// The process is starting or shutting down.
 	ErrorReason_NOT_READY ErrorReason = 34
@@ -81,7 +81,7 @@ const (
 	ErrorReason_INVALID_POLICY ErrorReason = 43
 	// The deadline is too short for a write that has to be in effect everywhere.
 	ErrorReason_DEADLINE_TOO_SHORT ErrorReason = 44
-	// A row of an import is dated in the future, and isn't a "no".
+	// A row of an import is dated in the future, and isn't a blocking event.
 	ErrorReason_FUTURE_TIME ErrorReason = 45
 	// The tenant's policy doesn't declare the permission.
 	ErrorReason_UNKNOWN_PERMISSION ErrorReason = 46
@@ -99,7 +99,7 @@ const (
 	ErrorReason_PERMISSION_DENIED ErrorReason = 52
 	// The message is over its size limit.
 	ErrorReason_MESSAGE_TOO_LARGE ErrorReason = 53
-	// A near cache read its stream of changes too slowly.
+	// A sidecar or another cache read its stream of changes too slowly.
 	ErrorReason_SLOW_READER ErrorReason = 54
 	// A health check named an unknown service.
 	ErrorReason_UNKNOWN_SERVICE ErrorReason = 55
@@ -118,9 +118,9 @@ const (
 	// The answer of a past time is unknown, because an erasure, a restore or an undone import has
 	// removed events since.
 	ErrorReason_PAST_UNKNOWN ErrorReason = 62
-	// The subject has too many events to evaluate all of them again: more than 100,000 for a
-	// retraction, and for an event that may allow something and isn't the newest. More than 10,000
-	// for a past answer.
+	// The id has too many events to evaluate all of them again. The limit is 100,000 for a
+	// retraction, and for an event that may allow something and isn't the newest. It is 10,000 for a
+	// past answer.
 	ErrorReason_HISTORY_TOO_LONG ErrorReason = 63
 )
 

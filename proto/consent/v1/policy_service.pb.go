@@ -28,7 +28,7 @@ const (
 type Policy struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Counted from 1 for each tenant.
+	// Starts at 1 for each tenant.
 	Version int64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Changes with each version.
 	Etag string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`
@@ -140,7 +140,7 @@ type PutPolicyRequest struct {
 	Etag string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`
 	// A UUIDv7, as for WriteEvents.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Store nothing, but count the recorded subjects with changed decisions.
+	// Store nothing, but count the recorded ids with changed decisions.
 	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	// Assumptions of validate_only about the checks.
 	SubjectType   SubjectType `protobuf:"varint,6,opt,name=subject_type,json=subjectType,proto3,enum=consent.v1.SubjectType" json:"subject_type,omitempty"`
@@ -228,7 +228,7 @@ func (x *PutPolicyRequest) GetSimilarGoods() bool {
 	return false
 }
 
-// Flip counts the subjects with the same change of a decision.
+// Flip is the number of ids with the same change of a decision.
 type Flip struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Permission string                 `protobuf:"bytes,1,opt,name=permission,proto3" json:"permission,omitempty"`
@@ -239,7 +239,7 @@ type Flip struct {
 	ToDecision Decision `protobuf:"varint,4,opt,name=to_decision,json=toDecision,proto3,enum=consent.v1.Decision" json:"to_decision,omitempty"`
 	ToReason   Reason   `protobuf:"varint,5,opt,name=to_reason,json=toReason,proto3,enum=consent.v1.Reason" json:"to_reason,omitempty"`
 	Subjects   int64    `protobuf:"varint,6,opt,name=subjects,proto3" json:"subjects,omitempty"`
-	// The number of them with any denial on record. Examine these before a change to ALLOW.
+	// The number of them with any blocking event on record. Examine these before a change to ALLOW.
 	Refused       int64 `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -325,7 +325,7 @@ func (x *Flip) GetRefused() int64 {
 }
 
 // Retitled is a permission with another title and the same notice version. Consents to the former
-// title go on, though they may have been given for something else.
+// title stay valid, though they may have been given for something else.
 type Retitled struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Permission string                 `protobuf:"bytes,1,opt,name=permission,proto3" json:"permission,omitempty"`
@@ -494,7 +494,8 @@ type GetPolicyRequest struct {
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// 0: the newest.
 	Version int64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Count whom this version allows something that another one denies, by today's records.
+	// Count the people for whom this version allows something that another one denies, by today's
+	// records.
 	CompareWith   int64 `protobuf:"varint,3,opt,name=compare_with,json=compareWith,proto3" json:"compare_with,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -616,7 +617,7 @@ func (x *GetPolicyResponse) GetFlips() []*Flip {
 type ListPoliciesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Up to 1,000; larger values count as 1,000, and 0 as 100.
+	// Up to 1,000; larger values are read as 1,000, and 0 as 100.
 	PageSize      int32  `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields

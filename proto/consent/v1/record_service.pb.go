@@ -35,8 +35,8 @@ const (
 	WaitFor_WAIT_FOR_UNSPECIFIED WaitFor = 0
 	// The write is durable, and takes effect everywhere within the staleness bound.
 	WaitFor_WAIT_FOR_COMMITTED WaitFor = 1
-	// The write is in effect everywhere: no replica, sidecar or near cache answers from older state
-	// any more.
+	// The write is in effect everywhere: no replica, sidecar or cache in a program answers from older
+	// state any more.
 	WaitFor_WAIT_FOR_EVERYWHERE WaitFor = 2
 )
 
@@ -143,14 +143,13 @@ func (PermissionState) EnumDescriptor() ([]byte, []int) {
 
 type WriteEventsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The controller or brand. Empty: "default", or an error if the server runs with
-	// --require-tenant.
+	// The company or brand. Empty: "default", or an error if the server runs with --require-tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// A UUIDv7 chosen by the caller. A repeat with the same id and events within
-	// ten minutes returns the first result and writes nothing; with other events
-	// it is an error. Empty: the server chooses one, and a repeat is a new write.
-	// Any UUID will do with validate_only, and if all events are denials other than
-	// ERASED. A repeat of those may be written again, which does no harm.
+	// A UUIDv7 chosen by the caller. A repeat with the same id and events within ten minutes returns
+	// the first result and writes nothing; with other events it is an error. Empty: the server
+	// chooses one, and a repeat is a new write. Any UUID will do with validate_only, and if all
+	// events are blocking events other than ERASED. A repeat of those may be written again, which
+	// does no harm.
 	RequestId string   `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Events    []*Event `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
 	// Validate the events and return their effects, but write nothing.
@@ -257,15 +256,15 @@ type WriteEventsResponse struct {
 	Stamp *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	// The request id, as given or chosen.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The names in the events that no policy covers, each of them once, and 100 at most. Events with
+	// The names in the events that no policy has, each of them once, and 100 at most. Events with
 	// such names may change no decision: after a withdrawal from a misspelt permission, the intended
 	// one may stay allowed. So check the spelling. Repeated writes and validate_only return them too.
 	Uncovered []*UncoveredName `protobuf:"bytes,5,rep,name=uncovered,proto3" json:"uncovered,omitempty"`
-	// The consents that stand against denials of this write, because they are later: 100 at most. If
-	// a subject said no after such a consent, write the denial again without occurred_at.
+	// The consents that still apply because they are later than opt-outs of this write: 100 at most.
+	// If the person opted out after such a consent, write the opt-out again without occurred_at.
 	LaterConsents []*LaterConsent `protobuf:"bytes,6,rep,name=later_consents,json=laterConsents,proto3" json:"later_consents,omitempty"`
-	// The indexes of denials whose subject had no record before, as after a spelling mistake in its
-	// id: 100 at most.
+	// The indexes of blocking events whose id had no record before, for example because it is
+	// misspelt: 100 at most.
 	UnknownSubjects []uint32 `protobuf:"varint,7,rep,packed,name=unknown_subjects,json=unknownSubjects,proto3" json:"unknown_subjects,omitempty"`
 	// With compare: the answers of the ids in the request, in order, and then of other ids that are
 	// linked with them, if an answer changes. Unset if the answers are unknown, which never keeps
@@ -376,7 +375,7 @@ func (x *WriteEventsResponse) GetUnclearConfirmations() []uint32 {
 type Comparison struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Subjects []*ComparedSubject     `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
-	// The subjects who become allowed something.
+	// The people who become allowed something.
 	Opened        *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -576,10 +575,10 @@ func (x *ComparedAnswer) GetWidestAfter() *Answer {
 	return nil
 }
 
-// LaterConsent is a consent that was given after a denial of it.
+// LaterConsent is a consent that was given after an opt-out of the same permission.
 type LaterConsent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The index of the denial in the request.
+	// The index of the opt-out in the request.
 	Event         uint32                 `protobuf:"varint,1,opt,name=event,proto3" json:"event,omitempty"`
 	Permission    string                 `protobuf:"bytes,2,opt,name=permission,proto3" json:"permission,omitempty"`
 	GivenAt       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=given_at,json=givenAt,proto3" json:"given_at,omitempty"`
@@ -638,8 +637,8 @@ func (x *LaterConsent) GetGivenAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// UncoveredName is a name that no policy covers. An event with such a name isn't refused, because
-// denials never are. It takes effect once a policy covers the name.
+// UncoveredName is a name that no policy has. An event with such a name isn't refused, because
+// blocking events never are. It takes effect once a policy has the name.
 type UncoveredName struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "tenant", "permission", "purpose" or "channel". For a tenant without a policy, only the tenant
@@ -886,8 +885,8 @@ type RecordSignalRequest struct {
 	// A tc_string, or a gpp with a section for the EU. The string itself isn't stored, only its hash.
 	Signals *Signals `protobuf:"bytes,4,opt,name=signals,proto3" json:"signals,omitempty"`
 	// The time at which the person answered the dialog. It has to be within the day of the string.
-	// Unset: a consent overrides no denial, because the string has only the day of its last change. A
-	// refusal counts from the end of that day, or from now.
+	// Unset: a consent doesn't override an opt-out, because the string has only the day of its last
+	// change. A refusal applies from the end of that day, or from now.
 	OccurredAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=occurred_at,json=occurredAt,proto3" json:"occurred_at,omitempty"`
 	// Return what would be written, and write nothing.
 	ValidateOnly  bool    `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -1041,7 +1040,7 @@ type RecordSignalResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision string                 `protobuf:"bytes,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// In the order of the policy. A permission is missing if the string answers nothing about it: a
-	// "yes" that is too old, a legitimate interest that the person accepted, or a purpose that the
+	// consent that is too old, a legitimate interest that the person accepted, or a purpose that the
 	// publisher forbids.
 	Recorded      []*RecordedSignal      `protobuf:"bytes,2,rep,name=recorded,proto3" json:"recorded,omitempty"`
 	Stamp         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`
@@ -1437,7 +1436,7 @@ type ImportEventsResponse struct {
 	// after this row. Rows that are sent twice change nothing.
 	AcknowledgedRow uint64 `protobuf:"varint,2,opt,name=acknowledged_row,json=acknowledgedRow,proto3" json:"acknowledged_row,omitempty"`
 	Revision        string `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The names in these rows that no policy covers, as in WriteEventsResponse.
+	// The names in these rows that no policy has, as in WriteEventsResponse.
 	Uncovered []*UncoveredName `protobuf:"bytes,4,rep,name=uncovered,proto3" json:"uncovered,omitempty"`
 	// The import's number, by which UndoImport takes it back. 0 if it can't be undone: with
 	// validate_only, on a nearly full disk, and until all replicas know undoing.
@@ -1665,14 +1664,14 @@ func (x *UndoImportRequest) GetPageToken() string {
 // UndoImportResponse describes one page.
 type UndoImportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of subjects from whom something was taken back.
+	// The number of ids for which something was taken back.
 	Subjects uint64 `protobuf:"varint,1,opt,name=subjects,proto3" json:"subjects,omitempty"`
-	// The number of answers, each to one subject and permission, that are ALLOW now.
+	// The number of answers, each for one id and permission, that are ALLOW now.
 	NowAllowed uint64 `protobuf:"varint,2,opt,name=now_allowed,json=nowAllowed,proto3" json:"now_allowed,omitempty"`
 	// The number of answers that are DENY now.
 	NowDenied uint64 `protobuf:"varint,3,opt,name=now_denied,json=nowDenied,proto3" json:"now_denied,omitempty"`
-	// The rows of the subjects with events that were recorded after the import began. These events
-	// stand. consentd stores no ids, so the caller's file says whose rows these are.
+	// The rows of the ids with events that were recorded after the import began. These events still
+	// apply. consentd stores no ids, so the caller's file says whose rows these are.
 	LaterRows []uint64 `protobuf:"varint,4,rep,packed,name=later_rows,json=laterRows,proto3" json:"later_rows,omitempty"`
 	// Empty once the whole import is undone.
 	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -2039,7 +2038,7 @@ type PermissionRecord struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Permission string                 `protobuf:"bytes,1,opt,name=permission,proto3" json:"permission,omitempty"`
 	State      PermissionState        `protobuf:"varint,2,opt,name=state,proto3,enum=consent.v1.PermissionState" json:"state,omitempty"`
-	// The time at which this state began. For GIVEN: the time of the grant.
+	// The time at which this state began. For GIVEN: the time of the consent.
 	Since         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
 	NoticeVersion uint32                 `protobuf:"varint,4,opt,name=notice_version,json=noticeVersion,proto3" json:"notice_version,omitempty"`
 	Proven        bool                   `protobuf:"varint,5,opt,name=proven,proto3" json:"proven,omitempty"`
@@ -2222,7 +2221,7 @@ func (x *Mark) GetAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// SubjectRecord is the current state of a subject, folded from its events.
+// SubjectRecord is the current state of an id, computed from its events.
 type SubjectRecord struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Permissions  []*PermissionRecord    `protobuf:"bytes,1,rep,name=permissions,proto3" json:"permissions,omitempty"`
@@ -2239,10 +2238,10 @@ type SubjectRecord struct {
 	AuthorisedUntil *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=authorised_until,json=authorisedUntil,proto3" json:"authorised_until,omitempty"`
 	// A guardian authorised all consents to these permissions, past and future.
 	AuthorisedPermissions []string `protobuf:"bytes,10,rep,name=authorised_permissions,json=authorisedPermissions,proto3" json:"authorised_permissions,omitempty"`
-	// The time since which the subject is linked with other ids.
+	// The time since which the id is linked with other ids.
 	LinkedAt *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=linked_at,json=linkedAt,proto3" json:"linked_at,omitempty"`
-	// The denials of the ids that the subject is linked with. They count for the subject too, and
-	// aren't part of its own record.
+	// The blocking events of linked ids. They apply to this id too, but aren't part of its own
+	// record.
 	LinkedDenials []*Mark `protobuf:"bytes,12,rep,name=linked_denials,json=linkedDenials,proto3" json:"linked_denials,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2368,7 +2367,7 @@ type GetRecordResponse struct {
 	Record   *SubjectRecord       `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
 	Revision string               `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Age      *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
-	// The name of the subject in the replicas' log of who has read whose record.
+	// The name of this id in the replicas' log of who has read whose record.
 	Pseudonym     string `protobuf:"bytes,4,opt,name=pseudonym,proto3" json:"pseudonym,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2436,7 +2435,7 @@ type ListEventsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Tenant  string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Subject string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// Up to 1,000; larger values count as 1,000, and 0 as 100.
+	// Up to 1,000; larger values are read as 1,000, and 0 as 100.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// next_page_token of the previous page.
 	PageToken   string       `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
@@ -2520,7 +2519,7 @@ func (x *ListEventsRequest) GetIncludeRetained() bool {
 	return false
 }
 
-// RecordedEvent is an event of the history, without its subject.
+// RecordedEvent is an event of the history, without the person's id.
 type RecordedEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Event *Event                 `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"`
@@ -2529,8 +2528,7 @@ type RecordedEvent struct {
 	Revision string                 `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Set for an event that an erasure kept: the time of its removal.
 	RetainedUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=retained_until,json=retainedUntil,proto3" json:"retained_until,omitempty"`
-	// The event's number among the subject's events at that revision. A retraction names an event by
-	// both.
+	// The event's number among the id's events at that revision. A retraction names an event by both.
 	Position *uint32 `protobuf:"varint,5,opt,name=position,proto3,oneof" json:"position,omitempty"`
 	// Set for a retracted event: the time and the author of the retraction. The retraction itself,
 	// with its reason, is another event of the history.

@@ -42,10 +42,10 @@ const (
 type RecordServiceClient interface {
 	// WriteEvents writes 1 to 1,000 events of one tenant: all of them or none.
 	WriteEvents(ctx context.Context, in *WriteEventsRequest, opts ...grpc.CallOption) (*WriteEventsResponse, error)
-	// RecordUses writes the use of a permission at one time for many subjects.
+	// RecordUses writes the use of a permission at one time for many ids.
 	RecordUses(ctx context.Context, in *RecordUsesRequest, opts ...grpc.CallOption) (*RecordUsesResponse, error)
-	// RecordSignal writes a person's answer to a consent dialog, from its consent string: a grant or a
-	// refusal for each permission with tcf in its policy.
+	// RecordSignal writes a person's answer to a consent dialog, from its consent string: a consent
+	// or a refusal for each permission with tcf in its policy.
 	RecordSignal(ctx context.Context, in *RecordSignalRequest, opts ...grpc.CallOption) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of rows, each of them independent of the others. An unusable row
 	// is reported, and the import continues.
@@ -53,15 +53,15 @@ type RecordServiceClient interface {
 	// BeginImport returns the number of a new import. A caller that knows it before the first row can
 	// undo the import whatever happens.
 	BeginImport(ctx context.Context, in *BeginImportRequest, opts ...grpc.CallOption) (*BeginImportResponse, error)
-	// UndoImport takes back what an import recorded, a page of subjects with each call. Events that
-	// were also recorded elsewhere stay. What is undone counts again once it is imported again.
+	// UndoImport takes back what an import recorded, a page of ids with each call. Events that were
+	// also recorded elsewhere stay. An undone event applies again if it is imported again.
 	UndoImport(ctx context.Context, in *UndoImportRequest, opts ...grpc.CallOption) (*UndoImportResponse, error)
 	// ListImports returns the tenant's imports, newest first. For a single one, it also says what
 	// UndoImport would change.
 	ListImports(ctx context.Context, in *ListImportsRequest, opts ...grpc.CallOption) (*ListImportsResponse, error)
-	// GetRecord returns a subject's record.
+	// GetRecord returns the record of an id.
 	GetRecord(ctx context.Context, in *GetRecordRequest, opts ...grpc.CallOption) (*GetRecordResponse, error)
-	// ListEvents returns the subject's history, oldest first.
+	// ListEvents returns the history of an id, oldest first.
 	ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsResponse, error)
 }
 
@@ -176,10 +176,10 @@ func (c *recordServiceClient) ListEvents(ctx context.Context, in *ListEventsRequ
 type RecordServiceServer interface {
 	// WriteEvents writes 1 to 1,000 events of one tenant: all of them or none.
 	WriteEvents(context.Context, *WriteEventsRequest) (*WriteEventsResponse, error)
-	// RecordUses writes the use of a permission at one time for many subjects.
+	// RecordUses writes the use of a permission at one time for many ids.
 	RecordUses(context.Context, *RecordUsesRequest) (*RecordUsesResponse, error)
-	// RecordSignal writes a person's answer to a consent dialog, from its consent string: a grant or a
-	// refusal for each permission with tcf in its policy.
+	// RecordSignal writes a person's answer to a consent dialog, from its consent string: a consent
+	// or a refusal for each permission with tcf in its policy.
 	RecordSignal(context.Context, *RecordSignalRequest) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of rows, each of them independent of the others. An unusable row
 	// is reported, and the import continues.
@@ -187,15 +187,15 @@ type RecordServiceServer interface {
 	// BeginImport returns the number of a new import. A caller that knows it before the first row can
 	// undo the import whatever happens.
 	BeginImport(context.Context, *BeginImportRequest) (*BeginImportResponse, error)
-	// UndoImport takes back what an import recorded, a page of subjects with each call. Events that
-	// were also recorded elsewhere stay. What is undone counts again once it is imported again.
+	// UndoImport takes back what an import recorded, a page of ids with each call. Events that were
+	// also recorded elsewhere stay. An undone event applies again if it is imported again.
 	UndoImport(context.Context, *UndoImportRequest) (*UndoImportResponse, error)
 	// ListImports returns the tenant's imports, newest first. For a single one, it also says what
 	// UndoImport would change.
 	ListImports(context.Context, *ListImportsRequest) (*ListImportsResponse, error)
-	// GetRecord returns a subject's record.
+	// GetRecord returns the record of an id.
 	GetRecord(context.Context, *GetRecordRequest) (*GetRecordResponse, error)
-	// ListEvents returns the subject's history, oldest first.
+	// ListEvents returns the history of an id, oldest first.
 	ListEvents(context.Context, *ListEventsRequest) (*ListEventsResponse, error)
 	mustEmbedUnimplementedRecordServiceServer()
 }

@@ -817,7 +817,7 @@ func (x *ReportResponse) GetWarnings() []string {
 }
 
 // StoppedMember is what a replica remembers about a member that has stopped by itself. Replicas
-// exchange these notes. Of two about the same member, the newer one counts.
+// exchange these notes. Of two about the same member, the newer one is used.
 type StoppedMember struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
