@@ -109,7 +109,7 @@ func TestCheckAtWithLaterBirthDate(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	born := at.AddDate(-12, 0, 0).Format(time.DateOnly)
-	clitest.Must(t, addr, "record", "attributes", lena, "birth_date="+born)
+	clitest.Must(t, addr, "record", "set", lena, "birth_date="+born)
 	got := clitest.Ask(t, addr, "check", lena, permission, "--at", cli.TimeText(at))
 	const later = "  In hindsight: DENY MINOR_NO_GUARDIAN\n  Recorded later: attributes set "
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, later) {
