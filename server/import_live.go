@@ -8,7 +8,9 @@ import (
 
 // correctClockSkew gives each new opt-out in a message of a live import the time of a recorded
 // consent that is dated shortly after it. A stream may lag, so the consent may be of any age. An
-// opt-out that is recorded already keeps its time: the person may have consented again since.
+// opt-out that is recorded already keeps its time: the person may have consented again since. A
+// corrected one isn't recognized when it is sent again, and overrides all consents within its five
+// minutes: it can't be told from a second opt-out, which mustn't be lost.
 func (i *importSession) correctClockSkew(ctx context.Context, m *importMessage) error {
 	t, buf := m.target, new(consent.Buffer)
 	for _, row := range m.rows {

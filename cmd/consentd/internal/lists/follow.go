@@ -28,8 +28,8 @@ import (
 // follower records a stream of events.
 //
 // It writes the lines that are there while the next ones arrive. So a single event is recorded at
-// once, and those of a fast stream together. It uses live imports: a line that is sent again changes
-// nothing, and a new opt-out overrides the consents before it although its clock is behind.
+// once, and those of a fast stream together. It uses live imports: a line may be sent again, and a
+// new opt-out overrides the consents before it although its clock is behind.
 //
 // A position means that its line and all before it are recorded. So a line that the server can't
 // take yet keeps its position and all later ones, while later lines are recorded nevertheless: a
@@ -109,7 +109,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	return nil
 }
 
-// run records lines until the stream or the context ends, or until one may be an unreadable opt-out.
+// run records lines until the stream or the context ends, or a line may be an unreadable opt-out.
 func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 	for lines != nil || len(f.open) > 0 {
 		from := len(f.open)
@@ -133,9 +133,9 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 				return fmt.Errorf("%s: %w. Correct the name, or apply a policy that has it, and "+
 					"start again %s", line.name(), line.err, f.resumeText())
 			}
-			return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nCorrect it and start again "+
-				"%s. Or record it with 'consentd record', and start after it", line.name(), line.err,
-				f.resumeText())
+			return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nCorrect it and start "+
+				"again %s. Or record it with 'consentd record', and start after it", line.name(),
+				line.err, f.resumeText())
 		}
 		if isLast && len(f.open) > 0 {
 			return fmt.Errorf("interrupted before %s was recorded (%s): start again %s",

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -203,36 +202,24 @@ func (e *exampleOutput) text(zone string) string {
 	return strings.Join(texts, ", ")
 }
 
-// kindTexts are the singular and plural names of the event kinds in lists, in the order of the
-// summary.
-var kindTexts = []struct {
-	kind     consentv1.EventKind
-	one, all string
-}{
-	{consentv1.EventKind_EVENT_KIND_GRANTED, "consent", "consents"},
-	{consentv1.EventKind_EVENT_KIND_CONFIRMED, "confirmation", "confirmations"},
-	{consentv1.EventKind_EVENT_KIND_REQUESTED, "unanswered request", "unanswered requests"},
-	{consentv1.EventKind_EVENT_KIND_REFUSED, "refusal", "refusals"},
-	{consentv1.EventKind_EVENT_KIND_WITHDRAWN, "withdrawal", "withdrawals"},
-	{consentv1.EventKind_EVENT_KIND_OBJECTED, "objection", "objections"},
-	{
-		consentv1.EventKind_EVENT_KIND_UNDELIVERABLE, "undeliverable address",
-		"undeliverable addresses",
-	},
-	{consentv1.EventKind_EVENT_KIND_SUPPRESSED, "suppression", "suppressions"},
+// kindOrder has the kinds of events in lists, in the order of the summary.
+var kindOrder = []string{
+	"GRANTED", "CONFIRMED", "REQUESTED", "REFUSED", "WITHDRAWN", "OBJECTED", "UNDELIVERABLE",
+	"SUPPRESSED",
+}
+
+// kindTexts are their names in the singular and in the plural.
+var kindTexts = map[string][2]string{
+	"GRANTED": {"consent", "consents"}, "CONFIRMED": {"confirmation", "confirmations"},
+	"REQUESTED": {"unanswered request", "unanswered requests"}, "REFUSED": {"refusal", "refusals"},
+	"WITHDRAWN": {"withdrawal", "withdrawals"}, "OBJECTED": {"objection", "objections"},
+	"UNDELIVERABLE": {"undeliverable address", "undeliverable addresses"},
+	"SUPPRESSED":    {"suppression", "suppressions"},
 }
 
 func kindText(name string, count int) string {
-	for _, known := range kindTexts {
-		switch {
-		case cli.NameOf(known.kind) != name:
-		case count == 1:
-			return known.one
-		default:
-			return known.all
-		}
-	}
-	return strings.ToLower(strings.ReplaceAll(name, "_", " "))
+	plain := strings.ToLower(strings.ReplaceAll(name, "_", " "))
+	return cmp.Or(kindTexts[name][min(count, 2)-1], plain)
 }
 
 type eventCounts map[string]int
@@ -248,18 +235,13 @@ func otherChannelsText(rows map[string]int) string {
 
 func (c eventCounts) text() string {
 	var counts []string
-	left := maps.Clone(c)
-	add := func(name string) {
-		if n := left[name]; n > 0 {
+	others := slices.DeleteFunc(cli.ByCount(c), func(name string) bool {
+		return slices.Contains(kindOrder, name)
+	})
+	for _, name := range slices.Concat(kindOrder, others) {
+		if n := c[name]; n > 0 {
 			counts = append(counts, fmt.Sprintf("%d %s", n, kindText(name, n)))
 		}
-		delete(left, name)
-	}
-	for _, known := range kindTexts {
-		add(cli.NameOf(known.kind))
-	}
-	for _, name := range cli.ByCount(left) {
-		add(name)
 	}
 	return strings.Join(counts, ", ")
 }
