@@ -55,15 +55,15 @@ var scenarios = []Scenario{
 		defaultRate: 100, newCaller: newUnaryCaller(batchCalls(1000)),
 	},
 	{
-		Name: "segment-10k", Doc: "segments of 10,000 subjects, in one chunk", Unit: "decisions",
+		Name: "segment-10k", Doc: "segments of 10,000 ids, in one chunk", Unit: "decisions",
 		defaultRate: 20, newCaller: newSegmentCaller(10_000),
 	},
 	{
-		Name: "segment-100k", Doc: "segments of 100,000 subjects, in ten chunks",
+		Name: "segment-100k", Doc: "segments of 100,000 ids, in ten chunks",
 		Unit: "decisions", defaultRate: 2, newCaller: newSegmentCaller(100_000),
 	},
 	{
-		Name: "write", Doc: "grants of new subjects, each in its own call", Unit: "events",
+		Name: "write", Doc: "consents of new people, each in its own call", Unit: "events",
 		defaultRate: 200, newCaller: newWriteCaller,
 	},
 	{

@@ -109,13 +109,13 @@ func checkEvidence(e *Event) error {
 	switch n := len(v.NoticeHash); {
 	case e.Kind == EvidenceAdded && *v == (Evidence{}):
 		return fault("evidence", "missing: send method, source and reference of the proof")
-	case e.Kind == EvidenceAdded && v.Method.void():
+	case e.Kind == EvidenceAdded && v.Method.isInvalid():
 		return fault("evidence.method", "a pre-ticked box, silence or a bought list isn't "+
 			"consent: write invalidated ('consentd record invalidate')")
 	case n != 0 && n != hashBytes:
 		return fault("evidence.notice_hash", "%d bytes aren't a SHA-256 hash: send all %d bytes, "+
 			"or none", n, hashBytes)
-	case v.Method > MethodBanner && !v.Method.void():
+	case v.Method > MethodBanner && !v.Method.isInvalid():
 		return fault("evidence.method", "unknown method %d: use one of the enum, or omit it",
 			v.Method)
 	}
