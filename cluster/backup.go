@@ -19,7 +19,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
-	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/store"
 	"github.com/klauspost/compress/zstd"
 )
@@ -344,8 +343,7 @@ func (n *Node) setLastBackup(madeAt time.Time) {
 		return
 	}
 	n.backedUp.at = madeAt
-	text := madeAt.UTC().Format(time.RFC3339) + "\n"
-	if err := durable.WriteFile(n.dir.fs, n.dir.path, backupTimeFile, []byte(text)); err != nil {
+	if err := n.dir.write(backupTimeFile, madeAt.UTC().Format(time.RFC3339)+"\n"); err != nil {
 		n.log.Warn("failed to save the time of the last backup", "error", err) // it is valid
 	}
 }

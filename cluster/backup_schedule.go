@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"syscall"
@@ -148,7 +147,7 @@ func (s *backupScheduler) check(
 			return s.Every - age, nil
 		}
 	}
-	ctx, cancel := leader.withLeader(ctx)
+	ctx, cancel := leader.limit(ctx)
 	defer cancel()
 	ctx = progressContext{ctx, s.hangs}
 	name := s.prefix() + now.Format(backupTimeFormat) + backupSuffix
@@ -259,20 +258,10 @@ func (s *backupScheduler) timeOf(name string) time.Time {
 
 // isSameDisk reports whether two directories are on one file system, if the operating system tells.
 func isSameDisk(a, b string) bool {
-	device := func(path string) any {
-		info, err := os.Stat(path)
-		if err != nil {
-			return nil
-		}
-		// Only Unix has a syscall.Stat_t, whose Dev has a different type on each system.
-		system := reflect.Indirect(reflect.ValueOf(info.Sys()))
-		if system.Kind() != reflect.Struct || !system.FieldByName("Dev").IsValid() {
-			return nil
-		}
-		return system.FieldByName("Dev").Interface()
-	}
-	first := device(a)
-	return first != nil && first == device(b)
+	first, err := vfs.Default.Stat(a)
+	second, otherErr := vfs.Default.Stat(b)
+	return err == nil && otherErr == nil && first.DeviceID() != vfs.DeviceID{} &&
+		first.DeviceID() == second.DeviceID()
 }
 
 // backupSyncBytes is the size of the pieces in which a backup is synced to disk. Syncing all of it

@@ -201,11 +201,7 @@ func (b *batcher) collect(first *pendingCommand) []*pendingCommand {
 }
 
 func commandsOf(batch []*pendingCommand) [][]byte {
-	commands := make([][]byte, len(batch))
-	for i, c := range batch {
-		commands[i] = c.encoded
-	}
-	return commands
+	return mapped(batch, func(c *pendingCommand) []byte { return c.encoded })
 }
 
 // proposer batches commands into log entries, each of which costs a disk sync on every replica.
@@ -250,8 +246,7 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 	case err == nil:
 	case errors.Is(err, raft.ErrNotLeader):
 		return nil, notWritten(ErrNotLeading)
-	case errors.Is(err, raft.ErrLeadershipTransferInProgress),
-		errors.Is(err, raft.ErrEnqueueTimeout):
+	case isAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
 		return nil, notWritten(err)
 	default:
 		// Mainly ErrLeadershipLost and ErrRaftShutdown: another leader may have the entry or not.

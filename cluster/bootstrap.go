@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/peernet"
@@ -129,20 +128,15 @@ func (b *bootstrapper) join(ctx context.Context, members []peerInfo) (wait strin
 // bind binds this replica to a cluster durably. The caller holds n.bindMu.
 func (n *Node) bind(clusterID, founder string) error {
 	err := n.dir.bind(clusterID, founder)
-	var elsewhere *boundError
-	switch {
-	case err == nil:
+	if err == nil {
 		select {
 		case n.wake <- struct{}{}:
 		default:
 		}
-		return nil
-	case errors.As(err, &elsewhere):
-		return refuse("%w", err)
-	default:
+	} else if !errors.Is(err, consent.ErrMembership) {
 		n.failStop.report(err) // the state on disk after a failed write is unknown
-		return err
 	}
+	return err
 }
 
 // Introduce returns the identity and bootstrap state of this replica (the RPC is an Identify).
@@ -186,6 +180,10 @@ func (n *Node) becomeFounder() error {
 	return n.dir.bind(uuid.NewString(), n.dir.nodeID)
 }
 
+func newVoter(id string, address raft.ServerAddress) raft.Server {
+	return raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: address}
+}
+
 // bootstrapRaft writes the first log entry, the configuration of this replica and the others, and
 // records this replica as a member. A crash may have interrupted an earlier attempt after writing
 // the term, or the term and the entry.
@@ -195,9 +193,7 @@ func (n *Node) bootstrapRaft(others []raft.Server) error {
 		if err := n.logs.ResetTerm(); err != nil {
 			return err
 		}
-		self := raft.Server{
-			Suffrage: raft.Voter, ID: raft.ServerID(n.dir.nodeID), Address: n.address(),
-		}
+		self := newVoter(n.dir.nodeID, n.address())
 		all := raft.Configuration{Servers: append([]raft.Server{self}, others...)}
 		if n.options.tuning.members != nil {
 			all.Servers = n.options.tuning.members
@@ -226,20 +222,15 @@ func (n *Node) bootstrapWith(ctx context.Context, others []peerInfo) (wait strin
 	}
 	promiseCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	servers, errs := make([]raft.Server, len(others)), make([]error, len(others))
-	var asking sync.WaitGroup
-	for i, o := range others {
-		servers[i] = raft.Server{
-			Suffrage: raft.Voter, ID: raft.ServerID(o.GetNodeId()),
-			Address: raft.ServerAddress(o.GetAddress()),
-		}
-		asking.Go(func() { errs[i] = n.options.Peers.Promise(promiseCtx, o.api, promise) })
-	}
-	asking.Wait()
+	var servers []raft.Server
 	var refused []string
-	for i, err := range errs {
+	for i, err := range askAll(others, func(o peerInfo) error {
+		return n.peers.Promise(promiseCtx, o.api, promise)
+	}) {
+		id, address := others[i].GetNodeId(), others[i].GetAddress()
+		servers = append(servers, newVoter(id, raft.ServerAddress(address)))
 		if err != nil {
-			refused = append(refused, fmt.Sprintf("%s: %s", others[i].GetNodeId(), err))
+			refused = append(refused, fmt.Sprintf("%s: %s", id, err))
 		}
 	}
 	if len(refused) > 0 {

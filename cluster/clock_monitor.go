@@ -87,14 +87,16 @@ func (c *clockMonitor) compare(ctx context.Context) (all bool) {
 	readings := make(map[string]reading, len(members))
 	var voters []string
 	asked := 0
-	for _, m := range members {
+	for i, m := range members {
 		id := string(m.ID)
 		if r, known := c.readings[id]; known && now.Sub(r.at) < maxReadingAge {
 			readings[id] = r.extrapolate(now)
 		}
 		if m.Suffrage == raft.Voter {
 			voters = append(voters, id)
-			asked += int(answered[id])
+			if answered[i] {
+				asked++
+			}
 		}
 	}
 	newest := compareClocks(now, c.self, readings, voters)
@@ -108,7 +110,7 @@ func (c *clockMonitor) compare(ctx context.Context) (all bool) {
 		close(c.compared)
 	}
 	if newest == nil || !c.hasCompared() {
-		return len(answered) >= len(members)
+		return !slices.Contains(answered, false)
 	}
 	for id := range c.readings {
 		switch reason, wasWrong := newest.problems[id], c.reportedWrong[id]; {
@@ -119,44 +121,32 @@ func (c *clockMonitor) compare(ctx context.Context) (all bool) {
 		}
 		c.reportedWrong[id] = newest.problems[id] != ""
 	}
-	return len(answered) >= len(members)
+	return !slices.Contains(answered, false)
 }
 
-// poll updates the readings of the members' clocks, and returns 1 for each member that has
+// poll updates the readings of the members' clocks, and reports for each member whether it has
 // answered. A member of an earlier version answers without its clock.
-func (c *clockMonitor) poll(ctx context.Context, members []raft.Server) (answered map[string]byte) {
+func (c *clockMonitor) poll(ctx context.Context, members []raft.Server) (answered []bool) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	answered = map[string]byte{c.self: 1}
 	c.readings[c.self] = reading{at: c.replica.now()}
-	var (
-		asking sync.WaitGroup
-		mu     sync.Mutex // guards both maps
-	)
-	for _, m := range members {
-		id := string(m.ID)
+	var mu sync.Mutex // guards the readings
+	return askAll(members, func(m raft.Server) bool {
+		id, asked := string(m.ID), c.replica.now()
 		if id == c.self {
-			continue
+			return true
 		}
-		asking.Go(func() {
-			asked := c.replica.now()
-			report, err := c.replica.memberReport(ctx, peerOf(m))
-			if err != nil {
-				return
-			}
-			received := c.replica.now()
-			r, hasClock := readingOf(report, asked, received)
+		report, err := c.replica.memberReport(ctx, peerOf(m))
+		received := c.replica.now()
+		// A slower response is too inaccurate.
+		if r, hasClock := readingOf(report, asked, received); err == nil && hasClock &&
+			received.Sub(asked) <= reportTimeout {
 			mu.Lock()
 			defer mu.Unlock()
-			answered[id] = 1
-			// A slower response is too inaccurate.
-			if hasClock && received.Sub(asked) <= reportTimeout {
-				c.readings[id] = r.intersect(c.readings[id])
-			}
-		})
-	}
-	asking.Wait()
-	return answered
+			c.readings[id] = r.intersect(c.readings[id])
+		}
+		return err == nil
+	})
 }
 
 func (c *clockMonitor) hasCompared() bool {

@@ -93,6 +93,20 @@ func (d *dataDir) Close() error { return d.lock.Close() }
 
 func (d *dataDir) join(name string) string { return d.fs.PathJoin(d.path, name) }
 
+// read returns the content of a small file. A missing file is empty.
+func (d *dataDir) read(name string) (string, error) {
+	text, err := durable.ReadFile(d.fs, d.join(name))
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	return string(text), err
+}
+
+// write replaces a small file atomically and durably.
+func (d *dataDir) write(name, text string) error {
+	return durable.WriteFile(d.fs, d.path, name, []byte(text))
+}
+
 // load reads FORMAT, or creates it in an empty directory.
 func (d *dataDir) load(nodeID string) error {
 	marker, err := durable.ReadFile(d.fs, d.join(formatFile))
@@ -150,23 +164,20 @@ func (d *dataDir) checkEmpty() error {
 
 // addStart records the number of a start durably.
 func (d *dataDir) addStart(number []byte) error {
-	starts, err := durable.ReadFile(d.fs, d.join(startsFile))
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	text, err := d.read(startsFile)
+	if err != nil {
 		return dataDirError(err)
 	}
-	d.interrupted = len(starts)%startBytes == 0
-	starts = append(starts[:len(starts)-len(starts)%startBytes], number...)
-	if len(starts) > maxStarts*startBytes {
-		starts = slices.Delete(starts, startBytes, 2*startBytes)
+	d.interrupted = len(text)%startBytes == 0
+	d.starts = append([]byte(text[:len(text)-len(text)%startBytes]), number...)
+	if len(d.starts) > maxStarts*startBytes {
+		d.starts = slices.Delete(d.starts, startBytes, 2*startBytes)
 	}
-	d.starts = starts
-	return dataDirError(durable.WriteFile(d.fs, d.path, startsFile, starts))
+	return dataDirError(d.write(startsFile, string(d.starts)))
 }
 
 // noteCleanStop appends one byte to the starts. A failure only makes the next start more careful.
-func (d *dataDir) noteCleanStop() {
-	_ = durable.WriteFile(d.fs, d.path, startsFile, slices.Concat(d.starts, []byte{0}))
-}
+func (d *dataDir) noteCleanStop() { _ = d.write(startsFile, string(d.starts)+"\x00") }
 
 // start returns the numbers of the first and of the newest start.
 func (d *dataDir) start() []byte {
@@ -189,7 +200,7 @@ func (d *dataDir) binding() binding {
 
 // bind binds a new replica to a cluster, and returns once that is durable. The founder is set while
 // the cluster isn't bootstrapped yet. It does nothing if the replica has the same binding already,
-// and returns a boundError if it has another.
+// and returns consent.ErrMembership if it has another.
 func (d *dataDir) bind(clusterID, founder string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -199,7 +210,7 @@ func (d *dataDir) bind(clusterID, founder string) error {
 	case d.bound == (binding{state: stateJoining, clusterID: clusterID, founder: founder}):
 		return nil
 	default:
-		return &boundError{d.nodeID, d.bound}
+		return d.bound.refuseOther(d.nodeID)
 	}
 }
 
@@ -227,8 +238,7 @@ func (d *dataDir) setBinding(to binding) error {
 
 func (d *dataDir) save(format string, b binding) error {
 	marker := fmt.Sprintf("%s%s\nnode: %s\n%s", formatTitle, format, d.nodeID, b.encode())
-	marker += checksumLine(marker)
-	if err := durable.WriteFile(d.fs, d.path, formatFile, []byte(marker)); err != nil {
+	if err := d.write(formatFile, marker+checksumLine(marker)); err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
 	return nil
@@ -287,20 +297,14 @@ type binding struct {
 	founder   string // in stateJoining, the replica that is still founding the cluster
 }
 
-// boundError is returned when a replica that is bound to one cluster should be bound to another.
-type boundError struct {
-	nodeID string
-	to     binding
-}
-
-func (e *boundError) Error() string {
-	if e.to.founder != "" {
-		return fmt.Sprintf("%s is bound to cluster %s, which %s founds: if that one is lost, "+
-			"start %s with an empty data directory", e.nodeID,
-			e.to.clusterID, e.to.founder, e.nodeID)
+// refuseOther returns consent.ErrMembership for a replica that should be bound to another cluster.
+func (b binding) refuseOther(id string) error {
+	if b.founder != "" {
+		return refuse("%s is bound to cluster %s, which %s founds: if that one is lost, start %s "+
+			"with an empty data directory", id, b.clusterID, b.founder, id)
 	}
-	return fmt.Sprintf("%s belongs to cluster %s: to have it in another one, remove it there, and "+
-		"start it with an empty data directory", e.nodeID, e.to.clusterID)
+	return refuse("%s belongs to cluster %s: to have it in another one, remove it there, and "+
+		"start it with an empty data directory", id, b.clusterID)
 }
 
 func (b binding) encode() string {
@@ -315,19 +319,12 @@ func (b binding) encode() string {
 }
 
 func parseBinding(lines string) (b binding, ok bool) {
+	values := map[string]string{}
 	for line := range strings.Lines(lines) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
-		switch name {
-		case "state":
-			b.state = nodeState(value)
-		case "cluster":
-			b.clusterID = value
-		case "founder":
-			b.founder = value
-		default:
-			return binding{}, false
-		}
+		values[name] = value
 	}
+	b = binding{nodeState(values["state"]), values["cluster"], values["founder"]}
 	known := slices.Contains([]nodeState{stateNew, stateJoining, stateMember}, b.state)
 	return b, known && (b.state == stateNew) == (b.clusterID == "") && b.encode() == lines
 }
@@ -342,28 +339,23 @@ var errDamaged = errors.New(repairAdvice)
 
 // repairHint classifies a file system error, and returns what to do about it.
 func repairHint(err error) (fault, advice string) {
-	is := func(causes ...syscall.Errno) bool {
-		return slices.ContainsFunc(causes, func(cause syscall.Errno) bool {
-			return errors.Is(err, cause)
-		})
-	}
 	switch {
-	case is(syscall.ENOSPC, syscall.EDQUOT):
+	case isAny(err, syscall.ENOSPC, syscall.EDQUOT):
 		return "the disk is full",
 			"make space and start this replica again: nothing acknowledged is lost, and a " +
 				"replica of a cluster catches up"
-	case is(syscall.EMFILE, syscall.ENFILE):
+	case isAny(err, syscall.EMFILE, syscall.ENFILE):
 		return "there are too many open files",
 			"raise the limit (ulimit -n, or LimitNOFILE of the unit) and start this replica " +
 				"again: nothing acknowledged is lost"
-	case is(syscall.EACCES, syscall.EPERM):
+	case isAny(err, syscall.EACCES, syscall.EPERM):
 		return "the data directory can't be used", "let the user that consentd runs as read and " +
 			"write all that is in it"
-	case is(syscall.EROFS):
+	case isAny(err, syscall.EROFS):
 		return "the disk is read-only",
 			"it may be failing, so first back up its data with 'consentd cluster backup FILE " +
 				"--data-dir DIR', which needs no writable disk. Then repair or replace it"
-	case is(syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
+	case isAny(err, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
 		return "the data directory is damaged", repairAdvice
 	default:
 		return "the disk fails",

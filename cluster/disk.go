@@ -37,7 +37,6 @@ type diskSpace struct {
 	free        atomic.Int64 // free bytes at the last check; -1 before the first
 	hasBallast  bool         // the ballast file exists
 
-	changed     chan struct{}          // signals a change of full or exhausted; holds one
 	noSuccessor atomic.Pointer[string] // why no other replica can lead; nil if unknown
 }
 
@@ -50,10 +49,7 @@ const (
 
 // openDiskSpace checks the disk for the first time. A floor of 0 or less disables the limit.
 func openDiskSpace(dir *dataDir, floor int64, log *slog.Logger) (*diskSpace, error) {
-	d := &diskSpace{
-		fs: dir.fs, dir: dir.path, floor: uint64(max(floor, 0)), log: log,
-		changed: make(chan struct{}, 1),
-	}
+	d := &diskSpace{fs: dir.fs, dir: dir.path, floor: uint64(max(floor, 0)), log: log}
 	d.ballast = d.floor / ballastShare
 	d.denialFloor = min(d.floor/denialShare, maxDenialFloor)
 	d.free.Store(-1)
@@ -88,10 +84,6 @@ func (d *diskSpace) check() error {
 	wasFull, wasExhausted := d.full.Swap(full), d.exhausted.Swap(exhausted)
 	if full == wasFull && exhausted == wasExhausted {
 		return ballastErr
-	}
-	select {
-	case d.changed <- struct{}{}:
-	default:
 	}
 	switch {
 	case exhausted:
@@ -134,8 +126,7 @@ func (d *diskSpace) adjustBallast(free uint64) (adjusted bool, err error) {
 		reserved := f.Preallocate(0, int64(d.ballast))
 		// Some file systems can't reserve space, like NFS before 4.2 and many on FUSE. POSIX allows
 		// EINVAL for it. Then the file stays empty, and only the floor counts.
-		if errors.Is(reserved, errors.ErrUnsupported) || errors.Is(reserved, vfs.ErrUnsupported) ||
-			errors.Is(reserved, syscall.EINVAL) {
+		if isAny(reserved, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
 			reserved = nil
 		}
 		if err := errors.Join(reserved, f.Sync(), f.Close()); err != nil {

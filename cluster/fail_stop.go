@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -109,14 +110,12 @@ func (s *failStopFS) checkRead(what, path string, err error) error {
 }
 
 func isHarmless(err error) bool {
-	for _, harmless := range []error{
-		nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, vfs.ErrUnsupported,
-	} {
-		if errors.Is(err, harmless) {
-			return true
-		}
-	}
-	return false
+	return isAny(err, nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, vfs.ErrUnsupported)
+}
+
+// isAny reports whether an error is one of several.
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
 // diskError adds the operation, the path and advice to an error.

@@ -21,6 +21,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
 	"github.com/google/uuid"
+	"github.com/hashicorp/raft"
 )
 
 func newTestFailStop() *failStop {
@@ -288,7 +289,7 @@ func (f *fault) load(n *Node) error {
 		if _, err := n.store.StateHash(); err != nil {
 			return err
 		}
-		if err := n.logs.Verify(0, nil); err != nil {
+		if err := n.logs.Verify(0, func(*raft.Log) error { return nil }); err != nil {
 			return err
 		}
 	}

@@ -203,7 +203,7 @@ func (n *Node) proofIndex(ctx context.Context) (index uint64, err error) {
 	if r.local != nil {
 		index, err = n.ReadIndex(ctx)
 	} else {
-		leaderCtx, cancel := r.withLeader(ctx)
+		leaderCtx, cancel := r.limit(ctx)
 		defer cancel()
 		index, err = n.peers.Cover(leaderCtx, r.remote)
 	}

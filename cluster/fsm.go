@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/snapshot"
-	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -33,13 +32,7 @@ type fsm struct {
 // the next start can tell why the process was killed.
 const slowEntryFile, slowEntry = "slow-entry", 250 * time.Millisecond
 
-func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
-	answers := make([]any, len(logs))
-	for i, l := range logs {
-		answers[i] = f.Apply(l)
-	}
-	return answers
-}
+func (f *fsm) ApplyBatch(logs []*raft.Log) []any { return mapped(logs, f.Apply) }
 
 // Apply returns the results of an entry's commands, or an error.
 func (f *fsm) Apply(l *raft.Log) any {
@@ -71,7 +64,7 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 		if id := f.store.Reading(); id != nil {
 			text += fmt.Sprintf(", for which it read the history of the pseudonym %s", id)
 		}
-		_ = durable.WriteFile(f.dir.fs, f.dir.path, slowEntryFile, []byte(text))
+		_ = f.dir.write(slowEntryFile, text)
 	})
 	return func() {
 		if !timer.Stop() {

@@ -127,27 +127,14 @@ func (c *cooldown) start() {
 // transfer its leadership to another one without space.
 const passOnInterval = 5 * time.Minute
 
-// run transfers leadership whenever necessary, until the context ends.
-func (h *spaceHandover) run(ctx context.Context) {
-	space := h.node.space
-	for pause := minBackoff; ; pause = min(2*pause, spaceInterval) {
-		r := h.node.leader.current.Load()
-		var again <-chan time.Time
-		if r.local != nil && space.full.Load() {
-			h.handOver(ctx)
-			again = time.After(pause)
-		} else {
-			space.noSuccessor.Store(nil)
-			h.fullSince, pause = time.Time{}, minBackoff
-		}
-		select {
-		case <-again:
-		case <-r.ended.Done():
-		case <-space.changed:
-		case <-ctx.Done():
-			return
-		}
+// check transfers leadership if this replica leads with a nearly full disk.
+func (h *spaceHandover) check(ctx context.Context) {
+	if h.node.leads() && h.node.space.full.Load() {
+		h.handOver(ctx)
+		return
 	}
+	h.node.space.noSuccessor.Store(nil)
+	h.fullSince = time.Time{}
 }
 
 // handOver transfers leadership to a voter with space, or records why there is none.

@@ -67,6 +67,15 @@ func collectHealth(
 	return r
 }
 
+// mapped returns the result of f for each element.
+func mapped[T, R any](all []T, f func(T) R) []R {
+	results := make([]R, len(all))
+	for i := range all {
+		results[i] = f(all[i])
+	}
+	return results
+}
+
 // askAll calls ask for all targets in parallel, and returns the answers in the same order.
 func askAll[T, A any](targets []T, ask func(T) A) []A {
 	answers := make([]A, len(targets))

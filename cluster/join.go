@@ -8,11 +8,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
@@ -51,7 +49,7 @@ func (n *Node) joinVia(ctx context.Context, members []peerInfo) (clusterID strin
 	case binding.clusterID == clusterID:
 		return clusterID, nil
 	case binding.state != stateNew:
-		return "", refuse("%w", &boundError{n.dir.nodeID, binding})
+		return "", binding.refuseOther(n.dir.nodeID)
 	}
 	if err := n.registerVia(ctx, members, ""); err != nil {
 		return "", err
@@ -101,12 +99,8 @@ func (n *Node) Enrol(ctx context.Context, e *peerv1.EnrolRequest) (*peerv1.Enrol
 			"address", e.GetAddress(), "error", err)
 		return nil, err
 	}
-	ctx, cancel := answers.WithReplyMargin(ctx, changeTimeout)
-	defer cancel()
-	if _, err := n.forwardChange(
-		ctx, addRequest(e.GetNodeId(), e.GetAddress(), e.GetLearner(), e.GetClusterId() != "",
-			e.GetInstance()),
-	); err != nil {
+	if _, err := n.change(ctx, addRequest(e.GetNodeId(), e.GetAddress(), e.GetLearner(),
+		e.GetClusterId() != "", e.GetInstance())); err != nil {
 		return nil, err
 	}
 	return &peerv1.EnrolResponse{ClusterId: n.dir.binding().clusterID}, nil
@@ -205,19 +199,14 @@ func (n *Node) probe(
 ) []peerInfo {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answers := make([]peerInfo, len(addresses))
-	var asking sync.WaitGroup
-	for i, address := range addresses {
-		asking.Go(func() {
-			info, err := n.options.Peers.Introduce(ctx, address)
-			answers[i] = peerInfo{address, info, err}
-			if err == nil && enough(answers[i]) {
-				cancel()
-			}
-		})
-	}
-	asking.Wait()
-	return answers
+	return askAll(addresses, func(address string) peerInfo {
+		info, err := n.peers.Introduce(ctx, address)
+		answer := peerInfo{address, info, err}
+		if err == nil && enough(answer) {
+			cancel()
+		}
+		return answer
+	})
 }
 
 func newDiscovery(self *peerv1.IntroduceResponse, answers []peerInfo) (discovery, error) {
@@ -253,11 +242,10 @@ func (d *discovery) inState(state peerv1.NodeState) []peerInfo {
 func (d *discovery) logFields() []any {
 	var fields []any
 	if len(d.others) > 0 {
-		seen := make([]string, len(d.others))
-		for i, s := range d.others {
-			seen[i] = fmt.Sprintf("%s is %s", s,
+		seen := mapped(d.others, func(s peerInfo) string {
+			return fmt.Sprintf("%s is %s", s,
 				strings.ToLower(strings.TrimPrefix(s.GetState().String(), "NODE_STATE_")))
-		}
+		})
 		fields = append(fields, "found", strings.Join(seen, ", "))
 	}
 	if silent := d.probeErrors(); silent != "" {
@@ -277,13 +265,7 @@ func (d *discovery) probeErrors() (text string) {
 	return text
 }
 
-func joinNames(of []peerInfo) string {
-	all := make([]string, len(of))
-	for i, s := range of {
-		all[i] = s.String()
-	}
-	return strings.Join(all, ", ")
-}
+func joinNames(of []peerInfo) string { return strings.Join(mapped(of, peerInfo.String), ", ") }
 
 // clusterCheckTimeout limits how long a start waits for the replicas in Options.Join. The first
 // answer from a replica of the same cluster ends the wait.
@@ -293,9 +275,8 @@ const clusterCheckTimeout = time.Second
 // for example because one was missing at the first start. They aren't errors, so that the same
 // options can be used for every start.
 func (n *Node) warnIgnoredOptions(ctx context.Context) {
-	if n.options.Learner && slices.ContainsFunc(n.servers(), func(s raft.Server) bool {
-		return string(s.ID) == n.dir.nodeID && s.Suffrage == raft.Voter
-	}) {
+	if self, _ := n.splitSelf(n.servers()); n.options.Learner && self.ID != "" &&
+		self.Suffrage == raft.Voter {
 		n.log.Warn("ignoring --learner: this replica votes already", "hint",
 			"consentd cluster demote "+n.dir.nodeID)
 	}

@@ -29,27 +29,35 @@ type leadership struct {
 // local nor remote set there is no leader: an election is running, or this replica has won one and
 // hasn't started its term yet.
 type leaderEpoch struct {
-	local   *leadership     // set while this replica leads
-	remote  Peer            // the other replica that leads, if it has an id
-	closing bool            // the node is being closed
-	ended   context.Context // done when the epoch ends
-	end     context.CancelFunc
+	local   *leadership // set while this replica leads
+	remote  Peer        // the other replica that leads, if it has an id
+	closing bool        // the node is being closed
+	period
 }
 
 func newLeaderEpoch(local *leadership, remote Peer) *leaderEpoch {
-	r := &leaderEpoch{local: local, remote: remote}
-	r.ended, r.end = context.WithCancel(context.Background())
-	return r
+	return &leaderEpoch{local: local, remote: remote, period: newPeriod()}
 }
 
 func (e *leaderEpoch) isRemote() bool { return e.remote.ID != "" }
 
 func (e *leaderEpoch) noLeader() bool { return e.local == nil && !e.isRemote() }
 
-// withLeader returns a context that also ends with the epoch.
-func (e *leaderEpoch) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
+// period is a span of time whose end cancels the calls that depend on it.
+type period struct {
+	ended context.Context // done after end
+	end   context.CancelFunc
+}
+
+func newPeriod() (p period) {
+	p.ended, p.end = context.WithCancel(context.Background())
+	return p
+}
+
+// limit returns a context that also ends with the period.
+func (p *period) limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(e.ended, cancel)
+	stop := context.AfterFunc(p.ended, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
-	"fmt"
 	"slices"
 	"time"
 
@@ -53,12 +52,6 @@ func (n *Node) endLostRestore(context.Context) {
 // appliedInterval is the time after which a replica stores that its last entry was applied.
 const appliedInterval = time.Second
 
-func (n *Node) saveApplied(context.Context) {
-	if err := n.logs.SaveApplied(); err != nil {
-		n.log.Warn("failed to store how far the log is applied", "error", err)
-	}
-}
-
 // probeDisks has all disks store an entry without commands if this replica leads, unless the last
 // such entry still waits for a disk. It doesn't wait for the entry.
 func (n *Node) probeDisks() {
@@ -106,16 +99,6 @@ func (n *Node) refold(ctx context.Context) {
 	if count > 0 {
 		n.log.Info("upgraded records of an older version",
 			"subjects", count, "took", time.Since(began).Round(time.Millisecond))
-	}
-}
-
-// study learns long histories, which an event would otherwise have to wait for.
-func (n *Node) study(ctx context.Context) {
-	if n.options.tuning.neverStudies {
-		return
-	}
-	if err := n.store.Study(ctx); err != nil && ctx.Err() == nil {
-		n.log.Warn("failed to read long histories ahead", "error", err)
 	}
 }
 
@@ -186,7 +169,7 @@ func formatPageToken(last *store.Key) string {
 	if last == nil {
 		return ""
 	}
-	return fmt.Sprintf("%016x%016x", last[0], last[1])
+	return last.String()
 }
 
 func parsePageToken(token string) (*store.Key, error) {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/durable"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -27,10 +26,10 @@ type memberNotes struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	reported map[string]reportedRules         // by member id
-	stopped  map[string]*peerv1.StoppedMember // by member id; a note is replaced, never changed
-	members  []raft.Server                    // at the start, by the log
-	saving   sync.Mutex                       // held while the notes are written
+	reported map[string]reportedRules          // by member id
+	stopped  map[string]*peerv1.StoppedMember  // by member id; a note is replaced, never changed
+	reports  map[string]*peerv1.ReportResponse // the last one of each member since the start
+	saving   sync.Mutex                        // held while the notes are written
 }
 
 // reportedRules are from the last report of a member, or from its stop notice.
@@ -42,7 +41,7 @@ type reportedRules struct {
 }
 
 func openMemberNotes(dir *dataDir, log *slog.Logger) *memberNotes {
-	notes := &memberNotes{dir: dir, log: log}
+	notes := &memberNotes{dir: dir, log: log, reports: map[string]*peerv1.ReportResponse{}}
 	notes.reported, notes.stopped = dir.readMemberNotes()
 	return notes
 }
@@ -54,7 +53,7 @@ func (m *memberNotes) record(of Peer, report *peerv1.ReportResponse) {
 		consent.Rules(report.GetRules()), report.GetVersion(), of.Address, m.reported[of.ID].start,
 	}
 	changed := m.reported[of.ID] != now
-	m.reported[of.ID] = now
+	m.reported[of.ID], m.reports[of.ID] = now, report
 	for _, note := range report.GetStopped() {
 		changed = m.take(note) || changed
 	}
@@ -81,6 +80,13 @@ func (m *memberNotes) noteStart(id, start string) error {
 	return m.save()
 }
 
+// lastReport returns the last report of another member since the start, or nil.
+func (m *memberNotes) lastReport(id string) *peerv1.ReportResponse {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.reports[id]
+}
+
 func (m *memberNotes) startOf(id string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,13 +106,6 @@ func (m *memberNotes) take(note *peerv1.StoppedMember) (changed bool) {
 		m.reported[id] = last
 	}
 	return true
-}
-
-// setMembers sets the members of Raft's log, whose addresses count until they have reported others.
-func (m *memberNotes) setMembers(members []raft.Server) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.members = members
 }
 
 // update replaces the note about a member by what change makes of a copy.
@@ -171,8 +170,8 @@ func (m *memberNotes) all() []*peerv1.StoppedMember {
 	return slices.Collect(maps.Values(m.stopped))
 }
 
-// peers returns the other members at their last addresses.
-func (m *memberNotes) peers() (peers []Peer) {
+// peers returns the other members at their last reported addresses, or else at those in the log.
+func (m *memberNotes) peers(inLog []raft.Server) (peers []Peer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id, last := range m.reported {
@@ -180,7 +179,7 @@ func (m *memberNotes) peers() (peers []Peer) {
 			peers = append(peers, Peer{ID: id, Address: last.address})
 		}
 	}
-	for _, s := range m.members {
+	for _, s := range inLog {
 		if id := string(s.ID); id != m.dir.nodeID && m.reported[id].address == "" {
 			peers = append(peers, peerOf(s))
 		}
@@ -210,10 +209,22 @@ func (m *memberNotes) olderThan(rules consent.Rules, members []raft.Server) (rea
 func (m *memberNotes) save() error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
+	var text strings.Builder
 	m.mu.Lock()
-	reported, stopped := maps.Clone(m.reported), maps.Clone(m.stopped)
+	for _, id := range slices.Sorted(maps.Keys(m.reported)) {
+		last := m.reported[id]
+		fmt.Fprintf(&text, "%s %d %q %q %q\n", id, last.rules, last.version, last.address, last.start)
+	}
+	var err error
+	for _, id := range slices.Sorted(maps.Keys(m.stopped)) {
+		raw, invalid := proto.Marshal(m.stopped[id])
+		err = cmp.Or(err, invalid)
+		text.WriteString(stoppedLine + base64.StdEncoding.EncodeToString(raw) + "\n")
+	}
 	m.mu.Unlock()
-	err := m.dir.writeMemberNotes(reported, stopped)
+	if err == nil {
+		err = m.dir.write(memberNotesFile, text.String()+checksumLine(text.String()))
+	}
 	if err != nil {
 		m.log.Warn("failed to save the notes about other replicas", "error", err)
 	}
@@ -233,8 +244,8 @@ func (d *dataDir) readMemberNotes() (
 	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,
 ) {
 	reported, stopped = map[string]reportedRules{}, map[string]*peerv1.StoppedMember{}
-	text, err := durable.ReadFile(d.fs, d.join(memberNotesFile))
-	lines, whole := cutChecksum(string(text))
+	text, err := d.read(memberNotesFile)
+	lines, whole := cutChecksum(text)
 	if err != nil || !whole {
 		return reported, stopped
 	}
@@ -255,23 +266,4 @@ func (d *dataDir) readMemberNotes() (
 		}
 	}
 	return reported, stopped
-}
-
-func (d *dataDir) writeMemberNotes(
-	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,
-) error {
-	var text strings.Builder
-	for _, id := range slices.Sorted(maps.Keys(reported)) {
-		last := reported[id]
-		fmt.Fprintf(&text, "%s %d %q %q %q\n", id, last.rules, last.version, last.address, last.start)
-	}
-	for _, id := range slices.Sorted(maps.Keys(stopped)) {
-		raw, err := proto.Marshal(stopped[id])
-		if err != nil {
-			return err
-		}
-		text.WriteString(stoppedLine + base64.StdEncoding.EncodeToString(raw) + "\n")
-	}
-	text.WriteString(checksumLine(text.String()))
-	return durable.WriteFile(d.fs, d.path, memberNotesFile, []byte(text.String()))
 }

@@ -38,17 +38,10 @@ func (n *Node) addMemories(to *peerv1.ReportResponse) {
 	to.OthersApplied, to.OthersStarted = map[string]uint64{}, map[string][]byte{}
 	for _, m := range n.servers() {
 		if id := string(m.ID); m.Suffrage == raft.Voter && id != n.dir.nodeID {
-			to.OthersApplied[id] = n.lastReport(id).GetApplied()
+			to.OthersApplied[id] = n.notes.lastReport(id).GetApplied()
 			to.OthersStarted[id] = []byte(n.notes.startOf(id))
 		}
 	}
-}
-
-// lastReport returns the last report of another member since the start, or nil.
-func (n *Node) lastReport(id string) *peerv1.ReportResponse {
-	last, _ := n.reports.Load(id)
-	report, _ := last.(*peerv1.ReportResponse)
-	return report
 }
 
 // mayVote reports whether this replica may vote for a log with this last entry, also for its own.
@@ -85,7 +78,7 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	if confirmed && (self.ID == "" || self.Suffrage != raft.Voter) {
 		return nil // the others may still remember a removed voter with this id
 	}
-	h := collectHealth(ctx, others, "", 0, n.peers.Report)
+	h := collectHealth(ctx, others, "", 0, n.memberReport)
 	if err := n.checkCopy(ctx, &h); err != nil {
 		return err
 	}

@@ -294,8 +294,7 @@ func (m *membership) waitRaft(ctx context.Context, what string, doing func() err
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w (%s: %w)", consent.ErrNoLeader, what, err)
-	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrRaftShutdown),
-		ctx.Err() != nil:
+	case isAny(err, raft.ErrLeadershipLost, raft.ErrRaftShutdown), ctx.Err() != nil:
 		return refuse("%s may or may not have happened (%w): look at the cluster's status", what,
 			err)
 	default:
@@ -455,8 +454,7 @@ func (n *Node) forwardChange(
 		case r.isRemote():
 			err = n.peers.ChangeMembership(ctx, r.remote, c)
 			switch {
-			case err == nil, errors.Is(err, consent.ErrNoLeader),
-				errors.Is(err, consent.ErrUnknownMember), errors.Is(err, consent.ErrMembership):
+			case isAny(err, nil, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
 			case errors.Is(err, consent.ErrUnreached):
 				err = fmt.Errorf("%w (%w)", consent.ErrNoLeader, err)
 			default:

@@ -83,11 +83,10 @@ type Node struct {
 	forwards    *batcher  // commands forwarded to the leader
 	admission   admission
 	states      stateChecker
-	reports     sync.Map // the last one of each other member
 	warnings    sync.Map // for the cluster's status, by topic
 	busy        busySubjects
 	load        atomic.Pointer[func() *consentv1.MemberLoad] // of the API; nil before ReportLoad
-	lastMembers []raft.Server                                // at the start, by the disk
+	lastMembers atomic.Pointer[[]raft.Server]                // at the start, by the disk
 	peers       Peers
 	backedUp    backupTime
 	probing     atomic.Bool // an entry of probeDisks is waiting
@@ -115,6 +114,7 @@ func New(o Options) (*Node, error) {
 	}
 	o = o.withDefaults()
 	n := &Node{options: o, log: o.Logger, peers: o.Peers, wake: make(chan struct{}, 1)}
+	n.lastMembers.Store(new([]raft.Server))
 	n.busy.events = map[store.Key]int{}
 	n.freshness = newReadIndexLoop(n, o.Logger)
 	n.failStop = newFailStop(o.Logger, n.freshness)
@@ -138,11 +138,9 @@ func (n *Node) openDir() (err error) {
 	}
 	n.onClose(n.dir.Close)
 	n.notes = openMemberNotes(n.dir, o.Logger)
-	if text, err := durable.ReadFile(n.dir.fs, n.dir.join(backupTimeFile)); err == nil {
-		// An invalid file counts as missing.
-		n.backedUp.at, _ = time.Parse(time.RFC3339, strings.TrimSpace(string(text)))
-	}
-	if entry, err := durable.ReadFile(n.dir.fs, n.dir.join(slowEntryFile)); err == nil {
+	backedUp, _ := n.dir.read(backupTimeFile) // an invalid file is like a missing one
+	n.backedUp.at, _ = time.Parse(time.RFC3339, strings.TrimSpace(backedUp))
+	if entry, _ := n.dir.read(slowEntryFile); entry != "" {
 		n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed "+
 			"while it applied %s. It is applied again now. If that repeats, start this replica "+
 			"with more memory", entry))
@@ -197,14 +195,14 @@ func (n *Node) start(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := n.startRaft(ctx); err != nil {
-		return err
-	}
-	if others := len(n.servers()) - 1; others > 0 && n.options.isolated() {
+	if others := len(*n.lastMembers.Load()) - 1; others > 0 && n.options.isolated() {
 		return fmt.Errorf("%w: %s belongs to a cluster of %d replicas, which need to reach it: "+
 			"start it with --raft-listen. If the others are lost for good, run 'consentd cluster "+
 			"force-new --data-dir %s' to create a new cluster from it", ErrForming, n.dir.nodeID,
 			others+1, n.options.DataDir)
+	}
+	if err := n.startRaft(ctx); err != nil {
+		return err
 	}
 	n.startWorkers()
 	n.started.Store(true)
@@ -278,19 +276,18 @@ func (n *Node) startRaft(ctx context.Context) error {
 	if err := n.dir.addStart(n.instance[:]); err != nil {
 		return err
 	}
+	before, err := n.logs.Applied()
+	if err != nil {
+		return err
+	}
 	network, err := n.openTransport()
 	if err != nil {
 		return err
 	}
-	if err := n.confirmStart(ctx, n.lastMembers); err != nil {
-		return errors.Join(err, network.Close())
-	}
-	before, err := n.logs.Applied()
-	if err != nil {
+	if err := n.confirmStart(ctx, *n.lastMembers.Load()); err != nil {
 		return errors.Join(err, network.Close())
 	}
 	times := new(entryProgress)
-	n.notes.setMembers(n.lastMembers)
 	n.transport = raftfix.New(network, timedLog{n.logs, times}, n.snapshots, raftfix.Ledger{
 		Applied: func() uint64 { return max(n.store.Applied(), before) }, MayVote: n.mayVote,
 		Lost: func(err error) {
@@ -412,8 +409,15 @@ func (n *Node) startWorkers() {
 			}
 		})
 	}
+	try := func(interval time.Duration, failure string, f func(context.Context) error) {
+		every(interval, func(ctx context.Context) {
+			if err := f(ctx); err != nil && ctx.Err() == nil {
+				n.log.Warn(failure, "error", err)
+			}
+		})
+	}
 	for _, run := range []func(context.Context){
-		n.keepConfirming, n.leader.run, n.freshness.run, n.clocks.run, (&spaceHandover{node: n}).run,
+		n.keepConfirming, n.leader.run, n.freshness.run, n.clocks.run,
 	} {
 		n.workers.Go(func() { run(ctx) })
 	}
@@ -431,22 +435,21 @@ func (n *Node) startWorkers() {
 		})
 	})
 	every(diskCheckInterval, n.checkLeaderDisk)
-	every(spaceInterval, func(context.Context) {
-		if err := n.space.check(); err != nil {
-			n.log.Error("failed to read the free disk space", "error", err)
-		}
-	})
-	every(shrinkInterval, func(ctx context.Context) {
-		if !n.space.full.Load() {
-			return
-		}
-		if err := n.shrinkLog(ctx, fullLogBytes); err != nil && ctx.Err() == nil {
-			n.log.Warn("failed to shrink the Raft log on a nearly full disk", "error", err)
-		}
-	})
+	every(diskCheckInterval, (&spaceHandover{node: n}).check)
+	try(spaceInterval, "failed to read the free disk space",
+		func(context.Context) error { return n.space.check() })
+	try(shrinkInterval, "failed to shrink the Raft log on a nearly full disk",
+		func(ctx context.Context) error {
+			if !n.space.full.Load() {
+				return nil
+			}
+			return n.shrinkLog(ctx, fullLogBytes)
+		})
 	every(retentionInterval, func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
 	every(refoldInterval, n.refold)
-	every(studyInterval, n.study)
+	if !n.options.tuning.neverStudies { // an event would otherwise wait for its long history
+		try(studyInterval, "failed to read long histories ahead", n.store.Study)
+	}
 	every(24*time.Hour, n.clearWarnings)
 	if schedule := n.options.Backups; schedule.Dir != "" {
 		s := &backupScheduler{BackupSchedule: schedule, node: n, verified: map[string]os.FileInfo{}}
@@ -454,7 +457,8 @@ func (n *Node) startWorkers() {
 	}
 	every(refoldInterval, n.endLostRestore)
 	every(settleInterval, (&boundSettler{node: n}).check)
-	every(appliedInterval, n.saveApplied)
+	try(appliedInterval, "failed to store how far the log is applied",
+		func(context.Context) error { return n.logs.SaveApplied() })
 	every(n.options.tuning.stateInterval, func(ctx context.Context) {
 		if len(n.servers()) > 1 {
 			n.probeDisks()

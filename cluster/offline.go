@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/internal/durable"
@@ -95,11 +94,11 @@ func copyReadOnly(o OfflineOptions) (dir string, err error) {
 	if dir, err = os.MkdirTemp("", "consentd-backup-"); err != nil {
 		return "", err
 	}
-	disk := linkingFS{cmp.Or(o.FS, vfs.Default)}
+	disk := cmp.Or(o.FS, vfs.Default)
 	err = vfs.Copy(disk, filepath.Join(from, formatFile), filepath.Join(dir, formatFile))
 	for _, name := range databases {
 		if err == nil {
-			err = copyTree(disk, filepath.Join(from, name), filepath.Join(dir, name), isImmutable)
+			err = copyTree(disk, filepath.Join(from, name), filepath.Join(dir, name), os.Symlink)
 		}
 	}
 	if err != nil {
@@ -109,11 +108,6 @@ func copyReadOnly(o OfflineOptions) (dir string, err error) {
 	}
 	return dir, nil
 }
-
-// linkingFS makes symbolic links, which may lead to another disk.
-type linkingFS struct{ vfs.FS }
-
-func (linkingFS) Link(target, name string) error { return os.Symlink(target, name) }
 
 // stoppedReplica is a copy of the databases of a stopped replica, with the whole log applied.
 type stoppedReplica struct {
@@ -144,6 +138,16 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 		return nil, err
 	}
 	r := &stoppedReplica{original: original}
+	copied := Options{DataDir: original.join(offlineDir), FS: original.fs, Logger: o.Logger}
+	copied = copied.withDefaults()
+	r.Node = &Node{
+		options: copied, log: copied.Logger, freshness: newReadIndexLoop(nil, copied.Logger),
+		space: &diskSpace{}, dir: &dataDir{
+			fs: original.fs, path: copied.DataDir, nodeID: original.nodeID,
+			bound: original.binding(),
+		},
+	}
+	r.failStop = newFailStop(copied.Logger, r.freshness)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.close())
@@ -156,16 +160,6 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 	if err := original.copyDatabases(); err != nil {
 		return nil, dataDirError(err)
 	}
-	copied := Options{DataDir: original.join(offlineDir), FS: original.fs, Logger: o.Logger}
-	copied = copied.withDefaults()
-	r.Node = &Node{
-		options: copied, log: copied.Logger, freshness: newReadIndexLoop(nil, copied.Logger),
-		space: &diskSpace{}, dir: &dataDir{
-			fs: original.fs, path: copied.DataDir, nodeID: original.nodeID,
-			bound: original.binding(),
-		},
-	}
-	r.failStop = newFailStop(copied.Logger, r.freshness)
 	if err = r.openDatabases(); err == nil {
 		err = r.checkDatabases()
 	}
@@ -181,39 +175,24 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 
 // replay applies the log, and describes the result. It applies all entries: see BackUpStopped.
 func (r *stoppedReplica) replay() error {
-	newest := r.snapshots.Latest()
-	newest = cmp.Or(newest, &snapshot.Info{})
-	members, s := newest.Meta.Configuration, &r.state
+	newest, s := cmp.Or(r.snapshots.Latest(), &snapshot.Info{}), &r.state
 	s.Index, s.Term = newest.Meta.Index, newest.Meta.Term
-	var entry raft.Log
 	machine := &fsm{store: r.store, failStop: r.failStop}
-	first, last := r.logs.Bounds()
-	for index := max(newest.Meta.Index+1, first); index <= last; index++ {
-		entry = raft.Log{}
-		if err := r.logs.GetLog(index, &entry); err != nil {
-			return err
-		}
-		if entry.Type == raft.LogConfiguration {
-			var ok bool
-			if members, ok = raftfix.DecodeConfiguration(entry.Data); !ok {
-				return fmt.Errorf("the members in entry %d are damaged: %w", index,
-					raftlog.ErrDamaged)
-			}
-		}
-		if err, failed := machine.Apply(&entry).(error); failed {
-			return err
-		}
-		s.Index, s.Term = index, entry.Term
+	if err := r.logs.Verify(s.Index+1, func(entry *raft.Log) error {
+		s.Index, s.Term = entry.Index, entry.Term
+		err, _ := machine.Apply(entry).(error)
+		return err
+	}); err != nil {
+		return err
 	}
-	s.NodeID, s.ClusterID = r.dir.nodeID, r.dir.binding().clusterID
-	for _, server := range members.Servers {
-		if string(server.ID) == s.NodeID {
-			r.self, s.Learner = server, server.Suffrage != raft.Voter
-			continue
-		}
-		s.Others = append(s.Others, string(server.ID))
-		if _, stopped := r.original.readMemberNotes(); stopped[string(server.ID)].GetStop().GetHasLastCopy() {
-			s.LastCopies = append(s.LastCopies, string(server.ID))
+	self, others := r.splitSelf(*r.lastMembers.Load())
+	r.self, s.Learner = self, self.Suffrage != raft.Voter
+	s.NodeID, s.ClusterID = r.dir.nodeID, r.ClusterID()
+	_, stopped := r.original.readMemberNotes()
+	for _, other := range others {
+		id := string(other.ID)
+		if s.Others = append(s.Others, id); stopped[id].GetStop().GetHasLastCopy() {
+			s.LastCopies = append(s.LastCopies, id)
 		}
 	}
 	held := r.store.Stats()
@@ -221,6 +200,7 @@ func (r *stoppedReplica) replay() error {
 	// Without an entry, as after a snapshot from another replica, it is the state's timestamp,
 	// which may be ahead of all clocks.
 	s.WrittenAt = r.store.Head().Stamp.Std()
+	var entry raft.Log
 	if err := r.logs.GetLog(s.Index, &entry); err == nil && !entry.AppendedAt.IsZero() {
 		s.WrittenAt = entry.AppendedAt.UTC().Truncate(time.Millisecond)
 	}
@@ -229,15 +209,7 @@ func (r *stoppedReplica) replay() error {
 
 // close removes the copy and unlocks the directory.
 func (r *stoppedReplica) close() error {
-	err := r.closeCopy()
-	return errors.Join(err, r.original.removeOffline(), r.original.Close())
-}
-
-func (r *stoppedReplica) closeCopy() error {
-	if r.Node == nil {
-		return nil
-	}
-	return r.Close()
+	return errors.Join(r.Close(), r.original.removeOffline(), r.original.Close())
 }
 
 // Offline operations never open a replica's own databases, because opening one writes to it, and a
@@ -266,20 +238,18 @@ func (d *dataDir) copyDatabases() error {
 	}
 	for _, name := range databases {
 		from, to := d.join(name), d.fs.PathJoin(d.join(offlineDir), name)
-		if err := copyTree(d.fs, from, to, isImmutable); err != nil {
+		if err := copyTree(d.fs, from, to, d.fs.Link); err != nil {
 			return fmt.Errorf("copying %s to %s: %w", from, to, err)
 		}
 	}
 	return nil
 }
 
-// isImmutable reports whether a file of a database is never written again.
-func isImmutable(name string) bool {
-	return slices.Contains([]string{".sst", ".blob", snapshot.StreamSuffix}, filepath.Ext(name))
-}
+// immutable are the extensions of the files of a database that are never written again.
+var immutable = []string{".sst", ".blob", snapshot.StreamSuffix}
 
-// copyTree copies a directory durably, without lock files. It links files if links returns true.
-func copyTree(fs vfs.FS, from, to string, links func(name string) bool) error {
+// copyTree copies a directory durably, without lock files. It links the immutable files.
+func copyTree(fs vfs.FS, from, to string, link func(source, target string) error) error {
 	if err := fs.MkdirAll(to, 0o750); err != nil {
 		return err
 	}
@@ -296,8 +266,9 @@ func copyTree(fs vfs.FS, from, to string, links func(name string) bool) error {
 		switch {
 		case err != nil:
 		case info.IsDir():
-			err = copyTree(fs, source, target, links)
-		case !links(name) || fs.Link(source, target) != nil: // some file systems have no links
+			err = copyTree(fs, source, target, link)
+		case !slices.Contains(immutable, filepath.Ext(name)),
+			link(source, target) != nil: // some file systems have no links
 			err = vfs.Copy(fs, source, target) // also syncs the copy
 		}
 		if err != nil {
@@ -355,8 +326,7 @@ func (d *dataDir) finishExchange() error {
 			return err
 		}
 		from := d.fs.PathJoin(d.join(offlineDir), name)
-		all := func(string) bool { return true }
-		if err := copyTree(d.fs, from, d.join(name), all); err != nil {
+		if err := copyTree(d.fs, from, d.join(name), d.fs.Link); err != nil {
 			return fmt.Errorf("moving %s to %s: %w", from, d.join(name), err)
 		}
 	}
@@ -417,7 +387,7 @@ func ForceNewCluster(o OfflineOptions, confirm func(LastState) error) (
 	if err := confirm(r.state); err != nil {
 		return r.state, "", err
 	}
-	if err := errors.Join(r.resetLog(), r.closeCopy()); err != nil {
+	if err := errors.Join(r.resetLog(), r.Close()); err != nil {
 		return r.state, "", fmt.Errorf("creating the new cluster in %s: %w", r.options.DataDir, err)
 	}
 	clusterID = uuid.NewString()

@@ -2,14 +2,10 @@ package cluster
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
-
-	"github.com/consentd/consentd/internal/durable"
 )
 
 // policyNotesFile is in the data directory. Versions that don't know the file ignore it.
@@ -38,24 +34,18 @@ func (n *Node) NotePolicy(tenant string, note PolicyNote) error {
 		return nil
 	}
 	notes[tenant] = note
-	return durable.WriteFile(n.dir.fs, n.dir.path, policyNotesFile, formatPolicyNotes(notes))
+	return n.dir.write(policyNotesFile, string(formatPolicyNotes(notes)))
 }
 
 // policyNotes returns the notes by tenant, none with an error.
 func (d *dataDir) policyNotes() (map[string]PolicyNote, error) {
-	none := map[string]PolicyNote{}
-	text, err := durable.ReadFile(d.fs, d.join(policyNotesFile))
-	if errors.Is(err, os.ErrNotExist) {
-		return none, nil
+	text, err := d.read(policyNotesFile)
+	if notes, ok := parsePolicyNotes(text); ok {
+		return notes, nil
+	} else if text != "" {
+		err = fmt.Errorf("%s is damaged", d.join(policyNotesFile))
 	}
-	if err != nil {
-		return none, err
-	}
-	notes, ok := parsePolicyNotes(string(text))
-	if !ok {
-		return none, fmt.Errorf("%s is damaged", d.join(policyNotesFile))
-	}
-	return notes, nil
+	return map[string]PolicyNote{}, err
 }
 
 // formatPolicyNotes returns a line for each tenant, and a checksum.

@@ -43,8 +43,7 @@ func (n *Node) term() (uint64, error) { return n.logs.GetUint64(raftlog.CurrentT
 // Raft assumes it. It also reads all entries that Raft will replay, so that a damaged one is an
 // error here and not a panic there.
 func (n *Node) checkDatabases() error {
-	newest := n.snapshots.Latest()
-	newest = cmp.Or(newest, &snapshot.Info{})
+	newest := cmp.Or(n.snapshots.Latest(), &snapshot.Info{})
 	if err := n.checkLog(newest); err != nil {
 		return err
 	}
@@ -77,14 +76,17 @@ func (n *Node) checkDatabases() error {
 		return fmt.Errorf("the ledger stands at %d, and the Raft log in %s has lost what is "+
 			"behind %d", applied, n.dir.join(logDir), last)
 	}
-	n.lastMembers = newest.Meta.Configuration.Servers
-	return n.logs.Verify(min(newest.Meta.Index+1, max(last, 1)), func(entry *raft.Log) {
-		if entry.Type != raft.LogConfiguration {
-			return
+	n.lastMembers.Store(&newest.Meta.Configuration.Servers)
+	return n.logs.Verify(min(newest.Meta.Index+1, max(last, 1)), func(entry *raft.Log) error {
+		if entry.Type != raft.LogConfiguration || entry.Index <= newest.Meta.Index {
+			return nil
 		}
-		if members, ok := raftfix.DecodeConfiguration(entry.Data); ok {
-			n.lastMembers = members.Servers
+		members, ok := raftfix.DecodeConfiguration(entry.Data)
+		if !ok {
+			return fmt.Errorf("the members in entry %d are damaged: %w", entry.Index, raftlog.ErrDamaged)
 		}
+		n.lastMembers.Store(&members.Servers)
+		return nil
 	})
 }
 

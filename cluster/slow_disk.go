@@ -100,13 +100,7 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 // catchUp ends calls that wait for newer local state while this replica can't get any, because its
 // disk hangs and another replica leads. Otherwise they would wait until their deadlines, and so
 // would writes: some need the newest policy before the leader gets them.
-type catchUp struct{ current atomic.Pointer[catchUpEpoch] }
-
-// catchUpEpoch is a time in which newer state can arrive.
-type catchUpEpoch struct {
-	ended context.Context
-	end   context.CancelFunc
-}
+type catchUp struct{ current atomic.Pointer[period] } // in which newer state can arrive
 
 // set says whether newer state can arrive. It is called from one goroutine.
 func (c *catchUp) set(possible bool) {
@@ -115,9 +109,7 @@ func (c *catchUp) set(possible bool) {
 	case !possible && now != nil:
 		now.end()
 	case possible && (now == nil || now.ended.Err() != nil):
-		next := new(catchUpEpoch)
-		next.ended, next.end = context.WithCancel(context.Background())
-		c.current.Store(next)
+		c.current.Store(new(newPeriod()))
 	}
 }
 
@@ -128,9 +120,8 @@ func (c *catchUp) whilePossible(ctx context.Context, wait func(context.Context) 
 	if now == nil { // before the first check of the disk
 		return wait(ctx)
 	}
-	waiting, cancel := context.WithCancel(ctx)
+	waiting, cancel := now.limit(ctx)
 	defer cancel()
-	defer context.AfterFunc(now.ended, cancel)()
 	err := wait(waiting)
 	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
 		return fmt.Errorf("%w (the disk of this replica hangs)", consent.ErrStale)

@@ -88,7 +88,7 @@ func (n *Node) SetMaxStaleness(
 		m := &members[i]
 		last := m.report
 		if last == nil {
-			last = n.lastReport(m.ID)
+			last = n.notes.lastReport(m.ID)
 		}
 		election := time.Duration(last.GetElectionTimeoutMs()) * time.Millisecond
 		switch least := electionsPerBound * election; {

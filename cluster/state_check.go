@@ -157,9 +157,5 @@ func (h *health) differentState(m *member) string {
 }
 
 func idsOf(members []member, separator string) string {
-	ids := make([]string, len(members))
-	for i, m := range members {
-		ids[i] = m.ID
-	}
-	return strings.Join(ids, separator)
+	return strings.Join(mapped(members, func(m member) string { return m.ID }), separator)
 }

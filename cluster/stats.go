@@ -234,13 +234,8 @@ func (m *member) status(leader string, flaws ...string) *consentv1.Member {
 
 // clusterHealth collects the health of all members in this replica's configuration.
 func (n *Node) clusterHealth(ctx context.Context) health {
-	leader := n.leaderID(n.leader.current.Load())
-	servers := n.raft.GetConfiguration().Configuration().Servers
-	members := make([]Peer, len(servers))
-	for i, s := range servers {
-		members[i] = peerOf(s)
-	}
-	n.peers.Keep(members) // closes connections to members that were removed or have moved
+	leader, servers := n.leaderID(n.leader.current.Load()), n.servers()
+	n.peers.Keep(mapped(servers, peerOf)) // closes connections to removed and moved members
 	return collectHealth(ctx, servers, leader, electionsPerBound*n.options.tuning.electionTimeout,
 		n.memberReport)
 }
@@ -253,7 +248,6 @@ func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportRespons
 	report, err := n.peers.Report(ctx, of)
 	if err == nil {
 		n.notes.record(of, report)
-		n.reports.Store(of.ID, report)
 	}
 	return report, err
 }

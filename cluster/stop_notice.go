@@ -1,21 +1,19 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"sort"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/durable"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -70,13 +68,14 @@ func (n *Node) replaceError(cause error, commands ...string) *stopError {
 
 // lostError returns the error of a replica with acknowledged writes that the leader's log lacks.
 func (n *Node) lostError(cause error) *stopError {
-	return n.lastCopyError(cause, n.offlineBackup("lost.backup"),
+	return n.lastCopyError(cause, "consentd cluster backup lost.backup "+n.dataDirFlag(),
 		n.command("restore lost.backup --replace"))
 }
 
 // differsError returns the error of a replica with other records than most voters.
 func (n *Node) differsError(cause error) *stopError {
-	return n.lastCopyError(cause, n.command("backup now.backup"), n.offlineBackup("other.backup"),
+	return n.lastCopyError(cause, n.command("backup now.backup"),
+		"consentd cluster backup other.backup "+n.dataDirFlag(),
 		n.command("restore other.backup --replace"), n.command("restore now.backup --replace"))
 }
 
@@ -105,19 +104,17 @@ func (n *Node) stopWithLastCopy(e *stopError) {
 
 // refuseForGood records an error that all later starts return too, and returns it.
 func (n *Node) refuseForGood(err error) error {
-	return errors.Join(err, durable.WriteFile(n.dir.fs, n.dir.path, lastCopyFile, []byte(err.Error())))
+	return errors.Join(err, n.dir.write(lastCopyFile, err.Error()))
 }
 
 // checkLastCopy returns ErrDataDir if this replica has stopped for good.
 func (n *Node) checkLastCopy() error {
-	text, err := durable.ReadFile(n.dir.fs, n.dir.join(lastCopyFile))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	} else if err != nil {
+	text, err := n.dir.read(lastCopyFile)
+	if text == "" {
 		return dataDirError(err)
 	}
-	reason, _, _ := strings.Cut(string(text), ". ") // the commands follow
-	if why, found := strings.CutPrefix(string(text), ErrRemoved.Error()); found {
+	reason, _, _ := strings.Cut(text, ". ") // the commands follow
+	if why, found := strings.CutPrefix(text, ErrRemoved.Error()); found {
 		return fmt.Errorf("%w%s", ErrRemoved, why)
 	}
 	if why, found := strings.CutPrefix(reason, errOldCopy.Error()); found {
@@ -148,17 +145,10 @@ func (n *Node) command(arguments string) string {
 	return text
 }
 
-// offlineBackup returns the command that makes a backup of this replica while it is stopped.
-func (n *Node) offlineBackup(file string) string {
-	return "consentd cluster backup " + file + " --data-dir " + n.absoluteDir()
-}
-
-func (n *Node) absoluteDir() string {
-	dir, err := filepath.Abs(n.options.DataDir)
-	if err != nil {
-		return n.options.DataDir
-	}
-	return dir
+// dataDirFlag returns the flag of commands that read this replica's data while it is stopped.
+func (n *Node) dataDirFlag() string {
+	dir, _ := filepath.Abs(n.options.DataDir) // empty after an error
+	return "--data-dir " + cmp.Or(dir, n.options.DataDir)
 }
 
 // newClusterOf returns the voter that has to become a new cluster before the writes of stopped
@@ -181,12 +171,12 @@ func (n *Node) newClusterOf(h *health) (id, advice string) {
 	if voter == nil || len(others) >= quorumSize(len(stopped)+len(others)) {
 		return "", ""
 	}
-	dir := "DIR"
+	dir := "--data-dir DIR"
 	if voter.ID == n.dir.nodeID {
-		dir = n.absoluteDir()
+		dir = n.dataDirFlag()
 	}
 	return voter.ID, fmt.Sprintf("has no majority without %s. First stop the service of %s, run "+
-		"'consentd cluster force-new --data-dir %s' on its machine, and start it again",
+		"'consentd cluster force-new %s' on its machine, and start it again",
 		idsOf(stopped, " and "), voter.ID, dir)
 }
 
@@ -194,10 +184,6 @@ func (n *Node) newClusterOf(h *health) (id, advice string) {
 // no disk, because that may hang.
 func (n *Node) announceStop(err error) {
 	if n.dir == nil || n.dir.binding().state != stateMember || errors.Is(err, ErrRemoved) {
-		return
-	}
-	peers := n.notes.peers()
-	if len(peers) == 0 {
 		return
 	}
 	note := &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
@@ -216,17 +202,14 @@ func (n *Node) announceStop(err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopNoticeTimeout)
 	defer cancel()
-	var telling sync.WaitGroup
-	for _, peer := range peers {
-		telling.Go(func() {
-			// Members of released versions refuse it, and others may be dead.
-			_ = n.peers.ChangeMembership(ctx, peer, &peerv1.ChangeMembershipRequest{
+	_ = waitUntil(ctx, func() error { // released versions refuse it, and others may be dead
+		return errors.Join(askAll(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {
+			return n.peers.ChangeMembership(ctx, peer, &peerv1.ChangeMembershipRequest{
 				Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.nodeID,
 				Stopped: note,
 			})
-		})
-	}
-	_ = waitUntil(ctx, func() error { telling.Wait(); return nil })
+		})...)
+	})
 }
 
 // noteStop remembers why another member has stopped.
@@ -257,24 +240,19 @@ func (n *Node) noteStop(s *peerv1.StoppedMember) error {
 // from a later term, or were written after the last write of the stopped replica.
 func (n *Node) lastCommonTime(with *peerv1.StoppedMember) *timestamppb.Timestamp {
 	first, last := n.logs.Bounds()
-	entryAt := func(index uint64) (entry raft.Log) {
-		if n.logs.GetLog(index, &entry) != nil {
-			return raft.Log{}
+	var common *timestamppb.Timestamp                 // of the newest entry that the search has found in common
+	sort.Search(int(last-first+1), func(i int) bool { //nolint:gosec // it fits in memory
+		var entry raft.Log
+		err := n.logs.GetLog(first+uint64(i), &entry) //nolint:gosec // at least 0
+		if entry.Term > with.GetTerm() || entry.AppendedAt.UnixMicro() > with.GetWrittenUs() {
+			return true
 		}
-		return entry
-	}
-	common := sort.Search(int(last-first+1), func(i int) bool { //nolint:gosec // it fits in memory
-		entry := entryAt(first + uint64(i)) //nolint:gosec // at least 0
-		return entry.Term > with.GetTerm() || entry.AppendedAt.UnixMicro() > with.GetWrittenUs()
+		if common = nil; err == nil && !entry.AppendedAt.IsZero() {
+			common = timestamppb.New(entry.AppendedAt)
+		}
+		return false
 	})
-	if common == 0 {
-		return nil
-	}
-	entry := entryAt(first + uint64(common) - 1) //nolint:gosec // at least 1
-	if entry.AppendedAt.IsZero() {
-		return nil
-	}
-	return timestamppb.New(entry.AppendedAt)
+	return common
 }
 
 // noteRestored remembers that the writes of a stopped replica are in the cluster again.

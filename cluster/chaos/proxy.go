@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/consentd/consentd/cluster/internal/peernet"
 )
 
 // Proxy is a proxy in front of a replica's port for peers. The replica advertises the proxy's
@@ -118,37 +120,11 @@ func (p *Proxy) serve(conn net.Conn) {
 	replies.Wait()
 }
 
-// A preface begins with magic, version and kind. Three names with their lengths follow: the
-// cluster, the calling and the called replica.
-const (
-	prefaceMagic = "cnsntd\x00p"
-	prefaceHead  = len(prefaceMagic) + 2
-)
-
-var errPreface = errors.New("that is no preface of a replica")
-
 // readPreface reads exactly the preface of a connection.
 func readPreface(conn net.Conn) (preface []byte, from, to string, err error) {
-	if err := conn.SetReadDeadline(time.Now().Add(prefaceWait)); err != nil {
-		return nil, "", "", err
-	}
 	var read bytes.Buffer
-	if _, err := io.CopyN(&read, conn, int64(prefaceHead)); err != nil {
-		return nil, "", "", err
+	if err = conn.SetReadDeadline(time.Now().Add(prefaceWait)); err == nil {
+		from, to, err = peernet.ReadEnds(io.TeeReader(conn, &read))
 	}
-	if !bytes.HasPrefix(read.Bytes(), []byte(prefaceMagic)) {
-		return nil, "", "", errPreface
-	}
-	var names [3]string
-	for i := range names {
-		if _, err := io.CopyN(&read, conn, 1); err != nil {
-			return nil, "", "", err
-		}
-		begin := read.Len()
-		if _, err := io.CopyN(&read, conn, int64(read.Bytes()[begin-1])); err != nil {
-			return nil, "", "", err
-		}
-		names[i] = string(read.Bytes()[begin:])
-	}
-	return read.Bytes(), names[1], names[2], conn.SetReadDeadline(time.Time{})
+	return read.Bytes(), from, to, errors.Join(err, conn.SetReadDeadline(time.Time{}))
 }

@@ -55,7 +55,7 @@ func newEchoConn(t *testing.T) *echoConn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close(); p.Close() })
-	if _, err := io.WriteString(conn, prefaceMagic+"\x01r\x01c\x01a\x01b"); err != nil {
+	if _, err := io.WriteString(conn, "cnsntd\x00p\x01r\x01c\x01a\x01b"); err != nil {
 		t.Fatal(err)
 	}
 	k := &echoConn{t, links, conn, bufio.NewReader(conn)}

@@ -78,6 +78,12 @@ func readPreface(r io.Reader) (preface, error) {
 	return p, nil
 }
 
+// ReadEnds reads a preface, and returns the ids of its sender and its receiver.
+func ReadEnds(r io.Reader) (from, to string, err error) {
+	p, err := readPreface(r)
+	return p.from, p.to, err
+}
+
 // nodeIDs match the ids of nodes and clusters.
 var nodeIDs = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 

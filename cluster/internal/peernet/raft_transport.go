@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
-	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
@@ -48,7 +47,6 @@ func (t *RaftTransport) AppendEntries(
 	id raft.ServerID, address raft.ServerAddress,
 	request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse,
 ) error {
-	limitEntries(request)
 	return t.NetworkTransport.AppendEntries(id, target(id, address), request, response)
 }
 
@@ -56,11 +54,7 @@ func (t *RaftTransport) AppendEntries(
 func (t *RaftTransport) AppendEntriesPipeline(
 	id raft.ServerID, address raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
-	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target(id, address))
-	if err != nil {
-		return nil, err
-	}
-	return limitedPipeline{inner}, nil
+	return t.NetworkTransport.AppendEntriesPipeline(id, target(id, address))
 }
 
 // RequestVote implements raft.Transport.
@@ -106,30 +100,6 @@ func (t *RaftTransport) InstallSnapshot(
 // EncodePeer implements raft.Transport. A leader sends its address to the others in this form.
 func (t *RaftTransport) EncodePeer(_ raft.ServerID, address raft.ServerAddress) []byte {
 	return []byte(address)
-}
-
-// limitEntries removes the entries that exceed the limit of one request. Raft looks at the request
-// afterwards to see how many were sent, and continues with the rest. It has read all
-// MaxAppendEntries (64) entries from the log by then, at worst about 64 MiB.
-func limitEntries(request *raft.AppendEntriesRequest) {
-	bytes := 0
-	for i, entry := range request.Entries {
-		bytes += raftlog.EntryBytes(entry)
-		if bytes > raftlog.MaxAppendBytes && i > 0 {
-			request.Entries = request.Entries[:i]
-			return
-		}
-	}
-}
-
-// limitedPipeline is a raft.AppendPipeline that applies limitEntries to its requests.
-type limitedPipeline struct{ raft.AppendPipeline }
-
-func (p limitedPipeline) AppendEntries(
-	request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse,
-) (raft.AppendFuture, error) {
-	limitEntries(request)
-	return p.AppendPipeline.AppendEntries(request, response)
 }
 
 // retryStaleConns repeats a request that failed on a pooled connection which the remote side has

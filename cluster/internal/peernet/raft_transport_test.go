@@ -225,31 +225,6 @@ func TestLargeEntriesOverMux(t *testing.T) {
 	})
 }
 
-func TestLimitEntries(t *testing.T) {
-	for _, tt := range []struct {
-		sizes []int
-		want  int
-	}{
-		{nil, 0},
-		{[]int{raftlog.MaxAppendBytes / 2, raftlog.MaxAppendBytes / 2}, 1},
-		{[]int{1, raftlog.MaxAppendBytes / 2, raftlog.MaxAppendBytes / 2}, 2},
-		{[]int{raftlog.MaxAppendBytes + 1, 1}, 1}, // the first entry is always sent
-		{[]int{1, 2, 3}, 3},
-	} {
-		var request raft.AppendEntriesRequest
-		for _, size := range tt.sizes {
-			request.Entries = append(request.Entries, &raft.Log{
-				Data: make([]byte, size/2), Extensions: make([]byte, size-size/2),
-			})
-		}
-		limitEntries(&request)
-		if len(request.Entries) != tt.want {
-			t.Errorf("of entries of %v bytes, %d are sent, want %d", tt.sizes, len(request.Entries),
-				tt.want)
-		}
-	}
-}
-
 // openTransport opens a transport that answers every request with an empty response.
 func openTransport(t *testing.T, m *Mux) *RaftTransport {
 	t.Helper()

@@ -1,6 +1,7 @@
 package raftfix
 
 import (
+	"cmp"
 	"io"
 	"slices"
 	"sync"
@@ -31,9 +32,9 @@ type replicationBackoff struct {
 
 	mu   sync.Mutex
 	term uint64 // the newest one in which Raft has sent a request
-	// blocked has a channel for each blocked call to a follower. They are closed at the follower's
-	// next successful heartbeat.
-	blocked map[raft.ServerID][]chan struct{}
+	// blocked has a channel for each follower to which a call has failed. The follower's next
+	// successful heartbeat closes it.
+	blocked map[raft.ServerID]chan struct{}
 }
 
 // backoffPoll is how often a blocked call checks whether waiting still makes sense.
@@ -82,16 +83,16 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 func (b *replicationBackoff) release(id raft.ServerID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, heartbeat := range b.blocked[id] {
+	if heartbeat := b.blocked[id]; heartbeat != nil {
 		close(heartbeat)
+		delete(b.blocked, id)
 	}
-	delete(b.blocked, id)
 }
 
 func (b *replicationBackoff) isBlocked(id raft.ServerID) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.blocked[id]) > 0
+	return b.blocked[id] != nil
 }
 
 // waitForHeartbeat blocks until a follower answers a heartbeat, as long as this replica's Raft
@@ -99,20 +100,13 @@ func (b *replicationBackoff) isBlocked(id raft.ServerID) bool {
 func (b *replicationBackoff) waitForHeartbeat(
 	id raft.ServerID, address raft.ServerAddress, term uint64,
 ) {
-	heartbeat := make(chan struct{})
 	b.mu.Lock()
 	if b.blocked == nil {
-		b.blocked = map[raft.ServerID][]chan struct{}{}
+		b.blocked = map[raft.ServerID]chan struct{}{}
 	}
-	b.blocked[id] = append(b.blocked[id], heartbeat)
+	heartbeat := cmp.Or(b.blocked[id], make(chan struct{}))
+	b.blocked[id] = heartbeat
 	b.mu.Unlock()
-	defer func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.blocked[id] = slices.DeleteFunc(b.blocked[id], func(other chan struct{}) bool {
-			return other == heartbeat
-		})
-	}()
 	poll := time.NewTicker(backoffPoll)
 	defer poll.Stop()
 	for {

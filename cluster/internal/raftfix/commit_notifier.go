@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/hashicorp/raft"
 )
 
@@ -114,11 +115,12 @@ func (c *commitNotifier) Close() error {
 
 var errAbdicated = errors.New("this replica has given up its leadership")
 
-// recordRequest records a request that Raft sends to a follower. If the request is lost, Raft sends
-// it again. It returns an error for a request that mustn't be sent any more.
+// recordRequest limits and records a request that Raft sends to a follower. If the request is lost,
+// Raft sends it again. It returns an error for a request that mustn't be sent any more.
 func (c *commitNotifier) recordRequest(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 ) error {
+	limitEntries(request)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if request.Term <= c.abdicated {
@@ -139,6 +141,20 @@ func (c *commitNotifier) recordRequest(
 	f.address = address
 	f.sentCommit = max(f.sentCommit, request.LeaderCommitIndex)
 	return nil
+}
+
+// limitEntries removes the entries that exceed the limit of one request. Raft looks at the request
+// afterwards to see how many were sent, and continues with the rest. It has read all
+// MaxAppendEntries (64) entries from the log by then, at worst about 64 MiB.
+func limitEntries(request *raft.AppendEntriesRequest) {
+	bytes := 0
+	for i, entry := range request.Entries {
+		bytes += raftlog.EntryBytes(entry)
+		if bytes > raftlog.MaxAppendBytes && i > 0 {
+			request.Entries = request.Entries[:i]
+			return
+		}
+	}
 }
 
 // abdicate stops all heartbeats and entries of a term, so that the followers elect another leader.

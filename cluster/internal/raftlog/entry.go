@@ -55,16 +55,16 @@ func decodeEntry(index uint64, entry []byte, l *raft.Log) error {
 	}
 	r := codec.Reader{Rest: body}
 	_, kind := r.Byte(), r.Byte()
-	term, at, extensions := r.Uvarint(), r.Varint(), r.Uvarint()
-	if r.Short || extensions > uint64(len(r.Rest)) {
+	term, at, extensions := r.Uvarint(), r.Varint(), r.Take(r.Uvarint())
+	if r.Short {
 		return fmt.Errorf("entry %d ends too early: %w", index, ErrDamaged)
 	}
 	*l = raft.Log{Index: index, Term: term, Type: raft.LogType(kind)}
-	if extensions > 0 {
-		l.Extensions = r.Rest[:extensions:extensions]
+	if len(extensions) > 0 {
+		l.Extensions = extensions
 	}
-	if data := r.Rest[extensions:]; len(data) > 0 {
-		l.Data = data
+	if len(r.Rest) > 0 {
+		l.Data = r.Rest
 	}
 	if at != 0 {
 		l.AppendedAt = time.Unix(0, at)

@@ -55,12 +55,8 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 		return err != nil || entry.AppendedAt.IsZero() ||
 			time.Since(entry.AppendedAt) < retentionAge
 	})
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.db == nil {
-		return highest
-	}
-	return s.firstWithin(lowest, highest, keep) - 1
+	_ = s.use(func() error { highest = s.firstWithin(lowest, highest, keep) - 1; return nil })
+	return highest
 }
 
 // NewestWithin returns how many of the newest entries fit into a number of bytes, at least one.

@@ -115,13 +115,19 @@ func Open(o Options) (*Store, error) {
 }
 
 // Size returns the log's size on disk in bytes, 0 once it is closed.
-func (s *Store) Size() uint64 {
+func (s *Store) Size() (bytes uint64) {
+	_ = s.use(func() error { bytes = s.db.Metrics().DiskSpaceUsage(); return nil })
+	return bytes
+}
+
+// use calls f while the database stays open, or returns errLogClosed.
+func (s *Store) use(f func() error) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.db == nil {
-		return 0
+		return errLogClosed
 	}
-	return s.db.Metrics().DiskSpaceUsage()
+	return f()
 }
 
 // Close closes the log. Calls after it return an error.
@@ -314,20 +320,19 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 }
 
 // Verify reads all entries from an index on, calls visit with each, and returns an error for the
-// first one that is damaged or missing. Raft would panic. visit may be nil.
-func (s *Store) Verify(from uint64, visit func(*raft.Log)) error {
+// first one that is damaged or missing. Raft would panic. It stops at an error of visit.
+func (s *Store) Verify(from uint64, visit func(*raft.Log) error) error {
 	first, last := s.Bounds()
-	var l raft.Log
 	for index := max(from, first); index != 0 && index <= last; index++ {
-		if err := s.GetLog(index, &l); err != nil {
-			if errors.Is(err, raft.ErrLogNotFound) {
-				return fmt.Errorf("entry %d is missing between %d and %d: %w",
-					index, first, last, ErrDamaged)
-			}
-			return err
+		var l raft.Log
+		err := s.GetLog(index, &l)
+		if errors.Is(err, raft.ErrLogNotFound) {
+			err = fmt.Errorf("entry %d is missing between %d and %d: %w", index, first, last, ErrDamaged)
+		} else if err == nil {
+			err = visit(&l)
 		}
-		if visit != nil {
-			visit(&l)
+		if err != nil {
+			return err
 		}
 	}
 	return nil
@@ -360,18 +365,15 @@ func (s *Store) loadBounds() error {
 
 // commit writes a batch and waits until it is on disk.
 func (s *Store) commit(fill func(*pebble.Batch) error) error {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.db == nil {
-		return errLogClosed
-	}
-	b := s.db.NewBatch()
-	if err := fill(b); err != nil {
-		return errors.Join(err, b.Close())
-	}
-	s.commitMu.Lock()
-	defer s.commitMu.Unlock()
-	return errors.Join(s.syncs.measure(func() error { return b.Commit(pebble.Sync) }), b.Close())
+	return s.use(func() error {
+		b := s.db.NewBatch()
+		if err := fill(b); err != nil {
+			return errors.Join(err, b.Close())
+		}
+		s.commitMu.Lock()
+		defer s.commitMu.Unlock()
+		return errors.Join(s.syncs.measure(func() error { return b.Commit(pebble.Sync) }), b.Close())
+	})
 }
 
 // SetBeforeAck sets a function that is called after each write that Raft may acknowledge to other
@@ -409,14 +411,7 @@ func indexOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[1:]) }
 func stableKey(key []byte) []byte { return append([]byte{stablePrefix}, key...) }
 
 // Flush moves all entries from the memtable to the tables on disk, as Pebble does at times.
-func (s *Store) Flush() error {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.db == nil {
-		return errLogClosed
-	}
-	return s.db.Flush()
-}
+func (s *Store) Flush() error { return s.use(func() error { return s.db.Flush() }) }
 
 // measuredCommits is how many commits count for SyncTime. With five, two slow ones in a row, as
 // while the disk tidies up, change nothing.

@@ -231,7 +231,7 @@ func TestFlippedFiles(t *testing.T) {
 		if s, err = openLog(fs, func(error) {}); err != nil {
 			continue // found at once
 		}
-		if err := s.Verify(1, nil); err == nil {
+		if err := s.Verify(1, func(*raft.Log) error { return nil }); err == nil {
 			t.Errorf("seed %d: a flipped bit in a table wasn't found", seed)
 		}
 		s.Close()
@@ -266,10 +266,10 @@ func TestVerifyFindsHoles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.Verify(6, nil); err != nil {
+	if err := s.Verify(6, func(*raft.Log) error { return nil }); err != nil {
 		t.Errorf("behind the hole: %v", err)
 	}
-	if err := s.Verify(1, nil); !errors.Is(err, ErrDamaged) ||
+	if err := s.Verify(1, func(*raft.Log) error { return nil }); !errors.Is(err, ErrDamaged) ||
 		!strings.Contains(err.Error(), "entry 5") {
 		t.Errorf("a hole at 5: %v", err)
 	}
@@ -320,7 +320,7 @@ func (w *logWriter) check(t *testing.T, s *Store, cycle int) {
 	if term, err := s.GetUint64([]byte("term")); err != nil || term < w.kept.term {
 		t.Fatalf("cycle %d: term %d, %v, and %d was promised", cycle, term, err, w.kept.term)
 	}
-	if err := s.Verify(first, nil); err != nil {
+	if err := s.Verify(first, func(*raft.Log) error { return nil }); err != nil {
 		t.Fatalf("cycle %d: %v", cycle, err)
 	}
 	for index := first; index != 0 && index <= last; index++ {

@@ -135,12 +135,10 @@ func (ss *Store) name(index, term uint64) string {
 
 // List implements raft.SnapshotStore.
 func (ss *Store) List() ([]*raft.SnapshotMeta, error) {
-	info := ss.Latest()
-	if info == nil {
-		return nil, nil
+	if info := ss.Latest(); info != nil {
+		return []*raft.SnapshotMeta{new(info.Meta)}, nil
 	}
-	meta := info.Meta
-	return []*raft.SnapshotMeta{&meta}, nil
+	return nil, nil
 }
 
 // Latest returns the newest snapshot, or nil.
