@@ -8,7 +8,7 @@ import (
 const letterPolicy = `controller: {de: Shop GmbH}
 notice: {current: 3, min_material: 2, texts: {%s: "https://shop.example/3"}}
 purposes:
-  news: {bases: [consent]}
+  news: {bases: [consent], ask_again_after: 1d}
   lottery: {bases: [consent], notice: {current: 3, min_material: 1}}
   calls:
     bases: [consent]
@@ -46,6 +46,8 @@ func TestTextsOfLetters(t *testing.T) {
 		read, err := ParsePolicyBy(older.Document, by)
 		if err != nil || len(older.denied) > 0 || read.Permission("news").NoticeMin != 2 {
 			t.Errorf("rules %d: error %v, denied %v:\n%s", by, err, older.denied, older.Document)
+		} else if by >= ThirdRules && read.Permission("news").AskAgainAfter == 0 {
+			t.Errorf("rules %d lose a key that they know:\n%s", by, older.Document)
 		}
 	}
 }

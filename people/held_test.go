@@ -10,7 +10,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestImportKeepsHeldDenials imports a person's document into a tenant that holds an older "no".
+// TestImportKeepsHeldDenials imports a person's document into a tenant that holds an older opt-out.
 func TestImportKeepsHeldDenials(t *testing.T) {
 	f := newFixture(t)
 	const anna, news, web = "anna@example.com", "newsletter/email", "recommendations/web"
@@ -51,7 +51,7 @@ func TestNothingHeld(t *testing.T) {
 }
 
 // TestImportIntoAnyRecord imports random histories into tenants that hold others of the same people.
-// Nobody is allowed there whom a "no" there denied, and each "no" of the document counts.
+// Nobody is allowed there who opted out there, and each opt-out of the document applies.
 func TestImportIntoAnyRecord(t *testing.T) {
 	f := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -76,7 +76,7 @@ func TestImportIntoAnyRecord(t *testing.T) {
 	})
 }
 
-// isHeld reports whether an answer is a "no" of the person.
+// isHeld reports whether an answer is due to an opt-out.
 func isHeld(a *consentv1.Answer) bool {
 	switch consent.Reason(a.GetReason()) {
 	case consent.ReasonWithdrawn, consent.ReasonRefused, consent.ReasonObjected,

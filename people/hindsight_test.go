@@ -158,11 +158,12 @@ func TestAgeStaysAge(t *testing.T) {
 	e.Evidence = &consentv1.Evidence{}
 	e.OccurredAt = timestamppb.New(time.Date(2025, 12, 31, 23, 30, 0, 0, time.UTC))
 	SetAge(e, 12, time.FixedZone("", 3600))
-	tenant.write(t, e, proven(0, news))
+	tenant.write(t, e, proven(0, news), event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
 	var letter strings.Builder
 	if err := tenant.read(t, anna).HTML(&letter, "de"); err != nil {
 		t.Fatal(err)
 	}
+	mustHave(t, letter.String(), "Dafür waren Sie zu jung.")
 	file, _ := tenant.rulingPages(t, "de")
 	for _, page := range []string{letter.String(), file} {
 		mustHave(t, page, "Alter</th><td>12 Jahre alt am 1. Januar 2026")

@@ -160,8 +160,12 @@ func (f *File) UsesAfterDenials() (n int) {
 	return n
 }
 
-// afterDenial says to a person that a use came after their opt-out, or returns "".
+// afterDenial says to a person that a use came after their opt-out or when they were too young, or
+// returns "".
 func (w *Words) afterDenial(v *Verdict) string {
+	if isOfMinor(v.Reason) {
+		return w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})
+	}
 	sentence, said := denialWords[v.Reason]
 	if !said {
 		return ""

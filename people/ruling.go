@@ -184,7 +184,7 @@ func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEve
 	for _, e := range counting(r.Events) {
 		a := e.GetEvent().GetAttributes()
 		if a == nil || e.GetEvent().GetOccurredAt().AsTime().After(r.At) &&
-			!(r.isOfMinor() && slices.Contains(learned, e)) {
+			!(isOfMinor(r.Reason) && slices.Contains(learned, e)) {
 			continue
 		}
 		proto.Merge(all, a)
@@ -192,7 +192,7 @@ func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEve
 			born = e
 		}
 	}
-	if !r.isOfMinor() {
+	if !isOfMinor(r.Reason) {
 		all.BirthDate, all.GuardianAuthorised = nil, nil
 		if d := r.lastSale; d != nil {
 			all.LastSale = new(fmt.Sprintf("%04d-%02d-%02d", d.Year, d.Month, d.Day))
@@ -206,8 +206,8 @@ func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEve
 	return all, born
 }
 
-func (r *Ruling) isOfMinor() bool {
-	return r.Reason == consent.ReasonMinorProtected || r.Reason == consent.ReasonMinorNoGuardian
+func isOfMinor(reason consent.Reason) bool {
+	return reason == consent.ReasonMinorProtected || reason == consent.ReasonMinorNoGuardian
 }
 
 // HTML writes the ruling as a page for an authority, in one of Languages. It needs no other file,
