@@ -48,9 +48,11 @@ func (r *request) describeCheck(c *listCheck) listData {
 		data.IsBought = data.IsBought || c.optionsOf(list).IsBought()
 	}
 	if c.result != nil {
-		data.At, data.Read = words.Time(c.result.at), c.result.describeLists(r.language)
+		for _, list := range c.result.lists {
+			data.Read = append(data.Read, readList{listTitle(list.File, r.language), &list.Schema})
+		}
 		data.Refusals, data.Bounces = len(c.result.refusals), len(c.result.bounces)
-		data.Consents = len(c.result.consents)
+		data.Consents, data.At = len(c.result.consents), words.Time(c.result.at)
 	}
 	return data
 }
@@ -79,38 +81,8 @@ type rejectedRow struct {
 
 // readList says how a file or sheet was read.
 type readList struct {
-	Name      string
-	Format    string // the tool that wrote it, or ""
-	Columns   []readColumn
-	Unused    []string
-	DateOrder string
-	Zone      string
-}
-
-type readColumn struct{ Names, Meaning string }
-
-// describeLists says how each list was read, as consentd audit prints it.
-func (r *listResult) describeLists(language int) (all []readList) {
-	for _, list := range r.lists {
-		read := readList{
-			Name: listTitle(list.File, language), Unused: list.Unused,
-			DateOrder: list.DateOrder.String(), Zone: list.Zone,
-		}
-		if list.Format != "CSV" {
-			read.Format = list.Format
-		}
-		for _, column := range list.Columns {
-			name, meaning := strings.TrimSpace(column.Column), column.Meaning
-			at := slices.IndexFunc(read.Columns, func(c readColumn) bool { return c.Meaning == meaning })
-			if at < 0 {
-				read.Columns = append(read.Columns, readColumn{name, meaning})
-			} else {
-				read.Columns[at].Names += ", " + name
-			}
-		}
-		all = append(all, read)
-	}
-	return all
+	Name string
+	*lists.Schema
 }
 
 func showList(r *request, c listCheck, _ *listCheck) error {

@@ -38,12 +38,13 @@ type listChecks struct {
 
 // listCheck compares a list with the records. Neither is changed.
 type listCheck struct {
-	id    string
-	path  string // of its page
-	owner *session
-	stop  context.CancelFunc // nil unless the list is being received or checked
-	next  string             // path of the page that follows once it has stopped
-	task  string             // what is being done: "" for a check, else as recordedList.part
+	id     string
+	path   string // of its page
+	owner  *session
+	stop   context.CancelFunc // nil unless the list is being received or checked
+	next   string             // path of the page that follows once it has stopped
+	task   string             // what is being done: "" for a check, else as recordedList.part
+	undoes uint64             // the number of an import, if the check is only its undo
 	// expiry forgets the check. unwatch does nothing more once the session has ended.
 	expiry  *time.Timer
 	unwatch func() bool
