@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"path"
 	"strconv"
 	"time"
 
@@ -34,11 +35,8 @@ type listedImport struct {
 // showImports shows a page of imports, or one with what its undo would change.
 func showImports(r *request) error {
 	const pageSize = 20
-	data, page := importsData{}, "list-imports"
-	if r.URL.Path != "/lists/imports" {
-		data.Number, _ = strconv.ParseUint(r.FormValue("number"), 10, 64)
-		page = "list-undo"
-	}
+	data, page := importsData{}, "list-"+path.Base(r.URL.Path)
+	data.Number, _ = strconv.ParseUint(r.FormValue("number"), 10, 64)
 	ctx, cancel := context.WithTimeout(r.Context(), previewTimeout)
 	defer cancel()
 	reply, err := people.Ask(ctx, r.session.client,

@@ -24,7 +24,8 @@ func TestPolicyPage(t *testing.T) {
 	changed = strings.Replace(changed, "post: {}", "phone: {}", 1)
 	putPolicy(t, c, changed)
 	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 2,",
-		"New: Newsletter by phone", "Newsletter by e-mail</strong><br>Double opt-in: until now no, now yes",
+		"New: Newsletter by phone",
+		"Newsletter by e-mail</strong><br>Double opt-in: until now no, now yes",
 		"Removed, so denied: Newsletter")
 	putPolicy(t, c, strings.Replace(changed, "{en: Newsletter,", "{en: News,", 1))
 	if news := b.get("/policy", http.StatusOK).text; strings.Count(news, ">version 2<") != 2 {

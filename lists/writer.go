@@ -194,7 +194,7 @@ func isFormula(cell string) bool {
 	return cell[0] == '\t' || cell[0] == '\r'
 }
 
-// signedCell matches what begins with a sign and is no sum: dashes, a number such as -4.91E+11, or a
-// phone number.
+// signedCell matches what begins with a sign and is no sum: dashes, a number such as -4.91E+11, or
+// a phone number.
 var signedCell = regexp.MustCompile(
 	`^(-+|[-+][0-9., \x{a0}]*([eE][-+0-9]+)?|\+[0-9 \x{a0}()./-]{7,})$`)

@@ -38,9 +38,15 @@ func (s *Store) Imports(
 	return imports, err
 }
 
-// describeImport counts up to most subjects of an import, and reads its caller from its first event.
+// importedPrefix returns the common prefix of the keys under which an import has its events.
+func importedPrefix(number uint64) []byte {
+	return binary.BigEndian.AppendUint64([]byte{prefixImported}, number)
+}
+
+// describeImport counts up to most subjects of an import, and reads its caller from its first
+// event.
 func describeImport(from pebble.Reader, i *consent.ListedImport, most int) error {
-	prefix, last := importedKey(nil, i.Number, []byte{prefixEvent}), Key{}
+	prefix, last := importedPrefix(i.Number), Key{}
 	return scanPrefix(from, prefix, func(key, _ []byte) error {
 		if i.Subjects == 0 {
 			value, err := get(from, append([]byte{prefixEvent}, key[len(prefix):]...))
@@ -60,8 +66,8 @@ func describeImport(from pebble.Reader, i *consent.ListedImport, most int) error
 	})
 }
 
-// PreviewUndo returns how an undo at a time would change the served records of some subjects, and of
-// the ids that are linked with them. It writes nothing.
+// PreviewUndo returns how an undo at a time would change the served records of some subjects, and
+// of the ids that are linked with them. It writes nothing.
 func (s *Store) PreviewUndo(
 	c ImportCommand, stamp consent.Time,
 ) (map[Key]consent.RecordChange, error) {
@@ -115,8 +121,7 @@ func (s *Store) ImportedSubjects(
 func importedSubjects(
 	from pebble.Reader, number uint64, after *Key, limit int,
 ) (subjects []ImportedSubject, err error) {
-	prefix := importKey(number)
-	prefix[0] = prefixImported
+	prefix := importedPrefix(number)
 	lower := prefix
 	if after != nil {
 		lower = prefixEnd(appendKey(slices.Clone(prefix), *after))

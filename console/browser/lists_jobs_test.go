@@ -73,7 +73,8 @@ func workbookOf(t *testing.T, sheets ...string) string {
 	var names, parts string
 	for i := 0; i < len(sheets); i += 2 {
 		names += fmt.Sprintf(`<sheet name="%s" r:id="s%d"/>`, sheets[i], i)
-		parts += fmt.Sprintf(`<Relationship Id="s%d" Type="%s/worksheet" Target="%[1]d.xml"/>`, i, relations)
+		parts += fmt.Sprintf(`<Relationship Id="s%d" Type="%s/worksheet" Target="%[1]d.xml"/>`,
+			i, relations)
 		const begin, end = `<c t="inlineStr"><is><t>`, `</t></is></c>`
 		rows := strings.NewReplacer(";", end+begin, "\n", end+"</row><row>"+begin).Replace(sheets[i+1])
 		add(fmt.Sprintf("xl/%d.xml", i),
@@ -149,7 +150,8 @@ func TestJobAgencyList(t *testing.T) {
 	b.proceed(`[href$="/refusals"]`)
 	b.mustHaveFacts("gave consent", "none", "by e-mail: no longer allowed", "1")
 	b.proceed("main .first")
-	for person, want := range map[string]bool{anna: true, joerg: false, "stranger@example.org": false} {
+	allowed := map[string]bool{anna: true, joerg: false, "stranger@example.org": false}
+	for person, want := range allowed {
 		if got := s.isAllowed(person, "newsletter/email"); got != want {
 			t.Errorf("%s is allowed: %t, want %t", person, got, want)
 		}
@@ -179,10 +181,12 @@ func TestJobSmallerAudience(t *testing.T) {
 	b.mustSay("Is the audience smaller than last time?")
 	b.checkFrom("#records", "March.csv", list)
 	b.mustSay("1 of 3 people may be written to")
-	if rows := ask[int](b, `document.querySelectorAll("#reasons + table tbody tr").length`); rows != 3 {
+	rows := ask[int](b, `document.querySelectorAll("#reasons + table tbody tr").length`)
+	if rows != 3 {
 		t.Errorf("the page has %d reasons, want one for each person:\n%s", rows, b.text())
 	}
-	b.open(ask[string](b, `[...document.links].find(a => a.textContent === "left@example.org").pathname`))
+	b.open(ask[string](b,
+		`[...document.links].find(a => a.textContent === "left@example.org").pathname`))
 	b.mustSay("2 April 2026")
 }
 
@@ -195,7 +199,8 @@ func TestJobUndoImport(t *testing.T) {
 	s.record(anna, customer()...)
 	console := s.team()
 	b := s.signedInAs(console, "jonas.brandt")
-	b.checkFiles("liste.csv", "E-Mail;Abgemeldet\n"+anna+";ja\nbert@example.org;ja\nkim@example.org;\n")
+	b.checkFiles("liste.csv",
+		"E-Mail;Abgemeldet\n"+anna+";ja\nbert@example.org;ja\nkim@example.org;\n")
 	b.mustSay("The check has recorded nothing")
 	b.reach(`[href$="/refusals"]`)
 	b.follow(chromedp.KeyEvent(kb.Enter))
@@ -229,8 +234,8 @@ func TestJobUndoImport(t *testing.T) {
 	}
 }
 
-// TestJobsOfPolicy: the owner of the policy previews a change and applies it. The officer then reads
-// what has changed, who changed it, and whom it concerns.
+// TestJobsOfPolicy: the owner of the policy previews a change and applies it. The officer then
+// reads what has changed, who changed it, and whom it concerns.
 func TestJobsOfPolicy(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

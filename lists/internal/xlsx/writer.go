@@ -116,7 +116,8 @@ func (w *Writer) writeRow(cells []string, style int) error {
 
 // plainNumber matches the numbers that a spreadsheet shows as they are written. It would drop a
 // leading zero, and give a phone number an exponent.
-var plainNumber = regexp.MustCompile(`^(0|-?[1-9][0-9]{0,8}|-?(0|[1-9][0-9]{0,5})\.[0-9]{0,3}[1-9])$`)
+var plainNumber = regexp.MustCompile(
+	`^(0|-?[1-9][0-9]{0,8}|-?(0|[1-9][0-9]{0,5})\.[0-9]{0,3}[1-9])$`)
 
 // numberIn returns the value and the style of a number or a date as numberFormat.format writes
 // them, or "" for any other text.

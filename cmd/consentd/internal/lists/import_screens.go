@@ -81,8 +81,9 @@ func (s *listScreens) reopen(list *lists.Reader) (*lists.Reader, error) {
 	return lists.Open(s.paths, s.flags.options)
 }
 
-// askForOrigin asks whether the list is bought, and opens it again. The list may be nil. The answers
-// file doesn't keep the origin, because an agency's list may have the columns of an own one.
+// askForOrigin asks whether the list is bought, and opens it again. The list may be nil. The
+// answers file doesn't keep the origin, because an agency's list may have the columns of an own
+// one.
 func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*lists.Reader, error) {
 	s.cli.Messagef("\nWhere does this list come from?\n  1  From our own forms, shop or events\n" +
 		"  2  From somebody else, such as an agency: only its opt-outs apply")
