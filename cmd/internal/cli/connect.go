@@ -94,7 +94,25 @@ func (c *Context) Dial(
 		client.WithTenant(c.NamedTenant()), client.WithTimeout(c.Timeout), client.WithTLS(secured),
 		client.WithPlaintext(), client.WithTokenFile(c.Credentials.Token), client.WithToken(token),
 		client.WithWriteTimeout(c.WriteTimeout), client.WithDialOptions(more...),
-		client.WithLogger(slog.New(slog.DiscardHandler))) // commands and pages report mistakes
+		client.WithLogger(slog.New(clusterWarnings{slog.DiscardHandler, c})))
+}
+
+// clusterWarnings prints a client's warnings about other clusters in --addr. Commands and pages
+// report the other mistakes themselves.
+type clusterWarnings struct {
+	slog.Handler
+	to *Context
+}
+
+func (clusterWarnings) Enabled(context.Context, slog.Level) bool { return true }
+
+func (w clusterWarnings) Handle(_ context.Context, r slog.Record) error {
+	if strings.HasSuffix(r.Message, "another cluster") {
+		var facts []string
+		r.Attrs(func(a slog.Attr) bool { facts = append(facts, a.String()); return true })
+		w.to.Messagef("consentd: warning: %s: %s", r.Message, strings.Join(facts, " "))
+	}
+	return nil
 }
 
 // lookupTimeout limits the time that a command waits for the addresses of hosts.
