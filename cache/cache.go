@@ -117,7 +117,7 @@ type Cache struct {
 // New returns an empty cache that waits for its first Reset, or an error for invalid options.
 func New(o Options) (*Cache, error) {
 	if o.Fill == nil {
-		return nil, errors.New("a cache needs Fill to get records from")
+		return nil, errors.New("Options.Fill is missing: set the function that loads records")
 	}
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultBytes)
 	if o.MaxBytes < MinBytes {

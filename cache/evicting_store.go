@@ -26,7 +26,7 @@ const (
 	// in a map of values and 18 in a map of costs, in maps that are between two fifths and four
 	// fifths full. TestMemoryStaysWithinLimit measures it.
 	entryOverhead = 158
-	// typicalEntryBytes is the size of an entry with four grants, with its overhead.
+	// typicalEntryBytes is the size of an entry with four consents, with its overhead.
 	typicalEntryBytes = 96 + entryOverhead
 	// ristrettoFixedBytes is ristretto's initial memory: a queue of 32,768 pointers, 256 maps, and
 	// read buffers.

@@ -145,10 +145,10 @@ func (c *Cache) fill(ctx context.Context, w FillRequest, k key) (entry, error) {
 		return entry{}, &consent.StaleError{Reached: f.Revision}
 	case len(f.Record) > maxRecord:
 		return entry{},
-			fmt.Errorf("filled with a record of %d words: beyond what can be", len(f.Record))
+			fmt.Errorf("filled with a record of %d words, which is too long", len(f.Record))
 	case f.Revision.Index > maxPosition || int(f.Bucket) >= c.buckets:
 		return entry{},
-			fmt.Errorf("filled from position %d, bucket %d: beyond what can be", f.Revision.Index,
+			fmt.Errorf("filled from position %d, bucket %d, which is out of range", f.Revision.Index,
 				f.Bucket)
 	}
 	e := newEntry(k, f)

@@ -138,9 +138,9 @@ func (n *Node) answersAt(ctx context.Context, m Peer) bool {
 	return err == nil
 }
 
-// movedAddress returns what stands in the cluster's configuration for the address of a member that
-// has moved, and whose old address belongs to another member now, until the member registers its
-// new one. This replica still reaches the member.
+// movedAddress returns the placeholder in the cluster's configuration for the address of a member
+// that has moved, and whose old address belongs to another member now, until the member registers
+// its new one. This replica still reaches the member.
 func (n *Node) movedAddress(m Peer) string {
 	moved := m.ID + " moved"
 	if n.options.Wire != nil {

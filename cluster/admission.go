@@ -15,8 +15,8 @@ import (
 // than one of them takes.
 type admission struct {
 	ordinary *semaphore.Weighted // counts the events of ordinary histories
-	// long is held completely by a command that may read a long history, so that its trial run stays
-	// true. Commands that only add denials to such a history share it.
+	// long is held completely by a command that may read a long history, so that its trial run
+	// stays true. Commands that only add blocking events to such a history share it.
 	long *semaphore.Weighted
 }
 
@@ -25,7 +25,8 @@ const (
 	// A command waits so long for its turn before it is sent again. One from another replica
 	// delays the others in its batch.
 	admissionWait, forwardedAdmissionWait = time.Second, 100 * time.Millisecond
-	// denialWait is the age from which on a denial no longer waits for its turn. An import does.
+	// denialWait is the age from which on a blocking event no longer waits for its turn. An import
+	// does.
 	denialWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 

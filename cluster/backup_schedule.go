@@ -170,7 +170,7 @@ func (s *backupScheduler) check(
 }
 
 // deleteOld deletes backups beyond the number to keep. It reads each file first: only complete
-// backups of this cluster count, and only they are deleted.
+// backups of this cluster are counted, and only they are deleted.
 func (s *backupScheduler) deleteOld(ctx context.Context, newest string) error {
 	names, err := s.list()
 	if err != nil || len(names) <= s.Keep {
@@ -183,7 +183,7 @@ func (s *backupScheduler) deleteOld(ctx context.Context, newest string) error {
 			continue
 		}
 		if err := s.verify(ctx, name); errors.Is(err, consent.ErrBackup) {
-			s.node.log.Warn("found a damaged backup, which doesn't count", "file", path, "error",
+			s.node.log.Warn("ignoring a damaged backup", "file", path, "error",
 				err)
 			continue
 		} else if err != nil {

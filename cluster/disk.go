@@ -18,18 +18,18 @@ import (
 // diskSpace refuses writes before the disk is full. Pebble can't compact on a full disk. With some
 // free space the replica can still be read, and accepts writes again once there is enough.
 //
-// A refused denial leaves a permission in force that the subject has taken back. So the space below
-// the floor is reserved for denials, and only below denialFloor are they refused too. The rest is
-// for compactions.
+// A refused blocking event leaves a permission in force that the subject has taken back. So the
+// space below the floor is reserved for blocking events, and only below denialFloor are they
+// refused too. The rest is for compactions.
 //
 // The ballast is a file that only reserves space. If the disk fills up anyway, it is deleted, so
-// that denials, compactions or the next start have room. It is created again when there is enough
-// space.
+// that blocking events, compactions or the next start have room. It is created again when there is
+// enough space.
 type diskSpace struct {
 	fs          vfs.FS
 	dir         string
 	floor       uint64 // minimum free bytes
-	denialFloor uint64 // minimum free bytes for denials
+	denialFloor uint64 // minimum free bytes for blocking events
 	ballast     uint64 // size of the ballast file in bytes
 	log         *slog.Logger
 	full        atomic.Bool  // less than the floor is free
@@ -74,7 +74,7 @@ func (d *diskSpace) check() error {
 		return err
 	}
 	adjusted, ballastErr := d.adjustBallast(free)
-	if adjusted { // before a denial is refused for want of the space that the ballast has given up
+	if adjusted { // so that no blocking event is refused although the ballast has made space
 		if free, err = d.measure(); err != nil {
 			return err
 		}
@@ -87,11 +87,11 @@ func (d *diskSpace) check() error {
 	}
 	switch {
 	case exhausted:
-		d.noSuccessor.Store(nil) // another replica may still take denials: see spaceHandover
+		d.noSuccessor.Store(nil) // another replica may still take blocking events: see spaceHandover
 		d.log.Error("disk nearly full, refusing all writes", "free_bytes", free,
 			"needed_bytes", d.floor, "needed_bytes_for_denials", d.denialFloor)
 	case full:
-		d.log.Error("disk nearly full, accepting only denials", "free_bytes", free,
+		d.log.Error("disk nearly full, accepting only blocking events", "free_bytes", free,
 			"needed_bytes", d.floor)
 	default:
 		d.log.Info("disk has space again, accepting all writes", "free_bytes", free)
@@ -125,7 +125,7 @@ func (d *diskSpace) adjustBallast(free uint64) (adjusted bool, err error) {
 		}
 		reserved := f.Preallocate(0, int64(d.ballast))
 		// Some file systems can't reserve space, like NFS before 4.2 and many on FUSE. POSIX allows
-		// EINVAL for it. Then the file stays empty, and only the floor counts.
+		// EINVAL for it. Then the file stays empty, and only the floor applies.
 		if isAny(reserved, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
 			reserved = nil
 		}
@@ -203,8 +203,9 @@ const (
 // shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
 // entries as Raft does after each snapshot, but only those that fit.
 //
-// On a nearly full disk, the space below the floor is for denials, and not for entries that have
-// been applied. Few denials arrive, and Raft takes its next snapshot after 1,024 entries.
+// On a nearly full disk, the space below the floor is for blocking events, and not for entries that
+// have been applied. Few blocking events arrive, and Raft takes its next snapshot after 1,024
+// entries.
 func (n *Node) shrinkLog(ctx context.Context, maxBytes uint64) error {
 	entries := n.logs.NewestWithin(maxBytes)
 	if first, last := n.logs.Bounds(); last-first < entries {

@@ -110,8 +110,8 @@ func (c *entryClock) next() (entryTimes, error) {
 		c.log.Info("newest entry has a time in the future, writing with the time of most replicas",
 			"clock", t.Now, "newest_entry", t.Stamp)
 	default:
-		c.log.Warn("clock is behind the newest entry; consents that end before that entry count "+
-			"as expired", "hint", "check the clocks of all replicas", "clock", t.Now,
+		c.log.Warn("clock is behind the newest entry; consents that end before that entry are "+
+			"expired", "hint", "check the clocks of all replicas", "clock", t.Now,
 			"newest_entry", t.Stamp)
 	}
 	return t, nil

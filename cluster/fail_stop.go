@@ -210,7 +210,7 @@ type failStopFile struct {
 const fullReserve = 1 << 20
 
 // Preallocate implements vfs.File. On a nearly full disk it reserves less: Pebble asks for 18 MB
-// whenever it begins a log, and that is space for a hundred thousand denials.
+// whenever it begins a log, and that is space for a hundred thousand blocking events.
 func (f *failStopFile) Preallocate(offset, length int64) error {
 	if f.fs.space.full.Load() {
 		length = min(length, fullReserve)

@@ -22,7 +22,7 @@ import (
 // A round starts at a time t of this machine's clock. It first obtains a read index: a log index
 // that covers every write acknowledged before t. Once that index is applied here, the state is
 // fresh as of t. The read index rests on evidence gathered after t; responses that were in flight
-// before don't count. So a fully consistent read can join a round that hasn't started yet, and
+// before are ignored. So a fully consistent read can join a round that hasn't started yet, and
 // never one that has; all waiting reads share the next one.
 //
 // The proof is published after the state that it covers, and read before it: a reader that loads
@@ -39,7 +39,7 @@ type readIndexLoop struct {
 }
 
 // freshnessProof proves that this replica's state has every write acknowledged before asOf. It is
-// valid for the staleness bound of its time, or for a higher one since: a lower bound counts from
+// valid for the staleness bound of its time, or for a higher one since: a lower bound applies from
 // the next proof on, and is promised to nobody before the former one has passed.
 type freshnessProof struct {
 	asOf  time.Time

@@ -76,19 +76,19 @@ func (n *Node) resign() error {
 	return err
 }
 
-// A leader with a nearly full disk takes only denials, although other voters may have space. So it
-// transfers its leadership to one of them, and retries as long as it leads without space. Elections
-// ignore disk space: a replica without space that wins one transfers its leadership as soon as its
-// term has begun.
+// A leader with a nearly full disk takes only blocking events, although other voters may have
+// space. So it transfers its leadership to one of them, and retries as long as it leads without
+// space. Elections ignore disk space: a replica without space that wins one transfers its
+// leadership as soon as its term has begun.
 //
 // Other writes wait during the transfer, as in an election. They fail once no other voter can take
 // over.
 //
-// If no voter has space, and the leader's disk is too full even for denials, another voter may
-// still take these. Reports don't say which, because they only have one bit for the disk. So the
-// leader transfers its leadership to the next voter in the order of ids, which does the same if it
-// can't take denials either. Each voter does this once in passOnInterval, so leadership ends its
-// round where it began.
+// If no voter has space, and the leader's disk is too full even for blocking events, another voter
+// may still take these. Reports don't say which, because they only have one bit for the disk. So
+// the leader transfers its leadership to the next voter in the order of ids, which does the same if
+// it can't take blocking events either. Each voter does this once in passOnInterval, so leadership
+// ends its round where it began.
 
 var errHandingOver = errors.New("its disk is nearly full, and it is transferring leadership")
 
@@ -123,8 +123,8 @@ func (c *cooldown) start() {
 	c.last, c.wait = time.Now(), min(max(2*c.wait, minCooldown), maxCooldown)
 }
 
-// passOnInterval is the minimum time between two attempts of a voter that can't take denials to
-// transfer its leadership to another one without space.
+// passOnInterval is the minimum time between two attempts of a voter that can't take blocking
+// events to transfer its leadership to another one without space.
 const passOnInterval = 5 * time.Minute
 
 // check transfers leadership if this replica leads with a nearly full disk.

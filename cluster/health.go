@@ -156,7 +156,7 @@ func (h *health) answering(except string) []member {
 }
 
 // failuresTolerated returns how many more voters may fail before writes stop. It is 0 if the leader
-// takes only denials already.
+// takes only blocking events already.
 func (h *health) failuresTolerated() int {
 	if leader := h.find(h.leader); leader != nil && leader.report.GetStorageFull() {
 		return 0
@@ -233,8 +233,8 @@ func (h *health) fasterDisk(than *member) *member {
 	}))
 }
 
-// fasterDisks returns the voters whose disks are much faster than a member's. There are none if that
-// member's disk isn't slow.
+// fasterDisks returns the voters whose disks are much faster than a member's. There are none if
+// that member's disk isn't slow.
 func (h *health) fasterDisks(than *member) []member {
 	if than.logSync() < slowSync {
 		return nil

@@ -112,8 +112,8 @@ const (
 
 // RemoveTenant erases a page of a tenant's subjects, or with ValidateOnly counts the tenant's data.
 // Erasures are ordinary events, so that replicas of any version apply them, and an interrupted
-// removal can start again. Denials stay, as does the evidence that the law requires for a time. The
-// tenant's policy stays too, because both are evaluated with it.
+// removal can start again. Blocking events stay, as does the evidence that the law requires for a
+// time. The tenant's policy stays too, because both are evaluated with it.
 func (n *Node) RemoveTenant(
 	ctx context.Context, r *consentv1.RemoveTenantRequest,
 ) (*consentv1.RemoveTenantResponse, error) {

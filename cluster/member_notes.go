@@ -94,7 +94,7 @@ func (m *memberNotes) startOf(id string) string {
 }
 
 // take replaces the note about a member by a newer one. A stopped member may never have reported,
-// so its rules count too. The caller holds m.mu.
+// so its rules are recorded too. The caller holds m.mu.
 func (m *memberNotes) take(note *peerv1.StoppedMember) (changed bool) {
 	id := note.GetNodeId()
 	if note.GetNotedUs() <= m.stopped[id].GetNotedUs() || id == m.dir.nodeID {
@@ -232,13 +232,13 @@ func (m *memberNotes) save() error {
 }
 
 // memberNotesFile holds the notes, as lines of the forms "id rules version address start" and
-// "stopped note", and a checksum. A note is a StoppedMember in base64. Released versions read the first
-// three fields, and skip the second form.
+// "stopped note", and a checksum. A note is a StoppedMember in base64. Released versions read the
+// first three fields, and skip the second form.
 const memberNotesFile = "members.rules"
 
 const stoppedLine = "stopped "
 
-// readMemberNotes returns the content of the file. A missing or damaged file counts as empty,
+// readMemberNotes returns the content of the file. A missing or damaged file is like an empty one,
 // because the members are asked again anyway.
 func (d *dataDir) readMemberNotes() (
 	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,

@@ -29,7 +29,7 @@ func (n *Node) PolicyNote(tenant string) (note PolicyNote, found bool, err error
 
 // NotePolicy replaces the record for a tenant durably. It must not be called concurrently.
 func (n *Node) NotePolicy(tenant string, note PolicyNote) error {
-	notes, _ := n.dir.policyNotes() // a damaged file counts as empty
+	notes, _ := n.dir.policyNotes() // a damaged file is replaced
 	if notes[tenant] == note {
 		return nil
 	}

@@ -52,7 +52,7 @@ func (n *Node) checkDatabases() error {
 	applied := n.store.Applied()
 	if applied < newest.Covers {
 		if !newest.Streamed {
-			return fmt.Errorf("the ledger in %s stands at %d, and the log was cut because it was "+
+			return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
 				"durable up to %d", n.dir.join(ledgerDir), applied, newest.Covers)
 		}
 		stream, err := n.snapshots.OpenStream()
@@ -73,8 +73,8 @@ func (n *Node) checkDatabases() error {
 		return fmt.Errorf("the Raft log in %s begins at %d, and the snapshot ends at %d",
 			n.dir.join(logDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
-		return fmt.Errorf("the ledger stands at %d, and the Raft log in %s has lost what is "+
-			"behind %d", applied, n.dir.join(logDir), last)
+		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
+			"entries after %d", applied, n.dir.join(logDir), last)
 	}
 	n.lastMembers.Store(&newest.Meta.Configuration.Servers)
 	return n.logs.Verify(min(newest.Meta.Index+1, max(last, 1)), func(entry *raft.Log) error {

@@ -82,7 +82,8 @@ func (n *Node) byOlderRules(c store.Command, by consent.Rules) store.Command {
 	for i := range w.Events {
 		e := &w.Events[i].Event
 		if by == consent.FirstRules {
-			// A consent from a list keeps the mark: without it, it would override an older denial.
+			// A consent from a list keeps the mark: without it, it would override an older blocking
+			// event.
 			w.Import, e.Undated = false, e.Undated && e.Kind == consent.Granted
 			if yes := e.Attributes.GuardianAuthorised; yes != nil && !*yes {
 				e.Scope = consent.Scope{} // the refusal then applies to all permissions
@@ -90,7 +91,7 @@ func (n *Node) byOlderRules(c store.Command, by consent.Rules) store.Command {
 			if sale := e.Attributes.LastSale; sale != nil && e.Attributes.AddressFromSale != nil &&
 				fmt.Sprintf("%04d-%02d-%02d", sale.Year, sale.Month, sale.Day) ==
 					n.now().UTC().Format(time.DateOnly) {
-				e.Attributes.LastSale = nil // a sale counts from its arrival
+				e.Attributes.LastSale = nil // a sale is dated by its arrival
 			}
 		}
 		if e.Kind == consent.Objected && e.Objection == consent.ObjectionProfiling {
@@ -106,7 +107,7 @@ func (n *Node) byOlderRules(c store.Command, by consent.Rules) store.Command {
 }
 
 // dateByFirstCopy removes the mark of an event without a time of its own, which may be an old one
-// that was sent again. Newer rules count it from the time of its first copy, so it gets that time.
+// that was sent again. Newer rules date it by the time of its first copy, so it gets that time.
 // A guardian's repeated authorisation is left out. The mark stays, and with it the need for newer
 // rules, if the copies are unknown, as after an erasure.
 func (n *Node) dateByFirstCopy(key store.Key, e *consent.Event) {
@@ -128,7 +129,8 @@ func (n *Node) dateByFirstCopy(key store.Key, e *consent.Event) {
 		case !isForm && !isAnswer:
 			continue
 		case known.OccurredAt+maxRequestSkew > e.OccurredAt:
-			// It may be from the same request, which mustn't change. It needn't, without a denial since.
+			// It may be from the same request, which mustn't change. It needn't, without a blocking
+			// event since.
 			since, more, err := n.store.History(key, consent.HistoryPage{
 				AfterTime: known.OccurredAt, Limit: maxCopies,
 			})

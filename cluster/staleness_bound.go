@@ -130,7 +130,7 @@ func (n *Node) SetMaxStaleness(
 // staleness bound.
 type boundSettler struct {
 	node      *Node
-	loweredAt uint64    // log index of the lowered bound; 0 if no former bound counts
+	loweredAt uint64    // log index of the lowered bound; 0 if no former bound applies
 	since     time.Time // when this replica noticed it
 }
 

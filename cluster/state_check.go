@@ -97,7 +97,7 @@ func (c *stateChecker) checksums() []*peerv1.StateChecksum {
 }
 
 // otherStates returns the members whose state differs from a member's, and the index of the newest
-// entry after which one does. For each, the newest entry counts of which both have a checksum.
+// entry after which one does. It compares the newest entry for which both have a checksum.
 func (h *health) otherStates(than *member) (others []member, index uint64) {
 	for _, m := range h.members {
 		if m.report.GetVersion() != than.report.GetVersion() {

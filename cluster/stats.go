@@ -54,7 +54,7 @@ type Stats struct {
 	Entries     uint64 // log entries proposed since the start
 	Commands    uint64 // commands in those entries
 	Forwarded   uint64 // commands forwarded to the leader since the start, with retries
-	StorageFull bool   // only denials are accepted, because the disk is nearly full
+	StorageFull bool   // only blocking events are accepted, because the disk is nearly full
 
 	RestorePercent int // how much of the restore of a backup is done; -1 if none is running
 

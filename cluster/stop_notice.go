@@ -29,7 +29,7 @@ import (
 // stopNoticeTimeout limits how long the others may delay the end of a process.
 const stopNoticeTimeout = 300 * time.Millisecond
 
-// stopError is the error of a replica that stops and knows the commands that mend it.
+// stopError is the error of a replica that stops and knows the commands that fix it.
 type stopError struct {
 	cause error
 	note  *peerv1.StoppedMember
@@ -86,9 +86,9 @@ func (n *Node) lastCopyError(cause error, commands ...string) *stopError {
 	return e
 }
 
-// lastCopyFile marks a data directory that may have the last copy of acknowledged writes, or that is
-// itself a copy. It contains the error. Start refuses the directory: the newest entry may not be known as applied
-// after a restart, and then the leader's would replace it.
+// lastCopyFile marks a data directory that may have the last copy of acknowledged writes, or that
+// is itself a copy. It contains the error. Start refuses the directory: the newest entry may not be
+// known as applied after a restart, and then the leader's would replace it.
 const lastCopyFile = "DIFFERS"
 
 // stopWithLastCopy ends this replica for good.
@@ -153,8 +153,8 @@ func (n *Node) dataDirFlag() string {
 
 // newClusterOf returns the voter that has to become a new cluster before the writes of stopped
 // replicas can be restored, and the advice to do so. It returns nothing if the other voters are
-// still a majority. The stopped replicas can't follow the voter's log instead: each side may have a
-// "no" that the other lacks.
+// still a majority. The stopped replicas can't follow the voter's log instead: each side may have
+// an opt-out that the other lacks.
 func (n *Node) newClusterOf(h *health) (id, advice string) {
 	var stopped, others []member
 	var voter *member // with the newest log

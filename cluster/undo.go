@@ -19,8 +19,8 @@ const (
 )
 
 // BeginImport returns the number of a new import, or the one given if that import can go on. It
-// returns 0 for an import that can't be undone, because a replica doesn't know how, or only denials
-// are accepted now.
+// returns 0 for an import that can't be undone, because a replica doesn't know how, or only
+// blocking events are accepted now.
 func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error) {
 	if number != 0 {
 		if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {

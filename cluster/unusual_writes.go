@@ -58,10 +58,10 @@ const (
 	manyNames     = 10_000 // more than those of a large policy
 )
 
-// limitNames returns a write that leaves a reserve of names.
-// Beyond maxEventNames, a denial with a new name covers everything, and other events with one are
-// refused, as in a tenant without any name left. Only the leader does this, before the write is in
-// the log: replicas of all versions get the same state from the same entry.
+// limitNames returns a write that leaves a reserve of names. Beyond maxEventNames, a blocking event
+// with a new name applies to everything, and other events with one are refused, as in a tenant
+// without any name left. Only the leader does this, before the write is in the log: replicas of all
+// versions get the same state from the same entry.
 func (n *Node) limitNames(
 	ctx context.Context, w *store.WriteCommand,
 ) (limited *store.WriteCommand, err error) {

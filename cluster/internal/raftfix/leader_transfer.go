@@ -94,7 +94,7 @@ func (l *LeaderTransfer) To(target, address string) error {
 	})
 	switch {
 	case refused != nil:
-		return fmt.Errorf("%s couldn't be told to stand for election: %w", target, refused)
+		return fmt.Errorf("%s couldn't be told to start an election: %w", target, refused)
 	case !elected:
 		return fmt.Errorf("%s wasn't elected within %s", target, l.timeout)
 	}

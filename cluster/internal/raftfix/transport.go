@@ -1,6 +1,6 @@
 // Package raftfix works around faults and omissions of hashicorp/raft. The comment of each
 // workaround says what Raft does wrong, and links the report. TestRaftStillNeeds has each fault
-// happen to a plain Raft: where it fails, Raft is mended, and the workaround can go.
+// happen to a plain Raft: where it fails, Raft is fixed, and the workaround can go.
 package raftfix
 
 import (

@@ -201,7 +201,7 @@ func (ss *Store) buildStream(path string, covered uint64) (size int64, err error
 	began := time.Now()
 	covers, err := WriteStream(ss.options.Source, &durable.Writer{File: f})
 	if err == nil && covers < covered {
-		err = fmt.Errorf("the state stands at %d, behind %d of its snapshot", covers, covered)
+		err = fmt.Errorf("the state is at index %d, but its snapshot at %d", covers, covered)
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return 0, err

@@ -123,7 +123,7 @@ func Restore(s *store.Store, stream io.Reader) error {
 		return err
 	}
 	if applied := s.Applied(); applied != covers {
-		return fmt.Errorf("the state restored stands at %d instead of %d: %w",
+		return fmt.Errorf("the restored state is at index %d instead of %d: %w",
 			applied, covers, ErrStream)
 	}
 	return nil

@@ -203,7 +203,7 @@ func printBackup(c *cli.Context, path string, info *cluster.BackupInfo) error {
 		)
 	}
 	return c.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "%s is whole: %s, %s, %s\n", out.File, cli.CountOf(out.Subjects, "subject"),
+		fmt.Fprintf(w, "%s is intact: %s, %s, %s\n", out.File, cli.CountOf(out.Subjects, "id"),
 			cli.CountOf(out.Events, "event"), cli.BytesText(out.Bytes))
 		fmt.Fprintf(w, "made at %s of cluster %s, at index %d of epoch %s\n", out.MadeAt,
 			out.ClusterID, out.Index, out.Epoch)

@@ -278,7 +278,7 @@ func TestRestoreNamesPeople(t *testing.T) {
 	shown := clitest.Must(t, addr, "subject", "show", "ben")
 	pseudonym := regexp.MustCompile("[0-9a-f]{32}").FindString(shown)
 	for _, want := range []string{
-		"kept 1 fact that the backup lacked", "kept version 3 of the policy of tenant default",
+		"kept 1 event that the backup lacked", "kept version 3 of the policy of tenant default",
 		"policy show --tenant default --version 2 | ",
 		"1 person becomes allowed, who had opted out of something",
 		pseudonym + "  letters/post of tenant default",

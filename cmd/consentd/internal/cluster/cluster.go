@@ -85,8 +85,8 @@ with --learner or demoted by hand.`,
 		}),
 		clusterCommand(c, cobra.Command{
 			Use: "snapshot", Short: "Take a snapshot of a replica now",
-			Long: `Have the replica asked take a snapshot now, and cut its log. Replicas do so by themselves; a backup is
-'consentd cluster backup'.`,
+			Long: `Take a snapshot of the replica at --addr, and shorten its log. Replicas also do this by themselves. For a
+backup, use 'consentd cluster backup'.`,
 			Example: "  consentd cluster snapshot --addr 10.0.0.2:7433", Args: cli.NoArguments,
 		}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 			reply, err := s.TakeSnapshot(ctx, &consentv1.TakeSnapshotRequest{})
@@ -104,7 +104,7 @@ func newClusterSetCommand(c *cli.Context) *cobra.Command {
 		Long: `Change the staleness bound of the running cluster: the maximum time until a withdrawal takes effect on
 every replica and sidecar, and for which they answer without a majority of the voters.
 
-A higher bound counts at once. A lower one is promised to writers once the former bound has passed.`,
+A higher bound applies at once. A lower one is promised to writers once the former bound has passed.`,
 		Example: "  consentd cluster set --max-staleness 30s", Args: cli.NoArguments,
 	}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 		reply, err := s.SetMaxStaleness(ctx, &consentv1.SetMaxStalenessRequest{

@@ -189,7 +189,7 @@ n3  LEARNER  no       -        -          -             -                   -   
 n4  LEARNER  no       -        -          -             -                   -        10.0.0.4:7435
 
 cluster c1: n1 leads in term 4; 1 voter may fail
-a backup is being restored (41 %): until it has ended, only each "no" is written
+a backup is being restored (41 %): until it has ended, only blocking events are written
 n2 has a nearly full disk
 n4 can't be reached
 n1: scheduled backup failed

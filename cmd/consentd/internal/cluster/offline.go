@@ -63,7 +63,7 @@ cluster must not run any more. Revisions of the old cluster are refused.`,
 			confirm := func(s cluster.LastState) error {
 				c.Messagef("%s", lastStateText(&s))
 				question := fmt.Sprintf("Make a new cluster of %s alone, with %s of %s?",
-					s.NodeID, cli.CountOf(s.Subjects, "subject"), cli.CountOf(s.Tenants, "tenant"))
+					s.NodeID, cli.CountOf(s.Subjects, "id"), cli.CountOf(s.Tenants, "tenant"))
 				if len(s.Others) > 0 {
 					question = fmt.Sprintf("Never run %s with the old data again. %s",
 						strings.Join(s.Others, " or "), question)
@@ -95,17 +95,17 @@ cluster must not run any more. Revisions of the old cluster are refused.`,
 func NewKeysCommand(c *cli.Context) *cobra.Command {
 	return cli.NewGroup("keys", "Create a cluster's pseudonym key", &cobra.Command{
 		Use: "new FILE", Short: "Create a pseudonym key for a new cluster",
-		Long: `Make a pseudonym key for a new cluster, in a file that only its owner can read. An existing
+		Long: `Create a pseudonym key for a new cluster, in a file that only its owner can read. An existing
 file is never overwritten. Every replica needs the same key: copy the file to each, and keep a copy
 in a safe place, apart from the backups. Without it no record can be found again.`,
 		Example: "  consentd keys new /etc/consentd/pseudonym.key",
-		Args:    cli.ExactArgs(1, "name one file to make"),
+		Args:    cli.ExactArgs(1, "expected the name of the new key file"),
 		RunE: c.WrapRun(func(_ *cobra.Command, args []string) error {
 			if err := cluster.NewKeyFile(args[0]); err != nil {
 				return err
 			}
 			return c.Print(cli.Object{{Name: "file", Value: args[0]}}, func(w io.Writer) {
-				fmt.Fprintf(w, "%s is made: copy it to every replica, and keep a copy in a safe "+
+				fmt.Fprintf(w, "created %s: copy it to every replica, and keep a copy in a safe "+
 					"place\n", args[0])
 			})
 		}),

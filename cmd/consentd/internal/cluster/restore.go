@@ -27,28 +27,28 @@ func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore FILE", Short: "Restore a backup into a cluster",
 		Long: `Restore a backup from a file, or from standard input with -, into a running cluster that is empty, or has
-nothing but denials, which stay. The cluster needs the pseudonym key of the backup. A damaged file, or one
-with another key, changes nothing.
+only blocking events, which stay. The cluster needs the pseudonym key of the backup. A damaged file, or
+one with another key, changes nothing.
 
 With --replace, the cluster may contain data. Everything written since the backup is lost, except for what
-limits: withdrawals and objections, but also birth dates, countries, ended contracts and newer policies.
-People who are denied now stay denied. In rare cases a lost consent allows somebody something: the output
-names these people. Earlier revisions are refused.`,
+restricts: opt-outs, birth dates, countries, ended contracts and newer policies. People who are denied now
+stay denied. In rare cases the loss of a consent allows somebody something: the output names these people.
+Earlier revisions are refused.`,
 		Example: `  consentd cluster restore consentd-2026-01-10.backup
   consentd cluster restore consentd-2026-01-10.backup --replace`,
 		Args: cli.ExactArgs(1, "name one file, or -"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if options.dropDenials && !options.replace {
-				return cli.UsageErrorf("--drop-denials belongs to --replace")
+				return cli.UsageErrorf("--drop-denials requires --replace")
 			}
 			return restore(cmd.Context(), c, args[0], options)
 		}),
 	}
 	cmd.Flags().BoolVar(&options.replace, "replace", false,
-		"replace the data of a cluster that isn't empty; denials and other limits stay")
+		"replace the data of a cluster that isn't empty; opt-outs and other restrictions stay")
 	cmd.Flags().BoolVar(&options.dropDenials, "drop-denials", false,
-		"with --replace: also drop denials, other limits and policies since the backup, so that "+
-			"these people may be contacted again")
+		"with --replace: also drop the opt-outs, other restrictions and policies since the "+
+			"backup, so that these people may be contacted again")
 	return cmd
 }
 
@@ -76,8 +76,8 @@ func restore(ctx context.Context, c *cli.Context, path string, options restoreOp
 		return err
 	}
 	if isKept && now.GetRules() < uint32(consent.ThirdRules) {
-		return errors.New("an older replica can't keep the denials since the backup, so " +
-			"people who said no could be contacted again: upgrade all replicas (see " +
+		return errors.New("an older replica can't keep the opt-outs since the backup, so " +
+			"people who opted out could be contacted again: upgrade all replicas (see " +
 			"'consentd cluster status'), or accept the loss with --drop-denials")
 	}
 	in, size, err := c.OpenInput(path)
@@ -97,19 +97,18 @@ func restore(ctx context.Context, c *cli.Context, path string, options restoreOp
 	}
 	return c.Print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "restored %s of %s as of %s (revision %s)\n",
-			cli.CountOf(out.Subjects, "subject"), cli.CountOf(out.Tenants, "tenant"),
+			cli.CountOf(out.Subjects, "id"), cli.CountOf(out.Tenants, "tenant"),
 			cli.TimeCell(reply.GetBackedUpAt()), out.Revision)
 		if isKept || out.Kept > 0 {
-			fmt.Fprintf(w, "kept %s that the backup lacked, also from during the restore: denials and "+
-				"other limits\n",
-				cli.CountOf(out.Kept, "fact"))
+			fmt.Fprintf(w, "kept %s that the backup lacked, also from during the restore: "+
+				"opt-outs and other restrictions\n", cli.CountOf(out.Kept, "event"))
 		}
-		missing := "each \"no\" since %s is missing: record it again before you write to anybody\n"
+		missing := "opt-outs since %s are missing: record them again before you contact anybody\n"
 		switch {
 		case isKept:
 			missing = "new consents since %s are missing\n"
 		case out.Kept > 0:
-			missing = "each other \"no\" since %s is missing: record it again before you write to anybody\n"
+			missing = "other opt-outs since %s are missing: record them before you contact anybody\n"
 		}
 		fmt.Fprintf(w, missing, cli.TimeCell(reply.GetBackedUpAt()))
 		printRestored(w, reply)
@@ -262,8 +261,8 @@ func watchRestore(
 			}
 		}
 		if time.Since(moved) > limit {
-			giveUp(fmt.Errorf("the restore has made no progress for %s, and whether it still comes "+
-				"about isn't known: look at 'consentd cluster status' and at the replicas' logs, and "+
+			giveUp(fmt.Errorf("the restore has made no progress for %s, and whether it will still "+
+				"finish isn't known: look at 'consentd cluster status' and the replicas' logs, and "+
 				"restore again with --replace", limit))
 			return
 		}

@@ -235,11 +235,11 @@ func (out *clusterOutput) table(w io.Writer) {
 	}
 	fmt.Fprintf(w, "\ncluster %s: %s\n", out.ClusterID, leads)
 	if out.RestorePercent != nil {
-		written := `only each "no"`
+		written := "only blocking events are"
 		if out.rules < consent.FifthRules {
-			written = "nothing"
+			written = "nothing is"
 		}
-		fmt.Fprintf(w, "a backup is being restored (%d %%): until it has ended, %s is written\n",
+		fmt.Fprintf(w, "a backup is being restored (%d %%): until it has ended, %s written\n",
 			*out.RestorePercent, written)
 	}
 	for _, m := range out.Members { // before the stopped ones, whose commands may need a leader

@@ -53,12 +53,12 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 			s.Fresh},
 		{"freshness_age_seconds", "Seconds since the data was last proven to be current, or -1 " +
 			"before the first proof.", s.Age},
-		{"storage_full", "Whether the disk is nearly full, so that only denials are written, if " +
-			"any (1 for yes, 0 for no).", s.StorageFull},
+		{"storage_full", "Whether the disk is nearly full, so that at most blocking events are " +
+			"written (1 for yes, 0 for no).", s.StorageFull},
 		{"restore_percent", "How much of the restore of a backup is done in percent, or -1 if none " +
-			"is running. Until it has ended, only denials are written.", s.RestorePercent},
+			"is running. Until it has ended, only blocking events are written.", s.RestorePercent},
 		{"tenants", "Number of tenants.", s.Tenants},
-		{"subjects", "Number of subjects with a record.", s.Subjects},
+		{"subjects", "Number of ids with a record.", s.Subjects},
 		{"records_bytes", "Memory used by records and their index in bytes.", s.RecordBytes},
 		{"ledger_bytes", "Size of the ledger on disk in bytes.", s.LedgerBytes},
 		{"disk_free_bytes", "Free disk space in bytes. Absent if consentd doesn't monitor it.",
