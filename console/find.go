@@ -155,7 +155,7 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 	if len(ids) > 0 && strings.Contains(ids[0], "@") {
 		if len(ids) == 1 && err == nil && r.isUnknown(ids[0]) {
 			similar, _ := r.tenant().Similar(r.Context(), ids[0]) // the address is usable without
-			ids = append(similar, ids[0])
+			ids = slices.Concat(similar, ids)
 		}
 		return ids, err
 	}

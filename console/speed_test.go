@@ -28,7 +28,7 @@ func BenchmarkPersonPage(b *testing.B) {
 			page := []*browser{few, crowd}[i].post("/people", http.StatusOK,
 				url.Values{"subject": {anna}})
 			took[i] += time.Since(began)
-			page.mustHave(b, "1 of 2 uses are allowed.")
+			page.mustHave(b, "Allowed: 1 of 2 permissions.")
 		}
 	}
 	show() // opens the connections

@@ -183,8 +183,9 @@ func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEve
 	learned := LearnedLater(r.Events, r.At)
 	for _, e := range counting(r.Events) {
 		a := e.GetEvent().GetAttributes()
-		if a == nil || e.GetEvent().GetOccurredAt().AsTime().After(r.At) &&
-			!(isOfMinor(r.Reason) && slices.Contains(learned, e)) {
+		applies := !e.GetEvent().GetOccurredAt().AsTime().After(r.At) ||
+			isOfMinor(r.Reason) && slices.Contains(learned, e)
+		if a == nil || !applies {
 			continue
 		}
 		proto.Merge(all, a)

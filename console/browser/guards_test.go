@@ -80,7 +80,7 @@ func TestWrongTokensWait(t *testing.T) {
 		if status := b.click("main .first"); status != http.StatusForbidden {
 			t.Errorf("a wrong token: status %d, want 403", status)
 		}
-		b.mustSay("consentd doesn't know this token")
+		b.mustSay("consentd doesn't know this access key")
 	}
 	b.enter("#token", s.token("mara.vogel"))
 	if status := b.click("main .first"); status != http.StatusTooManyRequests {
