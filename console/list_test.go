@@ -253,7 +253,8 @@ func TestWaitingRows(t *testing.T) {
 		"carla@example.org;ja;DSGVO gelöscht\n"
 	for language, texts := range map[string][]string{
 		"en": {"questions first</h1>", "3 rows wait for an answer.", "3 wait for an answer"},
-		"de": {"Fragen beantworten</h1>", "3 Zeilen warten auf eine Antwort.", "3 warten auf eine Antwort"},
+		"de": {"Fragen beantworten</h1>", "3 Zeilen warten auf eine Antwort.",
+			"3 warten auf eine Antwort"},
 	} {
 		b := open(t, newClient(t))
 		if language == "de" {
@@ -271,7 +272,7 @@ func TestWaitingRows(t *testing.T) {
 	}
 }
 
-// TestOtherTextsAtOnce: one answer counts for all texts of a column but those that may be an opt-out.
+// TestOtherTextsAtOnce: one answer applies to all texts of a column but the possible opt-outs.
 func TestOtherTextsAtOnce(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
