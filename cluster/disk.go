@@ -200,6 +200,13 @@ const (
 	shrinkInterval = 10 * time.Second // between two comparisons of the log with that
 )
 
+func (n *Node) shrinkFullLog(ctx context.Context) error {
+	if !n.space.full.Load() {
+		return nil
+	}
+	return n.shrinkLog(ctx, fullLogBytes)
+}
+
 // shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
 // entries as Raft does after each snapshot, but only those that fit.
 //

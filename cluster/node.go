@@ -438,13 +438,7 @@ func (n *Node) startWorkers() {
 	every(diskCheckInterval, (&spaceHandover{node: n}).check)
 	try(spaceInterval, "failed to read the free disk space",
 		func(context.Context) error { return n.space.check() })
-	try(shrinkInterval, "failed to shrink the Raft log on a nearly full disk",
-		func(ctx context.Context) error {
-			if !n.space.full.Load() {
-				return nil
-			}
-			return n.shrinkLog(ctx, fullLogBytes)
-		})
+	try(shrinkInterval, "failed to shrink the Raft log on a nearly full disk", n.shrinkFullLog)
 	every(retentionInterval, func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
 	every(refoldInterval, n.refold)
 	if !n.options.tuning.neverStudies { // an event would otherwise wait for its long history
