@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/client"
@@ -14,44 +15,19 @@ import (
 // errNoAnswer is counted for a reply without an answer.
 var errNoAnswer = errors.New("the reply has no answer")
 
-// unaryCall describes a unary call.
-type unaryCall struct {
-	method  string
-	request func(i uint64) any     // returns the i-th request, valid until the next one
-	reply   any                    // decoded before verify is called
-	verify  func(i uint64) outcome // checks the reply to the i-th request
-	kind    string                 // kind of request, in scenarios with several
-}
-
-// newUnaryCaller returns a caller that makes the calls in turns.
-func newUnaryCaller(calls func(*load) []unaryCall) func(*load) callerFunc {
-	return func(l *load) callerFunc {
-		conn, calls := l.conn(), calls(l)
-		return func(ctx context.Context, i uint64) outcome {
-			u := &calls[i%uint64(len(calls))]
-			if err := conn.Invoke(ctx, u.method, u.request(i), u.reply); err != nil {
-				return outcome{err: err, kind: u.kind}
-			}
-			o := u.verify(i)
-			o.kind = u.kind
-			return o
-		}
-	}
-}
-
-// checkCalls makes unary Checks without the SDK, which would retry them.
-func checkCalls(l *load) []unaryCall {
+// newCheckCaller makes unary Checks without the SDK, which would retry them.
+func newCheckCaller(l *load, conn *grpc.ClientConn) callerFunc {
+	const method = consentv1.PermissionService_Check_FullMethodName
 	question := wire.Question{Tenant: l.o.Tenant, Permissions: []string{permission}}
 	var reply wire.Reply
-	return []unaryCall{{
-		method: consentv1.PermissionService_Check_FullMethodName,
-		reply:  &reply,
-		request: func(i uint64) any {
-			question.Subject = l.data.subject(l.keys.pick(i))
-			return &question
-		},
-		verify: func(i uint64) outcome { return l.verify(reply.Results, l.keys.pick(i)) },
-	}}
+	return func(ctx context.Context, i uint64) outcome {
+		n := l.keys.pick(i)
+		question.Subject = l.data.subject(n)
+		if err := conn.Invoke(ctx, method, &question, &reply); err != nil {
+			return outcome{err: err}
+		}
+		return l.verify(reply.Results, n)
+	}
 }
 
 // verify compares the only answer for a subject with the data set's.
@@ -79,7 +55,7 @@ func answered(isRight bool) outcome {
 
 // newSDKCaller checks through the Go SDK, like an application. The SDK retries calls where that is
 // safe, so fewer errors are counted than occur.
-func newSDKCaller(l *load) callerFunc {
+func newSDKCaller(l *load, _ *grpc.ClientConn) callerFunc {
 	return func(ctx context.Context, i uint64) outcome {
 		n := l.keys.pick(i)
 		question := client.Question{Subject: l.data.subject(n), Permission: permission}
@@ -91,8 +67,10 @@ func newSDKCaller(l *load) callerFunc {
 	}
 }
 
-func batchCalls(size uint64) func(*load) []unaryCall {
-	return func(l *load) []unaryCall {
+// newBatchCaller makes BatchCheck calls of the given size.
+func newBatchCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
+	const method = consentv1.PermissionService_BatchCheck_FullMethodName
+	return func(l *load, conn *grpc.ClientConn) callerFunc {
 		question := &consentv1.BatchCheckRequest{
 			Tenant: l.o.Tenant, Permissions: []string{permission},
 		}
@@ -100,57 +78,58 @@ func batchCalls(size uint64) func(*load) []unaryCall {
 			question.Questions = append(question.Questions, &consentv1.CheckQuestion{})
 		}
 		var reply wire.BatchReply
-		return []unaryCall{{
-			method: consentv1.PermissionService_BatchCheck_FullMethodName,
-			reply:  &reply,
-			request: func(i uint64) any {
-				for k, q := range question.GetQuestions() {
-					n := l.keys.pick(i*size + uint64(k)) //nolint:gosec // from 0
-					q.Subject = l.data.subject(n)
+		return func(ctx context.Context, i uint64) outcome {
+			for k := range size {
+				question.Questions[k].Subject = l.data.subject(l.keys.pick(i*size + k))
+			}
+			if err := conn.Invoke(ctx, method, question, &reply); err != nil {
+				return outcome{err: err}
+			}
+			if uint64(len(reply.Items)) != size {
+				return outcome{err: errNoAnswer}
+			}
+			all := outcome{units: size, checked: size}
+			for k := range size {
+				item := &reply.Items[k]
+				if item.Status != nil {
+					return outcome{err: status.ErrorProto(item.Status)}
 				}
-				return question
-			},
-			verify: func(i uint64) (all outcome) {
-				if uint64(len(reply.Items)) != size {
-					return outcome{err: errNoAnswer}
+				one := l.verify(item.Results, l.keys.pick(i*size+k))
+				if one.err != nil {
+					return one
 				}
-				for k, item := range reply.Items {
-					if item.Status != nil {
-						return outcome{err: status.ErrorProto(item.Status)}
-					}
-					n := l.keys.pick(i*size + uint64(k)) //nolint:gosec // from 0
-					one := l.verify(item.Results, n)
-					if one.err != nil {
-						return one
-					}
-					all.units, all.checked = all.units+1, all.checked+1
-					all.wrong += one.wrong
-				}
-				return all
-			},
-		}}
+				all.wrong += one.wrong
+			}
+			return all
+		}
 	}
 }
 
-// checkAndBatchCalls alternates between a check and a batch of 100. A batch counts as one unit.
-func checkAndBatchCalls(l *load) []unaryCall {
-	check, batch := checkCalls(l)[0], batchCalls(100)(l)[0]
-	check.kind, batch.kind = "check", "batch"
-	judge := batch.verify
-	batch.verify = func(i uint64) outcome {
-		o := judge(i)
-		o.units = min(o.units, 1)
+// mix returns a caller that makes every n-th request with one caller, and the rest with another.
+// Each request counts as one unit, of its caller's kind.
+func mix(n uint64, nthKind string, nth callerFunc, restKind string, rest callerFunc) callerFunc {
+	return func(ctx context.Context, i uint64) outcome {
+		kind, ask := restKind, rest
+		if i%n == 0 {
+			kind, ask = nthKind, nth
+		}
+		o := ask(ctx, i)
+		o.kind, o.units = kind, min(o.units, 1)
 		return o
 	}
-	return []unaryCall{check, batch}
+}
+
+// newCheckAndBatchCaller alternates between a check and a batch of 100.
+func newCheckAndBatchCaller(l *load, conn *grpc.ClientConn) callerFunc {
+	return mix(2, "check", newCheckCaller(l, conn), "batch", newBatchCaller(100)(l, conn))
 }
 
 // newSegmentCaller makes CheckSegment calls of the given size, with packed subjects and at most
 // 10,000 in a chunk.
-func newSegmentCaller(size uint64) func(*load) callerFunc {
+func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 	const chunk = 10_000
-	return func(l *load) callerFunc {
-		client := consentv1.NewPermissionServiceClient(l.conn())
+	return func(l *load, conn *grpc.ClientConn) callerFunc {
+		client := consentv1.NewPermissionServiceClient(conn)
 		list := &consentv1.SubjectList{}
 		return func(ctx context.Context, i uint64) (all outcome) {
 			ctx, cancel := context.WithCancel(ctx)

@@ -24,7 +24,7 @@ type load struct {
 	scenario     *Scenario
 	data         dataset
 	keys         keyPicker
-	conns        []*grpc.ClientConn
+	conns        connections
 	sdk          *client.Client // nil unless the scenario uses the SDK
 	nextConn     atomic.Uint64  // round-robin counter over conns
 	newSubjects  atomic.Uint64  // number of subjects created by this run
@@ -41,18 +41,14 @@ func newLoad(ctx context.Context, o *Options, s *Scenario) (_ *load, err error) 
 		o: o, scenario: s, data: newDataset(o), keys: newKeyPicker(o),
 		runID: uint64(time.Now().UnixNano()), //nolint:gosec // after 1970
 	}
+	if l.conns, err = o.connect(slices.Repeat([]string{o.Target}, o.Conns)); err != nil {
+		return nil, err
+	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, l.close())
+			l.close()
 		}
 	}()
-	for range o.Conns {
-		conn, err := o.connect(o.Target)
-		if err != nil {
-			return nil, err
-		}
-		l.conns = append(l.conns, conn)
-	}
 	if s.Name == scenarioSDK {
 		options := []client.Option{
 			client.WithTenant(o.Tenant), client.WithTimeout(o.Timeout), client.WithoutWaiting(),
@@ -84,22 +80,34 @@ func newLoad(ctx context.Context, o *Options, s *Scenario) (_ *load, err error) 
 	return l, nil
 }
 
-// connect never uses a proxy, which would be measured too.
-func (o *Options) connect(target string) (*grpc.ClientConn, error) {
+type connections []*grpc.ClientConn
+
+// connect returns a connection to each target. It never uses a proxy, which would be measured too.
+func (o *Options) connect(targets []string) (all connections, err error) {
 	options := o.Conn
 	options.More = append(slices.Clip(options.More), grpc.WithNoProxy())
-	return client.Connect(target, options)
+	for _, target := range targets {
+		conn, err := client.Connect(target, options)
+		if err != nil {
+			all.close()
+			return nil, err
+		}
+		all = append(all, conn)
+	}
+	return all, nil
 }
 
-func (l *load) close() error {
+func (all connections) close() {
+	for _, conn := range all {
+		_ = conn.Close() // only a second Close fails
+	}
+}
+
+func (l *load) close() {
 	if l.sdk != nil {
 		l.sdk.Close()
 	}
-	var all []error
-	for _, conn := range l.conns {
-		all = append(all, conn.Close())
-	}
-	return errors.Join(all...)
+	l.conns.close()
 }
 
 // conn returns the connection of the next caller.

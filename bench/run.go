@@ -47,6 +47,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+	defer l.close()
 	report.Environment.ServerInfo = l.serverInfo(ctx)
 	turn := s.duration(&o)
 	if o.BesideEmpty {
@@ -61,14 +62,14 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 			result, err = l.run(ctx, o, o.Callers)
 		}
 		if err != nil {
-			return nil, errors.Join(err, l.close())
+			return nil, err
 		}
 		if o.BesideEmpty && ctx.Err() == nil {
 			beside := o
 			beside.Observe, beside.usual = nil, true
 			r, err := RunEmpty(ctx, beside)
 			if err != nil && ctx.Err() == nil {
-				return nil, errors.Join(err, l.close())
+				return nil, err
 			}
 			if err == nil {
 				checks, empty := result.Usual, r.Runs[0].Usual
@@ -87,7 +88,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 			break
 		}
 	}
-	return report, l.close()
+	return report, nil
 }
 
 // run is a run of the load, or a phase of one.
@@ -119,7 +120,7 @@ func (l *load) run(ctx context.Context, o Options, maxWaiting int) (*Result, err
 	}
 	var callers []callerFunc
 	for range o.Callers {
-		callers = append(callers, l.scenario.newCaller(l))
+		callers = append(callers, l.scenario.newCaller(l, l.conn()))
 		r.recorders = append(r.recorders, new(recorder))
 	}
 	r.recorders = append(r.recorders, new(recorder))

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"google.golang.org/grpc"
 )
 
 // Scenario is a kind of load.
@@ -13,9 +15,9 @@ type Scenario struct {
 	Doc  string // description of a request
 	Unit string // unit of Result.Units
 
-	defaultRate float64                // requests/s without Options.Rate
-	newCaller   func(*load) callerFunc // returns the function that makes a caller's requests
-	sideTask    sideTask               // runs beside the load. nil: none
+	defaultRate float64                                  // requests/s without Options.Rate
+	newCaller   func(*load, *grpc.ClientConn) callerFunc // for each caller
+	sideTask    sideTask                                 // runs beside the load. nil: none
 	// Replaces the single run by several phases. nil: one run.
 	runPhases    func(context.Context, *load) (*Result, error)
 	needsCluster bool
@@ -36,7 +38,7 @@ const (
 var scenarios = []Scenario{
 	{
 		Name: "check", Doc: "single checks, each in its own call", Unit: "checks",
-		defaultRate: 2000, newCaller: newUnaryCaller(checkCalls),
+		defaultRate: 2000, newCaller: newCheckCaller,
 	},
 	{
 		Name: scenarioSDK, Doc: "checks through the Go SDK, over one shared stream",
@@ -44,15 +46,15 @@ var scenarios = []Scenario{
 	},
 	{
 		Name: "batch-10", Doc: "batches of 10 checks", Unit: "decisions", defaultRate: 1000,
-		newCaller: newUnaryCaller(batchCalls(10)),
+		newCaller: newBatchCaller(10),
 	},
 	{
 		Name: "batch-100", Doc: "batches of 100 checks", Unit: "decisions", defaultRate: 500,
-		newCaller: newUnaryCaller(batchCalls(100)),
+		newCaller: newBatchCaller(100),
 	},
 	{
 		Name: "batch-1000", Doc: "batches of 1,000 checks", Unit: "decisions",
-		defaultRate: 100, newCaller: newUnaryCaller(batchCalls(1000)),
+		defaultRate: 100, newCaller: newBatchCaller(1000),
 	},
 	{
 		Name: "segment-10k", Doc: "segments of 10,000 ids, in one chunk", Unit: "decisions",
@@ -77,7 +79,7 @@ var scenarios = []Scenario{
 	{
 		Name: "withdraw",
 		Doc:  "checks during withdrawals; measures how long ALLOW comes after an acknowledgement",
-		Unit: "checks", defaultRate: 1000, newCaller: newUnaryCaller(checkCalls),
+		Unit: "checks", defaultRate: 1000, newCaller: newCheckCaller,
 		sideTask: measureWithdrawals,
 	},
 	{
@@ -89,7 +91,7 @@ var scenarios = []Scenario{
 	{
 		Name: scenarioOverload,
 		Doc:  "checks and batches of 100 at 2 and 10 times the highest throughput",
-		Unit: "requests", defaultRate: 1, newCaller: newUnaryCaller(checkAndBatchCalls),
+		Unit: "requests", defaultRate: 1, newCaller: newCheckAndBatchCaller,
 		runPhases: measureOverload,
 	},
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"google.golang.org/grpc"
 )
 
 const (
@@ -23,26 +22,16 @@ const (
 
 // measureWithdrawals withdraws one consent after another, and measures the time from the
 // acknowledgement to the last ALLOW from any address.
-func measureWithdrawals(
-	ctx context.Context, l *load, within time.Duration,
-) (figures []Figure, err error) {
+func measureWithdrawals(ctx context.Context, l *load, within time.Duration) ([]Figure, error) {
 	addresses := l.o.Reach
 	if len(addresses) == 0 {
 		addresses = strings.Split(l.o.Target, ",")
 	}
-	var asked []*grpc.ClientConn
-	defer func() {
-		for _, conn := range asked {
-			err = errors.Join(err, conn.Close())
-		}
-	}()
-	for _, address := range addresses {
-		conn, err := l.o.connect(address)
-		if err != nil {
-			return nil, err
-		}
-		asked = append(asked, conn)
+	asked, err := l.o.connect(addresses)
+	if err != nil {
+		return nil, err
 	}
+	defer asked.close()
 	took, end := newHistogram(), time.Now().Add(within)
 	longest := time.Duration(0)
 	for time.Now().Before(end) && ctx.Err() == nil {
@@ -63,7 +52,7 @@ func measureWithdrawals(
 
 // withdraw writes a consent, waits until every address returns ALLOW, withdraws it, and returns the
 // time from the acknowledgement to the last ALLOW.
-func (l *load) withdraw(ctx context.Context, asked []*grpc.ClientConn) (time.Duration, error) {
+func (l *load) withdraw(ctx context.Context, asked connections) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
 	subject, records := l.newSubject(), consentv1.NewRecordServiceClient(l.conns[0])
@@ -162,12 +151,10 @@ func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, e
 	l.o.Message("killed %s, which led", name)
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoveryTimeout)
 	defer cancel()
-	records := consentv1.NewRecordServiceClient(l.conns[0])
+	write := newWriteCaller(l, l.conns[0])
 	for written := false; !written; {
 		one, stop := context.WithTimeout(end, 200*time.Millisecond)
-		_, err := records.WriteEvents(one, &consentv1.WriteEventsRequest{
-			Tenant: l.o.Tenant, Events: []*consentv1.Event{granted(l.newSubject(), time.Now())},
-		})
+		err := write(one, 0).err
 		stop()
 		if written = err == nil; !written && pause.For(end, 5*time.Millisecond) != nil {
 			return nil, fmt.Errorf("no write succeeded within %s of the leader's end: %w",

@@ -21,8 +21,8 @@ func (l *load) newSubject() string {
 }
 
 // newWriteCaller writes one grant with each request.
-func newWriteCaller(l *load) callerFunc {
-	records := consentv1.NewRecordServiceClient(l.conn())
+func newWriteCaller(l *load, conn *grpc.ClientConn) callerFunc {
+	records := consentv1.NewRecordServiceClient(conn)
 	return func(ctx context.Context, _ uint64) outcome {
 		write := &consentv1.WriteEventsRequest{
 			Tenant: l.o.Tenant, Events: []*consentv1.Event{granted(l.newSubject(), time.Now())},
@@ -37,24 +37,14 @@ func newWriteCaller(l *load) callerFunc {
 }
 
 // newMixedCaller writes with every twentieth request and checks with the others.
-func newMixedCaller(l *load) callerFunc {
-	check, write := newUnaryCaller(checkCalls)(l), newWriteCaller(l)
-	return func(ctx context.Context, i uint64) outcome {
-		kind, ask := "check", check
-		if i%20 == 0 {
-			kind, ask = "write", write
-		}
-		o := ask(ctx, i)
-		o.kind = kind
-		return o
-	}
+func newMixedCaller(l *load, conn *grpc.ClientConn) callerFunc {
+	return mix(20, "write", newWriteCaller(l, l.conn()), "check", newCheckCaller(l, conn))
 }
 
 // newImportCaller opens a stream for each request: callers with permanent streams would use up the
 // streams of a connection.
-func newImportCaller(l *load) callerFunc {
+func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	const rowsOfRequest = 1000
-	conn := l.conn()
 	return func(ctx context.Context, _ uint64) outcome {
 		in, err := openImportStream(ctx, conn, l.o.Tenant)
 		if err != nil {

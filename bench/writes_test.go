@@ -66,7 +66,7 @@ func TestMoreImportersThanStreams(t *testing.T) {
 	l := &load{o: &Options{}, conns: []*grpc.ClientConn{conn}}
 	var all sync.WaitGroup
 	for range 6 {
-		request := newImportCaller(l)
+		request := newImportCaller(l, l.conn())
 		all.Go(func() {
 			for i := range uint64(2) {
 				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
