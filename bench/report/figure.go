@@ -18,12 +18,11 @@ const (
 
 // A standardFigure is measured in every scenario.
 type standardFigure struct {
-	name           string
-	label          string // name in reports
-	unit           string
-	higherIsBetter bool // throughput rather than latency or cost
-	value          float64
-	isMeasured     bool // the run measured it
+	name       string
+	label      string // name in reports
+	unit       string
+	value      float64
+	isMeasured bool // the run measured it
 }
 
 // standardFigures returns the figures of a run.
@@ -36,21 +35,21 @@ func (r Result) standardFigures() []standardFigure {
 		server = *r.Server
 	}
 	return []standardFigure{
-		{"rate", "requests answered", "/s", true, r.Rate, ran},
-		{"units", "", "/s", true, r.Units, ran},
-		{"p50", "latency p50", unitMicros, false, l.P50, hasLatency},
-		{"p90", "latency p90", unitMicros, false, l.P90, hasLatency},
-		{"p99", "latency p99", unitMicros, false, l.P99, hasLatency},
-		{"p99.9", "latency p99.9", unitMicros, false, l.P999, hasLatency},
-		{"p99.99", "latency p99.99", unitMicros, false, l.P9999, hasLatency},
-		{"max", "latency max", unitMicros, false, l.Max, hasLatency || l.Max > 0},
-		{"mean", "latency mean", unitMicros, false, l.Mean, hasLatency},
-		{"cpu", "server CPU", unitMicros, false, server.PerUnit, r.Server != nil && answered},
-		{"generator-cpu", "generator CPU", unitMicros, false, r.Client.PerUnit, answered},
-		{"errors", "errors", unitRequests, false, float64(r.Errors), asked},
-		{"dropped", "dropped", unitRequests, false, float64(r.Dropped), asked},
-		{"late", "sent late", unitRequests, false, float64(r.Late), asked},
-		{"wrong", "wrong answers", unitRequests, false, float64(r.Wrong), compared},
+		{"rate", "requests answered", "/s", r.Rate, ran},
+		{"units", "", "/s", r.Units, ran},
+		{"p50", "latency p50", unitMicros, l.P50, hasLatency},
+		{"p90", "latency p90", unitMicros, l.P90, hasLatency},
+		{"p99", "latency p99", unitMicros, l.P99, hasLatency},
+		{"p99.9", "latency p99.9", unitMicros, l.P999, hasLatency},
+		{"p99.99", "latency p99.99", unitMicros, l.P9999, hasLatency},
+		{"max", "latency max", unitMicros, l.Max, hasLatency || l.Max > 0},
+		{"mean", "latency mean", unitMicros, l.Mean, hasLatency},
+		{"cpu", "server CPU", unitMicros, server.PerUnit, r.Server != nil && answered},
+		{"generator-cpu", "generator CPU", unitMicros, r.Client.PerUnit, answered},
+		{"errors", "errors", unitRequests, float64(r.Errors), asked},
+		{"dropped", "dropped", unitRequests, float64(r.Dropped), asked},
+		{"late", "sent late", unitRequests, float64(r.Late), asked},
+		{"wrong", "wrong answers", unitRequests, float64(r.Wrong), compared},
 	}
 }
 
@@ -108,9 +107,6 @@ func (r *Report) extraNames() []string {
 
 // higherIsBetter reports whether a higher value is an improvement: it is for rates and goodput.
 func higherIsBetter(name, unit string) bool {
-	if f, found := (Result{}).standardFigure(name); found {
-		return f.higherIsBetter
-	}
 	return strings.HasSuffix(unit, "/s") || strings.HasSuffix(name, "goodput")
 }
 
