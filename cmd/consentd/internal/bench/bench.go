@@ -25,7 +25,6 @@ import (
 type benchConfig struct {
 	bench.Options
 	local      localConfig
-	arrivals   string
 	require    string
 	slo        string
 	findMax    bool
@@ -77,8 +76,8 @@ until then).`,
 	}
 	b.add(cmd)
 	cmd.AddCommand(
-		newBenchVerdictCommand(c, "verdict", benchLoads()),
-		newBenchVerdictCommand(c, "check", benchLoads()), newBenchCompareCommand(c),
+		newBenchVerdictCommand(c, "verdict", defaultLoad),
+		newBenchVerdictCommand(c, "check", defaultLoad), newBenchCompareCommand(c),
 		newBenchEmptyCommand(c),
 	)
 	return cmd
@@ -88,7 +87,7 @@ func (b *benchConfig) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&b.Scenario, "scenario", "check", "kind of load: see the list above")
 	flags.Float64Var(&b.Rate, "rate", 0, "requests per second (default: depends on the scenario)")
-	flags.StringVar(&b.arrivals, "arrivals", string(bench.Even),
+	flags.StringVar((*string)(&b.Arrivals), "arrivals", string(bench.Even),
 		"times between requests: even or poisson")
 	flags.BoolVar(&b.Closed, "closed", false,
 		"send each request after the last answer, at no fixed rate")
@@ -174,19 +173,7 @@ func measure(c *cli.Context, cmd *cobra.Command, b *benchConfig) error {
 		return err
 	}
 	defer stop()
-	if b.findMax {
-		stop, err := b.startEmptyHandler()
-		if err != nil {
-			return err
-		}
-		defer stop()
-	}
-	r, err := runWithProgress(ctx, c, b, func() (*bench.Report, error) {
-		if b.findMax {
-			return bench.FindMax(ctx, b.Options, slo)
-		}
-		return bench.Run(ctx, b.Options)
-	})
+	r, err := runWithProgress(ctx, c, b, slo)
 	if err != nil {
 		return err
 	}
@@ -197,14 +184,9 @@ func measure(c *cli.Context, cmd *cobra.Command, b *benchConfig) error {
 	isMet := len(r.Verdicts) > 0 && r.Met() // which a busy machine only makes harder
 	if !isMet && !b.findMax && !b.Closed && !r.Interrupted {
 		busy = explainBusy(r, func() (*bench.Report, error) {
-			stop, err := b.startEmptyHandler()
-			if err != nil {
-				return nil, err
-			}
-			defer stop()
 			o := b.Options
 			o.Duration, o.Observe = min(o.Duration, 2*time.Second), nil
-			return bench.RunEmpty(ctx, o)
+			return besideEmptyHandler(ctx, o, bench.RunEmpty)
 		})
 	}
 	return reportBench(c, b, r, page, busy)
@@ -235,8 +217,8 @@ func explainBusy(r *bench.Report, measureEmpty func() (*bench.Report, error)) er
 
 // runWithProgress runs a benchmark with progress and messages, and converts errors to exit codes.
 func runWithProgress(
-	ctx context.Context, c *cli.Context, b *benchConfig, run func() (*bench.Report, error),
-) (*bench.Report, error) {
+	ctx context.Context, c *cli.Context, b *benchConfig, slo []bench.Threshold,
+) (r *bench.Report, err error) {
 	style := bench.PlainProgress
 	switch {
 	case b.noProgress:
@@ -268,7 +250,17 @@ func runWithProgress(
 			c.Messagef(text, args...)
 		}
 	}
-	r, err := run()
+	run := bench.Run
+	if b.findMax {
+		run = func(ctx context.Context, o bench.Options) (*bench.Report, error) {
+			return bench.FindMax(ctx, o, slo)
+		}
+	}
+	if b.findMax || b.BesideEmpty {
+		r, err = besideEmptyHandler(ctx, b.Options, run)
+	} else {
+		r, err = run(ctx, b.Options)
+	}
 	mu.Lock()
 	defer mu.Unlock()
 	progress.Clear()
@@ -351,8 +343,7 @@ func (b *benchConfig) setOptions(c *cli.Context, cmd *cobra.Command) error {
 	if b.Warmup < 0 {
 		return cli.UsageErrorf("--warmup %s must be at least 0s", b.Warmup)
 	}
-	b.Arrivals, b.Version, b.Commit, b.Timeout =
-		bench.Arrivals(b.arrivals), c.Version.Version, c.Version.Commit, c.Timeout
+	b.Version, b.Commit, b.Timeout = c.Version.Version, c.Version.Commit, c.Timeout
 	b.Conn = client.ConnOptions{ // the same as for all commands
 		Plaintext: true, UserAgent: "consentd-bench/" + c.Version.Version,
 	}

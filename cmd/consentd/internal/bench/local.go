@@ -229,7 +229,7 @@ func (o *localCluster) replica(name string) *processes.Process {
 	return nil
 }
 
-// newBenchEmptyCommand returns the command of the process that startEmptyHandler starts.
+// newBenchEmptyCommand returns the command of the process that besideEmptyHandler starts.
 func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
 		Use: "empty-handler SOCKET", Hidden: true, Args: cobra.ExactArgs(1),
@@ -244,9 +244,11 @@ func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	}
 }
 
-// startEmptyHandler starts an empty handler in its own process, and sets its address. The returned
-// function ends the process.
-func (b *benchConfig) startEmptyHandler() (stop func(), err error) {
+// besideEmptyHandler measures while an empty handler runs in its own process, at o.Empty.
+func besideEmptyHandler(
+	ctx context.Context, o bench.Options,
+	measure func(context.Context, bench.Options) (*bench.Report, error),
+) (*bench.Report, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -255,23 +257,19 @@ func (b *benchConfig) startEmptyHandler() (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+	defer os.RemoveAll(dir) //nolint:errcheck // it is temporary
 	path := filepath.Join(dir, "empty.sock")
 	p := processes.New(dir, "empty-handler", self, "bench", "empty-handler", path)
-	stop = func() {
-		p.Stop()
-		_ = os.RemoveAll(dir)
-	}
-	err = p.Start()
-	if err == nil {
-		err = p.Wait(context.Background(), func() bool {
-			_, err := os.Stat(path)
-			return err == nil
-		})
-	}
-	if err != nil {
-		stop()
+	if err := p.Start(); err != nil {
 		return nil, err
 	}
-	b.Empty = "unix://" + path
-	return stop, nil
+	defer p.Stop()
+	if err := p.Wait(context.WithoutCancel(ctx), func() bool {
+		_, err := os.Stat(path)
+		return err == nil
+	}); err != nil {
+		return nil, err
+	}
+	o.Empty = "unix://" + path
+	return measure(ctx, o)
 }

@@ -26,23 +26,18 @@ type benchLoad struct {
 	answered float64 // the share of the requests due that has to be answered in time
 }
 
-// benchLoads returns the loads of a shop, a chain of shops, and an advertising network.
-func benchLoads() map[string]benchLoad {
-	loads := map[string]benchLoad{}
-	for name, rate := range map[string]float64{"s": 500, "m": 2000, "l": 8000} {
-		loads[name] = benchLoad{
-			rate: rate, duration: 10 * time.Second, subjects: 10_000, latency: "p99<1ms",
-			require: "errors=0,dropped<1%,wrong=0", answered: 0.99,
-		}
-	}
-	return loads
+// defaultLoad gets its rate from --load or --rate.
+var defaultLoad = benchLoad{
+	duration: 10 * time.Second, subjects: 10_000, latency: "p99<1ms",
+	require: "errors=0,dropped<1%,wrong=0", answered: 0.99,
 }
 
+// loadRates are those of a shop, a chain of shops, and an advertising network.
+var loadRates = map[string]float64{"s": 500, "m": 2000, "l": 8000}
+
 // newBenchVerdictCommand returns the command. It is called check in the first release.
-func newBenchVerdictCommand(
-	c *cli.Context, name string, loads map[string]benchLoad,
-) *cobra.Command {
-	load, chosen := "s", benchLoad{}
+func newBenchVerdictCommand(c *cli.Context, name string, load benchLoad) *cobra.Command {
+	var size string
 	cmd := &cobra.Command{
 		Use:   name,
 		Short: "Test whether consentd adds less than a millisecond to 99 % of the calls",
@@ -63,23 +58,22 @@ The exit code is 0 for PASS, 99 for FAIL and 1 for UNDECIDED.`,
 			if name == "check" {
 				c.Messagef("'bench check' is deprecated: use 'consentd bench verdict'")
 			}
-			of, known := loads[load]
+			rate, known := loadRates[size]
 			if !known {
-				return cli.UsageErrorf("--load %q: choose s, m or l", load)
+				return cli.UsageErrorf("--load %q: choose s, m or l", size)
 			}
-			if cmd.Flags().Changed("rate") {
-				of.rate = chosen.rate
+			if !cmd.Flags().Changed("rate") {
+				load.rate = rate
 			}
-			of.duration, of.subjects = chosen.duration, chosen.subjects
-			return runVerdict(c, cmd, load, of)
+			return runVerdict(c, cmd, size, load)
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&load, "load", load, "size of the load: s, m or l")
-	flags.Float64Var(&chosen.rate, "rate", 0, "requests per second (default: from --load)")
-	flags.DurationVar(&chosen.duration, "duration", 10*time.Second,
+	flags.StringVar(&size, "load", "s", "size of the load: s, m or l")
+	flags.Float64Var(&load.rate, "rate", 0, "requests per second (default: from --load)")
+	flags.DurationVar(&load.duration, "duration", load.duration,
 		"time under load; the empty handler gets the same time")
-	flags.IntVar(&chosen.subjects, "subjects", 10_000, "number of people in the test data")
+	flags.IntVar(&load.subjects, "subjects", load.subjects, "number of people in the test data")
 	cmd.Hidden = name == "check"
 	return cmd
 }
@@ -114,7 +108,7 @@ func runVerdict(c *cli.Context, cmd *cobra.Command, name string, load benchLoad)
 			"--duration %s", minChecks, load.rate, load.duration,
 			time.Duration(math.Ceil(needed))*time.Second)
 	}
-	b := &benchConfig{Options: bench.Options{Allowed: 0.5}, arrivals: string(bench.Poisson)}
+	b := &benchConfig{Options: bench.Options{Allowed: 0.5, Arrivals: bench.Poisson}}
 	b.Scenario, b.Rate, b.Subjects, b.Seed = "mixed", load.rate, load.subjects, 1
 	// The server and the handler take turns, so that a few pauses don't change the median.
 	checks := checkShare * load.rate * load.duration.Seconds()
@@ -128,14 +122,7 @@ func runVerdict(c *cli.Context, cmd *cobra.Command, name string, load benchLoad)
 		return err
 	}
 	defer stop()
-	stopEmpty, err := b.startEmptyHandler()
-	if err != nil {
-		return err
-	}
-	defer stopEmpty()
-	r, err := runWithProgress(cmd.Context(), c, b, func() (*bench.Report, error) {
-		return bench.Run(cmd.Context(), b.Options)
-	})
+	r, err := runWithProgress(cmd.Context(), c, b, nil)
 	if err != nil {
 		return err
 	}
