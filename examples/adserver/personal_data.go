@@ -108,11 +108,7 @@ func network(address string) string {
 	if ip.Is4() {
 		bits = 24
 	}
-	prefix, err := ip.Prefix(bits)
-	if err != nil {
-		return ""
-	}
-	return prefix.Addr().String()
+	return netip.PrefixFrom(ip, bits).Masked().Addr().String()
 }
 
 // onlySignals returns an extension with the signals that OpenRTB has there: bidders have to know a

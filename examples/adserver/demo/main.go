@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/consentd/consentd/examples/internal/demo"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -43,7 +42,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	defer func() { err = servers.Close(err) }()
 
 	random := rand.New(rand.NewPCG(o.seed, 0)) //nolint:gosec // the demo can be repeated
-	people := population(random, o.people, time.Now())
+	people := population(random, o.people)
 	var events []*consentv1.Event // the answers that people gave before they saw an ad
 	for i := range people {
 		if p := &people[i]; p.answer.record != nil {
@@ -75,7 +74,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	return show(adserver.Running, &exchange{server: url}, views, out)
+	return show(adserver.Running, url, views, out)
 }
 
 // writeBidders writes the ad server's bidders. The last one has no id in the Global Vendor List.

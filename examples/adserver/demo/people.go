@@ -26,9 +26,8 @@ const (
 type answer struct {
 	words   string // for the report
 	percent int    // of all people
-	// choose returns the consent string of a request.
-	choose func(now time.Time) string
-	gpc    bool
+	consent string // of the IAB's framework
+	gpc     bool
 	// record returns what was recorded before the request. Nil for nothing.
 	record func(p *person) []*consentv1.Event
 	// How many bidders may have ids and profiles, and how many the full IP address. The demo fails if
@@ -69,50 +68,51 @@ func (c choice) with(vendors int) choice {
 	return c
 }
 
-const tooOld = 400 * 24 * time.Hour // 13 months
+const (
+	tooOld = 400 * 24 * time.Hour // 13 months
+	cutAt  = 40                   // characters, within the first part of a string
+)
 
 // made returns the string of a choice that was made some time ago.
-func (c choice) made(ago time.Duration) func(time.Time) string {
-	return func(now time.Time) string {
-		c.at = now.Add(-ago)
-		return c.String()
-	}
+func (c choice) made(ago time.Duration) string {
+	c.at = time.Now().Add(-ago)
+	return c.String()
 }
 
 var answers = []answer{
 	{
-		words: "agreed to everything", percent: 28, choose: everything.made(0),
+		words: "agreed to everything", percent: 28, consent: everything.made(0),
 		personalized: withIDs, measured: withIDs,
 	},
 	{
 		words: "agreed, but not to the precise location", percent: 14,
-		choose: withoutLocation.made(0), personalized: withIDs, measured: withIDs,
+		consent: withoutLocation.made(0), personalized: withIDs, measured: withIDs,
 	},
 	{
-		words: "agreed to measurement only", percent: 10, choose: measurementOnly.made(0),
+		words: "agreed to measurement only", percent: 10, consent: measurementOnly.made(0),
 		measured: withIDs,
 	},
-	{words: "refused everything", percent: 18, choose: nothing.made(0)},
+	{words: "refused everything", percent: 18, consent: nothing.made(0)},
 	{
 		words: "agreed to 20 of the bidders", percent: 3,
-		choose:       everything.with(20 * vendorsPerBidder).made(0),
+		consent:      everything.with(20 * vendorsPerBidder).made(0),
 		personalized: 20, measured: 20,
 	},
-	{words: "agreed more than 13 months ago", percent: 4, choose: everything.made(tooOld)},
-	{words: "nothing: no consent string", percent: 6, choose: noString},
-	{words: "something unreadable", percent: 3, choose: cutString},
+	{words: "agreed more than 13 months ago", percent: 4, consent: everything.made(tooOld)},
+	{words: "nothing: no consent string", percent: 6},
+	{words: "something unreadable", percent: 3, consent: everything.made(0)[:cutAt]},
 	{
-		words: "agreed, but the browser objects (GPC)", percent: 4, choose: everything.made(0),
+		words: "agreed, but the browser objects (GPC)", percent: 4, consent: everything.made(0),
 		gpc: true,
 	},
 	{
-		words: "withdrew as a customer", percent: 3, choose: everything.made(0),
+		words: "withdrew as a customer", percent: 3, consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{withdrawal(p.customer())}
 		},
 	},
 	{
-		words: "objected to advertising, by letter", percent: 2, choose: everything.made(0),
+		words: "objected to advertising, by letter", percent: 2, consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{{
 				Subject: p.customer(), Kind: consentv1.EventKind_EVENT_KIND_OBJECTED,
@@ -122,12 +122,12 @@ var answers = []answer{
 	},
 	{
 		words: "withdrew in this browser, then logged in", percent: 3,
-		choose: everything.made(0),
-		record: func(p *person) []*consentv1.Event { return []*consentv1.Event{withdrawal(p.cookie)} },
+		consent: everything.made(0),
+		record:  func(p *person) []*consentv1.Event { return []*consentv1.Event{withdrawal(p.cookie)} },
 	},
 	{
 		words: "withdrew by e-mail, a linked id", percent: 2,
-		choose: everything.made(0),
+		consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{withdrawal(p.email), {
 				Subject: p.customer(), Kind: consentv1.EventKind_EVENT_KIND_LINKED,
@@ -135,13 +135,6 @@ var answers = []answer{
 			}}
 		},
 	},
-}
-
-func noString(time.Time) string { return "" }
-
-func cutString(now time.Time) string {
-	const kept = 40 // of some 60 characters
-	return everything.made(0)(now)[:kept]
 }
 
 func withdrawal(subject string) *consentv1.Event {
@@ -153,27 +146,25 @@ func withdrawal(subject string) *consentv1.Event {
 
 // person is a made-up person with a browser.
 type person struct {
-	answer                        *answer
-	number                        int
-	cookie, buyer, device, email  string
-	consent, interest, gender, ip string
-	born                          int64
+	answer                       *answer
+	number                       int
+	cookie, buyer, device, email string
+	interest, gender, ip         string
+	born                         int64
 }
 
 func (p *person) customer() string { return fmt.Sprintf("%s:%d", ownIDs, p.number) }
 
 // population returns people whose answers have the shares of the table.
-func population(random *rand.Rand, size int, now time.Time) []person {
+func population(random *rand.Rand, size int) []person {
 	people := make([]person, 0, size)
 	for i := range answers {
 		a := &answers[i]
-		consent := a.choose(now)
 		for range size * a.percent / 100 {
 			n := len(people)
 			people = append(people, person{
 				answer: a, number: 1000 + n, cookie: uuid(random), buyer: uuid(random),
 				device: uuid(random), email: fmt.Sprintf("customer-%d@example.com", n),
-				consent:  consent,
 				interest: pick(random, "cycling", "cooking", "travel"),
 				gender:   pick(random, "F", "M", "O"),
 				ip:       fmt.Sprintf("203.0.113.%d", 1+random.IntN(254)),
@@ -195,11 +186,10 @@ func pick(random *rand.Rand, from ...string) string { return from[random.IntN(le
 // request returns a bid request for a view of a page by the person. Every fourth is of OpenRTB 2.5,
 // whose consent string is at another place.
 func (p *person) request(random *rand.Rand, number int) ([]byte, error) {
-	width, height, latitude, longitude := int64(300), int64(250), 52.52, 13.40
-	applies := int8(1)
+	banner := &openrtb2.Banner{W: new(int64(300)), H: new(int64(250))}
 	r := openrtb2.BidRequest{
 		ID: fmt.Sprintf("request-%d", number), Test: 1,
-		Imp: []openrtb2.Imp{{ID: "1", Banner: &openrtb2.Banner{W: &width, H: &height}}},
+		Imp: []openrtb2.Imp{{ID: "1", Banner: banner}},
 		Site: &openrtb2.Site{
 			Domain: website, Keywords: pick(random, "cycling", "cooking", "travel", "politics"),
 			Page: fmt.Sprintf("https://%s/%d?newsletter=%d", website, random.IntN(500), p.number),
@@ -212,7 +202,7 @@ func (p *person) request(random *rand.Rand, number int) ([]byte, error) {
 		},
 		Device: &openrtb2.Device{
 			IFA: p.device, IP: p.ip, OS: "Android", Language: "de",
-			Geo: &openrtb2.Geo{Lat: &latitude, Lon: &longitude, Country: "DEU"},
+			Geo: &openrtb2.Geo{Lat: new(52.52), Lon: new(13.40), Country: "DEU"},
 		},
 		Regs: new(openrtb2.Regs),
 	}
@@ -221,14 +211,14 @@ func (p *person) request(random *rand.Rand, number int) ([]byte, error) {
 		regs["gpc"] = "1"
 	}
 	if random.IntN(4) == 0 {
-		regs["gdpr"] = applies
-		user, err := json.Marshal(map[string]string{"consent": p.consent})
+		regs["gdpr"] = 1
+		user, err := json.Marshal(map[string]string{"consent": p.answer.consent})
 		if err != nil {
 			return nil, err
 		}
 		r.User.Ext = user
 	} else {
-		r.Regs.GDPR, r.User.Consent = &applies, p.consent
+		r.Regs.GDPR, r.User.Consent = new(int8(1)), p.answer.consent
 	}
 	var err error
 	if r.Regs.Ext, err = json.Marshal(regs); err != nil {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -16,25 +15,25 @@ import (
 )
 
 // show sends the requests and prints the report.
-func show(ctx context.Context, e *exchange, views []view, out io.Writer) error {
+func show(ctx context.Context, server string, views []view, out io.Writer) error {
 	results := make([]reply, len(views))
 	var first demo.Times // checks of people whom the ad server saw for the first time
 	seen := map[*person]bool{}
 	for i, v := range views {
 		var err error
-		if results[i], err = e.send(ctx, "/openrtb2/auction", v.body); err != nil {
+		if results[i], err = send(ctx, server+"/openrtb2/auction", v.body); err != nil {
 			return err
 		}
 		if !seen[v.person] {
 			seen[v.person] = true
-			first = append(first, results[i].check)
+			first = append(first, results[i].Check)
 		}
 	}
 	printKept(views, results, out)
 	if err := verify(views, results); err != nil {
 		return err
 	}
-	return compare(ctx, e, views, first, out)
+	return compare(ctx, server, views, first, out)
 }
 
 // columns are kinds of personal data in the answers of the ad server.
@@ -116,7 +115,7 @@ func verify(views []view, results []reply) error {
 // round. So the machine's load is the same for both, and the ad server has all records in its
 // memory. Three rounds are enough for a stable difference between the slowest hundredths.
 func compare(
-	ctx context.Context, e *exchange, views []view, first demo.Times, out io.Writer,
+	ctx context.Context, server string, views []view, first demo.Times, out io.Writer,
 ) error {
 	paths := [...]string{"/openrtb2/contextual", "/openrtb2/auction"}
 	var times [len(paths)]demo.Times
@@ -126,13 +125,13 @@ func compare(
 		live := bytes.Replace(v.body, []byte(`"test":1,`), nil, 1) // without an explanation
 		for turn := range paths {
 			path := (i + turn) % len(paths)
-			r, err := e.send(ctx, paths[path], live)
+			r, err := send(ctx, server+paths[path], live)
 			if err != nil {
 				return err
 			}
-			times[path] = append(times[path], r.whole)
+			times[path] = append(times[path], r.Whole)
 			if path == 1 {
-				checks = append(checks, r.check)
+				checks = append(checks, r.Check)
 			}
 		}
 	}
@@ -164,7 +163,7 @@ type reply struct {
 	Measurement     string              `json:"measurement"`
 	Kept            map[string][]string `json:"kept"` // kinds of personal data, by bidder
 
-	whole, check time.Duration // the durations of the request, and of the check in it
+	demo.Timing `json:"-"`
 }
 
 // biddersWith returns how many bidders got a kind of personal data.
@@ -177,38 +176,18 @@ func (r *reply) biddersWith(kind string) (n int) {
 	return n
 }
 
-// exchange sends bid requests to the ad server.
-type exchange struct {
-	client http.Client
-	server string
-}
-
-func (e *exchange) send(ctx context.Context, path string, body []byte) (r reply, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.server+path,
-		bytes.NewReader(body))
+// send sends a bid request to the ad server.
+func send(ctx context.Context, url string, body []byte) (r reply, err error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return r, err
 	}
-	began := time.Now()
-	response, err := e.client.Do(request)
-	if err != nil {
+	if body, r.Timing, err = demo.Send(request); err != nil {
 		return r, err
-	}
-	text, err := io.ReadAll(response.Body)
-	took := time.Since(began)
-	if err := errors.Join(err, response.Body.Close()); err != nil {
-		return r, err
-	}
-	if response.StatusCode != http.StatusOK {
-		return r, fmt.Errorf("the ad server answers %s: %s", response.Status, text)
 	}
 	answer := struct {
 		Ext *reply `json:"ext"`
 	}{&r}
-	if err := json.Unmarshal(text, &answer); err != nil {
-		return r, err
-	}
-	r.whole = took
-	r.check, err = demo.CheckTime(response.Header.Get("Server-Timing"))
+	err = json.Unmarshal(body, &answer)
 	return r, err
 }

@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -73,15 +73,32 @@ func Milliseconds(d time.Duration) string {
 	return fmt.Sprintf("%.3f", float64(d)/float64(time.Millisecond))
 }
 
-// CheckTime returns how long a check took, by the header Server-Timing of an answer, as in
-// "consentd;dur=0.0123".
-func CheckTime(header string) (time.Duration, error) {
-	_, number, _ := strings.Cut(header, "dur=")
-	milliseconds, err := strconv.ParseFloat(number, 64)
+// Timing says when a request was sent, and how long it and the check in it took.
+type Timing struct {
+	Sent         time.Time
+	Whole, Check time.Duration
+}
+
+// Send sends a request, and returns the body of a successful answer. The time of the check is that
+// in the header Server-Timing, as in "consentd;dur=0.0123", and 0 without the header.
+func Send(request *http.Request) (body []byte, t Timing, err error) {
+	t.Sent = time.Now()
+	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return 0, fmt.Errorf("the header Server-Timing is %q: %w", header, err)
+		return nil, t, err
 	}
-	return time.Duration(milliseconds * float64(time.Millisecond)), nil
+	body, err = io.ReadAll(response.Body)
+	t.Whole = time.Since(t.Sent)
+	if err := errors.Join(err, response.Body.Close()); err != nil {
+		return nil, t, err
+	}
+	if response.StatusCode >= http.StatusMultipleChoices {
+		return nil, t, fmt.Errorf("%s answers %s: %s", request.URL, response.Status, body)
+	}
+	if _, number, found := strings.Cut(response.Header.Get("Server-Timing"), "dur="); found {
+		t.Check, err = time.ParseDuration(number + "ms")
+	}
+	return body, t, err
 }
 
 // StartTimeout is how long servers may take until they answer.

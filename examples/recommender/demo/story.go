@@ -33,20 +33,18 @@ sidecar beside it, whether it may use what it knows of the visitor. The last
 column has consentd's reason.
 
 Carl was never asked. Anna agrees, and then says no. The next request knows it:`)
-	err := s.show(ctx, "carl", "NO_CONSENT")
+	if err := s.show(ctx, "carl", "NO_CONSENT"); err != nil {
+		return err
+	}
 	for _, step := range []struct{ answer, reason string }{{"yes", agreed}, {"no", "REFUSED"}} {
-		if err != nil {
-			return err
-		}
 		form := url.Values{"answer": {step.answer}}
 		if _, _, err := s.shop.send(ctx, http.MethodPost, "/privacy", "anna", form); err != nil {
 			return err
 		}
 		s.say("  POST /privacy  anna  answer=%s", step.answer)
-		err = s.show(ctx, "anna", step.reason)
-	}
-	if err != nil {
-		return err
+		if err := s.show(ctx, "anna", step.reason); err != nil {
+			return err
+		}
 	}
 
 	s.say(`
@@ -162,7 +160,7 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 		if !p.isPersonal() {
 			continue
 		}
-		if !acknowledged.IsZero() && p.sent.Sub(acknowledged) > stalenessBound {
+		if !acknowledged.IsZero() && p.Sent.Sub(acknowledged) > stalenessBound {
 			return 0, fmt.Errorf("%s got a personalized page more than %v after the withdrawal",
 				visitor, stalenessBound)
 		}
@@ -199,9 +197,9 @@ func (s *story) measure(
 					return err
 				}
 				if round == 0 {
-					l.first = append(l.first, p.check)
+					l.first = append(l.first, p.Check)
 				} else {
-					l.whole, l.check = append(l.whole, p.whole), append(l.check, p.check)
+					l.whole, l.check = append(l.whole, p.Whole), append(l.check, p.Check)
 				}
 				expected := l.reason
 				if p.reason() == noAnswer && expected != "" {
