@@ -78,11 +78,14 @@ func unindent(node *yaml.Node) {
 	}
 }
 
-// field returns the value of a key, or nil.
-func field(node *yaml.Node, key string) *yaml.Node {
-	for i := 0; node != nil && i+1 < len(node.Content); i += 2 {
-		if node.Content[i].Value == key {
-			return node.Content[i+1]
+// field returns the value at a path of keys, or nil.
+func field(node *yaml.Node, path ...string) *yaml.Node {
+	if len(path) == 0 {
+		return node
+	}
+	for i := 0; i+1 < len(node.Content); i += 2 {
+		if node.Content[i].Value == path[0] {
+			return field(node.Content[i+1], path[1:]...)
 		}
 	}
 	return nil
@@ -111,8 +114,8 @@ func describeReplies(paths *yaml.Node) error {
 	for i := 1; i < len(paths.Content); i += 2 {
 		for j := 1; j < len(paths.Content[i].Content); j += 2 {
 			operation := paths.Content[i].Content[j]
-			failed := field(field(operation, "responses"), "default")
-			*field(failed, "description") = *scalar("An error, with its reason in the details.")
+			failed := field(operation, "responses", "default", "description")
+			failed.SetString("An error, with its reason in the details.")
 			id := field(operation, "operationId").Value
 			m, streaming := streams[id]
 			if !streaming {
@@ -120,12 +123,14 @@ func describeReplies(paths *yaml.Node) error {
 			}
 			delete(streams, id)
 			if m.IsStreamingClient() {
-				rename(field(field(operation, "requestBody"), "content"))
+				rename(field(operation, "requestBody", "content"))
 			}
 			if m.IsStreamingServer() {
-				reply := field(field(field(operation, "responses"), "200"), "content")
+				reply := field(operation, "responses", "200", "content")
 				rename(reply)
-				wrapLine(field(field(reply, linesType), "schema"))
+				if err := wrapLine(field(reply, linesType, "schema")); err != nil {
+					return err
+				}
 			}
 		}
 	}
@@ -138,30 +143,17 @@ func describeReplies(paths *yaml.Node) error {
 func rename(content *yaml.Node) { content.Content[0].Value = linesType }
 
 // wrapLine makes the schema of a message that of a line.
-func wrapLine(schema *yaml.Node) {
+func wrapLine(schema *yaml.Node) error {
 	message := *schema
-	status := mapping("$ref", scalar("#/components/schemas/Status"))
-	*schema = *mapping(
-		"type", scalar("object"),
-		"description", scalar("A line with a message, or the last one, with the status."),
-		"properties", mapping("result", &message, "status", status),
-	)
-}
-
-func scalar(value string) *yaml.Node { return &yaml.Node{Kind: yaml.ScalarNode, Value: value} }
-
-// mapping returns an object of keys and values.
-func mapping(pairs ...any) *yaml.Node {
-	node := &yaml.Node{Kind: yaml.MappingNode}
-	for _, part := range pairs {
-		switch part := part.(type) {
-		case string:
-			node.Content = append(node.Content, scalar(part))
-		case *yaml.Node:
-			node.Content = append(node.Content, part)
-		}
-	}
-	return node
+	return schema.Encode(struct {
+		Type, Description string
+		Properties        map[string]any
+	}{
+		"object", "A line with a message, or the last one, with the status.",
+		map[string]any{
+			"result": &message, "status": map[string]string{"$ref": "#/components/schemas/Status"},
+		},
+	})
 }
 
 // streamingMethods returns the streams of the HTTP API by operationId.
