@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"time"
 )
 
@@ -139,11 +140,7 @@ func (s *Set) Expires() time.Time {
 }
 
 func earliestExpiry(chain []*x509.Certificate) time.Time {
-	end := chain[0].NotAfter
-	for _, certificate := range chain {
-		if certificate.NotAfter.Before(end) {
-			end = certificate.NotAfter
-		}
-	}
-	return end
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int {
+		return a.NotAfter.Compare(b.NotAfter)
+	}).NotAfter
 }

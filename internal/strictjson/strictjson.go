@@ -41,16 +41,13 @@ func Unmarshal(text []byte, m proto.Message) error {
 		return nil
 	}
 	s := search{text: text}
-	var (
-		value json.RawMessage
-		wrong *json.SyntaxError
-	)
+	wrong, isWrong := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage)))
 	switch {
 	case len(bytes.TrimSpace(text)) == 0:
 		return &Fault{Root, "it is empty: send a JSON object"}
 	case !utf8.Valid(text):
 		return &Fault{Root, "not valid UTF-8: convert it"}
-	case errors.As(json.Unmarshal(text, &value), &wrong):
+	case isWrong:
 		return &Fault{Root, "it isn't valid JSON at " + s.at(max(wrong.Offset-1, 0))}
 	}
 	if fault := s.message(m.ProtoReflect(), text, 0, "", 0); fault != nil {

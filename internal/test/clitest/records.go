@@ -2,6 +2,7 @@ package clitest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -40,9 +41,7 @@ func GrantSubject(t *testing.T, addr, subject string) {
 func CheckWithdrawn(t *testing.T, addr string, subjects []string) {
 	t.Helper()
 	permissions := consentv1.NewPermissionServiceClient(Dial(t, addr))
-	for len(subjects) > 0 {
-		chunk := subjects[:min(len(subjects), 10_000)]
-		subjects = subjects[len(chunk):]
+	for chunk := range slices.Chunk(subjects, 10_000) {
 		request := &consentv1.BatchCheckRequest{
 			Permissions: []string{"newsletter/email"},
 			Consistency: &consentv1.Consistency{

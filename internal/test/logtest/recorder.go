@@ -31,10 +31,8 @@ func (r *Recorder) Warnings() []string { return r.Lines("level=WARN") }
 
 // Lines returns the lines that contain a text.
 func (r *Recorder) Lines(with string) []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	var lines []string
-	for line := range strings.Lines(r.text.String()) {
+	for line := range strings.Lines(r.String()) {
 		if strings.Contains(line, with) {
 			lines = append(lines, line)
 		}

@@ -10,13 +10,8 @@ import (
 // names the condition.
 func For(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(time.Minute)
-	for !holds() {
-		select {
-		case <-tick.C:
-		case <-deadline:
+	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
 			tb.Fatalf("waited a minute for %s", what)
 		}
 	}
