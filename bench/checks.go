@@ -132,8 +132,6 @@ func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 		client := consentv1.NewPermissionServiceClient(conn)
 		list := &consentv1.SubjectList{}
 		return func(ctx context.Context, i uint64) (all outcome) {
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel() // frees the stream however the call ends
 			stream, err := client.CheckSegment(ctx)
 			if err != nil {
 				return outcome{err: err}
@@ -145,12 +143,8 @@ func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 			// A failed Send ends the stream, and Recv returns the reason.
 			_ = stream.Send(&consentv1.CheckSegmentRequest{Message: segment})
 			for from := i * size; from < (i+1)*size; from += chunk {
-				one := l.checkChunk(stream, list, from, chunk)
-				all.units += one.units
-				all.checked += one.checked
-				all.wrong += one.wrong
-				if all.err = one.err; all.err != nil {
-					return all
+				if all.err = l.checkChunk(stream, list, from, chunk, &all); all.err != nil {
+					break
 				}
 			}
 			return all
@@ -158,10 +152,11 @@ func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 	}
 }
 
+// checkChunk adds the answers for a range of subjects to an outcome.
 func (l *load) checkChunk(
 	stream consentv1.PermissionService_CheckSegmentClient, list *consentv1.SubjectList,
-	from, size uint64,
-) outcome {
+	from, size uint64, o *outcome,
+) error {
 	list.Packed, list.Lengths = list.GetPacked()[:0], list.GetLengths()[:0]
 	for k := range size {
 		before := len(list.GetPacked())
@@ -174,16 +169,16 @@ func (l *load) checkChunk(
 	reply, err := stream.Recv()
 	switch {
 	case err != nil:
-		return outcome{err: err}
+		return err
 	case uint64(len(reply.GetAnswers())) != (size+7)/8 || len(reply.GetUnusable()) > 0:
-		return outcome{err: errNoAnswer}
+		return errNoAnswer
 	}
-	o := outcome{units: size, checked: size}
+	o.units, o.checked = o.units+size, o.checked+size
 	for k := range size {
 		allowed := reply.GetAnswers()[k/8]>>(k%8)&1 == 1
 		if allowed != l.data.allows(l.keys.pick(from+k)) {
 			o.wrong++
 		}
 	}
-	return o
+	return nil
 }

@@ -176,7 +176,6 @@ func (l *load) writeDataset(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			defer in.cancel()
 			for {
 				from := next.Add(batchSize) - batchSize
 				if from >= l.data.subjects {

@@ -24,7 +24,7 @@ type Scenario struct {
 }
 
 // callerFunc makes the i-th request of the load. Each caller has its own. The context has the
-// request's timeout.
+// request's timeout, and ends after the call, which frees a stream.
 type callerFunc func(ctx context.Context, i uint64) outcome
 
 // sideTask runs once beside the load, within a time limit, and returns figures of its own.

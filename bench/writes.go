@@ -50,7 +50,6 @@ func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 		if err != nil {
 			return outcome{err: err}
 		}
-		defer in.cancel()
 		rows, at := make([]*consentv1.ImportRow, rowsOfRequest), time.Now().Add(-time.Hour)
 		for i := range rows {
 			rows[i] = &consentv1.ImportRow{
@@ -69,33 +68,26 @@ func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	}
 }
 
-// importStream sends rows and waits for their results.
+// importStream sends rows and waits for their results. It ends with its context at the latest.
 type importStream struct {
 	stream consentv1.RecordService_ImportEventsClient
-	cancel context.CancelFunc
 }
 
 func openImportStream(
 	ctx context.Context, conn *grpc.ClientConn, tenant string,
-) (*importStream, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	stream, err := consentv1.NewRecordServiceClient(conn).ImportEvents(ctx)
-	if err == nil {
-		begin := &consentv1.ImportEventsRequest_Import{Import: &consentv1.Import{Tenant: tenant}}
-		err = stream.Send(&consentv1.ImportEventsRequest{Message: begin})
+) (s importStream, err error) {
+	if s.stream, err = consentv1.NewRecordServiceClient(conn).ImportEvents(ctx); err != nil {
+		return s, err
 	}
-	if errors.Is(err, io.EOF) { // the call has ended, and Recv returns the reason
-		_, err = stream.Recv()
+	begin := &consentv1.ImportEventsRequest_Import{Import: &consentv1.Import{Tenant: tenant}}
+	if err = s.stream.Send(&consentv1.ImportEventsRequest{Message: begin}); errors.Is(err, io.EOF) {
+		_, err = s.stream.Recv() // the call has ended, and Recv returns the reason
 	}
-	if err != nil {
-		cancel()
-		return nil, err
-	}
-	return &importStream{stream, cancel}, nil
+	return s, err
 }
 
 // send returns the number of rows of which every event changed a record.
-func (s *importStream) send(rows []*consentv1.ImportRow) (applied uint64, err error) {
+func (s importStream) send(rows []*consentv1.ImportRow) (applied uint64, err error) {
 	message := &consentv1.ImportEventsRequest_Rows{Rows: &consentv1.ImportRows{Rows: rows}}
 	if err := s.stream.Send(&consentv1.ImportEventsRequest{Message: message}); err != nil &&
 		!errors.Is(err, io.EOF) {
@@ -122,8 +114,7 @@ func (s *importStream) send(rows []*consentv1.ImportRow) (applied uint64, err er
 }
 
 // finish ends the stream after the last row.
-func (s *importStream) finish() error {
-	defer s.cancel()
+func (s importStream) finish() error {
 	if err := s.stream.CloseSend(); err != nil {
 		return err
 	}
