@@ -104,7 +104,6 @@ type ServerProcess struct {
 	Addr  string
 	Addrs []string // all addresses, starting with addr
 	Ops   string
-	ended bool
 }
 
 // Start starts serve or sidecar without waiting. The address is one that it listens on.
@@ -172,7 +171,7 @@ func (p *ServerProcess) WaitReady(t *testing.T) {
 // Kill ends the process like a crash.
 func (p *ServerProcess) Kill(t *testing.T) {
 	t.Helper()
-	if p.ended {
+	if p.Cmd.ProcessState != nil { // Wait has returned
 		return
 	}
 	if err := p.Cmd.Process.Kill(); err != nil {
@@ -185,7 +184,6 @@ func (p *ServerProcess) Kill(t *testing.T) {
 func (p *ServerProcess) Wait(t *testing.T) int {
 	t.Helper()
 	<-p.Log.Done // the log must be read completely before Wait closes it
-	p.ended = true
 	var exit *exec.ExitError
 	if err := p.Cmd.Wait(); err != nil && !errors.As(err, &exit) {
 		t.Fatal(err)
