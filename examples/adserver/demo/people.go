@@ -123,7 +123,9 @@ var answers = []answer{
 	{
 		words: "withdrew in this browser, then logged in", percent: 3,
 		consent: everything.made(0),
-		record:  func(p *person) []*consentv1.Event { return []*consentv1.Event{withdrawal(p.cookie)} },
+		record: func(p *person) []*consentv1.Event {
+			return []*consentv1.Event{withdrawal(p.cookie)}
+		},
 	},
 	{
 		words: "withdrew by e-mail, a linked id", percent: 2,
