@@ -1,9 +1,11 @@
 package server
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
+	"slices"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
@@ -26,45 +28,26 @@ func (s *clusterService) BackUp(_ *consentv1.BackUpRequest, stream backUpStream)
 		return err
 	}
 	defer held.release()
-	w := &chunkWriter{stream: stream}
+	w := bufio.NewWriterSize(chunkWriter{stream}, chunkBytes)
 	if err := s.Cluster.BackUp(stream.Context(), w); err != nil {
 		return public(err)
 	}
-	return w.flush()
+	return w.Flush()
 }
 
 // chunkWriter sends the bytes written to it as messages. It blocks while the caller reads nothing,
 // until the call ends.
-type chunkWriter struct {
-	stream backUpStream
-	chunk  []byte
-}
+type chunkWriter struct{ stream backUpStream }
 
-func (w *chunkWriter) Write(p []byte) (n int, err error) {
-	for n < len(p) {
-		if w.chunk == nil {
-			// a new one each time, because gRPC may still read the last one
-			w.chunk = make([]byte, 0, chunkBytes)
+func (w chunkWriter) Write(p []byte) (n int, err error) {
+	for chunk := range slices.Chunk(p, chunkBytes) {
+		// a copy, because gRPC may still read it after Send
+		if err := w.stream.Send(&consentv1.BackUpResponse{Chunk: slices.Clone(chunk)}); err != nil {
+			return n, err
 		}
-		part := min(len(p)-n, chunkBytes-len(w.chunk))
-		w.chunk = append(w.chunk, p[n:n+part]...)
-		n += part
-		if len(w.chunk) == chunkBytes {
-			if err := w.flush(); err != nil {
-				return n, err
-			}
-		}
+		n += len(chunk)
 	}
 	return n, nil
-}
-
-func (w *chunkWriter) flush() error {
-	if len(w.chunk) == 0 {
-		return nil
-	}
-	message := &consentv1.BackUpResponse{Chunk: w.chunk}
-	w.chunk = nil
-	return w.stream.Send(message)
 }
 
 // denialDropper is a Cluster that can also restore a backup without the denials since.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime"
+	"runtime/debug"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
@@ -19,8 +19,6 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 )
-
-const maxStackDump = 64 << 10
 
 // unaryInterceptor combines the metrics, admission and panic recovery of unary calls.
 // grpc.ChainUnaryInterceptor would allocate a closure for each of them on every call, and this
@@ -189,8 +187,6 @@ func (c *core) handlePanic(ctx context.Context, value any) error {
 }
 
 func logPanic(ctx context.Context, log *slog.Logger, message string, value any, more ...slog.Attr) {
-	stack := make([]byte, maxStackDump)
-	stack = stack[:runtime.Stack(stack, false)]
 	log.LogAttrs(ctx, slog.LevelError, message,
-		append(more, slog.Any("panic", value), slog.String("stack", string(stack)))...)
+		append(more, slog.Any("panic", value), slog.String("stack", string(debug.Stack())))...)
 }

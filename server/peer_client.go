@@ -13,7 +13,6 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/steps"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -222,14 +221,8 @@ func callPeer[Q, A any](
 // failures are returned as they are.
 func fromPeerStatus(err error) error {
 	s := status.Convert(err)
-	for _, detail := range s.Details() {
-		info, ok := detail.(*errdetails.ErrorInfo)
-		if !ok || info.GetDomain() != Domain {
-			continue
-		}
-		if known := apierrors.Named(info.GetReason()); known != nil {
-			return apierrors.WithText(known.Err, s.Message())
-		}
+	if known := apierrors.Named(reasonIn(s)); known != nil {
+		return apierrors.WithText(known.Err, s.Message())
 	}
 	switch s.Code() {
 	case codes.DeadlineExceeded:
