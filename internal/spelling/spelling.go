@@ -26,6 +26,14 @@ func Nearest(name string, names []string) string {
 	return nearest
 }
 
+// Hint returns " (did you mean NAME?)" with the result of Nearest, or "" if there is none.
+func Hint(name string, names []string) string {
+	if nearest := Nearest(name, names); nearest != "" {
+		return " (did you mean " + nearest + "?)"
+	}
+	return ""
+}
+
 // Typos returns the texts from which one typo leads to a text: a letter too many, too few or
 // wrong, or two swapped. Digits stay as they are, because another number is another name.
 func Typos(text string) (meant []string) {

@@ -146,10 +146,7 @@ func (f *Faults) Object(n Node, known Keys) bool {
 		}
 		names, meant := slices.Sorted(maps.Keys(known)), ""
 		if len(*f) < MaxFaults { // the others aren't reported, and comparing names takes time
-			meant = spelling.Nearest(key.Value, names)
-		}
-		if meant != "" {
-			meant = " (did you mean " + meant + "?)"
+			meant = spelling.Hint(key.Value, names)
 		}
 		f.Add(key, "the key %s isn't known here%s: use one of %s", Quote(key.Value), meant,
 			strings.Join(names, ", "))

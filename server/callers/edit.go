@@ -21,6 +21,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/consentd/consentd/internal/owner"
+	"github.com/consentd/consentd/internal/spelling"
 )
 
 // tokenPrefix marks tokens, so that scanners find those in clear text.
@@ -248,8 +249,8 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 		for _, caller := range f.list.callers {
 			names = append(names, caller.Name)
 		}
-		return nil, 0, fmt.Errorf("unknown caller %q%s: choose %s", name, didYouMean(name, names),
-			cmp.Or(strings.Join(names, ", "), "none"))
+		return nil, 0, fmt.Errorf("unknown caller %q%s: choose %s", name,
+			spelling.Hint(name, names), cmp.Or(strings.Join(names, ", "), "none"))
 	}
 	i := slices.IndexFunc(f.keys, func(key *yaml.Node) bool { return key.Value == name })
 	if i < 0 {

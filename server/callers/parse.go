@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/spelling"
 	"github.com/consentd/consentd/internal/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
@@ -139,7 +139,7 @@ func (p *parser) caller(name, entry *yaml.Node) {
 				role := RoleOf(item.Value)
 				if role == 0 {
 					p.fail(item, "%s: unknown role %q%s: choose from %s", name.Value, item.Value,
-						didYouMean(item.Value, roleNames), strings.Join(roleNames, ", "))
+						spelling.Hint(item.Value, roleNames), strings.Join(roleNames, ", "))
 				}
 				c.Roles |= role
 			})
@@ -183,7 +183,7 @@ func (p *parser) caller(name, entry *yaml.Node) {
 				"it: create a new one with 'consentd caller rotate %s'", name.Value, name.Value)
 		default:
 			p.fail(key, "%s: unknown key %q%s: choose from %s", name.Value, key.Value,
-				didYouMean(key.Value, callerKeys), strings.Join(callerKeys, ", "))
+				spelling.Hint(key.Value, callerKeys), strings.Join(callerKeys, ", "))
 		}
 	})
 	if len(p.faults) > before {
@@ -242,12 +242,4 @@ func ParseExpiry(text string) (time.Time, error) {
 	}
 	return time.Time{}, errors.New("invalid time: use a date such as 2027-06-30, or a time such " +
 		"as 2027-06-30T12:00:00Z")
-}
-
-// didYouMean returns a hint at a similar word.
-func didYouMean(word string, known []string) string {
-	if nearest := consent.Nearest(word, known); nearest != "" {
-		return fmt.Sprintf(" (did you mean %s?)", nearest)
-	}
-	return ""
 }

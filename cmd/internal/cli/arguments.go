@@ -1,15 +1,14 @@
 package cli
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/spelling"
 )
 
 // NewGroup returns a command that only has subcommands. Its RunE returns an error, because cobra
@@ -32,11 +31,9 @@ func UnknownCommand(parent *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	name, names, meant := args[0], commandNames(parent), ""
-	if nearest := consent.Nearest(name, names); nearest != "" {
-		meant = fmt.Sprintf(" (did you mean %s?)", nearest)
-	}
-	return UsageErrorf("unknown command %q%s: choose %s", name, meant, strings.Join(names, ", "))
+	name, names := args[0], commandNames(parent)
+	return UsageErrorf("unknown command %q%s: choose %s", name, spelling.Hint(name, names),
+		strings.Join(names, ", "))
 }
 
 func commandNames(parent *cobra.Command) []string {
