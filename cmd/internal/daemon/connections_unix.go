@@ -6,12 +6,11 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"net"
-	"slices"
 	"syscall"
 	"time"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/logs"
 )
 
@@ -82,8 +81,6 @@ func busiestClients(descriptors int) []string {
 			connections["unix sockets"]++
 		}
 	}
-	clients := slices.SortedFunc(maps.Keys(connections), func(a, b string) int {
-		return connections[b] - connections[a]
-	})
+	clients := cli.ByCount(connections)
 	return clients[:min(3, len(clients))]
 }

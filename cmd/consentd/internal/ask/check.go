@@ -59,10 +59,15 @@ type decisionOutput struct {
 	DeniedByLinked bool `json:"denied_by_linked,omitempty"`
 	// Events are the recorded events that decided, with their evidence.
 	Events []cli.Object `json:"events,omitempty"`
-	hindsight
-	details  *consentv1.Explanation   // for the table
-	byOthers []*consentv1.PersonEvent // of the events that decided, those of other ids
-	askFrom  time.Time                // MayAskFrom
+	// InHindsight is a past answer by everything that is recorded today, or nil if it is the same.
+	InHindsight *hindsightOutput `json:"in_hindsight,omitempty"`
+	// RecordedLater are the events about that time that were recorded after it, and those of other
+	// ids that changed the answer.
+	RecordedLater []cli.Object `json:"recorded_later,omitempty"`
+
+	later    []*consentv1.RecordedEvent // of RecordedLater, those of this id
+	details  *consentv1.Explanation     // for the table
+	byOthers []*consentv1.PersonEvent   // of the events that decided, those of other ids
 }
 
 type errorOutput struct {
@@ -248,9 +253,6 @@ func newDecision(
 		MayAskFrom:     cli.OutputTime(answer.GetMayAskFrom()),
 		CacheFor:       answer.GetCacheFor().AsDuration().Truncate(time.Millisecond).String(),
 	}
-	if from := answer.GetMayAskFrom(); from != nil {
-		out.askFrom = from.AsTime()
-	}
 	switch {
 	case failure != nil:
 		out.Error = &errorOutput{Reason: cli.ReasonOf(failure), Message: cli.StatusText(failure)}
@@ -326,7 +328,7 @@ func (out *CheckOutput) table(e explanation) func(io.Writer) {
 		for i := range out.Decisions {
 			if d := &out.Decisions[i]; d.InHindsight != nil || len(d.later) > 0 {
 				fmt.Fprintf(w, "\n%s:\n", d.Permission)
-				d.print(w)
+				d.printHindsight(w)
 			}
 		}
 	}

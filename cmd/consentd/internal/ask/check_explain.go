@@ -65,8 +65,7 @@ func explain(
 				Reason:   cli.NameOf(answer.GetReason()), Basis: cli.NameOf(answer.GetBasis()),
 			}
 		}
-		decision.others = explanation.GetOtherEventsInHindsight()
-		decision.RecordedLater = cli.MessageOutputs(decision.others)
+		decision.RecordedLater = cli.MessageOutputs(explanation.GetOtherEventsInHindsight())
 		out.Decisions = append(out.Decisions, decision)
 	}
 	return nil
@@ -98,11 +97,11 @@ func (d *decisionOutput) printExplanation(w io.Writer, e explanation, isPast boo
 	if d.NextChange != nil {
 		fmt.Fprintf(w, "  May change at: %s\n", *d.NextChange)
 	}
-	d.print(w)
-	if from := d.askFrom; !from.IsZero() {
+	d.printHindsight(w)
+	if from := d.details.GetAnswer().GetMayAskFrom(); from != nil {
 		when := "now"
-		if from.After(time.Now()) {
-			when = "from " + cli.TimeText(from)
+		if from.AsTime().After(time.Now()) {
+			when = "from " + cli.TimeCell(from)
 		}
 		fmt.Fprintf(w, "  You may ask for consent on your website, in your app or shop: %s\n", when)
 	}

@@ -13,17 +13,6 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// hindsight is what a past answer didn't consider, because it was recorded later.
-type hindsight struct {
-	// InHindsight is the answer by everything that is recorded today. It is nil if it is the same.
-	InHindsight *hindsightOutput `json:"in_hindsight,omitempty"`
-	// RecordedLater are the events about that time that were recorded after it, and those of other
-	// ids that changed the answer.
-	RecordedLater []cli.Object `json:"recorded_later,omitempty"`
-	later         []*consentv1.RecordedEvent
-	others        []*consentv1.PersonEvent
-}
-
 type hindsightOutput struct {
 	Allowed  bool   `json:"allowed"`
 	Decision string `json:"decision"`
@@ -54,7 +43,7 @@ func recordedLater(
 
 // addLater adds the later events that concern the permission. Links do if another id decided.
 func (d *decisionOutput) addLater(events []*consentv1.RecordedEvent) {
-	isByOther := len(d.byOthers)+len(d.others) > 0
+	isByOther := len(d.byOthers)+len(d.details.GetOtherEventsInHindsight()) > 0
 	for _, recorded := range events {
 		covering := people.EventOf(recorded.GetEvent())
 		if covering.Covers(d.Permission) && (isByOther || !isLink(recorded.GetEvent())) {
@@ -69,15 +58,15 @@ func isLink(e *consentv1.Event) bool {
 		e.GetKind() == consentv1.EventKind_EVENT_KIND_UNLINKED
 }
 
-// print prints the events that were recorded later, one a line.
-func (h *hindsight) print(w io.Writer) {
-	if h.InHindsight != nil {
-		fmt.Fprintf(w, "  In hindsight: %s %s\n", h.InHindsight.Decision, h.InHindsight.Reason)
+// printHindsight prints the events that were recorded later, one a line.
+func (d *decisionOutput) printHindsight(w io.Writer) {
+	if d.InHindsight != nil {
+		fmt.Fprintf(w, "  In hindsight: %s %s\n", d.InHindsight.Decision, d.InHindsight.Reason)
 	}
-	for _, recorded := range h.later {
+	for _, recorded := range d.later {
 		printLater(w, "later", recorded)
 	}
-	for _, other := range h.others {
+	for _, other := range d.details.GetOtherEventsInHindsight() {
 		printLater(w, "under "+idOf(other), recordedEvent(other))
 	}
 }
