@@ -3,9 +3,9 @@ package people
 import (
 	"context"
 	"slices"
+	"strings"
+	"unicode/utf8"
 
-	"github.com/consentd/consentd/internal/answers"
-	"github.com/consentd/consentd/internal/spelling"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -20,9 +20,9 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 		return nil, err
 	}
 	permissions := permissionNames(p.Policy)
-	permissions = permissions[:min(len(permissions), answers.MaxPermissions)]
+	permissions = permissions[:min(len(permissions), 64)] // as many as a check takes
 	const perCall = 500 // so that a reply has less than 4 MiB
-	for ids := range slices.Chunk(spelling.Typos(address), perCall) {
+	for ids := range slices.Chunk(typos(address), perCall) {
 		r := &consentv1.BatchCheckRequest{
 			Tenant: t.Name, Permissions: permissions, Consistency: t.Consistency,
 			Questions: []*consentv1.CheckQuestion{{Subject: address}},
@@ -46,4 +46,31 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 		}
 	}
 	return similar, nil
+}
+
+// typos returns the texts from which one typo leads to a text: a letter too many, too few or
+// wrong, or two swapped. Digits stay as they are, because another number is another name.
+func typos(text string) (meant []string) {
+	const letters = "abcdefghijklmnopqrstuvwxyz.-_"
+	const maxBytes = 128 // the number of typos grows with the length
+	isLetter := func(i int) bool { return i < len(text) && strings.IndexByte(letters, text[i]) >= 0 }
+	for i := 0; i <= len(text) && len(text) <= maxBytes; i++ {
+		if i < len(text) && !utf8.RuneStart(text[i]) {
+			continue
+		}
+		for _, letter := range letters {
+			meant = append(meant, text[:i]+string(letter)+text[i:])
+			if isLetter(i) {
+				meant = append(meant, text[:i]+string(letter)+text[i+1:])
+			}
+		}
+		if isLetter(i) {
+			meant = append(meant, text[:i]+text[i+1:])
+		}
+		if isLetter(i) && isLetter(i+1) {
+			meant = append(meant, text[:i]+text[i+1:i+2]+text[i:i+1]+text[i+2:])
+		}
+	}
+	slices.Sort(meant)
+	return slices.DeleteFunc(slices.Compact(meant), func(one string) bool { return one == text })
 }

@@ -1,12 +1,6 @@
 // Package spelling finds the name that somebody meant.
 package spelling
 
-import (
-	"slices"
-	"strings"
-	"unicode/utf8"
-)
-
 // maxBytes is the length of the longest name, a permission's. The time to compare grows with the
 // product of the lengths.
 const maxBytes = 129
@@ -32,32 +26,6 @@ func Hint(name string, names []string) string {
 		return " (did you mean " + nearest + "?)"
 	}
 	return ""
-}
-
-// Typos returns the texts from which one typo leads to a text: a letter too many, too few or
-// wrong, or two swapped. Digits stay as they are, because another number is another name.
-func Typos(text string) (meant []string) {
-	const letters = "abcdefghijklmnopqrstuvwxyz.-_"
-	isLetter := func(i int) bool { return i < len(text) && strings.IndexByte(letters, text[i]) >= 0 }
-	for i := 0; i <= len(text) && len(text) <= maxBytes; i++ {
-		if i < len(text) && !utf8.RuneStart(text[i]) {
-			continue
-		}
-		for _, letter := range letters {
-			meant = append(meant, text[:i]+string(letter)+text[i:])
-			if isLetter(i) {
-				meant = append(meant, text[:i]+string(letter)+text[i+1:])
-			}
-		}
-		if isLetter(i) {
-			meant = append(meant, text[:i]+text[i+1:])
-		}
-		if isLetter(i) && isLetter(i+1) {
-			meant = append(meant, text[:i]+text[i+1:i+2]+text[i:i+1]+text[i+2:])
-		}
-	}
-	slices.Sort(meant)
-	return slices.DeleteFunc(slices.Compact(meant), func(one string) bool { return one == text })
 }
 
 // distance returns the Levenshtein distance between two names, in bytes.
