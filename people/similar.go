@@ -21,7 +21,7 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 	}
 	permissions := permissionNames(p.Policy)
 	permissions = permissions[:min(len(permissions), 64)] // as many as a check takes
-	const perCall = 500 // so that a reply has less than 4 MiB
+	const perCall = 500                                   // so that a reply has less than 4 MiB
 	for ids := range slices.Chunk(typos(address), perCall) {
 		r := &consentv1.BatchCheckRequest{
 			Tenant: t.Name, Permissions: permissions, Consistency: t.Consistency,
