@@ -54,16 +54,14 @@ const (
 // Context is one run of the command line, with the flags that all commands share.
 type Context struct {
 	Process
-	Addr    string
-	Tenant  string
-	Timeout time.Duration
-	Format  Format
-	Config  string
+	Addr          string
+	TenantSetting string // from the flag, the environment or a file; empty for none
+	Timeout       time.Duration
+	Format        Format
+	Config        string
 
 	Credentials  ClientCredentials
 	WriteTimeout time.Duration // of the SDK; 0 for its default
-
-	TenantNamed bool // a setting names the tenant
 
 	hostsChecked bool // Servers has looked up the hosts of --addr
 
@@ -74,8 +72,8 @@ type Context struct {
 func (c *Context) AddFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&c.Addr, "addr", DefaultAddr,
 		"server addresses, separated by commas: host:port or unix:///path")
-	c.Tenant = DefaultTenant
-	flags.Var(tenantFlag{c}, "tenant", "tenant: the company or brand")
+	flags.StringVar(&c.TenantSetting, "tenant", "", "tenant: the company or brand")
+	flags.Lookup("tenant").DefValue = DefaultTenant // for the help
 	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second,
 		"time limit of a call, such as 500ms or 1m")
 	flags.StringVar(&c.Credentials.files.CA, "ca", "", "CA certificates for TLS, a PEM `FILE`")

@@ -55,34 +55,12 @@ func (b *ByteSize) Set(text string) error {
 // Type names the value in the help.
 func (b *ByteSize) Type() string { return "size" }
 
-// tenantFlag is the value of --tenant, whether it comes from the flag, the environment or a file.
-type tenantFlag struct{ cli *Context }
-
-// String returns the tenant.
-func (f tenantFlag) String() string {
-	if f.cli == nil { // pflag creates a zero value
-		return ""
-	}
-	return f.cli.Tenant
-}
-
-// Set accepts the name of a tenant. An empty name means the default.
-func (f tenantFlag) Set(name string) error {
-	f.cli.Tenant, f.cli.TenantNamed = cmp.Or(name, DefaultTenant), name != ""
-	return nil
-}
-
-// Type names the value in the help.
-func (tenantFlag) Type() string { return "string" }
+// Tenant returns the name of the tenant that the command is about.
+func (c *Context) Tenant() string { return cmp.Or(c.TenantSetting, DefaultTenant) }
 
 // NamedTenant returns the tenant for requests. It is empty if no setting names one: servers then
 // use the default tenant, or refuse the request with --require-tenant.
-func (c *Context) NamedTenant() string {
-	if c.TenantNamed {
-		return c.Tenant
-	}
-	return ""
-}
+func (c *Context) NamedTenant() string { return c.TenantSetting }
 
 // Method is a flag for the way in which a consent was obtained.
 type Method consentv1.Method

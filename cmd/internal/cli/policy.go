@@ -47,7 +47,7 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 		meant = fmt.Sprintf(": did you mean %s? There are", nearest)
 	}
 	return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
-		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION)%s %s", c.Tenant,
+		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION)%s %s", c.Tenant(),
 		unknown[0], meant, strings.Join(permissions, ", ")))
 }
 

@@ -281,7 +281,7 @@ func (out *CheckOutput) exitStatus(c *cli.Context) error {
 	case isMissing:
 		return cli.SilentExit(cli.ExitFailed)
 	case len(out.Decisions) == 0:
-		return fmt.Errorf("the policy of tenant %s has no permissions", c.Tenant)
+		return fmt.Errorf("the policy of tenant %s has no permissions", c.Tenant())
 	case isDenied:
 		return cli.SilentExit(cli.ExitDenied)
 	}

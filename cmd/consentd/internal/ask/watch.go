@@ -79,7 +79,7 @@ func watch(ctx context.Context, c *cli.Context, list *watchList, question client
 	}
 	defer near.Close()
 	w := &watcher{
-		server: server.Client, near: near, list: list, question: question, tenantName: c.Tenant,
+		server: server.Client, near: near, list: list, question: question, tenantName: c.Tenant(),
 		out: newWatchOutput(c),
 	}
 	err = w.run(ctx, c.Timeout)

@@ -354,7 +354,7 @@ func (b *benchConfig) setOptions(c *cli.Context, cmd *cobra.Command) error {
 		b.Warmup = -1
 	}
 	if cmd.Flags().Changed("tenant") {
-		b.Tenant = c.Tenant
+		b.Tenant = c.Tenant()
 	}
 	if err := b.Validate(); err != nil {
 		return cli.UsageErrorf("%w", err)
@@ -423,9 +423,9 @@ func removeDataset(c *cli.Context, cmd *cobra.Command) error {
 		return cli.UsageErrorf("--remove requires --addr: servers started by bench leave no data")
 	}
 	if !cmd.Flags().Changed("tenant") {
-		c.Tenant, c.TenantNamed = benchTenant, true
+		c.TenantSetting = benchTenant
 	}
-	ctx, tenant := cmd.Context(), c.Tenant
+	ctx, tenant := cmd.Context(), c.Tenant()
 	policy, err := c.Policy(ctx, 0)
 	if err != nil {
 		return err

@@ -96,7 +96,7 @@ func withList(
 		if only, err := onlyDenies(list); err != nil || !only {
 			return cmp.Or(err, fmt.Errorf("tenant %q has no policy: add one with 'consentd policy apply "+
 				"FILE', or name another tenant with --tenant. If you are about to restore a backup, do "+
-				"that first: until then, import only lists without consents", c.Tenant))
+				"that first: until then, import only lists without consents", c.Tenant()))
 		}
 	}
 	if len(list.Questions()) > 0 {

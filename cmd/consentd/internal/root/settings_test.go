@@ -51,9 +51,9 @@ func TestSettingsPrecedence(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c, _ := loadSettings(t, append([]string{"subject"}, tt.args...), tt.env)
-			if c.Addr != tt.addr || c.Tenant != tt.tenant || c.Timeout != tt.timeout {
+			if c.Addr != tt.addr || c.Tenant() != tt.tenant || c.Timeout != tt.timeout {
 				t.Errorf(
-					"addr %s, tenant %s, timeout %s; want %s, %s, %s", c.Addr, c.Tenant, c.Timeout,
+					"addr %s, tenant %s, timeout %s; want %s, %s, %s", c.Addr, c.Tenant(), c.Timeout,
 					tt.addr, tt.tenant, tt.timeout,
 				)
 			}

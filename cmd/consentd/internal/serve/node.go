@@ -208,7 +208,7 @@ func (r *replica) applyPolicy(ctx context.Context, node *cluster.Node) error {
 		return nil
 	}
 	f := policyFile{
-		node: node, log: r.Log, path: r.config.policy, tenant: r.cli.Tenant, document: r.policy,
+		node: node, log: r.Log, path: r.config.policy, tenant: r.cli.Tenant(), document: r.policy,
 	}
 	return f.applyIfDue(ctx)
 }

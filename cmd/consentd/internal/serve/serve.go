@@ -64,7 +64,7 @@ exits. A second signal exits at once. Acknowledged writes are never lost. Behind
 				return cli.UsageErrorf("--join is empty: set the --listen addresses of the " +
 					"replicas, such as n1:7433,n2:7433. Omit it only to create a new cluster")
 			}
-			if s.endpoints.RequireTenant && s.policy != "" && !c.TenantNamed {
+			if s.endpoints.RequireTenant && s.policy != "" && c.NamedTenant() == "" {
 				return cli.UsageErrorf("--policy with --require-tenant requires --tenant NAME")
 			}
 			return serve(cmd.Context(), c, &s)
