@@ -129,16 +129,16 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 }
 
 // listClasses are the classes of rows, in the order of the bar.
-var listClasses = []string{"yes", "mend", "no", "rest"}
+var listClasses = []string{"yes", "amber", "no", "rest"}
 
 // listReasons returns the reasons with their people, and the number of rows of each class.
 func (r *request) listReasons(result *listResult) (reasons []listReason, sums map[string]int) {
 	words := r.words(0)
-	sums = map[string]int{"mend": 0, "no": 0, "rest": result.Rejected + result.Duplicates}
+	sums = map[string]int{"amber": 0, "no": 0, "rest": result.Rejected + result.Duplicates}
 	for name, seen := range result.Reasons {
 		n := result.ByReason[name]
 		reason := listReason{
-			Class: "mend", Count: n, More: n > maxShownPeople, Why: reasonWords(words, seen.Number),
+			Class: "amber", Count: n, More: n > maxShownPeople, Why: reasonWords(words, seen.Number),
 			Remedy:     remedyOf(seen.Allowed, seen.Remedy)[r.language],
 			NeedsProof: seen.Remedy == consentv1.Remedy_REMEDY_ATTACH_PROOF,
 		}

@@ -18,7 +18,7 @@ import (
 // cells of a list. It returns the e-mail addresses in the text, or the phone number in E.164. Any
 // other text is an id as a whole, and comes back without invisible characters.
 //
-// Typing errors are mended if the address can only be meant in one way, as in "ida @example,org".
+// Typing errors are fixed if the address can only be meant in one way, as in "ida @example,org".
 // Otherwise all ids that may be meant are returned. 30123456 may be the number of a phone or of a
 // customer, so both are.
 //

@@ -193,7 +193,7 @@ func (c *callCounts) String() string {
 		text += fmt.Sprintf("; %s %d ALLOW, %d DENY", level, c.allow[level], c.deny[level])
 	}
 	if c.near > 0 {
-		text += fmt.Sprintf("; %d answered by near caches", c.near)
+		text += fmt.Sprintf("; %d answered by caches in programs", c.near)
 	}
 	return text
 }

@@ -40,10 +40,9 @@ var codePhrases = []privatePhrase{
 		`('s|[.,:;]|$| (is|has|was)\b)|\b(of|all|many|for|d|\d+) subjects\b`, "person or id"},
 }
 
-// uncheckedTexts are the folders whose texts still have private words.
-var uncheckedTexts = []string{
-	"client", "cluster", "console", "lists",
-	"cmd/consentd/internal/cluster", "cmd/consentd/internal/lists", "cmd/consentd/internal/serve",
+// fixedValues have private words, and stay because programs read them in JSON. People see others.
+var fixedValues = []string{
+	`only a "no"`, `another channel (only a "no" counts)`, `a "no" counts`, `a "no"`,
 }
 
 // TestProgramIsPlain looks for private words in the strings and comments of the product, in the
@@ -51,7 +50,7 @@ var uncheckedTexts = []string{
 func TestProgramIsPlain(t *testing.T) {
 	forUsers := slices.Concat(privatePhrases, codePhrases)
 	check := func(name, text string, words []privatePhrase) {
-		if slices.ContainsFunc(uncheckedTexts, func(f string) bool { return isWithin(name, f) }) {
+		if slices.Contains(fixedValues, text) {
 			return
 		}
 		text = strings.ToLower(strings.Join(strings.Fields(text), " "))

@@ -73,7 +73,7 @@ type Calls struct {
 // are invalid.
 func New(o Options, calls Calls) (*Cache, error) {
 	if o.Conn == nil {
-		return nil, errors.New("a near cache requires Conn, a connection to replicas")
+		return nil, errors.New("the cache requires Conn, a connection to replicas")
 	}
 	if o.MaxStaleness < 0 {
 		return nil, fmt.Errorf("invalid staleness bound %s: use a positive duration, or 0 for "+
