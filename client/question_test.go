@@ -149,7 +149,8 @@ func TestInvalidIDs(t *testing.T) {
 	count := func(withBatches bool) func(context.Context) error {
 		return func(ctx context.Context) error {
 			method, isCall := grpc.Method(ctx) // a server looks at its data by itself too
-			if isCall && (withBatches || !strings.HasSuffix(method, "/BatchCheck")) {
+			isPing := strings.HasSuffix(method, "/Watch")
+			if isCall && !isPing && (withBatches || !strings.HasSuffix(method, "/BatchCheck")) {
 				sent.Add(1)
 			}
 			return nil
