@@ -39,8 +39,9 @@ type subscription struct {
 func newMovingShop(t *testing.T) *movingShop {
 	t.Helper()
 	s := &movingShop{t: t, folder: clitest.ShortDir(t), table: map[string]subscription{}}
+	s.changed = time.Now().Add(-24 * time.Hour).UTC()
 	for n := range 20 { // from before the first message
-		s.table[customer(n)] = subscription{n%2 == 0, time.Now().Add(-time.Hour).UTC()}
+		s.table[customer(n)] = subscription{n%2 == 0, s.changed}
 	}
 	t.Cleanup(s.kill)
 	return s
@@ -50,8 +51,7 @@ func newMovingShop(t *testing.T) *movingShop {
 func (s *movingShop) set(subscribed bool, customers ...int) {
 	s.t.Helper()
 	for _, n := range customers {
-		// Two changes in the same millisecond would be one instant, at which a "no" wins.
-		s.changed = time.UnixMilli(max(time.Now().UnixMilli(), s.changed.UnixMilli()+1)).UTC()
+		s.changed = s.changed.Add(6 * time.Minute) // an opt-out is stronger for five minutes
 		s.table[customer(n)] = subscription{subscribed, s.changed}
 		s.log.write(s.t, customer(n), subscribed, s.changed)
 	}

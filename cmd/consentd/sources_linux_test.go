@@ -113,10 +113,11 @@ func (l *kafkaLog) write(t *testing.T, email string, subscribed bool, at time.Ti
 	l.produce(t, int(crc32.ChecksumIEEE([]byte(email))%4), message(t, email, subscribed, at))
 }
 
-// produce has a new producer write each line as a message.
+// produce has a new producer write each line as a message. "KEY|" is a tombstone.
 func (l *kafkaLog) produce(t *testing.T, partition int, lines []byte) {
 	t.Helper()
-	producer := exec.Command("kcat", "-P", "-b", l.addr, "-t", "newsletter", "-p", fmt.Sprint(partition))
+	producer := exec.Command("kcat", "-P", "-b", l.addr, "-t", "newsletter", "-K", "|", "-Z",
+		"-p", fmt.Sprint(partition))
 	producer.Stdin = bytes.NewReader(lines)
 	if out, err := producer.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -216,10 +217,14 @@ func (l *databaseLog) recipe(t *testing.T) string {
 	return l.settings() + strings.ReplaceAll(recipe, "sleep 1", "sleep 0.1")
 }
 
-func (l *databaseLog) write(t *testing.T, email string, subscribed bool, _ time.Time) {
+// write changes a customer, and replaces the time that the trigger has logged.
+func (l *databaseLog) write(t *testing.T, email string, subscribed bool, at time.Time) {
 	t.Helper()
-	l.run(t, fmt.Sprintf("psql -qc \"INSERT INTO customers VALUES ('%s', %t) ON CONFLICT (email) "+
-		"DO UPDATE SET newsletter = excluded.newsletter\"", email, subscribed))
+	l.sql(t, fmt.Sprintf(`BEGIN; SET CONSTRAINTS ALL IMMEDIATE;
+		INSERT INTO customers VALUES ('%s', %t)
+			ON CONFLICT (email) DO UPDATE SET newsletter = excluded.newsletter;
+		UPDATE newsletter_log SET at = '%s' WHERE xmin = pg_current_xact_id()::xid;
+		COMMIT`, email, subscribed, at.Format(time.RFC3339Nano)))
 }
 
 func (l *databaseLog) last(t *testing.T) []string {

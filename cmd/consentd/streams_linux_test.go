@@ -66,19 +66,25 @@ func TestKafkaRecipe(t *testing.T) {
 $real "\$@" | jq 'del(.topics[].partitions[] | select(.partition == 3))'
 END
 chmod +x kcat`)
-	for _, name := range []string{"anna", "ben", "cleo", "dora", "emil"} {
+	for _, name := range []string{"anna", "ben", "cleo", "dora", "emil", "hal"} {
 		send(0, name, true, 0)
 	}
 	send(1, "finn", false, time.Second)
+	send(1, "gus", false, -time.Second)
 	s.follow()
-	s.want("ALLOW", "anna", "ben", "cleo", "dora", "emil")
+	s.want("ALLOW", "anna", "ben", "cleo", "dora", "emil", "hal")
 
 	t.Log("other partitions, and producers whose clocks are behind")
 	send(1, "anna", false, time.Hour)
 	send(0, "cleo", false, -time.Second)
 	send(2, "dora", false, -time.Second)
 	send(2, "finn", true, 0)
-	s.want("WITHDRAWN", "anna", "cleo", "dora", "finn")
+	send(2, "gus", true, 0)
+	s.want("WITHDRAWN", "anna", "cleo", "dora", "finn", "gus")
+
+	t.Log("a tombstone")
+	kafka.produce(t, 0, []byte("hal@example.com|\n"))
+	s.want("WITHDRAWN", "hal")
 
 	t.Log("a partition is added")
 	send(3, "ben", false, time.Hour)
@@ -89,12 +95,12 @@ chmod +x kcat`)
 	s.want("WITHDRAWN", "ben", "emil")
 
 	t.Log("a bad message stops the recipe until it is skipped")
-	kafka.produce(t, 1, []byte("unsubscribe anna\n"))
+	kafka.produce(t, 1, []byte("customer-7|\n"))
 	send(1, "anna", true, 2*time.Hour)
-	s.awaitFailure("(position 1:2)")
+	s.awaitFailure("(position 1:3)")
 	s.follow()
-	s.awaitFailure("(position 1:2)")
-	s.run("echo 1:2 >> position")
+	s.awaitFailure("(position 1:3)")
+	s.run("echo 1:3 >> position")
 	s.follow()
 	s.want("ALLOW", "anna")
 
@@ -138,17 +144,23 @@ func TestDatabaseRecipe(t *testing.T) {
 		UPDATE public.customers SET newsletter = false WHERE email = 'finn@';`)
 	s.want("WITHDRAWN", "anna", "ben", "cleo", "dora", "new", "emil", "other", "finn")
 
+	t.Log("a sign-up that is confirmed at once, and a consent right after an opt-out")
+	change("INSERT INTO customers VALUES ('hal@', false), ('ida@', false), ('jo@', false)")
+	change("UPDATE customers SET newsletter = true WHERE email IN ('hal@', 'anna@')")
+	s.want("ALLOW", "hal")
+	s.want("WITHDRAWN", "anna")
+
 	t.Log("transactions that commit late")
-	commit := database.begin(t, `UPDATE customers SET newsletter = true WHERE email LIKE 'anna%';
+	commit := database.begin(t, `UPDATE customers SET newsletter = true WHERE email LIKE 'ida%';
 		UPDATE customers SET newsletter = false WHERE email LIKE 'gus%';`)
-	s.run("consentd record withdraw anna@example.com newsletter/email")
-	change("UPDATE customers SET newsletter = true WHERE email = 'ben@'")
-	s.want("ALLOW", "ben")
+	s.run("consentd record withdraw ida@example.com newsletter/email")
+	change("UPDATE customers SET newsletter = true WHERE email = 'jo@'")
+	s.want("ALLOW", "jo")
 	commit()
-	s.want("WITHDRAWN", "anna", "gus")
+	s.want("WITHDRAWN", "ida", "gus")
 
 	change("SET ROLE app; TRUNCATE customers")
-	s.want("WITHDRAWN", "ben")
+	s.want("WITHDRAWN", "jo")
 
 	t.Log("what the recipe can't see")
 	for _, trigger := range []string{"log_newsletter", "log_truncate"} {
@@ -159,7 +171,14 @@ func TestDatabaseRecipe(t *testing.T) {
 		change("ALTER TABLE customers ENABLE ALWAYS TRIGGER " + trigger)
 		s.follow()
 	}
+	s.kill()
+	change(`DROP TABLE customers, newsletter_log; DROP FUNCTION log_newsletter;
+		CREATE TABLE customers (email text, newsletter boolean) PARTITION BY LIST (email);` +
+		pageBlocks(t, "docs/streams.md", "CREATE TABLE newsletter_log")[0])
+	s.follow()
+	s.awaitFailure("without partitions")
 	change("ALTER ROLE shop SET role = app")
+	s.follow()
 	s.awaitFailure("permission denied for table newsletter_log")
 }
 
@@ -206,29 +225,31 @@ func TestDatabaseRecipeOnSubscriber(t *testing.T) {
 		s.want(decision, names...)
 	}
 	for _, name := range []string{"anna", "ben", "cleo", "dora"} {
-		crm.write(t, name+"@example.com", true, time.Time{})
+		crm.write(t, name+"@example.com", true, time.Now())
 	}
-	s.run("consentd record withdraw dora@example.com newsletter/email")
+	s.run("consentd record withdraw emil@example.com newsletter/email --at " +
+		time.Now().Add(-time.Hour).Format(time.RFC3339))
+	s.run("consentd record withdraw dora@example.com newsletter/email --at " +
+		time.Now().Add(-time.Hour).Format(time.RFC3339))
 	crm.sql(t, "CREATE PUBLICATION crm FOR TABLE customers")
 	database.sql(t, fmt.Sprintf("CREATE SUBSCRIPTION crm CONNECTION 'host=%s user=shop dbname=postgres' "+
 		"PUBLICATION crm", crm.folder))
 	replicated("ALLOW", "anna", "ben", "cleo")
 	s.want("WITHDRAWN", "dora") // the first copy has no new consents
 
-	crm.write(t, "anna@example.com", false, time.Time{})
+	crm.write(t, "anna@example.com", false, time.Now())
 	crm.sql(t, "DELETE FROM customers WHERE email LIKE 'ben%'")
 	replicated("WITHDRAWN", "anna", "ben")
 
 	t.Log("consents with their own times, of which one is replicated after an opt-out")
 	database.sql(t, "ALTER TABLE customers ADD newsletter_at timestamptz; ALTER SUBSCRIPTION crm DISABLE")
 	crm.sql(t, `ALTER TABLE customers ADD newsletter_at timestamptz;
-		UPDATE customers SET newsletter = true, newsletter_at = now() WHERE email LIKE 'anna%';
-		INSERT INTO customers VALUES ('ben@example.com', true, now())`)
-	s.run("consentd record withdraw ben@example.com newsletter/email")
+		INSERT INTO customers VALUES ('emil@example.com', true, now()), ('finn@example.com', true, now())`)
+	s.run("consentd record withdraw finn@example.com newsletter/email")
 	database.sql(t, "ALTER SUBSCRIPTION crm ENABLE")
-	replicated("ALLOW", "anna")
-	s.want("WITHDRAWN", "ben")
+	replicated("ALLOW", "emil")
+	s.want("WITHDRAWN", "finn")
 
 	crm.sql(t, "TRUNCATE customers")
-	replicated("WITHDRAWN", "anna", "cleo")
+	replicated("WITHDRAWN", "emil", "cleo")
 }

@@ -13,23 +13,20 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
-	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // follower records a stream of events.
 //
 // It writes the lines that are there while the next ones arrive. So a single event is recorded at
-// once, and those of a fast stream together. It uses live imports: a line may be sent again, and a
-// new opt-out overrides the consents before it although its clock is behind.
+// once, and those of a fast stream together. It uses live imports: a line may be sent again, and the
+// server allows for clocks that differ.
 //
 // A position means that its line and all before it are recorded. So a line that the server can't
 // take yet keeps its position and all later ones, while later lines are recorded nevertheless: a
@@ -44,8 +41,6 @@ type follower struct {
 	epoch  uint64          // of the last reply's revision; a restore changes it
 	open   []streamLine    // from the first one on that isn't settled
 	last   string          // position printed last
-	// byPerson has the events of the open lines as they were read, by normalized id.
-	byPerson map[string][]consent.Event
 
 	retryAt   time.Time // zero if no line is kept
 	hindrance string    // why lines are kept, as it was reported
@@ -85,8 +80,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	go readStream(ctx, c.Stdin, lists.Options{
 		Format: lists.NDJSON, NoticeVersion: f.options.NoticeVersion,
 	}, lines)
-	s := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{},
-		byPerson: map[string][]consent.Event{}}
+	s := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{}}
 	defer func() {
 		if s.server != nil {
 			s.server.Close()
@@ -176,28 +170,9 @@ func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan 
 }
 
 // add adds a line. It leaves out a consent that can't be used.
-//
-// The server corrects the time of an opt-out by the consents that are recorded. Those of the open
-// lines may be recorded after the opt-out, so add corrects it by these.
 func (f *follower) add(line streamLine) {
 	if line.err != nil && onlyAllows(line.event) {
 		f.leaveOut(&line, fmt.Sprintf("%v (%s)", line.err, rowReason(line.err)))
-	}
-	if line.event != nil {
-		line.person, _ = subjectid.Normalize(line.event.GetSubject(), false)
-	}
-	event := people.EventOf(line.event)
-	for _, earlier := range f.byPerson[line.person] {
-		if earlier.OccurredAt == event.OccurredAt && earlier.ID() == event.ID() {
-			break // a copy gets the same time as the first one
-		}
-		at := earlier.OccurredAt.Std()
-		if event.IsSkewedBefore(&earlier) && at.After(line.event.GetOccurredAt().AsTime()) {
-			line.event.OccurredAt = timestamppb.New(at)
-		}
-	}
-	if line.person != "" {
-		f.byPerson[line.person] = append(f.byPerson[line.person], event)
 	}
 	line.settled = line.settled || line.event == nil && line.err == nil
 	f.open = append(f.open, line)
@@ -289,7 +264,7 @@ func (f *follower) write(
 			return err
 		}
 		f.number = cmp.Or(reply.GetNumber(), f.number)
-		if at, err := consent.ParseRevision(reply.GetRevision()); err == nil {
+		if at, err := consent.ParseRevision(reply.GetRevision()); err == nil && at.Index > 0 {
 			if f.epoch != 0 && at.Epoch != f.epoch {
 				f.cli.Messagef("consentd: a backup was restored, and consents since then are missing: send " +
 					"the stream again from a position before the backup")
@@ -369,11 +344,6 @@ func (f *follower) printPositions() error {
 		line := &f.open[settled]
 		if line.event != nil {
 			f.recorded++
-		}
-		if events := f.byPerson[line.person]; len(events) > 1 {
-			f.byPerson[line.person] = events[1:]
-		} else {
-			delete(f.byPerson, line.person)
 		}
 		if line.position != "" {
 			f.last = line.position

@@ -24,7 +24,6 @@ type streamLine struct {
 	number   uint64
 	position string
 	event    *consentv1.Event // nil for a line with a position alone, and for an unreadable one
-	person   string           // the event's normalized id
 	err      error            // why the event can't be recorded
 
 	settled bool // it is recorded, or left out

@@ -135,7 +135,7 @@ func TestFollow(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	f := startFollow(t, addr)
-	yes, no := eventLine("1", "GRANTED", time.Hour), eventLine("2", "WITHDRAWN", time.Minute)
+	yes, no := eventLine("1", "GRANTED", time.Hour), eventLine("2", "WITHDRAWN", 10*time.Minute)
 	again := eventLine("3", "GRANTED", 10*time.Second)
 	f.send(t, "\ufeff"+yes)
 	f.want(t, "1")
@@ -259,25 +259,26 @@ func TestFollowThroughOutage(t *testing.T) {
 	}
 }
 
-// TestFollowClockAhead sends events from a clock that is ahead. The last one counts, whatever the
-// server does until their times have come.
+// TestFollowClockAhead sends consents from a clock that is ahead. Each is recorded once its time
+// has come, unless an opt-out has arrived by then.
 func TestFollowClockAhead(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	f := startFollow(t, addr)
 	const lead = -500 * time.Millisecond
 	f.send(t, eventLine("1", "GRANTED", lead))
-	f.send(t, eventLine("2", "WITHDRAWN", lead-time.Millisecond))
-	f.want(t, "1", "2")
-	wantAnswer(t, addr, "WITHDRAWN")
-	f.send(t, eventLine("3", "WITHDRAWN", lead), eventLine("4", "GRANTED", lead-time.Millisecond))
-	f.want(t, "3", "4")
+	f.want(t, "1")
 	wantAnswer(t, addr, "CONSENT")
-	f.send(t, eventLine("5", "GRANTED", lead)) // it waits, and the opt-out is recorded before it
-	f.send(t, eventLine("6", "WITHDRAWN", 0))
-	f.want(t, "5", "6")
+	f.send(t, eventLine("2", "GRANTED", 2*lead))
+	clitest.Must(t, addr, "record", "withdraw", clitest.Subject, "newsletter/phone")
+	f.want(t, "2")
 	wantAnswer(t, addr, "WITHDRAWN")
-	if code, stderr := f.finish(); code != cli.ExitDone || strings.Contains(stderr, "waiting") {
+	f.send(t, eventLine("3", "GRANTED", lead)) // it waits, and the opt-out is recorded before it
+	f.send(t, eventLine("4", "WITHDRAWN", lead-time.Millisecond))
+	f.want(t, "3", "4")
+	wantAnswer(t, addr, "WITHDRAWN")
+	if code, stderr := f.finish(); code != cli.ExitDone || strings.Contains(stderr, "waiting") ||
+		strings.Contains(stderr, "restored") {
 		t.Errorf("exit code %d:\n%s", code, stderr)
 	}
 }
@@ -452,12 +453,18 @@ func FuzzStreamLine(f *testing.F) {
 	})
 }
 
-// TestFollowClockBehind sends a consent, and then an opt-out that is dated before it.
+// TestFollowClockBehind sends a consent and an opt-out that is dated before it, in each order.
 func TestFollowClockBehind(t *testing.T) {
 	t.Parallel()
 	const old = 48 * time.Hour
 	line := func(kind string, age time.Duration) string { return eventLine("p", kind, age) }
 	yes, no := line("GRANTED", old), line("WITHDRAWN", old+time.Second)
+	later := line("GRANTED", old-6*time.Minute)
+	otherID := strings.Replace(no, "anna@", "hanna@", 1)
+	link := fmt.Sprintf(`{"subject": %q, "kind": "LINKED", "linked": ["h%[1]s"], "occurred_at": %q}`,
+		clitest.Subject, time.Now().Add(-2*old).Format(time.RFC3339))
+	kind := func(kind string) string { return strings.Replace(no, "WITHDRAWN", kind, 1) }
+	erased := strings.Replace(kind("ERASED"), `"permissions": ["newsletter/phone"]`, "", 1)
 	var others []string // more than fit into one message
 	for i := range 1200 {
 		others = append(others, strings.Replace(yes, clitest.Subject, fmt.Sprint("other-", i), 1))
@@ -471,12 +478,22 @@ func TestFollowClockBehind(t *testing.T) {
 		{"at once", [][]string{{yes, no}}, "WITHDRAWN"},
 		{"far apart", [][]string{slices.Concat([]string{yes}, others, []string{no})}, "WITHDRAWN"},
 		{"after a restart", [][]string{{yes}, {no}}, "WITHDRAWN"},
-		{"sent again", [][]string{{yes, no}, {yes}}, "WITHDRAWN"},
+		{"sent again", [][]string{{yes, no}, {yes, others[0]}}, "WITHDRAWN"},
 		{"another spelling", [][]string{{strings.Replace(yes, "anna@", "Anna@", 1), no}}, "WITHDRAWN"},
 		{"an old opt-out", [][]string{{yes, line("WITHDRAWN", old+6*time.Minute)}}, "CONSENT"},
 		{"an old opt-out later", [][]string{{yes}, {line("WITHDRAWN", old+6*time.Minute)}}, "CONSENT"},
-		{"a new consent", [][]string{slices.Concat([]string{no}, others, []string{yes})}, "CONSENT"},
-		{"a new consent, sent again", [][]string{{no, yes, no, yes}, {no}, {no, yes}}, "CONSENT"},
+		{"the opt-out first", [][]string{{no, yes}}, "WITHDRAWN"},
+		{"the opt-out far ahead", [][]string{slices.Concat([]string{no}, others, []string{yes})}, "WITHDRAWN"},
+		{"only the opt-out was recorded", [][]string{{no}, {yes, no}}, "WITHDRAWN"},
+		{"a refusal first", [][]string{{kind("REFUSED"), yes}}, "REFUSED"},
+		{"an erasure first", [][]string{{erased, yes}}, "DENY"},
+		{"an invalid consent first", [][]string{{kind("INVALIDATED"), yes}}, "CONSENT"},
+		{"another permission", [][]string{{strings.Replace(no, "/phone", "/email", 1), yes}}, "CONSENT"},
+		{"a linked id", [][]string{{link}, {yes, otherID}}, "WITHDRAWN"},
+		{"a linked id first", [][]string{{link, otherID}, {link, yes}}, "WITHDRAWN"},
+		{"a new link", [][]string{{yes}, {link, otherID}}, "WITHDRAWN"},
+		{"a new consent", [][]string{{no, later}}, "CONSENT"},
+		{"a new consent, sent again", [][]string{{no, yes, later}, {no}, {no, yes, later}}, "CONSENT"},
 	}
 	for i, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -516,5 +533,11 @@ func TestFollowClockBehindOtherSource(t *testing.T) {
 	f.send(t, strings.Replace(eventLine("1", "WITHDRAWN", time.Minute), clitest.Subject, "customer-1", 1))
 	f.want(t, "1")
 	wantAnswer(t, addr, "WITHDRAWN")
-	f.finish()
+	f.send(t, eventLine("2", "GRANTED", -time.Millisecond))
+	f.want(t, "2")
+	wantAnswer(t, addr, "WITHDRAWN")
+	if _, stderr := f.finish(); !strings.Contains(stderr, "(position 2): rejected: ") ||
+		!strings.Contains(stderr, "less than five minutes after an opt-out") {
+		t.Errorf("the consent isn't reported:\n%s", stderr)
+	}
 }
