@@ -30,8 +30,8 @@ import (
 const (
 	// How long the first replicas wait for those at the other addresses.
 	firstClusterWait = 200 * time.Millisecond
-	// How long none of several addresses has the client's cluster before that is replaced. It is the
-	// default staleness bound, after which nobody relies on an older answer.
+	// How long none of several addresses has the client's cluster before that is replaced, at least.
+	// A longer staleness bound takes its place: until then, callers rely on the former answers.
 	otherClusterWait = 2 * time.Second
 	// The time between two questions to a replica that can't name its cluster yet.
 	clusterRetry = 100 * time.Millisecond
@@ -170,7 +170,11 @@ func (o *oneCluster) choose() {
 			wait = firstClusterWait - now.Sub(o.startedAt)
 		case o.chosen == "", o.isHere && o.connected[first].isLate:
 		default:
-			wait = otherClusterWait - now.Sub(o.seenAt)
+			wait = otherClusterWait
+			if c := o.policy.client; c != nil {
+				wait = max(wait, time.Duration(c.streams.bound.Load()))
+			}
+			wait -= now.Sub(o.seenAt)
 		}
 		if wait > 0 {
 			o.timer.Reset(wait)

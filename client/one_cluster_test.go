@@ -7,7 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
@@ -130,5 +132,73 @@ func TestLateFirstAddress(t *testing.T) {
 	}
 	if got := counters["other"].asked.Load() - before; got > 0 {
 		t.Errorf("the other cluster was asked %d more times", got)
+	}
+}
+
+// TestOtherClusterWaitsForTheBound stops the only server of a cluster with a long staleness bound.
+// A client, and a near cache as a sidecar has it, don't change to the other cluster meanwhile.
+func TestOtherClusterWaitsForTheBound(t *testing.T) {
+	t.Parallel()
+	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true, MaxStaleness: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = node.Close() })
+	r := &fixture{node: node}
+	r.fill(t)
+	for name, learnBound := range map[string]func(*testing.T, string) *shared{
+		"client": func(t *testing.T, target string) *shared {
+			c := dial(t, target)
+			testwait.For(t, "an answer", func() bool {
+				_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
+				return err == nil
+			})
+			return c.shared
+		},
+		"sidecar": func(t *testing.T, target string) *shared {
+			c := &shared{mistakeLimiter: logs.NewLimiter(mistakeInterval, time.Now)}
+			conn, err := connect(target, ConnOptions{}, c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = conn.Close() })
+			near, err := NewNearCache(NearOptions{Conn: conn})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(near.Close)
+			testwait.For(t, "the bound", func() bool { return c.streams.bound.Load() != 0 })
+			return c
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			serve := func(id string) *testServer {
+				return r.serve(t, "127.0.0.1:0", func(o *server.Options) {
+					o.ClusterID = func() string { return id }
+				})
+			}
+			own, other := serve("own"), serve("other")
+			chooser := learnBound(t, own.address+","+other.address).lbPolicy.Load().cluster
+			// state returns the choice as it is when the own cluster has been away for a time.
+			state := func(away time.Duration) (chosen string, isHere bool, answered int) {
+				chooser.mu.Lock()
+				defer chooser.mu.Unlock()
+				chooser.seenAt = time.Now().Add(-away)
+				chooser.choose()
+				return chooser.chosen, chooser.isHere, len(chooser.answered)
+			}
+			testwait.For(t, "both to name their cluster", func() bool {
+				chosen, _, answered := state(0)
+				return chosen == "own" && answered == 2
+			})
+			own.stop(t)
+			testwait.For(t, "the loss", func() bool { _, isHere, _ := state(0); return !isHere })
+			if chosen, _, _ := state(59 * time.Minute); chosen != "own" {
+				t.Errorf("it changed to cluster %s within the bound", chosen)
+			}
+			if chosen, _, _ := state(61 * time.Minute); chosen != "other" {
+				t.Errorf("it stays with cluster %s after the bound", chosen)
+			}
+		})
 	}
 }

@@ -62,6 +62,8 @@ type Calls struct {
 	Route func(context.Context) context.Context
 	// Probe checks whether the replicas respond. The context is that of a silent stream.
 	Probe func(context.Context)
+	// Bound passes the cluster's staleness bound on to the connection of a stream, by its context.
+	Bound func(context.Context, time.Duration)
 	// Error converts the error of a call to one that wraps those of package consent.
 	Error func(error) error
 	// IsUnreachable reports whether no replica can be reached, so that waiting is useless.

@@ -59,6 +59,7 @@ func inBubble(t *testing.T, change func(*Options), test func(*fixture)) {
 // testCalls are rules without routing and probes.
 var testCalls = Calls{
 	Route: func(ctx context.Context) context.Context { return ctx },
+	Bound: func(context.Context, time.Duration) {},
 	Probe: func(context.Context) {}, Error: testError, IsUnreachable: func() bool { return false },
 }
 

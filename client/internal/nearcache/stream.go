@@ -94,6 +94,9 @@ func (s *changeStream) read() error {
 		if s.reader.pendingReset != nil && s.reader.pendingReset != pendingReset {
 			s.rounds.Request() // a reset to another epoch is published only after a proof
 		}
+		if s.reader.provenAt != provenAt {
+			s.calls.Bound(s.stream.Context(), s.bounds.clusterBound())
+		}
 		// A large reset takes time, so until the stream has caught up, each message resets the
 		// timer. After that only recent proofs do: a partitioned replica proves ever older states.
 		timeout := s.bounds.proofTimeout()
