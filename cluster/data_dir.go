@@ -49,13 +49,12 @@ const (
 
 // dataDir is an open data directory. Its lock keeps other processes out.
 type dataDir struct {
-	fs          vfs.FS
-	path        string
-	lock        io.Closer
-	nodeID      string
-	starts      []byte // the numbers of the first start and of the newest ones
-	interrupted bool   // the last process with this data is not known to have stopped cleanly
-	exchanging  bool   // the databases are being replaced by those in offlineDir
+	fs         vfs.FS
+	path       string
+	lock       io.Closer
+	nodeID     string
+	starts     []byte // the numbers of the first start and of the newest ones
+	exchanging bool   // the databases are being replaced by those in offlineDir
 
 	mu      sync.Mutex // held while the binding is written
 	bound   binding
@@ -168,7 +167,6 @@ func (d *dataDir) addStart(number []byte) error {
 	if err != nil {
 		return dataDirError(err)
 	}
-	d.interrupted = len(text)%startBytes == 0
 	d.starts = append([]byte(text[:len(text)-len(text)%startBytes]), number...)
 	if len(d.starts) > maxStarts*startBytes {
 		d.starts = slices.Delete(d.starts, startBytes, 2*startBytes)
@@ -176,20 +174,21 @@ func (d *dataDir) addStart(number []byte) error {
 	return dataDirError(d.write(startsFile, string(d.starts)))
 }
 
-// noteCleanStop appends one byte to the starts. A failure only makes the next start more careful.
-func (d *dataDir) noteCleanStop() { _ = d.write(startsFile, string(d.starts)+"\x00") }
-
 // start returns the numbers of the first and of the newest start.
 func (d *dataDir) start() []byte {
 	return slices.Concat(d.starts[:startBytes], d.starts[len(d.starts)-startBytes:])
 }
 
-// hasStart reports whether the directory has a start that another replica remembers. It may remember
-// none, or that of a directory before this one.
-func (d *dataDir) hasStart(known []byte) bool {
+// isOfOther reports whether a start that another replica remembers is of another directory. That may
+// be an earlier or a later one.
+func (d *dataDir) isOfOther(known []byte) bool {
+	return len(known) > 0 && !bytes.HasPrefix(known, d.starts[:startBytes])
+}
+
+// lacks reports whether another replica remembers a start of this directory that it doesn't have.
+func (d *dataDir) lacks(known []byte) bool {
 	newest, isOfThis := bytes.CutPrefix(known, d.starts[:startBytes])
-	return !isOfThis || slices.ContainsFunc(slices.Collect(slices.Chunk(d.starts, startBytes)),
-		func(start []byte) bool { return bytes.Equal(start, newest) })
+	return isOfThis && !bytes.Contains(d.starts, newest)
 }
 
 func (d *dataDir) binding() binding {

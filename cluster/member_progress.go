@@ -25,9 +25,11 @@ import (
 // which a crash never lowers. Data that lacks either is a copy, and is refused for good. The
 // comparison is repeated while the replica runs, because the member that knows more may be down.
 //
-// A clone of a running voter has the newest number, and looks like a voter that has crashed and
-// moved. Such a replica doesn't trust its own log. It waits for so many other voters that one of
-// them has each committed entry, and votes only for logs that are as new as theirs.
+// A clone lacks nothing when it is made, so its data proves nothing. A replica trusts its own log
+// only if the others know it: they reach this process at its address in the configuration, and
+// remember no other data directory under its id. Any other replica may be a clone, or may have moved
+// or been replaced. It waits for so many other voters that one of them has each committed entry,
+// and votes only for logs that are as new as theirs.
 
 // errOldCopy is the cause of the stop of a replica whose data lacks what the others remember.
 var errOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes", ErrDataDir)
@@ -84,15 +86,15 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	}
 	voters := len(h.voters()) + 1
 	needed, floor := quorumSize(voters)-1, new(peerv1.ReportResponse)
-	if !confirmed && n.dir.interrupted && self.ID != "" && self.Address != n.address() {
+	if doubt := n.doubt(self, &h); !confirmed && doubt != "" {
 		needed = min(voters-needed, voters-1)
 		for _, m := range h.answering("") {
 			floor = slices.MaxFunc([]*peerv1.ReportResponse{floor, m.report}, compareLogs)
 		}
 		if len(h.answering("")) < needed {
-			n.warnOnce(movedWarning, fmt.Sprintf("%s has moved from %s to %s without a clean stop, "+
-				"so it may be a clone: it votes once %d other voters answer. Start them, or move "+
-				"it back", self.ID, self.Address, n.address(), needed))
+			n.warnOnce(waitingWarning, fmt.Sprintf("%s may be a copy, so it votes only once %d of %s "+
+				"answer. Start them. %s. If neither is possible, run 'consentd cluster force-new' on "+
+				"the replica with the newest data", self.ID, needed, idsOf(h.voters(), ", "), doubt))
 			return nil // otherwise they would refuse the original
 		}
 	}
@@ -101,12 +103,27 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 		return n.refuseForGood(err)
 	}
 	if remembering >= needed && n.voteFloor.CompareAndSwap(nil, floor) {
-		n.warnings.Delete(movedWarning)
+		n.warnings.Delete(waitingWarning)
 	}
 	return nil
 }
 
-const movedWarning = "waiting for other voters"
+const waitingWarning = "waiting for other voters"
+
+// doubt returns why this replica can't trust its own log, and what ends that. It returns an empty
+// text if the others know the replica.
+func (n *Node) doubt(self raft.Server, h *health) string {
+	for _, m := range h.members {
+		if n.dir.isOfOther(m.report.GetOthersStarted()[n.dir.nodeID]) {
+			return fmt.Sprintf("Or start %s with its newest data directory: %s remembers another one",
+				n.dir.nodeID, m.ID)
+		}
+	}
+	if self.ID == "" || self.Address == n.address() {
+		return ""
+	}
+	return fmt.Sprintf("Or move it back from %s to %s", n.address(), self.Address)
+}
 
 // checkCopy returns an error if a member remembers newer data of this replica, unless a majority
 // has accepted this start already.
@@ -116,7 +133,7 @@ func (n *Node) checkCopy(ctx context.Context, h *health) error {
 	id, witness, accepting := n.dir.nodeID, "", 1
 	for _, m := range h.members {
 		start := m.report.GetOthersStarted()[id]
-		if m.report.GetOthersApplied()[id] > last || !n.dir.hasStart(start) {
+		if m.report.GetOthersApplied()[id] > last || n.dir.lacks(start) {
 			witness = m.ID
 		} else if m.voter && bytes.Equal(start, n.dir.start()) {
 			accepting++
@@ -141,7 +158,7 @@ func (n *Node) checkCopy(ctx context.Context, h *health) error {
 // voters do. An empty start says that this replica is a copy. It returns ErrRemoved if a member
 // knows the original at another address.
 func (n *Node) announceStart(ctx context.Context, h *health, start []byte) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*reportTimeout) // they ask the original
+	ctx, cancel := context.WithTimeout(ctx, 3*reportTimeout) // they ask at up to two addresses
 	defer cancel()
 	var voters int
 	var refusal error
@@ -149,8 +166,12 @@ func (n *Node) announceStart(ctx context.Context, h *health, start []byte) (int,
 		if m.report == nil {
 			return consent.ErrUnreached
 		}
+		start, known := start, m.report.GetOthersStarted()[n.dir.nodeID]
+		if start != nil && n.dir.isOfOther(known) && n.Ready() != nil {
+			start = []byte("unknown") // no directory is trusted until one has caught up
+		}
 		if consent.Rules(m.report.GetRules()) < consent.SixthRules || // it remembers no starts
-			start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], start) {
+			start != nil && bytes.Equal(known, start) {
 			return nil
 		}
 		return n.peers.ChangeMembership(ctx, m.Peer, &peerv1.ChangeMembershipRequest{
@@ -182,8 +203,9 @@ func (n *Node) keepConfirming(ctx context.Context) {
 	}
 }
 
-// noteStart remembers the start of another member. It returns consent.ErrUnknownMember if the
-// caller is a copy of a member that runs, or that has another address.
+// noteStart remembers the start of another member, if the calling process answers at the address
+// that it names. It returns consent.ErrUnknownMember if the caller is a copy of a member that runs,
+// or that has another address.
 func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest) error {
 	servers, id := n.servers(), c.GetNodeId()
 	at := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
@@ -194,20 +216,32 @@ func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest)
 	if n.options.Wire != nil {
 		address = n.options.Wire.AddressOf(id, address)
 	}
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	report, err := n.peers.Report(ctx, known)
-	switch isCopy, moved := len(c.GetStart()) == 0, address != c.GetAddress(); {
+	isCopy, moved := len(c.GetStart()) == 0, address != c.GetAddress()
+	ask := func(at Peer) (*peerv1.ReportResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+		defer cancel()
+		report, err := n.peers.Report(ctx, at)
+		if !moved && ctx.Err() == nil && errors.Is(err, consent.ErrUnreached) {
+			// The connection may be in its backoff since the member stopped. The next call dials.
+			n.peers.Keep(slices.DeleteFunc(mapped(servers, peerOf), func(p Peer) bool { return p == at }))
+		}
+		return report, err
+	}
+	report, err := ask(known)
+	if moved && !isCopy && err != nil && !errors.Is(err, consent.ErrNotReady) { // no original starts
+		report, err = ask(Peer{ID: id, Address: c.GetAddress()})
+	}
+	switch {
 	case isCopy && moved, err == nil && !bytes.Equal(report.GetInstance(), c.GetInstance()):
-		text := fmt.Sprintf("%s is at %s, and the replica at %s has a copy of its data", id, address,
-			c.GetAddress())
+		text := fmt.Sprintf("%s is at %s, and a replica that advertises %s has a copy of its data", id,
+			address, c.GetAddress())
 		n.warnings.Store("a copy of a replica", text)
 		n.log.Error("refused a replica", "error", text)
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
 	case isCopy:
 		return nil
-	case moved && errors.Is(err, consent.ErrNotReady):
-		return err // the original is starting too
+	case err != nil:
+		return err
 	case moved && n.options.Wire != nil:
 		n.options.Wire.Redirect(id, known.Address, c.GetAddress()) // there may be no leader
 	}

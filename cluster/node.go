@@ -396,10 +396,6 @@ func (n *Node) startWorkers() {
 		n.forwards.close()
 		cancel()
 		n.workers.Wait()
-		if self, _ := n.splitSelf(n.servers()); self.Address == n.address() &&
-			n.failStop.err() == nil {
-			n.dir.noteCleanStop()
-		}
 		return nil
 	})
 	every := func(interval time.Duration, f func(context.Context)) {

@@ -138,8 +138,8 @@ func TestCloneAfterPowerLoss(t *testing.T) {
 	original.start()
 	original.waitReady()
 	testwait.For(t, "the clone to be refused", clone.ended)
-	want := fmt.Sprintf("%s is at %s, and the replica at %s", original.id, original.proxy.Address(),
-		clone.proxy.Address())
+	want := fmt.Sprintf("%s is at %s, and a replica that advertises %s", original.id,
+		original.proxy.Address(), clone.proxy.Address())
 	if !strings.Contains(clone.log(), want) {
 		t.Errorf("the clone doesn't say %q:\n%s", want, clone.logTail())
 	}
@@ -151,6 +151,7 @@ func TestCloneAfterPowerLoss(t *testing.T) {
 }
 
 // TestMoveWithoutThirdVoter stops a voter, and starts it at another address while another is down.
+// It waits, and the remedy that it logs works.
 func TestMoveWithoutThirdVoter(t *testing.T) {
 	if testing.Short() {
 		t.Skip("without -short, this moves a real replica")
@@ -160,7 +161,13 @@ func TestMoveWithoutThirdVoter(t *testing.T) {
 	r.replicas[0].kill()
 	moved.signal(syscall.SIGTERM)
 	moved.reap()
+	former := moved.proxy
 	moved.advertise(newPeerProxy(t, r.links, moved.peerAddress))
+	moved.start()
+	remedy := "move it back from " + moved.proxy.Address() + " to " + former.Address()
+	testwait.For(t, "the remedy", func() bool { return strings.Contains(moved.log(), remedy) })
+	moved.kill()
+	moved.advertise(former)
 	moved.start()
 	moved.waitReady()
 }

@@ -124,7 +124,7 @@ func stretch(p Plan) Plan {
 func (r *run) countEffect() { r.effects[r.step]++ }
 
 // takeRisk reports whether a fault of a kind may begin. A run has one kind of "loss", "move" and
-// "clone": a voter that has crashed and moved waits for all others of three, and a clone may cost a
+// "clone": a voter that has moved waits for all others of three, and a clone may cost a
 // voter.
 func (r *run) takeRisk(kind string) bool {
 	r.risk = cmp.Or(r.risk, kind)
