@@ -143,7 +143,24 @@ func TestPreviewStoresNothing(t *testing.T) {
 		"Double opt-in: until now no, now yes", "e-mail: no longer allowed</dt><dd>1</dd>")
 	b.post("/policy/try", http.StatusBadRequest, url.Values{"document": {testPolicy + "oops: <b>"}}).
 		mustHave(t, `id="document-wrong"`, "oops: &lt;b&gt;</textarea>")
+	b.post("/policy/try", http.StatusBadRequest,
+		url.Values{"document": {"purposes: {x: {bases: [consnet]}}"}}).
+		mustHave(t, "line 1: purposes.x.bases[0]")
 	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,")
+}
+
+// TestTextsOfNoticeDecideNothing changes only where a text is kept.
+func TestTextsOfNoticeDecideNothing(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	for _, where := range []string{"folder 7", "folder 8"} {
+		putPolicy(t, c, testPolicy+"notice: {current: 1, min_material: 0, texts: {1: "+where+"}}\n")
+	}
+	page := open(t, c).get("/policy", http.StatusOK)
+	page.mustHave(t, "Where the texts of the privacy notice are kept has changed")
+	if strings.Contains(page.text, `<span class="hint">version 3</span>`) {
+		t.Error("a permission is said to apply only since the last version")
+	}
 }
 
 // TestDiff compares the number of common lines with all possible choices.

@@ -185,7 +185,7 @@ var neededRoles = map[string][]string{
 	recordAll:      {"record"},
 	recordRefusals: {"record", "refuse"},
 	undoList:       {"record"},
-	"try":          {"policy"},
+	"try":          {"policy", "read"},
 
 	actionWithdraw: {"record", "refuse"},
 	"object":       {"record", "refuse"},

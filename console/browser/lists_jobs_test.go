@@ -234,7 +234,7 @@ func TestJobUndoImport(t *testing.T) {
 	}
 }
 
-// TestJobsOfPolicy: the owner of the policy previews a change and applies it. The officer then
+// TestJobsOfPolicy: the officer previews a change, and the policy's owner applies it. The officer
 // reads what has changed, who changed it, and whom it concerns.
 func TestJobsOfPolicy(t *testing.T) {
 	t.Parallel()
@@ -247,7 +247,8 @@ func TestJobsOfPolicy(t *testing.T) {
 			s.tokenFile("lea.roth")).Run() == nil
 	})
 	console := s.team()
-	b := s.signedInAs(console, "lea.roth")
+	b := s.signedInAs(console, "mara.vogel")
+	b.click(`nav [href="/policy"]`)
 	b.click(`[href="/policy/try"]`)
 	changed := strings.Replace(ask[string](b, `document.querySelector("#document").value`),
 		"bases: [legitimate_interest]\n        assessment: LIA-2026-01, letters to customers\n"+
@@ -273,7 +274,6 @@ func TestJobsOfPolicy(t *testing.T) {
 		s.tokenFile("lea.roth")).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	b = s.signedInAs(console, "mara.vogel")
 	b.click(`nav [href="/policy"]`)
 	b.mustSay(append(says, "ask whoever maintains the policy", "by lea.roth")...)
 	b.inspect("policy-changed")
