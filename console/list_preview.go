@@ -179,12 +179,16 @@ func (s *listChanges) add(
 		// consentd doesn't know the names of linked ids
 		person := cmp.Or(people[subject.GetSubject()], fmt.Sprint("linked ", i))
 		for _, a := range subject.GetAnswers() {
-			changed := s.allowed
-			if a.GetBefore().GetAllowed() {
-				changed = s.denied
+			before, after := a.GetBefore().GetAllowed(), a.GetAfter().GetAllowed()
+			if before == after { // a customer may still gain or lose mails about similar goods
+				before, after = a.GetWidestBefore().GetAllowed(), a.GetWidestAfter().GetAllowed()
 			}
-			if a.GetBefore().GetAllowed() == a.GetAfter().GetAllowed() {
+			if before == after {
 				continue
+			}
+			changed := s.allowed
+			if before {
+				changed = s.denied
 			}
 			if changed[a.GetPermission()] == nil {
 				changed[a.GetPermission()] = peopleSet{}
