@@ -16,10 +16,11 @@ type eventData struct {
 	Name  string // "REVISION/POSITION" of an event that can be corrected, for the form
 	IsUse bool
 
-	Denied string    // of a use that wasn't allowed: why
-	Asks   []useLink // of a use: pages that say whether it was allowed
-	Uses   []eventData
-	Hidden int // number of uses that aren't in Uses
+	Denied  string    // of a use that wasn't allowed: why
+	Asks    []useLink // of a use: pages that say whether it was allowed
+	Uses    []eventData
+	Hidden  int  // number of uses that aren't in Uses
+	Unclear bool // the use may have been allowed after all
 
 	what string    // of a use: the text without its evidence
 	at   time.Time // the same
@@ -83,7 +84,7 @@ func (r *request) history(
 			}
 		}
 		if v := denied[e]; v != nil {
-			entry.Denied, kinds = words.Verdict(v), append(kinds, historyDenied)
+			entry.Denied, entry.Unclear, kinds = words.Verdict(v), v.Unclear, append(kinds, historyDenied)
 		}
 		for _, kind := range kinds {
 			counts[kind]++
@@ -122,7 +123,7 @@ func groupUses(words *people.Words, entries []eventData) (list []eventData) {
 		if !found {
 			at = len(list)
 			groups[group{e.what, e.Denied}] = at
-			list = append(list, eventData{what: e.what, Denied: e.Denied})
+			list = append(list, eventData{what: e.what, Denied: e.Denied, Unclear: e.Unclear})
 		}
 		list[at].Uses = append(list[at].Uses, e)
 	}

@@ -45,6 +45,11 @@ func TestFactsLearnedLater(t *testing.T) {
 	}
 	authorised := guardian(true)
 	authorised.OccurredAt = onDay(1)
+	refusedElsewhere := described("1001", &consentv1.Attributes{GuardianAuthorised: new(false)})
+	authorisedElsewhere := described("1001", authorised.GetAttributes())
+	authorisedElsewhere.OccurredAt = onDay(1)
+	withdrawn := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, news)
+	withdrawn.OccurredAt = nil
 	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1)
 	link.Linked = []string{"1001"}
 	type events = []*consentv1.Event
@@ -63,6 +68,15 @@ func TestFactsLearnedLater(t *testing.T) {
 		{"a change of mind", events{authorised}, events{aged(anna, 12), guardian(false)},
 			consent.ReasonConsent},
 		{"under a linked id", events{link}, events{aged("1001", 12)}, minor},
+		{"and a withdrawal", events{link}, events{aged("1001", 12), withdrawn}, minor},
+		{"a refusal under a linked id", events{link}, events{refusedElsewhere}, minor},
+		{"a change of mind under a linked id", events{link, authorised},
+			events{aged(anna, 12), refusedElsewhere}, consent.ReasonConsent},
+		{"an authorisation under a linked id", events{link, authorisedElsewhere},
+			events{guardian(false)}, consent.ReasonConsent},
+		// A deletion is no correction: checks go on denying the consents until then.
+		{"a deleted birth date", nil,
+			events{aged(anna, 12), described(anna, &consentv1.Attributes{BirthDate: new(cleared)})}, minor},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tenant := f.tenant(t, hindsightPolicy)
@@ -79,8 +93,7 @@ func TestFactsLearnedLater(t *testing.T) {
 			for _, e := range file.Subjects[0].Events {
 				at := e.GetEvent().GetOccurredAt().AsTime()
 				isEarly := at.Equal(early.GetOccurredAt().AsTime())
-				if e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_USED ||
-					isEarly && slices.Contains(tt.before, link) { // see DESIGN.md
+				if e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_USED {
 					continue
 				}
 				marked := consent.ReasonConsent
@@ -151,6 +164,86 @@ func TestGroundsOfCustomer(t *testing.T) {
 		"Your address comes from a sale", "Name and signature")
 }
 
+// TestFactsAreShown: a fact may have decided although the reason doesn't name it.
+func TestFactsAreShown(t *testing.T) {
+	f := newFixture(t)
+	for want, e := range map[consent.Reason]*consentv1.Event{
+		consent.ReasonMinorNoGuardian: proven(0, news),
+		consent.ReasonNoConsent: {
+			Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, OccurredAt: onDay(0),
+			Attributes: &consentv1.Attributes{
+				Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, AddressFromSale: new(true),
+				OptOutNoticeGiven: new(true),
+			},
+		},
+	} {
+		t.Run(want.String(), func(t *testing.T) {
+			tenant := f.tenant(t, hindsightPolicy)
+			tenant.write(t, e, described(anna, &consentv1.Attributes{
+				BirthDate: new("2011-06-01"), Country: new("DE"), Business: new(true),
+			}))
+			file, letter := tenant.rulingPages(t, "en")
+			for _, page := range []string{file, letter} {
+				mustHave(t, page, "Date of birth</th><td>1 June 2011", "Country</th><td>DE")
+				if strings.Contains(page, "<p>Nothing.") || strings.Contains(page, "business</th>") {
+					t.Errorf("the page lacks the events, or has a fact of a later time:\n%s", page)
+				}
+			}
+		})
+	}
+}
+
+// TestStatedAgeLeavesDoubt: the age of consent is 14, and the consent is of day 0.
+func TestStatedAgeLeavesDoubt(t *testing.T) {
+	f := newFixture(t)
+	for _, tt := range []struct {
+		age, day  int
+		isUnclear bool
+	}{{14, 200, true}, {14, 364, true}, {14, 365, false}, {13, 0, false}, {13, 200, false}} {
+		tenant, stated := f.tenant(t, hindsightPolicy), described(anna, &consentv1.Attributes{})
+		const ago = -400 // so that all days are past
+		stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(ago+tt.day)
+		SetAge(stated, tt.age, time.UTC)
+		tenant.write(t, proven(ago, news), stated,
+			event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+		file, letter := tenant.rulingPages(t, "en")
+		held := tenant.read(t, anna)
+		var full strings.Builder
+		if err := held.HTML(&full, "en"); err != nil {
+			t.Fatal(err)
+		}
+		all, _, err := tenant.AnswersInHindsight(t.Context(), held, onDay(20).AsTime())
+		if err != nil {
+			t.Fatal(err)
+		}
+		words, err := newWords("en", time.UTC, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, page := range []string{file, letter, full.String(), words.Answer(all[0]).Why} {
+			if strings.Contains(page, "may have been too young") != tt.isUnclear ||
+				strings.Contains(page, "You were too young") && tt.isUnclear {
+				t.Errorf("%+v:\n%s", tt, page)
+			}
+		}
+		if tt.isUnclear {
+			mustHave(t, file, "Unclear: ask for the date of birth")
+		}
+	}
+}
+
+func TestObjectionToProfiling(t *testing.T) {
+	tenant := newFixture(t).tenant(t, strings.Replace(hindsightPolicy, "direct_marketing: true",
+		"direct_marketing: true\n    profiling_for_marketing: true", 1))
+	e := event(anna, consentv1.EventKind_EVENT_KIND_OBJECTED, 0)
+	e.Objection = consentv1.ObjectionKind_OBJECTION_KIND_PROFILING
+	e.Scope = &consentv1.Scope{Everything: true}
+	tenant.write(t, e)
+	file, letter := tenant.rulingPages(t, "de")
+	mustHave(t, file, "vorher der Profilbildung für Werbung widersprochen")
+	mustHave(t, letter, "Sie haben der Profilbildung für Werbung widersprochen.")
+}
+
 // TestAgeStaysAge records an age around New Year, where the year depends on the zone.
 func TestAgeStaysAge(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
@@ -197,6 +290,7 @@ func TestSimilar(t *testing.T) {
 	for typed, isNear := range map[string]bool{
 		"clara.voss1@gmial.com": true, "clara.voss1@gmail.con": true, "klara.voss1@gmail.com": true,
 		"clara.vos1@gmail.com": true, "claraa.voss1@gmail.com": true, "claravoss1@gmail.com": true,
+		"clara.voss1@gmail.de":  true,
 		"clara.voss2@gmail.com": false, "klara.voss1@gmial.com": false, "jörg@gmail.com": false,
 	} {
 		got, err := tenant.Similar(t.Context(), typed)

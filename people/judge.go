@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -25,6 +26,8 @@ type Verdict struct {
 	Since   time.Time // of the consent or the opt-out that decided; zero if no event did
 	// ByLaterRules is set if there was no policy yet, so that the newest one decided.
 	ByLaterRules bool
+	// Unclear is set if the person was too young by a stated age, but may have been old enough.
+	Unclear bool
 
 	next        consent.Time // when time alone may change the verdict; 0 for never
 	explanation consent.Explanation
@@ -149,7 +152,31 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 	if since := decidedAt(x.Decision.Reason, p, record); since > 0 {
 		v.Since = since.Std()
 	}
+	if !isOfMinor(v.Reason) {
+		return v
+	}
+	if older := j.oldest(); older != nil {
+		other := older.verdict(permission, at, q)
+		v.Unclear, v.next = other.Allowed, at // either verdict may change
+	}
 	return v
+}
+
+// oldest returns the judge with the earliest dates of birth that fit the stated ages, or nil if no
+// age was stated.
+func (j *judge) oldest() (older *judge) {
+	for i, e := range j.events {
+		if d := e.Attributes.BirthDate; d != nil && e.Evidence.Source == statedAge {
+			if older == nil {
+				older = new(*j)
+				older.events = slices.Clone(j.events)
+			}
+			first := time.Date(int(d.Year)-1, time.Month(d.Month), int(d.Day)+1, 0, 0, 0, 0, time.UTC)
+			older.events[i].Evidence.Source = ""
+			older.events[i].Attributes.BirthDate = dateOf(new(first.Format(time.DateOnly)))
+		}
+	}
+	return older
 }
 
 // before returns the number of events up to a time.
@@ -241,21 +268,22 @@ func (t *Tenant) judgeUses(
 }
 
 // judgeUse returns the verdict on a use. It asks the server about a linked id, because only the
-// server has the birth date and the country that are recorded under the other ids.
+// server has the facts that are recorded under the other ids.
 func (t *Tenant) judgeUse(
 	ctx context.Context, j *judge, permission string, at consent.Time,
 ) (*Verdict, error) {
 	v := j.verdict(permission, at, widest)
-	if v == nil || !v.Allowed || v.ByLaterRules || j.subject.Record.GetLinkedAt() == nil {
+	if v == nil || !v.Allowed && !isOfMinor(v.Reason) || j.subject.Record.GetLinkedAt() == nil {
 		return v, nil
 	}
 	answers, err := t.answersAt(ctx, j, at, permission)
 	if err != nil { // the server has no past answer after an erasure, or for a long history
 		return v, ctx.Err()
 	}
-	if today := answers[0].today().best(); !isAllowed(today) {
-		v.Allowed, v.Reason, v.Since = false, consent.Reason(today.GetReason()), time.Time{}
+	if today := answers[0].today().best(); consent.Reason(today.GetReason()) != v.Reason {
+		v.Allowed, v.Reason, v.Since = isAllowed(today), consent.Reason(today.GetReason()), time.Time{}
 	}
+	v.Unclear = answers[0].Unclear
 	return v, nil
 }
 
@@ -281,35 +309,48 @@ func (t *Tenant) AnswersInHindsight(
 }
 
 // answersAt returns the answers for some permissions of the policy at a past time, or else for all.
-// They are the server's, unless there was no policy yet. It returns consent.ErrPastUnknown.
+// It returns consent.ErrPastUnknown. The server answers, except for an id without links before the
+// first policy, because older servers refuse such a time.
 func (t *Tenant) answersAt(
 	ctx context.Context, j *judge, at consent.Time, permissions ...string,
 ) (answers []Answer, err error) {
 	version, isLater := j.versionAt(at)
-	if !isLater {
-		if j.before(at-1) == j.before(at) && timeOf(version.GetPutAt()) < at {
-			at-- // a use at that time would renew a dormant consent, or end one
+	if isLater && j.subject.Record.GetLinkedAt() == nil {
+		if permissions == nil {
+			permissions = permissionNames(j.bound[version.GetVersion()])
+		}
+		for _, name := range permissions {
+			usual, most := j.verdict(name, at, consent.Question{}), j.verdict(name, at, widest)
+			if usual == nil {
+				return nil, consent.ErrPastUnknown
+			}
+			answers = append(answers, Answer{Permission: name, Usual: usual.answer(), Widest: most.answer()})
+		}
+	} else {
+		asked := at
+		if j.before(at-1) == j.before(at) && timeOf(version.GetPutAt()) != at {
+			asked-- // a use at that time would renew a dormant consent, or end one
 		}
 		answers, _, err = t.Answers(ctx, &consentv1.ExplainRequest{
-			Subject: j.subject.ID, Permissions: permissions, At: timestamppb.New(at.Std()),
-			Consistency: t.Consistency,
+			Subject: j.subject.ID, Permissions: permissions, At: timestamppb.New(asked.Std()),
+			Consistency: t.Consistency, OrNewestPolicy: isLater,
 		})
-		return answers, err
-	}
-	if permissions == nil {
-		permissions = permissionNames(j.bound[version.GetVersion()])
-	}
-	for _, name := range permissions {
-		usual := j.verdict(name, at, consent.Question{})
-		if usual == nil {
-			return nil, consent.ErrPastUnknown
+		if isLater && errors.Is(err, client.ErrInvalid) {
+			err = consent.ErrPastUnknown
 		}
-		answers = append(answers, Answer{
-			Permission: name, Usual: usual.answer(), Widest: j.verdict(name, at, widest).answer(),
-			ByLaterRules: true,
-		})
 	}
-	return answers, nil
+	for i, a := range answers {
+		if isLater { // no check was answered then
+			a = a.today()
+		}
+		if isOfMinor(consent.Reason(a.today().best().GetReason())) {
+			v := j.verdict(a.Permission, at, widest)
+			a.Unclear = v != nil && v.Unclear
+		}
+		a.ByLaterRules = isLater
+		answers[i] = a
+	}
+	return answers, err
 }
 
 // LearnedLater returns the events of a history that are dated after a time, and have facts that

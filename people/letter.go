@@ -163,6 +163,9 @@ func (f *File) UsesAfterDenials() (n int) {
 // afterDenial says to a person that a use came after their opt-out or when they were too young, or
 // returns "".
 func (w *Words) afterDenial(v *Verdict) string {
+	if v.Unclear {
+		return w.say(w.sentences(v.Reason, v.Permission, true).Person)
+	}
 	if isOfMinor(v.Reason) {
 		return w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})
 	}

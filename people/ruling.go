@@ -1,6 +1,7 @@
 package people
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,9 +28,10 @@ type Ruling struct {
 	Reason consent.Reason
 	Source string    // of the rule, as in docs/decisions.md; "" if unknown
 	Since  time.Time // of the consent or the opt-out that decided; zero if no event did
-	// Unknown is set if entries of that time have been removed since. Nothing was allowed then, as
-	// far as anybody can prove.
+	// Unknown is set if entries of that time have been removed since, or can't be read. Nothing was
+	// allowed then, as far as anybody can prove.
 	Unknown bool
+	Unclear bool // see Verdict
 
 	// Then is what a check answered at the past time, if that was different: because something was
 	// recorded later, or retracted since.
@@ -44,8 +46,7 @@ type Ruling struct {
 
 	policy   *consent.Policy // the rules of that version
 	newest   *consent.Policy // for the sender of a letter, and the texts of notices
-	isLinked bool
-	lastSale *consent.Date // at that time; it may follow from the day of another fact
+	lastSale *consent.Date   // at that time; it may follow from the day of another fact
 }
 
 // Ruling returns the ruling on a permission at a time. The zero time is now.
@@ -73,7 +74,7 @@ func (t *Tenant) Ruling(ctx context.Context, id, permission string, at time.Time
 	r.Policy, r.ByLaterRules = j.versionAt(when)
 	newest, _ := j.versionAt(consent.MaxTime)
 	r.policy, r.newest = j.bound[r.Policy.GetVersion()], j.bound[newest.GetVersion()]
-	r.Events, r.isLinked = aboutPermission(events, permission), s.Record.GetLinkedAt() != nil
+	r.Events = aboutPermission(events, permission)
 	if r.policy.Permission(permission) == nil {
 		r.Reason = consent.ReasonNoBasis
 		return r, nil
@@ -95,6 +96,7 @@ func (t *Tenant) Ruling(ctx context.Context, id, permission string, at time.Time
 	then, today := answers[0].best(), answers[0].today()
 	r.Allowed, r.Reason = isAllowed(today.Usual), consent.Reason(today.best().GetReason())
 	r.Partly, r.Source = !r.Allowed && isAllowed(today.Widest), r.Reason.Source()
+	r.Unclear = today.Unclear
 	if then.GetReason() != today.best().GetReason() {
 		r.Then = then
 	}
@@ -174,35 +176,32 @@ func isConsentReason(reason consent.Reason) bool {
 	return false
 }
 
-// facts returns the facts about the person that the answer rests on, and the event with the age.
+// facts returns the facts about the person that applied, and the event with the age. Any of them
+// may have ruled out a basis, whatever the reason is.
 func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEvent) {
-	if !restsOnFacts(r.Reason) {
-		return nil, nil
-	}
 	all = &consentv1.Attributes{}
 	learned := LearnedLater(r.Events, r.At)
 	for _, e := range counting(r.Events) {
 		a := e.GetEvent().GetAttributes()
-		applies := !e.GetEvent().GetOccurredAt().AsTime().After(r.At) ||
-			isOfMinor(r.Reason) && slices.Contains(learned, e)
-		if a == nil || !applies {
+		switch {
+		case a == nil:
 			continue
+		case !e.GetEvent().GetOccurredAt().AsTime().After(r.At):
+			proto.Merge(all, a)
+		case !slices.Contains(learned, e):
+			continue
+		default: // its other facts are of a later time
+			all.Country = cmp.Or(all.Country, a.Country)
+			if !a.GetGuardianAuthorised() {
+				all.GuardianAuthorised = cmp.Or(all.GuardianAuthorised, a.GuardianAuthorised)
+			}
 		}
-		proto.Merge(all, a)
 		if a.BirthDate != nil && a.GetBirthDate() != cleared {
-			born = e
+			all.BirthDate, born = a.BirthDate, e
 		}
 	}
-	if !isOfMinor(r.Reason) {
-		all.BirthDate, all.GuardianAuthorised = nil, nil
-		if d := r.lastSale; d != nil {
-			all.LastSale = new(fmt.Sprintf("%04d-%02d-%02d", d.Year, d.Month, d.Day))
-		}
-		return all, nil
-	}
-	all = &consentv1.Attributes{GuardianAuthorised: all.GuardianAuthorised}
-	if born != nil {
-		all.BirthDate = born.GetEvent().GetAttributes().BirthDate
+	if d := r.lastSale; d != nil {
+		all.LastSale = new(fmt.Sprintf("%04d-%02d-%02d", d.Year, d.Month, d.Day))
 	}
 	return all, born
 }

@@ -49,7 +49,7 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 }
 
 // typos returns the texts from which one typo leads to a text: a letter too many, too few or
-// wrong, or two swapped. Digits stay as they are, because another number is another name.
+// wrong, two swapped, or another ending. Digits stay, because another number is another name.
 func typos(text string) (meant []string) {
 	const letters = "abcdefghijklmnopqrstuvwxyz.-_"
 	const maxBytes = 128 // the number of typos grows with the length
@@ -70,6 +70,9 @@ func typos(text string) (meant []string) {
 		if isLetter(i) && isLetter(i+1) {
 			meant = append(meant, text[:i]+text[i+1:i+2]+text[i:i+1]+text[i+2:])
 		}
+	}
+	for _, ending := range [...]string{"com", "org", "net", "eu", "de", "at", "ch"} {
+		meant = append(meant, text[:strings.LastIndexByte(text, '.')+1]+ending)
 	}
 	slices.Sort(meant)
 	return slices.DeleteFunc(slices.Compact(meant), func(one string) bool { return one == text })

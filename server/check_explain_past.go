@@ -46,6 +46,8 @@ func (s *permissionService) explainPast(
 		then = tenant // for the names of the permissions
 	case unknown != nil:
 		return nil, unknown
+	case then.Policy == nil && r.GetOrNewestPolicy():
+		then = tenant
 	case then.Policy == nil:
 		return nil, invalid("at", "it is before the tenant's first policy: 'consentd policy "+
 			"list' shows when that was applied")
