@@ -40,9 +40,9 @@ func (i *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 	return nil
 }
 
-// correctClockSkew keeps a consent from overriding an opt-out that is dated up to five minutes
-// before it. If the consent is recorded first, the opt-out gets its time. Otherwise the consent is
-// rejected. A stream may lag, so the events may be of any age.
+// correctClockSkew lets an opt-out override a recorded consent that is dated up to five minutes
+// later, and rejects a consent that is dated less than ten seconds after a recorded opt-out.
+// A stream may lag, so the events may be of any age.
 func (i *importSession) correctClockSkew(ctx context.Context, t *target, rows []importRow) error {
 	if err := t.load(ctx, consent.Consistency{Full: true}); err != nil || t.tenant == nil {
 		return err
@@ -69,7 +69,7 @@ func (i *importSession) correctClockSkew(ctx context.Context, t *target, rows []
 		}
 		if rejected {
 			keepDenials(rows[r:r+1], i.itemStatus(ctx, invalid("events.occurred_at",
-				"the consent is dated less than five minutes after an opt-out, and clocks may "+
+				"the consent is dated less than ten seconds after an opt-out, and clocks may "+
 					"differ. If the person did consent again, use 'consentd record grant'")))
 		}
 	}

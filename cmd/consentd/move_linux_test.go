@@ -51,7 +51,7 @@ func newMovingShop(t *testing.T) *movingShop {
 func (s *movingShop) set(subscribed bool, customers ...int) {
 	s.t.Helper()
 	for _, n := range customers {
-		s.changed = s.changed.Add(6 * time.Minute) // an opt-out is stronger for five minutes
+		s.changed = s.changed.Add(6 * time.Minute) // a repeated opt-out is stronger for five minutes
 		s.table[customer(n)] = subscription{subscribed, s.changed}
 		s.log.write(s.t, customer(n), subscribed, s.changed)
 	}

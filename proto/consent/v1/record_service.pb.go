@@ -1116,8 +1116,9 @@ type Import struct {
 	// The number of the import that the rows belong to, from BeginImport, or from a reply before the
 	// stream broke. 0: a new import.
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
-	// The rows come from a running system, whose clocks may differ. A consent that is dated less than
-	// five minutes after an opt-out in another row is then rejected, or overridden if it is recorded.
+	// The rows come from a running system, whose clocks may differ. An opt-out then overrides a
+	// recorded consent that is dated up to five minutes later. A consent that is dated less than ten
+	// seconds after a recorded opt-out is rejected.
 	Live          bool `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -492,6 +492,10 @@ func TestFollowClockBehind(t *testing.T) {
 		{"a linked id", [][]string{{link}, {yes, otherID}}, "WITHDRAWN"},
 		{"a linked id first", [][]string{{link, otherID}, {link, yes}}, "WITHDRAWN"},
 		{"a new link", [][]string{{yes}, {link, otherID}}, "WITHDRAWN"},
+		{"a sign-up that is confirmed soon", [][]string{{no, line("GRANTED", old-15*time.Second)}},
+			"CONSENT"},
+		{"a consent from far ahead, sent again", [][]string{{no},
+			{line("GRANTED", old-30*time.Second)}, {no}}, "WITHDRAWN"},
 		{"a new consent", [][]string{{no, later}}, "CONSENT"},
 		{"a new consent, sent again", [][]string{{no, yes, later}, {no}, {no, yes, later}}, "CONSENT"},
 	}
@@ -533,11 +537,10 @@ func TestFollowClockBehindOtherSource(t *testing.T) {
 	f.send(t, strings.Replace(eventLine("1", "WITHDRAWN", time.Minute), clitest.Subject, "customer-1", 1))
 	f.want(t, "1")
 	wantAnswer(t, addr, "WITHDRAWN")
-	f.send(t, eventLine("2", "GRANTED", -time.Millisecond))
-	f.want(t, "2")
-	wantAnswer(t, addr, "WITHDRAWN")
-	if _, stderr := f.finish(); !strings.Contains(stderr, "(position 2): rejected: ") ||
-		!strings.Contains(stderr, "less than five minutes after an opt-out") {
+	f.send(t, eventLine("2", "WITHDRAWN", 0), eventLine("3", "GRANTED", -time.Second))
+	f.want(t, "2", "3")
+	if _, stderr := f.finish(); !strings.Contains(stderr, "(position 3): rejected: ") ||
+		!strings.Contains(stderr, "less than ten seconds after an opt-out") {
 		t.Errorf("the consent isn't reported:\n%s", stderr)
 	}
 }
