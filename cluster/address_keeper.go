@@ -43,7 +43,7 @@ func (k *addressKeeper) check(ctx context.Context) {
 		n.failStop.report(k.removedError())
 		return
 	}
-	self, _ := n.splitSelf(n.servers())
+	self, _ := splitMembers(n.servers(), n.dir.nodeID)
 	isRegistered := self.ID == "" || self.Address == n.address()
 	lastContact := n.raft.LastContact()
 	if lastContact.Before(k.startedAt) {
@@ -96,7 +96,7 @@ func (n *Node) register(ctx context.Context) error {
 		return n.ChangeMembership(ctx, change)
 	}
 	err := errors.New("no other replica is known")
-	_, others := n.splitSelf(n.servers())
+	_, others := splitMembers(n.servers(), n.dir.nodeID)
 	for _, s := range others {
 		memberCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 		err = n.peers.ChangeMembership(memberCtx, peerOf(s), change)

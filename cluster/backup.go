@@ -129,7 +129,7 @@ func readBackupHeader(r io.Reader) (h backupHeader, err error) {
 	fixed := make([]byte, len(backupMagic)+3*8+16+1)
 	magic := fixed[:len(backupMagic)]
 	if _, err := io.ReadFull(r, magic); err != nil {
-		return h, backupError(truncatedError(err))
+		return h, readError(err)
 	}
 	switch {
 	case string(magic[:len(backupTitle)]) != backupTitle:
@@ -140,11 +140,11 @@ func readBackupHeader(r io.Reader) (h backupHeader, err error) {
 			"it with the version that created it", magic, backupMagic))
 	}
 	if _, err := io.ReadFull(r, fixed[len(backupMagic):]); err != nil {
-		return h, backupError(truncatedError(err))
+		return h, readError(err)
 	}
 	rest := make([]byte, int(fixed[len(fixed)-1])+codec.ChecksumBytes)
 	if _, err := io.ReadFull(r, rest); err != nil {
-		return h, backupError(truncatedError(err))
+		return h, readError(err)
 	}
 	whole := slices.Concat(fixed, rest)
 	body := whole[:len(whole)-codec.ChecksumBytes]
@@ -159,12 +159,14 @@ func readBackupHeader(r io.Reader) (h backupHeader, err error) {
 	return h, nil
 }
 
-// truncatedError explains an unexpected end of the file.
-func truncatedError(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("the file is incomplete: use another copy (%w)", io.ErrUnexpectedEOF)
+// readError explains why a backup can't be read to its end.
+func readError(err error) error {
+	if isAny(err, io.EOF, io.ErrUnexpectedEOF) {
+		err = fmt.Errorf("the file is incomplete: use another copy (%w)", io.ErrUnexpectedEOF)
+	} else if !errors.Is(err, consent.ErrBackup) {
+		err = fmt.Errorf("the file is damaged: use another copy (%w)", err)
 	}
-	return err
+	return backupError(err)
 }
 
 func backupError(cause error) error {
@@ -293,30 +295,19 @@ func (d *decompressor) Read(p []byte) (int, error) {
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, d.from.orElse(err)
 		}
-		if bytes.Equal(magic, zstdMagic) {
+		if d.plain = buffered; bytes.Equal(magic, zstdMagic) {
 			// With one block at a time the decoder starts no goroutines, and needn't be closed.
-			plain, err := zstd.NewReader(buffered, zstd.WithDecoderConcurrency(1),
-				zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(backupWindow))
-			if err != nil {
-				return 0, d.from.orElse(damagedFrame(err))
+			if d.plain, err = zstd.NewReader(buffered, zstd.WithDecoderConcurrency(1),
+				zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(backupWindow)); err != nil {
+				return 0, d.from.orElse(readError(err))
 			}
-			d.plain = plain
-		} else {
-			d.plain = buffered
 		}
 	}
 	n, err := d.plain.Read(p)
 	if err == nil || errors.Is(err, io.EOF) {
 		return n, err
 	}
-	return n, d.from.orElse(damagedFrame(err))
-}
-
-func damagedFrame(err error) error {
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return backupError(truncatedError(err))
-	}
-	return backupError(fmt.Errorf("the file is damaged: use another copy (%w)", err))
+	return n, d.from.orElse(readError(err))
 }
 
 // backupTimeFile holds the creation time of the newest complete backup from this replica.

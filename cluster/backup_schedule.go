@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -217,7 +218,7 @@ func (s *backupScheduler) verify(ctx context.Context, name string) error {
 		known.Size() == found.Size() && known.ModTime().Equal(found.ModTime()) {
 		return nil
 	}
-	info, err := Inspect(&ctxReader{ctx, file})
+	info, err := Inspect(&guardedReader{ctx, file})
 	if err != nil {
 		return err
 	}
@@ -319,10 +320,7 @@ func writeVerified(
 	if err := errors.Join(compressed.Close(), file.Sync()); err != nil {
 		return nil, fmt.Errorf("the backup can't be written: %w", err)
 	}
-	if _, err := file.Seek(0, io.SeekStart); err != nil {
-		return nil, err
-	}
-	info, err := Inspect(&ctxReader{ctx, file})
+	info, err := Inspect(&guardedReader{ctx, io.NewSectionReader(file, 0, math.MaxInt64)})
 	return info, errors.Join(err, ctx.Err())
 }
 
@@ -335,14 +333,14 @@ func createBackupFile(path string) (*os.File, error) {
 	return file, nil
 }
 
-// ctxReader is an io.Reader that fails once a context ends.
-type ctxReader struct {
-	ctx  context.Context
-	from io.Reader
+// guardedReader is an io.Reader that fails once a context ends, or a disk is full.
+type guardedReader struct {
+	guard interface{ Err() error }
+	from  io.Reader
 }
 
-func (r *ctxReader) Read(p []byte) (int, error) {
-	if err := r.ctx.Err(); err != nil {
+func (r *guardedReader) Read(p []byte) (int, error) {
+	if err := r.guard.Err(); err != nil {
 		return 0, err
 	}
 	return r.from.Read(p)

@@ -94,17 +94,15 @@ func (b *batcher) enqueue(
 	if c.steps != nil {
 		c.queued = time.Now()
 	}
-	if b.queuedBytes.Add(int64(len(encoded))) > maxQueuedBytes {
-		b.queuedBytes.Add(-int64(len(encoded)))
-		return nil, consent.ErrOverloaded
+	if b.queuedBytes.Add(int64(len(encoded))) <= maxQueuedBytes {
+		select {
+		case b.queue <- c:
+			return c, nil
+		default:
+		}
 	}
-	select {
-	case b.queue <- c:
-		return c, nil
-	default:
-		b.queuedBytes.Add(-int64(len(encoded)))
-		return nil, consent.ErrOverloaded
-	}
+	b.queuedBytes.Add(-int64(len(encoded)))
+	return nil, consent.ErrOverloaded
 }
 
 // lastResults is how long a command waits for its result after this replica has stopped leading.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"strings"
@@ -19,7 +20,8 @@ func (c *testCluster) waitRemembered(id string) {
 	c.tb.Helper()
 	for _, other := range c.running() {
 		testwait.For(c.tb, other+" to remember the start of "+id, func() bool {
-			return other == id || c.node(other).notes.startOf(id) == string(c.node(id).dir.start())
+			report, _ := c.node(other).Report(c.tb.Context())
+			return other == id || bytes.Equal(report.GetOthersStarted()[id], c.node(id).dir.start())
 		})
 	}
 }

@@ -179,8 +179,8 @@ func (d *dataDir) start() []byte {
 	return slices.Concat(d.starts[:startBytes], d.starts[len(d.starts)-startBytes:])
 }
 
-// isOfOther reports whether a start that another replica remembers is of another directory. That may
-// be an earlier or a later one.
+// isOfOther reports whether a start that another replica remembers is of another directory. That
+// may be an earlier or a later one.
 func (d *dataDir) isOfOther(known []byte) bool {
 	return len(known) > 0 && !bytes.HasPrefix(known, d.starts[:startBytes])
 }
@@ -244,16 +244,15 @@ func (d *dataDir) save(format string, b binding) error {
 }
 
 func (d *dataDir) parse(marker string) error {
-	title, rest, _ := strings.Cut(marker, "\n")
+	title, _, _ := strings.Cut(marker, "\n")
 	number, titled := strings.CutPrefix(title, formatTitle)
 	if _, err := strconv.ParseUint(number, 10, 16); titled && err == nil && number != format &&
 		number != exchangeFormat {
 		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
 			"version that wrote it", ErrDataDir, d.join(formatFile), number, format)
 	}
-	at := strings.Index(marker, checksumName)
-	whole := at > len(title) && marker[at:] == checksumLine(marker[:at])
-	node, lines, _ := strings.Cut(strings.TrimSuffix(rest, marker[max(at, 0):]), "\n")
+	rest, whole := cutChecksum(marker)
+	node, lines, _ := strings.Cut(strings.TrimPrefix(rest, title+"\n"), "\n")
 	node, named := strings.CutPrefix(node, "node: ")
 	binding, ok := parseBinding(lines)
 	d.exchanging = number == exchangeFormat

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/consent"
 )
 
 // diskSpace refuses writes before the disk is full. Pebble can't compact on a full disk. With some
@@ -55,10 +56,7 @@ func openDiskSpace(dir *dataDir, floor int64, log *slog.Logger) (*diskSpace, err
 	d.free.Store(-1)
 	_, err := d.fs.Stat(d.path())
 	d.hasBallast = err == nil
-	if err := d.check(); err != nil {
-		return nil, err
-	}
-	return d, nil
+	return d, d.check()
 }
 
 // check compares the free space with the limits, and adjusts the ballast to it.
@@ -97,6 +95,14 @@ func (d *diskSpace) check() error {
 		d.log.Info("disk has space again, accepting all writes", "free_bytes", free)
 	}
 	return ballastErr
+}
+
+// Err returns consent.ErrStorageFull while less than the floor is free.
+func (d *diskSpace) Err() error {
+	if d.full.Load() {
+		return consent.ErrStorageFull
+	}
+	return nil
 }
 
 func (d *diskSpace) measure() (uint64, error) {

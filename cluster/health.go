@@ -203,10 +203,9 @@ func (h *health) successor() (*member, error) {
 
 // newestLog returns the member with the newest log, or nil if there are no members.
 func newestLog(members []member) (newest *member) {
-	for i := range members {
-		m := &members[i]
+	for _, m := range members {
 		if newest == nil || m.report.GetLastIndex() > newest.report.GetLastIndex() {
-			newest = m
+			newest = &m
 		}
 	}
 	return newest
@@ -313,9 +312,9 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		LastBackupS: unixSeconds(n.lastBackup()), DiskFreeBytes: max(n.space.free.Load(), 0),
 		UnhealthySinceS:   *n.promoter.unhealthy.Load(),
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
-		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(), Stopped: n.notes.all(),
+		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
 	}
-	n.addMemories(report)
+	n.notes.addMemories(report, n.servers())
 	n.warnings.Range(func(_, text any) bool {
 		report.Warnings = append(report.Warnings, fmt.Sprint(text))
 		return true

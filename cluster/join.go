@@ -275,7 +275,7 @@ const clusterCheckTimeout = time.Second
 // for example because one was missing at the first start. They aren't errors, so that the same
 // options can be used for every start.
 func (n *Node) warnIgnoredOptions(ctx context.Context) {
-	if self, _ := n.splitSelf(n.servers()); n.options.Learner && self.ID != "" &&
+	if self, _ := splitMembers(n.servers(), n.dir.nodeID); n.options.Learner && self.ID != "" &&
 		self.Suffrage == raft.Voter {
 		n.log.Warn("ignoring --learner: this replica votes already", "hint",
 			"consentd cluster demote "+n.dir.nodeID)

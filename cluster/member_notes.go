@@ -87,10 +87,19 @@ func (m *memberNotes) lastReport(id string) *peerv1.ReportResponse {
 	return m.reports[id]
 }
 
-func (m *memberNotes) startOf(id string) string {
+// addMemories adds to a report why members have stopped, and what this replica remembers of the
+// other voters' data. Learners may return without their data.
+func (m *memberNotes) addMemories(to *peerv1.ReportResponse, members []raft.Server) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.reported[id].start
+	to.Stopped = slices.Collect(maps.Values(m.stopped))
+	to.OthersApplied, to.OthersStarted = map[string]uint64{}, map[string][]byte{}
+	for _, s := range members {
+		if id := string(s.ID); s.Suffrage == raft.Voter && id != m.dir.nodeID {
+			to.OthersApplied[id] = m.reports[id].GetApplied()
+			to.OthersStarted[id] = []byte(m.reported[id].start)
+		}
+	}
 }
 
 // take replaces the note about a member by a newer one. A stopped member may never have reported,
@@ -162,12 +171,6 @@ func (m *memberNotes) forgetStop(id string) {
 	m.update(id, func(note *peerv1.StoppedMember) {
 		note.Stop, note.Applied, note.Merged, note.Rules, note.Version = nil, 0, 0, 0, ""
 	})
-}
-
-func (m *memberNotes) all() []*peerv1.StoppedMember {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Collect(maps.Values(m.stopped))
 }
 
 // peers returns the other members at their last reported addresses, or else at those in the log.

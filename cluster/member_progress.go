@@ -27,24 +27,12 @@ import (
 //
 // A clone lacks nothing when it is made, so its data proves nothing. A replica trusts its own log
 // only if the others know it: they reach this process at its address in the configuration, and
-// remember no other data directory under its id. Any other replica may be a clone, or may have moved
-// or been replaced. It waits for so many other voters that one of them has each committed entry,
-// and votes only for logs that are as new as theirs.
+// remember no other data directory under its id. Any other replica may be a clone, though it may
+// only have moved or been replaced. It waits for so many other voters that one of them has each
+// committed entry, and votes only for logs that are as new as theirs.
 
 // errOldCopy is the cause of the stop of a replica whose data lacks what the others remember.
 var errOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes", ErrDataDir)
-
-// addMemories adds to a report what this replica remembers of the other voters. Learners may return
-// without their data.
-func (n *Node) addMemories(to *peerv1.ReportResponse) {
-	to.OthersApplied, to.OthersStarted = map[string]uint64{}, map[string][]byte{}
-	for _, m := range n.servers() {
-		if id := string(m.ID); m.Suffrage == raft.Voter && id != n.dir.nodeID {
-			to.OthersApplied[id] = n.notes.lastReport(id).GetApplied()
-			to.OthersStarted[id] = []byte(n.notes.startOf(id))
-		}
-	}
-}
 
 // mayVote reports whether this replica may vote for a log with this last entry, also for its own.
 func (n *Node) mayVote(term, index uint64) bool {
@@ -59,16 +47,16 @@ func compareLogs(a, b *peerv1.ReportResponse) int {
 		cmp.Compare(a.GetLastIndex(), b.GetLastIndex()))
 }
 
-// splitSelf returns this replica's entry in a configuration, which may be zero, and the others.
-func (n *Node) splitSelf(members []raft.Server) (self raft.Server, others []raft.Server) {
+// splitMembers returns a member's entry in a configuration, which may be zero, and the others.
+func splitMembers(members []raft.Server, id string) (one raft.Server, others []raft.Server) {
 	for _, m := range members {
-		if string(m.ID) == n.dir.nodeID {
-			self = m
+		if string(m.ID) == id {
+			one = m
 		} else {
 			others = append(others, m)
 		}
 	}
-	return self, others
+	return one, others
 }
 
 // confirmStart compares this replica's data with what the other members remember, and asks them to
@@ -76,7 +64,7 @@ func (n *Node) splitSelf(members []raft.Server) (self raft.Server, others []raft
 // is a copy.
 func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	confirmed := n.voteFloor.Load() != nil
-	self, others := n.splitSelf(members)
+	self, others := splitMembers(members, n.dir.nodeID)
 	if confirmed && (self.ID == "" || self.Suffrage != raft.Voter) {
 		return nil // the others may still remember a removed voter with this id
 	}
@@ -110,13 +98,11 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 
 const waitingWarning = "waiting for other voters"
 
-// doubt returns why this replica can't trust its own log, and what ends that. It returns an empty
-// text if the others know the replica.
+// doubt returns how the others would know this replica again, or an empty text if they do.
 func (n *Node) doubt(self raft.Server, h *health) string {
 	for _, m := range h.members {
 		if n.dir.isOfOther(m.report.GetOthersStarted()[n.dir.nodeID]) {
-			return fmt.Sprintf("Or start %s with its newest data directory: %s remembers another one",
-				n.dir.nodeID, m.ID)
+			return "Or start it with the other data directory that " + m.ID + " remembers"
 		}
 	}
 	if self.ID == "" || self.Address == n.address() {
@@ -207,12 +193,12 @@ func (n *Node) keepConfirming(ctx context.Context) {
 // that it names. It returns consent.ErrUnknownMember if the caller is a copy of a member that runs,
 // or that has another address.
 func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest) error {
-	servers, id := n.servers(), c.GetNodeId()
-	at := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
-	if at < 0 {
+	id := c.GetNodeId()
+	listed, others := splitMembers(n.servers(), id)
+	if listed.ID == "" {
 		return nil
 	}
-	known, address := peerOf(servers[at]), string(servers[at].Address)
+	known, address := peerOf(listed), string(listed.Address)
 	if n.options.Wire != nil {
 		address = n.options.Wire.AddressOf(id, address)
 	}
@@ -223,7 +209,7 @@ func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest)
 		report, err := n.peers.Report(ctx, at)
 		if !moved && ctx.Err() == nil && errors.Is(err, consent.ErrUnreached) {
 			// The connection may be in its backoff since the member stopped. The next call dials.
-			n.peers.Keep(slices.DeleteFunc(mapped(servers, peerOf), func(p Peer) bool { return p == at }))
+			n.peers.Keep(mapped(others, peerOf))
 		}
 		return report, err
 	}
@@ -245,7 +231,7 @@ func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest)
 	case moved && n.options.Wire != nil:
 		n.options.Wire.Redirect(id, known.Address, c.GetAddress()) // there may be no leader
 	}
-	if servers[at].Suffrage != raft.Voter {
+	if listed.Suffrage != raft.Voter {
 		return nil
 	}
 	return n.notes.noteStart(id, string(c.GetStart()))

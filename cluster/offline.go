@@ -96,10 +96,8 @@ func copyReadOnly(o OfflineOptions) (dir string, err error) {
 	}
 	disk := cmp.Or(o.FS, vfs.Default)
 	err = vfs.Copy(disk, filepath.Join(from, formatFile), filepath.Join(dir, formatFile))
-	for _, name := range databases {
-		if err == nil {
-			err = copyTree(disk, filepath.Join(from, name), filepath.Join(dir, name), os.Symlink)
-		}
+	if err == nil {
+		err = copyDatabases(disk, from, dir, os.Symlink)
 	}
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("%w: copying it from a read-only disk to %s: %w: make "+
@@ -157,7 +155,7 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 		return nil, fmt.Errorf("%w: %s has no data, because %s was never in a cluster", ErrDataDir,
 			o.DataDir, original.nodeID)
 	}
-	if err := original.copyDatabases(); err != nil {
+	if err := copyDatabases(original.fs, o.DataDir, copied.DataDir, original.fs.Link); err != nil {
 		return nil, dataDirError(err)
 	}
 	if err = r.openDatabases(); err == nil {
@@ -185,7 +183,7 @@ func (r *stoppedReplica) replay() error {
 	}); err != nil {
 		return err
 	}
-	self, others := r.splitSelf(*r.lastMembers.Load())
+	self, others := splitMembers(*r.lastMembers.Load(), r.dir.nodeID)
 	r.self, s.Learner = self, self.Suffrage != raft.Voter
 	s.NodeID, s.ClusterID = r.dir.nodeID, r.ClusterID()
 	_, stopped := r.original.readMemberNotes()
@@ -228,18 +226,18 @@ const (
 // databases are the directories of a replica's state.
 var databases = []string{logDir, ledgerDir, snapshotsDir}
 
-// copyDatabases copies the databases into offlineDir, and replaces an earlier copy.
-func (d *dataDir) copyDatabases() error {
-	if err := d.fs.RemoveAll(d.join(offlineDir)); err != nil {
-		return err
-	}
-	if err := durable.MakeDir(d.fs, d.join(offlineDir), 0o750); err != nil {
+// copyDatabases copies the databases of one directory to another, in place of its own.
+func copyDatabases(fs vfs.FS, from, to string, link func(source, target string) error) error {
+	if err := durable.MakeDir(fs, to, 0o750); err != nil {
 		return err
 	}
 	for _, name := range databases {
-		from, to := d.join(name), d.fs.PathJoin(d.join(offlineDir), name)
-		if err := copyTree(d.fs, from, to, d.fs.Link); err != nil {
-			return fmt.Errorf("copying %s to %s: %w", from, to, err)
+		source, target := fs.PathJoin(from, name), fs.PathJoin(to, name)
+		if err := fs.RemoveAll(target); err != nil {
+			return err
+		}
+		if err := copyTree(fs, source, target, link); err != nil {
+			return fmt.Errorf("copying %s to %s: %w", source, target, err)
 		}
 	}
 	return nil
@@ -253,54 +251,46 @@ func copyTree(fs vfs.FS, from, to string, link func(source, target string) error
 	if err := fs.MkdirAll(to, 0o750); err != nil {
 		return err
 	}
-	names, err := fs.List(from)
-	if err != nil {
-		return err
-	}
-	for _, name := range names {
-		if name == lockFile {
-			continue
-		}
+	if err := eachEntry(fs, from, func(name string, isDir bool) error {
 		source, target := fs.PathJoin(from, name), fs.PathJoin(to, name)
-		info, err := fs.Stat(source)
 		switch {
-		case err != nil:
-		case info.IsDir():
-			err = copyTree(fs, source, target, link)
-		case !slices.Contains(immutable, filepath.Ext(name)),
-			link(source, target) != nil: // some file systems have no links
-			err = vfs.Copy(fs, source, target) // also syncs the copy
+		case isDir:
+			return copyTree(fs, source, target, link)
+		case name == lockFile,
+			slices.Contains(immutable, filepath.Ext(name)) && link(source, target) == nil:
+			return nil
+		default: // also on file systems without links
+			return vfs.Copy(fs, source, target) // syncs the copy
 		}
-		if err != nil {
-			return err
-		}
+	}); err != nil {
+		return err
 	}
 	return durable.SyncDir(fs, to)
 }
 
 func syncTree(fs vfs.FS, dir string) error {
-	names, err := fs.List(dir)
-	if err != nil {
-		return err
-	}
-	for _, name := range names {
-		path := fs.PathJoin(dir, name)
-		info, err := fs.Stat(path)
-		switch {
-		case err != nil:
-		case info.IsDir():
-			err = syncTree(fs, path)
-		default:
-			var f vfs.File
-			if f, err = fs.Open(path); err == nil {
-				err = errors.Join(f.Sync(), f.Close())
-			}
+	return errors.Join(eachEntry(fs, dir, func(name string, isDir bool) error {
+		if isDir {
+			return syncTree(fs, fs.PathJoin(dir, name))
 		}
+		f, err := fs.Open(fs.PathJoin(dir, name))
 		if err != nil {
 			return err
 		}
+		return errors.Join(f.Sync(), f.Close())
+	}), durable.SyncDir(fs, dir))
+}
+
+// eachEntry calls visit for the entries of a directory, until the first error.
+func eachEntry(fs vfs.FS, dir string, visit func(name string, isDir bool) error) error {
+	names, err := fs.List(dir)
+	for i := 0; err == nil && i < len(names); i++ {
+		var info vfs.FileInfo
+		if info, err = fs.Stat(fs.PathJoin(dir, names[i])); err == nil {
+			err = visit(names[i], info.IsDir())
+		}
 	}
-	return durable.SyncDir(fs, dir)
+	return err
 }
 
 // exchange replaces the databases by those in offlineDir, with a binding to another cluster. After
@@ -321,14 +311,8 @@ func (d *dataDir) exchange(to binding) error {
 }
 
 func (d *dataDir) finishExchange() error {
-	for _, name := range databases {
-		if err := d.fs.RemoveAll(d.join(name)); err != nil {
-			return err
-		}
-		from := d.fs.PathJoin(d.join(offlineDir), name)
-		if err := copyTree(d.fs, from, d.join(name), d.fs.Link); err != nil {
-			return fmt.Errorf("moving %s to %s: %w", from, d.join(name), err)
-		}
+	if err := copyDatabases(d.fs, d.join(offlineDir), d.path, d.fs.Link); err != nil {
+		return err
 	}
 	for _, name := range []string{lastCopyFile, memberNotesFile} { // of the old cluster
 		if err := d.fs.RemoveAll(d.join(name)); err != nil {

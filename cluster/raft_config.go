@@ -55,7 +55,7 @@ func (n *Node) checkDatabases() error {
 			return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
 				"durable up to %d", n.dir.join(ledgerDir), applied, newest.Covers)
 		}
-		stream, err := n.snapshots.OpenStream()
+		_, stream, err := n.snapshots.Open(newest.Meta.ID)
 		if err != nil {
 			return err
 		}

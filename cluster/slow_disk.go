@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -29,11 +30,8 @@ const slowDiskChecks = 4
 // check is called on the leader with the health of all members. While any disk is slow, it has an
 // entry stored: without writes, the figures would stay as they are.
 func (h *slowDiskHandover) check(ctx context.Context, all *health) {
-	for i := range all.members {
-		if all.slowDisk(&all.members[i]) != "" {
-			h.membership.node.probeDisks()
-			break
-		}
+	if slices.ContainsFunc(all.members, func(m member) bool { return all.slowDisk(&m) != "" }) {
+		h.membership.node.probeDisks()
 	}
 	leader := all.find(all.leader)
 	if leader == nil {

@@ -120,12 +120,9 @@ func (h *health) agreeingVoters(among []member, index uint64) (largest []member)
 	groups := map[uint64][]member{}
 	for _, m := range among {
 		if sum, known := m.checksumAt(index); known && m.voter {
-			groups[sum] = append(groups[sum], m)
-		}
-	}
-	for _, group := range groups {
-		if len(group) > len(largest) {
-			largest = group
+			if groups[sum] = append(groups[sum], m); len(groups[sum]) > len(largest) {
+				largest = groups[sum]
+			}
 		}
 	}
 	return largest

@@ -215,9 +215,7 @@ func (n *Node) announceStop(err error) {
 // noteStop remembers why another member has stopped.
 func (n *Node) noteStop(s *peerv1.StoppedMember) error {
 	id := s.GetNodeId()
-	if s.GetStop() == nil || !slices.ContainsFunc(n.servers(), func(m raft.Server) bool {
-		return string(m.ID) == id
-	}) {
+	if listed, _ := splitMembers(n.servers(), id); s.GetStop() == nil || listed.ID == "" {
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
 	n.log.Error("another replica has stopped", "replica", id, "error", describeStop(s.GetStop()))

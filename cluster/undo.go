@@ -32,8 +32,7 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 		}
 	}
 	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{Tenant: tenant}})
-	if errors.Is(err, consent.ErrUpgrade) || errors.Is(err, consent.ErrStorageFull) ||
-		errors.Is(err, consent.ErrRestoring) {
+	if isAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
 		return 0, nil
 	}
 	return uint64(result.Stamp), err //nolint:gosec // a number, and never negative

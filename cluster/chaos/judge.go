@@ -228,10 +228,8 @@ func JudgeLinear(h *History) error {
 			v.fault("the history of %s can't be judged in %s", subject, linearTimeout)
 		default:
 			text := ""
-			for _, o := range ops {
-				if o.Kind != Check || o.Level == Full {
-					text += fmt.Sprintf("  %s\n", o)
-				}
+			for _, o := range history {
+				text += fmt.Sprintf("  %s\n", o.Input)
 			}
 			v.fault("the history of %s has no legal order:\n%s", subject, text)
 		}

@@ -96,13 +96,7 @@ func Play(plan Plan, begin func(Step) (end func())) {
 // Seeds returns count seeds, from CHAOSSEED on. Without CHAOSSEED the clock determines the first.
 func Seeds(tb testing.TB, count int) iter.Seq[uint64] {
 	tb.Helper()
-	first := uint64(time.Now().UnixMilli())
-	if text := os.Getenv("CHAOSSEED"); text != "" {
-		var err error
-		if first, err = strconv.ParseUint(text, 10, 64); err != nil {
-			tb.Fatalf("CHAOSSEED: %v", err)
-		}
-	}
+	first := envNumber(tb, "CHAOSSEED", uint64(time.Now().UnixMilli()))
 	return func(yield func(uint64) bool) {
 		for i := range uint64(count) {
 			if !yield(first + i) {
@@ -119,13 +113,17 @@ func Runs(tb testing.TB, runs int) int {
 	if testing.Short() {
 		runs = 1
 	}
-	if text := os.Getenv("CHAOSRUNS"); text != "" {
-		var err error
-		if runs, err = strconv.Atoi(text); err != nil {
-			tb.Fatalf("CHAOSRUNS: %v", err)
-		}
+	return envNumber(tb, "CHAOSRUNS", runs)
+}
+
+// envNumber returns the number in an environment variable, or the usual one if that is empty.
+func envNumber[T int | uint64](tb testing.TB, name string, usual T) T {
+	tb.Helper()
+	number, err := strconv.ParseUint(cmp.Or(os.Getenv(name), fmt.Sprint(usual)), 10, 64)
+	if err != nil {
+		tb.Fatalf("%s: %v", name, err)
 	}
-	return runs
+	return T(number)
 }
 
 // Faults returns the names of the faults that CHAOSFAULTS lists, or of all without it.

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -123,9 +124,7 @@ func JudgeRestore(h *History) error {
 		}
 		isOld := r.before(o)
 		if r == nil || isOld {
-			if first == nil {
-				first = o
-			}
+			first = cmp.Or(first, o)
 			if o.Revision.Epoch != first.Revision.Epoch {
 				v.fault("%s is of another epoch than %s", o, first)
 			}

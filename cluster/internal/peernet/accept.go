@@ -47,9 +47,7 @@ func (m *Mux) accept() {
 			m.receive(conn)
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			if at := slices.Index(m.handshakes, conn); at >= 0 {
-				m.handshakes = slices.Delete(m.handshakes, at, at+1)
-			}
+			m.handshakes = slices.DeleteFunc(m.handshakes, func(c net.Conn) bool { return c == conn })
 		})
 	}
 }

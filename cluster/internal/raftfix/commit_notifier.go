@@ -162,11 +162,9 @@ func limitEntries(request *raft.AppendEntriesRequest) {
 func (c *commitNotifier) abdicate(term uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if term <= c.abdicated {
-		return false
-	}
-	c.abdicated = term
-	return true
+	before := c.abdicated
+	c.abdicated = max(before, term)
+	return term > before
 }
 
 // recordResponse records how much of the log a follower has, and notifies the follower if that part

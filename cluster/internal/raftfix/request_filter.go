@@ -87,19 +87,17 @@ func (f *requestFilter) run() {
 					continue
 				}
 				request.Command = f.adjustAppend(command)
-				f.forward(request)
 			case *raft.InstallSnapshotRequest:
 				f.receiveSnapshot(request, command)
+				continue
 			case *raft.RequestVoteRequest:
 				if len(command.ID) > 0 && len(command.Addr) > 0 {
 					candidate := *command
 					candidate.Addr = slices.Concat(command.ID, []byte("@"), command.Addr)
 					request.Command = &candidate
 				}
-				f.forward(request)
-			default:
-				f.forward(request)
 			}
+			f.forward(request)
 		case snapshot := <-f.received:
 			f.installSnapshot(snapshot)
 		case <-f.closed:
@@ -118,11 +116,11 @@ func (f *requestFilter) installSnapshot(r *snapshotReceiver) {
 	last, err := f.logs.LastIndex()
 	// If the log can't be read, Raft fails too.
 	reset := f.installed != nil || err == nil && last >= r.snapshot.LastLogIndex
-	f.snapshots.offer(r)
+	f.snapshots.offered.Store(r)
 	install := *r.snapshot
 	install.Size = 0 // Raft has nothing left to read
 	answer, done := f.callRaft(raft.RPC{Command: &install, Reader: strings.NewReader("")})
-	f.snapshots.offer(nil)
+	f.snapshots.offered.Store(nil)
 	r.cancel(errUnneeded) // if Raft hasn't taken the sink
 	if done {
 		installed, is := answer.Response.(*raft.InstallSnapshotResponse)

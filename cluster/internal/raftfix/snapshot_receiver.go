@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -127,29 +128,16 @@ var ErrInstalling = errors.New("Raft installs the snapshot") //nolint:staticchec
 type receivedSnapshots struct {
 	raft.SnapshotStore
 	canceling sync.WaitGroup
-
-	mu        sync.Mutex
-	receiving *snapshotReceiver // the one that started last
-	offered   *snapshotReceiver // the one that Raft has to install now
+	receiving atomic.Pointer[snapshotReceiver] // the one that started last
+	offered   atomic.Pointer[snapshotReceiver] // the one that Raft has to install now: see Create
 }
 
 // setReceiving sets the snapshot that is being received, nil for none, and cancels the one before.
 // It doesn't wait for the disk.
 func (s *receivedSnapshots) setReceiving(r *snapshotReceiver) {
-	s.mu.Lock()
-	before := s.receiving
-	s.receiving = r
-	s.mu.Unlock()
-	if before != nil {
+	if before := s.receiving.Swap(r); before != nil {
 		s.canceling.Go(func() { before.cancel(errSuperseded) })
 	}
-}
-
-// offer makes Create return a received snapshot, until it is called with nil.
-func (s *receivedSnapshots) offer(r *snapshotReceiver) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.offered = r
 }
 
 // Create implements raft.SnapshotStore. Raft calls it to install a snapshot, and to take one of its
@@ -159,9 +147,7 @@ func (s *receivedSnapshots) Create(
 	version raft.SnapshotVersion, index, term uint64,
 	members raft.Configuration, membersIndex uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
-	s.mu.Lock()
-	r := s.offered
-	s.mu.Unlock()
+	r := s.offered.Load()
 	if r == nil || r.snapshot.LastLogIndex != index || r.snapshot.LastLogTerm != term {
 		return s.SnapshotStore.Create(version, index, term, members, membersIndex, t)
 	}

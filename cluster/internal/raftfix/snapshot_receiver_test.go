@@ -71,7 +71,7 @@ func TestFrozenSnapshotIsGivenUp(t *testing.T) {
 		answer, end := p.frozenSender(2)
 		defer end()
 		synctest.Wait()
-		receiving := p.snapshots.receiving
+		receiving := p.snapshots.receiving.Load()
 		canceled := func() error {
 			receiving.mu.Lock()
 			defer receiving.mu.Unlock()

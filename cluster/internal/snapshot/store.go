@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -37,11 +38,9 @@ type Store struct {
 	dir     string
 	options Options
 
-	publishMu sync.Mutex // held while a snapshot becomes the newest
-
-	mu      sync.Mutex
-	newest  *Info // nil for none
-	created int   // number of streams and snapshots so far, for unique names
+	publishMu sync.Mutex           // held while a snapshot becomes the newest
+	newest    atomic.Pointer[Info] // nil for none
+	created   atomic.Int64         // number of streams and snapshots so far, for unique names
 }
 
 // Info is the contents of a marker.
@@ -91,14 +90,11 @@ func OpenStore(o Options) (*Store, error) {
 			return nil, fmt.Errorf("the snapshot %s %w", ss.path(name), err)
 		}
 		info.Meta.ID = strings.TrimSuffix(name, markerSuffix)
-		if ss.newest == nil || ss.newest.olderThan(info) {
-			ss.newest = info
+		if newest := ss.Latest(); newest == nil || newest.olderThan(info) {
+			ss.newest.Store(info)
 		}
 	}
-	if err := ss.removeOld(); err != nil {
-		return nil, err
-	}
-	return ss, nil
+	return ss, ss.removeOld()
 }
 
 // olderThan reports whether another snapshot is newer: at a later index, or at the same with more.
@@ -122,12 +118,9 @@ func (ss *Store) Create(
 }
 
 func (ss *Store) name(index, term uint64) string {
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
 	for {
-		ss.created++
-		id := fmt.Sprintf("%d-%d-%d", index, term, ss.created)
-		if ss.newest == nil || ss.newest.Meta.ID != id {
+		id := fmt.Sprintf("%d-%d-%d", index, term, ss.created.Add(1))
+		if newest := ss.Latest(); newest == nil || newest.Meta.ID != id {
 			return id
 		}
 	}
@@ -142,11 +135,7 @@ func (ss *Store) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // Latest returns the newest snapshot, or nil.
-func (ss *Store) Latest() *Info {
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	return ss.newest
-}
+func (ss *Store) Latest() *Info { return ss.newest.Load() }
 
 // Open implements raft.SnapshotStore. The log is kept from the snapshot's last entry on, until the
 // stream has been sent.
@@ -240,9 +229,7 @@ func (ss *Store) Publish(info *Info) error {
 	); err != nil {
 		return fmt.Errorf("keeping snapshot %s: %w", info.Meta.ID, err)
 	}
-	ss.mu.Lock()
-	ss.newest = info
-	ss.mu.Unlock()
+	ss.newest.Store(info)
 	return ss.removeOld()
 }
 

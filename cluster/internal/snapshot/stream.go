@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -105,10 +104,8 @@ func WriteStream(s *store.Store, w io.Writer) (covers uint64, err error) {
 	if _, err := w.Write(encodeStreamHeader(streamMagic, snapshot.Index())); err != nil {
 		return 0, err
 	}
-	if _, err := snapshot.WriteTo(w); err != nil {
-		return 0, err
-	}
-	return snapshot.Index(), nil
+	_, err = snapshot.WriteTo(w)
+	return snapshot.Index(), err
 }
 
 // Restore replaces the store's state by a stream's, unless the state already covers the stream:
@@ -206,12 +203,3 @@ func (s *sink) Cancel() error {
 }
 
 func (s *sink) path() string { return s.store.path(s.ID() + StreamSuffix) }
-
-// OpenStream opens the newest snapshot's stream, if it came from another replica.
-func (ss *Store) OpenStream() (io.ReadCloser, error) {
-	info := ss.Latest()
-	if info == nil || !info.Streamed {
-		return nil, os.ErrNotExist
-	}
-	return ss.fs.Open(ss.path(info.Meta.ID + StreamSuffix))
-}
