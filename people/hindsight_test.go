@@ -75,8 +75,9 @@ func TestFactsLearnedLater(t *testing.T) {
 		{"an authorisation under a linked id", events{link, authorisedElsewhere},
 			events{guardian(false)}, consent.ReasonConsent},
 		// A deletion is no correction: checks go on denying the consents until then.
-		{"a deleted birth date", nil,
-			events{aged(anna, 12), described(anna, &consentv1.Attributes{BirthDate: new(cleared)})}, minor},
+		{"a deleted birth date", nil, events{
+			aged(anna, 12), described(anna, &consentv1.Attributes{BirthDate: new(cleared)}),
+		}, minor},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tenant := f.tenant(t, hindsightPolicy)

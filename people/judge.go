@@ -324,7 +324,9 @@ func (t *Tenant) answersAt(
 			if usual == nil {
 				return nil, consent.ErrPastUnknown
 			}
-			answers = append(answers, Answer{Permission: name, Usual: usual.answer(), Widest: most.answer()})
+			answers = append(answers, Answer{
+				Permission: name, Usual: usual.answer(), Widest: most.answer(),
+			})
 		}
 	} else {
 		asked := at
