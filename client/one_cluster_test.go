@@ -148,6 +148,7 @@ func TestOtherClusterWaitsForTheBound(t *testing.T) {
 	r.fill(t)
 	for name, learnBound := range map[string]func(*testing.T, string) *shared{
 		"client": func(t *testing.T, target string) *shared {
+			t.Helper()
 			c := dial(t, target)
 			testwait.For(t, "an answer", func() bool {
 				_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
@@ -156,6 +157,7 @@ func TestOtherClusterWaitsForTheBound(t *testing.T) {
 			return c.shared
 		},
 		"sidecar": func(t *testing.T, target string) *shared {
+			t.Helper()
 			c := &shared{mistakeLimiter: logs.NewLimiter(mistakeInterval, time.Now)}
 			conn, err := connect(target, ConnOptions{}, c)
 			if err != nil {

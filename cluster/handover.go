@@ -142,9 +142,7 @@ func (h *spaceHandover) handOver(ctx context.Context) {
 	n := h.node
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
-	if h.fullSince.IsZero() {
-		h.fullSince = time.Now()
-	}
+	h.fullSince = cmp.Or(h.fullSince, time.Now())
 	if !h.cooldown.over() {
 		h.keepLeading(errors.New("it transferred leadership a moment ago, and became leader again"))
 		return

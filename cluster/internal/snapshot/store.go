@@ -94,7 +94,8 @@ func OpenStore(o Options) (*Store, error) {
 			ss.newest.Store(info)
 		}
 	}
-	return ss, ss.removeOld()
+	err = ss.removeOld()
+	return ss, err
 }
 
 // olderThan reports whether another snapshot is newer: at a later index, or at the same with more.
