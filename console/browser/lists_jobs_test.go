@@ -72,7 +72,7 @@ func workbookOf(t *testing.T, sheets ...string) string {
 	}
 	var names, parts string
 	for i := 0; i < len(sheets); i += 2 {
-		names += fmt.Sprintf(`<sheet name="%s" r:id="s%d"/>`, sheets[i], i)
+		names += fmt.Sprintf(`<sheet name=%q r:id="s%d"/>`, sheets[i], i)
 		parts += fmt.Sprintf(`<Relationship Id="s%d" Type="%s/worksheet" Target="%[1]d.xml"/>`,
 			i, relations)
 		const begin, end = `<c t="inlineStr"><is><t>`, `</t></is></c>`
