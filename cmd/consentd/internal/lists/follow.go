@@ -25,8 +25,8 @@ import (
 // follower records a stream of events.
 //
 // It writes the lines that are there while the next ones arrive. So a single event is recorded at
-// once, and those of a fast stream together. It uses live imports: a line may be sent again, and the
-// server allows for clocks that differ.
+// once, and those of a fast stream together. It uses live imports: a line may be sent again, and
+// the server allows for clocks that differ.
 //
 // A position means that its line and all before it are recorded. So a line that the server can't
 // take yet keeps its position and all later ones, while later lines are recorded nevertheless: a

@@ -283,8 +283,9 @@ func TestFollowClockAhead(t *testing.T) {
 	}
 }
 
-// TestFollowUncoveredDenial sends an opt-out from a permission, and to a tenant, that no policy covers.
-// It ends the command each time, until a policy covers the name. A consent waits for the policy.
+// TestFollowUncoveredDenial sends an opt-out from a permission, and to a tenant, that no policy
+// covers. It ends the command each time, until a policy covers the name. A consent waits for the
+// policy.
 func TestFollowUncoveredDenial(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
