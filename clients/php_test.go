@@ -132,7 +132,8 @@ func TestPHPPagesWithHangingServer(t *testing.T) {
 		}
 		_ = reply.Body.Close()
 	}
-	most := 4 + int64(time.Since(began)/time.Second)
+	// A question is sent a second time if its connection is slow to open.
+	most := 2 * (4 + int64(time.Since(began)/time.Second))
 	if asked := questions.Load(); asked < 3 || asked > most {
 		t.Errorf("30 pages sent %d questions, want 3 to %d", asked, most)
 	}
