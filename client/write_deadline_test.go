@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestWithdrawalOutlivesItsRequest checks that somebody who closes the page while consentd is slow has
-// withdrawn nevertheless. A write without an end ends some time after its caller.
+// TestWithdrawalOutlivesItsRequest checks that somebody who closes the page while consentd is slow
+// has withdrawn nevertheless. A write without an end ends some time after its caller.
 func TestWithdrawalOutlivesItsRequest(t *testing.T) {
 	for name, deadline := range map[string]time.Duration{
 		"no deadline": 0, "a long deadline": time.Hour,
