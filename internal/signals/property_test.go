@@ -62,9 +62,11 @@ func TestSignalsAndHistories(t *testing.T) {
 			t.Fatalf("%s is allowed by %+v", one.Name, r)
 		}
 	}
-	for range 10 { // one run seldom allows more than a few
-		rapid.Check(t, check)
-	}
+	rapid.Check(t, func(t *rapid.T) {
+		for range 100 { // few cases allow anything, and two calls of Check may have the same seed
+			check(t)
+		}
+	})
 	if allowed == 0 {
 		t.Error("no string ever allowed anything")
 	}
