@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -53,8 +54,10 @@ type dataDir struct {
 	path       string
 	lock       io.Closer
 	nodeID     string
-	starts     []byte // the numbers of the first start and of the newest ones
-	exchanging bool   // the databases are being replaced by those in offlineDir
+	starts     []byte       // the numbers of the first start and of the newest ones
+	exchanging bool         // the databases are being replaced by those in offlineDir
+	writes     sync.RWMutex // shared by writes of small files, and held by Close
+	closed     bool
 
 	mu      sync.Mutex // held while the binding is written
 	bound   binding
@@ -88,7 +91,13 @@ func openDataDir(fs vfs.FS, path, nodeID string) (*dataDir, error) {
 	return d, nil
 }
 
-func (d *dataDir) Close() error { return d.lock.Close() }
+// Close unlocks the directory. Calls of other replicas may outlive it, and then write nothing.
+func (d *dataDir) Close() error {
+	d.writes.Lock()
+	defer d.writes.Unlock()
+	d.closed = true
+	return d.lock.Close()
+}
 
 func (d *dataDir) join(name string) string { return d.fs.PathJoin(d.path, name) }
 
@@ -103,30 +112,24 @@ func (d *dataDir) read(name string) (string, error) {
 
 // write replaces a small file atomically and durably.
 func (d *dataDir) write(name, text string) error {
+	d.writes.RLock()
+	defer d.writes.RUnlock()
+	if d.closed {
+		return fmt.Errorf("writing %s: %w", d.join(name), os.ErrClosed)
+	}
 	return durable.WriteFile(d.fs, d.path, name, []byte(text))
 }
 
 // load reads FORMAT, or creates it in an empty directory.
 func (d *dataDir) load(nodeID string) error {
 	marker, err := durable.ReadFile(d.fs, d.join(formatFile))
-	switch {
-	case err == nil:
-		if err := d.parse(string(marker)); err != nil {
-			return err
-		}
-	case errors.Is(err, os.ErrNotExist):
-		if err := d.checkEmpty(); err != nil {
-			return err
-		}
-		if nodeID == "" {
-			var random [6]byte
-			rand.Read(random[:])
-			nodeID = "node-" + hex.EncodeToString(random[:])
-		}
-		d.nodeID = nodeID
-		return d.save(format, d.bound)
-	default:
+	if errors.Is(err, os.ErrNotExist) {
+		return d.create(nodeID)
+	} else if err != nil {
 		return dataDirError(err)
+	}
+	if err := d.parse(string(marker)); err != nil {
+		return err
 	}
 	if nodeID != "" && nodeID != d.nodeID {
 		return fmt.Errorf("%w: %s belongs to node %q, not to %q: omit --node-id, or choose "+
@@ -138,8 +141,8 @@ func (d *dataDir) load(nodeID string) error {
 	return dataDirError(d.removeOffline())
 }
 
-// checkEmpty refuses a directory with files that don't exist before the first start.
-func (d *dataDir) checkEmpty() error {
+// create writes FORMAT, unless the directory has files that don't exist before the first start.
+func (d *dataDir) create(nodeID string) error {
 	names, err := d.fs.List(d.path)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
@@ -158,7 +161,10 @@ func (d *dataDir) checkEmpty() error {
 				"directory: choose an empty directory", ErrDataDir, d.path, name, formatFile)
 		}
 	}
-	return nil
+	var random [6]byte
+	rand.Read(random[:])
+	d.nodeID = cmp.Or(nodeID, "node-"+hex.EncodeToString(random[:]))
+	return d.save(format, d.bound)
 }
 
 // addStart records the number of a start durably.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -318,5 +319,31 @@ func TestFileSystemWithoutLocks(t *testing.T) {
 	_, err := openDataDir(disk, "data", "n1")
 	if !errors.Is(err, ErrDataDir) || !strings.Contains(err.Error(), "can't lock files") {
 		t.Errorf("the error is %v", err)
+	}
+}
+
+// A call of another replica may still be running when a node is closed. By then the directory may
+// belong to the next process.
+func TestClosedDirectoryIsNotWritten(t *testing.T) {
+	fs := vfs.NewMem()
+	n, err := New(memoryOptions(t, fs))
+	if err == nil {
+		err = n.Close()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := fs.String()
+	for name, err := range map[string]error{
+		"a start of a member": n.notes.noteStart("n2", "start"),
+		"a binding":           n.dir.bind("7c9e6679-7425-40de-944b-e07fc1f90ae7", ""),
+		"a note of a policy":  n.NotePolicy("shop", PolicyNote{Version: 1}),
+	} {
+		if !errors.Is(err, os.ErrClosed) {
+			t.Errorf("%s: got %v, want %v", name, err, os.ErrClosed)
+		}
+	}
+	if after := fs.String(); after != before {
+		t.Errorf("the files were\n%s\nand are\n%s", before, after)
 	}
 }

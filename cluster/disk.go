@@ -56,8 +56,7 @@ func openDiskSpace(dir *dataDir, floor int64, log *slog.Logger) (*diskSpace, err
 	d.free.Store(-1)
 	_, err := d.fs.Stat(d.path())
 	d.hasBallast = err == nil
-	err = d.check()
-	return d, err
+	return d, d.check()
 }
 
 // check compares the free space with the limits, and adjusts the ballast to it.
@@ -206,13 +205,6 @@ const (
 	fullLogBytes   = 16 << 20         // for entries that a snapshot covers, on a nearly full disk
 	shrinkInterval = 10 * time.Second // between two comparisons of the log with that
 )
-
-func (n *Node) shrinkFullLog(ctx context.Context) error {
-	if !n.space.full.Load() {
-		return nil
-	}
-	return n.shrinkLog(ctx, fullLogBytes)
-}
 
 // shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
 // entries as Raft does after each snapshot, but only those that fit.

@@ -172,7 +172,16 @@ const termStartTimeout = 10 * time.Second
 func (t *leaderTracker) beginTerm(ctx context.Context, notification int, started chan<- termStart) {
 	starting, begun := context.WithCancel(ctx)
 	defer begun()
-	t.starts.Go(func() { t.resignIfLate(starting) })
+	t.starts.Go(func() { // another replica has to lead if this one is late, as with a wrong clock
+		for pause.For(starting, termStartTimeout) == nil {
+			if err := t.replica.resign(); err != nil {
+				t.log.Warn("elected, but failed to start the term and to transfer leadership; "+
+					"writes fail", "error", err)
+			} else {
+				t.log.Warn("elected, but failed to start the term; transferred leadership")
+			}
+		}
+	})
 	term, err := t.replica.startTerm(ctx)
 	for errors.Is(err, ErrClock) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		if pause.For(ctx, termStartRetry) != nil {
@@ -183,19 +192,6 @@ func (t *leaderTracker) beginTerm(ctx context.Context, notification int, started
 	select {
 	case started <- termStart{notification, term, err}:
 	case <-ctx.Done():
-	}
-}
-
-// resignIfLate makes another replica the leader if this one doesn't start its term in time, as with
-// a wrong clock. The context ends when the term has started.
-func (t *leaderTracker) resignIfLate(ctx context.Context) {
-	for pause.For(ctx, termStartTimeout) == nil {
-		if err := t.replica.resign(); err != nil {
-			t.log.Warn("elected, but failed to start the term and to transfer leadership; writes "+
-				"fail", "error", err)
-		} else {
-			t.log.Warn("elected, but failed to start the term; transferred leadership")
-		}
 	}
 }
 

@@ -434,7 +434,13 @@ func (n *Node) startWorkers() {
 	every(diskCheckInterval, (&spaceHandover{node: n}).check)
 	try(spaceInterval, "failed to read the free disk space",
 		func(context.Context) error { return n.space.check() })
-	try(shrinkInterval, "failed to shrink the Raft log on a nearly full disk", n.shrinkFullLog)
+	try(shrinkInterval, "failed to shrink the Raft log on a nearly full disk",
+		func(ctx context.Context) error {
+			if !n.space.full.Load() {
+				return nil
+			}
+			return n.shrinkLog(ctx, fullLogBytes)
+		})
 	every(retentionInterval, func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
 	every(refoldInterval, n.refold)
 	if !n.options.tuning.neverStudies { // an event would otherwise wait for its long history
