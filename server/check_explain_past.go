@@ -36,9 +36,18 @@ func (s *permissionService) explainPast(
 	if err != nil {
 		return nil, err
 	}
-	at, err := pastTime(r, s.clusterTime(view))
-	if err != nil {
-		return nil, err
+	at := consent.TimeOf(r.GetAt().AsTime())
+	switch {
+	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
+		return nil, invalid("at", "it isn't a time since 1970")
+	case at > s.clusterTime(view):
+		return nil, invalid("at", "it is in the future: omit it for the current answer")
+	}
+	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
+		if len(q.GetSuppose()) > 0 {
+			return nil, invalid("suppose", "it can't be combined with at: a past answer has only "+
+				"what was recorded then")
+		}
 	}
 	then, unknown := records.PastTenant(ctx, tenant.Name, at)
 	switch {
@@ -52,15 +61,8 @@ func (s *permissionService) explainPast(
 		return nil, invalid("at", "it is before the tenant's first policy: 'consentd policy "+
 			"list' shows when that was applied")
 	}
-	if err := checkExplained(r, then); err != nil {
-		return nil, err
-	}
-	if view, err = s.acquireBatchSlot(ctx, view, tenant); err != nil {
-		return nil, err
-	}
-	defer s.batchLimiter.release()
-	reply, err := s.explainAll(ctx, r, then, func(
-		ctx context.Context, q *consentv1.ExplainRequest, x *explainer,
+	reply, _, err := s.explainAll(ctx, r, view, then, func(
+		ctx context.Context, q *consentv1.ExplainRequest, _ consent.View, x *explainer,
 	) error {
 		if unknown != nil {
 			return unknown
@@ -73,29 +75,11 @@ func (s *permissionService) explainPast(
 	for answer := range answers.Explained(reply) {
 		withoutOutlook(answer)
 	}
-	reply.At, reply.Release, reply.Revision = r.GetAt(), s.Release, s.token(view.Revision)
+	reply.At, reply.Release = r.GetAt(), s.Release
 	if unknown == nil {
 		reply.PolicyVersion = policyVersion(then)
 	}
 	return reply, nil
-}
-
-// pastTime returns the time of a question, or an error for one that has no past answer.
-func pastTime(r *consentv1.ExplainRequest, now consent.Time) (consent.Time, error) {
-	at := consent.TimeOf(r.GetAt().AsTime())
-	switch {
-	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
-		return 0, invalid("at", "it isn't a time since 1970")
-	case at > now:
-		return 0, invalid("at", "it is in the future: omit it for the current answer")
-	}
-	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
-		if len(q.GetSuppose()) > 0 {
-			return 0, invalid("suppose", "it can't be combined with at: a past answer has only "+
-				"what was recorded then")
-		}
-	}
-	return at, nil
 }
 
 // readPast reads the records of a past time for an explanation, and those for its hindsight.

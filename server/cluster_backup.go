@@ -73,15 +73,12 @@ func (s *clusterService) Restore(stream restoreStream) error {
 		return err
 	}
 	r.rest = first.GetChunk()
-	restore := func() (*consentv1.RestoreResponse, error) {
-		return s.Cluster.Restore(stream.Context(), first.GetReplace(), r)
-	}
+	var reply *consentv1.RestoreResponse
 	if dropper, can := s.Cluster.(denialDropper); can && first.GetReplace() && first.GetDropDenials() {
-		restore = func() (*consentv1.RestoreResponse, error) {
-			return dropper.RestoreWithoutDenials(stream.Context(), r)
-		}
+		reply, err = dropper.RestoreWithoutDenials(stream.Context(), r)
+	} else {
+		reply, err = s.Cluster.Restore(stream.Context(), first.GetReplace(), r)
 	}
-	reply, err := restore()
 	switch {
 	case err == nil:
 		return stream.SendAndClose(reply)
@@ -125,10 +122,7 @@ func (r *chunkReader) receive() (*consentv1.RestoreRequest, error) {
 		message, err = r.stream.Recv()
 		return err
 	})
-	if err != nil && !errors.Is(err, io.EOF) {
-		r.err = err
-	}
-	if err != nil {
+	if r.err = ignoreEOF(err); err != nil {
 		return nil, err
 	}
 	return message, nil

@@ -33,12 +33,13 @@ const Domain = apierrors.Domain
 // of which many clients accept 8 KiB.
 const maxErrorMessage = 1 << 10
 
-const (
-	retryDelay = 100 * time.Millisecond // in the RetryInfo of OVERLOADED
-	// restoreRetryDelay is that of RESTORING. Most restores take some seconds to minutes.
-	restoreRetryDelay = 5 * time.Second
-	maxViolations     = 100 // in the reply to one request
-)
+const maxViolations = 100 // in the reply to one request
+
+// retryDelays are in the RetryInfo of errors. Most restores take some seconds to minutes.
+var retryDelays = map[consentv1.ErrorReason]time.Duration{
+	consentv1.ErrorReason_OVERLOADED: 100 * time.Millisecond,
+	consentv1.ErrorReason_RESTORING:  5 * time.Second,
+}
 
 // Errors with a text of the server's own. The text is public, so it has nothing of a request.
 var (
@@ -77,23 +78,15 @@ func (e *invalidError) Error() string {
 // add adds the violations in an error, with a prefix for their fields. It returns false for errors
 // of another kind.
 func (e *invalidError) add(part string, err error) bool {
-	var (
-		bad   *invalidError
-		event *consent.EventError
-	)
-	violations := []*errdetails.BadRequest_FieldViolation{}
-	switch {
-	case errors.As(err, &bad):
-		violations = bad.violations
-		e.omitted += bad.omitted
-	case errors.As(err, &event):
-		violations = append(violations, &errdetails.BadRequest_FieldViolation{
-			Field: event.Field, Description: event.Message,
-		})
-	default:
+	if event, ok := errors.AsType[*consent.EventError](err); ok {
+		err = invalid(event.Field, "%s", event.Message)
+	}
+	bad, ok := errors.AsType[*invalidError](err)
+	if !ok {
 		return false
 	}
-	for _, v := range violations {
+	e.omitted += bad.omitted
+	for _, v := range bad.violations {
 		if len(e.violations) == maxViolations {
 			e.omitted++
 			continue
@@ -250,13 +243,8 @@ func infoStatus(
 	details := append([]protoadapt.MessageV1{&errdetails.ErrorInfo{
 		Domain: Domain, Reason: reason.String(), Metadata: metadata,
 	}}, more...)
-	switch reason {
-	case consentv1.ErrorReason_OVERLOADED:
-		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(retryDelay)})
-	case consentv1.ErrorReason_RESTORING:
-		details = append(details,
-			&errdetails.RetryInfo{RetryDelay: durationpb.New(restoreRetryDelay)})
-	default:
+	if delay, found := retryDelays[reason]; found {
+		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(delay)})
 	}
 	s := status.New(codes.Code(apierrors.For(reason).Code), message)
 	detailed, err := s.WithDetails(details...)
@@ -320,11 +308,8 @@ func fitDetail(detail *anypb.Any, fits func(*anypb.Any) bool) *anypb.Any {
 			truncateTo(maxFieldText, v.GetField()), truncateTo(maxFaultText, v.GetDescription())
 	}
 	shortened := func(omitted int) *anypb.Any {
-		packed, err := anypb.New(&errdetails.BadRequest{FieldViolations: omitLast(all, omitted)})
-		if err != nil {
-			return nil
-		}
-		return packed
+		packed, _ := anypb.New(&errdetails.BadRequest{FieldViolations: omitLast(all, omitted)})
+		return packed // nil after an error
 	}
 	omitted := sort.Search(len(all), func(n int) bool { return fits(shortened(n)) })
 	if omitted == len(all) {

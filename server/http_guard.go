@@ -102,24 +102,17 @@ func withPeer(ctx context.Context, conn net.Conn) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{Addr: conn.RemoteAddr(), LocalAddr: conn.LocalAddr()})
 }
 
-// passedHeaders identify the caller and the trace that a request belongs to, as in gRPC's metadata.
-var passedHeaders = map[string]string{
-	"Authorization": "authorization", "Traceparent": "traceparent",
-}
-
-// callMetadata returns the metadata for the call of a request. No other header becomes metadata.
+// callMetadata returns the metadata for the call of a request: the headers that identify the caller
+// and the trace, as in gRPC. No other header becomes metadata.
 func callMetadata(r *http.Request) (metadata.MD, error) {
 	md := metadata.MD{}
-	for header, name := range passedHeaders {
+	for _, header := range []string{"Authorization", "Traceparent"} {
 		values := r.Header[header]
-		if len(values) == 0 {
-			continue
-		}
 		isUnprintable := func(c rune) bool { return c < ' ' || c > '~' }
 		if strings.ContainsFunc(strings.Join(values, ""), isUnprintable) {
 			return nil, invalid(header, "the header has non-printable or non-ASCII characters")
 		}
-		md[name] = values
+		md.Set(header, values...)
 	}
 	if _, local := connInfoOf(r.Context()); len(md["authorization"]) > 0 && r.TLS == nil && !local {
 		return nil, errPlainToken

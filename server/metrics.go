@@ -55,6 +55,19 @@ func newCounter(name, help string, labels ...string) *prometheus.CounterVec {
 
 // newCallMetrics returns metrics that log each slow unary call, except of untimed services.
 func newCallMetrics(log *slog.Logger, untimed ...string) *callMetrics {
+	refused := newCounter("consentd_writes_refused_total",
+		"Total number of failed writes, imports and policy changes, by error reason.", "reason")
+	// The series for alerts begin at 0, because Prometheus detects no increase to the first value of
+	// a series.
+	for _, reason := range []consentv1.ErrorReason{
+		consentv1.ErrorReason_STORAGE_FULL, consentv1.ErrorReason_NO_LEADER,
+		consentv1.ErrorReason_NOT_WRITTEN, consentv1.ErrorReason_OUTCOME_UNKNOWN,
+		consentv1.ErrorReason_OVERLOADED, consentv1.ErrorReason_REQUEST_ID_EXPIRED,
+		consentv1.ErrorReason_REQUEST_ID_FUTURE, consentv1.ErrorReason_UPGRADE_REPLICAS,
+		consentv1.ErrorReason_INTERNAL,
+	} {
+		refused.WithLabelValues(reason.String())
+	}
 	labels := []string{"grpc_type", "grpc_service", "grpc_method"}
 	return &callMetrics{
 		started: newCounter("grpc_server_started_total",
@@ -69,7 +82,7 @@ func newCallMetrics(log *slog.Logger, untimed ...string) *callMetrics {
 			Name: "grpc_server_handling_seconds", Help: "Duration of RPCs in seconds.",
 			Buckets: latencyBuckets[:],
 		}, labels),
-		refused: newRefusedWrites(),
+		refused: refused,
 		checks:  new(checkTimes),
 		log:     log,
 		untimed: untimed,
@@ -94,6 +107,7 @@ func (m *callMetrics) resolve(services map[string]grpc.ServiceInfo) {
 		}
 	}
 	m.unknown = m.newMethod(interceptors.BidiStream, "unknown", "unknown")
+	m.methods[methodName{}] = m.unknown
 }
 
 func (m *callMetrics) newMethod(kind interceptors.GRPCType, service, method string) *methodMetrics {
@@ -127,21 +141,17 @@ func (m *callMetrics) ServerReporter(
 // result is never too low.
 func (m *callMetrics) running() int64 {
 	var ended, started float64
-	for _, method := range m.all() {
+	for _, method := range m.methods {
 		for i := range method.handled {
 			if counter := method.handled[i].Load(); counter != nil {
 				ended += counterValue(*counter)
 			}
 		}
 	}
-	for _, method := range m.all() {
+	for _, method := range m.methods {
 		started += counterValue(method.started)
 	}
 	return int64(started - ended)
-}
-
-func (m *callMetrics) all() []*methodMetrics {
-	return append(slices.Collect(maps.Values(m.methods)), m.unknown)
 }
 
 func counterValue(c prometheus.Counter) float64 {
@@ -150,23 +160,6 @@ func counterValue(c prometheus.Counter) float64 {
 		return 0 // impossible for a counter of the library
 	}
 	return metric.GetCounter().GetValue()
-}
-
-// newRefusedWrites returns the counter of failed writes. The series for alerts begin at 0, because
-// Prometheus detects no increase to the first value of a series.
-func newRefusedWrites() *prometheus.CounterVec {
-	refused := newCounter("consentd_writes_refused_total",
-		"Total number of failed writes, imports and policy changes, by error reason.", "reason")
-	for _, reason := range []consentv1.ErrorReason{
-		consentv1.ErrorReason_STORAGE_FULL, consentv1.ErrorReason_NO_LEADER,
-		consentv1.ErrorReason_NOT_WRITTEN, consentv1.ErrorReason_OUTCOME_UNKNOWN,
-		consentv1.ErrorReason_OVERLOADED, consentv1.ErrorReason_REQUEST_ID_EXPIRED,
-		consentv1.ErrorReason_REQUEST_ID_FUTURE, consentv1.ErrorReason_UPGRADE_REPLICAS,
-		consentv1.ErrorReason_INTERNAL,
-	} {
-		refused.WithLabelValues(reason.String())
-	}
-	return refused
 }
 
 func (m *callMetrics) collectors() []prometheus.Collector {

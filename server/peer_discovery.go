@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,13 +31,8 @@ func (s *discoveryService) Introduce(
 func (s *discoveryService) Promise(
 	ctx context.Context, r *peerv1.PromiseRequest,
 ) (*peerv1.PromiseResponse, error) {
-	if err := checkName("founder_id", r.GetFounderId()); err != nil {
-		return nil, err
-	}
-	if err := checkName("cluster_id", r.GetClusterId()); err != nil {
-		return nil, err
-	}
-	if err := checkKeyCheck(r.GetKeyCheck()); err != nil {
+	if err := cmp.Or(checkName("founder_id", r.GetFounderId()),
+		checkName("cluster_id", r.GetClusterId()), checkKeyCheck(r.GetKeyCheck())); err != nil {
 		return nil, err
 	}
 	return &peerv1.PromiseResponse{}, public(s.discovery.Promise(ctx, r))
@@ -45,13 +41,8 @@ func (s *discoveryService) Promise(
 func (s *discoveryService) Enrol(
 	ctx context.Context, r *peerv1.EnrolRequest,
 ) (*peerv1.EnrolResponse, error) {
-	if err := checkName("node_id", r.GetNodeId()); err != nil {
-		return nil, err
-	}
-	if err := checkHostPort("address", r.GetAddress()); err != nil {
-		return nil, err
-	}
-	if err := checkKeyCheck(r.GetKeyCheck()); err != nil {
+	if err := cmp.Or(checkName("node_id", r.GetNodeId()), checkHostPort("address", r.GetAddress()),
+		checkKeyCheck(r.GetKeyCheck())); err != nil {
 		return nil, err
 	}
 	reply, err := s.discovery.Enrol(ctx, r)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,37 +81,26 @@ func (m *proxiedMethod) handle(
 		if r, ok := request.(readRequest); ok {
 			return reply, m.proxyRead(ctx, m.name, r, reply)
 		}
-		var err error
-		if write, ok := awaitedWriteOf(request); ok && waitsEverywhere(write) {
-			err = m.proxyWrite(ctx, write, reply)
-		} else {
-			err = m.invokeUpstream(ctx, m.name, request, reply)
+		// The replica only commits a write that has to be in effect everywhere, and acknowledge waits
+		// here: at the replica each such call would occupy one of the connection's streams for as long
+		// as the bound. The replica waits only while the cluster's bound is unknown here.
+		switch write, ok := awaitedWriteOf(request); {
+		case !ok || !waitsEverywhere(write):
+		case m.everywhereWithin() <= 0:
+			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED) // nothing is left to wait for
+		default:
+			if err := m.checkWaitFor(ctx, write); err != nil {
+				return nil, err
+			}
+			setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
+			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_EVERYWHERE)
 		}
+		err := m.invokeUpstream(ctx, m.name, request, reply)
 		if err == nil {
 			m.waitForWrite(ctx, reply)
 		}
 		return reply, err
 	})
-}
-
-// proxyWrite proxies a write that has to be in effect everywhere before it is acknowledged. The
-// replica only commits it, and acknowledge waits here: at the replica each such call would
-// occupy one of the connection's streams for as long as the bound. The replica waits only while the
-// cluster's bound is unknown here.
-func (m *proxiedMethod) proxyWrite(
-	ctx context.Context, write awaitedWrite, reply proto.Message,
-) error {
-	if m.everywhereWithin() <= 0 {
-		err := m.invokeUpstream(ctx, m.name, write, reply)
-		setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED) // nothing is left to wait for
-		return err
-	}
-	if err := m.checkWaitFor(ctx, write); err != nil {
-		return err
-	}
-	setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
-	defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_EVERYWHERE)
-	return m.invokeUpstream(ctx, m.name, write, reply)
 }
 
 // waitForWrite waits until the local state includes a write, for an eighth of the bound at most. A
@@ -166,86 +156,53 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	if err != nil {
 		return convertProxyError(ctx, m.name, err, &upstream)
 	}
-	p := &proxyStream{proxiedMethod: m, caller: caller, replica: replica, cancel: cancel}
-	// may stay blocked on the caller's next message until the call ends
-	m.streams.Go(p.forwardRequests)
-	m.streams.Go(func() {
-		select {
-		case <-m.draining.Done():
-			// This cancels no call that has forwarded all its requests: a complete restore, for
-			// example, can't be undone.
-			if p.requestsDone.CompareAndSwap(false, true) {
-				cancel(errDraining)
-			}
-		case <-ctx.Done():
+	var requestsDone atomic.Bool // the end of the requests was forwarded, or never will be
+	m.streams.Go(func() {        // may stay blocked on the caller's next message until the call ends
+		// on io.EOF, receiving returns the cause
+		if err := ignoreEOF(m.forwardRequests(caller, replica, &requestsDone)); err != nil {
+			cancel(err)
 		}
 	})
-	last, err := p.forwardReplies()
-	switch {
-	case err == nil:
-		m.waitForWrite(ctx, last)
-		return nil
-	case context.Cause(ctx) != nil:
-		return context.Cause(ctx)
-	default:
-		return convertProxyError(ctx, m.name, err, &upstream)
+	// This cancels no call that has forwarded all its requests: a complete restore, for example,
+	// can't be undone.
+	defer context.AfterFunc(m.draining, func() {
+		if requestsDone.CompareAndSwap(false, true) {
+			cancel(errDraining)
+		}
+	})()
+	var last proto.Message
+	for last == nil || m.replies {
+		reply := m.output.New().Interface()
+		if err := replica.RecvMsg(reply); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return cmp.Or(context.Cause(ctx), convertProxyError(ctx, m.name, err, &upstream))
+		}
+		if err := caller.SendMsg(reply); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		last = reply
 	}
-}
-
-type proxyStream struct {
-	*proxiedMethod
-	caller       grpc.ServerStream
-	replica      grpc.ClientStream
-	cancel       context.CancelCauseFunc
-	requestsDone atomic.Bool // the end of the requests was forwarded, or never will be
+	m.waitForWrite(ctx, last)
+	return nil
 }
 
 // forwardRequests forwards the caller's messages, and then the end of them.
-func (p *proxyStream) forwardRequests() {
+func (m *proxiedMethod) forwardRequests(
+	caller grpc.ServerStream, replica grpc.ClientStream, done *atomic.Bool,
+) error {
 	for {
-		request := p.input.New().Interface()
-		err := p.caller.RecvMsg(request)
-		switch {
-		case errors.Is(err, io.EOF):
-			select {
-			case <-p.draining.Done():
-				p.cancel(errDraining)
-				return
-			default:
-			}
-			err = nil
-			if p.requestsDone.CompareAndSwap(false, true) { // otherwise the call was cancelled
-				err = p.replica.CloseSend()
-			}
-		case err == nil:
-			err = p.replica.SendMsg(request)
-			if err == nil {
-				continue
-			}
+		request := m.input.New().Interface()
+		switch err := caller.RecvMsg(request); {
+		case errors.Is(err, io.EOF) && m.draining.Err() != nil:
+			return errDraining
+		case errors.Is(err, io.EOF) && done.CompareAndSwap(false, true): // or else it was cancelled
+			return replica.CloseSend()
+		case err != nil:
+			return err
 		}
-		if err != nil && !errors.Is(err, io.EOF) { // on io.EOF, receiving returns the cause
-			p.cancel(err)
-		}
-		return
-	}
-}
-
-// forwardReplies forwards the replica's replies, and returns the last one.
-func (p *proxyStream) forwardReplies() (last proto.Message, err error) {
-	for {
-		reply := p.output.New().Interface()
-		if err := p.replica.RecvMsg(reply); errors.Is(err, io.EOF) {
-			return last, nil
-		} else if err != nil {
-			return nil, err
-		}
-		if err := p.caller.SendMsg(reply); err != nil {
-			p.cancel(err)
-			return nil, err
-		}
-		last = reply
-		if !p.replies {
-			return last, nil
+		if err := replica.SendMsg(request); err != nil {
+			return err
 		}
 	}
 }

@@ -99,9 +99,7 @@ func takesDenials(err error) bool {
 func (s *recordService) writeRefusals(
 	ctx context.Context, tenant string, answers []consent.SubjectEvent, refused error,
 ) error {
-	refusals := slices.DeleteFunc(slices.Clone(answers), func(e consent.SubjectEvent) bool {
-		return !e.Event.IsDenial()
-	})
+	refusals := denialsIn(answers)
 	if len(refusals) == 0 || len(refusals) == len(answers) {
 		return refused
 	}

@@ -165,7 +165,7 @@ func (*TLS) OverrideServerName(string) error { return nil }
 
 // ServerHandshake implements credentials.TransportCredentials. Its AuthInfo is a *connInfo.
 func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn := &tlsConn{Conn: raw, tls: t}
+	conn, info := &tlsConn{Conn: raw, tls: t}, &connInfo{replicasProve: t.replicas != nil}
 	if isLocal(raw.RemoteAddr()) {
 		first := make([]byte, 1)
 		if _, err := io.ReadFull(raw, first); err != nil {
@@ -173,44 +173,32 @@ func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, err
 		}
 		conn.first = first
 		if first[0] != tlsHandshake {
-			return conn, t.newConnInfo(credentials.NoSecurity), nil
+			info.SecurityLevel = credentials.NoSecurity
+			return conn, info, nil
 		}
 	}
 	secured := tls.Server(conn, &tls.Config{
 		MinVersion: tls.VersionTLS12, GetConfigForClient: t.config,
 	})
 	if err := secured.HandshakeContext(context.Background()); err != nil { // gRPC limits its time
-		t.refuse(conn, err)
+		conn.Close() //nolint:errcheck // it is of no use any more
+		why := err
+		if _, isPlain := errors.AsType[tls.RecordHeaderError](err); isPlain {
+			why = errCallerPlaintext
+		}
+		if !errors.Is(err, io.EOF) { // port probes are normal
+			t.warnings.Warn(conn.RemoteAddr(), "refused a connection", "error", why)
+		}
 		return nil, nil, err
 	}
-	info, state := t.newConnInfo(credentials.PrivacyAndIntegrity), secured.ConnectionState()
-	info.encrypted = true
+	state := secured.ConnectionState()
+	info.SecurityLevel, info.encrypted = credentials.PrivacyAndIntegrity, true
 	// only the configuration for replicas has this protocol, and it demands their certificate
 	info.replica = state.NegotiatedProtocol == replicaProtocol
 	if !info.replica && len(state.VerifiedChains) > 0 {
 		info.certificate = state.PeerCertificates[0]
 	}
 	return secured, info, nil
-}
-
-func (t *TLS) newConnInfo(level credentials.SecurityLevel) *connInfo {
-	return &connInfo{
-		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: level},
-		replicasProve:  t.replicas != nil,
-	}
-}
-
-// refuse closes a connection whose handshake failed, and logs the reason. Port probes are normal.
-func (t *TLS) refuse(conn *tlsConn, err error) {
-	conn.Close() //nolint:errcheck // it is of no use any more
-	var header tls.RecordHeaderError
-	switch {
-	case errors.Is(err, io.EOF):
-		return
-	case errors.As(err, &header):
-		err = errCallerPlaintext
-	}
-	t.warnings.Warn(conn.RemoteAddr(), "refused a connection", "error", err)
 }
 
 // config returns the configuration for a new connection of the API.

@@ -35,10 +35,32 @@ func (s *watchService) Watch(stream watchStream) error {
 	if err != nil {
 		return ignoreEOF(err)
 	}
-	r, err := s.newWatchReader(stream, first.GetStart())
-	if err != nil {
-		return err
+	start := first.GetStart()
+	switch {
+	case start == nil:
+		return invalid("start", "missing: the first message must contain it")
+	case start.GetEpoch() == 0 && start.GetPosition() != 0:
+		return invalid("start.epoch", "missing: send the epoch of the position")
 	}
+	r := &watchReader{
+		service: s, stream: stream, ctx: stream.Context(), pings: make(chan ping, maxPings),
+		sendTimedOut: make(chan struct{}, 1),
+		position:     consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()},
+		rules:        consent.Rules(start.GetRules()),
+	}
+	if len(start.GetTenants()) > 0 {
+		r.tenants, r.tenantNumbers = map[string]bool{}, map[uint32]bool{}
+	}
+	for _, name := range start.GetTenants() {
+		name, err := tenantName(name)
+		if err != nil {
+			return err
+		}
+		r.tenants[name] = true
+	}
+	// it ends the stream, so it isn't set again
+	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
+	r.sendTimer.Stop()
 	s.watchMetrics.readers.Inc()
 	defer s.watchMetrics.readers.Dec()
 	done := make(chan error, 2)
@@ -128,37 +150,6 @@ type ping struct {
 	receivedAt time.Time
 	view       *consent.View // nil until it is loaded
 	err        error
-}
-
-func (s *watchService) newWatchReader(
-	stream watchStream, start *consentv1.WatchStart,
-) (*watchReader, error) {
-	switch {
-	case start == nil:
-		return nil, invalid("start", "missing: the first message must contain it")
-	case start.GetEpoch() == 0 && start.GetPosition() != 0:
-		return nil, invalid("start.epoch", "missing: send the epoch of the position")
-	}
-	r := &watchReader{
-		service: s, stream: stream, ctx: stream.Context(), pings: make(chan ping, maxPings),
-		sendTimedOut: make(chan struct{}, 1),
-		position:     consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()},
-		rules:        consent.Rules(start.GetRules()),
-	}
-	if len(start.GetTenants()) > 0 {
-		r.tenants, r.tenantNumbers = map[string]bool{}, map[uint32]bool{}
-	}
-	for _, name := range start.GetTenants() {
-		name, err := tenantName(name)
-		if err != nil {
-			return nil, err
-		}
-		r.tenants[name] = true
-	}
-	// it ends the stream, so it isn't set again
-	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
-	r.sendTimer.Stop()
-	return r, nil
 }
 
 // receivePings receives pings and requests for records until the near cache disconnects.

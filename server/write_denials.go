@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -15,16 +16,17 @@ import (
 // maxReported is the largest number of later consents, and of unknown subjects, in a reply.
 const maxReported = 100
 
-// soonView returns the state that includes a write, if the local state reaches it soon.
-type soonView func() (consent.View, error)
+// soonTenant returns the tenant in the state that includes a write, if the local state reaches it
+// soon, or else as the write found it. It is nil if it is unknown.
+type soonTenant func() *consent.Tenant
 
-// tenantSoon returns the tenant in the state that includes a write, or else as the write found it.
-// It is nil if it is unknown.
-func (t *target) tenantSoon(soon soonView) *consent.Tenant {
-	if view, err := soon(); err == nil {
-		return view.Tenants[t.name]
-	}
-	return t.tenant
+func (t *target) tenantSoon(ctx context.Context, written consent.Revision) soonTenant {
+	return sync.OnceValue(func() *consent.Tenant {
+		if view, err := t.core.viewSoon(ctx, written); err == nil {
+			return view.Tenants[t.name]
+		}
+		return t.tenant
+	})
 }
 
 // finishedWrite is a write, or the preview of one, with its result.
@@ -33,7 +35,7 @@ type finishedWrite struct {
 	events []consent.SubjectEvent
 	result consent.WriteResult
 	begin  uint64 // the Raft index before which all events are older than the write
-	soon   soonView
+	soon   soonTenant
 }
 
 // laterConsents returns the consents that override opt-outs of the write. Only an opt-out with a
@@ -45,7 +47,7 @@ func (w *finishedWrite) laterConsents(ctx context.Context) (list []*consentv1.La
 		if !denial.IsDenial() || denial.OccurredAt == 0 || denial.OccurredAt >= w.result.Stamp {
 			continue
 		}
-		t := w.tenantSoon(w.soon)
+		t := w.soon()
 		if t == nil {
 			return nil
 		}
@@ -120,7 +122,7 @@ func (w *finishedWrite) unknownSubjects(
 			break
 		}
 		isKnown := false
-		if t := w.tenantSoon(w.soon); t != nil {
+		if t := w.soon(); t != nil {
 			err := w.core.eachEvent(ctx, t, w.events[d.event].Subject, consent.HistoryPage{},
 				func(e *consent.RecordedEvent) { isKnown = isKnown || e.Index < w.begin })
 			isKnown = isKnown || err != nil

@@ -175,11 +175,9 @@ func (s *revisionTimes) add(seen revisionTime, period time.Duration) {
 	if n := len(s.list); n > 0 && seen.at.Sub(s.list[n-1].at) < period/revisionTimeParts {
 		return
 	}
-	expired := 0
-	for expired+1 < len(s.list) && seen.at.Sub(s.list[expired+1].at) >= period {
-		expired++
+	for len(s.list) > 1 && seen.at.Sub(s.list[1].at) >= period {
+		s.list = s.list[1:]
 	}
-	s.list = append(s.list[:0], s.list[expired:]...)
 	s.list = append(s.list, seen)
 }
 
