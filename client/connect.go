@@ -60,7 +60,7 @@ type ConnOptions struct {
 	UserAgent string            // default: gRPC's own
 	More      []grpc.DialOption // applied last, for example interceptors or a dialer
 
-	fallbacks []fallbackOptions // see WithFallback
+	fallbacks []*fallback // see WithFallback
 }
 
 // Connect returns a connection to one or several replicas. The target is "host:port" or
@@ -83,15 +83,46 @@ func connect(to string, o ConnOptions, c *shared) (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	fallbacks, err := o.parseFallbacks()
-	if err != nil {
-		return nil, err
-	}
 	name := t.name()
-	if len(fallbacks) > 0 {
+	for _, f := range o.fallbacks {
+		if f.err != nil {
+			return nil, fmt.Errorf("fallback %s: %w", f.given, f.err)
+		}
 		name = listName
 	}
-	options := o.dialOptions(listBuilder{t, fallbacks}, c)
+	transport := o.transport(t)
+	transport.client = c
+	longestBackoff := maxLocalDialBackoff
+	if _, found := t.remote(); found || len(o.fallbacks) > 0 {
+		longestBackoff = maxDialBackoff
+	}
+	options := []grpc.DialOption{
+		grpc.WithTransportCredentials(transport),
+		grpc.WithChainUnaryInterceptor(probeUnary),
+		grpc.WithChainStreamInterceptor(probeStream),
+		grpc.WithDefaultServiceConfig(serviceConfig),
+		grpc.WithDisableServiceConfig(), // DNS could provide another policy
+		grpc.WithResolvers(listBuilder{t, o.fallbacks}, dnsBuilder{net.DefaultResolver.LookupHost}),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply),
+			grpc.ForceCodecV2(wire.NewCodec())),
+		grpc.WithStaticStreamWindowSize(flowWindow),
+		grpc.WithStaticConnWindowSize(flowWindow),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{
+			Time: pingInterval, Timeout: pingTimeout, PermitWithoutStream: true,
+		}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff: backoff.Config{
+				BaseDelay: minDialBackoff, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestBackoff,
+			},
+			MinConnectTimeout: connectTimeout,
+		}),
+	}
+	if o.UserAgent != "" {
+		options = append(options, grpc.WithUserAgent(o.UserAgent))
+	}
+	if token := o.token(); token != nil || len(o.fallbacks) > 0 {
+		options = append(options, grpc.WithPerRPCCredentials(serverTokens{token}))
+	}
 	conn, err := grpc.NewClient(name, append(options, o.More...)...)
 	if err != nil {
 		return nil, fmt.Errorf("target %q: %w", to, err)
@@ -142,43 +173,6 @@ func (o ConnOptions) transport(t target) trackedCredentials {
 			func(p address.Address) bool { return p.Socket != "" })
 	}
 	return transport
-}
-
-func (o ConnOptions) dialOptions(list listBuilder, c *shared) []grpc.DialOption {
-	transport := o.transport(list.target)
-	transport.client = c
-	longestBackoff := maxLocalDialBackoff
-	if _, found := list.remote(); found || len(list.fallbacks) > 0 {
-		longestBackoff = maxDialBackoff
-	}
-	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(transport),
-		grpc.WithChainUnaryInterceptor(probeUnary),
-		grpc.WithChainStreamInterceptor(probeStream),
-		grpc.WithDefaultServiceConfig(serviceConfig),
-		grpc.WithDisableServiceConfig(), // DNS could provide another policy
-		grpc.WithResolvers(list, dnsBuilder{net.DefaultResolver.LookupHost}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply),
-			grpc.ForceCodecV2(wire.NewCodec())),
-		grpc.WithStaticStreamWindowSize(flowWindow),
-		grpc.WithStaticConnWindowSize(flowWindow),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{
-			Time: pingInterval, Timeout: pingTimeout, PermitWithoutStream: true,
-		}),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff: backoff.Config{
-				BaseDelay: minDialBackoff, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestBackoff,
-			},
-			MinConnectTimeout: connectTimeout,
-		}),
-	}
-	if o.UserAgent != "" {
-		options = append(options, grpc.WithUserAgent(o.UserAgent))
-	}
-	if token := o.token(); token != nil || len(list.fallbacks) > 0 {
-		options = append(options, grpc.WithPerRPCCredentials(serverTokens{token}))
-	}
-	return options
 }
 
 // ErrTarget is returned for an invalid target.

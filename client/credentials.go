@@ -188,61 +188,50 @@ func (c *tokenCredentials) GetRequestMetadata(
 		call.Method == healthpb.Health_Watch_FullMethodName || len(sent.Get(forwardedHeader)) > 0 {
 		return nil, nil
 	}
-	header, err := c.load()
-	if err != nil {
-		return nil, newError(ErrUnauthenticated, apierrors.WithText(
-			errors.Join(ErrUnauthenticated, err), "the token file can't be used: "+err.Error()))
-	}
-	return header, nil
-}
-
-// load returns the header. A file that is just being replaced leaves the last token in use.
-func (c *tokenCredentials) load() (map[string]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now()
-	if c.path == "" || c.header != nil && now.Sub(c.looked) < tokenInterval {
-		return c.header, nil
-	}
-	c.looked = now
-	if header, err := c.readChanged(); err == nil {
-		c.header = header
-	} else if c.header == nil {
-		return nil, err
+	if c.path != "" && (c.header == nil || time.Since(c.looked) >= tokenInterval) {
+		c.looked = time.Now()
+		// A file that is just being replaced leaves the last token in use.
+		if err := c.readChanged(); c.header == nil {
+			return nil, newError(ErrUnauthenticated, apierrors.WithText(
+				errors.Join(ErrUnauthenticated, err), "the token file can't be used: "+err.Error()))
+		}
 	}
 	return c.header, nil
 }
 
-// readChanged returns the header, and reads the file if it has changed. Errors don't quote it.
-func (c *tokenCredentials) readChanged() (map[string]string, error) {
+// readChanged sets the header from the file, if that has changed. Errors don't quote it.
+func (c *tokenCredentials) readChanged() error {
 	now, err := os.Stat(c.path)
 	if err != nil {
-		return nil, fmt.Errorf("%w: create a token with 'consentd caller add' or 'consentd "+
+		return fmt.Errorf("%w: create a token with 'consentd caller add' or 'consentd "+
 			"caller rotate'", err)
 	}
 	if c.read != nil && os.SameFile(c.read, now) && c.read.ModTime().Equal(now.ModTime()) &&
 		c.read.Size() == now.Size() {
-		return c.header, nil
+		return nil
 	}
 	c.read = nil
 	if now.Size() > maxTokenBytes {
-		return nil, fmt.Errorf("%s has %d bytes, too many for a token", c.path, now.Size())
+		return fmt.Errorf("%s has %d bytes, too many for a token", c.path, now.Size())
 	}
 	text, err := os.ReadFile(c.path)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	token := strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff"))
 	if token == "" {
-		return nil, fmt.Errorf("%s is empty", c.path)
+		return fmt.Errorf("%s is empty", c.path)
 	}
 	if strings.ContainsFunc(token, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return nil, fmt.Errorf("%s must contain only the token, in one line of UTF-8", c.path)
+		return fmt.Errorf("%s must contain only the token, in one line of UTF-8", c.path)
 	}
 	if time.Since(now.ModTime()) > fileTick {
 		c.read = now
 	}
-	return tokenHeaders(token), nil
+	c.header = tokenHeaders(token)
+	return nil
 }
 
 func tokenHeaders(token string) map[string]string {

@@ -15,16 +15,11 @@ import (
 // fallback is a target that is used while the ones before it don't answer.
 type fallback struct {
 	target
-	order     int // from 1
+	given     string // the target as it was written
+	order     int    // from 1
 	transport trackedCredentials
 	token     credentials.PerRPCCredentials // nil for none
-}
-
-// fallbackOptions are the arguments of WithFallback.
-type fallbackOptions struct {
-	target string
-	conn   ConnOptions
-	err    error
+	err       error                         // of invalid arguments to WithFallback
 }
 
 // WithFallback adds a target that is asked while the first one doesn't answer, for example replicas
@@ -35,33 +30,22 @@ type fallbackOptions struct {
 // Answers never go back in time if another server gives them: each is at least as new as all before
 // it. With fallbacks, a name is one server in each target. So list replicas by their own names.
 func WithFallback(target string, opts ...Option) Option {
-	var own options
-	for _, change := range opts {
-		change(&own)
-	}
-	f := fallbackOptions{target: target, conn: own.conn}
-	own.conn = ConnOptions{}
-	if !reflect.ValueOf(own).IsZero() || f.conn.More != nil || f.conn.fallbacks != nil {
-		f.err = errors.New("WithFallback takes WithTLS, WithTokenFile, WithToken and " +
-			"WithPlaintext: give other options to Dial")
-	}
-	return func(o *options) { o.conn.fallbacks = append(o.conn.fallbacks, f) }
-}
-
-// parseFallbacks returns the fallbacks of a connection, or the error of the first invalid one.
-func (o ConnOptions) parseFallbacks() (all []*fallback, err error) {
-	for i, given := range o.fallbacks {
-		f := &fallback{order: i + 1, token: given.conn.token()}
-		if err = given.err; err == nil {
-			f.target, err = given.conn.parse(given.target)
+	return func(o *options) {
+		var own options
+		for _, change := range opts {
+			change(&own)
 		}
-		if err != nil {
-			return nil, fmt.Errorf("fallback %s: %w", given.target, err)
+		conn := own.conn
+		own.conn = ConnOptions{}
+		f := &fallback{order: len(o.conn.fallbacks) + 1, token: conn.token()}
+		f.target, f.err = conn.parse(target)
+		if !reflect.ValueOf(own).IsZero() || conn.More != nil || conn.fallbacks != nil {
+			f.err = errors.New("WithFallback takes WithTLS, WithTokenFile, WithToken and " +
+				"WithPlaintext: give other options to Dial")
 		}
-		f.transport = given.conn.transport(f.target)
-		all = append(all, f)
+		f.given, f.transport = target, conn.transport(f.target)
+		o.conn.fallbacks = append(o.conn.fallbacks, f)
 	}
-	return all, nil
 }
 
 type fallbackKey struct{}

@@ -140,8 +140,16 @@ func (r *importRun) run(ctx context.Context) error {
 func (r *importRun) attempt(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	if err := r.begin(ctx); err != nil {
-		return errorOf(err)
+	// The import gets its number before the first row is sent, so that whatever is written can be
+	// undone. Servers of older versions have no numbers.
+	if !r.options.ValidateOnly && r.number == 0 {
+		limited, stop := withTimeout(ctx, r.client.o.writeTimeout)
+		request := &consentv1.BeginImportRequest{Tenant: r.client.requestTenant}
+		reply, err := r.client.records.BeginImport(limited, request)
+		stop()
+		if r.number = reply.GetNumber(); err != nil && status.Code(err) != codes.Unimplemented {
+			return errorOf(err)
+		}
 	}
 	stream, err := r.client.records.ImportEvents(ctx)
 	if err != nil {
@@ -188,22 +196,6 @@ func (r *importRun) attempt(ctx context.Context) error {
 	r.unsent = append(unanswered, r.unsent...)
 	if n := len(unanswered); n > 0 && !r.options.ValidateOnly && mayHaveHappened(err) {
 		r.maybeWritten = max(r.maybeWritten, lastOf(unanswered[n-1]))
-	}
-	return err
-}
-
-// begin gets the import's number before the first row is sent, so that whatever is written can be
-// undone. Servers of older versions have no numbers.
-func (r *importRun) begin(ctx context.Context) error {
-	if r.options.ValidateOnly || r.number != 0 {
-		return nil
-	}
-	ctx, cancel := withTimeout(ctx, r.client.o.writeTimeout)
-	defer cancel()
-	request := &consentv1.BeginImportRequest{Tenant: r.client.requestTenant}
-	reply, err := r.client.records.BeginImport(ctx, request)
-	if r.number = reply.GetNumber(); status.Code(err) == codes.Unimplemented {
-		return nil
 	}
 	return err
 }
@@ -283,7 +275,7 @@ func (r *importRun) accept(
 		}
 	}
 	r.number = cmp.Or(reply.GetNumber(), r.number) // a restored backup changes it
-	r.acknowledged, r.progressAt, r.backoff = lastOf(rows), time.Now(), retryBackoff{}
+	r.acknowledged, r.backoff = lastOf(rows), retryBackoff{}
 	if !r.yield(reply, nil) {
 		return errStopped
 	}

@@ -87,10 +87,22 @@ func (r *dnsResolver) ResolveNow(resolver.ResolveNowOptions) {
 // Close stops the lookups.
 func (r *dnsResolver) Close() { r.cancel() }
 
+// run updates gRPC's addresses of the name. Known addresses are kept until there are new ones, so a
+// short DNS failure closes no connection.
 func (r *dnsResolver) run(ctx context.Context) {
 	interval, known := minLookupInterval, false
 	for {
-		known = r.resolve(ctx, known)
+		limited, cancel := context.WithTimeout(ctx, lookupTimeout)
+		addresses, err := r.lookup(limited, r.host)
+		cancel()
+		if len(addresses) > 0 {
+			known = true
+			slices.Sort(addresses)
+			// An error changes nothing: the next lookup comes anyway.
+			_ = r.conn.UpdateState(endpointsAt(slices.Compact(addresses), r.port))
+		} else if !known {
+			r.conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", r.host)))
+		}
 		if pause.For(ctx, minLookupInterval) != nil {
 			return
 		}
@@ -102,24 +114,6 @@ func (r *dnsResolver) run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-}
-
-// resolve updates gRPC's addresses of the name, and returns whether any are known. Known addresses
-// are kept until there are new ones, so a short DNS failure closes no connection.
-func (r *dnsResolver) resolve(ctx context.Context, known bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	addresses, err := r.lookup(ctx, r.host)
-	if len(addresses) > 0 {
-		slices.Sort(addresses)
-		// An error changes nothing: the next lookup comes anyway.
-		_ = r.conn.UpdateState(endpointsAt(slices.Compact(addresses), r.port))
-		return true
-	}
-	if !known {
-		r.conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", r.host)))
-	}
-	return known
 }
 
 // listBuilder resolves a target with several endpoints, and those of its fallbacks. Each is one

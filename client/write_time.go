@@ -88,10 +88,11 @@ func dateConsents(r *consentv1.WriteEventsRequest) (split refusals) {
 	}
 	at := timestamppb.New(time.Unix(id.Time().UnixTime()))
 	for i, e := range r.GetEvents() {
-		if e.GetOccurredAt() != nil || e.GetUndated() || onlyRefuses(e) {
+		refused, allows := refusalsIn(e.GetAttributes())
+		if e.GetOccurredAt() != nil || e.GetUndated() || !allows || !ruleOf(e).Opens() {
 			continue
 		}
-		if refused, _ := refusalsIn(e.GetAttributes()); refused != nil {
+		if refused != nil {
 			refusal := proto.CloneOf(e)
 			refusal.Attributes = refused
 			split.events, split.of = append(split.events, refusal), append(split.of, i)
@@ -112,12 +113,6 @@ func dateConsents(r *consentv1.WriteEventsRequest) (split refusals) {
 	}
 	r.Events = append(r.GetEvents(), split.events...)
 	return split
-}
-
-// onlyRefuses reports whether an event can't allow anything.
-func onlyRefuses(e *consentv1.Event) bool {
-	_, allows := refusalsIn(e.GetAttributes())
-	return !allows || !ruleOf(e).Opens()
 }
 
 // ruleOf returns the parts of an event that say whether it allows or blocks.
