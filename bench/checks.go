@@ -143,42 +143,31 @@ func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 			// A failed Send ends the stream, and Recv returns the reason.
 			_ = stream.Send(&consentv1.CheckSegmentRequest{Message: segment})
 			for from := i * size; from < (i+1)*size; from += chunk {
-				if all.err = l.checkChunk(stream, list, from, chunk, &all); all.err != nil {
+				list.Packed, list.Lengths = list.GetPacked()[:0], list.GetLengths()[:0]
+				for k := range uint64(chunk) {
+					before := len(list.GetPacked())
+					list.Packed = appendSubject(list.GetPacked(), l.keys.pick(from+k))
+					length := uint32(len(list.GetPacked()) - before) //nolint:gosec // an ID is short
+					list.Lengths = append(list.GetLengths(), length)
+				}
+				subjects := &consentv1.CheckSegmentRequest_Subjects{Subjects: list}
+				_ = stream.Send(&consentv1.CheckSegmentRequest{Message: subjects})
+				reply, err := stream.Recv()
+				if err == nil && (len(reply.GetAnswers()) != chunk/8 || len(reply.GetUnusable()) > 0) {
+					err = errNoAnswer
+				}
+				if all.err = err; err != nil {
 					break
+				}
+				all.units, all.checked = all.units+chunk, all.checked+chunk
+				for k := range uint64(chunk) {
+					allowed := reply.GetAnswers()[k/8]>>(k%8)&1 == 1
+					if allowed != l.data.allows(l.keys.pick(from+k)) {
+						all.wrong++
+					}
 				}
 			}
 			return all
 		}
 	}
-}
-
-// checkChunk adds the answers for a range of subjects to an outcome.
-func (l *load) checkChunk(
-	stream consentv1.PermissionService_CheckSegmentClient, list *consentv1.SubjectList,
-	from, size uint64, o *outcome,
-) error {
-	list.Packed, list.Lengths = list.GetPacked()[:0], list.GetLengths()[:0]
-	for k := range size {
-		before := len(list.GetPacked())
-		list.Packed = appendSubject(list.GetPacked(), l.keys.pick(from+k))
-		length := uint32(len(list.GetPacked()) - before) //nolint:gosec // an ID is short
-		list.Lengths = append(list.GetLengths(), length)
-	}
-	chunk := &consentv1.CheckSegmentRequest_Subjects{Subjects: list}
-	_ = stream.Send(&consentv1.CheckSegmentRequest{Message: chunk})
-	reply, err := stream.Recv()
-	switch {
-	case err != nil:
-		return err
-	case uint64(len(reply.GetAnswers())) != (size+7)/8 || len(reply.GetUnusable()) > 0:
-		return errNoAnswer
-	}
-	o.units, o.checked = o.units+size, o.checked+size
-	for k := range size {
-		allowed := reply.GetAnswers()[k/8]>>(k%8)&1 == 1
-		if allowed != l.data.allows(l.keys.pick(from+k)) {
-			o.wrong++
-		}
-	}
-	return nil
 }

@@ -147,10 +147,16 @@ func (s *search) find(ctx context.Context, start float64) (float64, error) {
 	server, empty := newRateEstimate(start), newRateEstimate(start)
 	var ratios []float64
 	for s.met, s.beside = 0, 0; len(server.reached) < lastSteps; {
-		if !s.hasEnoughRequests(server.next) {
-			return s.met, nil
-		}
 		tried := server.next
+		for _, t := range s.slo { // a trial needs enough requests to judge them
+			if needed := float64(t.MinRequests()); tried*s.full.Duration.Seconds() < needed {
+				s.notes = append(s.notes, fmt.Sprintf(
+					"the search stopped at %s requests/s: %s needs %s requests, more than %s have",
+					report.FormatNumber(tried), t.Figure, report.FormatNumber(needed), s.full.Duration,
+				))
+				return s.met, nil
+			}
+		}
 		r, err := s.measure(ctx, s.trialAt(tried))
 		if err != nil {
 			return s.met, err
@@ -183,20 +189,6 @@ func (s *search) find(ctx context.Context, start float64) (float64, error) {
 		s.beside = medianOf(ratios)
 	}
 	return medianOf(server.reached), nil
-}
-
-// hasEnoughRequests reports whether a trial can judge the thresholds, and otherwise adds a note.
-func (s *search) hasEnoughRequests(rate float64) bool {
-	for _, t := range s.slo {
-		if needed := float64(t.MinRequests()); rate*s.full.Duration.Seconds() < needed {
-			s.notes = append(s.notes, fmt.Sprintf(
-				"the search stopped at %s requests/s: %s needs %s requests, more than %s have",
-				report.FormatNumber(rate), t.Figure, report.FormatNumber(needed), s.full.Duration,
-			))
-			return false
-		}
-	}
-	return true
 }
 
 // trialAt returns the options of a trial, which is longer at a low rate.

@@ -64,7 +64,18 @@ func newLoad(ctx context.Context, o *Options, s *Scenario) (_ *load, err error) 
 	if err := l.putPolicy(ctx); err != nil {
 		return nil, fmt.Errorf("giving tenant %q its policy: %w", o.Tenant, err)
 	}
-	exists, err := l.isWritten(ctx)
+	question := &consentv1.CheckRequest{ // about the subject that is written last
+		Tenant: l.o.Tenant, Subject: l.data.marker(), Permissions: []string{permission},
+		Consistency: &consentv1.Consistency{
+			Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
+		},
+	}
+	exists, permissions := false, consentv1.NewPermissionServiceClient(l.conns[0])
+	err = l.retry(ctx, func(ctx context.Context) error {
+		reply, err := permissions.Check(ctx, question)
+		exists = isAllow(reply)
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("looking for the data set: %w", err)
 	}
@@ -135,25 +146,6 @@ func (l *load) putPolicy(ctx context.Context) error {
 		}
 		return nil
 	})
-}
-
-// isWritten checks the marker subject, which is written last.
-func (l *load) isWritten(ctx context.Context) (exists bool, err error) {
-	question := &consentv1.CheckRequest{
-		Tenant: l.o.Tenant, Subject: l.data.marker(), Permissions: []string{permission},
-		Consistency: &consentv1.Consistency{
-			Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
-		},
-	}
-	permissions := consentv1.NewPermissionServiceClient(l.conns[0])
-	err = l.retry(ctx, func(ctx context.Context) error {
-		reply, err := permissions.Check(ctx, question)
-		if err == nil {
-			exists = isAllow(reply)
-		}
-		return err
-	})
-	return exists, err
 }
 
 // isAllow reports whether the reply to a check of one permission is ALLOW. A malformed reply isn't.

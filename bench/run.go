@@ -73,14 +73,10 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 			}
 			if err == nil {
 				checks, empty := result.Usual, r.Runs[0].Usual
-				for _, f := range []Figure{
-					{Name: "usual-p50", Value: checks.P50}, {Name: "usual-p99", Value: checks.P99},
-					{Name: "empty-p50", Value: empty.P50}, {Name: "empty-p99", Value: empty.P99},
-					{Name: "added-p99", Value: checks.P99 - empty.P99},
-				} {
-					f.Unit = "µs"
-					result.Extra = append(result.Extra, f)
-				}
+				result.Extra = append(result.Extra,
+					newFigure("usual-p50", checks.P50, "µs"), newFigure("usual-p99", checks.P99, "µs"),
+					newFigure("empty-p50", empty.P50, "µs"), newFigure("empty-p99", empty.P99, "µs"),
+					newFigure("added-p99", checks.P99-empty.P99, "µs"))
 			}
 		}
 		report.Runs = append(report.Runs, *result)

@@ -21,11 +21,7 @@ import (
 type usages struct{ generator, servers float64 }
 
 func newUsage(seconds float64, units uint64) Usage {
-	u := Usage{CPUSeconds: seconds}
-	if units > 0 {
-		u.PerUnit = 1e6 * seconds / float64(units)
-	}
-	return u
+	return Usage{CPUSeconds: seconds, PerUnit: ratio(1e6*seconds, float64(units))}
 }
 
 // usages reads the processor time from the servers' /metrics, with a short timeout for servers that

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"regexp"
@@ -99,9 +100,7 @@ func (r *Report) momentCharts() []plot {
 	if !hasSeries {
 		return nil
 	}
-	if longest == 0 {
-		longest = 1
-	}
+	longest = cmp.Or(longest, 1)
 	x := linearScale(longest, maxXTicks)
 	x.to = max(longest, x.ticks[len(x.ticks)-2])
 	x.ticks = slices.DeleteFunc(x.ticks, func(tick float64) bool { return tick > x.to })

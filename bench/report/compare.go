@@ -126,8 +126,7 @@ func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 		}
 		change := Change{Figure: name, Unit: unit, Old: was, New: is}
 		if was.Median != 0 {
-			relative := is.Median/was.Median - 1
-			change.Relative = &relative
+			change.Relative = new(is.Median/was.Median - 1)
 		}
 		c.Changes = append(c.Changes, change)
 	}

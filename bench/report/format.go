@@ -10,6 +10,7 @@ import (
 	"math"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -303,21 +304,14 @@ const (
 // writeHgrm writes the percentile distribution of all runs together in milliseconds, in the format
 // of HdrHistogram's plotters.
 func writeHgrm(w io.Writer, r *Report) error {
-	var h *hdrhistogram.Histogram
-	for _, run := range r.Runs {
-		if run.histogram == nil {
-			h = nil
-			break
-		}
-		if h == nil {
-			h = hdrhistogram.New(
-				1, run.histogram.HighestTrackableValue(), int(run.histogram.SignificantFigures()),
-			)
-		}
-		h.Merge(run.histogram)
-	}
-	if h == nil {
+	lacksOne := func(run Result) bool { return run.histogram == nil }
+	if len(r.Runs) == 0 || slices.ContainsFunc(r.Runs, lacksOne) {
 		return errors.New("the report has no histogram of its latencies: measure again")
+	}
+	first := r.Runs[0].histogram
+	h := hdrhistogram.New(1, first.HighestTrackableValue(), int(first.SignificantFigures()))
+	for _, run := range r.Runs {
+		h.Merge(run.histogram)
 	}
 	var text bytes.Buffer
 	fmt.Fprintf(
