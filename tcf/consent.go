@@ -72,8 +72,7 @@ func Parse(text string) (c Consent, err error) {
 		return c, ErrEmpty
 	case len(text) > MaxBytes:
 		return c, ErrTooLong
-	}
-	if !strings.HasPrefix(text, "C") {
+	case !strings.HasPrefix(text, "C"):
 		return c, ErrVersion
 	}
 	core, rest, more := strings.Cut(text, ".")

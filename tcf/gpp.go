@@ -46,8 +46,7 @@ func ParseGPP(text string) (g GPP, err error) {
 		return g, ErrEmpty
 	case len(text) > MaxBytes:
 		return g, ErrTooLong
-	}
-	if !strings.HasPrefix(text, gppPrefix) {
+	case !strings.HasPrefix(text, gppPrefix):
 		return g, ErrGPPVersion
 	}
 	header, sections, more := strings.Cut(text, sectionSeparator)
@@ -59,14 +58,13 @@ func ParseGPP(text string) (g GPP, err error) {
 	if more {
 		there = 1 + strings.Count(sections, sectionSeparator)
 	}
-	ids := g.ids()
-	listed := 0
-	for ids.next() {
-		if listed++; listed > there {
+	ranges, listed := g.ranges(), 0
+	for ranges.next() {
+		if listed += ranges.last - ranges.first + 1; listed > there {
 			return GPP{}, ErrHeader
 		}
 	}
-	if ids.ranges.in.short {
+	if ranges.in.short {
 		return GPP{}, ErrTruncated
 	}
 	if listed != there {
@@ -78,11 +76,13 @@ func ParseGPP(text string) (g GPP, err error) {
 // Sections calls yield for each section with its id and its text, until yield returns false.
 func (g *GPP) Sections(yield func(id Section, text string) bool) {
 	rest := g.sections
-	for ids := g.ids(); ids.next(); {
-		var text string
-		text, rest, _ = strings.Cut(rest, sectionSeparator)
-		if !yield(Section(ids.id), text) {
-			return
+	for ranges := g.ranges(); ranges.next(); {
+		for id := ranges.first; id <= ranges.last; id++ {
+			var text string
+			text, rest, _ = strings.Cut(rest, sectionSeparator)
+			if !yield(Section(id), text) {
+				return
+			}
 		}
 	}
 }
@@ -107,29 +107,10 @@ func (g *GPP) EU() (c Consent, found bool, err error) {
 	return c, true, err
 }
 
-// ids returns the ids in the header, one by one.
-func (g *GPP) ids() sectionIDs {
-	if g.header == "" {
-		return sectionIDs{}
-	}
+// ranges returns the ids of the sections, as the header lists them.
+func (g *GPP) ranges() idRanges {
 	in := cursor{segment: g.header, at: gppRangesAt}
-	return sectionIDs{ranges: in.takeIDRanges()}
-}
-
-// sectionIDs reads the ids of sections from their ranges.
-type sectionIDs struct {
-	ranges idRanges
-	id     int // the current one
-}
-
-func (i *sectionIDs) next() bool {
-	if i.id < i.ranges.last {
-		i.id++
-		return true
-	}
-	found := i.ranges.next()
-	i.id = i.ranges.first
-	return found
+	return in.takeIDRanges()
 }
 
 // idRanges reads ranges of ids in Fibonacci code. Each range is written as the distance from the

@@ -52,7 +52,7 @@ func (c *cursor) skipRanges(n int) {
 
 func (s *vendorSet) has(id int) bool {
 	if !s.isRange {
-		return id >= 1 && id <= s.last && s.in.bit(s.at+id-1)
+		return s.in.listed(s.at, s.last, id)
 	}
 	in := cursor{segment: s.in, at: s.at}
 	if !s.isFibonacci {
