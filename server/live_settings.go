@@ -18,9 +18,10 @@ const defaultChange = time.Hour
 // liveSettings are the settings that operators change without a restart, as during an incident. The
 // settings of the start return by themselves, because nobody remembers to restore them.
 type liveSettings struct {
-	log   *slog.Logger
-	level *slog.LevelVar
-	first settingValues
+	log            *slog.Logger
+	level          *slog.LevelVar
+	firstLevel     slog.Level
+	firstProfiling bool
 
 	mu        sync.Mutex
 	profiling bool
@@ -33,18 +34,13 @@ const (
 	profilingSetting = "pprof"
 )
 
-type settingValues struct {
-	level     slog.Level
-	profiling bool
-}
-
 func newLiveSettings(o OpsOptions) *liveSettings {
 	s := &liveSettings{
 		log: o.Logger, level: o.LogLevel, profiling: o.Profiling, resets: map[string]*time.Timer{},
 	}
 	s.log = cmp.Or(s.log, slog.New(slog.DiscardHandler))
 	s.level = cmp.Or(s.level, new(slog.LevelVar))
-	s.first = settingValues{s.level.Level(), o.Profiling}
+	s.firstLevel, s.firstProfiling = s.level.Level(), o.Profiling
 	return s
 }
 
@@ -66,7 +62,7 @@ func (s *liveSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *liveSettings) change(r *http.Request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	to, lasts := settingValues{s.level.Level(), s.profiling}, defaultChange
+	level, profiling, lasts := s.level.Level(), s.profiling, defaultChange
 	query := r.URL.Query()
 	if !query.Has(levelSetting) && !query.Has(profilingSetting) {
 		return errors.New("nothing to change")
@@ -75,11 +71,11 @@ func (s *liveSettings) change(r *http.Request) error {
 		var err error
 		switch value := query.Get(name); name {
 		case levelSetting:
-			if to.level.UnmarshalText([]byte(value)) != nil {
+			if level.UnmarshalText([]byte(value)) != nil {
 				err = errors.New("use debug, info, warn or error")
 			}
 		case profilingSetting:
-			to.profiling, err = strconv.ParseBool(value)
+			profiling, err = strconv.ParseBool(value)
 		case "for":
 			if lasts, err = time.ParseDuration(value); lasts <= 0 {
 				err = errors.New("it must be a time such as 10m")
@@ -96,7 +92,7 @@ func (s *liveSettings) change(r *http.Request) error {
 			s.resetAfter(lasts, name)
 		}
 	}
-	s.set(to, "changed settings", "for", lasts, "remote", r.RemoteAddr)
+	s.set(level, profiling, "changed settings", "for", lasts, "remote", r.RemoteAddr)
 	return nil
 }
 
@@ -112,22 +108,20 @@ func (s *liveSettings) resetAfter(lasts time.Duration, name string) {
 		if s.resets[name] != reset { // a later change has replaced it
 			return
 		}
-		to := s.first
+		level, profiling := s.level.Level(), s.firstProfiling
 		if name == levelSetting {
-			to.profiling = s.profiling
-		} else {
-			to.level = s.level.Level()
+			level, profiling = s.firstLevel, s.profiling
 		}
-		s.set(to, "restored a setting of the start", "setting", name)
+		s.set(level, profiling, "restored a setting of the start", "setting", name)
 	})
 	s.resets[name] = reset
 }
 
 // set is called with the lock. It logs the change at any level.
-func (s *liveSettings) set(to settingValues, message string, args ...any) {
-	s.level.Set(to.level)
-	s.profiling = to.profiling
-	_ = logAlways(s.log, message, append(args, "log_level", to.level, "pprof", to.profiling)...)
+func (s *liveSettings) set(level slog.Level, profiling bool, message string, args ...any) {
+	s.level.Set(level)
+	s.profiling = profiling
+	_ = logAlways(s.log, message, append(args, "log_level", level, "pprof", profiling)...)
 }
 
 // profiles serves profiles while they are on.

@@ -89,24 +89,20 @@ func callDiscovery[Q, A any](
 		return reply, fmt.Errorf("%s: %w", address, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	if reply, err = call(peerv1.NewDiscoveryServiceClient(conn), ctx, request); err != nil {
-		err = fmt.Errorf("%s: %w", address, simplifyDialError(fromPeerStatus(err)))
+	if reply, err = call(peerv1.NewDiscoveryServiceClient(conn), ctx, request); err == nil {
+		return reply, nil
 	}
-	return reply, err
+	err = fromPeerStatus(err)
+	switch cause := apierrors.ConnectionCause(err.Error()); {
+	case cause == "EOF", strings.HasSuffix(cause, "connection reset by peer"): // it hung up at once
+		err = errWrongPort
+	case cause != err.Error(): // the library's text for a failed connection is long
+		err = errors.New(cause)
+	}
+	return reply, fmt.Errorf("%s: %w", address, err)
 }
 
 var errWrongPort = errors.New(apierrors.WrongPort)
-
-// simplifyDialError shortens the library's error for a failed connection to its cause.
-func simplifyDialError(err error) error {
-	switch cause := apierrors.ConnectionCause(err.Error()); {
-	case cause == "EOF", strings.HasSuffix(cause, "connection reset by peer"): // it hung up at once
-		return errWrongPort
-	case cause != err.Error():
-		return errors.New(cause)
-	}
-	return err
-}
 
 // dialAPI dials an address in the format of Listen.
 func dialAPI(ctx context.Context, address string) (net.Conn, error) {

@@ -247,7 +247,7 @@ func (c *core) withCredentials(ctx context.Context, method string) (context.Cont
 
 // convertProxyError returns the error for the caller of a proxied call. It is the replica's status
 // if there is one. Otherwise it depends on the connection: without one the call can't have arrived,
-// and with one it may have had an effect.
+// and with one it may have had an effect. No message has text from a request.
 func convertProxyError(ctx context.Context, method string, err error, upstream *peer.Peer) error {
 	code := status.Code(err)
 	switch {
@@ -255,38 +255,32 @@ func convertProxyError(ctx context.Context, method string, err error, upstream *
 		return nil
 	// the replica refused the sidecar's own credential, and its caller has done nothing wrong
 	case ownChecks[method] && (code == codes.Unauthenticated || code == codes.PermissionDenied):
-		return proxyError(consent.ErrNotReady, "the replicas refuse this sidecar (%v): correct "+
-			"its --upstream-token-file or --upstream-tls-cert",
-			errors.New(status.Convert(err).Message()))
+		return withText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
+			status.Convert(err).Message()+"): correct its --upstream-token-file or --upstream-tls-cert")
 	case errorReason(err) != "":
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
 	}
-	cause := errors.New(apierrors.ConnectionCause(status.Convert(err).Message()))
+	cause := apierrors.ConnectionCause(status.Convert(err).Message())
 	switch changes, sent := !methodAccess[method].reads, wasSent(upstream); {
 	case !changes && sent:
-		return proxyError(consent.ErrNotReady, "the replica didn't answer (%v): try again", cause)
+		return withText(consent.ErrNotReady, "the replica didn't answer ("+cause+"): try again")
 	case !changes:
-		return proxyError(consent.ErrNotReady, "no replica can be reached (%v): try again in a "+
-			"moment", cause)
+		return withText(consent.ErrNotReady, "no replica can be reached ("+cause+"): try again in a "+
+			"moment")
 	case sent:
-		return proxyError(consent.ErrOutcomeUnknown, "the connection ended before the replica "+
-			"answered (%v), so the outcome is unknown: repeat the call, for a write with the "+
-			"same request id", cause)
+		return withText(consent.ErrOutcomeUnknown, "the connection ended before the replica "+
+			"answered ("+cause+"), so the outcome is unknown: repeat the call, for a write with the "+
+			"same request id")
 	default:
-		return proxyError(consent.ErrNotWritten, "no replica can be reached (%v), so nothing was "+
-			"done: try again", cause)
+		return withText(consent.ErrNotWritten, "no replica can be reached ("+cause+"), so nothing "+
+			"was done: try again")
 	}
 }
 
 // wasSent reports whether a finished call was sent to a replica.
 func wasSent(upstream *peer.Peer) bool { return upstream.Addr != nil || upstream.AuthInfo != nil }
-
-// proxyError returns an error with a message for callers. The message has no text from a request.
-func proxyError(sentinel error, format string, cause error) error {
-	return withText(sentinel, fmt.Sprintf(format, cause))
-}
 
 // errorReason returns the reason in an error of consentd, or an empty string.
 func errorReason(err error) string { return reasonIn(status.Convert(err)) }

@@ -19,9 +19,9 @@ import (
 const (
 	// answerPeriod is the time after the one in a TC string within which the person answered. The
 	// string has only the day.
-	answerPeriod = 24 * time.Hour
+	answerPeriod = consent.Time(24 * time.Hour / time.Millisecond)
 	// clockTolerance is the permitted difference between the clocks of pages and replicas.
-	clockTolerance = 5 * time.Minute
+	clockTolerance = consent.Time(5 * time.Minute / time.Millisecond)
 )
 
 // RecordSignal writes the answers of a TC string: one event for each permission.
@@ -161,8 +161,7 @@ func newSignalAnswers(r *consentv1.RecordSignalRequest, t *target) ([]consent.Ev
 			event.Kind = consent.Refused
 			if r.GetOccurredAt() == nil || wrongTime != nil {
 				// at any time of that day, so it applies from the latest
-				const period = consent.Time(answerPeriod / time.Millisecond)
-				event.OccurredAt = min(at+period-1, t.now)
+				event.OccurredAt = min(at+answerPeriod-1, t.now)
 			}
 		case consent.SignalInvalid:
 			fault = signalError(sent, errors.New(signal.Why))
@@ -198,21 +197,19 @@ func signalError(sent *wire.Signals, cause error) error {
 func answeredAt(
 	r *consentv1.RecordSignalRequest, made time.Time, now consent.Time,
 ) (consent.Time, error) {
-	const period = consent.Time(answerPeriod / time.Millisecond)
 	first := consent.TimeOf(made)
 	if first > now { // the page's clock is ahead, or the day is that of a time zone in the east
-		first = min(first-period, now)
+		first = min(first-answerPeriod, now)
 	}
 	if r.GetOccurredAt() == nil {
 		return first, nil
 	}
-	const tolerance = consent.Time(clockTolerance / time.Millisecond)
 	at := timeOf(r.GetOccurredAt())
 	switch {
-	case at > now+tolerance:
+	case at > now+clockTolerance:
 		return first, invalid("occurred_at", "%s is in the future: send the time of the person's "+
 			"answer", at)
-	case at < first-tolerance || at > first+period+tolerance:
+	case at < first-clockTolerance || at > first+answerPeriod+clockTolerance:
 		return first, invalid("occurred_at", "%s isn't on the day of the consent string, %s: "+
 			"send the time of the person's answer, or omit it", at, made.Format(time.DateOnly))
 	}

@@ -29,33 +29,26 @@ func (t *target) tenantSoon(ctx context.Context, written consent.Revision) soonT
 	})
 }
 
-// finishedWrite is a write, or the preview of one, with its result.
-type finishedWrite struct {
-	*target
-	events []consent.SubjectEvent
-	result consent.WriteResult
-	begin  uint64 // the Raft index before which all events are older than the write
-	soon   soonTenant
-}
-
 // laterConsents returns the consents that override opt-outs of the write. Only an opt-out with a
 // time of its own can have any.
-func (w *finishedWrite) laterConsents(ctx context.Context) (list []*consentv1.LaterConsent) {
+func (c *core) laterConsents(
+	ctx context.Context, events []consent.SubjectEvent, stamp consent.Time, soon soonTenant,
+) (list []*consentv1.LaterConsent) {
 	buf := new(consent.Buffer)
-	for i := range w.events {
-		denial := w.events[i].Event
-		if !denial.IsDenial() || denial.OccurredAt == 0 || denial.OccurredAt >= w.result.Stamp {
+	for i := range events {
+		denial := events[i].Event
+		if !denial.IsDenial() || denial.OccurredAt == 0 || denial.OccurredAt >= stamp {
 			continue
 		}
-		t := w.soon()
+		t := soon()
 		if t == nil {
 			return nil
 		}
-		record, err := w.core.State.Record(ctx, t, w.events[i].Subject, buf)
+		record, err := c.State.Record(ctx, t, events[i].Subject, buf)
 		if err != nil {
 			return list
 		}
-		denial = denial.CorrectClockSkew(record, t.Names, w.result.Stamp)
+		denial = denial.CorrectClockSkew(record, t.Names, stamp)
 		for _, later := range record.LaterConsents(denial, t.Names) {
 			if len(list) == maxReported {
 				return list
@@ -70,7 +63,8 @@ func (w *finishedWrite) laterConsents(ctx context.Context) (list []*consentv1.La
 
 // firstDenial is the first event of a subject in a write, if that is a denial.
 type firstDenial struct {
-	event int // its index
+	event   int // its index
+	subject string
 	// changed is the Raft index at which the subject's record last changed before the write. It is
 	// 0 if the local state had no record.
 	changed uint64
@@ -90,7 +84,7 @@ func (t *target) firstDenials(
 	for i := range events {
 		e := &events[i]
 		if !recorded[e.Subject] && isDenial(*e) {
-			first := firstDenial{event: i}
+			first := firstDenial{event: i, subject: e.Subject}
 			if t.tenant != nil {
 				if record, err := t.core.State.Record(ctx, t.tenant, e.Subject, buf); err == nil {
 					first.changed = record.Index()
@@ -110,21 +104,21 @@ func (t *target) firstDenials(
 //
 // A record that is older than the write proves that there were some. Without one, the local state
 // may have lagged behind. And if the write is a repeat, the record may come from the first attempt.
-// Then the history has the answer.
-func (w *finishedWrite) unknownSubjects(
-	ctx context.Context, denials []firstDenial,
+// Then the history has the answer. Events before the Raft index begin are older than the write.
+func (c *core) unknownSubjects(
+	ctx context.Context, denials []firstDenial, begin uint64, soon soonTenant,
 ) (list []uint32) {
 	for _, d := range denials {
-		if d.changed != 0 && d.changed < w.begin {
+		if d.changed != 0 && d.changed < begin {
 			continue
 		}
 		if len(list) == maxReported {
 			break
 		}
 		isKnown := false
-		if t := w.soon(); t != nil {
-			err := w.core.eachEvent(ctx, t, w.events[d.event].Subject, consent.HistoryPage{},
-				func(e *consent.RecordedEvent) { isKnown = isKnown || e.Index < w.begin })
+		if t := soon(); t != nil {
+			err := c.eachEvent(ctx, t, d.subject, consent.HistoryPage{},
+				func(e *consent.RecordedEvent) { isKnown = isKnown || e.Index < begin })
 			isKnown = isKnown || err != nil
 		}
 		if !isKnown {

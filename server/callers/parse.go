@@ -47,20 +47,18 @@ func Parse(text []byte, now time.Time) (*List, error) {
 			"admit nobody, or add callers with 'consentd caller add'"}}}
 	}
 	p := parser{uses: map[string]string{}}
-	found, unset := false, false
+	unset := false
 	p.eachPair(root, "the file", func(key, value *yaml.Node) {
 		switch {
 		case key.Value != "callers":
 			p.fail(key, "%q is unknown: the file has one key, callers", key.Value)
-			return
 		case value.Tag == "!!null":
 			unset = true
 		default:
 			p.eachPair(value, "callers", p.caller)
 		}
-		found = true
 	})
-	if !found && len(p.faults) == 0 {
+	if len(root.Content) == 0 && len(p.faults) == 0 {
 		p.fail(root, "there is no key callers: write \"callers: {}\" to admit nobody")
 	}
 	if len(p.faults) > 0 {
