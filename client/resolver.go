@@ -48,12 +48,35 @@ func (b dnsBuilder) Build(
 	if _, err := netip.ParseAddr(host); err == nil {
 		return listBuilder{}, conn.UpdateState(endpointsAt([]string{host}, port))
 	}
-	r := &dnsResolver{
-		dnsBuilder: b, host: host, port: port, conn: conn, requests: make(chan struct{}, 1),
-	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r.cancel = cancel
-	go r.run(ctx)
+	r := dnsResolver{requests: make(chan struct{}, 1), cancel: cancel}
+	// Known addresses are kept until there are new ones, so a short DNS failure closes no connection.
+	go func() {
+		interval, known := minLookupInterval, false
+		for {
+			limited, cancel := context.WithTimeout(ctx, lookupTimeout)
+			addresses, err := b.lookup(limited, host)
+			cancel()
+			if len(addresses) > 0 {
+				known = true
+				slices.Sort(addresses)
+				// An error changes nothing: the next lookup comes anyway.
+				_ = conn.UpdateState(endpointsAt(slices.Compact(addresses), port))
+			} else if !known {
+				conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", host)))
+			}
+			if pause.For(ctx, minLookupInterval) != nil {
+				return
+			}
+			select {
+			case <-r.requests:
+				interval = minLookupInterval
+			case <-time.After(interval - minLookupInterval):
+				interval = min(2*interval, maxLookupInterval)
+			case <-ctx.Done():
+			}
+		}
+	}()
 	return r, nil
 }
 
@@ -68,16 +91,12 @@ func endpointsAt(addresses []string, port int) (s resolver.State) {
 
 // dnsResolver resolves one name until it is closed.
 type dnsResolver struct {
-	dnsBuilder
-	host     string
-	port     int
-	conn     resolver.ClientConn
 	requests chan struct{} // holds one request for a lookup
 	cancel   context.CancelFunc
 }
 
 // ResolveNow requests a lookup. gRPC calls it when a connection has failed.
-func (r *dnsResolver) ResolveNow(resolver.ResolveNowOptions) {
+func (r dnsResolver) ResolveNow(resolver.ResolveNowOptions) {
 	select {
 	case r.requests <- struct{}{}:
 	default:
@@ -85,36 +104,7 @@ func (r *dnsResolver) ResolveNow(resolver.ResolveNowOptions) {
 }
 
 // Close stops the lookups.
-func (r *dnsResolver) Close() { r.cancel() }
-
-// run updates gRPC's addresses of the name. Known addresses are kept until there are new ones, so a
-// short DNS failure closes no connection.
-func (r *dnsResolver) run(ctx context.Context) {
-	interval, known := minLookupInterval, false
-	for {
-		limited, cancel := context.WithTimeout(ctx, lookupTimeout)
-		addresses, err := r.lookup(limited, r.host)
-		cancel()
-		if len(addresses) > 0 {
-			known = true
-			slices.Sort(addresses)
-			// An error changes nothing: the next lookup comes anyway.
-			_ = r.conn.UpdateState(endpointsAt(slices.Compact(addresses), r.port))
-		} else if !known {
-			r.conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", r.host)))
-		}
-		if pause.For(ctx, minLookupInterval) != nil {
-			return
-		}
-		select {
-		case <-r.requests:
-			interval = minLookupInterval
-		case <-time.After(interval - minLookupInterval):
-			interval = min(2*interval, maxLookupInterval)
-		case <-ctx.Done():
-		}
-	}
-}
+func (r dnsResolver) Close() { r.cancel() }
 
 // listBuilder resolves a target with several endpoints, and those of its fallbacks. Each is one
 // replica.
