@@ -109,8 +109,7 @@ func (r *run) result(figures []Figure) (*Result, error) {
 	r.addNotes(result)
 	if r.profileDone != nil {
 		if err := <-r.profileDone; err != nil {
-			note := fmt.Sprintf("profiles couldn't be fetched: %v", err)
-			result.Notes = append(result.Notes, note)
+			result.Notes = append(result.Notes, "profiles couldn't be fetched: "+err.Error())
 		}
 	}
 	return result, nil

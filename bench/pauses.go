@@ -48,15 +48,10 @@ func DueToMachine(slo []Threshold, server, empty Latency) bool {
 	meets := func(l Latency) bool {
 		return (&Report{Runs: []Result{{Rate: 1, Latency: l}}}).Judge(slo)
 	}
+	m := server.P50
+	medianOnly := Latency{Mean: m, Max: m, P50: m, P90: m, P99: m, P999: m, P9999: m}
 	return !meets(empty) && server.P99 <= maxMachineFactor*empty.P99 &&
-		(meets(medianOnly(server)) || server.P50 <= maxMachineFactor*empty.P50)
-}
-
-// medianOnly returns a latency with the median in place of each percentile.
-func medianOnly(l Latency) Latency {
-	return Latency{
-		Mean: l.P50, Max: l.P50, P50: l.P50, P90: l.P50, P99: l.P50, P999: l.P50, P9999: l.P50,
-	}
+		(meets(medianOnly) || server.P50 <= maxMachineFactor*empty.P50)
 }
 
 // percentiles returns the thresholds on percentiles of the latency, which pauses affect.

@@ -69,6 +69,7 @@ func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 }
 
 // importStream sends rows and waits for their results. It ends with its context at the latest.
+// A failed Send ends the stream, and Recv returns the reason.
 type importStream struct {
 	stream consentv1.RecordService_ImportEventsClient
 }
@@ -80,19 +81,14 @@ func openImportStream(
 		return s, err
 	}
 	begin := &consentv1.ImportEventsRequest_Import{Import: &consentv1.Import{Tenant: tenant}}
-	if err = s.stream.Send(&consentv1.ImportEventsRequest{Message: begin}); errors.Is(err, io.EOF) {
-		_, err = s.stream.Recv() // the call has ended, and Recv returns the reason
-	}
-	return s, err
+	_ = s.stream.Send(&consentv1.ImportEventsRequest{Message: begin})
+	return s, nil
 }
 
 // send returns the number of rows of which every event changed a record.
 func (s importStream) send(rows []*consentv1.ImportRow) (applied uint64, err error) {
 	message := &consentv1.ImportEventsRequest_Rows{Rows: &consentv1.ImportRows{Rows: rows}}
-	if err := s.stream.Send(&consentv1.ImportEventsRequest{Message: message}); err != nil &&
-		!errors.Is(err, io.EOF) {
-		return 0, err
-	}
+	_ = s.stream.Send(&consentv1.ImportEventsRequest{Message: message})
 	reply, err := s.stream.Recv()
 	switch {
 	case err != nil:
@@ -115,9 +111,7 @@ func (s importStream) send(rows []*consentv1.ImportRow) (applied uint64, err err
 
 // finish ends the stream after the last row.
 func (s importStream) finish() error {
-	if err := s.stream.CloseSend(); err != nil {
-		return err
-	}
+	_ = s.stream.CloseSend()
 	if _, err := s.stream.Recv(); !errors.Is(err, io.EOF) {
 		return err
 	}

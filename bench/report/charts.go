@@ -151,10 +151,7 @@ func lineStyle(n int) string { return fmt.Sprintf("line-%d", n%plotStyles) }
 // downsample returns at most the given number of moments. Each stands for several in a row if there
 // are more: their mean rate and p50, the worst p99, and all errors.
 func downsample(series []Moment, limit int) []Moment {
-	perPoint := (len(series) + limit - 1) / limit
-	if perPoint <= 1 {
-		return series
-	}
+	perPoint := max(1, (len(series)+limit-1)/limit)
 	var fewer []Moment
 	for moments := range slices.Chunk(series, perPoint) {
 		var sum Moment
