@@ -54,7 +54,24 @@ func run(ctx context.Context, args []string) error {
 	if err := tryCheck(ctx, consentd, bidders); err != nil {
 		slog.Warn("consentd can't decide: until it can, all ads are contextual", "why", err)
 	}
-	return serve(ctx, *listen, newHandler(&adserver{consentd, bidders, bid, time.Now}))
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", *listen)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("listening on http://%s\n", listener.Addr())
+	handler := newHandler(&adserver{consentd, bidders, bid, time.Now})
+	server := http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
+	failed := make(chan error, 1)
+	go func() { failed <- server.Serve(listener) }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done(): // the requests that run are finished
+	}
+	//nolint:contextcheck // the old context has ended
+	end, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return server.Shutdown(end)
 }
 
 // tryCheck waits until consentd is ready. It finds a policy without the permissions, and ids that
@@ -75,28 +92,6 @@ func tryCheck(ctx context.Context, consentd *client.Client, bidders []bidder) er
 		err = errors.Join(err, results[i].Err)
 	}
 	return err
-}
-
-// serve answers until the context ends, and then finishes the requests that run.
-func serve(ctx context.Context, address string, handler http.Handler) error {
-	var config net.ListenConfig
-	listener, err := config.Listen(ctx, "tcp", address)
-	if err != nil {
-		return err
-	}
-	fmt.Printf("listening on http://%s\n", listener.Addr())
-	server := http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
-	failed := make(chan error, 1)
-	go func() { failed <- server.Serve(listener) }()
-	select {
-	case err := <-failed:
-		return err
-	case <-ctx.Done():
-	}
-	//nolint:contextcheck // the old context has ended
-	end, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	return server.Shutdown(end)
 }
 
 // adserver answers bid requests.

@@ -50,12 +50,7 @@ func readRequest(body io.Reader) (r request, err error) {
 	r.Device = cmp.Or(r.Device, new(openrtb2.Device))
 	r.Regs = cmp.Or(r.Regs, new(openrtb2.Regs))
 	r.Source = cmp.Or(r.Source, new(openrtb2.Source))
-	err = r.readExtensions()
-	return r, err
-}
-
-// readExtensions moves fields from the extensions in which OpenRTB 2.5 had them.
-func (r *request) readExtensions() error {
+	// OpenRTB 2.5 had these fields in extensions.
 	var user struct {
 		Consent string         `json:"consent"`
 		EIDs    []openrtb2.EID `json:"eids"`
@@ -74,13 +69,13 @@ func (r *request) readExtensions() error {
 	var source struct {
 		SChain *openrtb2.SupplyChain `json:"schain"`
 	}
-	err := errors.Join(
+	err = errors.Join(
 		readExtension("user", r.User.Ext, &user), readExtension("regs", r.Regs.Ext, &regs),
 		readExtension("device", r.Device.Ext, &device),
 		readExtension("source", r.Source.Ext, &source),
 	)
 	if err != nil {
-		return err
+		return r, err
 	}
 	objects := isSet(regs.GPC) || deniesTracking(device.ATTS) ||
 		isFlagSet(r.Device.DNT) || isFlagSet(r.Device.Lmt) ||
@@ -99,7 +94,7 @@ func (r *request) readExtensions() error {
 	}
 	r.isForMinors = isSet(regs.Minors)
 	r.Source.SChain = cmp.Or(r.Source.SChain, source.SChain)
-	return nil
+	return r, nil
 }
 
 func readExtension(of string, text json.RawMessage, to any) error {

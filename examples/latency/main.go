@@ -10,10 +10,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"time"
-
-	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/consentd/consentd/client"
 )
@@ -71,16 +70,11 @@ func run(args []string, out io.Writer) error {
 		return err
 	}
 	defer c.Close()
-	return measure(c, o, out)
-}
-
-// measure runs the checks, after a tenth as many to warm up, and prints percentiles of their times.
-func measure(c *client.Client, o options, out io.Writer) error {
 	if _, err := fmt.Fprintf(out, "%s for %s allowed: %t\n", o.permission, o.subject,
 		c.Allowed(context.Background(), o.subject, o.permission)); err != nil {
 		return err
 	}
-	if _, err := ask(c, o, (o.checks+9)/10); err != nil {
+	if _, err := ask(c, o, (o.checks+9)/10); err != nil { // to warm up
 		return err
 	}
 	began := time.Now()
@@ -89,49 +83,34 @@ func measure(c *client.Client, o options, out io.Writer) error {
 		return err
 	}
 	elapsed := time.Since(began)
-	at := func(percentile float64) time.Duration {
-		return time.Duration(took.ValueAtPercentile(percentile))
-	}
+	slices.Sort(took)
+	at := func(perMille int) time.Duration { return took[(len(took)*perMille-1)/1000].Round(step) }
 	_, err = fmt.Fprintf(out,
 		"%d checks, callers: %d, in %v: %.0f/s, p50 %v, p99 %v, p99.9 %v, slowest %v\n",
-		took.TotalCount(), o.callers, elapsed.Round(time.Millisecond),
-		float64(took.TotalCount())/elapsed.Seconds(), at(50).Round(step), at(99).Round(step),
-		at(99.9).Round(step), time.Duration(took.Max()).Round(step))
+		o.checks, o.callers, elapsed.Round(time.Millisecond), float64(o.checks)/elapsed.Seconds(),
+		at(500), at(990), at(999), at(1000))
 	return err
 }
 
-// ask has the callers share the checks, and returns the nanoseconds of each, or the first error.
-func ask(c *client.Client, o options, checks int) (*hdrhistogram.Histogram, error) {
+// ask has the callers share the checks, and returns the time of each, or the first error.
+func ask(c *client.Client, o options, checks int) ([]time.Duration, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
-	newHistogram := func() *hdrhistogram.Histogram {
-		return hdrhistogram.New(1, int64(time.Minute), 3)
-	}
 	question := client.Question{Subject: o.subject, Permission: o.permission}
-	histograms := make([]*hdrhistogram.Histogram, o.callers)
+	took := make([]time.Duration, checks)
 	var callers sync.WaitGroup
-	for i := range o.callers {
-		histograms[i] = newHistogram()
-		share := checks / o.callers
-		if i < checks%o.callers {
-			share++
-		}
+	for caller := range o.callers {
 		callers.Go(func() {
-			for range share {
+			for i := checks * caller / o.callers; i < checks*(caller+1)/o.callers; i++ {
 				began := time.Now()
-				_, err := c.Check(ctx, question)
-				if err != nil {
+				if _, err := c.Check(ctx, question); err != nil {
 					cancel(fmt.Errorf("%s can't be decided: %w", o.permission, err))
 					return
 				}
-				_ = histograms[i].RecordValue(int64(time.Since(began))) // a minute at most
+				took[i] = time.Since(began)
 			}
 		})
 	}
 	callers.Wait()
-	all := newHistogram()
-	for _, h := range histograms {
-		all.Merge(h)
-	}
-	return all, context.Cause(ctx)
+	return took, context.Cause(ctx)
 }

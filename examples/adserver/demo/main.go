@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
@@ -55,43 +54,25 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	}
 	views := make([]view, o.requests) // of pages, by random people
 	for i := range views {
-		views[i].person = &people[random.IntN(len(people))]
-		if views[i].body, err = views[i].person.request(random, i); err != nil {
-			return err
-		}
+		p := &people[random.IntN(len(people))]
+		views[i] = view{p, p.request(random, i)}
 	}
 
+	list := make([]map[string]any, bidderCount)
+	for i := range list {
+		list[i] = map[string]any{"name": fmt.Sprintf("Bidder %d", i+1)}
+		if i < withIDs { // the last one has no id in the Global Vendor List
+			list[i]["vendor"] = (i + 1) * vendorsPerBidder
+		}
+	}
 	bidders := filepath.Join(servers.Dir, "bidders.json")
-	if err := writeBidders(bidders); err != nil {
+	if err := os.WriteFile(bidders, toJSON(list), 0o600); err != nil {
 		return err
 	}
-	adserver, err := servers.Start(replica.Running, o.adserver, "--addr", addr,
-		"--listen", "127.0.0.1:0", "--bidders", bidders)
+	adserver, err := servers.StartHTTP(replica.Running, o.adserver, "--addr", addr,
+		"--bidders", bidders)
 	if err != nil {
 		return err
 	}
-	url, err := adserver.URL()
-	if err != nil {
-		return err
-	}
-	return show(adserver.Running, url, views, out)
-}
-
-// writeBidders writes the ad server's bidders. The last one has no id in the Global Vendor List.
-func writeBidders(file string) error {
-	bidders := make([]struct {
-		Name   string `json:"name"`
-		Vendor int    `json:"vendor,omitempty"`
-	}, bidderCount)
-	for i := range bidders {
-		bidders[i].Name = fmt.Sprintf("Bidder %d", i+1)
-		if i < withIDs {
-			bidders[i].Vendor = (i + 1) * vendorsPerBidder
-		}
-	}
-	text, err := json.Marshal(bidders)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(file, text, 0o600)
+	return show(adserver.Running, adserver.URL, views, out)
 }

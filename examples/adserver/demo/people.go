@@ -187,7 +187,7 @@ func pick(random *rand.Rand, from ...string) string { return from[random.IntN(le
 
 // request returns a bid request for a view of a page by the person. Every fourth is of OpenRTB 2.5,
 // whose consent string is at another place.
-func (p *person) request(random *rand.Rand, number int) ([]byte, error) {
+func (p *person) request(random *rand.Rand, number int) []byte {
 	banner := &openrtb2.Banner{W: new(int64(300)), H: new(int64(250))}
 	r := openrtb2.BidRequest{
 		ID: fmt.Sprintf("request-%d", number), Test: 1,
@@ -214,17 +214,16 @@ func (p *person) request(random *rand.Rand, number int) ([]byte, error) {
 	}
 	if random.IntN(4) == 0 {
 		regs["gdpr"] = 1
-		user, err := json.Marshal(map[string]string{"consent": p.answer.consent})
-		if err != nil {
-			return nil, err
-		}
-		r.User.Ext = user
+		r.User.Ext = toJSON(map[string]string{"consent": p.answer.consent})
 	} else {
 		r.Regs.GDPR, r.User.Consent = new(int8(1)), p.answer.consent
 	}
-	var err error
-	if r.Regs.Ext, err = json.Marshal(regs); err != nil {
-		return nil, err
-	}
-	return json.Marshal(r)
+	r.Regs.Ext = toJSON(regs)
+	return toJSON(r)
+}
+
+// toJSON encodes one of the demo's own values, which can't fail.
+func toJSON(value any) []byte {
+	text, _ := json.Marshal(value)
+	return text
 }

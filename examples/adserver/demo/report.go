@@ -30,8 +30,16 @@ func show(ctx context.Context, server string, views []view, out io.Writer) error
 		}
 	}
 	printKept(views, results, out)
-	if err := verify(views, results); err != nil {
-		return err
+	for i, v := range views { // bidders may have got only what each person allows
+		r, a := &results[i], v.person.answer
+		ids, addresses := r.biddersWith("ids"), r.biddersWith("IP address")
+		if r.Personalization == noAnswer && ids == 0 && addresses == 0 {
+			continue
+		}
+		if ids != a.personalized || addresses != a.measured {
+			return fmt.Errorf("%q: %d bidders got ids and %d IP addresses, because of %s and %s",
+				a.words, ids, addresses, r.Personalization, r.Measurement)
+		}
 	}
 	return compare(ctx, server, views, first, out)
 }
@@ -94,22 +102,6 @@ func addNew(reasons []string, reason string) []string {
 
 // noAnswer is the ad server's reason if consentd needed longer than an exchange waits.
 const noAnswer = "NO_ANSWER"
-
-// verify returns an error if bidders got anything but what each person allows.
-func verify(views []view, results []reply) error {
-	for i, v := range views {
-		r, a := &results[i], v.person.answer
-		ids, addresses := r.biddersWith("ids"), r.biddersWith("IP address")
-		if r.Personalization == noAnswer && ids == 0 && addresses == 0 {
-			continue
-		}
-		if ids != a.personalized || addresses != a.measured {
-			return fmt.Errorf("%q: %d bidders got ids and %d IP addresses, because of %s and %s",
-				a.words, ids, addresses, r.Personalization, r.Measurement)
-		}
-	}
-	return nil
-}
 
 // compare sends all requests again, each with a check and without, and the next one the other way
 // round. So the machine's load is the same for both, and the ad server has all records in its

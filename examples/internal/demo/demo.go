@@ -114,6 +114,7 @@ type Servers struct {
 type Server struct {
 	*processes.Process
 	Running context.Context // ends with the program
+	URL     string          // set by StartHTTP
 }
 
 // NewServers returns Servers with a new folder. Call Close in the end.
@@ -139,7 +140,7 @@ func (s *Servers) Start(ctx context.Context, program string, args ...string) (*S
 		<-p.Ended()
 		cancel(fmt.Errorf("%s has ended", program))
 	}()
-	server := &Server{p, ctx}
+	server := &Server{Process: p, Running: ctx}
 	s.started = append(s.started, server)
 	return server, nil
 }
@@ -173,15 +174,18 @@ func (s *Servers) StartReplica(
 	return replica, addr, nil
 }
 
-// URL returns the address that the server prints, as in "listening on http://127.0.0.1:8080". It
-// waits for that line.
-func (s *Server) URL() (url string, err error) {
-	err = s.Wait(s.Running, func() bool {
-		_, printed, _ := strings.Cut(s.Log(), "listening on ")
-		url, _, _ = strings.Cut(printed, "\n")
-		return url != ""
+// StartHTTP starts a program on a free port, and waits until it prints its address, as in
+// "listening on http://127.0.0.1:8080".
+func (s *Servers) StartHTTP(ctx context.Context, program string, args ...string) (*Server, error) {
+	server, err := s.Start(ctx, program, append(args, "--listen", "127.0.0.1:0")...)
+	if err != nil {
+		return nil, err
+	}
+	return server, server.Wait(server.Running, func() bool {
+		_, printed, _ := strings.Cut(server.Log(), "listening on ")
+		server.URL, _, _ = strings.Cut(printed, "\n")
+		return server.URL != ""
 	})
-	return url, err
 }
 
 // Close stops the servers, the last one first, and removes their files. It returns the demo's

@@ -14,12 +14,9 @@ func TestFailureComesWithTheLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := servers.Start(t.Context(), "go", "no-such-command")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if url, err := server.URL(); err == nil || !strings.Contains(err.Error(), "go has ended") {
-		t.Errorf("URL %q and error %v of a program that ended", url, err)
+	_, err = servers.StartHTTP(t.Context(), "go", "no-such-command")
+	if err == nil || !strings.Contains(err.Error(), "go has ended") {
+		t.Errorf("error %v of a program that ended", err)
 	}
 	failure := errors.New("the demo failed")
 	err = servers.Close(failure)

@@ -62,36 +62,24 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	shop, err := startShop(ctx, servers, o.shop, "--addr", socket)
+	shop, err := servers.StartHTTP(ctx, o.shop, "--addr", socket)
 	if err != nil {
 		return err
 	}
-	cachingShop, err := startShop(ctx, servers, o.shop, "--addr", addr, "--near-cache", "16777216")
+	cachingShop, err := servers.StartHTTP(ctx, o.shop, "--addr", addr, "--near-cache", "16777216")
 	if err != nil {
 		return err
 	}
 
-	s := story{shop: shop, office: office, out: out}
+	s := story{shop: &browser{shop.URL}, office: office, out: out}
 	if err := s.tell(sidecar.Running); err != nil {
 		return err
 	}
-	if err := s.measure(sidecar.Running, cachingShop, visitors, o); err != nil {
+	if err := s.measure(sidecar.Running, &browser{cachingShop.URL}, visitors, o); err != nil {
 		return err
 	}
 	sidecar.Stop()
 	return s.end(ctx)
-}
-
-// startShop returns a browser for a shop that it starts.
-func startShop(
-	ctx context.Context, servers *demo.Servers, program string, args ...string,
-) (*browser, error) {
-	shop, err := servers.Start(ctx, program, append(args, "--listen", "127.0.0.1:0")...)
-	if err != nil {
-		return nil, err
-	}
-	url, err := shop.URL()
-	return &browser{shop: url}, err
 }
 
 // scope has the permissions that the shop asks for.
