@@ -248,8 +248,21 @@ func LoadAnswers(path string) (*Answers, error) {
 	if err := decoder.Decode(&lists); err != nil && len(bytes.TrimSpace(text)) > 0 {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	for i := range lists {
-		if err := a.addYAML(&lists[i]); err != nil {
+	for _, from := range lists {
+		list := a.listFor(from.Permission, from.Columns, from.List)
+		err := eachPair(&from.Answers, func(column, values *yaml.Node) error {
+			if values.Kind == yaml.ScalarNode {
+				return list.addYAML(column.Value, "", values)
+			}
+			return eachPair(values, func(value, answer *yaml.Node) error {
+				if value.Value == otherValues {
+					value.Value = ""
+				}
+				answer.LineComment = cmp.Or(answer.LineComment, value.LineComment)
+				return list.addYAML(column.Value, value.Value, answer)
+			})
+		})
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 	}
@@ -269,22 +282,6 @@ type answersYAML struct {
 	List       string    `yaml:"list,omitempty"`
 	Columns    []string  `yaml:"columns,flow"`
 	Answers    yaml.Node `yaml:"answers"`
-}
-
-func (a *Answers) addYAML(from *answersYAML) error {
-	list := a.listFor(from.Permission, from.Columns, from.List)
-	return eachPair(&from.Answers, func(column, values *yaml.Node) error {
-		if values.Kind == yaml.ScalarNode {
-			return list.addYAML(column.Value, "", values)
-		}
-		return eachPair(values, func(value, answer *yaml.Node) error {
-			if value.Value == otherValues {
-				value.Value = ""
-			}
-			answer.LineComment = cmp.Or(answer.LineComment, value.LineComment)
-			return list.addYAML(column.Value, value.Value, answer)
-		})
-	})
 }
 
 func eachPair(mapping *yaml.Node, visit func(key, value *yaml.Node) error) error {

@@ -63,7 +63,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	event.Subject = cmp.Or(event.GetSubject(), row.Subject)
 	row.Subject = event.GetSubject()
 	if row.Err = checkSubject(row.Subject); row.Err == nil {
-		row.Err = e.applyDefaults(event)
+		row.Err = e.file.options.applyDefaults(event)
 	}
 	if row.Err == nil {
 		row.Events = []*consentv1.Event{event}
@@ -100,7 +100,7 @@ func ParseEvent(text []byte, o Options) (*consentv1.Event, error) {
 	if err := checkSubject(event.GetSubject()); err != nil {
 		return event, err
 	}
-	return event, (&eventRows{options: &o}).applyDefaults(event)
+	return event, o.applyDefaults(event)
 }
 
 // parseEvent returns the event in a JSON object. It accepts what consentd prints: times with a
@@ -182,7 +182,11 @@ func (r *heldRow) keepHeld() (err error) {
 	if isDenial(event) {
 		// An import of the same document was interrupted. Documents have their blocking events first.
 		s.denials = slices.DeleteFunc(s.denials, func(h *consentv1.RecordedEvent) bool {
-			return h.GetImportNumber() != 0 && isSameDenial(h.GetEvent(), event)
+			held := h.GetEvent()
+			return h.GetImportNumber() != 0 && held.GetKind() == event.GetKind() &&
+				held.GetObjection() == event.GetObjection() &&
+				proto.Equal(held.GetScope(), event.GetScope()) &&
+				held.GetOccurredAt().AsTime().Equal(event.GetOccurredAt().AsTime())
 		})
 	}
 	if !rulesOf(event).Opens() || !slices.ContainsFunc(s.denials, func(h *consentv1.RecordedEvent) bool {
@@ -196,12 +200,6 @@ func (r *heldRow) keepHeld() (err error) {
 		r.Err = errHeld
 	}
 	return nil
-}
-
-func isSameDenial(a, b *consentv1.Event) bool {
-	return a.GetKind() == b.GetKind() && a.GetObjection() == b.GetObjection() &&
-		proto.Equal(a.GetScope(), b.GetScope()) &&
-		a.GetOccurredAt().AsTime().Equal(b.GetOccurredAt().AsTime())
 }
 
 // mayEnd reports whether an event could undo a blocking event over a scope. One without

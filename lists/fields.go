@@ -107,8 +107,16 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 		e.Evidence.NoticeVersion = uint32(version)
 		return nil
 	case "notice_hash":
-		e.Evidence.NoticeHash, err = parseHash(cell)
-		return err
+		for _, decode := range []func(string) ([]byte, error){
+			hex.DecodeString, base64.StdEncoding.DecodeString,
+		} {
+			if hash, err := decode(cell); err == nil && len(hash) == 32 {
+				e.Evidence.NoticeHash = hash
+				return nil
+			}
+		}
+		return rowError(reasonUnusableValue,
+			"a SHA-256 has 32 bytes: write it as 64 hexadecimal digits")
 	case "method":
 		method, err := parseEnum(cell, "METHOD_", consentv1.Method_value)
 		e.Evidence.Method = cmp.Or(consentv1.Method(method), e.Evidence.Method)
@@ -189,19 +197,6 @@ func parseEnum(value, prefix string, numbers map[string]int32) (int32, error) {
 	return number, nil
 }
 
-// parseHash reads a SHA-256 in hexadecimal or Base64.
-func parseHash(value string) ([]byte, error) {
-	const size = 32
-	decoders := []func(string) ([]byte, error){hex.DecodeString, base64.StdEncoding.DecodeString}
-	for _, decode := range decoders {
-		if hash, err := decode(value); err == nil && len(hash) == size {
-			return hash, nil
-		}
-	}
-	return nil, rowError(reasonUnusableValue,
-		"a SHA-256 has %d bytes: write it as %d hexadecimal digits", size, 2*size)
-}
-
 // parseCountry reads an ISO 3166-1 code of two letters.
 func parseCountry(value string) (string, error) {
 	code := strings.ToUpper(value)
@@ -215,8 +210,7 @@ func parseCountry(value string) (string, error) {
 // parseAttribute reads a value, or "none" to delete the attribute.
 func parseAttribute(value string, parse func(string) (string, error)) (*string, error) {
 	if strings.EqualFold(value, "none") {
-		value = "none"
-		return &value, nil
+		return new("none"), nil
 	}
 	parsed, err := parse(value)
 	return &parsed, err

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/lists/internal/limit"
+	"github.com/consentd/consentd/lists/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -80,7 +80,7 @@ func TestTimesOfEvents(t *testing.T) {
 func TestBrokenJSON(t *testing.T) {
 	a, b, history := withdrawal("a"), withdrawal("b"), strings.TrimSpace(recordedHistory)
 	for _, content := range []string{"[\n" + a + ",\n" + b[:20], "[\n" + a + "\n" + b + "]",
-		"[\n" + a + "]\n]", "[" + strings.Repeat(" ", 5*limit.RowBytes) + a + "]",
+		"[\n" + a + "]\n]", "[" + strings.Repeat(" ", 5*textfile.RowBytes) + a + "]",
 		history[:len(history)-1], history[:len(history)/2]} {
 		err := listError(t, Options{Format: NDJSON}, content)
 		hasText(t, content[:30], err, "the JSON is broken")

@@ -194,22 +194,18 @@ func findHeader(o *Options, rows []textfile.Record) (headerCandidate, bool) {
 	if countFilled(widest.Cells) > 1 || widest.Err != nil {
 		return headerCandidate{row: widest, hasDataBelow: data > 0}, true
 	}
-	return singleColumnHeader(o, rows, data), true
-}
-
-// singleColumnHeader returns the header of a list with one column of unknown name. If all rows from
-// the first contact on are contacts, the row above them is the header, and earlier rows are titles.
-// Otherwise single words are ids, which may be in any row, including the first. In a list of ids, a
-// word in the first row is one too: to lose a person is worse than to take a name for one.
-func singleColumnHeader(o *Options, rows []textfile.Record, data int) headerCandidate {
+	// The list has one column of unknown name. If all rows from the first contact on are contacts,
+	// the row above them is the header, and earlier rows are titles. Otherwise single words are
+	// ids, which may be in any row, including the first. In a list of ids, a word in the first row
+	// is one too: to lose a person is worse than to take a name for one.
 	isOther := func(r textfile.Record) bool { return !slices.ContainsFunc(r.Cells, holdsContact) }
 	mayLackHeader := o.SubjectsOnly && o.Column == ""
 	isFirstID := mayLackHeader && data == 1 && isSingleWord(rows[0])
 	if data > 0 && !isFirstID && !slices.ContainsFunc(rows[data:], isOther) &&
 		!slices.ContainsFunc(rows[:data-1], isSingleWord) {
-		return headerCandidate{row: rows[data-1]}
+		return headerCandidate{row: rows[data-1]}, true
 	}
-	return headerCandidate{row: rows[0], isData: mayLackHeader}
+	return headerCandidate{row: rows[0], isData: mayLackHeader}, true
 }
 
 // isSingleWord reports whether a row is a single word, such as an id. Titles have several words.
@@ -292,31 +288,14 @@ func (h headerCandidate) isBetterThan(other headerCandidate) bool {
 // titleEnd separates the title of several columns from the name of one.
 const titleEnd = ": "
 
-// joinHeader reads a header of two rows, the upper of which has titles above several columns:
+// joinRows reads a header of two rows, the upper of which has titles above several columns:
 //
 //	Name | Customer no. | No advertising
 //	     |              | E-mail | Phone | Post
 //
-// The column "E-mail" is then called "No advertising: E-mail", as in a header of one row. The lower
-// row may also have all other names. joinHeader returns the names, the lower row, and the upper one
-// with its other titles. The names are nil if the header is a single row.
-func (f *file) joinHeader(rows []textfile.Record, header textfile.Record) (names []string,
-	lower, upper textfile.Record) {
-	rows = slices.DeleteFunc(slices.Clone(rows), isBlank)
-	at := slices.IndexFunc(rows, func(r textfile.Record) bool { return r.Line == header.Line })
-	if at+1 < len(rows) && !slices.ContainsFunc(rows[at+1].Cells, holdsContact) {
-		upper, lower = header, rows[at+1]
-		names, upper.Cells = f.joinRows(upper, lower, rows[at+2:], true)
-	}
-	if names == nil && at > 0 {
-		upper, lower = rows[at-1], header
-		names, upper.Cells = f.joinRows(upper, lower, rows[at+1:], false)
-	}
-	return names, lower, upper
-}
-
-// joinRows joins two rows of a header. If it must be split, some names are only in the upper row,
-// and all in the lower one are below a title.
+// The column "E-mail" is then called "No advertising: E-mail", as in a header of one row. If the
+// header must be split, some names are only in the upper row, and all in the lower one are below a
+// title. joinRows returns the names and the other titles, or nil if the rows aren't one header.
 func (f *file) joinRows(upper, lower textfile.Record, data []textfile.Record, mustBeSplit bool) (
 	names, above []string) {
 	width := max(len(upper.Cells), len(lower.Cells))

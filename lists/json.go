@@ -12,7 +12,6 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/internal/strictjson"
-	"github.com/consentd/consentd/lists/internal/limit"
 	"github.com/consentd/consentd/lists/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -23,30 +22,13 @@ type eventRows struct {
 	values    *textfile.Values    // nil if each line is an event
 	documents *textfile.Documents // nil if the events aren't in documents of people
 	file      *file
-	options   *Options
 	held      heldRows
-}
-
-// events returns the events of a JSON file.
-func (f *file) events(o *Options, in io.Reader) (rowSource, error) {
-	lines, err := f.lines(in)
-	if err != nil {
-		return nil, err
-	}
-	events := &eventRows{lines: lines, file: f, options: o}
-	switch f.json {
-	case jsonLines:
-	case jsonDocuments:
-		events.documents = textfile.NewDocuments(lines, documentSubject, documentEvents)
-	default:
-		events.values = textfile.NewValues(lines, f.json == jsonArray)
-	}
-	return events, nil
 }
 
 // next is like read, and looks up the blocking events of the people of the next rows meanwhile.
 func (e *eventRows) next() (Row, error) {
-	if e.documents == nil || e.options.held == nil {
+	held := e.file.options.held
+	if e.documents == nil || held == nil {
 		row, _, err := e.read()
 		return row, err
 	}
@@ -64,7 +46,7 @@ func (e *eventRows) next() (Row, error) {
 			}
 			if next.subject = h.subjects[row.Subject]; next.subject == nil {
 				next.subject = &heldSubject{read: sync.OnceValues(
-					func() ([]*consentv1.RecordedEvent, error) { return e.options.held(row.Subject) })}
+					func() ([]*consentv1.RecordedEvent, error) { return held(row.Subject) })}
 				h.subjects[row.Subject] = next.subject
 				go next.subject.read() //nolint:errcheck // keepHeld gets the same results
 			}
@@ -101,8 +83,8 @@ func (e *eventRows) read() (row Row, document string, err error) {
 		}
 		row := Row{Line: line, Subject: document}
 		switch {
-		case isLong || len(text) > limit.RowBytes:
-			row.Err = unreadableRow(limit.ErrRowTooLong)
+		case isLong || len(text) > textfile.RowBytes:
+			row.Err = unreadableRow(textfile.ErrRowTooLong)
 		case !textfile.IsValid(string(text), e.file.encoding):
 			row.Err = errEncoding
 		case !e.readEvent(&row, text):
@@ -115,16 +97,16 @@ func (e *eventRows) read() (row Row, document string, err error) {
 // applyDefaults sets missing fields of an event from the options, and rejects an event without a
 // kind. It also rejects one without a usable time, except for a blocking event: the server applies
 // that from the time of the import.
-func (e *eventRows) applyDefaults(event *consentv1.Event) error {
+func (o *Options) applyDefaults(event *consentv1.Event) error {
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_UNSPECIFIED {
 		return rowError(reasonUnusableValue, "the event has no kind")
 	}
-	if event.OccurredAt == nil && !e.options.At.IsZero() {
-		event.OccurredAt = e.options.defaultTime().first()
+	if event.OccurredAt == nil && !o.At.IsZero() {
+		event.OccurredAt = o.defaultTime().first()
 		if isDenial(event) {
-			event.OccurredAt = e.options.defaultTime().last()
+			event.OccurredAt = o.defaultTime().last()
 		}
-		event.Undated = isDenial(event) || (isConsent(event) && !e.options.NewConsents)
+		event.Undated = isDenial(event) || (isConsent(event) && !o.NewConsents)
 	}
 	switch {
 	case isDenial(event):
@@ -136,11 +118,11 @@ func (e *eventRows) applyDefaults(event *consentv1.Event) error {
 	}
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED &&
 		event.GetEvidence().GetNoticeVersion() == 0 &&
-		e.options.NoticeVersion != 0 {
+		o.NoticeVersion != 0 {
 		event.Evidence = cmp.Or(event.Evidence, &consentv1.Evidence{})
-		event.Evidence.NoticeVersion = e.options.NoticeVersion
+		event.Evidence.NoticeVersion = o.NoticeVersion
 	}
-	return rejectFuture(event, e.options)
+	return rejectFuture(event, o)
 }
 
 // jsonError returns the error for an invalid line.
@@ -169,33 +151,29 @@ var errWatched = errors.New("the file is the output of 'consentd watch', which s
 
 // inspectEvents detects the arrangement of the events in a JSON file. An incomplete document is
 // rejected before its first event is used, unless it is a stream.
-func (f *file) inspectEvents(o *Options, lines *textfile.Lines, start []byte) error {
+func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 	if textfile.AreDocuments(start, documentSubject, documentEvents) {
 		f.json = jsonDocuments
 		if f.stream != nil { // its start may end before the first event
 			return nil
 		}
-		return f.checkDocument(o)
+		return f.checkDocument()
 	}
 	isEmpty, isArray := len(start) == 0, bytes.HasPrefix(bytes.TrimSpace(start), []byte("["))
 	first, err := firstNonBlankLine(lines) // start isn't valid from here on
-	if f.stream != nil && errors.Is(err, io.EOF) && !isEmpty {
-		return nil // more may follow
-	}
-	if errors.Is(err, io.EOF) {
-		return errEmpty
-	}
-	if err != nil {
-		return err
-	}
 	text := strings.TrimSpace(first.Text)
 	switch {
+	case errors.Is(err, io.EOF) && f.stream != nil && !isEmpty: // more may follow
+	case errors.Is(err, io.EOF):
+		return errEmpty
+	case err != nil:
+		return err
 	case isArray:
 		f.json = jsonArray
-		return f.checkDocument(o)
+		return f.checkDocument()
 	case strings.HasPrefix(text, "{") && !json.Valid([]byte(text)):
 		f.json = jsonValues
-		if f.checkDocument(o) != nil {
+		if f.checkDocument() != nil {
 			f.json = jsonLines // a broken first line invalidates only that line
 		}
 	}
@@ -203,9 +181,9 @@ func (f *file) inspectEvents(o *Options, lines *textfile.Lines, start []byte) er
 }
 
 // checkDocument reads a document to its end, or only the first event of a stream.
-func (f *file) checkDocument(o *Options) error {
+func (f *file) checkDocument() error {
 	empty := errEmpty
-	err := f.eachRow(o, func(Row) bool {
+	err := f.eachRow(func(Row) bool {
 		empty = nil
 		return f.stream == nil
 	})
@@ -217,7 +195,7 @@ const maxObjectKeys = 1000
 
 // inspectObjects reads JSON objects as a table: each object is a row, and its keys are columns.
 // Keys within an object get the outer key as a prefix.
-func (f *file) inspectObjects(o *Options) error {
+func (f *file) inspectObjects() error {
 	f.header = nil
 	err := f.read(func(in io.Reader) error {
 		objects, err := f.objects(in)
@@ -240,11 +218,12 @@ func (f *file) inspectObjects(o *Options) error {
 		func(name string) bool { return !slices.Contains(f.header, name) }); isWatched {
 		return errWatched
 	}
-	f.format, f.isObjects, f.delimiter, f.lineEnd, f.startLine = o.Format, true, ",", "\r\n", 1
-	if !slices.ContainsFunc(f.header, isSubjectName) && o.Column == "" {
+	f.format, f.isObjects = f.options.Format, true
+	f.delimiter, f.lineEnd, f.startLine = ",", "\r\n", 1
+	if !slices.ContainsFunc(f.header, isSubjectName) && f.options.Column == "" {
 		return errNotEvents
 	}
-	f.layout, err = newLayout(o, f)
+	f.layout, err = newLayout(f.options, f)
 	return err
 }
 
@@ -281,8 +260,8 @@ func (r *objectReader) Next() (textfile.Record, error) {
 		return textfile.Record{}, err
 	}
 	row := textfile.Record{Line: line}
-	if len(text) > limit.RowBytes {
-		row.Err = limit.ErrRowTooLong
+	if len(text) > textfile.RowBytes {
+		row.Err = textfile.ErrRowTooLong
 		return row, nil
 	}
 	if text[0] != '{' {

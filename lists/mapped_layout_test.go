@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/lists/internal/limit"
+	"github.com/consentd/consentd/lists/internal/textfile"
 )
 
 // TestMappedColumns maps each named field to a column with the cell behind it.
@@ -155,9 +155,9 @@ func TestNDJSON(t *testing.T) {
 		{11, "! " + errEncoding.Error()},
 		{12, "! " + errNoTime.Error()},
 		{13, "! the event's time lies outside the years 1970 to 2248"},
-		{14, "! " + limit.ErrRowTooLong.Error()},
+		{14, "! " + textfile.ErrRowTooLong.Error()},
 	}
-	tooLong := "\n" + strings.Repeat("x", limit.RowBytes+1)
+	tooLong := "\n" + strings.Repeat("x", textfile.RowBytes+1)
 	rows := readAll(t,
 		openList(t, Options{Format: NDJSON, NoticeVersion: 3, Encoding: "utf8"},
 			writeList(t, "calls.ndjson", list+tooLong)))

@@ -56,11 +56,11 @@ func (r *Reader) addInspected(from source) error {
 		}
 	}
 	if len(group) == 1 {
-		return group[0].wrapError(group[0].inspect(group[0].options), 1)
+		return group[0].wrapError(group[0].inspect(), 1)
 	}
 	contents, failures := make([]fileContent, len(group)), make([]error, len(group))
 	for i, f := range group {
-		failures[i] = f.wrapError(f.inspect(f.options), len(group))
+		failures[i] = f.wrapError(f.inspect(), len(group))
 		contents[i] = f.classify(failures[i])
 		if failures[i] != nil && contents[i] == contactList {
 			return failures[i]
@@ -69,8 +69,13 @@ func (r *Reader) addInspected(from source) error {
 	hasList := slices.Contains(contents, contactList)
 	r.files = r.files[:before]
 	for i, f := range group {
-		isOther := contents[i] == activityReport ||
-			(contents[i] == noContacts && f.hasAmbiguousHeader(f.options))
+		// Reports have columns named "subject" or "id" too, as has a generated header of a sheet.
+		namesIDs := f.options.Column != "" || slices.ContainsFunc(f.header, func(name string) bool {
+			plain := normalizeName(name)
+			return plain != "id" && (plain != "subject" || f.noHeader && f.sheet == nil) &&
+				isSubjectName(name)
+		})
+		isOther := contents[i] == activityReport || contents[i] == noContacts && !namesIDs
 		if hasList && contents[i] == noContacts && f.namesLeavers() {
 			return fmt.Errorf("%s says who left, and has no addresses: add a column with them",
 				f.label(len(group)))
@@ -284,14 +289,4 @@ func (f *file) isActivityReport() bool {
 		}
 	}
 	return slices.ContainsFunc(f.header, isActivityColumn)
-}
-
-// hasAmbiguousHeader reports whether the only sign of a list is a column named "subject" or "id",
-// which reports have too, or a generated header of a sheet.
-func (f *file) hasAmbiguousHeader(o *Options) bool {
-	return o.Column == "" && !slices.ContainsFunc(f.header, func(name string) bool {
-		plain := normalizeName(name)
-		return plain != "id" && (plain != "subject" || (f.noHeader && f.sheet == nil)) &&
-			isSubjectName(name)
-	})
 }

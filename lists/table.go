@@ -31,15 +31,15 @@ type layout interface {
 }
 
 // inspect detects how a file is written, and checks that it has the required columns.
-func (f *file) inspect(o *Options) error {
+func (f *file) inspect() error {
 	if f.sheet != nil {
 		if err := f.read(f.sheet.Scan); err != nil {
 			return err
 		}
-		return f.read(func(in io.Reader) error { return f.inspectSheet(o, in) })
+		return f.read(f.inspectSheet)
 	}
 	err := f.read(func(in io.Reader) (err error) {
-		if f.encoding, f.hasBOM, err = textfile.DetectEncoding(in, o.Encoding); err == nil {
+		if f.encoding, f.hasBOM, err = textfile.DetectEncoding(in, f.options.Encoding); err == nil {
 			// A damaged entry of a ZIP has another checksum at its end.
 			_, err = io.Copy(io.Discard, in)
 		}
@@ -48,7 +48,7 @@ func (f *file) inspect(o *Options) error {
 	if err != nil {
 		return err
 	}
-	return f.readLines(func(lines *textfile.Lines) error { return f.inspectText(o, lines) })
+	return f.readLines(f.inspectText)
 }
 
 // read opens the file for a function. If it is a stream, the function gets only the buffered start,
@@ -83,7 +83,7 @@ func (f *file) readLines(with func(*textfile.Lines) error) error {
 	})
 }
 
-func (f *file) inspectText(o *Options, lines *textfile.Lines) error {
+func (f *file) inspectText(lines *textfile.Lines) error {
 	start, err := lines.Start()
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (f *file) inspectText(o *Options, lines *textfile.Lines) error {
 	if bytes.HasPrefix(start, []byte("BEGIN:VCARD")) {
 		return errors.New("the file is an address book in the format vCard: export it as CSV")
 	}
-	f.format = o.Format
+	f.format = f.options.Format
 	inner, isObject := bytes.CutPrefix(bytes.TrimLeft(start, "[ \t\r\n"), []byte("{"))
 	if f.format != NDJSON && isObject && bytes.HasPrefix(bytes.TrimSpace(inner), []byte(`"`)) {
 		if f.format != Auto {
@@ -101,11 +101,11 @@ func (f *file) inspectText(o *Options, lines *textfile.Lines) error {
 		f.format = NDJSON
 	}
 	if f.format == NDJSON {
-		if err := f.inspectEvents(o, lines, start); err != nil || o.Format == NDJSON {
+		if err := f.inspectEvents(lines, start); err != nil || f.options.Format == NDJSON {
 			return err
 		}
 		areEvents := true // by the first value
-		err := f.eachRow(o, func(row Row) bool {
+		err := f.eachRow(func(row Row) bool {
 			var broken *RowError
 			areEvents = !errors.As(row.Err, &broken) || broken.Reason() != reasonUnreadableRow
 			return false
@@ -113,12 +113,12 @@ func (f *file) inspectText(o *Options, lines *textfile.Lines) error {
 		if areEvents {
 			return err
 		}
-		return f.inspectObjects(o)
+		return f.inspectObjects()
 	}
-	if textfile.HasCRLineEnds(start) {
-		return f.inspectWithCR(o)
+	if f.crEndsLine = textfile.HasCRLineEnds(start); f.crEndsLine {
+		return f.readLines(f.inspectTable)
 	}
-	return f.inspectTable(o, lines)
+	return f.inspectTable(lines)
 }
 
 // lines returns the lines of a text file.
@@ -128,16 +128,20 @@ func (f *file) lines(in io.Reader) (*textfile.Lines, error) {
 
 // inspectTable finds the header of a text file and inspects its columns. The delimiter is the one
 // from the options, the one from a first line such as "sep=;", or the one with the best header.
-func (f *file) inspectTable(o *Options, lines *textfile.Lines) error {
+func (f *file) inspectTable(lines *textfile.Lines) error {
 	head, sep, err := readHead(lines)
 	if err != nil {
 		return err
 	}
 	const bar = "|" // ids may contain it
-	candidates := []string{guessDelimiter(head[0].Text), ",", ";", "\t", bar}
+	unquoted := quotedText.ReplaceAllString(head[0].Text, "")
+	frequent := slices.MaxFunc([]string{",", ";", "\t"}, func(a, b string) int {
+		return strings.Count(unquoted, a) - strings.Count(unquoted, b)
+	})
+	candidates := []string{frequent, ",", ";", "\t", bar}
 	switch {
-	case o.Delimiter != 0:
-		candidates = []string{string(o.Delimiter)}
+	case f.options.Delimiter != 0:
+		candidates = []string{string(f.options.Delimiter)}
 	case sep != "":
 		candidates = []string{sep}
 	}
@@ -145,7 +149,7 @@ func (f *file) inspectTable(o *Options, lines *textfile.Lines) error {
 	var rows []textfile.Record
 	for _, delimiter := range candidates {
 		split := textfile.Split(head, delimiter)
-		found, ok := findHeader(o, split)
+		found, ok := findHeader(f.options, split)
 		if !ok || len(candidates) > 1 && delimiter == bar && !found.hasKnownColumn {
 			continue
 		}
@@ -160,17 +164,17 @@ func (f *file) inspectTable(o *Options, lines *textfile.Lines) error {
 	if f.crEndsLine {
 		f.lineEnd = "\r\n"
 	}
-	return f.inspectHeader(o, rows, best)
+	return f.inspectHeader(rows, best)
 }
 
 // inspectSheet finds the header of a sheet and inspects its columns. A sheet is written back as
 // CSV.
-func (f *file) inspectSheet(o *Options, in io.Reader) error {
-	f.format, f.delimiter, f.lineEnd = o.Format, ",", "\r\n"
-	if o.Delimiter != 0 {
-		f.delimiter = string(o.Delimiter)
+func (f *file) inspectSheet(in io.Reader) error {
+	f.format, f.delimiter, f.lineEnd = f.options.Format, ",", "\r\n"
+	if f.options.Delimiter != 0 {
+		f.delimiter = string(f.options.Delimiter)
 	}
-	if o.Format == NDJSON {
+	if f.options.Format == NDJSON {
 		return errors.New("a workbook holds no JSON: name the format csv")
 	}
 	var rows []textfile.Record
@@ -179,23 +183,31 @@ func (f *file) inspectSheet(o *Options, in io.Reader) error {
 		rows = append(rows, row)
 		return len(rows) < maxHeaderRows
 	})
-	found, ok := findHeader(o, rows)
+	found, ok := findHeader(f.options, rows)
 	if err != nil || !ok {
 		return cmp.Or(err, errEmpty)
 	}
-	return f.inspectHeader(o, rows, found)
+	return f.inspectHeader(rows, found)
 }
 
 // inspectHeader sets the titles, the column names, from the header or generated ones, and the
 // layout.
-func (f *file) inspectHeader(o *Options, rows []textfile.Record, found headerCandidate) error {
+func (f *file) inspectHeader(rows []textfile.Record, found headerCandidate) error {
 	var names []string
 	if !found.isData && found.row.Err == nil {
-		var lower, upper textfile.Record
-		if names, lower, upper = f.joinHeader(rows, found.row); names != nil {
-			found.row = lower
-			at := slices.IndexFunc(rows, func(r textfile.Record) bool { return r.Line == upper.Line })
-			rows[at] = upper
+		rows = slices.DeleteFunc(rows, isBlank)
+		at := slices.IndexFunc(rows,
+			func(r textfile.Record) bool { return r.Line == found.row.Line })
+		var titles []string
+		if at+1 < len(rows) && !slices.ContainsFunc(rows[at+1].Cells, holdsContact) {
+			names, titles = f.joinRows(rows[at], rows[at+1], rows[at+2:], true)
+		}
+		if names == nil && at > 0 { // the header may be the lower row
+			at--
+			names, titles = f.joinRows(rows[at], rows[at+1], rows[at+2:], false)
+		}
+		if names != nil {
+			rows[at].Cells, found.row = titles, rows[at+1]
 		}
 	}
 	f.titles = nil
@@ -218,28 +230,21 @@ func (f *file) inspectHeader(o *Options, rows []textfile.Record, found headerCan
 		f.header = names
 	}
 	if f.noHeader {
-		if f.header, err = syntheticHeader(o, found.row.Cells); err != nil {
+		if f.header, err = syntheticHeader(f.options, found.row.Cells); err != nil {
 			return err
 		}
 	}
 	if f.sheet != nil {
 		err = f.findMarks(found)
 	} else if !f.crEndsLine {
-		var mixed bool
-		if mixed, err = f.hasMixedLineEnds(); mixed {
-			return f.inspectWithCR(o)
+		if f.crEndsLine, err = f.hasMixedLineEnds(); f.crEndsLine {
+			return f.readLines(f.inspectTable) // again, with these line ends
 		}
 	}
 	if err == nil {
-		f.layout, err = newLayout(o, f)
+		f.layout, err = newLayout(f.options, f)
 	}
 	return err
-}
-
-// inspectWithCR inspects the table again, with single carriage returns as line ends.
-func (f *file) inspectWithCR(o *Options) error {
-	f.crEndsLine = true
-	return f.readLines(func(lines *textfile.Lines) error { return f.inspectTable(o, lines) })
 }
 
 // hasMixedLineEnds reports whether single carriage returns end some lines of a text, for example
@@ -256,7 +261,6 @@ func (f *file) hasMixedLineEnds() (bool, error) {
 	}
 	// With a single column, cells that contain a carriage return are treated as mismatched.
 	var mismatched [2]int
-	defer func() { f.crEndsLine = false }()
 	for i := range mismatched {
 		f.crEndsLine = i == 1
 		err := f.eachRecord(func(r textfile.Record) bool {
@@ -327,24 +331,28 @@ func firstNonBlankLine(lines *textfile.Lines) (textfile.Line, error) {
 
 var quotedText = regexp.MustCompile(`"[^"]*"?`)
 
-// guessDelimiter returns the most frequent delimiter in a header, outside quotes.
-func guessDelimiter(header string) string {
-	bare := quotedText.ReplaceAllString(header, "")
-	return slices.MaxFunc([]string{",", ";", "\t"}, func(a, b string) int {
-		return strings.Count(bare, a) - strings.Count(bare, b)
-	})
-}
-
 // rows returns the file's rows.
 func (f *file) rows(o *Options, in io.Reader) (rowSource, error) {
 	if f.format == NDJSON {
-		return f.events(o, in)
+		lines, err := f.lines(in)
+		if err != nil {
+			return nil, err
+		}
+		events := &eventRows{lines: lines, file: f}
+		switch f.json {
+		case jsonLines:
+		case jsonDocuments:
+			events.documents = textfile.NewDocuments(lines, documentSubject, documentEvents)
+		default:
+			events.values = textfile.NewValues(lines, f.json == jsonArray)
+		}
+		return events, nil
 	}
 	records, err := f.records(in)
 	if err != nil {
 		return nil, err
 	}
-	rows := &tableRows{records: records, file: f, options: o}
+	rows := &tableRows{records: records, file: f}
 	if !o.SubjectsOnly {
 		rows.leavers = leaverColumns(f.header)
 	}
@@ -399,9 +407,9 @@ func each[T any](next func() (T, error), visit func(T) bool) error {
 
 // eachRow calls a function for each row, or each in the buffered start of a stream, until the
 // function returns false.
-func (f *file) eachRow(o *Options, visit func(Row) bool) error {
+func (f *file) eachRow(visit func(Row) bool) error {
 	return f.read(func(in io.Reader) error {
-		rows, err := f.rows(o, in)
+		rows, err := f.rows(f.options, in)
 		if err != nil {
 			return err
 		}

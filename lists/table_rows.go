@@ -18,7 +18,6 @@ type recordSource interface {
 type tableRows struct {
 	records recordSource
 	file    *file
-	options *Options
 	leavers []column // columns that may name other people who left
 }
 
@@ -58,7 +57,7 @@ func (t *tableRows) row(rec textfile.Record) Row {
 	}
 	if beyond := len(cells) - len(t.file.header); beyond > 0 {
 		t.file.beyond = max(t.file.beyond, beyond)
-		if t.options.SubjectsOnly {
+		if t.file.options.SubjectsOnly {
 			row.Err = rowError(reasonUnreadableRow, "the row has %d cells, and the header %d", len(cells),
 				width)
 			return row
@@ -111,7 +110,7 @@ func (t *tableRows) readCells(row *Row, cells []string) {
 			if own[c] = ""; normalizeSubject(address) == normalizeSubject(row.Subject) {
 				return
 			}
-			b := eventBuilder{options: t.options, subject: address}
+			b := eventBuilder{options: t.file.options, subject: address}
 			denials = append(denials, b.addEvent(consentv1.EventKind_EVENT_KIND_WITHDRAWN, interval{}))
 		}
 	}
@@ -143,7 +142,7 @@ var errBesideAddress = rowError(reasonUnknownStatus, "the text beside the addres
 // hasRemark reports whether there is a text beside the person's address or phone number. A consent
 // is ignored then.
 func (t *tableRows) hasRemark(r *Row) bool {
-	subject, country := strings.TrimSpace(r.Subject), t.options.Country
+	subject, country := strings.TrimSpace(r.Subject), t.file.options.Country
 	isAddress := strings.Contains(subject, "@")
 	if !isAddress && !strings.HasPrefix(subject, "+") {
 		return false
@@ -162,7 +161,7 @@ func (t *tableRows) hasRemark(r *Row) bool {
 		return false
 	}
 	remark := remarkBeside(r.Fields[at])
-	return remark != "" && !deniesOthers(remark, t.options.channel())
+	return remark != "" && !deniesOthers(remark, t.file.options.channel())
 }
 
 // joinCells reconstructs the cells of a row with more cells than the header, because people write

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/lists/internal/limit"
+	"github.com/consentd/consentd/lists/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -294,7 +294,7 @@ func TestBrokenWorkbooks(t *testing.T) {
 		{"a text that isn't there", `<row r="1"><c r="A1" t="s"><v>7</v></c></row>`, "damaged"},
 		{"a sheet that ends too early", `<row r="1"><c r="A1"><v>1</v>`, "damaged"},
 		{"a sheet of nothing", ``, "empty"},
-		{"an endless cell", "<row><c><v>" + strings.Repeat("x", 5*limit.RowBytes), "longer than"},
+		{"an endless cell", "<row><c><v>" + strings.Repeat("x", 5*textfile.RowBytes), "longer than"},
 	} {
 		hasText(t, tt.name, openError(t, subjectsOnly, oneSheet(tt.rows).write(t)), tt.want)
 	}

@@ -141,9 +141,7 @@ func (c *Column) Order() (o Order, sure bool) {
 }
 
 // Read returns the time of a value. The error is an [Error].
-func (c *Column) Read(text string) (Time, error) {
-	var read Time
-	var err error
+func (c *Column) Read(text string) (read Time, err error) {
 	if n, isNumber := parseNumber(text); isNumber {
 		read, err = c.readNumber(n)
 	} else {

@@ -72,10 +72,16 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 		}
 	}
 	marked := bomEncoding(start)
-	switch encoding = cmp.Or(stated, marked); {
-	case encoding != "":
+	if encoding = cmp.Or(stated, marked); encoding != "" {
 		return encoding, marked != "", nil
-	case isUTF16WithoutBOM(start):
+	}
+	var zeros [2]int // in UTF-16, every other byte of ASCII letters is 0
+	for i, c := range start {
+		if c == 0 {
+			zeros[i%2]++
+		}
+	}
+	if max(zeros[0], zeros[1]) > len(start)/4 && min(zeros[0], zeros[1]) == 0 {
 		return "", false,
 			fmt.Errorf("%w: the text is in UTF-16 and lacks a byte order mark", ErrNoText)
 	}
@@ -176,17 +182,3 @@ var errPicture = errors.New("this is a picture: choose the file with the list")
 // errMarkup is returned for web pages and XML, which some tools export with the extension .xls.
 var errMarkup = errors.New(
 	"this is a web page or XML: open it in a spreadsheet, and save it as .xlsx or CSV")
-
-// isUTF16WithoutBOM reports whether a text is in UTF-16 without a byte order mark: every other byte
-// of its ASCII letters is 0.
-func isUTF16WithoutBOM(start []byte) bool {
-	even, odd := 0, 0
-	for i, c := range start {
-		if c == 0 && i%2 == 0 {
-			even++
-		} else if c == 0 {
-			odd++
-		}
-	}
-	return max(even, odd) > len(start)/4 && min(even, odd) == 0
-}

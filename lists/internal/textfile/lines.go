@@ -3,22 +3,28 @@ package textfile
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
-
-	"github.com/consentd/consentd/lists/internal/limit"
 )
+
+// RowBytes is the maximum size of a row, so that memory stays small whatever a file contains. The
+// longest known cells are Mailchimp's notes, with a few thousand bytes.
+const RowBytes = 256 << 10
+
+// ErrRowTooLong is returned for a longer row.
+var ErrRowTooLong = fmt.Errorf("the row is longer than %d KiB", RowBytes>>10)
 
 // Line is one line of a file.
 type Line struct {
 	Number  int
 	Text    string // without its line end
 	End     string // "\n", "\r\n", or "" at the end of the file
-	TooLong bool   // it exceeded limit.RowBytes, so Text is empty
+	TooLong bool   // it exceeded RowBytes, so Text is empty
 }
 
 // Lines reads lines of limited length.
@@ -103,7 +109,7 @@ func (l *Lines) Next() (Line, error) {
 	l.buffer = l.buffer[:0]
 	for {
 		part, err := l.in.ReadSlice('\n')
-		if line.TooLong = line.TooLong || len(l.buffer)+len(part) > limit.RowBytes; !line.TooLong {
+		if line.TooLong = line.TooLong || len(l.buffer)+len(part) > RowBytes; !line.TooLong {
 			l.buffer = append(l.buffer, part...)
 		}
 		if errors.Is(err, bufio.ErrBufferFull) {

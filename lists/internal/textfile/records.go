@@ -6,8 +6,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-
-	"github.com/consentd/consentd/lists/internal/limit"
 )
 
 // The errors of single records.
@@ -61,7 +59,7 @@ func (r *Records) Next() (Record, error) {
 		return Record{}, err
 	}
 	if first.TooLong {
-		return Record{Line: first.Number, Err: limit.ErrRowTooLong}, nil
+		return Record{Line: first.Number, Err: ErrRowTooLong}, nil
 	}
 	split := cellSplitter{delimiter: r.delimiter}
 	split.add(first.Text)
@@ -72,7 +70,7 @@ func (r *Records) Next() (Record, error) {
 			lines = append(lines, more)
 			size += len(more.Text)
 		}
-		if err != nil || more.TooLong || size > limit.RowBytes {
+		if err != nil || more.TooLong || size > RowBytes {
 			if err != nil && !errors.Is(err, io.EOF) {
 				return Record{}, err
 			}

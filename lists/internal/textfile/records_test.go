@@ -11,8 +11,6 @@ import (
 	"testing/iotest"
 
 	"pgregory.net/rapid"
-
-	"github.com/consentd/consentd/lists/internal/limit"
 )
 
 // TestLineEnds compares lines with those of a regular expression, for every kind of line end and
@@ -67,9 +65,9 @@ func splitText(t *testing.T, text, delimiter string) []string {
 }
 
 func TestRecords(t *testing.T) {
-	long := strings.Repeat("x", limit.RowBytes+1)
+	long := strings.Repeat("x", RowBytes+1)
 	malformed, unclosed := "! "+ErrMalformedQuotes.Error(), "! "+ErrUnclosedQuote.Error()
-	tooLong := "! " + limit.ErrRowTooLong.Error()
+	tooLong := "! " + ErrRowTooLong.Error()
 	for _, tt := range []struct{ name, text, delimiter, want string }{
 		{"nothing", "", ",", ""},
 		{"one row without an end", "a,b", ",", `1 ["a" "b"]`},

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-
-	"github.com/consentd/consentd/lists/internal/limit"
 )
 
 // Values returns the values of a JSON document, which are in an array or follow one another.
@@ -79,11 +77,11 @@ type tokenReader struct {
 
 // allow permits reading the next token, which starts at the offset. The limit leaves room for
 // reading ahead, because decoders double their buffers.
-func (r *tokenReader) allow(offset int64) { r.allowed = offset + 4*limit.RowBytes }
+func (r *tokenReader) allow(offset int64) { r.allowed = offset + 4*RowBytes }
 
 func (r *tokenReader) Read(p []byte) (int, error) {
 	if r.read >= r.allowed {
-		return 0, limit.ErrRowTooLong
+		return 0, ErrRowTooLong
 	}
 	n, err := r.in.Read(p[:min(int64(len(p)), r.allowed-r.read)])
 	for _, c := range p[:n] {

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/consentd/consentd/lists/internal/limit"
+	"github.com/consentd/consentd/lists/internal/textfile"
 )
 
 // sheetDecoder reads the elements of a sheet, three times as fast as encoding/xml. It holds at most
@@ -39,8 +39,8 @@ func newSheetDecoder(in io.Reader) *sheetDecoder {
 func (d *sheetDecoder) cut(to []byte, end string) ([]byte, error) {
 	for start := len(to); ; {
 		part, err := d.in.ReadSlice(end[len(end)-1])
-		if to = append(to, part...); len(to) > 4*limit.RowBytes {
-			return to, limit.ErrRowTooLong
+		if to = append(to, part...); len(to) > 4*textfile.RowBytes {
+			return to, textfile.ErrRowTooLong
 		}
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return to, err
@@ -97,25 +97,15 @@ func (d *sheetDecoder) next() (tag, error) {
 				return tag{}, err
 			}
 		case len(markup) == 0 || markup[0] != '!' && markup[0] != '?':
-			return d.parse(markup), nil
+			markup, d.isEmpty = bytes.CutSuffix(markup, []byte("/"))
+			markup, d.last.isEnd = bytes.CutPrefix(markup, []byte("/"))
+			if end := bytes.IndexAny(markup, " \t\r\n"); end >= 0 {
+				markup = markup[:end]
+			}
+			d.last.name = markup[bytes.IndexByte(markup, ':')+1:]
+			return d.last, nil
 		}
 	}
-}
-
-// parse returns the tag in a markup.
-func (d *sheetDecoder) parse(markup []byte) tag {
-	d.last.name, d.last.isEnd = markup, bytes.HasPrefix(markup, []byte("/"))
-	if d.last.isEnd {
-		d.last.name = markup[1:]
-	}
-	if d.isEmpty = bytes.HasSuffix(markup, []byte("/")); d.isEmpty {
-		d.last.name = markup[:len(markup)-1]
-	}
-	if end := bytes.IndexAny(d.last.name, " \t\r\n"); end >= 0 {
-		d.last.name = d.last.name[:end]
-	}
-	d.last.name = d.last.name[bytes.IndexByte(d.last.name, ':')+1:]
-	return d.last
 }
 
 // element returns the next element with a name, and false if the surrounding element ends first.
@@ -177,7 +167,7 @@ func (d *sheetDecoder) content(name string) (text string, formula bool, err erro
 			return unescape(b.String()), formula, nil
 		case inner == "rPh":
 			phonetic = false
-		case (inner == "t" || inner == "v") && !phonetic && b.Len() <= limit.RowBytes:
+		case (inner == "t" || inner == "v") && !phonetic && b.Len() <= textfile.RowBytes:
 			b.Write(d.text)
 		}
 	}

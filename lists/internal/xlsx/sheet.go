@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/lists/internal/limit"
+	"github.com/consentd/consentd/lists/internal/textfile"
 )
 
 // maxColumns is the maximum number of columns in a sheet.
@@ -247,8 +247,8 @@ func (r *Rows) readCells() (Row, error) {
 		if err != nil && !errors.Is(err, errUncalculated) {
 			return row, err
 		}
-		if size += len(text); size > limit.RowBytes {
-			err = limit.ErrRowTooLong
+		if size += len(text); size > textfile.RowBytes {
+			err = textfile.ErrRowTooLong
 		}
 		if row.Err = cmp.Or(err, row.Err); row.Err != nil {
 			row.Cells = nil

@@ -48,11 +48,10 @@ func (w *Writer) Write(cells []string) error {
 }
 
 const (
-	declaration = xml.Header
-	mainSpace   = `xmlns="http://schemas.openxmlformats.org/spreadsheetml/2006/main"`
-	partSpace   = `xmlns="http://schemas.openxmlformats.org/package/2006/relationships"`
-	relations   = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
-	partKind    = "application/vnd.openxmlformats-officedocument.spreadsheetml."
+	mainSpace = `xmlns="http://schemas.openxmlformats.org/spreadsheetml/2006/main"`
+	partSpace = `xmlns="http://schemas.openxmlformats.org/package/2006/relationships"`
+	relations = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
+	partKind  = "application/vnd.openxmlformats-officedocument.spreadsheetml."
 )
 
 // openSheet begins the next sheet. Its header is bold, and stays when the rows scroll.
@@ -72,7 +71,7 @@ func (w *Writer) openSheet() error {
 	}
 	fmt.Fprintf(w.sheet, `%s<worksheet %s><sheetViews><sheetView workbookViewId="0">%s</sheetView>`+
 		`</sheetViews><cols><col min="1" max="%d" width="24" customWidth="1"/></cols><sheetData>`,
-		declaration, mainSpace, pane, maxColumns)
+		xml.Header, mainSpace, pane, maxColumns)
 	if w.header == nil {
 		return nil
 	}
@@ -210,7 +209,7 @@ func (w *Writer) Close() error {
 		}
 		var entry io.Writer
 		if entry, w.err = w.archive.Create(part[0]); w.err == nil {
-			_, w.err = io.WriteString(entry, declaration+part[1])
+			_, w.err = io.WriteString(entry, xml.Header+part[1])
 		}
 	}
 	return errors.Join(w.err, w.archive.Close())
