@@ -53,18 +53,16 @@ func MakeDir(disk vfs.FS, path string, mode os.FileMode) error {
 		return err
 	}
 	for _, parent := range parents {
-		if err := SyncDir(disk, parent); err != nil && (!existed || !cannotSync(err)) {
+		// An operator may have created the data directory in one that this process may not open, or
+		// that the file system can't sync.
+		err := SyncDir(disk, parent)
+		cannotSync := errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) ||
+			errors.Is(err, syscall.EINVAL)
+		if err != nil && (!existed || !cannotSync) {
 			return err
 		}
 	}
 	return nil
-}
-
-// cannotSync reports whether an error means that this process may not open a directory, or that the
-// file system can't sync it. An operator may have created the data directory in such a one.
-func cannotSync(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) ||
-		errors.Is(err, syscall.EINVAL)
 }
 
 // SyncDir makes created, renamed and removed names in a directory durable.

@@ -100,8 +100,17 @@ func (s *search) message(
 		fields := m.Descriptor().Fields()
 		field := cmp.Or(fields.ByJSONName(key), fields.ByTextName(key))
 		if field == nil {
-			return &Fault{where, fmt.Sprintf("%s has a field that doesn't exist: %s",
-				s.at(begins), suggest(m.Descriptor(), key))}
+			var names []string
+			for i := range fields.Len() {
+				names = append(names, string(fields.Get(i).Name()))
+			}
+			remedy := "choose among " + strings.Join(names, ", ")
+			if nearest := consent.Nearest(key, names); nearest != "" {
+				remedy = fmt.Sprintf("write %q", nearest)
+			} else if len(names) == 0 {
+				remedy = "send {}"
+			}
+			return &Fault{where, s.at(begins) + " has a field that doesn't exist: " + remedy}
 		}
 		group := string(field.Name())
 		part := strings.TrimPrefix(path+"."+group, ".")
@@ -152,19 +161,17 @@ func (s *search) list(
 		value := next(d)
 		element := fmt.Sprintf("%s[%d]", path, i)
 		begins := offset + d.InputOffset() - int64(len(value))
-		if isNull(value) {
+		switch {
+		case isNull(value):
 			return &Fault{element, "it is null: leave it out"}
-		}
-		if !isNested(field) {
-			if !fits(m, field, slices.Concat([]byte("["), value, []byte("]"))) &&
-				!s.lengthen(field, value, begins) {
-				return &Fault{element, expected(field)}
+		case isNested(field):
+			nested := m.NewField(field).List().NewElement().Message()
+			if fault := s.message(nested, value, begins, element, depth+1); fault != nil {
+				return fault
 			}
-			continue
-		}
-		nested := m.NewField(field).List().NewElement().Message()
-		if fault := s.message(nested, value, begins, element, depth+1); fault != nil {
-			return fault
+		case !fits(m, field, slices.Concat([]byte("["), value, []byte("]"))) &&
+			!s.lengthen(field, value, begins):
+			return &Fault{element, expected(field)}
 		}
 	}
 	return nil
@@ -200,21 +207,6 @@ func isNested(field protoreflect.FieldDescriptor) bool {
 func fits(m protoreflect.Message, field protoreflect.FieldDescriptor, value []byte) bool {
 	text := slices.Concat([]byte(`{"`), []byte(field.Name()), []byte(`":`), value, []byte("}"))
 	return protojson.Unmarshal(text, m.New().Interface()) == nil
-}
-
-// suggest returns the field that a misspelt name probably means, or all fields.
-func suggest(m protoreflect.MessageDescriptor, key string) string {
-	names := make([]string, m.Fields().Len())
-	for i := range names {
-		names[i] = string(m.Fields().Get(i).Name())
-	}
-	if len(names) == 0 {
-		return "send {}"
-	}
-	if nearest := consent.Nearest(key, names); nearest != "" {
-		return fmt.Sprintf("write %q", nearest)
-	}
-	return "choose among " + strings.Join(names, ", ")
 }
 
 // expected describes the values of a field.

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -47,7 +48,8 @@ func releasedProgram(commit string) Program {
 
 // buildPlain uses the flags of released.Build, so that both share Go's build cache.
 func buildPlain() (string, error) {
-	if !raceDetector {
+	build, _ := debug.ReadBuildInfo()
+	if !slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
 		return Checked()
 	}
 	path := filepath.Join(Dir, "consentd")
