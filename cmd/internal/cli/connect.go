@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -137,24 +138,16 @@ func (c *Context) Servers() ([]address.Address, error) {
 }
 
 // UnknownHosts returns an error with the name of each host that has no IP address.
-func UnknownHosts(ctx context.Context, servers []address.Address) (unknown []error) {
-	failures := make(chan error, len(servers))
-	for _, server := range servers {
-		go func() {
-			if server.Host == "" { // a socket, or this machine
-				failures <- nil
-				return
-			}
-			_, err := net.DefaultResolver.LookupHost(ctx, server.Host)
-			failures <- err
-		}()
-	}
-	for range servers {
-		if err := <-failures; err != nil {
-			unknown = append(unknown, err)
+func UnknownHosts(ctx context.Context, servers []address.Address) []error {
+	failures := make([]error, len(servers))
+	var lookups sync.WaitGroup
+	for i, server := range servers {
+		if server.Host != "" { // or else it is a socket, or this machine
+			lookups.Go(func() { _, failures[i] = net.DefaultResolver.LookupHost(ctx, server.Host) })
 		}
 	}
-	return unknown
+	lookups.Wait()
+	return slices.DeleteFunc(failures, func(err error) bool { return err == nil })
 }
 
 // Call connects and runs f within --timeout.
@@ -268,28 +261,32 @@ const (
 // server refuses a certificate after the client's handshake, so that its reason may get lost.
 var closedConnections = []string{"broken pipe", "connection reset", "error reading server preface"}
 
-// handshakeText explains a failed TLS handshake with the server. It is empty for other failures.
-func (c *Context) handshakeText(message string) string {
-	remedy := ""
-	for _, failure := range tlsFailures {
-		if remedy == "" && strings.Contains(message, failure.part) {
-			remedy = failure.text
-		}
+// unreachableText returns the message for a failed connection. Most often, no server was started.
+func (c *Context) unreachableText(message string) string {
+	has := func(part string) bool { return strings.Contains(message, part) }
+	from := func(at int) string { return strings.TrimRight(message[max(at, 0):], `"`) }
+	noHandshake := func(remedy string) string {
+		cause := from(strings.Index(message, "tls: "))
+		return fmt.Sprintf("no connection to %s: %s (%s)", c.Addr, remedy, cause)
 	}
 	servers, _ := c.Servers()
-	if remedy == "" && c.Credentials.usesTLS(servers) && slices.ContainsFunc(closedConnections,
-		func(part string) bool { return strings.Contains(message, part) }) {
-		remedy = certificateRemedy
+	for _, failure := range tlsFailures {
+		if has(failure.part) {
+			return noHandshake(failure.text)
+		}
 	}
-	if remedy == "" {
-		return ""
+	switch {
+	case c.Credentials.usesTLS(servers) && slices.ContainsFunc(closedConnections, has):
+		return noHandshake(certificateRemedy)
+	case has("server preface") || has("broken pipe"):
+		return fmt.Sprintf("the server at %s isn't the API of consentd: set --addr or "+
+			"CONSENTD_ADDR to a --listen address, not one of --raft-listen or --ops-listen. If "+
+			"the server uses TLS, set its CA with --ca. If its log says \"refusing "+
+			"connections\", follow the hint there", c.Addr)
 	}
-	cause := message
-	if at := strings.Index(message, "tls: "); at >= 0 {
-		cause = message[at:]
-	}
-	return fmt.Sprintf("no connection to %s: %s (%s)", c.Addr, remedy,
-		strings.TrimRight(cause, `"`))
+	return fmt.Sprintf("no consentd answers at %s (%s).\nStart one with 'consentd serve "+
+		"--data-dir DIR', or name another with --addr or "+
+		"CONSENTD_ADDR", c.Addr, from(strings.LastIndex(message, "dial ")))
 }
 
 // AskCluster makes one call to the cluster service.

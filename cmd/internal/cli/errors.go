@@ -103,26 +103,6 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	return StatusText(s.Proto()) + details, reason == "INVALID_ARGUMENT"
 }
 
-// unreachableText returns the message for a failed connection. Most often, no server was started.
-func (c *Context) unreachableText(message string) string {
-	if text := c.handshakeText(message); text != "" {
-		return text
-	}
-	if strings.Contains(message, "server preface") || strings.Contains(message, "broken pipe") {
-		return fmt.Sprintf("the server at %s isn't the API of consentd: set --addr or "+
-			"CONSENTD_ADDR to a --listen address, not one of --raft-listen or --ops-listen. If "+
-			"the server uses TLS, set its CA with --ca. If its log says \"refusing "+
-			"connections\", follow the hint there", c.Addr)
-	}
-	cause := message
-	if at := strings.LastIndex(message, "dial "); at >= 0 {
-		cause = message[at:]
-	}
-	return fmt.Sprintf("no consentd answers at %s (%s).\nStart one with 'consentd serve "+
-		"--data-dir DIR', or name another with --addr or "+
-		"CONSENTD_ADDR", c.Addr, strings.TrimRight(cause, `"`))
-}
-
 // StatusText returns the message, its reason and a hint in one line. The server's own message is
 // general, so the hint names the command that helps.
 func StatusText(s *statuspb.Status) string {

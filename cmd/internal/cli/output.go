@@ -174,14 +174,7 @@ func enumName(enum protoreflect.EnumDescriptor, number protoreflect.EnumNumber) 
 
 // enumPrefix returns the prefix of an enum's values: EVENT_KIND_ for EventKind.
 func enumPrefix(enum protoreflect.EnumDescriptor) string {
-	var prefix strings.Builder
-	for i, c := range string(enum.Name()) {
-		if i > 0 && unicode.IsUpper(c) {
-			prefix.WriteByte('_')
-		}
-		prefix.WriteRune(unicode.ToUpper(c))
-	}
-	return prefix.String() + "_"
+	return strings.TrimSuffix(string(enum.Values().Get(0).Name()), "UNSPECIFIED")
 }
 
 // EnumNames returns the names of all values except zero, in lower case.

@@ -31,8 +31,15 @@ func (c *Context) Prepare(root *cobra.Command) {
 		return UsageErrorf("--%s: %w", bad.GetFlag().Name,
 			valueError(bad.GetFlag(), bad.GetValue(), bad.Unwrap()))
 	})
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
-		if err := missingFlag(cmd); err != nil {
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) (err error) {
+		cmd.Flags().VisitAll(func(flag *pflag.Flag) { // cobra's error would lack the help
+			if err == nil && !flag.Changed &&
+				len(flag.Annotations[cobra.BashCompOneRequiredFlag]) > 0 {
+				_, usage := pflag.UnquoteUsage(flag)
+				err = UsageErrorf("--%s is missing: %s", flag.Name, usage)
+			}
+		})
+		if err != nil {
 			return err
 		}
 		if err := applySettings(c, root, cmd); err != nil {
@@ -100,11 +107,7 @@ const settingsOfOthers = "advertise allow_plaintext_peers backup_every backup_ke
 // SettingNames returns the keys of the file. The environment has them in upper case.
 func SettingNames(root *cobra.Command) []string {
 	var names []string
-	add := func(flag *pflag.Flag) {
-		if name := settingName(flag.Name); !slices.Contains(append(names, "help", "version"), name) {
-			names = append(names, name)
-		}
-	}
+	add := func(flag *pflag.Flag) { names = append(names, settingName(flag.Name)) }
 	root.Flags().VisitAll(add) // those of a program with a single command
 	root.PersistentFlags().VisitAll(add)
 	for _, command := range root.Commands() {
@@ -119,7 +122,7 @@ func SettingNames(root *cobra.Command) []string {
 		names = append(names, strings.Fields(settingsOfOthers)...)
 	}
 	slices.Sort(names)
-	return names
+	return Without(slices.Compact(names), []string{"help", "version"})
 }
 
 func settingName(flag string) string { return strings.ReplaceAll(flag, "-", "_") }
@@ -239,16 +242,5 @@ func valueError(flag *pflag.Flag, value string, err error) error {
 	case flag.Name == "log-level":
 		return fmt.Errorf("%q is not a log level: choose debug, info, warn or error", value)
 	}
-	return err
-}
-
-// missingFlag returns an error with the name and help text of the first missing required flag.
-func missingFlag(cmd *cobra.Command) (err error) {
-	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
-		if err == nil && !flag.Changed && len(flag.Annotations[cobra.BashCompOneRequiredFlag]) > 0 {
-			_, usage := pflag.UnquoteUsage(flag)
-			err = UsageErrorf("--%s is missing: %s", flag.Name, usage)
-		}
-	})
 	return err
 }

@@ -293,7 +293,11 @@ func (f *Endpoints) Drain(services *server.Server) error {
 	ctx, cancel := context.WithTimeout(context.Background(), f.config.DrainTimeout)
 	defer cancel()
 	err := services.Drain(ctx)
-	f.tracing.flush(ctx)
+	if f.tracing != nil { // export the last spans
+		flushing, cancel := context.WithTimeout(ctx, flushTimeout)
+		defer cancel()
+		_ = f.tracing.provider.Shutdown(flushing) // loggedExporter has logged the error
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		f.Log.Warn("canceled calls that were still running", "timeout", f.config.DrainTimeout)
 		return nil

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -11,7 +12,10 @@ import (
 	"runtime/metrics"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
+
+	"github.com/consentd/consentd/internal/pause"
 )
 
 const (
@@ -45,27 +49,20 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 		log.Info("limited the Go heap to the cgroup's memory", "hint", "set GOMEMLIMIT for "+
 			"another limit", "limit_bytes", now, "cgroup_bytes", most)
 	}
-	stop, stopped := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(stopped)
-		tick := time.NewTicker(heapLimitInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-			case <-stop:
-				return
-			}
+	ctx, stop := context.WithCancel(context.Background())
+	var adjusting sync.WaitGroup
+	adjusting.Go(func() {
+		for pause.For(ctx, heapLimitInterval) == nil {
 			next := heapShare(most, limit, memoryOutsideHeap(root))
 			if max(next-now, now-next) > most/100 { // SetMemoryLimit stops the world
 				now = next
 				debug.SetMemoryLimit(now)
 			}
 		}
-	}()
+	})
 	return func() {
-		close(stop)
-		<-stopped
+		stop()
+		adjusting.Wait()
 		debug.SetMemoryLimit(before)
 	}
 }

@@ -141,16 +141,6 @@ func (t *tracing) options() []otelgrpc.Option {
 	}
 }
 
-// flush exports the last spans. It returns when the context ends, and after flushTimeout.
-func (t *tracing) flush(ctx context.Context) {
-	if t == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
-	defer cancel()
-	_ = t.provider.Shutdown(ctx) // loggedExporter has logged the error
-}
-
 // loggedExporter logs failed exports at a limited rate.
 type loggedExporter struct {
 	sdktrace.SpanExporter
