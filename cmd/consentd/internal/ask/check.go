@@ -35,6 +35,8 @@ type CheckOutput struct {
 	Decisions []decisionOutput `json:"decisions"`
 
 	age *durationpb.Duration
+	// --explain tells what decided, and --steps also all events and conditions.
+	explain, steps bool
 }
 
 // decisionOutput is the answer for one permission. Without one, decision is null and error set.
@@ -81,7 +83,7 @@ func NewCheckCommand(c *cli.Context) *cobra.Command {
 	var signals cli.SignalFlags
 	var at timeline.Instant
 	var times timeline.TimeParser
-	var explain, steps bool
+	out := &CheckOutput{Decisions: []decisionOutput{}}
 	cmd := &cobra.Command{
 		Use:   "check SUBJECT [PERMISSION ...]",
 		Short: "Check a person's permissions, with the reasons",
@@ -113,10 +115,7 @@ arguments. Treat every code but 0 as a denial.`,
 				return err
 			}
 			if !at.IsZero() {
-				past, err := times.Parse("--at ", at.Text, timeline.StartTime)
-				if err != nil {
-					return cli.UsageErrorf("--at: %w", err)
-				}
+				past := times.Parse("--at ", at, timeline.StartTime)
 				if past.After(time.Now()) {
 					return cli.UsageErrorf("--at %s is in the future%s: omit it for the current "+
 						"answer",
@@ -125,17 +124,13 @@ arguments. Treat every code but 0 as a denial.`,
 				times.Report(c)
 				q.At = timestamppb.New(past)
 			}
-			how := unexplained
-			if steps {
-				how = allSteps
-			} else if explain {
-				how = reasonOnly
-			}
-			return check(cmd.Context(), c, &q, args[0], args[1:], how)
+			out.Subject, out.explain = args[0], out.explain || out.steps
+			return check(cmd.Context(), c, &q, args[1:], out)
 		}),
 	}
-	cmd.Flags().BoolVar(&explain, "explain", false, "show the reason, with date, source and proof")
-	cmd.Flags().BoolVar(&steps, "steps", false,
+	cmd.Flags().BoolVar(&out.explain, "explain", false,
+		"show the reason, with date, source and proof")
+	cmd.Flags().BoolVar(&out.steps, "steps", false,
 		"like --explain, and also show the events and each evaluated condition")
 	q.AddConsistency(cmd)
 	q.AddSubject(cmd)
@@ -150,10 +145,8 @@ arguments. Treat every code but 0 as a denial.`,
 }
 
 func check(
-	ctx context.Context, c *cli.Context, q *cli.CheckFlags, subject string, permissions []string,
-	e explanation,
+	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *CheckOutput,
 ) error {
-	out := CheckOutput{Subject: subject, Decisions: []decisionOutput{}}
 	if len(permissions) == 0 && q.At == nil {
 		var err error
 		permissions, err = c.Permissions(cli.ExtraCall(ctx), 0)
@@ -166,16 +159,16 @@ func check(
 			return err
 		}
 	}
+	ask, isExplained := checkPermissions, out.explain || q.At != nil
+	if isExplained {
+		ask = explain
+	}
 	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
-		ask := checkPermissions
 		if q.At != nil && len(permissions) == 0 { // the server knows those of then
-			return explain(ctx, c, server, q, nil, &out)
-		}
-		if e != unexplained || q.At != nil {
-			ask = explain
+			return ask(ctx, c, server, q, nil, out)
 		}
 		for chunk := range slices.Chunk(permissions, answers.MaxPermissions) {
-			if err := ask(ctx, c, server, q, chunk, &out); err != nil {
+			if err := ask(ctx, c, server, q, chunk, out); err != nil {
 				return err
 			}
 		}
@@ -193,15 +186,15 @@ func check(
 			decision.Error.Message = err.Error() // with the permissions that there are
 		}
 	}
-	if e != unexplained || q.At != nil {
-		addEvents(ctx, c, &out, q)
+	if isExplained {
+		addEvents(ctx, c, out, q)
 	}
 	for i := range out.Decisions {
-		if d := &out.Decisions[i]; e == unexplained {
+		if d := &out.Decisions[i]; !out.explain {
 			d.Steps, d.Failed, d.Events, d.DeniedBy, d.DeniedByLinked = nil, nil, nil, nil, false
 		}
 	}
-	if err := c.Print(out, out.table(e)); err != nil {
+	if err := c.Print(out, out.table); err != nil {
 		return err
 	}
 	if c.Format == cli.FormatTable && q.At == nil {
@@ -288,48 +281,46 @@ func (out *CheckOutput) exitStatus(c *cli.Context) error {
 	return nil
 }
 
-func (out *CheckOutput) table(e explanation) func(io.Writer) {
-	return func(w io.Writer) {
-		if out.At != "" { // first, that the answers are past ones
-			fmt.Fprintf(w, "The answer of %s", out.At)
-			if out.PolicyVersion != 0 {
-				fmt.Fprintf(w, ", by policy version %d of that time and the rules of consentd %s",
-					out.PolicyVersion, out.Release)
-			}
-			fmt.Fprint(w, ":\n\n")
+func (out *CheckOutput) table(w io.Writer) {
+	if out.At != "" { // first, that the answers are past ones
+		fmt.Fprintf(w, "The answer of %s", out.At)
+		if out.PolicyVersion != 0 {
+			fmt.Fprintf(w, ", by policy version %d of that time and the rules of consentd %s",
+				out.PolicyVersion, out.Release)
 		}
-		if e != unexplained {
-			for _, decision := range out.Decisions {
-				decision.printExplanation(w, e, out.At != "")
-			}
-			return
+		fmt.Fprint(w, ":\n\n")
+	}
+	if out.explain {
+		for _, decision := range out.Decisions {
+			decision.printExplanation(w, out.steps, out.At != "")
 		}
-		fmt.Fprint(w, "PERMISSION\tDECISION\tREASON\tBASIS\tOBLIGATIONS\tNEXT CHANGE\tCACHE FOR")
-		hasVendors := slices.ContainsFunc(out.Decisions, func(d decisionOutput) bool {
-			return len(d.AllowedVendors) > 0
-		})
+		return
+	}
+	fmt.Fprint(w, "PERMISSION\tDECISION\tREASON\tBASIS\tOBLIGATIONS\tNEXT CHANGE\tCACHE FOR")
+	hasVendors := slices.ContainsFunc(out.Decisions, func(d decisionOutput) bool {
+		return len(d.AllowedVendors) > 0
+	})
+	if hasVendors {
+		fmt.Fprint(w, "\tALLOWED VENDORS")
+	}
+	fmt.Fprintln(w)
+	for _, d := range out.Decisions {
+		if d.Error != nil {
+			fmt.Fprintf(w, "%s\t-\t%s\t-\t-\t-\t-\n", d.Permission, d.Error.Reason)
+			continue
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", d.Permission, *d.Decision, d.Reason,
+			cli.OrDash(d.Basis), cli.OrDash(strings.Join(d.Obligations, ", ")),
+			cli.ValueOrDash(d.NextChange), d.CacheFor)
 		if hasVendors {
-			fmt.Fprint(w, "\tALLOWED VENDORS")
+			fmt.Fprintf(w, "\t%s", cli.OrDash(joinIDs(d.AllowedVendors)))
 		}
 		fmt.Fprintln(w)
-		for _, d := range out.Decisions {
-			if d.Error != nil {
-				fmt.Fprintf(w, "%s\t-\t%s\t-\t-\t-\t-\n", d.Permission, d.Error.Reason)
-				continue
-			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", d.Permission, *d.Decision, d.Reason,
-				cli.OrDash(d.Basis), cli.OrDash(strings.Join(d.Obligations, ", ")),
-				cli.ValueOrDash(d.NextChange), d.CacheFor)
-			if hasVendors {
-				fmt.Fprintf(w, "\t%s", cli.OrDash(joinIDs(d.AllowedVendors)))
-			}
-			fmt.Fprintln(w)
-		}
-		for i := range out.Decisions {
-			if d := &out.Decisions[i]; d.InHindsight != nil || len(d.later) > 0 {
-				fmt.Fprintf(w, "\n%s:\n", d.Permission)
-				d.printHindsight(w)
-			}
+	}
+	for i := range out.Decisions {
+		if d := &out.Decisions[i]; d.InHindsight != nil || len(d.later) > 0 {
+			fmt.Fprintf(w, "\n%s:\n", d.Permission)
+			d.printHindsight(w)
 		}
 	}
 }

@@ -17,15 +17,6 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// explanation is how much check tells about an answer.
-type explanation uint8
-
-const (
-	unexplained explanation = iota
-	reasonOnly              // --explain: what decided
-	allSteps                // --steps: also all events and conditions, and the decision table
-)
-
 // explain appends the answers for some permissions, with the steps that led to them.
 func explain(
 	ctx context.Context, c *cli.Context, server *cli.Connection, q *cli.CheckFlags,
@@ -72,7 +63,7 @@ func explain(
 }
 
 // printExplanation prints why one permission is allowed or denied: first in one sentence.
-func (d *decisionOutput) printExplanation(w io.Writer, e explanation, isPast bool) {
+func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 	if d.Error != nil {
 		fmt.Fprintf(w, "%s: no answer: %s\n\n", d.Permission, d.Error.Message)
 		return
@@ -80,7 +71,15 @@ func (d *decisionOutput) printExplanation(w io.Writer, e explanation, isPast boo
 	text, source, advice := d.reason()
 	fmt.Fprintf(w, "%s %s: %s.\n", *d.Decision, d.Permission, d.withEvent(text))
 	d.printIDs(w)
-	d.printSignals(w)
+	for _, step := range d.details.GetSteps() { // what the signals say, and which are ignored
+		for _, fact := range step.GetFacts() {
+			name, quoted, _ := strings.Cut(fact, " = ")
+			if text, err := strconv.Unquote(quoted); err == nil && step.GetRow() == "signal" &&
+				(name == "signal" || name == "ignored") {
+				fmt.Fprintf(w, "  %s: %s\n", timeline.Capitalized(name), text)
+			}
+		}
+	}
 	fmt.Fprintf(w, "  Reason: %s%s\n", d.Reason, sourceSuffix(source))
 	if basis := cli.OrDash(d.Basis); basis != "-" && basis != d.Reason {
 		fmt.Fprintf(w, "  Basis: %s\n", basis)
@@ -105,7 +104,7 @@ func (d *decisionOutput) printExplanation(w io.Writer, e explanation, isPast boo
 		}
 		fmt.Fprintf(w, "  You may ask for consent on your website, in your app or shop: %s\n", when)
 	}
-	if e == allSteps {
+	if withSteps {
 		for _, decided := range d.details.GetDecidedBy() {
 			event := decided.GetEvent()
 			text := cli.NameOf(event.GetKind())
@@ -156,19 +155,6 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 	}
 	if len(further) > 0 {
 		fmt.Fprintf(w, "  Also denied by: %s\n", strings.Join(further, ", "))
-	}
-}
-
-// printSignals prints what the signals of the question say, and which of them are ignored.
-func (d *decisionOutput) printSignals(w io.Writer) {
-	for _, step := range d.details.GetSteps() {
-		for _, fact := range step.GetFacts() {
-			name, quoted, _ := strings.Cut(fact, " = ")
-			if text, err := strconv.Unquote(quoted); err == nil && step.GetRow() == "signal" &&
-				(name == "signal" || name == "ignored") {
-				fmt.Fprintf(w, "  %s: %s\n", timeline.Capitalized(name), text)
-			}
-		}
 	}
 }
 
@@ -291,14 +277,8 @@ func addEvents(ctx context.Context, c *cli.Context, out *CheckOutput, q *cli.Che
 		return
 	}
 	history, _, err := timeline.History(cli.ExtraCall(ctx), c, out.Subject, cli.AtLeast(out.Revision), false)
-	if err != nil {
-		return
-	}
-	later := recordedLater(history, q.At)
-	for i := range out.Decisions {
-		if d := &out.Decisions[i]; d.Error == nil {
-			d.addLater(later)
-		}
+	if err == nil {
+		out.addLater(history, q.At.AsTime())
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -20,35 +21,28 @@ type hindsightOutput struct {
 	Basis    string `json:"basis"`
 }
 
-// recordedLater returns the events that were recorded or retracted after a time, about that time.
-// Links apply whatever their time is, and so do the facts of people.LearnedLater.
-func recordedLater(
-	history []*consentv1.RecordedEvent, at *timestamppb.Timestamp,
-) (later []*consentv1.RecordedEvent) {
-	isAfter := func(t *timestamppb.Timestamp) bool { return t.AsTime().After(at.AsTime()) }
-	learned := people.LearnedLater(history, at.AsTime())
+// addLater adds to each answer the events that were recorded or retracted after a time, about that
+// time. Links apply whatever their time is, and so do the facts of people.LearnedLater.
+func (out *CheckOutput) addLater(history []*consentv1.RecordedEvent, at time.Time) {
+	isAfter := func(t *timestamppb.Timestamp) bool { return t.AsTime().After(at) }
+	learned := people.LearnedLater(history, at)
 	for _, recorded := range history {
 		retracted, event := recorded.GetRetractedAt(), recorded.GetEvent()
+		isLater := retracted != nil && isAfter(retracted)
 		if isAfter(recorded.GetStamp()) {
-			if retracted == nil && (!isAfter(event.GetOccurredAt()) || isLink(event) ||
-				slices.Contains(learned, recorded)) {
-				later = append(later, recorded)
-			}
-		} else if retracted != nil && isAfter(retracted) {
-			later = append(later, recorded)
+			isLater = retracted == nil && (!isAfter(event.GetOccurredAt()) || isLink(event) ||
+				slices.Contains(learned, recorded))
 		}
-	}
-	return later
-}
-
-// addLater adds the later events that concern the permission. Links do if another id decided.
-func (d *decisionOutput) addLater(events []*consentv1.RecordedEvent) {
-	isByOther := len(d.byOthers)+len(d.details.GetOtherEventsInHindsight()) > 0
-	for _, recorded := range events {
-		covering := people.EventOf(recorded.GetEvent())
-		if covering.Covers(d.Permission) && (isByOther || !isLink(recorded.GetEvent())) {
-			d.later = append(d.later, recorded)
-			d.RecordedLater = append(d.RecordedLater, cli.MessageOutput(recorded))
+		covering := people.EventOf(event)
+		for i := range out.Decisions {
+			// A link concerns the answer if another id decided.
+			d := &out.Decisions[i]
+			isByOther := len(d.byOthers)+len(d.details.GetOtherEventsInHindsight()) > 0
+			if isLater && d.Error == nil && covering.Covers(d.Permission) &&
+				(isByOther || !isLink(event)) {
+				d.later = append(d.later, recorded)
+				d.RecordedLater = append(d.RecordedLater, cli.MessageOutput(recorded))
+			}
 		}
 	}
 }

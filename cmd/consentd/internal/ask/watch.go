@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -117,9 +118,7 @@ func (w *watcher) run(ctx context.Context, timeout time.Duration) error {
 // waitReady waits for a proof, made after the call, that the near cache knows all changes. Without
 // a timeout it waits for ever.
 func (w *watcher) waitReady(ctx context.Context, timeout time.Duration) error {
-	began, ticker := time.Now(), time.NewTicker(watchInterval)
-	defer ticker.Stop()
-	for {
+	for began := time.Now(); ; {
 		attempt, cancel := context.WithTimeout(ctx, time.Second)
 		_, err := w.near.View(attempt, consent.Consistency{Full: true})
 		cancel()
@@ -132,10 +131,8 @@ func (w *watcher) waitReady(ctx context.Context, timeout time.Duration) error {
 		if timeout > 0 && time.Since(began) > timeout {
 			return err
 		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := pause.For(ctx, watchInterval); err != nil {
+			return err
 		}
 	}
 }

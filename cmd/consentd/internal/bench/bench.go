@@ -147,9 +147,22 @@ func measure(c *cli.Context, cmd *cobra.Command, b *benchConfig) error {
 	if b.remove {
 		return removeDataset(c, cmd)
 	}
-	required, slo, err := b.thresholds()
+	required, err := bench.ParseThresholds(b.require)
 	if err != nil {
-		return err
+		return cli.UsageErrorf("--require: %w", err)
+	}
+	slo, err := bench.ParseThresholds(b.slo)
+	switch {
+	case err != nil:
+		return cli.UsageErrorf("--slo: %w", err)
+	case b.findMax && len(slo) == 0:
+		return cli.UsageErrorf("--find-max needs an objective: add --slo 'p99<1ms'")
+	case !b.findMax && len(slo) > 0:
+		return cli.UsageErrorf("--slo needs --find-max. To test a fixed rate, use --require")
+	case b.findMax && b.Closed:
+		return cli.UsageErrorf("--find-max and --closed exclude each other: remove one")
+	case b.Closed && b.Rate != 0:
+		return cli.UsageErrorf("--rate and --closed exclude each other: remove one")
 	}
 	if err := b.setOptions(c, cmd); err != nil {
 		return err
@@ -302,28 +315,6 @@ func reportBench(
 		return &cli.ExitError{Code: cli.ExitThreshold, Err: errors.New("an objective isn't met")}
 	}
 	return busy
-}
-
-// thresholds parses --require and --slo.
-func (b *benchConfig) thresholds() (required, slo []bench.Threshold, err error) {
-	if required, err = bench.ParseThresholds(b.require); err != nil {
-		return nil, nil, cli.UsageErrorf("--require: %w", err)
-	}
-	if slo, err = bench.ParseThresholds(b.slo); err != nil {
-		return nil, nil, cli.UsageErrorf("--slo: %w", err)
-	}
-	switch {
-	case b.findMax && len(slo) == 0:
-		return nil, nil, cli.UsageErrorf("--find-max needs an objective: add --slo 'p99<1ms'")
-	case !b.findMax && len(slo) > 0:
-		return nil, nil,
-			cli.UsageErrorf("--slo needs --find-max. To test a fixed rate, use --require")
-	case b.findMax && b.Closed:
-		return nil, nil, cli.UsageErrorf("--find-max and --closed exclude each other: remove one")
-	case b.Closed && b.Rate != 0:
-		return nil, nil, cli.UsageErrorf("--rate and --closed exclude each other: remove one")
-	}
-	return required, slo, nil
 }
 
 // setOptions checks the flags, and sets the options for which package bench gives zero another

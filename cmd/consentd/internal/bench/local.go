@@ -81,8 +81,30 @@ func startLocalCluster(
 			all.stop()
 		}
 	}()
-	if err := all.prepare(); err != nil {
+	n, key := o.replicas, filepath.Join(dir, "key")
+	if err := cluster.NewKeyFile(key); err != nil {
 		return nil, err
+	}
+	addresses, err := freeAddresses(2 * n)
+	if err != nil {
+		return nil, err
+	}
+	api, peers := addresses[:n], addresses[n:]
+	var upstream []string
+	for i := range n {
+		name := fmt.Sprintf("n%d", i+1)
+		p := all.newProcess(name, "serve", "--data-dir", filepath.Join(dir, name), "--node-id",
+			name, "--pseudonym-key-file", key)
+		if n > 1 {
+			p.Args = append(p.Args, "--listen", api[i], "--raft-listen", peers[i], "--join",
+				strings.Join(api, ","), "--bootstrap-expect", strconv.Itoa(n))
+		}
+		all.replicas = append(all.replicas, p)
+		upstream = append(upstream, all.socket(name))
+	}
+	for i := range o.sidecars {
+		all.sidecars = append(all.sidecars, all.newProcess(
+			fmt.Sprintf("s%d", i+1), "sidecar", "--upstream", strings.Join(upstream, ",")))
 	}
 	for _, group := range [][]*processes.Process{all.replicas, all.sidecars} {
 		for _, p := range group {
@@ -97,36 +119,6 @@ func startLocalCluster(
 		}
 	}
 	return all, nil
-}
-
-// prepare sets the arguments of each process.
-func (o *localCluster) prepare() error {
-	n, key := o.config.replicas, filepath.Join(o.dir, "key")
-	if err := cluster.NewKeyFile(key); err != nil {
-		return err
-	}
-	addresses, err := freeAddresses(2 * n)
-	if err != nil {
-		return err
-	}
-	api, peers := addresses[:n], addresses[n:]
-	var upstream []string
-	for i := range n {
-		name := fmt.Sprintf("n%d", i+1)
-		p := o.newProcess(name, "serve", "--data-dir", filepath.Join(o.dir, name), "--node-id",
-			name, "--pseudonym-key-file", key)
-		if n > 1 {
-			p.Args = append(p.Args, "--listen", api[i], "--raft-listen", peers[i], "--join",
-				strings.Join(api, ","), "--bootstrap-expect", strconv.Itoa(n))
-		}
-		o.replicas = append(o.replicas, p)
-		upstream = append(upstream, o.socket(name))
-	}
-	for i := range o.config.sidecars {
-		o.sidecars = append(o.sidecars, o.newProcess(
-			fmt.Sprintf("s%d", i+1), "sidecar", "--upstream", strings.Join(upstream, ",")))
-	}
-	return nil
 }
 
 func (o *localCluster) socket(name string) string {

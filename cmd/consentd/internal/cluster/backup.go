@@ -31,22 +31,35 @@ With --data-dir, back up a stopped replica. The output says what may be missing.
   consentd cluster backup - | age -r "$RECIPIENT" > consentd.backup.age`,
 		Args: cli.ExactArgs(1, "name one file, or -"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			write := func(ctx context.Context, w io.Writer) error {
-				return receiveBackup(ctx, c, w)
-			}
-			if dataDir != "" {
-				write = func(ctx context.Context, w io.Writer) error {
-					state, err := cluster.BackUpStopped(ctx, offlineOptions(c, dataDir), w)
-					if err == nil {
-						c.Messagef("%s", lastStateText(&state))
-					}
-					return err
+			ctx, path := cmd.Context(), args[0]
+			write := func(w io.Writer) error { // uncompressed
+				if dataDir == "" {
+					return receiveBackup(ctx, c, w)
 				}
+				state, err := cluster.BackUpStopped(ctx, offlineOptions(c, dataDir), w)
+				if err == nil {
+					c.Messagef("%s", lastStateText(&state))
+				}
+				return err
 			}
-			if args[0] == "-" {
-				return backUpToStdout(cmd.Context(), c, write)
+			if path == "-" {
+				return backUpToStdout(c, write)
 			}
-			return backUp(cmd.Context(), c, args[0], force, write)
+			there, err := os.Lstat(path)
+			switch {
+			case err != nil: // the file doesn't exist, or opening it returns the error
+			case there.IsDir():
+				return cli.UsageErrorf("%s is a directory: name a file", path)
+			case !force:
+				return cli.UsageErrorf(
+					"%s already exists: choose another name, or overwrite it with --force", path,
+				)
+			}
+			info, err := cluster.WriteBackupFile(ctx, path, path+".part", write)
+			if err != nil {
+				return err
+			}
+			return printBackup(c, path, info)
 		}),
 	}
 	cmd.Flags().StringVar(&dataDir, "data-dir", "",
@@ -55,33 +68,9 @@ With --data-dir, back up a stopped replica. The output says what may be missing.
 	return cmd
 }
 
-// writeBackup writes an uncompressed backup.
-type writeBackup func(ctx context.Context, w io.Writer) error
-
-// backUp writes a backup to a temporary file, verifies it and renames it.
-func backUp(ctx context.Context, c *cli.Context, path string, force bool, write writeBackup) error {
-	there, err := os.Lstat(path)
-	switch {
-	case err != nil: // the file doesn't exist, or opening it returns the error
-	case there.IsDir():
-		return cli.UsageErrorf("%s is a directory: name a file", path)
-	case !force:
-		return cli.UsageErrorf(
-			"%s already exists: choose another name, or overwrite it with --force", path,
-		)
-	}
-	info, err := cluster.WriteBackupFile(ctx, path, path+".part", func(w io.Writer) error {
-		return write(ctx, w)
-	})
-	if err != nil {
-		return err
-	}
-	return printBackup(c, path, info)
-}
-
 // backUpToStdout verifies the backup while writing it. Output can't be taken back: if the backup
 // turns out to be incomplete, only the exit code shows it.
-func backUpToStdout(ctx context.Context, c *cli.Context, write writeBackup) error {
+func backUpToStdout(c *cli.Context, write func(io.Writer) error) error {
 	out := bufio.NewWriter(c.Stdout)
 	compressed, err := cluster.CompressBackup(out)
 	if err != nil {
@@ -96,7 +85,7 @@ func backUpToStdout(ctx context.Context, c *cli.Context, write writeBackup) erro
 		verified <- err
 	}()
 	// After an error, the output lacks its end.
-	if err = write(ctx, io.MultiWriter(compressed, verifyWriter)); err == nil {
+	if err = write(io.MultiWriter(compressed, verifyWriter)); err == nil {
 		if err = compressed.Close(); err != nil {
 			err = fmt.Errorf("standard output can't be written: %w", err)
 		}

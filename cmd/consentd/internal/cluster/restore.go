@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -23,7 +24,7 @@ import (
 const restoreChunkSize = 128 << 10
 
 func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
-	options := restoreOptions{}
+	first := &consentv1.RestoreRequest{} // message, which has the options
 	cmd := &cobra.Command{
 		Use: "restore FILE", Short: "Restore a backup into a cluster",
 		Long: `Restore a backup from a file, or from standard input with -, into a running cluster that is empty, or has
@@ -38,21 +39,19 @@ Earlier revisions are refused.`,
   consentd cluster restore consentd-2026-01-10.backup --replace`,
 		Args: cli.ExactArgs(1, "name one file, or -"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			if options.dropDenials && !options.replace {
+			if first.DropDenials && !first.Replace {
 				return cli.UsageErrorf("--drop-denials requires --replace")
 			}
-			return restore(cmd.Context(), c, args[0], options)
+			return restore(cmd.Context(), c, args[0], first)
 		}),
 	}
-	cmd.Flags().BoolVar(&options.replace, "replace", false,
+	cmd.Flags().BoolVar(&first.Replace, "replace", false,
 		"replace the data of a cluster that isn't empty; opt-outs and other restrictions stay")
-	cmd.Flags().BoolVar(&options.dropDenials, "drop-denials", false,
+	cmd.Flags().BoolVar(&first.DropDenials, "drop-denials", false,
 		"with --replace: also drop the opt-outs, other restrictions and policies since the "+
 			"backup, so that these people may be contacted again")
 	return cmd
 }
-
-type restoreOptions struct{ replace, dropDenials bool }
 
 type restoreOutput struct {
 	Revision   string  `json:"revision"`
@@ -67,8 +66,10 @@ type restoreOutput struct {
 	Allowed       []cli.Object `json:"allowed"`
 }
 
-func restore(ctx context.Context, c *cli.Context, path string, options restoreOptions) error {
-	isKept := options.replace && !options.dropDenials
+func restore(
+	ctx context.Context, c *cli.Context, path string, first *consentv1.RestoreRequest,
+) error {
+	isKept := first.Replace && !first.DropDenials
 	// The reply also shows that the server takes the credentials: see lostConnection.
 	now, err := cli.AskCluster(ctx, c, consentv1.ClusterServiceClient.GetClusterStatus,
 		&consentv1.GetClusterStatusRequest{})
@@ -85,7 +86,7 @@ func restore(ctx context.Context, c *cli.Context, path string, options restoreOp
 		return err
 	}
 	defer in.Close() //nolint:errcheck // it was only read
-	reply, err := sendBackup(ctx, c, in, size, options)
+	reply, err := sendBackup(ctx, c, in, size, first)
 	if err != nil {
 		return err
 	}
@@ -152,7 +153,7 @@ func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 // sendBackup uploads a backup. --timeout limits each message; after that, the restore may take as
 // long as it makes progress.
 func sendBackup(
-	ctx context.Context, c *cli.Context, in io.Reader, size int64, options restoreOptions,
+	ctx context.Context, c *cli.Context, in io.Reader, size int64, first *consentv1.RestoreRequest,
 ) (*consentv1.RestoreResponse, error) {
 	server, err := c.Connect(ctx)
 	if err != nil {
@@ -167,15 +168,12 @@ func sendBackup(
 	}
 	progress := c.NewProgress()
 	defer progress.Clear()
-	send := func(request *consentv1.RestoreRequest) error {
+	sent, file := int64(0), &countingReader{from: in}
+	err = sendChunks(cluster.UncompressBackup(file), first, func(r *consentv1.RestoreRequest) error {
 		defer time.AfterFunc(c.Timeout, func() { cancel(context.DeadlineExceeded) }).Stop()
-		return stream.Send(request)
-	}
-	sent := int64(0)
-	file := &countingReader{from: in}
-	err = sendChunks(cluster.UncompressBackup(file), options, send, func(total int64) {
-		sent = total
+		sent += int64(len(r.GetChunk()))
 		progress.ShowBytes(file.bytes, size)
+		return stream.Send(r)
 	})
 	// io.EOF means that the server ended the call: CloseAndRecv returns the reason.
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -235,16 +233,9 @@ func watchRestore(
 	ctx context.Context, c *cli.Context, server *cli.Connection, limit time.Duration,
 	p *cli.Progress, giveUp context.CancelCauseFunc,
 ) {
-	ticker := time.NewTicker(restorePollInterval)
-	defer ticker.Stop()
 	applied, moved := uint64(0), time.Now()
 	printed := moved
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	for pause.For(ctx, restorePollInterval) == nil {
 		asking, cancel := context.WithTimeout(ctx, 5*restorePollInterval)
 		reply, _ := server.Cluster.GetClusterStatus(asking, &consentv1.GetClusterStatusRequest{})
 		cancel()
@@ -282,13 +273,11 @@ func (r *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// sendChunks sends the whole backup.
+// sendChunks sends the whole backup, and begins with a request that has the options.
 func sendChunks(
-	in io.Reader, options restoreOptions, send func(*consentv1.RestoreRequest) error,
-	sent func(int64),
+	in io.Reader, request *consentv1.RestoreRequest, send func(*consentv1.RestoreRequest) error,
 ) error {
-	request := &consentv1.RestoreRequest{Replace: options.replace, DropDenials: options.dropDenials}
-	for total := int64(0); ; {
+	for {
 		// A new buffer each time: gRPC may still be reading the previous one.
 		chunk := make([]byte, restoreChunkSize)
 		n, err := io.ReadFull(in, chunk)
@@ -297,8 +286,6 @@ func sendChunks(
 			if err := send(request); err != nil {
 				return err
 			}
-			total += int64(n)
-			sent(total)
 			request = &consentv1.RestoreRequest{}
 		}
 		switch {

@@ -18,6 +18,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/address"
+	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -123,17 +124,6 @@ type stopOutput struct {
 	MissingSince *string `json:"writes_missing_since"`
 }
 
-func newStopOutput(s *consentv1.MemberStop) *stopOutput {
-	if s == nil {
-		return nil
-	}
-	return &stopOutput{
-		Time: cli.TimeText(s.GetTime().AsTime()), Error: s.GetError(),
-		Commands: append([]string{}, s.GetCommands()...), HasLastCopy: s.GetHasLastCopy(),
-		MissingSince: cli.OutputTime(s.GetMissingSince()),
-	}
-}
-
 func (s *stopOutput) text(w io.Writer, id string) {
 	fmt.Fprintf(w, "%s stopped at %s: %s\n", id, s.Time, s.Error)
 	if s.HasLastCopy {
@@ -181,7 +171,7 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 		return m.GetId() == out.Leader && m.GetAnswered()
 	})
 	for _, m := range reply.GetMembers() {
-		hasMemory := m.GetMemoryBytes() > 0 && m.GetMemoryLimitBytes() > 0
+		hasMemory, stop := m.GetMemoryBytes() > 0 && m.GetMemoryLimitBytes() > 0, m.GetStopped()
 		out.Members = append(out.Members, memberOutput{
 			ID: m.GetId(), Address: m.GetAddress(), Role: cli.NameOf(m.GetRole()),
 			Applied:        known(m.GetAnswered(), m.GetApplied()),
@@ -194,7 +184,11 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 			PeerCertificateExpires: cli.OutputTime(m.GetPeerCertificateExpires()),
 			MemoryBytes:            known(hasMemory, m.GetMemoryBytes()),
 			MemoryLimitBytes:       known(hasMemory, m.GetMemoryLimitBytes()),
-			Stopped:                newStopOutput(m.GetStopped()),
+			Stopped: known(stop != nil, stopOutput{
+				Time: cli.TimeText(stop.GetTime().AsTime()), Error: stop.GetError(),
+				Commands:    append([]string{}, stop.GetCommands()...),
+				HasLastCopy: stop.GetHasLastCopy(), MissingSince: cli.OutputTime(stop.GetMissingSince()),
+			}),
 		})
 	}
 	return out
@@ -381,13 +375,9 @@ func showStatus(ctx context.Context, c *cli.Context, wait time.Duration) error {
 	}
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	ticker := time.NewTicker(healthPollInterval)
-	defer ticker.Stop()
 	out, err := readClusterStatus(ctx, &limited, servers)
 	for wait > 0 && (err != nil || len(out.faults()) > 0) {
-		select {
-		case <-ticker.C:
-		case <-waiting.Done():
+		if pause.For(waiting, healthPollInterval) != nil {
 			if err != nil {
 				text, _ := limited.ErrorText(err)
 				return fmt.Errorf("the cluster isn't healthy after %s: %s", wait, text)

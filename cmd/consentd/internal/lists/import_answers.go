@@ -92,8 +92,15 @@ func withList(
 		return withMissingFlag(err)
 	}
 	defer list.Close() //nolint:errcheck // it was only read
-	if !hasPolicy {
-		if only, err := onlyDenies(list); err != nil || !only {
+	if !hasPolicy {    // a list of blocking events is recorded even so, if it can be previewed
+		denies, allows := false, false
+		_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
+			for _, event := range row.Events {
+				denies, allows = true, allows || !timeline.IsDenial(event)
+			}
+			return !allows
+		})
+		if err != nil || !denies || allows {
 			return cmp.Or(err, fmt.Errorf("tenant %q has no policy: add one with 'consentd policy apply "+
 				"FILE', or name another tenant with --tenant. If you are about to restore a backup, do "+
 				"that first: until then, import only lists without consents", c.Tenant()))
@@ -103,19 +110,6 @@ func withList(
 		saveAnswers(c, f, list)
 	}
 	return use(server.Client, list, paths)
-}
-
-// onlyDenies reports whether a list has events, and all of them are blocking events. These are
-// recorded even without a policy. It returns false for a list that can be read only once.
-func onlyDenies(list *lists.Reader) (bool, error) {
-	denies, allows := false, false
-	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
-		for _, event := range row.Events {
-			denies, allows = true, allows || !timeline.IsDenial(event)
-		}
-		return !allows
-	})
-	return denies && !allows, err
 }
 
 // preview visits the first rows of a list until visit returns false, and rewinds the list. It
@@ -179,8 +173,7 @@ var missingFlags = map[lists.Option]string{
 
 // withMissingFlag adds the flag that would make a list usable to an error.
 func withMissingFlag(err error) error {
-	var why *lists.RowError
-	if errors.As(err, &why) && missingFlags[why.Missing()] != "" {
+	if why, is := errors.AsType[*lists.RowError](err); is && missingFlags[why.Missing()] != "" {
 		return fmt.Errorf("%w: repeat the command with %s", err, missingFlags[why.Missing()])
 	}
 	return err

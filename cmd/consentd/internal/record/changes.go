@@ -79,29 +79,35 @@ const fewAnswers = 5
 func (w *recordWrite) compare(
 	uncovered []uncoveredName,
 ) (held []answerOutput, changes []changeOutput) {
+	named := slices.DeleteFunc(slices.Clone(w.reply.GetComparison().GetSubjects()),
+		func(s *consentv1.ComparedSubject) bool { return s.GetSubject() == "" })
+	if len(named) == 0 || len(named[0].GetAnswers()) == 0 {
+		return nil, nil
+	}
 	var permissions []string
-	named := 0 // subjects
-	for _, s := range w.reply.GetComparison().GetSubjects() {
-		if s.GetSubject() == "" {
-			continue
-		}
-		if named++; named == 1 {
-			for _, a := range s.GetAnswers() {
-				permissions = append(permissions, a.GetPermission())
+	for _, a := range named[0].GetAnswers() {
+		permissions = append(permissions, a.GetPermission())
+	}
+	held, changes = []answerOutput{}, []changeOutput{}
+	// A confirmation also lists permissions of the policy, whose address it doesn't reach.
+	misspelt := slices.DeleteFunc(slices.Clone(uncovered), func(name uncoveredName) bool {
+		return slices.Contains(permissions, name.Name)
+	})
+	var likely []string
+	for _, name := range misspelt {
+		meant := name.likely(permissions)
+		for _, permission := range permissions {
+			if meant != "" && name.counterpart(permission) == meant {
+				likely = append(likely, permission)
 			}
 		}
 	}
-	if len(permissions) == 0 {
-		return nil, nil
-	}
-	held, changes = []answerOutput{}, []changeOutput{}
-	likely, isMisspelt := likelyPermissions(uncovered, permissions)
 	for _, s := range w.reply.GetComparison().GetSubjects() {
 		subject := s.GetSubject()
 		if subject == "" {
 			break // reportOpened counts the ids that the command doesn't name
 		}
-		if named == 1 {
+		if len(named) == 1 {
 			subject = ""
 		}
 		for _, a := range s.GetAnswers() {
@@ -118,8 +124,8 @@ func (w *recordWrite) compare(
 				})
 			}
 			isNamed := names(w.events, permission) || slices.Contains(likely, permission)
-			if named*len(permissions) <= fewAnswers || isNamed || from.text() != to.text() ||
-				isMisspelt && to.mayAllow() {
+			if len(named)*len(permissions) <= fewAnswers || isNamed || from.text() != to.text() ||
+				len(misspelt) > 0 && to.mayAllow() {
 				held = append(held, answerOutput{
 					Subject: subject, Permission: permission, Allowed: isAllowed(to.usual),
 					Decision: cli.DecisionName(to.usual.GetDecision()),

@@ -144,8 +144,10 @@ func (f *recordFlags) parseDetail(
 		if key == "valid_from" {
 			rounding = timeline.StartTime
 		}
-		at, fault := f.times.Parse(key+"=", value, rounding)
-		parsed, err = timestamppb.New(at).ProtoReflect(), fault
+		var at timeline.Instant
+		if err = at.Set(value); err == nil {
+			parsed = timestamppb.New(f.times.Parse(key+"=", at, rounding)).ProtoReflect()
+		}
 	case key == "notice_hash":
 		hash, fault := hex.DecodeString(value)
 		if parsed = hash; fault != nil || len(hash) != 32 {

@@ -27,7 +27,7 @@ func reportEffects(ctx context.Context, c *cli.Context, w *recordWrite) {
 	}
 	var reported []string
 	for i, effect := range w.reply.GetEffects() {
-		if w.unlinks != nil && effect == consentv1.Effect_EFFECT_SUPERSEDED {
+		if w.flags.unlinks != nil && effect == consentv1.Effect_EFFECT_SUPERSEDED {
 			if i == len(w.reply.GetEffects())-1 {
 				c.Messagef("consentd: only this link is removed: the id stays linked with other ids")
 			}
@@ -148,17 +148,6 @@ type uncoveredName struct {
 	Name string `json:"name"`
 }
 
-// uncovered returns the names in the events that no policy covers. With --consents-only it returns
-// only the tenant: the other names come from the record, not from the user.
-func (w *recordWrite) uncovered() (names []uncoveredName) {
-	for _, name := range w.reply.GetUncovered() {
-		if !w.flags.consentsOnly || name.GetKind() == kindTenant {
-			names = append(names, uncoveredName{name.GetKind(), name.GetName()})
-		}
-	}
-	return names
-}
-
 // warnUncovered warns of each name, with a suggestion. The event is written nevertheless, because a
 // denial takes effect once a policy covers the name.
 func warnUncovered(ctx context.Context, c *cli.Context, names []uncoveredName, isDenial bool) {
@@ -207,25 +196,4 @@ func (n uncoveredName) counterpart(permission string) string {
 		return purpose
 	}
 	return permission
-}
-
-// likelyPermissions returns the permissions that names were probably meant to cover. isMisspelt
-// reports whether one of the names isn't in the policy: a confirmation also lists permissions whose
-// address it doesn't reach.
-func likelyPermissions(
-	names []uncoveredName, permissions []string,
-) (likely []string, isMisspelt bool) {
-	for _, name := range names {
-		if slices.Contains(permissions, name.Name) {
-			continue
-		}
-		isMisspelt = true
-		meant := name.likely(permissions)
-		for _, permission := range permissions {
-			if meant != "" && name.counterpart(permission) == meant {
-				likely = append(likely, permission)
-			}
-		}
-	}
-	return likely, isMisspelt
 }

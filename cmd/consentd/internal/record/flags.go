@@ -33,7 +33,8 @@ type recordFlags struct {
 	everywhere    bool
 	consentsOnly  bool
 	strict        bool
-	soldToday     *string // the day of a sale without one
+	soldToday     *string  // the day of a sale without one
+	unlinks       []string // the ids whose links with the subject the events take back
 	times         timeline.TimeParser
 }
 
@@ -168,10 +169,7 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 	if timeline.IsDenial(event) || revokes {
 		rounding = timeline.LatestTime
 	}
-	at, err := f.times.Parse("--at ", f.at.Text, rounding)
-	if err != nil {
-		return cli.UsageErrorf("--at: %w", err)
-	}
+	at := f.times.Parse("--at ", f.at, rounding)
 	const day = 24 * time.Hour
 	switch ahead := time.Until(at); {
 	case revokes && ahead > 0 && ahead <= day:

@@ -140,9 +140,7 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 				c.Messagef("consentd: this is recorded as a sale of today, last_sale=%s. If the sale was "+
 					"earlier, undo the event with 'consentd record retract', and record the day", *flags.soldToday)
 			}
-			return writeAll(cmd.Context(), c, &recordWrite{
-				events: []*consentv1.Event{event}, flags: flags,
-			})
+			return writeAll(cmd.Context(), c, flags, event)
 		}),
 	}
 	flags.add(cmd, v)

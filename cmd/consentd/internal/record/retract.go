@@ -50,12 +50,29 @@ func newRetractCommand(c *cli.Context) *cobra.Command {
 			return nil
 		},
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			event, err := flags.retraction(args[0], args[1])
+			if strings.TrimSpace(flags.reason) == "" {
+				return cli.UsageErrorf(`--reason is missing: describe the mistake, such as ` +
+					`--reason "it was another Anna"`)
+			}
+			author, err := retractionAuthor(flags.author)
 			if err != nil {
 				return err
 			}
-			return writeAll(cmd.Context(), c, &recordWrite{
-				events: []*consentv1.Event{event}, flags: &flags.recordFlags,
+			revision, position, positioned := strings.Cut(args[1], "/")
+			r := &consentv1.Retraction{Revision: revision, Reason: flags.reason, Author: author}
+			if !flags.eventAt.IsZero() {
+				at := flags.times.Parse("--event-at ", flags.eventAt, timeline.EarliestTime)
+				r.EventOccurredAt = timestamppb.New(at)
+			}
+			if positioned {
+				number, err := strconv.ParseUint(position, 10, 32)
+				if err != nil {
+					return cli.UsageErrorf("%q is not an event: use %s", args[1], eventNameHelp)
+				}
+				r.Position = new(uint32(number))
+			}
+			return writeAll(cmd.Context(), c, &flags.recordFlags, &consentv1.Event{
+				Subject: args[0], Kind: consentv1.EventKind_EVENT_KIND_RETRACTED, Retraction: r,
 			})
 		}),
 	}
@@ -71,37 +88,6 @@ func newRetractCommand(c *cli.Context) *cobra.Command {
 }
 
 const eventNameHelp = "revision and position, as 'consentd subject history' lists them"
-
-// retraction returns the retraction of an event. Its name has the format of the history.
-func (f *retractFlags) retraction(subject, named string) (*consentv1.Event, error) {
-	if strings.TrimSpace(f.reason) == "" {
-		return nil, cli.UsageErrorf(`--reason is missing: describe the mistake, such as --reason ` +
-			`"it was another Anna"`)
-	}
-	author, err := retractionAuthor(f.author)
-	if err != nil {
-		return nil, err
-	}
-	revision, position, positioned := strings.Cut(named, "/")
-	retraction := &consentv1.Retraction{Revision: revision, Reason: f.reason, Author: author}
-	if !f.eventAt.IsZero() {
-		at, err := f.times.Parse("--event-at ", f.eventAt.Text, timeline.EarliestTime)
-		if err != nil {
-			return nil, cli.UsageErrorf("--event-at: %w", err)
-		}
-		retraction.EventOccurredAt = timestamppb.New(at)
-	}
-	if positioned {
-		number, err := strconv.ParseUint(position, 10, 32)
-		if err != nil {
-			return nil, cli.UsageErrorf("%q is not an event: use %s", named, eventNameHelp)
-		}
-		retraction.Position = new(uint32(number))
-	}
-	return &consentv1.Event{
-		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_RETRACTED, Retraction: retraction,
-	}, nil
-}
 
 func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &retractFlags{}
@@ -125,9 +111,7 @@ both are retracted, and opt-outs only apply to their own id. All other links of 
 			if err != nil {
 				return err
 			}
-			return writeAll(cmd.Context(), c, &recordWrite{
-				events: []*consentv1.Event{event}, flags: &flags.recordFlags,
-			})
+			return writeAll(cmd.Context(), c, &flags.recordFlags, event)
 		}),
 	}
 	flags.add(cmd, v)
@@ -163,9 +147,10 @@ func unlinkIDs(
 	if err != nil {
 		return err
 	}
-	w := &recordWrite{flags: &f.recordFlags, unlinks: ids}
+	f.unlinks = ids
+	var events []*consentv1.Event
 	for _, link := range links {
-		w.events = append(w.events, &consentv1.Event{
+		events = append(events, &consentv1.Event{
 			Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
 			Retraction: &consentv1.Retraction{
 				Revision: link.GetRevision(), Position: link.Position, Reason: reason,
@@ -173,7 +158,7 @@ func unlinkIDs(
 			},
 		})
 	}
-	return writeAll(cmd.Context(), c, w)
+	return writeAll(cmd.Context(), c, &f.recordFlags, events...)
 }
 
 // retractionAuthor returns the given author, or else the user's name on this machine.

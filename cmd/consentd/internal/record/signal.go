@@ -19,12 +19,6 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// recordSignalFlags are the flags of record signal.
-type recordSignalFlags struct {
-	cli.SignalFlags
-	recordFlags
-}
-
 // signalOutput is the output of record signal.
 type signalOutput struct {
 	Revision string           `json:"revision"`
@@ -42,7 +36,7 @@ type recordedSignal struct {
 }
 
 func newSignalCommand(c *cli.Context) *cobra.Command {
-	flags := &recordSignalFlags{}
+	flags, given := &recordFlags{}, &cli.SignalFlags{}
 	cmd := &cobra.Command{
 		Use: "signal SUBJECT", Short: "A consent dialog was answered",
 		Long: `A consent dialog was answered, as its consent string says. A consent or a refusal is
@@ -51,7 +45,7 @@ recorded for each permission with tcf in the policy. Only the hash of the string
 			"  consentd record signal anna@example.com --tc-string - < consent.txt",
 		Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			signals, err := flags.Signals(c, cmd)
+			signals, err := given.Signals(c, cmd)
 			if err != nil {
 				return err
 			}
@@ -66,10 +60,7 @@ recorded for each permission with tcf in the policy. Only the hash of the string
 				return err
 			}
 			if !flags.at.IsZero() {
-				at, err := flags.times.Parse("--at ", flags.at.Text, timeline.EarliestTime)
-				if err != nil {
-					return cli.UsageErrorf("--at: %w", err)
-				}
+				at := flags.times.Parse("--at ", flags.at, timeline.EarliestTime)
 				if at.After(time.Now()) {
 					return cli.UsageErrorf("--at %s is in the future%s", cli.TimeText(at),
 						flags.times.ZoneHint())
@@ -79,7 +70,7 @@ recorded for each permission with tcf in the policy. Only the hash of the string
 			return recordSignal(cmd.Context(), c, request, flags)
 		}),
 	}
-	flags.AddStrings(cmd)
+	given.AddStrings(cmd)
 	flags.addWrite(cmd.Flags())
 	cmd.Flags().Func("at", "`time` of the person's answer, such as \"2026-01-10 09:00\"; without "+
 		"it, a consent doesn't undo an opt-out, and a refusal is dated at the end of the "+
@@ -91,13 +82,11 @@ recorded for each permission with tcf in the policy. Only the hash of the string
 // recordSignal writes the answers of a consent string, and prints them.
 func recordSignal(
 	ctx context.Context, c *cli.Context, request *consentv1.RecordSignalRequest,
-	f *recordSignalFlags,
+	f *recordFlags,
 ) error {
 	f.times.Report(c)
 	var reply *consentv1.RecordSignalResponse
-	err := callWrite(ctx, c, &f.recordFlags, func(
-		ctx context.Context, server *cli.Connection,
-	) (err error) {
+	err := callWrite(ctx, c, f, func(ctx context.Context, server *cli.Connection) (err error) {
 		reply, err = server.RecordSignal(ctx, request)
 		return err
 	})

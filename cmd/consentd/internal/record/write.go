@@ -36,17 +36,18 @@ type Output struct {
 
 // recordWrite is the write of one command.
 type recordWrite struct {
-	events  []*consentv1.Event // several with --consents-only, and for several links or erasures
-	flags   *recordFlags
-	unlinks []string // the ids whose links with the subject the events take back
-	reply   *consentv1.WriteEventsResponse
+	events []*consentv1.Event // several with --consents-only, and for several links or erasures
+	flags  *recordFlags
+	reply  *consentv1.WriteEventsResponse
 
 	receipts []people.Receipt // of erasures
 }
 
 // writeAll writes the events of a command and prints their effects.
-func writeAll(ctx context.Context, c *cli.Context, w *recordWrite) error {
-	event, flags := w.events[0], w.flags
+func writeAll(
+	ctx context.Context, c *cli.Context, flags *recordFlags, events ...*consentv1.Event,
+) error {
+	w, event := &recordWrite{events: events, flags: flags}, events[0]
 	id, err := flags.id()
 	if err != nil {
 		return err
@@ -69,12 +70,19 @@ func writeAll(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	}
 	request := &consentv1.WriteEventsRequest{
 		Tenant: c.NamedTenant(), RequestId: id, Events: w.events, ValidateOnly: flags.dryRun,
-		Compare: true, Compared: w.unlinks, WaitFor: flags.waitFor(),
+		Compare: true, Compared: flags.unlinks, WaitFor: flags.waitFor(),
 	}
 	var preview *consentv1.WriteEventsResponse
 	err = callWrite(ctx, c, flags, func(ctx context.Context, server *cli.Connection) (err error) {
 		if preview == nil && flags.everywhere && !flags.dryRun {
-			preview = previewWrite(ctx, server, request)
+			// While a write waits to be in effect everywhere, the SDK may send it to another replica
+			// too. The reply to that request compares the answers with those after the first one.
+			ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), maxPreview)
+			defer cancel()
+			dry := proto.CloneOf(request)
+			dry.RequestId, dry.ValidateOnly = "", true
+			dry.WaitFor = consentv1.WaitFor_WAIT_FOR_UNSPECIFIED
+			preview, _ = server.Records.WriteEvents(ctx, dry) // the write reports an error
 		}
 		if w.erases() {
 			w.reply, w.receipts, err = timeline.PeopleOf(c, server).Erase(ctx, request)
@@ -96,29 +104,17 @@ func writeAll(ctx context.Context, c *cli.Context, w *recordWrite) error {
 // maxPreview is the time by which a preview may delay a write.
 const maxPreview = time.Second
 
-// previewWrite returns the reply that a write would get now, or nil. While a write waits to be in
-// effect everywhere, the SDK may send it to another replica too. The reply to the second request
-// compares the answers with those after the first one.
-func previewWrite(
-	ctx context.Context, server *cli.Connection, request *consentv1.WriteEventsRequest,
-) *consentv1.WriteEventsResponse {
-	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), maxPreview)
-	defer cancel()
-	preview := proto.CloneOf(request)
-	preview.RequestId, preview.ValidateOnly = "", true
-	preview.WaitFor = consentv1.WaitFor_WAIT_FOR_UNSPECIFIED
-	reply, err := server.Records.WriteEvents(ctx, preview)
-	if err != nil { // the write reports the error
-		return nil
-	}
-	return reply
-}
-
 // reportWrite prints the result of a write. Warnings go to standard error.
 func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	out := Output{
 		Revision: w.reply.GetRevision(), Effects: cli.NamesOf(w.reply.GetEffects()),
-		Uncovered: w.uncovered(), Receipts: w.receipts,
+		Receipts: w.receipts,
+	}
+	for _, name := range w.reply.GetUncovered() {
+		// With --consents-only, the other names come from the record, not from the user.
+		if !w.flags.consentsOnly || name.GetKind() == kindTenant {
+			out.Uncovered = append(out.Uncovered, uncoveredName{name.GetKind(), name.GetName()})
+		}
 	}
 	if opened := w.reply.GetComparison().GetOpened(); opened.GetPeople() > 0 {
 		out.Opened = cli.PeopleOutput(opened)
@@ -168,7 +164,7 @@ func reportNoAnswers(c *cli.Context, w *recordWrite) {
 	if w.flags.dryRun {
 		prefix = "the answers"
 	}
-	ids := slices.Clone(w.unlinks)
+	ids := slices.Clone(w.flags.unlinks)
 	for _, event := range w.events {
 		ids = append(append(ids, event.GetSubject()), event.GetLinked()...)
 	}
@@ -192,7 +188,14 @@ func callWrite(
 ) error {
 	c.WriteTimeout = time.Nanosecond // the command reports a failure, so no write goes on after it
 	err := c.Call(ctx, write)
-	if takes := requiredWait(err); takes > 0 {
+	var takes time.Duration
+	for _, detail := range status.Convert(err).Details() {
+		if info, ok := detail.(*errdetails.ErrorInfo); ok &&
+			info.GetReason() == "DEADLINE_TOO_SHORT" {
+			takes, _ = time.ParseDuration(info.GetMetadata()["takes"])
+		}
+	}
+	if takes > 0 {
 		err = c.CallWithin(ctx, c.Timeout+takes, write)
 	}
 	if failed, is := errors.AsType[*client.WriteError](err); is && failed.Unknown && !f.dryRun {
@@ -281,15 +284,4 @@ func consentBased(p *consentv1.Policy) []string {
 		}
 	}
 	return names
-}
-
-// requiredWait returns how long a write needs after a deadline that was too short, or 0.
-func requiredWait(err error) (takes time.Duration) {
-	for _, detail := range status.Convert(err).Details() {
-		if info, ok := detail.(*errdetails.ErrorInfo); ok &&
-			info.GetReason() == "DEADLINE_TOO_SHORT" {
-			takes, _ = time.ParseDuration(info.GetMetadata()["takes"])
-		}
-	}
-	return takes
 }

@@ -154,7 +154,11 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 		if err == nil {
 			err = r.applyPolicy(ctx, node)
 		}
-		if err == nil || !isRetryable(err) && ctx.Err() == nil {
+		isTransient := slices.ContainsFunc([]error{
+			consent.ErrNotReady, consent.ErrStale, consent.ErrNotWritten, consent.ErrOverloaded,
+			consent.ErrOutcomeUnknown, consent.ErrNoLeader,
+		}, func(transient error) bool { return errors.Is(err, transient) })
+		if err == nil || !isTransient && ctx.Err() == nil {
 			return err == nil, err
 		}
 		select {
@@ -192,14 +196,6 @@ func (r *replica) runNode(ctx context.Context, node *cluster.Node) (running bool
 		cancel()
 		return false, fmt.Errorf("serving ended: %w", errors.Join(err, <-started))
 	}
-}
-
-// isRetryable reports whether an error may be transient.
-func isRetryable(err error) bool {
-	return slices.ContainsFunc([]error{
-		consent.ErrNotReady, consent.ErrStale, consent.ErrNotWritten, consent.ErrOverloaded,
-		consent.ErrOutcomeUnknown, consent.ErrNoLeader,
-	}, func(transient error) bool { return errors.Is(err, transient) })
 }
 
 // applyPolicy applies the policy file of serve, if necessary.

@@ -48,7 +48,7 @@ type fileDecision struct {
 }
 
 // applyIfDue applies the file if necessary, and saves a note of it. Errors may be transient: see
-// isRetryable.
+// replica.start.
 func (f *policyFile) applyIfDue(ctx context.Context) error {
 	newest, err := f.node.Policy(ctx, f.tenant, 0)
 	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, consent.ErrUnknownVersion) {

@@ -18,20 +18,22 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Instant is a flag for a time. It is parsed later, because --timezone may follow it.
-type Instant struct{ Text string }
+// Instant is a flag for a valid time. It is read later, because --timezone may follow it.
+type Instant struct{ text string }
 
 // Set accepts the formats of lists.ParseTime, so that flags and lists interpret times alike.
 func (i *Instant) Set(text string) error {
 	_, err := lists.ParseTime(text, time.UTC)
-	i.Text = strings.TrimSpace(text)
+	if err == nil {
+		i.text = strings.TrimSpace(text)
+	}
 	return err
 }
 
 // IsZero reports whether the flag isn't set.
-func (i *Instant) IsZero() bool { return i.Text == "" }
+func (i *Instant) IsZero() bool { return i.text == "" }
 
-// Timezone is the value of --timezone.
+// Timezone is the value of --timezone. Without the flag it is nil, which prints as UTC.
 type Timezone struct{ Location *time.Location }
 
 // Set accepts a name of the IANA database, in upper or lower case.
@@ -81,12 +83,9 @@ const (
 	StartTime                        // the start of a date, and the later of two instants
 )
 
-// Parse returns the instant for a text. The name is the flag or key in front of the text.
-func (r *TimeParser) Parse(name, text string, rounding timeRounding) (time.Time, error) {
-	t, err := lists.ParseTime(text, r.zone.Location)
-	if err != nil {
-		return time.Time{}, err
-	}
+// Parse returns the time of a flag that is set. The name is the flag or key in front of its text.
+func (r *TimeParser) Parse(name string, i Instant, rounding timeRounding) time.Time {
+	t, _ := lists.ParseTime(i.text, r.zone.Location) // Set has checked it
 	at := t.Earliest
 	switch rounding {
 	case LatestTime:
@@ -95,9 +94,9 @@ func (r *TimeParser) Parse(name, text string, rounding timeRounding) (time.Time,
 		at = t.Start
 	}
 	if !t.HasZone {
-		r.note(name+cli.Quoted(text), at, t.IsDate, rounding)
+		r.note(name+cli.Quoted(i.text), at, t.IsDate, rounding)
 	}
-	return at.UTC(), nil
+	return at.UTC()
 }
 
 func (r *TimeParser) note(typed string, at time.Time, isDate bool, rounding timeRounding) {
@@ -129,13 +128,10 @@ func (r *TimeParser) SetRowTimes(o *lists.Options, at *Instant) error {
 	if at.IsZero() {
 		return nil
 	}
-	t, err := lists.ParseTime(at.Text, o.Zone)
-	if err != nil {
-		return cli.UsageErrorf("--at: %w", err)
-	}
+	t, _ := lists.ParseTime(at.text, o.Zone) // Set has checked it
 	o.At, o.AtLatest = t.Earliest, t.Latest
 	if !t.HasZone {
-		r.note("--at "+cli.Quoted(at.Text), t.Earliest, false, EarliestTime)
+		r.note("--at "+cli.Quoted(at.text), t.Earliest, false, EarliestTime)
 		if t.IsDate {
 			r.notes[0] += `, and for an opt-out the end of that day`
 		}
@@ -159,7 +155,7 @@ func (r *TimeParser) Summary() string {
 	if r.zone.Location != nil {
 		from = ", from --timezone"
 	}
-	return fmt.Sprintf("%s (time zone %s%s)", strings.Join(r.notes, "; "), r.zoneName(), from)
+	return fmt.Sprintf("%s (time zone %s%s)", strings.Join(r.notes, "; "), r.zone.Location, from)
 }
 
 // ZoneHint names the zone used for times without one.
@@ -167,14 +163,7 @@ func (r *TimeParser) ZoneHint() string {
 	if len(r.notes) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (read in %s; --timezone names another zone)", r.zoneName())
-}
-
-func (r *TimeParser) zoneName() string {
-	if r.zone.Location == nil {
-		return time.UTC.String()
-	}
-	return r.zone.Location.String()
+	return fmt.Sprintf(" (read in %s; --timezone names another zone)", r.zone.Location)
 }
 
 // IsDenial reports whether an event can only take permissions away.
