@@ -122,7 +122,8 @@ func (r *chunkReader) receive() (*consentv1.RestoreRequest, error) {
 		message, err = r.stream.Recv()
 		return err
 	})
-	if r.err = ignoreEOF(err); err != nil {
+	if err != nil {
+		r.err = ignoreEOF(err)
 		return nil, err
 	}
 	return message, nil

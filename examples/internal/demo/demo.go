@@ -181,11 +181,12 @@ func (s *Servers) StartHTTP(ctx context.Context, program string, args ...string)
 	if err != nil {
 		return nil, err
 	}
-	return server, server.Wait(server.Running, func() bool {
+	err = server.Wait(server.Running, func() bool {
 		_, printed, _ := strings.Cut(server.Log(), "listening on ")
 		server.URL, _, _ = strings.Cut(printed, "\n")
 		return server.URL != ""
 	})
+	return server, err
 }
 
 // Close stops the servers, the last one first, and removes their files. It returns the demo's
