@@ -71,8 +71,14 @@ func (n *Node) forMembers(ctx context.Context, c store.Command) (store.Command, 
 	return n.byOlderRules(c, n.rules.newestKnown()), nil
 }
 
-// byOlderRules returns a write for members that know only some rules, or another command as it is.
+// byOlderRules returns a write or a policy for members that know only some rules, or another
+// command as it is. A policy loses only its note.
 func (n *Node) byOlderRules(c store.Command, by consent.Rules) store.Command {
+	if c.Policy != nil && by < consent.SixthRules {
+		plain := *c.Policy
+		plain.Note, c.Policy = nil, &plain
+		c.Rules, _ = c.Needs(n.options.tuning.rules) // forMembers has reported its faults
+	}
 	if c.Write == nil || c.Rules <= by || by >= consent.ThirdRules ||
 		c.Write.ImportNumber != 0 { // an import that was told its number isn't changed
 		return c
@@ -158,6 +164,9 @@ func (n *Node) dateByFirstCopy(key store.Key, e *consent.Event) {
 func (n *Node) encodeForMembers(
 	ctx context.Context, c store.Command, sent []byte,
 ) (encoded []byte, needs consent.Rules) {
+	if c.Policy != nil && n.allowAfterReport(ctx, c.Rules) != nil {
+		c, sent = n.byOlderRules(c, n.rules.newestKnown()), nil
+	}
 	by, caller := c.Rules, ""
 	if c.Write != nil || c.Restore != nil || c.Policy != nil {
 		by = n.rules.newestKnown()

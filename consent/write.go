@@ -71,6 +71,7 @@ type PolicyPut struct {
 	RequestID RequestID
 	Document  []byte
 	ETag      string // if not empty, of the version that it has to follow, or ETagNone
+	Note      []byte // is stored with the version, if all replicas can read that
 }
 
 // ETagNone is the ETag if there is no version yet.
@@ -85,6 +86,7 @@ type PolicyVersion struct {
 	Revision Revision
 	Rules    Rules  // the rules by which the document is read
 	Caller   string // that put it; empty if unknown
+	Note     []byte // of its PolicyPut; no decision depends on it
 }
 
 type callerKey struct{}

@@ -116,19 +116,27 @@ func TestComparePolicies(t *testing.T) {
 	}
 }
 
-// TestCompareSaysWhoIsAllowed compares a policy with an earlier one that demanded a confirmation.
-func TestCompareSaysWhoIsAllowed(t *testing.T) {
+// TestPolicyKeepsWhoBecameAllowed drops the demand for a confirmation. The person opts out later.
+func TestPolicyKeepsWhoBecameAllowed(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
 	write(t, c, grant(time.Hour, "newsletter/email"))
 	putPolicy(t, c, strings.Replace(testPolicy, "bases:", "double_opt_in: true\n    bases:", 1))
-	putPolicy(t, c, testPolicy)
-	const says = "Newsletter by e-mail: become allowed</dt><dd>1</dd>"
+	_, err := consentv1.NewPolicyServiceClient(c.Conn()).PutPolicy(t.Context(),
+		&consentv1.PutPolicyRequest{Document: testPolicy, Reason: "<b>ticket 7"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, c, &consentv1.Event{Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED})
+	const why = "Why: <bdi>&lt;b&gt;ticket 7"
 	b := open(t, c)
-	b.get("/policy/compare", http.StatusOK).mustHave(t, says, "the records of this moment")
+	b.get("/policy", http.StatusOK).mustHave(t, why, "became allowed something that day: 1")
+	b.get("/policy/compare", http.StatusOK).mustHave(t, why, "Whom version 3 concerned",
+		"Newsletter by e-mail: become allowed</dt><dd>1</dd>")
 	if strings.Contains(b.get("/policy/compare?from=1&to=2", http.StatusOK).text, "become allowed") {
 		t.Error("a stricter policy allows something")
 	}
+	b.get("/policy/compare?from=1&to=1", http.StatusOK).mustHave(t, "No numbers were kept")
 }
 
 // TestPreviewStoresNothing tries a stricter policy, and one with a mistake.

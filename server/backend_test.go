@@ -349,7 +349,7 @@ func (m *memoryBackend) PutPolicy(
 	m.tenantChanges = append(m.tenantChanges, memoryTenantChange{m.index, &t})
 	v := consent.PolicyVersion{
 		Version: version, ETag: fmt.Sprintf("etag-%d", version), Document: p.Document,
-		PutAt: m.stamp, Rules: consent.NewestRules,
+		PutAt: m.stamp, Rules: consent.NewestRules, Note: p.Note,
 		Revision: consent.Revision{Epoch: m.epoch, Index: m.index},
 	}
 	m.policies[p.Tenant] = append(versions, v)

@@ -32,7 +32,11 @@ type Command struct {
 func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
 	switch {
 	case c.Policy != nil:
-		return known.ForPolicy(c.Policy.Document)
+		needs, err := known.ForPolicy(c.Policy.Document)
+		if len(c.Policy.Note) > 0 {
+			needs = max(needs, consent.SixthRules)
+		}
+		return needs, err
 	case c.Write != nil:
 		needs := c.Rules
 		if c.Write.Import {
@@ -99,6 +103,7 @@ type PolicyCommand struct {
 	Document  []byte
 	ETag      string // if not empty: the version that must be the newest, or consent.ETagNone
 	Caller    string // of a decoded command: see WithCaller
+	Note      []byte // see consent.PolicyVersion
 }
 
 // TermStart is the first command of a new leader.
@@ -140,7 +145,11 @@ type BoundCommand struct {
 //
 //	kindNumbered | number | length and differences | write
 //
-// Both come before the payload, whose hash recognizes a repeated request.
+// From SixthRules on, a policy may follow its note:
+//
+//	kindNoted | length and note | policy
+//
+// All of these come before the payload, whose hash recognizes a repeated request.
 const (
 	kindWrite     = 1
 	kindPolicy    = 2
@@ -154,6 +163,7 @@ const (
 	kindNumbered  = 10
 	kindUndo      = 11 // an ImportCommand
 	kindBound     = 12
+	kindNoted     = 13
 )
 
 // EncodeCommand returns the encoding of one command, as EntryOf and ClockedEntryOf take it.
@@ -196,8 +206,10 @@ func EncodeCommand(c Command) []byte {
 			uint64(c.Bound.Bound.Milliseconds()))
 		return binary.LittleEndian.AppendUint64(dst, c.Bound.LoweredAt)
 	case c.Policy != nil:
-		dst = append(dst, kindPolicy)
-		dst = append(dst, c.Policy.RequestID[:]...)
+		if len(c.Policy.Note) > 0 {
+			dst = appendBytes(append(dst, kindNoted), c.Policy.Note)
+		}
+		dst = append(append(dst, kindPolicy), c.Policy.RequestID[:]...)
 		dst = appendBytes(dst, []byte(c.Policy.Tenant))
 		dst = appendBytes(dst, []byte(c.Policy.ETag))
 		return append(dst, c.Policy.Document...)
@@ -305,8 +317,14 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	if kind == kindNamed && c.Rules >= consent.SecondRules {
 		caller, kind = string(in.bytes()), in.byte()
 		if in.err == nil && kind != kindWrite && kind != kindImport && kind != kindNumbered &&
-			(kind != kindPolicy || c.Rules < consent.SixthRules) {
+			(kind != kindPolicy && kind != kindNoted || c.Rules < consent.SixthRules) {
 			in.fail(fmt.Errorf("it names a caller, and is of kind %d, which writes no event", kind))
+		}
+	}
+	var note []byte
+	if kind == kindNoted && c.Rules >= consent.SixthRules {
+		if note, kind = in.bytes(), in.byte(); in.err == nil && kind != kindPolicy {
+			in.fail(fmt.Errorf("it has a note, and is of kind %d, which puts no policy", kind))
 		}
 	}
 	var number uint64
@@ -327,7 +345,7 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 		c.payload = hashPayload(in.rest)
 		decodeWrite(&in, &rows, c.Write)
 	case kind == kindPolicy:
-		c.Policy = &PolicyCommand{RequestID: consent.RequestID(in.array()), Caller: caller}
+		c.Policy = &PolicyCommand{RequestID: consent.RequestID(in.array()), Caller: caller, Note: note}
 		c.payload = hashPayload(in.rest)
 		c.Policy.Tenant, c.Policy.ETag = string(in.bytes()), string(in.bytes())
 		c.Policy.Document, in.rest = in.rest, nil

@@ -39,7 +39,15 @@ type Policy struct {
 	// The declared permissions, in the order of the document.
 	Permissions []string `protobuf:"bytes,7,rep,name=permissions,proto3" json:"permissions,omitempty"`
 	// The caller that stored it. Empty without callers, and if a replica had an older version.
-	Caller        string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The reason of its PutPolicyRequest. Like the two fields below, it never changes, is empty if a
+	// replica had an older version, and isn't in the reply of PutPolicy.
+	Reason string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The people who became allowed something, by the records of the moment at which it was put.
+	// Unset if they weren't counted.
+	Opened *PeopleCount `protobuf:"bytes,10,opt,name=opened,proto3" json:"opened,omitempty"`
+	// With opened: the decisions that it changed at that moment. ListPolicies leaves them out.
+	Flips         []*Flip `protobuf:"bytes,11,rep,name=flips,proto3" json:"flips,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -130,6 +138,27 @@ func (x *Policy) GetCaller() string {
 	return ""
 }
 
+func (x *Policy) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Policy) GetOpened() *PeopleCount {
+	if x != nil {
+		return x.Opened
+	}
+	return nil
+}
+
+func (x *Policy) GetFlips() []*Flip {
+	if x != nil {
+		return x.Flips
+	}
+	return nil
+}
+
 type PutPolicyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -143,8 +172,10 @@ type PutPolicyRequest struct {
 	// Store nothing, but count the recorded ids with changed decisions.
 	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	// Assumptions of validate_only about the checks.
-	SubjectType   SubjectType `protobuf:"varint,6,opt,name=subject_type,json=subjectType,proto3,enum=consent.v1.SubjectType" json:"subject_type,omitempty"`
-	SimilarGoods  bool        `protobuf:"varint,7,opt,name=similar_goods,json=similarGoods,proto3" json:"similar_goods,omitempty"`
+	SubjectType  SubjectType `protobuf:"varint,6,opt,name=subject_type,json=subjectType,proto3,enum=consent.v1.SubjectType" json:"subject_type,omitempty"`
+	SimilarGoods bool        `protobuf:"varint,7,opt,name=similar_goods,json=similarGoods,proto3" json:"similar_goods,omitempty"`
+	// Why the policy changes: one line of up to 500 bytes. It is stored with a new version for good.
+	Reason        string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -226,6 +257,13 @@ func (x *PutPolicyRequest) GetSimilarGoods() bool {
 		return x.SimilarGoods
 	}
 	return false
+}
+
+func (x *PutPolicyRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
 }
 
 // Flip is the number of ids with the same change of a decision.
@@ -556,9 +594,7 @@ type GetPolicyResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Policy *Policy                `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
 	// With compare_with. Unset if the time was too short to count.
-	Opened *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
-	// With opened: the decisions that differ, by today's records.
-	Flips         []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
+	Opened        *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -603,13 +639,6 @@ func (x *GetPolicyResponse) GetPolicy() *Policy {
 func (x *GetPolicyResponse) GetOpened() *PeopleCount {
 	if x != nil {
 		return x.Opened
-	}
-	return nil
-}
-
-func (x *GetPolicyResponse) GetFlips() []*Flip {
-	if x != nil {
-		return x.Flips
 	}
 	return nil
 }
@@ -732,7 +761,7 @@ var File_consent_v1_policy_service_proto protoreflect.FileDescriptor
 const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"\x1fconsent/v1/policy_service.proto\x12\n" +
-	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x02\n" +
+	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x03\n" +
 	"\x06Policy\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x03R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x03R\aversion\x12\x17\n" +
@@ -741,7 +770,11 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\x06put_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\x05putAt\x12\x1f\n" +
 	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\x12%\n" +
 	"\vpermissions\x18\a \x03(\tB\x03\xe0A\x03R\vpermissions\x12\x1b\n" +
-	"\x06caller\x18\b \x01(\tB\x03\xe0A\x03R\x06caller\"\xa2\x02\n" +
+	"\x06caller\x18\b \x01(\tB\x03\xe0A\x03R\x06caller\x12\x1b\n" +
+	"\x06reason\x18\t \x01(\tB\x03\xe0A\x03R\x06reason\x124\n" +
+	"\x06opened\x18\n" +
+	" \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x12+\n" +
+	"\x05flips\x18\v \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\"\xbf\x02\n" +
 	"\x10PutPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1f\n" +
 	"\bdocument\x18\x02 \x01(\tB\x03\xe0A\x02R\bdocument\x12\x17\n" +
@@ -750,7 +783,8 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tB\x03\xe0A\x01R\trequestId\x12(\n" +
 	"\rvalidate_only\x18\x05 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x12?\n" +
 	"\fsubject_type\x18\x06 \x01(\x0e2\x17.consent.v1.SubjectTypeB\x03\xe0A\x01R\vsubjectType\x12(\n" +
-	"\rsimilar_goods\x18\a \x01(\bB\x03\xe0A\x01R\fsimilarGoods\"\xd7\x02\n" +
+	"\rsimilar_goods\x18\a \x01(\bB\x03\xe0A\x01R\fsimilarGoods\x12\x1b\n" +
+	"\x06reason\x18\b \x01(\tB\x03\xe0A\x01R\x06reason\"\xd7\x02\n" +
 	"\x04Flip\x12#\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
@@ -780,11 +814,10 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\x10GetPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x01R\aversion\x12&\n" +
-	"\fcompare_with\x18\x03 \x01(\x03B\x03\xe0A\x01R\vcompareWith\"\xa7\x01\n" +
+	"\fcompare_with\x18\x03 \x01(\x03B\x03\xe0A\x01R\vcompareWith\"z\n" +
 	"\x11GetPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x124\n" +
-	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x12+\n" +
-	"\x05flips\x18\x03 \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\"x\n" +
+	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\"x\n" +
 	"\x13ListPoliciesRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12 \n" +
 	"\tpage_size\x18\x02 \x01(\x05B\x03\xe0A\x01R\bpageSize\x12\"\n" +
@@ -825,37 +858,38 @@ var file_consent_v1_policy_service_proto_goTypes = []any{
 	(*ListPoliciesRequest)(nil),   // 7: consent.v1.ListPoliciesRequest
 	(*ListPoliciesResponse)(nil),  // 8: consent.v1.ListPoliciesResponse
 	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
-	(SubjectType)(0),              // 10: consent.v1.SubjectType
-	(Decision)(0),                 // 11: consent.v1.Decision
-	(Reason)(0),                   // 12: consent.v1.Reason
-	(*PeopleCount)(nil),           // 13: consent.v1.PeopleCount
+	(*PeopleCount)(nil),           // 10: consent.v1.PeopleCount
+	(SubjectType)(0),              // 11: consent.v1.SubjectType
+	(Decision)(0),                 // 12: consent.v1.Decision
+	(Reason)(0),                   // 13: consent.v1.Reason
 }
 var file_consent_v1_policy_service_proto_depIdxs = []int32{
 	9,  // 0: consent.v1.Policy.put_at:type_name -> google.protobuf.Timestamp
-	10, // 1: consent.v1.PutPolicyRequest.subject_type:type_name -> consent.v1.SubjectType
-	11, // 2: consent.v1.Flip.from_decision:type_name -> consent.v1.Decision
-	12, // 3: consent.v1.Flip.from_reason:type_name -> consent.v1.Reason
-	11, // 4: consent.v1.Flip.to_decision:type_name -> consent.v1.Decision
-	12, // 5: consent.v1.Flip.to_reason:type_name -> consent.v1.Reason
-	0,  // 6: consent.v1.PutPolicyResponse.policy:type_name -> consent.v1.Policy
-	2,  // 7: consent.v1.PutPolicyResponse.flips:type_name -> consent.v1.Flip
-	13, // 8: consent.v1.PutPolicyResponse.opened:type_name -> consent.v1.PeopleCount
-	3,  // 9: consent.v1.PutPolicyResponse.retitled:type_name -> consent.v1.Retitled
-	0,  // 10: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
-	13, // 11: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
-	2,  // 12: consent.v1.GetPolicyResponse.flips:type_name -> consent.v1.Flip
-	0,  // 13: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
-	1,  // 14: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
-	5,  // 15: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
-	7,  // 16: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
-	4,  // 17: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
-	6,  // 18: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
-	8,  // 19: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
-	17, // [17:20] is the sub-list for method output_type
-	14, // [14:17] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	10, // 1: consent.v1.Policy.opened:type_name -> consent.v1.PeopleCount
+	2,  // 2: consent.v1.Policy.flips:type_name -> consent.v1.Flip
+	11, // 3: consent.v1.PutPolicyRequest.subject_type:type_name -> consent.v1.SubjectType
+	12, // 4: consent.v1.Flip.from_decision:type_name -> consent.v1.Decision
+	13, // 5: consent.v1.Flip.from_reason:type_name -> consent.v1.Reason
+	12, // 6: consent.v1.Flip.to_decision:type_name -> consent.v1.Decision
+	13, // 7: consent.v1.Flip.to_reason:type_name -> consent.v1.Reason
+	0,  // 8: consent.v1.PutPolicyResponse.policy:type_name -> consent.v1.Policy
+	2,  // 9: consent.v1.PutPolicyResponse.flips:type_name -> consent.v1.Flip
+	10, // 10: consent.v1.PutPolicyResponse.opened:type_name -> consent.v1.PeopleCount
+	3,  // 11: consent.v1.PutPolicyResponse.retitled:type_name -> consent.v1.Retitled
+	0,  // 12: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
+	10, // 13: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
+	0,  // 14: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
+	1,  // 15: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
+	5,  // 16: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
+	7,  // 17: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
+	4,  // 18: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
+	6,  // 19: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
+	8,  // 20: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
+	18, // [18:21] is the sub-list for method output_type
+	15, // [15:18] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_policy_service_proto_init() }

@@ -18,6 +18,7 @@ type policyFlags struct {
 	cli.CheckFlags
 	dryRun bool
 	etag   string
+	reason string
 }
 
 func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
@@ -28,7 +29,7 @@ func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
 changes nothing.
 
 The output shows for how many people a decision changes. A warning says how many of them go from
-DENY to ALLOW. With --dry-run, nothing is written.`,
+DENY to ALLOW. The version keeps these numbers. With --dry-run, nothing is written.`,
 		Example: `  consentd policy apply policy.yaml --dry-run
   consentd policy apply policy.yaml`,
 		Args: cli.ExactArgs(1, "name one file, or - for standard input"),
@@ -40,6 +41,7 @@ DENY to ALLOW. With --dry-run, nothing is written.`,
 		"write nothing, and count the decisions that would change")
 	cmd.Flags().StringVar(&f.etag, "etag", "",
 		"fail unless `ETAG` is the newest version's; \"none\": fail if there is a version")
+	cmd.Flags().StringVar(&f.reason, "reason", "", "why the policy changes; stored with the version")
 	f.AddSubject(cmd)
 	return cmd
 }
@@ -100,7 +102,7 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 		request := &consentv1.PutPolicyRequest{
 			Tenant: c.NamedTenant(), Document: string(document), Etag: f.etag,
 			RequestId: id.String(), ValidateOnly: f.dryRun, SubjectType: f.SubjectType(),
-			SimilarGoods: f.SimilarGoods,
+			SimilarGoods: f.SimilarGoods, Reason: f.reason,
 		}
 		return server.Retry(ctx, func(ctx context.Context) (err error) { // it may just have started
 			reply, err = server.Policies.PutPolicy(ctx, request)
@@ -150,6 +152,12 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 		} else if len(removed) > 0 {
 			c.Messagef("removed permissions, which can't be checked any more: %s",
 				strings.Join(removed, ", "))
+		}
+	}
+	if f.reason != "" && !f.dryRun {
+		if stored, err := c.Policy(ctx, out.Version); err == nil && stored.GetReason() != f.reason {
+			c.Messagef("warning: --reason wasn't stored: that needs a changed policy, and all " +
+				"replicas upgraded")
 		}
 	}
 	return c.Print(out, out.table)

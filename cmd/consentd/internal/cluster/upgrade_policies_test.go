@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/people"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// TestPoliciesHalfWay applies policies beside the last release, and after the upgrade. Until then,
+// the keys for letters are refused, and a version keeps neither its reason nor its numbers.
+func TestPoliciesHalfWay(t *testing.T) {
+	t.Parallel()
+	c := clitest.LastRelease.Cluster(t, 3)
+	upgraded, old := c.Members[0], c.Members[1]
+	c.WaitStatus(t, upgraded, "a cluster of three", clitest.Healthy(3, 3))
+	text, err := os.ReadFile(clitest.CommonPolicy(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	apply := func(m *clitest.Member, document string) clitest.Result {
+		return clitest.Ask(t, m.Addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", document),
+			"--reason", "ticket 7")
+	}
+	shop, anna := string(text), "anna@example.com"
+	clitest.Must(t, old.Addr, "policy", "apply", clitest.CommonPolicy(t))
+	clitest.Must(t, old.Addr, "record", "grant", anna, "newsletter/email", "--at", "2026-01-02",
+		"--notice-version", "3", "--method", "web_form", "--source", "shop", "--proof", "forms/7")
+	clitest.Must(t, old.Addr, "record", "link", anna, "customer-1")
+	runAs(t, c, upgraded, clitest.Plain)
+
+	withTexts := strings.Replace(shop, "min_material: 2}", "min_material: 2, texts: {3: folder}}", 1)
+	for m, refusal := range map[*clitest.Member]string{upgraded: "UPGRADE_REPLICAS", old: "INVALID_POLICY"} {
+		for _, document := range []string{shop + "controller: Shop GmbH\n", withTexts} {
+			got := apply(m, document)
+			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, refusal) {
+				t.Errorf("a key for letters at %s: %+v, want %s", m.ID, got, refusal)
+			}
+		}
+		if got := apply(m, shop+"# "+m.ID); got.Code != cli.ExitDone ||
+			!strings.Contains(got.Stderr, "--reason wasn't stored") {
+			t.Errorf("a reason at %s: %+v", m.ID, got)
+		}
+		wantAnswersBeforePolicy(t, m, anna, m == upgraded)
+	}
+
+	for _, m := range c.Members[1:] {
+		runAs(t, c, m, clitest.Plain)
+	}
+	sidecar := clitest.LastRelease.Sidecar(t, strings.Join(c.Addrs(), ","))
+	looser := strings.Replace(withTexts, "double_opt_in: true", "double_opt_in: false", 1)
+	leader := c.WaitStatus(t, old, "a cluster of three", clitest.Healthy(3, 3)).Leader
+	follower := c.Except(leader)[0]
+	if got := apply(follower, looser+"controller: Shop GmbH\n"); got.Code != cli.ExitDone ||
+		strings.Contains(got.Stderr, "--reason") {
+		t.Fatalf("after the upgrade: %+v", got)
+	}
+	testwait.For(t, "the old sidecar to decide by the new policy", func() bool {
+		return clitest.Ask(t, sidecar.Addr, "check", anna, "newsletter/email").Code == cli.ExitDone
+	})
+	versions, err := (&people.Tenant{Client: dialSDK(t, follower.Addr)}).Versions(t.Context())
+	if err != nil || len(versions) != 4 || versions[0].GetReason() != "ticket 7" ||
+		versions[0].GetOpened().GetPeople() != 1 || versions[1].GetOpened() != nil {
+		t.Errorf("%v, %v: want four versions, of which the newest has a reason and a person", versions, err)
+	}
+	sidecar.Stop(t)
+	wantSameState(t, c)
+}
+
+// wantAnswersBeforePolicy asks about a linked id at a time before the first policy. A replica of
+// the last release gives no answer, so that no page shows a wrong one.
+func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string, isAnswered bool) {
+	t.Helper()
+	tenant, at := &people.Tenant{Client: dialSDK(t, m.Addr)}, time.Date(2026, 2, 1, 0, 0, 0, 0, time.UTC)
+	_, err := tenant.Client.Explain(t.Context(), &consentv1.ExplainRequest{
+		Subject: id, At: timestamppb.New(at), OrNewestPolicy: true,
+	})
+	if isAnswered && err != nil || !isAnswered && !errors.Is(err, client.ErrInvalid) {
+		t.Errorf("or_newest_policy at %s: %v", m.ID, err)
+	}
+	file, err := tenant.Read(t.Context(), id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if answers, _, err := tenant.AnswersInHindsight(t.Context(), file, at); err != nil ||
+		len(answers) > 0 != isAnswered {
+		t.Errorf("%s answers %v, %v", m.ID, answers, err)
+	}
+}
