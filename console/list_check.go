@@ -30,6 +30,7 @@ type listResult struct {
 	// Of the rejected rows, those that an answer can make usable, those that one has left out, and
 	// the others.
 	Waiting, LeftOut, Unusable int
+	Ignored                    int      // rows of a bought list with an opt-out or a bounce
 	Skipped                    []string // files without a list
 
 	at       time.Time
@@ -162,7 +163,7 @@ func newListPeople() listPeople { return listPeople{peopleSet{}, peopleSet{}, pe
 
 // add adds the person of a row, whose events may apply to several ids.
 func (p *listPeople) add(row *lists.Row) {
-	for _, e := range row.Events {
+	for _, e := range slices.Concat(row.Events, row.Ignored) {
 		switch {
 		case isConsent(e):
 			p.consents.add(row.Subject)
@@ -270,6 +271,7 @@ func (r *listResult) add(row *audit.Row) {
 	r.Add(row)
 	r.addMissing(row)
 	r.Missed.add(&row.Row)
+	r.Ignored += min(1, len(row.Ignored))
 	if row.Err == nil {
 		r.listPeople.add(&row.Row)
 		for _, channel := range row.OtherChannels {

@@ -20,8 +20,16 @@ import (
 
 // listChanges are the people whose answers an import changes, by permission.
 type listChanges struct {
-	allowed, denied map[string]peopleSet
-	isUnclear       bool // some answers couldn't be read
+	people    map[flip]peopleSet
+	isUnclear bool     // some answers couldn't be read
+	isBought  bool     // the list has opt-outs that somebody else was told
+	blocked   []string // by such a list; "" for linked ids
+}
+
+// flip is a change of the answer for a permission.
+type flip struct {
+	permission string
+	wasAllowed bool
 }
 
 // recordData is the data of the page that says what an import will change.
@@ -30,6 +38,7 @@ type recordData struct {
 	Part      string
 	Sequence  int // of the import, so that a form that is sent twice writes once
 	Changes   []answerChange
+	Blocked   []string // as in listChanges
 	Ways      []deniedWay
 	IsUnclear bool
 }
@@ -64,7 +73,7 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			changes := &listChanges{allowed: map[string]peopleSet{}, denied: map[string]peopleSet{}}
+			changes := &listChanges{people: map[flip]peopleSet{}, isBought: now.result.Ignored > 0}
 			err := r.console.compareList(ctx, now.upload, c, part, changes)
 			changes.isUnclear = changes.isUnclear || err != nil
 			r.console.checks.update(func() {
@@ -98,8 +107,9 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 	}
 	if changes != nil {
 		data.IsUnclear = changes.isUnclear
+		data.Blocked = slices.Compact(slices.Sorted(slices.Values(changes.blocked)))
 		for _, name := range words.Permissions() {
-			allowed, denied := len(changes.allowed[name]), len(changes.denied[name])
+			allowed, denied := len(changes.people[flip{name, false}]), len(changes.people[flip{name, true}])
 			if allowed+denied > 0 {
 				data.Changes = append(data.Changes, answerChange{words.Permission(name), allowed, denied, 0})
 			}
@@ -186,14 +196,13 @@ func (s *listChanges) add(
 			if before == after {
 				continue
 			}
-			changed := s.allowed
-			if before {
-				changed = s.denied
+			changed := flip{a.GetPermission(), before}
+			if s.people[changed] == nil {
+				s.people[changed] = peopleSet{}
 			}
-			if changed[a.GetPermission()] == nil {
-				changed[a.GetPermission()] = peopleSet{}
+			if s.people[changed].add(person) && before && s.isBought {
+				s.blocked = append(s.blocked, people[subject.GetSubject()])
 			}
-			changed[a.GetPermission()].add(person)
 		}
 	}
 	return nil

@@ -87,10 +87,11 @@ func (r *request) begin(c *listCheck, about *recordedList, run func()) error {
 	return r.redirect(c.path + "/running")
 }
 
-// open opens the list as the check did. For opt-outs alone, it has nothing else.
+// open opens the list as the check did, but with the opt-outs of a bought one. For opt-outs alone,
+// it has nothing else.
 func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 	o := u.options
-	if o.Unmarked = true; part == recordRefusals {
+	if o.Unmarked, o.IgnoreBought = true, false; part == recordRefusals {
 		o.DenialsOnly, o.Lists = true, map[string]lists.Options{}
 		for name, own := range u.options.Lists {
 			own.DenialsOnly = true

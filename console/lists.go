@@ -358,6 +358,7 @@ func (r *request) receiveList() (u upload, err error) {
 	u.options = lists.Options{
 		Format: lists.Auto, Permission: form.Get("permission"), MaxUnpacked: maxUpload,
 		Answers: &lists.Answers{}, Undecided: true, Country: r.country(), Policy: r.words(0).Policy(),
+		IgnoreBought: true,
 	}
 	origin := form.Get("format")
 	if u.options.DenialsOnly = origin != "auto"; origin != "auto" && origin != "records" {

@@ -113,7 +113,7 @@ type Options struct {
 	ListRows map[string]consentv1.EventKind
 	// Lists are the options of single lists, by Schema.List. Each replaces these options as a whole,
 	// except for those about the files: Format, Permission, Answers, SubjectsOnly, Unmarked, Stdin,
-	// MaxUnpacked and Now.
+	// MaxUnpacked, IgnoreBought and Now.
 	Lists map[string]Options
 	// Undecided also accepts a plain list of ids without AllRows. Only the blocking events in it are
 	// read, and Schema.IsPlain tells that a meaning is missing.
@@ -123,6 +123,8 @@ type Options struct {
 	NewConsents bool
 	// DenialsOnly drops all events except blocking events. Auto then also accepts a plain list of ids.
 	DenialsOnly bool
+	// IgnoreBought moves the blocking events of bought lists to Row.Ignored.
+	IgnoreBought bool
 	// Columns map the fields of CSV (see Fields) to column names.
 	Columns map[string]string
 	// Column is the name of the column with the ids. If it is empty, the column is detected.
@@ -154,8 +156,7 @@ type Options struct {
 }
 
 // IsBought reports whether the list comes from somebody else, such as an agency. Only its opt-outs
-// and bounces are events then. Its consents prove nothing, and end none that the people gave to
-// you.
+// and bounces are events then. Its consents prove nothing, and a missing one is no opt-out.
 func (o Options) IsBought() bool { return o.Method == consentv1.Method_METHOD_BOUGHT_LIST }
 
 func (o *Options) now() time.Time { return cmp.Or(o.Now, time.Now()) }

@@ -156,6 +156,24 @@ func TestBoughtList(t *testing.T) {
 	}
 }
 
+// TestNoConsentInBoughtList: a missing consent is no opt-out there, whatever column says so.
+func TestNoConsentInBoughtList(t *testing.T) {
+	for text, isOptOut := range map[string]bool{
+		"Opt-in;0;1": false, "Einwilligung;nein;ja": false, "Newsletter;false;true": false,
+		"Status;no;yes": false, "Consent;no consent;yes": false, "Phone consent;no;yes": false,
+		"Einwilligung;keine Einwilligung;ja": false, "Einwilligung;nicht erteilt;ja": false,
+		"Einwilligung;widerrufen;ja": true, "Status;unsubscribed;subscribed": true,
+		"Unsubscribed;yes;no": true, "Do not call;yes;no": true, "Consent;N;Y": true,
+	} {
+		cells := strings.Split(text, ";")
+		rows := readList(t, Options{
+			Format: Auto, Permission: "newsletter/email", Method: consentv1.Method_METHOD_BOUGHT_LIST,
+			Statuses: map[string]string{"N": "unsubscribed"},
+		}, fmt.Sprintf("Email;%s\na@example.org;%s\nb@example.org;%s\n", cells[0], cells[1], cells[2]))
+		equal(t, text+" is an opt-out", len(rows[0].Events) > 0, isOptOut)
+	}
+}
+
 // TestOptionsOfSingleLists reads two files of one name, of which one has consents.
 func TestOptionsOfSingleLists(t *testing.T) {
 	const second = "list.csv (2)"

@@ -31,6 +31,8 @@ type Row struct {
 	// Events are the events that the row records. It is empty if only ids are read, and for Mailchimp
 	// contacts without a subscription.
 	Events []*consentv1.Event
+	// Ignored are the events that Options.IgnoreBought keeps out of Events.
+	Ignored []*consentv1.Event
 	// Fields are the row's cells, one for each column of Reader.Header. It is nil for NDJSON, and
 	// if the row couldn't be split.
 	Fields []string
@@ -282,6 +284,9 @@ func (r *Reader) completeRow(row *Row, f *file) {
 			isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED // also an invalid one
 			return isConsent(e) || o.IsBought() && (isGrant || !isDenial(e))
 		})
+	}
+	if r.options.IgnoreBought && f.options.IsBought() {
+		row.Events, row.Ignored = nil, row.Events
 	}
 	if r.options.Unmarked {
 		return

@@ -129,7 +129,7 @@ func TestJobFairContacts(t *testing.T) {
 }
 
 // TestJobAgencyList: a bought list allows no stranger, whatever it says of them. The shop's own
-// subscriber stays allowed, and an opt-out in the list is recorded.
+// subscriber stays allowed, unless somebody chooses to record the list's opt-outs.
 func TestJobAgencyList(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -145,10 +145,12 @@ func TestJobAgencyList(t *testing.T) {
 	b.checkFrom("#bought", "MediaLeads.csv",
 		"Email;Subscribed at;Confirmed at;Method;Source;Proof;Notice version;Unsubscribed at\n"+
 			anna+proof+"\nstranger@example.org"+proof+"\n"+joerg+proof+"2026-06-01\n")
-	b.mustSay("1 of 3 people may be written to", "allows nobody")
+	b.mustSay("2 of 3 people may be written to", "allows nobody", "opt-out or a bounce: 1.")
 	b.inspect("list-bought")
 	b.proceed(`[href$="/refusals"]`)
 	b.mustHaveFacts("gave consent", "none", "by e-mail: no longer allowed", "1")
+	b.mustSay("They block these people", joerg)
+	b.inspect("list-bought-opt-outs")
 	b.proceed("main .first")
 	allowed := map[string]bool{anna: true, joerg: false, "stranger@example.org": false}
 	for person, want := range allowed {

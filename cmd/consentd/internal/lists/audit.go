@@ -159,6 +159,7 @@ func runAudit(
 	unsplit := 0 // rejected rows that can't be written back
 	err = auditor.Run(ctx, func(row *audit.Row, done, total int64) error {
 		out.Add(row)
+		out.ignored += min(1, len(row.Ignored))
 		switch {
 		case row.Rejected == nil && row.LeftOut != nil:
 			progress.Messagef("%s", partialText(row.Row))
@@ -205,6 +206,8 @@ type AuditOutput struct {
 	// Set if the list's consents apply, as in the output of import.
 	Lists   []fileOutput `json:"lists,omitempty"`
 	LeftOut []string     `json:"left_out,omitempty"`
+
+	ignored int // rows with lists.Row.Ignored
 }
 
 func (out *AuditOutput) table(w io.Writer) {
@@ -256,7 +259,7 @@ func adviseAudit(c *cli.Context, f *auditFlags, out *AuditOutput, unsplit int) {
 	}
 	switch {
 	case f.options.IsBought():
-		next = append(next, "a bought list allows nobody: 'consentd import' records its opt-outs")
+		next = append(next, boughtText(&f.options, out.ignored))
 	case f.options.DenialsOnly:
 		next = append(next, "only the records and the list's opt-outs were used: "+
 			"--format auto uses its consents too, and 'consentd import' records them")

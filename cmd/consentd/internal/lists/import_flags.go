@@ -41,7 +41,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 		"the time of --at, and override earlier opt-outs")
 	flags.Func("method", "`method` by which the consents were obtained, where the list doesn't say: "+
 		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", ")+
-		". With bought_list, only the list's opt-outs apply",
+		". With bought_list, only the list's opt-outs apply, also to your own subscribers",
 		(*cli.Method)(&o.Method).Set)
 	flags.StringVar(&o.Source, "source", "", "source of the consents, such as checkout, for rows "+
 		"without one")

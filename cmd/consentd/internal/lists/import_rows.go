@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
@@ -62,6 +63,7 @@ type importRun struct {
 	out             ImportOutput
 	proofGaps       proofGaps
 	withoutEvent    int // usable rows with neither a consent nor an opt-out
+	ignored         int // rows with lists.Row.Ignored
 }
 
 // errRestored is returned for an import during which a backup was restored.
@@ -72,6 +74,9 @@ var errRestored = errors.New("a backup was restored during the import, so some c
 func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	out, dryRun := &i.out, i.flags.dryRun
 	if err := showFiles(i.cli, out.Lists, i.list, !dryRun); err != nil {
+		return err
+	}
+	if err := i.nameSubscribers(ctx, server); err != nil {
 		return err
 	}
 	summary, failed := importer.Import(ctx, server, i.list, importer.Options{
@@ -127,6 +132,34 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	return nil
+}
+
+// nameSubscribers names the people whom the records allow, and a bought list is about to block. If
+// they can't be named, the opt-outs are recorded all the same.
+func (i *importRun) nameSubscribers(ctx context.Context, server *client.Client) error {
+	o := &i.flags.options
+	if !o.IsBought() || o.IgnoreBought || o.Permission == "" {
+		return nil
+	}
+	if canRewind, err := i.list.Rewind(); !canRewind {
+		return err
+	}
+	auditor, err := audit.New(server, i.list,
+		audit.Options{Permission: o.Permission, SimilarGoods: true, RecordsOnly: true})
+	if err == nil {
+		err = auditor.Run(cli.ExtraCall(ctx), func(row *audit.Row, _, _ int64) error {
+			if len(row.Events) > 0 && row.IsAllowed() {
+				i.cli.Messagef("%s:%d: blocks your own subscriber %s", row.File, row.Line,
+					cli.OneLine(row.Subject))
+			}
+			return nil
+		})
+	}
+	if err != nil {
+		i.cli.Messagef("consentd: can't name your own subscribers whom the list blocks: %v", err)
+	}
+	_, err = i.list.Rewind()
+	return err
 }
 
 // warnNewProof warns if an earlier import recorded the same consents with another proof. It reads
@@ -201,8 +234,8 @@ func (i *importRun) table(w io.Writer) {
 			"there is one\n", strings.Join(out.UnknownChannels, ", "))
 	}
 	if i.flags.options.IsBought() {
-		fmt.Fprintln(w, "a bought list allows nobody, and ends no consent: only its opt-outs apply. "+
-			"If you imported it as your own before, undo that with --undo")
+		fmt.Fprintln(w, boughtText(&i.flags.options, i.ignored))
+		fmt.Fprintln(w, "if you imported it as your own before, undo that with --undo")
 	} else if i.withoutEvent > 0 {
 		fmt.Fprintf(w, "people with neither a consent nor an opt-out in the list: %d\n", i.withoutEvent)
 	}
@@ -238,6 +271,18 @@ func (i *importRun) table(w io.Writer) {
 	}
 }
 
+// boughtText says what a bought list does, given the number of rows with ignored events.
+func boughtText(o *lists.Options, ignored int) string {
+	if !o.IgnoreBought {
+		return "a bought list allows nobody. Its opt-outs and bounces apply, also to your own " +
+			"subscribers"
+	}
+	return fmt.Sprintf("a bought list allows nobody, and blocks nobody. Ignored: %s with an opt-out "+
+		"or a bounce. If the people told you too, 'consentd import --method bought_list' records "+
+		"them. With --dry-run, it only names your own subscribers whom that blocks",
+		cli.CountOf(ignored, "row"))
+}
+
 // add reports a row that can't be used, or only in part.
 func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 	if s.Number != i.out.Number && i.out.Number != 0 {
@@ -245,6 +290,7 @@ func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 			"the import's number %d", i.out.Number)
 	}
 	i.out.Counts = s.Counts
+	i.ignored += min(1, len(row.Ignored))
 	i.progress.Show(uint64(s.Rows), s.Done, s.Total) //nolint:gosec // a count
 	if row.MissedPhone != nil {
 		i.out.MissedPhones++

@@ -86,7 +86,7 @@ func (s *listScreens) reopen(list *lists.Reader) (*lists.Reader, error) {
 // one.
 func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*lists.Reader, error) {
 	s.cli.Messagef("\nWhere does this list come from?\n  1  From our own forms, shop or events\n" +
-		"  2  From somebody else, such as an agency: only its opt-outs apply")
+		"  2  From somebody else, such as an agency: it allows nobody, and blocks nobody")
 	var typed string
 	var err error
 	if list != nil {
@@ -98,8 +98,8 @@ func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*li
 	if err != nil {
 		return nil, err
 	}
-	if typed == "2" {
-		s.flags.options.Method = consentv1.Method_METHOD_BOUGHT_LIST
+	if o := &s.flags.options; typed == "2" {
+		o.Method, o.IgnoreBought = consentv1.Method_METHOD_BOUGHT_LIST, true
 	}
 	return lists.Open(s.paths, s.flags.options)
 }
