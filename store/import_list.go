@@ -27,7 +27,7 @@ func (s *Store) Imports(
 			var i *importState
 			if i, err = decodeImport(iter.Key(), iter.Value()); err == nil && i.tenant == tenant {
 				listed := consent.ListedImport{
-					Number: binary.BigEndian.Uint64(iter.Key()[1:]), UndoneAt: i.undone,
+					Number: binary.BigEndian.Uint64(iter.Key()[1:]), UndoneAt: i.undone, Caller: i.caller,
 				}
 				err = describeImport(pinned, &listed, most)
 				imports = append(imports, listed)

@@ -111,7 +111,10 @@ func (i *inspector) add(key, value []byte) (err error) {
 		_, _, err = parseDueKey(key)
 	case prefixImport:
 		i.contents.Rules = max(i.contents.Rules, consent.FourthRules)
-		_, err = decodeImport(key, value)
+		var imported *importState
+		if imported, err = decodeImport(key, value); imported.caller != "" {
+			i.contents.Rules = max(i.contents.Rules, consent.SixthRules)
+		}
 	case prefixImported:
 		err = checkLength(key, len(importedKey(nil, 0, make([]byte, eventKeyBytes))))
 	case prefixPolicy:
