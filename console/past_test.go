@@ -141,7 +141,7 @@ func TestLetter(t *testing.T) {
 	fields.Set("unknown", unknown.fields().Get("unknown"))
 	letter := b.post(path, http.StatusOK, fields)
 	letter.mustHave(t, "Was wir über Sie gespeichert haben", anna, "customer-1001", "bitte ergänzen",
-		"Sie hatten dem am ")
+		"Sie hatten sich am ")
 	letter.mustBeNamed(t, "copy.html")
 }
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -145,7 +146,7 @@ func expectedHoldings(
 			isProof := effect.RetainedUntil > consent.TimeOf(reply.GetStamp().AsTime()) // else it is due
 			if effect.Folded || effect.Answer != nil || isProof {
 				kept := proto.CloneOf(counts[i])
-				kept.RetainedUntil = timestamp(effect.RetainedUntil)
+				kept.RetainedUntil = protoevent.Timestamp(effect.RetainedUntil)
 				left = append(left, kept)
 			}
 		}

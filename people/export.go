@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -207,16 +208,7 @@ func (s *Subject) personDenials() (denials []*consentv1.Event) {
 		if e.Kind == consent.Erased && joined.SuppressedAt() == 0 {
 			e.Kind = consent.Withdrawn // the person was taken off the suppression list since
 		}
-		mark := &consentv1.Mark{
-			Kind: consentv1.EventKind(e.Kind), Objection: consentv1.ObjectionKind(e.Objection),
-			At: timestamp(e.OccurredAt),
-		}
-		if s := e.Scope; !s.IsEmpty() {
-			mark.Scope = &consentv1.Scope{
-				Permissions: s.Permissions, Purposes: s.Purposes, Channels: s.Channels,
-			}
-		}
-		denials = append(denials, denialsOfPerson(eventOfMark(mark))...)
+		denials = append(denials, denialsOfPerson(protoevent.Message(&e))...)
 	}
 	return denials
 }

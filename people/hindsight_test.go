@@ -1,6 +1,7 @@
 package people
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -76,7 +77,7 @@ func TestFactsLearnedLater(t *testing.T) {
 			events{guardian(false)}, consent.ReasonConsent},
 		// A deletion is no correction: checks go on denying the consents until then.
 		{"a deleted birth date", nil, events{
-			aged(anna, 12), described(anna, &consentv1.Attributes{BirthDate: new(cleared)}),
+			aged(anna, 12), described(anna, &consentv1.Attributes{BirthDate: new("none")}),
 		}, minor},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -194,41 +195,158 @@ func TestFactsAreShown(t *testing.T) {
 	}
 }
 
-// TestStatedAgeLeavesDoubt: the age of consent is 14, and the consent is of day 0.
-func TestStatedAgeLeavesDoubt(t *testing.T) {
+// TestStatedAge asks in each way about a mail of day 20.
+// The age of consent is 14, and the consent or the sale is of day -400.
+func TestStatedAge(t *testing.T) {
 	f := newFixture(t)
+	const ago = -400 // so that all days are past
+	sale := described(anna, &consentv1.Attributes{
+		Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, AddressFromSale: new(true),
+		OptOutNoticeGiven: new(true),
+	})
+	sale.OccurredAt = onDay(ago)
+	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
+	link.Linked = []string{"1001"}
+	const unclear, alone, under = "may have been too young", "oo young to agree alone", "nder 18"
 	for _, tt := range []struct {
-		age, day  int
-		isUnclear bool
-	}{{14, 200, true}, {14, 364, true}, {14, 365, false}, {13, 0, false}, {13, 200, false}} {
-		tenant, stated := f.tenant(t, hindsightPolicy), described(anna, &consentv1.Attributes{})
-		const ago = -400 // so that all days are past
-		stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(ago+tt.day)
-		SetAge(stated, tt.age, time.UTC)
-		tenant.write(t, proven(ago, news), stated,
-			event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
-		file, letter := tenant.rulingPages(t, "en")
-		held := tenant.read(t, anna)
-		var full strings.Builder
-		if err := held.HTML(&full, "en"); err != nil {
-			t.Fatal(err)
-		}
-		all, _, err := tenant.AnswersInHindsight(t.Context(), held, onDay(20).AsTime())
-		if err != nil {
-			t.Fatal(err)
-		}
-		words, err := newWords("en", time.UTC, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, page := range []string{file, letter, full.String(), words.Answer(all[0]).Why} {
-			if strings.Contains(page, "may have been too young") != tt.isUnclear ||
-				strings.Contains(page, "You were too young") && tt.isUnclear {
-				t.Errorf("%+v:\n%s", tt, page)
+		basis    *consentv1.Event
+		age, day int
+		want     string
+	}{
+		{proven(ago, news), 14, ago + 200, unclear},
+		{proven(ago, news), 14, ago + 364, unclear},
+		{proven(ago, news), 14, ago + 365, alone},
+		{proven(ago, news), 13, ago, alone},
+		{proven(ago, news), 13, ago + 200, alone},
+		{proven(ago, news), 14, 30, alone},
+		{proven(ago, news), 15, 30, unclear},
+		{sale, 12, 10, under},
+		{sale, 12, 30, under},
+		{sale, 18, 30, unclear},
+		{link, 12, 30, "o consent is recorded"}, // an adult would be denied, too
+	} {
+		for _, id := range []string{anna, "1001"} {
+			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
+			stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(tt.day)
+			SetAge(stated, tt.age, time.UTC)
+			tenant.write(t, tt.basis, stated, event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+			if id != anna {
+				tenant.write(t, link)
+			}
+			file, letter := tenant.rulingPages(t, "en")
+			held := tenant.read(t, anna)
+			all, _, err := tenant.AnswersInHindsight(t.Context(), held, onDay(20).AsTime())
+			if err != nil {
+				t.Fatal(err)
+			}
+			words, err := newWords("en", time.UTC, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			texts := []string{file, words.Answer(all[0]).Why}
+			for _, v := range held.Subjects[0].Denied {
+				texts = append(texts, words.Verdict(v))
+			}
+			if tt.basis != link {
+				texts = append(texts, letter)
+				mustHave(t, letter, fmt.Sprint(tt.age, " years old"))
+			}
+			var full strings.Builder
+			if err := held.HTML(&full, "en"); err != nil {
+				t.Fatal(err)
+			}
+			if len(held.Subjects[0].Denied) != 1 ||
+				strings.Contains(full.String(), unclear) != (tt.want == unclear) ||
+				strings.Contains(file, "Unclear: ask for the date of birth") != (tt.want == unclear) ||
+				slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(s, tt.want) }) {
+				_, texts[0], _ = strings.Cut(file, "<h1>")
+				t.Errorf("%d on day %d under %s: want %q in each of %.150q", tt.age, tt.day, id, tt.want, texts)
 			}
 		}
-		if tt.isUnclear {
-			mustHave(t, file, "Unclear: ask for the date of birth")
+	}
+}
+
+// TestChildAsCustomer: the answer of that time was another one only if the age was recorded later.
+func TestChildAsCustomer(t *testing.T) {
+	f := newFixture(t)
+	for _, isLater := range []bool{false, true} {
+		tenant := f.tenant(t, hindsightPolicy)
+		stated := described(anna, &consentv1.Attributes{GuardianAuthorised: new(false)})
+		stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, timestamppb.Now()
+		SetAge(stated, 12, time.UTC)
+		mail := event(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
+		mail.OccurredAt = nil
+		events := []*consentv1.Event{described(anna, &consentv1.Attributes{
+			Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, AddressFromSale: new(true),
+			OptOutNoticeGiven: new(true),
+		}), stated, mail}
+		if isLater {
+			events[1], events[2] = mail, stated
+		}
+		for _, e := range events {
+			for written := time.Now(); time.Since(written) < 3*time.Millisecond; {
+				time.Sleep(time.Millisecond) // times are recorded in milliseconds
+			}
+			tenant.write(t, e)
+		}
+		held := tenant.read(t, anna)
+		if len(held.Subjects[0].Denied) != 1 {
+			t.Fatalf("the marks are %v", held.Subjects[0].Denied)
+		}
+		for _, v := range held.Subjects[0].Denied {
+			ruling, err := tenant.Ruling(t.Context(), anna, news, v.At)
+			if err != nil {
+				t.Fatal(err)
+			}
+			words, _ := held.Words("en")
+			text := words.Ruling(ruling)
+			if text.Answer != "No" || !strings.Contains(text.Why, "12 years old") ||
+				!strings.Contains(text.Source, "recital 38") || (ruling.Then != nil) != isLater {
+				t.Errorf("recorded later: %t: %+v", isLater, text)
+			}
+		}
+	}
+}
+
+// TestConfirmationClaimsOnlyAnswers: the policy knows neither all uses, nor those of linked ids.
+func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
+	tenant := newFixture(t).tenant(t, hindsightPolicy)
+	link, other := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1), proven(0, news)
+	link.Linked, other.Subject = []string{"1001"}, "1001"
+	contract := described(anna, &consentv1.Attributes{ContractActive: new(true)})
+	tenant.write(t, other, link, contract)
+	for language, want := range map[string][]string{
+		"en": {"“Newsletter” by e-mail</th><td class=\"no\">No", "your other addresses", "a contract or a law"},
+		"de": {"„Newsletter“ per E-Mail</th><td class=\"no\">Nein", "Ihre anderen Adressen", "Vertrag oder"},
+	} {
+		var letter strings.Builder
+		err := tenant.read(t, anna).Confirmation(&letter, Letter{Language: language},
+			[]*consentv1.Event{contract}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		mustHave(t, letter.String(), want...)
+		if text := letter.String(); strings.Contains(text, "any purpose") ||
+			strings.Contains(text, "keinen Zweck") {
+			t.Error("the letter denies the newsletter to the other id, and the contract")
+		}
+	}
+}
+
+// TestWithdrawalIsNoObjection: no page calls it one.
+func TestWithdrawalIsNoObjection(t *testing.T) {
+	tenant := newFixture(t).tenant(t, hindsightPolicy)
+	stop := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0)
+	stop.Scope = &consentv1.Scope{Everything: true}
+	tenant.write(t, stop, event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+	file, letter := tenant.rulingPages(t, "de")
+	var full strings.Builder
+	if err := tenant.read(t, anna).HTML(&full, "de"); err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range []string{file, letter, full.String()} {
+		if before, _, found := strings.Cut(page, "widersprochen"); found {
+			t.Errorf("the page has %s widersprochen", before[len(before)-50:])
 		}
 	}
 }

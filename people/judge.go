@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -47,6 +48,9 @@ type judge struct {
 	names    *consent.Names
 	policies []*consentv1.Policy // all versions, newest first
 	bound    map[int64]*consent.Policy
+	// elsewhere are the facts under linked ids that decided the last answers of the server.
+	elsewhere []*consentv1.RecordedEvent
+	linked    []consent.Event // the same, by time
 }
 
 // newJudge returns the judge of a subject. Denials are those of other ids of the person.
@@ -74,11 +78,8 @@ func (t *Tenant) newJudge(
 	for _, denial := range denials {
 		j.events = append(j.events, EventOf(denial))
 	}
-	for _, list := range [...][]consent.Event{j.events, j.uses} {
-		slices.SortStableFunc(list, func(a, b consent.Event) int {
-			return cmp.Compare(a.OccurredAt, b.OccurredAt)
-		})
-	}
+	slices.SortStableFunc(j.events, byTime)
+	slices.SortStableFunc(j.uses, byTime)
 	return j, nil
 }
 
@@ -118,10 +119,55 @@ func (j *judge) bind(ctx context.Context, t *Tenant, times ...consent.Time) erro
 	return nil
 }
 
-// verdict judges a permission at a time, before any use at that time. It returns nil if that can't
+// verdict is decide with a look at the age. The age is the reason of any denial that an adult
+// wouldn't have got, although a check names what the first basis lacks.
+func (j *judge) verdict(permission string, at consent.Time, q consent.Question) *Verdict {
+	const adult = 19 // years, for any day of birth
+	v := j.decide(permission, at, q)
+	if v == nil || v.Allowed || !slices.ContainsFunc(v.explanation.Failed,
+		func(f consent.FailedCondition) bool { return isOfMinor(f.Reason) }) {
+		return v
+	}
+	allowsOlder := func(years int, onlyStated bool) bool {
+		older := *j
+		older.events = bornEarlier(j.events, years, onlyStated)
+		older.linked = bornEarlier(j.linked, years, onlyStated)
+		return older.decide(permission, at, q).Allowed
+	}
+	if !isOfMinor(v.Reason) && allowsOlder(adult, false) {
+		v.Reason, v.Since = consent.ReasonMinorProtected, time.Time{}
+	}
+	v.Unclear, v.next = isOfMinor(v.Reason) && allowsOlder(1, true), at // each verdict may change
+	return v
+}
+
+// bornEarlier returns events whose dates of birth are a day less than some years earlier. For one
+// year, that is the earliest date that fits a stated age.
+func bornEarlier(events []consent.Event, years int, onlyStated bool) []consent.Event {
+	events = slices.Clone(events)
+	for i, e := range events {
+		if d := e.Attributes.BirthDate; d != nil && d.Year != 0 &&
+			(!onlyStated || e.Evidence.Source == statedAge) {
+			day := time.Date(int(d.Year)-years, time.Month(d.Month), int(d.Day)+1, 0, 0, 0, 0, time.UTC)
+			events[i].Attributes.BirthDate = protoevent.Date(new(day.Format(time.DateOnly)))
+		}
+	}
+	return events
+}
+
+// knownOf returns the events of a history up to a time, and the facts that were learned later.
+func knownOf(events []consent.Event, at consent.Time) []consent.Event {
+	known := slices.Clone(events[:before(events, at)])
+	for _, learned := range consent.LearnedLater(events, at) {
+		known = append(known, learned)
+	}
+	return known
+}
+
+// decide judges a permission at a time, before any use at that time. It returns nil if that can't
 // be known: before an erasure, or if the newest rules decide about the past and lack the
 // permission.
-func (j *judge) verdict(permission string, at consent.Time, q consent.Question) *Verdict {
+func (j *judge) decide(permission string, at consent.Time, q consent.Question) *Verdict {
 	version, isLater := j.versionAt(at)
 	p := j.bound[version.GetVersion()].Permission(permission)
 	if version == nil || p == nil && isLater || at <= j.erased && j.erased != 0 {
@@ -130,10 +176,7 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 	if p == nil { // no check allowed what the policy lacks
 		return &Verdict{Permission: permission, Reason: consent.ReasonNoBasis, At: at.Std()}
 	}
-	history := slices.Clone(j.events[:j.before(at)])
-	for _, learned := range consent.LearnedLater(j.events, at) {
-		history = append(history, learned)
-	}
+	history := knownOf(j.events, at)
 	for _, use := range slices.Backward(j.uses) {
 		if use.OccurredAt < at && use.Covers(permission) {
 			history = append(history, use)
@@ -143,7 +186,12 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 			}
 		}
 	}
-	record := consent.FoldHistory(history, foldContext(j.names, nil))
+	c := foldContext(j.names, nil)
+	record := consent.FoldHistory(history, c)
+	if facts := knownOf(j.linked, at); len(facts) > 0 {
+		record = record.WithDenialsOf(consent.FoldHistory(facts, c),
+			&consent.Tenant{Number: c.Tenant, Names: c.Names})
+	}
 	x := consent.Explain(p, record, q, at)
 	v := &Verdict{
 		Permission: permission, Allowed: x.Decision.Allowed, Reason: x.Decision.Reason, At: at.Std(),
@@ -152,36 +200,12 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 	if since := decidedAt(x.Decision.Reason, p, record); since > 0 {
 		v.Since = since.Std()
 	}
-	if !isOfMinor(v.Reason) {
-		return v
-	}
-	if older := j.oldest(); older != nil {
-		other := older.verdict(permission, at, q)
-		v.Unclear, v.next = other.Allowed, at // either verdict may change
-	}
 	return v
 }
 
-// oldest returns the judge with the earliest dates of birth that fit the stated ages, or nil if no
-// age was stated.
-func (j *judge) oldest() (older *judge) {
-	for i, e := range j.events {
-		if d := e.Attributes.BirthDate; d != nil && e.Evidence.Source == statedAge {
-			if older == nil {
-				older = new(*j)
-				older.events = slices.Clone(j.events)
-			}
-			first := time.Date(int(d.Year)-1, time.Month(d.Month), int(d.Day)+1, 0, 0, 0, 0, time.UTC)
-			older.events[i].Evidence.Source = ""
-			older.events[i].Attributes.BirthDate = dateOf(new(first.Format(time.DateOnly)))
-		}
-	}
-	return older
-}
-
 // before returns the number of events up to a time.
-func (j *judge) before(at consent.Time) int {
-	n, _ := slices.BinarySearchFunc(j.events, at+1, func(e consent.Event, at consent.Time) int {
+func before(events []consent.Event, at consent.Time) int {
+	n, _ := slices.BinarySearchFunc(events, at+1, func(e consent.Event, at consent.Time) int {
 		return cmp.Compare(e.OccurredAt, at)
 	})
 	return n
@@ -247,7 +271,7 @@ func (t *Tenant) judgeUses(
 	for i, e := range uses {
 		version, isLater := j.versionAt(times[i])
 		for _, permission := range e.GetEvent().GetScope().GetPermissions() {
-			last, now := latest[permission], known{nil, j.before(times[i]), version.GetVersion()}
+			last, now := latest[permission], known{nil, before(j.events, times[i]), version.GetVersion()}
 			p := j.bound[now.version].Permission(permission)
 			if p != nil && last.Verdict != nil && last.events == now.events && last.version == now.version &&
 				(last.next == 0 || times[i] < last.next) && last.Reason != consent.ReasonDormant &&
@@ -280,8 +304,9 @@ func (t *Tenant) judgeUse(
 	if err != nil { // the server has no past answer after an erasure, or for a long history
 		return v, ctx.Err()
 	}
-	if today := answers[0].today().best(); consent.Reason(today.GetReason()) != v.Reason {
-		v.Allowed, v.Reason, v.Since = isAllowed(today), consent.Reason(today.GetReason()), time.Time{}
+	v = j.verdict(permission, at, widest) // now with the facts of linked ids
+	if today := answers[0].today(); today.reason() != v.Reason {
+		v.Allowed, v.Reason, v.Since = isAllowed(today.best()), today.reason(), time.Time{}
 	}
 	v.Unclear = answers[0].Unclear
 	return v, nil
@@ -320,7 +345,7 @@ func (t *Tenant) answersAt(
 			permissions = permissionNames(j.bound[version.GetVersion()])
 		}
 		for _, name := range permissions {
-			usual, most := j.verdict(name, at, consent.Question{}), j.verdict(name, at, widest)
+			usual, most := j.decide(name, at, consent.Question{}), j.decide(name, at, widest)
 			if usual == nil {
 				return nil, consent.ErrPastUnknown
 			}
@@ -330,13 +355,18 @@ func (t *Tenant) answersAt(
 		}
 	} else {
 		asked := at
-		if j.before(at-1) == j.before(at) && timeOf(version.GetPutAt()) != at {
+		if before(j.events, at-1) == before(j.events, at) && timeOf(version.GetPutAt()) != at {
 			asked-- // a use at that time would renew a dormant consent, or end one
 		}
-		answers, _, err = t.Answers(ctx, &consentv1.ExplainRequest{
+		r := &consentv1.ExplainRequest{
 			Subject: j.subject.ID, Permissions: permissions, At: timestamppb.New(asked.Std()),
 			Consistency: t.Consistency, OrNewestPolicy: isLater,
-		})
+		}
+		answers, _, err = t.Answers(ctx, r)
+		if err == nil && j.subject.Record.GetLinkedAt() != nil && slices.ContainsFunc(answers,
+			func(a Answer) bool { return !isAllowed(a.today().best()) }) {
+			err = t.readLinkedFacts(ctx, j, r)
+		}
 		if isLater && errors.Is(err, client.ErrInvalid) {
 			err = consent.ErrPastUnknown
 		}
@@ -345,15 +375,37 @@ func (t *Tenant) answersAt(
 		if isLater { // no check was answered then
 			a = a.today()
 		}
-		if isOfMinor(consent.Reason(a.today().best().GetReason())) {
-			v := j.verdict(a.Permission, at, widest)
-			a.Unclear = v != nil && v.Unclear
+		today := consent.Reason(a.today().Widest.GetReason())
+		if v := j.verdict(a.Permission, at, widest); v != nil && isOfMinor(v.Reason) &&
+			v.explanation.Decision.Reason == today {
+			a.Unclear, a.byAge = v.Unclear, !isOfMinor(today)
 		}
 		a.ByLaterRules = isLater
 		answers[i] = a
 	}
 	return answers, err
 }
+
+// readLinkedFacts gives the judge the dates of birth and countries under linked ids that decide a
+// question. No other call has them, because consentd doesn't know these ids by name.
+func (t *Tenant) readLinkedFacts(ctx context.Context, j *judge, r *consentv1.ExplainRequest) error {
+	r.Tenant, r.SimilarGoods, r.SubjectType = t.Name, true, consentv1.SubjectType_SUBJECT_TYPE_BUSINESS
+	reply, err := t.explain(ctx, r)
+	j.elsewhere, j.linked = nil, nil
+	for _, x := range reply.GetExplanations() {
+		for _, by := range slices.Concat(x.GetDecidedBy(), x.GetOtherEventsInHindsight()) {
+			if e, a := by.GetEvent(), by.GetEvent().GetAttributes(); by.GetPseudonym() != "" && a != nil {
+				e.Attributes, e.Scope = &consentv1.Attributes{BirthDate: a.BirthDate, Country: a.Country}, nil
+				j.elsewhere = append(j.elsewhere, &consentv1.RecordedEvent{Event: e, Stamp: by.GetStamp()})
+				j.linked = append(j.linked, EventOf(e))
+			}
+		}
+	}
+	slices.SortStableFunc(j.linked, byTime)
+	return err
+}
+
+func byTime(a, b consent.Event) int { return cmp.Compare(a.OccurredAt, b.OccurredAt) }
 
 // LearnedLater returns the events of a history that are dated after a time, and have facts that
 // were already true then: see consent.LearnedLater.

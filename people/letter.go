@@ -42,19 +42,20 @@ func (l Letter) write(
 	return err
 }
 
-// Confirmation writes a letter that confirms some recorded events to the person, and says what
-// their data may still be used for. The receipt is that of an erasure, or nil.
+// Confirmation writes a letter that confirms some recorded events to the person, with their answer
+// for each permission. The receipt is that of an erasure, or nil.
 func (f *File) Confirmation(
 	to io.Writer, l Letter, events []*consentv1.Event, receipt *Receipt,
 ) error {
 	return l.write(to, "confirmation", f.policy.Policy, f.ReadAt, func(w *Words) any {
 		var body struct {
-			Subject string
-			Events  []EventText
-			Kept    []Fact // why entries are kept, and until when
-			Allowed []pageAnswer
+			Subject   string
+			Events    []EventText
+			Kept      []Fact // why entries are kept, and until when
+			Answers   []pageAnswer
+			LinkedIDs int
 		}
-		body.Subject = f.Subjects[0].ID
+		body.Subject, body.Answers, body.LinkedIDs = f.Subjects[0].ID, w.answers(f), f.LinkedIDs()
 		for _, e := range events {
 			body.Events = append(body.Events, w.Event(&consentv1.RecordedEvent{Event: e}))
 		}
@@ -65,8 +66,6 @@ func (f *File) Confirmation(
 			}
 			body.Kept = append(body.Kept, kept)
 		}
-		body.Allowed = slices.DeleteFunc(w.answers(f),
-			func(a pageAnswer) bool { return !a.Allowed && !a.Partly })
 		return body
 	})
 }
@@ -196,4 +195,4 @@ var denialWords = map[consent.Reason]words{
 	},
 }
 
-var optedOut = words{"You had opted out %s.", "Sie hatten dem %s widersprochen."}
+var optedOut = words{"You had opted out %s.", "Sie hatten sich %s davon abgemeldet."}

@@ -69,11 +69,11 @@ func pageFile(t *testing.T) *File {
 	denied := &consentv1.Answer{Reason: consentv1.Reason_REASON_WITHDRAWN}
 	consented := allowed(consentv1.Reason_REASON_CONSENT)
 	subject.Answers = []Answer{
-		{phone, consented, consented, nil, nil, false, false},
-		{email, denied, allowed(consentv1.Reason_REASON_EXISTING_CUSTOMER), nil, nil, false, false},
-		{"newsletter/post", denied, denied, nil, nil, false, false},
+		{phone, consented, consented, nil, nil, false, false, false},
+		{email, denied, allowed(consentv1.Reason_REASON_EXISTING_CUSTOMER), nil, nil, false, false, false},
+		{"newsletter/post", denied, denied, nil, nil, false, false, false},
 		{"crm_storage", allowed(consentv1.Reason_REASON_LEGAL_OBLIGATION),
-			allowed(consentv1.Reason_REASON_LEGAL_OBLIGATION), nil, nil, false, false},
+			allowed(consentv1.Reason_REASON_LEGAL_OBLIGATION), nil, nil, false, false, false},
 	}
 	zone, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {

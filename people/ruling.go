@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -44,9 +44,10 @@ type Ruling struct {
 	// Events are those about the permission, but for uses, oldest first.
 	Events []*consentv1.RecordedEvent
 
-	policy   *consent.Policy // the rules of that version
-	newest   *consent.Policy // for the sender of a letter, and the texts of notices
-	lastSale *consent.Date   // at that time; it may follow from the day of another fact
+	policy    *consent.Policy            // the rules of that version
+	newest    *consent.Policy            // for the sender of a letter, and the texts of notices
+	lastSale  *consent.Date              // at that time; it may follow from the day of another fact
+	elsewhere []*consentv1.RecordedEvent // see judge
 }
 
 // Ruling returns the ruling on a permission at a time. The zero time is now.
@@ -94,14 +95,14 @@ func (t *Tenant) Ruling(ctx context.Context, id, permission string, at time.Time
 		return nil, err
 	}
 	then, today := answers[0].best(), answers[0].today()
-	r.Allowed, r.Reason = isAllowed(today.Usual), consent.Reason(today.best().GetReason())
+	r.Allowed, r.Reason = isAllowed(today.Usual), today.reason()
 	r.Partly, r.Source = !r.Allowed && isAllowed(today.Widest), r.Reason.Source()
-	r.Unclear = today.Unclear
+	r.Unclear, r.elsewhere = today.Unclear, j.elsewhere
 	if then.GetReason() != today.best().GetReason() {
 		r.Then = then
 	}
 	question := consent.Question{}
-	if r.Partly {
+	if r.Partly || today.byAge {
 		question = widest
 	}
 	// The verdict here has the time of the event behind the answer, and the source of its row.
@@ -180,8 +181,8 @@ func isConsentReason(reason consent.Reason) bool {
 // may have ruled out a basis, whatever the reason is.
 func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEvent) {
 	all = &consentv1.Attributes{}
-	learned := LearnedLater(r.Events, r.At)
-	for _, e := range counting(r.Events) {
+	learned := slices.Concat(LearnedLater(r.Events, r.At), r.elsewhere)
+	for _, e := range slices.Concat(counting(r.Events), r.elsewhere) {
 		a := e.GetEvent().GetAttributes()
 		switch {
 		case a == nil:
@@ -196,13 +197,11 @@ func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEve
 				all.GuardianAuthorised = cmp.Or(all.GuardianAuthorised, a.GuardianAuthorised)
 			}
 		}
-		if a.BirthDate != nil && a.GetBirthDate() != cleared {
+		if a.BirthDate != nil && a.GetBirthDate() != protoevent.Cleared {
 			all.BirthDate, born = a.BirthDate, e
 		}
 	}
-	if d := r.lastSale; d != nil {
-		all.LastSale = new(fmt.Sprintf("%04d-%02d-%02d", d.Year, d.Month, d.Day))
-	}
+	all.LastSale = cmp.Or(protoevent.DateText(r.lastSale), all.LastSale)
 	return all, born
 }
 

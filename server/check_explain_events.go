@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -87,7 +88,7 @@ func (x *explainer) decidedBy(
 		})
 	}
 	for _, e := range decided {
-		event, pseudonym := protoEvent(&e.Event), ""
+		event, pseudonym := protoevent.Message(&e.Event), ""
 		if e.id != (consent.Pseudonym{}) {
 			event.Subject, pseudonym = e.name, e.id.String()
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -69,32 +70,9 @@ var obligationSets = [...][]consentv1.Obligation{
 
 func obligationsOf(o consent.Obligations) []consentv1.Obligation { return obligationSets[o] }
 
-// timestamp returns nil for a zero time.
-func timestamp(t consent.Time) *timestamppb.Timestamp {
-	if t == 0 {
-		return nil
-	}
-	return timestamppb.New(t.Std())
-}
+func timestamp(t consent.Time) *timestamppb.Timestamp { return protoevent.Timestamp(t) }
 
-// timeOf returns the time in a request, and zero for nil only. A time outside the calendar becomes
-// one outside of the valid range. Package consent then decides whether to refuse it, and never
-// refuses a denial for its date: see Event.WithPlausibleTime.
-func timeOf(t *timestamppb.Timestamp) consent.Time {
-	const firstSecond, lastSecond = -62135596800, 253402300799 // of the years 1 and 9999
-	switch {
-	case t == nil:
-		return 0
-	case t.GetSeconds() < firstSecond:
-		return consent.MinTime - 2
-	case t.GetSeconds() > lastSecond:
-		return consent.MaxTime + 1
-	}
-	if at := consent.TimeOf(t.AsTime()); at != 0 {
-		return at
-	}
-	return consent.MinTime
-}
+func timeOf(t *timestamppb.Timestamp) consent.Time { return protoevent.Time(t) }
 
 // normalizeSubject returns the normalized id of a tenant's subject, or an error for an unusable id.
 // All code behind the handlers uses the normalized form.

@@ -60,7 +60,7 @@ func TestWasThatAllowed(t *testing.T) {
 		}
 		b.mustSay(say("350 times", "350-mal"), say(
 			"Not allowed: the person had opted out on 29 September 2025.",
-			"Nicht erlaubt: die Person hatte am 29. September 2025 widersprochen."))
+			"Nicht erlaubt: die Person hatte sich am 29. September 2025 abgemeldet."))
 		b.click(`.events > li:first-child a`)
 		b.inspect("ruling-denied")
 		b.mustSay(say("No: the consent was withdrawn 14 days before",

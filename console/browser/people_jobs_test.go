@@ -50,8 +50,9 @@ var peopleJobs = []struct {
 		b.goBy(id) // the start page leads back to the letter
 		b.setField("Name and postal address", "Frau Ida Kern\nRing 2")
 		b.openLetter(id, "Deutsch", "Download the letter")
-		b.mustSay("Frau Ida Kern\nRing 2", "Sie haben widerrufen: alles.", "„Kundenakte“")
-		b.mustNotSay("Newsletter")
+		b.mustSay("Frau Ida Kern\nRing 2", "Sie haben widerrufen: alles.", "„Kundenakte“",
+			"per E-Mail\tNein\tSie haben sich davon abgemeldet.")
+		b.mustNotSay("widersprochen")
 	}},
 	{"daughter", func(b *tab, s *shop, id string) {
 		b.beAsked(id, "“My child is 13”")

@@ -1,0 +1,168 @@
+// Package protoevent converts between the API's events and those of package consent, for servers
+// and their clients alike. It validates nothing.
+package protoevent
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// Event converts a message to an event, without subject, retraction and links.
+func Event(e *consentv1.Event) consent.Event {
+	s, evidence, terms := e.GetScope(), e.GetEvidence(), e.GetTerms()
+	event := consent.Event{
+		Kind:       consent.EventKind(e.GetKind()),
+		OccurredAt: Time(e.GetOccurredAt()),
+		Scope: consent.Scope{
+			Permissions: s.GetPermissions(), Purposes: s.GetPurposes(), Channels: s.GetChannels(),
+		},
+		Evidence: consent.Evidence{
+			NoticeVersion: evidence.GetNoticeVersion(), NoticeHash: string(evidence.GetNoticeHash()),
+			Method: consent.Method(evidence.GetMethod()), Source: evidence.GetSource(),
+			Reference: evidence.GetReference(),
+		},
+		Terms: consent.Terms{
+			Explicit: terms.GetExplicit(), OverridesRestriction: terms.GetOverridesRestriction(),
+			ValidFrom: Time(terms.GetValidFrom()), ExpiresAt: Time(terms.GetExpiresAt()),
+		},
+		Objection: consent.ObjectionKind(e.GetObjection()),
+		GrantAt:   Time(e.GetGrantAt()),
+		Undated:   e.GetUndated(),
+		Stamped:   e.GetStamped(),
+		Dormant:   e.GetDormant(),
+	}
+	a := e.GetAttributes()
+	if a == nil {
+		return event
+	}
+	event.Attributes = consent.Attributes{
+		BirthDate: Date(a.BirthDate), LastSale: Date(a.LastSale),
+		GuardianAuthorised: a.GuardianAuthorised, AddressFromSale: a.AddressFromSale,
+		OptOutNoticeGiven: a.OptOutNoticeGiven, ContractActive: a.ContractActive,
+		Business: a.Business, Relationship: consent.Relationship(a.GetRelationship()),
+	}
+	if country := a.GetCountry(); a.Country != nil {
+		if country == Cleared {
+			country = ""
+		}
+		event.Attributes.Country = &country
+	}
+	return event
+}
+
+// Cleared is the value that removes a date or a country from the record.
+const Cleared = "none"
+
+// Date returns the date in an attribute. A cleared one is the zero date.
+func Date(text *string) *consent.Date {
+	if text == nil {
+		return nil
+	}
+	day, err := time.Parse(time.DateOnly, *text)
+	if err != nil {
+		return &consent.Date{}
+	}
+	return &consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+}
+
+// Time returns the time in a request, and zero for nil only. A time outside the calendar becomes
+// one outside of the valid range. Package consent then decides whether to refuse it, and never
+// refuses a denial for its date: see Event.WithPlausibleTime.
+func Time(t *timestamppb.Timestamp) consent.Time {
+	const firstSecond, lastSecond = -62135596800, 253402300799 // of the years 1 and 9999
+	switch {
+	case t == nil:
+		return 0
+	case t.GetSeconds() < firstSecond:
+		return consent.MinTime - 2
+	case t.GetSeconds() > lastSecond:
+		return consent.MaxTime + 1
+	}
+	if at := consent.TimeOf(t.AsTime()); at != 0 {
+		return at
+	}
+	return consent.MinTime
+}
+
+// Timestamp returns a time as a message, and nil for zero.
+func Timestamp(t consent.Time) *timestamppb.Timestamp {
+	if t == 0 {
+		return nil
+	}
+	return timestamppb.New(t.Std())
+}
+
+// Message returns an event as a message, without its subject.
+func Message(e *consent.Event) *consentv1.Event {
+	event := &consentv1.Event{
+		Kind:       consentv1.EventKind(e.Kind),
+		OccurredAt: Timestamp(e.OccurredAt),
+		Scope:      Scope(e.Scope),
+		Objection:  consentv1.ObjectionKind(e.Objection),
+		GrantAt:    Timestamp(e.GrantAt),
+		Attributes: Attributes(&e.Attributes),
+		Undated:    e.Undated,
+		Stamped:    e.Stamped,
+		Dormant:    e.Dormant,
+	}
+	if p := e.Evidence; p != (consent.Evidence{}) {
+		event.Evidence = &consentv1.Evidence{
+			NoticeVersion: p.NoticeVersion, NoticeHash: []byte(p.NoticeHash),
+			Method: consentv1.Method(p.Method), Source: p.Source, Reference: p.Reference,
+		}
+	}
+	if t := e.Terms; t != (consent.Terms{}) {
+		event.Terms = &consentv1.GrantTerms{
+			Explicit: t.Explicit, OverridesRestriction: t.OverridesRestriction,
+			ValidFrom: Timestamp(t.ValidFrom), ExpiresAt: Timestamp(t.ExpiresAt),
+		}
+	}
+	return event
+}
+
+// Scope returns a scope as a message, or nil if it is empty.
+func Scope(s consent.Scope) *consentv1.Scope {
+	if len(s.Permissions)+len(s.Purposes)+len(s.Channels) == 0 {
+		return nil
+	}
+	return &consentv1.Scope{Permissions: s.Permissions, Purposes: s.Purposes, Channels: s.Channels}
+}
+
+// DateText is the reverse of Date.
+func DateText(d *consent.Date) *string {
+	if d == nil {
+		return nil
+	}
+	text := Cleared
+	if *d != (consent.Date{}) {
+		text = fmt.Sprintf("%04d-%02d-%02d", d.Year, d.Month, d.Day)
+	}
+	return &text
+}
+
+// Attributes returns attributes as a message, or nil if none is set.
+func Attributes(a *consent.Attributes) *consentv1.Attributes {
+	if *a == (consent.Attributes{}) {
+		return nil
+	}
+	attributes := &consentv1.Attributes{
+		GuardianAuthorised: a.GuardianAuthorised,
+		Relationship:       consentv1.Relationship(a.Relationship),
+		AddressFromSale:    a.AddressFromSale,
+		OptOutNoticeGiven:  a.OptOutNoticeGiven,
+		ContractActive:     a.ContractActive,
+		Business:           a.Business,
+	}
+	attributes.BirthDate, attributes.LastSale = DateText(a.BirthDate), DateText(a.LastSale)
+	if a.Country != nil {
+		text := cmp.Or(*a.Country, Cleared)
+		attributes.Country = &text
+	}
+	return attributes
+}
