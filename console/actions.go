@@ -29,7 +29,7 @@ type action struct {
 	Title phrase
 	// Fields are the parts of the form: see the template "field".
 	Fields []string
-	// Done is the heading of the page after the action.
+	// Done is the heading of the page after the action, unless that recorded a withdrawal.
 	Done phrase
 	// Page is the last part of the address of a page without a form.
 	Page string
@@ -53,7 +53,6 @@ var actions = []action{
 		Name: actionWithdraw, Says: phrase{"Stop this", "Das möchte ich nicht mehr"},
 		Hint:   phrase{"Such as a newsletter, or calls", "Etwa einen Newsletter oder Anrufe"},
 		Fields: []string{"scope", "received"},
-		Done:   phrase{"The withdrawal is recorded", "Der Widerruf ist erfasst"},
 		events: aboutScope(consentv1.EventKind_EVENT_KIND_WITHDRAWN),
 	},
 	{
@@ -184,8 +183,7 @@ func (r *request) said(kind consentv1.EventKind) (*consentv1.Event, error) {
 	}
 	read, err := r.parseTime(at)
 	if read.Start.After(time.Now().Add(clockError)) {
-		err = r.mistake("at", "This time is in the future: choose an earlier one",
-			"Diese Zeit liegt in der Zukunft: bitte eine frühere wählen")
+		r.wrong, err = "at", errFuture
 	}
 	switch {
 	case !isDenial:
@@ -195,6 +193,11 @@ func (r *request) said(kind consentv1.EventKind) (*consentv1.Event, error) {
 		e.OccurredAt = timestamppb.New(read.Latest)
 	}
 	return e, err
+}
+
+var errFuture = &mistakeError{
+	"This time is in the future: choose an earlier one",
+	"Diese Zeit liegt in der Zukunft: bitte eine frühere wählen",
 }
 
 // mistake returns the error for a mistake in a field, which the form then marks.

@@ -178,9 +178,10 @@ func TestWhatPeopleSay(t *testing.T) {
 		},
 		{
 			name: "stop everything", before: []*consentv1.Event{consents}, action: "object",
-			fields:  url.Values{"kind": {"all"}},
-			preview: []string{"Opted out of everything.", "Opted out."}, // letters never had a consent
-			newAnna: "newsletter/post offers/post",
+			fields:   url.Values{"kind": {"all"}},
+			preview:  []string{"Opted out of everything.", "Opted out."}, // letters never had a consent
+			recorded: []string{"The withdrawal is recorded"},
+			newAnna:  "newsletter/post offers/post",
 		},
 		{
 			name: "stop this, with a linked id", before: []*consentv1.Event{

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"regexp"
@@ -213,7 +214,7 @@ var idPart = regexp.MustCompile(`\pL+|\pN+`)
 // knownOf returns the ids of which anything is recorded.
 func (r *request) knownOf(ids []string) (known []string, err error) {
 	for _, id := range ids {
-		record, err := r.recordOf(id)
+		record, err := r.recordOf(r.Context(), id)
 		if err != nil {
 			return nil, err
 		}
@@ -225,8 +226,8 @@ func (r *request) knownOf(ids []string) (known []string, err error) {
 }
 
 // recordOf returns what is recorded of an id, or nil.
-func (r *request) recordOf(id string) (*consentv1.SubjectRecord, error) {
-	record, err := r.tenant().Record(r.Context(), id, current())
+func (r *request) recordOf(ctx context.Context, id string) (*consentv1.SubjectRecord, error) {
+	record, err := r.tenant().Record(ctx, id, current())
 	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, client.ErrInvalid) {
 		return nil, nil //nolint:nilnil // nothing can be recorded there
 	}

@@ -120,10 +120,8 @@ func (f listForm) Open() bool {
 
 // fieldsOf returns the end of the names of the fields about a list. It is empty for the first one.
 func (u *upload) fieldsOf(list string) string {
-	for i, name := range u.lists {
-		if name == list && i > 0 {
-			return fmt.Sprint("-", i+1)
-		}
+	if i := slices.Index(u.lists, list); i > 0 {
+		return fmt.Sprint("-", i+1)
 	}
 	return ""
 }

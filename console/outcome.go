@@ -43,6 +43,15 @@ type outcome struct {
 	Receipt *people.Receipt
 }
 
+// Done returns the heading for what was recorded. "Stop everything" can be a withdrawal or an
+// objection.
+func (o *outcome) Done() phrase {
+	if o.Events[0].GetKind() == consentv1.EventKind_EVENT_KIND_WITHDRAWN {
+		return phrase{"The withdrawal is recorded", "Der Widerruf ist erfasst"}
+	}
+	return o.action.Done
+}
+
 // record writes the events of a form once, and goes to the page with the outcome.
 func (r *request) record(events []*consentv1.Event) error {
 	requestID := r.PostFormValue("request_id")

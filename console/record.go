@@ -80,10 +80,7 @@ func (r *request) renderForm(status int, mistake string) error {
 		person: r.who, action: r.action(), Words: r.words(0), RequestID: newRequestID(),
 		Mistake: mistake, Wrong: r.wrong,
 	}
-	if data.action == nil {
-		return errNotFound
-	}
-	if err := r.ParseForm(); err != nil {
+	if data.action == nil || r.ParseForm() != nil {
 		return errNotFound
 	}
 	data.Sent = r.Form
@@ -101,7 +98,7 @@ func (r *request) renderForm(status int, mistake string) error {
 				}
 			}
 			var record *consentv1.SubjectRecord
-			record, err = r.recordOf(data.ID)
+			record, err = r.recordOf(r.Context(), data.ID)
 			data.IsSuppressed = record.GetSuppressedAt() != nil
 		case "facts":
 			var file *people.File
@@ -225,13 +222,10 @@ func (r *request) openDraft(id string) (found bool) {
 func showForm(r *request) error {
 	query := r.URL.Query()
 	id := cmp.Or(query.Get("preview"), query.Get("change"))
-	if id == "" {
-		return r.renderForm(http.StatusOK, "")
-	}
-	if !r.openDraft(id) {
+	if id != "" && !r.openDraft(id) {
 		return errNotFound
 	}
-	if !query.Has("preview") {
+	if id == "" || !query.Has("preview") {
 		return r.renderForm(http.StatusOK, "")
 	}
 	if renewed := r.PostForm.Get("request_id"); renewed != id {
@@ -394,8 +388,6 @@ func describeChanges(words *people.Words, compared *consentv1.Comparison) (list 
 func (r *request) isUnknown(id string) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout/2)
 	defer cancel()
-	asking := *r
-	asking.Request = r.WithContext(ctx) // a write needs the rest of the time
-	record, err := asking.recordOf(id)
+	record, err := r.recordOf(ctx, id) // a write needs the rest of the time
 	return err == nil && record == nil
 }

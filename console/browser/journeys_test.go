@@ -43,7 +43,7 @@ func TestWithoutScripts(t *testing.T) {
 	b.click(`a[href$="/record/object"]`)
 	b.click("main .first")
 	b.click("main .first")
-	b.mustSay("The objection is recorded")
+	b.mustSay("The withdrawal is recorded")
 
 	b.open(path + "/record/correct")
 	b.do(chromedp.Click(chromedp.CSS("#event0")))
@@ -165,7 +165,7 @@ func TestTwoPeopleInTwoTabs(t *testing.T) {
 		t.Error("the form of one tab has changed the person of the other")
 	}
 	second.click("main .first")
-	second.mustSay(joerg, "The objection is recorded")
+	second.mustSay(joerg, "The withdrawal is recorded")
 }
 
 // TestBack goes back through pages that the browser has kept, after a withdrawal was recorded.

@@ -137,7 +137,7 @@ func TestUnknownPerson(t *testing.T) {
 	}
 	b.do(chromedp.Click(chromedp.CSS("#unknown")))
 	b.click("main .first")
-	b.mustSay("The objection is recorded")
+	b.mustSay("The withdrawal is recorded")
 	if n := len(s.events("Ida Kern")); n != 1 {
 		t.Errorf("%d events are recorded, want 1", n)
 	}
