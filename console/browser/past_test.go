@@ -105,7 +105,7 @@ func TestLetter(t *testing.T) {
 			}
 		}
 		b.mustSay("Was wir über Sie gespeichert haben", anna, "customer-1001", "unser Versanddienst",
-			"Sie hatten dem am 21. Januar 2019")
+			"Sie hatten sich am 21. Januar 2019")
 	})
 }
 
