@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -28,6 +30,8 @@ type Options struct {
 	SimilarGoods bool   // what is advertised is similar to what the people bought
 	RecordsOnly  bool   // the events of the list are ignored
 	Detailed     bool   // each row needs its own failed conditions, as NewWriter writes them
+	// DatesIn is the zone of Reason.Months, which need Detailed too. Nil leaves them out.
+	DatesIn *time.Location
 }
 
 // Auditor decides every row of a list and keeps their order.
@@ -60,6 +64,7 @@ type Row struct {
 
 	checked client.Result      // by the records alone
 	events  []*consentv1.Event // of the list
+	month   time.Time          // see deniedIn
 }
 
 // IsAllowed reports whether the row's subject may be contacted.
@@ -70,6 +75,19 @@ func (r *Row) IsAllowed() bool {
 
 // Remedy returns what can be done about the condition that decided on a denial.
 func (r *Row) Remedy() consentv1.Remedy { return r.decided().GetRemedy() }
+
+// deniedIn returns the first day of the month of the blocking event that denies. It is zero if that
+// event has no date, or if none decided, as with an expired consent.
+func deniedIn(x *consentv1.Explanation, zone *time.Location) (month time.Time) {
+	for _, by := range x.GetDecidedBy() { // oldest first
+		e := by.GetEvent()
+		if zone != nil && !e.GetUndated() && consent.EventKind(e.GetKind()).IsDenial() {
+			at := e.GetOccurredAt().AsTime().In(zone)
+			month = time.Date(at.Year(), at.Month(), 1, 12, 0, 0, 0, zone) // midnight may be skipped
+		}
+	}
+	return month
+}
 
 // decided returns the condition that decided on a denial, or nil.
 func (r *Row) decided() *consentv1.FailedCondition {
@@ -182,6 +200,9 @@ type Reason struct {
 	Allowed bool
 	Remedy  consentv1.Remedy
 	Advice  string
+	// Months has the number of people by the month of the blocking event that denies them. Those
+	// whose rows have events aren't in it.
+	Months map[time.Time]int
 }
 
 // Add counts a row.
@@ -208,12 +229,14 @@ func (s *Summary) Add(row *Row) {
 		s.Reasons = map[string]Reason{}
 	}
 	s.ByReason[name]++
-	if _, known := s.Reasons[name]; known {
-		return
+	if _, known := s.Reasons[name]; !known {
+		s.Reasons[name] = Reason{
+			Number: row.Answer.GetAnswer().GetReason(), Allowed: allowed,
+			Remedy: row.Remedy(), Advice: row.decided().GetAdvice(), Months: map[time.Time]int{},
+		}
 	}
-	s.Reasons[name] = Reason{
-		Number: row.Answer.GetAnswer().GetReason(), Allowed: allowed,
-		Remedy: row.Remedy(), Advice: row.decided().GetAdvice(),
+	if !allowed && !row.month.IsZero() {
+		s.Reasons[name].Months[row.month]++
 	}
 }
 

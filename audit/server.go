@@ -77,7 +77,7 @@ func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 	for i, explanation := range explanations {
 		switch s := status.FromProto(explanation.GetStatus()); s.Code() {
 		case codes.OK:
-			rows[i].Answer = explanation
+			rows[i].Answer, rows[i].month = explanation, deniedIn(explanation, a.o.DatesIn)
 			a.known.add(rows[i])
 		case codes.InvalidArgument:
 			rows[i].Rejected = errors.New(s.Message())
@@ -126,9 +126,13 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 }
 
 func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
+	// The deciding events come with the steps, at several times the cost. Strangers have none.
+	isDated := a.o.DatesIn != nil && len(row.events) == 0 &&
+		row.checked.Reason != consent.ReasonNoConsent &&
+		slices.ContainsFunc(row.checked.Reason.Events(), consent.EventKind.IsDenial)
 	return &consentv1.ExplainRequest{
 		Subject: row.Subject, Permissions: []string{a.o.Permission},
-		SimilarGoods: a.o.SimilarGoods, Suppose: row.events, OmitSteps: true,
+		SimilarGoods: a.o.SimilarGoods, Suppose: row.events, OmitSteps: !isDated,
 	}
 }
 

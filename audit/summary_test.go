@@ -4,8 +4,11 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -18,6 +21,21 @@ func denied(reason consentv1.Reason, remedy consentv1.Remedy) *consentv1.Explana
 			{Reason: consentv1.Reason_REASON_NO_BASIS, Remedy: consentv1.Remedy_REMEDY_MEND_POLICY},
 			{Reason: reason, Remedy: remedy, Advice: "do it"},
 		},
+	}
+}
+
+// TestDeniedIn dates a denial by its blocking event, in a zone where a new month has begun.
+func TestDeniedIn(t *testing.T) {
+	at := timestamppb.New(time.Date(2026, 3, 31, 23, 30, 0, 0, time.UTC))
+	for want, e := range map[time.Month]*consentv1.Event{
+		time.April: {Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN, OccurredAt: at},
+		// that of the zero time: a consent expires long after its date
+		time.January: {Kind: consentv1.EventKind_EVENT_KIND_GRANTED, OccurredAt: at},
+	} {
+		x := &consentv1.Explanation{DecidedBy: []*consentv1.PersonEvent{{Event: e}}}
+		if got := deniedIn(x, time.FixedZone("", 3600)); got.Month() != want {
+			t.Errorf("%v: denied in %v, want %v", e, got, want)
+		}
 	}
 }
 
@@ -44,7 +62,7 @@ func TestSummary(t *testing.T) {
 			},
 		},
 	}
-	if diff := cmp.Diff(want, got); diff != "" {
+	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
 		t.Error(diff)
 	}
 	for _, tt := range []struct {

@@ -3,9 +3,11 @@ package console
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
@@ -68,8 +70,15 @@ type listReason struct {
 	Class, Why, Remedy string
 	NeedsProof         bool
 	Count              int
-	People             []person // the first ones
-	More               bool     // there are others
+	People             []person    // the first ones
+	More               bool        // there are others
+	Months             []listMonth // newest first; nil if no date is known
+}
+
+// listMonth is the number of people who are denied since a month.
+type listMonth struct {
+	Name  string // empty for those without a date
+	Count int
 }
 
 type rejectedRow struct {
@@ -151,6 +160,14 @@ func (r *request) listReasons(result *listResult) (reasons []listReason, sums ma
 		sums[reason.Class] += n
 		for _, id := range result.people[name] {
 			reason.People = append(reason.People, person{id, "/people/" + r.session.seal(id)})
+		}
+		months := slices.SortedFunc(maps.Keys(seen.Months), time.Time.Compare)
+		for _, month := range slices.Backward(months) {
+			reason.Months = append(reason.Months, listMonth{words.Month(month), seen.Months[month]})
+			n -= seen.Months[month]
+		}
+		if n > 0 && reason.Months != nil {
+			reason.Months = append(reason.Months, listMonth{"", n})
 		}
 		reasons = append(reasons, reason)
 	}

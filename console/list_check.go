@@ -223,7 +223,7 @@ func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error)
 	})
 	auditor, err := audit.New(l.owner.client.ForTenant(c.o.Tenant), list, audit.Options{
 		Permission: l.options.Permission, SimilarGoods: l.similarGoods,
-		RecordsOnly: l.options.SubjectsOnly, Detailed: true,
+		RecordsOnly: l.options.SubjectsOnly, Detailed: true, DatesIn: c.o.Zone,
 	})
 	if err != nil {
 		return nil, err

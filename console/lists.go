@@ -265,7 +265,7 @@ type listLink struct {
 
 // showLists shows the form for a list, with what is wrong with the one that was sent.
 func (r *request) showLists(status int, wrong string) error {
-	if _, err := r.document(0, 0); err != nil {
+	if _, err := r.document(0); err != nil {
 		return err
 	}
 	data := listsData{Words: r.words(0), Wrong: wrong}

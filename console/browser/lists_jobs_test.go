@@ -165,15 +165,21 @@ func TestJobSmallerAudience(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	list := "E-Mail\n"
-	for person, kind := range map[string]consentv1.EventKind{
-		anna: 0, "left@example.org": consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-		"gone@example.org": consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
+	const withdrawn = consentv1.EventKind_EVENT_KIND_WITHDRAWN
+	for person, left := range map[string]struct {
+		kind   consentv1.EventKind
+		months int // after the consent in March
+	}{
+		anna: {}, "left@example.org": {withdrawn, 1}, "may@example.org": {withdrawn, 2},
+		"mai@example.org": {withdrawn, 2}, "undated@example.org": {withdrawn, 3},
+		"gone@example.org": {consentv1.EventKind_EVENT_KIND_UNDELIVERABLE, 1},
 	} {
 		events := customer()
-		if kind != 0 {
+		if left.kind != 0 {
 			events = append(events, &consentv1.Event{
-				Kind: kind, Scope: &consentv1.Scope{Channels: []string{"email"}},
-				OccurredAt: timestamppb.New(events[0].GetOccurredAt().AsTime().AddDate(0, 1, 0)),
+				Kind: left.kind, Scope: &consentv1.Scope{Channels: []string{"email"}},
+				OccurredAt: timestamppb.New(events[0].GetOccurredAt().AsTime().AddDate(0, left.months, 0)),
+				Undated:    person == "undated@example.org",
 			})
 		}
 		s.record(person, events...)
@@ -182,11 +188,17 @@ func TestJobSmallerAudience(t *testing.T) {
 	b := s.signedInAs(s.team(), "jonas.brandt")
 	b.mustSay("Is the audience smaller than last time?")
 	b.checkFrom("#records", "March.csv", list)
-	b.mustSay("1 of 3 people may be written to")
+	b.mustSay("1 of 6 people may be written to")
 	rows := ask[int](b, `document.querySelectorAll("#reasons + table tbody tr").length`)
 	if rows != 3 {
-		t.Errorf("the page has %d reasons, want one for each person:\n%s", rows, b.text())
+		t.Errorf("the page has %d reasons, want 3:\n%s", rows, b.text())
 	}
+	since := ask[string](b, `[...document.querySelectorAll("#reasons + table tbody tr")].map(row =>
+		[...row.querySelectorAll(".since li")].map(month => month.innerText)).sort().join("|")`)
+	if want := "|April 2026: 1|May 2026: 2,April 2026: 1,Date not known: 1"; since != want {
+		t.Errorf("the reasons are since %q, want %q", since, want)
+	}
+	b.inspect("list-smaller")
 	b.open(ask[string](b,
 		`[...document.links].find(a => a.textContent === "left@example.org").pathname`))
 	b.mustSay("2 April 2026")
@@ -273,14 +285,16 @@ func TestJobsOfPolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := consentd(t, "policy", "apply", file, "--addr", s.address, "--token-file",
-		s.tokenFile("lea.roth")).CombinedOutput(); err != nil {
+		s.tokenFile("lea.roth"), "--reason", "The assessment ran out").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	s.record("kim@example.org", customer()...) // who wasn't there on that day
+	says = append(says, "by lea.roth", "Why: The assessment ran out")
 	b.click(`nav [href="/policy"]`)
-	b.mustSay(append(says, "ask whoever maintains the policy", "by lea.roth")...)
+	b.mustSay(append(says, "ask whoever maintains the policy")...)
 	b.inspect("policy-changed")
 	b.click(`[href^="/policy/compare"]`)
-	b.mustSay(append(says, "by lea.roth", "the records of this moment")...)
+	b.mustSay(append(says, "The numbers don't change later")...)
 	b.mustHaveFacts("by post: no longer allowed", "2")
 	b.inspect("policy-compare")
 }
