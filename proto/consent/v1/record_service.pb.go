@@ -1831,7 +1831,7 @@ type ListedImport struct {
 	BeganAt *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=began_at,json=beganAt,proto3" json:"began_at,omitempty"`
 	// When its undo began. Unset if none has.
 	UndoneAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=undone_at,json=undoneAt,proto3" json:"undone_at,omitempty"`
-	// The caller that recorded it. Empty without callers, and if subjects is 0.
+	// The caller that recorded it. Empty without callers. May be empty if subjects is 0.
 	Caller string `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
 	// The number of ids with events that this import recorded first, and that aren't undone.
 	Subjects uint64 `protobuf:"varint,5,opt,name=subjects,proto3" json:"subjects,omitempty"`
