@@ -234,10 +234,7 @@ func (c *consentState) answer(answer Answer, at interval) {
 // has no answers.
 func LoadAnswers(path string) (*Answers, error) {
 	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return &Answers{}, nil
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	a := &Answers{}

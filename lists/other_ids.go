@@ -170,8 +170,18 @@ func (s *subjectReader) readFurther(cells []string) ([]string, error) {
 			"person: give each a column of its own")
 	}
 	id := strings.TrimSpace(found[0])
-	other, err := respell(id)
-	return slices.Compact([]string{id, other}), err
+	digits, exact := wholeNumber(id) // 1001 for 1001.0
+	switch {
+	case scientificNumber.MatchString(id) && !strings.Contains(id, "+"): // 7e12 may be an id
+		digits = id
+	case !exact:
+		return []string{id}, rowError(reasonUnusableSubject, "a spreadsheet has rounded a further "+
+			"id, as 4.91714E+11, and its last digits are lost: export the list again, and don't "+
+			"save it by a spreadsheet")
+	case groupedNumber.MatchString(digits):
+		digits = notDigits.ReplaceAllString(digits, "")
+	}
+	return slices.Compact([]string{id, digits}), nil
 }
 
 // readFurtherPhone returns the phone number in a cell as it is written, and in the E.164 form.
@@ -200,23 +210,6 @@ var (
 	groupedNumber = regexp.MustCompile(`^[0-9]{1,3}(?:[,.'’ \x{a0}\x{202f}][0-9]{3})+$`)
 	notDigits     = regexp.MustCompile(`[^0-9]+`)
 )
-
-// respell returns the digits of a number, as 1001 for 1001.0 and 1,001, and any other id unchanged.
-func respell(id string) (string, error) {
-	if scientificNumber.MatchString(id) && !strings.Contains(id, "+") { // 7e12 may be an id
-		return id, nil
-	}
-	whole, exact := wholeNumber(id)
-	if !exact {
-		return id, rowError(reasonUnusableSubject, "a spreadsheet has rounded a further id, as "+
-			"4.91714E+11, and its last digits are lost: export the list again, and don't save it "+
-			"by a spreadsheet")
-	}
-	if groupedNumber.MatchString(whole) {
-		whole = notDigits.ReplaceAllString(whole, "")
-	}
-	return whole, nil
-}
 
 // UnusedIDColumns returns the columns that may hold further ids of the people by their names, and
 // that neither Options.Column nor Options.FurtherColumns names. It is empty unless only ids are

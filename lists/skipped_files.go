@@ -180,13 +180,19 @@ func (f *file) classify(inspected error) fileContent {
 			return !hasContact
 		})
 	}
+	// Any column that isn't about something else than opens and clicks makes a report a list.
+	saysMore := func(name string) bool {
+		return !isActivityColumn(name) && !roleOfName(name).in(subjectRoles|1<<roleOther)
+	}
 	switch {
 	case err == nil && !hasContact:
 		return noContacts
-	case err == nil && f.format != NDJSON && f.isActivityReport():
-		return activityReport
+	case err != nil, f.format == NDJSON, !slices.ContainsFunc(f.header, isActivityColumn),
+		slices.ContainsFunc(f.header, saysMore),
+		statusOfTitle(f.name) != statusMissing, namesSubscribers(f.name):
+		return contactList
 	}
-	return contactList
+	return activityReport
 }
 
 // mayHoldNotes reports whether a file may be a text about people, and no broken table.
@@ -275,18 +281,4 @@ var activityColumns = []string{
 
 func isActivityColumn(name string) bool {
 	return slices.Contains(activityColumns, normalizeName(name))
-}
-
-// isActivityReport reports whether a table only describes which mails contacts opened and clicked.
-// Any column that isn't about something else makes the table a list.
-func (f *file) isActivityReport() bool {
-	if statusOfTitle(f.name) != statusMissing || namesSubscribers(f.name) {
-		return false
-	}
-	for _, name := range f.header {
-		if !isActivityColumn(name) && !roleOfName(name).in(subjectRoles|1<<roleOther) {
-			return false
-		}
-	}
-	return slices.ContainsFunc(f.header, isActivityColumn)
 }

@@ -235,7 +235,24 @@ func (f *file) inspectHeader(rows []textfile.Record, found headerCandidate) erro
 		}
 	}
 	if f.sheet != nil {
-		err = f.findMarks(found)
+		above := found.row.Line // the last line above the rows
+		if found.isData {
+			above--
+		} else if comment := f.sheet.Comments[above]; comment != "" {
+			f.titles = append(f.titles, title{text: comment, isPartial: true}) // "x = wants none"
+		}
+		if f.sheet.HasMarks() { // each mark that a row has is a further column
+			err = f.read(func(in io.Reader) error {
+				marks, err := f.sheet.FindMarks(in, above)
+				for i, isUsed := range marks {
+					if isUsed {
+						f.marks = append(f.marks, i)
+						f.header = append(slices.Clip(f.header), xlsx.MarkNames[i])
+					}
+				}
+				return err
+			})
+		}
 	} else if !f.crEndsLine {
 		if f.crEndsLine, err = f.hasMixedLineEnds(); f.crEndsLine {
 			return f.readLines(f.inspectTable) // again, with these line ends
@@ -481,28 +498,4 @@ func (s *sheetRecords) Next() (textfile.Record, error) {
 		row.Cells = slices.Insert(row.Cells, columns, marks...)
 	}
 	return textfile.Record{Line: row.Line, Cells: row.Cells, Err: row.Err}, nil
-}
-
-// findMarks determines which marks the rows below the header have. Each is a further column.
-func (f *file) findMarks(header headerCandidate) error {
-	if comment := f.sheet.Comments[header.row.Line]; comment != "" && !header.isData {
-		f.titles = append(f.titles, title{text: comment, isPartial: true}) // "x = wants none"
-	}
-	if !f.sheet.HasMarks() {
-		return nil
-	}
-	line := header.row.Line
-	if header.isData {
-		line--
-	}
-	return f.read(func(in io.Reader) error {
-		found, err := f.sheet.FindMarks(in, line)
-		for i, isUsed := range found {
-			if isUsed {
-				f.marks = append(f.marks, i)
-				f.header = append(slices.Clip(f.header), xlsx.MarkNames[i])
-			}
-		}
-		return err
-	})
 }

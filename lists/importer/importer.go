@@ -156,8 +156,7 @@ func Import(
 	for reply, err := range server.Import(ctx, r.rows, client.ImportOptions{
 		ValidateOnly: o.ValidateOnly, Interrupted: o.Interrupted,
 	}) {
-		var ended *client.ImportError
-		if errors.As(err, &ended) {
+		if ended, is := errors.AsType[*client.ImportError](err); is {
 			r.summary.Number, ended.Acknowledged = ended.Number, RowOf(ended.Acknowledged)
 		}
 		if failed = err; err != nil {

@@ -31,7 +31,7 @@ type Line struct {
 type Lines struct {
 	in      *bufio.Reader
 	number  int
-	pending []Line
+	pending []Line // returned before all others
 	buffer  []byte // of the last line
 }
 
@@ -132,11 +132,6 @@ func (l *Lines) Next() (Line, error) {
 		}
 	}
 	return line, nil
-}
-
-// unread makes Next return these lines again before all others.
-func (l *Lines) unread(lines []Line) {
-	l.pending = append(lines, l.pending...)
 }
 
 // HasCRLineEnds reports whether single carriage returns end the lines of a text, as in files of old

@@ -66,22 +66,23 @@ func (r *Records) Next() (Record, error) {
 	lines, size := []Line{first}, len(first.Text)
 	for split.state == quotedCell { // the row continues in the next line
 		more, err := r.lines.Next()
-		if err == nil {
-			lines = append(lines, more)
-			size += len(more.Text)
+		if errors.Is(err, io.EOF) {
+			break
 		}
-		if err != nil || more.TooLong || size > RowBytes {
-			if err != nil && !errors.Is(err, io.EOF) {
-				return Record{}, err
-			}
-			r.lines.unread(lines[1:])
-			return Record{Line: first.Number, Err: ErrUnclosedQuote}, nil
+		if err != nil {
+			return Record{}, err
+		}
+		if lines, size = append(lines, more), size+len(more.Text); more.TooLong || size > RowBytes {
+			break
 		}
 		split.add(lines[len(lines)-2].End + more.Text)
 	}
-	if split.state == malformed {
-		r.lines.unread(lines[1:])
-		return Record{Line: first.Number, Err: ErrMalformedQuotes}, nil
+	if split.state == quotedCell || split.state == malformed {
+		r.lines.pending = slices.Concat(lines[1:], r.lines.pending) // to be read again
+		if split.state == malformed {
+			return Record{Line: first.Number, Err: ErrMalformedQuotes}, nil
+		}
+		return Record{Line: first.Number, Err: ErrUnclosedQuote}, nil
 	}
 	split.finish()
 	return Record{Line: first.Number, Cells: split.cells, End: lines[len(lines)-1].End}, nil
