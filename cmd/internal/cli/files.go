@@ -42,11 +42,8 @@ func CreateAtomic(path string, inputs ...string) (*AtomicFile, error) {
 
 // Commit renames the file to its final path.
 func (f *AtomicFile) Commit() error {
-	if err := f.Close(); err != nil {
+	if err := f.Close(); err != nil || f.path == "" {
 		return err
-	}
-	if f.path == "" {
-		return nil
 	}
 	if err := os.Rename(f.Name(), f.path); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))

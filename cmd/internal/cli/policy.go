@@ -81,13 +81,10 @@ func (c *Context) ReadPolicy(path string) ([]byte, error) {
 	}
 	defer in.Close() //nolint:errcheck // it was only read
 	document, err := io.ReadAll(io.LimitReader(in, MaxPolicyBytes+1))
-	if err != nil {
-		return nil, err
-	}
 	if len(document) > MaxPolicyBytes {
 		return nil, fmt.Errorf("%s is longer than 1 MiB: not a policy", path)
 	}
-	return document, nil
+	return document, err
 }
 
 // MaxPolicyBytes is the size limit of a policy document.

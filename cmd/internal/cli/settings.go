@@ -69,9 +69,24 @@ func applySettings(c *Context, root, cmd *cobra.Command) error {
 	if path := environment["config"]; path != "" && !cmd.Flags().Changed("config") {
 		c.Config = path
 	}
-	fromFile, err := fileSettings(c, known)
-	if err != nil {
-		return err
+	var fromFile map[string]any
+	if c.Config != "" {
+		text, err := os.ReadFile(c.Config)
+		if err == nil {
+			err = yaml.Unmarshal(text, &fromFile)
+		}
+		if err != nil {
+			return UsageErrorf("failed to read the settings in %s: %w", c.Config, err)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(fromFile)) { // an unknown one may be misspelt
+		if nested, _ := fromFile[key].(map[string]any); len(nested) > 0 {
+			key += "." + slices.Min(slices.Collect(maps.Keys(nested)))
+		}
+		if key == "config" || !slices.Contains(known, key) {
+			return UsageErrorf("%s: unknown setting %q: choose %s", c.Config, key,
+				strings.Join(Without(known, []string{"config"}), ", "))
+		}
 	}
 	var faults error
 	dev := cmd.Flags().Lookup("dev") // the settings of serve are for other servers then
@@ -126,33 +141,6 @@ func SettingNames(root *cobra.Command) []string {
 }
 
 func settingName(flag string) string { return strings.ReplaceAll(flag, "-", "_") }
-
-// fileSettings reads the file. An unknown key is an error, since it may be misspelt.
-func fileSettings(c *Context, known []string) (map[string]any, error) {
-	settings := map[string]any{}
-	if c.Config == "" {
-		return settings, nil
-	}
-	text, err := os.ReadFile(c.Config)
-	if err == nil {
-		err = yaml.Unmarshal(text, &settings)
-	}
-	if err != nil {
-		return nil, UsageErrorf("failed to read the settings in %s: %w", c.Config, err)
-	}
-	for _, key := range slices.Sorted(maps.Keys(settings)) {
-		nested, _ := settings[key].(map[string]any)
-		if len(nested) == 0 && key != "config" && slices.Contains(known, key) {
-			continue
-		}
-		if len(nested) > 0 {
-			key += "." + slices.Min(slices.Collect(maps.Keys(nested)))
-		}
-		return nil, UsageErrorf("%s: unknown setting %q: choose %s", c.Config, key,
-			strings.Join(Without(known, []string{"config"}), ", "))
-	}
-	return settings, nil
-}
 
 // setFlag sets a flag to a value from the environment, where commas separate lists, or from a file.
 func setFlag(flag *pflag.Flag, value any) error {

@@ -20,6 +20,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -159,8 +160,8 @@ func check(
 			return err
 		}
 	}
-	ask, isExplained := checkPermissions, out.explain || q.At != nil
-	if isExplained {
+	ask := checkPermissions
+	if out.explain || q.At != nil {
 		ask = explain
 	}
 	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
@@ -186,8 +187,20 @@ func check(
 			decision.Error.Message = err.Error() // with the permissions that there are
 		}
 	}
-	if isExplained {
-		addEvents(ctx, c, out, q)
+	lacksEvent := func(d decisionOutput) bool {
+		reason := consent.Reason(d.details.GetAnswer().GetReason())
+		return reason.Events() != nil && reason != consent.ReasonNoConsent &&
+			len(d.details.GetDecidedBy()) == 0
+	}
+	if q.At != nil { // there are no later events for a caller who can't read the history
+		history, _, err := timeline.History(cli.ExtraCall(ctx), c, out.Subject,
+			cli.AtLeast(out.Revision), false)
+		if err == nil {
+			out.addLater(history, q.At.AsTime())
+		}
+	} else if out.explain && q.Signals == nil && slices.ContainsFunc(out.Decisions, lacksEvent) {
+		c.Messagef("consentd: the event behind an answer isn't known: the server is too old, " +
+			"the event was removed, or the id has more than 10,000 events")
 	}
 	for i := range out.Decisions {
 		if d := &out.Decisions[i]; !out.explain {

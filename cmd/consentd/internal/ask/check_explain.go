@@ -261,27 +261,6 @@ func sourceSuffix(source string) string {
 	return " [" + source + "]"
 }
 
-// addEvents adds the events that were recorded later about the time of a past answer. There are
-// none if the caller can't read the history. For an answer of now, it warns if the server doesn't
-// name the event that the answer's reason is about.
-func addEvents(ctx context.Context, c *cli.Context, out *CheckOutput, q *cli.CheckFlags) {
-	if q.At == nil {
-		if q.Signals == nil && slices.ContainsFunc(out.Decisions, func(d decisionOutput) bool {
-			reason := consent.Reason(d.details.GetAnswer().GetReason())
-			return reason.Events() != nil && reason != consent.ReasonNoConsent &&
-				len(d.details.GetDecidedBy()) == 0
-		}) {
-			c.Messagef("consentd: the event behind an answer isn't known: the server is too old, " +
-				"the event was removed, or the id has more than 10,000 events")
-		}
-		return
-	}
-	history, _, err := timeline.History(cli.ExtraCall(ctx), c, out.Subject, cli.AtLeast(out.Revision), false)
-	if err == nil {
-		out.addLater(history, q.At.AsTime())
-	}
-}
-
 // recordedEvent returns an event without its id.
 func recordedEvent(e *consentv1.PersonEvent) *consentv1.RecordedEvent {
 	return &consentv1.RecordedEvent{Event: e.GetEvent(), Stamp: e.GetStamp(), Caller: e.GetCaller()}

@@ -45,10 +45,34 @@ an interruption, and once the command has ended.`,
 			if err != nil {
 				return err
 			}
-			return watch(cmd.Context(), c, list, client.Segment{
-				Permission: args[0], SubjectType: question.SubjectType,
-				SimilarGoods: question.SimilarGoods, Buckets: true,
+			if err := list.read(); err != nil {
+				return err
+			}
+			ctx := cmd.Context()
+			server, err := c.Connect(ctx)
+			if err != nil {
+				return err
+			}
+			defer server.Close()
+			near, err := client.NewNearCache(client.NearOptions{
+				Conn: server.Conn(), MaxBytes: watchCacheBytes, Tenants: []string{c.NamedTenant()},
 			})
+			if err != nil {
+				return err
+			}
+			defer near.Close()
+			w := &watcher{
+				server: server.Client, near: near, list: list, tenantName: c.Tenant(),
+				out: newWatchOutput(c), question: client.Segment{
+					Permission: args[0], SubjectType: question.SubjectType,
+					SimilarGoods: question.SimilarGoods, Buckets: true,
+				},
+			}
+			err = w.run(ctx, c.Timeout)
+			if ctx.Err() != nil { // a signal is the usual end
+				return nil
+			}
+			return c.DescribePermissionError(ctx, err, args[0])
 		}),
 	}
 	cmd.Flags().StringVar(&list.path, "ids", "", "list `FILE` of ids, one per line or in a CSV "+
@@ -61,34 +85,6 @@ an interruption, and once the command has ended.`,
 
 // watchCacheBytes is the least size of a near cache. It holds no records here.
 const watchCacheBytes = 16 << 20
-
-// watch prints answers and changes until the context ends, which is no error.
-func watch(ctx context.Context, c *cli.Context, list *watchList, question client.Segment) error {
-	if err := list.read(); err != nil {
-		return err
-	}
-	server, err := c.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer server.Close()
-	near, err := client.NewNearCache(client.NearOptions{
-		Conn: server.Conn(), MaxBytes: watchCacheBytes, Tenants: []string{c.NamedTenant()},
-	})
-	if err != nil {
-		return err
-	}
-	defer near.Close()
-	w := &watcher{
-		server: server.Client, near: near, list: list, question: question, tenantName: c.Tenant(),
-		out: newWatchOutput(c),
-	}
-	err = w.run(ctx, c.Timeout)
-	if ctx.Err() != nil {
-		return nil
-	}
-	return c.DescribePermissionError(ctx, err, question.Permission)
-}
 
 // run prints all answers and then their changes, and begins again after each interruption. It
 // returns an error that another attempt would get too, and any error before the first answers.

@@ -18,21 +18,9 @@ import (
 // NewCommand returns the command cluster.
 func NewCommand(c *cli.Context) *cobra.Command {
 	group := cli.NewGroup("cluster", "Manage a cluster: members, backups, restores",
-		append(memberCommands(c), newClusterStatusCommand(c), newClusterSetCommand(c),
-			newClusterBackupCommand(c), newClusterRestoreCommand(c), newClusterInspectCommand(c),
-			newClusterForceNewCommand(c))...)
-	group.Long = `Manage a cluster: members, backups, restores. --addr may name any replica, which forwards changes to
-the leader. Exceptions: 'snapshot' runs on the replica at --addr, 'join' needs the address of the new
-replica, and 'inspect' and 'force-new' work without a server.`
-	return group
-}
-
-var oneMember = cli.ExactArgs(1, "expected one member id: 'consentd cluster status' lists them")
-
-// memberCommands returns the commands that make one call about a member.
-func memberCommands(c *cli.Context) []*cobra.Command {
-	return []*cobra.Command{
-		newClusterRemoveCommand(c),
+		newClusterStatusCommand(c), newClusterSetCommand(c), newClusterRemoveCommand(c),
+		newClusterBackupCommand(c), newClusterRestoreCommand(c), newClusterInspectCommand(c),
+		newClusterForceNewCommand(c),
 		clusterCommand(c, cobra.Command{
 			Use: "join ADDR ...", Short: "Connect a new replica to a cluster",
 			Long: `Connect a new replica that was started without --join to a cluster. --addr is the new replica's address,
@@ -93,8 +81,14 @@ backup, use 'consentd cluster backup'.`,
 			return cli.Object{{Name: "index", Value: reply.GetIndex()}},
 				fmt.Sprintf("a snapshot covers the log up to %d", reply.GetIndex()), err
 		}),
-	}
+	)
+	group.Long = `Manage a cluster: members, backups, restores. --addr may name any replica, which forwards changes to
+the leader. Exceptions: 'snapshot' runs on the replica at --addr, 'join' needs the address of the new
+replica, and 'inspect' and 'force-new' work without a server.`
+	return group
 }
+
+var oneMember = cli.ExactArgs(1, "expected one member id: 'consentd cluster status' lists them")
 
 func newClusterSetCommand(c *cli.Context) *cobra.Command {
 	var maxStaleness time.Duration

@@ -31,10 +31,8 @@ type consoleFlags struct {
 	listen    string
 	cert, key string
 	zone      timeline.Timezone
-	country   string
 	noBrowser bool
-	patience  time.Duration // with a silent server; 0 for the console's default
-	shared    string        // the flags of this command by which others reach the same servers
+	options   console.Options // the flags write into these
 }
 
 // NewCommand returns the command console.
@@ -54,7 +52,7 @@ file, and may do what the token's roles allow. They reach it under the names in 
   consentd console --addr n1:7433 --listen 10.0.0.5:7440 --tls-cert console.pem --tls-key console.key`,
 		Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
-			var words []string
+			var words []string // by which others reach the same servers
 			for _, name := range []string{
 				"addr", "server-name", "ca", "cert", "cert-key", "token-file",
 			} {
@@ -70,9 +68,9 @@ file, and may do what the token's roles allow. They reach it under the names in 
 				}
 				words = append(words, "--"+name, cli.Quoted(value))
 			}
-			f.shared = strings.Join(words, " ")
+			f.options.CommandFlags = strings.Join(words, " ")
 			if cmd.Flag("timeout").Changed {
-				f.patience = c.Timeout
+				f.options.AnswerTimeout = c.Timeout
 			}
 			return runConsole(cmd.Context(), c, f)
 		}),
@@ -86,9 +84,9 @@ file, and may do what the token's roles allow. They reach it under the names in 
 	flags.Func("timezone", "time `zone` of the pages, such as Europe/Berlin (default: UTC)", f.zone.Set)
 	flags.Func("country", "country of phone numbers without a country `code`, such as DE (default: "+
 		"the pages ask)", func(code string) error {
-		f.country = strings.ToUpper(strings.TrimSpace(code))
-		if lists.CallingCode(f.country) == "" {
-			return fmt.Errorf("%q is not a country code: use two letters, such as DE", f.country)
+		code = strings.ToUpper(strings.TrimSpace(code))
+		if f.options.Country = code; lists.CallingCode(code) == "" {
+			return fmt.Errorf("%q is not a country code: use two letters, such as DE", code)
 		}
 		return nil
 	})
@@ -114,10 +112,8 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 		return fmt.Errorf("--listen: %w", err)
 	}
 	defer listener.Close() //nolint:errcheck // the server may have closed it
-	o := console.Options{
-		Tenant: c.NamedTenant(), Zone: f.zone.Location, Country: f.country,
-		Logger: c.NewLogger(slog.LevelInfo), CommandFlags: f.shared, AnswerTimeout: f.patience,
-	}
+	o := f.options
+	o.Tenant, o.Zone, o.Logger = c.NamedTenant(), f.zone.Location, c.NewLogger(slog.LevelInfo)
 	if f.cert == "" {
 		o.Hosts = []string{listener.Addr().String()}
 		if o.Client, err = c.Dial(ctx, ""); err != nil {

@@ -162,9 +162,7 @@ func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan 
 	case <-ctx.Done():
 	}
 	for range min(len(incoming), maxStreamBatch) {
-		if line, more := <-incoming; more {
-			f.add(line)
-		}
+		f.add(<-incoming)
 	}
 	return lines
 }
@@ -351,10 +349,7 @@ func (f *follower) printPositions() error {
 		}
 	}
 	f.open = slices.Delete(f.open, 0, settled)
-	if out.Len() == 0 {
-		return nil
-	}
-	_, err := f.cli.Stdout.Write(out.Bytes())
+	_, err := out.WriteTo(f.cli.Stdout)
 	return err
 }
 

@@ -53,28 +53,24 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 	defer close(lines)
 	scanner := bufio.NewScanner(in)
 	scanner.Buffer(nil, maxStreamLine)
-	number := uint64(1)
-	for ; scanner.Scan(); number++ {
-		if len(bytes.TrimSpace(scanner.Bytes())) == 0 {
+	for number, more := uint64(1), true; more; number++ {
+		var line streamLine
+		switch more = scanner.Scan(); {
+		case more && len(bytes.TrimSpace(scanner.Bytes())) > 0:
+			o.Now = time.Now().Add(maxClockLead)
+			line = parseStreamLine(scanner.Bytes(), o)
+		case more || scanner.Err() == nil:
 			continue
+		case errors.Is(scanner.Err(), bufio.ErrTooLong):
+			line.err = fmt.Errorf("it has more than %d KiB", maxStreamLine>>10)
+		default:
+			line.err = scanner.Err()
 		}
-		o.Now = time.Now().Add(maxClockLead)
-		line := parseStreamLine(scanner.Bytes(), o)
 		line.number = number
 		select {
 		case lines <- line:
 		case <-ctx.Done():
 			return
-		}
-	}
-	err := scanner.Err()
-	if errors.Is(err, bufio.ErrTooLong) {
-		err = fmt.Errorf("it has more than %d KiB", maxStreamLine>>10)
-	}
-	if err != nil {
-		select {
-		case lines <- streamLine{number: number, err: err}:
-		case <-ctx.Done():
 		}
 	}
 }

@@ -90,11 +90,28 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 	if c.Format != cli.FormatTable || len(files) == 0 {
 		return nil
 	}
-	counts := ""
+	counts := "" // also for a list that can only be read once
 	if counted {
-		var err error
-		if counts, err = previewCounts(list); err != nil {
+		events, others := eventCounts{}, map[string]int{}
+		ended, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
+			for _, event := range row.Events {
+				if row.IsCounted(event) {
+					events[cli.NameOf(event.GetKind())]++
+				}
+			}
+			for _, channel := range row.OtherChannels {
+				others[channel]++
+			}
+			return true
+		})
+		switch text := strings.Trim(events.text()+", "+otherChannelsText(others), ", "); {
+		case err != nil:
 			return err
+		case text == "":
+		case ended:
+			counts = "the list says: " + text
+		default:
+			counts = fmt.Sprintf("the first %d rows say: %s", maxPreviewRows, text)
 		}
 	}
 	return c.Print(nil, func(w io.Writer) {
@@ -248,28 +265,3 @@ func (c eventCounts) text() string {
 
 // maxPreviewRows limits the rows counted before the first write.
 const maxPreviewRows = 100_000
-
-// previewCounts describes the number of events in a list, or in its first rows, before anything is
-// written. It returns nothing for a list that can only be read once.
-func previewCounts(list *lists.Reader) (string, error) {
-	counts, others := eventCounts{}, map[string]int{}
-	ended, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
-		for _, event := range row.Events {
-			if row.IsCounted(event) {
-				counts[cli.NameOf(event.GetKind())]++
-			}
-		}
-		for _, channel := range row.OtherChannels {
-			others[channel]++
-		}
-		return true
-	})
-	text := strings.Trim(counts.text()+", "+otherChannelsText(others), ", ")
-	switch {
-	case text == "" || err != nil:
-		return "", err
-	case ended:
-		return "the list says: " + text, nil
-	}
-	return fmt.Sprintf("the first %d rows say: %s", maxPreviewRows, text), nil
-}

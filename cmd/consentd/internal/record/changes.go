@@ -123,7 +123,13 @@ func (w *recordWrite) compare(
 					ToReason:   cli.NameOf(to.widest.GetReason()),
 				})
 			}
-			isNamed := names(w.events, permission) || slices.Contains(likely, permission)
+			purpose, channel, _ := strings.Cut(permission, "/")
+			isNamed := slices.Contains(likely, permission) ||
+				slices.ContainsFunc(w.events, func(e *consentv1.Event) bool {
+					return slices.Contains(e.GetScope().GetPermissions(), permission) ||
+						slices.Contains(e.GetScope().GetPurposes(), purpose) ||
+						slices.Contains(e.GetScope().GetChannels(), channel)
+				})
 			if len(named)*len(permissions) <= fewAnswers || isNamed || from.text() != to.text() ||
 				len(misspelt) > 0 && to.mayAllow() {
 				held = append(held, answerOutput{
@@ -172,17 +178,6 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 		c.Messagef("consentd: %s: %s",
 			cli.PeopleOutput(w.reply.GetComparison().GetOpened()).Opening(), joinNames(opened))
 	}
-}
-
-// names reports whether one of the events names a permission, its purpose or its channel.
-func names(events []*consentv1.Event, permission string) bool {
-	purpose, channel, _ := strings.Cut(permission, "/")
-	return slices.ContainsFunc(events, func(event *consentv1.Event) bool {
-		scope := event.GetScope()
-		return slices.Contains(scope.GetPermissions(), permission) ||
-			slices.Contains(scope.GetPurposes(), purpose) ||
-			slices.Contains(scope.GetChannels(), channel)
-	})
 }
 
 // warnBroadWithdrawal lists the permissions that --all ended and --consents-only would have kept.

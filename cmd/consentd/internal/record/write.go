@@ -54,7 +54,7 @@ func writeAll(
 	}
 	flags.times.Report(c)
 	if at := event.GetOccurredAt(); at != nil && timeline.IsDenial(event) &&
-		flags.times.Summary() == "" {
+		flags.times.ZoneHint() == "" { // or else Report has said it
 		if text := timeline.ReplacementNote(at.AsTime()); text != "" {
 			c.Messagef("consentd: --at is %s%s", cli.TimeText(at.AsTime()), text)
 		}

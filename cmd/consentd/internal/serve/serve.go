@@ -371,8 +371,7 @@ func (r *replica) printDev() error {
 	}
 	ready := r.ReadyOutput()
 	if r.cli.Format != cli.FormatTable {
-		line, err := cli.ToLine(ready)
-		return r.cli.Write(line, err)
+		return r.cli.Write(cli.ToLine(ready))
 	}
 	policy, err := consent.ParsePolicy(r.policy)
 	if err != nil {

@@ -139,26 +139,20 @@ func (r *TimeParser) SetRowTimes(o *lists.Options, at *Instant) error {
 	return nil
 }
 
-// Report prints the interpretation of times without a zone.
+// Report prints in one line how times without a zone were read, if there were any.
 func (r *TimeParser) Report(c *cli.Context) {
-	if text := r.Summary(); text != "" {
-		c.Messagef("consentd: %s", text)
-	}
-}
-
-// Summary says in one line how times without a zone were read. It is empty if there were none.
-func (r *TimeParser) Summary() string {
 	if len(r.notes) == 0 {
-		return ""
+		return
 	}
 	from := "; set another one with --timezone, such as Europe/Berlin"
 	if r.zone.Location != nil {
 		from = ", from --timezone"
 	}
-	return fmt.Sprintf("%s (time zone %s%s)", strings.Join(r.notes, "; "), r.zone.Location, from)
+	c.Messagef("consentd: %s (time zone %s%s)", strings.Join(r.notes, "; "),
+		r.zone.Location, from)
 }
 
-// ZoneHint names the zone used for times without one.
+// ZoneHint names the zone used for times without one. It is empty if there were none.
 func (r *TimeParser) ZoneHint() string {
 	if len(r.notes) == 0 {
 		return ""
