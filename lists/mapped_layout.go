@@ -3,6 +3,7 @@ package lists
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -78,8 +79,20 @@ func (l *mappedLayout) read(row *Row, cells []string) {
 	}
 	err = l.addEvents(b, cells)
 	state := l.consent.read(cells)
-	err = cmp.Or(err, l.consent.restrict(b, &state))
-	if err == nil && len(b.events) == 0 && !b.consentDenied {
+	l.consent.addDenials(b, &state)
+	doubt := state.doubt()
+	if len(b.events) > 0 && !slices.ContainsFunc(b.events, isConsent) {
+		doubt = nil
+	}
+	// Another column may show that the person hasn't consented, or not be understood.
+	lacksConsent := doubt != nil || state.status == statusPending || state.status == statusNone
+	if lacksConsent {
+		b.dropConsents(nil)
+	}
+	if !slices.ContainsFunc(b.events, isDenial) {
+		err = cmp.Or(err, doubt)
+	}
+	if err == nil && len(b.events) == 0 && !lacksConsent {
 		err = errNothingToRecord
 	}
 	b.fillRow(row, l.options, err)

@@ -240,7 +240,7 @@ func (r *Reader) nextIn(f *file) (Row, error) {
 		if err != nil {
 			return Row{}, err
 		}
-		rows, err := f.rows(f.options, countingReader{in, &r.read})
+		rows, err := f.rows(countingReader{in, &r.read})
 		if err != nil {
 			return Row{}, errors.Join(err, in.Close())
 		}

@@ -349,7 +349,7 @@ func firstNonBlankLine(lines *textfile.Lines) (textfile.Line, error) {
 var quotedText = regexp.MustCompile(`"[^"]*"?`)
 
 // rows returns the file's rows.
-func (f *file) rows(o *Options, in io.Reader) (rowSource, error) {
+func (f *file) rows(in io.Reader) (rowSource, error) {
 	if f.format == NDJSON {
 		lines, err := f.lines(in)
 		if err != nil {
@@ -370,7 +370,7 @@ func (f *file) rows(o *Options, in io.Reader) (rowSource, error) {
 		return nil, err
 	}
 	rows := &tableRows{records: records, file: f}
-	if !o.SubjectsOnly {
+	if !f.options.SubjectsOnly {
 		rows.leavers = leaverColumns(f.header)
 	}
 	if f.noHeader {
@@ -426,7 +426,7 @@ func each[T any](next func() (T, error), visit func(T) bool) error {
 // function returns false.
 func (f *file) eachRow(visit func(Row) bool) error {
 	return f.read(func(in io.Reader) error {
-		rows, err := f.rows(f.options, in)
+		rows, err := f.rows(in)
 		if err != nil {
 			return err
 		}

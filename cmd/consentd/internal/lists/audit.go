@@ -155,28 +155,26 @@ func runAudit(
 	if err != nil {
 		return err
 	}
-	var open questions
-	unsplit := 0 // rejected rows that can't be written back
+	var notes auditNotes
 	err = auditor.Run(ctx, func(row *audit.Row, done, total int64) error {
 		out.Add(row)
-		out.ignored += min(1, len(row.Ignored))
+		notes.ignored += min(1, len(row.Ignored))
 		switch {
 		case row.Rejected == nil && row.LeftOut != nil:
 			progress.Messagef("%s", partialText(row.Row))
 		case row.Rejected != nil && rowReason(row.Rejected) != leftOut &&
-			open.add(row.Row, row.Rejected, f.answers) <= maxShownRows:
+			notes.open.add(row.Row, row.Rejected, f.answers) <= maxShownRows:
 			progress.Messagef("%s:%d: rejected: %s", row.File, row.Line, row.Rejected)
 		}
 		progress.Show(uint64(out.Rows), done, total) //nolint:gosec // a count
 		if writer == nil {
 			return nil
 		}
-		err := writer.Write(row)
-		if errors.Is(err, lists.ErrUnsplit) {
-			unsplit++
-			return nil
+		if err := writer.Write(row); !errors.Is(err, lists.ErrUnsplit) {
+			return err
 		}
-		return err
+		notes.unsplit++
+		return nil
 	})
 	progress.Clear()
 	if err == nil && writer != nil {
@@ -185,18 +183,10 @@ func runAudit(
 	if err == nil && file != nil {
 		err = file.Commit()
 	}
-	if err == nil {
-		err = c.Print(out, out.table)
-	}
 	if err != nil {
 		return err
 	}
-	adviseAudit(c, f, &out, unsplit)
-	open.addNotes(list, f.answers)
-	if f.options.Format == lists.Auto && (!f.options.DenialsOnly || len(list.Questions()) > 0) {
-		return open.err()
-	}
-	return nil
+	return reportAudit(c, f, list, &out, notes)
 }
 
 // AuditOutput is the output of audit.
@@ -206,7 +196,12 @@ type AuditOutput struct {
 	// Set if the list's consents apply, as in the output of import.
 	Lists   []fileOutput `json:"lists,omitempty"`
 	LeftOut []string     `json:"left_out,omitempty"`
+}
 
+// auditNotes are what the advice after an audit is about.
+type auditNotes struct {
+	open    questions
+	unsplit int // rejected rows that can't be written back
 	ignored int // rows with lists.Row.Ignored
 }
 
@@ -233,14 +228,24 @@ var proofAdvice = map[lists.Option]string{
 	lists.OptionConfirmed: "--confirmed says that the mailing tool always demanded a confirmation",
 }
 
-// adviseAudit suggests the next steps. Unsplit rows couldn't be written back.
-func adviseAudit(c *cli.Context, f *auditFlags, out *AuditOutput, unsplit int) {
-	if c.Format != cli.FormatTable {
-		return
+// reportAudit prints the summary and the next steps.
+func reportAudit(
+	c *cli.Context, f *auditFlags, list *lists.Reader, out *AuditOutput, notes auditNotes,
+) error {
+	if err := c.Print(out, out.table); err != nil {
+		return err
 	}
-	if unsplit > 0 {
+	var unanswered error
+	notes.open.addNotes(list, f.answers)
+	if f.options.Format == lists.Auto && (!f.options.DenialsOnly || len(list.Questions()) > 0) {
+		unanswered = notes.open.err()
+	}
+	if c.Format != cli.FormatTable {
+		return unanswered
+	}
+	if notes.unsplit > 0 {
 		c.Messagef("consentd: %d rejected rows couldn't be split into columns, and aren't in %s",
-			unsplit, f.outName())
+			notes.unsplit, f.outName())
 	}
 	var next []string
 	switch {
@@ -259,7 +264,7 @@ func adviseAudit(c *cli.Context, f *auditFlags, out *AuditOutput, unsplit int) {
 	}
 	switch {
 	case f.options.IsBought():
-		next = append(next, boughtText(&f.options, out.ignored))
+		next = append(next, boughtText(&f.options, notes.ignored))
 	case f.options.DenialsOnly:
 		next = append(next, "only the records and the list's opt-outs were used: "+
 			"--format auto uses its consents too, and 'consentd import' records them")
@@ -271,4 +276,5 @@ func adviseAudit(c *cli.Context, f *auditFlags, out *AuditOutput, unsplit int) {
 			"'consentd import' records what the lists say, so that it applies from now on")
 	}
 	c.Messagef("Next: %s.", strings.Join(next, "; "))
+	return unanswered
 }

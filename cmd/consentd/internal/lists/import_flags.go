@@ -83,7 +83,8 @@ func (f *listFlags) setTimes() error {
 		return cli.UsageErrorf("--new-consents requires --at with the day on which the consents " +
 			"were given")
 	}
-	return f.times.SetRowTimes(&f.options, &f.at)
+	f.times.SetRowTimes(&f.options, f.at)
+	return nil
 }
 
 const allRowsNames = "withdrawn, objected, undeliverable, suppressed or granted"

@@ -123,10 +123,10 @@ func ReplacementNote(at time.Time) string {
 }
 
 // SetRowTimes sets the time for rows without a time, and the zone for times without a zone.
-func (r *TimeParser) SetRowTimes(o *lists.Options, at *Instant) error {
+func (r *TimeParser) SetRowTimes(o *lists.Options, at Instant) {
 	o.Zone, r.notes = r.zone.Location, nil
 	if at.IsZero() {
-		return nil
+		return
 	}
 	t, _ := lists.ParseTime(at.text, o.Zone) // Set has checked it
 	o.At, o.AtLatest = t.Earliest, t.Latest
@@ -136,7 +136,6 @@ func (r *TimeParser) SetRowTimes(o *lists.Options, at *Instant) error {
 			r.notes[0] += `, and for an opt-out the end of that day`
 		}
 	}
-	return nil
 }
 
 // Report prints in one line how times without a zone were read, if there were any.
