@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 
 	"github.com/consentd/consentd/consent"
 )
@@ -13,20 +14,68 @@ func (i *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 	if !i.live {
 		return i.writeAll(ctx, m, m.rows)
 	}
-	var links, denials, others, erasures []importRow
+	var links, rest, erasures []importRow
 	for _, row := range m.rows {
-		switch e := &row.events[0].Event; {
-		case e.Kind == consent.Linked:
+		switch row.events[0].Event.Kind {
+		case consent.Linked:
 			links = append(links, row)
-		case e.Kind == consent.Erased:
+		case consent.Erased:
 			erasures = append(erasures, row)
-		case e.IsDenial():
-			denials = append(denials, row)
 		default:
-			others = append(others, row)
+			rest = append(rest, row)
 		}
 	}
-	for _, rows := range [][]importRow{links, denials, others, erasures} {
+	if err := i.writeSteps(ctx, m, links); err != nil {
+		return err
+	}
+	steps, err := i.stepsOf(ctx, m.target, rest)
+	if err != nil {
+		return err
+	}
+	return i.writeSteps(ctx, m, append(steps, erasures)...)
+}
+
+// stepsOf puts denials before the other rows, so that a consent is compared with them. A denial
+// that may override an earlier row of the person begins new steps, so that it finds that recorded.
+func (i *importSession) stepsOf(
+	ctx context.Context, t *target, rows []importRow,
+) (steps [][]importRow, err error) {
+	if err := t.load(ctx, consent.Consistency{Full: true}); err != nil || t.tenant == nil {
+		return [][]importRow{rows}, err
+	}
+	var denials, others []importRow
+	var buf consent.Buffer
+	for _, row := range rows {
+		sent := &row.events[0]
+		if !sent.Event.IsDenial() {
+			others = append(others, row)
+			continue
+		}
+		var later []string // the subjects of earlier rows with later dates
+		for _, other := range others {
+			if other.events[0].Event.OccurredAt > sent.Event.OccurredAt {
+				later = append(later, other.events[0].Subject)
+			}
+		}
+		_, person, err := i.personOf(ctx, t, sent, later, &buf)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(person, func(id consent.RecordChange) bool {
+			return slices.Contains(later, id.Subject)
+		}) {
+			steps, denials, others = append(steps, denials, others), nil, nil
+		}
+		denials = append(denials, row)
+	}
+	return append(steps, denials, others), nil
+}
+
+// writeSteps corrects and writes one group of rows after the other.
+func (i *importSession) writeSteps(
+	ctx context.Context, m *importMessage, steps ...[]importRow,
+) error {
+	for _, rows := range steps {
 		if len(rows) == 0 {
 			continue
 		}
@@ -51,17 +100,11 @@ func (i *importSession) correctClockSkew(ctx context.Context, t *target, rows []
 	for r, row := range rows {
 		rejected := false
 		for n, sent := range row.events {
-			record, err := i.State.Record(ctx, t.tenant, sent.Subject, &buf)
-			person := consent.WriteResult{Records: []consent.RecordChange{{Before: record}}}
-			// A record has the opt-outs of linked ids, but not their consents.
-			if err == nil && record.HasLinks() && sent.Event.IsDenial() {
-				person, err = i.Records.Preview(ctx,
-					consent.Write{Tenant: i.tenant, Import: true, Events: row.events[n : n+1]})
-			}
+			record, person, err := i.personOf(ctx, t, &sent, nil, &buf)
 			if err != nil {
 				return err
 			}
-			for _, id := range person.Records {
+			for _, id := range person {
 				e := sent.Event.CorrectClockSkew(id.Before, t.tenant.Names, sent.Event.OccurredAt)
 				row.events[n].Event.OccurredAt = max(row.events[n].Event.OccurredAt, e.OccurredAt)
 			}
@@ -74,4 +117,20 @@ func (i *importSession) correctClockSkew(ctx context.Context, t *target, rows []
 		}
 	}
 	return nil
+}
+
+// personOf returns the record of an event's subject, and the records of all ids that the event
+// applies to. Linked ids have their Subject only if they are among the named ones.
+func (i *importSession) personOf(
+	ctx context.Context, t *target, sent *consent.SubjectEvent, named []string, buf *consent.Buffer,
+) (consent.Record, []consent.RecordChange, error) {
+	record, err := i.State.Record(ctx, t.tenant, sent.Subject, buf)
+	if err != nil || !record.HasLinks() || !sent.Event.IsDenial() {
+		return record, []consent.RecordChange{{Subject: sent.Subject, Before: record}}, err
+	}
+	// A record has the opt-outs of linked ids, but not their consents.
+	person, err := i.Records.Preview(ctx, consent.Write{
+		Tenant: i.tenant, Import: true, Events: []consent.SubjectEvent{*sent}, Compared: named,
+	})
+	return record, person.Records, err
 }

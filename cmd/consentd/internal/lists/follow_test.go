@@ -462,6 +462,8 @@ func TestFollowClockBehind(t *testing.T) {
 	yes, no := line("GRANTED", old), line("WITHDRAWN", old+time.Second)
 	later := line("GRANTED", old-6*time.Minute)
 	otherID := strings.Replace(no, "anna@", "hanna@", 1)
+	behind := line("WITHDRAWN", old+time.Minute)
+	otherBehind := strings.Replace(behind, "anna@", "hanna@", 1)
 	link := fmt.Sprintf(`{"subject": %q, "kind": "LINKED", "linked": ["h%[1]s"], "occurred_at": %q}`,
 		clitest.Subject, time.Now().Add(-2*old).Format(time.RFC3339))
 	kind := func(kind string) string { return strings.Replace(no, "WITHDRAWN", kind, 1) }
@@ -470,6 +472,8 @@ func TestFollowClockBehind(t *testing.T) {
 	for i := range 1200 {
 		others = append(others, strings.Replace(yes, clitest.Subject, fmt.Sprint("other-", i), 1))
 	}
+	// The first lines of a stream may be sent alone.
+	batch := func(lines ...string) []string { return slices.Concat(others[:20], lines) }
 	addr := clitest.ShareServer(t)
 	tests := []struct {
 		name string
@@ -477,6 +481,11 @@ func TestFollowClockBehind(t *testing.T) {
 		want string
 	}{
 		{"at once", [][]string{{yes, no}}, "WITHDRAWN"},
+		{"a minute behind", [][]string{batch(yes, behind)}, "WITHDRAWN"},
+		{"a linked id, a minute behind", [][]string{{link}, batch(yes, otherBehind)}, "WITHDRAWN"},
+		{"a later link, a minute behind", [][]string{batch(yes, otherBehind, link)}, "WITHDRAWN"},
+		{"between two consents", [][]string{batch(yes, behind, line("GRANTED", old-time.Minute))},
+			"CONSENT"},
 		{"far apart", [][]string{slices.Concat([]string{yes}, others, []string{no})}, "WITHDRAWN"},
 		{"after a restart", [][]string{{yes}, {no}}, "WITHDRAWN"},
 		{"sent again", [][]string{{yes, no}, {yes, others[0]}}, "WITHDRAWN"},
