@@ -45,6 +45,7 @@ type oneCluster struct {
 	connected map[*replica]*identity
 	chosen    string          // the id of the cluster; empty before there is one
 	chosenAt  string          // the address that had it last
+	bound     time.Duration   // the longest staleness bound that its replicas have named
 	isHere    bool            // whether a connected replica belongs to it
 	startedAt time.Time       // when the first replica answered
 	answered  map[string]bool // the addresses that have ever named a cluster
@@ -57,9 +58,15 @@ type identity struct {
 	tell     func(balancer.SubConnState) // nil if the replica isn't ready
 	told     connectivity.State
 	answered bool
-	isLate   bool   // the first answer of its address, shortly after the start
-	cluster  string // empty if its version doesn't name it
-	conn     *trackedConn
+	isLate   bool // the first answer of its address, shortly after the start
+	clusterAnswer
+}
+
+// clusterAnswer is what a replica says of its cluster. Older versions leave it empty.
+type clusterAnswer struct {
+	cluster string
+	bound   time.Duration
+	conn    *trackedConn
 }
 
 // update passes the health of a replica on. A ready one of several has to name its cluster first.
@@ -81,11 +88,11 @@ func (o *oneCluster) update(r *replica, s balancer.SubConnState, tell func(balan
 // ask asks a replica for its cluster. A ready one is asked until it answers.
 func (o *oneCluster) ask(r *replica, said *identity, isReady bool) {
 	for {
-		cluster, conn, err := r.askCluster()
+		answer, err := r.askCluster()
 		o.mu.Lock()
 		isCurrent := o.connected[r] == said
 		if isCurrent && err == nil {
-			said.answered, said.cluster, said.conn = true, cluster, conn
+			said.answered, said.clusterAnswer = true, answer
 			o.startedAt = cmp.Or(o.startedAt, time.Now())
 			said.isLate = !o.answered[r.address] && time.Since(o.startedAt) < otherClusterWait
 			o.answered[r.address] = true
@@ -104,9 +111,8 @@ func (o *oneCluster) ask(r *replica, said *identity, isReady bool) {
 	}
 }
 
-// askCluster returns the id of the replica's cluster, or an empty text if its version doesn't name
-// it.
-func (r *replica) askCluster() (string, *trackedConn, error) {
+// askCluster makes a health check, whose headers name the replica's cluster.
+func (r *replica) askCluster() (clusterAnswer, error) {
 	calls, release := r.calls()
 	defer release()
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
@@ -116,16 +122,17 @@ func (r *replica) askCluster() (string, *trackedConn, error) {
 		err = errors.Join(sendCheck(check), check.RecvMsg(new(healthpb.HealthCheckResponse)))
 	}
 	if status.Code(err) == codes.Unimplemented {
-		return "", nil, nil
+		return clusterAnswer{}, nil
 	} else if err != nil {
-		return "", nil, err
+		return clusterAnswer{}, err
 	}
 	header, err := check.Header()
 	id := header.Get(apierrors.ClusterHeader)
 	if len(id) == 1 && id[0] == "" {
 		err = errors.New("the sidecar doesn't know its cluster yet")
 	}
-	return strings.Join(id, ""), connOf(check.Context()), err
+	bound, _ := time.ParseDuration(strings.Join(header.Get(apierrors.BoundHeader), "")) // or 0
+	return clusterAnswer{strings.Join(id, ""), bound, connOf(check.Context())}, err
 }
 
 func (o *oneCluster) recheck() {
@@ -153,7 +160,7 @@ func (o *oneCluster) choose() {
 			continue
 		}
 		if said.cluster == o.chosen {
-			o.isHere, o.chosenAt = true, r.address
+			o.isHere, o.chosenAt, o.bound = true, r.address, max(o.bound, said.bound)
 		}
 		if first == nil || slices.Index(addresses, r.address) < slices.Index(addresses, first.address) {
 			first = r
@@ -170,7 +177,7 @@ func (o *oneCluster) choose() {
 			wait = firstClusterWait - now.Sub(o.startedAt)
 		case o.chosen == "", o.isHere && o.connected[first].isLate:
 		default:
-			wait = otherClusterWait
+			wait = max(otherClusterWait, o.bound)
 			if c := o.policy.client; c != nil {
 				wait = max(wait, time.Duration(c.streams.bound.Load()))
 			}
@@ -198,7 +205,7 @@ func (o *oneCluster) changeTo(r *replica) {
 			go said.conn.Close() //nolint:errcheck // it is given up in any case
 		}
 	}
-	o.chosen, o.chosenAt, o.isHere = cluster, r.address, true
+	o.chosen, o.chosenAt, o.isHere, o.bound = cluster, r.address, true, o.connected[r].bound
 }
 
 // tellAll tells gRPC which of the ready replicas belong to the chosen cluster.

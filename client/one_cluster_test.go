@@ -156,6 +156,10 @@ func TestOtherClusterWaitsForTheBound(t *testing.T) {
 			})
 			return c.shared
 		},
+		"client that only writes": func(t *testing.T, target string) *shared {
+			t.Helper()
+			return dial(t, target).shared
+		},
 		"sidecar": func(t *testing.T, target string) *shared {
 			t.Helper()
 			c := &shared{mistakeLimiter: logs.NewLimiter(mistakeInterval, time.Now)}

@@ -31,7 +31,7 @@ type core struct {
 	batches        sync.Pool // of *batch
 	persons        sync.Pool // of *person
 	lastToken      atomic.Pointer[revisionToken]
-	clusterID      atomic.Pointer[string] // see nameCluster
+	cluster        atomic.Pointer[namedCluster] // see nameCluster
 
 	acknowledging atomic.Int64  // committed writes that wait until they are in effect everywhere
 	revisionTimes revisionTimes // times at which this process reached recent revisions

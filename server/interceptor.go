@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime/debug"
+	"strings"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -134,6 +136,12 @@ func (c *core) runStream(
 	caller, err := c.authorizer.authorize(ctx, method)
 	if err != nil {
 		return err
+	}
+	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
+	if want != "" && c.ClusterID != nil && c.ClusterID() != "" && c.ClusterID() != want {
+		return invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this server has "+
+			"cluster %s: correct the addresses, and start again after the last position",
+			want, c.ClusterID())
 	}
 	checked := &callerStream{ServerStream: stream, core: c, ctx: ctx, method: method}
 	if caller != nil {

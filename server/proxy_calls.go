@@ -236,11 +236,8 @@ func (c *core) withCredentials(ctx context.Context, method string) (context.Cont
 			errPermission))
 	}
 	md := metadata.MD{forwardedHeader: {"1"}}
-	if len(tokens) > 0 {
-		md[tokenHeader] = tokens
-	}
-	if extra := metadata.ValueFromIncomingContext(ctx, extraHeader); len(extra) > 0 {
-		md[extraHeader] = extra
+	for _, name := range []string{tokenHeader, extraHeader, apierrors.ClusterHeader} {
+		md.Set(name, metadata.ValueFromIncomingContext(ctx, name)...)
 	}
 	return metadata.NewOutgoingContext(ctx, md), nil
 }

@@ -18,7 +18,11 @@ import (
 const Domain = "consentd"
 
 // ClusterHeader is the header of the reply to a health check with the id of the server's cluster.
+// In the call of a stream, it has the only cluster that may take the stream.
 const ClusterHeader = "consentd-cluster"
+
+// BoundHeader comes with ClusterHeader, and has that cluster's staleness bound, such as "1.5s".
+const BoundHeader = "consentd-bound"
 
 // Error is an error of the API.
 type Error struct {

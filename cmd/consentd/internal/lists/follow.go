@@ -7,17 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -34,13 +39,14 @@ import (
 // their order, because the server dates an opt-out from the future at its arrival. That may be
 // before the time of the consent that it overrides.
 type follower struct {
-	cli    *cli.Context
-	strict bool
-	server *cli.Connection // nil before the first answer
-	number uint64          // of the import
-	epoch  uint64          // of the last reply's revision; a restore changes it
-	open   []streamLine    // from the first one on that isn't settled
-	last   string          // position printed last
+	cli     *cli.Context
+	strict  bool
+	server  *cli.Connection // nil before the first answer
+	cluster string          // the only one that may take the lines; empty until a server names it
+	number  uint64          // of the import
+	epoch   uint64          // of the last reply's revision; a restore changes it
+	open    []streamLine    // from the first one on that isn't settled
+	last    string          // position printed last
 
 	retryAt   time.Time // zero if no line is kept
 	hindrance string    // why lines are kept, as it was reported
@@ -243,6 +249,10 @@ func (f *follower) write(
 		}
 		f.server = server
 	}
+	ctx, err := f.inOwnCluster(ctx)
+	if err != nil {
+		return err
+	}
 	rows := func(yield func(*consentv1.ImportRow, error) bool) {
 		for _, line := range sent {
 			row := &consentv1.ImportRow{Row: line.number, Events: []*consentv1.Event{line.event}}
@@ -277,6 +287,23 @@ func (f *follower) write(
 		answered += len(results)
 	}
 	return nil
+}
+
+// inOwnCluster returns a context whose streams are refused by all clusters but the first one. The
+// client would change to another cluster, and a position would then skip lines in the first.
+func (f *follower) inOwnCluster(ctx context.Context) (context.Context, error) {
+	if f.cluster == "" {
+		asked, cancel := context.WithTimeout(ctx, f.cli.Timeout)
+		defer cancel()
+		var header metadata.MD
+		_, err := healthpb.NewHealthClient(f.server.Conn()).Check(asked,
+			new(healthpb.HealthCheckRequest), grpc.Header(&header))
+		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
+			return ctx, err
+		}
+		f.cluster = strings.Join(header.Get(apierrors.ClusterHeader), "")
+	}
+	return metadata.AppendToOutgoingContext(ctx, apierrors.ClusterHeader, f.cluster), nil
 }
 
 // settle notes the result of a line.

@@ -417,6 +417,34 @@ func TestFollowRecordsDenialsFirst(t *testing.T) {
 	}
 }
 
+// TestFollowStaysInItsCluster puts another cluster behind the address of a running stream.
+func TestFollowStaysInItsCluster(t *testing.T) {
+	t.Parallel()
+	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
+	serve := func(t *testing.T) {
+		t.Helper()
+		clitest.LaunchServer(addr, "--data-dir", t.TempDir(), "--policy", clitest.ShopPolicy,
+			"--election-timeout", "100ms").StopAfter(t).Log.WaitReady(t)
+	}
+	f := startFollow(t, addr)
+	t.Run("own cluster", func(t *testing.T) {
+		serve(t)
+		f.send(t, eventLine("1", "GRANTED", time.Hour))
+		f.want(t, "1")
+	})
+	serve(t)
+	f.send(t, eventLine("2", "WITHDRAWN", time.Minute))
+	code, stderr := f.finish()
+	if code == cli.ExitDone || !strings.Contains(stderr, "the stream began in cluster") ||
+		strings.Contains(stderr, "restored") {
+		t.Errorf("exit code %d:\n%s", code, stderr)
+	}
+	if position, found := <-f.positions; found {
+		t.Errorf("the position %s of another cluster was printed", position)
+	}
+	wantAnswer(t, addr, "NO_CONSENT")
+}
+
 func TestFollowRefusesOtherInput(t *testing.T) {
 	for _, args := range [][]string{
 		{}, {"events.ndjson"}, {"-", "--dry-run"}, {"-", "--permission", "newsletter/email"},
