@@ -362,7 +362,7 @@ func (r *request) receiveList() (u upload, err error) {
 	}
 	origin := form.Get("format")
 	if u.options.DenialsOnly = origin != "auto"; origin != "auto" && origin != "records" {
-		u.options.Method = consentv1.Method_METHOD_BOUGHT_LIST // also if nobody knows
+		u.options.Method = consentv1.Method_METHOD_BOUGHT_LIST // also without an answer
 	}
 	u.similarGoods = form.Get("similar_goods") == "yes"
 	if err = r.setListOptions(&u.options, form, ""); len(u.files) > 1 {

@@ -156,7 +156,7 @@ type Options struct {
 }
 
 // IsBought reports whether the list comes from somebody else, such as an agency. Only its opt-outs
-// and bounces are events then. Its consents prove nothing, and a missing one is no opt-out.
+// and bounces are events then. Its consents prove nothing.
 func (o Options) IsBought() bool { return o.Method == consentv1.Method_METHOD_BOUGHT_LIST }
 
 func (o *Options) now() time.Time { return cmp.Or(o.Now, time.Now()) }

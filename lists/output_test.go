@@ -156,21 +156,21 @@ func TestBoughtList(t *testing.T) {
 	}
 }
 
-// TestNoConsentInBoughtList: a missing consent is no opt-out there, whatever column says so.
-func TestNoConsentInBoughtList(t *testing.T) {
-	for text, isOptOut := range map[string]bool{
-		"Opt-in;0;1": false, "Einwilligung;nein;ja": false, "Newsletter;false;true": false,
-		"Status;no;yes": false, "Consent;no consent;yes": false, "Phone consent;no;yes": false,
-		"Einwilligung;keine Einwilligung;ja": false, "Einwilligung;nicht erteilt;ja": false,
-		"Einwilligung;widerrufen;ja": true, "Status;unsubscribed;subscribed": true,
-		"Unsubscribed;yes;no": true, "Do not call;yes;no": true, "Consent;N;Y": true,
+// TestNoInBoughtList: a no is an opt-out as in any list. IgnoreBought keeps it in Row.Ignored.
+func TestNoInBoughtList(t *testing.T) {
+	for _, text := range []string{
+		"Email;Opt-in\na@example.org;0", "Email;Einwilligung\na@example.org;nein",
+		"Email;Newsletter\na@example.org;off", "Email;Consent\na@example.org;false",
+		"Email;Phone consent\na@example.org;no", "Email;Status\na@example.org;unsubscribed",
+		"Email;Consent;Method\na@example.org;no;web_form",
 	} {
-		cells := strings.Split(text, ";")
-		rows := readList(t, Options{
+		o := Options{
 			Format: Auto, Permission: "newsletter/email", Method: consentv1.Method_METHOD_BOUGHT_LIST,
-			Statuses: map[string]string{"N": "unsubscribed"},
-		}, fmt.Sprintf("Email;%s\na@example.org;%s\nb@example.org;%s\n", cells[0], cells[1], cells[2]))
-		equal(t, text+" is an opt-out", len(rows[0].Events) > 0, isOptOut)
+		}
+		equal(t, text+": events", len(readList(t, o, text+"\n")[0].Events), 1)
+		o.IgnoreBought = true
+		row := readList(t, o, text+"\n")[0]
+		equal(t, text+": events and ignored", []int{len(row.Events), len(row.Ignored)}, []int{0, 1})
 	}
 }
 
