@@ -156,11 +156,11 @@ func (n *Node) dateByFirstCopy(key store.Key, e *consent.Event) {
 }
 
 // encodeForMembers encodes a command for the log. sent is its encoding if another replica has sent
-// it. encodeForMembers also returns the rules that the result needs. A write, a policy or a step of
-// a restore gets the newest rules that every member knows, since the state is more exact then. A
-// write or a policy also gets the name of its caller, from the context. Only the leader adds it, at
-// the last moment, so that nothing is refused or repeated because of the name: if a member may not
-// know the encoding, the command goes without.
+// it. encodeForMembers also returns the rules that the result needs. A write, a policy, and a step
+// of a restore or an undo get the newest rules that every member knows, since the state is more
+// exact then. A write or a policy also gets the name of its caller, from the context. Only the
+// leader adds it, at the last moment, so that nothing is refused or repeated because of the name:
+// if a member may not know the encoding, the command goes without.
 func (n *Node) encodeForMembers(
 	ctx context.Context, c store.Command, sent []byte,
 ) (encoded []byte, needs consent.Rules) {
@@ -168,7 +168,7 @@ func (n *Node) encodeForMembers(
 		c, sent = n.byOlderRules(c, n.rules.newestKnown()), nil
 	}
 	by, caller := c.Rules, ""
-	if c.Write != nil || c.Restore != nil || c.Policy != nil {
+	if c.Write != nil || c.Restore != nil || c.Policy != nil || c.Import != nil {
 		by = n.rules.newestKnown()
 	}
 	if c.Write != nil && by > consent.FirstRules && c.Write.Caller == "" ||
