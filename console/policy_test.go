@@ -136,7 +136,12 @@ func TestPolicyKeepsWhoBecameAllowed(t *testing.T) {
 	if strings.Contains(b.get("/policy/compare?from=1&to=2", http.StatusOK).text, "become allowed") {
 		t.Error("a stricter policy allows something")
 	}
-	b.get("/policy/compare?from=1&to=1", http.StatusOK).mustHave(t, "No numbers were kept")
+	for _, query := range []string{"from=1&to=3", "from=3&to=3"} {
+		if strings.Contains(b.get("/policy/compare?"+query, http.StatusOK).text, "become allowed") {
+			t.Errorf("%s has the numbers of the change from version 2 to 3", query)
+		}
+	}
+	b.get("/policy/compare?from=1&to=3", http.StatusOK).mustHave(t, "only for neighbouring versions")
 }
 
 // TestPreviewStoresNothing tries a stricter policy, and one with a mistake.
