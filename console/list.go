@@ -75,7 +75,7 @@ type listReason struct {
 	Months             []listMonth // newest first; nil if no date is known
 }
 
-// listMonth is the number of people who are denied since a month.
+// listMonth is the number of people whose last opt-out or bounce was in a month.
 type listMonth struct {
 	Name  string // empty for those without a date
 	Count int

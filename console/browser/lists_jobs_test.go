@@ -193,10 +193,11 @@ func TestJobSmallerAudience(t *testing.T) {
 	if rows != 3 {
 		t.Errorf("the page has %d reasons, want 3:\n%s", rows, b.text())
 	}
+	b.mustSay("Last opt-out or bounce")
 	since := ask[string](b, `[...document.querySelectorAll("#reasons + table tbody tr")].map(row =>
 		[...row.querySelectorAll(".since li")].map(month => month.innerText)).sort().join("|")`)
 	if want := "|April 2026: 1|May 2026: 2,April 2026: 1,Date not known: 1"; since != want {
-		t.Errorf("the reasons are since %q, want %q", since, want)
+		t.Errorf("the months of the reasons are %q, want %q", since, want)
 	}
 	b.inspect("list-smaller")
 	b.open(ask[string](b,
