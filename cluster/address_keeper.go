@@ -45,12 +45,9 @@ func (k *addressKeeper) check(ctx context.Context) {
 	}
 	self, _ := splitMembers(n.servers(), n.dir.nodeID)
 	isRegistered := self.ID == "" || self.Address == n.address()
-	lastContact := n.raft.LastContact()
-	if lastContact.Before(k.startedAt) {
-		lastContact = k.startedAt
-	}
+	silence := min(time.Since(n.raft.LastContact()), time.Since(k.startedAt))
 	if isRegistered && (n.raft.State() == raft.Leader ||
-		time.Since(lastContact) < maxSilentElections*n.options.tuning.electionTimeout) {
+		silence < maxSilentElections*n.options.tuning.electionTimeout) {
 		k.unknownAnswers = 0
 		k.waitLog.since = time.Time{}
 		return

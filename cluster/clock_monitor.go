@@ -163,16 +163,13 @@ func (c *clockMonitor) hasCompared() bool {
 // replica from answering for good.
 func (c *clockMonitor) wait(ctx context.Context) error {
 	c.waitOnce.Do(func() { c.waitStart = time.Now() })
-	timeout := time.NewTimer(clockWaitTimeout - time.Since(c.waitStart))
-	defer timeout.Stop()
 	select {
 	case <-c.compared:
-		return nil
-	case <-timeout.C:
-		return nil
+	case <-time.After(clockWaitTimeout - time.Since(c.waitStart)):
 	case <-ctx.Done():
 		return fmt.Errorf("the clocks of the other replicas aren't known yet: %w", ctx.Err())
 	}
+	return nil
 }
 
 // time returns the latest time that the clocks of a majority of the voters have reached. This is

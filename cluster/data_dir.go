@@ -122,15 +122,28 @@ func (d *dataDir) write(name, text string) error {
 
 // load reads FORMAT, or creates it in an empty directory.
 func (d *dataDir) load(nodeID string) error {
-	marker, err := durable.ReadFile(d.fs, d.join(formatFile))
+	text, err := durable.ReadFile(d.fs, d.join(formatFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return d.create(nodeID)
 	} else if err != nil {
 		return dataDirError(err)
 	}
-	if err := d.parse(string(marker)); err != nil {
-		return err
+	title, _, _ := strings.Cut(string(text), "\n")
+	number, titled := strings.CutPrefix(title, formatTitle)
+	if _, err := strconv.ParseUint(number, 10, 16); titled && err == nil && number != format &&
+		number != exchangeFormat {
+		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
+			"version that wrote it", ErrDataDir, d.join(formatFile), number, format)
 	}
+	rest, whole := cutChecksum(string(text))
+	node, lines, _ := strings.Cut(strings.TrimPrefix(rest, title+"\n"), "\n")
+	node, named := strings.CutPrefix(node, "node: ")
+	binding, ok := parseBinding(lines)
+	d.exchanging = number == exchangeFormat
+	if number != format && !d.exchanging || !whole || !named || !ok || !peernet.ValidNodeID(node) {
+		return dataDirError(fmt.Errorf("%s is damaged", d.join(formatFile)))
+	}
+	d.nodeID, d.bound = node, binding
 	if nodeID != "" && nodeID != d.nodeID {
 		return fmt.Errorf("%w: %s belongs to node %q, not to %q: omit --node-id, or choose "+
 			"another directory", ErrDataDir, d.path, d.nodeID, nodeID)
@@ -246,26 +259,6 @@ func (d *dataDir) save(format string, b binding) error {
 	if err := d.write(formatFile, marker+checksumLine(marker)); err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
-	return nil
-}
-
-func (d *dataDir) parse(marker string) error {
-	title, _, _ := strings.Cut(marker, "\n")
-	number, titled := strings.CutPrefix(title, formatTitle)
-	if _, err := strconv.ParseUint(number, 10, 16); titled && err == nil && number != format &&
-		number != exchangeFormat {
-		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
-			"version that wrote it", ErrDataDir, d.join(formatFile), number, format)
-	}
-	rest, whole := cutChecksum(marker)
-	node, lines, _ := strings.Cut(strings.TrimPrefix(rest, title+"\n"), "\n")
-	node, named := strings.CutPrefix(node, "node: ")
-	binding, ok := parseBinding(lines)
-	d.exchanging = number == exchangeFormat
-	if number != format && !d.exchanging || !whole || !named || !ok || !peernet.ValidNodeID(node) {
-		return dataDirError(fmt.Errorf("%s is damaged", d.join(formatFile)))
-	}
-	d.nodeID, d.bound = node, binding
 	return nil
 }
 

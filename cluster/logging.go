@@ -69,14 +69,14 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	case msg == "failed to contact quorum of nodes, stepping down":
 		l.write(slog.LevelWarn, "stopped leading: no answer from most voters"+advice, args)
 	case slices.Contains(routineMessages, msg),
-		level == hclog.Warn && strings.HasPrefix(msg, "rejecting "), level == hclog.Info:
+		level == hclog.Warn && strings.HasPrefix(msg, "rejecting "), level == hclog.Info,
+		msg == "failed to take snapshot" &&
+			strings.Contains(fmt.Sprint(args...), errRestoring.Error()):
 		l.write(slog.LevelDebug, msg, args)
 	case slices.Contains(unreachableMessages, msg):
 		if l.limiter.Allow(peerAddress(args)) {
 			l.write(slog.LevelWarn, "failed to reach a replica", append(args, "doing", msg))
 		}
-	case msg == "failed to take snapshot" && strings.Contains(fmt.Sprint(args...), errRestoring.Error()):
-		l.write(slog.LevelDebug, msg, args)
 	case level == hclog.Error:
 		if l.limiter.Allow(msg + peerAddress(args)) {
 			l.write(slog.LevelError, msg, args)

@@ -22,11 +22,8 @@ const retentionInterval, studyInterval = 5 * time.Second, 250 * time.Millisecond
 func (n *Node) removeDue(ctx context.Context, nextDue func() consent.Time) {
 	for n.leads() && ctx.Err() == nil {
 		at, err := n.clock.peek()
-		if err != nil || nextDue() > at.DueBy {
-			return
-		}
-		if err := n.proposeEmpty(); err != nil {
-			return // the next leader does the same
+		if err != nil || nextDue() > at.DueBy || n.proposeEmpty() != nil {
+			return // after an error, the next leader does the same
 		}
 	}
 }

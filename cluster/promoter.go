@@ -30,8 +30,7 @@ func newPromoter(m *membership, interval time.Duration) *promoter {
 // run promotes learners while this replica leads, until the context ends. leads reports whether it
 // does, and returns a channel that is closed when this may have changed.
 func (p *promoter) run(ctx context.Context, leads func() (isLeader bool, changed <-chan struct{})) {
-	checks := time.NewTicker(p.interval)
-	defer checks.Stop()
+	checks := time.Tick(p.interval)
 	var healthy []string
 	for leading := false; ; {
 		isLeader, changed := leads()
@@ -39,7 +38,7 @@ func (p *promoter) run(ctx context.Context, leads func() (isLeader bool, changed
 			healthy = p.check(ctx, nil)
 		}
 		leading = isLeader
-		due := checks.C
+		due := checks
 		if !isLeader {
 			due = nil
 			p.failuresTolerated.Store(-1)

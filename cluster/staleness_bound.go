@@ -36,14 +36,10 @@ func (n *Node) stalenessBound() time.Duration { return n.boundWithin(n.store.Bou
 // boundWithin returns this replica's staleness bound in a cluster with the bound all.
 func (n *Node) boundWithin(all time.Duration) time.Duration {
 	own := n.options.MaxStaleness
-	switch {
-	case all == 0: // before the first term start, there is no proof either
+	if all == 0 { // before the first term start, there is no proof either
 		return cmp.Or(own, defaultMaxStaleness)
-	case own == 0:
-		return all
-	default:
-		return min(own, all)
 	}
+	return min(cmp.Or(own, all), all)
 }
 
 // ClusterBound returns the staleness bound of the whole cluster, or 0 while this replica doesn't

@@ -187,11 +187,9 @@ func (n *Node) announceStop(err error) {
 		return
 	}
 	note := &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
-	var known *stopError
-	switch {
-	case errors.As(err, &known):
+	if known, ok := errors.AsType[*stopError](err); ok {
 		note = known.note
-	case errors.Is(err, errDamaged):
+	} else if errors.Is(err, errDamaged) {
 		note = n.replaceError(err).note
 	}
 	note.NodeId, note.Stop.Time = n.dir.nodeID, timestamppb.New(n.now())
@@ -251,14 +249,4 @@ func (n *Node) lastCommonTime(with *peerv1.StoppedMember) *timestamppb.Timestamp
 		return false
 	})
 	return common
-}
-
-// noteRestored remembers that the writes of a stopped replica are in the cluster again.
-func (n *Node) noteRestored(backup *BackupInfo) {
-	if backup.NodeID == "" || backup.ClusterID != n.dir.binding().clusterID {
-		return
-	}
-	n.notes.update(backup.NodeID, func(note *peerv1.StoppedMember) {
-		note.Merged = max(note.GetMerged(), backup.Index)
-	})
 }

@@ -101,14 +101,16 @@ func (r *Report) end() {
 		if run.Judged {
 			judged++
 		}
-		if run.Plan.overlaps() {
-			overlapping++
-		}
 		if !run.clean {
 			unclean = append(unclean, fmt.Sprint(run.Seed))
 		}
+		overlaps, until := false, time.Duration(0)
 		for _, s := range run.Plan {
 			planned[s.Fault]++
+			overlaps, until = overlaps || s.At < until, max(until, s.At+s.For)
+		}
+		if overlaps {
+			overlapping++
 		}
 		for name, times := range run.Took {
 			took[name] += times

@@ -85,13 +85,11 @@ func (m *Mux) receive(raw net.Conn) {
 		err = net.ErrClosed
 	}
 	if err == nil {
-		late := time.NewTimer(time.Until(deadline))
-		defer late.Stop()
 		select {
 		case listener.conns <- &muxConn{Conn: conn, mux: m, raw: raw}:
 			return
 		case <-listener.ctx.Done():
-		case <-late.C:
+		case <-time.After(time.Until(deadline)):
 		}
 		err = errors.New("this replica doesn't take such connections now")
 	}

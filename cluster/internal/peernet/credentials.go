@@ -110,11 +110,9 @@ func (m *Mux) secure(ctx context.Context, raw net.Conn, isServer bool) (net.Conn
 	}
 	conn := begin(raw, tlsConfig(own, otherUse))
 	err := conn.HandshakeContext(ctx)
-	var header tls.RecordHeaderError
-	switch {
-	case errors.As(err, &header):
+	if _, isPlain := errors.AsType[tls.RecordHeaderError](err); isPlain {
 		return raw, errPlain
-	case err != nil:
+	} else if err != nil {
 		return raw, fmt.Errorf("TLS: %w", err)
 	}
 	m.mu.Lock()

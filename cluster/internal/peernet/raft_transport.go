@@ -97,11 +97,6 @@ func (t *RaftTransport) InstallSnapshot(
 		response, data)
 }
 
-// EncodePeer implements raft.Transport. A leader sends its address to the others in this form.
-func (t *RaftTransport) EncodePeer(_ raft.ServerID, address raft.ServerAddress) []byte {
-	return []byte(address)
-}
-
 // retryStaleConns repeats a request that failed on a pooled connection which the remote side has
 // closed, as after a restart. Without the retries, a candidate loses an election for each stale
 // connection. Repeating a vote request is safe, because the reply is the same vote.

@@ -107,8 +107,6 @@ func (b *replicationBackoff) waitForHeartbeat(
 	heartbeat := cmp.Or(b.blocked[id], make(chan struct{}))
 	b.blocked[id] = heartbeat
 	b.mu.Unlock()
-	poll := time.NewTicker(backoffPoll)
-	defer poll.Stop()
 	for {
 		b.mu.Lock()
 		newest := b.term
@@ -122,7 +120,7 @@ func (b *replicationBackoff) waitForHeartbeat(
 		select {
 		case <-heartbeat:
 			return
-		case <-poll.C:
+		case <-time.After(backoffPoll):
 		}
 	}
 }

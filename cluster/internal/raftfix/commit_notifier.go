@@ -120,7 +120,15 @@ var errAbdicated = errors.New("this replica has given up its leadership")
 func (c *commitNotifier) recordRequest(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 ) error {
-	limitEntries(request)
+	// Raft looks at the request afterwards to see how many entries were sent, and continues with the
+	// rest. It has read all MaxAppendEntries (64) from the log by then, at worst about 64 MiB.
+	bytes := 0
+	for i, entry := range request.Entries {
+		if bytes += raftlog.EntryBytes(entry); bytes > raftlog.MaxAppendBytes && i > 0 {
+			request.Entries = request.Entries[:i]
+			break
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if request.Term <= c.abdicated {
@@ -141,20 +149,6 @@ func (c *commitNotifier) recordRequest(
 	f.address = address
 	f.sentCommit = max(f.sentCommit, request.LeaderCommitIndex)
 	return nil
-}
-
-// limitEntries removes the entries that exceed the limit of one request. Raft looks at the request
-// afterwards to see how many were sent, and continues with the rest. It has read all
-// MaxAppendEntries (64) entries from the log by then, at worst about 64 MiB.
-func limitEntries(request *raft.AppendEntriesRequest) {
-	bytes := 0
-	for i, entry := range request.Entries {
-		bytes += raftlog.EntryBytes(entry)
-		if bytes > raftlog.MaxAppendBytes && i > 0 {
-			request.Entries = request.Entries[:i]
-			return
-		}
-	}
 }
 
 // abdicate stops all heartbeats and entries of a term, so that the followers elect another leader.

@@ -108,10 +108,8 @@ const syncsBeforeVote = 2
 // wait waits until a condition holds or this replica doesn't lead any more, and reports whether
 // that happened within an election timeout and the time of some syncs.
 func (l *LeaderTransfer) wait(syncs int, condition func() bool) bool {
-	poll := time.NewTicker(transferPoll)
-	defer poll.Stop()
 	began := time.Now()
-	for ; l.raft.State() == raft.Leader && !condition(); <-poll.C {
+	for poll := time.Tick(transferPoll); l.raft.State() == raft.Leader && !condition(); <-poll {
 		if time.Since(began) > l.timeout+time.Duration(syncs)*l.syncTime() {
 			return false
 		}
