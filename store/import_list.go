@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -106,11 +107,8 @@ func (s *Store) ImportedSubjects(
 ) (subjects []ImportedSubject, err error) {
 	err = s.withState(func(st *state) error {
 		i, err := readImport(st.ledger.db, number)
-		if err == nil && (i == nil || i.tenant != tenant) {
-			err = consent.ErrUnknownImport
-		}
-		if err != nil {
-			return err
+		if err != nil || i == nil || i.tenant != tenant {
+			return cmp.Or(err, consent.ErrUnknownImport)
 		}
 		subjects, err = importedSubjects(st.ledger.db, number, after, limit)
 		return err

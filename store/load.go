@@ -136,11 +136,9 @@ func (st *state) readRecords(log *slog.Logger, newLimiter func() *cpuLimiter) er
 		log.Info(message, "records", n, "took", took.Round(time.Millisecond), "records_per_second",
 			int(float64(n)/took.Seconds()))
 	}
-	ticker := time.NewTicker(reportInterval)
-	defer ticker.Stop()
-	for {
+	for due := time.Tick(reportInterval); ; {
 		select {
-		case <-ticker.C:
+		case <-due:
 			report("loading the records")
 		case err := <-done:
 			report("loaded the records")

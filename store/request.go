@@ -22,16 +22,12 @@ func hashPayload(payload []byte) payloadHash {
 	return payloadHash(sum[:])
 }
 
-// requestTime returns the Unix milliseconds in a UUIDv7 (RFC 9562, 5.7), and whether id is one.
-func requestTime(id consent.RequestID) (at consent.Time, ok bool) {
-	at = consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
-	return at, id[6]>>4 == 7 && id[8]>>6 == 2
+// requestTime returns the Unix milliseconds in a UUIDv7 (RFC 9562, 5.7).
+func requestTime(id consent.RequestID) consent.Time {
+	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
 }
 
-func requestSecond(id consent.RequestID) uint64 {
-	at, _ := requestTime(id)
-	return uint64(at) / second
-}
+func requestSecond(id consent.RequestID) uint64 { return uint64(requestTime(id)) / second }
 
 // requestSet holds the ids of executed requests that haven't expired. Their outcomes are in the
 // ledger, because only repeats need them.
@@ -155,13 +151,12 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 func (e *entryTxn) firstOutcome(
 	id consent.RequestID, payload payloadHash,
 ) (first outcome, found bool, err error) {
-	at, ok := requestTime(id)
 	switch {
-	case !ok:
+	case !id.HasTime():
 		return first, false, ErrRequestID
-	case at > e.now+requestWindow:
+	case requestTime(id) > e.now+requestWindow:
 		return first, false, consent.ErrRequestFuture
-	case uint64(at)/second <= e.meta.horizon:
+	case requestSecond(id) <= e.meta.horizon:
 		return first, false, consent.ErrRequestExpired
 	}
 	if i, here := e.outcomeAt[id]; here {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 
@@ -11,10 +12,7 @@ import (
 // tenant returns a tenant with the entry's changes so far. An unknown tenant gets the next number,
 // which is used up only by putTenant.
 func (e *entryTxn) tenant(name string) consent.Tenant {
-	if t, found := e.tenants[name]; found {
-		return *t
-	}
-	if t, found := e.tenantsBefore[name]; found {
+	if t := cmp.Or(e.tenants[name], e.tenantsBefore[name]); t != nil {
 		return *t
 	}
 	return consent.Tenant{Name: name, Number: e.nextTenant}
