@@ -24,8 +24,21 @@ const (
 // decide gets the answers for some rows. An explanation costs more than a check, so it is only
 // requested where the answer of a check doesn't tell enough.
 func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
-	checked, err := a.check(ctx, rows)
-	if err != nil {
+	questions := make([]client.Question, len(rows))
+	for i, row := range rows {
+		questions[i] = client.Question{
+			Subject: row.Subject, Permission: a.o.Permission,
+			SimilarGoods: a.o.SimilarGoods,
+		}
+	}
+	// The audit can do without this call: a server doesn't report it if the caller may explain, and
+	// not check. Then all results have errors.
+	extra := metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
+	var checked []client.Result
+	if err := a.server.Retry(extra, func(ctx context.Context) (err error) {
+		checked, err = a.server.BatchCheck(ctx, questions)
+		return err
+	}); err != nil && !errors.Is(err, client.ErrPermissionDenied) {
 		return err
 	}
 	var open []*Row
@@ -44,28 +57,6 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 		group.Go(func() error { return a.explain(ctx, rows) })
 	}
 	return group.Wait()
-}
-
-// check returns the answers by the records alone. A row without one has an error. All rows have
-// errors if the caller may explain, and not check.
-func (a *Auditor) check(ctx context.Context, rows []*Row) (results []client.Result, err error) {
-	questions := make([]client.Question, len(rows))
-	for i, row := range rows {
-		questions[i] = client.Question{
-			Subject: row.Subject, Permission: a.o.Permission,
-			SimilarGoods: a.o.SimilarGoods,
-		}
-	}
-	// The audit can do without this call: a server doesn't report it if the caller may not check.
-	extra := metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
-	err = a.server.Retry(extra, func(ctx context.Context) (err error) {
-		results, err = a.server.BatchCheck(ctx, questions)
-		return err
-	})
-	if errors.Is(err, client.ErrPermissionDenied) {
-		return results, nil
-	}
-	return results, err
 }
 
 // explain gets explanations for rows, in one call if possible. An unusable row is no error here.

@@ -97,15 +97,19 @@ func (j *judge) versionAt(at consent.Time) (version *consentv1.Policy, isLater b
 }
 
 // bind reads the policies of some times, and numbers their names and those of the events.
-func (j *judge) bind(ctx context.Context, t *Tenant, times ...consent.Time) error {
+func (j *judge) bind(ctx context.Context, t *Tenant, times ...consent.Time) (err error) {
 	for _, at := range times {
 		version, _ := j.versionAt(at)
 		if version == nil || j.bound[version.GetVersion()] != nil {
 			continue
 		}
-		p, err := t.version(ctx, version)
-		if err != nil {
-			return err
+		known, _ := t.versionsRead.Load(version.GetEtag())
+		p, found := known.(*consent.Policy)
+		if !found {
+			if p, err = t.ReadPolicy(ctx, version.GetVersion()); err != nil {
+				return err
+			}
+			t.versionsRead.Store(version.GetEtag(), p)
 		}
 		j.bound[version.GetVersion()], j.names, err = p.Bind(version.GetVersion(), j.names)
 		if err != nil {
@@ -446,18 +450,6 @@ func (t *Tenant) Versions(ctx context.Context) (all []*consentv1.Policy, err err
 		all, r.PageToken = append(all, reply.GetPolicies()...), reply.GetNextPageToken()
 	}
 	return all, nil
-}
-
-// version returns a version of the policy that Versions has listed. The tenant keeps it by etag.
-func (t *Tenant) version(ctx context.Context, listed *consentv1.Policy) (*consent.Policy, error) {
-	if known, found := t.versionsRead.Load(listed.GetEtag()); found {
-		return known.(*consent.Policy), nil //nolint:errcheck // it holds nothing else
-	}
-	p, err := t.ReadPolicy(ctx, listed.GetVersion())
-	if err == nil {
-		t.versionsRead.Store(listed.GetEtag(), p)
-	}
-	return p, err
 }
 
 // ReadPolicy returns a version of the policy; 0 is the newest.
