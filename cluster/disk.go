@@ -56,7 +56,8 @@ func openDiskSpace(dir *dataDir, floor int64, log *slog.Logger) (*diskSpace, err
 	d.free.Store(-1)
 	_, err := d.fs.Stat(d.path())
 	d.hasBallast = err == nil
-	return d, d.check()
+	err = d.check()
+	return d, err
 }
 
 // check compares the free space with the limits, and adjusts the ballast to it.
