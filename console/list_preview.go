@@ -21,9 +21,9 @@ import (
 // listChanges are the people whose answers an import changes, by permission.
 type listChanges struct {
 	people    map[flip]peopleSet
-	isUnclear bool     // some answers couldn't be read
-	isBought  bool     // the list has opt-outs that somebody else was told
-	blocked   []string // by such a list; "" for linked ids
+	isUnclear bool      // some answers couldn't be read
+	bought    peopleSet // the ids with opt-outs that somebody else was told; "" for linked ids
+	blocked   []string  // the ids that lose a permission; in the end only those in bought
 }
 
 // flip is a change of the answer for a permission.
@@ -73,9 +73,11 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			changes := &listChanges{people: map[flip]peopleSet{}, isBought: now.result.Ignored > 0}
+			changes := &listChanges{people: map[flip]peopleSet{}, bought: peopleSet{}}
 			err := r.console.compareList(ctx, now.upload, c, part, changes)
 			changes.isUnclear = changes.isUnclear || err != nil
+			slices.Sort(changes.blocked)
+			changes.blocked = slices.DeleteFunc(slices.Compact(changes.blocked), changes.bought.add)
 			r.console.checks.update(func() {
 				if c.next = c.path; ctx.Err() == nil {
 					c.next += "/" + part
@@ -106,8 +108,7 @@ func previewList(r *request, now listCheck, c *listCheck) error {
 		})
 	}
 	if changes != nil {
-		data.IsUnclear = changes.isUnclear
-		data.Blocked = slices.Compact(slices.Sorted(slices.Values(changes.blocked)))
+		data.IsUnclear, data.Blocked = changes.isUnclear, changes.blocked
 		for _, name := range words.Permissions() {
 			allowed, denied := len(changes.people[flip{name, false}]), len(changes.people[flip{name, true}])
 			if allowed+denied > 0 {
@@ -155,6 +156,10 @@ func (c *Console) compareList(
 			joined = nil // only those of this row, or none that are counted already
 		}
 		for _, e := range row.Events {
+			if u.optionsOf(row.List).IsBought() {
+				changes.bought.add(e.GetSubject())
+				changes.bought.add("")
+			}
 			if err != nil || e.GetSubject() != row.Subject {
 				joined = append(joined, e)
 			}
@@ -200,8 +205,8 @@ func (s *listChanges) add(
 			if s.people[changed] == nil {
 				s.people[changed] = peopleSet{}
 			}
-			if s.people[changed].add(person) && before && s.isBought {
-				s.blocked = append(s.blocked, people[subject.GetSubject()])
+			if s.people[changed].add(person); before {
+				s.blocked = append(s.blocked, subject.GetSubject())
 			}
 		}
 	}
