@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
@@ -137,28 +136,39 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 // nameSubscribers names the people whom the records allow, and a bought list is about to block. If
 // they can't be named, the opt-outs are recorded all the same.
 func (i *importRun) nameSubscribers(ctx context.Context, server *client.Client) error {
-	o := &i.flags.options
-	if !o.IsBought() || o.IgnoreBought || o.Permission == "" {
+	if o := &i.flags.options; !o.IsBought() || o.IgnoreBought {
 		return nil
 	}
 	if canRewind, err := i.list.Rewind(); !canRewind {
 		return err
 	}
-	auditor, err := audit.New(server, i.list,
-		audit.Options{Permission: o.Permission, SimilarGoods: true, RecordsOnly: true})
-	if err == nil {
-		err = auditor.Run(cli.ExtraCall(ctx), func(row *audit.Row, _, _ int64) error {
-			if len(row.Events) > 0 && row.IsAllowed() {
-				i.cli.Messagef("%s:%d: blocks your own subscriber %s", row.File, row.Line,
-					cli.OneLine(row.Subject))
-			}
-			return nil
+	var unknown error
+	for row, err := i.list.Next(); err == nil; row, err = i.list.Next() {
+		if len(row.Events) == 0 {
+			continue
+		}
+		reply, err := server.Write(cli.ExtraCall(ctx), &consentv1.WriteEventsRequest{
+			Tenant: i.cli.NamedTenant(), Events: row.Events, ValidateOnly: true, Compare: true,
 		})
+		if reply.GetComparison() == nil {
+			unknown = cmp.Or(err, errors.New("that needs valid ids, and the role check or read"))
+		}
+		if err != nil && !errors.Is(err, client.ErrInvalid) {
+			break
+		}
+		for _, s := range reply.GetComparison().GetSubjects() {
+			if !s.GetIsNew() && slices.ContainsFunc(s.GetAnswers(), func(a *consentv1.ComparedAnswer) bool {
+				return a.GetWidestBefore().GetAllowed() && !a.GetWidestAfter().GetAllowed()
+			}) {
+				i.cli.Messagef("%s:%d: blocks your own subscriber %s", row.File, row.Line,
+					cli.OneLine(cmp.Or(s.GetSubject(), "under an id linked to "+row.Subject)))
+			}
+		}
 	}
-	if err != nil {
-		i.cli.Messagef("consentd: can't name your own subscribers whom the list blocks: %v", err)
+	if unknown != nil {
+		i.cli.Messagef("consentd: can't name all your own subscribers whom the list blocks: %v", unknown)
 	}
-	_, err = i.list.Rewind()
+	_, err := i.list.Rewind()
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -86,7 +88,7 @@ func (s *listScreens) reopen(list *lists.Reader) (*lists.Reader, error) {
 // one.
 func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*lists.Reader, error) {
 	s.cli.Messagef("\nWhere does this list come from?\n  1  From our own forms, shop or events\n" +
-		"  2  From somebody else, such as an agency: it allows nobody, and blocks nobody")
+		"  2  From somebody else, such as an agency: it allows nobody")
 	var typed string
 	var err error
 	if list != nil {
@@ -99,7 +101,9 @@ func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*li
 		return nil, err
 	}
 	if o := &s.flags.options; typed == "2" {
-		o.Method, o.IgnoreBought = consentv1.Method_METHOD_BOUGHT_LIST, true
+		o.Method = consentv1.Method_METHOD_BOUGHT_LIST
+		o.IgnoreBought = !slices.ContainsFunc(append(slices.Collect(maps.Values(o.ListRows)), o.AllRows),
+			func(kind consentv1.EventKind) bool { return consent.EventKind(kind).IsDenial() })
 	}
 	return lists.Open(s.paths, s.flags.options)
 }
