@@ -266,6 +266,37 @@ func TestStatedAge(t *testing.T) {
 	}
 }
 
+// TestAgeBesideRefusal records an age and a guardian's refusal after a mail. The refusal alone
+// denies, yet the ruling has to name the age, also that under a linked id.
+func TestAgeBesideRefusal(t *testing.T) {
+	f := newFixture(t)
+	const ago = -400 // so that all days are past
+	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
+	link.Linked = []string{"1001"}
+	for age, want := range map[int]string{12: "oo young to agree alone", 15: "may have been too young"} {
+		for _, id := range []string{anna, "1001"} {
+			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
+			stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(30)
+			SetAge(stated, age, time.UTC)
+			refused := described(id, &consentv1.Attributes{GuardianAuthorised: new(false)})
+			refused.OccurredAt = onDay(30)
+			tenant.write(t, proven(ago, news), link,
+				event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+			if age == 12 { // the id's own date of birth doesn't explain the answer
+				adult := described(anna, &consentv1.Attributes{BirthDate: new("1980-05-01")})
+				adult.OccurredAt = onDay(ago)
+				tenant.write(t, adult)
+			}
+			tenant.write(t, stated, refused)
+			_, letter := tenant.rulingPages(t, "en")
+			if !strings.Contains(letter, want) || !strings.Contains(letter, fmt.Sprint(age, " years old")) {
+				_, letter, _ = strings.Cut(letter, "<h1>")
+				t.Errorf("%d under %s: want %q and the age in %q", age, id, want, letter)
+			}
+		}
+	}
+}
+
 // TestChildAsCustomer: the answer of that time was another one only if the age was recorded later.
 func TestChildAsCustomer(t *testing.T) {
 	f := newFixture(t)

@@ -134,7 +134,13 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 	}
 	allowsOlder := func(years int, onlyStated bool) bool {
 		older := *j
-		older.events = bornEarlier(j.events, years, onlyStated)
+		// A refusal beside an age under another id ends with that age. Its copy here never would.
+		older.events = slices.DeleteFunc(bornEarlier(j.events, years, onlyStated),
+			func(e consent.Event) bool {
+				return isRefusal(e) && slices.ContainsFunc(j.linked, func(other consent.Event) bool {
+					return isRefusal(other) && other.OccurredAt == e.OccurredAt
+				})
+			})
 		older.linked = bornEarlier(j.linked, years, onlyStated)
 		return older.decide(permission, at, q).Allowed
 	}
@@ -143,6 +149,11 @@ func (j *judge) verdict(permission string, at consent.Time, q consent.Question) 
 	}
 	v.Unclear, v.next = isOfMinor(v.Reason) && allowsOlder(1, true), at // each verdict may change
 	return v
+}
+
+// isRefusal reports whether an event has a guardian's refusal.
+func isRefusal(e consent.Event) bool {
+	return e.Attributes.GuardianAuthorised != nil && !*e.Attributes.GuardianAuthorised
 }
 
 // bornEarlier returns events whose dates of birth are a day less than some years earlier. For one
@@ -391,13 +402,23 @@ func (t *Tenant) answersAt(
 }
 
 // readLinkedFacts gives the judge the dates of birth and countries under linked ids that decide a
-// question. No other call has them, because consentd doesn't know these ids by name.
+// question, and a guardian's refusal beside such a date. No other call has them, because consentd
+// doesn't know these ids by name.
 func (t *Tenant) readLinkedFacts(ctx context.Context, j *judge, r *consentv1.ExplainRequest) error {
 	r.Tenant, r.SimilarGoods, r.SubjectType = t.Name, true, consentv1.SubjectType_SUBJECT_TYPE_BUSINESS
 	reply, err := t.explain(ctx, r)
 	j.elsewhere, j.linked = nil, nil
 	for _, x := range reply.GetExplanations() {
-		for _, by := range slices.Concat(x.GetDecidedBy(), x.GetOtherEventsInHindsight()) {
+		events := slices.Concat(x.GetDecidedBy(), x.GetOtherEventsInHindsight())
+		for _, by := range events {
+			if e := EventOf(by.GetEvent()); isRefusal(e) && by.GetPseudonym() != "" &&
+				slices.ContainsFunc(events, func(other *consentv1.PersonEvent) bool {
+					return other.GetPseudonym() == by.GetPseudonym() &&
+						other.GetEvent().GetAttributes().GetBirthDate() != ""
+				}) {
+				e.Attributes = consent.Attributes{GuardianAuthorised: new(false)}
+				j.linked = append(j.linked, e)
+			}
 			if e, a := by.GetEvent(), by.GetEvent().GetAttributes(); by.GetPseudonym() != "" && a != nil {
 				e.Attributes, e.Scope = &consentv1.Attributes{BirthDate: a.BirthDate, Country: a.Country}, nil
 				j.elsewhere = append(j.elsewhere, &consentv1.RecordedEvent{Event: e, Stamp: by.GetStamp()})

@@ -74,7 +74,18 @@ func (x *explainer) setEvents(further []string, ids []consent.PersonRecord, then
 func (x *explainer) decidedBy(
 	p *consent.Permission, q consent.Question, d consent.Decision, isByOthers bool,
 ) (list []*consentv1.PersonEvent) {
+	isRefusal := func(e personEvent) bool {
+		yes := e.Event.Attributes.GuardianAuthorised
+		return yes != nil && !*yes
+	}
 	decided := x.deciding(x.own, x.others, p, q, d)
+	if d.Reason == consent.ReasonMinorNoGuardian && slices.ContainsFunc(decided, isRefusal) {
+		// The refusal denies at any age, but only the age tells a reader how certain that is.
+		byAge := x.deciding(x.own, slices.DeleteFunc(slices.Clone(x.others), isRefusal), p, q, d)
+		decided = slices.DeleteFunc(slices.Clone(x.others), func(e personEvent) bool {
+			return !slices.Contains(decided, e) && !slices.Contains(byAge, e)
+		})
+	}
 	if len(decided) == 0 && !isByOthers {
 		decided = x.deciding(nil, x.history, p, q, d)
 		given := slices.IndexFunc(decided, func(e personEvent) bool {
