@@ -64,9 +64,10 @@ type identity struct {
 
 // clusterAnswer is what a replica says of its cluster. Older versions leave it empty.
 type clusterAnswer struct {
-	cluster string
-	bound   time.Duration
-	conn    *trackedConn
+	cluster        string
+	node, instance string // node is empty for a sidecar
+	bound          time.Duration
+	conn           *trackedConn
 }
 
 // update passes the health of a replica on. A ready one of several has to name its cluster first.
@@ -131,8 +132,12 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 	if len(id) == 1 && id[0] == "" {
 		err = errors.New("the sidecar doesn't know its cluster yet")
 	}
-	bound, _ := time.ParseDuration(strings.Join(header.Get(apierrors.BoundHeader), "")) // or 0
-	return clusterAnswer{strings.Join(id, ""), bound, connOf(check.Context())}, err
+	get := func(name string) string { return strings.Join(header.Get(name), "") }
+	bound, _ := time.ParseDuration(get(apierrors.BoundHeader)) // or 0
+	return clusterAnswer{
+		cluster: get(apierrors.ClusterHeader), bound: bound, conn: connOf(check.Context()),
+		node: get(apierrors.NodeHeader), instance: get(apierrors.InstanceHeader),
+	}, err
 }
 
 func (o *oneCluster) recheck() {
@@ -219,14 +224,34 @@ func (o *oneCluster) tellAll() {
 			s.ConnectivityState = connectivity.TransientFailure
 			s.ConnectionError = fmt.Errorf("%s has cluster %s, but this client uses cluster %s of "+
 				"%s: correct the list of addresses", r.address, said.cluster, o.chosen, o.chosenAt)
+		} else if first := o.firstOfNode(r); o.connected[first].instance != said.instance {
+			s.ConnectivityState = connectivity.TransientFailure
+			s.ConnectionError = fmt.Errorf("%s and %s both run replica %s, so one has a copy of its "+
+				"data: correct the list of addresses", r.address, first.address, said.node)
+			if said.told == connectivity.Ready && said.conn != nil { // its streams would go on
+				go said.conn.Close() //nolint:errcheck // it is given up in any case
+			}
 		}
 		if said.told != s.ConnectivityState {
 			if said.told = s.ConnectivityState; s.ConnectionError != nil {
-				o.log().Warn("refused a server of another cluster", "error", s.ConnectionError)
+				o.log().Warn("refused a clone, or a server of another cluster",
+					"error", s.ConnectionError)
 			}
 			said.tell(s)
 		}
 	}
+}
+
+// firstOfNode returns the connected replica with r's node id whose address comes first.
+func (o *oneCluster) firstOfNode(r *replica) *replica {
+	addresses, own := *o.policy.addresses.Load(), o.connected[r]
+	for other, said := range o.connected {
+		if own.node != "" && said.node == own.node && said.cluster == own.cluster &&
+			slices.Index(addresses, other.address) < slices.Index(addresses, r.address) {
+			r = other
+		}
+	}
+	return r
 }
 
 func (o *oneCluster) log() *slog.Logger {

@@ -208,3 +208,40 @@ func TestOtherClusterWaitsForTheBound(t *testing.T) {
 		})
 	}
 }
+
+// TestCopyOfAReplica has two processes with one node id in a client's list. Only the first is
+// asked, at both of its addresses. The second takes over afterwards, as a moved replica has to.
+func TestCopyOfAReplica(t *testing.T) {
+	t.Parallel()
+	r := readOnlyFixture(t, 0)
+	serve := func() (*testServer, *checkCounter) {
+		counter := new(checkCounter)
+		return r.serve(t, "127.0.0.1:0", func(o *server.Options) {
+			o.ClusterID, o.NodeID, o.StatsHandler = func() string { return "own" }, "n1", counter
+		}), counter
+	}
+	own, _ := serve()
+	clone, askedClone := serve()
+	alias, log := strings.Replace(own.address, "127.0.0.1", "localhost", 1), new(logtest.Recorder)
+	c := dial(t, own.address+","+clone.address+","+alias, WithLogger(log.Logger()))
+	check := func() bool {
+		_, err := c.Check(t.Context(), Question{Subject: "anna", Permission: newsletter})
+		return err == nil
+	}
+	testwait.For(t, "the refusal", func() bool {
+		return strings.Contains(log.String(), clone.address+" and "+own.address+" both run replica n1")
+	})
+	testwait.For(t, "an answer", check)
+	before := askedClone.asked.Load()
+	for range 50 {
+		check()
+	}
+	if got := askedClone.asked.Load() - before; got > 0 {
+		t.Errorf("the copy was asked %d times", got)
+	}
+	if strings.Contains(log.String(), alias+" and "+own.address) {
+		t.Errorf("one process at two addresses was refused:\n%s", log)
+	}
+	own.stop(t)
+	testwait.For(t, "the change", func() bool { return check() && askedClone.asked.Load() > before })
+}

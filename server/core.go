@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
 	"runtime"
@@ -32,6 +33,7 @@ type core struct {
 	persons        sync.Pool // of *person
 	lastToken      atomic.Pointer[revisionToken]
 	cluster        atomic.Pointer[namedCluster] // see nameCluster
+	instance       string                       // tells this process from others with its NodeID
 
 	acknowledging atomic.Int64  // committed writes that wait until they are in effect everywhere
 	revisionTimes revisionTimes // times at which this process reached recent revisions
@@ -47,6 +49,7 @@ func newCore(o Options) *core {
 	draining, endStreams := context.WithCancel(context.Background())
 	c := &core{
 		Options:        o,
+		instance:       rand.Text(),
 		batchState:     batchState,
 		authorizer:     newAuthorizer(o.Callers, o.Logger, o.Now),
 		reads:          newReadLog(o.Logger),

@@ -24,6 +24,10 @@ const ClusterHeader = "consentd-cluster"
 // BoundHeader comes with ClusterHeader, and has that cluster's staleness bound, such as "1.5s".
 const BoundHeader = "consentd-bound"
 
+// NodeHeader and InstanceHeader come with a replica's ClusterHeader. They have its node id, and a
+// text that differs for each start.
+const NodeHeader, InstanceHeader = "consentd-node", "consentd-instance"
+
 // Error is an error of the API.
 type Error struct {
 	Reason consentv1.ErrorReason
