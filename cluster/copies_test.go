@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -140,6 +142,58 @@ func TestCloneOfStoppedVoter(t *testing.T) {
 		}
 	}
 	clone.wantWaiting(original.peerAddress, leader.o.NodeID, "force-new")
+}
+
+// TestCloneFromBeforeGrowth starts a copy that doesn't know the third voter, beside a voter that
+// lacks a withdrawal. With the third voter, it catches up and votes, as a moved replica has to.
+func TestCloneFromBeforeGrowth(t *testing.T) {
+	t.Parallel()
+	c := newRealCluster(t, 2)
+	behind, original := c.replicas[0], c.replicas[1]
+	original.stop()
+	image := t.TempDir()
+	if err := os.CopyFS(image, os.DirFS(original.o.DataDir)); err != nil {
+		t.Fatal(err)
+	}
+	original.wantReady(original.start())
+	third := c.build()
+	third.o.Join = []string{behind.listen, original.listen}
+	third.wantReady(third.start())
+	testwait.For(t, "three voters", func() bool {
+		return !slices.ContainsFunc(c.replicas, func(r *realReplica) bool {
+			listed, _ := splitMembers(r.servers(), third.o.NodeID)
+			return listed.ID == "" || listed.Suffrage != raft.Voter
+		})
+	})
+	behind.stop()
+	testwait.For(t, "a leader", func() bool { return original.leads() || third.leads() })
+	mustWrite(t, original.Node, withdrawal(t, "anna"))
+	original.stop()
+	third.stop()
+
+	// The others learn no later start of the original, as if the copy were made while it ran.
+	starts, err := os.ReadFile(filepath.Join(original.o.DataDir, startsFile))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(image, startsFile), starts, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	clone := c.build()
+	clone.o.NodeID, clone.o.DataDir, clone.o.Join = original.o.NodeID, image, c.addresses()
+	for _, r := range []*realReplica{behind, clone} {
+		if err := <-r.start(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	clone.wantWaiting(third.o.NodeID, "never a copy")
+
+	third.wantReady(third.start())
+	testwait.For(t, "the moved voter to vote", func() bool { return clone.voteFloor.Load() != nil })
+	waitReady(t, clone.Node)
+	if events := historyOf(t, clone.Node, "anna"); len(events) != 1 {
+		t.Errorf("anna has %v, want her withdrawal", events)
+	}
 }
 
 // wantWaiting tests that a replica that has just started doesn't vote, and what it says about that.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -76,13 +77,21 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	needed, floor := quorumSize(voters)-1, new(peerv1.ReportResponse)
 	if doubt := n.doubt(self, &h); !confirmed && doubt != "" {
 		needed = min(voters-needed, voters-1)
+		ids := mapped(h.voters(), func(m member) string { return m.ID })
 		for _, m := range h.answering("") {
 			floor = slices.MaxFunc([]*peerv1.ReportResponse{floor, m.report}, compareLogs)
+			ids = slices.AppendSeq(ids, maps.Keys(m.report.GetOthersApplied()))
+		}
+		ids = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(ids))),
+			func(id string) bool { return id == n.dir.nodeID })
+		if len(ids) >= voters { // voters were added since: only a leader can bring it up to date
+			needed = len(ids)
 		}
 		if len(h.answering("")) < needed {
 			n.warnOnce(waitingWarning, fmt.Sprintf("%s may be a copy, so it votes only once %d of %s "+
 				"answer. Start them. %s. If neither is possible, run 'consentd cluster force-new' on "+
-				"the replica with the newest data", self.ID, needed, idsOf(h.voters(), ", "), doubt))
+				"the replica with the newest data", self.ID, needed, strings.Join(ids, ", "),
+				doubt))
 			return nil // otherwise they would refuse the original
 		}
 	}
@@ -108,7 +117,8 @@ func (n *Node) doubt(self raft.Server, h *health) string {
 	if self.ID == "" || self.Address == n.address() {
 		return ""
 	}
-	return fmt.Sprintf("Or move it back from %s to %s", n.address(), self.Address)
+	return fmt.Sprintf("Or move it back from %s to %s, but only the data that ran there last, "+
+		"never a copy or snapshot", n.address(), self.Address)
 }
 
 // checkCopy returns an error if a member remembers newer data of this replica, unless a majority
