@@ -26,7 +26,10 @@ const BoundHeader = "consentd-bound"
 
 // NodeHeader and InstanceHeader come with a replica's ClusterHeader. They have its node id, and a
 // text that differs for each start.
-const NodeHeader, InstanceHeader = "consentd-node", "consentd-instance"
+const (
+	NodeHeader     = "consentd-node"
+	InstanceHeader = "consentd-instance"
+)
 
 // Error is an error of the API.
 type Error struct {
