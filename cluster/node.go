@@ -491,6 +491,3 @@ func (n *Node) Ready() error { return n.freshness.ready() }
 // disk that fails or hangs, or the pseudonym key of another cluster. The process has to exit then.
 // The node writes and answers nothing after it, and Close may hang with the disk.
 func (n *Node) Failed() <-chan error { return n.failStop.ch }
-
-// NodeID returns the id of the replica.
-func (n *Node) NodeID() string { return n.dir.nodeID }

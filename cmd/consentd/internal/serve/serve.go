@@ -131,7 +131,7 @@ func (r *replica) newServices() (*server.Server, error) {
 		State: &r.clients, Records: &r.clients, Policies: &r.clients, Watching: &r.clients,
 		Cluster: r.clients.Node, Ready: r.ready, Release: r.cli.Version.Version,
 		MaxConnectionAge: r.config.maxConnectionAge, ClusterID: r.clients.ClusterID,
-		NodeID: r.clients.NodeID(),
+		NodeID: r.clients.ID(),
 	}
 	if !r.config.peers.standalone() {
 		o.Discovery = r.clients.Node
