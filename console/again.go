@@ -41,18 +41,11 @@ func (r *request) consentAgain() ([]*consentv1.Event, error) {
 			"Eine Einwilligung braucht ihren Nachweis: bitte alle Felder ausfüllen",
 		}
 	}
-	if r.PostFormValue("lifts") == "" { // the preview keeps them for the form that records
-		if err := r.findHindrances(given); err != nil {
-			return nil, err
-		}
-		r.PostForm.Set("lifts", "found")
+	if r.PostFormValue("lifts") != "" { // the preview keeps them for the form that records
+		return r.withLifts(given), nil
 	}
-	return r.withLifts(given), nil
-}
-
-// findHindrances puts what blocks a consent into the form. It asks the server what would be
-// denied if the consent were recorded and confirmed.
-func (r *request) findHindrances(given *consentv1.Event) error {
+	// What blocks the consent goes into the form: the server says what would be denied if the
+	// consent were recorded and confirmed.
 	confirmed := &consentv1.Event{
 		Subject: given.GetSubject(), Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
 		OccurredAt: given.GetOccurredAt(), Scope: given.GetScope(),
@@ -66,7 +59,7 @@ func (r *request) findHindrances(given *consentv1.Event) error {
 			Events: append(r.withLifts(given), confirmed), ValidateOnly: true, Compare: true,
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for _, a := range denied(reply, given) {
 			hindrance := hindrances[a.GetAfter().GetReason()]
@@ -77,7 +70,8 @@ func (r *request) findHindrances(given *consentv1.Event) error {
 			}
 		}
 	}
-	return nil
+	r.PostForm.Set("lifts", "found")
+	return r.withLifts(given), nil
 }
 
 // withLifts returns a consent behind the events that lift what blocks it.

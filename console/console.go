@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/subtle"
 	"errors"
 	"log/slog"
 	"net/http"
@@ -71,8 +70,7 @@ func New(o Options) (*Console, error) {
 	o.Zone, o.Logger = cmp.Or(o.Zone, time.UTC), cmp.Or(o.Logger, slog.Default())
 	o.AnswerTimeout = cmp.Or(o.AnswerTimeout, 3*time.Second)
 	c := &Console{o: o}
-	secret := rand.Text()
-	c.secret.Store(&secret)
+	c.secret.Store(new(rand.Text()))
 	c.closed, c.close = context.WithCancel(context.Background())
 	c.handler = c.guard(c.routes())
 	return c, nil
@@ -89,17 +87,6 @@ func (c *Console) Link() string {
 	return link.String()
 }
 
-// useSecret reports whether a secret is that of the link, and replaces it then.
-func (c *Console) useSecret(given string) bool {
-	current, next := c.secret.Load(), rand.Text()
-	isRight := subtle.ConstantTimeCompare([]byte(given), []byte(*current)) == 1 &&
-		c.secret.CompareAndSwap(current, &next)
-	if isRight && c.o.Announce != nil {
-		c.o.Announce(c.Link())
-	}
-	return isRight
-}
-
 // ServeHTTP implements http.Handler.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.handler.ServeHTTP(w, r) }
 
@@ -113,15 +100,10 @@ func (c *Console) Close() {
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /assets/{name}", serveAsset)
-	public := map[string]page{
-		"GET /open":      openLink,
-		"GET /sign-in":   showSignIn,
-		"POST /sign-in":  signIn,
-		"POST /settings": changeSettings,
-	}
-	for pattern, serve := range public {
-		mux.HandleFunc(pattern, c.serve(serve))
-	}
+	mux.HandleFunc("GET /open", c.serve(openLink))
+	mux.HandleFunc("GET /sign-in", c.serve(showSignIn))
+	mux.HandleFunc("POST /sign-in", c.serve(signIn))
+	mux.HandleFunc("POST /settings", c.serve(changeSettings))
 	for pattern, serve := range map[string]page{
 		"GET /{$}":    func(r *request) error { return r.redirect(r.session.start()) },
 		"GET /people": showSearch,

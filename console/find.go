@@ -105,9 +105,16 @@ func findPerson(r *request) error {
 	mistake, isMistake := errors.AsType[*mistakeError](err)
 	switch {
 	case missingIn(err) == lists.OptionCountry:
-		return r.render(http.StatusOK, "find-country", findData{
-			Subject: typed, IDs: ids, Code: r.likelyCode(typed),
-		})
+		// Propose the first country with this number: of the browser's languages, or else the pages'.
+		data := findData{Subject: typed, IDs: ids}
+		tags, _, _ := language.ParseAcceptLanguage(r.Header.Get("Accept-Language"))
+		for _, tag := range append(tags, languages...) {
+			if region, _ := tag.Region(); isPhone(typed, region.String()) {
+				data.Code = lists.CallingCode(region.String())
+				break
+			}
+		}
+		return r.render(http.StatusOK, "find-country", data)
 	case isMistake:
 		return r.render(http.StatusBadRequest, "people", findData{
 			Subject: typed, Mistake: mistake[r.language],
@@ -247,16 +254,4 @@ func (r *request) country() string {
 func isPhone(typed, country string) bool {
 	ids, err := lists.ParseSubject(typed, country)
 	return err == nil && strings.HasPrefix(ids[len(ids)-1], "+")
-}
-
-// likelyCode returns the calling code of the first country that has a phone number: that of the
-// browser's languages, or else of the pages'.
-func (r *request) likelyCode(typed string) string {
-	tags, _, _ := language.ParseAcceptLanguage(r.Header.Get("Accept-Language"))
-	for _, tag := range append(tags, languages...) {
-		if region, _ := tag.Region(); isPhone(typed, region.String()) {
-			return lists.CallingCode(region.String())
-		}
-	}
-	return ""
 }

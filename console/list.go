@@ -103,7 +103,13 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	}
 	data, result := r.describeCheck(&c), c.result
 	if c.err != nil {
-		data.Problem, data.Detail = fileProblem(c.err, r.language), c.err.Error()
+		data.Detail = c.err.Error()
+		for _, p := range fileProblems { // some causes have no words of their own
+			if strings.Contains(data.Detail, p.error) {
+				data.Problem = p.text[r.language]
+				break
+			}
+		}
 		unreadable, found := errors.AsType[*lists.FileError](c.err)
 		if found && unreadable.File != c.name {
 			data.File = listTitle(unreadable.File, r.language)
@@ -120,7 +126,39 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	if c.holds(recordAll) {
 		data.Consents = 0
 	}
-	data.Reasons, data.Sums = r.listReasons(result)
+	words := r.words(0)
+	data.Sums = map[string]int{"amber": 0, "no": 0, "rest": result.Rejected + result.Duplicates}
+	for name, seen := range result.Reasons {
+		n := result.ByReason[name]
+		reason := listReason{
+			Class: "amber", Count: n, More: n > maxShownPeople, Why: reasonWords(words, seen.Number),
+			Remedy:     remedyOf(seen.Allowed, seen.Remedy)[r.language],
+			NeedsProof: seen.Remedy == consentv1.Remedy_REMEDY_ATTACH_PROOF,
+		}
+		switch {
+		case seen.Allowed:
+			reason.Class = "yes"
+		case seen.Remedy <= consentv1.Remedy_REMEDY_DONT_CONTACT: // or an unknown one
+			reason.Class = "no"
+		}
+		data.Sums[reason.Class] += n
+		for _, id := range result.people[name] {
+			reason.People = append(reason.People, person{id, "/people/" + r.session.seal(id)})
+		}
+		months := slices.SortedFunc(maps.Keys(seen.Months), time.Time.Compare)
+		for _, month := range slices.Backward(months) {
+			reason.Months = append(reason.Months, listMonth{words.Month(month), seen.Months[month]})
+			n -= seen.Months[month]
+		}
+		if n > 0 && reason.Months != nil {
+			reason.Months = append(reason.Months, listMonth{"", n})
+		}
+		data.Reasons = append(data.Reasons, reason)
+	}
+	slices.SortFunc(data.Reasons, func(a, b listReason) int {
+		return cmp.Or(slices.Index(listClasses, a.Class)-slices.Index(listClasses, b.Class),
+			b.Count-a.Count, strings.Compare(a.Why, b.Why))
+	})
 	x := 0.0
 	for _, class := range listClasses {
 		if width := 100 * float64(data.Sums[class]) / float64(max(1, result.Rows)); width > 0 {
@@ -139,44 +177,6 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 
 // listClasses are the classes of rows, in the order of the bar.
 var listClasses = []string{"yes", "amber", "no", "rest"}
-
-// listReasons returns the reasons with their people, and the number of rows of each class.
-func (r *request) listReasons(result *listResult) (reasons []listReason, sums map[string]int) {
-	words := r.words(0)
-	sums = map[string]int{"amber": 0, "no": 0, "rest": result.Rejected + result.Duplicates}
-	for name, seen := range result.Reasons {
-		n := result.ByReason[name]
-		reason := listReason{
-			Class: "amber", Count: n, More: n > maxShownPeople, Why: reasonWords(words, seen.Number),
-			Remedy:     remedyOf(seen.Allowed, seen.Remedy)[r.language],
-			NeedsProof: seen.Remedy == consentv1.Remedy_REMEDY_ATTACH_PROOF,
-		}
-		switch {
-		case seen.Allowed:
-			reason.Class = "yes"
-		case seen.Remedy <= consentv1.Remedy_REMEDY_DONT_CONTACT: // or an unknown one
-			reason.Class = "no"
-		}
-		sums[reason.Class] += n
-		for _, id := range result.people[name] {
-			reason.People = append(reason.People, person{id, "/people/" + r.session.seal(id)})
-		}
-		months := slices.SortedFunc(maps.Keys(seen.Months), time.Time.Compare)
-		for _, month := range slices.Backward(months) {
-			reason.Months = append(reason.Months, listMonth{words.Month(month), seen.Months[month]})
-			n -= seen.Months[month]
-		}
-		if n > 0 && reason.Months != nil {
-			reason.Months = append(reason.Months, listMonth{"", n})
-		}
-		reasons = append(reasons, reason)
-	}
-	slices.SortFunc(reasons, func(a, b listReason) int {
-		return cmp.Or(slices.Index(listClasses, a.Class)-slices.Index(listClasses, b.Class),
-			b.Count-a.Count, strings.Compare(a.Why, b.Why))
-	})
-	return reasons, sums
-}
 
 // runningData is the data of the page that shows the progress of a check, an import or an undo.
 type runningData struct {

@@ -214,7 +214,17 @@ func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error)
 			}
 		}
 	}
-	result := newListResult(list)
+	result := &listResult{
+		at: time.Now(), people: map[string][]string{}, Skipped: list.SkippedFiles(),
+		listPeople: newListPeople(), others: map[string]peopleSet{},
+	}
+	for _, schema := range list.Schemas() {
+		result.lists = append(result.lists,
+			&checkedList{Schema: schema, missing: map[lists.Option]bool{}})
+	}
+	if output, err := list.Output(); err == nil {
+		result.rows = newListRows(output, len(result.lists) > 1)
+	}
 	c.checks.update(func() {
 		l.list, l.choices = list, choices
 		for _, checked := range result.lists {
@@ -249,21 +259,6 @@ func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error)
 		return nil, err
 	}
 	return result, nil
-}
-
-func newListResult(list *lists.Reader) *listResult {
-	result := &listResult{
-		at: time.Now(), people: map[string][]string{}, Skipped: list.SkippedFiles(),
-		listPeople: newListPeople(), others: map[string]peopleSet{},
-	}
-	for _, schema := range list.Schemas() {
-		result.lists = append(result.lists,
-			&checkedList{Schema: schema, missing: map[lists.Option]bool{}})
-	}
-	if output, err := list.Output(); err == nil {
-		result.rows = newListRows(output, len(result.lists) > 1)
-	}
-	return result
 }
 
 // add counts a row, and keeps what the page shows of it.

@@ -78,18 +78,6 @@ func (l *listChecks) recorded(number uint64) (*recordedList, upload) {
 	return &recordedList{}, upload{}
 }
 
-// undoOf returns the path of a session's undo of an import that runs or has succeeded, or "".
-func (l *listChecks) undoOf(owner *session, number uint64) string {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	for _, c := range l.of(owner) {
-		if c.undoes == number && (c.stop != nil || c.recorded[0].err == nil) {
-			return c.path
-		}
-	}
-	return ""
-}
-
 // undoImport takes an import back. If its list is still in memory, the outcome names the people
 // with later events.
 func undoImport(r *request) error {
@@ -100,7 +88,15 @@ func undoImport(r *request) error {
 	imported, u := r.console.checks.recorded(number)
 	c := r.newListCheck()
 	c.name, c.undoes = u.name, number
-	if first := r.console.checks.undoOf(r.session, number); first != "" { // a double click, or Back
+	var first string // the path of the session's undo that runs or has succeeded
+	r.console.checks.update(func() {
+		for _, own := range r.console.checks.of(r.session) {
+			if first == "" && own.undoes == number && (own.stop != nil || own.recorded[0].err == nil) {
+				first = own.path
+			}
+		}
+	})
+	if first != "" { // a double click, or Back
 		return r.redirect(first + "/running")
 	}
 	ctx, err := r.console.checks.reserve(r.console.closed, c)

@@ -67,24 +67,32 @@ type columnTexts struct {
 	MayDeny, Others []listChoice
 }
 
-// add adds a choice to the questions.
-func (q *listQuestions) add(choice listChoice) {
-	q.IsOpen = q.IsOpen || choice.ReadAs == "" && choice.Given == ""
+// add adds a choice to the questions, with the answer that was given, or else with a proposal.
+func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
+	field := answerField(choice)
+	given := answers[field]
+	if given == "" && choice.HasRemarks &&
+		(choice.Proposal == lists.WantsNoMail || choice.Proposal == lists.DeniesOther) {
+		given = string(choice.Proposal)
+	}
+	if choice.Column == lists.NotesColumn && given != string(lists.SaysNothing) {
+		given = "" // nobody knows the id of the person
+	}
+	asked := listChoice{Choice: choice, Field: field, Given: given}
+	q.IsOpen = q.IsOpen || choice.ReadAs == "" && given == ""
 	if !choice.HasRemarks {
-		q.Choices = append(q.Choices, choice)
+		q.Choices = append(q.Choices, asked)
 		return
 	}
 	at := slices.IndexFunc(q.Texts, func(t columnTexts) bool { return t.Column == choice.Column })
 	if at < 0 {
 		at = len(q.Texts)
-		q.Texts = append(q.Texts, columnTexts{
-			Choice: choice.Choice, Field: fieldOfOthers(choice.Choice),
-		})
+		q.Texts = append(q.Texts, columnTexts{Choice: choice, Field: fieldOfOthers(choice)})
 	}
-	if t := &q.Texts[at]; mayDeny(choice.Choice) {
-		t.MayDeny = append(t.MayDeny, choice)
+	if t := &q.Texts[at]; mayDeny(choice) {
+		t.MayDeny = append(t.MayDeny, asked)
 	} else {
-		t.Others = append(t.Others, choice)
+		t.Others = append(t.Others, asked)
 	}
 }
 
@@ -195,7 +203,7 @@ func (c *listCheck) form(language int) listForm {
 		}
 		for _, choice := range c.choices {
 			if choice.File == checked.List {
-				q.add(c.choiceOf(choice))
+				q.add(choice, c.given)
 			}
 		}
 		for i := range q.Texts {
@@ -228,20 +236,6 @@ func asksTheSame(answered, other *lists.Choice) bool {
 	}
 	return answered.Column == other.Column && answered.ReadAs == other.ReadAs &&
 		answered.HasRemarks == other.HasRemarks && !slices.ContainsFunc(other.Questions, isNew)
-}
-
-// choiceOf returns a choice with the answer that was given, or else with a proposal.
-func (c *listCheck) choiceOf(choice lists.Choice) listChoice {
-	field := answerField(choice)
-	given := c.given[field]
-	if given == "" && choice.HasRemarks &&
-		(choice.Proposal == lists.WantsNoMail || choice.Proposal == lists.DeniesOther) {
-		given = string(choice.Proposal)
-	}
-	if choice.Column == lists.NotesColumn && given != string(lists.SaysNothing) {
-		given = "" // nobody knows the id of the person
-	}
-	return listChoice{Choice: choice, Field: field, Given: given}
 }
 
 // answerList checks a list again, with the answers of a form.

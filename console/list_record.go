@@ -63,11 +63,28 @@ func recordList(r *request, now listCheck, c *listCheck) error {
 		r.console.checks.release(c, nil, nil)
 		return r.redirect(now.path + "/running")
 	}
-	recorded := &recordedList{
-		part: path.Base(r.URL.Path), at: time.Now(), listPeople: newListPeople(),
-	}
-	return r.begin(c, recorded, func() {
-		r.console.importList(ctx, now.upload, c, recorded)
+	tenant, checks := r.console.o.Tenant, &r.console.checks
+	to := &recordedList{part: path.Base(r.URL.Path), at: time.Now(), listPeople: newListPeople()}
+	return r.begin(c, to, func() { // nobody else reads the import before it has ended
+		list, err := now.open(ctx, to.part)
+		if err != nil {
+			to.err = err
+			return
+		}
+		defer list.Close() //nolint:errcheck // it is in memory
+		summary, err := importer.Import(ctx, c.owner.client.ForTenant(tenant), list,
+			importer.Options{Tenant: tenant, RefusalsOnly: to.part == recordRefusals},
+			func(s *importer.Summary, row *importer.Row) {
+				if row.Reason() == "" {
+					to.add(&row.Row)
+				}
+				if s.Rows%1000 == 0 && s.Total > 0 {
+					checks.update(func() { c.rows, c.done = s.Rows, float64(s.Done)/float64(s.Total) })
+				}
+			})
+		to.summary, to.number, to.err = *summary, summary.Number, err
+		r.console.o.Logger.Info("imported a list", "number", to.number, "rows", to.summary.Rows,
+			"written", to.summary.Written, "error", to.err)
 	})
 }
 
@@ -99,29 +116,6 @@ func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 		}
 	}
 	return lists.OpenFiles(ctx, u.files, o)
-}
-
-// importList records a list. Nobody else reads the import before it has ended.
-func (c *Console) importList(ctx context.Context, u upload, l *listCheck, to *recordedList) {
-	list, err := u.open(ctx, to.part)
-	if err != nil {
-		to.err = err
-		return
-	}
-	defer list.Close() //nolint:errcheck // it is in memory
-	summary, err := importer.Import(ctx, l.owner.client.ForTenant(c.o.Tenant), list,
-		importer.Options{Tenant: c.o.Tenant, RefusalsOnly: to.part == recordRefusals},
-		func(s *importer.Summary, row *importer.Row) {
-			if row.Reason() == "" {
-				to.add(&row.Row)
-			}
-			if s.Rows%1000 == 0 && s.Total > 0 {
-				c.checks.update(func() { l.rows, l.done = s.Rows, float64(s.Done)/float64(s.Total) })
-			}
-		})
-	to.summary, to.number, to.err = *summary, summary.Number, err
-	c.o.Logger.Info("imported a list", "number", to.number, "rows", to.summary.Rows,
-		"written", to.summary.Written, "error", to.err)
 }
 
 // importData describes an import by this console, or an undo.

@@ -211,13 +211,3 @@ var fileProblems = []struct {
 		"Die Liste ist zu groß. Bitte in mehrere Dateien teilen.",
 	}},
 }
-
-// fileProblem returns why a list can't be read, or "" for a cause that has no words of its own.
-func fileProblem(err error, language int) string {
-	for _, p := range fileProblems {
-		if strings.Contains(err.Error(), p.error) {
-			return p.text[language]
-		}
-	}
-	return ""
-}

@@ -86,11 +86,23 @@ func (r *request) record(events []*consentv1.Event) error {
 	}
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
+	isExpired := errors.Is(o.err, consent.ErrRequestExpired) // the form or its preview is shown again
 	switch {
 	case o.Reply != nil:
 		return r.redirect(r.who.Path + "/recorded/" + requestID)
-	case errors.Is(o.err, consent.ErrRequestExpired):
-		return r.renewForm(o)
+	case isExpired && o.Name != actionErase:
+		r.PostForm.Set("late", "yes")
+		if o.inDoubt {
+			r.PostForm.Set("late", "doubt")
+		}
+		return r.goToPreview()
+	case isExpired && o.inDoubt:
+		return o.err
+	case isExpired:
+		return r.renderForm(http.StatusConflict, r.say(phrase{
+			"This page was open for too long: please click again",
+			"Diese Seite war zu lange offen: bitte noch einmal klicken",
+		}))
 	}
 	if !o.sent.IsZero() {
 		r.PostForm.Set("sent", o.sent.Format(time.RFC3339Nano)) // for another session
@@ -209,24 +221,6 @@ func (c *serverClock) update(stamp *timestamppb.Timestamp, askedAt time.Time) {
 	if c.stamp.IsZero() || at.Sub(c.stamp) > askedAt.Sub(c.askedAt) {
 		c.stamp, c.askedAt = at, askedAt
 	}
-}
-
-// renewForm shows a filled in form or its preview again, because its request id is too old.
-func (r *request) renewForm(o *outcome) error {
-	if o.Name == actionErase {
-		if o.inDoubt {
-			return o.err
-		}
-		return r.renderForm(http.StatusConflict, r.say(phrase{
-			"This page was open for too long: please click again",
-			"Diese Seite war zu lange offen: bitte noch einmal klicken",
-		}))
-	}
-	r.PostForm.Set("late", "yes")
-	if o.inDoubt {
-		r.PostForm.Set("late", "doubt")
-	}
-	return r.goToPreview()
 }
 
 // write sends a write. The receipt is that of an erasure, if the caller may read.

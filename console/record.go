@@ -105,8 +105,19 @@ func (r *request) renderForm(status int, mistake string) error {
 			if file, err = r.tenant().Read(r.Context(), data.ID); err == nil {
 				data.Facts = data.Words.FactsOf(&file.Subjects[0])
 			}
-		case "bounce":
-			data.Channels = r.messages(data.Words)
+		case "bounce": // the policy's channels; the one that reaches the person's id is chosen
+			own := kindsOf(r.who.ID)
+			if own == nil {
+				own = []consent.Kind{consent.KindPost}
+			}
+			chosen := cmp.Or(r.Form.Get("channel"), r.channels(own)[0])
+			for _, name := range r.channels([]consent.Kind{
+				consent.KindEmail, consent.KindPost, consent.KindPhone, consent.KindSMS,
+				consent.KindMessenger, consent.KindAutocall, consent.KindFax, consent.KindPush,
+			}) {
+				way := data.Words.Channel(name)
+				data.Channels = append(data.Channels, channel{name, way, name == chosen})
+			}
 		}
 		if err != nil {
 			return err
@@ -138,22 +149,6 @@ func (r *request) correctable(words *people.Words) (entries []eventData, err err
 		}
 	}
 	return entries, err
-}
-
-// messages returns the policy's channels, and chooses the one that reaches the person's id.
-func (r *request) messages(words *people.Words) (list []channel) {
-	own := kindsOf(r.who.ID)
-	if own == nil {
-		own = []consent.Kind{consent.KindPost}
-	}
-	chosen := cmp.Or(r.Form.Get("channel"), r.channels(own)[0])
-	for _, name := range r.channels([]consent.Kind{
-		consent.KindEmail, consent.KindPost, consent.KindPhone, consent.KindSMS,
-		consent.KindMessenger, consent.KindAutocall, consent.KindFax, consent.KindPush,
-	}) {
-		list = append(list, channel{name, words.Channel(name), name == chosen})
-	}
-	return list
 }
 
 // newRequestID returns a request id, so that a form writes once however often it is sent.
@@ -202,12 +197,6 @@ func draftKey(id, action, person string) string { return id + " " + action + " "
 // formLife is for how long a server takes the request id of a form.
 const formLife = 10 * time.Minute
 
-// isExpired reports whether a request id is too old for a server.
-func isExpired(requestID string) bool {
-	id, err := uuid.Parse(requestID)
-	return err == nil && time.Since(time.Unix(id.Time().UnixTime())) > formLife
-}
-
 // openDraft fills in a form as it was sent before.
 func (r *request) openDraft(id string) (found bool) {
 	kept, _ := r.session.drafts.Load(draftKey(id, r.PathValue("action"), r.who.ID))
@@ -232,12 +221,14 @@ func showForm(r *request) error {
 		return r.redirect(r.URL.Path + "?preview=" + renewed)
 	}
 	kept, isSent := r.session.outcomes.Load(id)
+	parsed, err := uuid.Parse(id)
+	isExpired := err == nil && time.Since(time.Unix(parsed.Time().UnixTime())) > formLife
 	switch { // an outcome is there after Back
 	case r.outcome(id) != nil:
 		return r.redirect(r.who.Path + "/recorded/" + id)
 	case isSent && kept.(*outcome).mayBeRecorded(): //nolint:errcheck // it holds nothing else
 		r.PostForm.Set("late", "doubt")
-	case !isSent && isExpired(id):
+	case !isSent && isExpired:
 		return r.goToPreview()
 	}
 	now := r.console.clock.now()
@@ -297,6 +288,11 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 		person: r.who, action: r.action(), Words: r.words(0), Reply: reply, Sent: r.PostForm,
 		IsUnknown: r.isUnknown(r.who.ID), IsUnclear: reply.GetComparison() == nil, Mistake: mistake,
 	}
+	isBlocking := func(e *consentv1.Event) bool { // it only takes permissions away
+		a := e.GetAttributes()
+		return people.EventOf(e).IsDenial() || a != nil && a.GuardianAuthorised != nil &&
+			!a.GetGuardianAuthorised()
+	}
 	if data.IsUnclear && !slices.ContainsFunc(events, isBlocking) {
 		return &mistakeError{
 			"This may allow something, and that isn't known at the moment: try again later.",
@@ -341,13 +337,6 @@ func describeWrite(
 		}
 	}
 	return texts, linked
-}
-
-// isBlocking reports whether an event only takes permissions away.
-func isBlocking(e *consentv1.Event) bool {
-	a := e.GetAttributes()
-	return people.EventOf(e).IsDenial() || a != nil && a.GuardianAuthorised != nil &&
-		!a.GetGuardianAuthorised()
 }
 
 // describeChanges returns the answers that change for each id of a person. Linked ids that the

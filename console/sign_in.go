@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"crypto/rand"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net"
@@ -96,11 +97,16 @@ const rolesTimeout = 2 * time.Second
 // works once. It answers with a page that goes on to the console: after a redirect, browsers would
 // hold the session's cookie back, because another program has opened the link.
 func openLink(r *request) error {
-	if r.console.o.Client == nil || !r.console.useSecret(r.URL.Query().Get("secret")) {
+	given, secret := r.URL.Query().Get("secret"), r.console.secret.Load()
+	if r.console.o.Client == nil || subtle.ConstantTimeCompare([]byte(given), []byte(*secret)) != 1 ||
+		!r.console.secret.CompareAndSwap(secret, new(rand.Text())) {
 		if r.session != nil { // this browser has opened it before
 			return r.redirect("/")
 		}
 		return r.render(http.StatusForbidden, "closed", signInData{})
+	}
+	if announce := r.console.o.Announce; announce != nil {
+		announce(r.console.Link())
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), rolesTimeout)
 	defer cancel()

@@ -185,10 +185,7 @@ func (f *consoleFlags) secure(
 	if err != nil {
 		return nil, nil, err
 	}
-	_, port, err := net.SplitHostPort(listener.Addr().String())
-	if err != nil {
-		return nil, nil, err
-	}
+	_, port, _ := net.SplitHostPort(listener.Addr().String()) // a TCP listener has one
 	leaf := store.Current().Chain[0]
 	names := leaf.DNSNames
 	for _, ip := range leaf.IPAddresses {
