@@ -90,8 +90,7 @@ func (p Program) Run(t *testing.T, env []string, args ...string) Result {
 	cmd.Env = append(cmd.Env, env...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
+	if _, hasExited := errors.AsType[*exec.ExitError](err); err != nil && !hasExited {
 		t.Fatal(err)
 	}
 	return Result{

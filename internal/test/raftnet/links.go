@@ -48,6 +48,12 @@ type Link struct {
 	Held  chan struct{} // if not nil, messages wait until it is closed
 }
 
+func (l *Link) state() (cut bool, delay time.Duration, held chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.Cut, l.Delay, l.Held
+}
+
 func (n *Net) link(from, to string) *Link {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -72,9 +78,7 @@ func (n *Net) Change(from, to string, f func(*Link)) {
 func (n *Net) carry(from, to string, deliver func()) {
 	l := n.link(from, to)
 	n.messages.Go(func() {
-		l.mu.Lock()
-		cut, delay, held := l.Cut, l.Delay, l.Held
-		l.mu.Unlock()
+		cut, delay, held := l.state()
 		if cut || delay > 0 || held != nil {
 			n.Affected.Add(1)
 		}
@@ -94,12 +98,7 @@ func (n *Net) carry(from, to string, deliver func()) {
 				return
 			}
 		}
-		if held == nil {
-			l.mu.Lock()
-			cut = l.Cut
-			l.mu.Unlock()
-		}
-		if !cut {
+		if cut, _, _ = l.state(); !cut || held != nil {
 			deliver()
 		}
 	})

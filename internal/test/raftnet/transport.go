@@ -25,8 +25,8 @@ type Transport struct {
 	net                  *Net
 	id                   string
 	consumer             chan raft.RPC
-	closing              sync.Once
-	closed               chan struct{}
+	open                 context.Context // ends with Close
+	close                context.CancelFunc
 	mu                   sync.Mutex
 	heartbeat            func(raft.RPC)
 }
@@ -34,10 +34,8 @@ type Transport struct {
 // Transport returns a new transport for a replica, which replaces the one from before a restart.
 func (n *Net) Transport(id string) *Transport {
 	_, addresses := raft.NewInmemTransport(raft.ServerAddress(id))
-	made := &Transport{
-		InmemTransport: addresses, net: n, id: id, consumer: make(chan raft.RPC),
-		closed: make(chan struct{}),
-	}
+	made := &Transport{InmemTransport: addresses, net: n, id: id, consumer: make(chan raft.RPC)}
+	made.open, made.close = context.WithCancel(context.Background())
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.transports[id] = made
@@ -69,7 +67,7 @@ func call[T any](
 	resp *T,
 ) error {
 	target := t.net.Find(string(to))
-	if target == nil || target.isClosed() {
+	if target == nil || target.open.Err() != nil {
 		return ErrRefused
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -84,15 +82,6 @@ func call[T any](
 	return nil
 }
 
-func (t *Transport) isClosed() bool {
-	select {
-	case <-t.closed:
-		return true
-	default:
-		return false
-	}
-}
-
 // Handle passes a message to the replica's Raft, and returns the response.
 func (t *Transport) Handle(command any, reader io.Reader, timeout time.Duration) (any, error) {
 	answers := make(chan raft.RPCResponse, 1)
@@ -100,36 +89,35 @@ func (t *Transport) Handle(command any, reader io.Reader, timeout time.Duration)
 	t.mu.Lock()
 	heartbeat := t.heartbeat
 	t.mu.Unlock()
-	late := time.NewTimer(timeout)
-	defer late.Stop()
+	late := time.After(timeout)
 	if request, is := command.(*raft.AppendEntriesRequest); is && heartbeat != nil &&
 		isHeartbeat(request) {
 		heartbeat(rpc)
 	} else {
 		select {
 		case t.consumer <- rpc:
-		case <-late.C:
+		case <-late:
 			return nil, context.DeadlineExceeded
-		case <-t.closed:
+		case <-t.open.Done():
 			return nil, ErrRefused
 		}
 	}
 	select {
 	case answer := <-answers:
-		if t.isClosed() { // everything that the replica has stored since its crash is lost
+		if t.open.Err() != nil { // everything that the replica has stored since its crash is lost
 			return nil, ErrRefused
 		}
 		return answer.Response, answer.Error
-	case <-late.C:
+	case <-late:
 		return nil, context.DeadlineExceeded
-	case <-t.closed:
+	case <-t.open.Done():
 		return nil, ErrRefused
 	}
 }
 
 // Close implements raft.WithClose.
 func (t *Transport) Close() error {
-	t.closing.Do(func() { close(t.closed) })
+	t.close()
 	return nil
 }
 
