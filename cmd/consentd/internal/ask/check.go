@@ -202,11 +202,6 @@ func check(
 		c.Messagef("consentd: the event behind an answer isn't known: the server is too old, " +
 			"the event was removed, or the id has more than 10,000 events")
 	}
-	for i := range out.Decisions {
-		if d := &out.Decisions[i]; !out.explain {
-			d.Steps, d.Failed, d.Events, d.DeniedBy, d.DeniedByLinked = nil, nil, nil, nil, false
-		}
-	}
 	if err := c.Print(out, out.table); err != nil {
 		return err
 	}
@@ -274,21 +269,20 @@ func newDecision(
 // exitStatus returns the error with the exit code. A missing answer outweighs a denial, so that an
 // error is never mistaken for a denial.
 func (out *CheckOutput) exitStatus(c *cli.Context) error {
-	isMissing, isDenied := false, false
+	isMissing := false
 	for _, decision := range out.Decisions {
 		if decision.Error != nil {
 			c.Messagef("consentd: no answer for %s: %s", decision.Permission,
 				decision.Error.Message)
+			isMissing = true
 		}
-		isMissing = isMissing || decision.Error != nil
-		isDenied = isDenied || !decision.Allowed
 	}
 	switch {
 	case isMissing:
 		return cli.SilentExit(cli.ExitFailed)
 	case len(out.Decisions) == 0:
 		return fmt.Errorf("the policy of tenant %s has no permissions", c.Tenant())
-	case isDenied:
+	case slices.ContainsFunc(out.Decisions, func(d decisionOutput) bool { return !d.Allowed }):
 		return cli.SilentExit(cli.ExitDenied)
 	}
 	return nil

@@ -38,11 +38,13 @@ func explain(
 		decision := newDecision(
 			explanation.GetPermission(), explanation.GetAnswer(), explanation.GetStatus(),
 		)
-		decision.Steps = cli.MessageOutputs(explanation.GetSteps())
-		decision.Failed = cli.MessageOutputs(explanation.GetFailed())
-		decision.Events = cli.MessageOutputs(explanation.GetDecidedBy())
-		decision.DeniedBy = explanation.GetDeniedBy()
-		decision.DeniedByLinked = explanation.GetDeniedByLinked()
+		if out.explain { // and not only --at
+			decision.Steps = cli.MessageOutputs(explanation.GetSteps())
+			decision.Failed = cli.MessageOutputs(explanation.GetFailed())
+			decision.Events = cli.MessageOutputs(explanation.GetDecidedBy())
+			decision.DeniedBy = explanation.GetDeniedBy()
+			decision.DeniedByLinked = explanation.GetDeniedByLinked()
+		}
 		decision.details = explanation
 		for _, decided := range explanation.GetDecidedBy() {
 			if decided.GetPseudonym() != "" {

@@ -168,11 +168,7 @@ func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
 }
 
 func (d *templateData) render() ([]byte, error) {
-	parsed, err := template.New("policy").Parse(policyTemplate)
-	if err != nil {
-		return nil, err
-	}
 	var out bytes.Buffer
-	err = parsed.Execute(&out, d)
+	err := template.Must(template.New("policy").Parse(policyTemplate)).Execute(&out, d)
 	return out.Bytes(), err
 }
