@@ -174,9 +174,7 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 		if err != nil {
 			return err
 		}
-		if s.out.Revision == "" { // later ones are at least as new
-			s.out.Revision = chunk.Revision.String()
-		}
+		s.out.Revision = cmp.Or(s.out.Revision, chunk.Revision.String()) // later ones aren't older
 		s.out.PolicyVersion = max(s.out.PolicyVersion, chunk.PolicyVersion)
 		for i := range chunk.Asked() {
 			row, reason := s.unanswered[i], chunk.Reason(i)

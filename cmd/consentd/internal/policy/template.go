@@ -59,7 +59,7 @@ that was checked against the law. Have a lawyer check the lines that you need.`,
 			if err != nil || c.Format == cli.FormatTable {
 				return c.Write(document, err)
 			}
-			return c.Print(templateOutput{string(document)}, nil)
+			return c.Print(cli.Object{{Name: "document", Value: string(document)}}, nil)
 		}),
 	}
 	cmd.Flags().StringSliceVar(&countries, "country", nil,
@@ -69,10 +69,6 @@ that was checked against the law. Have a lawyer check the lines that you need.`,
 			"country, or none)")
 	cmd.Flags().StringVar(&preset, "for", "", "`CASE`: "+strings.Join(presetNames, ", "))
 	return cmd
-}
-
-type templateOutput struct {
-	Document string `json:"document"`
 }
 
 // countryLaw is a paragraph of marketing_law.yaml.
