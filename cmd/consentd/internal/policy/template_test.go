@@ -193,8 +193,8 @@ func TestTemplateCountries(t *testing.T) {
 			t.Errorf("%q is missing:\n%s", want, got)
 		}
 	}
-	printed := clitest.Decode[struct{ Document string }](t,
-		clitest.Run(t, "policy", "template", "--country", "GB,DE", "--default", "DE", "-o", "json").Stdout)
+	printed := clitest.Decode[struct{ Document string }](t, clitest.Run(t, "policy", "template",
+		"--country", "GB,DE", "--default", "DE", "-o", "json").Stdout)
 	if printed.Document != got {
 		t.Errorf("as JSON it is\n%s", printed.Document)
 	}
