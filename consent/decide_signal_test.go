@@ -3,6 +3,7 @@ package consent
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -118,6 +119,39 @@ func TestUndatedConsentOverridesNoDenial(t *testing.T) {
 			t.Fatalf("the consent turned %+v into %+v, by %v after %+v", without, with, s.record(), s.history)
 		}
 	})
+}
+
+// An invalid consent and one without a date don't add up to a valid one after an objection.
+func TestUndatedConsentCompletesNoLaterOne(t *testing.T) {
+	start := TimeOf(time.Date(2024, 3, 1, 9, 0, 0, 0, time.UTC))
+	for name, tt := range map[string]struct {
+		later        Evidence
+		expiresAfter int64
+		want         bool
+	}{
+		"valid":           {Evidence{NoticeVersion: 2, Reference: "forms/1"}, 0, true},
+		"outdated notice": {Evidence{NoticeVersion: 1, Reference: "forms/1"}, 0, false},
+		"expired":         {Evidence{NoticeVersion: 2, Reference: "forms/1"}, 1500, false},
+	} {
+		p := genBound("newsletter/email")
+		p.Bases, p.ProfilingForMarketing = []Basis{BasisConsent}, true
+		p.NoticeMin, p.NoticeCurrent, p.ExpiresAfter = 2, 2, tt.expiresAfter
+		yes := func(at Time, undated bool, evidence Evidence) Event {
+			evidence.Method, evidence.Source = MethodBanner, "shop"
+			return Event{
+				Kind: Granted, OccurredAt: at, Undated: undated, Evidence: evidence,
+				Scope: Scope{Permissions: []string{p.Name}},
+			}
+		}
+		r := FoldHistory([]Event{
+			{Kind: Objected, Objection: ObjectionProfiling, OccurredAt: start},
+			yes(start+1000, false, tt.later),
+			yes(start+2000, true, Evidence{NoticeVersion: 2, Reference: "list/1"}),
+		}, genContext)
+		if got := Decide(p, r, Question{}, start+3000); got.Allowed != tt.want {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
 }
 
 // drawStandingDenial returns the scenario without a signal, and with a denial that nothing lifts.
