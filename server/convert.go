@@ -68,8 +68,6 @@ var obligationSets = [...][]consentv1.Obligation{
 	},
 }
 
-func obligationsOf(o consent.Obligations) []consentv1.Obligation { return obligationSets[o] }
-
 func timestamp(t consent.Time) *timestamppb.Timestamp { return protoevent.Timestamp(t) }
 
 func timeOf(t *timestamppb.Timestamp) consent.Time { return protoevent.Time(t) }
