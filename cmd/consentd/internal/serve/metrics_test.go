@@ -47,8 +47,13 @@ func TestMetricsAreDocumented(t *testing.T) {
 func serverMetrics(t *testing.T) map[string]string {
 	t.Helper()
 	c := &cli.Context{Process: cli.Process{Stderr: t.Output()}}
+	node, err := cluster.New(cluster.Options{InMemory: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = node.Close() }) // it never started
 	r := &replica{
-		cli: c, config: new(serveConfig), clients: clientNode{Node: new(cluster.Node)},
+		cli: c, config: new(serveConfig), clients: clientNode{Node: node},
 		Endpoints: daemon.NewEndpoints(c, new(daemon.EndpointConfig)),
 	}
 	r.Security.Callers = callers.Fixed(new(callers.List))
