@@ -273,7 +273,9 @@ func TestAgeBesideRefusal(t *testing.T) {
 	const ago = -400 // so that all days are past
 	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
 	link.Linked = []string{"1001"}
-	for age, want := range map[int]string{12: "oo young to agree alone", 15: "may have been too young"} {
+	for age, want := range map[int]string{
+		12: "oo young to agree alone", 15: "may have been too young",
+	} {
 		for _, id := range []string{anna, "1001"} {
 			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
 			stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(30)

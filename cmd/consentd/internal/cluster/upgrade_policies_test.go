@@ -40,7 +40,9 @@ func TestPoliciesHalfWay(t *testing.T) {
 	runAs(t, c, upgraded, clitest.Plain)
 
 	withTexts := strings.Replace(shop, "min_material: 2}", "min_material: 2, texts: {3: folder}}", 1)
-	for m, refusal := range map[*clitest.Member]string{upgraded: "UPGRADE_REPLICAS", old: "INVALID_POLICY"} {
+	for m, refusal := range map[*clitest.Member]string{
+		upgraded: "UPGRADE_REPLICAS", old: "INVALID_POLICY",
+	} {
 		for _, document := range []string{shop + "controller: Shop GmbH\n", withTexts} {
 			got := apply(m, document)
 			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, refusal) {
