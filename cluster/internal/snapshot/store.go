@@ -217,13 +217,17 @@ func (ss *Store) Publish(info *Info) error {
 	info.Meta.ID = cmp.Or(info.Meta.ID, ss.name(info.Meta.Index, info.Meta.Term))
 	ss.publishMu.Lock()
 	defer ss.publishMu.Unlock()
-	if newest := ss.Latest(); !info.Streamed && newest != nil && newest.Streamed {
-		switch {
-		case newest.Meta.Index > info.Meta.Index:
-			return ErrNewer
-		case newest.Meta.Index == info.Meta.Index:
-			return nil
+	switch newest := cmp.Or(ss.Latest(), &Info{}); {
+	case info.Streamed: // under the lock, or removeOld would take the stream for an old one
+		stream := ss.path(info.Meta.ID + StreamSuffix)
+		err := ss.fs.Rename(stream+durable.TemporarySuffix, stream)
+		if err := errors.Join(err, durable.SyncDir(ss.fs, ss.dir)); err != nil {
+			return err
 		}
+	case newest.Streamed && newest.Meta.Index > info.Meta.Index:
+		return ErrNewer
+	case newest.Streamed && newest.Meta.Index == info.Meta.Index:
+		return nil
 	}
 	if err := durable.WriteFile(
 		ss.fs, ss.dir, info.Meta.ID+markerSuffix, info.encode(),

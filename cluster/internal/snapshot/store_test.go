@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
@@ -126,5 +127,40 @@ func TestDamagedMarker(t *testing.T) {
 			t.Errorf("byte %d: the damage isn't noticed", at)
 		}
 		contents[at] ^= 0x20
+	}
+}
+
+// TestOwnSnapshotBesideAReceivedOne publishes a snapshot of this replica at each operation on the
+// disk by which a received one is stored. That mustn't remove the stream.
+func TestOwnSnapshotBesideAReceivedOne(t *testing.T) {
+	source, err := store.Open(store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = source.Close() })
+	left := 0 // operations until the own snapshot
+	for at := 1; left <= 0; at++ {
+		var s *Store
+		disk := vfs.NewMem()
+		fs := errorfs.Wrap(disk, errorfs.InjectorFunc(func(errorfs.Op) error {
+			if left--; left != 0 || !s.publishMu.TryLock() { // it would wait for the lock
+				return nil
+			}
+			s.publishMu.Unlock()
+			return s.Publish(&Info{Meta: raft.SnapshotMeta{Index: 5, Term: 1}})
+		}))
+		if s, err = OpenStore(Options{FS: fs, Dir: "snapshots"}); err != nil {
+			t.Fatal(err)
+		}
+		received, err := s.Create(raft.SnapshotVersionMax, 9, 1, raft.Configuration{}, 1, nil)
+		if err == nil {
+			_, err = WriteStream(source, received)
+		}
+		left = at
+		if err := errors.Join(err, received.Close()); err != nil {
+			t.Errorf("at operation %d: %v", at, err)
+		} else if _, err := disk.Stat(s.path(received.ID() + StreamSuffix)); err != nil {
+			t.Errorf("at operation %d, the snapshot has lost its stream: %v", at, err)
+		}
 	}
 }

@@ -128,11 +128,12 @@ func Restore(s *store.Store, stream io.Reader) error {
 
 // sink writes a snapshot that Raft takes or receives. It implements raft.SnapshotSink.
 type sink struct {
-	store *Store
-	info  Info
-	file  *durable.Writer         // the stream; nil until the first write
-	check *store.SnapshotVerifier // verifies the stream while it is written
-	done  bool                    // after Close or Cancel
+	store  *Store
+	info   Info
+	file   *durable.Writer         // the stream; nil until the first write
+	check  *store.SnapshotVerifier // verifies the stream while it is written
+	header []byte                  // the stream's first HeaderBytes
+	done   bool                    // after Close or Cancel
 }
 
 func (s *sink) ID() string { return s.info.Meta.ID }
@@ -140,14 +141,15 @@ func (s *sink) ID() string { return s.info.Meta.ID }
 // Write adds a part of a stream from another replica.
 func (s *sink) Write(p []byte) (int, error) {
 	if s.file == nil {
-		f, err := s.store.fs.Create(s.path()+durable.TemporarySuffix, vfs.WriteCategoryUnspecified)
+		f, err := s.store.fs.Create(s.path(), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			return 0, err
 		}
 		s.file, s.check = &durable.Writer{File: f}, store.NewSnapshotVerifier()
 	}
-	// This Write returns no errors: Close gets them from Err.
-	_, _ = s.check.Write(p[min(len(p), max(0, HeaderBytes-int(s.info.Meta.Size))):])
+	inHeader := min(len(p), HeaderBytes-len(s.header))
+	s.header = append(s.header, p[:inHeader]...)
+	_, _ = s.check.Write(p[inHeader:]) // Close gets the errors from Err
 	n, err := s.file.Write(p)
 	s.info.Meta.Size += int64(n)
 	return n, err
@@ -171,22 +173,14 @@ func (s *sink) Close() error {
 	if s.file == nil {
 		return s.store.Publish(&s.info)
 	}
-	fs, temporary := s.store.fs, s.path()+durable.TemporarySuffix
-	if err := errors.Join(s.check.Err(), s.file.File.Sync(), s.file.File.Close()); err != nil {
-		err = fmt.Errorf("receiving snapshot %s: %w", s.ID(), err)
-		return errors.Join(err, fs.Remove(temporary))
+	err := errors.Join(s.check.Err(), s.file.File.Sync(), s.file.File.Close())
+	if err == nil {
+		s.info.Streamed = true
+		s.info.Covers, err = ReadStreamHeader(bytes.NewReader(s.header))
 	}
-	if err := fs.Rename(temporary, s.path()); err != nil {
-		return err
-	}
-	f, err := fs.Open(s.path())
 	if err != nil {
-		return err
-	}
-	s.info.Streamed = true
-	s.info.Covers, err = ReadStreamHeader(f)
-	if err := errors.Join(err, f.Close(), durable.SyncDir(fs, s.store.dir)); err != nil {
-		return err
+		err = fmt.Errorf("receiving snapshot %s: %w", s.ID(), err)
+		return errors.Join(err, s.store.fs.Remove(s.path()))
 	}
 	return s.store.Publish(&s.info)
 }
@@ -199,7 +193,10 @@ func (s *sink) Cancel() error {
 	if s.file == nil {
 		return nil
 	}
-	return errors.Join(s.file.File.Close(), s.store.fs.Remove(s.path()+durable.TemporarySuffix))
+	return errors.Join(s.file.File.Close(), s.store.fs.Remove(s.path()))
 }
 
-func (s *sink) path() string { return s.store.path(s.ID() + StreamSuffix) }
+// path returns where the stream is until Publish.
+func (s *sink) path() string {
+	return s.store.path(s.ID() + StreamSuffix + durable.TemporarySuffix)
+}
