@@ -56,12 +56,12 @@ func (f *requestFilter) checkAppend(a *raft.AppendEntriesRequest) error {
 	if err := f.checkCommitted(last.Index, last.Term, a.RPCHeader, a.Term); err != nil {
 		return err
 	}
-	ours, err := f.snapshots.List()
+	ours, err := f.snapshot()
 	if err != nil {
 		return err
 	}
 	for _, entry := range applied {
-		if len(ours) > 0 && entry.Index <= ours[0].Index {
+		if entry.Index <= ours.Index {
 			continue // resetLastEntry stores another entry at the snapshot's index
 		}
 		var own raft.Log
@@ -87,13 +87,13 @@ func (f *requestFilter) checkCommitted(
 	if index > f.ledger.Applied() || f.installed != nil {
 		return nil
 	}
-	ours, err := f.snapshots.List()
+	ours, err := f.snapshot()
 	if err != nil {
 		return err
 	}
 	var own raft.Log
-	if len(ours) > 0 && index <= ours[0].Index {
-		own.Term = min(term, ours[0].Term)
+	if index <= ours.Index {
+		own.Term = min(term, ours.Term)
 	} else if err := f.logs.GetLog(index, &own); errors.Is(err, raft.ErrLogNotFound) {
 		return nil // covered by a stream, and still to come
 	} else if err != nil {

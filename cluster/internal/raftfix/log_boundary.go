@@ -2,13 +2,12 @@ package raftfix
 
 import "github.com/hashicorp/raft"
 
-// Raft makes three mistakes where its log meets a snapshot. Each affects a follower whose log has
-// entries after its snapshot that the leader doesn't have, such as a former leader that was cut
-// off. The first two keep that follower out for good, or until a restart, while the leader sends it
-// the whole state again and again.
+// Raft makes three mistakes where its log meets a snapshot. They affect a follower whose log has
+// other entries than the leader expects, such as a former leader that was cut off. The first two
+// keep that follower out, while the leader sends it the whole state again and again.
 //
-//  1. Raft looks for the entry before new ones only in the log. The entry at the snapshot's own
-//     index may have been removed from the log: https://github.com/hashicorp/raft/issues/205.
+//  1. Raft compares entries only with its log. Those up to the snapshot's own index may have been
+//     removed from the log: https://github.com/hashicorp/raft/issues/205.
 //  2. Raft still remembers the last entry of a log that an installed snapshot has emptied, and
 //     compares new entries with it: https://github.com/hashicorp/raft/issues/697.
 //  3. Raft takes everything up to the leader's commit index for committed, as far as its own log
@@ -16,25 +15,37 @@ import "github.com/hashicorp/raft"
 //     ones may have been replaced by another leader. There is no report yet: appendEntries should
 //     limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
 
-// adjustAppend returns an AppendEntries request that Raft handles correctly.
+// adjustAppend returns an AppendEntries request that Raft handles correctly. It leaves out the
+// entries that this replica's snapshot covers: they are committed, so the leader has the same.
 func (f *requestFilter) adjustAppend(a *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	compared := a.PrevLogEntry + uint64(len(a.Entries))
-	isSnapshot := false // whether the previous entry is the snapshot's last one, and not in the log
-	last, err := f.logs.LastIndex()
-	if err == nil && a.PrevLogEntry != 0 && a.PrevLogEntry != last {
-		ours, err := f.snapshots.List()
-		isSnapshot = err == nil && len(ours) > 0 &&
-			ours[0].Index == a.PrevLogEntry && ours[0].Term == a.PrevLogTerm
-	}
-	if a.LeaderCommitIndex <= compared && !isSnapshot {
-		return a
-	}
 	adjusted := *a
-	adjusted.LeaderCommitIndex = min(a.LeaderCommitIndex, compared)
-	if isSnapshot {
+	adjusted.LeaderCommitIndex = min(a.LeaderCommitIndex, a.PrevLogEntry+uint64(len(a.Entries)))
+	ours, err := f.snapshot()
+	if err != nil || a.PrevLogEntry > ours.Index {
+		return &adjusted
+	}
+	covered, term := min(ours.Index-a.PrevLogEntry, uint64(len(a.Entries))), a.PrevLogTerm
+	if covered > 0 {
+		term = a.Entries[covered-1].Term
+	}
+	if term == ours.Term || term < ours.Term && a.PrevLogEntry+covered < ours.Index {
 		adjusted.PrevLogEntry, adjusted.PrevLogTerm = 0, 0 // Raft compares these with nothing
+		adjusted.Entries = a.Entries[covered:]
 	}
 	return &adjusted
+}
+
+// snapshot returns this replica's newest snapshot, or a zero one. A received snapshot is stored
+// before it is restored. If restoring has failed, the index is only what Raft has applied.
+func (f *requestFilter) snapshot() (newest raft.SnapshotMeta, err error) {
+	all, err := f.snapshots.List()
+	if len(all) > 0 {
+		newest = *all[0]
+	}
+	if r := f.raft.Load(); r != nil {
+		newest.Index = min(newest.Index, r.AppliedIndex())
+	}
+	return newest, err
 }
 
 // resetLastEntry makes Raft take the last entry of the installed snapshot (installed, nil for none)

@@ -1,10 +1,15 @@
 package raftfix
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/consentd/consentd/internal/test/raftnet"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 )
@@ -70,7 +75,7 @@ func TestResetLastEntry(t *testing.T) {
 
 func TestAdjustAppend(t *testing.T) {
 	l, _, _ := newTestRequestFilter(t) // a log from 5 to 10, and a snapshot at 6 of term 2
-	three := []*raft.Log{{}, {}, {}}
+	three := []*raft.Log{{Term: 2}, {Term: 2}, {Term: 2}}
 	for _, tt := range []struct{ given, want raft.AppendEntriesRequest }{
 		{raft.AppendEntriesRequest{}, raft.AppendEntriesRequest{}},
 		{
@@ -99,6 +104,22 @@ func TestAdjustAppend(t *testing.T) {
 			raft.AppendEntriesRequest{PrevLogEntry: 6, PrevLogTerm: 3, Entries: three},
 			raft.AppendEntriesRequest{PrevLogEntry: 6, PrevLogTerm: 3, Entries: three},
 		},
+		{
+			raft.AppendEntriesRequest{PrevLogEntry: 6, PrevLogTerm: 1, Entries: three},
+			raft.AppendEntriesRequest{PrevLogEntry: 6, PrevLogTerm: 1, Entries: three},
+		},
+		{
+			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 1, Entries: three},
+			raft.AppendEntriesRequest{Entries: three[2:]},
+		},
+		{
+			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 1, LeaderCommitIndex: 9},
+			raft.AppendEntriesRequest{LeaderCommitIndex: 4},
+		},
+		{
+			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 3},
+			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 3},
+		},
 	} {
 		given := tt.given
 		if diff := cmp.Diff(&tt.want, l.adjustAppend(&given)); diff != "" {
@@ -108,4 +129,63 @@ func TestAdjustAppend(t *testing.T) {
 			t.Errorf("the request itself was changed (-want +got):\n%s", diff)
 		}
 	}
+}
+
+// TestEntriesThatASnapshotCovers: a leader that has missed responses sends entries again. The
+// follower may have truncated them since, and the leader's own snapshot may be an older one.
+func TestEntriesThatASnapshotCovers(t *testing.T) {
+	for previous := uint64(1); previous <= 6; previous++ {
+		synctest.Test(t, func(t *testing.T) {
+			p := openScripted(t, newMemLog(0))
+			defer p.close()
+			p.append(2, 1, 1, 6, 2, 2, 2, 2, 2)
+			if err := errors.Join(p.Snapshot().Error(), p.logs.DeleteRange(1, 5)); err != nil {
+				t.Fatal(err)
+			}
+			want := max(6, previous+3)
+			if !p.append(2, previous, min(previous, 2), 9, 2, 2, 2) || p.AppliedIndex() != want {
+				t.Errorf("three entries after %d were refused, or applied up to %d instead of %d",
+					previous, p.AppliedIndex(), want)
+			}
+		})
+	}
+}
+
+// failingOpen is a snapshot store whose first Open fails.
+type failingOpen struct {
+	raft.SnapshotStore
+	failed bool
+}
+
+func (s *failingOpen) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if !s.failed {
+		s.failed = true
+		return nil, nil, errors.New("too many open files")
+	}
+	return s.SnapshotStore.Open(id)
+}
+
+// TestSnapshotThatWasNotRestored: a snapshot is stored before it is restored. If that fails, the
+// entries after it would leave a gap in the log, and Raft would panic when it applies them.
+func TestSnapshotThatWasNotRestored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newScripted(t, newMemLog(0))
+		store := &failingOpen{SnapshotStore: raftnet.NewSnapshots()}
+		transport := New(p.transport, p.logs, store, Ledger{Applied: func() uint64 { return 0 }})
+		p.start(p.logs, store, transport, transport.NewRaft)
+		defer p.close()
+		p.append(2, 1, 1, 2, 2)
+		_, err := p.transport.Handle(
+			installRequest(9, 2, 2, len(noEntries)), strings.NewReader(noEntries), time.Minute)
+		if err == nil {
+			t.Fatal("the snapshot was restored")
+		}
+		if p.append(2, 9, 2, 10, 2) {
+			t.Error("an entry after the snapshot was accepted")
+		}
+		p.install(2, 9, 2)
+		if !p.append(2, 9, 2, 10, 2) || p.AppliedIndex() != 10 {
+			t.Errorf("applied %d after the snapshot was sent again, want 10", p.AppliedIndex())
+		}
+	})
 }

@@ -183,9 +183,9 @@ func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest)
 }
 
 // covered reports whether this replica has everything in a snapshot: in its own snapshot, or in its
-// log, which equals the leader's up to an entry of the same index and term. The applied index
-// proves less: the log may end before it, if a stream covered more than its snapshot's index, and
-// may have later entries that aren't applied yet.
+// log, which equals the leader's up to an entry of the same index and term. The ledger's
+// index proves less: the log may end before it, if a stream covered more than its snapshot's index,
+// and may have later entries that aren't applied yet.
 func (f *requestFilter) covered(snapshot *raft.InstallSnapshotRequest) (bool, error) {
 	// The log first: a snapshot of our own may remove the entry from it meanwhile, and is the
 	// newest one by then.
@@ -197,8 +197,8 @@ func (f *requestFilter) covered(snapshot *raft.InstallSnapshotRequest) (bool, er
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		return false, err
 	}
-	ours, err := f.snapshots.List()
-	return err == nil && len(ours) > 0 && snapshot.LastLogIndex <= ours[0].Index, err
+	ours, err := f.snapshot()
+	return err == nil && snapshot.LastLogIndex <= ours.Index, err
 }
 
 // SetHeartbeatHandler implements raft.Transport. Heartbeats that may change Raft's term or state go
