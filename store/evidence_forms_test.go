@@ -10,7 +10,8 @@ import (
 )
 
 // TestErasedForms erases forms one after the other, and compares the record with one to which all
-// of them are added each time.
+// of them are added each time. The two may differ if a form gets an earlier time after others were
+// forgotten, so only the first 64 are drawn with repetitions.
 func TestErasedForms(t *testing.T) {
 	s := openStore(t, Options{})
 	f := newFeeder(t, s)
@@ -25,9 +26,12 @@ func TestErasedForms(t *testing.T) {
 		in := consent.FoldContext{
 			Index: e.index, Rules: e.rules, ErasedForms: e.erasedForms(nthKey(1), subject),
 		}
-		for range rapid.IntRange(65, 120).Draw(t, "forms") {
+		for i := range rapid.IntRange(65, 160).Draw(t, "forms") {
 			lost := granted(consent.Time(rapid.IntRange(1, 500).Draw(t, "at")), "newsletter/email")
-			lost.Evidence.Reference = fmt.Sprint("form-", rapid.IntRange(1, 200).Draw(t, "form"))
+			lost.Evidence.Reference = fmt.Sprint("form-", i)
+			if i < 64 {
+				lost.Evidence.Reference = fmt.Sprint("form-", rapid.IntRange(0, 63).Draw(t, "form"))
+			}
 			known := in.ErasedForms()
 			e.keepForms(nthKey(1), subject, &lost, e.now)
 			if !slices.Equal(in.ErasedForms(), known) {
