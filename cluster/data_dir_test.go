@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/hashicorp/raft"
 )
 
@@ -256,7 +257,7 @@ func wantLostLog(t *testing.T, o Options, message string) {
 // The power loss removes unsynced data from the ledger, so writes acknowledged since the snapshot
 // were only in the log.
 func TestLogLostAfterPowerLoss(t *testing.T) {
-	fs := vfs.NewCrashableMem()
+	fs := testcrash.NewDisk()
 	o := memoryOptions(t, fs)
 	o.tuning.trailingLogs = 1
 	n := openNode(t, o)

@@ -20,6 +20,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 )
@@ -173,7 +174,7 @@ type fault struct {
 	key   string
 	armed atomic.Bool
 	hits  atomic.Int64
-	disk  *vfs.MemFS
+	disk  *testcrash.Disk
 
 	mu    sync.Mutex
 	acked []string // subjects of acknowledged writes
@@ -207,7 +208,7 @@ func (f *fault) options(fs vfs.FS) Options {
 
 // run injects the fault in a phase, and returns what the node did wrong.
 func (f *fault) run(when string) error {
-	f.disk = vfs.NewCrashableMem()
+	f.disk = testcrash.NewDisk()
 	fs := errorfs.Wrap(f.disk, f)
 	n, err := New(f.options(fs))
 	if err == nil {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/hashicorp/raft"
 
 	"github.com/consentd/consentd/internal/test/logtest"
@@ -36,7 +36,7 @@ type bootReplica struct {
 	cluster *bootCluster
 	id      string
 	o       Options
-	fs      *vfs.MemFS
+	fs      *testcrash.Disk
 	log     *logtest.Recorder
 	trap    *powerLossInjector // may be nil
 
@@ -68,7 +68,7 @@ func newBootCluster(tb testing.TB) *bootCluster {
 
 // build adds a replica that doesn't run yet, and that looks for the replicas in join.
 func (b *bootCluster) build(id string, expect int, join ...string) *bootReplica {
-	h := &bootReplica{cluster: b, id: id, fs: vfs.NewCrashableMem(), log: &logtest.Recorder{}}
+	h := &bootReplica{cluster: b, id: id, fs: testcrash.NewDisk(), log: &logtest.Recorder{}}
 	for _, other := range join {
 		h.o.Join = append(h.o.Join, "api-"+other)
 	}
@@ -172,7 +172,7 @@ func (b *bootReplica) close(node *Node) {
 }
 
 // wipe replaces the disk of a stopped replica by an empty one.
-func (b *bootReplica) wipe() { b.fs = vfs.NewCrashableMem() }
+func (b *bootReplica) wipe() { b.fs = testcrash.NewDisk() }
 
 // wantStarted waits until Start has succeeded.
 func (b *bootReplica) wantStarted() {

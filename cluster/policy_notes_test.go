@@ -10,11 +10,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/test/testcrash"
 )
 
 // TestPolicyNotes records policy files by tenant, and reads them after a power loss.
 func TestPolicyNotes(t *testing.T) {
-	disk := vfs.NewCrashableMem()
+	disk := testcrash.NewDisk()
 	d, err := openDataDir(disk, "data", "n1")
 	if err != nil {
 		t.Fatal(err)

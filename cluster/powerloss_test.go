@@ -26,7 +26,7 @@ func TestNodeSurvivesPowerLoss(t *testing.T) {
 	rng := rand.New(rand.NewPCG(testcrash.Seed(t), 7))
 	lost, kept, unanswered := 0, 0, 0
 	for range disks {
-		l := &powerLossTest{t: t, rng: rng, fs: vfs.NewCrashableMem(), o: memoryOptions(t, nil)}
+		l := &powerLossTest{t: t, rng: rng, fs: testcrash.NewDisk(), o: memoryOptions(t, nil)}
 		l.o.tuning = tuning{
 			electionTimeout: 5 * time.Millisecond, trailingLogs: 1,
 			snapshotInterval: 5 * time.Millisecond,
@@ -54,7 +54,7 @@ func TestNodeSurvivesPowerLoss(t *testing.T) {
 type powerLossTest struct {
 	t   *testing.T
 	rng *rand.Rand
-	fs  *vfs.MemFS
+	fs  *testcrash.Disk
 	o   Options
 
 	recorded         []recordedWrite
@@ -86,7 +86,7 @@ func (p *powerLossTest) openLeading() *Node {
 }
 
 // cutPower returns the disk as a power loss leaves it.
-func (p *powerLossTest) cutPower() *vfs.MemFS {
+func (p *powerLossTest) cutPower() *testcrash.Disk {
 	p.lost++
 	return p.fs.CrashClone(testcrash.Config(p.rng))
 }
@@ -205,7 +205,7 @@ func (p *powerLossTest) check(n *Node, promised []recordedWrite) {
 
 // A lost acknowledged write has to be detected, or the test above proves nothing.
 func TestPowerLossIsDetected(t *testing.T) {
-	fs := vfs.NewCrashableMem()
+	fs := testcrash.NewDisk()
 	o := memoryOptions(t, fs)
 	n := openNode(t, o)
 	mustWrite(t, n, grant(t, "anna"))

@@ -281,7 +281,7 @@ func TestLogStoreSurvivesPowerLoss(t *testing.T) {
 	const cycles = 50
 	seed := testcrash.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	w := &logWriter{fs: vfs.NewCrashableMem()}
+	w := &logWriter{fs: testcrash.NewDisk()}
 	for cycle := range cycles {
 		s, err := openLog(w.fs, func(err error) {
 			t.Errorf("cycle %d: %v", cycle, err)
@@ -301,7 +301,7 @@ func TestLogStoreSurvivesPowerLoss(t *testing.T) {
 // logWriter writes a log with contents derived from each index, and knows which part has to
 // survive.
 type logWriter struct {
-	fs *vfs.MemFS
+	fs *testcrash.Disk
 
 	mu        sync.Mutex
 	kept      logState // acknowledged

@@ -10,14 +10,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/hashicorp/raft"
 )
 
 // crashedLog returns a file system with a log of some entries after a crash, in Pebble's older
 // chunk format or its newer one, and the path of its newest file.
-func crashedLog(t *testing.T, newer bool, sizes ...int) (fs *vfs.MemFS, path string) {
+func crashedLog(t *testing.T, newer bool, sizes ...int) (fs *testcrash.Disk, path string) {
 	t.Helper()
-	mem := vfs.NewCrashableMem()
+	mem := testcrash.NewDisk()
 	open := func() *Store {
 		s, err := openLog(mem, func(err error) { t.Error(err) })
 		if err != nil {
@@ -76,7 +77,7 @@ func walPositions(t *testing.T, file []byte, number uint32) (all []int) {
 
 // lastAfter damages a byte of a file in a copy of the log, opens the log, and returns the last
 // index, or the error.
-func lastAfter(t *testing.T, fs *vfs.MemFS, path string, at int) (last uint64, err error) {
+func lastAfter(t *testing.T, fs *testcrash.Disk, path string, at int) (last uint64, err error) {
 	t.Helper()
 	damaged := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0})
 	contents, err := durable.ReadFile(damaged, path)

@@ -1,0 +1,46 @@
+package testcrash
+
+import (
+	"io"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Disk is a disk in memory that may lose power at any time. Three methods of vfs.MemFS take its
+// read lock twice, and deadlock with a CrashClone in between. So they exclude CrashClone here.
+type Disk struct {
+	*vfs.MemFS
+	mu sync.Mutex
+}
+
+// NewDisk returns an empty disk.
+func NewDisk() *Disk { return &Disk{MemFS: vfs.NewCrashableMem()} }
+
+// CrashClone returns the disk as a power loss leaves it.
+func (d *Disk) CrashClone(survives vfs.CrashCloneCfg) *Disk {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return &Disk{MemFS: d.MemFS.CrashClone(survives)}
+}
+
+// Lock implements vfs.FS.
+func (d *Disk) Lock(name string) (io.Closer, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.MemFS.Lock(name)
+}
+
+// Link implements vfs.FS.
+func (d *Disk) Link(from, to string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.MemFS.Link(from, to)
+}
+
+// ReuseForWrite implements vfs.FS.
+func (d *Disk) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.MemFS.ReuseForWrite(from, to, category)
+}
