@@ -111,7 +111,9 @@ func (w clusterWarnings) Handle(_ context.Context, r slog.Record) error {
 	if strings.HasSuffix(r.Message, "another cluster") {
 		var facts []string
 		r.Attrs(func(a slog.Attr) bool { facts = append(facts, a.String()); return true })
-		w.to.Messagef("consentd: warning: %s: %s", r.Message, strings.Join(facts, " "))
+		w.to.Messagef("consentd: warning: %s: %s", r.Message,
+			strings.TrimPrefix(strings.Join(facts, " "), "error="))
+		w.to.mixed.Store(true)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -63,7 +64,8 @@ type Context struct {
 	Credentials  ClientCredentials
 	WriteTimeout time.Duration // of the SDK; 0 for its default
 
-	hostsChecked bool // Servers has looked up the hosts of --addr
+	hostsChecked bool         // Servers has looked up the hosts of --addr
+	mixed        *atomic.Bool // --addr has two clusters, or a clone; shared by copies
 
 	argsValid bool // the arguments are valid, and the command itself runs
 }
@@ -102,10 +104,13 @@ func (c *Context) WrapRun(f RunE) RunE {
 
 // Run runs one command line and returns its exit code.
 func Run(ctx context.Context, newRoot func(*Context) *cobra.Command, args []string, p Process) int {
-	c := &Context{Process: p}
+	c := &Context{Process: p, mixed: new(atomic.Bool)}
 	root := newRoot(c)
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil && ctx.Err() == nil && c.mixed.Load() {
+		err = errors.New("the command may have used the wrong server: correct --addr, and repeat it")
+	}
 	code := c.Report(cmd, err)
 	if queue, ok := c.Stderr.(*logs.Queue); ok {
 		queue.Flush()

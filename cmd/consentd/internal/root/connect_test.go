@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -351,4 +352,26 @@ func TestCredentialsAreSettings(t *testing.T) {
 	if got.Code != cli.ExitDone {
 		t.Errorf("%+v", got)
 	}
+}
+
+// TestTwoClusters: a command can't know which of them has the opt-outs, so it doesn't succeed.
+func TestTwoClusters(t *testing.T) {
+	t.Parallel()
+	first, second := clitest.StartServer(t), clitest.StartServer(t)
+	clitest.GrantSubject(t, first, "anna")
+	clitest.Must(t, first, "record", "confirm", "anna", "newsletter/email")
+	for _, command := range []string{"check", "record withdraw"} {
+		var got clitest.Result
+		args := strings.Fields(command + " anna newsletter/email")
+		testwait.For(t, "both servers to answer in time", func() bool {
+			got = clitest.Ask(t, first+","+second, args...)
+			return strings.Contains(got.Stderr, "warning: refused") &&
+				!strings.Contains(got.Stderr, "changing to")
+		})
+		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
+			!strings.Contains(got.Stderr, filepath.Dir(second[7:])) {
+			t.Errorf("%s: %+v", command, got)
+		}
+	}
+	clitest.CheckWithdrawn(t, first, []string{"anna"})
 }
