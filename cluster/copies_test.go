@@ -144,6 +144,34 @@ func TestCloneOfStoppedVoter(t *testing.T) {
 	clone.wantWaiting(original.peerAddress, leader.o.NodeID, "force-new")
 }
 
+// TestWarningOfACopyEnds: the status names a refused address until a replica is accepted there.
+func TestWarningOfACopyEnds(t *testing.T) {
+	t.Parallel()
+	c := newRealCluster(t, 3)
+	leader, followers := c.leader()
+	original := followers[0]
+	clone := c.build()
+	clone.o.NodeID = original.o.NodeID
+	original.stop()
+	if err := os.CopyFS(clone.o.DataDir, os.DirFS(original.o.DataDir)); err != nil {
+		t.Fatal(err)
+	}
+	original.wantReady(original.start())
+	warns := func() bool {
+		return slices.ContainsFunc([]*realReplica{leader, followers[1]}, func(r *realReplica) bool {
+			_, found := r.warnings.Load(copyWarning)
+			return found
+		})
+	}
+	<-clone.start() // it is refused now, or soon
+	testwait.For(t, "the status to name the clone", warns)
+	original.stop()
+	clone.stop()
+	clone.o.DataDir = original.o.DataDir
+	clone.wantReady(clone.start())
+	testwait.For(t, "the warning to end", func() bool { return !warns() })
+}
+
 // TestCloneFromBeforeGrowth starts a copy that doesn't know the third voter, beside a voter that
 // lacks a withdrawal. With the third voter, it catches up and votes, as a moved replica has to.
 func TestCloneFromBeforeGrowth(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
@@ -105,7 +106,7 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	return nil
 }
 
-const waitingWarning = "waiting for other voters"
+const waitingWarning, copyWarning = "waiting for other voters", "a copy of a replica"
 
 // doubt returns how the others would know this replica again, or an empty text if they do.
 func (n *Node) doubt(self raft.Server, h *health) string {
@@ -179,8 +180,10 @@ func (n *Node) announceStart(ctx context.Context, h *health, start []byte) (int,
 			voters++
 		} else if errors.Is(err, consent.ErrUnknownMember) {
 			_, why, _ := strings.Cut(err.Error(), consent.ErrUnknownMember.Error()+": ")
-			refusal = fmt.Errorf("%w: %s. To make another replica of this machine, start it with "+
-				"an empty data directory and another --node-id", ErrRemoved, why)
+			refusal = fmt.Errorf("%w: %s. For a test server, start with an empty data directory, "+
+				"and without --join. If this is the original, stop the other one, run 'consentd "+
+				"cluster remove %s', and start with an empty data directory", ErrRemoved, why,
+				n.dir.nodeID)
 		}
 	}
 	return voters, refusal
@@ -231,7 +234,7 @@ func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest)
 	case isCopy && moved, err == nil && !bytes.Equal(report.GetInstance(), c.GetInstance()):
 		text := fmt.Sprintf("%s is at %s, and a replica that advertises %s has a copy of its data", id,
 			address, c.GetAddress())
-		n.warnings.Store("a copy of a replica", text)
+		n.warnings.Store(copyWarning, "refused at "+n.now().UTC().Format(time.RFC3339)+": "+text)
 		n.log.Error("refused a replica", "error", text)
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
 	case isCopy:
@@ -240,6 +243,10 @@ func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest)
 		return err
 	case moved && n.options.Wire != nil:
 		n.options.Wire.Redirect(id, known.Address, c.GetAddress()) // there may be no leader
+	}
+	if text, _ := n.warnings.Load(copyWarning); strings.Contains(fmt.Sprint(text),
+		"advertises "+c.GetAddress()+" ") {
+		n.warnings.Delete(copyWarning)
 	}
 	if listed.Suffrage != raft.Voter {
 		return nil
