@@ -333,7 +333,9 @@ func clusterStatusAs(
 // TestStatusOfSeveralReplicas calls replicas with different views, as in a partition.
 func TestStatusOfSeveralReplicas(t *testing.T) {
 	t.Parallel()
-	cutOff := startFakeCluster(t, &fakeCluster{status: clusterStatusAs("n1", "", 9, false)})
+	waiting := clusterStatusAs("n1", "", 9, false)
+	waiting.Warnings = []string{"n1: n1 may be a copy"}
+	cutOff := startFakeCluster(t, &fakeCluster{status: waiting})
 	deposed := startFakeCluster(t, &fakeCluster{status: clusterStatusAs("n2", "n2", 4, true)})
 	newest := startFakeCluster(t, &fakeCluster{status: clusterStatusAs("n3", "n3", 5, true)})
 	dead := "unix://" + clitest.ShortDir(t) + "/nobody.sock"
@@ -348,6 +350,7 @@ func TestStatusOfSeveralReplicas(t *testing.T) {
 	for _, line := range []string{
 		"n3 leads in term 5", "n1 at " + cutOff + " knows of no leader (term 9)",
 		"n2 at " + deposed + " says that n2 leads in term 4", "no consentd answers at " + dead,
+		"n1 may be a copy",
 	} {
 		if !strings.Contains(table, line) {
 			t.Errorf("%q isn't in\n%s", line, table)

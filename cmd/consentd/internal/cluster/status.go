@@ -448,6 +448,11 @@ func readClusterStatus(
 		if text := views[i].difference(best); text != "" {
 			out.differences = append(out.differences, text)
 		}
+		for _, warning := range views[i].reply.GetWarnings() { // best may not reach that replica
+			if views[i].ClusterID == best.ClusterID && !slices.Contains(out.Warnings, warning) {
+				out.Warnings = append(out.Warnings, warning)
+			}
+		}
 	}
 	return &out, nil
 }
