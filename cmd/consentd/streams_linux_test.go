@@ -48,6 +48,20 @@ func TestFileRecipeAfterRotation(t *testing.T) {
 	s.want("WITHDRAWN", "customer-1")
 }
 
+// TestFileRecipeWithEmptyLine starts the recipe before the file exists.
+func TestFileRecipeWithEmptyLine(t *testing.T) {
+	t.Parallel()
+	s := newMovingShop(t)
+	s.log = &fileLog{path: filepath.Join(s.folder, "events.ndjson")}
+	s.start()
+	s.follow()
+	s.run(`printf '\n \r\n{"email": "anna@example.com"}\n' >> events.ndjson`)
+	testwait.For(t, "the withdrawal", func() bool {
+		return strings.Contains(
+			s.run("consentd check anna@example.com newsletter/email || true"), "WITHDRAWN")
+	})
+}
+
 func TestKafkaRecipe(t *testing.T) {
 	t.Parallel()
 	s, kafka := newMovingShop(t), startKafka(t)

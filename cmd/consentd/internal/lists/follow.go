@@ -383,7 +383,7 @@ func (f *follower) printPositions() error {
 // resumeText says where the stream has to begin again.
 func (f *follower) resumeText() string {
 	if f.last == "" {
-		return "where this stream began"
+		return "from the same position"
 	}
 	return "after the position " + f.last
 }

@@ -3,6 +3,7 @@ package lists
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,7 @@ import (
 type streamLine struct {
 	number   uint64
 	position string
+	after    string           // the last position before it
 	event    *consentv1.Event // nil for a line with a position alone, and for an unreadable one
 	err      error            // why the event can't be recorded
 
@@ -34,10 +36,13 @@ func (l streamLine) isUnreadable() bool { return l.err != nil && !l.settled }
 
 // name returns the line's number and position for messages.
 func (l *streamLine) name() string {
-	if l.position == "" {
-		return fmt.Sprintf("line %d", l.number)
+	switch {
+	case l.position != "":
+		return fmt.Sprintf("line %d (position %s)", l.number, l.position)
+	case l.after != "":
+		return fmt.Sprintf("line %d (after position %s)", l.number, l.after)
 	}
-	return fmt.Sprintf("line %d (position %s)", l.number, l.position)
+	return fmt.Sprintf("line %d", l.number)
 }
 
 const (
@@ -53,7 +58,7 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 	defer close(lines)
 	scanner := bufio.NewScanner(in)
 	scanner.Buffer(nil, maxStreamLine)
-	for number, more := uint64(1), true; more; number++ {
+	for number, more, after := uint64(1), true, ""; more; number++ {
 		var line streamLine
 		switch more = scanner.Scan(); {
 		case more && len(bytes.TrimSpace(scanner.Bytes())) > 0:
@@ -66,7 +71,7 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 		default:
 			line.err = scanner.Err()
 		}
-		line.number = number
+		line.number, line.after, after = number, after, cmp.Or(line.position, after)
 		select {
 		case lines <- line:
 		case <-ctx.Done():

@@ -318,7 +318,7 @@ func TestFollowUncoveredDenial(t *testing.T) {
 	})
 	f.send(t, no)
 	ends(f, `line 2 (position 2): no policy covers the tenant "`+tenant+`"`,
-		"start again where this stream began")
+		"start again from the same position")
 	f = startFollow(t, addr, "--tenant", tenant)
 	f.send(t, yes)
 	testwait.For(t, "a message about the policy of a tenant with a denial", func() bool {
@@ -577,7 +577,9 @@ func TestFollowClockBehindOtherSource(t *testing.T) {
 	wantAnswer(t, addr, "WITHDRAWN")
 	f.send(t, eventLine("2", "WITHDRAWN", 0), eventLine("3", "GRANTED", -time.Second))
 	f.want(t, "2", "3")
+	f.send(t, `{"subject": "anna", "kind": "GRANTED"}`)
 	if _, stderr := f.finish(); !strings.Contains(stderr, "(position 3): rejected: ") ||
+		!strings.Contains(stderr, "line 4 (after position 3): rejected: ") ||
 		!strings.Contains(stderr, "less than ten seconds after an opt-out") {
 		t.Errorf("the consent isn't reported:\n%s", stderr)
 	}
