@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -46,7 +47,7 @@ type Store struct {
 // Info is the contents of a marker.
 type Info struct {
 	Meta     raft.SnapshotMeta
-	Covers   uint64 // the store's index that was durable, or is in the stream
+	Covers   uint64 // the store's index that was durable, or is in the stream if that is higher
 	Streamed bool   // received from another replica
 }
 
@@ -219,6 +220,7 @@ func (ss *Store) Publish(info *Info) error {
 	defer ss.publishMu.Unlock()
 	switch newest := cmp.Or(ss.Latest(), &Info{}); {
 	case info.Streamed: // under the lock, or removeOld would take the stream for an old one
+		info.Covers = max(info.Covers, newest.Covers) // the ledger doesn't go back
 		stream := ss.path(info.Meta.ID + StreamSuffix)
 		err := ss.fs.Rename(stream+durable.TemporarySuffix, stream)
 		if err := errors.Join(err, durable.SyncDir(ss.fs, ss.dir)); err != nil {
@@ -245,6 +247,7 @@ func (ss *Store) removeOld() error {
 		return err
 	}
 	newest := ss.Latest()
+	slices.Sort(names) // a marker before its stream
 	for _, name := range names {
 		isNewest := newest != nil && strings.HasPrefix(name, newest.Meta.ID+".")
 		isMarkerOrStream := strings.HasSuffix(name, markerSuffix) ||

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
@@ -162,5 +163,25 @@ func TestOwnSnapshotBesideAReceivedOne(t *testing.T) {
 		} else if _, err := disk.Stat(s.path(received.ID() + StreamSuffix)); err != nil {
 			t.Errorf("at operation %d, the snapshot has lost its stream: %v", at, err)
 		}
+	}
+}
+
+// TestSecondStreamCoversLess: the ledger stays at the index of the first stream. If the marker
+// named the second one's, a start would take the entries in between for lost.
+func TestSecondStreamCoversLess(t *testing.T) {
+	fs := vfs.NewMem()
+	s, err := OpenStore(Options{FS: fs, Dir: "snapshots"})
+	for _, info := range []*Info{
+		{Meta: raft.SnapshotMeta{ID: "a", Index: 9, Size: 1}, Covers: 18, Streamed: true},
+		{Meta: raft.SnapshotMeta{ID: "b", Index: 12, Size: 1}, Covers: 12, Streamed: true},
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+		stream := info.Meta.ID + StreamSuffix + durable.TemporarySuffix
+		err = errors.Join(durable.WriteFile(fs, "snapshots", stream, nil), s.Publish(info))
+	}
+	if got := s.Latest(); err != nil || got.Meta.Index != 12 || got.Covers != 18 {
+		t.Errorf("the newest snapshot is %+v, want 12, covering 18: %v", got, err)
 	}
 }
