@@ -290,6 +290,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	times := new(entryProgress)
 	n.transport = raftfix.New(network, timedLog{n.logs, times}, n.snapshots, raftfix.Ledger{
 		Applied: func() uint64 { return max(n.store.Applied(), before) }, MayVote: n.mayVote,
+		Failed: n.failStop.report,
 		Lost: func(err error) {
 			n.stopWithLastCopy(n.lostError(fmt.Errorf("%w (other replicas run with an old copy of "+
 				"their data, such as an image of a disk)", err)))

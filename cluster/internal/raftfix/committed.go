@@ -25,6 +25,9 @@ type Ledger struct {
 	// Lost receives an error that wraps ErrCommittedLost. The replica has to stop: requests of that
 	// leader are refused.
 	Lost func(error)
+	// Failed receives the error of a received snapshot that is stored, but wasn't restored. The
+	// replica has to stop, and to restore it at the next start: no more requests are answered.
+	Failed func(error)
 	// MayVote reports whether this replica may vote for a candidate whose log ends with this entry.
 	// The candidate may be the replica itself. Nil means always.
 	MayVote func(term, index uint64) bool
@@ -56,19 +59,13 @@ func (f *requestFilter) checkAppend(a *raft.AppendEntriesRequest) error {
 	if err := f.checkCommitted(last.Index, last.Term, a.RPCHeader, a.Term); err != nil {
 		return err
 	}
-	ours, err := f.snapshot()
-	if err != nil {
-		return err
-	}
 	for _, entry := range applied {
-		if entry.Index <= ours.Index {
-			continue // resetLastEntry stores another entry at the snapshot's index
-		}
 		var own raft.Log
 		switch err := f.logs.GetLog(entry.Index, &own); {
-		case errors.Is(err, raft.ErrLogNotFound): // still to come
+		case errors.Is(err, raft.ErrLogNotFound): // truncated, or still to come
 		case err != nil:
 			return err
+		case own.Type == raft.LogNoop: // may be one of resetLastEntry
 		case own.Term == entry.Term &&
 			(own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data)):
 			return f.reportLost(a.Term, "entry %d of term %d isn't the one of %s",
@@ -92,7 +89,9 @@ func (f *requestFilter) checkCommitted(
 		return err
 	}
 	var own raft.Log
-	if index <= ours.Index {
+	if index == ours.Index {
+		own.Term = ours.Term
+	} else if index < ours.Index {
 		own.Term = min(term, ours.Term)
 	} else if err := f.logs.GetLog(index, &own); errors.Is(err, raft.ErrLogNotFound) {
 		return nil // covered by a stream, and still to come

@@ -27,7 +27,8 @@ func TestAppliedEntriesAreNeverReplaced(t *testing.T) {
 		{"another one of a new leader", 7, 4, 4, "", true},
 		{"an older one for the last applied one", 7, 1, 3, "", true},
 		{"entries that a snapshot covers", 5, 2, 3, "", false},
-		{"other contents that a snapshot covers", 5, 2, 3, "other", false},
+		{"other contents that a snapshot covers", 5, 2, 3, "other", true},
+		{"an older one for the snapshot's last", 5, 1, 3, "", true},
 		{"perhaps the same that a snapshot covers", 3, 1, 3, "", false},
 		{"others than those that a snapshot covers", 3, 3, 3, "", true},
 	} {

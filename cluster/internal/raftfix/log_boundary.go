@@ -16,12 +16,14 @@ import "github.com/hashicorp/raft"
 //     limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
 
 // adjustAppend returns an AppendEntries request that Raft handles correctly. It leaves out the
-// entries that this replica's snapshot covers: they are committed, so the leader has the same.
+// entries that this replica's snapshot covers, if the leader has committed them too. A leader that
+// has lost writes may have other entries there, and must get no majority for them.
 func (f *requestFilter) adjustAppend(a *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	adjusted := *a
 	adjusted.LeaderCommitIndex = min(a.LeaderCommitIndex, a.PrevLogEntry+uint64(len(a.Entries)))
 	ours, err := f.snapshot()
-	if err != nil || a.PrevLogEntry > ours.Index {
+	if err != nil || a.PrevLogEntry > ours.Index ||
+		a.PrevLogEntry < ours.Index && a.LeaderCommitIndex < ours.Index {
 		return &adjusted
 	}
 	covered, term := min(ours.Index-a.PrevLogEntry, uint64(len(a.Entries))), a.PrevLogTerm
@@ -35,17 +37,13 @@ func (f *requestFilter) adjustAppend(a *raft.AppendEntriesRequest) *raft.AppendE
 	return &adjusted
 }
 
-// snapshot returns this replica's newest snapshot, or a zero one. A received snapshot is stored
-// before it is restored. If restoring has failed, the index is only what Raft has applied.
-func (f *requestFilter) snapshot() (newest raft.SnapshotMeta, err error) {
+// snapshot returns this replica's newest snapshot, or a zero one.
+func (f *requestFilter) snapshot() (raft.SnapshotMeta, error) {
 	all, err := f.snapshots.List()
-	if len(all) > 0 {
-		newest = *all[0]
+	if len(all) == 0 {
+		return raft.SnapshotMeta{}, err
 	}
-	if r := f.raft.Load(); r != nil {
-		newest.Index = min(newest.Index, r.AppliedIndex())
-	}
-	return newest, err
+	return *all[0], err
 }
 
 // resetLastEntry makes Raft take the last entry of the installed snapshot (installed, nil for none)

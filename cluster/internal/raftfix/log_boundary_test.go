@@ -109,16 +109,22 @@ func TestAdjustAppend(t *testing.T) {
 			raft.AppendEntriesRequest{PrevLogEntry: 6, PrevLogTerm: 1, Entries: three},
 		},
 		{
+			raft.AppendEntriesRequest{
+				PrevLogEntry: 4, PrevLogTerm: 1, Entries: three, LeaderCommitIndex: 6,
+			},
+			raft.AppendEntriesRequest{Entries: three[2:], LeaderCommitIndex: 6},
+		},
+		{
 			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 1, Entries: three},
-			raft.AppendEntriesRequest{Entries: three[2:]},
+			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 1, Entries: three},
 		},
 		{
 			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 1, LeaderCommitIndex: 9},
 			raft.AppendEntriesRequest{LeaderCommitIndex: 4},
 		},
 		{
-			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 3},
-			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 3},
+			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 3, LeaderCommitIndex: 9},
+			raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 3, LeaderCommitIndex: 4},
 		},
 	} {
 		given := tt.given
@@ -151,27 +157,24 @@ func TestEntriesThatASnapshotCovers(t *testing.T) {
 	}
 }
 
-// failingOpen is a snapshot store whose first Open fails.
-type failingOpen struct {
-	raft.SnapshotStore
-	failed bool
-}
+// failingOpen is a snapshot store whose snapshots can't be opened.
+type failingOpen struct{ raft.SnapshotStore }
 
-func (s *failingOpen) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	if !s.failed {
-		s.failed = true
-		return nil, nil, errors.New("too many open files")
-	}
-	return s.SnapshotStore.Open(id)
+var errOpen = errors.New("too many open files")
+
+func (failingOpen) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	return nil, nil, errOpen
 }
 
 // TestSnapshotThatWasNotRestored: a snapshot is stored before it is restored. If that fails, the
 // entries after it would leave a gap in the log, and Raft would panic when it applies them.
 func TestSnapshotThatWasNotRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newScripted(t, newMemLog(0))
-		store := &failingOpen{SnapshotStore: raftnet.NewSnapshots()}
-		transport := New(p.transport, p.logs, store, Ledger{Applied: func() uint64 { return 0 }})
+		p, store := newScripted(t, newMemLog(0)), failingOpen{raftnet.NewSnapshots()}
+		failed := make(chan error, 1)
+		transport := New(p.transport, p.logs, store, Ledger{
+			Applied: func() uint64 { return 0 }, Failed: func(err error) { failed <- err },
+		})
 		p.start(p.logs, store, transport, transport.NewRaft)
 		defer p.close()
 		p.append(2, 1, 1, 2, 2)
@@ -180,12 +183,14 @@ func TestSnapshotThatWasNotRestored(t *testing.T) {
 		if err == nil {
 			t.Fatal("the snapshot was restored")
 		}
-		if p.append(2, 9, 2, 10, 2) {
-			t.Error("an entry after the snapshot was accepted")
+		if answer, err := p.transport.Handle(&raft.AppendEntriesRequest{
+			RPCHeader: rpcHeader("b"), Term: 2, PrevLogEntry: 9, PrevLogTerm: 2,
+			Entries: []*raft.Log{{Index: 10, Term: 2}}, LeaderCommitIndex: 10,
+		}, nil, time.Minute); err == nil {
+			t.Errorf("an entry after the snapshot was answered with %+v", answer)
 		}
-		p.install(2, 9, 2)
-		if !p.append(2, 9, 2, 10, 2) || p.AppliedIndex() != 10 {
-			t.Errorf("applied %d after the snapshot was sent again, want 10", p.AppliedIndex())
+		if err := <-failed; !strings.Contains(err.Error(), errOpen.Error()) {
+			t.Errorf("the replica stops with %q, want %q in it", err, errOpen)
 		}
 	})
 }

@@ -130,6 +130,12 @@ func (f *requestFilter) installSnapshot(r *snapshotReceiver) {
 		}
 		r.request.RespChan <- answer
 	}
+	if ours, _ := f.snapshot(); answer.Error != nil && ours.Index == install.LastLogIndex {
+		if !errors.Is(answer.Error, raft.ErrRaftShutdown) {
+			f.ledger.Failed(fmt.Errorf("installing a snapshot: %w", answer.Error))
+		}
+		<-f.closed // the entries after the snapshot would leave a gap in the log
+	}
 }
 
 // forward passes a request to Raft, and Raft's response back to the sender.

@@ -149,7 +149,7 @@ func (s *truncatingStore) List() ([]*raft.SnapshotMeta, error) {
 // it, whenever its own snapshot truncates the log.
 func TestSnapshotBesideAnOwnOne(t *testing.T) {
 	c := &truncatingStore{}
-	l := &requestFilter{raft: &raftRef{}, logs: c, snapshots: &receivedSnapshots{SnapshotStore: c}}
+	l := &requestFilter{logs: c, snapshots: &receivedSnapshots{SnapshotStore: c}}
 	for _, when := range []string{"between the looks", "before both"} {
 		held, err := l.covered(&raft.InstallSnapshotRequest{LastLogIndex: 282, LastLogTerm: 2})
 		if err != nil || !held {
