@@ -66,18 +66,23 @@ demo-ads: build ## Build, and send 10,000 bid requests to an ad server with 50 b
 	$(GO) -C examples/adserver build -trimpath -o '$(CURDIR)/bin/adserver-demo' ./demo
 	@bin/adserver-demo
 
-# Property tests run on one goroutine, and ten times as long with the race detector. So with both LONG and RACE, they draw a
-# fifth of their cases, and all of them in a second run without it.
-TWICE = $(and $(LONG),$(RACE))
-PROPERTIES = $(sort $(dir $(shell grep -rl --include='*_test.go' rapid.Check .)))
+# The race detector makes these packages ten times as slow, and they hardly start a goroutine. So RACE leaves them out. The
+# store has readers beside its writer, so its short tests get the detector too.
+UNRACED = ./consent/... ./internal/project ./lists/... ./people/... ./store/... ./tcf/...
+# -count=1: some tests run the real binary, and go's cache of results doesn't see what a child process reads.
+TEST = $(GO) test $(if $(LONG),,-short) -count=1 -timeout=20m -p=$(TESTPACKAGES)
 
-# -count=1: some tests run the real binary, and go's cache of results doesn't see what a child process reads. The race detector makes pools
-# forget, so what allocates nothing is looked at without it.
+# The race detector makes pools forget, so what allocates nothing is looked at without it.
 .PHONY: test
 test: ## Run most tests; LONG=1 adds the old releases, other languages, damaged disks and long random histories, and RACE=-race the race detector
-	$(if $(TWICE),RAPID_CHECKS=20) $(GO) test $(RACE) $(if $(LONG),,-short) -count=1 -timeout=20m -p=$(TESTPACKAGES) ./...
-	$(if $(TWICE),$(GO) test -count=1 -p=$(TESTPACKAGES) $(PROPERTIES))
-	$(if $(RACE),$(GO) test -count=1 -run=AllocatesNothing ./bench ./cache ./client)
+ifeq ($(RACE),)
+	$(TEST) ./...
+else
+	$(TEST) $(RACE) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(UNRACED))")
+	RAPID_CHECKS=25 $(TEST) $(RACE) -short ./store/...
+	$(TEST) $(UNRACED)
+	$(TEST) -run=AllocatesNothing ./bench ./cache ./client
+endif
 	$(GO) -C examples/adserver test $(RACE) -count=1 ./...
 
 .PHONY: test-rivals
