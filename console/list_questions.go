@@ -19,10 +19,9 @@ import (
 
 // listForm asks what would make more rows usable.
 type listForm struct {
-	Path   string
-	Held   bool // the list is still in memory
-	Failed bool // the last check has no result
-	Lists  []listQuestions
+	Path  string
+	Held  bool // the list is still in memory
+	Lists []listQuestions
 }
 
 // listQuestions are the questions about one file or sheet. An answer applies to no other, unless
@@ -146,7 +145,7 @@ func (u *upload) optionsOf(list string) lists.Options {
 
 // form returns the form with what is missing, and after a result with what was given before.
 func (c *listCheck) form(language int) listForm {
-	f := listForm{Path: c.path, Held: c.files != nil, Failed: c.err != nil}
+	f := listForm{Path: c.path, Held: c.files != nil}
 	_, channel, _ := strings.Cut(c.options.Permission, "/")
 	ask := func(list string) listQuestions {
 		q := listQuestions{
