@@ -63,7 +63,7 @@ func TestPastAnswers(t *testing.T) {
 			rt.Error("another replica has another state")
 		}
 	})
-	if unknown == 0 || known == 0 {
+	if !testing.Short() && (unknown == 0 || known == 0) { // few histories may lack one kind
 		t.Errorf("%d answers were known and %d weren't; want some of both", known, unknown)
 	}
 }
