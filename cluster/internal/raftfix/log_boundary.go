@@ -2,9 +2,9 @@ package raftfix
 
 import "github.com/hashicorp/raft"
 
-// Raft makes three mistakes where its log meets a snapshot. They affect a follower whose log has
-// other entries than the leader expects, such as a former leader that was cut off. The first two
-// keep that follower out, while the leader sends it the whole state again and again.
+// Raft makes three mistakes at the boundary of log and snapshot. They affect followers with
+// unexpected entries, such as a former leader that was cut off. The first two keep such a follower
+// out, while the leader sends it the whole state again and again.
 //
 //  1. Raft compares entries only with its log. Those up to the snapshot's own index may have been
 //     removed from the log: https://github.com/hashicorp/raft/issues/205.

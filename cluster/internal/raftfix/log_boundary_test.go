@@ -157,7 +157,7 @@ func TestEntriesThatASnapshotCovers(t *testing.T) {
 	}
 }
 
-// failingOpen is a snapshot store whose snapshots can't be opened.
+// failingOpen is a snapshot store. Its Open always fails.
 type failingOpen struct{ raft.SnapshotStore }
 
 var errOpen = errors.New("too many open files")
