@@ -50,7 +50,7 @@ var (
 //
 // An abandoned call keeps its slot until its answer arrives and is dropped. When a stream breaks,
 // its calls end with ErrUnreachable and are retried on another one. A stream that leaves questions
-// unanswered for too long counts as broken, see watchSilence.
+// unanswered for too long counts as broken, see onSilenceTick.
 type checkStream struct {
 	stream  consentv1.PermissionService_StreamCheckClient
 	cancel  context.CancelFunc
@@ -122,7 +122,14 @@ func (s *checkStream) enqueue(c *call, required consent.Consistency) (send bool,
 	c.id = uint64(s.counter)<<32 | uint64(slot)
 	s.unansweredBytes += c.size
 	s.queue = append(s.queue, c)
-	s.watchSilence()
+	if m := &s.silence; !m.running {
+		m.running, m.received, m.ticks = true, s.received, 0
+		if m.timer == nil {
+			m.timer = time.AfterFunc(silenceTick, s.onSilenceTick)
+		} else {
+			m.timer.Reset(silenceTick)
+		}
+	}
 	s.armTimer(c.deadline)
 	return s.startSending(), nil
 }
@@ -384,20 +391,6 @@ type silence struct {
 	running  bool        // whether the timer is running
 	received uint64      // checkStream.received at the last tick
 	ticks    int         // since the last answer, or since the first unanswered question
-}
-
-// watchSilence starts the silence timer, unless it is running.
-func (s *checkStream) watchSilence() {
-	m := &s.silence
-	if m.running {
-		return
-	}
-	m.running, m.received, m.ticks = true, s.received, 0
-	if m.timer == nil {
-		m.timer = time.AfterFunc(silenceTick, s.onSilenceTick)
-	} else {
-		m.timer.Reset(silenceTick)
-	}
 }
 
 // onSilenceTick probes the replica of a silent stream, and ends a stream that is silent for too

@@ -72,9 +72,8 @@ func openDataDir(fs vfs.FS, path, nodeID string) (*dataDir, error) {
 		return nil, fmt.Errorf("%w: creating it: %w", ErrDataDir, err)
 	}
 	lock, err := fs.Lock(fs.PathJoin(path, lockFile))
-	var unopened *os.PathError
-	switch {
-	case errors.As(err, &unopened):
+	switch _, isUnopened := errors.AsType[*os.PathError](err); {
+	case isUnopened:
 		return nil, dataDirError(err)
 	case errors.Is(err, syscall.ENOLCK), errors.Is(err, errors.ErrUnsupported):
 		return nil, fmt.Errorf("%w: the file system of %s can't lock files (%w), so a second "+

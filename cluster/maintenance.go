@@ -38,14 +38,6 @@ func (n *Node) proposeEmpty() error {
 	return err
 }
 
-// endLostRestore proposes an entry during a restore, if this replica leads. The entry aborts a
-// restore whose sender has failed.
-func (n *Node) endLostRestore(context.Context) {
-	if n.leads() && n.store.Restoring() {
-		_ = n.proposeEmpty() // the next call tries again
-	}
-}
-
 // appliedInterval is the time after which a replica stores that its last entry was applied.
 const appliedInterval = time.Second
 

@@ -16,7 +16,6 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // memberNotes is what a replica remembers about the other members, also over a restart: which rules
@@ -151,26 +150,6 @@ func (m *memberNotes) checkLastCopy(id string) error {
 	}
 	return refuse("%s has stopped: %s. If its data is lost, 'consentd cluster remove %s "+
 		"--gone-for-good' removes it all the same", id, describeStop(stop), id)
-}
-
-// noteEmpty remembers that a dead member was started without its data, which is refused, unless it
-// has stopped for another reason.
-func (m *memberNotes) noteEmpty(id string) {
-	if m.stopOf(id) != nil {
-		return
-	}
-	m.update(id, func(note *peerv1.StoppedMember) {
-		note.Stop = &consentv1.MemberStop{
-			Time: timestamppb.Now(), Error: "it was started with an empty data directory",
-			Commands: []string{"consentd cluster remove " + id},
-		}
-	})
-}
-
-func (m *memberNotes) forgetStop(id string) {
-	m.update(id, func(note *peerv1.StoppedMember) {
-		note.Stop, note.Applied, note.Merged, note.Rules, note.Version = nil, 0, 0, 0, ""
-	})
 }
 
 // peers returns the other members at their last reported addresses, or else at those in the log.

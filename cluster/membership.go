@@ -15,6 +15,7 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // changeTimeout is how long a membership change may take if the caller's context has no deadline. A
@@ -112,7 +113,9 @@ func (m *membership) change(ctx context.Context, c *peerv1.ChangeMembershipReque
 			); err != nil {
 				return err
 			}
-			m.notes.forgetStop(id)
+			m.notes.update(id, func(note *peerv1.StoppedMember) {
+				note.Stop, note.Applied, note.Merged, note.Rules, note.Version = nil, 0, 0, 0, ""
+			})
 			err := m.node.setMember(ctx, store.MemberCommand{ID: id, Removed: true})
 			if err != nil {
 				m.log.Warn("failed to delete the settings of a removed replica, which is harmless",
@@ -171,8 +174,13 @@ func (m *membership) add(ctx context.Context, r *health, c *peerv1.ChangeMembers
 	}
 	known := r.find(id)
 	if err := checkAdd(known, c); err != nil {
-		if known != nil && known.report == nil && !c.GetBound() {
-			m.notes.noteEmpty(id)
+		if known != nil && known.report == nil && !c.GetBound() && m.notes.stopOf(id) == nil {
+			m.notes.update(id, func(note *peerv1.StoppedMember) {
+				note.Stop = &consentv1.MemberStop{
+					Time: timestamppb.Now(), Error: "it was started with an empty data directory",
+					Commands: []string{"consentd cluster remove " + id},
+				}
+			})
 		}
 		return err
 	}

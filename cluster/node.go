@@ -452,7 +452,11 @@ func (n *Node) startWorkers() {
 		s := &backupScheduler{BackupSchedule: schedule, node: n, verified: map[string]os.FileInfo{}}
 		n.workers.Go(func() { s.run(ctx) })
 	}
-	every(refoldInterval, n.endLostRestore)
+	every(refoldInterval, func(context.Context) {
+		if n.leads() && n.store.Restoring() { // an entry aborts a restore whose sender has failed
+			_ = n.proposeEmpty() // the next call tries again
+		}
+	})
 	every(settleInterval, (&boundSettler{node: n}).check)
 	try(appliedInterval, "failed to store how far the log is applied",
 		func(context.Context) error { return n.logs.SaveApplied() })

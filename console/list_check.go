@@ -1,7 +1,9 @@
 package console
 
 import (
+	"compress/gzip"
 	"context"
+	"encoding/gob"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -223,7 +225,9 @@ func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error)
 			&checkedList{Schema: schema, missing: map[lists.Option]bool{}})
 	}
 	if output, err := list.Output(); err == nil {
-		result.rows = newListRows(output, len(result.lists) > 1)
+		rows := &listRows{output: output, areMixed: len(result.lists) > 1, isASCII: true}
+		rows.packed, _ = gzip.NewWriterLevel(&rows.text, gzip.BestSpeed) // the level is valid
+		rows.encoding, result.rows = gob.NewEncoder(rows.packed), rows
 	}
 	c.checks.update(func() {
 		l.list, l.choices = list, choices

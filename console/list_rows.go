@@ -38,13 +38,6 @@ type listRow struct {
 	IsOpen      bool   // an answer on the page of the list can change that
 }
 
-func newListRows(output *lists.Output, areMixed bool) *listRows {
-	l := &listRows{output: output, areMixed: areMixed, isASCII: true}
-	l.packed, _ = gzip.NewWriterLevel(&l.text, gzip.BestSpeed) // the level is valid
-	l.encoding = gob.NewEncoder(l.packed)
-	return l
-}
-
 // add adds a row. It leaves out those that couldn't be split, which the page names.
 func (l *listRows) add(row *audit.Row) error {
 	stored := listRow{Cells: l.output.Cells(row.Row), IsDuplicate: row.Duplicate}

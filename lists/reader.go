@@ -166,9 +166,13 @@ func (r *Reader) limitAllRows() error {
 			return fmt.Errorf("there is no column %s; there are %s", quoteValue(name), quoteNames(r.header))
 		}
 	}
+	hasConsents := func(c consentColumn) bool {
+		return c.role == roleConsent || c.role == roleDoubleOptIn
+	}
 	for _, f := range r.files {
 		l, isAuto := f.layout.(*autoLayout)
-		if isAuto && len(r.files) > 1 && l.allRows == r.options.AllRows && l.showsConsents() {
+		if isAuto && len(r.files) > 1 && l.allRows == r.options.AllRows &&
+			(l.consent.showsSubscribers || slices.ContainsFunc(l.consent.columns, hasConsents)) {
 			l.allRows = 0
 		}
 	}

@@ -76,9 +76,12 @@ func (r *Reader) addInspected(from source) error {
 				isSubjectName(name)
 		})
 		isOther := contents[i] == activityReport || contents[i] == noContacts && !namesIDs
-		if hasList && contents[i] == noContacts && f.namesLeavers() {
-			return fmt.Errorf("%s says who left, and has no addresses: add a column with them",
-				f.label(len(group)))
+		if hasList && contents[i] == noContacts && slices.ContainsFunc(f.header,
+			func(name string) bool { return namesPeople.MatchString(foldName(name)) }) {
+			if _, meaning := f.denialTitle(); meaning.isDenial() {
+				return fmt.Errorf("%s says who left, and has no addresses: add a column with them",
+					f.label(len(group)))
+			}
 		}
 		if failures[i] != nil || (hasList && isOther) {
 			r.skip(f)
@@ -98,16 +101,8 @@ func (r *Reader) addInspected(from source) error {
 	return nil
 }
 
-// namesLeavers reports whether a file or sheet without addresses is named after an opt-out, and has
-// a column of names or numbers of people. Reports have others: "Reason", "Month".
-func (f *file) namesLeavers() bool {
-	_, meaning := f.denialTitle()
-	return meaning.isDenial() && slices.ContainsFunc(f.header, func(name string) bool {
-		return namesPeople.MatchString(foldName(name))
-	})
-}
-
-// namesPeople matches the folded names of columns with names and numbers of people.
+// namesPeople matches the folded names of columns with names and numbers of people. Reports have
+// others: "Reason", "Month".
 var namesPeople = regexp.MustCompile(`nam|^p?r?e?nom$|nombre|nome$|imie|navn|^(kund|mitgl|customer|member)`)
 
 // label returns the name of a file in messages. Sheets of a workbook with several lists include the

@@ -48,13 +48,9 @@ func permissionDesc(s *permissionService) *grpc.ServiceDesc {
 	for i := range desc.Streams {
 		switch stream := &desc.Streams[i]; stream.StreamName {
 		case "StreamCheck":
-			stream.Handler = func(_ any, stream grpc.ServerStream) error {
-				return s.streamCheck(stream)
-			}
+			stream.Handler = s.streamCheck
 		case "CheckSegment":
-			stream.Handler = func(_ any, stream grpc.ServerStream) error {
-				return s.checkSegment(stream)
-			}
+			stream.Handler = s.checkSegment
 		}
 	}
 	return &desc

@@ -45,7 +45,13 @@ func (s *permissionService) batchCheck(ctx context.Context, q *wire.BatchQuestio
 	if err != nil {
 		return nil, err
 	}
-	b := s.getBatch(q, tenant, total)
+	b, ok := s.batches.Get().(*batch)
+	if !ok {
+		b = &batch{core: s.core, decider: new(consent.BatchDecider)}
+		b.onWritten = b.release
+	}
+	b.questions, b.tenant = q, tenant
+	b.results, b.items = resize(b.results, total), resize(b.items, len(q.List))
 	reply, err := b.replyFrom(ctx, view)
 	if err == nil {
 		return reply, nil
@@ -164,17 +170,6 @@ type batch struct {
 // maxPooledResults is the largest number of results that stay allocated in a pooled batch. Most
 // batches are no larger.
 const maxPooledResults = 1024
-
-func (c *core) getBatch(q *wire.BatchQuestions, t *consent.Tenant, answers int) *batch {
-	b, ok := c.batches.Get().(*batch)
-	if !ok {
-		b = &batch{core: c, decider: new(consent.BatchDecider)}
-		b.onWritten = b.release
-	}
-	b.questions, b.tenant = q, t
-	b.results, b.items = resize(b.results, answers), resize(b.items, len(q.List))
-	return b
-}
 
 // resize returns a list of n elements, in the old memory if it is large enough.
 func resize[T any](list []T, n int) []T {

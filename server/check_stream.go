@@ -25,7 +25,7 @@ const maxQuestionsPerMessage = 64
 // handover to another goroutine. A question that may block gets its own goroutine, so that later
 // ones can overtake it. A message costs several times as much as a check, so questions that arrive
 // in one message are answered in one message.
-func (s *permissionService) streamCheck(stream grpc.ServerStream) error {
+func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	caller, _ := stream.Context().Value(callerKey{}).(*callers.Caller)
 	a := checkStream{
 		service: s, stream: stream, slots: make(chan struct{}, maxAsyncQuestions), caller: caller,

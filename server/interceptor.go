@@ -95,8 +95,9 @@ func (c *core) admit(
 		if write, _ := awaitedWriteOf(request); c.Upstream != nil && waitsEverywhere(write) {
 			return held, nil
 		}
-		if onlyDenies(request) {
-			return c.admission.admitDenial(), nil
+		if onlyDenies(request) { // admitted whatever else runs
+			c.admission.running.Add(1)
+			return reservation{&c.admission, nil, 1}, nil
 		}
 	case *wire.Question:
 		if err := checkSize(request.Size()); err != nil {

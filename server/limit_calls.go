@@ -121,12 +121,6 @@ func (g *admission) reserve(by *callerLoad, weight, capacity int64) (reservation
 	}
 }
 
-// admitDenial admits a call whatever else runs.
-func (g *admission) admitDenial() reservation {
-	g.running.Add(1)
-	return reservation{g, nil, 1}
-}
-
 // errCallerOverloaded is returned when one caller would crowd out others.
 var errCallerOverloaded = withText(consent.ErrOverloaded, "this caller has too many calls in "+
 	"progress, or exceeds its max_checks_per_second: wait, then try again")

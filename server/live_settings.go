@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,16 +32,6 @@ const (
 	levelSetting     = "log-level"
 	profilingSetting = "pprof"
 )
-
-func newLiveSettings(o OpsOptions) *liveSettings {
-	s := &liveSettings{
-		log: o.Logger, level: o.LogLevel, profiling: o.Profiling, resets: map[string]*time.Timer{},
-	}
-	s.log = cmp.Or(s.log, slog.New(slog.DiscardHandler))
-	s.level = cmp.Or(s.level, new(slog.LevelVar))
-	s.firstLevel, s.firstProfiling = s.level.Level(), o.Profiling
-	return s
-}
 
 // ServeHTTP answers with the settings. A PUT changes them first.
 func (s *liveSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -311,7 +311,15 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	c := decodedCommand{}
 	if len(text) > 0 && text[0] == kindVersioned && known > consent.FirstRules {
 		in.rest = in.rest[1:]
-		c.Rules, c.Writer = readRules(&in, known)
+		number := in.uvarint()
+		c.Rules, c.Writer = consent.Rules(number), string(in.bytes()) //nolint:gosec // checked below
+		switch {
+		case in.err != nil:
+		case number > uint64(known):
+			in.fail(&newerVersionError{fmt.Sprintf("a command by rules %d", number), c.Writer})
+		case c.Rules == consent.FirstRules:
+			in.fail(errors.New("it is wrapped, and names no rules"))
+		}
 	}
 	kind, caller := in.byte(), ""
 	if kind == kindNamed && c.Rules >= consent.SecondRules {
@@ -377,20 +385,6 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 		in.err = fmt.Errorf("%d bytes are left over", len(in.rest))
 	}
 	return c, in.err
-}
-
-// readRules reads the header of a wrapped command: its rules, and its writer's version.
-func readRules(in *fieldReader, known consent.Rules) (rules consent.Rules, writer string) {
-	number := in.uvarint()
-	writer = string(in.bytes())
-	switch {
-	case in.err != nil:
-	case number > uint64(known):
-		in.fail(&newerVersionError{fmt.Sprintf("a command by rules %d", number), writer})
-	case number == uint64(consent.FirstRules):
-		in.fail(errors.New("it is wrapped, and names no rules"))
-	}
-	return consent.Rules(number), writer //nolint:gosec // it is no more than known, or fails
 }
 
 // decodeWrite decodes a write after its request id, and the rows of an import's events.

@@ -164,8 +164,8 @@ func (c *Comparison) applyLimit(limit Regress, before, after *Report) error {
 	change := &c.Changes[at]
 	was, is := change.Old, change.New
 	worse, isInOldRange := is.Median-was.Median, is.Median <= was.Max
-	if higherIsBetter(change.Figure, change.Unit) {
-		worse, isInOldRange = -worse, is.Median >= was.Min
+	if strings.HasSuffix(change.Unit, "/s") || strings.HasSuffix(change.Figure, "goodput") {
+		worse, isInOldRange = -worse, is.Median >= was.Min // higher is better
 	}
 	change.Limit = &limit.Limit
 	var failed []float64 // in percent, by run

@@ -105,11 +105,6 @@ func (r *Report) extraNames() []string {
 	return names
 }
 
-// higherIsBetter reports whether a higher value is an improvement: it is for rates and goodput.
-func higherIsBetter(name, unit string) bool {
-	return strings.HasSuffix(unit, "/s") || strings.HasSuffix(name, "goodput")
-}
-
 // A Spread summarizes a figure over the runs of a report.
 type Spread struct {
 	Median float64 `json:"median"` // mean of the middle two for an even number of runs

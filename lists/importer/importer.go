@@ -106,9 +106,8 @@ type Row struct {
 
 // Reason returns why the row can't be used, as a code in upper snake case, or "" if it can.
 func (r *Row) Reason() string {
-	var unusable *lists.RowError
-	switch {
-	case errors.As(r.Err, &unusable):
+	switch unusable, ok := errors.AsType[*lists.RowError](r.Err); {
+	case ok:
 		return unusable.Reason()
 	case r.Err == nil && r.Refused == nil:
 		return ""

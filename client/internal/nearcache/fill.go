@@ -13,6 +13,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // One attempt to request a record may take bound/fillAttemptPart, then another replica is tried.
@@ -68,11 +70,11 @@ func (n *Cache) fill(ctx context.Context, w cache.FillRequest) (cache.FillResult
 			pause.For(fillCtx, retryDelay) == nil {
 			continue
 		}
-		switch {
+		switch code := status.Code(lastErr); {
 		case ctx.Err() != nil:
 			return cache.FillResult{}, ctx.Err()
 		case errors.Is(lastErr, consent.ErrEpoch), errors.Is(lastErr, context.DeadlineExceeded),
-			isRefused(lastErr):
+			code == codes.Unauthenticated, code == codes.PermissionDenied: // of the cache itself
 			// The replica's error code would mislead the callers that wait for the record.
 			return cache.FillResult{}, fmt.Errorf("%w (%s)", consent.ErrNotReady, lastErr.Error())
 		}

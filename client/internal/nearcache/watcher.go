@@ -15,8 +15,6 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 )
 
 // Delay before a broken change stream is opened again. It grows until a stream provides a freshness
@@ -92,12 +90,6 @@ func (w *watcher) run(ctx context.Context) {
 		}
 		delay = min(2*delay, maxReopenDelay)
 	}
-}
-
-// isRefused reports whether replicas refuse the cache's own token or certificate, or its roles.
-func isRefused(err error) bool {
-	code := status.Code(err)
-	return code == codes.Unauthenticated || code == codes.PermissionDenied
 }
 
 // Parts of the staleness bound. A freshness proof is renewed every bound/renewals. A replica that

@@ -4,6 +4,7 @@ package dates
 
 import (
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -109,8 +110,10 @@ func (c *Column) Observe(text string) {
 	c.values++
 	written, ok := parse(text)
 	c.HasClock = c.HasClock || written.precision > 0
-	if !ok || !written.isNumeric() {
-		return
+	isName := func(part datePart) bool { return part.digits == 0 }
+	if !ok || written.parts[0].digits >= 4 ||
+		slices.ContainsFunc(written.parts[:written.count], isName) {
+		return // the order of the parts is clear
 	}
 	orders := written.candidates(c.now).orders()
 	if orders == 0 {

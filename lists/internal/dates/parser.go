@@ -2,7 +2,6 @@ package dates
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -31,13 +30,6 @@ type datePart struct {
 	number       int
 	digits       int // 0 for a name
 	maybeTuesday bool
-}
-
-// isNumeric reports whether the order of the parts may be ambiguous: three numbers that don't start
-// with a four-digit year.
-func (p *parsedDate) isNumeric() bool {
-	isName := func(part datePart) bool { return part.digits == 0 }
-	return p.parts[0].digits < 4 && !slices.ContainsFunc(p.parts[:p.count], isName)
 }
 
 // isZero reports whether the date is a placeholder for a missing one, such as 0000-00-00,

@@ -353,8 +353,7 @@ func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 
 // rowReason returns the reason why the reader can't use a row.
 func rowReason(err error) string {
-	var unusable *lists.RowError
-	if errors.As(err, &unusable) {
+	if unusable, ok := errors.AsType[*lists.RowError](err); ok {
 		return unusable.Reason()
 	}
 	return "UNUSABLE_ROW"
