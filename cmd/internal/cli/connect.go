@@ -38,6 +38,8 @@ type Connection struct {
 // readyTimeout is how long several servers may take to say whether any is ready.
 const readyTimeout = 2 * time.Second
 
+var errMixed = errors.New("the request wasn't sent: correct --addr, and repeat the command")
+
 // Connect returns a client of the servers at --addr that are ready. If none is, or there is only
 // one, it asks regardless: the answer says why, and a new replica has to be told to join a cluster.
 // It returns an error if no server answers, because retries would hide a wrong address.
@@ -56,6 +58,9 @@ func (c *Context) Connect(ctx context.Context) (*Connection, error) {
 		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 			server.Close()
 			return nil, err
+		} else if len(servers) > 1 && c.mixed.Load() {
+			server.Close()
+			return nil, errMixed
 		}
 		return &Connection{
 			Client: server, Records: consentv1.NewRecordServiceClient(server.Conn()),
@@ -68,8 +73,8 @@ func (c *Context) Connect(ctx context.Context) (*Connection, error) {
 	if len(servers) > 1 {
 		ready, stop := context.WithTimeout(ctx, min(c.Timeout/2, readyTimeout))
 		defer stop()
-		if server, err := dial(ready); err == nil {
-			return server, nil
+		if server, err := dial(ready); err == nil || errors.Is(err, errMixed) {
+			return server, err
 		}
 	}
 	return dial(ctx, grpc.WithDisableHealthCheck())

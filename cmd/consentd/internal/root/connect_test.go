@@ -354,24 +354,38 @@ func TestCredentialsAreSettings(t *testing.T) {
 	}
 }
 
-// TestTwoClusters: a command can't know which of them has the opt-outs, so it doesn't succeed.
+// TestTwoClusters: a command can't know which of them is meant, so it changes neither.
 func TestTwoClusters(t *testing.T) {
 	t.Parallel()
 	first, second := clitest.StartServer(t), clitest.StartServer(t)
-	clitest.GrantSubject(t, first, "anna")
-	clitest.Must(t, first, "record", "confirm", "anna", "newsletter/email")
-	for _, command := range []string{"check", "record withdraw"} {
+	backup := filepath.Join(t.TempDir(), "empty.backup")
+	clitest.Must(t, first, "cluster", "backup", backup)
+	for _, args := range [][]string{
+		{"check", "anna", "newsletter/email"},
+		{"record", "withdraw", "anna", "newsletter/email"},
+		{"cluster", "restore", backup, "--replace", "--drop-denials"},
+	} {
 		var got clitest.Result
-		args := strings.Fields(command + " anna newsletter/email")
+		var before [2]string
+		history := func() (of [2]string) {
+			for i, server := range []string{first, second} {
+				of[i] = clitest.Ask(t, server, "subject", "history", "anna").Stdout
+			}
+			return of
+		}
 		testwait.For(t, "both servers to answer in time", func() bool {
+			clitest.GrantSubject(t, first, "anna")
+			before = history()
 			got = clitest.Ask(t, first+","+second, args...)
-			return strings.Contains(got.Stderr, "warning: refused") &&
-				!strings.Contains(got.Stderr, "changing to")
+			return strings.Contains(got.Stderr, "the request wasn't sent")
 		})
-		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
+		if got.Code != cli.ExitFailed || got.Stdout != "" ||
+			!strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
 			!strings.Contains(got.Stderr, filepath.Dir(second[7:])) {
-			t.Errorf("%s: %+v", command, got)
+			t.Errorf("%s: %+v", args, got)
+		}
+		if after := history(); after != before || before[0] == before[1] {
+			t.Errorf("%s: the histories were %q, and are %q", args, before, after)
 		}
 	}
-	clitest.CheckWithdrawn(t, first, []string{"anna"})
 }
