@@ -180,10 +180,11 @@ func (n *Node) announceStart(ctx context.Context, h *health, start []byte) (int,
 			voters++
 		} else if errors.Is(err, consent.ErrUnknownMember) {
 			_, why, _ := strings.Cut(err.Error(), consent.ErrUnknownMember.Error()+": ")
-			refusal = fmt.Errorf("%w: %s. For a test server, start with an empty data directory, "+
-				"and without --join. If this is the original, stop the other one, run 'consentd "+
-				"cluster remove %s', and start with an empty data directory", ErrRemoved, why,
-				n.dir.nodeID)
+			refusal = fmt.Errorf("%w: %s. For a test server, run 'consentd cluster backup FILE "+
+				"--data-dir %s', start with an empty data directory and without --join and "+
+				"--bootstrap-expect, and restore FILE. If this is the original, stop the other "+
+				"one, run 'consentd cluster remove %s', and start with an empty data directory",
+				ErrRemoved, why, n.dir.path, n.dir.nodeID)
 		}
 	}
 	return voters, refusal

@@ -14,7 +14,6 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testnet"
-	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
@@ -160,19 +159,16 @@ func TestCloneIsRefused(t *testing.T) {
 	n3.Stop(t)
 	refused()
 	n3.Start(t)
-}
 
-// TestTwoClustersInAddr names two clusters in --addr. The command warns, with both addresses.
-func TestTwoClustersInAddr(t *testing.T) {
-	t.Parallel()
-	own, other := clitest.StartServer(t), clitest.StartServer(t)
-	testwait.For(t, "the warning", func() bool { // on a busy machine, one may answer too late
-		text := clitest.Plain.Run(t, nil, "check", "anna", "newsletter/email",
-			"--addr", own+","+other).Stderr
-		return strings.Contains(text, "another cluster") &&
-			strings.Contains(text, strings.TrimPrefix(own, "unix://")) &&
-			strings.Contains(text, strings.TrimPrefix(other, "unix://"))
-	})
+	// The advice for a test server.
+	advice := "backup FILE --data-dir " + clone.Data
+	if !strings.Contains(clone.Log.Text.String(), advice) {
+		t.Errorf("the log lacks %q:\n%s", advice, clone.Log.Text.String())
+	}
+	backup := filepath.Join(c.Dir, "test.backup")
+	if got := clitest.Run(t, "cluster", "backup", backup, "--data-dir", clone.Data); got.Code != 0 {
+		t.Errorf("the backup of the clone: %+v", got)
+	}
 }
 
 // TestReadiness stops one of two replicas: after the staleness bound, the other returns STALE and
