@@ -189,8 +189,11 @@ func (r *reader) text() string {
 			text := r.left[:i]
 			r.left = r.left[i+1:]
 			r.require(utf8.ValidString(text))
-			if isEscaped {
-				return r.unescape(text)
+			if isEscaped { // half of a surrogate pair is slow: encoding/json replaces it by U+FFFD
+				var decoded string
+				err := json.Unmarshal([]byte(`"`+text+`"`), &decoded)
+				r.require(err == nil && !strings.ContainsRune(decoded, utf8.RuneError))
+				return decoded
 			}
 			return text
 		case c < ' ':
@@ -199,14 +202,6 @@ func (r *reader) text() string {
 	}
 	r.slow = true
 	return ""
-}
-
-// unescape decodes the inside of a string. Half of a surrogate pair is slow, which encoding/json
-// replaces by U+FFFD.
-func (r *reader) unescape(text string) (decoded string) {
-	err := json.Unmarshal([]byte(`"`+text+`"`), &decoded)
-	r.require(err == nil && !strings.ContainsRune(decoded, utf8.RuneError))
-	return decoded
 }
 
 func (r *reader) bool() bool {
