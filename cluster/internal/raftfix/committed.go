@@ -46,26 +46,24 @@ func (l *Ledger) forbids(request any) bool {
 
 var errMayNotVote = errors.New("this replica doesn't take part in elections yet")
 
-// checkAppend returns an error if a request replaces an applied entry. If the last entry that is
-// applied here has the same term, all before it are the same, unless a term was used twice: a
-// majority of old copies may elect a leader of a term that another replica knows already. So the
-// contents are compared too. Requests with applied entries are rare.
+// checkAppend returns an error if a request replaces an applied entry. It compares the term and the
+// contents of each one, because a term may be used twice: a majority of old copies may elect a
+// leader of a term that another replica knows already. Requests with applied entries are rare.
 func (f *requestFilter) checkAppend(a *raft.AppendEntriesRequest) error {
 	if len(a.Entries) == 0 || a.Entries[0].Index > f.ledger.Applied() || f.installed != nil {
 		return nil
 	}
 	applied := a.Entries[:min(f.ledger.Applied()-a.Entries[0].Index+1, uint64(len(a.Entries)))]
-	last := applied[len(applied)-1]
-	if err := f.checkCommitted(last.Index, last.Term, a.RPCHeader, a.Term); err != nil {
-		return err
-	}
 	for _, entry := range applied {
+		if err := f.checkCommitted(entry.Index, entry.Term, a.RPCHeader, a.Term); err != nil {
+			return err
+		}
 		var own raft.Log
 		switch err := f.logs.GetLog(entry.Index, &own); {
 		case errors.Is(err, raft.ErrLogNotFound): // truncated, or still to come
 		case err != nil:
 			return err
-		case own.Type == raft.LogNoop: // may be one of resetLastEntry
+		case own.Type == raft.LogNoop && own.AppendedAt.IsZero(): // by resetLastEntry
 		case own.Term == entry.Term &&
 			(own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data)):
 			return f.reportLost(a.Term, "entry %d of term %d isn't the one of %s",
@@ -76,8 +74,8 @@ func (f *requestFilter) checkAppend(a *raft.AppendEntriesRequest) error {
 }
 
 // checkCommitted returns an error if an entry of a leader differs from the one that is applied
-// here. Entries before the newest snapshot may be gone, or left over from before it was installed.
-// Their term is unknown, but isn't newer than the snapshot's.
+// here. Entries before the newest snapshot may be gone. Their term is unknown then, but isn't newer
+// than the snapshot's.
 func (f *requestFilter) checkCommitted(
 	index, term uint64, leader raft.RPCHeader, leads uint64,
 ) error {
@@ -89,14 +87,16 @@ func (f *requestFilter) checkCommitted(
 		return err
 	}
 	var own raft.Log
-	if index == ours.Index {
-		own.Term = ours.Term
-	} else if index < ours.Index {
-		own.Term = min(term, ours.Term)
-	} else if err := f.logs.GetLog(index, &own); errors.Is(err, raft.ErrLogNotFound) {
-		return nil // covered by a stream, and still to come
-	} else if err != nil {
+	switch err := f.logs.GetLog(index, &own); {
+	case err == nil:
+	case !errors.Is(err, raft.ErrLogNotFound):
 		return err
+	case index > ours.Index:
+		return nil // covered by a stream, and still to come
+	case index == ours.Index:
+		own.Term = ours.Term
+	default:
+		own.Term = min(term, ours.Term)
 	}
 	if own.Term == term {
 		return nil
