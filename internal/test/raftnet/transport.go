@@ -42,7 +42,7 @@ func (n *Net) Transport(id string) *Transport {
 	return made
 }
 
-// Disconnect removes a replica's transport: calls to it are refused, and its responses are lost.
+// Disconnect removes a replica's transport: calls to and from it are refused, responses are lost.
 func (n *Net) Disconnect(id string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -67,7 +67,7 @@ func call[T any](
 	resp *T,
 ) error {
 	target := t.net.Find(string(to))
-	if target == nil || target.open.Err() != nil {
+	if target == nil || target.open.Err() != nil || t.open.Err() != nil {
 		return ErrRefused
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
