@@ -15,7 +15,7 @@ export GOWORK := off
 export GOFLAGS := $(GOFLAGS) -buildvcs=false
 
 # The next release. Without a tag, a build is named after it, with the time of its commit.
-NEXT = 0.4.0
+NEXT = 0.5.0
 UNTAGGED = v$(NEXT)-dev$(shell TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=.%cd.g%h 2>/dev/null)
 VERSION ?= $(or $(shell git describe --tags --match='v*' --dirty 2>/dev/null),$(UNTAGGED))
 COMMIT ?= $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
@@ -168,10 +168,6 @@ lint: $(TOOLS) ## Check the style of Go, protobuf and workflows
 	$(BUF) lint
 	$(BUF) format --diff --exit-code
 
-.PHONY: called-once
-called-once: $(TOOLS) ## List the functions that are called from exactly one place, in PACKAGES
-	@.tools/calledonce -list $(PACKAGES)
-
 .PHONY: vuln
 vuln: $(TOOLS) ## Look for known vulnerabilities that the code reaches; needs the network
 	.tools/govulncheck ./...
@@ -193,7 +189,7 @@ verify: $(TOOLS) $(PROTOC) ## Check that generated code and go.mod are current, 
 .PHONY: tools
 tools: $(TOOLS) $(PROTOC) ## Build the pinned tools into .tools
 
-$(TOOLS): tools/go.mod tools/go.sum $(wildcard tools/calledonce/*.go)
+$(TOOLS): tools/go.mod tools/go.sum
 	$(GO) build -C tools -o ../.tools/ tool
 	@touch $@
 

@@ -20,7 +20,9 @@ import (
 // TestExportedNamesOfReleases checks a program that uses every exported name of a release, with its
 // type, against today's packages.
 func TestExportedNamesOfReleases(t *testing.T) {
-	for _, commit := range []string{released.First, released.Second, released.Third, released.Last} {
+	for _, commit := range []string{
+		released.First, released.Second, released.Third, released.Fourth, released.Fifth,
+	} {
 		sources, err := released.Sources(t.Context(), commit, t.TempDir())
 		if errors.Is(err, released.ErrNoHistory) {
 			t.Skip(err)

@@ -97,14 +97,14 @@ func copySources(t *testing.T) (copied string) {
 	return copied
 }
 
-// releasedFile returns a file of the last release.
+// releasedFile returns a file of the release ea9690f1.
 func releasedFile(t *testing.T, name string) string {
 	t.Helper()
 	content, err := exec.CommandContext(
 		t.Context(), "git", "-C", "../..", "show", "ea9690f1:"+name,
 	).Output()
 	if err != nil {
-		t.Skipf("the last release isn't in this clone: %v", err)
+		t.Skipf("the release isn't in this clone: %v", err)
 	}
 	return string(content)
 }

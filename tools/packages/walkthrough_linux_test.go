@@ -137,7 +137,7 @@ func checkSize(t *testing.T, m *machine) {
 	}
 }
 
-// useReleasedSidecar starts the unit and the settings of the last release with the new package of
+// useReleasedSidecar starts the unit and the settings of ea9690f1 with the new package of
 // consentd, as after an upgrade.
 func useReleasedSidecar(t *testing.T, m *machine) {
 	t.Helper()

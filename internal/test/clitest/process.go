@@ -37,6 +37,7 @@ var (
 	FirstRelease          = releasedProgram(released.First)
 	SecondRelease         = releasedProgram(released.Second)
 	ThirdRelease          = releasedProgram(released.Third)
+	FourthRelease         = releasedProgram(released.Fourth)
 	LastRelease           = releasedProgram(released.Last)
 )
 

@@ -17,11 +17,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestPoliciesHalfWay applies policies beside the last release, and after the upgrade. Until then,
+// TestPoliciesHalfWay applies policies beside ea9690f1, and after the upgrade. Until then,
 // the keys for letters are refused, and a version keeps neither its reason nor its numbers.
 func TestPoliciesHalfWay(t *testing.T) {
 	t.Parallel()
-	c := clitest.LastRelease.Cluster(t, 3)
+	c := clitest.FourthRelease.Cluster(t, 3)
 	upgraded, old := c.Members[0], c.Members[1]
 	c.WaitStatus(t, upgraded, "a cluster of three", clitest.Healthy(3, 3))
 	text, err := os.ReadFile(clitest.CommonPolicy(t))
@@ -59,7 +59,7 @@ func TestPoliciesHalfWay(t *testing.T) {
 	for _, m := range c.Members[1:] {
 		runAs(t, c, m, clitest.Plain)
 	}
-	sidecar := clitest.LastRelease.Sidecar(t, strings.Join(c.Addrs(), ","))
+	sidecar := clitest.FourthRelease.Sidecar(t, strings.Join(c.Addrs(), ","))
 	looser := strings.Replace(withTexts, "double_opt_in: true", "double_opt_in: false", 1)
 	leader := c.WaitStatus(t, old, "a cluster of three", clitest.Healthy(3, 3)).Leader
 	follower := c.Except(leader)[0]
@@ -80,7 +80,7 @@ func TestPoliciesHalfWay(t *testing.T) {
 }
 
 // wantAnswersBeforePolicy asks about a linked id at a time before the first policy. A replica of
-// the last release gives no answer, so that no page shows a wrong one.
+// ea9690f1 gives no answer, so that no page shows a wrong one.
 func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string, isAnswered bool) {
 	t.Helper()
 	tenant, at := &people.Tenant{Client: dialSDK(t, m.Addr)}, time.Date(2026, 2, 1, 0, 0, 0, 0, time.UTC)
