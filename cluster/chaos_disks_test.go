@@ -25,6 +25,7 @@ func chaosDiskFaults() map[string]chaosFault {
 			return r.stallDisk(r.anyFollower(d))
 		},
 		"power loss while installing a snapshot": (*chaosRun).interruptInstall,
+		"power loss within an election":          (*chaosRun).interruptElection,
 	}
 }
 
@@ -113,6 +114,38 @@ func (r *chaosRun) interruptInstall(d *rand.Rand) func() {
 	}
 }
 
+// interruptElection starts an election, and cuts a voter's power before one of its next writes to
+// the log's database: those of the term, of the vote's term and candidate, and of the first entries.
+func (r *chaosRun) interruptElection(d *rand.Rand) func() {
+	victim, next := r.anyFollower(d), r.anyFollower(d)
+	if victim == "" {
+		return nil
+	}
+
+	disk, writes := r.disks[victim], int64(1+d.IntN(6))
+	held, release := make(chan struct{}), make(chan struct{})
+	var count atomic.Int64
+	hold := func() {
+		if count.Add(1) == writes {
+			close(held)
+			<-release
+		}
+	}
+	disk.beforeLogWrite.Store(&hold)
+	defer disk.beforeLogWrite.Store(nil)
+	free := sync.OnceFunc(func() { close(release) })
+	defer free()
+	disk.onUnblock.Store(&free)
+
+	go startElection(r.c.net.Find(next), r.leaderOrAny()) // it may wait for the held write
+	select {
+	case <-held:
+		return r.losePower(d, victim)
+	case <-time.After(time.Second): // another fault keeps the writes away
+		return nil
+	}
+}
+
 // chaosFS is a file system that can be full, slow or stalled.
 type chaosFS struct {
 	vfs.FS
@@ -120,7 +153,12 @@ type chaosFS struct {
 }
 
 func (f chaosFS) wrap(fs vfs.FS) vfs.FS {
-	return chaosFS{errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	hooked := testcrash.BeforeCommits(fs, "data/"+logDir, func() {
+		if hook := f.disk.beforeLogWrite.Load(); hook != nil {
+			(*hook)()
+		}
+	})
+	return chaosFS{errorfs.Wrap(hooked, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		f.disk.delay(op)
 		f.disk.watchInstall(fs, op)
 		return nil
@@ -145,10 +183,18 @@ type chaosDisk struct {
 	slowed     atomic.Bool                   // a sync was delayed
 	installing atomic.Pointer[chan struct{}] // receives a value when a snapshot is installed
 	resumeMu   sync.Mutex
+
+	beforeLogWrite atomic.Pointer[func()] // is called before each commit of the log's database
+	onUnblock      atomic.Pointer[func()] // ends a wait in beforeLogWrite
 }
 
 // unblock implements blockingFS.
-func (f chaosFS) unblock() { f.disk.resume() }
+func (f chaosFS) unblock() {
+	f.disk.resume()
+	if free := f.disk.onUnblock.Load(); free != nil {
+		(*free)()
+	}
+}
 
 // resume ends a stall. It may be called repeatedly.
 func (d *chaosDisk) resume() {

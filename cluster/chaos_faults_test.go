@@ -176,16 +176,20 @@ func (r *chaosRun) depose(d *rand.Rand) func() {
 		return nil
 	}
 	r.c.isolate(leader, "l1")
-	target := r.c.net.Find(next)
-	_, _ = target.Handle(&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
-		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader), Addr: []byte(leader),
-	}}, nil, raftnet.RPCTimeout) // the target may have stopped
+	startElection(r.c.net.Find(next), leader)
 	return func() {
 		if r.otherLeads(leader) {
 			r.countEffect()
 		}
 		r.c.heal()
 	}
+}
+
+// startElection makes a voter start an election, as a leader does that hands over.
+func startElection(voter *raftnet.Transport, leader string) {
+	_, _ = voter.Handle(&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader), Addr: []byte(leader),
+	}}, nil, raftnet.RPCTimeout) // the voter may have stopped
 }
 
 // otherLeads reports whether another replica leads, even if the old leader hasn't noticed yet.

@@ -171,6 +171,10 @@ func (r *chaosRun) runPlan(plan chaos.Plan) []chaos.Op {
 		if found := r.c.node(id).Stats().StateDifferences; found > 0 {
 			r.tb.Errorf("%s found other records on another replica %d times", id, found)
 		}
+		// A report of a loss stays until an operator acts, so none can have come and gone.
+		if err := r.c.node(id).LostWrites(); err != nil {
+			r.tb.Errorf("%s reports a loss: %v", id, err)
+		}
 	}
 	timeout := time.AfterFunc(time.Minute, stopCalm)
 	defer timeout.Stop()
@@ -205,9 +209,21 @@ func (r *chaosRun) endFaults() {
 	r.waitRestored()
 }
 
+// stopProbes ends the empty entries that a leader writes every 50 ms. A busy machine can't compare
+// four states between two of them.
+func (r *chaosRun) stopProbes() {
+	r.tb.Helper()
+	for _, id := range r.c.ids {
+		testwait.For(r.tb, "the last probe of "+id, func() bool {
+			return r.c.node(id).probing.CompareAndSwap(false, true)
+		})
+	}
+}
+
 // judge returns the judges' findings.
 func (r *chaosRun) judge(ops []chaos.Op) error {
 	r.tb.Helper()
+	r.stopProbes()
 	r.c.waitEqual()
 	r.waitCaches()
 	h := &chaos.History{

@@ -2,18 +2,19 @@ package cluster
 
 import (
 	"bytes"
-	"fmt"
+	"context"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
 
@@ -47,7 +48,7 @@ func TestCloneWithTheSameAddress(t *testing.T) {
 		if clone.notes.lastReport("n1") == nil {
 			t.Fatal("the clone hasn't reached n1")
 		}
-		if clone.voteFloor.Load() != nil {
+		if clone.startProgress.mayVote("n1") {
 			t.Error("the clone may vote")
 		}
 		closeNode(t, clone)
@@ -64,84 +65,6 @@ func openWithoutWaiting(tb testing.TB, o Options) *Node {
 		tb.Fatal(err)
 	}
 	return n
-}
-
-// TestCopyWithoutStarts puts a copy back that a released version has written, while the only other
-// voter with a withdrawal is down. A replaced replica of such a version looks the same, so the copy
-// isn't refused. It doesn't vote without that voter until it has caught up.
-func TestCopyWithoutStarts(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 0, nil)
-		c.stop("n3")
-		image := c.replicas["n3"].fs.CrashClone(vfs.CrashCloneCfg{})
-		if err := image.Remove("data/" + startsFile); err != nil {
-			t.Fatal(err)
-		}
-		c.start("n3")
-		c.waitRemembered("n3")
-		c.handOver(t, "n1")
-		c.stop("n2")
-		mustWrite(t, c.node("n1"), withdrawal(t, "anna"))
-		c.kill("n1")
-		c.kill("n3")
-		c.replicas["n3"].fs = image
-		c.start("n2")
-		wantNoLeader := func() {
-			t.Helper()
-			c.start("n3")
-			time.Sleep(5 * time.Second)
-			if c.node("n2").Ready() == nil {
-				t.Fatal("the copy has helped to elect a leader without the withdrawal")
-			}
-		}
-		wantNoLeader()
-
-		// n1 answers, but its entries reach nobody before the next loss of power.
-		c.replicas["n1"].o.tuning.transport = func(id string) raftfix.Network {
-			_, transport := raft.NewInmemTransport(raft.ServerAddress(id))
-			return transport
-		}
-		c.start("n1")
-		testwait.For(t, "n3 to vote", func() bool { return c.node("n3").voteFloor.Load() != nil })
-		c.kill("n1")
-		c.kill("n3")
-		wantNoLeader()
-
-		c.replicas["n1"].o.tuning.transport = c.replicas["n2"].o.tuning.transport
-		c.start("n1")
-		c.waitReady(c.ids...)
-		c.waitRemembered("n3")
-		if events := historyOf(t, c.node("n3"), "anna"); len(events) != 1 {
-			t.Errorf("anna has %v, want her withdrawal", events)
-		}
-	})
-}
-
-// TestCloneOfStoppedVoter starts a copy of a cleanly stopped voter at another address, beside a
-// voter that lacks the same withdrawal. The copy says what it waits for.
-func TestCloneOfStoppedVoter(t *testing.T) {
-	t.Parallel()
-	c := newRealCluster(t, 3)
-	leader, followers := c.leader()
-	behind, original := followers[0], followers[1]
-	behind.stop()
-	original.stop()
-	clone := c.build()
-	clone.o.NodeID = original.o.NodeID
-	if err := os.CopyFS(clone.o.DataDir, os.DirFS(original.o.DataDir)); err != nil {
-		t.Fatal(err)
-	}
-	original.wantReady(original.start())
-	mustWrite(t, original.Node, withdrawal(t, "anna"))
-	leader.stop()
-	original.stop()
-	for _, r := range []*realReplica{behind, clone} {
-		if err := <-r.start(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	clone.wantWaiting(original.peerAddress, leader.o.NodeID, "force-new")
 }
 
 // TestWarningOfACopyEnds: the status names a refused address until a replica is accepted there.
@@ -172,69 +95,66 @@ func TestWarningOfACopyEnds(t *testing.T) {
 	testwait.For(t, "the warning to end", func() bool { return !warns() })
 }
 
-// TestCloneFromBeforeGrowth starts a copy that doesn't know the third voter, beside a voter that
-// lacks a withdrawal. With the third voter, it catches up and votes, as a moved replica has to.
-func TestCloneFromBeforeGrowth(t *testing.T) {
-	t.Parallel()
-	c := newRealCluster(t, 2)
-	behind, original := c.replicas[0], c.replicas[1]
-	original.stop()
-	image := t.TempDir()
-	if err := os.CopyFS(image, os.DirFS(original.o.DataDir)); err != nil {
-		t.Fatal(err)
-	}
-	original.wantReady(original.start())
-	third := c.build()
-	third.o.Join = []string{behind.listen, original.listen}
-	third.wantReady(third.start())
-	testwait.For(t, "three voters", func() bool {
-		return !slices.ContainsFunc(c.replicas, func(r *realReplica) bool {
-			listed, _ := splitMembers(r.servers(), third.o.NodeID)
-			return listed.ID == "" || listed.Suffrage != raft.Voter
-		})
-	})
-	behind.stop()
-	testwait.For(t, "a leader", func() bool { return original.leads() || third.leads() })
-	mustWrite(t, original.Node, withdrawal(t, "anna"))
-	original.stop()
-	third.stop()
+// backingOffPeers fails calls at once until the connections are closed, as gRPC does in a backoff.
+type backingOffPeers struct {
+	Peers
+	backingOff atomic.Bool
+}
 
-	// The others learn no later start of the original, as if the copy were made while it ran.
-	starts, err := os.ReadFile(filepath.Join(original.o.DataDir, startsFile))
-	if err == nil {
-		err = os.WriteFile(filepath.Join(image, startsFile), starts, 0o600)
+func (p *backingOffPeers) Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+	if p.backingOff.Load() && of.Address == "n3" {
+		return nil, consent.ErrUnreached
 	}
-	if err != nil {
-		t.Fatal(err)
+	if of.Address == "elsewhere" {
+		return &peerv1.ReportResponse{Instance: []byte("clone")}, nil
 	}
-	clone := c.build()
-	clone.o.NodeID, clone.o.DataDir, clone.o.Join = original.o.NodeID, image, c.addresses()
-	for _, r := range []*realReplica{behind, clone} {
-		if err := <-r.start(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	clone.wantWaiting(third.o.NodeID, "never a copy")
+	return p.Peers.Report(ctx, of)
+}
 
-	third.wantReady(third.start())
-	testwait.For(t, "the moved voter to vote", func() bool { return clone.voteFloor.Load() != nil })
-	waitReady(t, clone.Node)
-	if events := historyOf(t, clone.Node, "anna"); len(events) != 1 {
-		t.Errorf("anna has %v, want her withdrawal", events)
+func (p *backingOffPeers) Keep(peers []Peer) {
+	if !slices.Contains(peers, Peer{ID: "n3", Address: "n3"}) {
+		p.backingOff.Store(false)
 	}
 }
 
-// wantWaiting tests that a replica that has just started doesn't vote, and what it says about that.
-func (r *realReplica) wantWaiting(says ...string) {
-	tb := r.cluster.tb
-	tb.Helper()
-	if err := r.confirmStart(tb.Context(), r.servers()); err != nil || r.voteFloor.Load() != nil {
-		tb.Fatalf("%s doesn't wait for the voter that is down: %v", r.o.NodeID, err)
-	}
-	warning, _ := r.warnings.Load(waitingWarning)
-	for _, part := range says {
-		if !strings.Contains(fmt.Sprint(warning), part) {
-			tb.Errorf("%s says %q, want %q in it", r.o.NodeID, warning, part)
+// TestCloneBesideRestartedOriginal: a connection in its backoff doesn't show that the original is
+// down.
+func TestCloneBesideRestartedOriginal(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		peers := new(backingOffPeers)
+		c := newCluster(t, 3, 0, func(o *Options) {
+			if o.NodeID == "n1" {
+				peers.Peers, o.Peers = o.Peers, peers
+			}
+		})
+		peers.backingOff.Store(true)
+		err := c.node("n1").ChangeMembership(t.Context(), &peerv1.ChangeMembershipRequest{
+			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED, NodeId: "n3",
+			Address: "elsewhere", Instance: []byte("clone"), Start: []byte("start"),
+		})
+		wantError(t, err, consent.ErrUnknownMember, "has a copy of its data")
+	})
+}
+
+// TestReplacedVoterReportsNoLoss: a member that has missed the replacement of a voter remembers a
+// higher index of the former data directory.
+func TestReplacedVoterReportsNoLoss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0, nil)
+		c.waitRemembered("n3")
+		n := c.node("n3")
+		testwait.For(t, "n3 to be confirmed", n.startProgress.confirmed.Load)
+
+		for start, want := range map[string]bool{"another": false, string(n.dir.start()): true} {
+			lacks := n.lacksMemoryOf(&peerv1.ReportResponse{
+				OthersStarted: map[string][]byte{"n3": []byte(start)},
+				OthersApplied: map[string]uint64{"n3": 1 << 20},
+			})
+			if lacks != want {
+				t.Errorf("with the start %q, the index is taken as missing: %t", start, lacks)
+			}
 		}
-	}
+	})
 }

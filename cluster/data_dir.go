@@ -192,20 +192,17 @@ func (d *dataDir) addStart(number []byte) error {
 	return dataDirError(d.write(startsFile, string(d.starts)))
 }
 
+// firstStart returns the number of the first start, which identifies the directory.
+func (d *dataDir) firstStart() []byte { return d.starts[:startBytes] }
+
 // start returns the numbers of the first and of the newest start.
 func (d *dataDir) start() []byte {
-	return slices.Concat(d.starts[:startBytes], d.starts[len(d.starts)-startBytes:])
-}
-
-// isOfOther reports whether a start that another replica remembers is of another directory. That
-// may be an earlier or a later one.
-func (d *dataDir) isOfOther(known []byte) bool {
-	return len(known) > 0 && !bytes.HasPrefix(known, d.starts[:startBytes])
+	return slices.Concat(d.firstStart(), d.starts[len(d.starts)-startBytes:])
 }
 
 // lacks reports whether another replica remembers a start of this directory that it doesn't have.
 func (d *dataDir) lacks(known []byte) bool {
-	newest, isOfThis := bytes.CutPrefix(known, d.starts[:startBytes])
+	newest, isOfThis := bytes.CutPrefix(known, d.firstStart())
 	return isOfThis && !bytes.Contains(d.starts, newest)
 }
 

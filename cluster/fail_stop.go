@@ -25,14 +25,14 @@ type failStop struct {
 	proofs  *readIndexLoop                   // is closed at the first error
 	others  interface{ announceStop(error) } // are told of the first error; may be nil
 	first   atomic.Pointer[error]
-	told    sync.Once
+	told    chan struct{} // is closed once the others were told
 	ch      chan error    // receives the first error
 	limiter *logs.Limiter // a failing database retries, and fails, without a delay
 }
 
 func newFailStop(log *slog.Logger, proofs *readIndexLoop) *failStop {
 	return &failStop{
-		log: log, proofs: proofs, ch: make(chan error, 1),
+		log: log, proofs: proofs, told: make(chan struct{}), ch: make(chan error, 1),
 		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now),
 	}
 }
@@ -41,14 +41,16 @@ func newFailStop(log *slog.Logger, proofs *readIndexLoop) *failStop {
 // message at most once per 10 s. All calls return after the others were told, because the process
 // may end then.
 func (f *failStop) report(err error) {
-	f.first.CompareAndSwap(nil, &err)
-	f.told.Do(func() {
+	if f.first.CompareAndSwap(nil, &err) {
 		f.proofs.close()
 		if f.others != nil {
-			f.others.announceStop(f.err())
+			f.others.announceStop(err)
 		}
-		f.ch <- f.err()
-	})
+		f.ch <- err
+		close(f.told)
+	}
+	<-f.told
+
 	if f.limiter.Allow(err.Error()) {
 		// last, because the log may be on the disk that hangs
 		f.log.Error("replica failed, stopping", "error", err)

@@ -44,6 +44,9 @@ type readIndexLoop struct {
 type freshnessProof struct {
 	asOf  time.Time
 	bound time.Duration
+	// loss is the error of lost writes that were known at asOf. Their restore may be later than asOf,
+	// so the proof doesn't show that this replica has applied it.
+	loss error
 }
 
 // A proof is renewed roundsPerBound times within the staleness bound, and a query for the read
@@ -65,6 +68,7 @@ type readIndexReplica interface {
 	proofIndex(context.Context) (uint64, error)
 	// waitApplied waits until the store has applied an index.
 	waitApplied(context.Context, uint64) error
+	knownLoss() error // why the cluster lacks acknowledged writes, or nil
 	warnHigherBound() // called after the first proof
 }
 
@@ -118,6 +122,7 @@ func (l *readIndexLoop) logStaleness(log *logs.Stale, failed error) {
 func (l *readIndexLoop) runRound(ctx context.Context) error {
 	r := l.rounds.Begin()
 	began, bound := l.replica.now(), l.replica.stalenessBound()
+	loss := l.replica.knownLoss()
 	ctx, cancel := context.WithTimeout(ctx, bound)
 	defer cancel()
 	queryCtx, endQuery := context.WithTimeout(ctx, bound/queryFraction)
@@ -128,7 +133,7 @@ func (l *readIndexLoop) runRound(ctx context.Context) error {
 	}
 	if err == nil {
 		// The bound is no newer than the state that the readers of the proof see.
-		err = l.publish(freshnessProof{asOf: began, bound: l.replica.stalenessBound()})
+		err = l.publish(freshnessProof{asOf: began, bound: l.replica.stalenessBound(), loss: loss})
 	}
 	r.End(err)
 	return err

@@ -308,7 +308,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		LastContactMs: n.lastContactMs(), Ready: n.Ready() == nil, Version: n.options.Version,
 		Listen: n.options.Listen, Instance: n.instance[:], StorageFull: n.space.full.Load(),
 		Rules: uint32(n.rules.newest), LogSyncUs: n.logs.SyncTime().Microseconds(),
-		Checksums:   n.states.checksums(),
+		Checksums: n.states.checksums(), FirstStart: n.dir.firstStart(),
 		LastBackupS: unixSeconds(n.lastBackup()), DiskFreeBytes: max(n.space.free.Load(), 0),
 		UnhealthySinceS:   *n.promoter.unhealthy.Load(),
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/base64"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/consent"
@@ -28,7 +30,10 @@ type memberNotes struct {
 	reported map[string]reportedRules          // by member id
 	stopped  map[string]*peerv1.StoppedMember  // by member id; a note is replaced, never changed
 	reports  map[string]*peerv1.ReportResponse // the last one of each member since the start
-	saving   sync.Mutex                        // held while the notes are written
+	applied  map[string]uint64                 // the highest index in each member's reports
+
+	loss   atomic.Pointer[error] // the lossError of stopped; nil for none
+	saving sync.Mutex            // held while the notes are written
 }
 
 // reportedRules are from the last report of a member, or from its stop notice.
@@ -40,8 +45,12 @@ type reportedRules struct {
 }
 
 func openMemberNotes(dir *dataDir, log *slog.Logger) *memberNotes {
-	notes := &memberNotes{dir: dir, log: log, reports: map[string]*peerv1.ReportResponse{}}
+	notes := &memberNotes{
+		dir: dir, log: log,
+		reports: map[string]*peerv1.ReportResponse{}, applied: map[string]uint64{},
+	}
 	notes.reported, notes.stopped = dir.readMemberNotes()
+	notes.publishLoss()
 	return notes
 }
 
@@ -52,31 +61,69 @@ func (m *memberNotes) record(of Peer, report *peerv1.ReportResponse) {
 		consent.Rules(report.GetRules()), report.GetVersion(), of.Address, m.reported[of.ID].start,
 	}
 	changed := m.reported[of.ID] != now
-	m.reported[of.ID], m.reports[of.ID] = now, report
+	m.reported[of.ID] = now
+
+	// After a crash, a member reports a lower index until it has applied its log again. The log still
+	// has the entries. But another data directory begins anew.
+	dir := report.GetFirstStart()
+	if len(dir) == 0 || !bytes.Equal(dir, m.reports[of.ID].GetFirstStart()) {
+		delete(m.applied, of.ID)
+	}
+	m.applied[of.ID] = max(m.applied[of.ID], report.GetApplied())
+	m.reports[of.ID] = report
+
 	for _, note := range report.GetStopped() {
 		changed = m.take(note) || changed
 	}
-	if note := m.stopped[of.ID]; note.GetStop() != nil && report.GetReady() &&
-		// A replica with other entries than the leader may be ready until it receives the next one.
-		(!note.GetStop().GetHasLastCopy() || report.GetApplied() > note.GetApplied()) {
+	if note := m.stopped[of.ID]; hasRecovered(note, report) {
 		changed = m.take(&peerv1.StoppedMember{
 			NodeId: of.ID, NotedUs: note.GetNotedUs() + 1, Merged: note.GetMerged(),
 		})
 	}
 	m.mu.Unlock()
+
 	if changed {
 		_ = m.save() // logged
 	}
 }
 
-// noteStart remembers the first and the newest start of a member's data.
+// hasRecovered reports whether a member's report shows that the reason for its stop is gone.
+func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) bool {
+	switch stop := note.GetStop(); {
+	case stop == nil, !report.GetReady():
+		return false
+	case isLoss(stop):
+		// The member may run with yet another copy of its disk. That brings no write back.
+		return false
+	case stop.GetHasLastCopy():
+		// A replica with other entries than the leader may be ready until it receives the next one.
+		return report.GetApplied() > note.GetApplied()
+	default:
+		return true
+	}
+}
+
+// noteStart remembers the first and the newest start of a member's data. Reports have the start
+// only once it is on disk, because the member takes it for remembered then.
 func (m *memberNotes) noteStart(id, start string) error {
+	setStart := func(reported map[string]reportedRules) {
+		last := reported[id]
+		last.start = start
+		reported[id] = last
+	}
+
+	m.saving.Lock()
+	defer m.saving.Unlock()
+	reported, stopped := m.clone()
+	setStart(reported)
+	if err := m.write(reported, stopped); err != nil {
+		return err
+	}
+
 	m.mu.Lock()
-	last := m.reported[id]
-	last.start = start
-	m.reported[id] = last
-	m.mu.Unlock()
-	return m.save()
+	defer m.mu.Unlock()
+	setStart(m.reported)
+	return nil
 }
 
 // lastReport returns the last report of another member since the start, or nil.
@@ -95,7 +142,7 @@ func (m *memberNotes) addMemories(to *peerv1.ReportResponse, members []raft.Serv
 	to.OthersApplied, to.OthersStarted = map[string]uint64{}, map[string][]byte{}
 	for _, s := range members {
 		if id := string(s.ID); s.Suffrage == raft.Voter && id != m.dir.nodeID {
-			to.OthersApplied[id] = m.reports[id].GetApplied()
+			to.OthersApplied[id] = m.applied[id]
 			to.OthersStarted[id] = []byte(m.reported[id].start)
 		}
 	}
@@ -109,11 +156,26 @@ func (m *memberNotes) take(note *peerv1.StoppedMember) (changed bool) {
 		return false
 	}
 	m.stopped[id] = note
+	m.publishLoss()
 	if last := m.reported[id]; consent.Rules(note.GetRules()) > last.rules {
 		last.rules, last.version = consent.Rules(note.GetRules()), note.GetVersion()
 		m.reported[id] = last
 	}
 	return true
+}
+
+// publishLoss sets m.loss after a change of the notes. The caller holds m.mu.
+func (m *memberNotes) publishLoss() {
+	loss := lossError(m.stopped)
+	if loss == nil {
+		if m.loss.Swap(nil) != nil {
+			m.log.Info("lost writes were restored or given up, answering checks again")
+		}
+		return
+	}
+	if m.loss.Swap(&loss) == nil {
+		m.log.Error("lost acknowledged writes, answering checks with STALE", "error", loss)
+	}
 }
 
 // update replaces the note about a member by what change makes of a copy.
@@ -133,6 +195,42 @@ func (m *memberNotes) update(id string, change func(*peerv1.StoppedMember)) {
 	m.take(note)
 	m.mu.Unlock()
 	_ = m.save() // logged
+}
+
+// noteRestore records that a backup of a stopped member's data was restored into this cluster. A
+// backup of another cluster's member changes nothing, whatever its id.
+func (m *memberNotes) noteRestore(backup *BackupInfo) {
+	m.mu.Lock()
+	stoppedIn := cmp.Or(m.stopped[backup.NodeID].GetFormerClusterId(), m.dir.binding().clusterID)
+	m.mu.Unlock()
+
+	if backup.NodeID != "" && backup.ClusterID == stoppedIn {
+		m.update(backup.NodeID, func(note *peerv1.StoppedMember) {
+			note.Merged = max(note.GetMerged(), backup.Index)
+		})
+	}
+}
+
+// forget empties the note about a former member. The empty note replaces those of other replicas.
+func (m *memberNotes) forget(id string) {
+	m.update(id, func(note *peerv1.StoppedMember) {
+		note.Stop, note.Applied, note.Merged = nil, 0, 0
+		note.Rules, note.Version, note.FormerClusterId = 0, "", ""
+	})
+}
+
+// lastCopies returns the ids of the members and former members that may have the last copy of
+// acknowledged writes, sorted.
+func (m *memberNotes) lastCopies() (ids []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, note := range m.stopped {
+		if note.GetStop().GetHasLastCopy() {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // stopOf returns why a member has stopped, or nil.
@@ -191,22 +289,20 @@ func (m *memberNotes) olderThan(rules consent.Rules, members []raft.Server) (rea
 func (m *memberNotes) save() error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
-	var text strings.Builder
+	return m.write(m.clone())
+}
+
+func (m *memberNotes) clone() (map[string]reportedRules, map[string]*peerv1.StoppedMember) {
 	m.mu.Lock()
-	for _, id := range slices.Sorted(maps.Keys(m.reported)) {
-		last := m.reported[id]
-		fmt.Fprintf(&text, "%s %d %q %q %q\n", id, last.rules, last.version, last.address, last.start)
-	}
-	var err error
-	for _, id := range slices.Sorted(maps.Keys(m.stopped)) {
-		raw, invalid := proto.Marshal(m.stopped[id])
-		err = cmp.Or(err, invalid)
-		text.WriteString(stoppedLine + base64.StdEncoding.EncodeToString(raw) + "\n")
-	}
-	m.mu.Unlock()
-	if err == nil {
-		err = m.dir.write(memberNotesFile, text.String()+checksumLine(text.String()))
-	}
+	defer m.mu.Unlock()
+	return maps.Clone(m.reported), maps.Clone(m.stopped)
+}
+
+// write writes notes to the disk, and logs its error. The caller holds m.saving.
+func (m *memberNotes) write(
+	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,
+) error {
+	err := m.dir.writeMemberNotes(reported, stopped)
 	if err != nil {
 		m.log.Warn("failed to save the notes about other replicas", "error", err)
 	}
@@ -219,6 +315,24 @@ func (m *memberNotes) save() error {
 const memberNotesFile = "members.rules"
 
 const stoppedLine = "stopped "
+
+func (d *dataDir) writeMemberNotes(
+	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,
+) error {
+	var text strings.Builder
+	for _, id := range slices.Sorted(maps.Keys(reported)) {
+		last := reported[id]
+		fmt.Fprintf(&text, "%s %d %q %q %q\n", id, last.rules, last.version, last.address, last.start)
+	}
+	for _, id := range slices.Sorted(maps.Keys(stopped)) {
+		raw, err := proto.Marshal(stopped[id])
+		if err != nil {
+			return err
+		}
+		text.WriteString(stoppedLine + base64.StdEncoding.EncodeToString(raw) + "\n")
+	}
+	return d.write(memberNotesFile, text.String()+checksumLine(text.String()))
+}
 
 // readMemberNotes returns the content of the file. A missing or damaged file is like an empty one,
 // because the members are asked again anyway.

@@ -12,6 +12,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
@@ -76,5 +77,44 @@ func TestMemberNotes(t *testing.T) {
 	}
 	if again := openMemberNotes(d, notes.log); len(again.reported)+len(again.stopped) != 0 {
 		t.Errorf("of a damaged file, %v and %v are taken", again.reported, again.stopped)
+	}
+}
+
+// remembered returns what a replica's reports say about the data of the voter n1.
+func remembered(notes *memberNotes) (applied uint64, start string) {
+	report := new(peerv1.ReportResponse)
+	notes.addMemories(report, []raft.Server{newVoter("n1", "n1")})
+	return report.GetOthersApplied()["n1"], string(report.GetOthersStarted()["n1"])
+}
+
+// TestWitnessKeepsTheHighestIndex: a voter reports 0 after a crash. Only another data directory
+// lowers the index.
+func TestWitnessKeepsTheHighestIndex(t *testing.T) {
+	notes := newTestNotes(t, "n9")
+	for _, step := range []struct {
+		dir           string
+		applied, want uint64
+	}{{"a", 50, 50}, {"a", 0, 50}, {"a", 60, 60}, {"b", 5, 5}, {"", 9, 9}, {"", 3, 3}} {
+		notes.record(Peer{ID: "n1"}, &peerv1.ReportResponse{
+			FirstStart: []byte(step.dir), Applied: step.applied,
+		})
+		if got, _ := remembered(notes); got != step.want {
+			t.Errorf("after %+v, the index is %d", step, got)
+		}
+	}
+}
+
+// TestStartIsRememberedOnDiskFirst: a voter takes its start in a report for a durable one.
+func TestStartIsRememberedOnDiskFirst(t *testing.T) {
+	notes := newTestNotes(t, "n9")
+	if err := notes.noteStart("n1", "first"); err != nil {
+		t.Fatal(err)
+	}
+	notes.dir.closed = true
+	if err := notes.noteStart("n1", "second"); err == nil {
+		t.Fatal("a closed directory is written")
+	}
+	if _, start := remembered(notes); start != "first" {
+		t.Errorf("reports have the start %q", start)
 	}
 }

@@ -83,6 +83,9 @@ func (m *membership) change(ctx context.Context, c *peerv1.ChangeMembershipReque
 			return m.add(ctx, r, c)
 		case kind == peerv1.MembershipChange_MEMBERSHIP_CHANGE_TRANSFER && id == "":
 			return m.transferToBest(ctx, r)
+		case kind == peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE &&
+			(target != nil || m.notes.stopOf(id) != nil):
+			return m.remove(ctx, r, c)
 		case target == nil:
 			return fmt.Errorf("%w: the members are %s, not %q", consent.ErrUnknownMember,
 				idsOf(r.members, ", "), id)
@@ -99,34 +102,41 @@ func (m *membership) change(ctx context.Context, c *peerv1.ChangeMembershipReque
 			}
 			return m.waitRaft(ctx, "demoting "+id,
 				m.raft.DemoteVoter(raft.ServerID(id), 0, 0).Error)
-		case kind == peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE:
-			if !c.GetGoneForGood() {
-				if err := m.notes.checkLastCopy(id); err != nil {
-					return err
-				}
-			}
-			if err := m.releaseVoter(ctx, r, target); err != nil {
-				return err
-			}
-			if err := m.waitRaft(
-				ctx, "removing "+id, m.raft.RemoveServer(raft.ServerID(id), 0, 0).Error,
-			); err != nil {
-				return err
-			}
-			m.notes.update(id, func(note *peerv1.StoppedMember) {
-				note.Stop, note.Applied, note.Merged, note.Rules, note.Version = nil, 0, 0, 0, ""
-			})
-			err := m.node.setMember(ctx, store.MemberCommand{ID: id, Removed: true})
-			if err != nil {
-				m.log.Warn("failed to delete the settings of a removed replica, which is harmless",
-					"replica", id, "error", err)
-			}
-			return nil
 		default:
 			return refuse("%s, which leads, doesn't know the change %s: upgrade it first", m.self,
 				kind)
 		}
 	})
+}
+
+// remove removes a member, and the note about its stop. After force-new, or after a leader has
+// failed halfway, only the note is left.
+func (m *membership) remove(
+	ctx context.Context, r *health, c *peerv1.ChangeMembershipRequest,
+) error {
+	id := c.GetNodeId()
+	if !c.GetGoneForGood() {
+		if err := m.notes.checkLastCopy(id); err != nil {
+			return err
+		}
+	}
+
+	if target := r.find(id); target != nil {
+		if err := m.releaseVoter(ctx, r, target); err != nil {
+			return err
+		}
+		removal := m.raft.RemoveServer(raft.ServerID(id), 0, 0)
+		if err := m.waitRaft(ctx, "removing "+id, removal.Error); err != nil {
+			return err
+		}
+	}
+
+	m.notes.forget(id)
+	if err := m.node.setMember(ctx, store.MemberCommand{ID: id, Removed: true}); err != nil {
+		m.log.Warn("failed to delete the settings of a removed replica, which is harmless",
+			"replica", id, "error", err)
+	}
+	return nil
 }
 
 // autoPromote promotes a learner that the promoter has found healthy, if it still is.
@@ -184,7 +194,7 @@ func (m *membership) add(ctx context.Context, r *health, c *peerv1.ChangeMembers
 		}
 		return err
 	}
-	if known != nil && !c.GetBound() { // its data directory was emptied
+	if !c.GetBound() { // its data directory is new, or was emptied
 		if err := m.notes.checkLastCopy(id); err != nil {
 			return err
 		}
@@ -210,6 +220,9 @@ func (m *membership) add(ctx context.Context, r *health, c *peerv1.ChangeMembers
 	what := "moving " + id + " to " + address
 	if known == nil {
 		what = "adding " + id + " at " + address
+		if m.notes.stopOf(id) != nil { // of a former member with this id
+			m.notes.forget(id)
+		}
 		if err := m.setLearnerPreference(ctx, id, c.GetLearner()); err != nil {
 			return err
 		}

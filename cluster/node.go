@@ -22,7 +22,6 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -92,12 +91,13 @@ type Node struct {
 	probing     atomic.Bool // an entry of probeDisks is waiting
 	catchUp     catchUp
 
+	startProgress startProgress
+
 	bindMu     sync.Mutex             // held while this replica is being bound to a cluster
 	wake       chan struct{}          // ends a pause of bootstrapOrJoin; holds one
 	waitReason atomic.Pointer[string] // the reason why bootstrapOrJoin waits; nil for none
 	started    atomic.Bool
-	voteFloor  atomic.Pointer[peerv1.ReportResponse] // see mayVote; nil before confirmStart
-	leaving    atomic.Pointer[time.Time]             // when HandOver was called; nil before
+	leaving    atomic.Pointer[time.Time] // when HandOver was called; nil before
 	workers    sync.WaitGroup
 	closers    []func() error // run by Close in reverse order
 	closeOnce  sync.Once
@@ -289,8 +289,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 	}
 	times := new(entryProgress)
 	n.transport = raftfix.New(network, timedLog{n.logs, times}, n.snapshots, raftfix.Ledger{
-		Applied: func() uint64 { return max(n.store.Applied(), before) }, MayVote: n.mayVote,
-		Failed: n.failStop.report,
+		Applied: func() uint64 { return max(n.store.Applied(), before) },
+		MayVote: n.startProgress.mayVote,
+		Failed:  n.failStop.report,
 		Lost: func(err error) {
 			n.stopWithLastCopy(n.lostError(fmt.Errorf("%w (other replicas run with an old copy of "+
 				"their data, such as an image of a disk)", err)))
@@ -414,7 +415,7 @@ func (n *Node) startWorkers() {
 		})
 	}
 	for _, run := range []func(context.Context){
-		n.keepConfirming, n.leader.run, n.freshness.run, n.clocks.run,
+		n.keepConfirming, n.exchangeNotes, n.leader.run, n.freshness.run, n.clocks.run,
 	} {
 		n.workers.Go(func() { run(ctx) })
 	}
@@ -488,8 +489,9 @@ func (n *Node) Close() error {
 
 func (n *Node) onClose(f func() error) { n.closers = append(n.closers, f) }
 
-// Ready returns nil while checks may be answered. Otherwise it returns consent.ErrNotReady or
-// consent.ErrStale.
+// Ready returns nil while this replica's state is proven fresh. Otherwise it returns
+// consent.ErrNotReady or consent.ErrStale. LostWrites doesn't end the readiness, so that opt-outs and
+// the repair still reach the replica.
 func (n *Node) Ready() error { return n.freshness.ready() }
 
 // Failed returns a channel that receives the first fatal error: an entry that can't be applied, a

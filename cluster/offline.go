@@ -314,10 +314,15 @@ func (d *dataDir) finishExchange() error {
 	if err := copyDatabases(d.fs, d.join(offlineDir), d.path, d.fs.Link); err != nil {
 		return err
 	}
-	for _, name := range []string{lastCopyFile, memberNotesFile} { // of the old cluster
-		if err := d.fs.RemoveAll(d.join(name)); err != nil {
-			return err
-		}
+	if err := d.fs.RemoveAll(d.join(lastCopyFile)); err != nil { // of the old cluster
+		return err
+	}
+	notes, err := d.read(d.fs.PathJoin(offlineDir, memberNotesFile))
+	if err != nil {
+		return err
+	}
+	if err := d.write(memberNotesFile, notes); err != nil {
+		return err
 	}
 	if err := durable.SyncDir(d.fs, d.path); err != nil {
 		return err
@@ -347,7 +352,8 @@ func (d *dataDir) removeOffline() error {
 // The new cluster keeps the pseudonym key, the request ids and the learner preferences. It gets a
 // new epoch, because the lost replicas may have issued revisions that would now refer to other
 // states. It gets a new cluster id, so that members of the old cluster can't join with their old
-// data.
+// data. If the old cluster knew of lost writes, the new one answers no check either, until they are
+// restored or given up.
 func ForceNewCluster(o OfflineOptions, confirm func(LastState) error) (
 	was LastState, clusterID string, err error,
 ) {
@@ -374,6 +380,12 @@ func ForceNewCluster(o OfflineOptions, confirm func(LastState) error) (
 	if err := errors.Join(r.resetLog(), r.Close()); err != nil {
 		return r.state, "", fmt.Errorf("creating the new cluster in %s: %w", r.options.DataDir, err)
 	}
+
+	_, stopped := r.original.readMemberNotes()
+	if err := r.dir.writeMemberNotes(nil, carriedLosses(stopped, r.state.ClusterID)); err != nil {
+		return r.state, "", dataDirError(err)
+	}
+
 	clusterID = uuid.NewString()
 	return r.state, clusterID, r.original.exchange(binding{
 		state: stateMember, clusterID: clusterID,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,7 +20,8 @@ import (
 
 // TestNodeSurvivesPowerLoss repeatedly cuts the power of a whole node, log and ledger on one disk:
 // during writes, while snapshots truncate the log as far as Raft allows, and in the middle of
-// starts. Every acknowledged write has to be there afterwards, once, and a repeated request has to
+// starts. It also cuts the power between two writes to the log's database, among them those of the
+// node's vote. Every acknowledged write has to be there afterwards, once, and a repeated request has to
 // return its first result. CHAOSRUNS is the number of disks.
 func TestNodeSurvivesPowerLoss(t *testing.T) {
 	disks, cycles := chaos.Runs(t, 4), 15
@@ -35,6 +37,9 @@ func TestNodeSurvivesPowerLoss(t *testing.T) {
 		for cycle := range cycles {
 			if rng.IntN(8) == 0 {
 				l.cutPowerWhileOpening()
+			}
+			if rng.IntN(4) == 0 {
+				l.cutPowerBeforeLogWrite(1 + rng.Int64N(writesPerElection))
 			}
 			l.writeAndCutPower(cycle)
 			if t.Failed() {
@@ -103,6 +108,28 @@ func (p *powerLossTest) cutPowerWhileOpening() {
 	after := p.cutPower()
 	closeNode(p.t, <-opened)
 	p.fs = after
+}
+
+// writesPerElection is the least number of writes to the log's database until a node leads: its
+// term, the term and the candidate of its vote, Raft's first entry, and the start of the term.
+const writesPerElection = 5
+
+// cutPowerBeforeLogWrite opens the node, and cuts the power before its n-th write to the log's
+// database.
+func (p *powerLossTest) cutPowerBeforeLogWrite(n int64) {
+	p.t.Helper()
+	var writes atomic.Int64
+	cut := make(chan *testcrash.Disk, 1)
+	o := p.o
+	o.FS = testcrash.BeforeCommits(p.fs, p.fs.PathJoin(o.DataDir, logDir), func() {
+		if writes.Add(1) == n {
+			cut <- p.cutPower()
+		}
+	})
+	node := openNode(p.t, o)
+	testwait.For(p.t, "the write to the log", func() bool { return len(cut) > 0 })
+	closeNode(p.t, node)
+	p.fs = <-cut
 }
 
 // writeAndCutPower opens the node, checks the state after the last power loss, and cuts the power

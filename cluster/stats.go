@@ -117,12 +117,14 @@ func (n *Node) Stats() Stats {
 	}
 	s.Stopped, s.LastCopy = map[string]bool{}, map[string]bool{}
 	for _, m := range n.servers() {
-		stop := n.notes.stopOf(string(m.ID))
-		s.Stopped[string(m.ID)], s.LastCopy[string(m.ID)] = stop != nil, stop.GetHasLastCopy()
+		s.Stopped[string(m.ID)], s.LastCopy[string(m.ID)] = n.notes.stopOf(string(m.ID)) != nil, false
 		s.Members++
 		if m.Suffrage == raft.Voter {
 			s.Voters++
 		}
+	}
+	for _, id := range n.notes.lastCopies() { // after force-new, it is no member
+		s.LastCopy[id] = true
 	}
 	n.warnings.Range(func(topic, _ any) bool {
 		s.Warnings = append(s.Warnings, fmt.Sprint(topic))
@@ -133,7 +135,7 @@ func (n *Node) Stats() Stats {
 	if newest := n.snapshots.Latest(); newest != nil {
 		s.Covered = newest.Covers
 	}
-	s.Fresh, s.Age = n.Ready() == nil, -time.Second
+	s.Fresh, s.Age = n.Ready() == nil && n.LostWrites() == nil, -time.Second
 	if p := n.freshness.proof.Load(); p != nil {
 		s.Age = n.options.Now().Sub(p.asOf)
 	}
@@ -156,27 +158,30 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	if within := n.EverywhereWithin(); within > 0 {
 		status.EverywhereWithin = durationpb.New(within)
 	}
+	if loss := n.knownLoss(); loss != nil {
+		status.Warnings = append(status.Warnings, loss.Error())
+	}
+
 	var lastBackup int64
 	leader := r.find(r.leader)
-	survivor, advice := n.newClusterOf(&r)
+	advice := n.adviseForceNew(&r)
 	for i := range r.members {
 		m := &r.members[i]
-		stop, noMajority := n.notes.stopOf(m.ID), ""
-		if m.report != nil {
-			stop = nil
-		} else if stop != nil {
-			if survivor != "" && stop.GetHasLastCopy() { // nothing to remove from the new cluster
-				stop = proto.CloneOf(stop)
-				stop.Commands = stop.GetCommands()[:max(0, len(stop.GetCommands())-1)]
-			}
+		stop := n.shownStop(m, advice)
+		if stop != nil {
 			m.unhealthy = "has stopped: " + describeStop(stop)
 		}
-		if m.ID == survivor {
-			noMajority = advice
+
+		flaws := []string{r.differentState(m), r.slowDisk(m), n.clocks.problemOf(m.ID)}
+		if m.report != nil && n.knownLoss() != nil {
+			flaws = append(flaws, "lacks acknowledged writes")
 		}
-		status.Members = append(status.Members, m.status(r.leader, r.differentState(m),
-			r.slowDisk(m), n.clocks.problemOf(m.ID), noMajority))
+		if m.ID == advice.survivor {
+			flaws = append(flaws, advice.text)
+		}
+		status.Members = append(status.Members, m.status(r.leader, flaws...))
 		status.Members[i].Stopped = stop
+
 		lastBackup = max(lastBackup, r.members[i].report.GetLastBackupS())
 		for _, text := range m.report.GetWarnings() {
 			status.Warnings = append(status.Warnings, m.ID+": "+text)
@@ -193,6 +198,19 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 		status.LeadsSince = timestampOf(leader.report.GetLeadsSinceS())
 	}
 	return status, nil
+}
+
+// shownStop returns why a member has stopped, with the commands that can work, or nil.
+func (n *Node) shownStop(m *member, advice forceNewAdvice) *consentv1.MemberStop {
+	stop := n.notes.stopOf(m.ID)
+	if m.report != nil || stop == nil {
+		return nil
+	}
+	if advice.onlyWay { // a removal needs a leader, and the new cluster has no such member
+		stop = proto.CloneOf(stop)
+		stop.Commands = withoutRemoval(stop.GetCommands())
+	}
+	return stop
 }
 
 // ReportLoad makes the load of this replica's API a part of its reports.
@@ -219,6 +237,7 @@ func (m *member) status(leader string, flaws ...string) *consentv1.Member {
 	s := &consentv1.Member{
 		Id: m.ID, Address: m.Address, Role: role, TrailsLeaderBy: m.lag, Healthy: because == "",
 		UnhealthyBecause: because, Answered: m.report != nil, Applied: m.report.GetApplied(),
+		LastTerm: m.report.GetLastTerm(), LastIndex: m.report.GetLastIndex(),
 		Version: m.report.GetVersion(), Listen: m.report.GetListen(),
 		CertificateExpires:     timestampOf(m.report.GetCertificateExpiresS()),
 		PeerCertificateExpires: timestampOf(m.report.GetPeerCertificateExpiresS()),

@@ -14,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -28,6 +29,10 @@ import (
 
 // stopNoticeTimeout limits how long the others may delay the end of a process.
 const stopNoticeTimeout = 300 * time.Millisecond
+
+// lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
+// are lost. The cluster goes on answering ALLOW without that notice, so it is worth a wait.
+const lossNoticeTimeout = 5 * time.Second
 
 // stopError is the error of a replica that stops and knows the commands that fix it.
 type stopError struct {
@@ -52,12 +57,19 @@ func describeStop(s *consentv1.MemberStop) string {
 		text += ". Run '" + strings.Join(commands, "', then '") + "' on its machine, and start it " +
 			"with an empty data directory and the same pseudonym key"
 		if s.GetHasLastCopy() {
-			text += ". Don't repeat the restore later: it would undo consents given since. If " +
-				"nobody leads, first run the 'force-new' that 'consentd cluster status' shows"
+			text += ". Don't repeat the restore later: it would undo consents given since"
 		}
+		text += ". If nobody leads, first do what 'consentd cluster status' says about that"
 	}
 	return text
 }
+
+// needsReplacement reports whether a member has stopped for good: it can only return with an empty
+// data directory. The last of its commands removes it.
+func needsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()) > 0 }
+
+// withoutRemoval returns the commands of a stop that save its data.
+func withoutRemoval(commands []string) []string { return commands[:max(0, len(commands)-1)] }
 
 // replaceError returns the error of a replica that has to be replaced, after the given commands.
 func (n *Node) replaceError(cause error, commands ...string) *stopError {
@@ -151,37 +163,8 @@ func (n *Node) dataDirFlag() string {
 	return "--data-dir " + cmp.Or(dir, n.options.DataDir)
 }
 
-// newClusterOf returns the voter that has to become a new cluster before the writes of stopped
-// replicas can be restored, and the advice to do so. It returns nothing if the other voters are
-// still a majority. The stopped replicas can't follow the voter's log instead: each side may have
-// an opt-out that the other lacks.
-func (n *Node) newClusterOf(h *health) (id, advice string) {
-	var stopped, others []member
-	var voter *member // with the newest log
-	for _, m := range h.voters() {
-		if m.report == nil && n.notes.stopOf(m.ID).GetHasLastCopy() {
-			stopped = append(stopped, m)
-			continue
-		}
-		others = append(others, m)
-		if m.report != nil && (voter == nil || compareLogs(m.report, voter.report) > 0) {
-			voter = &m
-		}
-	}
-	if voter == nil || len(others) >= quorumSize(len(stopped)+len(others)) {
-		return "", ""
-	}
-	dir := "--data-dir DIR"
-	if voter.ID == n.dir.nodeID {
-		dir = n.dataDirFlag()
-	}
-	return voter.ID, fmt.Sprintf("has no majority without %s. First stop the service of %s, run "+
-		"'consentd cluster force-new %s' on its machine, and start it again",
-		idsOf(stopped, " and "), voter.ID, dir)
-}
-
-// announceStop tells the other members why this replica stops, within stopNoticeTimeout. It reads
-// no disk, because that may hang.
+// announceStop tells the other members why this replica stops, within stopNoticeTimeout or
+// lossNoticeTimeout. It reads no disk, because that may hang.
 func (n *Node) announceStop(err error) {
 	if n.dir == nil || n.dir.binding().state != stateMember || errors.Is(err, ErrRemoved) {
 		return
@@ -198,16 +181,47 @@ func (n *Node) announceStop(err error) {
 		n.dir.binding().clusterID, n.dir.nodeID) != nil {
 		return
 	}
+
+	if isLoss(note.GetStop()) {
+		n.announceLoss(note)
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopNoticeTimeout)
 	defer cancel()
-	_ = waitUntil(ctx, func() error { // released versions refuse it, and others may be dead
-		return errors.Join(askAll(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {
-			return n.peers.ChangeMembership(ctx, peer, &peerv1.ChangeMembershipRequest{
-				Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.nodeID,
-				Stopped: note,
-			})
-		})...)
+	_ = waitUntil(ctx, func() error { return n.sendStopNotice(ctx, note) }) // others may be dead
+}
+
+// announceLoss repeats a stop notice until one member has it. The others learn it from that one.
+func (n *Node) announceLoss(note *peerv1.StoppedMember) {
+	ctx, cancel := context.WithTimeout(context.Background(), lossNoticeTimeout)
+	defer cancel()
+	for {
+		attempt, end := context.WithTimeout(ctx, discoveryTimeout)
+		err := waitUntil(ctx, func() error { return n.sendStopNotice(attempt, note) })
+		end()
+		if err == nil || pause.For(ctx, maxBackoff) != nil {
+			return
+		}
+	}
+}
+
+// sendStopNotice sends a note to all other members. It returns an error if none has taken it, unless
+// none ever will.
+func (n *Node) sendStopNotice(ctx context.Context, note *peerv1.StoppedMember) error {
+	notice := &peerv1.ChangeMembershipRequest{
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.nodeID, Stopped: note,
+	}
+	answers := askAll(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {
+		return n.peers.ChangeMembership(ctx, peer, notice)
 	})
+	if slices.Contains(answers, nil) {
+		return nil
+	}
+
+	// A member that has removed this replica refuses each notice.
+	return errors.Join(slices.DeleteFunc(answers, func(err error) bool {
+		return errors.Is(err, consent.ErrUnknownMember)
+	})...)
 }
 
 // noteStop remembers why another member has stopped.
@@ -217,16 +231,20 @@ func (n *Node) noteStop(s *peerv1.StoppedMember) error {
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
 	n.log.Error("another replica has stopped", "replica", id, "error", describeStop(s.GetStop()))
+
+	// A service manager may start the replica again. The first reason stays, and so does the time of
+	// its note: a newer note would replace one about a restore that this replica hasn't seen yet.
+	if n.notes.stopOf(id).GetHasLastCopy() {
+		return nil
+	}
+
 	if s.GetStop().GetHasLastCopy() && s.GetStop().GetMissingSince() == nil {
 		s = proto.CloneOf(s)
 		s.Stop.MissingSince = n.lastCommonTime(s)
 	}
 	n.notes.update(id, func(note *peerv1.StoppedMember) {
 		note.Rules, note.Version = s.GetRules(), s.GetVersion()
-		// A service manager may start the replica again, and then another reason may stop it.
-		if !note.GetStop().GetHasLastCopy() {
-			note.Stop, note.Applied = s.GetStop(), max(s.GetApplied(), note.GetApplied())
-		}
+		note.Stop, note.Applied = s.GetStop(), max(s.GetApplied(), note.GetApplied())
 	})
 	return nil
 }

@@ -37,8 +37,10 @@ type View struct {
 	// FreshAsOf is a time before which every acknowledged write is included. It has a monotonic
 	// reading.
 	FreshAsOf time.Time
-	Bound     time.Duration // decisions are allowed while now - FreshAsOf is less
-	Clocks    *Clocks       // nil if only the local clock is known; see Interval
+	// Bound allows decisions while now - FreshAsOf is less. It is zero, and allows none, while the
+	// cluster knows that it has lost acknowledged writes.
+	Bound  time.Duration
+	Clocks *Clocks // nil if only the local clock is known; see Interval
 }
 
 // Age returns the time since the view was proven to be current, by the clock on which more has
@@ -54,7 +56,7 @@ func (v View) Age(now time.Time) (age time.Duration, fresh bool) {
 // monotonic and on the wall clock. Either may stop while a machine is suspended, so both are
 // checked.
 func withinBound(monotonic, wall, bound time.Duration) bool {
-	return monotonic < bound && wall < bound && monotonic-wall < bound
+	return bound > 0 && monotonic < bound && wall < bound && monotonic-wall < bound
 }
 
 // ChangedSubject identifies a changed record to cache subscribers, by the tenant's number and the

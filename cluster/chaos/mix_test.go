@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -45,7 +46,8 @@ func TestProcesses(t *testing.T) {
 // run is a cluster of processes under load.
 type run struct {
 	*realCluster
-	oldest   *replica // always runs the first release; may be nil
+	oldest   *replica               // always runs an older release; may be nil
+	release  func() (string, error) // builds the older release of this run
 	sidecars []*sidecar
 	load     *Load
 	subjects []string
@@ -60,7 +62,6 @@ type run struct {
 	damaged      string   // description of the damage to its disk
 	lagging      []*replica
 	risk         string // see takeRisk
-	cloned       []*replica
 
 	backupCount  int
 	backups      []*backupFile
@@ -83,11 +84,15 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 	if slices.ContainsFunc(plan, func(s Step) bool { return s.Fault == leftWithLearners }) {
 		learners = 1
 	}
-	oldest := ""
+	oldest, release := "", firstRelease
+	if rng.IntN(2) == 0 {
+		release = lastRelease
+	}
 	if slices.ContainsFunc(plan, func(s Step) bool { return s.Fault == otherVersion }) {
-		oldest = olderProgram(t)
+		oldest = olderProgram(t, release)
 	}
 	r := newRunOf(t, seed, voters, learners, oldest)
+	r.release = release
 	r.addSidecars()
 	return r
 }
@@ -157,7 +162,6 @@ func (r *run) endFaults() {
 	}
 	r.restart(r.replicas)
 	r.endSidecarFaults()
-	r.replaceSuperseded()
 	r.waitRemoved()
 	r.waitReady()
 	for _, o := range r.joining {
@@ -197,7 +201,26 @@ func (r *run) judge(ops []Op) error {
 		Bound: r.bound, Began: r.load.Recorder.Began(), Ops: ops, Recorded: r.readRecorded(),
 	}
 	err := r.resolveRestore(h)
-	return errors.Join(err, r.unexpected.err(), Judge(h), r.judgeBackups(h), r.judgeDisks())
+	return errors.Join(
+		err, r.unexpected.err(), Judge(h), r.judgeBackups(h), r.judgeDisks(), r.judgeLossReports(),
+	)
+}
+
+// judgeLossReports returns an error if a replica has ever reported lost writes. No fault loses one,
+// and a false report would end the answers of a whole cluster.
+func (r *run) judgeLossReports() error {
+	all := slices.Clone(r.replicas)
+	if r.removed != nil {
+		all = append(all, r.removed)
+	}
+	for _, o := range all {
+		for line := range strings.Lines(o.log()) {
+			if strings.Contains(line, "lost acknowledged writes") {
+				return fmt.Errorf("%s reports a loss: %s", o.id, line)
+			}
+		}
+	}
+	return nil
 }
 
 // rereads is how often the replicas are read again if they seem to have recorded different events.

@@ -1,8 +1,12 @@
 package chaos
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // changeAddress restarts a member at a new address.
@@ -16,6 +20,71 @@ func (r *run) changeAddress(d *rand.Rand) func() {
 	return end
 }
 
+// moveAfterLoss damages the disk of a voter, and restarts all others at new addresses. They have to
+// elect a leader without it.
+func (r *run) moveAfterLoss(d *rand.Rand) func() {
+	if !r.mayMoveAll() {
+		return nil
+	}
+	replace := r.damage(d)
+	if replace == nil {
+		return nil
+	}
+	r.removed.kill()
+	restart := r.moveAll(d)
+	return func() { restart(); replace() }
+}
+
+// moveAfterMissedRemoval removes a voter while another one is down. Then the rest restart at new
+// addresses, and don't agree on who the members are.
+func (r *run) moveAfterMissedRemoval(d *rand.Rand) func() {
+	if !r.mayMoveAll() || r.removed != nil || len(r.demoted) > 0 {
+		return nil
+	}
+	absent, gone := r.anyFollower(d), r.anyFollower(d)
+	for tries := 0; gone == absent && tries < 16; tries++ {
+		gone = r.anyFollower(d)
+	}
+	if gone == absent {
+		return nil
+	}
+
+	// A removal has to leave a healthy majority. Of three voters, that takes a fourth.
+	r.addMember("")
+	fourth := r.joining[len(r.joining)-1].replica
+	if !r.becomesVoter(fourth) {
+		return nil // another fault is in the way
+	}
+	r.joining = r.joining[:len(r.joining)-1]
+	r.replicas = append(r.replicas, fourth)
+
+	absent.kill()
+	r.exclude(gone)
+	_ = r.removeMember() // waitRemoved repeats a removal that may have failed
+	return r.moveAll(d)
+}
+
+// becomesVoter reports whether a new replica is promoted within a few seconds.
+func (r *run) becomesVoter(o *replica) bool {
+	const patience = 5 * time.Second
+	poll := time.NewTicker(100 * time.Millisecond)
+	defer poll.Stop()
+	for began := time.Now(); time.Since(began) < patience; <-poll.C {
+		if r.changeCluster(func(ctx context.Context, c consentv1.ClusterServiceClient) error {
+			_, err := c.PromoteMember(ctx, &consentv1.PromoteMemberRequest{Id: o.id})
+			return err
+		}) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// mayMoveAll reports whether all replicas run, and none of them will run an older version.
+func (r *run) mayMoveAll() bool {
+	return len(r.current()) == len(r.replicas) && r.oldest == nil
+}
+
 // changeAllAddresses restarts all members at new addresses, or at those of each other. The first
 // release wouldn't find them.
 func (r *run) changeAllAddresses(d *rand.Rand) func() {
@@ -24,7 +93,13 @@ func (r *run) changeAllAddresses(d *rand.Rand) func() {
 		!r.takeRisk("move") {
 		return nil
 	}
-	end := r.kill(r.replicas...)
+	return r.moveAll(d)
+}
+
+// moveAll kills all members. The returned function starts them at other addresses.
+func (r *run) moveAll(d *rand.Rand) (restart func()) {
+	moved := slices.Clone(r.replicas)
+	r.kill(moved...)
 	proxies := make([]*Proxy, len(r.replicas))
 	exchanged := d.IntN(2) == 0
 	for i := range r.replicas {
@@ -37,7 +112,7 @@ func (r *run) changeAllAddresses(d *rand.Rand) func() {
 	for i, o := range r.replicas {
 		o.advertise(proxies[i])
 	}
-	return end
+	return func() { r.restart(moved) }
 }
 
 // reuseAddress moves a member to another address, and gives the old address to another member when

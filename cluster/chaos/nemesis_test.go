@@ -25,19 +25,19 @@ var nemeses = map[string]func(*run, *rand.Rand) func(){
 	"SIGSTOP of a follower": func(r *run, d *rand.Rand) func() {
 		return r.pause(r.anyFollower(d))
 	},
-	"SIGTERM of the leader":               (*run).stopLeader,
-	frozenForLong:                         (*run).freeze,
-	slowDisk:                              (*run).slowDisk,
-	"log unread":                          (*run).ignoreLog,
-	"SIGHUP and SIGPIPE":                  (*run).sendSignals,
-	otherVersion:                          (*run).changeVersion,
-	"sidecar of another version":          (*run).changeSidecarVersion,
-	"address passed on":                   (*run).reuseAddress,
-	"new address":                         (*run).changeAddress,
-	"new addresses of all":                (*run).changeAllAddresses,
-	"clone":                               (*run).startClone,
-	"clone after a loss of power":         (*run).cloneAfterPowerLoss,
-	"kill -9 while installing a snapshot": (*run).killInstalling,
+	"SIGTERM of the leader":                (*run).stopLeader,
+	frozenForLong:                          (*run).freeze,
+	slowDisk:                               (*run).slowDisk,
+	"log unread":                           (*run).ignoreLog,
+	"SIGHUP and SIGPIPE":                   (*run).sendSignals,
+	otherVersion:                           (*run).changeVersion,
+	"sidecar of another version":           (*run).changeSidecarVersion,
+	"address passed on":                    (*run).reuseAddress,
+	"new address":                          (*run).changeAddress,
+	"new addresses of all":                 (*run).changeAllAddresses,
+	"new addresses after a loss":           (*run).moveAfterLoss,
+	"new addresses after a missed removal": (*run).moveAfterMissedRemoval,
+	"kill -9 while installing a snapshot":  (*run).killInstalling,
 	"leader cut off": func(r *run, d *rand.Rand) func() {
 		return r.isolate(d, r.knownLeader())
 	},
@@ -123,12 +123,11 @@ func stretch(p Plan) Plan {
 // countEffect records that the current fault had an effect.
 func (r *run) countEffect() { r.effects[r.step]++ }
 
-// takeRisk reports whether a fault of a kind may begin. A run has one kind of "loss", "move" and
-// "clone": a voter that has moved waits for all others of three, and a clone may cost a
-// voter.
+// takeRisk reports whether a "move" or a "loss" of a voter may begin. Beside an older version, a run
+// has only one of the two kinds: a moved voter of 0.4.0 waits for all others of three.
 func (r *run) takeRisk(kind string) bool {
 	r.risk = cmp.Or(r.risk, kind)
-	return r.risk == kind
+	return r.risk == kind || r.oldest == nil
 }
 
 // anyFollower returns a running voter that doesn't lead, or nil.

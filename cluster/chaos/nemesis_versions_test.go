@@ -13,9 +13,9 @@ import (
 // otherVersion is the name of the fault changeVersion.
 const otherVersion = "another version"
 
-// changeVersion restarts a member with the other version: the first release, or today's. A
+// changeVersion restarts a member with the other version: the run's release, or today's. A
 // downgrade is only possible until the last member is upgraded, so one member of the run always
-// runs the first release.
+// runs that release.
 func (r *run) changeVersion(d *rand.Rand) func() {
 	running := slices.DeleteFunc(r.running(), func(o *replica) bool { return o == r.oldest })
 	if len(running) == 0 {
@@ -24,7 +24,7 @@ func (r *run) changeVersion(d *rand.Rand) func() {
 	target := running[d.IntN(len(running))]
 	target.signal(syscall.SIGTERM)
 	target.reap()
-	if !target.switchProgram() {
+	if !target.switchProgram(r.release) {
 		return func() { r.restart([]*replica{target}) }
 	}
 	r.countEffect()
@@ -38,26 +38,26 @@ func (r *run) changeSidecarVersion(d *rand.Rand) func() {
 		return nil
 	}
 	end := r.restartSidecar(s)
-	s.switchProgram()
+	s.switchProgram(r.release)
 	return end
 }
 
 // switchProgram selects the other version for the next start. It reports whether there is one.
-func (r *replica) switchProgram() bool {
+func (r *replica) switchProgram(release func() (string, error)) bool {
 	r.t.Helper()
 	if r.program != "" {
 		r.program = ""
 		return true
 	}
-	r.program = olderProgram(r.t)
+	r.program = olderProgram(r.t, release)
 	return r.program != ""
 }
 
-// olderProgram returns the path of the first release's binary, or "" if the clone lacks the
-// release's commit.
-func olderProgram(t *testing.T) string {
+// olderProgram returns the path of a release's binary, or "" if the clone lacks the release's
+// commit.
+func olderProgram(t *testing.T, release func() (string, error)) string {
 	t.Helper()
-	program, err := firstRelease()
+	program, err := release()
 	if errors.Is(err, released.ErrNoHistory) {
 		t.Logf("one version only: %v", err)
 		return ""

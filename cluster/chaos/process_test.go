@@ -62,10 +62,14 @@ var binary = sync.OnceValues(func() (string, error) {
 	return path, err
 })
 
-// firstRelease builds the first release once. It needs a clone with the release's commit.
-var firstRelease = sync.OnceValues(func() (string, error) {
-	return released.Build(context.Background(), released.First, buildDir)
-})
+// These build a release once. They need a clone with the release's commit.
+var firstRelease, lastRelease = releaseBuilder(released.First), releaseBuilder(released.Last)
+
+func releaseBuilder(commit string) func() (program string, err error) {
+	return sync.OnceValues(func() (string, error) {
+		return released.Build(context.Background(), commit, buildDir)
+	})
+}
 
 // replica is a process of a cluster, running or not.
 type replica struct {

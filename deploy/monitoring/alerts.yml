@@ -30,7 +30,8 @@ groups:
             addresses. For an old copy of a disk, they are 'systemctl stop consentd', 'consentd cluster backup lost.backup
             --data-dir /var/lib/consentd', 'consentd cluster restore lost.backup --replace --addr ADDR' and 'consentd cluster
             remove {{ $labels.member }} --addr ADDR' on the machine of {{ $labels.member }}, with the address of another
-            replica. Until then, people who opted out may be contacted.
+            replica. Until then, the cluster answers no check. After different records it goes on, and people who
+            opted out may be contacted.
 
       - alert: ConsentdReplicaStopped
         expr: max by (job, member) (consentd_member_stopped) == 1 unless max by (job, member) (consentd_member_has_last_copy) == 1

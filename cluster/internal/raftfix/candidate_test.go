@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/internal/test/raftnet"
 	"github.com/hashicorp/raft"
 )
 
@@ -96,5 +97,51 @@ func TestRequestsNameAddresses(t *testing.T) {
 			t.Errorf("the leader is %q at %q, want b at b", id, address)
 		}
 		time.Sleep(time.Second)
+	})
+}
+
+// TestVoteForAnUnknownVoter: a has missed that d became a voter. If d has the newest log, and the
+// two are needed for a majority, only d can be elected.
+func TestVoteForAnUnknownVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := openScripted(t, newMemLog(0))
+		defer p.close()
+		if !p.preVotesFor("d", 2, 5, 1) || !p.votesFor("d", 2, 5, 1) {
+			t.Error("d isn't elected, although its log is newer")
+		}
+		if p.votesFor("b", 2, 5, 1) || p.votesFor("e", 2, 5, 1) {
+			t.Error("another candidate gets the vote that d has")
+		}
+		if p.preVotesFor("e", 3, 0, 0) || p.votesFor("e", 3, 0, 0) {
+			t.Error("e is elected, although its log is older")
+		}
+	})
+}
+
+// TestElectionsAreHeldBack: a replica that may not vote can't be made to depose the leader either.
+func TestElectionsAreHeldBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, snapshots := newScripted(t, newMemLog(0)), raftnet.NewSnapshots()
+		transport := New(p.transport, p.logs, snapshots, Ledger{
+			Applied: func() uint64 { return 0 },
+			MayVote: func(with raft.ServerID) bool { return with == "c" },
+		})
+		p.start(p.logs, snapshots, transport, transport.NewRaft)
+		defer p.close()
+
+		for _, request := range []any{
+			&raft.TimeoutNowRequest{RPCHeader: rpcHeader("b")},
+			&raft.RequestPreVoteRequest{RPCHeader: rpcHeader("b"), Term: 2, LastLogTerm: 2},
+			&raft.RequestVoteRequest{RPCHeader: rpcHeader("b"), Term: 2, LastLogTerm: 2},
+		} {
+			_, err := p.transport.Handle(request, nil, time.Minute)
+			synctest.Wait()
+			if err == nil || p.CurrentTerm() != 1 {
+				t.Errorf("%T: %v, and the term is %d", request, err, p.CurrentTerm())
+			}
+		}
+		if !p.votesFor("c", 2, 1, 1) {
+			t.Error("c doesn't get the vote")
+		}
 	})
 }

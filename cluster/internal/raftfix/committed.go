@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/hashicorp/raft"
@@ -28,33 +29,34 @@ type Ledger struct {
 	// Failed receives the error of a received snapshot that is stored, but wasn't restored. The
 	// replica has to stop, and to restore it at the next start: no more requests are answered.
 	Failed func(error)
-	// MayVote reports whether this replica may vote for a candidate whose log ends with this entry.
-	// The candidate may be the replica itself. Nil means always.
-	MayVote func(term, index uint64) bool
+	// MayVote reports whether this replica may give its vote to another one, or ask for that one's.
+	// Nil means always.
+	MayVote func(with raft.ServerID) bool
 }
 
-// forbids reports whether a request asks for a vote that this replica may not give.
-func (l *Ledger) forbids(request any) bool {
-	switch r := request.(type) {
-	case *raft.RequestVoteRequest:
-		return l.MayVote != nil && !l.MayVote(r.LastLogTerm, r.LastLogIndex)
-	case *raft.RequestPreVoteRequest:
-		return l.MayVote != nil && !l.MayVote(r.LastLogTerm, r.LastLogIndex)
+// applied returns the index of the last entry that is applied, or is committed and waits in Raft's
+// queue for the ledger.
+func (f *requestFilter) applied() uint64 {
+	applied := f.ledger.Applied()
+	if r := f.raft.Load(); r != nil {
+		applied = max(applied, r.AppliedIndex())
 	}
-	return false
+	return applied
 }
-
-var errMayNotVote = errors.New("this replica doesn't take part in elections yet")
 
 // checkAppend returns an error if a request replaces an applied entry. It compares the term and the
 // contents of each one, because a term may be used twice: a majority of old copies may elect a
 // leader of a term that another replica knows already. Requests with applied entries are rare.
 func (f *requestFilter) checkAppend(a *raft.AppendEntriesRequest) error {
-	if len(a.Entries) == 0 || a.Entries[0].Index > f.ledger.Applied() || f.installed != nil {
+	if f.installed != nil {
 		return nil
 	}
-	applied := a.Entries[:min(f.ledger.Applied()-a.Entries[0].Index+1, uint64(len(a.Entries)))]
-	for _, entry := range applied {
+
+	applied := f.applied()
+	for _, entry := range a.Entries {
+		if entry.Index > applied {
+			break
+		}
 		if err := f.checkCommitted(entry.Index, entry.Term, a.RPCHeader, a.Term); err != nil {
 			return err
 		}
@@ -79,7 +81,7 @@ func (f *requestFilter) checkAppend(a *raft.AppendEntriesRequest) error {
 func (f *requestFilter) checkCommitted(
 	index, term uint64, leader raft.RPCHeader, leads uint64,
 ) error {
-	if index > f.ledger.Applied() || f.installed != nil {
+	if index > f.applied() || f.installed != nil {
 		return nil
 	}
 	ours, err := f.snapshot()
@@ -115,4 +117,19 @@ func (f *requestFilter) reportLost(leads uint64, reason string, args ...any) err
 	err := fmt.Errorf("%w: "+reason, append([]any{ErrCommittedLost}, args...)...)
 	f.ledger.Lost(err)
 	return err
+}
+
+// InstallSnapshot implements raft.Transport. It sends no snapshot in a term that has ended.
+//
+// The stream is built from the current state, so it may cover entries of the next leader by then.
+// The follower would take those for applied, store this replica's delayed entries in their place,
+// and report a loss when the next leader replaces them.
+func (f *requestFilter) InstallSnapshot(
+	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
+	response *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	if r := f.raft.Load(); r != nil && r.CurrentTerm() > request.Term {
+		return raft.ErrLeadershipLost
+	}
+	return f.Network.InstallSnapshot(id, address, request, response, data)
 }

@@ -2,8 +2,12 @@ package raftfix
 
 import (
 	"errors"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/consentd/consentd/internal/test/raftnet"
 	"github.com/hashicorp/raft"
 )
 
@@ -56,4 +60,45 @@ func TestAppliedEntriesAreNeverReplaced(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestQueuedEntryIsNotReplaced has the ledger trail Raft, as while it applies a long entry. The
+// entries in its queue are committed too.
+func TestQueuedEntryIsNotReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, snapshots := newScripted(t, newMemLog(0)), raftnet.NewSnapshots()
+		var lost error
+		transport := New(p.transport, p.logs, snapshots, Ledger{
+			Applied: func() uint64 { return 0 }, Lost: func(err error) { lost = err },
+		})
+		p.start(p.logs, snapshots, transport, transport.NewRaft)
+		defer p.close()
+
+		p.append(2, 1, 1, 2, 2)
+		_, err := p.transport.Handle(&raft.AppendEntriesRequest{
+			RPCHeader: rpcHeader("c"), Term: 3, PrevLogEntry: 1, PrevLogTerm: 1,
+			Entries: []*raft.Log{{Index: 2, Term: 3}},
+		}, nil, time.Minute)
+		if err == nil || !errors.Is(lost, ErrCommittedLost) {
+			t.Errorf("the request returned %v, and the report is %v", err, lost)
+		}
+	})
+}
+
+// TestFormerLeaderSendsNoSnapshot: the stream of a snapshot is built after Raft has chosen the term
+// of its request. If the term has ended meanwhile, the stream may have entries of the next leader.
+func TestFormerLeaderSendsNoSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, snapshots := newScripted(t, newMemLog(0)), raftnet.NewSnapshots()
+		transport := New(p.transport, p.logs, snapshots, Ledger{Applied: func() uint64 { return 0 }})
+		p.start(p.logs, snapshots, transport, transport.NewRaft)
+		defer p.close()
+
+		p.append(3, 1, 1, 2, 3)
+		err := transport.InstallSnapshot("c", "c", installRequest(1, 1, 2, 0),
+			new(raft.InstallSnapshotResponse), strings.NewReader(""))
+		if !errors.Is(err, raft.ErrLeadershipLost) {
+			t.Errorf("sending a snapshot of term 2 in term 3 returned %v", err)
+		}
+	})
 }

@@ -71,7 +71,7 @@ func (b *electionBackoff) RequestVote(
 		b.lengthen()
 	}
 	b.mu.Unlock()
-	return b.measure(request, func() error {
+	return b.measure(id, func() error {
 		for {
 			began := time.Now()
 			err := b.Network.RequestVote(id, address, request, response)
@@ -87,14 +87,14 @@ func (b *electionBackoff) RequestPreVote(
 	id raft.ServerID, address raft.ServerAddress, request *raft.RequestPreVoteRequest,
 	response *raft.RequestPreVoteResponse,
 ) error {
-	return b.measure(request, func() error {
+	return b.measure(id, func() error {
 		return b.Network.RequestPreVote(id, address, request, response)
 	})
 }
 
 // measure sends a request for a vote, and adapts the timeout to how long it takes.
-func (b *electionBackoff) measure(request any, send func() error) error {
-	if b.ledger.forbids(request) {
+func (b *electionBackoff) measure(voter raft.ServerID, send func() error) error {
+	if !b.ledger.mayVote(voter) {
 		return errMayNotVote
 	}
 	began := time.Now()

@@ -1,8 +1,12 @@
 package raftfix
 
-import "github.com/hashicorp/raft"
+import (
+	"fmt"
 
-// Raft makes three mistakes at the boundary of log and snapshot. They affect followers with
+	"github.com/hashicorp/raft"
+)
+
+// Raft makes four mistakes at the boundary of log and snapshot. They affect followers with
 // unexpected entries, such as a former leader that was cut off. The first two keep such a follower
 // out, while the leader sends it the whole state again and again.
 //
@@ -14,6 +18,9 @@ import "github.com/hashicorp/raft"
 //     goes. Raft's paper (figure 2) allows that only up to the last entry that was compared: later
 //     ones may have been replaced by another leader. There is no report yet: appendEntries should
 //     limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
+//  4. Raft compares a request that begins at entry 1 with nothing, and stores it in a log that a
+//     snapshot has emptied. The entries after the snapshot then leave a gap. There is no report
+//     yet: appendEntries should skip the entries that its snapshot covers.
 
 // adjustAppend returns an AppendEntries request that Raft handles correctly. It leaves out the
 // entries that this replica's snapshot covers, if the leader has committed them too. A leader that
@@ -35,6 +42,22 @@ func (f *requestFilter) adjustAppend(a *raft.AppendEntriesRequest) *raft.AppendE
 		adjusted.Entries = a.Entries[covered:]
 	}
 	return &adjusted
+}
+
+// checkGap returns an error if Raft would store entries from before this replica's snapshot without
+// a comparison. Such a request is a late one: a leader that knows of the snapshot sends later entries.
+func (f *requestFilter) checkGap(adjusted *raft.AppendEntriesRequest) error {
+	if adjusted.PrevLogEntry > 0 || len(adjusted.Entries) == 0 {
+		return nil
+	}
+	ours, err := f.snapshot()
+	if err != nil {
+		return err
+	}
+	if first := adjusted.Entries[0].Index; first <= ours.Index {
+		return fmt.Errorf("entry %d comes after the snapshot at %d", first, ours.Index)
+	}
+	return nil
 }
 
 // snapshot returns this replica's newest snapshot, or a zero one.

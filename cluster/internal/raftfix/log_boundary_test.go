@@ -194,3 +194,33 @@ func TestSnapshotThatWasNotRestored(t *testing.T) {
 		}
 	})
 }
+
+// TestLateFirstEntries delivers the leader's first request to a new member after the snapshot that
+// the leader sent later. With a gap, the next start would delete the log, and entry 10 with it.
+func TestLateFirstEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newScripted(t, newMemLog(0))
+		transport := New(p.transport, p.logs, raftnet.NewSnapshots(), Ledger{
+			Applied: func() uint64 { return 0 },
+		})
+		var err error
+		p.Raft, err = transport.NewRaft(testConfig("a"), raftnet.BatchingFSM{MockFSM: p.fsm})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.close()
+
+		p.install(2, 9, 2)
+		_, _ = p.transport.Handle(&raft.AppendEntriesRequest{ // it may be refused
+			RPCHeader: rpcHeader("b"), Term: 2, LeaderCommitIndex: 2,
+			Entries: []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 2}},
+		}, nil, time.Minute)
+		if !p.append(2, 9, 2, 10, 2) {
+			t.Fatal("entry 10 is refused")
+		}
+
+		if first, _ := p.logs.FirstIndex(); first != 10 {
+			t.Errorf("the log begins at %d, and lacks the entries up to the snapshot at 9", first)
+		}
+	})
+}

@@ -1,10 +1,8 @@
 package raftfix
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,13 +15,6 @@ import (
 // in the snapshot, as with a request that was delayed. Raft checks only the term: it would go back
 // to the snapshot and drop its whole log, with the entries that it has acknowledged since. There is
 // no report yet: installSnapshot should ignore a snapshot that the log or the last snapshot covers.
-//
-// Raft records its vote by the candidate's address, and grants the same vote again without
-// comparing logs. But an address can move to another replica within a term. So the recorded address
-// is made of the candidate's id and address here, which are both in its request. Requests on the
-// wire don't change, and replicas without this workaround vote as before. A vote that was stored as
-// an address alone equals no such combination: no candidate gets it again in its term. There is no
-// report yet: requestVote should record and compare the candidate's ID.
 //
 // Raft gets one request at a time, so that a snapshot is checked against the effects of all earlier
 // requests.
@@ -63,47 +54,57 @@ func (f *requestFilter) Close() error {
 	return err
 }
 
-// DecodePeer implements raft.Transport. It returns the address alone.
-func (f *requestFilter) DecodePeer(name []byte) raft.ServerAddress {
-	if _, address, found := bytes.Cut(name, []byte("@")); found {
-		name = address
-	}
-	return f.Network.DecodePeer(name)
-}
-
 func (f *requestFilter) run() {
 	for {
 		select {
 		case request := <-f.Network.Consumer():
-			if f.ledger.forbids(request.Command) {
-				request.Respond(nil, errMayNotVote)
-				continue
-			}
-			switch command := request.Command.(type) {
-			case *raft.AppendEntriesRequest:
-				f.resetLastEntry(command.RPCHeader, command.Term)
-				if err := f.checkAppend(command); err != nil {
-					request.Respond(nil, err)
-					continue
-				}
-				request.Command = f.adjustAppend(command)
-			case *raft.InstallSnapshotRequest:
-				f.receiveSnapshot(request, command)
-				continue
-			case *raft.RequestVoteRequest:
-				if len(command.ID) > 0 && len(command.Addr) > 0 {
-					candidate := *command
-					candidate.Addr = slices.Concat(command.ID, []byte("@"), command.Addr)
-					request.Command = &candidate
-				}
-			}
-			f.forward(request)
+			f.handle(request)
 		case snapshot := <-f.received:
 			f.installSnapshot(snapshot)
 		case <-f.closed:
 			return
 		}
 	}
+}
+
+// handle refuses a request, or passes it to Raft in a form that Raft handles correctly.
+func (f *requestFilter) handle(request raft.RPC) {
+	var err error
+	switch command := request.Command.(type) {
+	case *raft.InstallSnapshotRequest:
+		f.receiveSnapshot(request, command)
+		return
+	case *raft.AppendEntriesRequest:
+		request.Command, err = f.filterAppend(command)
+	case *raft.RequestPreVoteRequest:
+		request.Command, err = f.filterPreVote(command)
+	case *raft.RequestVoteRequest:
+		request.Command, err = f.filterVote(command)
+	case *raft.TimeoutNowRequest:
+		err = f.checkTimeoutNow(command)
+	}
+
+	if err != nil {
+		request.Respond(nil, err)
+		return
+	}
+	f.forward(request)
+}
+
+// filterAppend returns a request with entries as Raft shall see it.
+func (f *requestFilter) filterAppend(
+	request *raft.AppendEntriesRequest,
+) (*raft.AppendEntriesRequest, error) {
+	f.resetLastEntry(request.RPCHeader, request.Term)
+	if err := f.checkAppend(request); err != nil {
+		return nil, err
+	}
+
+	adjusted := f.adjustAppend(request)
+	if err := f.checkGap(adjusted); err != nil {
+		return nil, err
+	}
+	return adjusted, nil
 }
 
 // installSnapshot has Raft install a received snapshot, if it is still needed.

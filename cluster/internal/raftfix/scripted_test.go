@@ -173,3 +173,11 @@ func (s *scriptedRaft) follow(id string, stop <-chan struct{}) {
 		}
 	}
 }
+
+// preVotesFor is votesFor for the question before an election.
+func (s *scriptedRaft) preVotesFor(candidate string, term, lastIndex, lastTerm uint64) bool {
+	s.t.Helper()
+	return s.deliver(&raft.RequestPreVoteRequest{
+		RPCHeader: rpcHeader(candidate), Term: term, LastLogIndex: lastIndex, LastLogTerm: lastTerm,
+	}, nil).(*raft.RequestPreVoteResponse).Granted
+}

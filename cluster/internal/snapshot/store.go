@@ -210,6 +210,12 @@ func (ss *Store) buildStream(path string, covered uint64) (size int64, err error
 // ErrNewer is returned for a snapshot taken by this replica if a newer one came from
 // another replica meanwhile. Raft has removed its log for the newer one, so the older one mustn't
 // replace it: the next start would take the log for lost.
+//
+// That orders the markers, but not the index that Raft keeps in memory. Raft sets it after Publish
+// has returned, so a snapshot that is received in between can be overwritten by the older index.
+// This loses nothing. Raft then understates its log, but only by entries that a majority of other
+// voters has committed, and no candidate wins without these. Requests are compared with the marker,
+// and the next entry or snapshot corrects the index.
 var ErrNewer = errors.New("a newer snapshot came from another replica meanwhile")
 
 // Publish makes a snapshot the newest, durably, and removes the one before. A snapshot taken by

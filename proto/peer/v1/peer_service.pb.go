@@ -550,7 +550,7 @@ type ReportResponse struct {
 	// The newest checksums of its state, the oldest first. Only replicas with equal versions may
 	// compare them.
 	Checksums []*StateChecksum `protobuf:"bytes,14,rep,name=checksums,proto3" json:"checksums,omitempty"`
-	// The indexes that the other voters had applied at their last reports, by id.
+	// The highest indexes that the other voters have reported as applied, by id.
 	OthersApplied map[string]uint64 `protobuf:"bytes,15,rep,name=others_applied,json=othersApplied,proto3" json:"others_applied,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The first and the newest start of the other voters' data, by id. See STARTED.
 	OthersStarted map[string][]byte `protobuf:"bytes,43,rep,name=others_started,json=othersStarted,proto3" json:"others_started,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -578,7 +578,10 @@ type ReportResponse struct {
 	// What it remembers about members that have stopped by themselves.
 	Stopped []*StoppedMember `protobuf:"bytes,29,rep,name=stopped,proto3" json:"stopped,omitempty"`
 	// Its warnings for the status of the cluster.
-	Warnings      []string `protobuf:"bytes,42,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,42,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The number of the first start of its data, which identifies its data directory. Empty up to
+	// version 0.4.0.
+	FirstStart    []byte `protobuf:"bytes,44,opt,name=first_start,json=firstStart,proto3" json:"first_start,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -816,6 +819,13 @@ func (x *ReportResponse) GetWarnings() []string {
 	return nil
 }
 
+func (x *ReportResponse) GetFirstStart() []byte {
+	if x != nil {
+		return x.FirstStart
+	}
+	return nil
+}
+
 // StoppedMember is what a replica remembers about a member that has stopped by itself. Replicas
 // exchange these notes. Of two about the same member, the newer one is used.
 type StoppedMember struct {
@@ -834,10 +844,12 @@ type StoppedMember struct {
 	// A backup of its data up to this index was restored, so nobody lacks these writes.
 	Merged uint64 `protobuf:"varint,7,opt,name=merged,proto3" json:"merged,omitempty"`
 	// As in its reports: the others may never have received one. 0 and "" if unknown.
-	Rules         uint32 `protobuf:"varint,8,opt,name=rules,proto3" json:"rules,omitempty"`
-	Version       string `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Rules   uint32 `protobuf:"varint,8,opt,name=rules,proto3" json:"rules,omitempty"`
+	Version string `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
+	// The cluster that it has stopped in, if force-new has made another cluster of that one since.
+	FormerClusterId string `protobuf:"bytes,10,opt,name=former_cluster_id,json=formerClusterId,proto3" json:"former_cluster_id,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StoppedMember) Reset() {
@@ -929,6 +941,13 @@ func (x *StoppedMember) GetRules() uint32 {
 func (x *StoppedMember) GetVersion() string {
 	if x != nil {
 		return x.Version
+	}
+	return ""
+}
+
+func (x *StoppedMember) GetFormerClusterId() string {
+	if x != nil {
+		return x.FormerClusterId
 	}
 	return ""
 }
@@ -1532,7 +1551,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bbegan_us\x18\x02 \x01(\x03R\abeganUs\x12\x17\n" +
 	"\atook_us\x18\x03 \x01(\x03R\x06tookUs\"\x0f\n" +
-	"\rReportRequest\"\x85\v\n" +
+	"\rReportRequest\"\xa6\v\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
@@ -1564,7 +1583,9 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x13election_timeout_ms\x18( \x01(\x03R\x11electionTimeoutMs\x12/\n" +
 	"\x14own_max_staleness_ms\x18) \x01(\x03R\x11ownMaxStalenessMs\x120\n" +
 	"\astopped\x18\x1d \x03(\v2\x16.peer.v1.StoppedMemberR\astopped\x12\x1a\n" +
-	"\bwarnings\x18* \x03(\tR\bwarnings\x1a@\n" +
+	"\bwarnings\x18* \x03(\tR\bwarnings\x12\x1f\n" +
+	"\vfirst_start\x18, \x01(\fR\n" +
+	"firstStart\x1a@\n" +
 	"\x12OthersAppliedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a@\n" +
@@ -1573,7 +1594,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aB\n" +
 	"\x14UnhealthySinceSEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x84\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb0\x02\n" +
 	"\rStoppedMember\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\bnoted_us\x18\x02 \x01(\x03R\anotedUs\x12*\n" +
@@ -1584,7 +1605,9 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"written_us\x18\x06 \x01(\x03R\twrittenUs\x12\x16\n" +
 	"\x06merged\x18\a \x01(\x04R\x06merged\x12\x14\n" +
 	"\x05rules\x18\b \x01(\rR\x05rules\x12\x18\n" +
-	"\aversion\x18\t \x01(\tR\aversion\"7\n" +
+	"\aversion\x18\t \x01(\tR\aversion\x12*\n" +
+	"\x11former_cluster_id\x18\n" +
+	" \x01(\tR\x0fformerClusterId\"7\n" +
 	"\rStateChecksum\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
 	"\x03sum\x18\x02 \x01(\x06R\x03sum\"\xb7\x02\n" +

@@ -1,0 +1,74 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+// forceNewAdvice is what the status advises a cluster without a majority. It is zero for a cluster
+// that has one.
+type forceNewAdvice struct {
+	survivor string // the id of the voter to make a new cluster of
+	text     string // as the end of a sentence about the survivor
+	// onlyWay is true if no majority can return, because too many voters have stopped for good.
+	onlyWay bool
+}
+
+// adviseForceNew names the answering voter with the newest log, if too few voters answer. Voters
+// that have stopped for good can't follow that log instead: each side may have an opt-out that the
+// other lacks.
+func (n *Node) adviseForceNew(h *health) forceNewAdvice {
+	var answering, silent, stoppedForGood []member
+	for _, m := range h.voters() {
+		switch {
+		case m.report != nil:
+			answering = append(answering, m)
+		case needsReplacement(n.notes.stopOf(m.ID)):
+			stoppedForGood = append(stoppedForGood, m)
+		default:
+			silent = append(silent, m)
+		}
+	}
+	majority := quorumSize(len(h.voters()))
+	if len(answering) == 0 || len(answering) >= majority {
+		return forceNewAdvice{}
+	}
+
+	// Applied indexes would mislead: after a crash they are low until there is a leader.
+	survivor := slices.MaxFunc(answering, func(a, b member) int {
+		return compareLogs(a.report, b.report)
+	})
+	dir := "--data-dir DIR"
+	if survivor.ID == n.dir.nodeID {
+		dir = n.dataDirFlag()
+	}
+	const newest = "has the newest log of the voters that answer, but no majority without"
+	steps := fmt.Sprintf("stop the service of %s, run 'consentd cluster force-new %s' on its "+
+		"machine, and start it again. Then replace the other replicas: run their commands, if the "+
+		"status has any, and start them with empty data directories", survivor.ID, dir)
+
+	switch {
+	case len(answering)+len(silent) < majority:
+		return forceNewAdvice{
+			survivor: survivor.ID, onlyWay: true,
+			text: fmt.Sprintf("%s %s. First %s", newest, idsOf(stoppedForGood, " and "), steps),
+		}
+	case h.leader == "":
+		return forceNewAdvice{
+			survivor: survivor.ID,
+			text: fmt.Sprintf("%s %s. Bring them back if you can. Only if their data is lost for "+
+				"good, %s", newest, idsOf(silent, " or "), steps),
+		}
+	default: // a leader reaches the voters that this replica doesn't
+		return forceNewAdvice{}
+	}
+}
+
+// compareLogs compares how new the logs of two replicas are, as an election does.
+func compareLogs(a, b *peerv1.ReportResponse) int {
+	return cmp.Or(cmp.Compare(a.GetLastTerm(), b.GetLastTerm()),
+		cmp.Compare(a.GetLastIndex(), b.GetLastIndex()))
+}

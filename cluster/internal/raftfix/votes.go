@@ -1,0 +1,106 @@
+package raftfix
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+var errMayNotVote = errors.New("this replica doesn't take part in elections yet")
+
+// mayVote is MayVote with its default.
+func (l *Ledger) mayVote(with raft.ServerID) bool { return l.MayVote == nil || l.MayVote(with) }
+
+// filterPreVote returns a request for a pre-vote as Raft shall see it.
+func (f *requestFilter) filterPreVote(
+	request *raft.RequestPreVoteRequest,
+) (*raft.RequestPreVoteRequest, error) {
+	if !f.ledger.mayVote(raft.ServerID(request.ID)) {
+		return nil, errMayNotVote
+	}
+
+	filtered := *request
+	filtered.ID = f.knownVoter(request.ID)
+	return &filtered, nil
+}
+
+// filterVote returns a request for a vote as Raft shall see it. Requests on the wire don't change,
+// so replicas without these workarounds vote as before.
+func (f *requestFilter) filterVote(
+	request *raft.RequestVoteRequest,
+) (*raft.RequestVoteRequest, error) {
+	if !f.ledger.mayVote(raft.ServerID(request.ID)) {
+		return nil, errMayNotVote
+	}
+
+	filtered := *request
+	filtered.ID = f.knownVoter(request.ID)
+	filtered.Addr = voteOf(request)
+	return &filtered, nil
+}
+
+// checkTimeoutNow returns an error if this replica may not follow a leader's request to start an
+// election. That election has no pre-vote. It would depose the leader, and then find no votes.
+//
+// The request has no term, so a delayed one may come from a former leader. That costs an election,
+// but is safe: voters compare the logs as in any other election.
+func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
+	if !f.ledger.mayVote(raft.ServerID(request.ID)) {
+		return errMayNotVote
+	}
+	return nil
+}
+
+// voteOf returns what Raft shall store as the candidate of a vote: "id#term@address".
+//
+// Raft stores the candidate's address alone. It grants the vote again if term and address are
+// equal, and doesn't compare the logs then. That goes wrong in two ways:
+//
+//   - An address can move to another replica within a term. There is no report yet: requestVote
+//     should store and compare the candidate's ID.
+//   - Raft writes the term of a vote first, and then the candidate. After a crash in between, the
+//     candidate of an earlier term seems to have the new vote, although its log may lack committed
+//     entries: https://github.com/hashicorp/raft/issues/661.
+//
+// With id and term in the stored name, a torn vote equals no request. Nor does a vote that an
+// earlier version has stored. No candidate gets such a vote, so the term may end without a leader.
+func voteOf(request *raft.RequestVoteRequest) []byte {
+	return fmt.Appendf(nil, "%s#%d@%s", request.ID, request.Term, request.Addr)
+}
+
+// DecodePeer implements raft.Transport. Of a name by voteOf, it returns the address alone.
+func (f *requestFilter) DecodePeer(name []byte) raft.ServerAddress {
+	if _, address, found := bytes.Cut(name, []byte("@")); found {
+		name = address
+	}
+	return f.Network.DecodePeer(name)
+}
+
+// knownVoter returns a candidate's id if this replica's configuration has such a voter, and else
+// the id of any voter. Raft uses the id of a request only to look it up there.
+//
+// Raft refuses a candidate that is no voter in its own configuration. But this replica may have
+// missed the candidate's promotion. If the candidate has the newest log, and needs this vote for a
+// majority, then nobody is elected. Raft's thesis (4.1) has servers vote without consulting their
+// configuration. A removed replica still wins no pre-vote, because its log lacks its removal. There
+// is no report yet: requestVote and requestPreVote should compare the logs alone.
+func (f *requestFilter) knownVoter(candidate []byte) []byte {
+	r := f.raft.Load()
+	if r == nil {
+		return candidate
+	}
+
+	voter := candidate
+	for _, member := range r.GetConfiguration().Configuration().Servers {
+		if member.Suffrage != raft.Voter {
+			continue
+		}
+		if member.ID == raft.ServerID(candidate) {
+			return candidate
+		}
+		voter = []byte(member.ID)
+	}
+	return voter
+}
