@@ -36,6 +36,9 @@ func (s *permissionService) explainPast(
 	if err != nil {
 		return nil, err
 	}
+	if err := s.lostWrites(); err != nil { // they may be of that time
+		return nil, public(err)
+	}
 	at := consent.TimeOf(r.GetAt().AsTime())
 	switch {
 	case r.GetAt().CheckValid() != nil || at < consent.MinTime:

@@ -162,12 +162,17 @@ func (c *core) runStream(
 }
 
 // toStatus returns the status for an error, and logs unexpected errors. That of a server that isn't
-// ready says why.
+// ready says why, and so does that of a cluster that has lost writes.
 func (c *core) toStatus(ctx context.Context, method string, err error) *status.Status {
 	s := statusOf(err)
 	if s.Message() == consent.ErrNotReady.Error() {
 		if why := c.Ready(); why != nil {
 			s = statusOf(withText(consent.ErrNotReady, why.Error()))
+		}
+	}
+	if s.Message() == consent.ErrStale.Error() {
+		if loss := c.lostWrites(); loss != nil {
+			s = statusOf(public(loss))
 		}
 	}
 	var library interface{ GRPCStatus() *status.Status }

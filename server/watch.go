@@ -289,13 +289,24 @@ func (r *watchReader) sendPong(p ping) error {
 		}
 		age, _ := p.view.Age(p.receivedAt)
 		// a proof that began after the ping makes it no fresher
-		pong.Age = durationpb.New(max(age, 0))
+		r.setAge(pong, p.view, max(age, 0))
 		times := p.view.Interval(r.service.Now())
 		pong.EarliestTime, pong.LatestTime = timestamp(times.Earliest), timestamp(times.Latest)
 	}
 	pong.Position = r.position.Index
 	r.unanswered.Add(-1)
 	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Pong{Pong: pong}})
+}
+
+// setAge sets the age of the view that a pong proves. After a loss of writes, it sets it where only
+// near caches look that know of losses. For the others, the pong proves nothing.
+func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
+	switch loss := r.service.lostWrites(); {
+	case loss != nil:
+		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
+	case view.Bound > 0: // otherwise the view is from before the loss has ended
+		pong.Age = durationpb.New(age)
+	}
 }
 
 // sendRecords answers a request for records, after all changes up to their positions. Pongs must not

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -209,11 +210,13 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 		return fmt.Errorf("%w: position %d received, but the cache is at %d", errSequence,
 			m.GetPosition(), at.Index)
 	}
-	bound := m.GetBound().AsDuration()
-	if bound < 0 || m.GetAge() != nil &&
-		(m.GetAge().CheckValid() != nil || m.GetAge().AsDuration() < 0 || bound == 0) {
-		return fmt.Errorf("%w: pong with age %s and bound %s", errSequence, m.GetAge().AsDuration(),
-			bound)
+	bound, age := m.GetBound().AsDuration(), m.GetAge()
+	if m.GetLostWrites() != nil {
+		age = m.GetLostWrites().GetAge()
+	}
+	isInvalidProof := age != nil && (age.CheckValid() != nil || age.AsDuration() < 0 || bound == 0)
+	if bound < 0 || isInvalidProof {
+		return fmt.Errorf("%w: pong with age %s and bound %s", errSequence, age.AsDuration(), bound)
 	}
 	ping := r.pings.take(m.GetId())
 	if ping == nil || ping.fills != nil {
@@ -229,11 +232,11 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 				Earliest: consent.TimeOf(first.AsTime()), Latest: consent.TimeOf(last.AsTime()),
 			})
 	}
-	if m.GetAge() == nil {
+	if age == nil {
 		ping.finish(errNotProven)
 		return nil
 	}
-	asOf := ping.sentAt.Add(-m.GetAge().AsDuration())
+	asOf := ping.sentAt.Add(-age.AsDuration())
 	if r.pendingReset != nil {
 		if !asOf.After(*r.publishedAt) {
 			ping.finish(errNotProven)
@@ -242,7 +245,20 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 		r.publishReset()
 	}
 	r.provenAt = asOf
-	r.cache.Prove(r.provenAt, r.bounds.effective())
+	r.prove(asOf, m.GetLostWrites())
 	ping.finish(nil)
 	return nil
+}
+
+// prove publishes a freshness proof. After a loss of writes, its bound is zero: the state still
+// serves to prepare opt-outs, but no decision.
+func (r *reader) prove(asOf time.Time, lost *consentv1.WatchLostWrites) {
+	if lost != nil {
+		loss := apierrors.WithText(consent.ErrStale, lost.GetError())
+		r.bounds.loss.Store(&loss)
+		r.cache.Prove(asOf, 0)
+		return
+	}
+	r.cache.Prove(asOf, r.bounds.effective())
+	r.bounds.loss.Store(nil)
 }

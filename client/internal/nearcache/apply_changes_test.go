@@ -496,3 +496,26 @@ func TestPongsSyncClocks(t *testing.T) {
 		t.Errorf("told %+v, want %+v", published.times, want)
 	}
 }
+
+// TestReaderStopsDecisionsAfterALoss: the state stays proven, for opt-outs, but is never fresh.
+func TestReaderStopsDecisionsAfterALoss(t *testing.T) {
+	rec := &recordingPublisher{at: consent.Revision{Epoch: 7, Index: 100}}
+	r := newReader(t, rec)
+	lost := pongOf(1, 100, 0, time.Second)
+	lost.GetPong().Age = nil
+	lost.GetPong().LostWrites = &consentv1.WatchLostWrites{Error: "restore", Age: durationpb.New(0)}
+
+	r.mustApply(t, lost)
+	loss := r.bounds.loss.Load()
+	if loss == nil || !errors.Is(*loss, consent.ErrStale) || (*loss).Error() != "restore" {
+		t.Errorf("the loss is %v", loss)
+	}
+	if rec.asOf.IsZero() || rec.bound != 0 {
+		t.Errorf("proven as of %v for %s, want a proof with a bound of zero", rec.asOf, rec.bound)
+	}
+
+	r.mustApply(t, pongOf(2, 100, 0, time.Second))
+	if r.bounds.loss.Load() != nil || rec.bound != time.Second {
+		t.Errorf("after the repair, the loss is %v, and the bound %s", r.bounds.loss.Load(), rec.bound)
+	}
+}

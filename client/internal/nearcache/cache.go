@@ -167,9 +167,11 @@ func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch
 // their last change, or of the last reset. CheckSegment returns the buckets of subjects.
 func (n *Cache) LastChange(bucket uint32) uint64 { return n.cache.LastChange(bucket) }
 
-// Ready returns nil while the cache can answer, or else the reason.
+// Ready returns nil while the cache is proven fresh, or else the reason. LostWrites doesn't end the
+// readiness, so that opt-outs still reach a sidecar.
 func (n *Cache) Ready() error {
 	v, failure := n.cache.View(), n.watcher.failure.Load()
+	v.Bound = cmp.Or(v.Bound, n.watcher.bounds.effective()) // it is zero after a loss
 	age, fresh := v.Age(n.watcher.now())
 	switch {
 	case v.Head == nil && failure != nil:
@@ -182,6 +184,15 @@ func (n *Cache) Ready() error {
 	case !fresh:
 		return fmt.Errorf("%w: last proof of fresh data %s ago, allowed are %s", consent.ErrStale,
 			age.Round(time.Millisecond), v.Bound)
+	}
+	return nil
+}
+
+// LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
+// returns a consent.ErrStale with the commands that restore them, and no View is fresh.
+func (n *Cache) LostWrites() error {
+	if loss := n.watcher.bounds.loss.Load(); loss != nil {
+		return *loss
 	}
 	return nil
 }

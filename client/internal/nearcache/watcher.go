@@ -116,6 +116,8 @@ type bounds struct {
 	cluster atomic.Int64  // the cluster's bound in nanoseconds; 0 while unknown
 	// everywhere is the time in nanoseconds within which writes take effect everywhere.
 	everywhere atomic.Int64
+	// loss is why no proof allows decisions, while the cluster has lost writes; otherwise nil.
+	loss atomic.Pointer[error]
 }
 
 // clusterBound returns the cluster's bound, 0 while it is unknown.
