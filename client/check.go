@@ -65,7 +65,7 @@ func isMistake(err error) bool {
 // which ErrUnreachable is one) after it tried other replicas, ErrUnknownPermission,
 // consent.ErrUnknownTenant, consent.ErrOverloaded, consent.ErrEpoch for a revision in the question,
 // consent.ErrUpgrade if no server knows the question's further ids or signals, ErrInvalid,
-// ErrClosed, or the context's error.
+// ErrClosed, or the context's error. It returns consent.ErrLostWrites, which is an ErrStale, at once.
 func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 	answer, err := c.check(ctx, &q)
 	if err != nil {

@@ -159,6 +159,9 @@ func statusError(s *status.Status) error {
 					e.cause = &consent.StaleError{Reached: r}
 				}
 			}
+			if detail.GetMetadata()[apierrors.LostWritesKey] != "" {
+				e.cause = consent.ErrLostWrites
+			}
 		case *errdetails.RetryInfo:
 			e.RetryAfter = detail.GetRetryDelay().AsDuration()
 		}

@@ -242,7 +242,12 @@ func isReplicaError(err error) bool {
 }
 
 // isLocalError reports whether a replica may answer a question that the near cache couldn't.
-func isLocalError(err error) bool { return isReplicaError(err) || errors.Is(err, consent.ErrEpoch) }
+func isLocalError(err error) bool {
+	if errors.Is(err, consent.ErrLostWrites) {
+		return false
+	}
+	return isReplicaError(err) || errors.Is(err, consent.ErrEpoch)
+}
 
 func isAny(err error, of ...error) bool {
 	return slices.ContainsFunc(of, func(one error) bool { return errors.Is(err, one) })

@@ -52,13 +52,13 @@ func lossError(stopped map[string]*peerv1.StoppedMember) error {
 		return nil
 	}
 
-	return apierrors.WithText(consent.ErrStale, fmt.Sprintf("%s, and answers no check until they "+
+	return apierrors.WithText(consent.ErrLostWrites, fmt.Sprintf("%s, and answers no check until they "+
 		"are restored or given up: see 'consentd cluster status'. %s", raftfix.ErrCommittedLost,
 		strings.TrimSuffix(strings.Join(steps, " "), ".")))
 }
 
 // LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
-// returns a consent.ErrStale with the commands that restore them, and no View is fresh.
+// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh.
 func (n *Node) LostWrites() error {
 	if p := n.freshness.proof.Load(); p != nil {
 		return cmp.Or(n.knownLoss(), p.loss)

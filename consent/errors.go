@@ -12,6 +12,9 @@ var (
 	// allows.
 	ErrStale = errors.New("the data is older than the staleness bound allows: try again, or call " +
 		"another replica")
+	// ErrLostWrites is the ErrStale of checks while the cluster knows that it has lost acknowledged
+	// writes. It lasts until an operator has restored them or given them up, so a retry is useless.
+	ErrLostWrites = fmt.Errorf("the cluster has lost acknowledged writes (%w)", ErrStale)
 	// ErrNotReady is returned before the first proof that the local state is current, and during
 	// shutdown.
 	ErrNotReady = errors.New("not ready yet: try again")

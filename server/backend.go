@@ -23,21 +23,6 @@ type State interface {
 	) (consent.Record, error)
 }
 
-// lossReporter is a State that knows whether its cluster has lost acknowledged writes. A replica's
-// node and a near cache are.
-type lossReporter interface {
-	// LostWrites returns why no view is fresh, with the remedy, or nil if no writes are lost.
-	LostWrites() error
-}
-
-// lostWrites returns the state's LostWrites, if it has that method.
-func (c *core) lostWrites() error {
-	if state, reports := c.State.(lossReporter); reports {
-		return state.LostWrites()
-	}
-	return nil
-}
-
 // BatchState is a State that reads several records at once. A replica's node is one.
 type BatchState interface {
 	State

@@ -37,7 +37,7 @@ func (s *permissionService) explainPast(
 		return nil, err
 	}
 	if err := s.lostWrites(); err != nil { // they may be of that time
-		return nil, public(err)
+		return nil, err
 	}
 	at := consent.TimeOf(r.GetAt().AsTime())
 	switch {

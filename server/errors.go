@@ -162,6 +162,10 @@ func statusOf(err error) *status.Status {
 	switch {
 	case errors.As(err, &requestTime) && errors.Is(requestTime.Err, e.Err):
 		return newStatus(e.Reason, requestTime.Error())
+	case errors.Is(e.Err, consent.ErrStale) && errors.Is(err, consent.ErrLostWrites):
+		return infoStatus(e.Reason, truncate(err.Error()), map[string]string{
+			apierrors.LostWritesKey: "true",
+		})
 	case errors.Is(e.Err, consent.ErrStale) && errors.As(err, &stale):
 		return infoStatus(e.Reason, stale.Error(),
 			map[string]string{"reached": stale.Reached.String()})

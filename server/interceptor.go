@@ -172,7 +172,7 @@ func (c *core) toStatus(ctx context.Context, method string, err error) *status.S
 	}
 	if s.Message() == consent.ErrStale.Error() {
 		if loss := c.lostWrites(); loss != nil {
-			s = statusOf(public(loss))
+			s = statusOf(loss)
 		}
 	}
 	var library interface{ GRPCStatus() *status.Status }

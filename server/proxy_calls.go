@@ -127,7 +127,7 @@ func (c *core) viewSoon(ctx context.Context, revision consent.Revision) (consent
 	if err != nil {
 		return view, err
 	}
-	wait := view.Bound / 8
+	wait := c.despiteLoss(view).Bound / 8
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, deadline.Sub(c.Now())/2)
 	}

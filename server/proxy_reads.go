@@ -52,7 +52,8 @@ func (c *core) proxyRead(
 	if err != nil {
 		return err
 	}
-	return c.proxyReadAt(ctx, view, method, r, reply)
+	// If the read is a decision, the replica refuses it.
+	return c.proxyReadAt(ctx, c.despiteLoss(view), method, r, reply)
 }
 
 // proxyReadAt is proxyRead with a view that meets the request's consistency.

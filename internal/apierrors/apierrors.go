@@ -31,6 +31,10 @@ const (
 	InstanceHeader = "consentd-instance"
 )
 
+// LostWritesKey is the key in the metadata of a STALE that stands for consent.ErrLostWrites. It has
+// no reason of its own, because released clients know what to do after STALE.
+const LostWritesKey = "lost_writes"
+
 // Error is an error of the API.
 type Error struct {
 	Reason consentv1.ErrorReason
@@ -202,6 +206,9 @@ func Named(reason string) *Error {
 
 // After reports whether r holds for an error, or for one that it wraps.
 func (r Repeat) After(err error) bool {
+	if errors.Is(err, consent.ErrLostWrites) { // the only STALE that doesn't pass by itself
+		return false
+	}
 	return slices.ContainsFunc(Table, func(e Error) bool {
 		return e.Repeat&r != 0 && errors.Is(err, e.Err)
 	})

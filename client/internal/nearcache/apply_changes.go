@@ -254,7 +254,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 // serves to prepare opt-outs, but no decision.
 func (r *reader) prove(asOf time.Time, lost *consentv1.WatchLostWrites) {
 	if lost != nil {
-		loss := apierrors.WithText(consent.ErrStale, lost.GetError())
+		loss := apierrors.WithText(consent.ErrLostWrites, lost.GetError())
 		r.bounds.loss.Store(&loss)
 		r.cache.Prove(asOf, 0)
 		return

@@ -507,7 +507,7 @@ func TestReaderStopsDecisionsAfterALoss(t *testing.T) {
 
 	r.mustApply(t, lost)
 	loss := r.bounds.loss.Load()
-	if loss == nil || !errors.Is(*loss, consent.ErrStale) || (*loss).Error() != "restore" {
+	if loss == nil || !errors.Is(*loss, consent.ErrLostWrites) || (*loss).Error() != "restore" {
 		t.Errorf("the loss is %v", loss)
 	}
 	if rec.asOf.IsZero() || rec.bound != 0 {

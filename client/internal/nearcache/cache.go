@@ -189,7 +189,7 @@ func (n *Cache) Ready() error {
 }
 
 // LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
-// returns a consent.ErrStale with the commands that restore them, and no View is fresh.
+// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh.
 func (n *Cache) LostWrites() error {
 	if loss := n.watcher.bounds.loss.Load(); loss != nil {
 		return *loss

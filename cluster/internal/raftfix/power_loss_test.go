@@ -3,6 +3,7 @@ package raftfix
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/test/raftnet"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/hashicorp/raft"
@@ -26,6 +28,7 @@ func openDiskVoter(t *testing.T, disk vfs.FS) *diskVoter {
 	t.Helper()
 	log, err := raftlog.Open(raftlog.Options{
 		FS: disk, Dir: "log", OnDamage: func(err error) { t.Error(err) },
+		Logger: logs.Pebble{Log: slog.New(slog.DiscardHandler)},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -105,6 +108,7 @@ type promises struct {
 	term      uint64
 	votes     map[uint64]string // the candidates, by term
 	committed []uint64          // the terms of the entries that a leader has committed with it
+	asking    string            // the candidate whose request may be on disk, but isn't answered
 }
 
 // TestVoterSurvivesPowerLoss takes a voter through random elections, and cuts its power between any
@@ -129,10 +133,11 @@ func TestVoterSurvivesPowerLoss(t *testing.T) {
 	for term := uint64(2); term < 2+terms; term++ {
 		leader, log := []string{"b", "c"}[random.IntN(2)], promised.committed
 		if needsVote := random.IntN(4) > 0; needsVote {
+			promised.asking = leader
 			if !a.elects(leader, term, append(slices.Clone(log), term-1)) {
 				t.Fatalf("%s isn't elected in term %d", leader, term)
 			}
-			promised.term, promised.votes[term] = term, leader
+			promised.term, promised.votes[term], promised.asking = term, leader, ""
 		}
 
 		if !a.accepts(leader, term, log) {
@@ -176,6 +181,7 @@ func (p promises) verify(v *diskVoter) error {
 	for _, candidate := range []string{"b", "c"} {
 		elected, hasVoted := p.votes[term]
 		switch {
+		case candidate == p.asking: // its log was compared
 		case !hasVoted && len(outdated) > 0 && v.elects(candidate, term, outdated):
 			return fmt.Errorf("%s is elected in term %d without a committed entry", candidate, term)
 		case hasVoted && candidate != elected && v.elects(candidate, term, newest):

@@ -344,6 +344,7 @@ func (c *Cluster) Addrs() []string {
 type ClusterState struct {
 	ClusterID         string `json:"cluster_id"`
 	Leader            string
+	Term              uint64
 	FailuresTolerated uint32  `json:"failures_tolerated"`
 	MaxStaleness      *string `json:"max_staleness"`
 	Members           []MemberState

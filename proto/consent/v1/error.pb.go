@@ -70,7 +70,8 @@ const (
 	// The caller cancelled the call.
 	ErrorReason_CANCELLED ErrorReason = 38
 	// The server's data is older than the request or the staleness bound allows. Or the cluster knows
-	// that it has lost acknowledged writes: then the message has the commands that restore them.
+	// that it has lost acknowledged writes: then the metadata has "lost_writes", the message has the
+	// commands that restore them, and a retry is useless.
 	ErrorReason_STALE ErrorReason = 39
 	// Only the leader can do this, and none can be reached.
 	ErrorReason_NO_LEADER ErrorReason = 40

@@ -138,7 +138,8 @@ func newClusterRemoveCommand(c *cli.Context) *cobra.Command {
 it again, start it with an empty data directory.
 
 A replica that has stopped and may have the last copy of acknowledged writes isn't removed until they are
-restored. The error has the commands. If its disk is lost, --gone-for-good removes it all the same.`,
+restored. The error has the commands. If its disk is lost, --gone-for-good removes it all the same. That
+gives the writes up, and a cluster that has stopped answering checks because of them answers again.`,
 		Example: "  consentd cluster remove n3", Args: oneMember,
 	}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 		reply, err := s.RemoveMember(ctx, &consentv1.RemoveMemberRequest{

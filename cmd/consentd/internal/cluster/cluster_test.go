@@ -122,6 +122,7 @@ func TestClusterStatus(t *testing.T) {
 			},
 			{
 				Id: "n2", Address: "10.0.0.2:7435", Role: consentv1.MemberRole_MEMBER_ROLE_VOTER,
+				LastTerm: 4, LastIndex: 89,
 				Applied: 88, TrailsLeaderBy: 2, LastContact: durationpb.New(31 * time.Millisecond),
 				Version: "v1", Answered: true,
 				UnhealthyBecause:       "has a nearly full disk",
@@ -146,22 +147,26 @@ func TestClusterStatus(t *testing.T) {
 	const want = `{
 	"cluster_id": "c1", "leader": "n1", "term": 4,
 	"members": [
-		{"id": "n1", "address": "10.0.0.1:7435", "role": "LEADER", "applied": 90, "trails_leader_by": 0, "last_contact_ms": 0, "version": "v1",
+		{"id": "n1", "address": "10.0.0.1:7435", "role": "LEADER", "last_term": null, "last_index": null,
+			"applied": 90, "trails_leader_by": 0, "last_contact_ms": 0, "version": "v1",
 			"healthy": true, "unhealthy_because": "", "listen": ["10.0.0.1:7433"],
 			"certificate_expires": "2030-03-17T17:47:40Z", "peer_certificate_expires": "2030-03-17T17:47:40Z",
 			"memory_bytes": 1073741824, "memory_limit_bytes": 8589934592, "stopped": null},
-		{"id": "n2", "address": "10.0.0.2:7435", "role": "VOTER", "applied": 88, "trails_leader_by": 2, "last_contact_ms": 31, "version": "v1",
+		{"id": "n2", "address": "10.0.0.2:7435", "role": "VOTER", "last_term": 4, "last_index": 89,
+			"applied": 88, "trails_leader_by": 2, "last_contact_ms": 31, "version": "v1",
 			"healthy": false, "unhealthy_because": "has a nearly full disk", "listen": [],
 			"certificate_expires": "2027-01-15T08:00:00Z", "peer_certificate_expires": "2030-03-17T17:48:40Z",
 			"memory_bytes": null, "memory_limit_bytes": null, "stopped": null},
-		{"id": "n3", "address": "10.0.0.3:7435", "role": "LEARNER", "applied": null, "trails_leader_by": null, "last_contact_ms": null,
+		{"id": "n3", "address": "10.0.0.3:7435", "role": "LEARNER", "last_term": null, "last_index": null,
+			"applied": null, "trails_leader_by": null, "last_contact_ms": null,
 			"version": "", "healthy": false, "unhealthy_because": "has stopped", "listen": [],
 			"certificate_expires": null, "peer_certificate_expires": null,
 			"memory_bytes": null, "memory_limit_bytes": null, "stopped": {
 				"time": "2027-01-15T08:02:00Z", "error": "writes are lost",
 				"commands": ["consentd cluster remove n3"], "has_last_copy": true,
 				"writes_missing_since": "2027-01-15T08:00:00Z"}},
-		{"id": "n4", "address": "10.0.0.4:7435", "role": "LEARNER", "applied": null, "trails_leader_by": null, "last_contact_ms": null,
+		{"id": "n4", "address": "10.0.0.4:7435", "role": "LEARNER", "last_term": null, "last_index": null,
+			"applied": null, "trails_leader_by": null, "last_contact_ms": null,
 			"version": "", "healthy": false, "unhealthy_because": "can't be reached", "listen": [],
 			"certificate_expires": null, "peer_certificate_expires": null,
 			"memory_bytes": null, "memory_limit_bytes": null, "stopped": null}
@@ -182,11 +187,11 @@ func TestClusterStatus(t *testing.T) {
 	); diff != "" {
 		t.Error(diff)
 	}
-	const table = `ID  ROLE     HEALTHY  APPLIED  TRAILS BY  LAST CONTACT  MEMORY              VERSION  ADDRESS
-n1  LEADER   yes      90       0          0s            1.0 GiB of 8.0 GiB  v1       10.0.0.1:7435
-n2  VOTER    no       88       2          31ms          -                   v1       10.0.0.2:7435
-n3  LEARNER  no       -        -          -             -                   -        10.0.0.3:7435
-n4  LEARNER  no       -        -          -             -                   -        10.0.0.4:7435
+	const table = `ID  ROLE     HEALTHY  APPLIED  TRAILS BY  LAST CONTACT  MEMORY              VERSION  ADDRESS        LAST TERM  LAST INDEX
+n1  LEADER   yes      90       0          0s            1.0 GiB of 8.0 GiB  v1       10.0.0.1:7435  -          -
+n2  VOTER    no       88       2          31ms          -                   v1       10.0.0.2:7435  4          89
+n3  LEARNER  no       -        -          -             -                   -        10.0.0.3:7435  -          -
+n4  LEARNER  no       -        -          -             -                   -        10.0.0.4:7435  -          -
 
 cluster c1: n1 leads in term 4; 1 voter may fail
 a backup is being restored (41 %): until it has ended, only blocking events are written

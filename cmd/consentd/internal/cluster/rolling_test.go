@@ -26,8 +26,19 @@ import (
 // replica, and repeat writes with the same request id.
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
+	rollFrom(t, clitest.Plain)
+}
+
+// TestRollingUpgrade is TestRollingRestart from the last release to this version.
+func TestRollingUpgrade(t *testing.T) {
+	t.Parallel()
+	rollFrom(t, clitest.LastRelease)
+}
+
+func rollFrom(t *testing.T, program clitest.Program) {
+	t.Helper()
 	// On a busy machine, proofs of fresh data and a new leader take longer.
-	c := clitest.Plain.Cluster(t, 3, "--max-staleness", "1m", "--election-timeout", "1s")
+	c := program.Cluster(t, 3, "--max-staleness", "1m", "--election-timeout", "1s")
 	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 	load := startRollingLoad(t, c.Addrs())
 	for _, m := range c.Members {
@@ -40,6 +51,7 @@ func TestRollingRestart(t *testing.T) {
 			t.Errorf("%s:\n%s", m.ID, m.Log.Text.String())
 		}
 		load.waitWrites(t)
+		m.Program = clitest.Plain
 		m.Start(t)
 		c.WaitStatus(t, m, "a cluster of three again", clitest.Healthy(3, 3))
 		load.reconnect(t)

@@ -97,6 +97,9 @@ type memberOutput struct {
 	Address string  `json:"address"`
 	Role    string  `json:"role"`
 	Applied *uint64 `json:"applied"` // null if the member didn't answer
+	// Of the last entry in its log. Null if the member didn't answer, or the server doesn't say.
+	LastTerm  *uint64 `json:"last_term"`
+	LastIndex *uint64 `json:"last_index"`
 	// Null if the member or the leader didn't answer.
 	TrailsLeaderBy *uint64 `json:"trails_leader_by"`
 	// Null if the member didn't answer or never had a leader.
@@ -175,6 +178,8 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 		out.Members = append(out.Members, memberOutput{
 			ID: m.GetId(), Address: m.GetAddress(), Role: cli.NameOf(m.GetRole()),
 			Applied:        known(m.GetAnswered(), m.GetApplied()),
+			LastTerm:       known(m.GetLastIndex() > 0, m.GetLastTerm()),
+			LastIndex:      known(m.GetLastIndex() > 0, m.GetLastIndex()),
 			TrailsLeaderBy: known(m.GetAnswered() && leaderAnswered, m.GetTrailsLeaderBy()),
 			LastContactMS: known(m.GetLastContact() != nil,
 				m.GetLastContact().AsDuration().Milliseconds()),
@@ -203,7 +208,8 @@ func known[T any](isKnown bool, value T) *T {
 }
 
 func (out *clusterOutput) table(w io.Writer) {
-	fmt.Fprintln(w, "ID\tROLE\tHEALTHY\tAPPLIED\tTRAILS BY\tLAST CONTACT\tMEMORY\tVERSION\tADDRESS")
+	fmt.Fprintln(w, "ID\tROLE\tHEALTHY\tAPPLIED\tTRAILS BY\tLAST CONTACT\tMEMORY\tVERSION\tADDRESS"+
+		"\tLAST TERM\tLAST INDEX")
 	for _, m := range out.Members {
 		healthy, contact, memory := "no", "-", "-"
 		if m.Healthy {
@@ -215,9 +221,10 @@ func (out *clusterOutput) table(w io.Writer) {
 		if m.MemoryBytes != nil {
 			memory = cli.BytesText(*m.MemoryBytes) + " of " + cli.BytesText(*m.MemoryLimitBytes)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.ID, m.Role, healthy,
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.ID, m.Role, healthy,
 			cli.ValueOrDash(m.Applied), cli.ValueOrDash(m.TrailsLeaderBy), contact, memory,
-			cli.OrDash(m.Version), m.Address)
+			cli.OrDash(m.Version), m.Address, cli.ValueOrDash(m.LastTerm),
+			cli.ValueOrDash(m.LastIndex))
 	}
 	leads := "nobody leads: nothing can be written"
 	if out.Leader != "" {

@@ -1,0 +1,345 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testwait"
+)
+
+// repairTests has the test of each section of docs/repair.md that has commands.
+var repairTests = map[string]func(*repair){
+	"A replica is dead":                        (*repair).deadReplica,
+	"The majority is lost":                     (*repair).lostMajority,
+	"The cluster has lost acknowledged writes": (*repair).lostWrites,
+	"A clone of a replica":                     (*repair).clone,
+	"Different records":                        (*repair).differentRecords,
+}
+
+// repairCommands returns the commands of docs/repair.md by section, in their order.
+func repairCommands(t *testing.T) map[string][]string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/repair.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	command := regexp.MustCompile("(?m)(?:^    |`)(consentd cluster [^`\n]*)")
+	commands := map[string][]string{}
+	for _, section := range strings.Split(string(page), "\n## ")[1:] {
+		heading, text, _ := strings.Cut(section, "\n")
+		for _, found := range command.FindAllStringSubmatch(text, -1) {
+			commands[heading] = append(commands[heading], found[1])
+		}
+	}
+	return commands
+}
+
+// TestRepairPage breaks a cluster as each section describes, and runs the section's commands.
+func TestRepairPage(t *testing.T) {
+	t.Parallel()
+	for heading, commands := range repairCommands(t) {
+		t.Run(heading, func(t *testing.T) {
+			t.Parallel()
+			test, found := repairTests[heading]
+			if !found {
+				t.Fatalf("no test runs %q", commands)
+			}
+			test(newRepair(t, commands))
+		})
+	}
+}
+
+// TestGivingUpLostWrites runs the last command of its section, in place of the others.
+func TestGivingUpLostWrites(t *testing.T) {
+	t.Parallel()
+	commands := repairCommands(t)["The cluster has lost acknowledged writes"]
+	r := newRepair(t, commands[len(commands)-1:])
+	r.forkWithOldCopy()
+	r.outvote()
+	r.waitNoAnswer(r.n2.Addr)
+
+	r.run(r.n1, r.n2, r.commands...)
+	r.waitAnswer(r.n3.Addr, "anna", "ALLOW") // her withdrawal is given up
+}
+
+// TestLostWritesWithoutMajority has the voter with the withdrawal win the election. The others stop.
+func TestLostWritesWithoutMajority(t *testing.T) {
+	if testing.Short() {
+		t.Skip("without -short, this waits for six elections beside a dead voter")
+	}
+	t.Parallel()
+	commands := repairCommands(t)
+	r := newRepair(t, nil)
+	r.forkWithOldCopy(func() { r.raiseTerm(r.n1, r.n3, r.status(r.n1).Term+6) })
+	r.n3.Stop(t)
+	r.n1.Launch(t)
+	r.wantStop(r.n2, "lost acknowledged writes")
+	r.n3.Launch(t)
+	r.wantStop(r.n3, "remembers newer data")
+	r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
+
+	r.n1.Stop(t)
+	r.run(r.n1, r.n1, commands["The majority is lost"]...)
+	r.n1.Start(t)
+	r.waitNoAnswer(r.n1.Addr)
+	restore := commands["The cluster has lost acknowledged writes"][:3]
+	r.run(r.n2, r.n1, strings.ReplaceAll(strings.Join(restore, "\n"), "remove n1", "remove n2"))
+	r.replace(r.n2, r.n3)
+	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
+	r.waitAnswer(r.n3.Addr, "bert", "WITHDRAWN")
+}
+
+// repairedPermission needs a consent, but no double opt-in.
+const repairedPermission = "newsletter/phone"
+
+// repair is a cluster of three in which Anna has consented, and the commands that repair it.
+type repair struct {
+	*clitest.Cluster
+	t          *testing.T
+	n1, n2, n3 *clitest.Member
+	commands   []string
+	forkTerm   uint64 // the last term of n1 before forkWithOldCopy stopped it
+}
+
+func newRepair(t *testing.T, commands []string) *repair {
+	t.Helper()
+	c := clitest.Plain.Cluster(t, 3, "--election-timeout", "500ms") // for a busy machine
+	r := &repair{
+		Cluster: c, t: t, n1: c.Members[0], n2: c.Members[1], n3: c.Members[2], commands: commands,
+	}
+	clitest.Must(t, r.n1.Addr, append([]string{"record", "grant", "anna", repairedPermission},
+		clitest.ProofArgs...)...)
+	c.WaitStatus(t, r.n1, "a healthy cluster", clitest.Healthy(3, 3))
+	return r
+}
+
+func (r *repair) deadReplica() {
+	r.n2.Kill(r.t)
+	r.withdraw(r.n1.Addr, "anna")
+	r.run(r.n1, r.n1, r.commands...)
+	r.replace(r.n2)
+	r.waitAnswer(r.n2.Addr, "anna", "WITHDRAWN")
+}
+
+// lostMajority gives two voters old copies. The removals that they advise would need a leader.
+func (r *repair) lostMajority() {
+	copies := []string{r.copyData(r.n2), r.copyData(r.n3)}
+	r.withdraw(r.n1.Addr, "anna")
+	r.WaitStatus(r.t, r.n1, "n1 to know that all have it", func(s clitest.ClusterState) bool {
+		return !slices.ContainsFunc(s.Members, func(m clitest.MemberState) bool {
+			return !m.Healthy || *m.Applied != *s.Members[0].Applied
+		})
+	})
+	r.n2.Kill(r.t)
+	r.n3.Kill(r.t)
+	for i, m := range []*clitest.Member{r.n2, r.n3} {
+		m.Data = copies[i]
+		m.Launch(r.t)
+		r.wantStop(m, "is an old copy")
+	}
+	status := r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
+	if strings.Contains(status, "cluster remove") {
+		r.t.Errorf("the status advises a removal, which needs a leader:\n%s", status)
+	}
+
+	r.n1.Stop(r.t)
+	r.run(r.n1, r.n1, r.commands...)
+	r.n1.Start(r.t)
+	r.replace(r.n2, r.n3)
+	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
+}
+
+// lostWrites also has sidecars: one that runs at the loss, one that starts later, and one of the
+// last release.
+func (r *repair) lostWrites() {
+	r.forkWithOldCopy()
+	upstream := r.n2.Addr + "," + r.n3.Addr
+	older := clitest.LastRelease
+	if _, err := older(); err != nil { // in short tests, and without the history
+		older = clitest.Plain
+	}
+	early, released := clitest.Plain.Sidecar(r.t, upstream), older.Sidecar(r.t, upstream)
+	for _, addr := range []string{r.n2.Addr, early.Addr, released.Addr} {
+		r.waitAnswer(addr, "anna", "ALLOW")
+	}
+
+	r.outvote()
+	late := clitest.Plain.Sidecar(r.t, upstream)
+	for _, addr := range []string{r.n2.Addr, r.n3.Addr, early.Addr, late.Addr} {
+		r.waitNoAnswer(addr)
+		r.withdraw(addr, "carl")
+		clitest.Must(r.t, addr, "subject", "history", "carl")
+	}
+	r.waitAnswer(released.Addr, "anna", "STALE")
+	r.n2.WaitStatus(r.t, "/readyz", 200)
+	r.waitStatus(r.n2, "answers no check")
+
+	r.run(r.n1, r.n2, r.commands[:3]...)
+	r.replace(r.n1)
+	for _, addr := range []string{r.n1.Addr, r.n3.Addr, early.Addr, late.Addr, released.Addr} {
+		for _, subject := range []string{"anna", "bert", "carl"} {
+			r.waitAnswer(addr, subject, "WITHDRAWN")
+		}
+	}
+}
+
+func (r *repair) clone() {
+	r.withdraw(r.n1.Addr, "anna")
+	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
+	clone := *r.n3
+	clone.Data, clone.Addr = r.copyData(r.n3), "unix://"+filepath.Join(r.Dir, "clone.sock")
+
+	r.run(&clone, &clone, r.commands[0])
+	clone.Data = r.t.TempDir()
+	clone.Flags = []string{
+		"--node-id", "n3", "--raft-listen", testnet.FreeAddress(r.t), "--pseudonym-key-file", r.Key,
+	}
+	clone.Start(r.t)
+	r.run(&clone, &clone, r.commands[1:]...)
+	r.waitAnswer(clone.Addr, "anna", "WITHDRAWN")
+}
+
+// differentRecords leaves the mark with which a replica stops after two comparisons, because these
+// take minutes.
+func (r *repair) differentRecords() {
+	r.n1.Stop(r.t)
+	mark := []byte("the records of this replica differ from those of most voters")
+	if err := os.WriteFile(filepath.Join(r.n1.Data, "DIFFERS"), mark, 0o600); err != nil {
+		r.t.Fatal(err)
+	}
+	testwait.For(r.t, "the others to know", func() bool {
+		r.n1.Launch(r.t)
+		r.wantStop(r.n1, "differ")
+		return strings.Contains(clitest.Ask(r.t, r.n2.Addr, "cluster", "status").Stdout, "last copy")
+	})
+	r.waitAnswer(r.n2.Addr, "anna", "ALLOW")
+	r.withdraw(r.n2.Addr, "anna")
+
+	r.run(r.n1, r.n2, r.commands...)
+	r.replace(r.n1)
+	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
+}
+
+// forkWithOldCopy has n1 and n3 acknowledge Anna's withdrawal while n2 is down. Then n1 stops, and
+// n3 gets an old copy of its data. n2 and n3 go on without that withdrawal, and record Bert's.
+func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
+	r.n2.Stop(r.t)
+	old := r.copyData(r.n3)
+	for _, step := range beforeWithdrawal {
+		step()
+	}
+	r.withdraw(r.n1.Addr, "anna")
+	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
+	r.n3.Kill(r.t)
+	r.forkTerm = r.status(r.n1).Term
+	r.n1.Stop(r.t)
+
+	r.n3.Data = old
+	r.n2.Launch(r.t)
+	r.n3.Start(r.t)
+	r.n2.WaitReady(r.t)
+	r.withdraw(r.n2.Addr, "bert")
+	r.waitAnswer(r.n2.Addr, "bert", "WITHDRAWN")
+}
+
+// outvote starts n1 after the others have passed its term. It finds their log without its writes,
+// and stops.
+func (r *repair) outvote() {
+	r.raiseTerm(r.n2, r.n3, r.forkTerm+1)
+	r.n1.Launch(r.t)
+	r.wantStop(r.n1, "lost acknowledged writes")
+}
+
+// raiseTerm has two voters lead by turns until they have reached a term.
+func (r *repair) raiseTerm(a, b *clitest.Member, term uint64) {
+	testwait.For(r.t, "a higher term", func() bool {
+		a, b = b, a
+		moved := clitest.Ask(r.t, a.Addr, "cluster", "transfer-leader", a.ID)
+		return moved.Code == 0 && r.status(a).Term >= term
+	})
+}
+
+func (r *repair) status(m *clitest.Member) clitest.ClusterState {
+	return r.WaitStatus(r.t, m, "a status", func(clitest.ClusterState) bool { return true })
+}
+
+// run runs commands of the page on the machine of one replica, with the address of another.
+func (r *repair) run(on, asked *clitest.Member, commands ...string) {
+	r.t.Helper()
+	script := strings.NewReplacer(
+		"/var/lib/consentd", on.Data, "n2.example.net:7433", asked.Addr, "force-new", "force-new --yes",
+	).Replace("set -ex\n" + strings.Join(commands, "\n"))
+	if out, err := runScript(r.t, r.Dir, script, "CONSENTD_ADDR="+asked.Addr); err != nil {
+		r.t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+// copyData returns a copy of a replica's data, and starts the replica again.
+func (r *repair) copyData(m *clitest.Member) (dir string) {
+	m.Stop(r.t)
+	dir = filepath.Join(r.t.TempDir(), "copy")
+	if err := os.CopyFS(dir, os.DirFS(m.Data)); err != nil {
+		r.t.Fatal(err)
+	}
+	m.Start(r.t)
+	return dir
+}
+
+// replace starts replicas with empty data directories, and waits until the cluster is whole again.
+func (r *repair) replace(members ...*clitest.Member) {
+	for _, m := range members {
+		m.Data = r.t.TempDir()
+		m.Start(r.t)
+	}
+	r.WaitStatus(r.t, members[0], "three healthy voters", clitest.Healthy(3, 3))
+}
+
+func (r *repair) wantStop(m *clitest.Member, reason string) {
+	r.t.Helper()
+	testwait.For(r.t, m.ID+" to stop", func() bool {
+		select {
+		case <-m.Log.Done:
+			return true
+		default:
+			return false
+		}
+	})
+	if code := m.Wait(r.t); code != 1 || !strings.Contains(m.Log.Text.String(), reason) {
+		r.t.Fatalf("%s ended with %d, and doesn't say %q:\n%s", m.ID, code, reason, m.Log.Text.String())
+	}
+}
+
+func (r *repair) withdraw(addr, subject string) {
+	r.t.Helper()
+	clitest.Must(r.t, addr, "record", "withdraw", subject, repairedPermission)
+}
+
+// waitAnswer waits until the output of a check, or its error, has a text.
+func (r *repair) waitAnswer(addr, subject, text string) {
+	r.t.Helper()
+	testwait.For(r.t, addr+" to say "+text+" about "+subject, func() bool {
+		got := clitest.Ask(r.t, addr, "check", subject, repairedPermission, "--timeout", "1s")
+		return strings.Contains(got.Stdout+got.Stderr, text)
+	})
+}
+
+func (r *repair) waitNoAnswer(addr string) {
+	r.t.Helper()
+	r.waitAnswer(addr, "anna", "consentd cluster restore lost.backup --replace")
+}
+
+// waitStatus returns the status once it has a text.
+func (r *repair) waitStatus(m *clitest.Member, text string) (status string) {
+	r.t.Helper()
+	testwait.For(r.t, "the status to say "+text, func() bool {
+		status = clitest.Ask(r.t, m.Addr, "cluster", "status").Stdout
+		return strings.Contains(status, text)
+	})
+	return status
+}

@@ -1,0 +1,31 @@
+package server
+
+import "github.com/consentd/consentd/consent"
+
+// A cluster that knows that it has lost acknowledged writes has no fresh views, so every decision
+// fails with STALE. This file gives those errors their reason, and lets the rest of the API go on.
+
+// lossReporter is a State that knows whether its cluster has lost acknowledged writes. A replica's
+// node and a near cache are.
+type lossReporter interface {
+	// LostWrites returns a consent.ErrLostWrites with the remedy, or nil if no writes are lost.
+	LostWrites() error
+}
+
+// lostWrites returns the state's LostWrites, if it has that method.
+func (c *core) lostWrites() error {
+	if state, reports := c.State.(lossReporter); reports {
+		return state.LostWrites()
+	}
+	return nil
+}
+
+// despiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It is
+// for reads that decide nothing. Commands read records and histories after an opt-out, and operators
+// need them to find what is missing.
+func (c *core) despiteLoss(view consent.View) consent.View {
+	if view.Bound == 0 {
+		view.Bound = c.everywhereWithin()
+	}
+	return view
+}
