@@ -55,6 +55,7 @@ type dataDir struct {
 	lock       io.Closer
 	nodeID     string
 	starts     []byte       // the numbers of the first start and of the newest ones
+	startsMu   sync.Mutex   // for a stop notice before the end of addStart
 	exchanging bool         // the databases are being replaced by those in offlineDir
 	writes     sync.RWMutex // shared by writes of small files, and held by Close
 	closed     bool
@@ -179,24 +180,36 @@ func (d *dataDir) create(nodeID string) error {
 	return d.save(format, d.bound)
 }
 
-// addStart records the number of a start durably.
-func (d *dataDir) addStart(number []byte) error {
+// loadStarts reads the numbers of the earlier starts.
+func (d *dataDir) loadStarts() error {
 	text, err := d.read(startsFile)
-	if err != nil {
-		return dataDirError(err)
-	}
-	d.starts = append([]byte(text[:len(text)-len(text)%startBytes]), number...)
+	d.startsMu.Lock()
+	defer d.startsMu.Unlock()
+	d.starts = []byte(text[:len(text)-len(text)%startBytes])
+	return dataDirError(err)
+}
+
+// addStart records the number of a start durably, after loadStarts.
+func (d *dataDir) addStart(number []byte) error {
+	d.startsMu.Lock()
+	d.starts = append(d.starts, number...)
 	if len(d.starts) > maxStarts*startBytes {
 		d.starts = slices.Delete(d.starts, startBytes, 2*startBytes)
 	}
+	d.startsMu.Unlock()
 	return dataDirError(d.write(startsFile, string(d.starts)))
 }
 
 // firstStart returns the number of the first start, which identifies the directory.
 func (d *dataDir) firstStart() []byte { return d.starts[:startBytes] }
 
-// start returns the numbers of the first and of the newest start.
+// start returns the numbers of the first and of the newest start, or nil before the first.
 func (d *dataDir) start() []byte {
+	d.startsMu.Lock()
+	defer d.startsMu.Unlock()
+	if len(d.starts) == 0 {
+		return nil
+	}
 	return slices.Concat(d.firstStart(), d.starts[len(d.starts)-startBytes:])
 }
 

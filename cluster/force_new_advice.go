@@ -48,7 +48,7 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 	const newest = "has the newest log of the voters that answer, but no majority without"
 	steps := fmt.Sprintf("stop the service of %s, run 'consentd cluster force-new %s' on its "+
 		"machine, and start it again. Then replace the other replicas: run their commands, if the "+
-		"status has any, and start them with empty data directories", survivor.ID, dir)
+		"status has any, and start them with empty data directories, never with the old ones", survivor.ID, dir)
 
 	switch {
 	case len(answering)+len(silent) < majority:
@@ -59,8 +59,8 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 	case h.leader == "":
 		return forceNewAdvice{
 			survivor: survivor.ID,
-			text: fmt.Sprintf("%s %s. Bring them back if you can. Only if their data is lost for "+
-				"good, %s", newest, idsOf(silent, " or "), steps),
+			text: fmt.Sprintf("%s %s. Bring a majority back if you can. Only if the data is lost "+
+				"for good, %s", newest, idsOf(silent, " or "), steps),
 		}
 	default: // a leader reaches the voters that this replica doesn't
 		return forceNewAdvice{}

@@ -44,9 +44,9 @@ type readIndexLoop struct {
 type freshnessProof struct {
 	asOf  time.Time
 	bound time.Duration
-	// loss is the error of lost writes that were known at asOf. Their restore may be later than asOf,
-	// so the proof doesn't show that this replica has applied it.
-	loss error
+	// duringLoss is true if lost writes were known at asOf. Their restore may be later than asOf, so
+	// the proof doesn't show that this replica has applied it.
+	duringLoss bool
 }
 
 // A proof is renewed roundsPerBound times within the staleness bound, and a query for the read
@@ -68,8 +68,8 @@ type readIndexReplica interface {
 	proofIndex(context.Context) (uint64, error)
 	// waitApplied waits until the store has applied an index.
 	waitApplied(context.Context, uint64) error
-	knownLoss() error // why the cluster lacks acknowledged writes, or nil
-	warnHigherBound() // called after the first proof
+	LostWrites() error // why the cluster lacks acknowledged writes, or nil
+	warnHigherBound()  // called after the first proof
 }
 
 func newReadIndexLoop(r readIndexReplica, log *slog.Logger) *readIndexLoop {
@@ -122,7 +122,7 @@ func (l *readIndexLoop) logStaleness(log *logs.Stale, failed error) {
 func (l *readIndexLoop) runRound(ctx context.Context) error {
 	r := l.rounds.Begin()
 	began, bound := l.replica.now(), l.replica.stalenessBound()
-	loss := l.replica.knownLoss()
+	duringLoss := l.replica.LostWrites() != nil
 	ctx, cancel := context.WithTimeout(ctx, bound)
 	defer cancel()
 	queryCtx, endQuery := context.WithTimeout(ctx, bound/queryFraction)
@@ -133,7 +133,9 @@ func (l *readIndexLoop) runRound(ctx context.Context) error {
 	}
 	if err == nil {
 		// The bound is no newer than the state that the readers of the proof see.
-		err = l.publish(freshnessProof{asOf: began, bound: l.replica.stalenessBound(), loss: loss})
+		err = l.publish(freshnessProof{
+			asOf: began, bound: l.replica.stalenessBound(), duringLoss: duringLoss,
+		})
 	}
 	r.End(err)
 	return err
@@ -192,7 +194,8 @@ func (n *Node) Term(context.Context) (uint64, error) {
 // proofIndex returns the current leader's read index: a log index that covers every write
 // acknowledged before the call. It waits while there is no leader. A call to another replica ends
 // when the leader changes, because only the new one can answer it. Decisions follow the proof that
-// rests on the index, so proofIndex also waits until the clocks have been compared.
+// rests on the index, so proofIndex also waits for the notes about lost writes, and until the clocks
+// have been compared.
 func (n *Node) proofIndex(ctx context.Context) (index uint64, err error) {
 	r := n.leader.current.Load()
 	for ; r.noLeader(); r = n.leader.current.Load() {
@@ -215,6 +218,9 @@ func (n *Node) proofIndex(ctx context.Context) (index uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+	if err := n.requireRecentNotes(ctx, r); err != nil {
+		return 0, err
+	}
 	return index, n.clocks.wait(ctx)
 }
 
@@ -233,7 +239,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := n.checkRunning(); err != nil {
 		return 0, err
 	}
-	lead := n.leader.current.Load().local
+	epoch := n.leader.current.Load()
+	lead := epoch.local
 	switch {
 	case n.failStop.err() != nil:
 		return 0, consent.ErrNotReady
@@ -243,6 +250,9 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := confirmTerm(
 		ctx, lead.term, raft.ServerID(n.dir.nodeID), n.servers(), n.peers.Term,
 	); err != nil {
+		return 0, err
+	}
+	if err := n.requireRecentNotes(ctx, epoch); err != nil { // followers take them from here
 		return 0, err
 	}
 	if err := n.stillLeads(lead); err != nil {

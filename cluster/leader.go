@@ -33,6 +33,8 @@ type leaderEpoch struct {
 	remote  Peer        // the other replica that leads, if it has an id
 	closing bool        // the node is being closed
 	period
+
+	notesAsOf atomic.Pointer[time.Time] // when the last fetchNotes began that succeeded, or nil
 }
 
 func newLeaderEpoch(local *leadership, remote Peer) *leaderEpoch {

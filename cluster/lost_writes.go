@@ -7,9 +7,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -21,8 +23,8 @@ import (
 // answers no check until an operator has restored the writes, or has given them up.
 //
 // The knowledge is the note about the stopped member (memberNotes). It isn't in the log, because the
-// log is what has failed, and there may be no leader. Notes are on disk, travel with reports, and
-// outlive force-new.
+// log is what has failed, and there may be no leader. Notes are on disk, travel with reports
+// (note_exchange.go), and outlive force-new.
 //
 // A replica with such a note returns views with a bound of zero, which are never fresh. So each
 // decision fails as it does on stale data. The proofs of freshness and the readiness go on, because
@@ -36,87 +38,74 @@ func isLoss(stop *consentv1.MemberStop) bool {
 	return stop.GetHasLastCopy() && strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
 }
 
-// lossError returns the error of checks while a note reports a loss, or else nil.
+// lossError returns the error of checks while a note reports a loss, or else nil. It has the steps
+// for one member, so that it fits into a status. The next member's follow when these are done.
 func lossError(stopped map[string]*peerv1.StoppedMember) error {
-	var steps []string
 	for _, id := range slices.Sorted(maps.Keys(stopped)) {
-		stop := stopped[id].GetStop()
-		if !isLoss(stop) {
-			continue
+		if stop := stopped[id].GetStop(); isLoss(stop) {
+			return apierrors.WithText(consent.ErrLostWrites, describeLoss(id, stop))
 		}
-		steps = append(steps, fmt.Sprintf("Stop the service of %s, and run '%s' on its machine. If "+
-			"its data is gone, run 'consentd cluster remove %s --gone-for-good'.",
-			id, strings.Join(withoutRemoval(stop.GetCommands()), "', then '"), id))
 	}
-	if len(steps) == 0 {
-		return nil
+	return nil
+}
+
+func describeLoss(id string, stop *consentv1.MemberStop) string {
+	commands := stop.GetCommands()
+	removal := "consentd cluster remove " + id
+	if len(commands) > 0 {
+		removal = commands[len(commands)-1] // with the addresses of the others
+	}
+	since := ""
+	if stop.GetMissingSince() != nil {
+		since = " since " + stop.GetMissingSince().AsTime().Format(time.RFC3339)
 	}
 
-	return apierrors.WithText(consent.ErrLostWrites, fmt.Sprintf("%s, and answers no check until they "+
-		"are restored or given up: see 'consentd cluster status'. %s", raftfix.ErrCommittedLost,
-		strings.TrimSuffix(strings.Join(steps, " "), ".")))
+	return fmt.Sprintf("%s, and answers no check until they are restored or given up. Stop the "+
+		"service of %s, and run once on its machine '%s'. If its data is gone, first record the "+
+		"withdrawals%s again, and then run '%s --gone-for-good'. These commands need a leader",
+		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
 }
 
 // LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
-// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh.
+// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh. It takes
+// no lock.
 func (n *Node) LostWrites() error {
-	if p := n.freshness.proof.Load(); p != nil {
-		return cmp.Or(n.knownLoss(), p.loss)
-	}
-	return n.knownLoss()
-}
-
-// knownLoss returns the lossError of this replica's notes. It takes no lock.
-func (n *Node) knownLoss() error {
 	if loss := n.notes.loss.Load(); loss != nil {
 		return *loss
 	}
 	return nil
 }
 
-// exchangesPerBound is how often the notes are exchanged within the staleness bound. A note goes
-// from a follower to the leader, and from there to the other replicas and their sidecars.
-const exchangesPerBound = 4
+// repairNoticeTimeout limits how long the reply to a repair waits for the other members.
+const repairNoticeTimeout = 3 * time.Second
 
-// exchangeNotes fetches the notes of other members until the context ends. A stopping replica tells
-// all members that it reaches. The others learn of a loss here, within the staleness bound.
-func (n *Node) exchangeNotes(ctx context.Context) {
-	for {
-		interval := n.stalenessBound() / exchangesPerBound
-		if pause.For(ctx, interval) != nil {
+// waitRepairKnown returns once no member that answers takes a member's writes for lost. Otherwise the
+// operator's next check might advise a second restore, which would drop the consents since the first.
+func (n *Node) waitRepairKnown(ctx context.Context, id string) {
+	ctx, cancel := answers.WithReplyMargin(ctx, repairNoticeTimeout)
+	defer cancel()
+	ctx, limit := context.WithTimeout(ctx, repairNoticeTimeout)
+	defer limit()
+
+	reportsLoss := func(m member) bool {
+		return slices.ContainsFunc(m.report.GetStopped(), func(note *peerv1.StoppedMember) bool {
+			return note.GetNodeId() == id && isLoss(note.GetStop())
+		})
+	}
+	for slices.ContainsFunc(n.clusterHealth(ctx).members, reportsLoss) {
+		if pause.For(ctx, maxBackoff) != nil {
 			return
 		}
-
-		round, cancel := context.WithTimeout(ctx, interval)
-		askAll(n.proofPartners(), func(partner Peer) error {
-			_, err := n.memberReport(round, partner) // the next round asks again
-			return err
-		})
-		cancel()
-	}
-}
-
-// proofPartners returns the members with which this replica proves freshness. A replica that reaches
-// none of them stops answering anyway.
-func (n *Node) proofPartners() []Peer {
-	switch leader := n.leader.current.Load(); {
-	case leader.isRemote():
-		return []Peer{leader.remote}
-	case leader.local != nil:
-		_, others := splitMembers(n.servers(), n.dir.nodeID)
-		return mapped(others, peerOf)
-	default:
-		return nil
 	}
 }
 
 // carriedLosses returns the notes that a cluster made by force-new inherits from a former one. The
 // new cluster lacks the same writes.
 func carriedLosses(
-	stopped map[string]*peerv1.StoppedMember, formerClusterID string,
+	stopped map[string]*peerv1.StoppedMember, survivor, formerClusterID string,
 ) map[string]*peerv1.StoppedMember {
-	maps.DeleteFunc(stopped, func(_ string, note *peerv1.StoppedMember) bool {
-		return !isLoss(note.GetStop())
+	maps.DeleteFunc(stopped, func(id string, note *peerv1.StoppedMember) bool {
+		return !isLoss(note.GetStop()) || id == survivor
 	})
 	for _, note := range stopped {
 		note.FormerClusterId = cmp.Or(note.GetFormerClusterId(), formerClusterID)

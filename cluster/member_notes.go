@@ -78,6 +78,7 @@ func (m *memberNotes) record(of Peer, report *peerv1.ReportResponse) {
 	if note := m.stopped[of.ID]; hasRecovered(note, report) {
 		changed = m.take(&peerv1.StoppedMember{
 			NodeId: of.ID, NotedUs: note.GetNotedUs() + 1, Merged: note.GetMerged(),
+			Retired: note.GetRetired(),
 		})
 	}
 	m.mu.Unlock()
@@ -152,11 +153,15 @@ func (m *memberNotes) addMemories(to *peerv1.ReportResponse, members []raft.Serv
 // so its rules are recorded too. The caller holds m.mu.
 func (m *memberNotes) take(note *peerv1.StoppedMember) (changed bool) {
 	id := note.GetNodeId()
-	if note.GetNotedUs() <= m.stopped[id].GetNotedUs() || id == m.dir.nodeID {
+	if note.GetNotedUs() <= m.stopped[id].GetNotedUs() {
 		return false
 	}
 	m.stopped[id] = note
 	m.publishLoss()
+
+	if id == m.dir.nodeID { // a loss counts even so: other data has stopped under this id
+		return true
+	}
 	if last := m.reported[id]; consent.Rules(note.GetRules()) > last.rules {
 		last.rules, last.version = consent.Rules(note.GetRules()), note.GetVersion()
 		m.reported[id] = last
@@ -186,15 +191,28 @@ func (m *memberNotes) update(id string, change func(*peerv1.StoppedMember)) {
 		note = proto.CloneOf(known)
 	}
 	note.NotedUs = max(time.Now().UnixMicro(), note.GetNotedUs()+1)
+	hadLastCopy := note.GetStop().GetHasLastCopy()
 	change(note)
 	if stop := note.GetStop(); stop.GetHasLastCopy() && note.GetMerged() > 0 &&
 		note.GetApplied() <= note.GetMerged() {
 		stop.HasLastCopy, stop.Error = false, stop.GetError()+". Its writes were restored"
 		stop.Commands = stop.GetCommands()[max(0, len(stop.GetCommands())-1):] // replaces the replica
 	}
+	if hadLastCopy && !note.GetStop().GetHasLastCopy() && len(note.GetStart()) > 0 {
+		note.Retired = append(note.Retired, note.GetStart())
+	}
 	m.take(note)
 	m.mu.Unlock()
 	_ = m.save() // logged
+}
+
+// isRetired reports whether a notice comes from data whose last copy was restored or given up.
+func (m *memberNotes) isRetired(notice *peerv1.StoppedMember) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.ContainsFunc(m.stopped[notice.GetNodeId()].GetRetired(), func(start []byte) bool {
+		return bytes.Equal(start, notice.GetStart())
+	})
 }
 
 // noteRestore records that a backup of a stopped member's data was restored into this cluster. A

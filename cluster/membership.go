@@ -380,6 +380,9 @@ func (n *Node) remove(
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE, NodeId: id,
 		GoneForGood: goneForGood,
 	})
+	if err == nil && isLoss(lost) {
+		n.waitRepairKnown(ctx, id)
+	}
 	return lost, err
 }
 

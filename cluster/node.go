@@ -138,6 +138,9 @@ func (n *Node) openDir() (err error) {
 	}
 	n.onClose(n.dir.Close)
 	n.notes = openMemberNotes(n.dir, o.Logger)
+	if err := n.dir.loadStarts(); err != nil {
+		return err
+	}
 	backedUp, _ := n.dir.read(backupTimeFile) // an invalid file is like a missing one
 	n.backedUp.at, _ = time.Parse(time.RFC3339, strings.TrimSpace(backedUp))
 	if entry, _ := n.dir.read(slowEntryFile); entry != "" {

@@ -382,7 +382,8 @@ func ForceNewCluster(o OfflineOptions, confirm func(LastState) error) (
 	}
 
 	_, stopped := r.original.readMemberNotes()
-	if err := r.dir.writeMemberNotes(nil, carriedLosses(stopped, r.state.ClusterID)); err != nil {
+	losses := carriedLosses(stopped, r.state.NodeID, r.state.ClusterID)
+	if err := r.dir.writeMemberNotes(nil, losses); err != nil {
 		return r.state, "", dataDirError(err)
 	}
 

@@ -158,7 +158,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	if within := n.EverywhereWithin(); within > 0 {
 		status.EverywhereWithin = durationpb.New(within)
 	}
-	if loss := n.knownLoss(); loss != nil {
+	if loss := n.LostWrites(); loss != nil {
 		status.Warnings = append(status.Warnings, loss.Error())
 	}
 
@@ -173,7 +173,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 		}
 
 		flaws := []string{r.differentState(m), r.slowDisk(m), n.clocks.problemOf(m.ID)}
-		if m.report != nil && n.knownLoss() != nil {
+		if m.report != nil && n.LostWrites() != nil {
 			flaws = append(flaws, "lacks acknowledged writes")
 		}
 		if m.ID == advice.survivor {

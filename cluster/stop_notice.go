@@ -103,6 +103,10 @@ func (n *Node) lastCopyError(cause error, commands ...string) *stopError {
 // known as applied after a restart, and then the leader's would replace it.
 const lastCopyFile = "DIFFERS"
 
+// positionLine follows the error of a last copy in lastCopyFile, for the notices of later starts.
+// Version 0.4.0 doesn't write it, and skips it.
+const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
+
 // stopWithLastCopy ends this replica for good.
 func (n *Node) stopWithLastCopy(e *stopError) {
 	before, _ := n.logs.Applied() // the ledger knows nearly the same index
@@ -111,7 +115,9 @@ func (n *Node) stopWithLastCopy(e *stopError) {
 	if n.logs.GetLog(e.note.GetApplied(), &entry) == nil {
 		e.note.Term, e.note.WrittenUs = entry.Term, entry.AppendedAt.UnixMicro()
 	}
-	n.failStop.report(n.refuseForGood(e))
+
+	position := fmt.Sprintf(positionLine, e.note.GetApplied(), e.note.GetTerm(), e.note.GetWrittenUs())
+	n.failStop.report(errors.Join(e, n.dir.write(lastCopyFile, e.Error()+position)))
 }
 
 // refuseForGood records an error that all later starts return too, and returns it.
@@ -133,10 +139,15 @@ func (n *Node) checkLastCopy() error {
 		return n.replaceError(fmt.Errorf("%w%s", errOldCopy, why))
 	}
 	cause := fmt.Errorf("%w: %s", ErrDataDir, reason)
+	stop := n.differsError(cause)
 	if strings.HasPrefix(reason, raftfix.ErrCommittedLost.Error()) {
-		return n.lostError(cause)
+		stop = n.lostError(cause)
 	}
-	return n.differsError(cause)
+	if at := strings.LastIndex(text, "\napplied"); at >= 0 {
+		note := stop.note
+		_, _ = fmt.Sscanf(text[at:], positionLine, &note.Applied, &note.Term, &note.WrittenUs) // or 0
+	}
+	return stop
 }
 
 // command returns a command of 'consentd cluster' that works on the machine of this replica while
@@ -176,6 +187,7 @@ func (n *Node) announceStop(err error) {
 		note = n.replaceError(err).note
 	}
 	note.NodeId, note.Stop.Time = n.dir.nodeID, timestamppb.New(n.now())
+	note.Start = n.dir.start()
 	note.Rules, note.Version = uint32(n.options.tuning.rules.Newest), n.options.Version
 	if n.options.Wire != nil && n.options.Wire.SetIdentity(
 		n.dir.binding().clusterID, n.dir.nodeID) != nil {
@@ -230,6 +242,10 @@ func (n *Node) noteStop(s *peerv1.StoppedMember) error {
 	if listed, _ := splitMembers(n.servers(), id); s.GetStop() == nil || listed.ID == "" {
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
+	if n.notes.isRetired(s) {
+		return fmt.Errorf("%w: the writes of this data directory of %s were restored or given up",
+			consent.ErrUnknownMember, id)
+	}
 	n.log.Error("another replica has stopped", "replica", id, "error", describeStop(s.GetStop()))
 
 	// A service manager may start the replica again. The first reason stays, and so does the time of
@@ -245,6 +261,7 @@ func (n *Node) noteStop(s *peerv1.StoppedMember) error {
 	n.notes.update(id, func(note *peerv1.StoppedMember) {
 		note.Rules, note.Version = s.GetRules(), s.GetVersion()
 		note.Stop, note.Applied = s.GetStop(), max(s.GetApplied(), note.GetApplied())
+		note.Start = s.GetStart()
 	})
 	return nil
 }

@@ -36,8 +36,8 @@ func (s *permissionService) explainPast(
 	if err != nil {
 		return nil, err
 	}
-	if err := s.lostWrites(); err != nil { // they may be of that time
-		return nil, err
+	if view.Bound == 0 { // writes are lost, and may be of that time
+		return nil, consent.ErrStale
 	}
 	at := consent.TimeOf(r.GetAt().AsTime())
 	switch {

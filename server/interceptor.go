@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -166,14 +167,12 @@ func (c *core) runStream(
 func (c *core) toStatus(ctx context.Context, method string, err error) *status.Status {
 	s := statusOf(err)
 	if s.Message() == consent.ErrNotReady.Error() {
-		if why := c.Ready(); why != nil {
+		if why := cmp.Or(c.lostWrites(), c.Ready()); why != nil {
 			s = statusOf(withText(consent.ErrNotReady, why.Error()))
 		}
 	}
 	if s.Message() == consent.ErrStale.Error() {
-		if loss := c.lostWrites(); loss != nil {
-			s = statusOf(loss)
-		}
+		s = cmp.Or(c.lossStatus(), s)
 	}
 	var library interface{ GRPCStatus() *status.Status }
 	switch {

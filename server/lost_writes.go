@@ -1,6 +1,9 @@
 package server
 
-import "github.com/consentd/consentd/consent"
+import (
+	"github.com/consentd/consentd/consent"
+	"google.golang.org/grpc/status"
+)
 
 // A cluster that knows that it has lost acknowledged writes has no fresh views, so every decision
 // fails with STALE. This file gives those errors their reason, and lets the rest of the API go on.
@@ -18,6 +21,20 @@ func (c *core) lostWrites() error {
 		return state.LostWrites()
 	}
 	return nil
+}
+
+// lossStatus returns the status of a STALE that is due to lost writes, or nil.
+func (c *core) lossStatus() *status.Status {
+	loss := c.lostWrites()
+	switch {
+	case loss == nil:
+		return nil
+	case c.Ready() != nil:
+		// This server is cut off, and may have missed the repair. So another one is worth a try.
+		return statusOf(withText(consent.ErrStale, loss.Error()))
+	default:
+		return statusOf(loss)
+	}
 }
 
 // despiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It is

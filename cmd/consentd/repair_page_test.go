@@ -1,16 +1,19 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // repairTests has the test of each section of docs/repair.md that has commands.
@@ -29,7 +32,7 @@ func repairCommands(t *testing.T) map[string][]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := regexp.MustCompile("(?m)(?:^    |`)(consentd cluster [^`\n]*)")
+	command := regexp.MustCompile("(?:\n    |`)(consentd cluster [^`\n]*)")
 	commands := map[string][]string{}
 	for _, section := range strings.Split(string(page), "\n## ")[1:] {
 		heading, text, _ := strings.Cut(section, "\n")
@@ -175,6 +178,7 @@ func (r *repair) lostWrites() {
 		r.waitNoAnswer(addr)
 		r.withdraw(addr, "carl")
 		clitest.Must(r.t, addr, "subject", "history", "carl")
+		r.wantNoDecisions(addr)
 	}
 	r.waitAnswer(released.Addr, "anna", "STALE")
 	r.n2.WaitStatus(r.t, "/readyz", 200)
@@ -235,6 +239,11 @@ func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
 		step()
 	}
 	r.withdraw(r.n1.Addr, "anna")
+	// The others may use n1's term again. If their log were then as long as n1's, its last entry would
+	// seem to match, and only the comparison of records would find the loss, minutes later.
+	for i := range 40 {
+		r.withdraw(r.n1.Addr, fmt.Sprint("other-", i))
+	}
 	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
 	r.n3.Kill(r.t)
 	r.forkTerm = r.status(r.n1).Term
@@ -332,6 +341,37 @@ func (r *repair) waitAnswer(addr, subject, text string) {
 func (r *repair) waitNoAnswer(addr string) {
 	r.t.Helper()
 	r.waitAnswer(addr, "anna", "consentd cluster restore lost.backup --replace")
+}
+
+// wantNoDecisions asks about Anna in all other ways than by a plain check.
+func (r *repair) wantNoDecisions(addr string) {
+	r.t.Helper()
+	list := clitest.WriteFile(r.t, "ids.txt", "anna\n")
+	past := time.Now().Add(-time.Second).Format(time.RFC3339)
+	for _, command := range [][]string{
+		{"check", "anna", repairedPermission, "--fully-consistent"},
+		{"check", "anna", repairedPermission, "--explain"},
+		{"check", "anna", repairedPermission, "--at", past},
+		{"segment", repairedPermission, "--in", list},
+	} {
+		if got := clitest.Ask(r.t, addr, command...); !strings.Contains(got.Stderr, "answers no check") {
+			r.t.Errorf("%q at %s: %+v", command, addr, got)
+		}
+	}
+
+	preview := clitest.Ask(r.t, addr, "record", "withdraw", "anna", repairedPermission, "--dry-run")
+	if strings.Contains(preview.Stdout, "ALLOW") {
+		r.t.Errorf("a preview at %s shows an answer:\n%s", addr, preview.Stdout)
+	}
+
+	checks := consentv1.NewPermissionServiceClient(clitest.Dial(r.t, addr))
+	_, err := checks.BatchCheck(r.t.Context(), &consentv1.BatchCheckRequest{
+		Permissions: []string{repairedPermission},
+		Questions:   []*consentv1.CheckQuestion{{Subject: "anna"}},
+	})
+	if !strings.Contains(fmt.Sprint(err), "answers no check") {
+		r.t.Errorf("a batch at %s returns %v", addr, err)
+	}
 }
 
 // waitStatus returns the status once it has a text.

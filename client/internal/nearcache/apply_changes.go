@@ -232,6 +232,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 				Earliest: consent.TimeOf(first.AsTime()), Latest: consent.TimeOf(last.AsTime()),
 			})
 	}
+	r.noteLoss(m.GetLostWrites())
 	if age == nil {
 		ping.finish(errNotProven)
 		return nil
@@ -245,20 +246,21 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 		r.publishReset()
 	}
 	r.provenAt = asOf
-	r.prove(asOf, m.GetLostWrites())
+	validFor := r.bounds.effective()
+	if m.GetLostWrites() != nil {
+		validFor = 0 // the state still serves to prepare opt-outs, but no decision
+	}
+	r.cache.Prove(asOf, validFor)
 	ping.finish(nil)
 	return nil
 }
 
-// prove publishes a freshness proof. After a loss of writes, its bound is zero: the state still
-// serves to prepare opt-outs, but no decision.
-func (r *reader) prove(asOf time.Time, lost *consentv1.WatchLostWrites) {
-	if lost != nil {
-		loss := apierrors.WithText(consent.ErrLostWrites, lost.GetError())
-		r.bounds.loss.Store(&loss)
-		r.cache.Prove(asOf, 0)
+// noteLoss keeps the error for checks while the cluster has lost writes. lost is nil otherwise.
+func (r *reader) noteLoss(lost *consentv1.WatchLostWrites) {
+	if lost == nil {
+		r.bounds.loss.Store(nil)
 		return
 	}
-	r.cache.Prove(asOf, r.bounds.effective())
-	r.bounds.loss.Store(nil)
+	loss := apierrors.WithText(consent.ErrLostWrites, lost.GetError())
+	r.bounds.loss.Store(&loss)
 }

@@ -848,8 +848,13 @@ type StoppedMember struct {
 	Version string `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
 	// The cluster that it has stopped in, if force-new has made another cluster of that one since.
 	FormerClusterId string `protobuf:"bytes,10,opt,name=former_cluster_id,json=formerClusterId,proto3" json:"former_cluster_id,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The first and the newest start of the data that has stopped. Empty up to version 0.4.0.
+	Start []byte `protobuf:"bytes,11,opt,name=start,proto3" json:"start,omitempty"`
+	// The starts of former data of this member, whose last copy was restored or given up. Such data
+	// never runs again, but may repeat its notice, which is refused then.
+	Retired       [][]byte `protobuf:"bytes,12,rep,name=retired,proto3" json:"retired,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoppedMember) Reset() {
@@ -950,6 +955,20 @@ func (x *StoppedMember) GetFormerClusterId() string {
 		return x.FormerClusterId
 	}
 	return ""
+}
+
+func (x *StoppedMember) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *StoppedMember) GetRetired() [][]byte {
+	if x != nil {
+		return x.Retired
+	}
+	return nil
 }
 
 // StateChecksum is a checksum of the replica's state after the entry with an index.
@@ -1594,7 +1613,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aB\n" +
 	"\x14UnhealthySinceSEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb0\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe0\x02\n" +
 	"\rStoppedMember\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\bnoted_us\x18\x02 \x01(\x03R\anotedUs\x12*\n" +
@@ -1607,7 +1626,9 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x05rules\x18\b \x01(\rR\x05rules\x12\x18\n" +
 	"\aversion\x18\t \x01(\tR\aversion\x12*\n" +
 	"\x11former_cluster_id\x18\n" +
-	" \x01(\tR\x0fformerClusterId\"7\n" +
+	" \x01(\tR\x0fformerClusterId\x12\x14\n" +
+	"\x05start\x18\v \x01(\fR\x05start\x12\x18\n" +
+	"\aretired\x18\f \x03(\fR\aretired\"7\n" +
 	"\rStateChecksum\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
 	"\x03sum\x18\x02 \x01(\x06R\x03sum\"\xb7\x02\n" +

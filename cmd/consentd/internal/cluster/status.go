@@ -127,7 +127,7 @@ type stopOutput struct {
 	MissingSince *string `json:"writes_missing_since"`
 }
 
-func (s *stopOutput) text(w io.Writer, id string) {
+func (s *stopOutput) text(w io.Writer, id string, hasLeader bool) {
 	fmt.Fprintf(w, "%s stopped at %s: %s\n", id, s.Time, s.Error)
 	if s.HasLastCopy {
 		since := ""
@@ -140,7 +140,11 @@ func (s *stopOutput) text(w io.Writer, id string) {
 	if len(s.Commands) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "Stop the service of %s. Then run on its machine:\n", id)
+	when := "Then"
+	if !hasLeader {
+		when = "Once there is a leader,"
+	}
+	fmt.Fprintf(w, "Stop the service of %s. %s run on its machine:\n", id, when)
 	for _, command := range s.Commands {
 		fmt.Fprintf(w, "    %s\n", command)
 	}
@@ -253,7 +257,7 @@ func (out *clusterOutput) table(w io.Writer) {
 	}
 	for _, m := range out.Members {
 		if m.Stopped != nil {
-			m.Stopped.text(w, m.ID)
+			m.Stopped.text(w, m.ID, out.Leader != "")
 		}
 	}
 	if out.MaxStaleness != nil {

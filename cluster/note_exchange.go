@@ -1,0 +1,102 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
+	"github.com/hashicorp/raft"
+)
+
+// A stopping replica tells only the members that it reaches. Another one may be cut off or suspended
+// then, and must not answer when it is back. So a proof of freshness also needs recent notes, from
+// the replicas that the proof rests on: a follower's from the leader, and the leader's from a
+// majority. They are fetched in the background, so that a proof rarely waits for them.
+
+// The notes are fetched exchangesPerBound times within the staleness bound. So a note gets from a
+// follower to the leader, and on to the other replicas and their sidecars, within the bound. A proof
+// needs notes that are no older than two of these intervals.
+const exchangesPerBound = 4
+
+// exchangeNotes keeps the notes recent until the context ends.
+func (n *Node) exchangeNotes(ctx context.Context) {
+	for ctx.Err() == nil {
+		interval := n.stalenessBound() / exchangesPerBound
+		round, cancel := context.WithTimeout(ctx, interval)
+
+		// An epoch's first exchange belongs to its first proof. Only then is a new leader known to
+		// have the notes of a majority.
+		if epoch := n.leader.current.Load(); epoch.notesAsOf.Load() != nil {
+			_ = n.fetchNotes(round, epoch) // after an error, the next proof tries itself
+		}
+
+		_ = pause.For(round, interval) // members beyond the majority may answer meanwhile
+		cancel()
+	}
+}
+
+// requireRecentNotes returns nil once this replica has recent notes of an epoch's leader, or as the
+// leader those of a majority.
+func (n *Node) requireRecentNotes(ctx context.Context, epoch *leaderEpoch) error {
+	if asOf := epoch.notesAsOf.Load(); asOf != nil {
+		maxAge := 2 * n.stalenessBound() / exchangesPerBound
+		notes := consent.View{Head: n.store.Head(), FreshAsOf: *asOf, Bound: maxAge}
+		if _, recent := notes.Age(n.now()); recent {
+			return nil
+		}
+	}
+
+	ctx, cancel := epoch.limit(ctx)
+	defer cancel()
+	return n.fetchNotes(ctx, epoch)
+}
+
+// fetchNotes asks for the reports of an epoch's leader, or as the leader for those of all members. It
+// returns once enough have arrived. The other calls go on until the context ends.
+func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
+	began := n.now()
+	sources, needed := n.noteSources(epoch)
+
+	counted := make(chan bool, len(sources))
+	for _, source := range sources {
+		go func() {
+			_, err := n.memberReport(ctx, peerOf(source))
+			counted <- err == nil && source.Suffrage == raft.Voter
+		}()
+	}
+
+	for outstanding := len(sources); needed > 0; outstanding-- {
+		if outstanding == 0 {
+			return fmt.Errorf("%w: %d more replicas have to say whether writes are lost",
+				consent.ErrUnreached, needed)
+		}
+		select {
+		case counts := <-counted:
+			if counts {
+				needed--
+			}
+		case <-ctx.Done():
+			return fmt.Errorf("asking whether writes are lost: %w", ctx.Err())
+		}
+	}
+	epoch.notesAsOf.Store(&began)
+	return nil
+}
+
+// noteSources returns the members to ask for their notes, and how many voters have to answer.
+func (n *Node) noteSources(epoch *leaderEpoch) (sources []raft.Server, needed int) {
+	if epoch.isRemote() {
+		leader := newVoter(epoch.remote.ID, raft.ServerAddress(epoch.remote.Address))
+		return []raft.Server{leader}, 1
+	}
+
+	_, others := splitMembers(n.servers(), n.dir.nodeID)
+	voters := 1
+	for _, m := range others {
+		if m.Suffrage == raft.Voter {
+			voters++
+		}
+	}
+	return others, quorumSize(voters) - 1
+}
