@@ -48,7 +48,8 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 	const newest = "has the newest log of the voters that answer, but no majority without"
 	steps := fmt.Sprintf("stop the service of %s, run 'consentd cluster force-new %s' on its "+
 		"machine, and start it again. Then replace the other replicas: run their commands, if the "+
-		"status has any, and start them with empty data directories, never with the old ones", survivor.ID, dir)
+		"status has any, and start them with empty data directories, never with the old ones",
+		survivor.ID, dir)
 
 	switch {
 	case len(answering)+len(silent) < majority:

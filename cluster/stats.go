@@ -117,7 +117,9 @@ func (n *Node) Stats() Stats {
 	}
 	s.Stopped, s.LastCopy = map[string]bool{}, map[string]bool{}
 	for _, m := range n.servers() {
-		s.Stopped[string(m.ID)], s.LastCopy[string(m.ID)] = n.notes.stopOf(string(m.ID)) != nil, false
+		id := string(m.ID)
+		s.Stopped[id] = n.notes.stopOf(id) != nil
+		s.LastCopy[id] = false
 		s.Members++
 		if m.Suffrage == raft.Voter {
 			s.Voters++

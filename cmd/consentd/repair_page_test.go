@@ -354,7 +354,8 @@ func (r *repair) wantNoDecisions(addr string) {
 		{"check", "anna", repairedPermission, "--at", past},
 		{"segment", repairedPermission, "--in", list},
 	} {
-		if got := clitest.Ask(r.t, addr, command...); !strings.Contains(got.Stderr, "answers no check") {
+		got := clitest.Ask(r.t, addr, command...)
+		if !strings.Contains(got.Stderr, "answers no check") {
 			r.t.Errorf("%q at %s: %+v", command, addr, got)
 		}
 	}

@@ -139,8 +139,8 @@ it again, start it with an empty data directory.
 
 A replica that has stopped and may have the last copy of acknowledged writes isn't removed until they are
 restored. The error has the commands. If its disk is lost, --gone-for-good removes it all the same. That
-gives the writes up, and a cluster that has stopped answering checks because of them answers again. So first
-record the missing withdrawals again: 'consentd cluster status' says since when.`,
+gives the writes up, and a cluster that has stopped answering checks because of them answers again.
+So first record the missing withdrawals again: 'consentd cluster status' says since when.`,
 		Example: "  consentd cluster remove n3", Args: oneMember,
 	}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 		reply, err := s.RemoveMember(ctx, &consentv1.RemoveMemberRequest{
