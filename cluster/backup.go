@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/codec"
@@ -316,24 +317,21 @@ const backupTimeFile = "last-backup"
 // backupTime is the creation time of the newest backup from this replica. It is kept across
 // restarts, so that alerts about old backups work at once after a start.
 type backupTime struct {
-	mu sync.Mutex
-	at time.Time
+	// at is read without the lock: proofs of freshness need reports, which must not wait for a disk.
+	at     atomic.Pointer[time.Time]
+	saving sync.Mutex // held while at is raised and written
 }
 
 // lastBackup returns the creation time of the newest backup from this replica, or the zero time.
-func (n *Node) lastBackup() time.Time {
-	n.backedUp.mu.Lock()
-	defer n.backedUp.mu.Unlock()
-	return n.backedUp.at
-}
+func (n *Node) lastBackup() time.Time { return *n.backedUp.at.Load() }
 
 func (n *Node) setLastBackup(madeAt time.Time) {
-	n.backedUp.mu.Lock()
-	defer n.backedUp.mu.Unlock()
-	if !madeAt.After(n.backedUp.at) {
+	n.backedUp.saving.Lock()
+	defer n.backedUp.saving.Unlock()
+	if !madeAt.After(n.lastBackup()) {
 		return
 	}
-	n.backedUp.at = madeAt
+	n.backedUp.at.Store(&madeAt)
 	if err := n.dir.write(backupTimeFile, madeAt.UTC().Format(time.RFC3339)+"\n"); err != nil {
 		n.log.Warn("failed to save the time of the last backup", "error", err) // it is valid
 	}

@@ -142,7 +142,8 @@ func (n *Node) openDir() (err error) {
 		return err
 	}
 	backedUp, _ := n.dir.read(backupTimeFile) // an invalid file is like a missing one
-	n.backedUp.at, _ = time.Parse(time.RFC3339, strings.TrimSpace(backedUp))
+	backedUpAt, _ := time.Parse(time.RFC3339, strings.TrimSpace(backedUp))
+	n.backedUp.at.Store(&backedUpAt)
 	if entry, _ := n.dir.read(slowEntryFile); entry != "" {
 		n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed "+
 			"while it applied %s. It is applied again now. If that repeats, start this replica "+
