@@ -17,8 +17,9 @@ import (
 	"github.com/consentd/consentd/cluster/chaos"
 )
 
-// bugAttempts is the number of runs in which a judge has to find a bug.
-const bugAttempts = 20
+// bugAttempts is the number of runs in which a judge has to find a bug. Most show in the first run,
+// but the rarest in about one of eight.
+const bugAttempts = 60
 
 // deliberateCode is added to each package that has a deliberate bug.
 const deliberateCode = `package %s

@@ -250,7 +250,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 	if m.GetLostWrites() != nil {
 		validFor = 0 // the state still serves to prepare opt-outs, but no decision
 	}
-	r.cache.Prove(asOf, validFor)
+	r.cache.Prove(r.provenAt, validFor)
 	ping.finish(nil)
 	return nil
 }

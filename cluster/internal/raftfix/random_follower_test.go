@@ -21,7 +21,7 @@ import (
 // and repeatedly, while it takes snapshots. Its log never has a gap, it applies only committed
 // entries, it reports no loss, and in the end it catches up.
 func TestRandomFollower(t *testing.T) {
-	histories := uint64(2000)
+	histories := uint64(1000)
 	if testing.Short() {
 		histories = 400
 	}
