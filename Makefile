@@ -113,10 +113,13 @@ chaos: chaos-processes chaos-inprocess chaos-bugs ## Break clusters CHAOSRUNS ti
 chaos-processes: ## Break clusters of processes CHAOSRUNS times (30), and damage their disks; CHAOSSEED repeats, CHAOSFAULTS chooses
 	$(CHAOS) $(GO) test -count=1 -timeout=2h -v ./cluster/chaos
 
+# The tests of power loss look for wrong states on disk, and take ten times as long with the race detector. .ci/run gives
+# them a few runs with it.
 .PHONY: chaos-inprocess
 chaos-inprocess: RACE = $(if $(filter 1,$(shell $(GO) env CGO_ENABLED)),-race)
-chaos-inprocess: ## Break clusters in one process CHAOSRUNS times (30), with the race detector; CHAOSSEED repeats
-	$(CHAOS) $(GO) test $(RACE) -count=1 -timeout=2h -v -run='^TestChaos|SurvivesPowerLoss$$|^TestReplicasAgree$$' ./cluster
+chaos-inprocess: ## Break clusters in one process CHAOSRUNS times (30) with the race detector, and cut the power of disks; CHAOSSEED repeats
+	$(CHAOS) $(GO) test $(RACE) -count=1 -timeout=2h -v -run='^TestChaos' ./cluster
+	$(CHAOS) $(GO) test -count=1 -timeout=2h -v -run='SurvivesPowerLoss$$|^TestReplicasAgree$$' ./cluster
 
 .PHONY: chaos-bugs
 chaos-bugs: ## Show that the judges of the chaos runs find every deliberate bug, or those that match CHAOSBUGS

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/consentd/consentd/internal/test/logtest"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -98,11 +99,11 @@ func (b *bootCluster) buildAll(ids ...string) []*bootReplica {
 // open opens the replica, at the address of the last time if there was one.
 func (b *bootReplica) open() {
 	b.cluster.tb.Helper()
-	listen := "127.0.0.1:0"
 	if b.mux != nil {
-		listen = b.mux.Address()
+		b.openAt(b.mux.Address())
+		return
 	}
-	b.openAt(listen)
+	b.openAt(testnet.FreeAddress(b.cluster.tb)) // no other socket takes it during a restart
 }
 
 func (b *bootReplica) openAt(listen string) {
