@@ -28,6 +28,9 @@ type Answer struct {
 	// MayAskFrom is since when the person may be asked for consent after a denial, where they come by
 	// themselves; zero for never. The policy has to set ask_again_after.
 	MayAskFrom consent.Time
+	// IgnoredSignals are those of Question.Signals that the policy can't use for this permission,
+	// because it lacks tcf or gpc: objection. Replicas of 0.4.0 and older name none.
+	IgnoredSignals SignalSet
 }
 
 // Vendors is a list of vendors, by their ids in the IAB's Global Vendor List.
@@ -75,8 +78,7 @@ type dataState struct {
 	revision      consent.Revision
 	policyVersion int64
 	age           time.Duration // when the replica answered; after setAge, at that moment
-	// Time from the reply to the staleness bound; 0 if the reply doesn't include it.
-	remaining time.Duration
+	bound         time.Duration // the server's staleness bound; 0 if the reply doesn't show it
 
 	// setAge sets these fields.
 	elapsed time.Duration // part of the age: the time since the attempt began
@@ -91,12 +93,11 @@ func (c *Client) setAge(s *dataState, d consent.Consistency, began time.Time) er
 		c.seen.update(s.revision, d.AtLeast.Epoch)
 	}
 	s.maxAge = c.maxAge()
-	if s.remaining != 0 {
-		bound := s.age + s.remaining
-		if c.streams.bound.Load() != int64(bound) {
-			c.streams.bound.Store(int64(bound))
+	if s.bound > 0 {
+		if c.streams.bound.Load() != int64(s.bound) {
+			c.streams.bound.Store(int64(s.bound))
 		}
-		s.maxAge = min(c.maxAge(), bound)
+		s.maxAge = min(c.maxAge(), s.bound)
 	}
 	s.elapsed = answers.Elapsed(began, c.o.now())
 	s.age += s.elapsed
@@ -112,15 +113,19 @@ func (c *Client) setAge(s *dataState, d consent.Consistency, began time.Time) er
 	}
 }
 
-// remainingBound returns the time that was left until the staleness bound when the reply was made,
-// and 0 if no result includes it. It is the CacheFor of an answer that doesn't change before.
-func remainingBound(results []wire.Result) time.Duration {
-	for i := range results {
-		if results[i].NextChange.IsZero() && results[i].CacheFor > 0 {
-			return results[i].CacheFor
-		}
+// inferBound finds the staleness bound of an older server, whose replies don't name it. An answer
+// without a next change may be cached until the data reaches the bound.
+func (s *dataState) inferBound(cacheFor time.Duration, hasNextChange bool) {
+	if s.bound == 0 && cacheFor > 0 && !hasNextChange {
+		s.bound = s.age + cacheFor
 	}
-	return 0
+}
+
+// inferBoundFrom is inferBound for the results of a question.
+func (s *dataState) inferBoundFrom(results []wire.Result) {
+	for i := range results {
+		s.inferBound(results[i].CacheFor, !results[i].NextChange.IsZero())
+	}
 }
 
 // cacheFor converts the CacheFor of a reply, which counts from the reply, into one that counts from
@@ -147,7 +152,7 @@ func (s *dataState) result(r *wire.Result) Result {
 			NextChange:  consent.TimeOf(r.NextChange),
 		},
 		Revision: s.revision, PolicyVersion: s.policyVersion, Age: s.age,
-		CacheFor: s.cacheFor(r.CacheFor),
+		CacheFor: s.cacheFor(r.CacheFor), IgnoredSignals: r.IgnoredSignals,
 	}
 	if rare := r.Rare; rare != nil {
 		answer.MayAskFrom = consent.TimeOf(rare.MayAskFrom)

@@ -65,7 +65,8 @@ func isMistake(err error) bool {
 // which ErrUnreachable is one) after it tried other replicas, ErrUnknownPermission,
 // consent.ErrUnknownTenant, consent.ErrOverloaded, consent.ErrEpoch for a revision in the question,
 // consent.ErrUpgrade if no server knows the question's further ids or signals, ErrInvalid,
-// ErrClosed, or the context's error. It returns consent.ErrLostWrites, which is an ErrStale, at once.
+// ErrClosed, or the context's error. It returns consent.ErrLostWrites at once, which is an
+// ErrStale.
 func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 	answer, err := c.check(ctx, &q)
 	if err != nil {
@@ -296,7 +297,7 @@ func (c *Client) Explain(
 		if request.GetAt() != nil { // a past answer doesn't age
 			return nil
 		}
-		state := dataState{age: reply.GetAge().AsDuration(), remaining: remainingBoundAt(reply)}
+		state := explainedState(reply)
 		if state.revision, err = consent.ParseRevision(reply.GetRevision()); err != nil {
 			return errMismatch
 		}
@@ -313,12 +314,11 @@ func (c *Client) Explain(
 	return reply, nil
 }
 
-// remainingBoundAt is remainingBound for an explanation.
-func remainingBoundAt(r *consentv1.ExplainResponse) time.Duration {
+// explainedState returns the age and the staleness bound of the data behind an explanation.
+func explainedState(r *consentv1.ExplainResponse) dataState {
+	state := dataState{age: r.GetAge().AsDuration(), bound: r.GetStalenessBound().AsDuration()}
 	for a := range answers.Explained(r) {
-		if a.GetNextChange() == nil && a.GetCacheFor() != nil {
-			return a.GetCacheFor().AsDuration()
-		}
+		state.inferBound(a.GetCacheFor().AsDuration(), a.GetNextChange() != nil)
 	}
-	return 0
+	return state
 }

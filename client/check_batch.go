@@ -109,13 +109,13 @@ func (c *Client) batchOnce(
 	if err != nil {
 		return nil, errorOf(err)
 	}
-	state := dataState{policyVersion: r.PolicyVersion, age: r.Age}
+	state := dataState{policyVersion: r.PolicyVersion, age: r.Age, bound: r.StalenessBound}
 	state.revision, err = consent.ParseRevision(r.Revision)
 	if err != nil || len(r.Items) != len(request.GetQuestions()) {
 		return nil, errMismatch
 	}
-	for i := 0; i < len(r.Items) && state.remaining == 0; i++ {
-		state.remaining = remainingBound(r.Items[i].Results)
+	for i := 0; i < len(r.Items) && state.bound == 0; i++ {
+		state.inferBoundFrom(r.Items[i].Results)
 	}
 	if err := c.setAge(&state, d, began); err != nil {
 		return nil, err

@@ -246,8 +246,9 @@ type reply struct {
 func replyOf(answer *wire.Reply, revision consent.Revision) reply {
 	r := reply{dataState: dataState{
 		revision: revision, policyVersion: answer.PolicyVersion, age: answer.Age,
-		remaining: remainingBound(answer.Results),
+		bound: answer.StalenessBound,
 	}}
+	r.inferBoundFrom(answer.Results)
 	if len(answer.Results) == 1 {
 		r.single = answer.Results[0]
 	} else {

@@ -27,7 +27,7 @@ type Question struct {
 	Consistency consent.Consistency
 	// AlsoKnownAs lists up to 7 further ids of the same person, such as a cookie and a customer
 	// number; nil for none. Their opt-outs apply as if they were recorded for Subject. Their
-	// consents are ignored.
+	// consents are ignored. An advertising id of zeros is skipped.
 	AlsoKnownAs *IDs
 	// Signals are the consent strings and objections that the person's request carries; nil for
 	// none. They apply to this question only, and nothing is recorded.
@@ -43,6 +43,16 @@ func NewIDs(ids ...string) *IDs { return (*IDs)(&ids) }
 // Signals are a person's choices as a web or ad request carries them: TCString, GPP with GPPSID,
 // GPC, and the Vendors to ask about. Answer.AllowsVendor has the answer for each vendor.
 type Signals = wire.Signals
+
+// SignalSet is a set of the kinds of signals, such as Answer.IgnoredSignals.
+type SignalSet = wire.SignalSet
+
+// The kinds of signals.
+const (
+	SignalTCString = wire.SignalTCString
+	SignalGPP      = wire.SignalGPP
+	SignalGPC      = wire.SignalGPC
+)
 
 func (q *Question) law() consent.Question {
 	return consent.Question{SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods}

@@ -33,15 +33,14 @@ func (c *refCase) effectiveGrant() *refGrant {
 // closingDenial returns the time of the latest "no" that only a later yes to the permission
 // overrides.
 func (c *refCase) closingDenial() (latest Time) {
-	isMarketing := c.p.DirectMarketing || c.p.MayBeMarketing
+	isMarketing := c.p.DirectMarketing || c.p.ProfilingForMarketing || c.p.MayBeMarketing
 	for _, no := range [...]struct {
 		kind, lift string
 		closes     bool
 	}{
 		{"refused", "", true}, {"withdrawn", "", !c.lists(BasisConsent)},
 		{"objected to processing", "lifted for processing", true},
-		{"objected to marketing", "lifted for marketing",
-			isMarketing || c.p.ProfilingForMarketing},
+		{"objected to marketing", "lifted for marketing", isMarketing},
 		{"suppressed", "", isMarketing},
 		{"objected to profiling", "lifted for profiling", c.p.ProfilingForMarketing},
 	} {

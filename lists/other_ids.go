@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -150,12 +151,12 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	}
 }
 
-// readFurther returns the further ids in a cell: none if it is empty. A number gives two ids if it
-// may be recorded in another spelling. A cell that can't be read is an error: the opt-outs of its
-// id would be lost.
+// readFurther returns the further ids in a cell: none if it is empty, or an advertising id of
+// zeros. A number gives two ids if it may be recorded in another spelling. A cell that can't be
+// read is an error: the opt-outs of its id would be lost.
 func (s *subjectReader) readFurther(cells []string) ([]string, error) {
 	cell := strings.TrimSpace(cells[s.column])
-	if cell == "" {
+	if cell == "" || subjectid.IsHiddenDevice(cell) {
 		return nil, nil
 	}
 	if s.isPhone && !isPlainAddress(cell) {

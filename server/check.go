@@ -105,7 +105,7 @@ func (s *permissionService) check(
 	answerAll(reply.Results, q.Permissions, tenant, record, question, q.Signals, &m, s.decisions)
 	setCacheFor(reply.Results, &m)
 	reply.Revision, reply.PolicyVersion = s.token(view.Revision), policyVersion(tenant)
-	reply.Age = m.Age
+	reply.Age, reply.StalenessBound = m.Age, view.Bound
 	if len(q.AlsoKnownAs) > 0 || q.Signals != nil {
 		reply.Considered = wire.ConsideredAll(len(q.AlsoKnownAs), q.Signals)
 	}

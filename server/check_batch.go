@@ -209,7 +209,7 @@ func (b *batch) replyFrom(ctx context.Context, view consent.View) (*wire.BatchRe
 	b.count()
 	b.reply = wire.BatchReply{
 		Items: b.items, Revision: b.token(view.Revision), PolicyVersion: policyVersion(b.tenant),
-		Age: m.Age, Written: b.onWritten,
+		Age: m.Age, StalenessBound: view.Bound, Written: b.onWritten,
 	}
 	return &b.reply, nil
 }

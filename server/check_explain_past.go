@@ -91,7 +91,8 @@ func readPast(
 	x *explainer,
 ) error {
 	p := x.person
-	if field, fault := p.SetIDs(x.tenant.KeepsCase(), r.GetSubject(), x.further); fault != "" {
+	field, fault := p.SetIDs(x.tenant.KeepsCase(), r.GetSubject(), r.GetAlsoKnownAs())
+	if fault != "" {
 		return invalid(field, "it %s", fault)
 	}
 	var then, today [1 + answers.MaxFurtherIDs]consent.PersonRecord

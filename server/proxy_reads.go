@@ -138,10 +138,12 @@ func setAtLeast(r readRequest, revision string) {
 	message.Set(field, protoreflect.ValueOfMessage(consistency))
 }
 
-// adjustAge replaces a reply's age by its age here and now. It subtracts the elapsed time from each
-// cache_for, and limits it to the rest of the bound. It also sets allowed, which older replicas
-// leave out. The replica's state was the newest one at a time no earlier than the age before the
-// request was sent. A reply older than the bound returns consent.ErrStale.
+// adjustAge replaces a reply's age by its age here and now, and its staleness bound by the local
+// one. It subtracts the elapsed time from each cache_for, and limits it to the rest of the bound.
+// It also sets allowed, which older replicas leave out.
+//
+// The replica's state was the newest one at a time no earlier than the age before the request was
+// sent. A reply older than the bound returns consent.ErrStale.
 func (c *core) adjustAge(reply proto.Message, bound time.Duration, began time.Time) error {
 	aged, ok := reply.(hasAge)
 	if !ok {
@@ -167,14 +169,18 @@ func (c *core) adjustAge(reply proto.Message, bound time.Duration, began time.Ti
 	}
 	switch reply := reply.(type) {
 	case *consentv1.CheckResponse:
+		reply.StalenessBound = durationpb.New(bound)
 		each(reply.GetResults())
 	case *consentv1.BatchCheckResponse:
+		reply.StalenessBound = durationpb.New(bound)
 		for _, item := range reply.GetItems() {
 			each(item.GetResults())
 		}
 	case *consentv1.CheckSegmentResponse:
+		reply.StalenessBound = durationpb.New(bound)
 		reply.CacheFor = answers.ReceiveCacheFor(reply.CacheFor, elapsed, left)
 	case *consentv1.ExplainResponse:
+		reply.StalenessBound = durationpb.New(bound)
 		for answer := range answers.Explained(reply) {
 			answers.Receive(answer, elapsed, left)
 		}

@@ -3,6 +3,7 @@ package answers
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/consentd/consentd/consent"
@@ -23,23 +24,39 @@ type Person struct {
 	N       int // number of ids
 }
 
-// SetIDs normalizes the ids of a question: its subject's and the further ones. If it can't use one,
-// it returns the field, and what is wrong with it.
+// SetIDs normalizes the ids of a question: its subject's and the further ones, as FurtherIDs has
+// them. If it can't use one, it returns the field, and what is wrong with it.
 func (p *Person) SetIDs(keepCase bool, subject string, further []string) (field, fault string) {
 	if len(further) > MaxFurtherIDs {
 		return "also_known_as", fmt.Sprintf("has %d ids: give up to %d, and link lasting ones",
 			len(further), MaxFurtherIDs)
 	}
-	p.N = 1 + len(further)
+
+	p.N = 1
 	if p.IDs[0], fault = subjectid.Checkable(subject, keepCase); fault != "" {
 		return "subject", fault
 	}
+
 	for i, id := range further {
-		if p.IDs[1+i], fault = subjectid.Checkable(id, keepCase); fault != "" {
+		form, fault := subjectid.Checkable(id, keepCase)
+		switch {
+		case fault == "":
+			p.IDs[p.N] = form
+			p.N++
+		case !subjectid.IsHiddenDevice(id):
 			return fmt.Sprintf("also_known_as[%d]", i), fault
 		}
 	}
 	return "", ""
+}
+
+// FurtherIDs returns the further ids of a question without advertising ids of zeros. All phones
+// that hide their id send the same zeros, so no opt-out under them is this person's.
+func FurtherIDs(ids []string) []string {
+	if !slices.ContainsFunc(ids, subjectid.IsHiddenDevice) {
+		return ids
+	}
+	return slices.DeleteFunc(slices.Clone(ids), subjectid.IsHiddenDevice)
 }
 
 // Record returns the subject's record with the denials of the other ids.

@@ -131,6 +131,8 @@ type BatchReply struct {
 	PolicyVersion int64
 	Age           time.Duration
 
+	StalenessBound time.Duration // 0 in the replies of older servers
+
 	// Written, if not nil, is called once the reply is encoded. Its memory may be reused then.
 	Written func()
 
@@ -146,7 +148,8 @@ type Item struct {
 
 func (b *BatchReply) append(to []byte) ([]byte, error) {
 	to, err := appendList(to, 1, b.Items)
-	return appendReplyMeta(to, b.Revision, b.PolicyVersion, b.Age), err
+	to = appendReplyMeta(to, b.Revision, b.PolicyVersion, b.Age)
+	return appendStalenessBound(to, b.StalenessBound), err
 }
 
 func (i *Item) append(to []byte) (_ []byte, err error) {
@@ -171,6 +174,8 @@ func (b *BatchReply) readFast(text string) bool {
 		case 1<<3 | bytesType:
 			b.Items = append(b.Items, Item{})
 			r.require(b.Items[len(b.Items)-1].readFast(r.lengthDelimited(), &b.results))
+		case stalenessBoundField<<3 | bytesType:
+			b.StalenessBound = r.duration()
 		default:
 			r.meta(tag, &b.Revision, &b.PolicyVersion, &b.Age)
 		}

@@ -148,6 +148,8 @@ type Reply struct {
 	PolicyVersion int64
 	Age           time.Duration
 	Considered    Considered
+
+	StalenessBound time.Duration // 0 in the replies of older servers
 }
 
 // Result is a CheckResult: an answer or an error status.
@@ -162,6 +164,8 @@ type Result struct {
 	NextChange  time.Time // zero for none
 	CacheFor    time.Duration
 	Rare        *Rare // nil for none of its fields
+
+	IgnoredSignals SignalSet
 }
 
 // Rare has the fields that few answers have, so that the others are smaller.
@@ -194,7 +198,8 @@ func (o Obligations) with(n consentv1.Obligation) Obligations {
 func (r *Reply) append(b []byte) ([]byte, error) {
 	b, err := appendList(b, 1, r.Results)
 	b = appendReplyMeta(b, r.Revision, r.PolicyVersion, r.Age)
-	return appendConsidered(b, 5, r.Considered), err
+	b = appendConsidered(b, 5, r.Considered)
+	return appendStalenessBound(b, r.StalenessBound), err
 }
 
 // appendReplyMeta appends the fields that all replies have, with the same numbers.
@@ -202,6 +207,16 @@ func appendReplyMeta(b []byte, revision string, policyVersion int64, age time.Du
 	b = appendString(b, 2, revision)
 	b = appendVarint(b, 3, uint64(policyVersion)) //nolint:gosec // as in protobuf
 	return appendDuration(b, 4, age)
+}
+
+// stalenessBoundField has the same number in the replies to a check and to a batch.
+const stalenessBoundField = 6
+
+func appendStalenessBound(b []byte, bound time.Duration) []byte {
+	if bound == 0 {
+		return b
+	}
+	return appendDuration(b, stalenessBoundField, bound)
 }
 
 func (r *Result) append(b []byte) ([]byte, error) {
@@ -241,6 +256,9 @@ func (r *Result) append(b []byte) ([]byte, error) {
 			b = appendTime(b, 9, rare.MayAskFrom)
 		}
 	}
+	for _, name := range r.IgnoredSignals.names() {
+		b = appendRepeatedString(b, 10, name)
+	}
 	return endMessage(b, at), nil
 }
 
@@ -266,6 +284,8 @@ func (r *Reply) readFast(text string, results *[]Result) bool {
 			p.result(results)
 		case 5<<3 | bytesType:
 			r.Considered = p.considered()
+		case stalenessBoundField<<3 | bytesType:
+			r.StalenessBound = p.duration()
 		default:
 			p.meta(tag, &r.Revision, &r.PolicyVersion, &r.Age)
 		}
@@ -340,6 +360,8 @@ func (r *Result) readAnswer(from *fieldReader) {
 			}
 		case 9<<3 | bytesType:
 			r.SetRare().MayAskFrom = p.time()
+		case 10<<3 | bytesType:
+			r.IgnoredSignals |= SignalSetOf(p.utf8())
 		default:
 			p.slow = true
 		}

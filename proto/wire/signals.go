@@ -1,13 +1,16 @@
 package wire
 
 import (
+	"slices"
+	"strings"
+
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Signals are a person's choices as a web or ad request carries them. Only permissions with tcf or
-// gpc in their policy depend on them: see docs/policy-keys.md. An opt-out denies. A consent applies
-// unless an opt-out of the same time or later is recorded. A string that can't be read denies too.
+// Signals are a person's choices as a web or ad request carries them. Permissions with tcf, gpc or
+// terminal_equipment in their policy depend on them: see docs/ads.md. An opt-out denies. A consent
+// applies unless an opt-out is recorded. A string that can't be read denies too.
 type Signals struct {
 	// TCString is a string of the IAB's Transparency and Consent Framework. OpenRTB has it in
 	// user.consent.
@@ -18,8 +21,8 @@ type Signals struct {
 	GPPSID []int32 // the sections of GPP that are in force, as in regs.gpp_sid; nil for all
 	GPC    bool    // Global Privacy Control: the header Sec-GPC is 1
 	// Vendors are up to 1,000 vendors of the IAB's Global Vendor List, such as the bidders of an ad
-	// exchange, to ask about in place of the policy's own; nil for that one. They are read faster in
-	// ascending order.
+	// exchange, to ask about; nil for none. All are denied if the policy's own vendor is. They are
+	// read faster in ascending order.
 	Vendors []uint32
 }
 
@@ -67,6 +70,51 @@ func (r *fieldReader) signals() *Signals {
 	r.require(!p.slow)
 	return s
 }
+
+// SignalSet is a set of the kinds of signals.
+type SignalSet uint8
+
+// The kinds of signals.
+const (
+	SignalTCString SignalSet = 1 << iota
+	SignalGPP
+	SignalGPC
+
+	allSignals SignalSet = 1<<iota - 1
+)
+
+// signalNames has the names of the fields in each set, so that no reply allocates them.
+var signalNames = [allSignals + 1][]string{
+	SignalTCString:             {"tc_string"},
+	SignalGPP:                  {"gpp"},
+	SignalGPC:                  {"gpc"},
+	SignalTCString | SignalGPP: {"tc_string", "gpp"},
+	SignalTCString | SignalGPC: {"tc_string", "gpc"},
+	SignalGPP | SignalGPC:      {"gpp", "gpc"},
+	allSignals:                 {"tc_string", "gpp", "gpc"},
+}
+
+// SignalSetOf returns the set of some fields of the message Signals. It leaves out the names of
+// later versions, because no question of this version has such a signal.
+func SignalSetOf(names ...string) (set SignalSet) {
+	for _, name := range names {
+		if bit := slices.Index(signalNames[allSignals], name); bit >= 0 {
+			set |= 1 << bit
+		}
+	}
+	return set
+}
+
+// Has reports whether a kind of signal is in the set.
+func (s SignalSet) Has(kind SignalSet) bool { return s&kind != 0 }
+
+// Names returns the names of the signals' fields in the API, or nil for none.
+func (s SignalSet) Names() []string { return slices.Clone(s.names()) }
+
+func (s SignalSet) names() []string { return signalNames[s&allSignals] }
+
+// String returns the names, separated by commas.
+func (s SignalSet) String() string { return strings.Join(s.names(), ", ") }
 
 // Considered is the message of the same name. The zero value stands for a missing one.
 type Considered struct {

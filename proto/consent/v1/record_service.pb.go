@@ -882,11 +882,11 @@ type RecordSignalRequest struct {
 	// As in WriteEventsRequest.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Subject   string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	// A tc_string, or a gpp with a section for the EU. The string itself isn't stored, only its hash.
+	// A tc_string, a gpp or gpc. A string itself isn't stored, only the hash of a TC string.
 	Signals *Signals `protobuf:"bytes,4,opt,name=signals,proto3" json:"signals,omitempty"`
-	// The time at which the person answered the dialog. It has to be within the day of the string.
-	// Unset: a consent doesn't override an opt-out, because the string has only the day of its last
-	// change. A refusal applies from the end of that day, or from now.
+	// The time at which the person answered. For a consent, it has to be within the day of the string.
+	// Unset: a consent overrides only the refusal in a string of an earlier day, because a string has
+	// only the day of its last change. A refusal applies from the end of that day, or from now.
 	OccurredAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=occurred_at,json=occurredAt,proto3" json:"occurred_at,omitempty"`
 	// Return what would be written, and write nothing.
 	ValidateOnly  bool    `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -974,11 +974,12 @@ func (x *RecordSignalRequest) GetWaitFor() WaitFor {
 	return WaitFor_WAIT_FOR_UNSPECIFIED
 }
 
-// RecordedSignal is the answer to one permission.
+// RecordedSignal is an event about one permission.
 type RecordedSignal struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Permission string                 `protobuf:"bytes,1,opt,name=permission,proto3" json:"permission,omitempty"`
-	// GRANTED or REFUSED.
+	// GRANTED or REFUSED; OBJECTED for Global Privacy Control and "do not sell"; OBJECTION_LIFTED if a
+	// string allows what an earlier one refused. One permission may have two events.
 	Kind          EventKind `protobuf:"varint,2,opt,name=kind,proto3,enum=consent.v1.EventKind" json:"kind,omitempty"`
 	Effect        Effect    `protobuf:"varint,3,opt,name=effect,proto3,enum=consent.v1.Effect" json:"effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1042,11 +1043,14 @@ type RecordSignalResponse struct {
 	// In the order of the policy. A permission is missing if the string answers nothing about it: a
 	// consent that is too old, a legitimate interest that the person accepted, or a purpose that the
 	// publisher forbids.
-	Recorded      []*RecordedSignal      `protobuf:"bytes,2,rep,name=recorded,proto3" json:"recorded,omitempty"`
-	Stamp         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`
-	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Recorded  []*RecordedSignal      `protobuf:"bytes,2,rep,name=recorded,proto3" json:"recorded,omitempty"`
+	Stamp     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	RequestId string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The signals that nothing was written for, because they can't be read or the policy has no key
+	// for them: "tc_string", "gpp" and "gpc".
+	IgnoredSignals []string `protobuf:"bytes,5,rep,name=ignored_signals,json=ignoredSignals,proto3" json:"ignored_signals,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RecordSignalResponse) Reset() {
@@ -1105,6 +1109,13 @@ func (x *RecordSignalResponse) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *RecordSignalResponse) GetIgnoredSignals() []string {
+	if x != nil {
+		return x.IgnoredSignals
+	}
+	return nil
 }
 
 // Import has the options of an import.
@@ -2806,13 +2817,14 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12.\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.consent.v1.EventKindB\x03\xe0A\x03R\x04kind\x12/\n" +
-	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\xcf\x01\n" +
+	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\xfd\x01\n" +
 	"\x14RecordSignalResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x12;\n" +
 	"\brecorded\x18\x02 \x03(\v2\x1a.consent.v1.RecordedSignalB\x03\xe0A\x03R\brecorded\x125\n" +
 	"\x05stamp\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\x05stamp\x12\"\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tB\x03\xe0A\x03R\trequestId\"\x85\x01\n" +
+	"request_id\x18\x04 \x01(\tB\x03\xe0A\x03R\trequestId\x12,\n" +
+	"\x0fignored_signals\x18\x05 \x03(\tB\x03\xe0A\x03R\x0eignoredSignals\"\x85\x01\n" +
 	"\x06Import\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12(\n" +
 	"\rvalidate_only\x18\x02 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x12\x1b\n" +

@@ -44,8 +44,11 @@ type RecordServiceClient interface {
 	WriteEvents(ctx context.Context, in *WriteEventsRequest, opts ...grpc.CallOption) (*WriteEventsResponse, error)
 	// RecordUses writes the use of a permission at one time for many ids.
 	RecordUses(ctx context.Context, in *RecordUsesRequest, opts ...grpc.CallOption) (*RecordUsesResponse, error)
-	// RecordSignal writes a person's answer to a consent dialog, from its consent string: a consent
-	// or a refusal for each permission with tcf in its policy.
+	// RecordSignal writes what a person's browser or app says. A TC string is a consent or a refusal
+	// for each permission with tcf. If it refuses access to the device, it also refuses the
+	// permissions with terminal_equipment. Global Privacy Control and "do not sell" are an objection
+	// to each permission with gpc: objection. The call fails if the policy can use none of the
+	// signals.
 	RecordSignal(ctx context.Context, in *RecordSignalRequest, opts ...grpc.CallOption) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of rows, each of them independent of the others. An unusable row
 	// is reported, and the import continues.
@@ -178,8 +181,11 @@ type RecordServiceServer interface {
 	WriteEvents(context.Context, *WriteEventsRequest) (*WriteEventsResponse, error)
 	// RecordUses writes the use of a permission at one time for many ids.
 	RecordUses(context.Context, *RecordUsesRequest) (*RecordUsesResponse, error)
-	// RecordSignal writes a person's answer to a consent dialog, from its consent string: a consent
-	// or a refusal for each permission with tcf in its policy.
+	// RecordSignal writes what a person's browser or app says. A TC string is a consent or a refusal
+	// for each permission with tcf. If it refuses access to the device, it also refuses the
+	// permissions with terminal_equipment. Global Privacy Control and "do not sell" are an objection
+	// to each permission with gpc: objection. The call fails if the policy can use none of the
+	// signals.
 	RecordSignal(context.Context, *RecordSignalRequest) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of rows, each of them independent of the others. An unusable row
 	// is reported, and the import continues.

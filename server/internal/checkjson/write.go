@@ -29,6 +29,7 @@ func Marshal(reply any) ([]byte, error) {
 		w.results(reply.Results)
 		w.meta(reply.Revision, reply.PolicyVersion, reply.Age)
 		w.considered(reply.Considered)
+		w.stalenessBound(reply.StalenessBound)
 	case *wire.BatchReply:
 		if reply.Written != nil {
 			defer reply.Written()
@@ -45,6 +46,7 @@ func Marshal(reply any) ([]byte, error) {
 		}
 		w.add("]")
 		w.meta(reply.Revision, reply.PolicyVersion, reply.Age)
+		w.stalenessBound(reply.StalenessBound)
 	case proto.Message:
 		return Options.Marshal(reply)
 	default:
@@ -125,7 +127,12 @@ func (w *writer) answer(r *wire.Result) {
 	if !rare.MayAskFrom.IsZero() {
 		w.time(`,"may_ask_from":"`, rare.MayAskFrom)
 	}
-	w.add("}")
+	w.add(`,"ignored_signals":[`)
+	for i, name := range r.IgnoredSignals.Names() {
+		w.separate(i)
+		w.string(name)
+	}
+	w.add("]}")
 }
 
 // meta adds the fields that all replies have.
@@ -135,6 +142,12 @@ func (w *writer) meta(revision string, policyVersion int64, age time.Duration) {
 	w.add(`,"policy_version":"`)
 	w.text = strconv.AppendInt(w.text, policyVersion, 10)
 	w.duration(`","age":"`, age)
+}
+
+func (w *writer) stalenessBound(bound time.Duration) {
+	if bound != 0 {
+		w.duration(`,"staleness_bound":"`, bound)
+	}
 }
 
 func (w *writer) considered(c wire.Considered) {
