@@ -166,9 +166,10 @@ func (c *Client) record(
 			strings.Join(names, ", ")+": correct the name, and try again")}
 }
 
-// RecordSignal writes a person's answer to a consent dialog, which its consent string contains: a
-// grant or a refusal for each permission with tcf in its policy. The string isn't stored, only its
-// hash. Tenant, request id, retries and errors are those of Write.
+// RecordSignal writes what a person's browser or app says. A TC string is a consent or a refusal
+// for each permission with tcf in its policy, and only its hash is stored. Global Privacy Control
+// and "do not sell" are an objection to each permission with gpc: objection. Tenant, request id,
+// retries and errors are those of Write.
 func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {

@@ -149,7 +149,7 @@ func (p *policyParser) checkSignals(d *draft) {
 	// Without a string, it would allow what nobody has agreed to.
 	refuse(onInterest && d.TCF&asked != 0, "legitimate_interest isn't allowed for "+
 		purposesText(d.TCF&asked)+": remove one of the two")
-	refuse(d.TerminalEquipment && !d.StrictlyNecessary && d.TCF&storeOnDevice == 0, // Sec. 25 TDDDG
+	refuse(d.NeedsDeviceConsent() && d.TCF&storeOnDevice == 0, // Sec. 25 TDDDG
 		"terminal_equipment needs the consent to purpose 1, access to devices: add 1")
 	refuse(d.Kind.reachesPeople(), "they are about pages and apps, and "+d.Kind.String()+" needs "+
 		"a consent of its own: write tcf only at other channels")

@@ -103,6 +103,9 @@ func (s *permissionService) check(
 	}
 	s.batchLimiter.onCheck(now)
 	answerAll(reply.Results, q.Permissions, tenant, record, question, q.Signals, &m, s.decisions)
+	if q.Signals != nil {
+		s.countIgnored(tenant, reply.Results)
+	}
 	setCacheFor(reply.Results, &m)
 	reply.Revision, reply.PolicyVersion = s.token(view.Revision), policyVersion(tenant)
 	reply.Age, reply.StalenessBound = m.Age, view.Bound
@@ -233,6 +236,16 @@ func answerAll(
 		if vendors != nil {
 			results[i].SetRare().AllowedVendors = *vendors
 		}
+		if decoded != nil {
+			results[i].IgnoredSignals = decoded.Ignored(t.Policy, permission)
+		}
+	}
+}
+
+// countIgnored counts and logs the signals that some answers ignored.
+func (c *core) countIgnored(t *consent.Tenant, results []wire.Result) {
+	for i := range results {
+		c.ignored.Add(c.Logger, t.Name, results[i].Permission, results[i].IgnoredSignals)
 	}
 }
 

@@ -288,6 +288,7 @@ func (b *batch) answerPerson(ctx context.Context, view consent.View, index int) 
 	results := b.resultsFor(names)
 	m, _ := answers.At(view, b.Now()) // after the records
 	answerAll(results, names, b.tenant, p.Record(b.tenant), question, one.Signals, &m, nil)
+	b.countIgnored(b.tenant, results)
 	b.items[index] = wire.Item{
 		Results: results, Considered: wire.ConsideredAll(len(one.AlsoKnownAs), one.Signals),
 	}

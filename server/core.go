@@ -23,6 +23,7 @@ type core struct {
 
 	decisions      *decisionCounts
 	comparisons    *comparisonCounts
+	ignored        ignoredCounts
 	load           *loadMonitor
 	watchMetrics   *watchMetrics
 	admission      admission

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/stripes"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
@@ -339,6 +340,23 @@ func (d *decisionCounts) collect(
 
 func decisionLabel(allowed bool) string {
 	return strings.TrimPrefix(decisionOf(allowed).String(), "DECISION_")
+}
+
+// ignoredCounts counts the answers that ignored a signal of their question.
+type ignoredCounts struct{ answers.IgnoredSignals }
+
+var ignoredDesc = prometheus.NewDesc("consentd_ignored_signals_total",
+	"Total number of answers that ignored a consent string or Global Privacy Control because the "+
+		"policy has no key for it, by tenant, permission and signal.",
+	[]string{"tenant", "permission", "signal"}, nil)
+
+func (c *ignoredCounts) Describe(descs chan<- *prometheus.Desc) { descs <- ignoredDesc }
+
+func (c *ignoredCounts) Collect(metrics chan<- prometheus.Metric) {
+	for key, n := range c.All() {
+		metrics <- prometheus.MustNewConstMetric(ignoredDesc, prometheus.CounterValue, float64(n),
+			key.Tenant, key.Permission, key.Signal.String())
+	}
 }
 
 // comparisonCounts counts the decisions on questions that applications have decided themselves.

@@ -1,16 +1,13 @@
 package signals
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/tcf"
 )
 
@@ -71,16 +68,57 @@ func (f *finding) rank() int {
 	}
 }
 
-// read returns what the TC string says about some purposes. A purpose that the person refused comes
-// before every other fault of the string.
-func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding {
-	if !s.given {
+// find returns what the TC string says about a permission.
+func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time.Time) finding {
+	switch {
+	case !s.given, permission.TCF == 0 && !permission.NeedsDeviceConsent():
 		return finding{}
-	}
-	if s.err != nil {
+	case s.err != nil:
 		return finding{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
 			err: s.err}
+	case permission.TCF == 0:
+		return s.readDeviceRefusal(r)
+	case r.Publisher && !slices.Contains(permission.Bases, consent.BasisLegitimateInterest):
+		strict := *r // a publisher has no registration, so the permission's bases count
+		strict.Consent = permission.TCF
+		return s.read(&strict, permission.TCF, now)
+	default:
+		return s.read(r, permission.TCF, now)
 	}
+}
+
+// deviceAccess is the framework's purpose of storing and reading information on a device.
+const deviceAccess = 1
+
+// readDeviceRefusal returns the person's refusal of access to the device, or no finding. It is for
+// permissions without tcf. The policy doesn't say which purposes they need, so no string allows
+// them.
+func (s *tcString) readDeviceRefusal(r *consent.TCF) finding {
+	refusal := finding{signal: consent.Signal{Kind: consent.SignalRefused}, cause: notAllowed,
+		purpose: deviceAccess, basis: tcf.Refused}
+	vendor := tcf.Vendor{ID: r.Vendor, Consent: tcf.PurposesOf(deviceAccess)}
+
+	switch {
+	case s.OneTreatment(): // the dialog didn't ask
+		return finding{}
+	case r.Publisher && s.HasPublisher():
+		if s.PublisherConsent(deviceAccess) {
+			return finding{}
+		}
+		return refusal
+	case !s.PurposeConsent(deviceAccess):
+		return refusal
+	case r.Vendor != 0 && s.VendorBasis(&vendor, deviceAccess) == tcf.VendorRefused:
+		refusal.basis = tcf.VendorRefused
+		return refusal
+	default:
+		return finding{}
+	}
+}
+
+// read returns what a readable TC string says about some purposes. A purpose that the person
+// refused comes before every other fault of the string.
+func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding {
 	answer := finding{cause: byInterest}
 	for purpose := range tcf.Purposes(purposes).All {
 		if one := s.readPurpose(r, purpose); one.rank() > answer.rank() {
@@ -97,7 +135,7 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding 
 func (s *tcString) readPurpose(r *consent.TCF, purpose int) finding {
 	refused, invalid := consent.Signal{Kind: consent.SignalRefused},
 		consent.Signal{Kind: consent.SignalInvalid}
-	if purpose == 1 && s.OneTreatment() {
+	if purpose == deviceAccess && s.OneTreatment() {
 		return finding{signal: refused, cause: notAsked}
 	}
 	if r.Publisher && !s.HasPublisher() {
@@ -200,54 +238,4 @@ func (f *finding) words(r *consent.TCF) string {
 	default:
 		return ""
 	}
-}
-
-// Evidence identifies the TC string of a request.
-type Evidence struct {
-	TCString  string
-	At        time.Time // the beginning of the day on which the person answered
-	Source    string    // the consent dialog's software, as tcf/300
-	Reference string    // the hash of the string, as sha256:HEX
-}
-
-// DecodeTC is Decode for the TC strings of a request alone. The other signals hold for one request
-// only, and are no answers that could be recorded.
-func DecodeTC(s *wire.Signals) Answers {
-	strings := wire.Signals{TCString: s.TCString}
-	if counting, _ := inForce(s.GPPSID); counting.has(tcf.SectionEU) {
-		strings.GPP, strings.GPPSID = s.GPP, []int32{int32(tcf.SectionEU)}
-	}
-	return Decode(&strings)
-}
-
-// ErrNoTCString is returned for a request without answers to a consent dialog.
-var ErrNoTCString = errors.New("no consent string")
-
-// EvidenceOf returns the evidence for a person's answers: the TC string, or else the section for
-// the EU of the GPP string. It returns ErrNoTCString if there is none in force, or an error of
-// package tcf for a string that can't be read.
-func EvidenceOf(s *wire.Signals) (Evidence, error) {
-	text := s.TCString
-	counting, _ := inForce(s.GPPSID)
-	if text == "" && s.GPP != "" && counting.has(tcf.SectionEU) {
-		gpp, err := tcf.ParseGPP(s.GPP)
-		if err != nil {
-			return Evidence{}, err
-		}
-		text, _ = gpp.Section(tcf.SectionEU)
-	}
-	if text == "" {
-		return Evidence{}, ErrNoTCString
-	}
-	answers, err := tcf.Parse(text)
-	if err != nil {
-		return Evidence{}, err
-	}
-	cmp, _, _ := answers.CMP()
-	// Some pages append padding characters, which doesn't make another answer.
-	sum := sha256.Sum256([]byte(strings.ReplaceAll(text, "=", "")))
-	return Evidence{
-		TCString: text, At: answers.Updated(), Source: "tcf/" + strconv.Itoa(cmp),
-		Reference: "sha256:" + hex.EncodeToString(sum[:]),
-	}, nil
 }

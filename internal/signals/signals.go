@@ -8,7 +8,6 @@ import (
 	"errors"
 	"math/bits"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/consentd/consentd/consent"
@@ -53,9 +52,13 @@ type Answers struct {
 	// opt-outs apply.
 	inGPP tcString
 
+	tcField wire.SignalSet // the field that tc comes from
+
 	gppErr    error
 	optOut    tcf.Section // the first section in force with an opt-out, or that can't be read
 	optOutErr error
+	hasUS     bool        // a section for the US is in force
+	doNotSell tcf.Section // the first section in force in which the person opted out of ads
 	hasCanada bool
 	canada    tcf.Canada
 
@@ -92,7 +95,9 @@ func Decode(s *wire.Signals) (a Answers) {
 
 func (a *Answers) readStrings(r *wire.Signals) {
 	a.gpc = r.GPC
+	a.tcField = wire.SignalGPP
 	if r.TCString != "" {
+		a.tcField = wire.SignalTCString
 		a.tc.parse(r.TCString)
 	}
 	inForce, missing := inForce(r.GPPSID)
@@ -120,9 +125,7 @@ func (a *Answers) readStrings(r *wire.Signals) {
 			}
 			a.hasCanada = err == nil
 		case id >= tcf.SectionUSPrivacy: // the others have no answers
-			if optOuts, err := tcf.ParseOptOuts(id, text); err != nil || optOuts.Any() {
-				a.addOptOut(id, err)
-			}
+			a.readUSSection(id, text)
 		}
 	}
 	if missing.has(tcf.SectionEU) && !a.tc.given {
@@ -130,6 +133,20 @@ func (a *Answers) readStrings(r *wire.Signals) {
 	}
 	if missing &^= withoutAnswers | sectionsOf(tcf.SectionEU); missing != 0 {
 		a.addOptOut(tcf.Section(bits.TrailingZeros64(uint64(missing))), errMissing)
+	}
+}
+
+func (a *Answers) readUSSection(id tcf.Section, text string) {
+	a.hasUS = true
+	optOuts, err := tcf.ParseOptOuts(id, text)
+	if err != nil || optOuts.Any() {
+		a.addOptOut(id, err)
+	}
+
+	// The other fields deny a request too, but they aren't the person's objection to ads.
+	objects := optOuts.Sale || optOuts.Sharing || optOuts.TargetedAds || optOuts.GPC
+	if err == nil && objects && a.doNotSell == 0 {
+		a.doNotSell = id
 	}
 }
 
@@ -176,80 +193,70 @@ func (a *Answers) Explain(
 	return f.signal
 }
 
-// Ignored names the signals for which the permission has no key in the policy; empty for none.
-func (a *Answers) Ignored(permission *consent.Permission) string {
-	var names []string
-	if a.gpc && !permission.HonoursGPC {
-		names = append(names, "Global Privacy Control, because the purpose has no gpc: objection")
-	}
-	if permission.TCF == 0 && (a.tc.given || a.inGPP.given) {
-		names = append(names, "the consent string, because the purpose has no tcf")
-	}
-	if permission.TCF == 0 && !permission.HonoursGPC &&
-		(a.optOut != 0 || a.hasCanada || a.gppErr != nil) {
-		names = append(names,
-			"the GPP string, because the purpose has neither tcf nor gpc: objection")
-	}
-	return strings.Join(names, "; ")
-}
-
-// Answered returns the signal of Explain, if it is what the person answered. A denial because of
-// the publisher, or of a dialog that didn't ask, is no answer.
-func (a *Answers) Answered(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
-) consent.Signal {
-	f := a.find(&p.TCF, permission, now)
-	if f.signal.Kind == consent.SignalRefused && !f.isPersonal() {
-		return consent.Signal{}
-	}
-	f.signal.Why = f.words(&p.TCF)
-	return f.signal
-}
-
 // find returns the finding that decides for a registration. Answers that may deny come first.
 func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.Time) finding {
-	if permission.TCF == 0 && !permission.HonoursGPC {
+	readsOptOuts := readsOptOuts(permission)
+	if !readsOptOuts && !permission.NeedsDeviceConsent() {
 		return finding{}
 	}
-	var answer finding
-	if r.Publisher && !slices.Contains(permission.Bases, consent.BasisLegitimateInterest) {
-		strict := *r // a publisher has no registration, so the permission's bases count
-		strict.Consent = permission.TCF
-		r = &strict
-	}
-	if permission.TCF != 0 {
-		answer = a.tc.read(r, permission.TCF, now)
-		if a.inGPP.given {
-			other := a.inGPP.read(r, permission.TCF, now)
-			if other.denies() && other.rank() > answer.rank() {
-				answer = other
-			}
-		}
-	}
+
+	answer := a.findInTCStrings(r, permission, now)
 	if answer.signal.Kind == consent.SignalRefused {
 		return answer
 	}
-	if f := a.findCommonObjection(permission); f.cause != noCause {
-		return f
-	}
-	if a.hasCanada {
-		purposes := cmp.Or(tcf.Purposes(permission.TCF), adsByProfile)
-		for purpose := range (purposes &^ notInCanada).All {
-			allowed := a.canada.Express(purpose) || a.canada.Implied(purpose)
-			if r.Vendor != 0 {
-				allowed = a.canada.Allows(r.Vendor, purpose)
-			}
-			if !allowed {
-				return finding{signal: consent.Signal{Kind: consent.SignalObjected},
-					cause: optedOut, section: tcf.SectionCanada}
-			}
+
+	if readsOptOuts {
+		if f := a.findCommonObjection(permission); f.cause != noCause {
+			return f
+		}
+		if a.hasCanada && !a.isAllowedInCanada(r, permission) {
+			return finding{signal: consent.Signal{Kind: consent.SignalObjected},
+				cause: optedOut, section: tcf.SectionCanada}
 		}
 	}
+
 	if a.gppErr != nil {
 		return finding{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
 			err: a.gppErr}
 	}
 	return answer
+}
+
+// readsOptOuts reports whether the sections for Canada and the US apply to a permission.
+func readsOptOuts(permission *consent.Permission) bool {
+	return permission.TCF != 0 || permission.HonoursGPC
+}
+
+// findInTCStrings returns the finding of the TC string, or the stronger opt-out of another one in
+// the GPP string.
+func (a *Answers) findInTCStrings(
+	r *consent.TCF, permission *consent.Permission, now time.Time,
+) finding {
+	answer := a.tc.find(r, permission, now)
+	if !a.inGPP.given {
+		return answer
+	}
+
+	other := a.inGPP.find(r, permission, now)
+	if other.denies() && other.rank() > answer.rank() {
+		return other
+	}
+	return answer
+}
+
+// isAllowedInCanada reports whether the section for Canada allows all purposes of a permission.
+func (a *Answers) isAllowedInCanada(r *consent.TCF, permission *consent.Permission) bool {
+	purposes := cmp.Or(tcf.Purposes(permission.TCF), adsByProfile)
+	for purpose := range (purposes &^ notInCanada).All {
+		allowed := a.canada.Express(purpose) || a.canada.Implied(purpose)
+		if r.Vendor != 0 {
+			allowed = a.canada.Allows(r.Vendor, purpose)
+		}
+		if !allowed {
+			return false
+		}
+	}
+	return true
 }
 
 // adsByProfile are the purposes of the section for Canada that stand for Global Privacy Control.

@@ -58,10 +58,14 @@ type vendorGroup struct {
 	vendors tcf.Positions
 	finding finding
 	about   consent.TCF // for the words of the finding: the registration of the first one
+	isOwn   bool        // it has the finding of a request without vendors, on which all depend
 }
 
 // DecideVendors decides a permission for each vendor of the request. Vendors with the same signal
 // have the same answer, so the record is evaluated at most three times.
+//
+// No vendor is allowed if the policy's own vendor isn't, whether or not the request names that one.
+// Passing data on to others is its own processing (Art. 4(2) GDPR).
 func (a *Answers) DecideVendors(
 	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
 	times consent.Interval, latest time.Time,
@@ -70,37 +74,44 @@ func (a *Answers) DecideVendors(
 	var obligations consent.Obligations
 	var change consent.Time
 	rank := rankNoDecision
+	isOwnDenied := false
+
 	for _, g := range a.vendorGroups(p, permission, latest) {
-		if g.vendors == (tcf.Positions{}) {
+		isNamed := g.vendors != (tcf.Positions{})
+		if !isNamed && !g.isOwn {
 			continue
 		}
+
 		q.Signal = g.finding.signal
 		d := consent.DecideWithin(permission, r, q, times)
-		if d.Allowed {
-			allowed = allowed.Or(g.vendors)
-			obligations |= d.Obligations
-		}
 		if d.NextChange != 0 && (change == 0 || d.NextChange < change) {
 			change = d.NextChange
 		}
-		is := rankDeniedBySignal
-		switch kind := g.finding.signal.Kind; {
-		case d.Allowed:
-			is = rankAllowed
-		case kind == consent.SignalNone || kind == consent.SignalGiven:
-			is = rankDeniedByRecord
+		if d.Allowed && !isNamed {
+			continue
 		}
-		if is > rank {
+
+		if d.Allowed {
+			allowed = allowed.Or(g.vendors)
+			obligations |= d.Obligations
+		} else if g.isOwn {
+			isOwnDenied = true
+		}
+		if is := rankOf(d, g.finding.signal); is > rank {
 			rank = is
 			answer = VendorDecision{Decision: d, decided: g.finding, about: g.about}
 		}
 	}
-	answer.Obligations, answer.NextChange = obligations, change
-	if n := allowed.Len(); n > 0 {
-		answer.Allowed = make([]uint32, 0, n)
-		for at := range allowed.All() {
-			answer.Allowed = append(answer.Allowed, a.vendors.ids[at])
-		}
+
+	answer.NextChange = change
+	if isOwnDenied || allowed.Len() == 0 {
+		return answer
+	}
+
+	answer.Obligations = obligations
+	answer.Allowed = make([]uint32, 0, allowed.Len())
+	for at := range allowed.All() {
+		answer.Allowed = append(answer.Allowed, a.vendors.ids[at])
 	}
 	return answer
 }
@@ -114,6 +125,17 @@ const (
 	rankDeniedByRecord
 )
 
+func rankOf(d consent.Decision, signal consent.Signal) int {
+	switch {
+	case d.Allowed:
+		return rankAllowed
+	case signal.Kind == consent.SignalNone, signal.Kind == consent.SignalGiven:
+		return rankDeniedByRecord
+	default:
+		return rankDeniedBySignal
+	}
+}
+
 // vendorGroups returns the policy's own vendor, the others that the strings allow, and all that are
 // left. The own vendor has the signal of a request without vendors.
 func (a *Answers) vendorGroups(
@@ -121,18 +143,38 @@ func (a *Answers) vendorGroups(
 ) (groups [3]vendorGroup) {
 	own, others, denied := &groups[0], &groups[1], &groups[2]
 	ids := a.vendors.ids
+
+	if a.hasOneAnswerForAll(permission) {
+		*own = vendorGroup{vendors: tcf.FirstPositions(len(ids)), about: p.TCF, isOwn: true}
+		own.finding = a.find(&p.TCF, permission, now)
+		if !own.finding.denies() { // "do not sell" is about bidders, whatever keys the policy has
+			own.finding = a.findCommonObjection(permission)
+		}
+		return groups
+	}
+
+	if p.TCF.Vendor != 0 {
+		*own = vendorGroup{finding: a.find(&p.TCF, permission, now), about: p.TCF, isOwn: true}
+	}
 	if at, found := slices.BinarySearch(ids, uint32(p.TCF.Vendor)); found { //nolint:gosec // 16 bits
 		own.vendors.Add(at)
-		own.finding, own.about = a.find(&p.TCF, permission, now), p.TCF
 	}
+
 	others.finding, others.vendors = a.findOthers(permission, now)
 	others.vendors = others.vendors.Without(own.vendors)
+
 	denied.vendors = tcf.FirstPositions(len(ids)).Without(own.vendors).Without(others.vendors)
 	if at, found := denied.vendors.First(); found {
 		denied.about.Vendor = int(ids[at])
 		denied.finding = a.findOther(int(ids[at]), permission, now)
 	}
 	return groups
+}
+
+// hasOneAnswerForAll reports whether all vendors get the permission's own answer. A section for the
+// US names no vendors. A TC string and the section for Canada do, and tcf demands one of them.
+func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
+	return a.hasUS && !a.tc.given && !a.hasCanada && permission.TCF == 0
 }
 
 // findOthers returns the vendors for which findOther finds no opt-out, and their common finding.
@@ -169,7 +211,7 @@ func (a *Answers) findOthers(
 func (a *Answers) agreesInCanada(now time.Time) bool { return a.hasCanada && a.canada.Counts(now) }
 
 func (s *tcString) allowedVendors(l *tcf.VendorList, purposes tcf.Purposes) tcf.Positions {
-	if purposes.Has(1) && s.OneTreatment() {
+	if purposes.Has(deviceAccess) && s.OneTreatment() {
 		return tcf.Positions{}
 	}
 	return s.AllowedVendors(l, purposes)

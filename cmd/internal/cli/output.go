@@ -222,6 +222,7 @@ func AnswerMessage(a *client.Answer) *consentv1.Answer {
 	m := &consentv1.Answer{
 		Decision: consentv1.Decision_DECISION_DENY, Reason: consentv1.Reason(a.Reason),
 		Basis: consentv1.Basis(a.Basis), CacheFor: durationpb.New(a.CacheFor),
+		IgnoredSignals: a.IgnoredSignals.Names(),
 	}
 	if a.Allowed {
 		m.Decision = consentv1.Decision_DECISION_ALLOW

@@ -106,11 +106,9 @@ type SignalFlags struct {
 
 // Add adds the flags for what a request says of the person.
 func (f *SignalFlags) Add(cmd *cobra.Command) {
-	f.AddStrings(cmd)
-	cmd.Flags().BoolVar(&f.gpc, "gpc", false,
-		"the browser sent Global Privacy Control: the header Sec-GPC: 1")
+	f.AddChoices(cmd)
 	cmd.Flags().Func("vendor", "check these `VENDORS` of the consent string, such "+
-		"as 12,755, instead of the policy's own; repeatable", func(text string) error {
+		"as 12,755; none is allowed if the policy's own isn't; repeatable", func(text string) error {
 		for id := range strings.SplitSeq(text, ",") {
 			number, err := strconv.ParseUint(strings.TrimSpace(id), 10, 16)
 			if err != nil || number == 0 {
@@ -123,9 +121,16 @@ func (f *SignalFlags) Add(cmd *cobra.Command) {
 	})
 }
 
-// AddStrings adds the flags for consent strings.
-func (f *SignalFlags) AddStrings(cmd *cobra.Command) {
+// SignalFlagNames returns the flags that send some signals, as "--tc-string, --gpc".
+func SignalFlagNames(set wire.SignalSet) string {
+	return "--" + strings.NewReplacer("_", "-", ", ", ", --").Replace(set.String())
+}
+
+// AddChoices adds the flags for consent strings and Global Privacy Control.
+func (f *SignalFlags) AddChoices(cmd *cobra.Command) {
 	flags := cmd.Flags()
+	flags.BoolVar(&f.gpc, "gpc", false,
+		"the browser sent Global Privacy Control: the header Sec-GPC: 1")
 	flags.StringVar(&f.tcString, "tc-string", "",
 		"IAB TCF consent string `TEXT`, or - for standard input")
 	flags.StringVar(&f.gpp, "gpp", "", "IAB GPP string `TEXT`, or - for standard input")

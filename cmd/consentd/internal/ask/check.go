@@ -23,6 +23,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
 )
 
 // CheckOutput is the output of check.
@@ -50,6 +51,8 @@ type decisionOutput struct {
 	Obligations []string `json:"obligations"`
 	// AllowedVendors are those of --vendor that are allowed.
 	AllowedVendors []uint32 `json:"allowed_vendors,omitempty"`
+	// IgnoredSignals are those that the policy can't use for the permission.
+	IgnoredSignals []string `json:"ignored_signals,omitempty"`
 	NextChange     *string  `json:"next_change"`
 	// MayAskFrom is since when the person may be asked for consent where they come by themselves.
 	MayAskFrom *string      `json:"may_ask_from,omitempty"`
@@ -94,8 +97,8 @@ recorded.
 
 If a person has several ids, name the others with --also. An opt-out under any of them applies. Only
 consents that are recorded under SUBJECT apply. Consent strings and Global Privacy Control apply to
-purposes with tcf or gpc in the policy. With several --vendor, the answer is ALLOW only if all
-vendors are allowed.
+purposes with tcf or gpc in the policy. A string that refuses access to the device also denies those
+with terminal_equipment. With several --vendor, the answer is ALLOW only if all vendors are allowed.
 
 With --at, you get the answer that a check gave at that time. Events that were recorded later about
 that time are listed separately.
@@ -205,11 +208,24 @@ func check(
 	if err := c.Print(out, out.table); err != nil {
 		return err
 	}
+	if c.Format == cli.FormatTable && !out.explain { // an explanation names them itself
+		out.reportIgnored(c)
+	}
 	if c.Format == cli.FormatTable && q.At == nil {
 		c.Messagef("policy version %d, revision %s, data %s old", out.PolicyVersion, out.Revision,
 			out.age.AsDuration().Round(time.Millisecond))
 	}
 	return out.exitStatus(c)
+}
+
+// reportIgnored names the signals that had no effect on an answer.
+func (out *CheckOutput) reportIgnored(c *cli.Context) {
+	for _, d := range out.Decisions {
+		if ignored := wire.SignalSetOf(d.IgnoredSignals...); ignored != 0 {
+			c.Messagef("consentd: %s ignores %s: the policy lacks %s", d.Permission,
+				cli.SignalFlagNames(ignored), answers.MissingKey(ignored))
+		}
+	}
 }
 
 func checkPermissions(
@@ -250,6 +266,7 @@ func newDecision(
 		Permission: permission, Reason: cli.NameOf(answer.GetReason()),
 		Basis: cli.NameOf(answer.GetBasis()), Obligations: cli.NamesOf(answer.GetObligations()),
 		AllowedVendors: answer.GetAllowedVendors(),
+		IgnoredSignals: answer.GetIgnoredSignals(),
 		NextChange:     cli.OutputTime(answer.GetNextChange()),
 		MayAskFrom:     cli.OutputTime(answer.GetMayAskFrom()),
 		CacheFor:       answer.GetCacheFor().AsDuration().Truncate(time.Millisecond).String(),

@@ -16,13 +16,17 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/signals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
 )
 
 // signalOutput is the output of record signal.
 type signalOutput struct {
 	Revision string           `json:"revision"`
 	Recorded []recordedSignal `json:"recorded"`
+	// IgnoredSignals are those that nothing was written for.
+	IgnoredSignals []string `json:"ignored_signals,omitempty"`
 }
 
 // recordedSignal is the answer that was recorded for one permission, and the decision that holds
@@ -38,22 +42,29 @@ type recordedSignal struct {
 func newSignalCommand(c *cli.Context) *cobra.Command {
 	flags, given := &recordFlags{}, &cli.SignalFlags{}
 	cmd := &cobra.Command{
-		Use: "signal SUBJECT", Short: "A consent dialog was answered",
-		Long: `A consent dialog was answered, as its consent string says. A consent or a refusal is
-recorded for each permission with tcf in the policy. Only the hash of the string is stored.`,
+		Use: "signal SUBJECT", Short: "A consent dialog was answered, or a browser objects",
+		Long: `A consent dialog was answered, or a browser objects.
+
+A TC string is a consent or a refusal for each permission with tcf in the policy. If it refuses
+access to the device, it also refuses the permissions with terminal_equipment. Only the hash of the
+string is stored.
+
+Global Privacy Control and "do not sell" are an objection to each permission with gpc: objection.
+No TC string lifts it.`,
 		Example: "  consentd record signal anna@example.com --tc-string CQSbk4AQSbk4ANwAAAEN...\n" +
-			"  consentd record signal anna@example.com --tc-string - < consent.txt",
+			"  consentd record signal anna@example.com --tc-string - < consent.txt\n" +
+			"  consentd record signal anna@example.com --gpc",
 		Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			signals, err := given.Signals(c, cmd)
+			sent, err := given.Signals(c, cmd)
 			if err != nil {
 				return err
 			}
-			if signals == nil {
-				return cli.UsageErrorf("no consent string: set --tc-string or --gpp")
+			if sent == nil {
+				return cli.UsageErrorf("no signal: set --tc-string, --gpp or --gpc")
 			}
 			request := &consentv1.RecordSignalRequest{
-				Tenant: c.NamedTenant(), Subject: args[0], Signals: signals,
+				Tenant: c.NamedTenant(), Subject: args[0], Signals: sent,
 				ValidateOnly: flags.dryRun, WaitFor: flags.waitFor(),
 			}
 			if request.RequestId, err = flags.id(); err != nil {
@@ -70,11 +81,11 @@ recorded for each permission with tcf in the policy. Only the hash of the string
 			return recordSignal(cmd.Context(), c, request, flags)
 		}),
 	}
-	given.AddStrings(cmd)
+	given.AddChoices(cmd)
 	flags.addWrite(cmd.Flags())
 	cmd.Flags().Func("at", "`time` of the person's answer, such as \"2026-01-10 09:00\"; without "+
-		"it, a consent doesn't undo an opt-out, and a refusal is dated at the end of the "+
-		"string's day", flags.at.Set)
+		"it, a consent only undoes the refusal in a string of an earlier day, and a refusal is "+
+		"dated at the end of the string's day", flags.at.Set)
 	flags.times.AddFlag(cmd.Flags(), "UTC")
 	return cmd
 }
@@ -93,9 +104,12 @@ func recordSignal(
 	if err != nil {
 		return err
 	}
-	out := signalOutput{Revision: reply.GetRevision(), Recorded: []recordedSignal{}}
+	out := signalOutput{
+		Revision: reply.GetRevision(), Recorded: []recordedSignal{},
+		IgnoredSignals: reply.GetIgnoredSignals(),
+	}
 	held, settable, err := answersToSignal(ctx, c, request.GetSubject(), reply)
-	standing := reportStanding(c, reply, held, settable)
+	standing := reportStanding(c, request, reply, held, settable)
 	if err != nil && !f.dryRun && len(reply.GetRecorded()) > 0 && !cli.IsDenied(err) {
 		text, _ := c.ErrorText(err)
 		c.Messagef("consentd: the event is written, but the answers can't be shown: %s", text)
@@ -118,8 +132,12 @@ func recordSignal(
 			c.Messagef("consentd: %s: %s", r.GetPermission(), text)
 		}
 	}
+	if ignored := wire.SignalSetOf(out.IgnoredSignals...); ignored != 0 {
+		c.Messagef("consentd: nothing was written for %s: send it alone to see why",
+			cli.SignalFlagNames(ignored))
+	}
 	if len(out.Recorded) == 0 {
-		c.Messagef("consentd: nothing was written: the string has neither a refusal nor a valid "+
+		c.Messagef("consentd: nothing was written: the string has neither an opt-out nor a valid "+
 			"consent; 'consentd check %s --explain' with the same string says why",
 			request.GetSubject())
 	}
@@ -186,32 +204,45 @@ func answersToSignal(
 // reportStanding names the permissions that stay denied although the string doesn't refuse them,
 // because an earlier opt-out still applies. It returns those that the string allows.
 func reportStanding(
-	c *cli.Context, reply *consentv1.RecordSignalResponse, held map[string]*consentv1.Answer,
-	settable []string,
+	c *cli.Context, request *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse,
+	held map[string]*consentv1.Answer, settable []string,
 ) (agreed []string) {
-	refusals := []consentv1.Reason{
+	if _, err := signals.EvidenceOf(wire.SignalsOf(request.GetSignals())); err != nil {
+		return nil // no TC string
+	}
+
+	last := map[string]*consentv1.RecordedSignal{} // a consent follows the event that lifts
+	for _, r := range reply.GetRecorded() {
+		last[r.GetPermission()] = r
+	}
+	optOuts := []consentv1.Reason{
 		consentv1.Reason_REASON_WITHDRAWN, consentv1.Reason_REASON_REFUSED,
 		consentv1.Reason_REASON_OBJECTED, consentv1.Reason_REASON_OBJECTED_MARKETING,
 		consentv1.Reason_REASON_SUPPRESSED, consentv1.Reason_REASON_ERASED,
 	}
+
 	var silent []string
 	for _, name := range settable {
-		at := slices.IndexFunc(reply.GetRecorded(), func(r *consentv1.RecordedSignal) bool {
-			return r.GetPermission() == name
-		})
-		switch {
-		case !slices.Contains(refusals, held[name].GetReason()):
-		case at < 0:
+		switch recorded := last[name]; {
+		case !slices.Contains(optOuts, held[name].GetReason()):
+		case recorded == nil:
 			silent = append(silent, name)
-		case reply.GetRecorded()[at].GetKind() != consentv1.EventKind_EVENT_KIND_REFUSED &&
-			reply.GetRecorded()[at].GetEffect() != consentv1.Effect_EFFECT_APPLIED:
+		case recorded.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED &&
+			recorded.GetEffect() != consentv1.Effect_EFFECT_APPLIED:
 			agreed = append(agreed, name)
 		}
 	}
-	if len(agreed) > 0 {
+
+	switch {
+	case len(agreed) == 0:
+	case request.GetOccurredAt() == nil:
 		c.Messagef("consentd: an earlier opt-out still applies to %s: a consent string names only the "+
 			"day of its last change. If the person agreed after the opt-out, repeat this with --at and "+
 			"the time of the answer", joinNames(agreed))
+	default:
+		c.Messagef("consentd: an opt-out still applies to %s: it is later than the answer or than "+
+			"the first record of this string, or it came from Global Privacy Control or \"do not "+
+			"sell\". Record a new consent with 'consentd record grant'", joinNames(agreed))
 	}
 	if len(silent) > 0 {
 		c.Messagef("consentd: an earlier opt-out still applies to %s, because the string has no "+

@@ -1,7 +1,31 @@
 # Personalized ads, for people who agreed: consentd check ID ad_personalization
+# Where a # has no space behind it, the line is optional: remove the # to use it.
+
+# For a banner that makes TC strings (IAB TCF), uncomment both lines with tcf. Without them, a
+# string can refuse, but not allow. Replace 755 by your own id in the Global Vendor List.
+#tcf: {vendor: 755, consent: [1, 3, 4]}
+
+# For visitors from the US, uncomment the two lines with channels, the line with eu, and all lines
+# from us on. The names change then: check ad_personalization/eu or ad_personalization/us. Consents
+# to the old name no longer apply. Opt-outs still do, and a refusal in Europe denies both.
+#channels: {eu: web, us: web}
+
 purposes:
   ad_personalization:
-    terminal_equipment: true # reads a cookie or a device's id
-    profiling_for_marketing: true
-    gpc: objection # Global Privacy Control from a browser is an objection
-    bases: [consent]
+    #channels:
+      #eu:
+        direct_marketing: true
+        profiling_for_marketing: true
+        gpc: objection # Global Privacy Control and "do not sell" are objections
+        terminal_equipment: true # reads a cookie or a device's id
+        bases: [consent]
+        expires_after: 13mo
+        #tcf: [1, 3, 4] # access to the device, profiles for ads, ads chosen by profiles
+        #profiled_ads_online: true # on an online platform, minors get no such ads (Art. 28 DSA)
+      #us: # most states allow targeted ads until the person opts out
+        #direct_marketing: true
+        #profiling_for_marketing: true
+        #gpc: objection
+        #bases: [legitimate_interest]
+        #assessment: Where you filed why your interest outweighs theirs
+        #notice_at_collection: true # if people were told, also how to opt out

@@ -1,0 +1,225 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/signals"
+)
+
+// signalHistory is what RecordSignal knows of a person. A record doesn't say where an opt-out came
+// from, so it reads the events. All lists begin with the oldest.
+type signalHistory struct {
+	// all has the events of the id, also those that were retracted or erased.
+	all []consent.Event
+	// own has the events of the id that apply.
+	own []consent.Event
+	// linked has the events that apply of each linked id.
+	linked [][]consent.Event
+	// lacksLinked is set if the linked ids have too many events to read.
+	lacksLinked bool
+
+	tenant *consent.Tenant
+	// elsewhere has the blocking events of each id that no TC string made, folded at the first use.
+	elsewhere []consent.Record
+}
+
+func (s *recordService) readSignalHistory(
+	ctx context.Context, t *consent.Tenant, subject string,
+) (*signalHistory, error) {
+	h := &signalHistory{tenant: t}
+
+	var recorded []consent.RecordedEvent
+	page := consent.HistoryPage{IncludeRetained: true}
+	err := s.eachEvent(ctx, t, subject, page, func(e *consent.RecordedEvent) {
+		recorded = append(recorded, *e)
+		h.all = append(h.all, e.ToFold())
+	})
+	if err != nil {
+		return nil, err
+	}
+	h.own = applyingEvents(recorded)
+
+	record, err := s.State.Record(ctx, t, subject, new(consent.Buffer))
+	if err != nil {
+		return nil, err
+	}
+	records, readsLinks := s.Records.(PastRecords)
+	if !record.HasLinks() || !readsLinks {
+		h.lacksLinked = record.HasLinks()
+		return h, nil
+	}
+
+	person, err := records.PastRecord(ctx, t, subject, consent.MaxTime)
+	if errors.Is(err, consent.ErrLongHistory) {
+		h.lacksLinked = true
+		return h, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range person.Then.IDs[1:] {
+		h.linked = append(h.linked, applyingEvents(id.Events))
+	}
+	return h, nil
+}
+
+// applyingEvents returns the events of one id that are neither retracted nor erased.
+func applyingEvents(recorded []consent.RecordedEvent) []consent.Event {
+	var events []consent.Event
+	for i := range recorded {
+		if recorded[i].RetainedUntil == 0 {
+			events = append(events, recorded[i].ToFold())
+		}
+	}
+
+	var applying []consent.Event
+	retractedBy := consent.Retractions(events)
+	for i := range events {
+		if len(retractedBy) == 0 || retractedBy[i] < 0 {
+			applying = append(applying, events[i])
+		}
+	}
+	return applying
+}
+
+// ids returns the events that apply of each id of the person.
+func (h *signalHistory) ids() [][]consent.Event {
+	return append([][]consent.Event{h.own}, h.linked...)
+}
+
+// has reports whether an equal event is recorded under the id.
+func (h *signalHistory) has(e *consent.Event) bool {
+	return slices.ContainsFunc(h.all, func(known consent.Event) bool {
+		return known.OccurredAt == e.OccurredAt && known.ID() == e.ID()
+	})
+}
+
+// latest returns the latest event about a permission that matches, or nil.
+func latest(
+	events []consent.Event, p *consent.Permission, matches func(*consent.Event) bool,
+) *consent.Event {
+	for i := len(events) - 1; i >= 0; i-- {
+		if e := &events[i]; matches(e) && e.Covers(p.Name) {
+			return e
+		}
+	}
+	return nil
+}
+
+func isFromString(e *consent.Event) bool {
+	return e.Evidence.Method == consent.MethodBanner &&
+		strings.HasPrefix(e.Evidence.Source, signals.SourceTCF)
+}
+
+func isStringRefusal(e *consent.Event) bool { return e.Kind == consent.Refused && isFromString(e) }
+
+// isStringConsent reports whether an event is a string's consent that may override an opt-out.
+func isStringConsent(e *consent.Event) bool {
+	return e.Kind == consent.Granted && !e.Undated && isFromString(e)
+}
+
+func isSignalObjection(e *consent.Event) bool {
+	source := e.Evidence.Source
+	return e.Kind == consent.Objected &&
+		(source == signals.SourceGPC || strings.HasPrefix(source, signals.SourceGPP))
+}
+
+// mayOverride reports whether an event may allow again what an earlier opt-out denies.
+func mayOverride(e *consent.Event) bool {
+	return e.Kind == consent.Granted && !e.Undated || e.Kind == consent.ObjectionLifted ||
+		e.Kind == consent.GroundsRecorded
+}
+
+// lastWord returns the latest opt-out of a permission under the id that matches, or nil if there is
+// none, or if a later event may have overridden it.
+func (h *signalHistory) lastWord(
+	p *consent.Permission, matches func(*consent.Event) bool,
+) *consent.Event {
+	optOut, allowing := latest(h.own, p, matches), latest(h.own, p, mayOverride)
+	if optOut == nil || allowing != nil && allowing.OccurredAt > optOut.OccurredAt {
+		return nil
+	}
+	return optOut
+}
+
+// stringRefusal returns the latest refusal of a permission by a TC string under any id, or nil.
+func (h *signalHistory) stringRefusal(p *consent.Permission) (last *consent.Event) {
+	for _, events := range h.ids() {
+		refusal := latest(events, p, isStringRefusal)
+		if last == nil || refusal != nil && refusal.OccurredAt > last.OccurredAt {
+			last = refusal
+		}
+	}
+	return last
+}
+
+// hasSignalObjection reports whether Global Privacy Control or "do not sell" is recorded for a
+// permission under any id, and hasn't been lifted.
+func (h *signalHistory) hasSignalObjection(p *consent.Permission) bool {
+	if h.lacksLinked {
+		return p.HonoursGPC // it may be among the events that weren't read
+	}
+
+	liftsAll := func(e *consent.Event) bool {
+		return e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionUnclear
+	}
+	liftedHere := latest(h.own, p, liftsAll)
+	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
+		objection := latest(events, p, isSignalObjection)
+		lifts := func(lift *consent.Event) bool {
+			return lift != nil && lift.OccurredAt > objection.OccurredAt
+		}
+		return objection != nil && !lifts(liftedHere) && !lifts(latest(events, p, liftsAll))
+	})
+}
+
+// hasOptOutFromElsewhere reports whether any id has an opt-out of a permission that no TC string
+// made, and that a string in a request wouldn't override.
+func (h *signalHistory) hasOptOutFromElsewhere(p *consent.Permission) bool {
+	if h.elsewhere == nil {
+		context := consent.FoldContext{
+			Tenant: h.tenant.Number, Names: h.tenant.Names, Rules: consent.NewestRules,
+		}
+		for _, events := range h.ids() {
+			blocking := slices.DeleteFunc(slices.Clone(events), func(e consent.Event) bool {
+				blocksOrLifts := e.CoversPurpose()
+				return !blocksOrLifts || isFromString(&e)
+			})
+			h.elsewhere = append(h.elsewhere, consent.FoldHistory(blocking, context))
+		}
+	}
+
+	bars := func(r consent.Record) bool { return r.BarsConsentStrings(p) }
+	return h.lacksLinked || slices.ContainsFunc(h.elsewhere, bars)
+}
+
+// copiesOf returns the consents that were recorded under the id for a string, given its reference.
+func (h *signalHistory) copiesOf(reference string) (copies []consent.Event) {
+	for _, e := range h.all {
+		if e.Kind == consent.Granted && e.Evidence.Reference == reference {
+			copies = append(copies, e)
+		}
+	}
+	return copies
+}
+
+// datedAhead follows the source of a refusal whose string has a later date than the refusal's own
+// time, and precedes that date. East of Greenwich, some dialogs write the local day.
+const datedAhead = " of "
+
+// dayAfter returns the start of the day after that of a refusal's string.
+func dayAfter(refusal *consent.Event) consent.Time {
+	at := refusal.OccurredAt
+	_, ahead, _ := strings.Cut(refusal.Evidence.Source, datedAhead)
+	if date, err := time.Parse(time.DateOnly, ahead); err == nil {
+		at = max(at, consent.TimeOf(date))
+	}
+	return startOfDay(at) + dayLength
+}
+
+func startOfDay(t consent.Time) consent.Time { return t - t%dayLength }
