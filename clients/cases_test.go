@@ -44,7 +44,8 @@ type testCase struct {
 	Timeout  float64         `json:"timeout"`
 	Token    bool            `json:"token"`
 	// Want is the result of check, from which resultOf derives those of the others. "refused" means
-	// that the client sends nothing, and "reported" that it calls on_error.
+	// that the client sends nothing, and "reported" that it calls on_error. The ignored signals
+	// follow the reason, in alphabetical order.
 	Want          string `json:"want"`
 	HTTPOnly      string `json:"http_only"` // why the Go SDK skips the case
 	WithdrawFirst bool   `json:"withdraw_first"`

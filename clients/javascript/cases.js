@@ -7,6 +7,7 @@ const { Consentd, ConsentdError, Denied } = require('consentd');
 
 const permission = 'news/email';
 const word = (allowed) => (allowed === true ? 'allowed' : 'denied');
+const describe = (answer) => [answer.reason, ...answer.ignoredSignals.sort()].join(', ignored ');
 
 // Returns the options with their names in JavaScript.
 function optionsOf(fields = {}) {
@@ -48,14 +49,14 @@ async function call(consentd, method, test) {
       return word(await consentd.allowed(subject, permission, question));
     case 'answer': {
       const answer = await consentd.answer(subject, permission, question);
-      return answer ? `allowed ${answer.reason}` : 'denied';
+      return answer ? `allowed ${describe(answer)}` : 'denied';
     }
     case 'answers':
       return word(permission in (await consentd.answers(subject, [permission], question) ?? {}));
     case 'check_all':
       return word((await consentd.checkAll(subject, [permission], question))[permission]);
     default:
-      return `allowed ${(await consentd.check(subject, permission, question)).reason}`;
+      return `allowed ${describe(await consentd.check(subject, permission, question))}`;
   }
 }
 
@@ -76,7 +77,7 @@ async function run(test, method, url) {
       if (test.withdraw_first) await consentd.withdraw('anna', permission);
       result = await call(consentd, method, test);
     } catch (error) {
-      if (error instanceof Denied) result = `denied ${error.reason}`;
+      if (error instanceof Denied) result = `denied ${describe(error)}`;
       else if (error instanceof ConsentdError) result = `error ${error.reason}`.trim();
       else if (error instanceof TypeError) result = 'refused';
       else throw error;

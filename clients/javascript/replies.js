@@ -60,7 +60,17 @@ function resultOf({ answer, status }) {
   }
   const allowed = answer.allowed === true && answer.decision === 'DECISION_ALLOW';
   const reason = String(answer.reason).replace('REASON_', '');
-  return { allowed, answer: { reason, obligations: obligationsOf(answer) } };
+  const obligations = obligationsOf(answer);
+  return { allowed, answer: { reason, obligations, ignoredSignals: ignoredSignalsOf(answer) } };
+}
+
+// Returns the names of the ignored signals, also those that a later server adds.
+function ignoredSignalsOf(answer) {
+  const names = answer.ignored_signals ?? [];
+  if (!Array.isArray(names) || !names.every((name) => typeof name === 'string')) {
+    throw new TypeError('ignored_signals is no list of names');
+  }
+  return names;
 }
 
 function obligationsOf({ obligations = [] }) {

@@ -1,5 +1,5 @@
 // Type-checked in a project with the package. The compiler has to find each marked mistake.
-import { Consentd, Denied } from 'consentd';
+import { type Answer, Consentd, Denied } from 'consentd';
 
 async function use(consentd: Consentd): Promise<string[]> {
   const permissions = ['news/email', 'news/post'] as const;
@@ -28,5 +28,10 @@ async function use(consentd: Consentd): Promise<string[]> {
   const { reason } = await consentd.check('anna', 'news/email').catch((error: Denied) => error);
   return email && post ? allowed : [reason];
 }
+
+// Mocks need no ignored signals.
+const mocks: (Answer | Denied)[] = [
+  { reason: 'CONSENT', obligations: [] }, new Denied('news/email', 'WITHDRAWN')];
+const ignored: string[] = mocks.flatMap((mock) => mock.ignoredSignals ?? []);
 
 use(new Consentd('http://127.0.0.1:7436', { timeout: 200 }));

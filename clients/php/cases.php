@@ -4,6 +4,7 @@
 
 declare(strict_types=1);
 
+use Consentd\Answer;
 use Consentd\Consentd;
 use Consentd\ConsentdError;
 use Consentd\Denied;
@@ -22,6 +23,13 @@ function named(array $options): array
         $named[lcfirst(str_replace('_', '', ucwords($name, '_')))] = $value;
     }
     return $named;
+}
+
+function describe(Answer|Denied $answer): string
+{
+    $ignored = $answer->ignoredSignals;
+    sort($ignored);
+    return implode(', ignored ', [$answer->reason, ...$ignored]);
 }
 
 function pause(array $case): void
@@ -75,14 +83,14 @@ function call(Consentd $consentd, string $method, array $case): string
             return $word($consentd->allowed($subject, PERMISSION, ...$options));
         case 'answer':
             $answer = $consentd->answer($subject, PERMISSION, ...$options);
-            return $answer ? "allowed $answer->reason" : 'denied';
+            return $answer ? 'allowed ' . describe($answer) : 'denied';
         case 'answers':
             $answers = $consentd->answers($subject, [PERMISSION], ...$options);
             return $word(isset($answers[PERMISSION]));
         case 'check_all':
             return $word($consentd->checkAll($subject, [PERMISSION], ...$options)[PERMISSION]);
         default:
-            return "allowed {$consentd->check($subject, PERMISSION, ...$options)->reason}";
+            return 'allowed ' . describe($consentd->check($subject, PERMISSION, ...$options));
     }
 }
 
@@ -115,7 +123,7 @@ function run(array $case, string $method, string $url): string
             }
             $result = call($consentd, $method, $case);
         } catch (Denied $denied) {
-            $result = "denied $denied->reason";
+            $result = 'denied ' . describe($denied);
         } catch (ConsentdError $error) {
             $result = trim("error $error->reason");
         } catch (Error) { // such as a ValueError, or an unknown named argument

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from consentd import AsyncConsentd, Consentd, ConsentdError, Difference
+from consentd import Answer, AsyncConsentd, Consentd, ConsentdError, Difference
 
 loop = asyncio.new_event_loop()
 
@@ -76,8 +76,12 @@ def call(consentd: Any, method: str, case: dict[str, Any]) -> str:
         return "allowed" if consentd.answers(subject, [permission], **question) else "denied"
     answer = getattr(consentd, method)(subject, permission, **question)
     if method == "answer":
-        return f"allowed {answer.reason}" if answer else "denied"
-    return f"{'allowed' if answer else 'denied'} {answer.reason}"
+        return f"allowed {describe(answer)}" if answer else "denied"
+    return f"{'allowed' if answer else 'denied'} {describe(answer)}"
+
+
+def describe(answer: Answer) -> str:
+    return ", ignored ".join([answer.reason, *sorted(answer.ignored_signals)])
 
 
 def run(case: dict[str, Any], method: str, url: str, client: Any) -> str:

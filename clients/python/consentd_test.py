@@ -135,6 +135,11 @@ class TestAnswers(unittest.TestCase):
         with self.assertRaises(TypeError):
             answers | [1]  # type: ignore[operator]
 
+    def test_ignored_signals_change_no_comparison(self) -> None:
+        answer = Answer(True, "CONSENT", frozenset(), frozenset(["gpc"]))
+        self.assertEqual({answer}, {YES})
+        self.assertEqual(YES.ignored_signals, frozenset())
+
     def test_is_dict(self) -> None:
         answers = Answers({"news": NO, "offers": YES})
         self.assertEqual(answers, {"news": NO, "offers": YES})

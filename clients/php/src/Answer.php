@@ -7,8 +7,14 @@ namespace Consentd;
 /** The answer is yes. */
 final class Answer
 {
-    /** @param list<string> $obligations LOG_USE, SHOW_OPT_OUT */
-    public function __construct(public readonly string $reason, public readonly array $obligations)
-    {
+    /**
+     * @param list<string> $obligations LOG_USE, SHOW_OPT_OUT
+     * @param list<string> $ignoredSignals the signals that the policy can't use for this
+     *     permission: tc_string, gpp, gpc. Older servers name none.
+     */
+    public function __construct(
+        public readonly string $reason, public readonly array $obligations,
+        public readonly array $ignoredSignals = [],
+    ) {
     }
 }

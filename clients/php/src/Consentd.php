@@ -105,7 +105,10 @@ final class Consentd implements Client
     ): Answer {
         $question = [$alsoKnownAs, $signals, $similarGoods, $fullyConsistent];
         [[$allowed, $answer]] = $this->results($subject, [$permission], ...$question);
-        return $allowed ? $answer : throw new Denied($permission, $answer->reason);
+        if (!$allowed) {
+            throw new Denied($permission, $answer->reason, $answer->ignoredSignals);
+        }
+        return $answer;
     }
 
     public function checkAll(

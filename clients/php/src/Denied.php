@@ -7,8 +7,11 @@ namespace Consentd;
 /** The answer is no. */
 final class Denied extends \Exception
 {
-    public function __construct(string $permission, public readonly string $reason)
-    {
+    /** @param list<string> $ignoredSignals as in Answer */
+    public function __construct(
+        string $permission, public readonly string $reason,
+        public readonly array $ignoredSignals = [],
+    ) {
         parent::__construct("$permission is denied: $reason");
     }
 }

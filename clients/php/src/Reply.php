@@ -69,6 +69,10 @@ final class Reply
         if (array_column($reply['results'], 'permission') !== $permissions) {
             throw new \UnexpectedValueException('it answers another question');
         }
+        // The decoded reply has arrays for both objects and lists, so only the text tells.
+        if (preg_match('/"ignored_signals"\s*:\s*\{/', $text)) {
+            throw new \UnexpectedValueException('ignored_signals is no list of names');
+        }
         return [array_map(self::answer(...), $reply['results']), $reply['revision'] ?? ''];
     }
 
@@ -81,7 +85,18 @@ final class Reply
         }
         $allowed = $answer['allowed'] === true && $answer['decision'] === 'DECISION_ALLOW';
         $reason = str_replace('REASON_', '', (string) $answer['reason']);
-        return [$allowed, new Answer($reason, self::obligations($answer))];
+        $obligations = self::obligations($answer);
+        return [$allowed, new Answer($reason, $obligations, self::ignoredSignals($answer))];
+    }
+
+    /** @return list<string> the names of the ignored signals, also those of a later server */
+    private static function ignoredSignals(array $answer): array
+    {
+        $names = $answer['ignored_signals'] ?? [];
+        if (!is_array($names) || array_filter($names, is_string(...)) !== $names) {
+            throw new \UnexpectedValueException('ignored_signals is no list of names');
+        }
+        return $names;
     }
 
     /** @return list<string> */

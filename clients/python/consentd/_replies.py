@@ -3,7 +3,7 @@
 import json
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 
@@ -14,6 +14,9 @@ class Answer:
     allowed: bool
     reason: str  # such as CONSENT or WITHDRAWN
     obligations: frozenset[str]  # LOG_USE, SHOW_OPT_OUT
+    # The signals that the policy can't use for this permission: tc_string, gpp, gpc. Older servers
+    # name none, so the field is no part of ==: an upgrade of the server changes no comparison.
+    ignored_signals: frozenset[str] = field(default=frozenset(), compare=False)
 
     def __bool__(self) -> bool:
         return self.allowed
@@ -107,7 +110,7 @@ def _status(status: Any) -> ConsentdError:
 
 
 def read_answers(message: Any, permissions: list[str], expected: dict[str, int]) -> Answers:
-    """Returns the answers in a reply. The server has to have considered what is expected."""
+    """Returns the answers in a reply. The server must have read the expected fields."""
     considered = message.get("considered") or {}
     if any(considered.get(name, 0) != value for name, value in expected.items()):
         raise ConsentdError("the server is too old for this question: upgrade it")
@@ -123,7 +126,18 @@ def _answer(result: Any) -> Answer:
     if "allowed" not in answer:
         raise ConsentdError("the server is too old for this client: upgrade it")
     allowed = answer["allowed"] is True and answer["decision"] == "DECISION_ALLOW"
-    return Answer(allowed, str(answer["reason"]).removeprefix("REASON_"), _obligations(answer))
+    reason = str(answer["reason"]).removeprefix("REASON_")
+    return Answer(allowed, reason, _obligations(answer), _ignored_signals(answer))
+
+
+def _ignored_signals(answer: Any) -> frozenset[str]:
+    """Returns the names of the ignored signals, also those that a later server adds."""
+    names = answer.get("ignored_signals")
+    if names is None:
+        return frozenset()
+    if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+        raise ValueError("ignored_signals is no list of names")
+    return frozenset(names)
 
 
 def _obligations(answer: Any) -> frozenset[str]:
