@@ -6,6 +6,7 @@
 #   consentd policy apply policy.yaml
 #
 # Whatever isn't declared here can't be asked, and whatever nothing here allows is denied.
+# Where a # has no space behind it, the line is optional: remove the # to use it.
 
 # Under this age a consent needs a guardian's authorisation (Art. 8 GDPR). Countries may set it lower, down to 13.
 age_of_consent:
@@ -20,6 +21,11 @@ notice: {current: 3, min_material: 2}
 recipients: {en: our mailing service, de: unser Versanddienst}
 storage_period: {en: three years after your last order, de: drei Jahre nach der letzten Bestellung}
 origin: {en: from you, de: von Ihnen}
+
+# For a banner that makes TC strings (IAB TCF), uncomment all lines with tcf. Without them, a
+# string can refuse, but not allow. Replace 755 by your own id in the Global Vendor List. If you
+# have none, write {publisher: true}.
+#tcf: {vendor: 755, consent: [1, 3, 4, 5, 6]}
 
 purposes:
   newsletter:
@@ -50,7 +56,12 @@ purposes:
     description: Products chosen by what somebody looked at and bought, in the shop and in its app.
     # What somebody looked at is read from the device, which nobody asked the shop for: that needs consent (Sec. 25 TDDDG).
     terminal_equipment: true
+    # They promote the shop's goods by a profile: an objection to marketing or profiling ends them.
+    profiling_for_marketing: true
+    gpc: objection # Global Privacy Control and "do not sell" are objections
     bases: [consent]
+    expires_after: 13mo
+    #tcf: [1, 5, 6]
     channels:
       web:
       app:
@@ -60,7 +71,11 @@ purposes:
     description: Advertisements chosen by a profile.
     terminal_equipment: true
     profiling_for_marketing: true
+    gpc: objection
     bases: [consent]
+    expires_after: 13mo
+    #tcf: [1, 3, 4]
+    #profiled_ads_online: true # on an online platform, minors get no such ads (Art. 28 DSA)
     channels:
       web:
       app:

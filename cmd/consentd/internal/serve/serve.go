@@ -334,9 +334,16 @@ purposes:
     bases: [consent]
     channels: {email: , post: , phone: }
   recommendations:
+    profiling_for_marketing: true
+    gpc: objection
+    terminal_equipment: true
     bases: [consent]
+    expires_after: 13mo
     channels: {web: , app: }
-  statistics: {bases: [consent]}
+  statistics:
+    terminal_equipment: true
+    bases: [consent]
+    expires_after: 13mo
 `
 
 // setDev applies --dev.
