@@ -204,9 +204,9 @@ func TestExplanationsSayAllowed(t *testing.T) {
 	}
 }
 
-// TestRemainingBoundOfAnExplanation checks that only an answer that doesn't change before the bound
-// shows when that passes.
-func TestRemainingBoundOfAnExplanation(t *testing.T) {
+// TestBoundOfAnExplanation: without the field for it, only an answer that doesn't change before the
+// bound shows when that passes.
+func TestBoundOfAnExplanation(t *testing.T) {
 	explained := func(a *consentv1.Answer) *consentv1.Explanation {
 		return &consentv1.Explanation{Answer: a}
 	}
@@ -217,7 +217,12 @@ func TestRemainingBoundOfAnExplanation(t *testing.T) {
 		}),
 		explained(&consentv1.Answer{CacheFor: durationpb.New(time.Second)}),
 	}}
-	if got := remainingBoundAt(reply); got != time.Second {
-		t.Errorf("%s are left, want 1s", got)
+	if got := explainedState(reply).bound; got != time.Second {
+		t.Errorf("the bound of an older server is %s, want 1s", got)
+	}
+
+	reply.StalenessBound = durationpb.New(30 * time.Second)
+	if got := explainedState(reply).bound; got != 30*time.Second {
+		t.Errorf("the bound is %s, want 30s", got)
 	}
 }

@@ -183,6 +183,7 @@ func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
 				"BatchCheck": batch[i].Answer, "BatchCheck of the near cache": nearBatch[i].Answer,
 			} {
 				if a.Decision != want.Decision || a.MayAskFrom != want.MayAskFrom ||
+					a.IgnoredSignals != want.IgnoredSignals ||
 					!cmp.Equal(a.AllowedVendors, want.AllowedVendors) {
 					t.Fatalf("%s of %s, also known as %q, with %+v\n%s: %+v, vendors %v\n"+
 						"a replica: %+v, vendors %v", q.Permission, q.Subject, q.alsoKnownAs(), q.Signals,

@@ -87,6 +87,38 @@ func signalRowCases() []rowCase {
 	}
 }
 
+// TestEndOfRecordedString: a newer string in the request outlasts the end of a recorded string, and
+// not an end that the person set.
+func TestEndOfRecordedString(t *testing.T) {
+	w := newFixture(t, `
+tcf: {vendor: 755, consent: [1]}
+purposes:
+  ads: {bases: [consent], tcf: [1]}
+  statistics: {bases: [consent]}
+`)
+	stringEnd := TimeOf(onDay(2).Std().AddDate(0, stringMonths, 0))
+	newer := Question{Signal: Signal{Kind: SignalGiven, At: onDay(410), Until: onDay(800)}}
+
+	for _, tt := range []struct {
+		name, permission string
+		end              Time
+		want             Reason
+	}{
+		{"the string's end", "ads", stringEnd, ReasonConsent},
+		{"the person's end", "ads", onDay(300), ReasonExpired},
+		{"the person's end, without tcf", "statistics", stringEnd, ReasonExpired},
+	} {
+		p := w.permission(t, tt.permission)
+		r := FoldHistory([]Event{grantOn(2, tt.permission, until(tt.end))}, w.c)
+		if got := Decide(p, r, Question{}, onDay(420)).Reason; got != ReasonExpired {
+			t.Errorf("%s: %v by the record alone, want EXPIRED", tt.name, got)
+		}
+		if got := Decide(p, r, newer, onDay(420)).Reason; got != tt.want {
+			t.Errorf("%s: %v with a newer string, want %v", tt.name, got, tt.want)
+		}
+	}
+}
+
 // TestSignalOverridesNoDenial adds a denial from before the string's last change or after it, which
 // nothing lifts. The signal mustn't allow anything then that the record doesn't.
 func TestSignalOverridesNoDenial(t *testing.T) { rapid.Check(t, checkSignalAfterDenial) }

@@ -245,7 +245,9 @@ func answerAll(
 // countIgnored counts and logs the signals that some answers ignored.
 func (c *core) countIgnored(t *consent.Tenant, results []wire.Result) {
 	for i := range results {
-		c.ignored.Add(c.Logger, t.Name, results[i].Permission, results[i].IgnoredSignals)
+		if r := &results[i]; r.IgnoredSignals != 0 {
+			c.ignored.Add(c.Logger, t.Name, r.Permission, r.IgnoredSignals)
+		}
 	}
 }
 

@@ -207,6 +207,7 @@ func (b *batch) replyFrom(ctx context.Context, view consent.View) (*wire.BatchRe
 	}
 	setCacheFor(b.results, &m)
 	b.count()
+	b.countIgnored(b.tenant, b.results[:b.used])
 	b.reply = wire.BatchReply{
 		Items: b.items, Revision: b.token(view.Revision), PolicyVersion: policyVersion(b.tenant),
 		Age: m.Age, StalenessBound: view.Bound, Written: b.onWritten,
@@ -288,7 +289,6 @@ func (b *batch) answerPerson(ctx context.Context, view consent.View, index int) 
 	results := b.resultsFor(names)
 	m, _ := answers.At(view, b.Now()) // after the records
 	answerAll(results, names, b.tenant, p.Record(b.tenant), question, one.Signals, &m, nil)
-	b.countIgnored(b.tenant, results)
 	b.items[index] = wire.Item{
 		Results: results, Considered: wire.ConsideredAll(len(one.AlsoKnownAs), one.Signals),
 	}

@@ -116,7 +116,7 @@ func (s *statement) readTCString(
 	decoded := signals.DecodeTC(sent)
 	isAnswered := false
 	for i := range s.answers {
-		answer, why := answerOf(&decoded, policy, s.answers[i].permission, s.now.Std())
+		answer, why := stringAnswerTo(&decoded, policy, s.answers[i].permission, s.now.Std())
 		if why != "" {
 			fault = errProvesNothing(field, why)
 		}
@@ -139,8 +139,8 @@ func (s *statement) readTCString(
 	return true, fault
 }
 
-// answerOf returns the answer of a TC string to a permission, or why the string proves none.
-func answerOf(
+// stringAnswerTo returns the answer of a TC string to a permission, or why the string proves none.
+func stringAnswerTo(
 	decoded *signals.Answers, policy *consent.Policy, p *consent.Permission, now time.Time,
 ) (answer stringAnswer, fault string) {
 	if p.TCF == 0 && !p.NeedsDeviceConsent() {

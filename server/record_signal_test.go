@@ -4,9 +4,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -50,6 +52,7 @@ const web = "recommendations/web"
 // TestRecordSignal records what strings say.
 func TestRecordSignal(t *testing.T) {
 	const granted, no = consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_REFUSED
+	onlyEU := []int32{2}
 	for _, tt := range []struct {
 		name    string
 		signals *consentv1.Signals
@@ -62,9 +65,7 @@ func TestRecordSignal(t *testing.T) {
 		{name: "a no", signals: &consentv1.Signals{TcString: refused}, kind: no},
 		{name: "with its time", signals: &consentv1.Signals{TcString: agreed}, at: 9 * time.Hour,
 			kind: granted},
-		{name: "gpp", signals: &consentv1.Signals{Gpp: gppAgreed}, kind: granted},
-		{name: "gpc is for the request", signals: &consentv1.Signals{TcString: agreed, Gpc: true},
-			kind: granted},
+		{name: "gpp", signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: onlyEU}, kind: granted},
 		{name: "the day after", signals: &consentv1.Signals{TcString: agreed}, at: 25 * time.Hour,
 			field: "occurred_at", says: "isn't on the day of the consent string"},
 		{name: "the day before", signals: &consentv1.Signals{TcString: agreed}, at: -time.Hour,
@@ -76,10 +77,10 @@ func TestRecordSignal(t *testing.T) {
 		{name: "a no without a real time", signals: &consentv1.Signals{TcString: refused},
 			at: -agreedAt.Sub(time.Unix(0, 0)), kind: no},
 		{name: "no signals", field: "signals.tc_string", says: "no consent string"},
-		{name: "gpc alone", signals: &consentv1.Signals{Gpc: true}, field: "signals.tc_string",
-			says: "with each check"},
-		{name: "gpp for the US", signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{7}},
-			field: "signals.gpp", says: "no consent string for the EU"},
+		{name: "no section applies", signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{-1}},
+			field: "signals.gpp", says: "no section for the EU or the US applies"},
+		{name: "a section is missing", signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{8}},
+			field: "signals.gpp", says: "section 8 of the GPP string: applies, but is missing"},
 		{name: "cut", signals: &consentv1.Signals{TcString: agreed[:50]}, field: "signals.tc_string",
 			says: "the string ends too soon"},
 		{name: "the vendor wasn't shown", signals: &consentv1.Signals{TcString: undisclosed},
@@ -123,9 +124,13 @@ func TestRecordSignal(t *testing.T) {
 				NoticeVersion: 3, Method: consent.MethodBanner, Source: "tcf/300",
 				Reference: "sha256:" + hex.EncodeToString(sum[:]),
 			}
-			if got := history[0].Event; len(history) != 1 || got.Evidence != evidence ||
-				got.OccurredAt != consent.TimeOf(want) && tt.kind == granted || got.Terms != (consent.Terms{}) {
+			got := history[0].Event
+			if len(history) != 1 || got.Evidence != evidence {
 				t.Errorf("recorded %+v, want the evidence %+v", got, evidence)
+			}
+			terms := consent.Terms{ExpiresAt: consent.TimeOf(agreedAt.AddDate(0, 13, 0))}
+			if tt.kind == granted && (got.OccurredAt != consent.TimeOf(want) || got.Terms != terms) {
+				t.Errorf("recorded %+v, want it at %v with %+v", got, want, terms)
 			}
 		})
 	}
@@ -371,6 +376,66 @@ func TestRecordSignalNeedsPolicy(t *testing.T) {
 	reply := must[*consentv1.RecordSignalResponse](t)(r.records.RecordSignal(background(t), request))
 	if len(reply.GetRecorded()) != 1 || len(r.memory.writeSizes()) != 0 {
 		t.Errorf("%v after %d writes", reply, len(r.memory.writeSizes()))
+	}
+}
+
+// TestSignalsWithoutKeys: the call fails if the policy can use no signal. Otherwise it records what
+// it can, and names the rest.
+func TestSignalsWithoutKeys(t *testing.T) {
+	const (
+		withTCF    = "tcf: {vendor: 755, consent: [1]}\npurposes: {a: {bases: [consent], tcf: [1]}}"
+		withGPC    = "purposes: {a: {bases: [consent], gpc: objection}}"
+		withDevice = "purposes: {a: {bases: [consent], terminal_equipment: true}}"
+		doNotSell  = "DBABBg~BVUAAABY.QA"
+	)
+	for _, tt := range []struct {
+		name, policy string
+		signals      *consentv1.Signals
+		want         string // the kind that is recorded, or a part of the error
+		ignored      []string
+	}{
+		{"gpc", withTCF, &consentv1.Signals{Gpc: true}, "add gpc: objection", nil},
+		{"do not sell", withTCF, &consentv1.Signals{Gpp: doNotSell}, "add gpc: objection", nil},
+		{"gpc beside a refusal", withTCF, &consentv1.Signals{TcString: refused, Gpc: true},
+			"EVENT_KIND_REFUSED", []string{"gpc"}},
+		{"a string beside gpc", withGPC, &consentv1.Signals{TcString: agreed, Gpc: true},
+			"EVENT_KIND_OBJECTED", []string{"tc_string"}},
+		{"a refusal of the device", withDevice, &consentv1.Signals{TcString: refused},
+			"EVENT_KIND_REFUSED", nil},
+		{"a consent to the device", withDevice, &consentv1.Signals{TcString: agreed}, "add tcf", nil},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r := newRig(t)
+			r.memory.put(t, defaultTenant, tt.policy)
+			reply, err := r.records.RecordSignal(background(t),
+				&consentv1.RecordSignalRequest{Subject: anna, Signals: tt.signals})
+
+			got := fmt.Sprint(reply.GetRecorded(), err)
+			if !strings.Contains(got, tt.want) || !slices.Equal(reply.GetIgnoredSignals(), tt.ignored) {
+				t.Errorf("%v, %v; want %s, and %v ignored", reply, err, tt.want, tt.ignored)
+			}
+		})
+	}
+}
+
+// TestRefusalOfTomorrow: in the east, both of Anna's strings have tomorrow's date. When that day
+// has come, her older consent doesn't look like one of a later day.
+func TestRefusalOfTomorrow(t *testing.T) {
+	var now atomic.Pointer[time.Time]
+	clock := func() time.Time { return *now.Load() }
+	now.Store(new(agreedAt.Add(-2 * time.Hour)))
+	r := newRig(t, func(o *Options) { o.Now = clock })
+	r.memory.mu.Lock()
+	r.memory.freshAsOf = clock
+	r.memory.mu.Unlock()
+
+	for _, text := range []string{refused, agreed} {
+		must[*consentv1.RecordSignalResponse](t)(r.records.RecordSignal(background(t),
+			&consentv1.RecordSignalRequest{Subject: anna, Signals: &consentv1.Signals{TcString: text}}))
+		now.Store(new(agreedAt.Add(2 * time.Hour)))
+	}
+	if got := reasonOf(t, r.check(t, anna, web)); got != consentv1.Reason_REASON_REFUSED {
+		t.Errorf("%v, want REFUSED", got)
 	}
 }
 

@@ -78,6 +78,8 @@ func TestThroughASidecar(t *testing.T) {
 		"Compare":                           TestCompare,
 		"FurtherIDs":                        TestFurtherIDs,
 		"CheckSignals":                      TestCheckSignals,
+		"HiddenDeviceIsSkipped":             TestHiddenDeviceIsSkipped,
+		"RepliesNameTheBound":               TestRepliesNameTheBound,
 		"RecordSignal":                      TestRecordSignal,
 		"RecordSignalWaits":                 TestRecordSignalWaits,
 		"DeniedBy":                          TestDeniedBy,

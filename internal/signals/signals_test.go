@@ -435,7 +435,7 @@ func TestIgnored(t *testing.T) {
 		{wire.Signals{}, "newsletter", ""},
 	} {
 		a := Decode(&tt.r)
-		if got := a.Ignored(p.Permission(tt.permission)); got != tt.want {
+		if got := a.ExplainIgnored(p, p.Permission(tt.permission)); got != tt.want {
 			t.Errorf("%+v for %s: %q, want %q", tt.r, tt.permission, got, tt.want)
 		}
 	}

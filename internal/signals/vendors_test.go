@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/proto/wire"
 )
 
@@ -60,12 +61,13 @@ func checkVendors(
 		return consent.Decide(one, nil, consent.Question{Signal: s}, at).Allowed
 	}
 	asked := slices.Compact(slices.Sorted(slices.Values(r.Vendors)))
+	own := a.For(p, one, now)
 	for _, id := range asked {
 		signal := a.findOther(int(id), one, now).signal
-		if int(id) == p.TCF.Vendor {
-			signal = a.For(p, one, now)
+		if int(id) == p.TCF.Vendor || a.hasOneAnswerForAll(one) {
+			signal = own
 		}
-		if decide(signal) {
+		if decide(signal) && decide(own) {
 			allowed = append(allowed, id)
 		}
 	}
@@ -107,6 +109,56 @@ func TestVendorsAsSingleOnes(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestBidders(t *testing.T) {
+	const byInterest = "bases: [legitimate_interest], assessment: A, notice_at_collection: true"
+	p := newPolicy(t, vendorPolicy+"  statistics: {"+byInterest+"}\n")
+	accepted, hidden, refused := testtcf.AcceptAll(answered), testtcf.AcceptAll(answered),
+		testtcf.AcceptAll(answered)
+	hidden.Vendors, hidden.Disclosed = []int{12, 32}, []int{12, 32}
+	refused.Vendors = []int{12, 32}
+	const doNotSell, maySell = "DBABBg~BVUAAABY.QA", "DBABBg~BVoAAABY.QA"
+
+	for _, tt := range []struct {
+		name, permission string
+		r                wire.Signals
+		want             consent.Reason // both bidders are allowed if it allows, and else none
+	}{
+		{"all agreed", "ads", wire.Signals{TCString: accepted.String()}, consent.ReasonConsent},
+		{"the own vendor wasn't shown", "ads", wire.Signals{TCString: hidden.String()},
+			consent.ReasonSignalInvalid},
+		{"the own vendor is refused", "ads", wire.Signals{TCString: refused.String()},
+			consent.ReasonSignalRefused},
+		{"the own vendor's interest is refused", "reports", wire.Signals{GPP: refused.InGPP()},
+			consent.ReasonSignalRefused},
+
+		{"the US", "sale", wire.Signals{GPP: maySell}, consent.ReasonLegitimateInterest},
+		{"do not sell", "sale", wire.Signals{GPP: doNotSell}, consent.ReasonSignalObjected},
+		{"do not sell, without gpc in the policy", "statistics", wire.Signals{GPP: doNotSell},
+			consent.ReasonSignalObjected},
+		{"the US and GPC", "sale", wire.Signals{GPP: maySell, GPC: true},
+			consent.ReasonSignalObjected},
+		{"the section doesn't apply", "sale", wire.Signals{GPP: maySell, GPPSID: []int32{-1}},
+			consent.ReasonSignalInvalid},
+		{"the US and a TC string", "sale", wire.Signals{GPP: maySell, TCString: accepted.String()},
+			consent.ReasonSignalInvalid},
+		{"the US and tcf", "reports", wire.Signals{GPP: maySell}, consent.ReasonSignalInvalid},
+		{"no signal", "sale", wire.Signals{}, consent.ReasonSignalInvalid},
+	} {
+		tt.r.Vendors = []uint32{12, 32}
+		var want []uint32
+		if tt.want.Allows() {
+			want = tt.r.Vendors
+		}
+
+		a := Decode(&tt.r)
+		got := a.DecideVendors(p, p.Permission(tt.permission), nil, consent.Question{},
+			consent.Instant(consent.TimeOf(june2026)), june2026)
+		if got.Reason != tt.want || !slices.Equal(got.Allowed, want) {
+			t.Errorf("%s: %v for %v, want %v for %v", tt.name, got.Reason, got.Allowed, tt.want, want)
+		}
+	}
 }
 
 // TestOldStringOfCanada: a "yes" of 2020 counts for 13 months.

@@ -175,6 +175,7 @@ func results(t *rapid.T) (all []wire.Result) {
 			r.Obligations = wire.Obligations(rapid.Uint64().Draw(t, "obligations"))
 			r.CacheFor = drawDuration(t)
 			r.NextChange = drawTime(t)
+			r.IgnoredSignals = wire.SignalSet(rapid.Uint8Range(0, 7).Draw(t, "ignored"))
 			if rapid.Bool().Draw(t, "rare") {
 				r.SetRare().AllowedVendors = rapid.SliceOf(rapid.Uint32()).Draw(t, "vendors")
 				r.SetRare().MayAskFrom = drawTime(t)
@@ -271,6 +272,9 @@ func one(field protoreflect.FieldDescriptor) protoreflect.Value {
 	case protoreflect.BoolKind:
 		return protoreflect.ValueOfBool(true)
 	case protoreflect.StringKind:
+		if field.Name() == "ignored_signals" {
+			return protoreflect.ValueOfString("gpc")
+		}
 		return protoreflect.ValueOfString("a")
 	case protoreflect.EnumKind:
 		return protoreflect.ValueOfEnum(1)

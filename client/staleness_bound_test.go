@@ -1,0 +1,67 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server"
+)
+
+// olderState is the state of a replica with a bound of an hour, whose data is a minute old.
+type olderState struct{ server.State }
+
+func (s olderState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+	view, err := s.State.View(ctx, c)
+	view.FreshAsOf, view.Bound = time.Now().Add(-time.Minute), time.Hour
+	return view, err
+}
+
+// TestFirstAnswerHasNextChange: a new client learns the bound from its first reply, also if no
+// cache_for shows it. Otherwise it would assume 2 s, and return STALE.
+func TestFirstAnswerHasNextChange(t *testing.T) {
+	r := newFixture(t, 1, func(o *server.Options) { o.State = olderState{o.State} })
+	r.putPolicy(t, "ads",
+		"purposes: {ads: {bases: [consent], proof_required: false, expires_after: 1y}}")
+	_, err := r.dial(t, WithTenant("ads")).Write(t.Context(), &consentv1.WriteEventsRequest{
+		Events: []*consentv1.Event{{
+			Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
+			Scope: &consentv1.Scope{Permissions: []string{"ads"}},
+		}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	q := Question{Subject: anna, Permission: "ads"}
+	for call, ask := range map[string]func(*Client) error{
+		"Check": func(c *Client) error {
+			_, err := c.Check(t.Context(), q)
+			return err
+		},
+		"BatchCheck": func(c *Client) error {
+			_, err := c.BatchCheck(t.Context(), []Question{q})
+			return err
+		},
+		"Explain": func(c *Client) error {
+			_, err := c.Explain(t.Context(), &consentv1.ExplainRequest{Subject: anna})
+			return err
+		},
+		"CheckSegment": func(c *Client) error {
+			for _, err := range c.CheckSegment(t.Context(), Segment{Permission: "ads"},
+				slices.Values([]string{anna})) {
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	} {
+		if err := ask(r.dial(t, WithTenant("ads"))); err != nil {
+			t.Errorf("%s: %v", call, err)
+		}
+	}
+}

@@ -1,0 +1,103 @@
+// Package testtcf makes TC strings for tests. Strings are valid for 13 months, so tests date them
+// by their own clock.
+package testtcf
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Choice is a person's choice in a consent dialog.
+type Choice struct {
+	At        time.Time // as in the string: dialogs write the start of the day
+	Purposes  []int     // with consent
+	Interests []int     // with a legitimate interest that the person didn't object to
+	Vendors   []int     // with consent, and a legitimate interest
+	Disclosed []int     // the vendors that the dialog listed
+
+	DeviceNotAsked bool // the dialog didn't ask for purpose 1
+
+	// PublisherPurposes have consent for the publisher itself. Nil leaves that segment out.
+	PublisherPurposes []int
+}
+
+// Day returns the start of the day of a time, in UTC.
+func Day(at time.Time) time.Time { return at.UTC().Truncate(24 * time.Hour) }
+
+// AcceptAll returns "accept all" on a day, in a dialog with the vendors 12, 32 and 755.
+func AcceptAll(at time.Time) Choice {
+	c := RejectAll(at)
+	c.Purposes = []int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}
+	c.Interests = []int{2, 7, 8, 9, 10, 11}
+	c.Vendors = c.Disclosed
+	return c
+}
+
+// RejectAll returns "reject all" in the dialog of AcceptAll.
+func RejectAll(at time.Time) Choice { return Choice{At: Day(at), Disclosed: []int{12, 32, 755}} }
+
+// String returns the TC string.
+func (c Choice) String() string {
+	const (
+		header          = "000010"                                   // version 2
+		dialog          = "000100101100" + "000000000010" + "000001" // id 300, version, screen
+		textsAndPolicy  = "000100001101" + "000000000111" + "000100" // EN, list 7, policy 4
+		scopeNoFeatures = "10" + "000000000000"                      // for this site alone
+		germany         = "000011000100"
+		noRestrictions  = "000000000000"
+	)
+	tenths := fmt.Sprintf("%036b", c.At.UnixMilli()/100)
+	notAsked := "0"
+	if c.DeviceNotAsked {
+		notAsked = "1"
+	}
+
+	segments := []string{
+		encode(header + tenths + tenths + dialog + textsAndPolicy + scopeNoFeatures +
+			bitsOf(c.Purposes, purposeBits) + bitsOf(c.Interests, purposeBits) + notAsked + germany +
+			vendorBits(c.Vendors) + vendorBits(c.Vendors) + noRestrictions),
+		encode("001" + vendorBits(c.Disclosed)),
+	}
+	if c.PublisherPurposes != nil {
+		own := bitsOf(c.PublisherPurposes, purposeBits) + bitsOf(c.Interests, purposeBits)
+		segments = append(segments, encode("011"+own+"000000"))
+	}
+	return strings.Join(segments, ".")
+}
+
+// InGPP returns a GPP string with the TC string as its only section, number 2.
+func (c Choice) InGPP() string { return "DBABMA~" + c.String() }
+
+const purposeBits = 24
+
+// bitsOf returns a binary digit for each number from 1 to size.
+func bitsOf(members []int, size int) string {
+	digits := []byte(strings.Repeat("0", size))
+	for _, n := range members {
+		digits[n-1] = '1'
+	}
+	return string(digits)
+}
+
+func vendorBits(ids []int) string {
+	last := slices.Max(append([]int{0}, ids...))
+	return fmt.Sprintf("%016b0", last) + bitsOf(ids, last)
+}
+
+// encode returns binary digits in base64url, filled up to whole bytes.
+func encode(digits string) string {
+	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+	digits += strings.Repeat("0", (24-len(digits)%24)%24)
+
+	var text []byte
+	for six := range slices.Chunk([]byte(digits), 6) {
+		value := 0
+		for _, digit := range six {
+			value = value<<1 | int(digit-'0')
+		}
+		text = append(text, alphabet[value])
+	}
+	return string(text)
+}
