@@ -1,0 +1,500 @@
+package policy
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// The tables of this file are written by hand, and take nothing from the keys of a policy. So a
+// policy that loses a key fails the tests.
+
+// useKind is what a permission is for. Values can be combined to a set.
+type useKind uint8
+
+const (
+	profiling   useKind = 1 << iota // ads and recommendations by a profile, on consent
+	profilingUS                     // ads by a profile until the person opts out, without the device
+	measurement                     // of ads: reads the device, and passes data on
+	statistics                      // only reads the device
+	newsletter
+	contract
+	bookkeeping // storage that a law demands
+
+	readsDevice = profiling | measurement | statistics
+	advertises  = profiling | profilingUS | newsletter
+	sharesData  = profiling | profilingUS | measurement
+	optional    = readsDevice | advertises
+)
+
+// shippedPolicy is a policy that users copy or start with.
+type shippedPolicy struct {
+	name     string
+	template string // flags of policy template
+	example  string // folder in examples; with neither, it is the policy of serve --dev
+
+	// The names as printed are those of commit 216d0fa3. Programs use them, so they never change.
+	printed     map[string]useKind
+	uncommented map[string]useKind // nil for the same
+}
+
+var shippedPolicies = []shippedPolicy{
+	{
+		name: "ads", template: "--for ads",
+		printed: map[string]useKind{"ad_personalization": profiling},
+		uncommented: map[string]useKind{
+			"ad_personalization/eu": profiling, "ad_personalization/us": profilingUS,
+		},
+	},
+	{
+		name: "recommendations", template: "--for recommendations",
+		printed: map[string]useKind{"recommendations": profiling},
+	},
+	{
+		name: "newsletter", template: "--for newsletter",
+		printed: map[string]useKind{"newsletter/email": newsletter},
+	},
+	{
+		name: "shop", template: "--for shop",
+		printed: map[string]useKind{
+			"newsletter/email": newsletter, "order_mails/email": contract,
+			"recommendations": profiling, "ad_personalization": profiling,
+		},
+	},
+	{
+		name: "germany", template: "--country DE",
+		printed: map[string]useKind{
+			"newsletter/email": newsletter, "newsletter/sms": newsletter,
+			"newsletter/phone": newsletter, "newsletter/post": newsletter,
+			"order_messages/email": contract, "order_messages/sms": contract,
+			"statistics/web": statistics,
+		},
+	},
+	{
+		name: "example_adserver", example: "adserver",
+		printed: map[string]useKind{"ad_personalization": profiling, "ad_measurement": measurement},
+	},
+	{
+		name: "example_shop", example: "shop",
+		printed: map[string]useKind{
+			"newsletter/email": newsletter, "newsletter/post": newsletter,
+			"newsletter/phone":    newsletter,
+			"recommendations/web": profiling, "recommendations/app": profiling,
+			"ad_personalization/web": profiling, "ad_personalization/app": profiling,
+			"crm_storage": bookkeeping,
+		},
+	},
+	{
+		name: "example_shop_pages", example: "shop-pages",
+		printed: map[string]useKind{
+			"newsletter/email": newsletter, "invitations/email": newsletter,
+			"recommendations/web": profiling,
+		},
+	},
+	{
+		name: "dev",
+		printed: map[string]useKind{
+			"newsletter/email": newsletter, "newsletter/post": newsletter,
+			"newsletter/phone":    newsletter,
+			"recommendations/web": profiling, "recommendations/app": profiling,
+			"statistics": statistics,
+		},
+	},
+}
+
+// recordedOptOuts are the arguments of consentd record, with the uses that each denies. All other
+// uses stay allowed.
+var recordedOptOuts = []struct {
+	name, args string
+	denies     useKind
+}{
+	{"withdraw", "withdraw SUBJECT PERMISSION", optional},
+	{"refuse", "refuse SUBJECT PERMISSION", optional},
+	{"object", "object SUBJECT --all", optional},
+	{"object to marketing", "object SUBJECT --marketing --all", advertises},
+	{"object to profiling", "object SUBJECT objection=profiling --all", profiling | profilingUS},
+	{"suppress", "suppress SUBJECT", advertises},
+	{"restrict", "restrict SUBJECT", optional | contract},
+	{"erase", "erase SUBJECT", optional | contract},
+
+	// A recorded refusal in Europe also denies the channel for the US.
+	{"reject all", "signal SUBJECT --tc-string REJECT_ALL", readsDevice | profilingUS},
+	{"GPC", "signal SUBJECT --gpc", sharesData},
+	{"do not sell", "signal SUBJECT --gpp " + clitest.DoNotSell + " --gpp-sid 8", sharesData},
+}
+
+// refusingSignal is a signal in a check, with the uses that it denies. All other uses stay allowed.
+type refusingSignal struct {
+	name    string
+	signals *consentv1.Signals
+	denies  useKind
+}
+
+func refusingSignals(now time.Time) []refusingSignal {
+	rejectAll := clitest.RejectAll(now)
+
+	return []refusingSignal{
+		{"reject all", &consentv1.Signals{TcString: rejectAll}, readsDevice},
+		{
+			"reject all in GPP",
+			&consentv1.Signals{Gpp: clitest.InGPP(rejectAll), GppSid: []int32{2}}, readsDevice,
+		},
+		{"GPC", &consentv1.Signals{Gpc: true}, sharesData},
+		{"do not sell", &consentv1.Signals{Gpp: clitest.DoNotSell, GppSid: []int32{8}}, sharesData},
+	}
+}
+
+// TestShippedPolicies tries each opt-out and each refusing signal against each permission of each
+// shipped policy, as printed and with all optional lines.
+func TestShippedPolicies(t *testing.T) {
+	t.Parallel()
+	addr := startDevServer(t)
+
+	for _, shipped := range shippedPolicies {
+		printed := shipped.document(t, addr)
+
+		t.Run(shipped.name+" as printed", func(t *testing.T) {
+			t.Parallel()
+			testPolicy(t, newTenant(t, addr, shipped.name, printed), shipped.printed)
+		})
+
+		if uncomment(printed) == printed && shipped.uncommented == nil {
+			continue
+		}
+		t.Run(shipped.name+" uncommented", func(t *testing.T) {
+			t.Parallel()
+			kinds := shipped.uncommented
+			if kinds == nil {
+				kinds = shipped.printed
+			}
+			testPolicy(t, newTenant(t, addr, shipped.name+"_full", uncomment(printed)), kinds)
+		})
+	}
+}
+
+func testPolicy(t *testing.T, tn *tenant, kinds map[string]useKind) {
+	permissions := slices.Sorted(maps.Keys(kinds))
+	if diff := cmp.Diff(permissions, tn.permissions); diff != "" {
+		t.Fatalf("the table has other permissions than the policy (-table +policy):\n%s", diff)
+	}
+
+	var inPolicy useKind
+	for _, kind := range kinds {
+		inPolicy |= kind
+	}
+
+	for _, permission := range permissions {
+		t.Run(permission, func(t *testing.T) {
+			testRecordedOptOuts(t, tn, permission, kinds[permission], inPolicy)
+			testRefusingSignals(t, tn, permission, kinds[permission])
+			testEndOfConsent(t, tn, permission, kinds[permission])
+		})
+	}
+}
+
+func testRecordedOptOuts(t *testing.T, tn *tenant, permission string, kind, inPolicy useKind) {
+	for _, tt := range recordedOptOuts {
+		subject := tn.newAllowedPerson(t, permission, kind)
+		args := strings.NewReplacer("SUBJECT", subject, "PERMISSION", permission,
+			"REJECT_ALL", clitest.RejectAll(time.Now())).Replace(tt.args)
+
+		// A signal that no permission of the policy can use is an error, so that nobody trusts it.
+		isUnusable := strings.HasPrefix(args, "signal") && tt.denies&inPolicy == 0
+		if got := tn.run(t, "record "+args); (got.Code != cli.ExitDone) != isUnusable {
+			t.Errorf("record %s: %+v, want an error: %t", args, got, isUnusable)
+		}
+
+		answer := tn.check(t, subject, permission, nil)
+		if want := tt.denies&kind == 0; isAllowed(answer) != want {
+			t.Errorf("after %q: %v, want allowed: %t", tt.name, answer, want)
+		}
+	}
+}
+
+func testRefusingSignals(t *testing.T, tn *tenant, permission string, kind useKind) {
+	subject := tn.newAllowedPerson(t, permission, kind)
+
+	for _, tt := range refusingSignals(time.Now()) {
+		answer := tn.check(t, subject, permission, tt.signals)
+		if want := tt.denies&kind == 0; isAllowed(answer) != want {
+			t.Errorf("with %q: %v, want allowed: %t", tt.name, answer, want)
+		}
+		if isAllowed(answer) && len(answer.GetIgnoredSignals()) == 0 {
+			t.Errorf("with %q: %v, want the signal among the ignored ones", tt.name, answer)
+		}
+	}
+}
+
+// testEndOfConsent checks that a consent ends after 13 months at the latest if the permission reads
+// the device. A consent to a newsletter doesn't end.
+func testEndOfConsent(t *testing.T, tn *tenant, permission string, kind useKind) {
+	subject := tn.newPerson(t, permission, kind, time.Now().AddDate(0, -13, -7))
+	answer := tn.check(t, subject, permission, nil)
+
+	hasEnded := answer.GetReason() == consentv1.Reason_REASON_EXPIRED
+	if want := kind&readsDevice != 0; hasEnded != want || isAllowed(answer) == want {
+		t.Errorf("after 13 months: %v, want expired: %t", answer, want)
+	}
+}
+
+// TestAdsPresetForEuropeAndUS follows visitors through the preset with all optional lines.
+func TestAdsPresetForEuropeAndUS(t *testing.T) {
+	t.Parallel()
+	const eu, us = "ad_personalization/eu", "ad_personalization/us"
+	const texan = " --gpp " + clitest.TexasNoOptOut + " --gpp-sid 16"
+	accepts := " --tc-string " + clitest.AcceptAll(time.Now())
+
+	// Dora opts out while the permission has its old name.
+	printed := clitest.Run(t, "policy", "template", "--for", "ads").Stdout
+	tn := newTenant(t, startDevServer(t), "ads", printed)
+	tn.must(t, "record withdraw dora ad_personalization")
+	tn.must(t, "policy apply "+clitest.WriteFile(t, "policy.yaml", uncomment(printed)))
+
+	tn.must(t, "record refuse berta "+eu)
+	tn.must(t, "record signal clara --tc-string "+clitest.RejectAll(time.Now()))
+
+	for subject, want := range map[string]int{
+		"anna": cli.ExitDone, "berta": cli.ExitDenied, "clara": cli.ExitDenied,
+		"dora": cli.ExitDenied,
+	} {
+		for _, question := range []string{eu + accepts, us + texan} {
+			got := tn.run(t, "check --fully-consistent "+subject+" "+question)
+			if got.Code != want {
+				t.Errorf("%s %s: %+v, want exit code %d", subject, question, got, want)
+			}
+		}
+	}
+}
+
+// TestPartlyUncommentedPolicies uncomments the lines that each comment of a policy names, and no
+// others.
+func TestPartlyUncommentedPolicies(t *testing.T) {
+	t.Parallel()
+	addr := startDevServer(t)
+	const tcf, platform = `(?m)^ *#tcf:`, `(?m)^ *#profiled_ads_online:`
+	const us = `(?m)^ *#(channels|eu):|^ *#us:(?s:.*)`
+
+	for _, tt := range []struct{ name, lines, policies string }{
+		{"tcf", tcf, "ads recommendations shop example_shop example_shop_pages"},
+		{"platform", platform, "ads recommendations shop example_shop example_adserver"},
+		{"US", us, "ads"},
+		{"US and tcf", us + "|" + tcf, "ads"},
+	} {
+		for name := range strings.FieldsSeq(tt.policies) {
+			t.Run(name+" with "+tt.name, func(t *testing.T) {
+				hasName := func(s shippedPolicy) bool { return s.name == name }
+				shipped := shippedPolicies[slices.IndexFunc(shippedPolicies, hasName)]
+				printed := shipped.document(t, addr)
+
+				document := regexp.MustCompile(tt.lines).ReplaceAllStringFunc(printed, uncomment)
+				if document == printed {
+					t.Fatal("the policy doesn't offer these lines")
+				}
+
+				want := shipped.printed
+				if strings.HasPrefix(tt.lines, us) {
+					want = shipped.uncommented
+				}
+				diff := cmp.Diff(slices.Sorted(maps.Keys(want)), validPermissions(t, document))
+				if diff != "" {
+					t.Errorf("permissions (-want +got):\n%s", diff)
+				}
+			})
+		}
+	}
+}
+
+// TestEveryPolicyIsInTheTable fails for a new preset or example until shippedPolicies has it.
+func TestEveryPolicyIsInTheTable(t *testing.T) {
+	var listed []string
+	for _, shipped := range shippedPolicies {
+		listed = append(listed, shipped.template, examplePath(shipped.example))
+	}
+
+	all, err := filepath.Glob(examplePath("*"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range presetNames {
+		all = append(all, "--for "+name)
+	}
+
+	if missing := cli.Without(all, listed); len(missing) > 0 {
+		t.Errorf("shippedPolicies lacks %q", missing)
+	}
+}
+
+func examplePath(name string) string {
+	return filepath.Join("..", "..", "..", "..", "examples", name, "policy.yaml")
+}
+
+// document returns the policy as users get it. The address is that of serve --dev.
+func (s *shippedPolicy) document(t *testing.T, addr string) string {
+	t.Helper()
+	switch {
+	case s.template != "":
+		return clitest.Must(t, addr, strings.Fields("policy template "+s.template)...)
+	case s.example == "":
+		return clitest.Must(t, addr, "policy", "show")
+	}
+
+	document, err := os.ReadFile(examplePath(s.example))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(document)
+}
+
+func uncomment(lines string) string { return unfilled.ReplaceAllString(lines, "$1$2") }
+
+// validPermissions returns the sorted names of a policy's permissions. A warning fails the test.
+func validPermissions(t *testing.T, document string) (names []string) {
+	t.Helper()
+	policy, err := consent.ParsePolicy([]byte(document))
+	if err != nil {
+		t.Fatalf("%v\n%s", err, document)
+	}
+	if warnings := slices.Concat(policy.Warnings, policy.Undecided); len(warnings) > 0 {
+		t.Errorf("warnings: %v", warnings)
+	}
+
+	for i := range policy.Permissions {
+		names = append(names, policy.Permissions[i].Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// startDevServer runs serve --dev in this process. Its data is in memory, so writes are fast.
+func startDevServer(t *testing.T) (addr string) {
+	t.Helper()
+	addr = "unix://" + filepath.Join(clitest.ShortDir(t), "dev.sock")
+
+	// Many tests share the processors, and late answers would fail.
+	server := clitest.LaunchServer(addr, "--dev", "--log-level", "info", "--max-staleness", "1m")
+	server.StopAfter(t).Log.WaitReady(t)
+	return addr
+}
+
+// newestNotice is the highest version of a notice in a shipped policy.
+const newestNotice = 3
+
+// tenant is a tenant with one policy. Consents and checks use gRPC, which is faster than commands.
+type tenant struct {
+	addr, name  string
+	permissions []string // sorted
+	records     consentv1.RecordServiceClient
+	checks      consentv1.PermissionServiceClient
+	people      int // how many newPerson has made
+}
+
+func newTenant(t *testing.T, addr, name, document string) *tenant {
+	t.Helper()
+	conn := clitest.Dial(t, addr)
+	tn := &tenant{
+		addr: addr, name: name, permissions: validPermissions(t, document),
+		records: consentv1.NewRecordServiceClient(conn),
+		checks:  consentv1.NewPermissionServiceClient(conn),
+	}
+
+	tn.must(t, "policy apply "+clitest.WriteFile(t, "policy.yaml", document))
+	return tn
+}
+
+func (tn *tenant) run(t *testing.T, command string) clitest.Result {
+	t.Helper()
+	return clitest.Ask(t, tn.addr, append(strings.Fields(command), "--tenant", tn.name)...)
+}
+
+func (tn *tenant) must(t *testing.T, command string) {
+	t.Helper()
+	clitest.Must(t, tn.addr, append(strings.Fields(command), "--tenant", tn.name)...)
+}
+
+// newPerson returns the id of a new customer with a contract, who consented to the permission at a
+// time if its kind asks for consent.
+func (tn *tenant) newPerson(t *testing.T, permission string, kind useKind, at time.Time) string {
+	t.Helper()
+	tn.people++
+	subject := "person-" + strconv.Itoa(tn.people)
+
+	events := []*consentv1.Event{{
+		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET,
+		OccurredAt: timestamppb.New(at),
+		Attributes: &consentv1.Attributes{
+			Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, ContractActive: new(true),
+			BirthDate: new("1980-01-01"),
+		},
+	}}
+	if kind&(readsDevice|newsletter) != 0 {
+		for i, step := range []consentv1.EventKind{
+			consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_CONFIRMED,
+		} {
+			events = append(events, &consentv1.Event{
+				Subject: subject, Kind: step,
+				OccurredAt: timestamppb.New(at.Add(time.Duration(i) * time.Minute)),
+				Scope:      &consentv1.Scope{Permissions: []string{permission}},
+				Evidence: &consentv1.Evidence{
+					NoticeVersion: newestNotice, Method: consentv1.Method_METHOD_PAPER,
+					Source: "sign-up", Reference: "forms/1",
+				},
+			})
+		}
+	}
+
+	request := &consentv1.WriteEventsRequest{Tenant: tn.name, Events: events}
+	if _, err := tn.records.WriteEvents(t.Context(), request); err != nil {
+		t.Fatal(err)
+	}
+	return subject
+}
+
+// newAllowedPerson returns the id of a new person for whom the permission is allowed.
+func (tn *tenant) newAllowedPerson(t *testing.T, permission string, kind useKind) string {
+	t.Helper()
+	subject := tn.newPerson(t, permission, kind, time.Now().AddDate(0, 0, -2))
+
+	if answer := tn.check(t, subject, permission, nil); !isAllowed(answer) {
+		t.Fatalf("before any opt-out: %v, want ALLOW", answer)
+	}
+	return subject
+}
+
+func (tn *tenant) check(
+	t *testing.T, subject, permission string, signals *consentv1.Signals,
+) *consentv1.Answer {
+	t.Helper()
+	reply, err := tn.checks.Check(t.Context(), &consentv1.CheckRequest{
+		Tenant: tn.name, Subject: subject, Permissions: []string{permission}, Signals: signals,
+		Consistency: &consentv1.Consistency{
+			Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	answer := reply.GetResults()[0].GetAnswer()
+	if answer == nil {
+		t.Fatalf("no answer: %v", reply)
+	}
+	return answer
+}
+
+func isAllowed(answer *consentv1.Answer) bool {
+	return answer.GetDecision() == consentv1.Decision_DECISION_ALLOW
+}
