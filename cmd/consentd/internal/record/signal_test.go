@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
@@ -83,10 +84,10 @@ func TestRecordSignalFailures(t *testing.T) {
 		code       int
 		want       string
 	}{
-		{"no string", "", nil, cli.ExitUsage, "--tc-string or --gpp"},
+		{"no string", "", nil, cli.ExitUsage, "--tc-string, --gpp or --gpc"},
 		{"tomorrow", "--tc-string C --at 2999-01-01", nil, cli.ExitUsage, "is in the future"},
 		{"nothing in it", "--tc-string C", nil, cli.ExitDone,
-			"neither a refusal nor a valid consent"},
+			"neither an opt-out nor a valid consent"},
 		{"a trial", "--tc-string C --dry-run", nil, cli.ExitDone,
 			"nothing was written (--dry-run)"},
 		{"an old server", "--tc-string C", status.Error(codes.Unimplemented, "unknown method"),
@@ -106,12 +107,11 @@ func TestRecordSignalFailures(t *testing.T) {
 	}
 }
 
-// The strings were made with the IAB's own library: in the first the person agreed to everything,
-// in the second to nothing.
-const (
-	allAgreed = "CQlH_MAQlH_MAEsACBENAHEsAP_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAAAA." +
-		"IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA"
-	allRefused = "CQlH_MAQlH_MAEsACBENAHEgAAAAAAAAAAYgAAAAAAAA.IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA"
+// The strings are of yesterday, so that every time of their day has passed.
+var (
+	yesterday  = time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -1)
+	allAgreed  = clitest.AcceptAll(yesterday)
+	allRefused = clitest.RejectAll(yesterday)
 )
 
 // startAdvertiser starts a server with a policy whose purpose depends on consent strings.
@@ -161,15 +161,17 @@ func TestRecordSignal(t *testing.T) {
 	t.Parallel()
 	addr := startAdvertiser(t)
 	for _, tt := range []struct {
-		text, at, kind, decision, reason string
-		code                             int
+		text, kind, decision, reason string
+		hour                         time.Duration
+		code                         int
 	}{
-		{allAgreed, "2026-06-01T09:00:00Z", "GRANTED", "ALLOW", "CONSENT", cli.ExitDone},
-		{allRefused, "2026-06-01T10:00:00Z", "REFUSED", "DENY", "REFUSED", cli.ExitDenied},
+		{allAgreed, "GRANTED", "ALLOW", "CONSENT", 9, cli.ExitDone},
+		{allRefused, "REFUSED", "DENY", "REFUSED", 10, cli.ExitDenied},
 	} {
+		at := yesterday.Add(tt.hour * time.Hour).Format(time.RFC3339)
 		record := clitest.Call{
 			Args: []string{
-				"record", "signal", "anna", "--tc-string", "-", "--at", tt.at, "-o", "json",
+				"record", "signal", "anna", "--tc-string", "-", "--at", at, "-o", "json",
 			},
 			Stdin: tt.text + "\n", Env: clitest.SettingsFor(t, addr),
 		}
@@ -216,5 +218,74 @@ purposes:
 			tt.says == "" && got.Stderr != "" {
 			t.Errorf("%s: %+v", tt.name, got)
 		}
+	}
+}
+
+// TestRecordObjectingSignals records Global Privacy Control and "do not sell".
+func TestRecordObjectingSignals(t *testing.T) {
+	t.Parallel()
+	addr := startAdvertiser(t)
+
+	for subject, flags := range map[string]string{
+		"anna":  "--gpc",
+		"berta": "--gpp " + clitest.DoNotSell + " --gpp-sid 8",
+	} {
+		t.Run(flags, func(t *testing.T) {
+			args := strings.Fields("record signal " + subject + " -o json " + flags)
+			got := clitest.Ask(t, addr, args...)
+			want := []recordedSignal{{"ads/web", "OBJECTED", "APPLIED", "DENY", "OBJECTED"}}
+			diff := cmp.Diff(want, clitest.Decode[signalOutput](t, got.Stdout).Recorded)
+			if diff != "" || got.Code != cli.ExitDone || got.Stderr != "" {
+				t.Errorf("%+v\n%s", got, diff)
+			}
+
+			// The next page view sends the signal again.
+			clitest.Must(t, addr, args...)
+			history := clitest.Must(t, addr, "subject", "history", subject)
+			if strings.Count(history, "OBJECTED") != 1 {
+				t.Errorf("want one objection in:\n%s", history)
+			}
+
+			// No TC string lifts the objection.
+			click := time.Now()
+			clitest.Must(t, addr, "record", "signal", subject, "--tc-string",
+				clitest.AcceptAll(click), "--at", click.Format(time.RFC3339Nano))
+			got = clitest.Ask(t, addr, "check", subject, "ads/web", "--fully-consistent")
+			if got.Code != cli.ExitDenied {
+				t.Errorf("after accept all: %+v", got)
+			}
+		})
+	}
+}
+
+// TestRecordIgnoredSignal sends Global Privacy Control to a policy without gpc: objection.
+func TestRecordIgnoredSignal(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", `
+tcf: {vendor: 755, consent: [1, 3, 4]}
+purposes:
+  ads: {bases: [consent], tcf: [1, 3, 4]}
+`))
+
+	got := clitest.Ask(t, addr, "record", "signal", "anna", "--gpc")
+	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, "gpc: objection") {
+		t.Errorf("alone: %+v", got)
+	}
+
+	// Beside a string, the signal must not cost the person's refusal.
+	got = clitest.Ask(t, addr, "record", "signal", "anna", "--gpc", "--tc-string", allRefused,
+		"-o", "json")
+	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "nothing was written for --gpc") {
+		t.Errorf("beside a string: %+v", got)
+	}
+
+	out := clitest.Decode[struct {
+		Recorded []recordedSignal `json:"recorded"`
+		Ignored  []string         `json:"ignored_signals"`
+	}](t, got.Stdout)
+	want := []recordedSignal{{"ads", "REFUSED", "APPLIED", "DENY", "REFUSED"}}
+	if !cmp.Equal(want, out.Recorded) || !cmp.Equal([]string{"gpc"}, out.Ignored) {
+		t.Errorf("beside a string: %s", got.Stdout)
 	}
 }

@@ -1,0 +1,113 @@
+package ask
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+// zeros is the advertising id of a phone whose owner has switched tracking off.
+const zeros = "00000000-0000-0000-0000-000000000000"
+
+// TestCheckNamesIgnoredSignals sends signals to permissions with and without a key for them.
+func TestCheckNamesIgnoredSignals(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+	accepts := "--tc-string " + clitest.AcceptAll(time.Now())
+	rejects := "--tc-string " + clitest.RejectAll(time.Now())
+
+	for _, tt := range []struct {
+		name, question string
+		ignored        []string
+		message        string
+	}{
+		{"no signal", "newsletter/phone", nil, ""},
+		{"GPC with its key", "recommendations/web --gpc", nil, ""},
+		{"refused device", "recommendations/web " + rejects, nil, ""},
+		{
+			"GPC", "newsletter/phone --gpc", []string{"gpc"},
+			"newsletter/phone ignores --gpc: the policy lacks gpc: objection\n",
+		},
+		{
+			"consent without tcf", "recommendations/web " + accepts, []string{"tc_string"},
+			"recommendations/web ignores --tc-string: the policy lacks tcf\n",
+		},
+		{
+			"two signals", "newsletter/phone --gpc " + rejects, []string{"tc_string", "gpc"},
+			"ignores --tc-string, --gpc: the policy lacks tcf and gpc: objection\n",
+		},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			args := append([]string{"check", clitest.Subject}, strings.Fields(tt.question)...)
+
+			got := clitest.Ask(t, addr, args...)
+			hasMessage := strings.Contains(got.Stderr, " ignores ")
+			if hasMessage != (tt.message != "") || !strings.Contains(got.Stderr, tt.message) {
+				t.Errorf("%+v, want %q", got, tt.message)
+			}
+
+			for _, explain := range []string{"--explain=false", "--explain"} {
+				got = clitest.Ask(t, addr, append(args, explain, "-o", "json")...)
+				out := clitest.Decode[struct {
+					Decisions []struct {
+						Ignored []string `json:"ignored_signals"`
+					}
+				}](t, got.Stdout)
+				if diff := cmp.Diff(tt.ignored, out.Decisions[0].Ignored); diff != "" {
+					t.Errorf("%s: ignored_signals (-want +got):\n%s", explain, diff)
+				}
+			}
+		})
+	}
+}
+
+// TestCheckSkipsAdvertisingIDOfZeros checks that the other ids still apply, and that other
+// placeholders are still errors.
+func TestCheckSkipsAdvertisingIDOfZeros(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+	clitest.Must(t, addr, "record", "object", "cookie-1", "--all")
+
+	for _, tt := range []struct {
+		name, ids string
+		code      int
+	}{
+		{"further id", clitest.Subject + " --also " + zeros, cli.ExitDone},
+		{"with a prefix", clitest.Subject + " --also idfa:" + zeros, cli.ExitDone},
+		{"beside an opt-out", clitest.Subject + " --also " + zeros + " --also cookie-1",
+			cli.ExitDenied},
+		{"only id", zeros, cli.ExitUsage},
+		{"another placeholder", clitest.Subject + " --also undefined", cli.ExitUsage},
+	} {
+		for _, explain := range []string{"--explain=false", "--explain"} {
+			args := strings.Fields("check " + tt.ids + " newsletter/phone " + explain)
+			if got := clitest.Ask(t, addr, args...); got.Code != tt.code {
+				t.Errorf("%s, %s: %+v, want exit code %d", tt.name, explain, got, tt.code)
+			}
+		}
+	}
+}
+
+func TestSegmentSkipsAdvertisingIDOfZeros(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	for _, customer := range []string{"1001", "1002"} {
+		clitest.Must(t, addr, "record", "set", customer, "relationship=customer")
+	}
+	clitest.Must(t, addr, "record", "object", "cookie-2", "--all")
+
+	users := clitest.WriteFile(t, "users.csv",
+		"customer,idfa,cookie\n1001,"+zeros+",cookie-1\n1002,"+zeros+",cookie-2\n")
+	got := clitest.Ask(t, addr, "segment", "newsletter/post", "--in", users, "--column", "customer",
+		"--also-column", "idfa", "--also-column", "cookie")
+
+	if got.Code != cli.ExitDone || got.Stdout != "1001\n" ||
+		!strings.Contains(got.Stderr, "1 allowed, 1 denied") {
+		t.Errorf("%+v", got)
+	}
+}
