@@ -100,7 +100,7 @@ var peopleJobs = []struct {
 		b.goBy("Continue")
 		b.mustSay("Personalised ads in our app\t\nAllowed")
 		b.goBy("Record it")
-		s.mustAllow(id, mails)
+		s.mustAllow(id, "newsletter/email newsletter/post") // recommendations are profiling too
 		if s.isAllowed(id, "ad_personalization/app") {
 			b.t.Error("personalised ads are still allowed")
 		}

@@ -48,7 +48,7 @@ var requests = []request{
 			b.enter("#proof", "tickets/4471")
 		},
 		says: [2]string{"What is still missing", "Was noch fehlt"},
-		was:  "recommendations/web", is: "recommendations/web",
+		was:  "", is: "", // the objection also applies to recommendations, which are profiling
 	},
 }
 
@@ -102,7 +102,7 @@ func TestRequests(t *testing.T) {
 			b.enter("#proof", "tickets/4471")
 			b.click("main .first")
 			b.click("main .first")
-			s.mustAllow("again@example.org", "newsletter/email recommendations/web")
+			s.mustAllow("again@example.org", "newsletter/email")
 		})
 	}
 }

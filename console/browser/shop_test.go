@@ -129,6 +129,10 @@ func (s *shop) policy() (path string) {
 		s.t.Fatal(err)
 	}
 	text = regexp.MustCompile(`(?m)^    title: .*\n`).ReplaceAll(text, nil)
+
+	// The pages have to name the fixed dates of customer, and the server reads the real clock.
+	text = regexp.MustCompile(`(?m)^    expires_after: .*\n`).ReplaceAll(text, nil)
+
 	for name, title := range map[string]string{
 		"newsletter":         "{en: Newsletter, de: Newsletter}",
 		"recommendations":    "{en: Product recommendations, de: Produktempfehlungen}",

@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -78,21 +79,25 @@ func TestExplainRecordedFacts(t *testing.T) {
 func TestExplainSentence(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
-	const when = " --at 2026-03-03T12:00:00Z"
 	const form = " --method web_form --source footer --proof forms/17"
+
+	// A consent to recommendations expires, so the date comes from the clock.
+	day := time.Now().AddDate(0, -1, 0)
+	when := " --at " + day.Format(time.DateOnly) + "T12:00:00Z"
+	noon := day.Format("2 Jan 2006") + ", 12:00 UTC "
+
 	for _, tt := range []struct{ event, permission, want string }{
 		{"withdraw bea@example.com newsletter/email" + form, "newsletter/email",
-			"DENY newsletter/email: the person opted out on 3 Mar 2026, 12:00 UTC " +
+			"DENY newsletter/email: the person opted out on " + noon +
 				"(web form, footer, forms/17)."},
 		{"set bea@example.com relationship=customer", "newsletter/email",
 			"DENY newsletter/email: the person objected to advertising at this address on " +
-				"3 Mar 2026, 12:00 UTC " +
-				"(web form, footer, forms/17)."},
+				noon + "(web form, footer, forms/17)."},
 		{"grant bea@example.com newsletter/phone --notice-version 3" + form, "newsletter/phone",
-			"ALLOW newsletter/phone: the person consented on 3 Mar 2026, 12:00 UTC " +
+			"ALLOW newsletter/phone: the person consented on " + noon +
 				"(web form, footer, forms/17)."},
 		{"grant bea@example.com recommendations/web --notice-version 1" + form, "recommendations/web",
-			"DENY recommendations/web: the consent of 3 Mar 2026, 12:00 UTC " +
+			"DENY recommendations/web: the consent of " + noon +
 				"(web form, footer, forms/17) was " +
 				"given under an outdated notice."},
 	} {

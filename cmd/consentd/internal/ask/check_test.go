@@ -186,8 +186,13 @@ func TestExplainWithEvidence(t *testing.T) {
 	record("set anna@example.com address_from_sale=true opt_out_notice_given=true")
 	record("object anna@example.com newsletter/post --proof letters/17")
 	record("grant anna@example.com newsletter/email --at 2026-07-10" + paper)
-	record("grant anna@example.com recommendations/web --notice-version 3 --at 2026-07-10")
-	record("evidence anna@example.com recommendations/web --at 2026-07-11" + paper)
+
+	// A consent to recommendations expires, so its dates come from the clock.
+	daysAgo := func(n int) string { return time.Now().AddDate(0, 0, -n).Format(time.DateOnly) }
+	granted, proven := daysAgo(10), daysAgo(9)
+	record("grant anna@example.com recommendations/web --notice-version 3 --at " + granted)
+	record("evidence anna@example.com recommendations/web --at " + proven + paper)
+
 	for _, tt := range []struct {
 		name, permission string
 		want             []string // of each event
@@ -197,7 +202,7 @@ func TestExplainWithEvidence(t *testing.T) {
 		{"an objection", "newsletter/post",
 			[]string{"OBJECTED newsletter/post at .* reference=letters/17"}},
 		{"a consent that was proven later", "recommendations/web", []string{
-			"GRANTED recommendations/web at 2026-07-10T00:00:00Z notice_version=3",
+			"GRANTED recommendations/web at " + granted + "T00:00:00Z notice_version=3",
 			"EVIDENCE_ADDED recommendations/web at .* reference=scans/1",
 		}},
 		{"a sale, beside an unconfirmed consent", "newsletter/email", []string{

@@ -214,16 +214,17 @@ func recordChild(t *testing.T, addr string) {
 	proof := []string{
 		"--method", "web_form", "--source", "shop", "--proof", "forms/1", "--notice-version", "3",
 	}
+
+	// Children grow up and consents expire, so the dates come from the clock.
+	now := time.Now().UTC().Truncate(24 * time.Hour)
+	born := now.AddDate(-14, 0, 0).Format(time.DateOnly)
+	daysAgo := func(n int) string { return now.AddDate(0, 0, -n).Format(time.RFC3339) }
+
 	for _, event := range [][]string{
-		{"set", "leon", "birth_date=2012-05-04", "country=DE", "--at", "2026-03-01T00:00:00Z"},
-		append(
-			[]string{"grant", "leon", "newsletter/phone", "--at", "2026-03-02T00:00:00Z"}, proof...,
-		),
-		{"set", "leon", "guardian_authorised=true", "--at", "2026-03-03T00:00:00Z"},
-		append(
-			[]string{"grant", "leon", "recommendations/web", "--at", "2026-07-01T00:00:00Z"},
-			proof...,
-		),
+		{"set", "leon", "birth_date=" + born, "country=DE", "--at", daysAgo(150)},
+		append([]string{"grant", "leon", "newsletter/phone", "--at", daysAgo(149)}, proof...),
+		{"set", "leon", "guardian_authorised=true", "--at", daysAgo(148)},
+		append([]string{"grant", "leon", "recommendations/web", "--at", daysAgo(30)}, proof...),
 	} {
 		clitest.Must(t, addr, append([]string{"record"}, event...)...)
 	}
