@@ -60,6 +60,8 @@ func check(
 	for i := range d.allowed {
 		d.allowed[i] = personalize | measure
 	}
+
+	// consentd adds the ad server's own vendor from the policy, and allows no bidder without it.
 	vendors := vendorsOf(bidders)
 	for _, choice := range r.choices {
 		choice.Vendors = vendors

@@ -111,8 +111,11 @@ func readExtension(of string, text json.RawMessage, to any) error {
 //
 // regs.gdpr isn't among them, and 0 doesn't switch the check off: the exchange guesses this flag,
 // mostly from an IP address, and a withdrawal counts wherever the person travels. So a request
-// without a consent string gets a contextual ad. For markets that need no consent, declare
-// permissions of their own in the policy, and ask for these without the bidders' ids.
+// without a consent string gets a contextual ad.
+//
+// For visitors from the US, give each purpose the channels eu and us, so that a refusal in Europe
+// denies both. If a request has a section for the US and no TC string, ask for the channel us. Each
+// bidder then gets that permission's answer. See ../../docs/ads.md.
 func newSignals(consent, gpp string, gppSID []int8, objects bool) client.Signals {
 	s := client.Signals{TCString: consent, GPP: gpp, GPC: objects}
 	for _, id := range gppSID {

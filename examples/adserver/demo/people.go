@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -20,6 +21,7 @@ const (
 	bidderCount      = 50
 	vendorCount      = 800 // that dialogs list
 	vendorsPerBidder = vendorCount / bidderCount
+	ownVendor        = 755 // the ad server in policy.yaml; no bidder has this id
 )
 
 // answer is an answer of people about ads, and its way to consentd.
@@ -62,10 +64,26 @@ func firstVendors(n int) []int {
 	return ids
 }
 
-// with returns the choice with a consent to the first vendors only.
+// with returns the choice with a consent to the first vendors and the ad server only.
 func (c choice) with(vendors int) choice {
-	c.vendors = firstVendors(vendors)
+	c.vendors = append(firstVendors(vendors), ownVendor)
 	return c
+}
+
+// refusingAdServer returns the choice without a consent to the ad server's own vendor.
+func (c choice) refusingAdServer() choice {
+	c.vendors = withoutOwnVendor(c.vendors)
+	return c
+}
+
+// omittingAdServer returns the choice in a dialog that doesn't list the ad server's own vendor.
+func (c choice) omittingAdServer() choice {
+	c.disclosed = withoutOwnVendor(c.disclosed)
+	return c.refusingAdServer()
+}
+
+func withoutOwnVendor(ids []int) []int {
+	return slices.DeleteFunc(slices.Clone(ids), func(id int) bool { return id == ownVendor })
 }
 
 const (
@@ -81,7 +99,7 @@ func (c choice) made(ago time.Duration) string {
 
 var answers = []answer{
 	{
-		words: "agreed to everything", percent: 28, consent: everything.made(0),
+		words: "agreed to everything", percent: 24, consent: everything.made(0),
 		personalized: withIDs, measured: withIDs,
 	},
 	{
@@ -97,6 +115,14 @@ var answers = []answer{
 		words: "agreed to 20 of the bidders", percent: 3,
 		consent:      everything.with(20 * vendorsPerBidder).made(0),
 		personalized: 20, measured: 20,
+	},
+	{
+		words: "agreed to the bidders, not the ad server", percent: 2,
+		consent: everything.refusingAdServer().made(0),
+	},
+	{
+		words: "agreed, but the ad server wasn't listed", percent: 2,
+		consent: everything.omittingAdServer().made(0),
 	},
 	{words: "agreed more than 13 months ago", percent: 4, consent: everything.made(tooOld)},
 	{words: "nothing: no consent string", percent: 6},

@@ -88,8 +88,8 @@ const reasonWidth = len("OBJECTED_MARKETING")
 const notes = `
 One bidder has no id in the Global Vendor List, so it never gets personal data. If only some bidders
 are denied, the reason is theirs. SIGNAL_INVALID is no fault: the consent string is missing, damaged
-or too old. The location needs the permission for ids, and a yes of its own in the string.
-docs/decisions.md explains all reasons.
+or too old, or doesn't list the ad server. The location needs the permission for ids, and a yes of
+its own in the string. docs/decisions.md explains all reasons.
 
 `
 
