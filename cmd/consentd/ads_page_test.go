@@ -1,0 +1,105 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testtcf"
+	"github.com/consentd/consentd/tcf"
+)
+
+// TestAdsPage runs each command of docs/ads.md. Its output has to have the words of the comment
+// behind it. The page's strings would grow old, so the test moves all dates to the last few days.
+func TestAdsPage(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/ads.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	firstDay := time.Date(2026, time.December, 1, 0, 0, 0, 0, time.UTC)
+	text := moveDates(t, string(page), testtcf.Day(time.Now()).AddDate(0, 0, -3).Sub(firstDay))
+
+	program, folder := clitest.Plain.Command(t), t.TempDir()
+	policy := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(text)[1]
+	err = errors.Join(os.Symlink(program.Path, filepath.Join(folder, "consentd")),
+		os.WriteFile(filepath.Join(folder, "policy.yaml"), []byte(policy), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	env := append(slices.Clip(program.Env), "CONSENTD_ADDR="+clitest.StartServer(t))
+
+	compared := 0
+	for _, line := range regexp.MustCompile("(?m)^    [a-zA-Z]+[ =].*").FindAllString(text, -1) {
+		command, want, _ := strings.Cut(strings.TrimSpace(line), " # ")
+		if name, _, _ := strings.Cut(command, "="); name == "YES" || name == "NO" {
+			env = append(env, command)
+			continue
+		}
+
+		shell := exec.CommandContext(t.Context(), "bash", "-c", "PATH=$PWD:$PATH; "+command)
+		shell.Dir, shell.Env = folder, env
+		var messages strings.Builder
+		shell.Stderr = &messages
+		out, err := shell.Output()
+
+		isDenial := strings.HasPrefix(want, "DENY") && shell.ProcessState.ExitCode() == cli.ExitDenied
+		if err != nil && !isDenial || strings.Contains(messages.String(), "warning") {
+			t.Fatalf("%s: %v:\n%s%s", command, err, out, &messages)
+		}
+		if want == "" {
+			continue
+		}
+		compared++
+		if got := answerWords(string(out)); got != want {
+			t.Errorf("%s: %q, want %q in\n%s", command, got, want, out)
+		}
+	}
+	if compared < 10 {
+		t.Errorf("%d answers were compared, which can't be all", compared)
+	}
+}
+
+// answerWords returns decision, reason and allowed vendors of a check's table, or else all output.
+func answerWords(out string) string {
+	header, row, _ := strings.Cut(out, "\n")
+	if !strings.HasPrefix(header, "PERMISSION") {
+		return strings.Join(strings.Fields(out), " ")
+	}
+
+	words := strings.Fields(row)[1:3]
+	if column := strings.Index(header, "ALLOWED VENDORS"); column >= 0 {
+		words = append(words, strings.TrimSpace(row[column:]))
+	}
+	return strings.Join(words, " ")
+}
+
+// moveDates moves the dates of a page by some days, also those within its TC strings.
+func moveDates(t *testing.T, page string, by time.Duration) string {
+	t.Helper()
+	page = regexp.MustCompile(`\d{4}-\d\d-\d\d`).ReplaceAllStringFunc(page, func(text string) string {
+		date, err := time.Parse(time.DateOnly, text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return date.Add(by).Format(time.DateOnly)
+	})
+
+	const dateEnd = 13 // a string begins with its version and two dates
+	return regexp.MustCompile(`C[\w.-]{60,}`).ReplaceAllStringFunc(page, func(text string) string {
+		answers, err := tcf.Parse(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		moved := testtcf.RejectAll(answers.Updated().Add(by)).String()
+		return moved[:dateEnd] + text[dateEnd:]
+	})
+}
