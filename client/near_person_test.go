@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
@@ -40,9 +41,9 @@ purposes:
 `
 
 // Consent strings for vendor 755.
-const (
-	tcAgreed        = "CQlH_MAQlH_MAEsACBENAHEsAP_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAAAA.IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA"
-	tcRefused       = "CQlH_MAQlH_MAEsACBENAHEgAAAAAAAAAAYgAAAAAAAA.IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA"
+var (
+	tcAgreed        = testtcf.AcceptAll(time.Now()).String()
+	tcRefused       = testtcf.RejectAll(time.Now()).String()
 	gppWithUSOptOut = "DBACMMA~" + tcAgreed + "~CVQVAAAAAACA.YA" // opted out in the US
 )
 

@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -169,7 +171,8 @@ func (c *Client) record(
 // RecordSignal writes what a person's browser or app says. A TC string is a consent or a refusal
 // for each permission with tcf in its policy, and only its hash is stored. Global Privacy Control
 // and "do not sell" are an objection to each permission with gpc: objection. Tenant, request id,
-// retries and errors are those of Write.
+// retries and errors are those of Write. It returns consent.ErrUpgrade if a replica of 0.4.0 has
+// recorded a TC string without the objection beside it.
 func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {
@@ -178,7 +181,27 @@ func (c *Client) RecordSignal(
 		return nil, err
 	}
 	return outliveCaller(ctx, c, func(ctx context.Context) (*consentv1.RecordSignalResponse, error) {
-		return sendWrite(ctx, c, request, c.records.RecordSignal)
+		reply, err := sendWrite(ctx, c, request, c.records.RecordSignal)
+		if err == nil && dropsObjection(request, reply) {
+			return nil, errObjectionDropped
+		}
+		return reply, err
+	})
+}
+
+var errObjectionDropped = asError(fmt.Errorf("the replica has recorded the consent string, but "+
+	"not Global Privacy Control or \"do not sell\": upgrade the replicas, and send it again: %w",
+	consent.ErrUpgrade))
+
+// dropsObjection reports whether a reply neither lists the objection in a request, nor says that it
+// was ignored.
+func dropsObjection(r *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse) bool {
+	sent := answers.Signals(wire.SignalsOf(r.GetSignals()))
+	if sent == nil || sent.ObjectionSource() == "" || len(reply.GetIgnoredSignals()) > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(reply.GetRecorded(), func(e *consentv1.RecordedSignal) bool {
+		return e.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTED
 	})
 }
 

@@ -139,15 +139,13 @@ func TestShopPolicy(t *testing.T) {
 	phone := permission("newsletter", "phone", KindPhone, BasisConsent)
 	phone.DirectMarketing = true
 	want := []Permission{email, post, phone}
-	for _, kind := range []Kind{KindWeb, KindApp} {
-		p := permission("recommendations", kind.String(), kind, BasisConsent)
-		p.TerminalEquipment = true
-		want = append(want, p)
-	}
-	for _, kind := range []Kind{KindWeb, KindApp} {
-		p := permission("ad_personalization", kind.String(), kind, BasisConsent)
-		p.TerminalEquipment, p.ProfilingForMarketing = true, true
-		want = append(want, p)
+	for _, purpose := range []string{"recommendations", "ad_personalization"} {
+		for _, kind := range []Kind{KindWeb, KindApp} {
+			p := permission(purpose, kind.String(), kind, BasisConsent)
+			p.TerminalEquipment, p.ProfilingForMarketing, p.HonoursGPC = true, true, true
+			p.ExpiresAfter = 13 * 30 * day
+			want = append(want, p)
+		}
 	}
 	crm := permission("crm_storage", "", KindNone, BasisContract, BasisLegalObligation)
 	crm.NecessaryForContract, crm.Statute = true, "Sec. 147 AO, Sec. 257 HGB"

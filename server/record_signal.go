@@ -66,13 +66,28 @@ func (s *recordService) RecordSignal(
 	}
 
 	reply.Revision, reply.Stamp = s.token(result.Revision), timestamp(result.Stamp)
-	for i, effect := range protoEffects(result.Effects) {
-		reply.Recorded = append(reply.Recorded, &consentv1.RecordedSignal{
-			Permission: chosen[i].Scope.Permissions[0],
-			Kind:       consentv1.EventKind(chosen[i].Kind), Effect: effect,
+	reply.Recorded = recordedSignals(chosen, protoEffects(result.Effects))
+	return reply, nil
+}
+
+// recordedSignals returns the entries of a reply. An event that only supports the next one has
+// none: the one that lifts a refusal before a consent, and the objection to profiling.
+func recordedSignals(
+	events []consent.Event, effects []consentv1.Effect,
+) (list []*consentv1.RecordedSignal) {
+	for i, effect := range effects {
+		permission := events[i].Scope.Permissions[0]
+		precedesConsent := i+1 < len(events) && events[i+1].Kind == consent.Granted &&
+			events[i+1].Scope.Permissions[0] == permission
+		if precedesConsent || events[i].Objection == consent.ObjectionProfiling {
+			continue
+		}
+
+		list = append(list, &consentv1.RecordedSignal{
+			Permission: permission, Kind: consentv1.EventKind(events[i].Kind), Effect: effect,
 		})
 	}
-	return reply, nil
+	return list
 }
 
 // newestTarget returns a tenant in a state with all acknowledged writes. The events of a signal
@@ -101,7 +116,7 @@ func (s *recordService) writeSignals(
 
 	// The retry of a call finds its own events in the history, and repeats them with the times that
 	// they got there. So it may differ from the first attempt, but adds nothing to it.
-	isNew := func(e consent.SubjectEvent) bool { return !history.has(&e.Event) }
+	isNew := func(e consent.SubjectEvent) bool { return !contains(history.all, &e.Event) }
 	if errors.Is(err, consent.ErrRequestReused) && !slices.ContainsFunc(w.Events, isNew) {
 		return s.writeWithNewID(ctx, w)
 	}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -18,6 +19,9 @@ import (
 //   - No string overrides Global Privacy Control or "do not sell".
 //
 // An event that equals a recorded one changes nothing, and isn't added to the history.
+//
+// The history lacks opt-outs that arrive later, and those of ids that only a check names. So the
+// events also show Decide what they are: see consent/decide_recorded_string.go.
 
 // chooseEvents returns the events that record the statement, each about one permission.
 func (s *statement) chooseEvents(h *signalHistory) (events []consent.Event) {
@@ -38,7 +42,8 @@ func (s *statement) chooseEvents(h *signalHistory) (events []consent.Event) {
 		}
 
 		if answer.objects {
-			events = append(events, s.objection(p, h))
+			events = append(events, s.objection(consent.ObjectionProfiling, p, h),
+				s.objection(consent.ObjectionUnclear, p, h))
 		}
 	}
 	return events
@@ -70,54 +75,72 @@ func repeated(recorded *consent.Event, p *consent.Permission) consent.Event {
 func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Event {
 	e := s.stringEvent(consent.Refused, p)
 
-	e.OccurredAt = s.occurredAt
+	// Without the time of the click, the person refused at any time of a day. So the refusal applies
+	// from the latest.
 	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-clockTolerance
-	if !hasOwnTime {
+	switch {
+	case hasOwnTime && s.hasTimeOfClick():
+		e.OccurredAt = s.occurredAt
+	case hasOwnTime:
+		e.OccurredAt = min(s.occurredAt+dayLength-1, s.now)
+	default:
 		isSameString := func(known *consent.Event) bool {
 			return known.Kind == consent.Refused && known.Evidence.Reference == s.tcString.Reference
 		}
 		if recorded := h.lastWord(p, isSameString); recorded != nil {
 			return repeated(recorded, p)
 		}
-		// The person refused at any time of the string's day, so it applies from the latest.
 		e.OccurredAt = min(s.stringTime+dayLength-1, s.now)
 	}
 
-	if startOfDay(consent.TimeOf(s.tcString.At)) > e.OccurredAt {
-		e.Evidence.Source += datedAhead + s.tcString.At.Format(time.DateOnly)
+	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
+		e.Evidence.Source += otherDay + s.tcString.At.Format(time.DateOnly)
 	}
 	return e
 }
 
-// objection returns the objection of Global Privacy Control or "do not sell" to a permission.
-func (s *statement) objection(p *consent.Permission, h *signalHistory) consent.Event {
-	if recorded := h.lastWord(p, isSignalObjection); recorded != nil {
+// objection returns an objection of Global Privacy Control or "do not sell" to a permission.
+func (s *statement) objection(
+	kind consent.ObjectionKind, p *consent.Permission, h *signalHistory,
+) consent.Event {
+	isSame := func(known *consent.Event) bool {
+		return isSignalObjection(known) && known.Objection == kind
+	}
+	if recorded := h.lastWord(p, isSame); recorded != nil {
 		return repeated(recorded, p)
 	}
 
 	e := consent.Event{
-		Kind: consent.Objected, Scope: consent.Scope{Permissions: []string{p.Name}},
+		Kind: consent.Objected, Objection: kind, Scope: consent.Scope{Permissions: []string{p.Name}},
 		Evidence: consent.Evidence{Source: s.objectionSource},
 	}
 
 	// Without a time, the objection is dated by its arrival, and so follows all recorded events.
-	isLaterString := func(known *consent.Event) bool {
-		return isFromString(known) && mayOverride(known) && known.OccurredAt >= s.occurredAt
+	isLaterString := func(known consent.Event) bool {
+		return isFromString(&known) && mayOverride(&known) && known.OccurredAt >= s.occurredAt
 	}
-	isTimeOfClick := s.tcString != (signals.Evidence{})
-	if !isTimeOfClick && latest(h.own, p, isLaterString) == nil {
+	isTimeOfString := s.tcString != (signals.Evidence{})
+	if !isTimeOfString && !h.anyID(isLaterString) {
 		e.OccurredAt = s.occurredAt
 	}
 	return e.WithPlausibleTime()
 }
 
-// hasTimeOfClick reports whether the caller sent the time at which the person consented. A date
+// hasTimeOfClick reports whether the caller sent the time at which the person answered. A date
 // alone is none.
 func (s *statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
+
+// isConsentOfString reports whether a recorded event is a consent by the same string.
+func (s *statement) isConsentOfString(e *consent.Event) bool {
+	return e.Kind == consent.Granted && e.Evidence.Reference == s.tcString.Reference
+}
 
 // consent returns the string's consent to a permission. It ends when the string does.
 func (s *statement) consent(p *consent.Permission, h *signalHistory) consent.Event {
 	e := s.datedConsent(p, h)
+	if h.isTakenBack(&e) { // with another end it would be another event, and apply again
+		return e
+	}
 
 	// On another basis, a consent only overrides opt-outs. Its end would be an opt-out of its own.
 	if p.HasBasis(consent.BasisConsent) {
@@ -127,10 +150,11 @@ func (s *statement) consent(p *consent.Permission, h *signalHistory) consent.Eve
 }
 
 func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consent.Event {
-	copies := h.copiesOf(s.tcString.Reference)
-	hasTimeOfClick := func(e *consent.Event) bool { return !e.Undated && e.Terms.ValidFrom == 0 }
-	if first := latest(copies, p, hasTimeOfClick); first != nil {
-		return repeated(first, p)
+	isClick := func(e *consent.Event) bool {
+		return s.isConsentOfString(e) && !e.Undated && e.Terms.ValidFrom == 0
+	}
+	if click := latest(h.all, p, isClick); click != nil {
+		return repeated(click, p)
 	}
 
 	e := s.stringEvent(consent.Granted, p)
@@ -140,17 +164,14 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 		return e
 	}
 
-	if at, isAllowed := s.timeAfterRefusal(refusal, p, h); isAllowed {
+	recorded := s.recordedConsent(p, h)
+	at, isAllowed := s.timeAfterRefusal(refusal, p, h)
+	if isAllowed && (recorded == nil || !h.isTakenBack(recorded)) {
 		e.OccurredAt, e.Terms.ValidFrom = at, s.stringTime
 		return e
 	}
-
-	isDated := func(e *consent.Event) bool { return !e.Undated }
-	if first := latest(copies, p, isDated); first != nil {
-		return repeated(first, p)
-	}
-	if first := latest(copies, p, func(*consent.Event) bool { return true }); first != nil {
-		return repeated(first, p)
+	if recorded != nil {
+		return repeated(recorded, p)
 	}
 
 	// The string's day is that of its last change, and the answer may be older.
@@ -158,9 +179,21 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 	return e
 }
 
+// recordedConsent returns the string's recorded consent to a permission, or nil. Of several it
+// prefers one that overrides a refusal.
+func (s *statement) recordedConsent(p *consent.Permission, h *signalHistory) *consent.Event {
+	isDated := func(e *consent.Event) bool { return s.isConsentOfString(e) && !e.Undated }
+	return cmp.Or(latest(h.all, p, isDated), latest(h.all, p, s.isConsentOfString))
+}
+
+// endOfRefusalDay returns the earliest time that follows both a refusal and the day of its string.
+func endOfRefusalDay(refusal *consent.Event) consent.Time {
+	return max(dayAfter(refusal), refusal.OccurredAt+1)
+}
+
 // isOfLaterDay reports whether the string is of a later day than a string's refusal.
 func (s *statement) isOfLaterDay(refusal *consent.Event) bool {
-	return s.stringTime >= dayAfter(refusal)
+	return s.stringTime >= endOfRefusalDay(refusal)
 }
 
 // mayBeFromOldTab reports whether the string was recorded before a refusal of its own day, which
@@ -169,11 +202,15 @@ func (s *statement) mayBeFromOldTab(refusal *consent.Event, h *signalHistory) bo
 	if refusal == nil || s.isOfLaterDay(refusal) {
 		return false
 	}
-	return slices.ContainsFunc(h.copiesOf(s.tcString.Reference), func(e consent.Event) bool {
-		if e.Undated {
+	return h.anyID(func(e consent.Event) bool {
+		switch {
+		case !s.isConsentOfString(&e):
+			return false
+		case e.Undated:
 			return e.Recorded.Index < refusal.Recorded.Index
+		default:
+			return e.OccurredAt <= refusal.OccurredAt
 		}
-		return e.OccurredAt <= refusal.OccurredAt
 	})
 }
 
@@ -191,7 +228,7 @@ func (s *statement) timeAfterRefusal(
 	}
 
 	// A consent at midnight is taken for one without a time.
-	at = dayAfter(refusal) + 1
+	at = endOfRefusalDay(refusal) + 1
 
 	// A newer string renews the consent that another one has given since the refusal.
 	if last := latest(h.own, p, isStringConsent); last != nil && last.OccurredAt >= at {
@@ -202,12 +239,11 @@ func (s *statement) timeAfterRefusal(
 }
 
 // lift returns the event that lifts a string's refusal of a permission for the bases without
-// consent, and whether there is one. For these, a refusal is an objection. It also denies
-// advertising over other channels of the same kind.
+// consent, and whether there is one. For these, a refusal is an objection. Every refusal is
+// lifted, because it also denies other advertising without consent, now or by a later policy.
 func (s *statement) lift(p *consent.Permission, h *signalHistory) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
-	deniesOtherBases := p.HasBasis(consent.BasisLegitimateInterest) || p.Channel != ""
-	if refusal == nil || !deniesOtherBases || h.hasOptOutFromElsewhere(p) {
+	if refusal == nil || h.hasOptOutFromElsewhere(p) {
 		return consent.Event{}, false
 	}
 
@@ -223,7 +259,7 @@ func (s *statement) lift(p *consent.Permission, h *signalHistory) (consent.Event
 	e.Objection = consent.ObjectionProcessing
 	switch {
 	case s.isOfLaterDay(refusal):
-		e.OccurredAt = dayAfter(refusal)
+		e.OccurredAt = endOfRefusalDay(refusal)
 	case s.isNewClickAfter(refusal, h):
 		e.OccurredAt = refusal.OccurredAt + 1
 	default:

@@ -92,10 +92,22 @@ func (h *signalHistory) ids() [][]consent.Event {
 	return append([][]consent.Event{h.own}, h.linked...)
 }
 
-// has reports whether an equal event is recorded under the id.
-func (h *signalHistory) has(e *consent.Event) bool {
-	return slices.ContainsFunc(h.all, func(known consent.Event) bool {
+// contains reports whether a list has an equal event.
+func contains(events []consent.Event, e *consent.Event) bool {
+	return slices.ContainsFunc(events, func(known consent.Event) bool {
 		return known.OccurredAt == e.OccurredAt && known.ID() == e.ID()
+	})
+}
+
+// isTakenBack reports whether an event was recorded under the id, and then retracted or erased.
+func (h *signalHistory) isTakenBack(e *consent.Event) bool {
+	return contains(h.all, e) && !contains(h.own, e)
+}
+
+// anyID reports whether an event that applies matches, under any id of the person.
+func (h *signalHistory) anyID(matches func(consent.Event) bool) bool {
+	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
+		return slices.ContainsFunc(events, matches)
 	})
 }
 
@@ -136,12 +148,16 @@ func mayOverride(e *consent.Event) bool {
 }
 
 // lastWord returns the latest opt-out of a permission under the id that matches, or nil if there is
-// none, or if a later event may have overridden it.
+// none, or if a later event may have overridden it. That event may be about another id of the
+// person, or another permission, because an opt-out also applies to these.
 func (h *signalHistory) lastWord(
 	p *consent.Permission, matches func(*consent.Event) bool,
 ) *consent.Event {
-	optOut, allowing := latest(h.own, p, matches), latest(h.own, p, mayOverride)
-	if optOut == nil || allowing != nil && allowing.OccurredAt > optOut.OccurredAt {
+	optOut := latest(h.own, p, matches)
+	overrides := func(e consent.Event) bool {
+		return mayOverride(&e) && e.OccurredAt > optOut.OccurredAt
+	}
+	if optOut == nil || h.anyID(overrides) {
 		return nil
 	}
 	return optOut
@@ -198,28 +214,17 @@ func (h *signalHistory) hasOptOutFromElsewhere(p *consent.Permission) bool {
 	return h.lacksLinked || slices.ContainsFunc(h.elsewhere, bars)
 }
 
-// copiesOf returns the consents that were recorded under the id for a string, given its reference.
-func (h *signalHistory) copiesOf(reference string) (copies []consent.Event) {
-	for _, e := range h.all {
-		if e.Kind == consent.Granted && e.Evidence.Reference == reference {
-			copies = append(copies, e)
-		}
-	}
-	return copies
-}
-
-// datedAhead follows the source of a refusal whose string has a later date than the refusal's own
-// time, and precedes that date. East of Greenwich, some dialogs write the local day.
-const datedAhead = " of "
+// otherDay follows the source of a refusal whose time isn't on the day of its string, and precedes
+// that day. For example, some dialogs write the local day, which begins earlier in the east.
+const otherDay = " of "
 
 // dayAfter returns the start of the day after that of a refusal's string.
 func dayAfter(refusal *consent.Event) consent.Time {
-	at := refusal.OccurredAt
-	_, ahead, _ := strings.Cut(refusal.Evidence.Source, datedAhead)
-	if date, err := time.Parse(time.DateOnly, ahead); err == nil {
-		at = max(at, consent.TimeOf(date))
+	_, text, _ := strings.Cut(refusal.Evidence.Source, otherDay)
+	if date, err := time.Parse(time.DateOnly, text); err == nil {
+		return consent.TimeOf(date) + dayLength
 	}
-	return startOfDay(at) + dayLength
+	return startOfDay(refusal.OccurredAt) + dayLength
 }
 
 func startOfDay(t consent.Time) consent.Time { return t - t%dayLength }

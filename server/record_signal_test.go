@@ -124,6 +124,9 @@ func TestRecordSignal(t *testing.T) {
 				NoticeVersion: 3, Method: consent.MethodBanner, Source: "tcf/300",
 				Reference: "sha256:" + hex.EncodeToString(sum[:]),
 			}
+			if tt.at > 24*time.Hour {
+				evidence.Source += " of " + agreedAt.Format(time.DateOnly)
+			}
 			got := history[0].Event
 			if len(history) != 1 || got.Evidence != evidence {
 				t.Errorf("recorded %+v, want the evidence %+v", got, evidence)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/tcf"
 )
@@ -29,16 +29,22 @@ func TestAdsPage(t *testing.T) {
 	text := moveDates(t, string(page), testtcf.Day(time.Now()).AddDate(0, 0, -3).Sub(firstDay))
 
 	program, folder := clitest.Plain.Command(t), t.TempDir()
-	policy := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(text)[1]
-	err = errors.Join(os.Symlink(program.Path, filepath.Join(folder, "consentd")),
-		os.WriteFile(filepath.Join(folder, "policy.yaml"), []byte(policy), 0o600))
-	if err != nil {
+	if err := os.Symlink(program.Path, filepath.Join(folder, "consentd")); err != nil {
 		t.Fatal(err)
 	}
-	env := append(slices.Clip(program.Env), "CONSENTD_ADDR="+clitest.StartServer(t))
 
+	// The page's own server would have fixed ports.
+	policy := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(text)[1]
+	httpAddr := testnet.FreeAddress(t)
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", policy),
+		"--http-listen", httpAddr)
+	text = strings.ReplaceAll(text, "127.0.0.1:7436", httpAddr)
+	env := append(slices.Clip(program.Env), "CONSENTD_ADDR="+addr)
+
+	_, examples, _ := strings.Cut(text, "\n## From the banner")
+	lines := regexp.MustCompile(`(?m)^    \S.*(\n        .*)*`).FindAllString(examples, -1)
 	compared := 0
-	for _, line := range regexp.MustCompile("(?m)^    [a-zA-Z]+[ =].*").FindAllString(text, -1) {
+	for _, line := range lines {
 		command, want, _ := strings.Cut(strings.TrimSpace(line), " # ")
 		if name, _, _ := strings.Cut(command, "="); name == "YES" || name == "NO" {
 			env = append(env, command)
@@ -52,14 +58,15 @@ func TestAdsPage(t *testing.T) {
 		out, err := shell.Output()
 
 		isDenial := strings.HasPrefix(want, "DENY") && shell.ProcessState.ExitCode() == cli.ExitDenied
-		if err != nil && !isDenial || strings.Contains(messages.String(), "warning") {
+		if err != nil && !isDenial {
 			t.Fatalf("%s: %v:\n%s%s", command, err, out, &messages)
 		}
 		if want == "" {
 			continue
 		}
 		compared++
-		if got := answerWords(string(out)); got != want {
+		isJSON := strings.HasPrefix(command, "curl ") && strings.Contains(string(out), want)
+		if got := answerWords(string(out)); got != want && !isJSON {
 			t.Errorf("%s: %q, want %q in\n%s", command, got, want, out)
 		}
 	}

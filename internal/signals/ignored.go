@@ -2,14 +2,13 @@ package signals
 
 import (
 	"strings"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/proto/wire"
 )
 
 // Ignored returns the signals of the request for which a permission has no key in the policy. A
-// string that denies access to the device needs no key. Ignored doesn't allocate.
+// string that denies it without one isn't ignored. Ignored doesn't allocate.
 func (a *Answers) Ignored(p *consent.Policy, permission *consent.Permission) (set wire.SignalSet) {
 	if a.gpc && !permission.HonoursGPC {
 		set |= wire.SignalGPC
@@ -43,8 +42,9 @@ func (a *Answers) ignoresTCString(p *consent.Policy, permission *consent.Permiss
 	if !a.tc.given || permission.TCF != 0 {
 		return false
 	}
-	refusal := a.findInTCStrings(&p.TCF, permission, time.Time{}) // a refusal has no age
-	return !refusal.denies()
+	device, sibling := a.findInTCStrings(&p.TCF, permission, anyTime),
+		a.findRefusedSibling(p, permission)
+	return !device.denies() && !sibling.denies()
 }
 
 // ignoresOptOuts reports whether the permission ignores sections for Canada or the US, or a GPP

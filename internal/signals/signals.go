@@ -181,17 +181,52 @@ func (a *Answers) addOptOut(id tcf.Section, err error) {
 func (a *Answers) For(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {
-	return a.find(&p.TCF, permission, now).signal
+	return a.findOwn(p, permission, now).signal
 }
 
 // Explain returns the signal of For with the reason in words.
 func (a *Answers) Explain(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {
-	f := a.find(&p.TCF, permission, now)
+	f := a.findOwn(p, permission, now)
 	f.signal.Why = f.words(&p.TCF)
 	return f.signal
 }
+
+// findOwn returns the finding that decides for the policy's own registration.
+func (a *Answers) findOwn(
+	p *consent.Policy, permission *consent.Permission, now time.Time,
+) finding {
+	if refusal := a.findRefusedSibling(p, permission); refusal.denies() {
+		return refusal
+	}
+	return a.find(&p.TCF, permission, now)
+}
+
+// findRefusedSibling returns the person's refusal of another channel of the purpose, if that denies
+// a permission without tcf as it would on record. Anna rejects all in Europe, and the site takes
+// her for a visitor from the US, where ads need no consent.
+func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Permission) finding {
+	advertisesWithoutConsent := len(permission.SameAddress) > 0
+	if !a.tc.given || permission.TCF != 0 || !advertisesWithoutConsent {
+		return finding{}
+	}
+
+	for i := range p.Permissions {
+		sibling := &p.Permissions[i]
+		if sibling.PurposeID != permission.PurposeID || sibling.Kind != permission.Kind {
+			continue
+		}
+		f := a.findInTCStrings(&p.TCF, sibling, anyTime)
+		if f.signal.Kind == consent.SignalRefused && f.isPersonal() {
+			return f
+		}
+	}
+	return finding{}
+}
+
+// anyTime is the time at which refusals are looked for. They apply however old the string is.
+var anyTime time.Time
 
 // find returns the finding that decides for a registration. Answers that may deny come first.
 func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.Time) finding {

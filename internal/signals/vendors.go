@@ -153,9 +153,10 @@ func (a *Answers) vendorGroups(
 		return groups
 	}
 
-	if p.TCF.Vendor != 0 {
-		*own = vendorGroup{finding: a.find(&p.TCF, permission, now), about: p.TCF, isOwn: true}
-	}
+	// Many dialogs ask only for vendors, and leave out the publisher's own purposes. So a publisher
+	// stops the others only if the person has refused it.
+	own.finding, own.about = a.findOwn(p, permission, now), p.TCF
+	own.isOwn = p.TCF.Vendor != 0 || own.finding.signal.Kind == consent.SignalRefused
 	if at, found := slices.BinarySearch(ids, uint32(p.TCF.Vendor)); found { //nolint:gosec // 16 bits
 		own.vendors.Add(at)
 	}

@@ -118,7 +118,7 @@ func TestBidders(t *testing.T) {
 		testtcf.AcceptAll(answered)
 	hidden.Vendors, hidden.Disclosed = []int{12, 32}, []int{12, 32}
 	refused.Vendors = []int{12, 32}
-	const doNotSell, maySell = "DBABBg~BVUAAABY.QA", "DBABBg~BVoAAABY.QA"
+	const doNotSell, maySell = testtcf.DoNotSell, testtcf.MaySell
 
 	for _, tt := range []struct {
 		name, permission string
@@ -157,6 +157,26 @@ func TestBidders(t *testing.T) {
 			consent.Instant(consent.TimeOf(june2026)), june2026)
 		if got.Reason != tt.want || !slices.Equal(got.Allowed, want) {
 			t.Errorf("%s: %v for %v, want %v for %v", tt.name, got.Reason, got.Allowed, tt.want, want)
+		}
+	}
+}
+
+func TestBiddersOfPublisher(t *testing.T) {
+	p := newPolicy(t, "tcf: {publisher: true}\npurposes: {ads: {bases: [consent], tcf: [1, 3]}}")
+	for name, tt := range map[string]struct {
+		ownPurposes []int
+		allowed     int
+	}{
+		"agreed": {[]int{1, 3}, 2}, "refused": {[]int{1}, 0}, "not asked": {nil, 2},
+	} {
+		choice := testtcf.AcceptAll(answered)
+		choice.PublisherPurposes = tt.ownPurposes
+
+		a := Decode(&wire.Signals{TCString: choice.String(), Vendors: []uint32{12, 32}})
+		got := a.DecideVendors(p, p.Permission("ads"), nil, consent.Question{},
+			consent.Instant(consent.TimeOf(june2026)), june2026)
+		if len(got.Allowed) != tt.allowed {
+			t.Errorf("%s: %v are allowed, want %d", name, got.Allowed, tt.allowed)
 		}
 	}
 }

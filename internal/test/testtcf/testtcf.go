@@ -9,6 +9,13 @@ import (
 	"time"
 )
 
+// GPP strings of visitors from the US. They have no date.
+const (
+	DoNotSell     = "DBABBg~BVUAAABY.QA" // section 8, California
+	MaySell       = "DBABBg~BVoAAABY.QA" // the same section without an opt-out
+	TexasNoOptOut = "DBABEw~BVoAAAWA.QA" // section 16
+)
+
 // Choice is a person's choice in a consent dialog.
 type Choice struct {
 	At        time.Time // as in the string: dialogs write the start of the day

@@ -979,7 +979,8 @@ type RecordedSignal struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Permission string                 `protobuf:"bytes,1,opt,name=permission,proto3" json:"permission,omitempty"`
 	// GRANTED or REFUSED; OBJECTED for Global Privacy Control and "do not sell"; OBJECTION_LIFTED if a
-	// string allows what an earlier one refused. One permission may have two events.
+	// string accepts a legitimate interest that an earlier one refused. A permission that is refused
+	// and objected to is listed twice.
 	Kind          EventKind `protobuf:"varint,2,opt,name=kind,proto3,enum=consent.v1.EventKind" json:"kind,omitempty"`
 	Effect        Effect    `protobuf:"varint,3,opt,name=effect,proto3,enum=consent.v1.Effect" json:"effect,omitempty"`
 	unknownFields protoimpl.UnknownFields

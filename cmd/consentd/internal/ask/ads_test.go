@@ -9,17 +9,27 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
 // zeros is the advertising id of a phone whose owner has switched tracking off.
 const zeros = "00000000-0000-0000-0000-000000000000"
 
+// TestCheckWithoutID: a script's empty variable leaves the permission in the place of the id.
+func TestCheckWithoutID(t *testing.T) {
+	t.Parallel()
+	got := clitest.Ask(t, clitest.StartShop(t), "check", "recommendations/web")
+	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "the person's id is missing") {
+		t.Errorf("%+v", got)
+	}
+}
+
 // TestCheckNamesIgnoredSignals sends signals to permissions with and without a key for them.
 func TestCheckNamesIgnoredSignals(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
-	accepts := "--tc-string " + clitest.AcceptAll(time.Now())
-	rejects := "--tc-string " + clitest.RejectAll(time.Now())
+	accepts := "--tc-string " + testtcf.AcceptAll(time.Now()).String()
+	rejects := "--tc-string " + testtcf.RejectAll(time.Now()).String()
 
 	for _, tt := range []struct {
 		name, question string

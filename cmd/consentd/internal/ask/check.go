@@ -162,6 +162,10 @@ func check(
 		if err != nil {
 			return err
 		}
+		if slices.Contains(permissions, out.Subject) { // as after an empty variable in a script
+			return cli.UsageErrorf("%s is a permission, and the person's id is missing: write "+
+				"'consentd check ID %[1]s'", out.Subject)
+		}
 	}
 	ask := checkPermissions
 	if out.explain || q.At != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -134,7 +135,7 @@ var recordedOptOuts = []struct {
 	// A recorded refusal in Europe also denies the channel for the US.
 	{"reject all", "signal SUBJECT --tc-string REJECT_ALL", readsDevice | profilingUS},
 	{"GPC", "signal SUBJECT --gpc", sharesData},
-	{"do not sell", "signal SUBJECT --gpp " + clitest.DoNotSell + " --gpp-sid 8", sharesData},
+	{"do not sell", "signal SUBJECT --gpp " + testtcf.DoNotSell + " --gpp-sid 8", sharesData},
 }
 
 // refusingSignal is a signal in a check, with the uses that it denies. All other uses stay allowed.
@@ -145,16 +146,14 @@ type refusingSignal struct {
 }
 
 func refusingSignals(now time.Time) []refusingSignal {
-	rejectAll := clitest.RejectAll(now)
+	rejectAll := testtcf.RejectAll(now)
+	const refused = readsDevice | profilingUS
 
 	return []refusingSignal{
-		{"reject all", &consentv1.Signals{TcString: rejectAll}, readsDevice},
-		{
-			"reject all in GPP",
-			&consentv1.Signals{Gpp: clitest.InGPP(rejectAll), GppSid: []int32{2}}, readsDevice,
-		},
+		{"reject all", &consentv1.Signals{TcString: rejectAll.String()}, refused},
+		{"reject all in GPP", &consentv1.Signals{Gpp: rejectAll.InGPP(), GppSid: []int32{2}}, refused},
 		{"GPC", &consentv1.Signals{Gpc: true}, sharesData},
-		{"do not sell", &consentv1.Signals{Gpp: clitest.DoNotSell, GppSid: []int32{8}}, sharesData},
+		{"do not sell", &consentv1.Signals{Gpp: testtcf.DoNotSell, GppSid: []int32{8}}, sharesData},
 	}
 }
 
@@ -210,7 +209,7 @@ func testRecordedOptOuts(t *testing.T, tn *tenant, permission string, kind, inPo
 	for _, tt := range recordedOptOuts {
 		subject := tn.newAllowedPerson(t, permission, kind)
 		args := strings.NewReplacer("SUBJECT", subject, "PERMISSION", permission,
-			"REJECT_ALL", clitest.RejectAll(time.Now())).Replace(tt.args)
+			"REJECT_ALL", testtcf.RejectAll(time.Now()).String()).Replace(tt.args)
 
 		// A signal that no permission of the policy can use is an error, so that nobody trusts it.
 		isUnusable := strings.HasPrefix(args, "signal") && tt.denies&inPolicy == 0
@@ -255,8 +254,8 @@ func testEndOfConsent(t *testing.T, tn *tenant, permission string, kind useKind)
 func TestAdsPresetForEuropeAndUS(t *testing.T) {
 	t.Parallel()
 	const eu, us = "ad_personalization/eu", "ad_personalization/us"
-	const texan = " --gpp " + clitest.TexasNoOptOut + " --gpp-sid 16"
-	accepts := " --tc-string " + clitest.AcceptAll(time.Now())
+	const texan = " --gpp " + testtcf.TexasNoOptOut + " --gpp-sid 16"
+	accepts := " --tc-string " + testtcf.AcceptAll(time.Now()).String()
 
 	// Dora opts out while the permission has its old name.
 	printed := clitest.Run(t, "policy", "template", "--for", "ads").Stdout
@@ -265,7 +264,7 @@ func TestAdsPresetForEuropeAndUS(t *testing.T) {
 	tn.must(t, "policy apply "+clitest.WriteFile(t, "policy.yaml", uncomment(printed)))
 
 	tn.must(t, "record refuse berta "+eu)
-	tn.must(t, "record signal clara --tc-string "+clitest.RejectAll(time.Now()))
+	tn.must(t, "record signal clara --tc-string "+testtcf.RejectAll(time.Now()).String())
 
 	for subject, want := range map[string]int{
 		"anna": cli.ExitDone, "berta": cli.ExitDenied, "clara": cli.ExitDenied,

@@ -211,7 +211,7 @@ func reportStanding(
 		return nil // no TC string
 	}
 
-	last := map[string]*consentv1.RecordedSignal{} // a consent follows the event that lifts
+	last := map[string]*consentv1.RecordedSignal{}
 	for _, r := range reply.GetRecorded() {
 		last[r.GetPermission()] = r
 	}
@@ -227,8 +227,7 @@ func reportStanding(
 		case !slices.Contains(optOuts, held[name].GetReason()):
 		case recorded == nil:
 			silent = append(silent, name)
-		case recorded.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED &&
-			recorded.GetEffect() != consentv1.Effect_EFFECT_APPLIED:
+		case recorded.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED:
 			agreed = append(agreed, name)
 		}
 	}

@@ -42,8 +42,6 @@ const (
 	measurement     = "measurement"
 	basicAds        = "basic_ads"
 	recommendations = "recommendations"
-
-	doNotSell, maySell = "DBABBg~BVUAAABY.QA", "DBABBg~BVoAAABY.QA" // in California
 )
 
 const (
@@ -79,10 +77,12 @@ type visitor struct {
 	*site
 	t  rapid.TB
 	id string
+	// also are the further ids that its checks name.
+	also []string
 }
 
 func (s *site) newVisitor(t rapid.TB) *visitor {
-	return &visitor{s, t, fmt.Sprintf("visitor-%d", s.visitors.Add(1))}
+	return &visitor{site: s, t: t, id: fmt.Sprintf("visitor-%d", s.visitors.Add(1))}
 }
 
 // at returns an hour of a past day.
@@ -157,10 +157,17 @@ func (v *visitor) linkedID() *visitor {
 	return other
 }
 
+// cookie returns an id of the same person that isn't linked, and that the checks name.
+func (v *visitor) cookie() *visitor {
+	other := v.newVisitor(v.t)
+	v.also = append(v.also, other.id)
+	return other
+}
+
 func (v *visitor) answer(permission string, signals *consentv1.Signals) *consentv1.Answer {
 	v.t.Helper()
 	reply, err := v.permissions.Check(v.ctx, &consentv1.CheckRequest{
-		Subject: v.id, Permissions: []string{permission}, Signals: signals,
+		Subject: v.id, Permissions: []string{permission}, Signals: signals, AlsoKnownAs: v.also,
 		Consistency: &consentv1.Consistency{
 			Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
 		},
@@ -245,6 +252,25 @@ func TestLastRefusalDecides(t *testing.T) {
 			v.clicks(v.reject(9), v.at(1, 18))
 			v.wantAllowed()
 		},
+		"the refusal has a date alone": func(v *visitor) {
+			v.clicks(v.accept(1), v.at(1, 12))
+			v.clicks(v.reject(1), v.at(1, 0))
+			v.wantAllowed()
+		},
+		"the refusals are on a linked device": func(v *visitor) {
+			device := v.linkedID()
+			device.clicks(v.reject(1), v.at(1, 8))
+			v.clicks(v.accept(1), v.at(1, 12))
+			device.sends(v.reject(1))
+			v.wantAllowed()
+		},
+		"the old tab is on a linked device": func(v *visitor) {
+			device := v.linkedID()
+			device.clicks(v.accept(1), v.at(1, 8))
+			device.clicks(v.reject(1), v.at(1, 9))
+			v.clicks(v.accept(1), v.at(1, 10))
+			v.wantAllowed()
+		},
 		"an old tab accepts again": func(v *visitor) {
 			v.clicks(v.accept(1), v.at(1, 8))
 			v.clicks(v.reject(1), v.at(1, 12))
@@ -292,6 +318,20 @@ func TestLaterStringAllowsAgain(t *testing.T) {
 			v.sends(v.reject(30))
 			v.clicks(v.accept(1), v.at(1, 0))
 			v.wantAllByString()
+		},
+		"the strings have times of day": func(v *visitor) {
+			reject, accept := testtcf.RejectAll(v.today), testtcf.AcceptAll(v.today)
+			reject.At, accept.At = v.at(3, 20), v.at(2, 22)
+			v.sends(&consentv1.Signals{TcString: reject.String()})
+			v.sends(&consentv1.Signals{TcString: accept.String()})
+			v.wantAllByString()
+		},
+		"the time of the click follows a withdrawal that was reported late": func(v *visitor) {
+			v.sends(v.reject(30))
+			v.sends(v.accept(2))
+			v.says(withdrawn, v.at(10, 12))
+			v.clicks(v.accept(2), v.at(2, 12))
+			v.wantAllowed(adsEU, measurement)
 		},
 		"not by a string of the same day": func(v *visitor) {
 			v.clicks(v.reject(2), v.at(2, 1))
@@ -366,6 +406,21 @@ func TestLaterStringAllowsAgain(t *testing.T) {
 			v.wantAllowed(adsEU, measurement) // as after any consent with its time
 		}
 	}
+	for _, kind := range []consentv1.EventKind{withdrawn, objected, suppressed} {
+		for name, under := range map[string]func(*visitor) *visitor{
+			"the id": func(v *visitor) *visitor { return v },
+			"a link": (*visitor).linkedID, "a cookie": (*visitor).cookie,
+		} {
+			tests[fmt.Sprint("an older ", kind, " becomes known under ", name)] = func(v *visitor) {
+				v.sends(v.reject(30))
+				v.sends(v.accept(2))
+				under(v).says(kind, v.at(40, 12))
+				if v.answer(adsEU, nil).GetAllowed() || v.answer(measurement, nil).GetAllowed() {
+					v.t.Errorf("a consent without its time overrides the opt-out")
+				}
+			}
+		}
+	}
 	runVisitors(t, tests)
 }
 
@@ -410,7 +465,7 @@ func TestRecordedObjection(t *testing.T) {
 	t.Parallel()
 	tests := map[string]func(*visitor){
 		"no opt-out in the US": func(v *visitor) {
-			v.wantNoGrowth(func() { v.sends(&consentv1.Signals{Gpp: maySell}) })
+			v.wantNoGrowth(func() { v.sends(&consentv1.Signals{Gpp: testtcf.MaySell}) })
 		},
 		"beside a string that accepts": func(v *visitor) {
 			both := v.accept(1)
@@ -428,7 +483,7 @@ func TestRecordedObjection(t *testing.T) {
 		},
 	}
 	for name, objection := range map[string]*consentv1.Signals{
-		"gpc": {Gpc: true}, "do not sell": {Gpp: doNotSell, GppSid: []int32{8}},
+		"gpc": {Gpc: true}, "do not sell": {Gpp: testtcf.DoNotSell, GppSid: []int32{8}},
 	} {
 		tests[name+" with each page view"] = func(v *visitor) {
 			v.sends(objection)
@@ -436,7 +491,7 @@ func TestRecordedObjection(t *testing.T) {
 			v.wantNoGrowth(func() {
 				v.sends(objection)
 				v.clicks(objection, time.Now())
-				v.sends(&consentv1.Signals{Gpc: true, Gpp: doNotSell})
+				v.sends(&consentv1.Signals{Gpc: true, Gpp: testtcf.DoNotSell})
 			})
 		}
 		tests[name+" and later strings"] = func(v *visitor) {
@@ -455,6 +510,18 @@ func TestRecordedObjection(t *testing.T) {
 			v.linkedID().clicks(objection, v.at(40, 12))
 			v.clicks(v.accept(2), v.at(2, 12))
 			v.wantAllowed(measurement, basicAds)
+		}
+		tests[name+" under a cookie"] = func(v *visitor) {
+			v.cookie().clicks(objection, v.at(40, 12))
+			v.clicks(v.accept(2), v.at(2, 12))
+			v.wantAllowed(measurement, basicAds)
+		}
+		tests[name+" again after a linked id has lifted it"] = func(v *visitor) {
+			device := v.linkedID()
+			device.clicks(objection, v.at(40, 12))
+			v.says(lifted, v.at(30, 12))
+			device.sends(objection)
+			v.wantAllowed(basicAds)
 		}
 		tests[name+" again after a consent in the account"] = func(v *visitor) {
 			v.sends(objection)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -110,8 +111,8 @@ func TestRecordSignalFailures(t *testing.T) {
 // The strings are of yesterday, so that every time of their day has passed.
 var (
 	yesterday  = time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -1)
-	allAgreed  = clitest.AcceptAll(yesterday)
-	allRefused = clitest.RejectAll(yesterday)
+	allAgreed  = testtcf.AcceptAll(yesterday).String()
+	allRefused = testtcf.RejectAll(yesterday).String()
 )
 
 // startAdvertiser starts a server with a policy whose purpose depends on consent strings.
@@ -228,7 +229,7 @@ func TestRecordObjectingSignals(t *testing.T) {
 
 	for subject, flags := range map[string]string{
 		"anna":  "--gpc",
-		"berta": "--gpp " + clitest.DoNotSell + " --gpp-sid 8",
+		"berta": "--gpp " + testtcf.DoNotSell + " --gpp-sid 8",
 	} {
 		t.Run(flags, func(t *testing.T) {
 			args := strings.Fields("record signal " + subject + " -o json " + flags)
@@ -242,14 +243,14 @@ func TestRecordObjectingSignals(t *testing.T) {
 			// The next page view sends the signal again.
 			clitest.Must(t, addr, args...)
 			history := clitest.Must(t, addr, "subject", "history", subject)
-			if strings.Count(history, "OBJECTED") != 1 {
-				t.Errorf("want one objection in:\n%s", history)
+			if strings.Count(history, "OBJECTED") != 2 {
+				t.Errorf("want an objection to everything and one to profiling in:\n%s", history)
 			}
 
 			// No TC string lifts the objection.
 			click := time.Now()
 			clitest.Must(t, addr, "record", "signal", subject, "--tc-string",
-				clitest.AcceptAll(click), "--at", click.Format(time.RFC3339Nano))
+				testtcf.AcceptAll(click).String(), "--at", click.Format(time.RFC3339Nano))
 			got = clitest.Ask(t, addr, "check", subject, "ads/web", "--fully-consistent")
 			if got.Code != cli.ExitDenied {
 				t.Errorf("after accept all: %+v", got)

@@ -3,7 +3,7 @@
 
 # For a banner that makes TC strings (IAB TCF), uncomment all lines with tcf. Without them, a
 # string can refuse, but not allow. Replace 755 by your own id in the Global Vendor List. If you
-# have none, write {publisher: true}.
+# have none, write {publisher: true}, and have the banner fill the segment "Publisher TC".
 #tcf: {vendor: 755, consent: [1, 3, 4, 5, 6]}
 
 purposes:

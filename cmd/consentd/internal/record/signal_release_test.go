@@ -1,0 +1,51 @@
+package record
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testtcf"
+)
+
+// TestSignalsOfLastRelease records strings at a replica of the last release, and again after its
+// upgrade.
+func TestSignalsOfLastRelease(t *testing.T) {
+	if testing.Short() {
+		t.Skip("without -short, this builds the last release")
+	}
+	t.Parallel()
+	data := filepath.Join(t.TempDir(), "data")
+	policy := clitest.WriteFile(t, "policy.yaml", "tcf: {vendor: 755, consent: [1]}\n"+
+		"purposes: {ads: {bases: [consent], tcf: [1], gpc: objection}}")
+	accepts := func(subject string) []string {
+		return []string{
+			"record", "signal", subject, "--tc-string", testtcf.AcceptAll(yesterday).String(),
+		}
+	}
+
+	old := clitest.LastRelease.Replica(t, data, "--policy", policy)
+	got := clitest.Ask(t, old.Addr, append(accepts("carl"), "--gpc")...)
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "upgrade the replicas") {
+		t.Errorf("an objection that the replica drops: %+v", got)
+	}
+	clitest.Must(t, old.Addr, accepts("anna")...)
+	clitest.Must(t, old.Addr, accepts("ben")...)
+	event, _ := clitest.FindEvent(t, old.Addr, "ben", "GRANTED")
+	clitest.Must(t, old.Addr, "record", "retract", "ben", event, "--reason", "a test")
+	old.Stop(t)
+
+	addr := clitest.Plain.Replica(t, data, "--policy", policy).Addr
+	clitest.Must(t, addr, accepts("anna")...)
+	clitest.Must(t, addr, accepts("ben")...)
+	end := testtcf.Day(yesterday).AddDate(0, 13, 0).Format(time.RFC3339)
+	if out := clitest.Must(t, addr, "check", "anna", "ads"); !strings.Contains(out, end) {
+		t.Errorf("the string that was recorded again doesn't end at %s:\n%s", end, out)
+	}
+	if got := clitest.Ask(t, addr, "check", "ben", "ads"); got.Code != cli.ExitDenied {
+		t.Errorf("the retracted consent: %+v", got)
+	}
+}
