@@ -76,13 +76,7 @@ func (s *permissionService) check(
 		if mode == nonBlocking {
 			return nil, errWouldBlock
 		}
-		whole := new(consentv1.CheckResponse)
-		err := s.proxyReadAt(ctx, view, consentv1.PermissionService_Check_FullMethodName,
-			q.Message(), whole)
-		if err == nil {
-			err = hasConsidered(whole.GetConsidered(), q.AlsoKnownAs, q.Signals)
-		}
-		return whole, err
+		return s.proxyCheck(ctx, view, q)
 	}
 	if err != nil {
 		return nil, err
@@ -90,6 +84,9 @@ func (s *permissionService) check(
 	p := s.getPerson()
 	defer s.putPerson(p)
 	view, tenant, err = s.readPerson(ctx, view, tenant, q.Subject, q.AlsoKnownAs, p, mode)
+	if errors.Is(err, answers.ErrNotCached) {
+		return s.proxyCheck(ctx, view, q)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +110,17 @@ func (s *permissionService) check(
 		reply.Considered = wire.ConsideredAll(len(q.AlsoKnownAs), q.Signals)
 	}
 	return reply, nil
+}
+
+func (s *permissionService) proxyCheck(
+	ctx context.Context, view consent.View, q *wire.Question,
+) (*consentv1.CheckResponse, error) {
+	const method = consentv1.PermissionService_Check_FullMethodName
+	reply := new(consentv1.CheckResponse)
+	if err := s.proxyReadAt(ctx, view, method, q.Message(), reply); err != nil {
+		return nil, err
+	}
+	return reply, hasConsidered(reply.GetConsidered(), q.AlsoKnownAs, q.Signals)
 }
 
 func checkPermissions(permissions []string) error {

@@ -120,6 +120,11 @@ func everyCall(
 			})
 			return err
 		},
+		"CountRecords": func(ctx context.Context) error {
+			_, err := r.records.CountRecords(ctx,
+				&consentv1.CountRecordsRequest{Tenant: tenant, Subjects: []string{"stranger"}})
+			return err
+		},
 		"ListImports": func(ctx context.Context) error {
 			_, err := r.records.ListImports(ctx, &consentv1.ListImportsRequest{Tenant: tenant, Number: 7})
 			return err
@@ -335,6 +340,7 @@ var backendCalls = map[string][]string{
 	"ImportEvents":       {"View", "Write"},
 	"BeginImport":        {"View", "BeginImport"},
 	"UndoImport":         {"View", "UndoImport"},
+	"CountRecords":       {"View", "Record", "EachRecord"},
 	"ListImports":        {"View", "Imports", "PreviewUndo"},
 	"GetRecord":          {"View", "Record"},
 	"ListEvents":         {"View", "History"},

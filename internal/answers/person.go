@@ -81,6 +81,11 @@ func LastChange(records []consent.Record) (index uint64) {
 	return index
 }
 
+// ErrNotCached is returned by a Cache for an id that a tool has changed, such as 16.0. Its answers
+// depend on two records, and a cache follows only one for each id. A replica has to answer.
+var ErrNotCached = fmt.Errorf("no cache keeps an id with blanks around it, or a number that is "+
+	"written as a float: ask a replica (%w)", consent.ErrNotReady)
+
 // Cache returns records with the View at which each is exact, and which is at least as new as any
 // View loaded before. If its tenant isn't t any more, the tenant's policy has changed.
 type Cache interface {

@@ -34,6 +34,16 @@ func Restore(id string) (restored string, isChanged bool) {
 	return restored, restored != id
 }
 
+// RestoredForm returns the second id under which a changed id is checked and recorded, or "" if
+// there is none. Addresses have rules of their own: see Normalize and AddressesIn.
+func RestoredForm(id string) string {
+	restored, isChanged := Restore(id)
+	if !isChanged || AddressesIn(id, false) != nil || isAddress(restored) {
+		return ""
+	}
+	return restored
+}
+
 // IsRounded reports whether an id is a whole number that was written as a float, and may have lost
 // digits by that. Nobody can tell whose id it was.
 func IsRounded(id string) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 )
@@ -121,10 +122,13 @@ func (n *Cache) Close() {
 // A missing record is requested from a replica, within the staleness bound if the context has no
 // earlier deadline. Then Look may return consent.ErrStale, if the bound has passed since the last
 // proof; consent.ErrNotReady, if no replica can be reached or the tenant is of another epoch than
-// the cache; or the context's error.
+// the cache, and for an id that a tool has changed; or the context's error.
 func (n *Cache) Look(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (consent.View, consent.Record, error) {
+	if subjectid.RestoredForm(subject) != "" {
+		return consent.View{}, nil, answers.ErrNotCached
+	}
 	return n.cache.Get(ctx, t, subject)
 }
 
@@ -132,6 +136,9 @@ func (n *Cache) Look(
 func (n *Cache) Record(
 	ctx context.Context, t *consent.Tenant, subject string, _ *consent.Buffer,
 ) (consent.Record, error) {
+	if subjectid.RestoredForm(subject) != "" {
+		return nil, answers.ErrNotCached
+	}
 	return n.cache.Record(ctx, t, subject)
 }
 

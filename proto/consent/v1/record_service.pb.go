@@ -1765,6 +1765,113 @@ func (x *UndoImportResponse) GetRevision() string {
 	return ""
 }
 
+type CountRecordsRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// 1 to 1,000 ids, such as a sample of a list.
+	Subjects      []string `protobuf:"bytes,2,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountRecordsRequest) Reset() {
+	*x = CountRecordsRequest{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountRecordsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountRecordsRequest) ProtoMessage() {}
+
+func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountRecordsRequest.ProtoReflect.Descriptor instead.
+func (*CountRecordsRequest) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *CountRecordsRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *CountRecordsRequest) GetSubjects() []string {
+	if x != nil {
+		return x.Subjects
+	}
+	return nil
+}
+
+type CountRecordsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of the ids under which anything is recorded.
+	WithRecord uint32 `protobuf:"varint,1,opt,name=with_record,json=withRecord,proto3" json:"with_record,omitempty"`
+	// False if nothing is recorded under any id of the tenant.
+	TenantHasRecords bool `protobuf:"varint,2,opt,name=tenant_has_records,json=tenantHasRecords,proto3" json:"tenant_has_records,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *CountRecordsResponse) Reset() {
+	*x = CountRecordsResponse{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountRecordsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountRecordsResponse) ProtoMessage() {}
+
+func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountRecordsResponse.ProtoReflect.Descriptor instead.
+func (*CountRecordsResponse) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *CountRecordsResponse) GetWithRecord() uint32 {
+	if x != nil {
+		return x.WithRecord
+	}
+	return 0
+}
+
+func (x *CountRecordsResponse) GetTenantHasRecords() bool {
+	if x != nil {
+		return x.TenantHasRecords
+	}
+	return false
+}
+
 type ListImportsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -1780,7 +1887,7 @@ type ListImportsRequest struct {
 
 func (x *ListImportsRequest) Reset() {
 	*x = ListImportsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1792,7 +1899,7 @@ func (x *ListImportsRequest) String() string {
 func (*ListImportsRequest) ProtoMessage() {}
 
 func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1805,7 +1912,7 @@ func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsRequest.ProtoReflect.Descriptor instead.
 func (*ListImportsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListImportsRequest) GetTenant() string {
@@ -1855,7 +1962,7 @@ type ListedImport struct {
 
 func (x *ListedImport) Reset() {
 	*x = ListedImport{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +1974,7 @@ func (x *ListedImport) String() string {
 func (*ListedImport) ProtoMessage() {}
 
 func (x *ListedImport) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1987,7 @@ func (x *ListedImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedImport.ProtoReflect.Descriptor instead.
 func (*ListedImport) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListedImport) GetNumber() uint64 {
@@ -1937,7 +2044,7 @@ type ListImportsResponse struct {
 
 func (x *ListImportsResponse) Reset() {
 	*x = ListImportsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1949,7 +2056,7 @@ func (x *ListImportsResponse) String() string {
 func (*ListImportsResponse) ProtoMessage() {}
 
 func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1962,7 +2069,7 @@ func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsResponse.ProtoReflect.Descriptor instead.
 func (*ListImportsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListImportsResponse) GetImports() []*ListedImport {
@@ -1997,7 +2104,7 @@ type GetRecordRequest struct {
 
 func (x *GetRecordRequest) Reset() {
 	*x = GetRecordRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2116,7 @@ func (x *GetRecordRequest) String() string {
 func (*GetRecordRequest) ProtoMessage() {}
 
 func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2129,7 @@ func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordRequest.ProtoReflect.Descriptor instead.
 func (*GetRecordRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetRecordRequest) GetTenant() string {
@@ -2066,7 +2173,7 @@ type PermissionRecord struct {
 
 func (x *PermissionRecord) Reset() {
 	*x = PermissionRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2185,7 @@ func (x *PermissionRecord) String() string {
 func (*PermissionRecord) ProtoMessage() {}
 
 func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2198,7 @@ func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermissionRecord.ProtoReflect.Descriptor instead.
 func (*PermissionRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PermissionRecord) GetPermission() string {
@@ -2178,7 +2285,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2297,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2310,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Mark) GetKind() EventKind {
@@ -2262,7 +2369,7 @@ type SubjectRecord struct {
 
 func (x *SubjectRecord) Reset() {
 	*x = SubjectRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2381,7 @@ func (x *SubjectRecord) String() string {
 func (*SubjectRecord) ProtoMessage() {}
 
 func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2394,7 @@ func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubjectRecord.ProtoReflect.Descriptor instead.
 func (*SubjectRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SubjectRecord) GetPermissions() []*PermissionRecord {
@@ -2388,7 +2495,7 @@ type GetRecordResponse struct {
 
 func (x *GetRecordResponse) Reset() {
 	*x = GetRecordResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2507,7 @@ func (x *GetRecordResponse) String() string {
 func (*GetRecordResponse) ProtoMessage() {}
 
 func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2520,7 @@ func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordResponse.ProtoReflect.Descriptor instead.
 func (*GetRecordResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetRecordResponse) GetRecord() *SubjectRecord {
@@ -2462,7 +2569,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2474,7 +2581,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2487,7 +2594,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListEventsRequest) GetTenant() string {
@@ -2562,7 +2669,7 @@ type RecordedEvent struct {
 
 func (x *RecordedEvent) Reset() {
 	*x = RecordedEvent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2681,7 @@ func (x *RecordedEvent) String() string {
 func (*RecordedEvent) ProtoMessage() {}
 
 func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2694,7 @@ func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedEvent.ProtoReflect.Descriptor instead.
 func (*RecordedEvent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RecordedEvent) GetEvent() *Event {
@@ -2679,7 +2786,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2798,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2811,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListEventsResponse) GetEvents() []*RecordedEvent {
@@ -2869,7 +2976,14 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"later_rows\x18\x04 \x03(\x04B\x03\xe0A\x03R\tlaterRows\x12+\n" +
 	"\x0fnext_page_token\x18\x05 \x01(\tB\x03\xe0A\x03R\rnextPageToken\x12\x1f\n" +
-	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\"\x94\x01\n" +
+	"\brevision\x18\x06 \x01(\tB\x03\xe0A\x03R\brevision\"S\n" +
+	"\x13CountRecordsRequest\x12\x1b\n" +
+	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1f\n" +
+	"\bsubjects\x18\x02 \x03(\tB\x03\xe0A\x02R\bsubjects\"o\n" +
+	"\x14CountRecordsResponse\x12$\n" +
+	"\vwith_record\x18\x01 \x01(\rB\x03\xe0A\x03R\n" +
+	"withRecord\x121\n" +
+	"\x12tenant_has_records\x18\x02 \x01(\bB\x03\xe0A\x03R\x10tenantHasRecords\"\x94\x01\n" +
 	"\x12ListImportsRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12 \n" +
 	"\tpage_size\x18\x02 \x01(\x05B\x03\xe0A\x01R\bpageSize\x12\"\n" +
@@ -2971,7 +3085,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x16PERMISSION_STATE_GIVEN\x10\x02\x12\x1c\n" +
 	"\x18PERMISSION_STATE_REFUSED\x10\x03\x12\x1e\n" +
 	"\x1aPERMISSION_STATE_WITHDRAWN\x10\x04\x12 \n" +
-	"\x1cPERMISSION_STATE_INVALIDATED\x10\x052\xb3\a\n" +
+	"\x1cPERMISSION_STATE_INVALIDATED\x10\x052\xa4\b\n" +
 	"\rRecordService\x12e\n" +
 	"\vWriteEvents\x12\x1e.consent.v1.WriteEventsRequest\x1a\x1f.consent.v1.WriteEventsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
 	"/v1/events\x12`\n" +
@@ -2982,7 +3096,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\vBeginImport\x12\x1e.consent.v1.BeginImportRequest\x1a\x1f.consent.v1.BeginImportResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/import:begin\x12g\n" +
 	"\n" +
 	"UndoImport\x12\x1d.consent.v1.UndoImportRequest\x1a\x1e.consent.v1.UndoImportResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/import:undo\x12c\n" +
-	"\vListImports\x12\x1e.consent.v1.ListImportsRequest\x1a\x1f.consent.v1.ListImportsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/imports\x12_\n" +
+	"\vListImports\x12\x1e.consent.v1.ListImportsRequest\x1a\x1f.consent.v1.ListImportsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/imports\x12o\n" +
+	"\fCountRecords\x12\x1f.consent.v1.CountRecordsRequest\x1a .consent.v1.CountRecordsResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/records:count\x12_\n" +
 	"\tGetRecord\x12\x1c.consent.v1.GetRecordRequest\x1a\x1d.consent.v1.GetRecordResponse\"\x15\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
 	"/v1/record\x12c\n" +
 	"\n" +
@@ -3002,7 +3117,7 @@ func file_consent_v1_record_service_proto_rawDescGZIP() []byte {
 }
 
 var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_consent_v1_record_service_proto_goTypes = []any{
 	(WaitFor)(0),                  // 0: consent.v1.WaitFor
 	(PermissionState)(0),          // 1: consent.v1.PermissionState
@@ -3028,119 +3143,123 @@ var file_consent_v1_record_service_proto_goTypes = []any{
 	(*BeginImportResponse)(nil),   // 21: consent.v1.BeginImportResponse
 	(*UndoImportRequest)(nil),     // 22: consent.v1.UndoImportRequest
 	(*UndoImportResponse)(nil),    // 23: consent.v1.UndoImportResponse
-	(*ListImportsRequest)(nil),    // 24: consent.v1.ListImportsRequest
-	(*ListedImport)(nil),          // 25: consent.v1.ListedImport
-	(*ListImportsResponse)(nil),   // 26: consent.v1.ListImportsResponse
-	(*GetRecordRequest)(nil),      // 27: consent.v1.GetRecordRequest
-	(*PermissionRecord)(nil),      // 28: consent.v1.PermissionRecord
-	(*Mark)(nil),                  // 29: consent.v1.Mark
-	(*SubjectRecord)(nil),         // 30: consent.v1.SubjectRecord
-	(*GetRecordResponse)(nil),     // 31: consent.v1.GetRecordResponse
-	(*ListEventsRequest)(nil),     // 32: consent.v1.ListEventsRequest
-	(*RecordedEvent)(nil),         // 33: consent.v1.RecordedEvent
-	(*ListEventsResponse)(nil),    // 34: consent.v1.ListEventsResponse
-	(*Event)(nil),                 // 35: consent.v1.Event
-	(Effect)(0),                   // 36: consent.v1.Effect
-	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
-	(*PeopleCount)(nil),           // 38: consent.v1.PeopleCount
-	(*Answer)(nil),                // 39: consent.v1.Answer
-	(*SubjectList)(nil),           // 40: consent.v1.SubjectList
-	(*Signals)(nil),               // 41: consent.v1.Signals
-	(EventKind)(0),                // 42: consent.v1.EventKind
-	(*status.Status)(nil),         // 43: google.rpc.Status
-	(*Flip)(nil),                  // 44: consent.v1.Flip
-	(*Consistency)(nil),           // 45: consent.v1.Consistency
-	(ObjectionKind)(0),            // 46: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 47: consent.v1.Scope
-	(*Attributes)(nil),            // 48: consent.v1.Attributes
-	(*durationpb.Duration)(nil),   // 49: google.protobuf.Duration
+	(*CountRecordsRequest)(nil),   // 24: consent.v1.CountRecordsRequest
+	(*CountRecordsResponse)(nil),  // 25: consent.v1.CountRecordsResponse
+	(*ListImportsRequest)(nil),    // 26: consent.v1.ListImportsRequest
+	(*ListedImport)(nil),          // 27: consent.v1.ListedImport
+	(*ListImportsResponse)(nil),   // 28: consent.v1.ListImportsResponse
+	(*GetRecordRequest)(nil),      // 29: consent.v1.GetRecordRequest
+	(*PermissionRecord)(nil),      // 30: consent.v1.PermissionRecord
+	(*Mark)(nil),                  // 31: consent.v1.Mark
+	(*SubjectRecord)(nil),         // 32: consent.v1.SubjectRecord
+	(*GetRecordResponse)(nil),     // 33: consent.v1.GetRecordResponse
+	(*ListEventsRequest)(nil),     // 34: consent.v1.ListEventsRequest
+	(*RecordedEvent)(nil),         // 35: consent.v1.RecordedEvent
+	(*ListEventsResponse)(nil),    // 36: consent.v1.ListEventsResponse
+	(*Event)(nil),                 // 37: consent.v1.Event
+	(Effect)(0),                   // 38: consent.v1.Effect
+	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
+	(*PeopleCount)(nil),           // 40: consent.v1.PeopleCount
+	(*Answer)(nil),                // 41: consent.v1.Answer
+	(*SubjectList)(nil),           // 42: consent.v1.SubjectList
+	(*Signals)(nil),               // 43: consent.v1.Signals
+	(EventKind)(0),                // 44: consent.v1.EventKind
+	(*status.Status)(nil),         // 45: google.rpc.Status
+	(*Flip)(nil),                  // 46: consent.v1.Flip
+	(*Consistency)(nil),           // 47: consent.v1.Consistency
+	(ObjectionKind)(0),            // 48: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 49: consent.v1.Scope
+	(*Attributes)(nil),            // 50: consent.v1.Attributes
+	(*durationpb.Duration)(nil),   // 51: google.protobuf.Duration
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
-	35, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
+	37, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
 	0,  // 1: consent.v1.WriteEventsRequest.wait_for:type_name -> consent.v1.WaitFor
-	36, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
-	37, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
+	38, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
+	39, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
 	8,  // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
 	7,  // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
 	4,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
 	5,  // 7: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
-	38, // 8: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
+	40, // 8: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
 	6,  // 9: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
-	39, // 10: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
-	39, // 11: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
-	39, // 12: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
-	39, // 13: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
-	37, // 14: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
-	37, // 15: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
-	40, // 16: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
-	41, // 17: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
-	37, // 18: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
+	41, // 10: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
+	41, // 11: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
+	41, // 12: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
+	41, // 13: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
+	39, // 14: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
+	39, // 15: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
+	42, // 16: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
+	43, // 17: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
+	39, // 18: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
 	0,  // 19: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
-	42, // 20: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
-	36, // 21: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
+	44, // 20: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
+	38, // 21: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
 	12, // 22: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
-	37, // 23: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
-	35, // 24: consent.v1.ImportRow.events:type_name -> consent.v1.Event
+	39, // 23: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
+	37, // 24: consent.v1.ImportRow.events:type_name -> consent.v1.Event
 	15, // 25: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
 	14, // 26: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
 	16, // 27: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
-	36, // 28: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
-	43, // 29: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
+	38, // 28: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
+	45, // 29: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
 	18, // 30: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
 	8,  // 31: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	37, // 32: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
-	37, // 33: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
-	25, // 34: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
-	44, // 35: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
-	45, // 36: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	39, // 32: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
+	39, // 33: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
+	27, // 34: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
+	46, // 35: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
+	47, // 36: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
 	1,  // 37: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	37, // 38: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	37, // 39: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	37, // 40: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	37, // 41: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	37, // 42: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	42, // 43: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	46, // 44: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	47, // 45: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	37, // 46: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	28, // 47: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	29, // 48: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	48, // 49: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	37, // 50: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	37, // 51: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	37, // 52: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	37, // 53: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	37, // 54: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	37, // 55: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	29, // 56: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	30, // 57: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	49, // 58: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	45, // 59: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	35, // 60: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	37, // 61: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	37, // 62: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	37, // 63: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	33, // 64: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	39, // 38: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	39, // 39: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	39, // 40: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	39, // 41: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	39, // 42: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	44, // 43: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	48, // 44: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	49, // 45: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	39, // 46: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	30, // 47: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	31, // 48: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	50, // 49: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	39, // 50: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	39, // 51: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	39, // 52: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	39, // 53: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	39, // 54: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	39, // 55: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	31, // 56: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	32, // 57: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	51, // 58: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	47, // 59: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	37, // 60: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	39, // 61: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	39, // 62: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	39, // 63: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	35, // 64: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
 	2,  // 65: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
 	9,  // 66: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
 	11, // 67: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
 	17, // 68: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
 	20, // 69: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
 	22, // 70: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	24, // 71: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
-	27, // 72: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	32, // 73: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	3,  // 74: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	10, // 75: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	13, // 76: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	19, // 77: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	21, // 78: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	23, // 79: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	26, // 80: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
-	31, // 81: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	34, // 82: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	74, // [74:83] is the sub-list for method output_type
-	65, // [65:74] is the sub-list for method input_type
+	26, // 71: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	24, // 72: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
+	29, // 73: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	34, // 74: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	3,  // 75: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	10, // 76: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	13, // 77: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	19, // 78: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	21, // 79: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	23, // 80: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	28, // 81: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	25, // 82: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
+	33, // 83: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	36, // 84: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	75, // [75:85] is the sub-list for method output_type
+	65, // [65:75] is the sub-list for method input_type
 	65, // [65:65] is the sub-list for extension type_name
 	65, // [65:65] is the sub-list for extension extendee
 	0,  // [0:65] is the sub-list for field type_name
@@ -3159,14 +3278,14 @@ func file_consent_v1_record_service_proto_init() {
 		(*ImportEventsRequest_Import)(nil),
 		(*ImportEventsRequest_Rows)(nil),
 	}
-	file_consent_v1_record_service_proto_msgTypes[31].OneofWrappers = []any{}
+	file_consent_v1_record_service_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_record_service_proto_rawDesc), len(file_consent_v1_record_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

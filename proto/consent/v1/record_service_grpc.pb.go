@@ -28,6 +28,7 @@ const (
 	RecordService_BeginImport_FullMethodName  = "/consent.v1.RecordService/BeginImport"
 	RecordService_UndoImport_FullMethodName   = "/consent.v1.RecordService/UndoImport"
 	RecordService_ListImports_FullMethodName  = "/consent.v1.RecordService/ListImports"
+	RecordService_CountRecords_FullMethodName = "/consent.v1.RecordService/CountRecords"
 	RecordService_GetRecord_FullMethodName    = "/consent.v1.RecordService/GetRecord"
 	RecordService_ListEvents_FullMethodName   = "/consent.v1.RecordService/ListEvents"
 )
@@ -62,6 +63,9 @@ type RecordServiceClient interface {
 	// ListImports returns the tenant's imports, newest first. For a single one, it also says what
 	// UndoImport would change.
 	ListImports(ctx context.Context, in *ListImportsRequest, opts ...grpc.CallOption) (*ListImportsResponse, error)
+	// CountRecords returns how many of some ids have a record. If hardly any has, a list probably
+	// spells its ids in another way than they were recorded in.
+	CountRecords(ctx context.Context, in *CountRecordsRequest, opts ...grpc.CallOption) (*CountRecordsResponse, error)
 	// GetRecord returns the record of an id.
 	GetRecord(ctx context.Context, in *GetRecordRequest, opts ...grpc.CallOption) (*GetRecordResponse, error)
 	// ListEvents returns the history of an id, oldest first.
@@ -149,6 +153,16 @@ func (c *recordServiceClient) ListImports(ctx context.Context, in *ListImportsRe
 	return out, nil
 }
 
+func (c *recordServiceClient) CountRecords(ctx context.Context, in *CountRecordsRequest, opts ...grpc.CallOption) (*CountRecordsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CountRecordsResponse)
+	err := c.cc.Invoke(ctx, RecordService_CountRecords_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *recordServiceClient) GetRecord(ctx context.Context, in *GetRecordRequest, opts ...grpc.CallOption) (*GetRecordResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetRecordResponse)
@@ -199,6 +213,9 @@ type RecordServiceServer interface {
 	// ListImports returns the tenant's imports, newest first. For a single one, it also says what
 	// UndoImport would change.
 	ListImports(context.Context, *ListImportsRequest) (*ListImportsResponse, error)
+	// CountRecords returns how many of some ids have a record. If hardly any has, a list probably
+	// spells its ids in another way than they were recorded in.
+	CountRecords(context.Context, *CountRecordsRequest) (*CountRecordsResponse, error)
 	// GetRecord returns the record of an id.
 	GetRecord(context.Context, *GetRecordRequest) (*GetRecordResponse, error)
 	// ListEvents returns the history of an id, oldest first.
@@ -233,6 +250,9 @@ func (UnimplementedRecordServiceServer) UndoImport(context.Context, *UndoImportR
 }
 func (UnimplementedRecordServiceServer) ListImports(context.Context, *ListImportsRequest) (*ListImportsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListImports not implemented")
+}
+func (UnimplementedRecordServiceServer) CountRecords(context.Context, *CountRecordsRequest) (*CountRecordsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CountRecords not implemented")
 }
 func (UnimplementedRecordServiceServer) GetRecord(context.Context, *GetRecordRequest) (*GetRecordResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetRecord not implemented")
@@ -376,6 +396,24 @@ func _RecordService_ListImports_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RecordService_CountRecords_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CountRecordsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RecordServiceServer).CountRecords(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RecordService_CountRecords_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RecordServiceServer).CountRecords(ctx, req.(*CountRecordsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _RecordService_GetRecord_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetRecordRequest)
 	if err := dec(in); err != nil {
@@ -442,6 +480,10 @@ var RecordService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListImports",
 			Handler:    _RecordService_ListImports_Handler,
+		},
+		{
+			MethodName: "CountRecords",
+			Handler:    _RecordService_CountRecords_Handler,
 		},
 		{
 			MethodName: "GetRecord",

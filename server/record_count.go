@@ -1,0 +1,56 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const maxCountedIDs = 1000 // ids of one call
+
+// CountRecords returns how many of some ids have a record. An unusable id has none.
+func (s *recordService) CountRecords(
+	ctx context.Context, r *consentv1.CountRecordsRequest,
+) (*consentv1.CountRecordsResponse, error) {
+	if n := len(r.GetSubjects()); n == 0 || n > maxCountedIDs {
+		return nil, invalid("subjects", "send 1 to %d, not %d", maxCountedIDs, n)
+	}
+	_, tenant, err := s.viewTenant(ctx, r.GetTenant(), nil, blocking)
+	if err != nil {
+		return nil, err
+	}
+
+	reply := new(consentv1.CountRecordsResponse)
+	buffer := new(consent.Buffer)
+	for _, id := range r.GetSubjects() {
+		subject, isUsable := consent.NormalizeSubject(id, tenant.KeepsCase())
+		if !isUsable {
+			continue
+		}
+		record, err := s.State.Record(ctx, tenant, subject, buffer)
+		if err != nil {
+			return nil, err
+		}
+		if len(record) > 0 {
+			reply.WithRecord++
+		}
+	}
+
+	reply.TenantHasRecords = reply.GetWithRecord() > 0
+	if !reply.GetTenantHasRecords() {
+		reply.TenantHasRecords, err = s.hasRecords(ctx, tenant)
+	}
+	return reply, err
+}
+
+// hasRecords reports whether anything is recorded for a tenant. It stops at the first record.
+func (c *core) hasRecords(ctx context.Context, t *consent.Tenant) (bool, error) {
+	found := errors.New("found a record")
+	err := c.Records.EachRecord(ctx, t, func(consent.Record) error { return found })
+	if errors.Is(err, found) {
+		return true, nil
+	}
+	return false, err
+}
