@@ -331,3 +331,35 @@ func TestPHPComparesAtTheEnd(t *testing.T) {
 		t.Errorf("the last request doesn't report two ids that are no texts: %s", last)
 	}
 }
+
+// TestPHPListsWithGaps checks that arrays are sent as lists after array_unique or array_filter has
+// left gaps in their keys, for which PHP would write objects.
+func TestPHPListsWithGaps(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("php"); err != nil && os.Getenv("CI") != "true" {
+		t.Skip(err)
+	}
+	var signals []string
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		signals = append(signals, regexp.MustCompile(`"signals":[^}]*}`).FindString(string(body)))
+	}))
+	defer server.Close()
+
+	out, err := exec.CommandContext(t.Context(), "php", "-r", `
+		spl_autoload_register(
+			fn ($name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
+		$consentd = new Consentd\Consentd($argv[1], onError: fn () => null);
+		$signals = ['vendors' => array_unique([8, 8, 755]), 'gpp_sid' => array_filter([0, 2])];
+		$consentd->allowed('anna', 'news', signals: $signals);
+		$consentd->compare('anna', 'news', true, signals: $signals);`, server.URL).CombinedOutput()
+	if err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+
+	server.Close()
+	const want = `"signals":{"vendors":[8,755],"gpp_sid":[2]}`
+	if diff := cmp.Diff([]string{want, want}, signals); diff != "" {
+		t.Errorf("the server got other signals (-want +got):\n%s", diff)
+	}
+}

@@ -421,6 +421,10 @@ final class Consentd implements Client
                 . ': pass them as signals');
         }
         $ids = array_filter($ids, fn (mixed $id) => $id !== null);
+
+        // An array with gaps in its keys, as after array_unique, would be sent as an object.
+        $signals = array_map(
+            fn (mixed $value) => is_array($value) ? array_values($value) : $value, $signals);
         return [
             'also_known_as' => array_map(self::idOf(...), array_values($ids)),
             'signals' => (object) $signals, 'similar_goods' => $similarGoods,
