@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -118,11 +119,31 @@ func kindCases() (cases []json.RawMessage) {
 	return cases
 }
 
-var update = flag.Bool("update", false, "write the kinds of events into the clients")
+var update = flag.Bool("update", false, "write kinds of events and reasons into the clients")
 
-// TestKindsInClients checks that the clients know all kinds of events, and those that may allow
-// something again. It writes both lists with -update.
+// reasonNames returns the names of the reasons that allow and of those that deny. Python takes
+// their numbers from their places, which begin at 1 and at 20.
+func reasonNames(t *testing.T) (allowing, denying []string) {
+	t.Helper()
+	for number := range math.MaxUint8 {
+		reason := consent.Reason(number)
+		switch {
+		case reason.String() == consent.Reason(0).String(): // no reason has this number
+		case reason.Allows() && number == 1+len(allowing):
+			allowing = append(allowing, reason.String())
+		case !reason.Allows() && number == 20+len(denying):
+			denying = append(denying, reason.String())
+		default:
+			t.Fatalf("the numbers of the reasons have a gap before %s", reason)
+		}
+	}
+	return allowing, denying
+}
+
+// TestKindsInClients checks that the clients know all kinds of events, those that may allow
+// something again, and the reasons. It writes these lists with -update.
 func TestKindsInClients(t *testing.T) {
+	allowing, denying := reasonNames(t)
 	var all, opening []string
 	for kind := consent.Granted; kind.String() != "unknown"; kind++ {
 		all = append(all, kind.String())
@@ -136,6 +157,8 @@ func TestKindsInClients(t *testing.T) {
 	}{
 		{"python/consentd/_calls.py", "\nKind = Literal[\n", "]", `"`, ", ", all},
 		{"python/consentd/_calls.py", "\n_OPENING = frozenset([\n", "]", `"`, ", ", opening},
+		{"python/consentd/_reasons.py", "\n_ALLOWING = [\n", "]", `"`, ", ", allowing},
+		{"python/consentd/_reasons.py", "\n_DENYING = [\n", "]", `"`, ", ", denying},
 		{"php/src/Consentd.php", " OPENING = [\n", ",\n    ];", "'", ", ", opening},
 		{"javascript/consentd.js", "\nconst opening = [\n", "];", "'", ", ", opening},
 		{"javascript/consentd.d.ts", "\nexport type Kind =\n", ";", "'", " | ", all},

@@ -21,8 +21,8 @@ from unittest import mock
 
 from consentd import Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference
 from consentd._aio import _Connection, _Pool
-from consentd._calls import id_of
 from consentd._client import Reply, Request, Server
+from consentd._ids import id_of
 from consentd._wire import read_reply
 
 URL = "http://127.0.0.1:7436"
@@ -214,7 +214,7 @@ class TestSegment(unittest.TestCase):
     def test_bad_rows(self) -> None:
         """They are left out, counted, and logged once."""
         client = Canned(URL)
-        rows: list[Any] = [True, 1.5, 1 << 53, float("inf"), float("nan"), "", None, "\ud800"]
+        rows: list[Any] = [True, 1.5, 2.0 ** 53, float("inf"), float("nan"), "", None, "\ud800"]
         with self.assertLogs("consentd") as logged:
             self.assertEqual([], list(client.segment("news", rows)))
         self.assertEqual((len(rows), 1), (client.without_id, len(logged.output)))
@@ -306,7 +306,7 @@ class TestIds(unittest.TestCase):
 
     def test_numbers(self) -> None:
         self.assertEqual(["42", "7", "-1", "a"], [id_of(one) for one in (42, 7.0, -1, "a")])
-        for wrong in True, -1 << 53, 1.5, 1 << 53, 10 ** 400, float("inf"), None:
+        for wrong in True, -2.0 ** 53, 1.5, 2.0 ** 53, 10 ** 400, float("inf"), None:
             with self.subTest(wrong), self.assertRaisesRegex(ConsentdError, "INVALID_ARGUMENT"):
                 id_of(wrong)
 

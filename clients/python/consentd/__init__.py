@@ -3,11 +3,12 @@
 from ._aio import AsyncConsentd
 from ._calls import Evidence, Kind, Signals
 from ._http import Consentd
+from ._reasons import ALLOWING_REASONS
 from ._replies import Answer, Answers, ConsentdError, Difference
 
 __all__ = [
-    "Answer", "Answers", "AsyncConsentd", "Consentd", "ConsentdError", "Difference",
-    "Evidence", "Kind", "Signals"]
+    "ALLOWING_REASONS", "Answer", "Answers", "AsyncConsentd", "Consentd", "ConsentdError",
+    "Difference", "Evidence", "Kind", "Signals"]
 
 for _public in (
     Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference, Evidence, Signals,

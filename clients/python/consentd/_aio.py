@@ -10,14 +10,15 @@ from functools import partial, update_wrapper
 from types import FunctionType, MethodType
 from typing import Any, NoReturn, TypeVar
 
-from . import _calls
+from . import _calls, _reasons
 from ._client import Client, Reply, Request, Server, log
 from ._http import Consentd
+from ._ids import Id, check_column, float_limit_of
 from ._replies import ConsentdError
 from ._wire import read_reply
 
 _T = TypeVar("_T")
-_S = TypeVar("_S", bound=str | int)
+_S = TypeVar("_S", bound=Id)
 _C = TypeVar("_C", bound="AsyncConsentd")
 _F = TypeVar("_F", bound=Callable[..., Coroutine[Any, Any, Any]])
 _OPENINGS = 4  # connections to a server that are opened at the same time
@@ -90,6 +91,7 @@ class AsyncConsentd(Client):
     """A client for asyncio, with the methods and options of Consentd. Its calls are awaited."""
 
     _no_reply = _NO_REPLY
+    _prepared = ("_comparing", "_running", "_pools")
     allowed = _method(_calls.allowed)
     answer = _method(_calls.answer)
     answers = _method(_calls.answers)
@@ -98,12 +100,25 @@ class AsyncConsentd(Client):
     record = _method(_calls.record)
     withdraw = _method(_calls.withdraw)
 
+    @_method
+    async def reasons(
+        self, permission: str, ids: Iterable[object] | AsyncIterable[object], *,
+        similar_goods: bool = False, fully_consistent: bool = False, timeout: float = 60,
+    ) -> list[str]:
+        """Returns a reason for each id, in order, as Consentd.reasons does."""
+        if isinstance(ids, AsyncIterable):
+            ids = [one async for one in ids]
+        return await _reasons.reasons(
+            self, permission, ids, similar_goods=similar_goods, fully_consistent=fully_consistent,
+            timeout=timeout)
+
     async def segment(
         self, permission: str, subjects: Iterable[_S | None] | AsyncIterable[_S | None], *,
         similar_goods: bool = False, timeout: float = 60,
     ) -> AsyncIterator[_S]:
         """Yields the subjects that are allowed, as Consentd.segment does."""
-        async for ids in _chunks(self, _calls.check_subjects(subjects)):
+        check_column(subjects)
+        async for ids in _chunks(self, subjects):
             chunk = _calls.Chunk(self, permission, ids, similar_goods, timeout)
             while (subject := await chunk.next()) is not None:
                 yield subject
@@ -190,9 +205,10 @@ class AsyncConsentd(Client):
 async def _chunks(
     client: Client, subjects: Iterable[_S | None] | AsyncIterable[_S | None],
 ) -> AsyncIterator[list[_S]]:
+    float_limit = float_limit_of(subjects)
     chunk = list[_S]()
     async for subject in _each(subjects):
-        if _calls.has_id(client, subject) and subject is not None:
+        if _calls.has_id(client, subject, float_limit) and subject is not None:
             chunk.append(subject)
         if len(chunk) == _calls.CHUNK:
             yield chunk

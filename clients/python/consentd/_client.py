@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
+from uuid import UUID
 
 from ._replies import ConsentdError, Difference, read_error
 
@@ -52,6 +53,10 @@ class Server:
         self.good = ""  # the address that was reached last
         # By process, with the time until which its result is used.
         self._lookups = dict[int, tuple[Future[list[str]], float]]()
+
+    def __reduce__(self) -> tuple[type["Server"], tuple[str, Path | None, Path | None]]:
+        """A pickle has the names of the files, and never the token."""
+        return Server, (self.url, self._token_file, self._ca)
 
     def tls(self) -> ssl.SSLContext | None:
         """Returns the context for a new connection, or None for HTTP. It is made again when the
@@ -127,6 +132,8 @@ def _now() -> datetime:
 def _encode(value: object) -> str:
     if isinstance(value, datetime):
         return value.isoformat()
+    if isinstance(value, UUID):
+        return str(value)
     raise TypeError(f"{value!r} can't be sent: it is of type {type(value).__name__}, not str")
 
 
@@ -216,6 +223,7 @@ class Client:
     """The options and the state of a client."""
 
     _no_reply: tuple[type[Exception], ...] = ()  # why _exchange returns no reply
+    _prepared: tuple[str, ...] = ()  # the attributes that _prepare sets, which no pickle can hold
 
     def __init__(
         self, url: str, *, token_file: Path | None = None, ca: Path | None = None,
@@ -236,35 +244,54 @@ class Client:
 
         on_difference gets the differences that compare() finds, in a thread of the client.
         """
-        self.unanswered = 0  # questions without an answer
-        self.without_id = 0  # subjects that segment() left out, because they had no usable id
-        # How often compare() has had each permission, own decision, and reason of consentd to decide
-        # otherwise; the reason is empty where both agree.
-        self.compared = Counter[tuple[str, bool, str]]()
-        self._lock = threading.Lock()  # for the counts and the revisions
-        _clients.add(self)
         self._tenant, self._timeout = tenant, check_seconds("timeout", timeout)
         self._write_timeout = max(5, timeout)
         if write_timeout is not None:
             self._write_timeout = check_seconds("write_timeout", write_timeout)
-        self._on_error, self._rare_log = on_error, RareLog()
-        # Questions in a row that got no answer in time, and when to send the next one.
-        self._silences, self._ask_at = 0, 0.0
-        self._answered_at = 0.0
-        self._is_busy = False  # a question has failed at once since the last one that was sent
-        self._on_difference = on_difference
+        self._on_error, self._on_difference = on_error, on_difference
         self._servers = [Server(url, token_file, ca)]
         for fallback in fallbacks:
             if not isinstance(fallback, Client):
                 raise TypeError(f"{fallback!r} in fallbacks is no client such as Consentd(url)")
             self._servers += fallback._servers
+        self._written = self._seen = ""  # the newest revisions of writes, and of all replies
+        self._stamp = datetime.min.replace(tzinfo=timezone.utc)  # the latest time of a write
+        self._start_afresh()
+
+    def _start_afresh(self) -> None:
+        """Sets what a copy doesn't share: counts, connections, and this machine's times."""
+        self.unanswered = 0  # questions without an answer
+        self.without_id = 0  # rows without a usable id that segment() and reasons() have had
+        # How often compare() has had each permission, own decision, and reason of consentd to
+        # decide otherwise; the reason is empty where both agree.
+        self.compared = Counter[tuple[str, bool, str]]()
+        self._writes = 0  # also those that failed
+        self._rare_log = RareLog()
+
+        # Questions in a row that got no answer in time, and when to send the next one.
+        self._silences, self._ask_at = 0, 0.0
+        self._answered_at = 0.0
+        self._is_busy = False  # a question has failed at once since the last one that was sent
         # The server that worked last, and when to try the first one again.
         self._start, self._return_at = 0, 0.0
-        self._written = self._seen = ""  # the newest revisions of writes, and of all replies
-        self._writes = 0  # also those that failed
-        self._stamp = datetime.min.replace(tzinfo=timezone.utc)  # the latest time of a write
         self._behind = timedelta(0)  # of this machine's clock, compared with the leader's
+
+        self._lock = threading.Lock()  # for the counts and the revisions
+        _clients.add(self)
         self._prepare()
+
+    def __getstate__(self) -> dict[str, object]:
+        """Spark and multiprocessing send a client to their workers. The copy has its options, and
+        its answers include the writes so far.
+        """
+        state = vars(self).copy()
+        for name in ("_lock", "compared", *self._prepared):
+            del state[name]
+        return state
+
+    def __setstate__(self, state: dict[str, object]) -> None:
+        vars(self).update(state)
+        self._start_afresh()
 
     def _prepare(self) -> None:
         """Prepares for connections, which differ between the clients."""
@@ -414,6 +441,14 @@ class Client:
         name = str(error) if error.reason == "UNKNOWN_PERMISSION" else ""
         if not self._on_error and (count := self._rare_log.count(error.reason, name)):
             log.error("unanswered questions: %d, last error: %s", count, error)
+
+    def _count_without_id(self, rows: int) -> None:
+        if rows == 0:
+            return
+        with self._lock:
+            self.without_id += rows
+        if self._rare_log.count("without_id"):
+            log.warning("rows without a usable id are denied: %d so far", self.without_id)
 
     def _doubt(self, message: str) -> None:
         if count := self._rare_log.count(message):

@@ -5,8 +5,9 @@ import os
 import threading
 from typing import TYPE_CHECKING, Any
 
-from ._calls import Ids, Signals, Subject, id_of, known_of
+from ._calls import Ids, Signals, Subject, known_of
 from ._client import RareLog, log, run
+from ._ids import id_of
 from ._replies import ConsentdError, read_comparisons
 
 if TYPE_CHECKING:

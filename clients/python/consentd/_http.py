@@ -14,12 +14,13 @@ from functools import update_wrapper
 from itertools import islice
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from . import _calls, _compare
+from . import _calls, _compare, _reasons
 from ._client import Client, Reply, Request, Server, run
+from ._ids import Id, check_column, float_limit_of
 from ._wire import read_reply
 
 _T = TypeVar("_T")
-_S = TypeVar("_S", bound=str | int)
+_S = TypeVar("_S", bound=Id)
 _C = TypeVar("_C", bound="Consentd")
 _P = ParamSpec("_P")
 
@@ -39,12 +40,14 @@ class Consentd(Client):
     """A client for all threads. It keeps connections open, and its answers include its writes."""
 
     _no_reply = (OSError, EOFError, ValueError)
+    _prepared = ("_comparisons", "_idle")
     allowed = _method(_calls.allowed)
     answer = _method(_calls.answer)
     answers = _method(_calls.answers)
     check = _method(_calls.check)
     check_all = _method(_calls.check_all)
     compare = _compare.compare
+    reasons = _method(_reasons.reasons)
     record = _method(_calls.record)
     withdraw = _method(_calls.withdraw)
 
@@ -59,8 +62,10 @@ class Consentd(Client):
         client has recorded something. Each question is repeated until timeout, so that a job
         survives a restart of the server.
         """
-        source = (subject for subject in _calls.check_subjects(subjects)
-                  if _calls.has_id(self, subject) and subject is not None)
+        check_column(subjects)
+        float_limit = float_limit_of(subjects)
+        source = (subject for subject in subjects
+                  if _calls.has_id(self, subject, float_limit) and subject is not None)
         while ids := list(islice(source, _calls.CHUNK)):
             chunk = _calls.Chunk(self, permission, ids, similar_goods, timeout)
             while (subject := run(chunk.next())) is not None:

@@ -163,19 +163,36 @@ def read_comparisons(
     return results
 
 
-def read_segment(reply: bytes, subjects: int) -> tuple[list[int], float, str]:
-    """Returns the indexes of the allowed subjects, for how many seconds they may be kept, and the
-    revision of the data.
-    """
+@dataclass(frozen=True)
+class SegmentAnswers:
+    """The answers about a part of a segment."""
+
+    allowed: list[int]  # indexes of subjects, ascending
+    unusable: list[int]  # likewise
+    cache_for: float  # seconds for which they may be kept
+    revision: str
+
+
+def read_result(reply: bytes, subjects: int) -> Any:
+    """Returns the result in the reply about a part of a segment, if the reply is complete."""
     *results, last = map(parse, reply.splitlines())
     if last["status"]["code"] != 0:
         raise _status(last["status"])
     [result] = (line["result"] for line in results)
-    allowed = result["allowed"]
-    if result["subjects"] != subjects or any(not 0 <= index < subjects for index in allowed):
+    if result["subjects"] != subjects:
         raise ValueError("it answers for other subjects")
     _obligations(result)
+    return result
+
+
+def read_segment(reply: bytes, subjects: int) -> SegmentAnswers:
+    result = read_result(reply, subjects)
+    allowed = sorted(result["allowed"])
+    unusable = sorted(result.get("unusable") or ())
+    if any(not 0 <= index < subjects for index in allowed + unusable):
+        raise ValueError("it answers for other subjects")
+
     cache_for = re.fullmatch(r"(\d+(?:\.\d+)?)s", result.get("cache_for") or "0s")
     if not cache_for:
         raise ValueError(f"cache_for is {result['cache_for']!r}")
-    return sorted(allowed), float(cache_for[1]), result.get("revision", "")
+    return SegmentAnswers(allowed, unusable, float(cache_for[1]), result.get("revision", ""))
