@@ -26,4 +26,8 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20 # the oldest that the client supports
+      - uses: mamba-org/setup-micromamba@v2 # .ci/run installs DuckDB with it
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: .ci/run

@@ -1,0 +1,174 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
+)
+
+// On legitimate interest, a stranger is allowed. So an id that a recipe changes shows as allowed.
+const audiencePolicy = `purposes:
+  recommendations: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`
+
+// audience has what makes tools lose people: an empty cell among integers, ids that are the same as
+// floats, an unusable id, and a person with two rows.
+const audience = `name,customer_id
+anna,15
+nobody,
+ben,16
+zero,0
+cara,9007199254740993
+dora,9007199254740992
+ben again,16
+`
+
+// checkedAudience is name, allowed and reason of the rows, after Ben and Cara have objected.
+const checkedAudience = `anna,true,LEGITIMATE_INTEREST
+ben,false,OBJECTED
+ben again,false,OBJECTED
+cara,false,OBJECTED
+dora,true,LEGITIMATE_INTEREST
+nobody,false,
+zero,false,
+`
+
+// realValues passes the columns and nulls of pandas and NumPy, for which
+// clients/python/tables_test.py has only stand-ins.
+const realValues = `
+import numpy as np, pandas as pd
+from consentd import Consentd
+
+client = Consentd("http://127.0.0.1:7436")
+ids = pd.Series([15, None, 16])
+for column in [ids, ids.to_numpy(), np.ma.masked_invalid(ids.to_numpy()), *(
+        ids.astype("Int64").astype(kind) for kind in ("Int64", "Float32", "string", "category"))]:
+    reasons = client.reasons("recommendations", column)
+    assert reasons == ["LEGITIMATE_INTEREST", "NO_ID", "OBJECTED"], (column, reasons)
+    assert [int(one) for one in client.segment("recommendations", column)] == [15], column
+
+for null in pd.NA, pd.NaT, np.nan, np.datetime64("NaT"), np.timedelta64("NaT"), np.ma.masked:
+    assert client.check(null, "recommendations").reason == "NO_ID", null
+
+rounded = pd.Series([2 ** 24 + 1], dtype="float32")
+for column in rounded, rounded.to_numpy(), list(rounded.to_numpy()):
+    assert client.reasons("recommendations", column) == ["NO_ID"], column
+
+try:
+    print(client.reasons("recommendations", ids.to_frame("customer_id")))
+except TypeError as error:
+    assert "pass one column" in str(error), error
+`
+
+// TestAudiencesPage runs the recipes of docs/audiences.md for DuckDB and pandas.
+func TestAudiencesPage(t *testing.T) {
+	t.Parallel()
+	lookRuntime(t, "duckdb")
+	python := lookRuntime(t, "/usr/bin/python3")
+	if err := exec.CommandContext(t.Context(), python, "-c", "import pandas").Run(); err != nil {
+		missing(t, "%s has no pandas: .ci/run installs it", python)
+	}
+	job := newAudienceJob(t)
+
+	t.Run("DuckDB", func(t *testing.T) {
+		job.run(t, "duckdb", "-c", "COPY (FROM 'audience.csv') TO 'audience.parquet'")
+		job.run(t, "bash", "-c", audienceRecipe(t, "## DuckDB"))
+		job.wantChecked(t, "checked.parquet")
+	})
+
+	t.Run("pandas", func(t *testing.T) {
+		out := job.run(t, python, "-c", audienceRecipe(t, "## pandas"))
+		if want := "2 rows have no usable id\n"; !strings.HasSuffix(out, want) {
+			t.Errorf("printed %q, want %q", out, want)
+		}
+		job.wantChecked(t, "checked.csv")
+	})
+
+	t.Run("values of pandas", func(t *testing.T) {
+		if out := job.run(t, python, "-c", realValues); out != "" {
+			t.Errorf("a whole DataFrame has the reasons %s", out)
+		}
+	})
+}
+
+// audienceRecipe returns the first program below a heading of the page.
+func audienceRecipe(t *testing.T, heading string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/audiences.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_, section, _ := strings.Cut(string(page), heading)
+	recipe := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```").FindStringSubmatch(section)
+	if recipe == nil {
+		t.Fatalf("the page has no program below %q", heading)
+	}
+	return recipe[1]
+}
+
+// audienceJob is a folder with audience.csv and the Python package, and a server.
+type audienceJob struct {
+	folder string
+	api    string // the address of the HTTP API
+	env    []string
+}
+
+func newAudienceJob(t *testing.T) audienceJob {
+	t.Helper()
+	api := testnet.FreeAddress(t)
+	server := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--http-listen", api,
+		"--policy", clitest.WriteFile(t, "policy.yaml", audiencePolicy))
+	for _, id := range []string{"16", "9007199254740993"} {
+		clitest.Must(t, server.Addr, "record", "object", id, "recommendations")
+	}
+
+	folder := t.TempDir()
+	writeProgram(t, folder, "audience.csv", audience)
+	installClient(t, "python", folder)
+
+	program, bin := clitest.Plain.Command(t), t.TempDir()
+	if err := os.Symlink(program.Path, filepath.Join(bin, "consentd")); err != nil {
+		t.Fatal(err)
+	}
+	env := append(program.Environ(), "CONSENTD_ADDR="+server.Addr,
+		"PATH="+bin+":"+os.Getenv("PATH"), "PYTHONDONTWRITEBYTECODE=1")
+	return audienceJob{folder: folder, api: api, env: env}
+}
+
+// run runs a program with the server's address in place of the page's, and returns its output.
+func (j audienceJob) run(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), name)
+	for _, arg := range args {
+		cmd.Args = append(cmd.Args, strings.ReplaceAll(arg, "127.0.0.1:7436", j.api))
+	}
+	cmd.Dir, cmd.Env = j.folder, j.env
+	var messages strings.Builder
+	cmd.Stderr = &messages
+
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", name, err, out, &messages)
+	}
+	return string(out)
+}
+
+// wantChecked compares a file with checkedAudience. The recipes differ in the reasons of rows
+// without a usable id, so those are left out.
+func (j audienceJob) wantChecked(t *testing.T, file string) {
+	t.Helper()
+	got := j.run(t, "duckdb", "-list", "-separator", ",", "-noheader", "-c", `
+		SELECT name, allowed, if(name IN ('nobody', 'zero'), '', reason)
+		FROM '`+file+`' ORDER BY name`)
+	if diff := cmp.Diff(checkedAudience, got); diff != "" {
+		t.Errorf("%s (-want +got):\n%s", file, diff)
+	}
+}
