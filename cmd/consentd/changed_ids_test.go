@@ -36,13 +36,13 @@ func newAskers(t *testing.T, replica string) askers {
 	}{
 		"replica": {replica, nil},
 		"sidecar": {clitest.Plain.Sidecar(t, replica).Addr, nil},
-		"cache":   {replica, []client.Option{client.WithNearCache(1 << 20)}},
+		"cache":   {replica, []client.Option{client.WithNearCache(16 << 20)}},
 	} {
 		c, err := client.Dial(t.Context(), to.addr, to.options...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = c.Close() })
+		t.Cleanup(c.Close)
 
 		all[name+" Check"] = func(id, permission string) (bool, error) {
 			q := client.Question{Subject: id, Permission: permission, Consistency: full}
