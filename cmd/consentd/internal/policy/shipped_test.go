@@ -186,6 +186,7 @@ func TestShippedPolicies(t *testing.T) {
 }
 
 func testPolicy(t *testing.T, tn *tenant, kinds map[string]useKind) {
+	t.Helper()
 	permissions := slices.Sorted(maps.Keys(kinds))
 	if diff := cmp.Diff(permissions, tn.permissions); diff != "" {
 		t.Fatalf("the table has other permissions than the policy (-table +policy):\n%s", diff)
@@ -206,6 +207,7 @@ func testPolicy(t *testing.T, tn *tenant, kinds map[string]useKind) {
 }
 
 func testRecordedOptOuts(t *testing.T, tn *tenant, permission string, kind, inPolicy useKind) {
+	t.Helper()
 	for _, tt := range recordedOptOuts {
 		subject := tn.newAllowedPerson(t, permission, kind)
 		args := strings.NewReplacer("SUBJECT", subject, "PERMISSION", permission,
@@ -225,6 +227,7 @@ func testRecordedOptOuts(t *testing.T, tn *tenant, permission string, kind, inPo
 }
 
 func testRefusingSignals(t *testing.T, tn *tenant, permission string, kind useKind) {
+	t.Helper()
 	subject := tn.newAllowedPerson(t, permission, kind)
 
 	for _, tt := range refusingSignals(time.Now()) {
@@ -241,6 +244,7 @@ func testRefusingSignals(t *testing.T, tn *tenant, permission string, kind useKi
 // testEndOfConsent checks that a consent ends after 13 months at the latest if the permission reads
 // the device. A consent to a newsletter doesn't end.
 func testEndOfConsent(t *testing.T, tn *tenant, permission string, kind useKind) {
+	t.Helper()
 	subject := tn.newPerson(t, permission, kind, time.Now().AddDate(0, -13, -7))
 	answer := tn.check(t, subject, permission, nil)
 
