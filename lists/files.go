@@ -51,6 +51,7 @@ type file struct {
 	positions  []int    // indexes of its columns in the common header
 	beside     int      // the number of columns beside the table, which are the last ones
 	beyond     int      // the most cells in a row behind these
+	nullable   []column // in which the mark of a missing value is an empty cell
 	layout     layout
 	consent    *consentColumns // of the layout; nil if there is none
 	known      []Choice        // the columns with a known meaning

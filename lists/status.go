@@ -206,9 +206,18 @@ func isDash(cell string) bool {
 // isZeroTime reports whether a cell holds a time that databases write for a missing one.
 func isZeroTime(cell string) bool {
 	cell = strings.TrimSpace(cell)
-	return cell == "0" || slices.ContainsFunc([]string{"0000-00-00", "0001-01-01", "00.00.0000",
-		"00/00/0000", "1970-01-01", "01.01.1970", "9999-12-31", "31.12.9999", "12/31/9999"},
-		func(zero string) bool { return strings.HasPrefix(cell, zero) })
+	return cell == "0" ||
+		slices.ContainsFunc(zeroDays, func(zero string) bool { return strings.HasPrefix(cell, zero) })
+}
+
+// zeroDays are the first and last days of the calendars of programs.
+var zeroDays = []string{
+	"0000-00-00", "00.00.0000", "00/00/0000", // MySQL
+	"0001-01-01",
+	"1899-12-30", "30.12.1899", "12/30/1899", "30/12/1899", // spreadsheets and Access
+	"1900-01-01", "01.01.1900", "01/01/1900", "1/1/1900", "1753-01-01", // SQL Server
+	"1970-01-01", "01.01.1970",
+	"9999-12-31", "31.12.9999", "12/31/9999",
 }
 
 // looksLikeTime reports whether a cell consists of digits and the separators of times.

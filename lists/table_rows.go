@@ -99,6 +99,7 @@ func leaverColumns(header []string) []column {
 // column of opt-outs, or in a text such as "anna@example.org wants no mail" in a row without an id.
 // The opt-out is theirs, and not that of the row's person.
 func (t *tableRows) readCells(row *Row, cells []string) {
+	cells = t.file.withoutMissingMarks(cells)
 	t.file.layout.read(row, cells)
 	var denials []*consentv1.Event
 	own := slices.Clone(cells)

@@ -1,0 +1,51 @@
+package lists
+
+import (
+	"slices"
+	"strings"
+)
+
+// isMissingMark reports whether a cell has the mark of R, pandas or a warehouse for a missing
+// value. Unlike those of isNull, such a mark may be a value in other columns: NA is Namibia.
+func isMissingMark(cell string) bool {
+	cell = strings.TrimSpace(cell)
+	if cell == "NA" || cell == "NaT" { // "Na" and "Nat" are names
+		return true
+	}
+	return slices.ContainsFunc([]string{"<NA>", "(null)", "[NULL]", `\\N`, ".", "infinity"},
+		func(mark string) bool { return len(cell) == len(mark) && strings.EqualFold(cell, mark) })
+}
+
+// holdsTimesOrAnswers reports whether a column has times, consents or opt-outs, by the caller's
+// mapping or else by the role of its name.
+func (o *Options) holdsTimesOrAnswers(name string, role columnRole) bool {
+	for _, f := range fields {
+		if mapped := o.Columns[f.name]; mapped != "" && foldName(mapped) == foldName(name) {
+			return f.isTime()
+		}
+	}
+	return role.in(consentRoles | denialRoles | timeRoles | 1<<rolePending | 1<<roleSignUp)
+}
+
+// isTime reports whether the values of a field are times or days.
+func (f field) isTime() bool {
+	return f.group == eventField ||
+		slices.Contains([]string{"valid_from", "expires_at", "facts_at", "birth_date"}, f.name)
+}
+
+// withoutMissingMarks returns the cells of a row, with empty ones for the marks of missing values
+// in columns of times, consents and opt-outs. It doesn't change its argument.
+func (f *file) withoutMissingMarks(cells []string) []string {
+	isMarked := func(c column) bool { return isMissingMark(cells[c]) }
+	if !slices.ContainsFunc(f.nullable, isMarked) {
+		return cells
+	}
+
+	cleaned := slices.Clone(cells)
+	for _, c := range f.nullable {
+		if isMarked(c) {
+			cleaned[c] = ""
+		}
+	}
+	return cleaned
+}
