@@ -23,7 +23,8 @@ import (
 
 // file is one list: a file, an entry of a ZIP, a sheet of a workbook, or standard input.
 type file struct {
-	name    string // the last element of its path, for messages and references
+	name    string // the last element of its path, for references
+	folder  string // its path below the named folder or ZIP, with a slash at the end; or ""
 	earlier int    // the number of files before it with the same name
 	list    string // tells it from all others: its name, with that of a sheet and a number
 	options *Options
@@ -49,7 +50,8 @@ type file struct {
 	head       []string // the header's cells at startLine, without the titles above them
 	titles     []title  // the rows above the header
 	positions  []int    // indexes of its columns in the common header
-	beside     int      // the number of columns beside the table, which are the last ones
+	beside     int      // the number of columns beside the table, which follow its own
+	partitions []string // the values of the last columns, which the names of folders add
 	beyond     int      // the most cells in a row behind these
 	nullable   []column // in which the mark of a missing value is an empty cell
 	layout     layout
@@ -94,9 +96,9 @@ func newTitle(cells []string) title {
 		strings.TrimSpace(cells[0]) == "" || countFilled(cells) > 1}
 }
 
-// denialTitle returns the file's name, its sheet's name or a title above the table, if it states
-// that everybody in the list left, or may state it. If there is none, it returns those that opt out
-// of other channels.
+// denialTitle returns the name of the file, its sheet or a folder, or a title above the table, if
+// it states that everybody in the list left, or may state it. If there is none, it returns those
+// that opt out of other channels.
 func (f *file) denialTitle() (text string, meaning status) {
 	channel := f.options.channel()
 	var others []string
@@ -109,9 +111,8 @@ func (f *file) denialTitle() (text string, meaning status) {
 		!deniesOthers(f.sheet.Name, channel) {
 		text, meaning = f.sheet.Name, statusOfGroup(f.sheet.Name)
 	}
-	for _, other := range append([]title{
-		{text: strings.TrimSuffix(f.name, path.Ext(f.name))}, {text: f.sheetName()},
-	}, f.titles...) {
+	names := []title{{text: strings.TrimSuffix(f.name, path.Ext(f.name))}, {text: f.sheetName()}}
+	for _, other := range slices.Concat(names, f.titles, f.folderTitles()) {
 		if deniesOthers(other.text, channel) {
 			others = append(others, other.text)
 			continue
@@ -268,14 +269,20 @@ func (s *fileSet) addFolder(folder string) error {
 		case isHidden(name) || !entry.Type().IsRegular():
 			return nil
 		case !s.hasListExtension(name):
-			s.noteSkipped(entry.Name())
+			s.noteSkipped(name)
 			return nil
 		}
 		info, err := entry.Info()
 		if err != nil {
 			return err
 		}
-		return s.addFile(filepath.Join(folder, name), info.Size())
+
+		first := len(s.files)
+		if err := s.addFile(filepath.Join(folder, name), info.Size()); err != nil {
+			return err
+		}
+		placeBelow(name, s.files[first:])
+		return nil
 	})
 	if err == nil && len(s.files) == before {
 		err = fmt.Errorf("%s holds no list: %s", folder, s.missingExtension())
@@ -398,6 +405,7 @@ func (s *fileSet) addZIP(name string, in io.ReaderAt, size int64) error {
 			continue
 		}
 		base := path.Base(entry.Name)
+		first := len(s.files)
 		switch {
 		case !s.hasListExtension(base):
 			s.noteSkipped(base)
@@ -418,6 +426,7 @@ func (s *fileSet) addZIP(name string, in io.ReaderAt, size int64) error {
 				open: entry.Open,
 			})
 		}
+		placeBelow(entry.Name, s.files[first:])
 	}
 	if len(s.files) == before {
 		return fmt.Errorf("%s is a ZIP without lists: %s", name, s.missingExtension())

@@ -124,7 +124,7 @@ func TestSkippedFiles(t *testing.T) {
 			r := openList(t, o, path)
 			equal(t, path, subjects(t, r), []string{"a@example.org", "b@example.org"})
 			equal(t, path, slices.Sorted(slices.Values(r.SkippedFiles())),
-				[]string{"campaigns.csv", "opens.csv"})
+				[]string{"export/campaigns/campaigns.csv", "export/reports/may/opens.csv"})
 		}
 	}
 }
@@ -137,7 +137,7 @@ func TestUnusableContactList(t *testing.T) {
 		"opens.csv":      "Email,Opens,Unsubscribed\nb@example.org,3,yes\n",
 		"phones.csv":     "Telefon,Gesperrt\n0171 3920002,ja\n",
 		"unreadable.csv": "Who,\"Since\nb@example.org,2020-01-02\n",
-		"empty.csv":      "",
+		"bounced.csv":    "",
 		"left.xls":       "\xd0\xcf\x11\xe0",
 	} {
 		path := writeZIP(t, "subscribed.csv", oneSubscriber, name, content)

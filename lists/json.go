@@ -242,7 +242,8 @@ func (f *file) objects(in io.Reader) (*objectReader, error) {
 		return nil, err
 	}
 	r := &objectReader{values: textfile.NewValues(lines, f.json == jsonArray),
-		header: slices.Clone(f.header), columns: map[string]int{}, known: len(f.header)}
+		header: slices.Clone(f.header[:f.ownColumns()]), columns: map[string]int{},
+		known: f.ownColumns()}
 	for i, name := range r.header {
 		r.columns[name] = i
 	}

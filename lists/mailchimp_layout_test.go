@@ -195,7 +195,7 @@ func TestMailchimpZIP(t *testing.T) {
 	}
 	for i, name := range []string{"subscribed.csv", "unsubscribed.csv",
 		"nonsubscribed_members.csv"} {
-		if rows[i].File != name || rows[i].Number != uint64(i+1) || rows[i].Line != 2 {
+		if rows[i].File != "lists/"+name || rows[i].Number != uint64(i+1) || rows[i].Line != 2 {
 			t.Errorf("row %d is said to be %s:%d, number %d", i, rows[i].File, rows[i].Line,
 				rows[i].Number)
 		}

@@ -34,6 +34,8 @@ var (
 )
 
 func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
+	f.addPartitions()
+
 	l := &mappedLayout{options: o}
 	hasEvents, hasFacts := false, false
 	var mapped []column
@@ -48,7 +50,6 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 			return nil, fmt.Errorf("field %s: %w", fd.name, err)
 		}
 		l.fields, mapped = append(l.fields, mappedField{field: fd, column: c}), append(mapped, c)
-		uses[c] = fd.name
 		hasEvents, hasFacts = hasEvents || fd.group == eventField, hasFacts || fd.group == factField
 	}
 	l.defaultsToGrant = !hasFacts && (o.Columns["granted_at"] != "" || !hasEvents)
@@ -56,8 +57,10 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i := range l.fields {
-		l.fields[i].times = s.profile.columns[l.fields[i].column].dates
+	for i, c := range mapped {
+		l.fields[i].column = c
+		l.fields[i].times = s.profile.columns[c].dates
+		uses[c] = l.fields[i].name
 	}
 	subject, err := s.findSubject(o, f.header)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 
 // Row is a row of a list.
 type Row struct {
-	File   string // the file's name, without its folder
+	File   string // the file's path below the named folder or ZIP, or else its name
 	List   string // as in Schema.List
 	Line   int    // where the row begins in the file, from 1
 	Number uint64 // counts the rows of all files, from 1
@@ -130,11 +130,16 @@ func open(sources []source, o Options) (*Reader, error) {
 // separateAnswers gives files with the same columns answers of their own, so that none applies to a
 // file that it wasn't about. They apply to a later file of that name, too.
 func (r *Reader) separateAnswers() {
+	earlier := map[string]int{} // the number of files so far, by name
 	for i, f := range r.files {
+		name := f.nameInAnswers()
+		numberedName := numbered(name, earlier[name])
+		earlier[name]++
+
 		if f.consent == nil || f.consent.answers == nil {
 			continue
 		}
-		about := strings.TrimSpace(f.numbered(f.fullName()) + " " + f.about)
+		about := strings.TrimSpace(numberedName + " " + f.about)
 		isShared := slices.ContainsFunc(r.files, func(o *file) bool {
 			return o != f && slices.Equal(sortedKeys(o.header), sortedKeys(f.header))
 		})
@@ -151,13 +156,25 @@ func (r *Reader) separateAnswers() {
 	}
 }
 
+// nameInAnswers returns the name under which the answers about a file are kept. It lacks a folder
+// that says nothing, so that the answers also apply in the next day's folder.
+func (f *file) nameInAnswers() string {
+	if f.hasMeaningfulFolder() {
+		return f.fullName()
+	}
+	return strings.TrimPrefix(f.fullName(), f.folder)
+}
+
+// isCalled reports whether a name is that of the file, with or without its folder, or of its sheet.
+func (f *file) isCalled(name string) bool {
+	return slices.ContainsFunc([]string{f.sheetName(), f.name, f.folder + f.name}, equalName(name))
+}
+
 // limitAllRows keeps Options.AllRows from lists that show who consented, if there are others, and
 // checks the names in Options.ListRows.
 func (r *Reader) limitAllRows() error {
 	for name := range r.options.ListRows {
-		if !slices.ContainsFunc(r.files, func(f *file) bool {
-			return equalName(name)(f.sheetName()) || equalName(name)(f.name)
-		}) {
+		if !slices.ContainsFunc(r.files, func(f *file) bool { return f.isCalled(name) }) {
 			return fmt.Errorf("there is no file or sheet %s", quoteValue(name))
 		}
 	}
@@ -230,7 +247,7 @@ func (r *Reader) Next() (Row, error) {
 		case errors.Is(err, io.EOF):
 			r.current++
 		default:
-			return Row{}, fmt.Errorf("%s: %w", f.name, err)
+			return Row{}, fmt.Errorf("%s: %w", f.label(1), err)
 		}
 	}
 	return Row{}, io.EOF

@@ -28,6 +28,7 @@ const (
 	// activityReport lists contacts with their opens and clicks, but nothing about their consent.
 	activityReport
 	noContacts
+	emptyPart // has nothing, or only the header of another file
 )
 
 // addInspected adds the files of a source and inspects them. If there are several, files without a
@@ -49,7 +50,7 @@ func (r *Reader) addInspected(from source) error {
 				f.earlier++
 			}
 		}
-		f.list = f.numbered(f.label(2))
+		f.list = numbered(f.label(2), f.earlier)
 		var err error
 		if f.options, err = r.options.forList(f.list); err != nil {
 			return f.wrapError(err, len(group))
@@ -61,6 +62,12 @@ func (r *Reader) addInspected(from source) error {
 	contents, failures := make([]fileContent, len(group)), make([]error, len(group))
 	for i, f := range group {
 		failures[i] = f.wrapError(f.inspect(), len(group))
+	}
+	for i, f := range group {
+		if f.isEmptyPart(failures[i], group) {
+			contents[i] = emptyPart
+			continue
+		}
 		contents[i] = f.classify(failures[i])
 		if failures[i] != nil && contents[i] == contactList {
 			return failures[i]
@@ -69,6 +76,11 @@ func (r *Reader) addInspected(from source) error {
 	hasList := slices.Contains(contents, contactList)
 	r.files = r.files[:before]
 	for i, f := range group {
+		if contents[i] == emptyPart {
+			r.skipped = append(r.skipped, f.fullName())
+			continue
+		}
+
 		// Reports have columns named "subject" or "id" too, as has a generated header of a sheet.
 		namesIDs := f.options.Column != "" || slices.ContainsFunc(f.header, func(name string) bool {
 			plain := normalizeName(name)
@@ -105,27 +117,27 @@ func (r *Reader) addInspected(from source) error {
 // others: "Reason", "Month".
 var namesPeople = regexp.MustCompile(`nam|^p?r?e?nom$|nombre|nome$|imie|navn|^(kund|mitgl|customer|member)`)
 
-// label returns the name of a file in messages. Sheets of a workbook with several lists include the
-// sheet's name.
+// label returns the name of a file in messages, with its folder. Sheets of a workbook with several
+// lists include the sheet's name.
 func (f *file) label(files int) string {
 	if f.sheet == nil || files == 1 {
-		return f.name
+		return f.folder + f.name
 	}
-	return fmt.Sprintf("%s, sheet %q", f.name, f.sheet.Name)
+	return fmt.Sprintf("%s, sheet %q", f.folder+f.name, f.sheet.Name)
 }
 
 // fullName returns the name of a file, with that of the sheet if its workbook has several.
 func (f *file) fullName() string {
 	if f.book == nil {
-		return f.name
+		return f.label(1)
 	}
 	return f.label(len(f.book.Sheets))
 }
 
-// numbered returns a name of the file with a number, if earlier files have the same.
-func (f *file) numbered(name string) string {
-	if f.earlier > 0 {
-		name += fmt.Sprintf(" (%d)", f.earlier+1)
+// numbered returns the name of a file with a number, if earlier files have the same.
+func numbered(name string, earlier int) string {
+	if earlier > 0 {
+		name += fmt.Sprintf(" (%d)", earlier+1)
 	}
 	return name
 }
@@ -152,6 +164,33 @@ func (f *file) wrapError(err error, files int) error {
 	return &FileError{File: f.label(files), List: f.list, Columns: f.header, cause: err}
 }
 
+// isEmptyPart reports whether a text file is what Spark and the like write for a partition without
+// rows: nothing, or the header of the other parts. The error is the result of its inspection.
+func (f *file) isEmptyPart(inspected error, group []*file) bool {
+	switch {
+	case f.sheet != nil:
+		return false
+	case errors.Is(inspected, errEmpty):
+		// An empty unsubscribed.csv is no part: its export may have failed.
+		return !statusOfTitle(strings.TrimSuffix(f.name, path.Ext(f.name))).isDenial()
+	case f.head == nil, f.noHeader, len(f.titles) > 0, f.hasRecords():
+		return false
+	}
+	return slices.ContainsFunc(group, func(other *file) bool {
+		return slices.Equal(other.head, f.head) && other.hasRecords()
+	})
+}
+
+// hasRecords reports whether a table has anything below its header, or can't be read.
+func (f *file) hasRecords() bool {
+	found := false
+	err := f.eachRecord(func(textfile.Record) bool {
+		found = true
+		return false
+	})
+	return found || err != nil
+}
+
 // classify looks for contacts in a file. The error is the result of its inspection.
 func (f *file) classify(inspected error) fileContent {
 	var err error // a file that can't be read may be a list
@@ -165,6 +204,8 @@ func (f *file) classify(inspected error) fileContent {
 		})
 	case f.header == nil:
 		return contactList
+	case !f.options.SubjectsOnly && f.isBelowOptOuts() && f.hasRecords():
+		return contactList // its ids needn't be addresses
 	default:
 		err = f.eachRecord(func(r textfile.Record) bool {
 			hasContact = r.Err != nil || slices.ContainsFunc(r.Cells, func(cell string) bool {
@@ -184,7 +225,7 @@ func (f *file) classify(inspected error) fileContent {
 		return noContacts
 	case err != nil, f.format == NDJSON, !slices.ContainsFunc(f.header, isActivityColumn),
 		slices.ContainsFunc(f.header, saysMore),
-		statusOfTitle(f.name) != statusMissing, namesSubscribers(f.name):
+		statusOfTitle(f.name) != statusMissing, namesSubscribers(f.name), f.hasMeaningfulFolder():
 		return contactList
 	}
 	return activityReport

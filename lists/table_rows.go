@@ -21,8 +21,8 @@ type tableRows struct {
 	leavers []column // columns that may name other people who left
 }
 
-// width returns the number of columns without those beside the table.
-func (f *file) width() int { return len(f.header) - f.beside }
+// width returns the number of columns without those beside the table and those of partitions.
+func (f *file) width() int { return f.ownColumns() - f.beside }
 
 func (t *tableRows) next() (Row, error) {
 	for {
@@ -44,7 +44,7 @@ func (t *tableRows) row(rec textfile.Record) Row {
 	}
 	width, cells := t.file.width(), rec.Cells
 	if joined := joinCells(cells, width); len(cells) > width && joined != nil {
-		row.Fields = append(slices.Clip(joined), make([]string, t.file.beside)...)
+		row.Fields = t.file.completeCells(joined)
 		why := rowError(reasonUnreadableRow, "the row has %d cells, and the header %d", len(cells),
 			width)
 		if t.readDenials(&row, why); row.Err != nil {
@@ -55,7 +55,7 @@ func (t *tableRows) row(rec textfile.Record) Row {
 	for len(cells) > width && cells[len(cells)-1] == "" {
 		cells = cells[:len(cells)-1] // spreadsheets add empty cells at the end
 	}
-	if beyond := len(cells) - len(t.file.header); beyond > 0 {
+	if beyond := len(cells) - t.file.ownColumns(); beyond > 0 {
 		t.file.beyond = max(t.file.beyond, beyond)
 		if t.file.options.SubjectsOnly {
 			row.Err = rowError(reasonUnreadableRow, "the row has %d cells, and the header %d", len(cells),
@@ -66,7 +66,7 @@ func (t *tableRows) row(rec textfile.Record) Row {
 			"opt-out: save the list as a file, and name that", beyond)
 		return row
 	}
-	cells = append(slices.Clip(cells), make([]string, len(t.file.header)-len(cells))...)
+	cells = t.file.completeCells(cells)
 	row.Fields = cells
 	if !textfile.IsValid(strings.Join(cells, ""), t.file.encoding) {
 		t.readDenials(&row, errEncoding)

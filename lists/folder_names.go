@@ -1,0 +1,128 @@
+package lists
+
+import (
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+)
+
+// partition is a folder with a name such as status=unsubscribed. Spark, Athena and DuckDB leave
+// that column out of the files below it.
+type partition struct{ key, value string }
+
+// hiveNull is the value of a partition whose rows have none.
+const hiveNull = "__HIVE_DEFAULT_PARTITION__"
+
+// parsePartition returns the column in the name of a folder, and false if there is none.
+func parsePartition(folder string) (partition, bool) {
+	key, value, found := strings.Cut(folder, "=")
+	if value == hiveNull {
+		value = ""
+	}
+	return partition{unescapeFolder(key), unescapeFolder(value)}, found && key != ""
+}
+
+// unescapeFolder decodes the characters that tools keep out of paths, such as %3A for a colon.
+func unescapeFolder(text string) string {
+	if plain, err := url.PathUnescape(text); err == nil {
+		return plain
+	}
+	return text
+}
+
+// isAboutConsent reports whether a partition may say who agreed or who left. Others, such as
+// dt=2025-01-02, only divide a table.
+func (p partition) isAboutConsent(o *Options, t tool) bool {
+	const answering = reachWords | subscribedWord | allowWord | wishWord | activeWord | endedWord |
+		notWord
+	role, _ := t.roleOf(p.key)
+	_, isGiven := o.roleGiven(p.key)
+	_, isBool := lookupBool(p.value)
+	key := parseName(p.key)
+	value := words().parse(p.value)
+
+	switch {
+	case isGiven, o.mapsColumn(p.key): // the caller has named the key
+	case role.in(meaningfulRoles | 1<<rolePending), key.has(denialWords):
+	case isBool && key.has(answering): // "calls=false"
+	case value.unknown == 0 && value.has(denialWords): // "segment=unsubscribed"
+	default:
+		return false
+	}
+	return true
+}
+
+// mapsColumn reports whether the caller has mapped a field to the column with this name.
+func (o *Options) mapsColumn(name string) bool {
+	for _, mapped := range o.Columns {
+		if foldName(mapped) == foldName(name) {
+			return true
+		}
+	}
+	return false
+}
+
+// addPartitions adds a column for each folder above the file that is a partition about consent.
+func (f *file) addPartitions() {
+	if f.options.SubjectsOnly || f.partitions != nil {
+		return
+	}
+
+	tool := detectTool(f.header)
+	for folder := range strings.SplitSeq(f.folder, "/") {
+		p, isPartition := parsePartition(folder)
+		if !isPartition || !p.isAboutConsent(f.options, tool) {
+			continue
+		}
+		// A mapping needs a single column of that name.
+		if f.options.mapsColumn(p.key) && len(indexesOf(f.header, p.key, foldName)) > 0 {
+			continue
+		}
+		f.header = append(slices.Clip(f.header), p.key)
+		f.partitions = append(f.partitions, p.value)
+	}
+}
+
+// ownColumns returns the number of columns without those of partitions, which are the last ones.
+func (f *file) ownColumns() int { return len(f.header) - len(f.partitions) }
+
+// completeCells returns a cell for each column: the row's own, empty ones for those that it lacks,
+// and the values of the partitions.
+func (f *file) completeCells(cells []string) []string {
+	cells = append(slices.Clip(cells), make([]string, f.ownColumns()-len(cells))...)
+	return append(cells, f.partitions...)
+}
+
+// folderTitles returns the names of the folders above the file that aren't partitions. Each says
+// what a file of that name says.
+func (f *file) folderTitles() []title {
+	var titles []title
+	for folder := range strings.SplitSeq(f.folder, "/") {
+		if _, isPartition := parsePartition(folder); !isPartition && folder != "" {
+			titles = append(titles, title{text: folder})
+		}
+	}
+	return titles
+}
+
+// hasMeaningfulFolder reports whether a folder above the file may say something about its people.
+func (f *file) hasMeaningfulFolder() bool {
+	return len(f.partitions) > 0 || slices.ContainsFunc(f.folderTitles(),
+		func(t title) bool { return statusOfTitle(t.text) != statusMissing })
+}
+
+// isBelowOptOuts reports whether a folder above the file is a partition about consent, or says that
+// its people left.
+func (f *file) isBelowOptOuts() bool {
+	return len(f.partitions) > 0 || slices.ContainsFunc(f.folderTitles(),
+		func(t title) bool { return statusOfTitle(t.text).isDenial() })
+}
+
+// placeBelow notes that files came from an entry of a folder or ZIP, which has this path there.
+func placeBelow(entry string, files []*file) {
+	folder, _ := path.Split(entry)
+	for _, f := range files {
+		f.folder = strings.TrimPrefix(folder, "./") + f.folder
+	}
+}

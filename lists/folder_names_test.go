@@ -1,0 +1,124 @@
+package lists
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// writeFolder writes a folder, and returns its path. The entries alternate between paths and
+// contents.
+func writeFolder(t *testing.T, entries ...string) string {
+	t.Helper()
+	folder := t.TempDir()
+	for i := 0; i < len(entries); i += 2 {
+		name := filepath.Join(folder, entries[i])
+		noError(t, os.MkdirAll(filepath.Dir(name), 0o700))
+		noError(t, os.WriteFile(name, []byte(entries[i+1]), 0o600))
+	}
+	return folder
+}
+
+const datedConsent = "email,subscribed_at\ncy@example.com,2024-02-01T10:00:00Z\n"
+
+func TestFolderNames(t *testing.T) {
+	forms := map[string]string{
+		"part-0.csv":  datedConsent,
+		"part-0.json": `{"email": "cy@example.com", "subscribed_at": "2024-02-01T10:00:00Z"}`,
+		"part-0.xlsx": string(must[[]byte](t)(os.ReadFile(oneSheet(sheetRows(1,
+			"email;subscribed_at", "cy@example.com;2024-02-01T10:00:00Z")).write(t)))),
+	}
+	for folder, want := range map[string]string{
+		"status=unsubscribed":                      "no",
+		"status=bounced":                           "bounced",
+		"status=subscribed":                        "agreed",
+		"status=pending":                           "asked",
+		"status=frozen":                            "UNKNOWN_STATUS",
+		"newsletter=false":                         "no",
+		"newsletter=true":                          "agreed",
+		"unsubscribed=true":                        "no",
+		"unsubscribed=false":                       "agreed",
+		"unsubscribed_at=2025-01-02 10%3A00%3A00":  "no",
+		"unsubscribed_at=NULL":                     "agreed",
+		"unsubscribed=__HIVE_DEFAULT_PARTITION__":  "agreed",
+		"segment=unsubscribed":                     "no",
+		"unsubscribed":                             "no",
+		"unsubscribed/dt=2025-01-02":               "no",
+		"dt=2025-01-02/status=unsubscribed/hour=0": "no",
+		"dt=2025-01-02":                            "agreed",
+		"country=NO/bucket=0":                      "agreed",
+		"2025/march":                               "agreed",
+	} {
+		for name, content := range forms {
+			name = folder + "/" + name
+			for _, path := range []string{writeFolder(t, name, content), writeZIP(t, name, content)} {
+				equal(t, name, outcomesOf(t, openList(t, exportOptions, path)), want)
+				equal(t, "its name", readAll(t, openList(t, exportOptions, path))[0].File, name)
+			}
+		}
+	}
+}
+
+func TestFoldersAboveTheNamedOneSayNothing(t *testing.T) {
+	root := writeFolder(t, "unsubscribed/export/part-0.csv", datedConsent)
+	list := openList(t, exportOptions, filepath.Join(root, "unsubscribed", "export"))
+	equal(t, "the row", outcomesOf(t, list), "agreed")
+}
+
+func TestPartitionsWithOtherColumns(t *testing.T) {
+	mapped := Options{Format: CSV, Permission: "newsletter/email",
+		Columns: map[string]string{"granted_at": "subscribed_at"}}
+	for _, tt := range []struct {
+		name, content, want string
+		options             Options
+	}{
+		{"a mapping", datedConsent, "agreed+no", mapped},
+		{"no header", "cy@example.com\n", "no", exportOptions},
+		{"a cell beside the table", datedConsent + "al@example.com,,x\n", "no no", exportOptions},
+		{"the column in the file too", "email,status\ncy@example.com,subscribed\n", "no",
+			exportOptions},
+	} {
+		folder := writeFolder(t, "status=unsubscribed/part-0.csv", tt.content)
+		equal(t, tt.name, outcomesOf(t, openList(t, tt.options, folder)), tt.want)
+	}
+}
+
+func TestUnreadableListBelowOptOutsIsNotSkipped(t *testing.T) {
+	for _, name := range []string{"unsubscribed/part-0.csv", "status=unsubscribed/part-0.csv"} {
+		folder := writeFolder(t, "list.csv", datedConsent, name, "who,score\nc-1,7\n")
+		hasText(t, name, openError(t, exportOptions, folder), name)
+	}
+}
+
+// TestEmptyParts reads a folder as Spark writes it, with parts for empty partitions.
+func TestEmptyParts(t *testing.T) {
+	const granted = consentv1.EventKind_EVENT_KIND_GRANTED
+	consents := exportOptions
+	consents.AllRows, consents.At = granted, now
+
+	for _, tt := range []struct {
+		name, empty, part string
+		options           Options
+	}{
+		{"ids", "", "c-1\n", Options{Format: CSV, SubjectsOnly: true}},
+		{"ids below a header", "user_id\n", "user_id\nc-1\n", Options{Format: CSV, SubjectsOnly: true}},
+		{"a line end", "\n", datedConsent, exportOptions},
+		{"events", "", withdrawal("c-1"), Options{Format: Auto}},
+		{"a header", "email\n", "email\na@example.com\n", consents},
+		{"a header about opt-outs", "id,name,unsubscribed\n", "id,name,unsubscribed\n7,Al,true\n",
+			Options{Format: Auto, Permission: "reco"}},
+	} {
+		folder := writeFolder(t, "_SUCCESS", "", ".part-1.csv.crc", "crc\x00",
+			"part-0.csv", tt.empty, "part-1.csv", tt.part, "part-2.csv", tt.empty)
+		list := openList(t, tt.options, folder)
+
+		equal(t, tt.name+": rows", len(readAll(t, list)), 1)
+		equal(t, tt.name+": questions", len(list.Questions()), 0)
+		equal(t, tt.name+": skipped", list.SkippedFiles(), []string{"part-0.csv", "part-2.csv"})
+	}
+
+	nothing := writeFolder(t, "part-0.csv", "", "part-1.csv", "")
+	hasText(t, "only empty parts", openError(t, exportOptions, nothing), "the file is empty")
+}
