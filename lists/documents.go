@@ -34,7 +34,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	}
 	if e.documents != nil {
 		if err := json.Unmarshal(text, &recorded); err != nil {
-			row.Err = jsonError(err)
+			row.rejectEvent(text, jsonError(err))
 			return true
 		}
 		if recorded.RetractedAt != "" || recorded.RetainedUntil != "" {
@@ -47,7 +47,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	}
 	event, err := parseEvent(text)
 	if err != nil {
-		row.Err = jsonError(err)
+		row.rejectEvent(text, jsonError(err))
 		return true
 	}
 	switch kind := event.GetKind(); {
@@ -58,6 +58,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		row.Err = rowError(reasonLostDenial, "a history doesn't name the linked ids, whose "+
 			"opt-outs may be missing: import the output of 'consentd subject export', which has "+
 			"them, or record the link again")
+		row.LostOptOut = true
 		return true
 	}
 	event.Subject = cmp.Or(event.GetSubject(), row.Subject)
@@ -65,9 +66,11 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	if row.Err = checkSubject(row.Subject); row.Err == nil {
 		row.Err = e.file.options.applyDefaults(event)
 	}
-	if row.Err == nil {
-		row.Events = []*consentv1.Event{event}
+	if row.Err != nil {
+		row.LostOptOut = event.GetKind() == 0 || isDenial(event)
+		return true
 	}
+	row.Events = []*consentv1.Event{event}
 	return true
 }
 

@@ -62,35 +62,65 @@ func (e *eventRows) next() (Row, error) {
 	return next.Row, err
 }
 
+// eventRows returns the events of the file.
+func (f *file) eventRows(in io.Reader) (*eventRows, error) {
+	lines, err := f.lines(in)
+	if err != nil {
+		return nil, err
+	}
+
+	events := &eventRows{lines: lines, file: f}
+	switch f.json {
+	case jsonLines:
+	case jsonDocuments:
+		events.documents = textfile.NewDocuments(lines, documentSubject, documentEvents)
+	default:
+		events.values = textfile.NewValues(lines, f.json == jsonArray)
+	}
+	return events, nil
+}
+
+// eventText is the JSON of an event, which may be faulty.
+type eventText struct {
+	text     json.RawMessage
+	line     int
+	document string // the id of its document, if it is in one
+	isLong   bool   // text is missing, because the line is too long
+}
+
+// nextText returns the JSON of the next event, and io.EOF after the last.
+func (e *eventRows) nextText() (next eventText, err error) {
+	switch {
+	case e.documents != nil:
+		next.document, next.text, next.line, err = e.documents.Next()
+	case e.values != nil:
+		next.text, next.line, err = e.values.Next()
+	default:
+		var l textfile.Line
+		l, err = firstNonBlankLine(e.lines)
+		next = eventText{text: json.RawMessage(l.Text), line: l.Number, isLong: l.TooLong}
+	}
+	return next, err
+}
+
 // read returns the next event that applies, with the id of its document if it is in one.
 func (e *eventRows) read() (row Row, document string, err error) {
 	for {
-		var text json.RawMessage
-		var line int
-		isLong := false
-		switch {
-		case e.documents != nil:
-			document, text, line, err = e.documents.Next()
-		case e.values != nil:
-			text, line, err = e.values.Next()
-		default:
-			var l textfile.Line
-			l, err = firstNonBlankLine(e.lines)
-			text, line, isLong = json.RawMessage(l.Text), l.Number, l.TooLong
-		}
+		next, err := e.nextText()
 		if err != nil {
 			return Row{}, "", err
 		}
-		row := Row{Line: line, Subject: document}
+
+		row := Row{Line: next.line, Subject: next.document}
 		switch {
-		case isLong || len(text) > textfile.RowBytes:
-			row.Err = unreadableRow(textfile.ErrRowTooLong)
-		case !textfile.IsValid(string(text), e.file.encoding):
-			row.Err = errEncoding
-		case !e.readEvent(&row, text):
+		case next.isLong || len(next.text) > textfile.RowBytes:
+			row.rejectEvent(next.text, unreadableRow(textfile.ErrRowTooLong))
+		case !textfile.IsValid(string(next.text), e.file.encoding):
+			row.rejectEvent(next.text, errEncoding)
+		case !e.readEvent(&row, next.text):
 			continue
 		}
-		return row, document, nil
+		return row, next.document, nil
 	}
 }
 

@@ -78,6 +78,7 @@ func (l *mappedLayout) read(row *Row, cells []string) {
 	b, err := newEventBuilder(l.options, &l.subjects, row, cells)
 	if err != nil {
 		row.Err = err
+		row.LostOptOut = l.subjects.cell(cells) != "" && l.hasOptOut(cells)
 		return
 	}
 	err = l.addEvents(b, cells)

@@ -53,7 +53,8 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		!strings.ContainsFunc(cell, unicode.IsDigit) {
 		cell, err = "", errNoSubject // "see mobile"
 	}
-	isLost := cell != "" && (state.status.isDenial() || len(state.elsewhere) > 0)
+	isLost := cell != "" &&
+		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
 	if isLost && !isNational {
 		err = rowError(reasonLostDenial,

@@ -51,6 +51,9 @@ type Row struct {
 	// MissedPhone is set if the row has an opt-out that would apply to a phone number in it, too,
 	// which can't be read. It gives the reason, and wraps a *RowError.
 	MissedPhone error
+	// LostOptOut is set if the row has an opt-out that Events lacks, or can't be read well enough to
+	// tell. Err or LeftOut gives the reason.
+	LostOptOut bool
 }
 
 // Reader reads the rows of one or several lists. It isn't safe for concurrent use.
@@ -295,6 +298,9 @@ func (r *Reader) completeRow(row *Row, f *file) {
 			cells[at] = row.Fields[i]
 		}
 		row.Fields = cells
+	}
+	if r.options.IgnoreBought && f.options.IsBought() {
+		row.LostOptOut = false // none of its opt-outs is meant to be recorded
 	}
 	if row.Err != nil {
 		row.Events = nil

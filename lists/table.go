@@ -100,17 +100,14 @@ func (f *file) inspectText(lines *textfile.Lines) error {
 		}
 		f.format = NDJSON
 	}
+	if f.format == Auto && hasSecondEvent(start) {
+		f.format = NDJSON
+	}
 	if f.format == NDJSON {
 		if err := f.inspectEvents(lines, start); err != nil || f.options.Format == NDJSON {
 			return err
 		}
-		areEvents := true // by the first value
-		err := f.eachRow(func(row Row) bool {
-			var broken *RowError
-			areEvents = !errors.As(row.Err, &broken) || broken.Reason() != reasonUnreadableRow
-			return false
-		})
-		if areEvents {
+		if areEvents, err := f.holdsEvents(); areEvents || err != nil {
 			return err
 		}
 		return f.inspectObjects()
@@ -351,19 +348,7 @@ var quotedText = regexp.MustCompile(`"[^"]*"?`)
 // rows returns the file's rows.
 func (f *file) rows(in io.Reader) (rowSource, error) {
 	if f.format == NDJSON {
-		lines, err := f.lines(in)
-		if err != nil {
-			return nil, err
-		}
-		events := &eventRows{lines: lines, file: f}
-		switch f.json {
-		case jsonLines:
-		case jsonDocuments:
-			events.documents = textfile.NewDocuments(lines, documentSubject, documentEvents)
-		default:
-			events.values = textfile.NewValues(lines, f.json == jsonArray)
-		}
-		return events, nil
+		return f.eventRows(in)
 	}
 	records, err := f.records(in)
 	if err != nil {

@@ -31,7 +31,9 @@ func (t *tableRows) next() (Row, error) {
 			return Row{}, err
 		}
 		if !isBlank(rec) {
-			return t.row(rec), nil
+			row := t.row(rec)
+			row.LostOptOut = row.LostOptOut || t.file.hidesOptOut(&row)
+			return row, nil
 		}
 	}
 }

@@ -53,6 +53,8 @@ type Counts struct {
 	Revision   string         `json:"revision"`
 	Number     uint64         `json:"number,omitempty"` // by which the import is undone
 	Partial    int            `json:"partial"`
+	// LostOptOuts counts the rows that have, or may have, an opt-out that isn't recorded.
+	LostOptOuts int `json:"lost_opt_outs,omitempty"`
 }
 
 // Contents are what the usable rows say.
@@ -243,6 +245,13 @@ func (r *run) countUnsendable() {
 func (r *run) count(row *Row) {
 	s := r.summary
 	s.Rows++
+	if row.Refused != nil && slices.ContainsFunc(row.Events, isBlocking) {
+		row.LostOptOut = true
+	}
+	if row.LostOptOut {
+		s.LostOptOuts++
+	}
+
 	switch reason := row.Reason(); {
 	case reason != "":
 		s.Rejected++
@@ -312,10 +321,11 @@ func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row
 		if counted.File == "" {
 			counted.File, counted.Line = row.File, row.Line
 		}
-		counted.IsDenied = counted.IsDenied || slices.ContainsFunc(row.Events,
-			func(e *consentv1.Event) bool { return people.EventOf(e).IsDenial() })
+		counted.IsDenied = counted.IsDenied || slices.ContainsFunc(row.Events, isBlocking)
 	}
 }
+
+func isBlocking(e *consentv1.Event) bool { return people.EventOf(e).IsDenial() }
 
 // LaterRow is a row of an import whose person has events that were recorded after the import began.
 // They still apply after an undo. All but the row's number need the list.

@@ -41,7 +41,17 @@ type ImportOutput struct {
 	// WithoutSaleDay is the number of rows with a sale of which nobody knows the day.
 	WithoutSaleDay int `json:"without_sale_day,omitempty"`
 
-	isRestored bool // a backup was restored during the import
+	isRestored bool   // a backup was restored during the import
+	firstLost  string // the file and line of the first of LostOptOuts
+}
+
+// lostOptOuts returns an error if an opt-out may be missing from the records.
+func (out *ImportOutput) lostOptOuts() error {
+	if out.LostOptOuts == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s may have an opt-out that isn't recorded, the first at %s: correct the "+
+		"rejected rows, and import the list again", cli.CountOf(out.LostOptOuts, "row"), out.firstLost)
 }
 
 // rejectOutput is a row that can't be used.
@@ -113,20 +123,20 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 			"denies marketing to them as existing customers until you map last_sale",
 			cli.CountOf(out.WithoutSaleDay, "row"))
 	}
-	if i.failOnQuestions {
-		out.Questions.addNotes(i.list, i.flags.answers)
-	}
+	out.Questions.addNotes(i.list, i.flags.answers)
 	i.warnNewProof(ctx, server)
 	if err := i.cli.Print(out, i.table); err != nil {
 		return err
 	}
 	switch {
 	case out.isRestored:
-		return errors.Join(errRestored, out.Questions.err())
+		return errors.Join(errRestored, out.lostOptOuts(), out.Questions.err())
 	case len(out.Questions) > 0:
-		return out.Questions.err()
+		return errors.Join(out.lostOptOuts(), out.Questions.err())
 	case out.Rows > 0 && out.Rejected == out.Rows:
 		return errors.New("no row could be used")
+	case out.LostOptOuts > 0:
+		return out.lostOptOuts()
 	case isWrong:
 		return cli.SilentExit(cli.ExitUncovered)
 	}
@@ -305,6 +315,9 @@ func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 	if row.MissedPhone != nil {
 		i.out.MissedPhones++
 		i.out.missedPhone = cmp.Or(i.out.missedPhone, row.MissedPhone)
+	}
+	if row.LostOptOut && i.out.firstLost == "" {
+		i.out.firstLost = fmt.Sprintf("%s:%d", row.File, row.Line)
 	}
 	reject := rejectOutput{File: row.File, Line: row.Line, Reason: row.Reason()}
 	var shown bool

@@ -109,7 +109,7 @@ func TestImportResumes(t *testing.T) {
 	})
 	got := clitest.Call{
 		Args:  []string{"import", "-", "--format", "ndjson", "--addr", addr, "-o", "json"},
-		Stdin: clitest.EventLines("s", rows) + "no event\n",
+		Stdin: clitest.EventLines("s", rows) + `{"subject": 7, "kind": "GRANTED"}`,
 	}.Run(t)
 	if got.Code != cli.ExitDone {
 		t.Fatalf("exit code %d:\n%s", got.Code, got.Stderr)
