@@ -13,8 +13,9 @@ type mappedLayout struct {
 	options         *Options
 	subjects        subjectReader
 	fields          []mappedField
-	consent         *consentColumns // the columns that aren't mapped
-	defaultsToGrant bool            // a row without any event is a consent
+	consent         *consentColumns     // the columns that aren't mapped
+	defaultsToGrant bool                // a row without any event is a consent
+	allRows         consentv1.EventKind // 0 if there is none
 }
 
 // mappedField is a field with its column.
@@ -36,7 +37,7 @@ var (
 func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	f.addPartitions()
 
-	l := &mappedLayout{options: o}
+	l := &mappedLayout{options: o, allRows: f.allRows()}
 	hasEvents, hasFacts := false, false
 	var mapped []column
 	uses := map[column]string{}
@@ -145,6 +146,10 @@ func (l *mappedLayout) addEvents(b *eventBuilder, cells []string) error {
 			errs[f.group] = fmt.Errorf("%s: %w", f.name, err)
 		}
 	}
+	if isDenialKind(l.allRows) && !b.hasKind(l.allRows) {
+		b.addListed(l.allRows, interval{})
+	}
+
 	first := errs[eventField]
 	if granted.isZero() && l.defaultsToGrant && len(b.events) == 0 && first == nil {
 		if granted = l.options.defaultTime(); l.options.At.IsZero() {

@@ -186,13 +186,12 @@ func (r *Reader) limitAllRows() error {
 			return fmt.Errorf("there is no column %s; there are %s", quoteValue(name), quoteNames(r.header))
 		}
 	}
-	hasConsents := func(c consentColumn) bool {
-		return c.role == roleConsent || c.role == roleDoubleOptIn
+	if r.isOneTable() {
+		return nil
 	}
 	for _, f := range r.files {
 		l, isAuto := f.layout.(*autoLayout)
-		if isAuto && len(r.files) > 1 && l.allRows == r.options.AllRows &&
-			(l.consent.showsSubscribers || slices.ContainsFunc(l.consent.columns, hasConsents)) {
+		if isAuto && l.allRows == r.options.AllRows && l.consent.showsConsents() {
 			l.allRows = 0
 		}
 	}

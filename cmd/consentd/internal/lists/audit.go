@@ -101,6 +101,10 @@ func (f *auditFlags) setOptions() error {
 				"list", consents.flag)
 		}
 	}
+	if o.SubjectsOnly && (o.AllRows != 0 || len(o.ListRows) > 0) {
+		return cli.UsageErrorf("--format csv uses only the records, and would ignore --all-rows: " +
+			"leave out --format")
+	}
 	return f.setTimes()
 }
 

@@ -10,6 +10,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/consentd/consentd/client"
@@ -109,7 +110,23 @@ func withList(
 	if len(list.Questions()) > 0 {
 		saveAnswers(c, f, list)
 	}
+	warnIgnoredAllRows(c, list)
 	return use(server.Client, list, paths)
+}
+
+// warnIgnoredAllRows names the first files to which --all-rows doesn't apply.
+func warnIgnoredAllRows(c *cli.Context, list *lists.Reader) {
+	files := slices.DeleteFunc(list.Schemas(), func(s lists.Schema) bool { return !s.IgnoresAllRows })
+	for _, file := range files[:min(len(files), maxShownFiles)] {
+		advice := ""
+		if len(file.SilentStatuses) > 0 {
+			word := file.SilentStatuses[0]
+			advice = fmt.Sprintf(". If the status %q is a consent, add --status %q", word,
+				word+"=subscribed")
+		}
+		c.Messagef("consentd: --all-rows doesn't apply to %s, whose rows say who agreed and who "+
+			"didn't%s", cli.OneLine(file.File), advice)
+	}
 }
 
 // preview visits the first rows of a list until visit returns false, and rewinds the list. It

@@ -65,7 +65,8 @@ func fileOutputs(list *lists.Reader) []fileOutput {
 		for _, row := range file.Examples {
 			example := exampleOutput{Line: row.Line, Subject: row.Subject, Events: []exampleEvent{}}
 			for _, event := range row.Events {
-				if slices.Contains(row.OtherIDs, event.GetSubject()) {
+				isRepeated := !row.IsCounted(event) && row.OtherChannel(event) == ""
+				if isRepeated || slices.Contains(row.OtherIDs, event.GetSubject()) {
 					continue
 				}
 				one := exampleEvent{Kind: cli.NameOf(event.GetKind())}

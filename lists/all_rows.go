@@ -1,0 +1,72 @@
+package lists
+
+import (
+	"slices"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// allRows returns the event that the caller has stated for each row of the file, or 0.
+func (f *file) allRows() consentv1.EventKind {
+	for name, kind := range f.options.ListRows {
+		if f.isCalled(name) {
+			return kind
+		}
+	}
+	return f.options.AllRows
+}
+
+// isOneTable reports whether there is a single list, or the parts of one: text files with the same
+// columns, and without a name that sets one apart.
+func (r *Reader) isOneTable() bool {
+	isApart := func(f *file) bool {
+		_, meaning := f.denialTitle()
+		return f.sheet != nil || meaning != statusMissing || namesSubscribers(f.folder+f.name) ||
+			len(f.partitions) > 0 || !slices.Equal(f.header, r.files[0].header)
+	}
+	return len(r.files) == 1 || !slices.ContainsFunc(r.files, isApart)
+}
+
+// showsConsents reports whether a list shows who consented.
+func (c *consentColumns) showsConsents() bool {
+	return c.showsSubscribers || slices.ContainsFunc(c.columns, func(used consentColumn) bool {
+		return used.role == roleConsent || used.role == roleDoubleOptIn
+	})
+}
+
+// ignoresAllRows reports whether the caller has stated an event for each row of the file, which its
+// rows don't get because they say themselves who consented.
+func (f *file) ignoresAllRows() bool {
+	stated := f.allRows()
+	l, isAuto := f.layout.(*autoLayout)
+
+	switch {
+	case stated == 0:
+		return false
+	case f.format == NDJSON:
+		return true
+	case !isAuto:
+		return false
+	}
+	return l.allRows == 0 ||
+		stated == consentv1.EventKind_EVENT_KIND_GRANTED && l.consent.hasConsentFlag
+}
+
+// silentStatuses returns the words in columns of statuses that record nothing.
+func (s *inferredSchema) silentStatuses(c *consentColumns) []string {
+	var silent []string
+	for _, used := range c.columns {
+		if used.role != roleStatus {
+			continue
+		}
+		for word := range s.profile.columns[used.column].words {
+			var said consentState
+			c.readCell(&said, &used, word)
+			if said.status == statusMissing || said.status == statusNone {
+				silent = append(silent, word)
+			}
+		}
+	}
+	slices.Sort(silent)
+	return slices.Compact(silent)
+}
