@@ -3,6 +3,7 @@
 package dates
 
 import (
+	"errors"
 	"math"
 	"slices"
 	"strconv"
@@ -77,6 +78,8 @@ type Column struct {
 	Stated Order
 	// HasClock is set if a value has a time of day.
 	HasClock bool
+	// LacksZone is set if a value has a time of day without a zone, and is no placeholder.
+	LacksZone bool
 
 	now                time.Time // distinguishes 31-05-23 from a day in 2031
 	possible           orderSet  // the orders that fit all values so far
@@ -110,6 +113,10 @@ func (c *Column) Observe(text string) {
 	c.values++
 	written, ok := parse(text)
 	c.HasClock = c.HasClock || written.precision > 0
+	if !c.LacksZone && written.precision > 0 && written.zone == nil {
+		_, err := c.Read(text)
+		c.LacksZone = !errors.Is(err, ErrNoDate)
+	}
 	isName := func(part datePart) bool { return part.digits == 0 }
 	if !ok || written.parts[0].digits >= 4 ||
 		slices.ContainsFunc(written.parts[:written.count], isName) {

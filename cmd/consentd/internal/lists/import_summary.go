@@ -25,6 +25,8 @@ type fileOutput struct {
 	MinutesOnly bool            `json:"minutes_only,omitempty"`
 	DaysOnly    bool            `json:"days_only,omitempty"`
 	Examples    []exampleOutput `json:"examples"`
+
+	LacksZone bool `json:"-"` // a time of day names no zone
 }
 
 type columnOutput struct {
@@ -57,7 +59,7 @@ func fileOutputs(list *lists.Reader) []fileOutput {
 		out := fileOutput{
 			File: file.File, Format: file.Format, Unused: slices.Concat([]string{}, file.Unused),
 			Timezone: file.Zone, DateOrder: file.DateOrder.String(), MinutesOnly: file.MinutesOnly,
-			DaysOnly: file.DaysOnly,
+			DaysOnly: file.DaysOnly, LacksZone: file.LacksZone,
 		}
 		for _, column := range file.Columns {
 			out.Columns = append(out.Columns, columnOutput{column.Column, column.Meaning})
@@ -183,7 +185,7 @@ func (l *fileOutput) table(w io.Writer) {
 	switch {
 	case l.Timezone != "":
 		fmt.Fprintf(w, "  time zone\t%s\n", l.Timezone)
-	case hasDatedConsents && !l.DaysOnly: // another zone would make a difference
+	case hasDatedConsents && l.LacksZone: // another zone would make a difference
 		fmt.Fprint(w, "  time zone\tnot known: say it, as --timezone Europe/Berlin\n")
 	}
 	for i, example := range l.Examples {

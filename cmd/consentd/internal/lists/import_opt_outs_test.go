@@ -1,0 +1,175 @@
+package lists
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+// startRecommender starts a server with a permission that isn't advertising, and one that is.
+func startRecommender(t *testing.T) (addr string) {
+	t.Helper()
+	return clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", `purposes:
+  reco: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+  newsletter: {bases: [consent], direct_marketing: true, channels: {email: }}
+`))
+}
+
+// TestLostOptOutFails imports a usable row and a faulty one, in both orders.
+func TestLostOptOutFails(t *testing.T) {
+	t.Parallel()
+	addr := startRecommender(t)
+	long := strings.Repeat("0", 256<<10)
+
+	type form struct{ header, usable, flags string }
+	const event = `{"subject": "al", "kind": "OBJECTED"}`
+	const table, row = "email,left\n", "al@example.com,2025-01-02"
+	events := form{"", event, ""}
+	ndjson := form{"", event, "--format ndjson"}
+	auto := form{"email,unsubscribed_at\n", row, "--permission newsletter/email"}
+	mapped := form{table, row, "--permission reco --map subject=email --map withdrawn_at=left"}
+	plain := form{"email,name\n", "al@example.com,Al",
+		"--permission newsletter/email --all-rows withdrawn"}
+	mailchimp := form{"Email Address,UNSUB_TIME\n", row,
+		"--permission newsletter/email --format mailchimp"}
+
+	for _, tt := range []struct {
+		name string
+		form
+		faulty string
+		isLost bool
+	}{
+		{"a number as id", events, `{"subject": 3001, "kind": "OBJECTED"}`, true},
+		{"an odd time", events, `{"subject": "b", "kind": "withdrawn", "occurred_at": 17}`, true},
+		{"a further key", ndjson, `{"subject": "b", "kind": "OBJECTED", "x": 1}`, true},
+		{"a cut end", events, `{"subject": "b", "ki`, true},
+		{"a cut start", events, `ject": "b", "kind": "OBJECTED"}`, true},
+		{"a cut consent", events, `{"subject": "b", "kind": "GRANTED", "sc` + event, true},
+		{"two kinds", events, `{"subject": "b", "kind": "OBJECTED", "kind": "GRANTED"}`, true},
+		{"a misspelt kind", events, `{"subject": "b", "kind": "OBJECT"}`, true},
+		{"no kind", events, `{"subject": "b"}`, true},
+		{"no id", ndjson, `{"kind": "OBJECTED"}`, true},
+		{"a long line", events, `{"subject": "` + long + `", "kind": "OBJECTED"}`, true},
+		{"refused by the server", events,
+			`{"subject": "b", "kind": "WITHDRAWN", "scope": {"permissions": ["A B"]}}`, true},
+		{"a long row", auto, "b@example.com," + long, true},
+		{"a stray quote", auto, `"b@example.com"x,2025-01-02`, true},
+		{"a long id, mapped", mapped, long[:2000] + ",2025-01-02", true},
+		{"a broken address in a plain list", plain, "b.example.com,Bo", true},
+		{"a broken address of Mailchimp", mailchimp, "b.example.com,2025-01-02", true},
+
+		{"a faulty consent", events, `{"subject": 3001, "kind": "GRANTED"}`, false},
+		{"a consent without a time", ndjson, `{"subject": "b", "kind": "GRANTED"}`, false},
+		{"a broken address without an opt-out", auto, "b.example.com,0", false},
+		{"a row about nobody", auto, ",2025-01-02", false},
+	} {
+		want := cli.ExitDone
+		if tt.isLost {
+			want = cli.ExitFailed
+		}
+		for _, rows := range []string{tt.usable + "\n" + tt.faulty, tt.faulty + "\n" + tt.usable} {
+			path := clitest.WriteFile(t, "list", tt.header+rows)
+			got := clitest.Ask(t, addr, append([]string{"import", path}, strings.Fields(tt.flags)...)...)
+			if got.Code != want || !strings.Contains(got.Stdout, " 1 rejected") {
+				t.Errorf("%s, %.30q: exit code %d, want %d and one rejected row\n%s%s", tt.name, rows,
+					got.Code, want, got.Stdout, got.Stderr)
+			}
+		}
+	}
+}
+
+func TestOnlyEventIsFaulty(t *testing.T) {
+	t.Parallel()
+	path := clitest.WriteFile(t, "events.ndjson",
+		`{"subject": "al", "kind": "WITHDRAWN", "occurred_at": "2025-02-17 10:00:00 UTC"}`)
+
+	got := clitest.Ask(t, clitest.ShareServer(t), "import", path)
+	if !strings.Contains(got.Stderr, "occurred_at") || strings.Contains(got.Stderr, "--permission") {
+		t.Errorf("the message doesn't name the field:\n%s", got.Stderr)
+	}
+}
+
+func TestAllRowsDenyThePermission(t *testing.T) {
+	t.Parallel()
+	addr := startRecommender(t)
+	for id, flags := range map[string]string{
+		"c-1": "--all-rows objected",
+		"c-2": "--all-rows objected --map subject=user_id --at 2025-01-02 --column user_id",
+		"c-3": "--all-rows withdrawn --map subject=user_id --map granted_at=agreed",
+	} {
+		path := clitest.WriteFile(t, "ids.csv", "user_id,agreed\n"+id+",\n")
+		out := clitest.Must(t, addr,
+			append([]string{"import", path, "--permission", "reco"}, strings.Fields(flags)...)...)
+		if !strings.Contains(out, "recorded: 1 ") {
+			t.Errorf("%s: the summary doesn't count one opt-out:\n%s", flags, out)
+		}
+		if got := clitest.Ask(t, addr, "check", id, "reco"); !strings.Contains(got.Stdout, "DENY") {
+			t.Errorf("%s: %s", flags, got.Stdout)
+		}
+	}
+
+	path := clitest.WriteFile(t, "ids.csv", "user_id\nc-4\n")
+	for _, format := range []string{"", "auto", "csv"} {
+		got := clitest.Ask(t, addr, "audit", path, "--permission", "reco", "--all-rows", "objected",
+			"--format", format, "--only", "allow", "--out", "-")
+		if strings.Contains(got.Stdout, "c-4") {
+			t.Errorf("audit --format %q allows the objector", format)
+		}
+	}
+}
+
+// TestAllRowsOfParts imports the parts of one table, which has the times of the earlier consents.
+func TestAllRowsOfParts(t *testing.T) {
+	t.Parallel()
+	const header = "email,subscribed_at\n"
+	first := clitest.WriteFile(t, "part-0.csv", header+"a@example.com,2024-01-02\n")
+	second := clitest.WriteFile(t, "part-1.csv", header+"b@example.com,2024-01-02\n")
+
+	out := clitest.Must(t, clitest.ShareServer(t),
+		importArgs(first, second, "--all-rows", "withdrawn", "--dry-run")...)
+	if !strings.Contains(out, "recorded: 2 withdrawals") {
+		t.Errorf("the flag is ignored:\n%s", out)
+	}
+}
+
+func TestUnusedAllRowsIsSaid(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	for _, tt := range []struct{ list, kind, want string }{
+		{"uuid,email,name,attributes,status\n1,al@example.com,Al,{},enabled\n", "granted",
+			`--status "enabled=subscribed"`},
+		{"email,newsletter\nal@example.com,\n", "granted", "--all-rows doesn't apply"},
+		{`{"subject": "al", "kind": "OBJECTED"}`, "withdrawn", "--all-rows doesn't apply"},
+		{"email\nal@example.com\n", "granted", ""},
+	} {
+		got := clitest.Ask(t, addr, importArgs(clitest.WriteFile(t, "list.csv", tt.list), "--dry-run",
+			"--all-rows", tt.kind, "--at", "2024-06-01",
+			"--answers", filepath.Join(t.TempDir(), answersName))...)
+		isSaid := strings.Contains(got.Stderr, "--all-rows")
+		if isSaid != (tt.want != "") || !strings.Contains(got.Stderr, tt.want) {
+			t.Errorf("%q: got %q, want %q", tt.list, got.Stderr, tt.want)
+		}
+	}
+}
+
+func TestZoneIsOnlyAskedIfMissing(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	for times, wantAsked := range map[string]bool{
+		"2024-01-05T10:00:00Z,":                       false,
+		"2024-01-05 10:00:00 UTC,0001-01-01 00:00:00": false,
+		"2024-01-05 10:00:00 +0100,NA":                false,
+		"2024-01-05 10:00:00,":                        true,
+		"2024-01-05T10:00:00Z,2023-01-05 10:00:00":    true,
+	} {
+		path := clitest.WriteFile(t, "list.csv",
+			"email,subscribed_at,unsubscribed_at\nal@example.com,"+times)
+		out := clitest.Must(t, addr, importArgs(path, "--dry-run")...)
+		if strings.Contains(out, "--timezone") != wantAsked {
+			t.Errorf("%s: want the advice: %t\n%s", times, wantAsked, out)
+		}
+	}
+}
