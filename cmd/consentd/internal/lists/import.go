@@ -44,7 +44,7 @@ terminal, it writes the questions to that file. Their rows wait until you have f
 
 An unusable row is reported with its line and reason, and the import goes on. Repeat an interrupted
 import: the same list changes nothing, unless an opt-out in it is dated in the future. The exit code
-is 1 if rows wait for an answer, or if no row could be used.
+is 1 if an opt-out may be lost, if rows wait for an answer, or if no row could be used.
 
 --follow records events from standard input, one JSON object a line. It prints each line's position
 once the line is stored. After SIGTERM, it records what it has read. Consents wait while the server
