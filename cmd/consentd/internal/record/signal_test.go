@@ -163,13 +163,13 @@ func TestRecordSignal(t *testing.T) {
 	addr := startAdvertiser(t)
 	for _, tt := range []struct {
 		text, kind, decision, reason string
-		hour                         time.Duration
+		hour                         int
 		code                         int
 	}{
 		{allAgreed, "GRANTED", "ALLOW", "CONSENT", 9, cli.ExitDone},
 		{allRefused, "REFUSED", "DENY", "REFUSED", 10, cli.ExitDenied},
 	} {
-		at := yesterday.Add(tt.hour * time.Hour).Format(time.RFC3339)
+		at := yesterday.Add(time.Duration(tt.hour) * time.Hour).Format(time.RFC3339)
 		record := clitest.Call{
 			Args: []string{
 				"record", "signal", "anna", "--tc-string", "-", "--at", at, "-o", "json",
