@@ -41,16 +41,16 @@ func Unmarshal(text []byte, m proto.Message) error {
 		return nil
 	}
 	s := search{text: text}
-	wrong, isWrong := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage)))
+	wrong, isWrong := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(ignored)))
 	switch {
 	case len(bytes.TrimSpace(text)) == 0:
 		return &Fault{Root, "it is empty: send a JSON object"}
 	case !utf8.Valid(text):
 		return &Fault{Root, "not valid UTF-8: convert it"}
 	case isWrong:
-		return &Fault{Root, "it isn't valid JSON at " + s.at(max(wrong.Offset-1, 0))}
+		return &Fault{Root, "it isn't valid JSON at " + s.at(max(int(wrong.Offset)-1, 0))}
 	}
-	if fault := s.message(m.ProtoReflect(), text, 0, "", 0); fault != nil {
+	if fault := s.message(m.ProtoReflect(), part{text: text}.trimmed(), "", 0); fault != nil {
 		return fault
 	}
 	if s.end > 0 {
@@ -58,6 +58,12 @@ func Unmarshal(text []byte, m proto.Message) error {
 	}
 	return &Fault{Root, "it can't be read as " + string(m.ProtoReflect().Descriptor().Name())}
 }
+
+// ignored is any JSON value. Decoding it only checks the syntax.
+type ignored struct{}
+
+// UnmarshalJSON keeps nothing.
+func (*ignored) UnmarshalJSON([]byte) error { return nil }
 
 // search finds the first fault. It is separate from decoding, whose own errors repeat the input.
 type search struct {
@@ -67,8 +73,8 @@ type search struct {
 }
 
 // at returns the position of an offset, as people count.
-func (s *search) at(offset int64) string {
-	before := s.text[:min(int(offset), len(s.text))]
+func (s *search) at(offset int) string {
+	before := s.text[:min(offset, len(s.text))]
 	line := bytes.Count(before, []byte("\n")) + 1
 	column := utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]) + 1
 	if !bytes.Contains(s.text, []byte("\n")) { // it may be a line of a file
@@ -77,26 +83,28 @@ func (s *search) at(offset int64) string {
 	return fmt.Sprintf("line %d, column %d", line, column)
 }
 
-// message finds the first fault in the JSON of a message. The offset is its place in the input.
-func (s *search) message(
-	m protoreflect.Message, text []byte, offset int64, path string, depth int,
-) *Fault {
+// message finds the first fault in the JSON of a message.
+func (s *search) message(m protoreflect.Message, object part, path string, depth int) *Fault {
 	where := cmp.Or(path, Root)
-	d := json.NewDecoder(bytes.NewReader(text))
-	switch open, err := d.Token(); {
-	case err != nil || depth > maxDepth:
+	switch first := object.text[0]; {
+	case depth > maxDepth:
 		return &Fault{where, "it is nested too deeply"}
-	case open == nil: // null counts as left out
+	case first == 'n': // null counts as left out
 		return nil
-	case open != json.Delim('{'):
+	case first != '{':
 		return &Fault{where, "it must be an object in { }"}
 	}
 	seen := map[string]bool{}
-	for d.More() {
-		name, _ := d.Token() // the syntax is right
-		key, _ := name.(string)
-		begins := offset + d.InputOffset() - int64(len(key)) - 2
-		value := next(d)
+	var quotedKey part
+	for i, member := range object.values() {
+		if i%2 == 0 {
+			quotedKey = member
+			continue
+		}
+		var key string
+		_ = json.Unmarshal(quotedKey.text, &key) // the syntax is right
+		value := member.text
+
 		fields := m.Descriptor().Fields()
 		field := cmp.Or(fields.ByJSONName(key), fields.ByTextName(key))
 		if field == nil {
@@ -110,27 +118,27 @@ func (s *search) message(
 			} else if len(names) == 0 {
 				remedy = "send {}"
 			}
-			return &Fault{where, s.at(begins) + " has a field that doesn't exist: " + remedy}
+			position := s.at(quotedKey.offset)
+			return &Fault{where, position + " has a field that doesn't exist: " + remedy}
 		}
 		group := string(field.Name())
-		part := strings.TrimPrefix(path+"."+group, ".")
+		fieldPath := strings.TrimPrefix(path+"."+group, ".")
 		if one := field.ContainingOneof(); one != nil && !one.IsSynthetic() {
 			group = "oneof " + string(one.Name())
 		}
 		if seen[group] && !isNull(value) {
-			return &Fault{part, "it is given twice, or beside another field that excludes it"}
+			return &Fault{fieldPath, "it is given twice, or beside another field that excludes it"}
 		}
 		seen[group] = seen[group] || !isNull(value)
-		begins = offset + d.InputOffset() - int64(len(value))
 		var fault *Fault
 		switch {
 		case isNull(value):
 		case field.IsList():
-			fault = s.list(m, field, value, begins, part, depth)
+			fault = s.list(m, field, member, fieldPath, depth)
 		case isNested(field):
-			fault = s.message(m.NewField(field).Message(), value, begins, part, depth+1)
-		case !fits(m, field, value) && !s.lengthen(field, value, begins):
-			fault = &Fault{part, expected(field)}
+			fault = s.message(m.NewField(field).Message(), member, fieldPath, depth+1)
+		case !fits(m, field, value) && !s.lengthen(field, member):
+			fault = &Fault{fieldPath, expected(field)}
 		}
 		if fault != nil {
 			return fault
@@ -139,38 +147,27 @@ func (s *search) message(
 	return nil
 }
 
-// next returns the next value of an object or a list, whose syntax is right.
-func next(d *json.Decoder) (value json.RawMessage) {
-	if d.Decode(&value) != nil {
-		return json.RawMessage("null")
-	}
-	return value
-}
-
 func isNull(value []byte) bool { return string(value) == "null" }
 
 func (s *search) list(
-	m protoreflect.Message, field protoreflect.FieldDescriptor, text []byte, offset int64,
-	path string, depth int,
+	m protoreflect.Message, field protoreflect.FieldDescriptor, list part, path string, depth int,
 ) *Fault {
-	d := json.NewDecoder(bytes.NewReader(text))
-	if open, err := d.Token(); err != nil || open != json.Delim('[') {
+	if list.text[0] != '[' {
 		return &Fault{path, "it must be a list in [ ]"}
 	}
-	for i := 0; d.More(); i++ {
-		value := next(d)
+	for i, member := range list.values() {
+		value := member.text
 		element := fmt.Sprintf("%s[%d]", path, i)
-		begins := offset + d.InputOffset() - int64(len(value))
 		switch {
 		case isNull(value):
 			return &Fault{element, "it is null: leave it out"}
 		case isNested(field):
 			nested := m.NewField(field).List().NewElement().Message()
-			if fault := s.message(nested, value, begins, element, depth+1); fault != nil {
+			if fault := s.message(nested, member, element, depth+1); fault != nil {
 				return fault
 			}
 		case !fits(m, field, slices.Concat([]byte("["), value, []byte("]"))) &&
-			!s.lengthen(field, value, begins):
+			!s.lengthen(field, member):
 			return &Fault{element, expected(field)}
 		}
 	}
@@ -179,17 +176,17 @@ func (s *search) list(
 
 // lengthen adds the prefix to the name of an enum's value that lacks it, and reports whether there
 // is such a value. It is called in the order of the input.
-func (s *search) lengthen(field protoreflect.FieldDescriptor, value []byte, begins int64) bool {
+func (s *search) lengthen(field protoreflect.FieldDescriptor, value part) bool {
 	var name string
-	if field.Kind() != protoreflect.EnumKind || json.Unmarshal(value, &name) != nil {
+	if field.Kind() != protoreflect.EnumKind || json.Unmarshal(value.text, &name) != nil {
 		return false
 	}
 	name = enumPrefix(field) + strings.ToUpper(name)
 	if known := field.Enum().Values().ByName(protoreflect.Name(name)); known == nil {
 		return false
 	}
-	s.long = append(append(s.long, s.text[s.end:begins]...), `"`+name+`"`...)
-	s.end = int(begins) + len(value)
+	s.long = append(append(s.long, s.text[s.end:value.offset]...), `"`+name+`"`...)
+	s.end = value.offset + len(value.text)
 	return true
 }
 

@@ -1,0 +1,60 @@
+package strictjson
+
+import (
+	"bytes"
+	"iter"
+)
+
+// part is a piece of the input. It shares the input's memory: a json.Decoder would copy a large
+// request several times for each level of nesting.
+type part struct {
+	text   []byte
+	offset int // in the input
+}
+
+// trimmed returns the part without its leading blanks, commas and colons.
+func (p part) trimmed() part {
+	return p.from(len(p.text) - len(bytes.TrimLeft(p.text, " \t\r\n,:")))
+}
+
+func (p part) from(start int) part { return part{p.text[start:], p.offset + start} }
+
+// values returns the elements of a list, or the keys and values of an object in turn. The syntax
+// has to be right.
+func (p part) values() iter.Seq2[int, part] {
+	return func(yield func(int, part) bool) {
+		rest := p.from(1).trimmed()
+		for i := 0; rest.text[0] != ']' && rest.text[0] != '}'; i++ {
+			size := valueSize(rest.text)
+			if !yield(i, part{rest.text[:size], rest.offset}) {
+				return
+			}
+			rest = rest.from(size).trimmed()
+		}
+	}
+}
+
+// valueSize returns the size of the first value in the rest of a list or an object.
+func valueSize(text []byte) int {
+	if first := text[0]; first != '"' && first != '[' && first != '{' {
+		return bytes.IndexAny(text, " \t\r\n,]}")
+	}
+
+	depth, isQuoted := 0, false
+	for i := 0; ; i++ {
+		switch c := text[i]; {
+		case c == '"':
+			isQuoted = !isQuoted
+		case c == '\\':
+			i++
+		case isQuoted:
+		case c == '[' || c == '{':
+			depth++
+		case c == ']' || c == '}':
+			depth--
+		}
+		if depth == 0 && !isQuoted {
+			return i + 1
+		}
+	}
+}
