@@ -65,16 +65,21 @@ func (q *BatchQuestions) read(text string) error {
 func (q *BatchQuestions) readFast(text string) bool {
 	q.Reset()
 	r := fieldReader{left: text}
-	texts := 0 // at least the number of questions, so that the lists needn't grow
+	questions := 0 // counted first, so that the lists needn't grow
 	for fields := r; fields.more(); {
-		if fields.tag()&7 == varintType {
-			fields.varint()
-		} else {
+		switch tag := fields.tag(); {
+		case tag == 2<<3|bytesType:
 			fields.lengthDelimited()
-			texts++
+			questions++
+		case tag&7 == bytesType && tag < 0x80:
+			fields.lengthDelimited()
+		case tag&7 == varintType && tag < 0x80:
+			fields.varint()
+		default: // what follows could be mistaken for questions
+			fields.slow = true
 		}
 	}
-	q.List, q.names = slices.Grow(q.List, texts), slices.Grow(q.names, texts)
+	q.List, q.names = slices.Grow(q.List, questions), slices.Grow(q.names, questions)
 	for r.more() {
 		switch r.tag() {
 		case 1<<3 | bytesType:
