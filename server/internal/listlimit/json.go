@@ -1,0 +1,230 @@
+package listlimit
+
+import (
+	"bytes"
+	"encoding/hex"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+const (
+	// framing is the least size of a tag and a length in the binary encoding.
+	framing = 2
+	// maxKeyBytes is more than the name of any field has.
+	maxKeyBytes = 64
+	// unicodeEscape is the size of an escape such as \u0061.
+	unicodeEscape = 6
+)
+
+// CountJSON counts a request in JSON.
+func (s *Schema) CountJSON(text []byte) Result {
+	c := jsonCounter{counter: counter{schema: s}, text: text}
+	if c.peek() == '{' {
+		c.object(s.root, new(lengths))
+	}
+	return Result{MinSize: c.minSize, Excess: c.excess()}
+}
+
+// jsonCounter reads JSON leniently: commas and colons are blanks to it.
+type jsonCounter struct {
+	counter
+	text    []byte
+	at      int
+	minSize int
+}
+
+// peek skips to the next token, and returns its first byte. It returns '}' at the end of the text.
+func (c *jsonCounter) peek() byte {
+	for ; c.at < len(c.text); c.at++ {
+		if b := c.text[c.at]; !isSeparator(b) {
+			return b
+		}
+	}
+	return '}'
+}
+
+func isSeparator(b byte) bool { return b <= ' ' || b == ',' || b == ':' }
+
+func isOpening(b byte) bool { return b == '{' || b == '[' }
+
+func isClosing(b byte) bool { return b == '}' || b == ']' }
+
+// object reads a message, from its opening bracket on.
+func (c *jsonCounter) object(m *message, in *lengths) {
+	c.at++
+	for !isClosing(c.peek()) {
+		var f *field
+		if c.peek() == '"' {
+			f = m.byKey(c.quoted())
+		}
+
+		switch {
+		case f == nil:
+			c.skipValue()
+		case !f.isList:
+			c.value(f, in)
+		case c.peek() == '[':
+			c.list(f, in)
+		default:
+			c.skipValue()
+		}
+	}
+	c.at++
+}
+
+// list reads a list, from its opening bracket on.
+func (c *jsonCounter) list(f *field, in *lengths) {
+	c.at++
+	for !isClosing(c.peek()) {
+		c.add(f, in, 1)
+		c.value(f, in)
+	}
+	c.at++
+}
+
+// value reads the value of a field, or an element of its list.
+func (c *jsonCounter) value(f *field, in *lengths) {
+	first := c.peek()
+	isText := f.kind == protoreflect.StringKind || f.kind == protoreflect.BytesKind
+	switch {
+	case first == '{' && f.message != nil:
+		c.minSize += framing
+		c.nested(f, in)
+	case first == '"' && isText:
+		size := minTextSize(c.quoted(), f.kind)
+		if size > 0 || f.isList {
+			c.minSize += framing + size
+		}
+	case f.isList:
+		c.minSize++
+		c.skipValue()
+	default:
+		c.skipValue()
+	}
+}
+
+func (c *jsonCounter) nested(f *field, in *lengths) {
+	if !c.enter(f, in) {
+		c.skipValue()
+		return
+	}
+	if f.isList {
+		var own lengths
+		c.object(f.message, &own)
+	} else {
+		c.object(f.message, in)
+	}
+	c.leave()
+}
+
+// skipValue skips a value of any depth. It skips nothing at a closing bracket.
+func (c *jsonCounter) skipValue() {
+	for depth := 0; ; {
+		switch b := c.peek(); {
+		case c.at >= len(c.text), isClosing(b) && depth == 0:
+			return
+		case isClosing(b):
+			depth--
+			c.at++
+		case isOpening(b):
+			depth++
+			c.at++
+		case b == '"':
+			c.quoted()
+		default:
+			c.skipLiteral()
+		}
+		if depth == 0 {
+			return
+		}
+	}
+}
+
+// skipLiteral skips a number, true, false or null.
+func (c *jsonCounter) skipLiteral() {
+	for ; c.at < len(c.text); c.at++ {
+		if b := c.text[c.at]; isSeparator(b) || isOpening(b) || isClosing(b) || b == '"' {
+			return
+		}
+	}
+}
+
+// quoted reads a string, and returns the text between its quotes.
+func (c *jsonCounter) quoted() []byte {
+	rest := c.text[c.at+1:]
+	end := 0
+	for ; end < len(rest) && rest[end] != '"'; end++ {
+		if rest[end] == '\\' {
+			end++
+		}
+	}
+	c.at += end + len(`""`)
+	return rest[:min(end, len(rest))]
+}
+
+// minTextSize returns a lower bound of the bytes that the text of a string stands for.
+func minTextSize(quoted []byte, kind protoreflect.Kind) int {
+	plain, escapes := 0, 0
+	for {
+		before, after, found := bytes.Cut(quoted, []byte(`\`))
+		plain += len(before)
+		if !found || len(after) == 0 {
+			break
+		}
+
+		escapes++
+		quoted = after[1:]
+		if after[0] == 'u' {
+			quoted = after[min(unicodeEscape-1, len(after)):]
+		}
+	}
+
+	if kind == protoreflect.StringKind {
+		return plain + escapes
+	}
+	// Base64 ignores line ends, which are escapes. Up to two characters are padding.
+	return max(plain-2, 0) * 3 / 4
+}
+
+// byKey returns the field for the text of a key, or nil.
+func (m *message) byKey(quoted []byte) *field {
+	var buffer [maxKeyBytes]byte
+	key := quoted
+	if bytes.IndexByte(quoted, '\\') >= 0 {
+		key = unescapeKey(buffer[:0], quoted)
+	}
+
+	for _, f := range m.fields {
+		if string(key) == f.name || string(key) == f.jsonName {
+			return f
+		}
+	}
+	return nil
+}
+
+// unescapeKey appends a key without its escapes. It returns nil if no field can have that name.
+// Names consist of ASCII letters, digits and _, whose only escapes are like \u0061.
+func unescapeKey(key, quoted []byte) []byte {
+	for len(quoted) > 0 {
+		if len(key) == maxKeyBytes {
+			return nil
+		}
+		if quoted[0] != '\\' {
+			key = append(key, quoted[0])
+			quoted = quoted[1:]
+			continue
+		}
+
+		digits, isASCII := bytes.CutPrefix(quoted, []byte(`\u00`))
+		if !isASCII || len(digits) < 2 {
+			return nil
+		}
+		var character [1]byte
+		if _, err := hex.Decode(character[:], digits[:2]); err != nil {
+			return nil
+		}
+		key = append(key, character[0])
+		quoted = digits[2:]
+	}
+	return key
+}

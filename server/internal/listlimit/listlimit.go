@@ -1,0 +1,211 @@
+// Package listlimit counts the elements of a request's lists in its encoding, so that a request
+// that is too large can be refused before it is built. An empty element takes two or three bytes
+// to send, and up to a hundred times as much to build.
+//
+// The package doesn't validate the encoding. It counts at least the elements that a decoder would
+// build before its first error, and leaves that error to the decoder. It allocates nothing for an
+// element.
+package listlimit
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+const (
+	// maxDepth limits the nesting of messages. No valid request has more than five levels.
+	maxDepth = 32
+	// maxLists is the number of different list fields that a type of request may have.
+	maxLists = 16
+)
+
+// Limit is the limit of a list field. The zero Limit allows any number of elements.
+type Limit struct {
+	Each  int // elements of one list
+	Total int // elements of all lists of this field in a request; 0 for no limit
+	// Slack is the number of elements beyond Each or Total that a request may have, in all lists of
+	// this field together. The request's handler refuses these elements.
+	Slack  int
+	Remedy string // what the caller can do
+}
+
+// Schema has the fields and the limits of a type of request. It is safe for concurrent use.
+type Schema struct {
+	root  *message
+	lists []*field // by slot
+}
+
+// message has the fields of a type of message. There are too few for a map to be faster.
+type message struct{ fields []*field }
+
+type field struct {
+	name, jsonName string
+	number         protoreflect.FieldNumber
+	kind           protoreflect.Kind
+	message        *message // nil unless the field's values are messages
+
+	isList bool
+	slot   int // index of a list in Schema.lists
+	limit  Limit
+}
+
+// New returns the schema of a type of request. It calls limitOf once for each list field, also for
+// those of nested messages. It returns an error for a map, and for over 16 list fields.
+func New(
+	request protoreflect.MessageDescriptor, limitOf func(protoreflect.FieldDescriptor) Limit,
+) (*Schema, error) {
+	b := builder{limitOf: limitOf, known: map[protoreflect.FullName]*message{}}
+	root, err := b.message(request)
+	if err != nil {
+		return nil, err
+	}
+	return &Schema{root: root, lists: b.lists}, nil
+}
+
+type builder struct {
+	limitOf func(protoreflect.FieldDescriptor) Limit
+	known   map[protoreflect.FullName]*message // a message may contain its own type
+	lists   []*field
+}
+
+func (b *builder) message(descriptor protoreflect.MessageDescriptor) (*message, error) {
+	if m := b.known[descriptor.FullName()]; m != nil {
+		return m, nil
+	}
+	m := new(message)
+	b.known[descriptor.FullName()] = m
+
+	for i := range descriptor.Fields().Len() {
+		f, err := b.field(descriptor.Fields().Get(i))
+		if err != nil {
+			return nil, err
+		}
+		m.fields = append(m.fields, f)
+	}
+	return m, nil
+}
+
+func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err error) {
+	if descriptor.IsMap() {
+		return nil, fmt.Errorf("the entries of the map %s can't be counted: make it a list",
+			descriptor.FullName())
+	}
+	f = &field{
+		name: descriptor.TextName(), jsonName: descriptor.JSONName(),
+		number: descriptor.Number(), kind: descriptor.Kind(), isList: descriptor.IsList(),
+	}
+
+	if f.isList {
+		if len(b.lists) == maxLists {
+			return nil, fmt.Errorf("%s is one of over %d lists in a request: raise maxLists",
+				descriptor.FullName(), maxLists)
+		}
+		f.slot = len(b.lists)
+		f.limit = b.limitOf(descriptor)
+		b.lists = append(b.lists, f)
+	}
+	if descriptor.Message() != nil {
+		f.message, err = b.message(descriptor.Message())
+	}
+	return f, err
+}
+
+// Result is what was counted in a request.
+type Result struct {
+	// MinSize is a lower bound of the request's size in the binary encoding, in bytes.
+	MinSize int
+	// Excess is a list that exceeds its limit by more than the slack, or nil.
+	Excess *Excess
+}
+
+// Excess describes a list that is too long.
+type Excess struct {
+	Field   string // its path, as questions[3].also_known_as
+	Mistake string // with the limit and the remedy
+}
+
+// lengths has the lengths of the lists in the request or in an element of a list, by slot. A nested
+// message that is no element shares them, because a decoder merges it if it occurs again.
+type lengths [maxLists]int32
+
+// step is a part of a path.
+type step struct {
+	field *field
+	index int // in a list
+}
+
+// tally is the count of one list field in a whole request.
+type tally struct {
+	total   int
+	surplus int // elements beyond Limit.Each
+	longest int
+	parents []step // path of the message with the longest list
+}
+
+// counter is the part of counting that both encodings share.
+type counter struct {
+	schema  *Schema
+	tallies [maxLists]tally
+	path    []step // of the current message
+	tooDeep *Excess
+}
+
+// add counts further elements of a list.
+func (c *counter) add(f *field, in *lengths, elements int) {
+	length := int(in[f.slot]) + elements
+	in[f.slot] = int32(length) //nolint:gosec // no request has 2 GiB
+
+	t := &c.tallies[f.slot]
+	t.total += elements
+	t.surplus += min(elements, max(length-f.limit.Each, 0))
+	if length > t.longest {
+		t.longest = length
+		t.parents = append(t.parents[:0], c.path...)
+	}
+}
+
+// enter begins a nested message. It returns false if the message is nested too deeply. Otherwise
+// leave has to follow.
+func (c *counter) enter(f *field, in *lengths) bool {
+	if len(c.path) < maxDepth {
+		c.path = append(c.path, step{f, int(in[f.slot]) - 1})
+		return true
+	}
+	if c.tooDeep == nil {
+		c.tooDeep = &Excess{c.path[0].field.name, fmt.Sprintf("nested over %d levels deep: put "+
+			"all elements into the first list", maxDepth)}
+	}
+	return false
+}
+
+func (c *counter) leave() { c.path = c.path[:len(c.path)-1] }
+
+// excess returns the first list that exceeds its limit by more than the slack, or nil.
+func (c *counter) excess() *Excess {
+	for slot, f := range c.schema.lists {
+		t, limit := &c.tallies[slot], f.limit
+		switch {
+		case limit.Each > 0 && t.surplus > limit.Slack:
+			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements, but the limit is %d: %s",
+				t.longest, limit.Each, limit.Remedy)}
+		case limit.Total > 0 && t.total > limit.Total+limit.Slack:
+			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements in all such lists, but "+
+				"the limit is %d: send several requests", t.total, limit.Total)}
+		}
+	}
+	return c.tooDeep
+}
+
+func pathOf(parents []step, list *field) string {
+	var path strings.Builder
+	for _, parent := range parents {
+		path.WriteString(parent.field.name)
+		if parent.field.isList {
+			fmt.Fprintf(&path, "[%d]", parent.index)
+		}
+		path.WriteByte('.')
+	}
+	return path.String() + list.name
+}

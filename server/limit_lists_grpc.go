@@ -1,0 +1,159 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/listlimit"
+	"google.golang.org/grpc"
+	_ "google.golang.org/grpc/encoding/gzip" // the library stops decompressing at maxMessageBytes
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/stats"
+)
+
+// Only the codec sees a gRPC request before it is built. But the codec doesn't know the method, and
+// the library answers each of its errors with INTERNAL at once. So the server decodes into a
+// receiver, which tells the codec the method, and takes its refusal back to the call.
+
+// receiver decodes the requests of one call, one at a time.
+type receiver struct {
+	limits *requestLimits
+	method string
+	decode func(any) error // of the library
+
+	into    any // the message that is being decoded
+	refusal error
+}
+
+// receive decodes the next request, unless it is too large.
+func (r *receiver) receive(into any) error {
+	r.into, r.refusal = into, nil
+	err := r.decode(r)
+	r.into = nil
+	if err != nil {
+		return err
+	}
+	return r.refusal
+}
+
+// check returns the refusal of an encoded request, or nil. It may overwrite parts of the request.
+func (r *receiver) check(request []byte) error {
+	err := r.limits.check(r.method, request, (*listlimit.Schema).CountBinary)
+	if err == nil || r.method != consentv1.PermissionService_StreamCheck_FullMethodName {
+		return err
+	}
+
+	blankLargeChecks(request)
+	return r.limits.check(r.method, request, (*listlimit.Schema).CountBinary)
+}
+
+// limitingCodec is the codec of package wire, extended by receivers.
+type limitingCodec struct{ wire.Codec }
+
+// Unmarshal decodes a message, or stores the reason for refusing it in its receiver.
+func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	r, ok := v.(*receiver)
+	if !ok {
+		return c.Codec.Unmarshal(data, v)
+	}
+	if data.Len() <= maxUncountedBytes {
+		return c.Codec.Unmarshal(data, r.into)
+	}
+
+	whole := data.Materialize() // the library's pool has no buffers between 32 KiB and 1 MiB
+	if r.refusal = r.check(whole); r.refusal != nil {
+		return nil //nolint:nilerr // receive returns it
+	}
+	return c.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(whole)}, r.into)
+}
+
+// limitMethods returns a service whose unary methods refuse requests that are too large.
+func (l *requestLimits) limitMethods(service *grpc.ServiceDesc) *grpc.ServiceDesc {
+	limited := *service
+	limited.Methods = slices.Clone(service.Methods)
+	for i, m := range service.Methods {
+		limited.Methods[i].Handler = l.limitUnary("/"+service.ServiceName+"/"+m.MethodName,
+			m.Handler)
+	}
+	return &limited
+}
+
+func (l *requestLimits) limitUnary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
+	// A receiver and its bound method are pooled, because each would be an allocation of a check.
+	type pooled struct {
+		receiver
+		bound func(any) error
+	}
+	pool := sync.Pool{New: func() any {
+		p := &pooled{receiver: receiver{limits: l, method: method}}
+		p.bound = p.receive
+		return p
+	}}
+
+	return func(
+		service any, ctx context.Context, decode func(any) error,
+		intercept grpc.UnaryServerInterceptor,
+	) (any, error) {
+		p := pool.Get().(*pooled) //nolint:errcheck // from New
+		p.decode = decode
+		reply, err := handler(service, ctx, p.bound, intercept)
+		p.decode = nil
+		pool.Put(p)
+		return reply, interceptRefusal(ctx, method, err, intercept)
+	}
+}
+
+// interceptRefusal passes a refused request through the interceptor, which authenticates its
+// caller, counts the call, and makes the status. It returns other errors unchanged.
+func interceptRefusal(
+	ctx context.Context, method string, err error, intercept grpc.UnaryServerInterceptor,
+) error {
+	refusal, isRefused := errors.AsType[*refusedRequestError](err)
+	if !isRefused {
+		return err
+	}
+	refuse := func(context.Context, any) (any, error) { return nil, refusal.error }
+	_, err = intercept(ctx, nil, &grpc.UnaryServerInfo{FullMethod: method}, refuse)
+	return err
+}
+
+// limitStreams returns an interceptor whose streams refuse requests that are too large.
+func (l *requestLimits) limitStreams(
+	intercept grpc.StreamServerInterceptor,
+) grpc.StreamServerInterceptor {
+	return func(
+		service any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
+		handler grpc.StreamHandler,
+	) error {
+		limited := &limitedStream{
+			ServerStream: stream,
+			receiver:     receiver{limits: l, method: info.FullMethod, decode: stream.RecvMsg},
+		}
+		return intercept(service, limited, info, handler)
+	}
+}
+
+type limitedStream struct {
+	grpc.ServerStream
+	receiver receiver
+}
+
+// RecvMsg decodes the next request, unless it is too large.
+func (s *limitedStream) RecvMsg(into any) error { return s.receiver.receive(into) }
+
+// payloadStats shows a stats handler the received messages, instead of their receivers.
+type payloadStats struct{ stats.Handler }
+
+// HandleRPC passes an event of a call on.
+func (h payloadStats) HandleRPC(ctx context.Context, event stats.RPCStats) {
+	if received, ok := event.(*stats.InPayload); ok {
+		if r, ok := received.Payload.(*receiver); ok {
+			received.Payload = r.into
+		}
+	}
+	h.Handler.HandleRPC(ctx, event)
+}

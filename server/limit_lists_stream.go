@@ -1,0 +1,81 @@
+package server
+
+import (
+	"iter"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// Many callers share a StreamCheck over gRPC, so a check that is too large has to fail alone. Its
+// lists are overwritten before the message is built. The check keeps its size and its tenant, and
+// the handler refuses it by them.
+
+// The numbers of fields in a StreamCheckRequest, and in a CheckRequest.
+const (
+	checkField, alsoField     protowire.Number = 2, 3
+	tenantField, subjectField protowire.Number = 1, 2
+)
+
+// blankLargeChecks overwrites the checks above maxCheckBytes in an encoded StreamCheckRequest.
+func blankLargeChecks(request []byte) {
+	blankOwnCheck(request)
+	for further := range contentsOf(request, alsoField) {
+		blankOwnCheck(further)
+	}
+}
+
+// blankOwnCheck replaces a request's large check by its tenant and a subject that fills the rest.
+func blankOwnCheck(request []byte) {
+	// Several occurrences would be merged, and a later subject would make the check valid.
+	check, occurrences := lastContent(request, checkField)
+	if occurrences != 1 || len(check) <= maxCheckBytes {
+		return
+	}
+	tenant, _ := lastContent(check, tenantField)
+	if len(tenant) > maxCheckBytes/2 { // it leaves no room, and is no tenant's name
+		return
+	}
+
+	head := protowire.AppendTag(nil, tenantField, protowire.BytesType)
+	head = protowire.AppendBytes(head, tenant)
+	head = protowire.AppendTag(head, subjectField, protowire.BytesType)
+
+	// The subject's length is a varint of four bytes, so that its size is known beforehand.
+	subject := check[len(head)+4:]
+	n := len(subject)
+	head = append(head, byte(n)|0x80, byte(n>>7)|0x80, byte(n>>14)|0x80, byte(n>>21))
+
+	copy(check, head)
+	for i := range subject {
+		subject[i] = 'x'
+	}
+}
+
+func lastContent(message []byte, field protowire.Number) (last []byte, occurrences int) {
+	for content := range contentsOf(message, field) {
+		last = content
+		occurrences++
+	}
+	return last, occurrences
+}
+
+// contentsOf returns each occurrence of a length-delimited field, up to a fault in the encoding.
+func contentsOf(message []byte, field protowire.Number) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for rest := message; len(rest) > 0; {
+			number, wireType, size := protowire.ConsumeField(rest)
+			if size < 0 {
+				return
+			}
+
+			if number == field && wireType == protowire.BytesType {
+				_, _, tagSize := protowire.ConsumeTag(rest)
+				content, _ := protowire.ConsumeBytes(rest[tagSize:])
+				if !yield(content) {
+					return
+				}
+			}
+			rest = rest[size:]
+		}
+	}
+}
