@@ -47,16 +47,15 @@ var (
 	scopeLimit = listlimit.Limit{
 		Each: maxScopeNames, Slack: itemSlack, Remedy: "write several events",
 	}
-	// noLimit is for lists that the API accepts at any length. Their elements are numbers or texts,
-	// so the size limit of a message bounds their memory.
-	noLimit = listlimit.Limit{}
+	// unusualLimit is for lists that no handler limits, and that have a few elements in practice.
+	unusualLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
 )
 
 // listLimits has the limit of each list in a request of package consent.v1.
 var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckRequest.permissions":   permissionsLimit,
 	"consent.v1.CheckRequest.also_known_as": furtherIDsLimit,
-	"consent.v1.Signals.gpp_sid":            noLimit,
+	"consent.v1.Signals.gpp_sid":            unusualLimit,
 	"consent.v1.Signals.vendors": {
 		Each: maxVendors, Total: maxBatchVendors, Slack: itemSlack,
 		Remedy: "send several questions",
@@ -95,12 +94,16 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.WriteEventsRequest.events": {
 		Each: maxEvents, Slack: callSlack, Remedy: "send several calls, or import the events",
 	},
-	"consent.v1.WriteEventsRequest.compared": noLimit,
+	"consent.v1.WriteEventsRequest.compared": unusualLimit,
 	"consent.v1.Event.linked":                furtherIDsLimit,
-	"consent.v1.Event.dormant":               noLimit,
+	"consent.v1.Event.dormant":               unusualLimit,
 	"consent.v1.Scope.permissions":           scopeLimit,
 	"consent.v1.Scope.purposes":              scopeLimit,
 	"consent.v1.Scope.channels":              scopeLimit,
+
+	"consent.v1.CountRecordsRequest.subjects": {
+		Each: maxCountedIDs, Slack: callSlack, Remedy: "send a sample",
+	},
 
 	"consent.v1.ImportRows.rows": {
 		Each: maxRows, Slack: callSlack, Remedy: "send several messages",
@@ -112,7 +115,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.JoinClusterRequest.peers": {
 		Each: maxPeers, Slack: callSlack, Remedy: "name fewer replicas",
 	},
-	"consent.v1.WatchStart.tenants": noLimit,
+	"consent.v1.WatchStart.tenants": unusualLimit,
 	"consent.v1.WatchFills.requests": {
 		Each: maxFills, Slack: callSlack, Remedy: "send several messages",
 	},
@@ -128,11 +131,8 @@ func withTotal(limit listlimit.Limit, total int) listlimit.Limit {
 // listLimitOf returns the limit of a list in the requests of a method.
 func listLimitOf(method string, list protoreflect.FieldDescriptor) listlimit.Limit {
 	limit := listLimits[list.FullName()]
-	switch method {
-	case consentv1.RecordService_RecordUses_FullMethodName: // it takes fewer ids than a segment
+	if method == consentv1.RecordService_RecordUses_FullMethodName { // fewer ids than a segment
 		limit.Each = maxUses
-	case consentv1.RecordService_RecordSignal_FullMethodName: // it ignores vendors
-		limit = noLimit
 	}
 	return limit
 }

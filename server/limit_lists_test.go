@@ -120,15 +120,12 @@ func listsOfCalls(t *testing.T) map[string][]listPath {
 
 func TestEveryListHasALimit(t *testing.T) {
 	unused := maps.Clone(listLimits)
-	for method, paths := range listsOfCalls(t) {
+	for _, paths := range listsOfCalls(t) {
 		for _, path := range paths {
 			name := path.list().FullName()
 			delete(unused, name)
 			if _, isListed := listLimits[name]; !isListed {
 				t.Errorf("%s has no limit: add it to listLimits", name)
-			}
-			if listLimitOf(method, path.list()) == noLimit && path.list().Message() != nil {
-				t.Errorf("%s has messages, which are too large for noLimit", name)
 			}
 		}
 	}
@@ -233,9 +230,6 @@ func TestLongListsAreRefusedCheaply(t *testing.T) {
 		for method, paths := range listsOfCalls(t) {
 			for _, path := range paths {
 				limit := listLimitOf(method, path.list())
-				if limit == noLimit {
-					continue
-				}
 				want := fmt.Sprintf("%s: %d elements, but the limit is %d: %s", path, elements,
 					limit.Each, limit.Remedy)
 				wantRefusal := func(t *testing.T, s *status.Status) {

@@ -14,6 +14,12 @@ import (
 // SampleSize is the maximum number of ids in an IDSample.
 const SampleSize = 1000
 
+// The consequences of a wrong spelling, for ReportStrangers.
+const (
+	OptOutsMissed      = "their opt-outs are missed"
+	OptOutsReachNobody = "these opt-outs reach nobody"
+)
+
 // IDSample is a random sample of the ids of a list, by reservoir sampling. The zero value is empty.
 type IDSample struct {
 	ids  []string

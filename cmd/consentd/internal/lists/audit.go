@@ -160,8 +160,12 @@ func runAudit(
 		return err
 	}
 	var notes auditNotes
+	var sample cli.IDSample
 	err = auditor.Run(ctx, func(row *audit.Row, done, total int64) error {
 		out.Add(row)
+		if row.Rejected == nil {
+			sample.Add(row.Subject)
+		}
 		notes.ignored += min(1, len(row.Ignored))
 		switch {
 		case row.Rejected == nil && row.LeftOut != nil:
@@ -190,6 +194,7 @@ func runAudit(
 	if err != nil {
 		return err
 	}
+	c.ReportStrangers(ctx, server, &sample, cli.OptOutsMissed)
 	return reportAudit(c, f, list, &out, notes)
 }
 

@@ -88,6 +88,9 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	if err := i.nameSubscribers(ctx, server); err != nil {
 		return err
 	}
+	if err := i.reportStrangers(ctx, server); err != nil {
+		return err
+	}
 	summary, failed := importer.Import(ctx, server, i.list, importer.Options{
 		Tenant: i.cli.NamedTenant(), ValidateOnly: dryRun, Interrupted: func(error) {
 			i.progress.Messagef("consentd: the connection broke: going on from row %d", out.Rows+1)

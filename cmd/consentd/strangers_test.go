@@ -1,0 +1,51 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+// TestListOfStrangers gives each command a list whose ids are spelled in another way than they were
+// recorded in. Only a tenant with records can tell.
+func TestListOfStrangers(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
+	commands := []string{
+		"segment reco --in FILE", "audit FILE --permission reco",
+		"import FILE --permission reco --all-rows withdrawn --dry-run",
+	}
+	want := func(t *testing.T, ids []string, warning string) {
+		t.Helper()
+		file := clitest.WriteFile(t, "ids.csv", "user_id\n"+strings.Join(ids, "\n")+"\n")
+		for _, command := range commands {
+			got := clitest.Ask(t, addr, strings.Fields(strings.Replace(command, "FILE", file, 1))...)
+			warns := strings.Contains(got.Stderr, "The ids look like")
+			if got.Code != 0 || warns != (warning != "") || !strings.Contains(got.Stderr, warning) {
+				t.Errorf("%s: %+v, want the warning %q", command, got, warning)
+			}
+		}
+	}
+	capitals := make([]string, 1500)
+	for i := range capitals {
+		capitals[i] = fmt.Sprintf("AB-%d", i)
+	}
+
+	want(t, capitals[:2], "") // nobody is recorded yet
+
+	clitest.Must(t, addr, "record", "object", "ab-1", "reco")
+	want(t, []string{"ab-0", "ab-1"}, "")
+	want(t, capitals[:2], `no record was found for the list's 2 ids, although the tenant has `+
+		`records of other people. The ids look like "AB-0", "AB-1".`)
+	want(t, append([]string{"ab-1"}, capitals[:200]...), "only 1 record was found")
+	want(t, capitals, "no record was found for a sample of 1")
+
+	// The warning comes before the import gives the ids their records.
+	file := clitest.WriteFile(t, "left.csv", "user_id\nAB-1\n")
+	got := clitest.Ask(t, addr, "import", file, "--permission", "reco", "--all-rows", "withdrawn")
+	if !strings.Contains(got.Stderr, "these opt-outs reach nobody") {
+		t.Errorf("%+v", got)
+	}
+}
