@@ -337,6 +337,9 @@ func TestPlaceholder(t *testing.T) {
 		{"0", []string{"0", " 0", "0 ", `"0"`}},
 		{"-0", []string{"-0", " -0\n"}},
 		{"N/A", []string{"N/A", "customer-N/A", "user:N/A"}},
+		{"#N/A", []string{"#N/A", "customer-#N/A"}},
+		{`\N`, []string{`\N`, ` \N`, `user:\N`, `customer-\N`}},
+		{`\\N`, []string{`\\N`}},
 		{"Infinity", []string{"Infinity"}},
 		{"-Infinity", []string{"-Infinity"}},
 		{"<no value>", []string{"<no value>", "customer-<no value>"}},
@@ -423,7 +426,7 @@ func TestPlaceholder(t *testing.T) {
 		{"", []string{ // ends of other words
 			"brennan", "brennan@keenan", "Vanil", "customernone", "nonnull", "predefined",
 			"xundefined", "Jürgennan", "construe", "unanonymous",
-			"plan/a", "charity", "user-infinity",
+			"plan/a", `CORP\N`, "charity", "user-infinity",
 		}},
 	} {
 		for _, id := range tt.ids {
