@@ -100,7 +100,7 @@ var (
 	errAged = errors.New("no answer in time")
 	// errLate is errAged if the replica was slow, and not the caller or the machine's clock.
 	errLate = errors.New("answers take longer than the staleness bound: send smaller batches, " +
-		"and use CheckSegment for segments")
+		"and use CheckSegment for segments. If the caller has a max_checks_per_second, raise it")
 )
 
 // lateError is a consent.ErrOverloaded: an immediate retry would add to the load that delayed the
