@@ -10,9 +10,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -123,8 +125,23 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 		slices.ContainsFunc(row.checked.Reason.Events(), consent.EventKind.IsDenial)
 	return &consentv1.ExplainRequest{
 		Subject: row.Subject, Permissions: []string{a.o.Permission},
-		SimilarGoods: a.o.SimilarGoods, Suppose: row.events, OmitSteps: !isDated,
+		SimilarGoods: a.o.SimilarGoods, Suppose: row.supposed(), OmitSteps: !isDated,
 	}
+}
+
+// supposed returns the events of the row's person, with the id spelled as in this row. Another row
+// may have 16.0 for 16, and the server takes only events of the id that it is asked about.
+func (r *Row) supposed() []*consentv1.Event {
+	own, _ := subjectid.Restore(r.Subject)
+	events := slices.Clone(r.events)
+	for i, event := range events {
+		restored, _ := subjectid.Restore(event.GetSubject())
+		if restored == own && event.GetSubject() != r.Subject {
+			events[i] = proto.CloneOf(event)
+			events[i].Subject = r.Subject
+		}
+	}
+	return events
 }
 
 // answer is an answer without its time.

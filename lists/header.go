@@ -125,6 +125,9 @@ func findSubjectColumn(o *Options, header []string) (column, error) {
 				header[found[1]])
 		}
 	}
+	if sole := soleIDColumn(header); sole != noColumn {
+		return sole, nil
+	}
 	return noColumn, optionError(OptionColumn, reasonNoSubject, "no column holds "+
 		"e-mail addresses, or is named after ids such as customer numbers; there are %s",
 		quoteNames(header))
@@ -153,6 +156,7 @@ type headerCandidate struct {
 	isData         bool            // the row is data: there is no header
 	isEven         bool            // all data rows have the same number of cells
 	hasDataBelow   bool            // there are contacts below it
+	hasRowNames    bool            // the rows have one more cell before those that it names
 }
 
 // findHeader finds the header in the first rows of a table. It is the first row above the data that
@@ -184,6 +188,9 @@ func findHeader(o *Options, rows []textfile.Record) (headerCandidate, bool) {
 		return headerCandidate{row: rows[0], isData: true,
 			isEven: !slices.ContainsFunc(rows, uneven)}, true
 	}
+	if len(rows[0].Cells) == 2 && soleIDColumn(rows[0].Cells) != noColumn { // beside an index
+		return headerCandidate{row: rows[0], hasDataBelow: data > 0}, true
+	}
 	widest := above[0]
 	for _, r := range above[1:] {
 		if widest.Err == nil && countFilled(r.Cells) > max(1, countFilled(widest.Cells)) &&
@@ -193,6 +200,9 @@ func findHeader(o *Options, rows []textfile.Record) (headerCandidate, bool) {
 	}
 	if countFilled(widest.Cells) > 1 || widest.Err != nil {
 		return headerCandidate{row: widest, hasDataBelow: data > 0}, true
+	}
+	if beginsWithName(rows) {
+		return headerCandidate{row: rows[0]}, true
 	}
 	// The list has one column of unknown name. If all rows from the first contact on are contacts,
 	// the row above them is the header, and earlier rows are titles. Otherwise single words are

@@ -67,7 +67,7 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.subjects = o.newSubjectReader(subject, f.header)
+	l.subjects = f.newSubjectReader(o, subject)
 	l.subjects.isPhone = l.subjects.isPhone || s.profile.columns[subject].holdsPhones()
 	l.consent = s.consentColumns(o, f, append(mapped, subject))
 	uses[subject] = cmp.Or(uses[subject], "subject")
@@ -79,7 +79,7 @@ func (l *mappedLayout) read(row *Row, cells []string) {
 	b, err := newEventBuilder(l.options, &l.subjects, row, cells)
 	if err != nil {
 		row.Err = err
-		row.LostOptOut = l.subjects.cell(cells) != "" && l.hasOptOut(cells)
+		row.LostOptOut = l.subjects.hidesPerson(l.subjects.cell(cells)) && l.hasOptOut(cells)
 		return
 	}
 	err = l.addEvents(b, cells)

@@ -140,6 +140,9 @@ type Options struct {
 	// SubjectsOnly reads only the ids of CSV, without events. A file with one column may then lack a
 	// header.
 	SubjectsOnly bool
+	// KeepBlank returns the rows of a text whose cells are all empty, too, as rows without an id.
+	// In a list of one column, each empty line is such a row.
+	KeepBlank bool
 	// Unmarked disables Row.Duplicate, so that memory use doesn't depend on the length of the list.
 	Unmarked bool
 	// Stdin is read for the path "-". It can be read only once, so its first 64 KiB decide its

@@ -53,7 +53,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		!strings.ContainsFunc(cell, unicode.IsDigit) {
 		cell, err = "", errNoSubject // "see mobile"
 	}
-	isLost := cell != "" &&
+	isLost := l.subjects.hidesPerson(cell) &&
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
 	if isLost && !isNational {
@@ -82,6 +82,15 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 			func(id string) bool { return id == row.Subject })
 		row.Err, row.LeftOut, row.Undecided = nil, err, true
 	}
+}
+
+// hidesPerson reports whether an unusable cell stands for somebody whose opt-outs matter. Contacts
+// may lack an address or phone number, but nobody lacks a customer number.
+func (s *subjectReader) hidesPerson(cell string) bool {
+	if cell != "" {
+		return cell != s.name // a repeated header
+	}
+	return !s.isContact && !s.isPhone && s.channel != "email" && !isPhoneChannel(s.channel)
 }
 
 // phonesOf returns the phone numbers of the person, and an error if one can't be read.
@@ -152,17 +161,22 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	}
 }
 
-// readFurther returns the further ids in a cell: none if it is empty, or an advertising id of
-// zeros. A number gives two ids if it may be recorded in another spelling. A cell that can't be
-// read is an error: the opt-outs of its id would be lost.
+// readFurther returns the further ids in a cell: none if it is empty, a mark for a missing value,
+// or an advertising id of zeros. Further ids only add opt-outs, so an id is returned in each
+// spelling under which it may be recorded. A cell that can't be read is an error: the opt-outs of
+// its id would be lost.
 func (s *subjectReader) readFurther(cells []string) ([]string, error) {
 	cell := strings.TrimSpace(cells[s.column])
-	if cell == "" || subjectid.IsHiddenDevice(cell) {
+	if cell == "" || isMissingID(cell) || subjectid.IsHiddenDevice(cell) {
 		return nil, nil
 	}
-	if s.isPhone && !isPlainAddress(cell) {
+	if s.isPhone && !isPlainAddress(cell) && !isHash(cell) {
 		return s.readFurtherPhone(cell)
 	}
+	if digits := ungroup(cell); digits != "" {
+		return []string{cell, digits}, nil
+	}
+
 	found, err := s.read(cells)
 	if err != nil {
 		return nil, err
@@ -171,19 +185,9 @@ func (s *subjectReader) readFurther(cells []string) ([]string, error) {
 		return nil, rowError(reasonSeveralSubjects, "a cell holds several further ids of the "+
 			"person: give each a column of its own")
 	}
-	id := strings.TrimSpace(found[0])
-	digits, exact := wholeNumber(id) // 1001 for 1001.0
-	switch {
-	case scientificNumber.MatchString(id) && !strings.Contains(id, "+"): // 7e12 may be an id
-		digits = id
-	case !exact:
-		return []string{id}, rowError(reasonUnusableSubject, "a spreadsheet has rounded a further "+
-			"id, as 4.91714E+11, and its last digits are lost: export the list again, and don't "+
-			"save it by a spreadsheet")
-	case groupedNumber.MatchString(digits):
-		digits = notDigits.ReplaceAllString(digits, "")
-	}
-	return slices.Compact([]string{id, digits}), nil
+
+	restored, _ := subjectid.Restore(found[0]) // servers of earlier releases don't restore it
+	return slices.Compact([]string{found[0], restored}), nil
 }
 
 // readFurtherPhone returns the phone number in a cell as it is written, and in the E.164 form.
@@ -207,12 +211,6 @@ func (s *subjectReader) readFurtherPhone(cell string) ([]string, error) {
 	return found, err
 }
 
-// groupedNumber matches a number with separators of thousands.
-var (
-	groupedNumber = regexp.MustCompile(`^[0-9]{1,3}(?:[,.'’ \x{a0}\x{202f}][0-9]{3})+$`)
-	notDigits     = regexp.MustCompile(`[^0-9]+`)
-)
-
 // UnusedIDColumns returns the columns that may hold further ids of the people by their names, and
 // that neither Options.Column nor Options.FurtherColumns names. It is empty unless only ids are
 // read.
@@ -222,7 +220,7 @@ func (r *Reader) UnusedIDColumns() (names []string) {
 		if !isList {
 			continue
 		}
-		readers := append([]subjectReader{l.subjects}, l.further...)
+		readers := subjectReadersOf(l)
 		for i, name := range f.header {
 			used := slices.ContainsFunc(readers,
 				func(s subjectReader) bool { return column(i) == s.column })
@@ -239,4 +237,5 @@ func (r *Reader) UnusedIDColumns() (names []string) {
 // idName matches the folded names of columns with numbers of customers and accounts.
 var idName = regexp.MustCompile(`^(?:customer|kunden?|user|` +
 	`(?:customer|client|kunden?|klant|member|mitglieds?|user|benutzer|nutzer|account|subscriber|` +
-	`contact|person|cookie|device)(?:id|uid|uuid|no|nr|num|number|nummer)|id|uid|uuid)$`)
+	`contact|person|cookie|device|visitor|distinct|anonymous|userpseudo)` +
+	`(?:id|uid|uuid|no|nr|num|number|nummer)|id|uid|uuid)$`)

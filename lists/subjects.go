@@ -15,6 +15,8 @@ import (
 var errSeveralSubjects = rowError(reasonSeveralSubjects,
 	"the row names several people, and a consent belongs to one: write a row for each")
 
+var errNoAddress = rowError(reasonUnusableSubject, "the row holds no e-mail address")
+
 // subjectReader reads the ids of rows.
 type subjectReader struct {
 	column
@@ -24,16 +26,43 @@ type subjectReader struct {
 	columnGiven bool
 	// isPhone is set if the column's name identifies phone numbers.
 	isPhone bool
+
+	name      string // of the column; "" if the file has no header
+	isAlone   bool   // the file has no other column, so a separator may have been missed
+	isContact bool   // the name is one of e-mail addresses or phone numbers
+	hasHashes bool   // such a column had a hash in a row so far
+}
+
+// newSubjectReader returns a reader for a column with ids.
+func (f *file) newSubjectReader(o *Options, c column) subjectReader {
+	r := subjectReader{column: c, country: o.Country, columnGiven: o.Column != ""}
+	if !o.SubjectsOnly {
+		r.channel = o.channel()
+	}
+	r.isAlone = f.ownColumns() == 1
+	if f.noHeader {
+		return r
+	}
+
+	name := words().parse(f.header[c])
+	r.name = strings.TrimSpace(f.header[c])
+	r.isPhone = name.has(phoneWords)
+	r.isContact = name.has(phoneWords|emailWord|mailWord) || roleOfName(r.name) == roleAddress
+	return r
 }
 
 // read returns the ids of a row. A cell can name several. The result has at least one element even
-// if there is an error.
+// if there is an error. All commands read all columns of ids by it.
 func (s *subjectReader) read(cells []string) ([]string, error) {
 	cell := cells[s.column]
-	if isPlainAddress(strings.TrimSpace(cell)) {
+	text := strings.TrimSpace(cell)
+	if isPlainAddress(text) {
 		return []string{cell}, checkSubject(cell)
 	}
 	if strings.Contains(cell, "@") {
+		if hasControlSeparator(text) {
+			return []string{cell}, damagedID(cell, faultJoined)
+		}
 		found := findAddresses(cell)
 		if len(found) > 0 && (!s.columnGiven || !isOpaqueID(cell, found)) {
 			found = append(found, joinSplitAddress(cell)...)
@@ -41,23 +70,31 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 			return found, checkSubject(slices.MaxFunc(found, byLength))
 		}
 	}
-	err := checkSubject(cell)
+	if err := checkSubject(cell); err != nil {
+		return []string{cell}, err
+	}
+
+	isHashed := s.isContact && isHash(text)
+	s.hasHashes = s.hasHashes || isHashed
+
+	needsAddress := s.channel == "email" && !s.columnGiven
 	switch {
-	case err != nil:
+	case needsAddress && isHashed:
+		return []string{cell}, errHashedAddress
+	case needsAddress:
+		return []string{cell}, errNoAddress
 	case isPhoneChannel(s.channel) && s.isPhone:
-		found, failed := findPhones(cell, s.country)
+		found, err := findPhones(cell, s.country)
 		if len(found) > 0 {
-			return found, failed
+			return found, err
 		}
 		isID := len(strings.Fields(cell)) == 1 && strings.ContainsFunc(cell, unicode.IsDigit) &&
-			!hasPhoneDigits(strings.TrimSpace(cell))
+			!hasPhoneDigits(text)
 		if !s.columnGiven || !isID {
-			err = failed
+			return []string{cell}, err
 		}
-	case s.channel == "email" && !s.columnGiven:
-		err = rowError(reasonUnusableSubject, "the row holds no e-mail address")
 	}
-	return []string{cell}, err
+	return []string{cell}, s.checkID(cell)
 }
 
 // isOpaqueID reports whether a cell that contains an address is an id as a whole, such as
@@ -123,7 +160,7 @@ func newSubjectLayout(o *Options, f *file) (*subjectLayout, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &subjectLayout{subjects: o.newSubjectReader(subject, f.header)}
+	l := &subjectLayout{subjects: f.newSubjectReader(o, subject)}
 	for _, name := range o.FurtherColumns {
 		c, err := requireColumn(f.header, name)
 		if err != nil {
@@ -133,7 +170,7 @@ func newSubjectLayout(o *Options, f *file) (*subjectLayout, error) {
 			return nil, optionError(OptionColumn, reasonSeveralSubjects, "the column %s holds "+
 				"the ids, and can't hold further ids too", quoteValue(name))
 		}
-		further := o.newSubjectReader(c, f.header)
+		further := f.newSubjectReader(o, c)
 		further.columnGiven = true
 		l.further = append(l.further, further)
 	}

@@ -112,6 +112,9 @@ func (f *file) inspectText(lines *textfile.Lines) error {
 		}
 		return f.inspectObjects()
 	}
+	if isArrayOfIDs(start) {
+		return errArray
+	}
 	if f.crEndsLine = textfile.HasCRLineEnds(start); f.crEndsLine {
 		return f.readLines(f.inspectTable)
 	}
@@ -130,12 +133,7 @@ func (f *file) inspectTable(lines *textfile.Lines) error {
 	if err != nil {
 		return err
 	}
-	const bar = "|" // ids may contain it
-	unquoted := quotedText.ReplaceAllString(head[0].Text, "")
-	frequent := slices.MaxFunc([]string{",", ";", "\t"}, func(a, b string) int {
-		return strings.Count(unquoted, a) - strings.Count(unquoted, b)
-	})
-	candidates := []string{frequent, ",", ";", "\t", bar}
+	candidates := delimitersOf(head)
 	switch {
 	case f.options.Delimiter != 0:
 		candidates = []string{string(f.options.Delimiter)}
@@ -147,15 +145,26 @@ func (f *file) inspectTable(lines *textfile.Lines) error {
 	for _, delimiter := range candidates {
 		split := textfile.Split(head, delimiter)
 		found, ok := findHeader(f.options, split)
-		if !ok || len(candidates) > 1 && delimiter == bar && !found.hasKnownColumn {
+		if !ok {
 			continue
+		}
+		if delimiter == bar && len(candidates) > 1 && !found.hasKnownColumn &&
+			(len(best.row.Cells) > 1 || !hasBarColumns(head)) {
+			continue // the bars are parts of cells
 		}
 		if rows == nil || found.isBetterThan(best) {
 			best, rows, f.delimiter = found, split, delimiter
 		}
 	}
+	if delimiter := rowNamesDelimiter(head); delimiter != "" {
+		rows, f.delimiter = textfile.Split(head, delimiter), delimiter
+		best = headerCandidate{row: rows[0], hasRowNames: true}
+	}
 	if rows == nil {
 		return errEmpty
+	}
+	if best.isData && f.options.KeepBlank && sep == "" {
+		best.row.Line = 1 // blank lines before the first id are rows too
 	}
 	f.lineEnd = best.row.End
 	if f.crEndsLine {
@@ -225,6 +234,9 @@ func (f *file) inspectHeader(rows []textfile.Record, found headerCandidate) erro
 	f.startLine, f.noHeader, f.header = found.row.Line, found.isData, found.row.Cells
 	if f.head = f.header; names != nil {
 		f.header = names
+	}
+	if found.hasRowNames {
+		f.header = slices.Concat([]string{""}, f.header)
 	}
 	if f.noHeader {
 		if f.header, err = syntheticHeader(f.options, found.row.Cells); err != nil {

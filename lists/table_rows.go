@@ -19,6 +19,8 @@ type tableRows struct {
 	records recordSource
 	file    *file
 	leavers []column // columns that may name other people who left
+
+	hasEnded bool // the line with the number of rows was read
 }
 
 // width returns the number of columns without those beside the table and those of partitions.
@@ -30,7 +32,7 @@ func (t *tableRows) next() (Row, error) {
 		if err != nil {
 			return Row{}, err
 		}
-		if !isBlank(rec) {
+		if t.isRow(rec) {
 			row := t.row(rec)
 			row.LostOptOut = row.LostOptOut || t.file.hidesOptOut(&row)
 			return row, nil
@@ -103,6 +105,10 @@ func leaverColumns(header []string) []column {
 func (t *tableRows) readCells(row *Row, cells []string) {
 	cells = t.file.withoutMissingMarks(cells)
 	t.file.layout.read(row, cells)
+	if row.Subject != "" && len(t.leavers) == 0 {
+		return
+	}
+
 	var denials []*consentv1.Event
 	own := slices.Clone(cells)
 	for c, cell := range cells {

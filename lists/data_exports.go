@@ -1,0 +1,216 @@
+package lists
+
+import (
+	"bytes"
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/lists/internal/textfile"
+)
+
+// This file recognizes the tables that databases and DataFrames write: their separators, headers,
+// row names and decoration.
+
+// bar separates the columns of Redshift and psql, but also the parts of ids such as okta|4711.
+const bar = "|"
+
+var (
+	// prefixedID matches an id with the name of its issuer before a bar.
+	prefixedID = regexp.MustCompile(`^[A-Za-z][\w.-]*(?:\|[^\s|]+)+$`)
+	// knownIssuer matches the prefixes of Auth0's connections, and of other identity providers.
+	knownIssuer = regexp.MustCompile(`^(?:auth0|okta|oidc|samlp?|waad|ad|adfs|email|sms|apple|` +
+		`facebook|github|google|linkedin|twitter|windowslive|[a-z-]*oauth[12]?|google-apps)$`)
+)
+
+// hasBarColumns reports whether bars separate the columns of lines. Most lines have a bar then, and
+// aren't ids with a prefix. A prefix is a known one, or several lines share it.
+func hasBarColumns(lines []textfile.Line) bool {
+	prefixes := map[string]int{}
+	for _, l := range lines {
+		prefix, _, _ := strings.Cut(strings.TrimSpace(l.Text), bar)
+		prefixes[prefix]++
+	}
+
+	filled, rows := 0, 0
+	for _, l := range lines {
+		text := strings.TrimSpace(l.Text)
+		if text == "" || ruler.MatchString(text) || rowCount.MatchString(text) {
+			continue
+		}
+		filled++
+
+		prefix, rest, hasBar := strings.Cut(text, bar)
+		isShared := prefixes[prefix] > 1 || len(lines) == 1
+		isIssuer := knownIssuer.MatchString(prefix) || isShared && !strings.Contains(rest, bar)
+		if hasBar && (!isIssuer || !prefixedID.MatchString(text)) {
+			rows++
+		}
+	}
+	return 2*rows > filled
+}
+
+// controlSeparator returns the first control character between the values of a line, or "".
+func controlSeparator(line string) string {
+	if !hasControlSeparator(line) {
+		return ""
+	}
+	at := strings.IndexFunc(line, isControlSeparator)
+	return line[at : at+1]
+}
+
+var errArray = errors.New("the file holds a JSON array of values: write one id a line, as " +
+	"jq -r '.[]' does")
+
+// isArrayOfIDs reports whether a text begins like an array of numbers or strings. An array with
+// e-mail addresses is none, because addresses are found within any text.
+func isArrayOfIDs(start []byte) bool {
+	return arrayStart.Match(start) && !bytes.Contains(start, []byte("@"))
+}
+
+var arrayStart = regexp.MustCompile(
+	`^\s*\[[\s\[]*(?:"[^"]*"|'[^']*'|-?[0-9][0-9.eE+]*|null)\s*(?:,|\]\s*(?:$|[,\[\]]))`)
+
+// rowNamesDelimiter returns the delimiter of a table of R's write.table, and "" for other lines.
+// Its rows begin with their number in quotes, and its header has no name for that column.
+func rowNamesDelimiter(lines []textfile.Line) string {
+	if len(lines) < 2 || !strings.HasPrefix(lines[0].Text, `"`) {
+		return ""
+	}
+	parts := rowName.FindStringSubmatch(lines[1].Text)
+	if parts == nil {
+		return ""
+	}
+
+	rows := textfile.Split(lines, parts[1])
+	width, usesLast := len(rows[0].Cells)+1, false
+	for _, r := range rows[1:] {
+		if r.Err != nil || isBlank(r) {
+			continue
+		}
+		if len(r.Cells) != width || !isNumber(r.Cells[0]) {
+			return ""
+		}
+		usesLast = usesLast || r.Cells[width-1] != "" // other tools end each row with a delimiter
+	}
+	if rows[0].Err != nil || !usesLast {
+		return ""
+	}
+	return parts[1]
+}
+
+var rowName = regexp.MustCompile(`^"[0-9]+"([ ,;\t])`)
+
+// indexName matches the names of the column in which pandas and R number the rows, also after
+// they have read their own file again.
+var indexName = regexp.MustCompile(`^(?:|Unnamed: 0|index|X|\.\.\.1|_c0)$`)
+
+// isIndex reports whether a column with this name has another number in each row.
+func (c *columnProfile) isIndex(name string, rows int) bool {
+	for word, count := range c.words {
+		if !isNumber(word) || count > 1 {
+			return false
+		}
+	}
+	return c.filled == rows && indexName.MatchString(strings.TrimSpace(name))
+}
+
+// soleIDColumn returns the only column beside an index if it is named after ids, or noColumn.
+func soleIDColumn(header []string) column {
+	last := len(header) - 1
+	isSole := last == 0 || last == 1 && indexName.MatchString(strings.TrimSpace(header[0]))
+	if !isSole || !namesIDs(header[last]) {
+		return noColumn
+	}
+	return column(last)
+}
+
+// namesIDs reports whether a text is the name of a column of ids, and no id: visitor_id and
+// deviceId, but not david. The names that tools give to a column without one count too.
+func namesIDs(text string) bool {
+	text = strings.TrimSpace(text)
+	return idName.MatchString(foldName(text)) || idHeader.MatchString(text)
+}
+
+var idHeader = regexp.MustCompile(`^(?:` +
+	`(?i:(?:[a-z$][a-z0-9]*[_. ]|_)*(?:ids?|uid|uuid|guid|idfa|gaid|maid|identifier|e?mail)|` +
+	`(?:[a-z]+[_. ])+(?:key|hash|number|no|nr|sha256|md5))|` +
+	`[A-Za-z]*[a-z](?:Id|ID|Uid|UID|Uuid|UUID|Key)|` +
+	`x|V1|value|_c0|_col0|column0|f0_|\?column\?)$`)
+
+// beginsWithName reports whether the first row of a single column is its name, and no id.
+func beginsWithName(rows []textfile.Record) bool {
+	first := strings.TrimSpace(strings.Join(rows[0].Cells, ""))
+	isWord := columnWord.MatchString(first)
+	namesContacts := isWord && roleOfName(first).in(subjectRoles)
+	if namesIDs(first) || namesContacts || len(rows) > 1 && isRuler(rows[1]) {
+		return true
+	}
+
+	// Among ids that a machine has made, a word is none. It takes a few of them to tell.
+	const fewest = 3
+	made := 0
+	for _, r := range rows[1:] {
+		switch cell := strings.TrimSpace(strings.Join(r.Cells, "")); {
+		case machineID.MatchString(cell):
+			made++
+		case !isMissingID(cell) && !rowCount.MatchString(cell):
+			return false
+		}
+	}
+	return made >= fewest && isWord && !isMissingID(first)
+}
+
+var (
+	machineID  = regexp.MustCompile(`^(?:[0-9][0-9.E+]*|[0-9A-Fa-f-]{32,})$`)
+	columnWord = regexp.MustCompile(`^[\pL_ ]+$`)
+)
+
+var (
+	// ruler matches the lines that psql, MySQL and Spark draw in a table.
+	ruler = regexp.MustCompile(`^\+?-{2,}(?:\+-+)*\+?$`)
+	// rowCount matches the last line of psql, sqlcmd and Spark.
+	rowCount = regexp.MustCompile(
+		`^(?:\([0-9]+ (?:rows?|Zeilen?|lignes?|filas?)(?: affected)?\)|only showing top \d+ rows?)$`)
+)
+
+func isRuler(r textfile.Record) bool {
+	return len(r.Cells) == 1 && ruler.MatchString(strings.TrimSpace(r.Cells[0]))
+}
+
+// isRow reports whether a record below the header is a row of the table, and no decoration.
+func (t *tableRows) isRow(r textfile.Record) bool {
+	f := t.file
+	if isBlank(r) {
+		// An empty line is an empty cell only if there is one column.
+		hasAllCells := len(r.Cells) >= f.ownColumns()
+		return f.options.KeepBlank && f.sheet == nil && hasAllCells && !t.hasEnded
+	}
+	if len(r.Cells) != 1 {
+		return true
+	}
+
+	switch text := r.Cells[0]; text[0] {
+	case '(', 'o':
+		t.hasEnded = rowCount.MatchString(text)
+		return !t.hasEnded
+	case '-':
+		return r.Line != f.startLine+1 || f.noHeader || !isRuler(r)
+	case '+':
+		return !isRuler(r)
+	}
+	return true
+}
+
+// delimitersOf returns the delimiters that lines may have, the most probable one first.
+func delimitersOf(lines []textfile.Line) []string {
+	unquoted := quotedText.ReplaceAllString(lines[0].Text, "")
+	frequent := slices.MaxFunc([]string{",", ";", "\t"}, func(a, b string) int {
+		return strings.Count(unquoted, a) - strings.Count(unquoted, b)
+	})
+	if control := controlSeparator(unquoted); control != "" {
+		return []string{control, frequent}
+	}
+	return []string{frequent, ",", ";", "\t", bar}
+}

@@ -1,0 +1,194 @@
+package lists
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/consentd/consentd/internal/subjectid"
+)
+
+// A cell that a tool has damaged looks like the id of a stranger. A legitimate interest would allow
+// that stranger, and an opt-out would be recorded for nobody. So such a cell is unusable.
+//
+// Blanks at the ends of an id, and a whole number written as 16.0, are no damage. The server needs
+// that spelling, and finds the other: see subjectid.Restore.
+
+// errDamagedID is the cause of the errors for such cells.
+var errDamagedID = errors.New("the id is damaged")
+
+// damagedID returns the error for a cell with a fault.
+func damagedID(cell, fault string) error {
+	return &RowError{
+		reason: reasonUnusableSubject, cause: errDamagedID,
+		message: "the id " + quoteValue(cell) + " " + fault,
+	}
+}
+
+// The faults of ids.
+const (
+	faultMissing = "is a mark for a missing value: fill in the person's id"
+	faultHeader  = "is the name of the column: remove the repeated header"
+	faultGrouped = "is a number with separators of thousands or a decimal comma: export the ids " +
+		"as text or as integers"
+	faultJoined = "holds several values with a separator between them: export the list as CSV, " +
+		"with the names of its columns in the first line"
+	faultQuoted = "has quotes or brackets around it, as in JSON: write the id alone"
+	faultCut    = "was cut off for display: export the list as CSV"
+)
+
+// checkID returns an error if a cell without an e-mail address in it can't be used as an id.
+func (s *subjectReader) checkID(cell string) error {
+	if fault := s.faultOf(strings.TrimSpace(cell)); fault != "" {
+		return damagedID(cell, fault)
+	}
+	return nil
+}
+
+// faultOf returns what is wrong with a trimmed cell, or "".
+func (s *subjectReader) faultOf(id string) string {
+	switch {
+	case isMissingID(id):
+		return faultMissing
+	case id == s.name:
+		return faultHeader
+	}
+
+	// The server applies an opt-out to an address with text around it, so only placeholders count.
+	if _, fault := subjectid.Checkable(id, false); fault != "" && subjectid.Placeholder(id) != "" {
+		return fault
+	}
+	if isPlainID(id) {
+		return ""
+	}
+
+	// Phone numbers are written in groups of digits, too.
+	mayBePhone := s.isPhone || isPhoneChannel(s.channel)
+	switch {
+	case subjectid.IsRounded(id):
+		return subjectid.Rounded
+	case !mayBePhone && ungroup(id) != "":
+		return faultGrouped
+	case quotedID.MatchString(id):
+		return faultQuoted
+	case strings.Trim(id, punctuation) == "":
+		return faultMissing
+	case strings.HasSuffix(id, "..."), strings.HasSuffix(id, "…"):
+		return faultCut
+	case strings.ContainsFunc(id, unicode.IsControl),
+		s.isAlone && strings.Contains(id, bar) && !prefixedID.MatchString(id),
+		!mayBePhone && joinsNumbers(id):
+		return faultJoined
+	}
+	return ""
+}
+
+const punctuation = " !\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"
+
+// isPlainID reports whether an id consists of letters, digits, and hyphens or underscores after
+// the first of these. Almost all ids do, and need no further look.
+func isPlainID(id string) bool {
+	for i := range len(id) {
+		if c := id[i]; !isAlphanumeric(c) && (i == 0 || c != '-' && c != '_') {
+			return false
+		}
+	}
+	return true
+}
+
+// isMissingID reports whether a trimmed cell is what R, pandas, databases or spreadsheets write for
+// a missing value. Letter case matters: Nat and Na are names.
+func isMissingID(cell string) bool {
+	switch cell {
+	case "NA", "<NA>", "NaT", "NaN", "nan", "None", "NA_character_", "NA_integer_", "NA_real_",
+		"NULL", "null", "(null)", "(NULL)", "[null]", "[NULL]", "<null>", `\N`, `\\N`,
+		"#N/A", "#NV", "N/A", "n/a", "-", ".":
+		return true
+	}
+	return false
+}
+
+// quotedID matches a part of JSON, of a list or tuple of Python, and what a spreadsheet writes for
+// a text or for a formula that failed: '1002, ="1002" and #REF!.
+var quotedID = regexp.MustCompile(`^(?:["'\[]|="|\{\s*["']|#[A-Z/0]+[!?]$)|["',;]$|,\)$|^[^\[]*\]$`)
+
+// ungroup returns the digits of a whole number with separators of thousands or a decimal comma,
+// and "" for any other text.
+func ungroup(text string) string {
+	if text == "" || !isDigit(text[0]) {
+		return ""
+	}
+	parts := groupedNumber.FindStringSubmatch(text)
+	if parts == nil {
+		return ""
+	}
+	return notDigits.ReplaceAllString(parts[1]+parts[2], "")
+}
+
+var (
+	// groupedNumber matches 1.002, 1,002.00, India's 1,00,200, and 1002,0.
+	groupedNumber = regexp.MustCompile(`^(?:([1-9][0-9]{0,2}(?:,[0-9]{2})*` +
+		`(?:[,.'’ \x{a0}\x{202f}][0-9]{3})+)(?:[.,]0{1,2})?|([0-9]+),0+)$`)
+	notDigits = regexp.MustCompile(`[^0-9]+`)
+)
+
+// joinsNumbers reports whether a text is a row of values: a number with something behind a
+// separator, or anything with a score behind one. A leading zero begins a phone number.
+func joinsNumbers(text string) bool {
+	return strings.ContainsAny(text, " ;,|") && joinedNumbers.MatchString(text)
+}
+
+var joinedNumbers = regexp.MustCompile(
+	`^(?:0|[1-9][0-9]*)(?:\.0+)?[ ;,]|^[^+0(].*[ ;,|]-?[0-9]+\.[0-9]+(?:[ ;,|]|$)`)
+
+// hasControlSeparator reports whether a control character that is no space stands between the
+// values of a cell, as Hive's byte 1 does. Removing it would join them.
+func hasControlSeparator(cell string) bool {
+	return strings.ContainsFunc(strings.TrimFunc(cell, unicode.IsControl), isControlSeparator)
+}
+
+func isControlSeparator(r rune) bool { return r < ' ' && !unicode.IsSpace(r) }
+
+// isHash reports whether a text is written like a hash: MD5, SHA-1, SHA-256 or SHA-512 in
+// hexadecimal, or SHA-256 in base64.
+func isHash(text string) bool {
+	text = strings.TrimPrefix(strings.TrimPrefix(text, "0x"), `\x`) // of SQL Server and PostgreSQL
+	switch len(text) {
+	case 32, 40, 64, 128:
+		return strings.Trim(text, "0123456789abcdefABCDEF") == ""
+	case 44:
+		return strings.IndexByte(text, '=') == len(text)-1
+	}
+	return false
+}
+
+var errHashedAddress = rowError(reasonUnusableSubject, "the row holds a hash, and no e-mail "+
+	"address: export the addresses, or name the column if the records are under the same hashes")
+
+// HashedColumns returns the columns that are named after e-mail addresses or phone numbers, but had
+// hashes in the rows read so far. A hash matches only the records under the same hash.
+func (r *Reader) HashedColumns() (names []string) {
+	for _, f := range r.files {
+		for _, s := range subjectReadersOf(f.layout) {
+			if s.hasHashes && !slices.Contains(names, s.name) {
+				names = append(names, s.name)
+			}
+		}
+	}
+	return names
+}
+
+// subjectReadersOf returns the readers of a layout's columns with ids.
+func subjectReadersOf(l layout) []subjectReader {
+	switch l := l.(type) {
+	case *subjectLayout:
+		return append([]subjectReader{l.subjects}, l.further...)
+	case *autoLayout:
+		return []subjectReader{l.subjects}
+	case *mappedLayout:
+		return []subjectReader{l.subjects}
+	}
+	return nil
+}

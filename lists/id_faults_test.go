@@ -1,0 +1,101 @@
+package lists
+
+import (
+	"strings"
+	"testing"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+var onlyIDs = Options{Format: CSV, SubjectsOnly: true}
+
+// inCSV returns a cell in quotes.
+func inCSV(cell string) string { return `"` + strings.ReplaceAll(cell, `"`, `""`) + `"` }
+
+// TestDamagedIDs reads each cell as segment, audit and import do. An opt-out beside it is lost.
+func TestDamagedIDs(t *testing.T) {
+	const permission = "recommendations"
+	imports := map[string]Options{
+		"a column": {Format: Auto, Permission: permission},
+		"a mapped column": {Format: CSV, Permission: permission,
+			Columns: map[string]string{"objected_at": "unsubscribed_at"}},
+	}
+	allRows := Options{Format: Auto, Permission: permission,
+		AllRows: consentv1.EventKind_EVENT_KIND_WITHDRAWN}
+
+	for cause, cells := range map[string][]string{
+		"rounded": {"9.06123E+17", "9,06E+17", "1e+05", "9007199254740993.0"},
+		"separators of thousands": {
+			"1.002", "1,002", "1 002", "1'002", "1,002.00", "1.002,0", "1002,0", "16.000",
+		},
+		"missing value":  {`\N`, "#N/A", "NA", " NA ", "NaT", "<NA>", "NULL", "nan", "***", "?"},
+		"unset variable": {"undefined", "customer-None", "0.0"},
+		"several values": {
+			"1002\x010.8", "bo@example.com\x011002", "1002\tDE", "1002;DE", "1002 DE", "3 1002",
+			"u1002 0.8", "u1002|0.8|DE", "1002\n1003",
+		},
+		"quotes or brackets": {`"1002"`, `"1002",`, "[1002", "1002]", "'1002", `="1002"`, "(1002,)"},
+		"cut off":            {"6f9619ff-8b86-d01..."},
+	} {
+		for _, cell := range cells {
+			list := "user_id,unsubscribed_at\n" + inCSV(cell) + ",2025-02-01\n"
+			hasText(t, cell, readList(t, onlyIDs, list)[0].Err, cause)
+
+			rows := map[string]Row{
+				"all rows": readList(t, allRows, "user_id\n"+inCSV(cell)+"\n")[0],
+			}
+			for name, o := range imports {
+				rows[name] = readList(t, o, list)[0]
+			}
+			for name, row := range rows {
+				hasText(t, cell+" with "+name, row.Err, cause)
+				equal(t, cell+" with "+name, row.LostOptOut, true)
+			}
+		}
+	}
+}
+
+func TestOptOutWithoutID(t *testing.T) {
+	o := Options{Format: Auto, Permission: "recommendations"}
+	for name, want := range map[string]bool{"user_id": true, "email": false} {
+		row := readList(t, o, name+",unsubscribed_at\n,2025-02-01\n")[0]
+		equal(t, name, row.LostOptOut, want)
+	}
+}
+
+func TestUsableIDsStayAsSpelled(t *testing.T) {
+	for _, id := range []string{
+		"1002", "1002.0", " 1002 ", "1002\n", "1.2345678E7", "7e12", "007", "-5", "1.5", "Nat",
+		"okta|4711", "12|4711", "a[0]", "cn=Anna,ou=people", "Anna Vogt", "+49 171 3920002",
+		"0171 392 000", "{6F9619FF-8B86-D011-B42D-00CF4FC964FF}", "1234567890.1699999999", "#7",
+	} {
+		row := readList(t, onlyIDs, "user_id,score\n"+inCSV(id)+",1\n")[0]
+		equal(t, id, row.Subject+formatRow(row), id)
+	}
+}
+
+func TestSpellingsAreOnePerson(t *testing.T) {
+	o := Options{Format: Auto, Permission: "recommendations", DenialsOnly: true}
+	r := openList(t, o, writeList(t, "list.csv",
+		"user_id,unsubscribed_at\n16,\n16.0,2025-02-01\n 16,\n"))
+	groups := must[*SubjectGroups](t)(r.GroupBySubject())
+
+	for i, row := range readAll(t, r) {
+		equal(t, row.Subject+" is a duplicate", row.Duplicate, i > 0)
+		equal(t, row.Subject, len(must[[]*consentv1.Event](t)(groups.Events(row))), 1)
+	}
+}
+
+func TestHashedColumns(t *testing.T) {
+	hash := strings.Repeat("5d41402a", 8)
+	for name, want := range map[string][]string{
+		"Email": {"Email"}, "email_sha256": {"email_sha256"}, "Phone": {"Phone"}, "user_id": nil,
+	} {
+		r := openList(t, onlyIDs, writeList(t, "list.csv", name+"\n"+hash+"\n"))
+		noError(t, readAll(t, r)[0].Err)
+		equal(t, name, r.HashedColumns(), want)
+	}
+
+	o := Options{Format: Auto, Permission: "newsletter/email", DenialsOnly: true}
+	hasText(t, "for e-mails", readList(t, o, "Email\n"+hash+"\n")[0].Err, "holds a hash")
+}
