@@ -390,6 +390,15 @@ func PrintCounts(w io.Writer, counts map[string]int) {
 	}
 }
 
+// ReportHashes names the columns that have hashes in place of addresses or phone numbers.
+func (c *Context) ReportHashes(columns []string) {
+	for _, name := range columns {
+		c.Messagef("consentd: the column %q has hashes. They match only records under the same "+
+			"hashes, and none under an address or phone number: unless you record people by these "+
+			"hashes, opt-outs are missed. Use the list from before it was hashed", name)
+	}
+}
+
 // ReportUnusedIDs names the columns with further ids that aren't used.
 func (c *Context) ReportUnusedIDs(columns []string) {
 	if len(columns) == 0 {

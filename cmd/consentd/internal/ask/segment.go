@@ -48,8 +48,9 @@ func NewSegmentCommand(c *cli.Context) *cobra.Command {
 		Long: `Check one permission for a list of ids, one per line or in a column of a CSV file.
 
 The allowed ids are written to --out or to standard output, one per line. If --out ends in .csv, it
-gets every id with its decision and reason instead. With -o json or yaml, standard output has only
-the summary, and the ids are written to --out.
+gets a row for each row of the list instead, in order, with the id, decision and reason. A row that
+can't be used is REJECTED. With -o json or yaml, standard output has only the summary, and the ids
+are written to --out.
 
 If a person has several ids, name the columns of the others with --also-column. An opt-out under any
 of them applies.`,
@@ -67,7 +68,7 @@ of them applies.`,
 		"CSV `COLUMN` with further ids of the same people; repeatable")
 	cmd.Flags().StringVar(&f.options.Country, "country", "",
 		"country of phone numbers in --also-column without a country code, such as DE")
-	cmd.Flags().StringVar(&f.out, "out", "", "output `FILE`")
+	cmd.Flags().StringVar(&f.out, "out", "", "output `FILE`, or - for standard output")
 	cobra.CheckErr(cmd.MarkFlagRequired("in"))
 	f.AddConsistency(cmd)
 	f.AddSubject(cmd)
@@ -75,6 +76,9 @@ of them applies.`,
 }
 
 func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permission string) error {
+	isTable := strings.EqualFold(filepath.Ext(f.out), ".csv")
+	f.options.KeepBlank = isTable // jobs put its rows beside those of the list
+
 	list, err := lists.Open([]string{f.in}, f.options)
 	if err != nil {
 		return err
@@ -96,13 +100,15 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	var file *cli.AtomicFile // nil for standard output, and for no output
 	to := c.Stdout
 	switch {
+	case f.out == "-", f.out == "" && c.Format == cli.FormatTable:
+		c.Stdout = c.Stderr // for the summary
 	case f.out != "":
 		if file, err = cli.CreateAtomic(f.out, f.in); err != nil {
 			return err
 		}
 		defer file.Discard()
 		to = file
-	case c.Format != cli.FormatTable:
+	default:
 		to = io.Discard
 	}
 	s := &segment{
@@ -113,14 +119,17 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 			SimilarGoods: question.SimilarGoods, Consistency: question.Consistency,
 		},
 	}
-	if strings.EqualFold(filepath.Ext(f.out), ".csv") {
+	s.unusable.to = s.progress
+	if isTable {
 		s.table = csv.NewWriter(s.lines)
 		if err := s.table.Write([]string{"subject", "decision", "reason"}); err != nil {
 			return err
 		}
 	}
 	err = s.run(ctx, server.Client, len(f.options.FurtherColumns) > 0)
+	s.unusable.reportRest()
 	s.progress.Clear()
+	c.ReportHashes(list.HashedColumns())
 	if err != nil {
 		return c.DescribePermissionError(ctx, err, permission)
 	}
@@ -139,9 +148,6 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 			s.out.Subjects, s.out.Allowed, s.out.Denied, s.out.Unusable, s.out.Revision)
 		cli.PrintCounts(w, s.out.ByReason)
 	}
-	if c.Format == cli.FormatTable && f.out == "" { // standard output has the ids
-		return cli.Tabulate(c.Stderr, table)
-	}
 	return c.Print(s.out, table)
 }
 
@@ -151,6 +157,7 @@ type segment struct {
 	lines    *bufio.Writer
 	table    *csv.Writer // on lines, for all subjects; nil for the allowed ids alone
 	progress *cli.Progress
+	unusable unusableRows
 	out      segmentOutput
 
 	unanswered []segmentRow
@@ -203,7 +210,8 @@ func (s *segment) people(yield func(string, []string) bool) {
 		if row, s.readErr = s.list.Next(); s.readErr != nil {
 			return
 		}
-		for _, id := range append([]string{row.Subject}, row.AlsoKnownAs...) {
+		row.Err = cmp.Or(row.Err, refusedID(row.Subject))
+		for _, id := range row.AlsoKnownAs {
 			row.Err = cmp.Or(row.Err, refusedID(id))
 		}
 		s.unanswered = append(s.unanswered, segmentRow{row.Subject, row.File, row.Line, row.Err})
@@ -229,14 +237,6 @@ func (s *segment) subjects(yield func(string) bool) {
 var errOtherRow = errors.New("the server refuses the id, or another row of this person can't be " +
 	"used, so an opt-out could be missed")
 
-// refusedID returns the reason why a check refuses an id.
-func refusedID(id string) error {
-	if _, fault := consent.CheckableSubject(id, false); fault != "" {
-		return errors.New("the id " + fault)
-	}
-	return nil
-}
-
 // count counts a row, and writes it to the output. Only a row without an error has an answer.
 func (s *segment) count(row segmentRow, reason consent.Reason, allowed bool) error {
 	s.out.Subjects++
@@ -245,8 +245,8 @@ func (s *segment) count(row segmentRow, reason consent.Reason, allowed bool) err
 	switch {
 	case row.err != nil:
 		s.out.Unusable++
-		s.progress.Messagef("%s:%d: %s", row.file, row.line, row.err)
-		cells = []string{row.subject, "", ""}
+		s.unusable.add(row.file, row.line, row.err)
+		cells = []string{row.subject, "REJECTED", row.err.Error()}
 	case allowed:
 		s.out.Allowed++
 		s.out.ByReason[name]++

@@ -209,7 +209,10 @@ func TestSegmentWithFurtherIDs(t *testing.T) {
 	}
 	text, err := os.ReadFile(decided)
 	const wantText = "subject,decision,reason\n1001,ALLOW,CONSENT\n1002,DENY,OBJECTED_MARKETING\n" +
-		"1003,DENY,OBJECTED_MARKETING\n,,\n1005,,\n1006,ALLOW,CONSENT\nnull,,\n"
+		"1003,DENY,OBJECTED_MARKETING\n,REJECTED,the row names no person\n" +
+		"1005,REJECTED,\"the id has 300 bytes, and may have 256\"\n1006,ALLOW,CONSENT\n" +
+		`null,REJECTED,"the id ""null"" is a mark for a missing value: fill in the person's id"` +
+		"\n"
 	if diff := cmp.Diff(wantText, string(text)); err != nil || diff != "" {
 		t.Errorf("%v\n%s", err, diff)
 	}

@@ -172,9 +172,12 @@ func (l *watchList) read() error {
 	}
 	var subjects []string
 	seen := map[string]struct{}{}
+	unusable := unusableRows{to: l.cli}
 	for {
 		row, err := list.Next()
 		if errors.Is(err, io.EOF) {
+			unusable.reportRest()
+			l.cli.ReportHashes(list.HashedColumns())
 			l.subjects = subjects
 			return nil
 		}
@@ -183,7 +186,7 @@ func (l *watchList) read() error {
 		}
 		row.Err = cmp.Or(row.Err, refusedID(row.Subject))
 		if row.Err != nil {
-			l.cli.Messagef("%s:%d: %s", row.File, row.Line, row.Err)
+			unusable.add(row.File, row.Line, row.Err)
 			continue
 		}
 		if _, repeated := seen[row.Subject]; !repeated {

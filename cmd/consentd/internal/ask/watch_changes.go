@@ -3,10 +3,12 @@ package ask
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 )
 
 // watcher keeps the answers for a list of subjects up to date.
@@ -30,6 +32,9 @@ type watcher struct {
 	reasons    []consent.Reason // by subject; 0 before the first answer
 	buckets    []uint32         // by subject
 	hasBuckets bool             // all buckets are known
+	// By subject: the bucket of the restored spelling, which is 16 for 16.0. Opt-outs under either
+	// spelling apply. It is nil if no id of the list was changed by a tool.
+	restoredBuckets []uint32
 	// By group of watchGroupSize successive subjects: when time may change an answer; zero for never.
 	next []consent.Time
 
@@ -71,6 +76,10 @@ func (w *watcher) begin(ctx context.Context) error {
 	n := len(w.list.subjects)
 	w.tenant = view.Tenants[w.tenantName]
 	w.reasons, w.buckets = make([]consent.Reason, n), make([]uint32, n)
+	w.restoredBuckets = nil
+	if slices.ContainsFunc(w.list.subjects, isChanged) {
+		w.restoredBuckets = make([]uint32, n)
+	}
 	w.next = make([]consent.Time, (n+watchGroupSize-1)/watchGroupSize)
 	if err := w.readAll(ctx, view, causeNone); err != nil {
 		return err
@@ -130,8 +139,8 @@ func (w *watcher) readChanged(ctx context.Context) error {
 	}
 	var changed, due []int
 	if hasEvents && w.hasBuckets {
-		for i, bucket := range w.buckets {
-			if w.near.LastChange(bucket) > w.position {
+		for i := range w.buckets {
+			if w.lastChange(i) > w.position {
 				changed = append(changed, i)
 			}
 		}
@@ -154,6 +163,43 @@ func (w *watcher) readChanged(ctx context.Context) error {
 	return w.read(ctx, view, due, causeTime)
 }
 
+// lastChange returns the position of the last change that may concern a subject.
+func (w *watcher) lastChange(subject int) uint64 {
+	last := w.near.LastChange(w.buckets[subject])
+	if w.restoredBuckets == nil || !isChanged(w.list.subjects[subject]) {
+		return last
+	}
+	return max(last, w.near.LastChange(w.restoredBuckets[subject]))
+}
+
+func isChanged(id string) bool {
+	_, changed := subjectid.Restore(id)
+	return changed
+}
+
+// readRestoredBuckets asks for the buckets of the restored spellings of changed ids.
+func (w *watcher) readRestoredBuckets(ctx context.Context) error {
+	var subjects []int
+	var ids []string
+	for i, id := range w.list.subjects {
+		if restored, changed := subjectid.Restore(id); changed {
+			subjects, ids = append(subjects, i), append(ids, restored)
+		}
+	}
+
+	for chunk, err := range w.server.CheckSegment(ctx, w.question, slices.Values(ids)) {
+		if err != nil {
+			return err
+		}
+		w.hasBuckets = w.hasBuckets && chunk.Buckets != nil
+		for i, bucket := range chunk.Buckets {
+			w.restoredBuckets[subjects[i]] = bucket
+		}
+		subjects = subjects[len(chunk.Asked()):]
+	}
+	return nil
+}
+
 func (w *watcher) readAll(ctx context.Context, view consent.View, cause watchCause) error {
 	w.position, w.hasBuckets = view.Revision.Index, true
 	clear(w.next)
@@ -162,6 +208,9 @@ func (w *watcher) readAll(ctx context.Context, view consent.View, cause watchCau
 		all[i] = i
 	}
 	began := time.Now()
+	if err := w.readRestoredBuckets(ctx); err != nil {
+		return err
+	}
 	err := w.read(ctx, view, all, cause)
 	w.readAllAt, w.readAllTook = time.Now(), time.Since(began)
 	return err

@@ -111,7 +111,10 @@ func withList(
 		saveAnswers(c, f, list)
 	}
 	warnIgnoredAllRows(c, list)
-	return use(server.Client, list, paths)
+
+	err = use(server.Client, list, paths)
+	c.ReportHashes(list.HashedColumns())
+	return err
 }
 
 // warnIgnoredAllRows names the first files to which --all-rows doesn't apply.

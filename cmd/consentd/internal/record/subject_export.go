@@ -205,6 +205,9 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 		progress.Show(uint64(rows), row.done, row.total)
 	}
 	progress.Clear()
+	if err == nil && ctx.Err() == nil { // the list isn't being read any more
+		c.ReportHashes(list.HashedColumns())
+	}
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		c.Messagef("consentd: the documents of %s were written, up to row %d of the list. To go "+
 			"on, add --skip %[2]d, and append the output to this one (>>)",

@@ -1,0 +1,238 @@
+package ask
+
+import (
+	"encoding/csv"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+const interestPolicy = `
+purposes:
+  reco: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+`
+
+// startWithObjectors returns a server at which everybody is allowed, except for the objectors.
+func startWithObjectors(t *testing.T, objectors ...int64) (addr string) {
+	t.Helper()
+	addr = clitest.ShareServer(t)
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", interestPolicy))
+	for _, id := range objectors {
+		clitest.Must(t, addr, "record", "object", integer(id), "reco")
+	}
+	return addr
+}
+
+// missingID stands for a null among ids.
+const missingID = 0
+
+// export is the way in which a tool writes a column of ids, with a score beside each or without.
+type export struct {
+	name         string
+	header       string
+	row          string // with the row's number from 1, and the id
+	footer       string // with the number of rows
+	null         string
+	number       func(int64) string
+	mayBeRefused bool // as a whole
+}
+
+func integer(id int64) string { return strconv.FormatInt(id, 10) }
+
+// pythonFloat writes a number as Python's repr does.
+func pythonFloat(id int64) string {
+	if id >= 1e16 {
+		return strconv.FormatFloat(float64(id), 'e', -1, 64)
+	}
+	return strconv.FormatFloat(float64(id), 'f', 1, 64)
+}
+
+// rDouble writes a number as R does: with 15 digits, in the shorter notation.
+func rDouble(id int64) string {
+	mantissa, exponent, _ := strings.Cut(strconv.FormatFloat(float64(id), 'e', 14, 64), "e")
+	scientific := strings.TrimSuffix(strings.TrimRight(mantissa, "0"), ".") + "e" + exponent
+	if fixed := strconv.FormatFloat(float64(id), 'f', 0, 64); len(fixed) <= len(scientific) &&
+		id < 1e15 {
+		return fixed
+	}
+	return scientific
+}
+
+// javaDouble writes a number as Java's Double.toString does.
+func javaDouble(id int64) string {
+	if id < 1e7 {
+		return pythonFloat(id)
+	}
+	mantissa, exponent, _ := strings.Cut(strconv.FormatFloat(float64(id), 'e', -1, 64), "e+")
+	if !strings.Contains(mantissa, ".") {
+		mantissa += ".0"
+	}
+	return mantissa + "E" + strings.TrimPrefix(exponent, "0")
+}
+
+var exports = []export{
+	{name: "pandas", header: "visitor_id\n", row: "%[2]s\n", null: `""`, number: pythonFloat},
+	{name: "pandas with an index", header: ",user_id,score\n", row: "%d,%s,0.5\n",
+		number: pythonFloat},
+	{name: "pandas with Int64", header: "uid\r\n", row: "%[2]s\r\n", null: "<NA>", number: integer},
+	{name: "R's write.csv", header: `"","x"` + "\n", row: `"%d",%s` + "\n", null: "NA",
+		number: rDouble},
+	{name: "R's write.table", header: `"user_id" "score"` + "\n", row: `"%d" %s 0.5` + "\n",
+		null: "NA", number: rDouble},
+	{name: "psql", header: " distinct_id \n-------------\n", row: " %11[2]s\n",
+		footer: "(%d rows)\n\n", number: integer},
+	{name: "psql with columns", header: " user_id | score \n---------+-------\n",
+		row: " %7[2]s |   0.5\n", footer: "(%d rows)\n\n", number: integer},
+	{name: "psql -t", row: " %11[2]s\n", number: integer, mayBeRefused: true},
+	{name: "psql -At", row: "%[2]s|0.5\n", number: integer, mayBeRefused: true},
+	{name: "psql's COPY", row: "%[2]s\n", null: `\N`, number: integer},
+	{name: "Spark", header: "user_pseudo_id\n", row: "%[2]s\n", null: `""`, number: javaDouble},
+	{name: "Spark without a header", row: "%[2]s\n", null: `""`, number: javaDouble,
+		mayBeRefused: true},
+	{name: "Spark for Hive", row: "%[2]s\x010.5\n", null: `\N`, number: javaDouble,
+		mayBeRefused: true},
+}
+
+func (e export) write(ids []int64) string {
+	var text strings.Builder
+	text.WriteString(e.header)
+	for i, id := range ids {
+		cell := e.null
+		if id != missingID {
+			cell = e.number(id)
+		}
+		fmt.Fprintf(&text, e.row, i+1, cell)
+	}
+	if e.footer != "" {
+		fmt.Fprintf(&text, e.footer, len(ids))
+	}
+	return text.String()
+}
+
+// TestNoObjectorInExports writes lists of ids as the tools of data teams do. Each row gets a
+// decision, no objector is allowed, and ordinary ids of others are.
+func TestNoObjectorInExports(t *testing.T) {
+	t.Parallel()
+	objectors := []int64{
+		16, 1002, 100_000, 12_000_000, 12_345_678, 123_456_789_012_345, 1<<53 - 1, 1<<53 + 1,
+		906_123_456_789_012_345,
+	}
+	others := []int64{1, 17, 1001, 12_345_679}
+	addr := startWithObjectors(t, objectors...)
+	someID := rapid.SampledFrom(slices.Concat(objectors, others, []int64{missingID}))
+	decided := filepath.Join(t.TempDir(), "decided.csv")
+
+	rapid.Check(t, func(r *rapid.T) {
+		ids := rapid.SliceOfN(someID, 1, 12).Draw(r, "ids")
+		tool := rapid.SampledFrom(exports).Draw(r, "tool")
+
+		list := tool.write(ids)
+		got := clitest.Call{
+			Args:  []string{"segment", "reco", "--in", "-", "--out", decided},
+			Stdin: list, Env: clitest.SettingsFor(t, addr),
+		}.Run(t)
+		if got.Code == cli.ExitFailed && tool.mayBeRefused {
+			return
+		}
+
+		rows := readTable(r, decided)
+		if got.Code != cli.ExitDone || len(rows) != len(ids) {
+			r.Fatalf("%s:\n%s\n%+v\n%q", tool.name, list, got, rows)
+		}
+		for i, id := range ids {
+			if isAllowed := rows[i][1] == "ALLOW"; isAllowed != slices.Contains(others, id) {
+				r.Fatalf("%s: %d is %q in\n%s", tool.name, id, rows[i], list)
+			}
+		}
+	})
+}
+
+// readTable returns the rows of a CSV file without its header.
+func readTable(t rapid.TB, path string) [][]string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows, err := csv.NewReader(strings.NewReader(string(text))).ReadAll()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return rows[1:]
+}
+
+func TestSegmentNamesFewUnusableRows(t *testing.T) {
+	t.Parallel()
+	list := clitest.WriteFile(t, "list.csv", "user_id\n7\n"+strings.Repeat("NA\n", 500))
+
+	got := clitest.Ask(t, startWithObjectors(t), "segment", "reco", "--in", list, "--out", "-",
+		"-o", "json")
+	if got.Stdout != "7\n" || strings.Count(got.Stderr, "missing value") != maxNamedRows ||
+		!strings.Contains(got.Stderr, "490 more rows") ||
+		!strings.Contains(got.Stderr, `"unusable": 500`) {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestCommandsNameHashes(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+	list := clitest.WriteFile(t, "list.csv", "Email\n"+strings.Repeat("5d41402a", 8)+"\n")
+
+	for _, args := range [][]string{
+		{"segment", "reco", "--in", list},
+		{"audit", list, "--permission", "reco"},
+		{"import", list, "--permission", "reco", "--all-rows", "withdrawn"},
+		{"subject", "export", "--ids", list},
+	} {
+		got := clitest.Ask(t, addr, args...)
+		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "under the same hashes") {
+			t.Errorf("%s: %+v", args[0], got)
+		}
+	}
+}
+
+// TestRowsOfOnePersonInTwoSpellings has an opt-out that only one of the rows shows.
+func TestRowsOfOnePersonInTwoSpellings(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 1002)
+
+	ids := clitest.WriteFile(t, "ids.csv", "user_id,other\n16,\n16.0,1002\n17,\n")
+	got := clitest.Must(t, addr, "segment", "reco", "--in", ids, "--also-column", "other")
+	if got != "17\n" {
+		t.Errorf("segment allows %q", got)
+	}
+
+	left := clitest.WriteFile(t, "list.csv", "user_id,unsubscribed_at\n16,\n16.0,2025-02-01\n")
+	got = clitest.Must(t, addr, "audit", left, "--permission", "reco", "--out", "-")
+	if strings.Count(got, ",DENY,") != 2 {
+		t.Errorf("audit writes:\n%s", got)
+	}
+}
+
+func TestWatchOfChangedID(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+	w := startWatch(t, addr, "reco", "--ids", clitest.WriteFile(t, "ids.csv", "uid\n7\n16.0\n"))
+	defer w.end()
+	w.waitFor(t, "current")
+
+	clitest.Must(t, addr, "record", "object", "16", "reco")
+	got, began := w.next(t), time.Now()
+	for got == "current" && time.Since(began) < clitest.Timeout { // a heartbeat
+		got = w.next(t)
+	}
+	if want := "change 16.0 OBJECTED event"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
