@@ -2,6 +2,7 @@ package lists
 
 import (
 	"errors"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -122,6 +123,9 @@ func ungroup(text string) string {
 	}
 	parts := groupedNumber.FindStringSubmatch(text)
 	if parts == nil {
+		return ""
+	}
+	if _, err := netip.ParseAddr(text); err == nil { // such as 192.168.100.200
 		return ""
 	}
 	return notDigits.ReplaceAllString(parts[1]+parts[2], "")

@@ -68,6 +68,7 @@ func TestUsableIDsStayAsSpelled(t *testing.T) {
 		"1002", "1002.0", " 1002 ", "1002\n", "1.2345678E7", "7e12", "007", "-5", "1.5", "Nat",
 		"okta|4711", "12|4711", "a[0]", "cn=Anna,ou=people", "Anna Vogt", "+49 171 3920002",
 		"0171 392 000", "{6F9619FF-8B86-D011-B42D-00CF4FC964FF}", "1234567890.1699999999", "#7",
+		"192.168.100.200",
 	} {
 		row := readList(t, onlyIDs, "user_id,score\n"+inCSV(id)+",1\n")[0]
 		equal(t, id, row.Subject+formatRow(row), id)

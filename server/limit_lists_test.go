@@ -328,8 +328,8 @@ func TestLargeJSONIsRefusedCheaply(t *testing.T) {
 			"the message is too large",
 		},
 		{
-			"a check with a list without limit", check,
-			`{"signals":{"gpp_sid":` + jsonList("0", 1_000_000) + `}}`, "whose limit is 64 KiB",
+			"a check with a list that no handler limits", check,
+			`{"signals":{"gpp_sid":` + jsonList("0", 1_000_000) + `}}`, "the limit is 1000",
 		},
 	}
 
@@ -396,11 +396,11 @@ func TestLimitsOfOtherPackages(t *testing.T) {
 }
 
 // TestIgnoredListsAreAccepted: a list that a call ignores doesn't keep an opt-out from being
-// recorded.
+// recorded, within the slack of its limit.
 func TestIgnoredListsAreAccepted(t *testing.T) {
 	r := newRig(t)
 	_, err := r.records.RecordSignal(background(t), &consentv1.RecordSignalRequest{
-		Subject: anna, Signals: &consentv1.Signals{Gpc: true, Vendors: make([]uint32, 200_000)},
+		Subject: anna, Signals: &consentv1.Signals{Gpc: true, Vendors: make([]uint32, 60_000)},
 	})
 	if err != nil {
 		t.Errorf("vendors: %v", err)
@@ -408,7 +408,7 @@ func TestIgnoredListsAreAccepted(t *testing.T) {
 
 	_, err = r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
 		Events:   []*consentv1.Event{event(anna, consentv1.EventKind_EVENT_KIND_SUPPRESSED)},
-		Compared: make([]string, 200_000),
+		Compared: make([]string, 60_000),
 	})
 	if err != nil {
 		t.Errorf("compared: %v", err)

@@ -133,6 +133,7 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	if err != nil {
 		return c.DescribePermissionError(ctx, err, permission)
 	}
+	c.ReportStrangers(ctx, server.Client, &s.sample, cli.OptOutsMissed)
 	if s.table != nil {
 		s.table.Flush()
 	}
@@ -158,6 +159,7 @@ type segment struct {
 	table    *csv.Writer // on lines, for all subjects; nil for the allowed ids alone
 	progress *cli.Progress
 	unusable unusableRows
+	sample   cli.IDSample
 	out      segmentOutput
 
 	unanswered []segmentRow
@@ -253,6 +255,9 @@ func (s *segment) count(row segmentRow, reason consent.Reason, allowed bool) err
 	default:
 		s.out.Denied++
 		s.out.ByReason[name]++
+	}
+	if row.err == nil {
+		s.sample.Add(row.subject)
 	}
 	if s.table != nil {
 		return s.table.Write(cells)
