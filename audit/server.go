@@ -14,7 +14,6 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -132,10 +131,10 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 // supposed returns the events of the row's person, with the id spelled as in this row. Another row
 // may have 16.0 for 16, and the server takes only events of the id that it is asked about.
 func (r *Row) supposed() []*consentv1.Event {
-	own, _ := subjectid.Restore(r.Subject)
+	own := consent.RestoreSubject(r.Subject)
 	events := slices.Clone(r.events)
 	for i, event := range events {
-		restored, _ := subjectid.Restore(event.GetSubject())
+		restored := consent.RestoreSubject(event.GetSubject())
 		if restored == own && event.GetSubject() != r.Subject {
 			events[i] = proto.CloneOf(event)
 			events[i].Subject = r.Subject

@@ -28,6 +28,13 @@ func CheckableSubject(id string, keepCase bool) (form, fault string) {
 	return subjectid.Checkable(id, keepCase)
 }
 
+// RestoreSubject returns an id as it was before a tool changed it: 16 for 16.0, and for 16 with a
+// line end. Any other id stays as it is.
+func RestoreSubject(id string) string {
+	restored, _ := subjectid.Restore(id)
+	return restored
+}
+
 // AddressesIn returns the e-mail addresses in an id that has other text around them, as in
 // "Bo Li <bo@example.com>" and mailto:bo@example.com, and the decoded id for bo%40example.com, all
 // in canonical form. For any other id it returns nil without allocating.

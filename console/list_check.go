@@ -13,7 +13,6 @@ import (
 
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -150,7 +149,7 @@ var idSeed = maphash.MakeSeed()
 
 // add reports whether an id is new.
 func (s peopleSet) add(id string) bool {
-	id, _ = subjectid.Restore(id)
+	id = consent.RestoreSubject(id)
 	if form, usable := consent.NormalizeSubject(id, false); usable {
 		id = form
 	}

@@ -120,14 +120,15 @@ func (c *columnProfile) isIndex(name string, rows int) bool {
 func soleIDColumn(header []string) column {
 	last := len(header) - 1
 	isSole := last == 0 || last == 1 && indexName.MatchString(strings.TrimSpace(header[0]))
-	if !isSole || !namesIDs(header[last]) {
+	isSeries := slices.Equal(header, []string{"", "0"}) // of pandas, without a name
+	if !isSeries && (!isSole || !namesIDs(header[last])) {
 		return noColumn
 	}
 	return column(last)
 }
 
 // namesIDs reports whether a text is the name of a column of ids, and no id: visitor_id and
-// deviceId, but not david. The names that tools give to a column without one count too.
+// deviceId, but not david. So are the names that tools give to an unnamed column.
 func namesIDs(text string) bool {
 	text = strings.TrimSpace(text)
 	return idName.MatchString(foldName(text)) || idHeader.MatchString(text)

@@ -22,6 +22,7 @@ func TestExportsOfDataTools(t *testing.T) {
 	o.KeepBlank = true
 	for name, tt := range map[string]struct{ list, want string }{
 		"pandas":                {"visitor_id\n1.0\n\"\"\n2.0\n", "1.0 ! 2.0"},
+		"pandas, a series":      {",0\n0,a\n1,\n2,b\n", "a ! b"},
 		"pandas with its index": {",distinct_id\n0,a\n1,\n2,b\n", "a ! b"},
 		"DuckDB":                {"uid\n1\n\n2\n\n", "1 ! 2 !"},
 		"no header":             {"\n1\n2\n", "! 1 2"},
