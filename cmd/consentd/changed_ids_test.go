@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -142,6 +143,59 @@ func TestChangedIDs(t *testing.T) {
 	}
 }
 
+// TestCopiesOfChangedIDs ends an event under one spelling. Its copy under the other ends too.
+func TestCopiesOfChangedIDs(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
+	all := newAskers(t, addr)
+	retract := func(id, kind string) (stdout string) {
+		event, _ := clitest.FindEvent(t, addr, id, kind)
+		return clitest.Must(t, addr, "record", "retract", id, event, "--reason", "a mistake")
+	}
+
+	for i, spelling := range []string{"%d.0", "%d\n", "%d\r\n", " %d"} {
+		clean, changed := fmt.Sprint(100+i), fmt.Sprintf(spelling, 100+i)
+		grantAds(t, addr, changed)
+		retract(clean, "GRANTED")
+		all.want(t, changed, "ads", false)
+	}
+
+	grantAds(t, addr, "200.0")
+	if shown := retract("200.0", "GRANTED"); !strings.Contains(shown, "DENY") {
+		t.Errorf("the retraction shows no denial:\n%s", shown)
+	}
+
+	// The record of the changed id doesn't have this event.
+	clitest.Must(t, addr, "record", "object", "200", "reco")
+	retract("200", "OBJECTED")
+	all.want(t, "200.0", "reco", true)
+
+	grantAds(t, addr, "300.0")
+	clitest.Must(t, addr, "record", "erase", "300")
+	history := clitest.Must(t, addr, "subject", "history", "300.0")
+	if strings.Contains(history, "GRANTED") {
+		t.Errorf("the consent outlives the erasure:\n%s", history)
+	}
+}
+
+// TestRetryWithChangedID repeats a request after an opt-out under the other spelling.
+func TestRetryWithChangedID(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", changedIDsPolicy))
+	now := time.Now().UnixMilli()
+	requestID := fmt.Sprintf("%08x-%04x-7000-8000-000000000001", now>>16, now&0xffff)
+	grant := append([]string{"record", "grant", "16.0", "ads", "--request-id", requestID},
+		clitest.ProofArgs...)
+
+	clitest.Must(t, addr, grant...)
+	clitest.Must(t, addr, "record", "withdraw", "16", "ads")
+	clitest.Must(t, addr, grant...)
+
+	all := newAskers(t, addr)
+	all.want(t, "16", "ads", false)
+	all.want(t, "16.0", "ads", false)
+}
+
 // TestChangedIDsOfLastRelease opens what the last release has recorded under floats, and asks its
 // sidecar, which reads one spelling alone.
 func TestChangedIDsOfLastRelease(t *testing.T) {
@@ -161,6 +215,7 @@ func TestChangedIDsOfLastRelease(t *testing.T) {
 	addr := clitest.Plain.Replica(t, data, "--policy", policy).Addr
 	all := newAskers(t, addr)
 	all.want(t, "15.0", "reco", false)
+	all.want(t, "15.0\n", "reco", false)
 	all.want(t, "16.0", "ads", true)
 	grantAds(t, addr, "17.0") // the nightly job
 	all.want(t, "17.0", "ads", false)

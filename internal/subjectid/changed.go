@@ -1,6 +1,7 @@
 package subjectid
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -42,6 +43,25 @@ func RestoredForm(id string) string {
 		return ""
 	}
 	return restored
+}
+
+// earlierForms returns the spellings that a changed id has had. One tool may have written 16 as
+// 16.0, and the next one added a line end.
+func earlierForms(id, restored string) []string {
+	trimmed := strings.TrimFunc(id, isInvisible)
+	if trimmed == id || trimmed == restored {
+		return []string{restored}
+	}
+	return []string{restored, trimmed}
+}
+
+// CommonChanges returns the spellings that tools most often make of an id. There are none of an
+// address, which Normalize trims.
+func CommonChanges(id string) []string {
+	changes := []string{id + ".0", id + "\n", id + "\r\n", id + "\r", id + " ", " " + id}
+	return slices.DeleteFunc(changes, func(changed string) bool {
+		return RestoredForm(changed) != id
+	})
 }
 
 // IsRounded reports whether an id is a whole number that was written as a float, and may have lost
