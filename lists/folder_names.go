@@ -115,7 +115,13 @@ func (f *file) hasMeaningfulFolder() bool {
 // isBelowOptOuts reports whether a folder above the file is a partition about consent, or says that
 // its people left.
 func (f *file) isBelowOptOuts() bool {
-	return len(f.partitions) > 0 || slices.ContainsFunc(f.folderTitles(),
+	for folder := range strings.SplitSeq(f.folder, "/") {
+		p, isPartition := parsePartition(folder)
+		if isPartition && p.isAboutConsent(f.options, detectTool(f.header)) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(f.folderTitles(),
 		func(t title) bool { return statusOfTitle(t.text).isDenial() })
 }
 

@@ -96,6 +96,9 @@ func (r *Reader) addInspected(from source) error {
 			}
 		}
 		if failures[i] != nil || (hasList && isOther) {
+			if err := f.checkSkippable(contents[i]); err != nil {
+				return err
+			}
 			r.skip(f)
 			continue
 		}
@@ -196,7 +199,10 @@ func (f *file) classify(inspected error) fileContent {
 	var err error // a file that can't be read may be a list
 	hasContact := false
 	switch {
-	case f.sheet != nil && errors.Is(inspected, errEmpty), errors.Is(inspected, errWatched):
+	case f.sheet != nil && errors.Is(inspected, errEmpty):
+	case inspected != nil && f.isAmongOptOuts() && f.hasRows():
+		return contactList
+	case errors.Is(inspected, errWatched):
 	case f.format == NDJSON && errors.Is(inspected, errNotEvents):
 		err = f.eachLine(func(l textfile.Line) bool {
 			hasContact = l.TooLong || hasAddress(l.Text)
@@ -204,8 +210,6 @@ func (f *file) classify(inspected error) fileContent {
 		})
 	case f.header == nil:
 		return contactList
-	case !f.options.SubjectsOnly && f.isBelowOptOuts() && f.hasRecords():
-		return contactList // its ids needn't be addresses
 	default:
 		err = f.eachRecord(func(r textfile.Record) bool {
 			hasContact = r.Err != nil || slices.ContainsFunc(r.Cells, func(cell string) bool {
@@ -221,6 +225,8 @@ func (f *file) classify(inspected error) fileContent {
 		return !isActivityColumn(name) && !roleOfName(name).in(subjectRoles|1<<roleOther)
 	}
 	switch {
+	case err == nil && !hasContact && inspected == nil && f.isAmongOptOuts() && f.hasRows():
+		return contactList // its ids needn't be addresses
 	case err == nil && !hasContact:
 		return noContacts
 	case err != nil, f.format == NDJSON, !slices.ContainsFunc(f.header, isActivityColumn),

@@ -1,0 +1,62 @@
+package lists
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// This file decides which files of a folder or ZIP must not be skipped, because each of their rows
+// may be an opt-out.
+
+// isAmongOptOuts reports whether the caller or a folder says that the file's rows may be opt-outs,
+// whatever they look like.
+func (f *file) isAmongOptOuts() bool {
+	if f.options.SubjectsOnly || f.isAuxiliary() {
+		return false
+	}
+	return isDenialKind(f.allRows()) || f.isBelowOptOuts()
+}
+
+var (
+	// auxiliaryName matches the names of files and sheets that describe an export.
+	auxiliaryName = regexp.MustCompile(
+		`(?i)^(?:read_?me|liesmich|licen[cs]e|changelog|notes|notizen|manifest|metadata|schema)\b`)
+	// auxiliaryExtensions are those of checksums, documents and pictures.
+	auxiliaryExtensions = strings.Fields(
+		".crc .md5 .sha256 .metadata .md .html .css .pdf .png .jpg .jpeg .gif .svg .ini")
+)
+
+// isAuxiliary reports whether the name of a file shows that it accompanies lists, and is none.
+func (f *file) isAuxiliary() bool {
+	extension := strings.ToLower(path.Ext(f.name))
+	isMarker := strings.Contains("/"+f.folder+f.name, "/_") // as _SUCCESS and _delta_log/
+
+	switch {
+	case f.sheet != nil:
+		return auxiliaryName.MatchString(f.sheet.Name)
+	case extension == ".csv", extension == ".tsv":
+		return false
+	case extension == "", extension == ".json":
+		return isMarker || auxiliaryName.MatchString(f.name)
+	}
+	return auxiliaryName.MatchString(f.name) || slices.Contains(auxiliaryExtensions, extension)
+}
+
+// hasRows reports whether a file that isn't empty has more than a header. A first line without a
+// known name may be a row.
+func (f *file) hasRows() bool {
+	isName := func(cell string) bool { return isSubjectName(cell) || namesIDs(cell) }
+	return !slices.ContainsFunc(f.header, isName) || f.hasRecords()
+}
+
+// checkSkippable returns an error if opt-outs may be lost with a file that isn't read.
+func (f *file) checkSkippable(content fileContent) error {
+	if content != activityReport || !f.isAmongOptOuts() {
+		return nil
+	}
+	return fmt.Errorf("%s looks like a report of opens and clicks, but may say who left: import it "+
+		"on its own, or move it elsewhere", f.fullName())
+}

@@ -1,0 +1,64 @@
+package lists
+
+import (
+	"testing"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+var (
+	recoOptions = Options{Format: Auto, Permission: "reco", Now: now}
+	allObjected = Options{Format: Auto, Permission: "reco", Now: now,
+		AllRows: consentv1.EventKind_EVENT_KIND_OBJECTED}
+)
+
+// optOutPlaces are the folders and options that make each row of a file an opt-out.
+var optOutPlaces = map[string]Options{
+	"": allObjected, "unsubscribed/": recoOptions, "status=unsubscribed/": recoOptions,
+}
+
+func TestRowsAmongOptOutsAreReadOrRefused(t *testing.T) {
+	for _, tt := range []struct{ name, content string }{
+		{"b.csv", "4033\n4034\n"},
+		{"b.csv", "4033\n"},
+		{"b.csv", "4033,7\n"},
+		{"b.csv", "visitor_id\n4033\n"},
+		{"b.csv", "id\n4033\n"},
+		{"b.csv", "who,score\n4033,7\n"},
+		{"b.csv", "user_id,clicks\n4033,7\n"},
+		{"b.txt", "4033\n4034\n"},
+		{"b.json", `{"visitor": 4033}`},
+	} {
+		for folder, o := range optOutPlaces {
+			name := folder + tt.name
+			entries := []string{folder + "a.csv", "email\nal@example.com\n", name, tt.content}
+			for _, path := range []string{writeFolder(t, entries...), writeZIP(t, entries...)} {
+				if err := openError(t, o, path); err != nil {
+					hasText(t, name+": "+tt.content, err, name)
+					continue
+				}
+				rows := readAll(t, openList(t, o, path))
+				equal(t, name+": "+tt.content, rows[len(rows)-1].Subject, "4033")
+				equal(t, name+": rows", len(rows), 2)
+			}
+		}
+	}
+}
+
+func TestReportIsNotTakenForOptOuts(t *testing.T) {
+	folder := writeFolder(t, "a.csv", "email\nal@example.com\n",
+		"opens.csv", "Email,Opens\nbo@example.com,3\n")
+	hasText(t, "the error", openError(t, allObjected, folder), "opens.csv")
+}
+
+func TestAuxiliaryFilesAmongOptOutsAreSkipped(t *testing.T) {
+	for folder, o := range optOutPlaces {
+		path := writeFolder(t, folder+"part-0.csv", "user_id\n4032\n",
+			folder+"part-1.csv", "", folder+"part-2.csv", "user_id\n", folder+"part-3.csv", "email\n",
+			folder+"_SUCCESS", "", folder+"_committed_17", `{"added": ["part-0.csv"]}`,
+			folder+".part-0.csv.crc", "crc\x00", folder+"part-0.csv.crc", "crc\x00",
+			folder+"README.txt", "Nightly export\nAsk the data team\n", folder+"README", "Export\n",
+			folder+"manifest.json", `{"version": 3}`, folder+"logo.png", "\x89PNG")
+		equal(t, folder, subjects(t, openList(t, o, path)), []string{"4032"})
+	}
+}
