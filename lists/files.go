@@ -266,11 +266,12 @@ func (s *fileSet) addFolder(folder string) error {
 			return err
 		case isHidden(name) && entry.IsDir():
 			return fs.SkipDir
-		case isHidden(name) || !entry.Type().IsRegular():
+		case isHidden(name) || entry.IsDir():
 			return nil
-		case !s.hasListExtension(name):
-			s.noteSkipped(name)
-			return nil
+		case !entry.Type().IsRegular():
+			return s.checkIrregular(name)
+		case !s.isList(name):
+			return s.leaveOut(name)
 		}
 		info, err := entry.Info()
 		if err != nil {
@@ -407,8 +408,10 @@ func (s *fileSet) addZIP(name string, in io.ReaderAt, size int64) error {
 		base := path.Base(entry.Name)
 		first := len(s.files)
 		switch {
-		case !s.hasListExtension(base):
-			s.noteSkipped(base)
+		case !s.isList(entry.Name):
+			if err := s.leaveOut(entry.Name); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
 		case entry.Flags&1 != 0 || (entry.Method != zip.Store && entry.Method != zip.Deflate):
 			return fmt.Errorf("%s: %s has a password or an unusual compression: unpack it, and "+
 				"name the folder", name, base)

@@ -60,3 +60,42 @@ func (f *file) checkSkippable(content fileContent) error {
 	return fmt.Errorf("%s looks like a report of opens and clicks, but may say who left: import it "+
 		"on its own, or move it elsewhere", f.fullName())
 }
+
+// partName matches the names that Hadoop, Spark and Hive give to parts without an extension.
+var partName = regexp.MustCompile(`^(?:part(?:-[mr])?-[0-9]+|[0-9]{6}_[0-9]+)[\w-]*$`)
+
+// entry returns a file with only the name and place of an entry of a folder or ZIP.
+func (s *fileSet) entry(name string) *file {
+	folder, base := path.Split(name)
+	return &file{name: base, folder: folder, options: s.options}
+}
+
+// isList reports whether an entry of a folder or ZIP is read.
+func (s *fileSet) isList(name string) bool {
+	if path.Ext(name) != "" {
+		return s.hasListExtension(name)
+	}
+	f := s.entry(name)
+	return partName.MatchString(f.name) && !f.isAuxiliary() || f.isAmongOptOuts()
+}
+
+// leaveOut notes an entry of a folder or ZIP that isn't read. It returns an error if opt-outs may
+// be lost with the entry.
+func (s *fileSet) leaveOut(name string) error {
+	hasAdvice := unsupportedExtensions[strings.ToLower(path.Ext(name))] != "" // see unreadable
+	if !hasAdvice && s.entry(name).isAmongOptOuts() {
+		return fmt.Errorf("%s may say who left, and can't be read: save it as CSV, or move it "+
+			"elsewhere", name)
+	}
+	s.noteSkipped(name)
+	return nil
+}
+
+// checkIrregular returns an error if opt-outs may be lost with a link or pipe in a folder.
+func (s *fileSet) checkIrregular(name string) error {
+	if !s.entry(name).isAmongOptOuts() {
+		return nil
+	}
+	return fmt.Errorf("%s may say who left, and is a link or a pipe: replace it by a copy, or "+
+		"move it elsewhere", name)
+}

@@ -1,6 +1,8 @@
 package lists
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -61,4 +63,42 @@ func TestAuxiliaryFilesAmongOptOutsAreSkipped(t *testing.T) {
 			folder+"manifest.json", `{"version": 3}`, folder+"logo.png", "\x89PNG")
 		equal(t, folder, subjects(t, openList(t, o, path)), []string{"4032"})
 	}
+}
+
+func TestPartsWithoutExtension(t *testing.T) {
+	const stayed = "email,subscribed_at\nal@example.com,2024-02-01T10:00:00Z\n"
+	for _, name := range []string{"part-00000", "000000_0", "0000_part_00", "data"} {
+		for _, folder := range []string{"status=unsubscribed/", "unsubscribed/"} {
+			entries := []string{"status=subscribed/part-0.csv", stayed, folder + name, datedConsent}
+			for _, path := range []string{writeFolder(t, entries...), writeZIP(t, entries...)} {
+				equal(t, folder+name, outcomesOf(t, openList(t, exportOptions, path)), "agreed no")
+			}
+		}
+	}
+
+	// The name of a part is enough, because a column may say who left.
+	for _, name := range []string{"part-00000", "part-r-00000", "000000_0", "000000_0_copy_1"} {
+		path := writeFolder(t, "z.csv", stayed, name, "email,status\ncy@example.com,unsubscribed\n")
+		equal(t, name, outcomesOf(t, openList(t, exportOptions, path)), "no agreed")
+	}
+}
+
+func TestOtherFormatsAmongOptOutsAreRefused(t *testing.T) {
+	for _, name := range []string{"part-1.snappy.parquet", "part-1.csv.bz2", "part-1.dat", "000001_0"} {
+		for folder, o := range optOutPlaces {
+			entries := []string{folder + "part-0.csv", "user_id\n4032\n", folder + name, "PAR1\x00\x15"}
+			for _, path := range []string{writeFolder(t, entries...), writeZIP(t, entries...)} {
+				hasText(t, folder+name, openError(t, o, path), folder+name)
+			}
+		}
+	}
+}
+
+func TestLinkAmongOptOutsIsRefused(t *testing.T) {
+	folder := writeFolder(t, "unsubscribed/part-0.csv", "user_id\n4032\n")
+	link := filepath.Join(folder, "unsubscribed", "part-1.csv")
+	if err := os.Symlink(writeList(t, "more.csv", "user_id\n4033\n"), link); err != nil {
+		t.Skip("this system has no links:", err)
+	}
+	hasText(t, "the error", openError(t, recoOptions, folder), "unsubscribed/part-1.csv")
 }
