@@ -24,7 +24,7 @@ import (
 // file is one list: a file, an entry of a ZIP, a sheet of a workbook, or standard input.
 type file struct {
 	name    string // the last element of its path, for references
-	folder  string // its path below the named folder or ZIP, with a slash at the end; or ""
+	folder  string // fileSet.above, and its path below the named folder or ZIP; ends with a slash
 	earlier int    // the number of files before it with the same name
 	list    string // tells it from all others: its name, with that of a sheet and a number
 	options *Options
@@ -173,6 +173,7 @@ type fileSet struct {
 	zips    []io.Closer
 	skipped []string
 	unread  []*file // skipped sheets and texts
+	above   string  // the partitions of opt-outs in the path that is being added
 	// unpacked is the size of the entries of all ZIPs.
 	unpacked uint64
 }
@@ -226,14 +227,22 @@ func (s *fileSet) addPath(name string) error {
 	if err != nil {
 		return err
 	}
-	if info.IsDir() {
-		return s.addFolder(name)
-	}
-	if !info.Mode().IsRegular() { // it would be empty at the second reading
+	if !info.IsDir() && !info.Mode().IsRegular() { // it would be empty at the second reading
 		return fmt.Errorf("%s is a pipe or a device, which can be read only once: give it as "+
 			"standard input, and name that -", name)
 	}
-	return s.addFile(name, info.Size())
+
+	before := len(s.files)
+	if info.IsDir() {
+		s.above = optOutPartitions(name, s.options)
+		err = s.addFolder(name)
+	} else {
+		s.above = optOutPartitions(filepath.Dir(name), s.options)
+		err = s.addFile(name, info.Size())
+	}
+	placeBelow(s.above, s.files[before:])
+	s.above = ""
+	return err
 }
 
 func (s *fileSet) addStdin() error {

@@ -1,8 +1,10 @@
 package lists
 
 import (
+	"io"
 	"net/url"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -131,4 +133,45 @@ func placeBelow(entry string, files []*file) {
 	for _, f := range files {
 		f.folder = strings.TrimPrefix(folder, "./") + f.folder
 	}
+}
+
+// optOutPartitions returns the partitions in the path of a named folder that say that people left,
+// each with a slash at the end. The other folders of the path say nothing: they may be above the
+// export, and must give no consent.
+func optOutPartitions(folder string, o *Options) string {
+	if o.SubjectsOnly {
+		return ""
+	}
+
+	var found strings.Builder
+	for name := range strings.SplitSeq(filepath.ToSlash(filepath.Clean(folder)), "/") {
+		if _, isPartition := parsePartition(name); isPartition && statesOptOut(name, o) {
+			found.WriteString(name + "/")
+		}
+	}
+	return found.String()
+}
+
+// statesOptOut reports whether a partition says that its people left. It reads a list of one
+// address below the partition, so that the rules for columns decide.
+func statesOptOut(partition string, o *Options) bool {
+	const list = "email\nsomebody@example.org\n"
+	options := Options{
+		Format: Auto, Permission: o.Permission, Policy: o.Policy, Now: o.Now,
+		Statuses: o.Statuses, ColumnMeanings: o.ColumnMeanings,
+	}
+	sample := &file{
+		folder: partition + "/", options: &options,
+		open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(list)), nil },
+	}
+	if sample.inspect() != nil { // nothing in the list is about consent
+		return false
+	}
+
+	hasLeft := false
+	err := sample.eachRow(func(row Row) bool {
+		hasLeft = slices.ContainsFunc(row.Events, isDenial)
+		return false
+	})
+	return hasLeft || err != nil
 }

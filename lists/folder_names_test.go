@@ -122,3 +122,47 @@ func TestEmptyParts(t *testing.T) {
 	nothing := writeFolder(t, "part-0.csv", "", "part-1.csv", "")
 	hasText(t, "only empty parts", openError(t, exportOptions, nothing), "the file is empty")
 }
+
+func TestPartitionsInNamedPath(t *testing.T) {
+	for folder, want := range map[string]string{
+		"status=unsubscribed":               "no",
+		"status=bounced":                    "bounced",
+		"newsletter=false":                  "no",
+		"unsubscribed=true":                 "no",
+		"unsubscribed_at=2025-01-02":        "no",
+		"segment=unsubscribed":              "no",
+		"status=unsubscribed/dt=2025-01-02": "no",
+		"status=subscribed":                 "agreed",
+		"status=final":                      "agreed",
+		"unsubscribed=false":                "agreed",
+		"country=NO":                        "agreed",
+		"unsubscribed":                      "agreed",
+	} {
+		named := filepath.Join(writeFolder(t, folder+"/data_0.csv", datedConsent), folder)
+		for _, path := range []string{named, named + "/", filepath.Join(named, "data_0.csv")} {
+			equal(t, path, outcomesOf(t, openList(t, exportOptions, path)), want)
+		}
+	}
+}
+
+func TestPartitionInNamedPathGivesNoConsent(t *testing.T) {
+	root := writeFolder(t, "status=subscribed/data_0.csv", "email\ncy@example.com\n")
+	err := openError(t, exportOptions, filepath.Join(root, "status=subscribed"))
+	hasText(t, "the error", err, "nothing in this list")
+}
+
+func TestNamedPartitionsAreToldApart(t *testing.T) {
+	root := writeFolder(t, "status=unsubscribed/data_0.csv", datedConsent,
+		"status=unsubscribed/more", datedConsent, "status=subscribed/data_0.csv", datedConsent)
+	paths := []string{
+		filepath.Join(root, "status=unsubscribed"), filepath.Join(root, "status=subscribed"),
+	}
+
+	var got []string
+	for _, row := range readAll(t, openList(t, exportOptions, paths...)) {
+		got = append(got, row.File+": "+outcome(row))
+	}
+	equal(t, "the rows", got, []string{
+		"status=unsubscribed/data_0.csv: no", "status=unsubscribed/more: no", "data_0.csv: agreed",
+	})
+}

@@ -67,7 +67,7 @@ var partName = regexp.MustCompile(`^(?:part(?:-[mr])?-[0-9]+|[0-9]{6}_[0-9]+)[\w
 // entry returns a file with only the name and place of an entry of a folder or ZIP.
 func (s *fileSet) entry(name string) *file {
 	folder, base := path.Split(name)
-	return &file{name: base, folder: folder, options: s.options}
+	return &file{name: base, folder: s.above + folder, options: s.options}
 }
 
 // isList reports whether an entry of a folder or ZIP is read.
