@@ -56,7 +56,8 @@ func TestReportIsNotTakenForOptOuts(t *testing.T) {
 func TestAuxiliaryFilesAmongOptOutsAreSkipped(t *testing.T) {
 	for folder, o := range optOutPlaces {
 		path := writeFolder(t, folder+"part-0.csv", "user_id\n4032\n",
-			folder+"part-1.csv", "", folder+"part-2.csv", "user_id\n", folder+"part-3.csv", "email\n",
+			folder+"part-1.csv", "", folder+"part-2.csv", "user_id\n",
+			folder+"part-3.csv", "email\n",
 			folder+"_SUCCESS", "", folder+"_committed_17", `{"added": ["part-0.csv"]}`,
 			folder+".part-0.csv.crc", "crc\x00", folder+"part-0.csv.crc", "crc\x00",
 			folder+"README.txt", "Nightly export\nAsk the data team\n", folder+"README", "Export\n",
@@ -84,9 +85,11 @@ func TestPartsWithoutExtension(t *testing.T) {
 }
 
 func TestOtherFormatsAmongOptOutsAreRefused(t *testing.T) {
-	for _, name := range []string{"part-1.snappy.parquet", "part-1.csv.bz2", "part-1.dat", "000001_0"} {
+	names := []string{"part-1.snappy.parquet", "part-1.csv.bz2", "part-1.dat", "000001_0"}
+	for _, name := range names {
 		for folder, o := range optOutPlaces {
-			entries := []string{folder + "part-0.csv", "user_id\n4032\n", folder + name, "PAR1\x00\x15"}
+			entries := []string{folder + "part-0.csv", "user_id\n4032\n",
+				folder + name, "PAR1\x00\x15"}
 			for _, path := range []string{writeFolder(t, entries...), writeZIP(t, entries...)} {
 				hasText(t, folder+name, openError(t, o, path), folder+name)
 			}
