@@ -71,6 +71,8 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		return true
 	}
 	row.Events = []*consentv1.Event{event}
+	row.LeftOut = CheckOptOut(event)
+	row.LostOptOut = row.LeftOut != nil
 	return true
 }
 

@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"github.com/consentd/consentd/internal/subjectid"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // A cell that a tool has damaged looks like the id of a stranger. A legitimate interest would allow
@@ -50,16 +51,11 @@ func (s *subjectReader) checkID(cell string) error {
 
 // faultOf returns what is wrong with a trimmed cell, or "".
 func (s *subjectReader) faultOf(id string) string {
-	switch {
-	case isMissingID(id):
-		return faultMissing
-	case id == s.name:
-		return faultHeader
-	}
-
-	// The server applies an opt-out to an address with text around it, so only placeholders count.
-	if _, fault := subjectid.Checkable(id, false); fault != "" && subjectid.Placeholder(id) != "" {
+	if fault := faultOfValue(id); fault != "" {
 		return fault
+	}
+	if id == s.name {
+		return faultHeader
 	}
 	if isPlainID(id) {
 		return ""
@@ -68,8 +64,6 @@ func (s *subjectReader) faultOf(id string) string {
 	// Phone numbers are written in groups of digits, too.
 	mayBePhone := s.isPhone || isPhoneChannel(s.channel)
 	switch {
-	case subjectid.IsRounded(id):
-		return subjectid.Rounded
 	case !mayBePhone && ungroup(id) != "":
 		return faultGrouped
 	case quotedID.MatchString(id):
@@ -84,6 +78,38 @@ func (s *subjectReader) faultOf(id string) string {
 		return faultJoined
 	}
 	return ""
+}
+
+// faultOfValue returns why a trimmed id is nobody's in any format of file, or "".
+func faultOfValue(id string) string {
+	switch {
+	case isMissingID(id):
+		return faultMissing
+	case subjectid.IsRounded(id):
+		return subjectid.Rounded
+	}
+
+	// The server applies an opt-out to an address with text around it, so only placeholders count.
+	if _, fault := subjectid.Checkable(id, false); fault != "" && subjectid.Placeholder(id) != "" {
+		return fault
+	}
+	return ""
+}
+
+// CheckOptOut returns a *RowError if an event is an opt-out that may reach nobody, because its id
+// is a rounded number, a placeholder or a mark for a missing value. Record the event all the same.
+func CheckOptOut(event *consentv1.Event) error {
+	id := event.GetSubject()
+	if !isDenial(event) || hasAddress(id) {
+		return nil
+	}
+
+	fault := faultOfValue(strings.TrimSpace(id))
+	if fault == "" {
+		return nil
+	}
+	return rowError(reasonLostDenial, "the opt-out may reach nobody, because %w",
+		damagedID(id, fault))
 }
 
 const punctuation = " !\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"

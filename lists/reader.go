@@ -51,8 +51,8 @@ type Row struct {
 	// MissedPhone is set if the row has an opt-out that would apply to a phone number in it, too,
 	// which can't be read. It gives the reason, and wraps a *RowError.
 	MissedPhone error
-	// LostOptOut is set if the row has an opt-out that Events lacks, or can't be read well enough to
-	// tell. Err or LeftOut gives the reason.
+	// LostOptOut is set if the row has an opt-out that Events lacks or has under a damaged id, or
+	// if it can't be read well enough to tell. Err or LeftOut gives the reason.
 	LostOptOut bool
 }
 

@@ -54,6 +54,9 @@ type follower struct {
 	recorded, leftOut int
 	uncovered         map[string]bool // names that were reported
 	isWrong           bool            // one of them fails the command, because of --strict
+
+	lostOptOuts int    // recorded under an id that may be nobody's
+	firstLost   string // the line of the first
 }
 
 const (
@@ -103,6 +106,9 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 		return err
 	case s.recorded == 0 && s.leftOut > 0:
 		return errors.New("no event could be used")
+	case s.lostOptOuts > 0:
+		return fmt.Errorf("%s may reach nobody, the first in %s: correct the ids, and send these "+
+			"events again", cli.CountOf(s.lostOptOuts, "opt-out"), s.firstLost)
 	case s.isWrong:
 		return cli.SilentExit(cli.ExitUncovered)
 	}
@@ -369,6 +375,7 @@ func (f *follower) printPositions() error {
 		line := &f.open[settled]
 		if line.event != nil {
 			f.recorded++
+			f.reportLostOptOut(line)
 		}
 		if line.position != "" {
 			f.last = line.position
@@ -378,6 +385,19 @@ func (f *follower) printPositions() error {
 	f.open = slices.Delete(f.open, 0, settled)
 	_, err := out.WriteTo(f.cli.Stdout)
 	return err
+}
+
+// reportLostOptOut reports a recorded opt-out with a damaged id. The stream goes on, because
+// sending the line again wouldn't repair the id, and other opt-outs follow.
+func (f *follower) reportLostOptOut(line *streamLine) {
+	err := lists.CheckOptOut(line.event)
+	if err == nil {
+		return
+	}
+
+	f.cli.Messagef("consentd: %s: %v (%s)", line.name(), err, rowReason(err))
+	f.lostOptOuts++
+	f.firstLost = cmp.Or(f.firstLost, line.name())
 }
 
 // resumeText says where the stream has to begin again.

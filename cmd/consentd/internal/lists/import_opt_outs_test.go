@@ -173,3 +173,36 @@ func TestZoneIsOnlyAskedIfMissing(t *testing.T) {
 		}
 	}
 }
+
+// TestEventWithDamagedID imports an opt-out that reaches nobody, and a usable one after it.
+func TestEventWithDamagedID(t *testing.T) {
+	t.Parallel()
+	addr := startRecommender(t)
+	const usable = `{"subject": "al", "kind": "OBJECTED"}`
+
+	for id, want := range map[string]int{
+		"9.06124E+17": cli.ExitFailed, "NA": cli.ExitFailed, "undefined": cli.ExitFailed,
+		"16.0": cli.ExitDone, "Bo <bo@example.com>": cli.ExitDone,
+	} {
+		event := `{"subject": "` + id + `", "kind": "OBJECTED"}`
+		isLost := want == cli.ExitFailed
+
+		got := clitest.Ask(t, addr, "import", clitest.WriteFile(t, "events", event+"\n"+usable))
+		isSaid := strings.Contains(got.Stderr, "events:1: ") && strings.Contains(got.Stderr, id)
+		if got.Code != want || isSaid != isLost || !strings.Contains(got.Stdout, " 0 rejected") {
+			t.Errorf("%s: exit code %d, want %d\n%s%s", id, got.Code, want, got.Stdout, got.Stderr)
+		}
+
+		follow := startFollow(t, addr)
+		follow.send(t, `{"position": "1", "event": `+event+`}`)
+		follow.want(t, "1")
+		follow.send(t, `{"position": "2", "event": `+usable+`}`)
+		follow.want(t, "2")
+
+		code, stderr := follow.finish()
+		isSaid = strings.Contains(stderr, "line 1 (position 1): ")
+		if code != want || isSaid != isLost || !strings.Contains(stderr, "2 events recorded") {
+			t.Errorf("%s with --follow: exit code %d, want %d\n%s", id, code, want, stderr)
+		}
+	}
+}
