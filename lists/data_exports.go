@@ -27,6 +27,10 @@ var (
 // hasBarColumns reports whether bars separate the columns of lines. Most lines have a bar then, and
 // aren't ids with a prefix. A prefix is a known one, or several lines share it.
 func hasBarColumns(lines []textfile.Line) bool {
+	if namesIDs(lines[0].Text) { // the header has one column
+		return false
+	}
+
 	prefixes := map[string]int{}
 	for _, l := range lines {
 		prefix, _, _ := strings.Cut(strings.TrimSpace(l.Text), bar)

@@ -48,7 +48,7 @@ func TestExportsOfDataTools(t *testing.T) {
 		"Auth0":             {"auth0|5f\nokta|1\nsamlp|a|7\n", "auth0|5f okta|1 samlp|a|7"},
 		"a shared prefix":   {"shop|1\nshop|2\n", "shop|1 shop|2"},
 		"a bar among ids":   {"1\n2\nokta|4711\n3|DE\n5\n", "1 2 okta|4711 ! 5"},
-		"bars below a name": {"user_id\n1|7\nshop|8\n", "! shop|8"},
+		"bars below a name": {"user_id\n1|7\nshop|8\n", "1|7 shop|8"},
 	} {
 		t.Run(name, func(t *testing.T) { equal(t, name, idsOf(readList(t, o, tt.list)), tt.want) })
 	}

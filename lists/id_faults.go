@@ -72,13 +72,27 @@ func (s *subjectReader) faultOf(id string) string {
 		return faultMissing
 	case strings.HasSuffix(id, "..."), strings.HasSuffix(id, "…"):
 		return faultCut
-	case strings.ContainsFunc(id, unicode.IsControl),
-		s.isAlone && strings.Contains(id, bar) && !prefixedID.MatchString(id),
+	case strings.ContainsFunc(id, unicode.IsControl), s.joinsByBar(id),
 		!mayBePhone && joinsNumbers(id):
 		return faultJoined
 	}
 	return ""
 }
+
+// joinsByBar reports whether a bar in an id is a separator of columns that was missed.
+func (s *subjectReader) joinsByBar(id string) bool {
+	switch {
+	case !s.isAlone || s.columnGiven || !strings.Contains(id, bar):
+		return false
+	case scoreBehindBar.MatchString(id):
+		return true
+	}
+
+	// A header with one name shows that there is one column.
+	return s.name == "" && !prefixedID.MatchString(id)
+}
+
+var scoreBehindBar = regexp.MustCompile(`\|-?[0-9]+\.[0-9]+(?:\||$)`)
 
 // faultOfValue returns why a trimmed id is nobody's in any format of file, or "".
 func faultOfValue(id string) string {
@@ -137,9 +151,15 @@ func isMissingID(cell string) bool {
 	return false
 }
 
-// quotedID matches a part of JSON, of a list or tuple of Python, and what a spreadsheet writes for
-// a text or for a formula that failed: '1002, ="1002" and #REF!.
-var quotedID = regexp.MustCompile(`^(?:["'\[]|="|\{\s*["']|#[A-Z/0]+[!?]$)|["',;]$|,\)$|^[^\[]*\]$`)
+// quotedID matches an id within quotes or brackets, and a part of an array. A single quote or
+// bracket may belong to a name, as in chris' and [clan]bo.
+var quotedID = regexp.MustCompile(`^(?:` + strings.Join([]string{
+	`=?".*"|'.*'|\[+[^\]]*\]+`,              // enclosed, also as a formula: ="1002"
+	`(?:\[+|\{)\s*["'].*|\[+[0-9A-Fa-f.-]+`, // the start of an array or object
+	`.*["']\]+|[0-9A-Fa-f.-]+\]+`,           // the end of an array
+	`.*(?:[,;]|,\))`,                        // an item of an array or tuple
+	`'[0-9]+|#[A-Z/0]+[!?]`,                 // a spreadsheet's text or failed formula
+}, "|") + `)$`)
 
 // ungroup returns the digits of a whole number with separators of thousands or a decimal comma,
 // and "" for any other text.
@@ -167,11 +187,27 @@ var (
 // joinsNumbers reports whether a text is a row of values: a number with something behind a
 // separator, or anything with a score behind one. A leading zero begins a phone number.
 func joinsNumbers(text string) bool {
-	return strings.ContainsAny(text, " ;,|") && joinedNumbers.MatchString(text)
+	return strings.ContainsAny(text, " ;,") && joinedNumbers.MatchString(text) &&
+		!isSpacedPhone(text)
 }
 
 var joinedNumbers = regexp.MustCompile(
-	`^(?:0|[1-9][0-9]*)(?:\.0+)?[ ;,]|^[^+0(].*[ ;,|]-?[0-9]+\.[0-9]+(?:[ ;,|]|$)`)
+	`^(?:0|[1-9][0-9]*)(?:\.0+)?[ ;,]|^[^+0(].*[ ;,]-?[0-9]+\.[0-9]+(?:[ ;,]|$)`)
+
+// isSpacedPhone reports whether a text is written like a phone number that begins with the code of
+// its country or area, without a plus or a zero: 1 555 123 4567.
+func isSpacedPhone(text string) bool {
+	const fewestDigits, mostDigits = 7, 15
+	digits := len(notDigits.ReplaceAllString(text, ""))
+	return digits >= fewestDigits && digits <= mostDigits && spacedPhone.MatchString(text) &&
+		!numberedValue.MatchString(text)
+}
+
+var (
+	spacedPhone = regexp.MustCompile(`^[0-9]{1,3}(?:[ -](?:[0-9]+|\([0-9]+\)))+$`)
+	// numberedValue matches a number before a date, and the number of a row before an id.
+	numberedValue = regexp.MustCompile(` [0-9]{4}-[0-9]{2}-[0-9]{2}|^[0-9] [0-9]+$`)
+)
 
 // hasControlSeparator reports whether a control character that is no space stands between the
 // values of a cell, as Hive's byte 1 does. Removing it would join them.

@@ -32,10 +32,13 @@ func TestDamagedIDs(t *testing.T) {
 		"unset variable": {"undefined", "customer-None", "0.0"},
 		"several values": {
 			"1002\x010.8", "bo@example.com\x011002", "1002\tDE", "1002;DE", "1002 DE", "3 1002",
-			"u1002 0.8", "u1002|0.8|DE", "1002\n1003",
+			"u1002 0.8", "1002 2025-02-01", "17 2025-02-01", "3 123456789", "1002\n1003",
 		},
-		"quotes or brackets": {`"1002"`, `"1002",`, "[1002", "1002]", "'1002", `="1002"`, "(1002,)"},
-		"cut off":            {"6f9619ff-8b86-d01..."},
+		"quotes or brackets": {
+			`"1002"`, `"1002",`, "[1002", "1002]", "'1002", `="1002"`, "(1002,)", "'bo'", "[bo]",
+			`["bo"`, `"bo"]`, `[["bo"]]`, "[1, 2]", `{"id": 7}`,
+		},
+		"cut off": {"6f9619ff-8b86-d01..."},
 	} {
 		for _, cell := range cells {
 			list := "user_id,unsubscribed_at\n" + inCSV(cell) + ",2025-02-01\n"
@@ -68,10 +71,23 @@ func TestUsableIDsStayAsSpelled(t *testing.T) {
 		"1002", "1002.0", " 1002 ", "1002\n", "1.2345678E7", "7e12", "007", "-5", "1.5", "Nat",
 		"okta|4711", "12|4711", "a[0]", "cn=Anna,ou=people", "Anna Vogt", "+49 171 3920002",
 		"0171 392 000", "{6F9619FF-8B86-D011-B42D-00CF4FC964FF}", "1234567890.1699999999", "#7",
-		"192.168.100.200",
+		"192.168.100.200", "555 123 4567", "1 555 123 4567", "1 (555) 123-4567", "171 3920002",
+		"33 6 12 34 56 78", "chris'", "'tis", "[clan]bo", "[a]bo[b]", "bo]", "acme|1.5",
 	} {
 		row := readList(t, onlyIDs, "user_id,score\n"+inCSV(id)+",1\n")[0]
 		equal(t, id, row.Subject+formatRow(row), id)
+	}
+}
+
+func TestBarsBelowAHeader(t *testing.T) {
+	named := onlyIDs
+	named.Column = "user_id"
+	equal(t, "a named column", idsOf(readList(t, named, "user_id\n12|345\nacme|1.5\n")),
+		"12|345 acme|1.5")
+
+	for _, name := range []string{"user_id", "visitor_id"} {
+		rows := readList(t, onlyIDs, name+"\n12|345\n13|346\n1002|0.8\n")
+		equal(t, name, idsOf(rows), "12|345 13|346 !")
 	}
 }
 
