@@ -123,7 +123,8 @@ type missedRefusals struct {
 func (m missedRefusals) Any() bool { return m != missedRefusals{} }
 
 func (m *missedRefusals) add(row *lists.Row) {
-	if why, found := errors.AsType[*lists.RowError](row.Err); found && why.Reason() == "LOST_DENIAL" {
+	why, found := errors.AsType[*lists.RowError](errors.Join(row.Err, row.LeftOut))
+	if found && why.Reason() == "LOST_DENIAL" {
 		m.Lost++
 	}
 	open := row.Err

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -27,6 +28,13 @@ func damagedID(cell, fault string) error {
 		reason: reasonUnusableSubject, cause: errDamagedID,
 		message: "the id " + quoteValue(cell) + " " + fault,
 	}
+}
+
+// keepsOptOut reports whether an opt-out is recorded under a cell that has an error. A damaged id
+// may be somebody's all the same: 612 345 678 is a phone number in Spain.
+func (s *subjectReader) keepsOptOut(cell string, err error) bool {
+	_, isAccepted := consent.NormalizeSubject(cell, false)
+	return errors.Is(err, errDamagedID) && isAccepted && s.hidesPerson(strings.TrimSpace(cell))
 }
 
 // The faults of ids.

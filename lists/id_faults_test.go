@@ -12,7 +12,7 @@ var onlyIDs = Options{Format: CSV, SubjectsOnly: true}
 // inCSV returns a cell in quotes.
 func inCSV(cell string) string { return `"` + strings.ReplaceAll(cell, `"`, `""`) + `"` }
 
-// TestDamagedIDs reads each cell as segment, audit and import do. An opt-out beside it is lost.
+// TestDamagedIDs reads each cell as segment, audit and import do. An opt-out beside it may be lost.
 func TestDamagedIDs(t *testing.T) {
 	const permission = "recommendations"
 	imports := map[string]Options{
@@ -51,9 +51,32 @@ func TestDamagedIDs(t *testing.T) {
 				rows[name] = readList(t, o, list)[0]
 			}
 			for name, row := range rows {
-				hasText(t, cell+" with "+name, row.Err, cause)
+				hasText(t, cell+" with "+name, row.undecided(), cause)
 				equal(t, cell+" with "+name, row.LostOptOut, true)
 			}
+		}
+	}
+}
+
+// TestOptOutKeepsDamagedID reads ids that look damaged, but may be somebody's.
+func TestOptOutKeepsDamagedID(t *testing.T) {
+	for name, o := range map[string]Options{
+		"a column": {Format: Auto},
+		"a mapped column": {Format: CSV, Columns: map[string]string{
+			"granted_at": "subscribed_at", "withdrawn_at": "unsubscribed_at",
+		}},
+	} {
+		o.Permission = "recommendations"
+		for _, id := range []string{"1.002", "NA", "[bo]", "612 345 678", "9.06123E+17"} {
+			rows := readList(t, o, "user_id,subscribed_at,unsubscribed_at\n"+
+				id+",2024-02-01,2025-02-01\n"+id+",2024-02-01,\n")
+
+			var recorded []string
+			for _, event := range append(rows[0].Events, rows[1].Events...) {
+				recorded = append(recorded, event.GetSubject()+" "+event.GetKind().String())
+			}
+			equal(t, name, recorded, []string{id + " EVENT_KIND_WITHDRAWN"})
+			equal(t, name+": "+id+" is reported", rows[0].LostOptOut, true)
 		}
 	}
 }

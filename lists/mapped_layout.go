@@ -77,12 +77,22 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 
 func (l *mappedLayout) read(row *Row, cells []string) {
 	b, err := newEventBuilder(l.options, &l.subjects, row, cells)
-	if err != nil {
-		row.Err = err
-		row.LostOptOut = l.subjects.hidesPerson(l.subjects.cell(cells)) && l.hasOptOut(cells)
+	if err == nil {
+		l.readEvents(row, b, cells)
 		return
 	}
-	err = l.addEvents(b, cells)
+
+	if l.subjects.keepsOptOut(row.Subject, err) {
+		l.readEvents(row, b, cells)
+	}
+	row.keepDenials(err)
+	row.Undecided = row.LeftOut != nil
+	row.LostOptOut = l.subjects.hidesPerson(l.subjects.cell(cells)) && l.hasOptOut(cells)
+}
+
+// readEvents sets the events of a row whose id was read.
+func (l *mappedLayout) readEvents(row *Row, b *eventBuilder, cells []string) {
+	err := l.addEvents(b, cells)
 	state := l.consent.read(cells)
 	l.consent.addDenials(b, &state)
 	doubt := state.doubt()

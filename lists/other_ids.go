@@ -60,7 +60,10 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		err = rowError(reasonLostDenial,
 			"the row has an opt-out, and %w: correct it, and import it again", err)
 	}
-	b.subject, b.otherSubjects = "", nil
+	if !l.subjects.keepsOptOut(b.subject, err) {
+		b.subject = ""
+	}
+	b.otherSubjects = nil
 	_ = l.addEvents(b, state, cells)   // only the opt-outs are used
 	row.Events = slices.Clip(b.events) // as in fillRow
 	if l.addOtherIDs(row, b, state.elsewhere, cells); isLost && isNational {
