@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/consentd/consentd/lists/internal/textfile"
 )
@@ -141,12 +142,52 @@ func namesIDs(text string) bool {
 var idHeader = regexp.MustCompile(`^(?:` +
 	`(?i:(?:[a-z$][a-z0-9]*[_. ]|_)*(?:ids?|uid|uuid|guid|idfa|gaid|maid|identifier|e?mail)|` +
 	`(?:[a-z]+[_. ])+(?:key|hash|number|no|nr|sha256|md5))|` +
-	`[A-Za-z]*[a-z](?:Id|ID|Uid|UID|Uuid|UUID|Key)|` +
+	`(?i:` + idOwners + `)+(?:Id|ID|Uid|UID|Uuid|UUID|Key)|` +
 	`x|V1|value|_c0|_col0|column0|f0_|\?column\?)$`)
+
+// idOwners are the words of names in camel case. Any letters would also match a random id.
+const idOwners = `account|ad|advertising|analytics|anon|anonymous|app|auth|browser|buyer|client|` +
+	`consumer|contact|cookie|crm|customer|device|distinct|external|global|guest|hashed|household|` +
+	`identity|install|installation|instance|internal|lead|login|member|mobile|partner|person|` +
+	`player|primary|profile|pseudo|recipient|session|shop|shopper|subject|subscriber|tracking|` +
+	`unique|user|vendor|viewer|visitor|web`
+
+// beginsWithLookalike reports whether the first row of a single column may be a name, but is shaped
+// like an id below it: x above y and z. Names that are known, such as uid, are no lookalikes.
+func beginsWithLookalike(rows []textfile.Record) bool {
+	first := soleCell(rows[0])
+	isKnown := idName.MatchString(foldName(first)) || roleOfName(first).in(subjectRoles)
+	if isKnown || !namesIDs(first) {
+		return false
+	}
+
+	return slices.ContainsFunc(rows[1:], func(r textfile.Record) bool {
+		id := soleCell(r)
+		return id != first && shapeOf(id) == shapeOf(first)
+	})
+}
+
+func soleCell(r textfile.Record) string { return strings.TrimSpace(strings.Join(r.Cells, "")) }
+
+// idShape is the length of a text, and the kinds of its characters.
+type idShape struct {
+	length                                 int
+	hasLower, hasUpper, hasDigit, hasOther bool
+}
+
+func shapeOf(text string) idShape {
+	return idShape{
+		length:   len(text),
+		hasLower: strings.ContainsFunc(text, unicode.IsLower),
+		hasUpper: strings.ContainsFunc(text, unicode.IsUpper),
+		hasDigit: strings.ContainsFunc(text, unicode.IsDigit),
+		hasOther: len(normalizeName(text)) < len(text),
+	}
+}
 
 // beginsWithName reports whether the first row of a single column is its name, and no id.
 func beginsWithName(rows []textfile.Record) bool {
-	first := strings.TrimSpace(strings.Join(rows[0].Cells, ""))
+	first := soleCell(rows[0])
 	isWord := columnWord.MatchString(first)
 	namesContacts := isWord && roleOfName(first).in(subjectRoles)
 	if namesIDs(first) || namesContacts || len(rows) > 1 && isRuler(rows[1]) {
@@ -157,7 +198,7 @@ func beginsWithName(rows []textfile.Record) bool {
 	const fewest = 3
 	made := 0
 	for _, r := range rows[1:] {
-		switch cell := strings.TrimSpace(strings.Join(r.Cells, "")); {
+		switch cell := soleCell(r); {
 		case machineID.MatchString(cell):
 			made++
 		case !isMissingID(cell) && !rowCount.MatchString(cell):

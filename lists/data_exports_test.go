@@ -3,6 +3,8 @@ package lists
 import (
 	"strings"
 	"testing"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // idsOf returns the trimmed ids of rows, and ! for each unusable row.
@@ -51,6 +53,37 @@ func TestExportsOfDataTools(t *testing.T) {
 		"bars below a name": {"user_id\n1|7\nshop|8\n", "1|7 shop|8"},
 	} {
 		t.Run(name, func(t *testing.T) { equal(t, name, idsOf(readList(t, o, tt.list)), tt.want) })
+	}
+}
+
+func TestFirstIDIsNoHeader(t *testing.T) {
+	objected := Options{Format: Auto, Permission: "recommendations",
+		AllRows: consentv1.EventKind_EVENT_KIND_OBJECTED}
+
+	for _, ids := range []string{
+		"kTqWmZrbXcPLnVaYeHsDuGfJoxId kTqWmZrbXcPLnVaYeHsDuGfJo7ab", "AbcdEfId AbcdEfgh",
+		"monKey abc", "x y z", "V1 V2 V10", "ab_no cd_ef", "k3x_id p9z_qa",
+	} {
+		path := writeList(t, "list.csv", strings.ReplaceAll(ids, " ", "\n"))
+		equal(t, "a segment", idsOf(readAll(t, openList(t, onlyIDs, path))), ids)
+
+		// An import may ask for the column instead.
+		r, err := Open([]string{path}, objected)
+		if err != nil {
+			hasText(t, ids, err, "no column holds")
+			continue
+		}
+		equal(t, "an import", idsOf(readAll(t, r)), ids)
+		noError(t, r.Close())
+	}
+
+	for name, id := range map[string]string{
+		"visitorId": "AbcdEfghi", "deviceID": "a", "userKey": "abc", "appInstanceId": "a",
+		"x": "7", "uid": "abc", "shop_key": "a1",
+	} {
+		for _, o := range []Options{onlyIDs, objected} {
+			equal(t, name, idsOf(readList(t, o, name+"\n"+id+"\n")), id)
+		}
 	}
 }
 

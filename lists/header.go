@@ -201,6 +201,9 @@ func findHeader(o *Options, rows []textfile.Record) (headerCandidate, bool) {
 	if countFilled(widest.Cells) > 1 || widest.Err != nil {
 		return headerCandidate{row: widest, hasDataBelow: data > 0}, true
 	}
+	if o.Column == "" && beginsWithLookalike(rows) {
+		return headerCandidate{row: rows[0], isData: true}, true
+	}
 	if beginsWithName(rows) {
 		return headerCandidate{row: rows[0]}, true
 	}
