@@ -39,8 +39,11 @@ func TestExportsOfDataTools(t *testing.T) {
 		"psql with columns": {
 			" user_id | score \n---------+-------\n       7 |   0.9\n(1 row)\n\n", "7",
 		},
-		"psql -A":           {"user_id|score\n7|0.9\n|0.8\n(2 rows)\n", "7 !"},
-		"Spark's show":      {"+-------+\n|user_id|\n+-------+\n|    7.0|\n+-------+\n", "7.0"},
+		"psql -A":      {"user_id|score\n7|0.9\n|0.8\n(2 rows)\n", "7 !"},
+		"Spark's show": {"+-------+\n|user_id|\n+-------+\n|    7.0|\n+-------+\n", "7.0"},
+		"DuckDB's box": {
+			"┌───────┐\n│  uid  │\n│ int32 │\n├───────┤\n│  1002 │\n└───────┘\n", "! ! ! ! ! !",
+		},
 		"R's write.csv":     {"\"\",\"x\"\n\"1\",7\n\"2\",NA\n", "7 !"},
 		"R's write.table":   {"\"user_id\" \"score\"\n\"1\" 7 0.9\n\"5\" 8 NA\n", "7 8"},
 		"R with a comma":    {"\"user_id\",\"score\"\n\"1\",7,0.9\n\"2\",8,\n", "7 8"},

@@ -46,6 +46,7 @@ const (
 	faultJoined = "holds several values with a separator between them: export the list as CSV, " +
 		"with the names of its columns in the first line"
 	faultQuoted = "has quotes or brackets around it, as in JSON: write the id alone"
+	faultDrawn  = "is a part of a table that was drawn for display: export the list as CSV"
 	faultCut    = "was cut off for display: export the list as CSV"
 )
 
@@ -74,6 +75,8 @@ func (s *subjectReader) faultOf(id string) string {
 	switch {
 	case !mayBePhone && ungroup(id) != "":
 		return faultGrouped
+	case strings.ContainsFunc(id, isBoxDrawing):
+		return faultDrawn
 	case quotedID.MatchString(id):
 		return faultQuoted
 	case strings.Trim(id, punctuation) == "":
@@ -135,6 +138,9 @@ func CheckOptOut(event *consentv1.Event) error {
 }
 
 const punctuation = " !\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"
+
+// isBoxDrawing reports whether a character is a line of a table, as DuckDB and Polars print them.
+func isBoxDrawing(r rune) bool { return r >= '\u2500' && r <= '\u257f' }
 
 // isPlainID reports whether an id consists of letters, digits, and hyphens or underscores after
 // the first of these. Almost all ids do, and need no further look.
