@@ -51,7 +51,8 @@ func (out *ImportOutput) lostOptOuts() error {
 		return nil
 	}
 	return fmt.Errorf("%s may have an opt-out that isn't recorded, the first at %s: correct the "+
-		"reported rows, and import the list again", cli.CountOf(out.LostOptOuts, "row"), out.firstLost)
+		"reported rows, and import the list again",
+		cli.CountOf(out.LostOptOuts, "row"), out.firstLost)
 }
 
 // rejectOutput is a row that can't be used.
