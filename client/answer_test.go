@@ -221,7 +221,7 @@ func TestBoundOfAnExplanation(t *testing.T) {
 		t.Errorf("the bound of an older server is %s, want 1s", got)
 	}
 
-	reply.StalenessBound = durationpb.New(30 * time.Second)
+	reply.StalenessBoundMs = wire.ToMillis(30 * time.Second)
 	if got := explainedState(reply).bound; got != 30*time.Second {
 		t.Errorf("the bound is %s, want 30s", got)
 	}

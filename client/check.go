@@ -316,7 +316,7 @@ func (c *Client) Explain(
 
 // explainedState returns the age and the staleness bound of the data behind an explanation.
 func explainedState(r *consentv1.ExplainResponse) dataState {
-	state := dataState{age: r.GetAge().AsDuration(), bound: r.GetStalenessBound().AsDuration()}
+	state := dataState{age: r.GetAge().AsDuration(), bound: wire.FromMillis(r.GetStalenessBoundMs())}
 	for a := range answers.Explained(r) {
 		state.inferBound(a.GetCacheFor().AsDuration(), a.GetNextChange() != nil)
 	}

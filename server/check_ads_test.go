@@ -7,7 +7,7 @@ import (
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"google.golang.org/protobuf/types/known/durationpb"
+	"github.com/consentd/consentd/proto/wire"
 )
 
 // TestIgnoredSignals: each answer names the signals that its permission has no key for. The server
@@ -113,7 +113,7 @@ func TestRepliesNameTheBound(t *testing.T) {
 		}
 	}
 
-	type bounded interface{ GetStalenessBound() *durationpb.Duration }
+	type bounded interface{ GetStalenessBoundMs() uint32 }
 	for _, reply := range []bounded{
 		r.check(t, anna, web),
 		must[*consentv1.CheckSegmentResponse](t)(stream.Recv()),
@@ -124,7 +124,7 @@ func TestRepliesNameTheBound(t *testing.T) {
 		must[*consentv1.ExplainResponse](t)(r.permissions.Explain(background(t),
 			&consentv1.ExplainRequest{Subject: anna, Permissions: permissions})),
 	} {
-		if got := reply.GetStalenessBound().AsDuration(); got != time.Hour {
+		if got := wire.FromMillis(reply.GetStalenessBoundMs()); got != time.Hour {
 			t.Errorf("%T has the bound %v, want the replica's hour", reply, got)
 		}
 	}

@@ -169,18 +169,18 @@ func (c *core) adjustAge(reply proto.Message, bound time.Duration, began time.Ti
 	}
 	switch reply := reply.(type) {
 	case *consentv1.CheckResponse:
-		reply.StalenessBound = durationpb.New(bound)
+		reply.StalenessBoundMs = wire.ToMillis(bound)
 		each(reply.GetResults())
 	case *consentv1.BatchCheckResponse:
-		reply.StalenessBound = durationpb.New(bound)
+		reply.StalenessBoundMs = wire.ToMillis(bound)
 		for _, item := range reply.GetItems() {
 			each(item.GetResults())
 		}
 	case *consentv1.CheckSegmentResponse:
-		reply.StalenessBound = durationpb.New(bound)
+		reply.StalenessBoundMs = wire.ToMillis(bound)
 		reply.CacheFor = answers.ReceiveCacheFor(reply.CacheFor, elapsed, left)
 	case *consentv1.ExplainResponse:
-		reply.StalenessBound = durationpb.New(bound)
+		reply.StalenessBoundMs = wire.ToMillis(bound)
 		for answer := range answers.Explained(reply) {
 			answers.Receive(answer, elapsed, left)
 		}

@@ -179,8 +179,8 @@ func (b *BatchReply) readFast(text string) bool {
 		case 1<<3 | bytesType:
 			b.Items = append(b.Items, Item{})
 			r.require(b.Items[len(b.Items)-1].readFast(r.lengthDelimited(), &b.results))
-		case stalenessBoundField<<3 | bytesType:
-			b.StalenessBound = r.duration()
+		case stalenessBoundField<<3 | varintType:
+			b.StalenessBound = r.stalenessBound()
 		default:
 			r.meta(tag, &b.Revision, &b.PolicyVersion, &b.Age)
 		}

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"math"
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -154,9 +155,12 @@ type Reply struct {
 
 // Result is a CheckResult: an answer or an error status.
 type Result struct {
-	Permission  string
-	Status      *statuspb.Status
-	Answered    bool
+	Permission string
+	Status     *statuspb.Status
+	Answered   bool
+
+	IgnoredSignals SignalSet // here, it fills a gap and takes no room
+
 	Decision    consentv1.Decision
 	Reason      consentv1.Reason
 	Basis       consentv1.Basis
@@ -164,8 +168,6 @@ type Result struct {
 	NextChange  time.Time // zero for none
 	CacheFor    time.Duration
 	Rare        *Rare // nil for none of its fields
-
-	IgnoredSignals SignalSet
 }
 
 // Rare has the fields that few answers have, so that the others are smaller.
@@ -213,11 +215,20 @@ func appendReplyMeta(b []byte, revision string, policyVersion int64, age time.Du
 const stalenessBoundField = 6
 
 func appendStalenessBound(b []byte, bound time.Duration) []byte {
-	if bound == 0 {
-		return b
-	}
-	return appendDuration(b, stalenessBoundField, bound)
+	return appendVarint(b, stalenessBoundField, uint64(ToMillis(bound)))
 }
+
+func (r *fieldReader) stalenessBound() time.Duration {
+	return FromMillis(uint32(r.varint())) //nolint:gosec // as in protobuf
+}
+
+// ToMillis converts a staleness bound for a reply. It rounds down.
+func ToMillis(bound time.Duration) uint32 {
+	return uint32(min(max(bound.Milliseconds(), 0), math.MaxUint32)) //nolint:gosec // it fits
+}
+
+// FromMillis converts the staleness bound of a reply.
+func FromMillis(bound uint32) time.Duration { return time.Duration(bound) * time.Millisecond }
 
 func (r *Result) append(b []byte) ([]byte, error) {
 	b = appendString(b, 1, r.Permission)
@@ -284,8 +295,8 @@ func (r *Reply) readFast(text string, results *[]Result) bool {
 			p.result(results)
 		case 5<<3 | bytesType:
 			r.Considered = p.considered()
-		case stalenessBoundField<<3 | bytesType:
-			r.StalenessBound = p.duration()
+		case stalenessBoundField<<3 | varintType:
+			r.StalenessBound = p.stalenessBound()
 		default:
 			p.meta(tag, &r.Revision, &r.PolicyVersion, &r.Age)
 		}

@@ -129,7 +129,7 @@ func (r *Reply) set(m *consentv1.CheckResponse) {
 	r.Revision, r.PolicyVersion, r.Age =
 		m.GetRevision(), m.GetPolicyVersion(), m.GetAge().AsDuration()
 	r.Considered = ConsideredOf(m.GetConsidered())
-	r.StalenessBound = m.GetStalenessBound().AsDuration()
+	r.StalenessBound = FromMillis(m.GetStalenessBoundMs())
 }
 
 func resultsOf(results []Result, list []*consentv1.CheckResult) []Result {
@@ -184,7 +184,7 @@ func (q *BatchQuestions) set(m *consentv1.BatchCheckRequest) {
 func (b *BatchReply) set(m *consentv1.BatchCheckResponse) {
 	*b = BatchReply{
 		Revision: m.GetRevision(), PolicyVersion: m.GetPolicyVersion(),
-		Age: m.GetAge().AsDuration(), StalenessBound: m.GetStalenessBound().AsDuration(),
+		Age: m.GetAge().AsDuration(), StalenessBound: FromMillis(m.GetStalenessBoundMs()),
 	}
 	for _, item := range m.GetItems() {
 		b.Items = append(b.Items, Item{

@@ -145,9 +145,8 @@ func (w *writer) meta(revision string, policyVersion int64, age time.Duration) {
 }
 
 func (w *writer) stalenessBound(bound time.Duration) {
-	if bound != 0 {
-		w.duration(`,"staleness_bound":"`, bound)
-	}
+	w.add(`,"staleness_bound_ms":`)
+	w.text = strconv.AppendUint(w.text, uint64(wire.ToMillis(bound)), 10)
 }
 
 func (w *writer) considered(c wire.Considered) {
