@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"path/filepath"
 	"strings"
 
@@ -164,6 +165,8 @@ type segment struct {
 
 	unanswered []segmentRow
 	readErr    error // of the list, io.EOF after its last row
+
+	reasonNames [math.MaxUint8 + 1]string // see nameOf
 }
 
 // segmentRow is a row that waits for its answer. There may be as many as the list has.
@@ -242,7 +245,7 @@ var errOtherRow = errors.New("the server refuses the id, or another row of this 
 // count counts a row, and writes it to the output. Only a row without an error has an answer.
 func (s *segment) count(row segmentRow, reason consent.Reason, allowed bool) error {
 	s.out.Subjects++
-	name := cli.NameOf(consentv1.Reason(reason))
+	name := s.nameOf(reason)
 	cells := []string{row.subject, cli.AllowText(allowed), name}
 	switch {
 	case row.err != nil:
@@ -267,4 +270,12 @@ func (s *segment) count(row segmentRow, reason consent.Reason, allowed bool) err
 	}
 	_, err := s.lines.WriteString(row.subject + "\n")
 	return err
+}
+
+// nameOf returns the name of a reason. It looks up each once, because that is slow for each row.
+func (s *segment) nameOf(reason consent.Reason) string {
+	if s.reasonNames[reason] == "" {
+		s.reasonNames[reason] = cli.NameOf(consentv1.Reason(reason))
+	}
+	return s.reasonNames[reason]
 }
