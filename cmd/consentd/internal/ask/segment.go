@@ -10,6 +10,7 @@ import (
 	"io"
 	"math"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -197,7 +198,7 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 				return err
 			}
 		}
-		s.unanswered = s.unanswered[len(chunk.Asked()):]
+		s.dropAnswered(len(chunk.Asked()))
 		done, total := s.list.Progress()
 		s.progress.Show(uint64(s.out.Subjects), done, total)
 	}
@@ -205,6 +206,17 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 		return s.readErr
 	}
 	return nil
+}
+
+// dropAnswered removes the first rows from those that wait. A few chunks move to the front, so that
+// their memory is used again. With further ids the whole list may wait, and is too long to move.
+func (s *segment) dropAnswered(rows int) {
+	const mostChunksMoved = 8
+	if len(s.unanswered) > mostChunksMoved*rows {
+		s.unanswered = s.unanswered[rows:]
+		return
+	}
+	s.unanswered = slices.Delete(s.unanswered, 0, rows)
 }
 
 // people yields the subjects of the list with their further ids. A row that can't be used has an
