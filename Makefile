@@ -72,7 +72,7 @@ UNRACED = ./consent/... ./internal/project ./lists/... ./people/... ./store/... 
 # -count=1: some tests run the real binary, and go's cache of results doesn't see what a child process reads.
 TEST = $(GO) test $(if $(LONG),,-short) -count=1 -timeout=20m -p=$(TESTPACKAGES)
 
-# The race detector makes pools forget, so what allocates nothing is looked at without it.
+# The race detector makes pools forget, and slices grow by copies, so allocations are counted without it.
 .PHONY: test
 test: ## Run most tests; LONG=1 adds the old releases, other languages, damaged disks and long random histories, and RACE=-race the race detector
 ifeq ($(RACE),)
@@ -82,6 +82,7 @@ else
 	RAPID_CHECKS=25 $(TEST) $(RACE) -short ./store/...
 	$(TEST) $(UNRACED)
 	$(TEST) -run=AllocatesNothing ./bench ./cache ./client
+	$(TEST) -run=Cheap ./server
 endif
 	$(GO) -C examples/adserver test $(RACE) -count=1 ./...
 

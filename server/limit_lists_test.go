@@ -198,8 +198,14 @@ func (r *httpRig) pathOf(method string) string {
 }
 
 // wantCheap fails if the process allocates over five times a request's size during a call.
+// With the race detector, io.ReadAll alone allocates about twice as much, so make test runs these
+// tests once more without it.
 func wantCheap(t *testing.T, size int, call func() *status.Status) *status.Status {
 	t.Helper()
+	if racing {
+		return call()
+	}
+
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	s := call()
