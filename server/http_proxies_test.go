@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -58,13 +59,16 @@ func TestProxies(t *testing.T) {
 				}
 				application := httptest.NewServer(http.HandlerFunc(showConsent))
 				t.Cleanup(application.Close)
-				address, fallback := unusedAddress(t), unusedAddress(t)
-				_, fallbackPort, _ := strings.Cut(fallback, ":")
+				address, fallback := testnet.FreeAddress(t), testnet.FreeAddress(t)
+				host, fallbackPort, _ := strings.Cut(fallback, ":")
 				config := strings.NewReplacer(
-					"127.0.0.1:7436", strings.TrimPrefix(r.url, "http://"), ":7439", ":"+fallbackPort,
+					"127.0.0.1:7436", strings.TrimPrefix(r.url, "http://"),
+					"127.0.0.1:7439", fallback, ":7439", ":"+fallbackPort,
+					"bind 127.0.0.1", "bind "+host,
 					"127.0.0.1:3000", application.Listener.Addr().String(),
 					"200ms", "1m", "500ms", "1m", // tests may run slowly
-					"listen 80", "listen "+address, "http://shop.example", "http://"+address,
+					"listen 80", "listen "+address,
+					"http://shop.example {", "http://"+address+" {\n\tbind "+host,
 				).Replace(remote.Replace(string(must[[]byte](t)(
 					os.ReadFile("../examples/proxies/" + tt.example)))))
 				if way == "with enforce=true" {
@@ -101,13 +105,6 @@ func showConsent(w http.ResponseWriter, r *http.Request) {
 			w.Header()["Got-"+http.CanonicalHeaderKey(name)] = values
 		}
 	}
-}
-
-func unusedAddress(t *testing.T) string {
-	t.Helper()
-	listener := must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
-	defer listener.Close()
-	return listener.Addr().String()
 }
 
 // startProxy runs a proxy until the test ends.
