@@ -20,6 +20,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
@@ -63,6 +64,7 @@ type Node struct {
 	logs       *raftlog.Store
 	logSyncs   histogram // durations of the log's syncs
 	store      *store.Store
+	pacer      *pacer.Pacer
 	pseudonyms store.Pseudonymizer
 	snapshots  *snapshot.Store
 
@@ -114,6 +116,7 @@ func New(o Options) (*Node, error) {
 	}
 	o = o.withDefaults()
 	n := &Node{options: o, log: o.Logger, peers: o.Peers, wake: make(chan struct{}, 1)}
+	n.pacer = pacer.New()
 	n.lastMembers.Store(new([]raft.Server))
 	n.busy.events = map[store.Key]int{}
 	n.freshness = newReadIndexLoop(n, o.Logger)
@@ -254,7 +257,7 @@ func (n *Node) openDatabases() (err error) {
 	if n.store, err = store.Open(store.Options{
 		Dir: n.dir.join(ledgerDir), FS: n.databaseFS(nil), Logger: n.log,
 		Changes: n.options.tuning.keptChanges,
-		Rules:   n.options.tuning.rules, Pseudonyms: n.pseudonyms,
+		Rules:   n.options.tuning.rules, Pseudonyms: n.pseudonyms, Pacer: n.pacer,
 	}); err != nil {
 		return err
 	}

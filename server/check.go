@@ -98,7 +98,7 @@ func (s *permissionService) check(
 	if !fresh {
 		return nil, consent.ErrStale
 	}
-	s.batchLimiter.onCheck(now)
+	s.pacer.NoteCheck()
 	answerAll(reply.Results, q.Permissions, tenant, record, question, q.Signals, &m, s.decisions)
 	if q.Signals != nil {
 		s.countIgnored(tenant, reply.Results)

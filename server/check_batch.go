@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
@@ -190,15 +190,17 @@ func (b *batch) release() {
 	b.batches.Put(b)
 }
 
-// replyFrom decides a batch from the view or a newer one, once it has a slot of the batch limiter.
+// replyFrom decides a batch from the view or a newer one, once it has a slot of the pacer.
 // It returns ErrStale if the view was stale when the last question was decided.
 func (b *batch) replyFrom(ctx context.Context, view consent.View) (*wire.BatchReply, error) {
-	view, err := b.acquireBatchSlot(ctx, view, b.tenant)
+	job, err := b.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer b.batchLimiter.release()
-	if err := b.decide(ctx, view); err != nil {
+	defer job.End()
+
+	view = b.newestView(ctx, view, b.tenant)
+	if err := b.decide(ctx, &job, view); err != nil {
 		return nil, err
 	}
 	m, fresh := answers.At(view, b.Now())
@@ -215,11 +217,20 @@ func (b *batch) replyFrom(ctx context.Context, view consent.View) (*wire.BatchRe
 	return &b.reply, nil
 }
 
+// begin waits for a slot of the pacer. A batch with no more answers than a single check may have
+// needs none, and is a check itself: a page asks so about its few visitors.
+func (b *batch) begin(ctx context.Context) (pacer.Loop, error) {
+	if len(b.results) <= answers.MaxPermissions {
+		b.pacer.NoteCheck()
+		return pacer.Loop{}, nil
+	}
+	return b.pacer.Begin(ctx)
+}
+
 // decide fills in all items. It returns errWouldBlock if a record isn't cached on a sidecar.
-func (b *batch) decide(ctx context.Context, view consent.View) error {
+func (b *batch) decide(ctx context.Context, job *pacer.Loop, view consent.View) error {
 	block := b.getBlock()
 	defer b.putBlock(block)
-	began := time.Now()
 	for next := 0; next < len(b.items); block.empty() {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -228,6 +239,8 @@ func (b *batch) decide(ctx context.Context, view consent.View) error {
 		if next, err = b.collect(ctx, view, block, next); err != nil {
 			return err
 		}
+
+		job.Pace()
 		switch err := b.readBlock(ctx, b.tenant, block); {
 		case errors.Is(err, errWouldBlock):
 			return err
@@ -237,12 +250,13 @@ func (b *batch) decide(ctx context.Context, view consent.View) error {
 			}
 			continue
 		}
+
+		job.Pace()
 		now := view.Interval(b.Now()) // after the records
 		for i, index := range block.indexes[:block.used] {
 			question := &b.questions.List[index]
 			b.items[index].Results = b.answerQuestion(question, block.Records[i], now)
 		}
-		began = b.batchLimiter.yield(began, next == len(b.items))
 	}
 	return nil
 }

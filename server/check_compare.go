@@ -42,7 +42,9 @@ func (s *permissionService) Compare(
 	s.comparisons.unanswered.Add(uint64(r.GetUnanswered()))
 	differences := make([]*consentv1.Difference, len(own)) // nil where both agree
 	var waiting errgroup.Group
+	loop := s.pacer.Loop()
 	for i, o := range own {
+		loop.Pace()
 		differences[i], err = s.compare(ctx, r, o, nonBlocking)
 		if errors.Is(err, errWouldBlock) {
 			waiting.Go(func() (err error) {

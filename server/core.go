@@ -5,11 +5,11 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pacer"
 )
 
 // core is the state that all services share.
@@ -21,20 +21,19 @@ type core struct {
 	authorizer *authorizer // nil admits everybody
 	reads      *readLog
 
-	decisions      *decisionCounts
-	comparisons    *comparisonCounts
-	ignored        ignoredCounts
-	load           *loadMonitor
-	watchMetrics   *watchMetrics
-	admission      admission
-	batchLimiter   *batchLimiter // of batches and of chunks of segments
-	importThrottle *importThrottle
-	blocks         sync.Pool
-	batches        sync.Pool // of *batch
-	persons        sync.Pool // of *person
-	lastToken      atomic.Pointer[revisionToken]
-	cluster        atomic.Pointer[namedCluster] // see nameCluster
-	instance       string                       // tells this process from others with its NodeID
+	decisions    *decisionCounts
+	comparisons  *comparisonCounts
+	ignored      ignoredCounts
+	load         *loadMonitor
+	watchMetrics *watchMetrics
+	admission    admission
+	pacer        *pacer.Pacer
+	blocks       sync.Pool
+	batches      sync.Pool // of *batch
+	persons      sync.Pool // of *person
+	lastToken    atomic.Pointer[revisionToken]
+	cluster      atomic.Pointer[namedCluster] // see nameCluster
+	instance     string                       // tells this process from others with its NodeID
 
 	acknowledging atomic.Int64  // committed writes that wait until they are in effect everywhere
 	revisionTimes revisionTimes // times at which this process reached recent revisions
@@ -49,21 +48,20 @@ func newCore(o Options) *core {
 	decisions := new(decisionCounts)
 	draining, endStreams := context.WithCancel(context.Background())
 	c := &core{
-		Options:        o,
-		instance:       rand.Text(),
-		batchState:     batchState,
-		authorizer:     newAuthorizer(o.Callers, o.Logger, o.Now),
-		reads:          newReadLog(o.Logger),
-		decisions:      decisions,
-		comparisons:    &comparisonCounts{byOwn: map[bool]*decisionCounts{false: {}, true: {}}},
-		watchMetrics:   newWatchMetrics(),
-		admission:      admission{capacity: o.MaxInFlight},
-		batchLimiter:   newBatchLimiter(runtime.GOMAXPROCS(0)),
-		importThrottle: newImportThrottle(decisions.total),
-		blocks:         sync.Pool{New: func() any { return new(block) }},
-		persons:        sync.Pool{New: func() any { return new(person) }},
-		draining:       draining,
-		endStreams:     endStreams,
+		Options:      o,
+		instance:     rand.Text(),
+		batchState:   batchState,
+		authorizer:   newAuthorizer(o.Callers, o.Logger, o.Now),
+		reads:        newReadLog(o.Logger),
+		decisions:    decisions,
+		comparisons:  &comparisonCounts{byOwn: map[bool]*decisionCounts{false: {}, true: {}}},
+		watchMetrics: newWatchMetrics(),
+		admission:    admission{capacity: o.MaxInFlight},
+		pacer:        pacerOf(o.State),
+		blocks:       sync.Pool{New: func() any { return new(block) }},
+		persons:      sync.Pool{New: func() any { return new(person) }},
+		draining:     draining,
+		endStreams:   endStreams,
 	}
 	if o.Upstream != nil {
 		c.cache = &recoveringCache{o.State.(CacheState), c} //nolint:errcheck // validated

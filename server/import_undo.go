@@ -67,15 +67,14 @@ func (s *recordService) UndoImport(
 	if r.GetNumber() == 0 {
 		return nil, invalid("number", "missing: copy the number from the reply of the import")
 	}
-	limit := undosPerCall
-	if s.importThrottle.shouldThrottle() {
-		limit = throttledBatchSize
-	}
-	release, err := s.importThrottle.acquire(ctx)
+
+	limit := s.pacer.WriteSize(undosPerCall)
+	endWrite, err := s.pacer.BeginWrite(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer release()
+	defer endWrite()
+
 	var undone []consent.UndoneSubject
 	next, revision, err := undoer.UndoImport(ctx, name, r.GetNumber(), r.GetPageToken(),
 		limit, func(u consent.UndoneSubject) { undone = append(undone, u) })

@@ -93,6 +93,8 @@ func (s *watchService) Fill(
 	if r.GetEpoch() == 0 {
 		return nil, invalid("epoch", "missing: send the epoch of the position")
 	}
+
+	s.pacer.NoteCheck() // a check at a sidecar waits for this record
 	filled, err := s.Watching.Fill(ctx, tenant, subject, consent.Revision{
 		Epoch: r.GetEpoch(), Index: r.GetPosition(),
 	})

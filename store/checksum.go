@@ -52,6 +52,7 @@ func (s *Store) RecountChecksum() bool {
 	return false
 }
 
+// countRecords isn't paced, because writes wait for it.
 func (st *state) countRecords() (sum uint64) {
 	st.memory.Each(func(key Key, words []uint64) bool {
 		sum += hashWords(key, words)

@@ -68,7 +68,8 @@ type inspector struct {
 // newInspector returns an inspector for a version that knows some rules. The caller must close it.
 func newInspector(rules consent.RuleSet) (*inspector, error) {
 	// Tenants, names and policies are read from a ledger, as at a start.
-	l, err := openLedger(vfs.NewMem(), "inspected", slog.New(slog.DiscardHandler), func(error) {})
+	silent := slog.New(slog.DiscardHandler)
+	l, err := openLedger(vfs.NewMem(), "inspected", silent, nil, func(error) {})
 	if err != nil {
 		return nil, err
 	}

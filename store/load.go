@@ -25,9 +25,9 @@ const (
 	reportInterval = time.Second
 )
 
-// openState opens a ledger and loads the in-memory state from it. Each worker gets its own limiter.
-func (s *Store) openState(dir string, newLimiter func() *cpuLimiter) (_ *state, err error) {
-	l, err := openLedger(s.options.FS, dir, s.options.Logger, s.fail)
+// openState opens a ledger and loads the in-memory state from it.
+func (s *Store) openState(dir string) (_ *state, err error) {
+	l, err := openLedger(s.options.FS, dir, s.options.Logger, s.options.Pacer, s.fail)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func (s *Store) openState(dir string, newLimiter func() *cpuLimiter) (_ *state, 
 		DueBy:    st.meta.stamp,
 		Tenants:  tenants,
 	}))
-	err = st.readRecords(s.options.Logger, newLimiter)
+	err = st.readRecords(s.options.Logger)
 	return st, err
 }
 
@@ -97,12 +97,13 @@ func readRequests(from pebble.Reader, horizon uint64) (*requestSet, error) {
 // readRecords loads every record of the ledger into memory and logs its progress. It uses one
 // worker for each processor. A worker reads the records with pseudonyms that begin with one byte,
 // and then those with the next byte that is left.
-func (st *state) readRecords(log *slog.Logger, newLimiter func() *cpuLimiter) error {
+func (st *state) readRecords(log *slog.Logger) error {
 	var part, count atomic.Int64
 	var workers errgroup.Group
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() error {
-			in, limiter := recordmem.NewLoader(st.memory), newLimiter()
+			loop := st.ledger.pacer.Loop()
+			in := recordmem.NewLoader(st.memory)
 			defer in.Finish()
 			var words []uint64
 			seen, sum := int64(0), uint64(0)
@@ -115,7 +116,7 @@ func (st *state) readRecords(log *slog.Logger, newLimiter func() *cpuLimiter) er
 				subject := decodeKey(key[1:])
 				sum += hashWords(subject, words)
 				in.Put(subject, words)
-				limiter.waitN(len(key) + len(value))
+				loop.Pace()
 				if seen++; seen%countStep == 0 {
 					count.Add(countStep)
 				}

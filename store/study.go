@@ -147,7 +147,8 @@ func (s *Store) Study(ctx context.Context) error {
 				return err
 			}
 		}
-		limiter, subject, events, all := newCPULimiter(), Key{}, 0, 0
+		loop := s.options.Pacer.Loop()
+		subject, events, all := Key{}, 0, 0
 		err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
 			if next := decodeKey(key[1:]); next != subject {
 				subject, events = next, 0
@@ -155,7 +156,7 @@ func (s *Store) Study(ctx context.Context) error {
 			if events++; events == LongHistory {
 				st.known.setLength(subject, historyLength{events: events})
 			}
-			limiter.waitN(len(key) + len(value))
+			loop.Pace()
 			if all++; all%maxLateHistory == 0 { // a write may wait for one
 				return s.studyFound(ctx, st)
 			}
@@ -216,7 +217,7 @@ func (s *Store) studyOne(ctx context.Context, st *state, key Key) error {
 		if more, err := piece(isFirst); !more {
 			return err
 		}
-		time.Sleep(min(time.Since(began), limiterPause))
+		time.Sleep(min(time.Since(began), time.Millisecond)) // entries get the lock meanwhile
 	}
 	return ctx.Err()
 }

@@ -44,7 +44,9 @@ func (s *Store) TenantStats(ctx context.Context, tenant string) (h TenantStats, 
 		var buffer Buffer
 		var subject Key
 		isOurs := false
+		loop := s.options.Pacer.Loop()
 		err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
+			loop.Pace()
 			if next := decodeKey(key[1:]); next != subject {
 				record := consent.Record(st.memory.Get(next, &buffer))
 				subject, isOurs = next, record != nil && record.Tenant() == t.Number

@@ -1,0 +1,93 @@
+package pacer
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/internal/pause"
+	"golang.org/x/sync/semaphore"
+)
+
+const (
+	// throttledWrite is the number of events in a write of a throttled import. No row has more.
+	throttledWrite = 64
+	// restFactor is the rest after such a write, relative to the write's duration.
+	restFactor = 4
+	// maxRest lets an import proceed on a slow disk.
+	maxRest = 10 * time.Millisecond
+
+	// importProcessors is the number of processors that an import keeps busy by itself.
+	importProcessors = 2
+	// Processors are scarce if more than one wait for them in so many is long. Beside checks alone,
+	// one in a thousand is.
+	scarceShare = 100
+	// scarceFor is long, because the throttle itself makes long waits rare.
+	scarceFor = 5 * time.Second
+)
+
+// importThrottle is the state of all imports of a process.
+type importThrottle struct {
+	scarceUntil atomic.Int64
+	rested      atomic.Int64 // total duration of the rests
+
+	writing   *semaphore.Weighted // held during a throttled write and the rest before it
+	restUntil time.Duration       // guarded by writing
+}
+
+// noteWaits takes the number of waits for a processor in a window with checks.
+func (p *Pacer) noteWaits(all, long uint64) {
+	mayBeChance := long <= 1
+	if !mayBeChance && long*scarceShare > all {
+		p.imports.scarceUntil.Store(int64(p.now() + scarceFor))
+	}
+}
+
+// throttlesImports reports whether imports compete with checks for processors.
+func (p *Pacer) throttlesImports() bool {
+	if !p.hasChecks.Load() {
+		return false
+	}
+	return p.processors <= importProcessors || p.now() < time.Duration(p.imports.scarceUntil.Load())
+}
+
+// WriteSize returns how many events an import should write at once now, at most the given number.
+func (p *Pacer) WriteSize(most int) int {
+	if p.throttlesImports() {
+		return min(most, throttledWrite)
+	}
+	return most
+}
+
+// BeginWrite blocks until an import may write. The caller calls end after the write. Other writes
+// never call it, so that no withdrawal waits. Its error is that of the context.
+//
+// Most of a write's work is in goroutines that can't call Pace: those of gRPC, Raft and the garbage
+// collector. So while imports compete with checks, they write one at a time, and rest in between.
+func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
+	if !p.throttlesImports() {
+		return func() {}, nil
+	}
+
+	t := &p.imports
+	if err := t.writing.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	if rest := t.restUntil - p.now(); rest > 0 {
+		t.rested.Add(int64(rest))
+		if err := pause.For(ctx, rest); err != nil {
+			t.writing.Release(1)
+			return nil, err
+		}
+	}
+
+	began := p.now()
+	return func() {
+		ended := p.now()
+		t.restUntil = ended + min(restFactor*(ended-began), maxRest)
+		t.writing.Release(1)
+	}, nil
+}
+
+// Rested returns how long imports have rested in total.
+func (p *Pacer) Rested() time.Duration { return time.Duration(p.imports.rested.Load()) }

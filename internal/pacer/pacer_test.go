@@ -1,0 +1,258 @@
+package pacer
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// fakeScheduler counts yields.
+type fakeScheduler struct {
+	yieldTakes time.Duration
+	hasLong    bool // every wait for a processor is long
+
+	threadYields, networkYields atomic.Int64
+	waited                      atomic.Uint64
+}
+
+func (s *fakeScheduler) yieldThread() {
+	s.threadYields.Add(1)
+	time.Sleep(s.yieldTakes)
+}
+
+func (s *fakeScheduler) yieldToNetwork() { s.networkYields.Add(1) }
+
+func (s *fakeScheduler) waits() (all, long uint64) {
+	all = s.waited.Add(1000)
+	if s.hasLong {
+		return all, all
+	}
+	return all, 0
+}
+
+// withChecks runs a function while checks arrive, and returns once the pacer has seen them end.
+func withChecks(p *Pacer, f func()) {
+	var ended atomic.Bool
+	go func() {
+		for ; !ended.Load(); time.Sleep(time.Millisecond) {
+			p.NoteCheck()
+		}
+	}()
+	synctest.Wait()
+
+	f()
+	ended.Store(true)
+	time.Sleep(3 * window)
+}
+
+// work paces a loop that works for a duration in total.
+func work(l *Loop, total time.Duration) {
+	for range total / step {
+		time.Sleep(step)
+		l.Pace()
+	}
+}
+
+func TestYields(t *testing.T) {
+	const total = 60 * turn
+	const steps, turns = int64(total / step), int64(total / turn)
+	for _, test := range []struct {
+		name            string
+		processors      int
+		hasChecks       bool
+		thread, network int64
+	}{
+		{"no checks", 2, false, 0, 0},
+		{"checks", 2, true, steps, turns - 1},
+		{"checks on the only processor", 1, true, steps, steps},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := new(fakeScheduler)
+			p := newPacer(test.processors, s)
+			job := func() {
+				loop := p.Loop()
+				work(&loop, total)
+			}
+			if test.hasChecks {
+				withChecks(p, job)
+			}
+			job() // after the checks, it adds no yield
+
+			thread, network := s.threadYields.Load(), s.networkYields.Load()
+			if thread != test.thread || network != test.network {
+				t.Errorf("%s: %d yields of the thread and %d to the network, want %d and %d",
+					test.name, thread, network, test.thread, test.network)
+			}
+		})
+	}
+}
+
+func TestJobProceedsOnBusyMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &fakeScheduler{yieldTakes: 3 * time.Millisecond}
+		p := newPacer(2, s)
+		withChecks(p, func() {
+			loop, began := p.Loop(), time.Now()
+			work(&loop, time.Second)
+			if took := time.Since(began); took < 3*time.Second || took > 5*time.Second {
+				t.Errorf("a second of work took %s, want about 4s", took)
+			}
+		})
+	})
+}
+
+// runJobs runs jobs at once. It returns how many worked at the same time at most, and when the
+// last of them got its first slot.
+func runJobs(t *testing.T, p *Pacer, jobs int) (most int, lastBegan time.Duration) {
+	t.Helper()
+	var mu sync.Mutex
+	working := 0
+	count := func(n int) {
+		mu.Lock()
+		defer mu.Unlock()
+		working += n
+		most = max(most, working)
+	}
+
+	began := time.Now()
+	var all sync.WaitGroup
+	for range jobs {
+		all.Go(func() {
+			job, err := p.Begin(t.Context())
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer job.End()
+
+			mu.Lock()
+			lastBegan = time.Since(began)
+			mu.Unlock()
+			for range 20 * turn / step {
+				count(1)
+				time.Sleep(step)
+				count(-1)
+				job.Pace()
+			}
+		})
+	}
+	all.Wait()
+	return most, lastBegan
+}
+
+func TestSlots(t *testing.T) {
+	const jobs = 6
+	for processors, withChecksWant := range map[int]int{1: 1, 2: 1, 4: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPacer(processors, new(fakeScheduler))
+			check := func(what string, want int) {
+				most, lastBegan := runJobs(t, p, jobs)
+				if most != want || lastBegan > jobs*turn {
+					t.Errorf("%d processors, %s: %d jobs at once, want %d; the last began after %s",
+						processors, what, most, want, lastBegan)
+				}
+			}
+
+			withChecks(p, func() { check("with checks", withChecksWant) })
+			check("after the checks", processors)
+		})
+	}
+}
+
+func TestCanceledJobLosesNoSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer(1, new(fakeScheduler))
+		first, err := p.Begin(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		soon, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := p.Begin(soon); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a job without a slot: %v", err)
+		}
+
+		first.End()
+		if most, _ := runJobs(t, p, 2); most != 1 {
+			t.Errorf("%d jobs at once", most)
+		}
+	})
+}
+
+// writingShare returns the share of the time in which three imports write, added up.
+func writingShare(t *testing.T, p *Pacer, each time.Duration) float64 {
+	t.Helper()
+	const imports, writes = 3, 100
+	began := time.Now()
+	var all sync.WaitGroup
+	for range imports {
+		all.Go(func() {
+			for range writes {
+				end, err := p.BeginWrite(t.Context())
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				time.Sleep(each)
+				end()
+			}
+		})
+	}
+	all.Wait()
+	return float64(imports*writes*each) / float64(time.Since(began))
+}
+
+func TestImports(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		processors int
+		hasLong    bool
+		each       time.Duration
+		size       int
+		share      float64
+	}{
+		{"two processors", 2, false, time.Millisecond, throttledWrite, 0.2},
+		{"a slow disk", 2, false, maxRest, throttledWrite, 0.5},
+		{"many idle processors", 16, false, time.Millisecond, 1000, 3},
+		{"many busy processors", 16, true, time.Millisecond, throttledWrite, 0.2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPacer(test.processors, &fakeScheduler{hasLong: test.hasLong})
+			withChecks(p, func() {
+				time.Sleep(2 * window)
+				size, share := p.WriteSize(1000), writingShare(t, p, test.each)
+				if size != test.size || share < test.share || share > test.share+0.01 {
+					t.Errorf("%s: writes of %d events in %.2f of the time, want %d and %.2f",
+						test.name, size, share, test.size, test.share)
+				}
+			})
+
+			if hasRested := p.Rested() > 0; hasRested != (test.share < 1) {
+				t.Errorf("%s: rested for %s", test.name, p.Rested())
+			}
+			if size, share := p.WriteSize(1000), writingShare(t, p, test.each); size != 1000 || share != 3 {
+				t.Errorf("%s, after the checks: %d events in %.2f of the time", test.name, size, share)
+			}
+		})
+	}
+}
+
+func TestImportCanceledWhileItRests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer(2, new(fakeScheduler))
+		withChecks(p, func() {
+			writingShare(t, p, maxRest)
+			soon, cancel := context.WithTimeout(t.Context(), maxRest/2)
+			defer cancel()
+			if _, err := p.BeginWrite(soon); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("a write during the rest: %v", err)
+			}
+			writingShare(t, p, maxRest) // it blocks for ever if the canceled write kept its turn
+		})
+	})
+}

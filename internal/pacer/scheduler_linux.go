@@ -1,0 +1,57 @@
+package pacer
+
+import (
+	"os"
+	"runtime"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// systemScheduler is the scheduler of Linux and of Go's runtime.
+type systemScheduler struct {
+	mu sync.Mutex
+	// The ends of a pipe; nil before its first use. They are closed by the garbage collector.
+	reader, writer *os.File
+}
+
+func (*systemScheduler) yieldThread() {
+	_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) // it can't fail
+}
+
+// yieldToNetwork has the network polled, unless another loop is doing so. runtime.Gosched alone
+// doesn't, and a sleep takes at least a millisecond here.
+func (s *systemScheduler) yieldToNetwork() {
+	if s.mu.TryLock() {
+		_ = s.waitForPoller() // without a pipe, the runtime still polls every 10 ms
+		s.mu.Unlock()
+	}
+	runtime.Gosched()
+}
+
+// waitForPoller writes a byte to a pipe, and waits until the network poller reports it. The poller
+// reports all sockets with input at the same time.
+func (s *systemScheduler) waitForPoller() (err error) {
+	if s.reader == nil {
+		if s.reader, s.writer, err = os.Pipe(); err != nil {
+			return err
+		}
+	}
+	reader, err := s.reader.SyscallConn()
+	if err != nil {
+		return err
+	}
+
+	// Read waits for the poller whenever its function returns false.
+	var message [1]byte
+	isWritten := false
+	return reader.Read(func(fd uintptr) (isDone bool) {
+		if isWritten {
+			_, _ = unix.Read(int(fd), message[:]) //nolint:gosec // a descriptor is small
+			return true
+		}
+		_, err := s.writer.Write(message[:])
+		isWritten = err == nil
+		return !isWritten
+	})
+}

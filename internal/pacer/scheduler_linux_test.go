@@ -1,0 +1,106 @@
+package pacer
+
+import (
+	"os"
+	"runtime"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// TestYieldToNetwork keeps the only processor busy while input arrives for another goroutine.
+func TestYieldToNetwork(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	defer writer.Close()
+
+	const messages = 100
+	received := make(chan struct{}, messages)
+	go func() {
+		for range messages {
+			if _, err := reader.Read(make([]byte, 1)); err != nil {
+				return
+			}
+			received <- struct{}{}
+		}
+	}()
+
+	s, yields := new(systemScheduler), 0
+	for sent := range messages {
+		if _, err := writer.Write([]byte{0}); err != nil {
+			t.Fatal(err)
+		}
+		for ; len(received) == sent; yields++ {
+			s.yieldToNetwork()
+		}
+	}
+	// With runtime.Gosched alone, each message takes thousands.
+	if yields > 20*messages {
+		t.Errorf("%d messages took %d yields", messages, yields)
+	}
+}
+
+// TestYieldThread yields on a processor that another thread wants all the time.
+func TestYieldThread(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
+	processor := oneProcessor(t)
+	pin := func() {
+		runtime.LockOSThread() // the thread ends with its goroutine
+		if err := unix.SchedSetaffinity(0, processor); err != nil {
+			t.Error(err)
+		}
+	}
+
+	pinned, done := make(chan struct{}), make(chan struct{})
+	defer close(done)
+	go func() {
+		pin()
+		for close(pinned); ; {
+			select {
+			case <-done:
+				return
+			default:
+			}
+		}
+	}()
+	<-pinned
+
+	switches := make(chan int64)
+	go func() {
+		pin()
+		before := preemptions()
+		for range 100 {
+			new(systemScheduler).yieldThread()
+		}
+		switches <- preemptions() - before
+	}()
+	if n := <-switches; n < 3 {
+		t.Errorf("100 yields let another thread run %d times", n)
+	}
+}
+
+// oneProcessor returns one of the processors on which this process may run.
+func oneProcessor(t *testing.T) *unix.CPUSet {
+	t.Helper()
+	var allowed, one unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
+		t.Fatal(err)
+	}
+	first := 0
+	for !allowed.IsSet(first) {
+		first++
+	}
+	one.Set(first)
+	return &one
+}
+
+// preemptions returns how often this thread has left its processor although it was ready to run.
+func preemptions() int64 {
+	var usage unix.Rusage
+	_ = unix.Getrusage(unix.RUSAGE_THREAD, &usage) // the arguments are valid
+	return int64(usage.Nivcsw)                     //nolint:unconvert // 32 bits on some systems
+}
