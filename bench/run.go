@@ -158,7 +158,9 @@ const batchDelay = 100 * time.Microsecond
 
 // pace passes requests to the callers as they become due. It drops a request if the queue is full.
 func (r *run) pace(ctx context.Context) {
-	defer usePreciseTimer()()
+	timer := newPreciseTimer()
+	defer timer.close()
+
 	drop := func(i uint64) {
 		if due := r.schedule.due(i); r.inWindow(due) {
 			r.recorders[len(r.recorders)-1].count(func(c *counters) {
@@ -170,7 +172,7 @@ func (r *run) pace(ctx context.Context) {
 	i := uint64(0)
 	for i < last && ctx.Err() == nil {
 		if wait := r.schedule.due(i) - time.Since(r.began); wait > 0 {
-			sleep(min(max(wait, batchDelay), 50*time.Millisecond)) // notices an interruption
+			timer.sleep(min(max(wait, batchDelay), 50*time.Millisecond)) // notices an interruption
 			continue
 		}
 		select {

@@ -1,0 +1,51 @@
+package bench
+
+import (
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// preciseTimer sleeps to within some microseconds. The runtime's own timers are up to a millisecond
+// late on an idle machine, which would count as the server's latency.
+//
+// It is a timerfd, for which a goroutine waits as for a socket. A sleep in a system call would keep
+// the processor, so that each request had to wake another thread first.
+type preciseTimer struct {
+	fd   int
+	file *os.File // nil if the system refuses a timerfd
+}
+
+func newPreciseTimer() *preciseTimer {
+	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
+	if err != nil {
+		return &preciseTimer{}
+	}
+	return &preciseTimer{fd: fd, file: os.NewFile(uintptr(fd), "timer")} //nolint:gosec // positive
+}
+
+// sleep waits for a positive duration. If the timerfd fails, it uses the runtime's timer: the
+// report shows the lag that results.
+func (t *preciseTimer) sleep(d time.Duration) {
+	if t.file == nil || t.wait(d) != nil {
+		time.Sleep(d)
+	}
+}
+
+func (t *preciseTimer) wait(d time.Duration) error {
+	once := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}
+	if err := unix.TimerfdSettime(t.fd, 0, &once, nil); err != nil {
+		return err
+	}
+
+	var expirations [8]byte
+	_, err := t.file.Read(expirations[:])
+	return err
+}
+
+func (t *preciseTimer) close() {
+	if t.file != nil {
+		_ = t.file.Close() // nothing was written
+	}
+}
