@@ -48,7 +48,8 @@ func NewCommand(c *cli.Context) *cobra.Command {
 		Long: `Measure how fast a server answers. Without --addr, bench starts a replica for the test, and removes it
 afterwards. With --addr it measures a running server, and writes test data to it: to the tenant "bench",
 or the one of --tenant, which must not be used for anything else. The next run uses the same data, and
---remove erases it.
+--remove erases it. If the server has callers, the token needs the roles check, record and policy for
+that tenant, and erase for --remove.
 
 Requests follow a schedule (an open loop), and their latency is measured from the time at which they
 were due. So a server that stalls is charged for every request that it delays. With --closed, each
@@ -232,6 +233,9 @@ func explainBusy(r *bench.Report, measureEmpty func() (*bench.Report, error)) er
 func runWithProgress(
 	ctx context.Context, c *cli.Context, b *benchConfig, slo []bench.Threshold,
 ) (r *bench.Report, err error) {
+	// The generator's collections would count as the server's latency.
+	defer cli.SetMinHeap(cli.MinHeapGrowth)()
+
 	style := bench.PlainProgress
 	switch {
 	case b.noProgress:

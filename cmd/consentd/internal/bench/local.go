@@ -231,6 +231,7 @@ func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer cli.SetMinHeap(cli.MinHeapGrowth)() // as a replica does
 			return bench.ServeEmpty(cmd.Context(), listener)
 		}),
 	}

@@ -47,7 +47,10 @@ the same load in turns, because it shows how fast this machine is. Without --add
 for the test. All of it takes half a minute.
 
 The result is PASS, FAIL or UNDECIDED. It is UNDECIDED if this machine is so busy that the handler
-takes more than a millisecond too, and the server at most twice as long.
+takes more than a millisecond too, and the server at most twice as long. An error or a wrong answer is
+always a FAIL.
+
+If the server at --addr has callers, the token needs the roles check, record and policy.
 
 The exit code is 0 for PASS, 99 for FAIL and 1 for UNDECIDED.`,
 		Example: `  consentd bench verdict
@@ -140,13 +143,12 @@ func runVerdict(c *cli.Context, cmd *cobra.Command, name string, load benchLoad)
 		UsualP50: median("usual-p50"), UsualP99: median("usual-p99"),
 		EmptyP50: median("empty-p50"), EmptyP99: median("empty-p99"), AddedP99: median("added-p99"),
 	}
-	if missed := out.missed(); len(missed) == 1 && missed[0] == load.addedLatency() &&
-		!r.Interrupted {
+	if !r.Interrupted {
 		if err := out.explain(load.latency); err != nil {
 			return err
 		}
 	}
-	if err := c.Print(out, func(w io.Writer) { out.write(w, load.rate) }); err != nil {
+	if err := c.Print(out, func(w io.Writer) { out.write(w, load) }); err != nil {
 		return err
 	}
 	switch {
@@ -197,39 +199,59 @@ func (v *benchVerdict) missed() (all []string) {
 	return all
 }
 
-// explain sets Undecided if a busy machine is the reason for a missed limit.
+// explain withdraws a PASS or a FAIL if the machine is too busy for one. Late and unsent requests
+// are the machine's doing then too.
 func (v *benchVerdict) explain(latency string) error {
 	limit, err := bench.ParseThresholds(latency)
 	if err != nil {
 		return err
 	}
-	server, empty := bench.Latency{P50: v.UsualP50, P99: v.UsualP99},
-		bench.Latency{P50: v.EmptyP50, P99: v.EmptyP99}
-	if bench.DueToMachine(limit, server, empty) {
-		v.Undecided = errBusy.Error() +
-			", or leave pauses out: consentd bench --find-max --slo 'p99<1ms'"
+
+	server, empty := bench.Latency{P99: v.UsualP99}, bench.Latency{P99: v.EmptyP99}
+	if !bench.DueToMachine(limit, server, empty) || v.hasBadAnswers() {
+		return nil
 	}
+	v.Passed = false
+	v.Undecided = errBusy.Error() + ", or leave pauses out: consentd bench --find-max --slo 'p99<1ms'"
 	return nil
 }
 
-func (v *benchVerdict) write(w io.Writer, rate float64) {
-	verdict := "FAIL"
+// hasBadAnswers reports whether the server returned errors or wrong answers.
+func (v *benchVerdict) hasBadAnswers() bool {
+	return slices.ContainsFunc(v.missed(), func(threshold string) bool {
+		return strings.HasPrefix(threshold, "errors") || strings.HasPrefix(threshold, "wrong")
+	})
+}
+
+// headline returns the result with its reason.
+func (v *benchVerdict) headline(load benchLoad) string {
+	added := fmt.Sprintf("consentd adds %.2f ms to the p99 of a gRPC handler that does nothing "+
+		"(limit 1 ms)", max(0, v.AddedP99)/1e3)
 	switch {
 	case v.Undecided != "":
-		verdict = "UNDECIDED"
+		return fmt.Sprintf("UNDECIDED: a gRPC handler that does nothing has a p99 of %.2f ms on "+
+			"this machine", v.EmptyP99/1e3)
 	case v.Passed:
-		verdict = "PASS"
+		return "PASS: " + added
+	case slices.Contains(v.missed(), load.addedLatency()):
+		return "FAIL: " + added
+	default:
+		return "FAIL: the latency is within its limit, but not every request was answered rightly " +
+			"and in time"
 	}
-	fmt.Fprintf(w, "%s: consentd adds %.2f ms to the p99 of a gRPC handler that does nothing (limit 1 "+
-		"ms)\n", verdict, max(0, v.AddedP99)/1e3)
+}
+
+func (v *benchVerdict) write(w io.Writer, load benchLoad) {
+	fmt.Fprintln(w, v.headline(load))
 	fmt.Fprintf(w, "checks took %.2f ms (p50) and %.2f ms (p99), and the handler %.2f and %.2f ms, at "+
 		"%.0f of %.0f requests/s, 5 %% of them writes\n", v.UsualP50/1e3, v.UsualP99/1e3,
-		v.EmptyP50/1e3, v.EmptyP99/1e3, v.Rate, rate)
+		v.EmptyP50/1e3, v.EmptyP99/1e3, v.Rate, load.rate)
 	fmt.Fprintf(w, "with the pauses of this machine, the p99 of the checks is %.2f ms\n", v.CheckP99/1e3)
 	if v.Undecided != "" {
 		fmt.Fprintln(w, v.Undecided)
 		return
 	}
+
 	for _, threshold := range v.missed() {
 		fmt.Fprintf(w, "not met: %s\n", threshold)
 	}
