@@ -17,7 +17,7 @@ import (
 // ServeEmpty serves a handler that answers Checks without deciding anything, until the context
 // ends. It is for Options.Empty, and belongs into a process of its own, like the server.
 func ServeEmpty(ctx context.Context, l net.Listener) error {
-	srv := empty.NewServer()
+	srv := empty.NewServer(permission)
 	defer context.AfterFunc(ctx, srv.Stop)()
 	return srv.Serve(l)
 }

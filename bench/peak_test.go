@@ -1,13 +1,10 @@
 package bench_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"testing"
 	"time"
 
@@ -72,21 +69,20 @@ func BenchmarkUnaryWithToken(b *testing.B) {
 }
 
 // startAlone starts a replica in its own process, and returns options to measure it over a unix
-// socket, with the path of its program.
-func startAlone(b *testing.B, more ...string) (o bench.Options, binary string) {
+// socket.
+func startAlone(b *testing.B) bench.Options {
 	b.Helper()
 	p := newAlone(b)
-	p.Args = append(p.Args, more...)
 	p.start()
 	p.awaitReady()
-	o = bench.Options{
+	o := bench.Options{
 		Target: p.socket, Seed: 1, Warmup: time.Second,
 		Duration: 5 * time.Second, Subjects: 10_000,
 	}
 	prepare := o
 	prepare.Scenario, prepare.Rate, prepare.Duration, prepare.Warmup = "check", 100, time.Second, -1
 	resultOf(b, prepare)
-	return o, p.Program
+	return o
 }
 
 func resultOf(b *testing.B, o bench.Options) bench.Result {
@@ -110,7 +106,7 @@ func BenchmarkHalfOfPeak(b *testing.B) {
 	if testing.Short() {
 		b.Skip("a process, for long")
 	}
-	o, _ := startAlone(b)
+	o := startAlone(b)
 	o.Scenario = "check"
 	empty := o
 	empty.Target, empty.Allowed = startEmptyProcess(b), 1
@@ -139,65 +135,6 @@ func BenchmarkHalfOfPeak(b *testing.B) {
 	b.ReportMetric(median(emptyP99s), "empty-p99-µs")
 }
 
-// BenchmarkBesideImport measures checks during an import over one stream.
-func BenchmarkBesideImport(b *testing.B) { measureBeside(b, "import", 1) }
-
-// BenchmarkBesideSegments measures checks beside 64 callers that request segments of 10,000
-// subjects in a closed loop.
-func BenchmarkBesideSegments(b *testing.B) { measureBeside(b, "segment-10k", 64) }
-
-// BenchmarkBesideBatches does the same with batches of 100 subjects.
-func BenchmarkBesideBatches(b *testing.B) { measureBeside(b, "batch-100", 64) }
-
-// measureBeside measures the p99 of 500 checks a second, first alone and then beside callers of
-// another scenario. An iteration is such a pair, and the same beside them for an empty handler in a
-// process of its own: what that waits for a processor is no fault of the server. The other callers
-// have their own process too, or the checks would wait for them in the generator.
-func measureBeside(b *testing.B, scenario string, callers int) {
-	if testing.Short() {
-		b.Skip("a process, for long")
-	}
-	o, binary := startAlone(b)
-	o.Scenario, o.Rate = "check", 500
-	empty := o
-	empty.Target, empty.Allowed = startEmptyProcess(b), 1
-	var units []float64
-	beside := func(measured bench.Options) float64 {
-		load := exec.Command(binary, "bench", "--addr", o.Target, "--scenario", scenario, "--closed",
-			"--callers", strconv.Itoa(callers), "--subjects", strconv.Itoa(o.Subjects),
-			"--warmup", o.Warmup.String(), "--duration", (o.Duration + time.Second).String(),
-			"--no-progress", "-o", "json")
-		var out bytes.Buffer
-		load.Stdout, load.Stderr = &out, os.Stderr
-		if err := load.Start(); err != nil {
-			b.Fatal(err)
-		}
-		result := resultOf(b, measured)
-		if err := load.Wait(); err != nil {
-			b.Fatalf("%s: %v", scenario, err)
-		}
-		r, err := bench.ReadReport(&out)
-		if err != nil || r.Runs[0].Errors > 0 {
-			b.Fatalf("%s: %v", scenario, err)
-		}
-		units = append(units, r.Runs[0].Units)
-		return result.Latency.P99
-	}
-	var idle, loaded, emptied, ratios, besideEmpty []float64
-	for b.Loop() {
-		calm, server, handler := resultOf(b, o).Latency.P99, beside(o), beside(empty)
-		idle, loaded, emptied = append(idle, calm), append(loaded, server), append(emptied, handler)
-		ratios, besideEmpty = append(ratios, server/calm), append(besideEmpty, server/handler)
-	}
-	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(median(idle), "idle-p99-µs")
-	b.ReportMetric(median(loaded), "beside-p99-µs")
-	b.ReportMetric(median(emptied), "empty-beside-p99-µs")
-	b.ReportMetric(median(ratios), "ratio")
-	b.ReportMetric(median(besideEmpty), "ratio-to-empty")
-	b.ReportMetric(median(units), "units/s")
-}
-
 // BenchmarkOverload offers 2 and 10 times as many checks and batches as a replica with one
 // processor can answer.
 func BenchmarkOverload(b *testing.B) {
@@ -205,7 +142,7 @@ func BenchmarkOverload(b *testing.B) {
 		b.Skip("a process, for long")
 	}
 	b.Setenv("GOMAXPROCS", "1") // only affects the replica: this process is already running
-	o, _ := startAlone(b)
+	o := startAlone(b)
 	o.Scenario, o.Duration, o.Conns = "overload", 15*time.Second, 4
 	figures := map[string][]float64{}
 	for b.Loop() {

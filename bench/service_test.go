@@ -275,7 +275,7 @@ func serveEmpty(path string) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	srv := empty.NewServer()
+	srv := empty.NewServer(permission)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		srv.Stop()

@@ -17,7 +17,8 @@ measure() {
 }
 $go run ./cmd/consentd bench verdict | tee -a "$unfinished" # before anything writes to the disk
 measure -benchtime=5x -bench='Unary$|SharedStream|NearCacheHit|SidecarHit|ChangeStream' ./bench
-measure -benchtime=5x -bench='Beside' ./bench
+export CHART="$PWD/docs/latency.svg"
+measure -benchtime=5x -bench='LatencyByRate|Beside|SidecarMiss' ./bench
 measure -benchtime=7x -bench='UnaryWith|Tracing|HTTP$|FurtherIDs|Signals' ./bench
 measure -benchtime=100000x -bench='HTTPCost' ./bench
 measure -benchtime=50000x -bench='NearCacheMiss' ./bench

@@ -30,6 +30,7 @@ var speedSuites = []suite{
 	{"bench", "^BenchmarkMany$", "500x", "2"},
 	{"bench", "^BenchmarkHTTPCost$", "20000x", "1"},
 	{"bench", "^BenchmarkNearCacheMiss$", "50000x", "1"},
+	{"bench", "^BenchmarkPacer$", "3000x", "1"},
 }
 
 // runs reports whether the suite runs a benchmark, such as store.Get/hit.
@@ -86,4 +87,5 @@ var comparisons = []comparison{
 	{"bench.Many/segment/check", "bench.Many/segment/map", 10},
 	{"bench.HTTPCost/check", "bench.HTTPCost/empty", 1.5},
 	{"bench.NearCacheMiss/near", "bench.NearCacheMiss/remote", 2},
+	{"bench.Pacer/beside", "bench.Pacer/alone", 3},
 }

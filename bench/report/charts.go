@@ -19,6 +19,14 @@ const (
 	maxYTicks, maxXTicks, maxPoints = 7, 8, 600
 )
 
+// frame returns the size of a chart and the area within its axes, for templates.
+func frame() map[string]float64 {
+	return map[string]float64{
+		"Width": plotWidth, "Height": plotHeight, "Left": plotLeft, "Right": plotRight,
+		"Top": plotTop, "Bottom": plotBottom,
+	}
+}
+
 // maxShown is the largest value that is plotted. Only corrupt reports have larger ones.
 const maxShown = 1e15
 
@@ -172,10 +180,9 @@ func downsample(series []Moment, limit int) []Moment {
 // trailingZeros matches those of 1.50 ms, which a tick beside 2 ms doesn't need.
 var trailingZeros = regexp.MustCompile(`(\.\d*[1-9])0+\b`)
 
-// draw adds the curves and the ticks of both axes, in coordinates of the chart, and a text
-// alternative about a figure. A value that can't be plotted, such as the latency of an interval
-// without answers, interrupts the line.
-func (r *Report) draw(p plot, what, figure string, x, y scale, curves []curve) plot {
+// with adds the curves and the ticks of both axes, in coordinates of the chart. A value that can't
+// be plotted, such as the latency of an interval without answers, interrupts the line.
+func (p plot) with(x, y scale, curves []curve) plot {
 	for _, v := range x.ticks {
 		p.XTicks = append(p.XTicks, plotTick{
 			x.coordinate(v, plotLeft, plotRight), trailingZeros.ReplaceAllString(x.text(v), "$1"),
@@ -206,6 +213,12 @@ func (r *Report) draw(p plot, what, figure string, x, y scale, curves []curve) p
 			p.Lines = append(p.Lines, plotLine{c.name, c.style, path.String()})
 		}
 	}
+	return p
+}
+
+// draw adds the curves to a plot, and a text alternative about a figure.
+func (r *Report) draw(p plot, what, figure string, x, y scale, curves []curve) plot {
+	p = p.with(x, y, curves)
 	p.Desc = what + "."
 	if s, unit, found := r.Spread(figure); found && s.Runs == 1 {
 		p.Desc += fmt.Sprintf(" The run's %s is %s.", figure, quantityText(s.Median, unit))

@@ -26,12 +26,7 @@ var (
 		"quantity": quantityText, "number": FormatNumber, "micros": FormatMicros,
 		"spread": spreadText, "clean": sanitize,
 		"count": func(n uint64) string { return FormatNumber(float64(n)) },
-		"frame": func() map[string]float64 { // the area of a chart within its axes
-			return map[string]float64{
-				"Width": plotWidth, "Height": plotHeight, "Left": plotLeft, "Right": plotRight,
-				"Top": plotTop, "Bottom": plotBottom,
-			}
-		},
+		"frame": frame,
 	}).Parse(pageText))
 )
 

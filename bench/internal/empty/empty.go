@@ -68,10 +68,14 @@ func (h Handler) answerTo(question *consentv1.StreamCheckRequest) *consentv1.Str
 }
 
 // NewServer returns a server with a Handler. The load generator can measure it like a replica: it
-// accepts each policy, and every subject is allowed.
-func NewServer() *grpc.Server {
+// accepts each policy, and every subject is allowed. Its answers name a permission, which the SDK
+// compares with its question.
+func NewServer(permission string) *grpc.Server {
+	handler := NewHandler()
+	handler.Reply.Results[0].Permission = permission
+
 	srv := NewPlainServer()
-	consentv1.RegisterPermissionServiceServer(srv, NewHandler())
+	consentv1.RegisterPermissionServiceServer(srv, handler)
 	consentv1.RegisterPolicyServiceServer(srv, policies{})
 	healthpb.RegisterHealthServer(srv, health.NewServer())
 	return srv

@@ -1,0 +1,326 @@
+package bench_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
+	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// The benchmarks of this file measure latency as users do: servers and load generators are
+// processes of the real program. An iteration has one run of each thing that is compared.
+
+const (
+	latencySubjects = 100_000
+	latencyWarmup   = 500 * time.Millisecond
+	latencyRun      = 2 * time.Second
+	// everydayRate is the number of checks a second beside jobs, and at a sidecar.
+	everydayRate = "2000"
+)
+
+// generator runs consentd bench.
+type generator struct {
+	b       *testing.B
+	program string
+}
+
+// command returns the command for a load on a server.
+func (g generator) command(target string, duration time.Duration, more ...string) []string {
+	return append([]string{
+		g.program, "bench", "--addr", target, "--subjects", strconv.Itoa(latencySubjects),
+		"--warmup", latencyWarmup.String(), "--duration", duration.String(),
+		"--no-progress", "-o", "json",
+	}, more...)
+}
+
+// start starts a command, and returns a function that waits for its result.
+func (g generator) start(command []string) (wait func() bench.Result) {
+	var out bytes.Buffer
+	cmd := exec.CommandContext(g.b.Context(), command[0], command[1:]...)
+	cmd.Stdout, cmd.Stderr = &out, os.Stderr
+	if err := cmd.Start(); err != nil {
+		g.b.Fatal(err)
+	}
+
+	return func() bench.Result {
+		_ = cmd.Wait() // a saturated machine is exit code 1, and has a report too
+		r, err := bench.ReadReport(&out)
+		if err != nil {
+			g.b.Fatalf("%q: %v", command, err)
+		}
+		if r.Wrong() > 0 || r.Runs[0].Errors > 0 {
+			g.b.Fatalf("%q: %d wrong answers and %d errors", command, r.Wrong(), r.Runs[0].Errors)
+		}
+		return r.Runs[0]
+	}
+}
+
+func (g generator) measure(target string, more ...string) bench.Result {
+	return g.start(g.command(target, latencyRun, more...))()
+}
+
+// startWithDataset starts a replica with the data set.
+func startWithDataset(b *testing.B) (*process, generator) {
+	b.Helper()
+	if testing.Short() {
+		b.Skip("processes, for long")
+	}
+	replica := newAlone(b)
+	replica.start()
+	replica.awaitReady()
+
+	g := generator{b, replica.Program}
+	g.measure(replica.socket, "--rate", "100")
+	return replica, g
+}
+
+// figures collects the values of each iteration, by unit.
+type figures map[string][]float64
+
+func (f figures) add(unit string, value float64) { f[unit] = append(f[unit], value) }
+
+// addLatency adds the latency of a run under a prefix.
+func (f figures) addLatency(prefix string, r bench.Result) {
+	f.add(prefix+"p50-µs", r.Latency.P50)
+	f.add(prefix+"p90-µs", r.Latency.P90)
+	f.add(prefix+"usual-p99-µs", usualP99(r))
+}
+
+// addRatios adds the latency of a run relative to that of its baseline.
+func (f figures) addRatios(prefix string, r, baseline bench.Result) {
+	f.add(prefix+"p90-ratio", r.Latency.P90/baseline.Latency.P90)
+	f.add(prefix+"usual-p99-ratio", usualP99(r)/usualP99(baseline))
+}
+
+func (f figures) reportMedians(b *testing.B) {
+	b.Helper()
+	b.ReportMetric(0, "ns/op")
+	for unit, values := range f {
+		b.ReportMetric(median(values), unit)
+	}
+}
+
+// usualP99 returns the median p99 of a run's intervals, so that a pause of the machine doesn't
+// decide.
+func usualP99(r bench.Result) float64 {
+	var all []float64
+	for _, moment := range r.Series {
+		all = append(all, moment.P99)
+	}
+	return median(all)
+}
+
+// BenchmarkLatencyByRate measures single calls and the SDK's stream at three rates, beside an empty
+// handler. It draws the usual p99 into the file that CHART names.
+func BenchmarkLatencyByRate(b *testing.B) {
+	replica, g := startWithDataset(b)
+	empty := startEmptyHandler(b, replica.Program)
+
+	var curves []report.RateCurve
+	for _, way := range []struct{ scenario, name string }{
+		{"check", "single calls"}, {"check-stream", "the Go SDK's stream"},
+	} {
+		own, baseline := map[float64]float64{}, map[float64]float64{}
+		for _, rate := range []float64{1000, 10_000, 30_000} {
+			b.Run(fmt.Sprintf("%s/%.0f", way.scenario, rate), func(b *testing.B) {
+				g, f := generator{b, g.program}, figures{}
+				load := []string{"--scenario", way.scenario, "--rate", fmt.Sprint(rate)}
+				for b.Loop() {
+					checks := g.measure(replica.socket, load...)
+					least := g.measure(empty, append(load, "--allowed", "100%")...)
+					f.addLatency("", checks)
+					f.addLatency("empty-", least)
+					f.addRatios("", checks, least)
+					f.add("checks/s", checks.Rate)
+					f.add("empty/s", least.Rate)
+				}
+				f.reportMedians(b)
+				own[rate], baseline[rate] = median(f["usual-p99-µs"]), median(f["empty-usual-p99-µs"])
+			})
+		}
+		curves = append(curves, report.RateCurve{Name: way.name, Micros: own},
+			report.RateCurve{Name: "the same to an empty handler", IsBaseline: true, Micros: baseline})
+	}
+
+	if path := os.Getenv("CHART"); path != "" {
+		var chart bytes.Buffer
+		if err := report.WriteRateChart(&chart, "Usual p99 of a check, by rate", curves); err != nil {
+			b.Fatal(err)
+		}
+		if err := os.WriteFile(path, chart.Bytes(), 0o600); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+// startEmptyHandler starts the empty handler of consentd bench verdict, and returns its target.
+func startEmptyHandler(b *testing.B, program string) string {
+	b.Helper()
+	dir := shortDir(b)
+	path := filepath.Join(dir, "s")
+	p := processes.New(dir, "empty", program, "bench", "empty-handler", path)
+	if err := p.Start(); err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { p.Kill() })
+
+	testwait.For(b, "the empty handler to listen", func() bool {
+		_, err := os.Stat(path)
+		return err == nil
+	})
+	return "unix://" + path
+}
+
+// A job starts bulk work on a server. The function that it returns is called after the checks, and
+// returns the job's units a second. The job's client runs at idle priority, because it would have a
+// machine of its own.
+type job func(g generator, target string) (finish func() float64)
+
+// closedLoop returns a job that sends the requests of a scenario as fast as it can.
+func closedLoop(scenario, callers string) job {
+	return func(g generator, target string) func() float64 {
+		command := g.command(target, latencyRun+latencyWarmup,
+			"--scenario", scenario, "--closed", "--callers", callers)
+		wait := g.start(append([]string{"chrt", "--idle", "0"}, command...))
+		return func() float64 { return wait().Units }
+	}
+}
+
+// backups is a job that takes one backup after another. Its units are people.
+func backups(g generator, target string) func() float64 {
+	ctx, stop := context.WithCancel(g.b.Context())
+	began, people := time.Now(), 0
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ; ctx.Err() == nil; people += latencySubjects {
+			backup := exec.CommandContext(g.b.Context(), "chrt", "--idle", "0",
+				g.program, "cluster", "backup", "-", "--addr", target)
+			if err := backup.Run(); err != nil {
+				g.b.Error(err)
+				return
+			}
+		}
+	})
+
+	return func() float64 {
+		stop()
+		running.Wait()
+		return float64(people) / time.Since(began).Seconds()
+	}
+}
+
+// BenchmarkBeside measures checks beside a job at the same server, relative to checks alone.
+//
+// The floor is the same with the job at a second replica, all of whose threads have idle priority.
+// The kernel preempts these at once, so no pacer can do much better on the same machine.
+func BenchmarkBeside(b *testing.B) {
+	if _, err := exec.LookPath("chrt"); err != nil {
+		b.Skip("chrt of Linux gives the jobs' clients idle priority")
+	}
+	replica, g := startWithDataset(b)
+	other, _ := startWithDataset(b)
+	run(b, "chrt", "--all-tasks", "--idle", "--pid", "0", strconv.Itoa(other.PID()))
+
+	sidecar := newSidecar(b, 1, []*process{replica})
+	sidecar.start()
+	sidecar.awaitReady()
+	cacheAll(b, sidecar)
+
+	for _, test := range []struct {
+		name, target string
+		job          job
+	}{
+		{"segments", replica.socket, closedLoop("segment-10k", "4")},
+		{"batches", replica.socket, closedLoop("batch-1000", "4")},
+		{"segments-at-sidecar", sidecar.socket, closedLoop("segment-10k", "4")},
+		{"backups", replica.socket, backups},
+		{"import", replica.socket, closedLoop("import", "1")}, // last, because it adds people
+	} {
+		b.Run(test.name, func(b *testing.B) {
+			g, f := generator{b, g.program}, figures{}
+			checks := func() bench.Result { return g.measure(test.target, "--rate", everydayRate) }
+			for b.Loop() {
+				alone := checks()
+				f.addLatency("alone-", alone)
+
+				finish := test.job(g, test.target)
+				beside := checks()
+				f.add("units/s", finish())
+				f.addLatency("", beside)
+				f.addRatios("", beside, alone)
+
+				finish = test.job(g, other.socket)
+				f.addRatios("floor-", checks(), alone)
+				finish()
+			}
+			f.reportMedians(b)
+		})
+	}
+}
+
+// cacheAll checks each person of the data set at a sidecar. It passes a chunk on to the replica if
+// it lacks a single record.
+func cacheAll(b *testing.B, sidecar *process) {
+	b.Helper()
+	var checks errgroup.Group
+	checks.SetLimit(64)
+	for n := range latencySubjects {
+		checks.Go(func() error {
+			_, err := sidecar.checks.Check(b.Context(), &consentv1.CheckRequest{
+				Tenant: "bench", Subject: fmt.Sprintf("subject-%010d", n),
+				Permissions: []string{"offers/email"},
+			})
+			return err
+		})
+	}
+	if err := checks.Wait(); err != nil {
+		b.Fatal(err)
+	}
+}
+
+// BenchmarkSidecarMiss measures checks at a new sidecar, which has to request nearly each record,
+// beside checks at its replica. The processor time is that of both servers.
+func BenchmarkSidecarMiss(b *testing.B) {
+	replica, g := startWithDataset(b)
+	measure := func(target string, servers ...*process) (r bench.Result, cpu time.Duration) {
+		for _, p := range servers {
+			cpu -= usedCPU(b, p.PID())
+		}
+		r = g.measure(target, "--rate", everydayRate)
+		for _, p := range servers {
+			cpu += usedCPU(b, p.PID())
+		}
+		return r, cpu
+	}
+
+	f := figures{}
+	for b.Loop() {
+		direct, directCPU := measure(replica.socket, replica)
+
+		sidecar := newSidecar(b, 1, []*process{replica})
+		sidecar.start()
+		sidecar.awaitReady()
+		missed, missedCPU := measure(sidecar.socket, replica, sidecar)
+		sidecar.Kill()
+
+		f.addLatency("", missed)
+		f.addLatency("replica-", direct)
+		f.addRatios("", missed, direct)
+		f.add("cpu-ratio", float64(missedCPU)/float64(directCPU))
+	}
+	f.reportMedians(b)
+}

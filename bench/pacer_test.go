@@ -1,0 +1,82 @@
+package bench_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// BenchmarkPacer is the quick form of BenchmarkBeside, for the guard. It makes one check after
+// another, alone and beside more segments than there are processors.
+func BenchmarkPacer(b *testing.B) {
+	listener, dial := listen(b, "unix")
+	startServer(b, listener, replicaOptions(startNode(b)))
+	checks, jobs := connect(b, dial), connect(b, dial)
+
+	measure := func(b *testing.B) {
+		b.Helper()
+		question := &consentv1.CheckRequest{Subject: subjectID(0), Permissions: []string{permission}}
+		for b.Loop() {
+			if _, err := checks.client.Check(b.Context(), question); err != nil {
+				b.Fatal(err)
+			}
+		}
+
+		// Most allocations are those of the jobs, and vary with their rate.
+		b.ReportMetric(0, "allocs/op")
+		b.ReportMetric(0, "B/op")
+	}
+
+	b.Run("alone", measure)
+	b.Run("beside", func(b *testing.B) {
+		const segments = 8
+		ctx, stop := context.WithCancel(b.Context())
+		var begun, running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+
+		begun.Add(segments)
+		for range segments {
+			running.Go(func() {
+				onReply := sync.OnceFunc(begun.Done)
+				defer onReply()
+				if err := jobs.repeatSegment(ctx, onReply); ctx.Err() == nil {
+					b.Error(err)
+				}
+			})
+		}
+		begun.Wait()
+		measure(b)
+	})
+}
+
+// repeatSegment sends a chunk again after each reply, until an error.
+func (s service) repeatSegment(ctx context.Context, onReply func()) error {
+	stream, err := s.client.CheckSegment(ctx)
+	if err != nil {
+		return err
+	}
+	list := new(consentv1.SubjectList)
+	for _, id := range slices.Repeat(s.ids, 5) {
+		list.Packed = append(list.Packed, id...)
+		list.Lengths = append(list.Lengths, uint32(len(id))) //nolint:gosec // an id is short
+	}
+
+	// A failed Send ends the stream, and Recv returns the reason.
+	_ = stream.Send(&consentv1.CheckSegmentRequest{
+		Message: &consentv1.CheckSegmentRequest_Segment{
+			Segment: &consentv1.Segment{Permission: permission},
+		},
+	})
+	chunk := &consentv1.CheckSegmentRequest_Subjects{Subjects: list}
+	for {
+		_ = stream.Send(&consentv1.CheckSegmentRequest{Message: chunk})
+		if _, err := stream.Recv(); err != nil {
+			return err
+		}
+		onReply()
+	}
+}

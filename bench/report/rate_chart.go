@@ -1,0 +1,79 @@
+package report
+
+import (
+	"fmt"
+	"html/template"
+	"io"
+	"math"
+	"slices"
+)
+
+// RateCurve is a latency at several rates.
+type RateCurve struct {
+	Name       string
+	IsBaseline bool                // it is dashed, in the color of the curve before it
+	Micros     map[float64]float64 // by requests a second
+}
+
+// WriteRateChart draws latency by rate as an SVG file. Rates have to be positive.
+func WriteRateChart(w io.Writer, title string, all []RateCurve) error {
+	var rates []float64
+	for _, c := range all {
+		for rate := range c.Micros {
+			rates = append(rates, rate)
+		}
+	}
+	slices.Sort(rates)
+	rates = slices.Compact(rates)
+	if len(rates) < 2 {
+		return fmt.Errorf("a chart needs two rates or more, not %d", len(rates))
+	}
+
+	var curves []curve
+	color := -1
+	for _, c := range all {
+		dashes := " baseline"
+		if !c.IsBaseline {
+			color++
+			dashes = ""
+		}
+		drawn := curve{name: c.Name, style: lineStyle(color) + dashes}
+		for _, rate := range rates {
+			drawn.points = append(drawn.points, point{rate, c.Micros[rate]})
+		}
+		curves = append(curves, drawn)
+	}
+
+	x := scale{
+		ticks: rates, from: rates[0], to: rates[len(rates)-1],
+		text: FormatNumber, position: math.Log10,
+	}
+	p := plot{Title: title, XLabel: "checks a second"}
+	return rateChartTemplate.Execute(w, p.with(x, logScale(bounds(curves)), curves))
+}
+
+var rateChartTemplate = template.Must(template.New("chart").Funcs(template.FuncMap{
+	"frame":    frame,
+	"legendAt": func(line int) int { return 32 + 18*line },
+}).Parse(`{{$f := frame -}}
+<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 -24 740 330" role="img">
+<title>{{.Title}}</title>
+<style>
+text { font: 13px sans-serif; fill: #1b2129; }
+path { fill: none; stroke: #e8ebef; }
+.line-0 { stroke: #1f63c4; stroke-width: 2; }
+.line-1 { stroke: #b84a00; stroke-width: 2; }
+.baseline { stroke-dasharray: 6 4; }
+</style>
+<rect y="-24" width="740" height="330" fill="#fff"/>
+<text x="{{$f.Left}}" y="-4" font-weight="bold">{{.Title}}</text>
+{{range .YTicks}}<path d="M{{$f.Left}} {{.At}}H{{$f.Right}}"/>
+<text x="{{$f.Left}}" y="{{.At}}" dx="-8" dy="4" text-anchor="end">{{.Text}}</text>
+{{end}}{{range .XTicks}}<path d="M{{.At}} {{$f.Top}}V{{$f.Bottom}}"/>
+<text x="{{.At}}" y="{{$f.Bottom}}" dy="18" text-anchor="middle">{{.Text}}</text>
+{{end}}<text x="{{$f.Right}}" y="{{$f.Height}}" dy="-8" text-anchor="end">{{.XLabel}}</text>
+{{range $n, $line := .Lines}}<path class="{{.Style}}" d="{{.Path}}"/>
+<path class="{{.Style}}" d="M80 {{legendAt $n}}h28"/>
+<text x="116" y="{{legendAt $n}}" dy="4">{{.Name}}</text>
+{{end}}</svg>
+`))

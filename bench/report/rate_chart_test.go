@@ -1,0 +1,46 @@
+package report
+
+import (
+	"bytes"
+	"encoding/xml"
+	"io"
+	"slices"
+	"testing"
+)
+
+func TestRateChart(t *testing.T) {
+	const name = "<calls> & more"
+	var text bytes.Buffer
+	if err := WriteRateChart(&text, "p99", []RateCurve{
+		{Name: name, Micros: map[float64]float64{1000: 100, 10_000: 1000}},
+		{Name: "empty", IsBaseline: true, Micros: map[float64]float64{1000: 100, 10_000: 100}},
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	type path struct {
+		Class string `xml:"class,attr"`
+		D     string `xml:"d,attr"`
+	}
+	var chart struct {
+		Paths []path   `xml:"path"`
+		Texts []string `xml:"text"`
+	}
+	if err := xml.Unmarshal(text.Bytes(), &chart); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []path{
+		{"line-0", "M66 252h0L704 14"}, {"line-0 baseline", "M66 252h0L704 252"},
+	} {
+		if !slices.Contains(chart.Paths, want) {
+			t.Errorf("the chart lacks %v: %v", want, chart.Paths)
+		}
+	}
+	if !slices.Contains(chart.Texts, name) {
+		t.Errorf("the legend lacks %q: %q", name, chart.Texts)
+	}
+
+	if err := WriteRateChart(io.Discard, "p99", nil); err == nil {
+		t.Error("a chart without rates is drawn")
+	}
+}
