@@ -149,7 +149,7 @@ func (s *Store) Study(ctx context.Context) error {
 		}
 		loop := s.options.Pacer.Loop()
 		subject, events, all := Key{}, 0, 0
-		err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
+		err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, _ []byte) error {
 			if next := decodeKey(key[1:]); next != subject {
 				subject, events = next, 0
 			}
