@@ -59,11 +59,12 @@ func (p *Pacer) WriteSize(most int) int {
 	return most
 }
 
-// BeginWrite blocks until an import may write. The caller calls end after the write. Other writes
-// never call it, so that no withdrawal waits. Its error is that of the context.
+// BeginWrite blocks until an import may write. The caller calls end after the write. Writes outside
+// imports never call it. Its error is that of the context.
 //
-// Most of a write's work is in goroutines that can't call Pace: those of gRPC, Raft and the garbage
-// collector. So while imports compete with checks, they write one at a time, and rest in between.
+// Most of a write's work is in goroutines that can't call Pace: those of gRPC, Pebble and the
+// garbage collector, and the one that applies the log, for which withdrawals wait. So while imports
+// compete with checks, they write one at a time, and rest in between.
 func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 	if !p.throttlesImports() {
 		return func() {}, nil

@@ -43,7 +43,7 @@ type Pacer struct {
 	created    time.Time // the origin of the times below
 
 	checked   atomic.Bool // a check has arrived in the current window
-	hasChecks atomic.Bool // watchChecks runs
+	hasChecks atomic.Bool // from the first check until a window has passed without one
 
 	slots   *semaphore.Weighted // one for each processor
 	waiting atomic.Int64        // jobs that wait for a slot
@@ -64,7 +64,7 @@ type scheduler interface {
 	waits() (all, long uint64)
 }
 
-// New returns a pacer for the current GOMAXPROCS. It has a goroutine only while there are checks.
+// New returns a pacer for the current GOMAXPROCS. It needn't be closed.
 func New() *Pacer { return newPacer(runtime.GOMAXPROCS(0), new(systemScheduler)) }
 
 func newPacer(processors int, s scheduler) *Pacer {
@@ -88,29 +88,42 @@ func (p *Pacer) NoteCheck() {
 
 	p.checked.Store(true)
 	if p.hasChecks.CompareAndSwap(false, true) {
-		go p.watchChecks()
+		go p.beginChecks()
 	}
 }
 
-// watchChecks keeps a slot empty until a window has passed without a check.
-func (p *Pacer) watchChecks() {
-	defer func() {
-		p.hasChecks.Store(false)
-		if p.checked.Swap(false) { // this check found the goroutine still running
-			p.NoteCheck()
-		}
-	}()
-
+// beginChecks keeps a slot empty until a window has passed without a check.
+func (p *Pacer) beginChecks() {
 	if p.processors > 1 {
 		_ = p.acquire(context.Background()) // a slot becomes free within a turn
-		defer p.slots.Release(1)
+	}
+	p.nextWindow()
+}
+
+// nextWindow begins another window if the last one had a check. It uses a timer, so that no
+// goroutine outlives the server.
+func (p *Pacer) nextWindow() {
+	if !p.checked.Swap(false) {
+		p.endChecks()
+		return
 	}
 
-	for p.checked.Swap(false) {
-		all, long := p.scheduler.waits()
-		time.Sleep(window)
+	all, long := p.scheduler.waits()
+	time.AfterFunc(window, func() {
 		allAfter, longAfter := p.scheduler.waits()
 		p.noteWaits(allAfter-all, longAfter-long)
+		p.nextWindow()
+	})
+}
+
+func (p *Pacer) endChecks() {
+	if p.processors > 1 {
+		p.slots.Release(1)
+	}
+
+	p.hasChecks.Store(false)
+	if p.checked.Swap(false) { // this check came just now, and found hasChecks still set
+		p.NoteCheck()
 	}
 }
 
@@ -212,7 +225,7 @@ func (p *Pacer) yield(now time.Duration) {
 
 // chargeYield limits yields to three quarters of the time. On a busy machine, each yield gives a
 // whole time slice to another program. Without the limit, a job would get a hundredth of a
-// processor there. A replica that applies an import would fall behind with later withdrawals.
+// processor there.
 func (p *Pacer) chargeYield(began time.Duration) {
 	took := p.now() - began
 	from := max(time.Duration(p.mayYieldAt.Load()), began-window)

@@ -256,3 +256,15 @@ func TestImportCanceledWhileItRests(t *testing.T) {
 		})
 	})
 }
+
+// TestNoGoroutineRemains relies on synctest, which fails if a goroutine outlives its function.
+func TestNoGoroutineRemains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer(2, new(fakeScheduler))
+		p.NoteCheck()
+		synctest.Wait()
+		if size := p.WriteSize(1000); size != throttledWrite {
+			t.Errorf("after a check, an import writes %d events at once", size)
+		}
+	})
+}
