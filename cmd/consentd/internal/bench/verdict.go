@@ -99,6 +99,8 @@ type benchVerdict struct {
 	Notes    []string        `json:"notes,omitempty"`
 	// Why the machine doesn't allow a verdict; empty if there is one.
 	Undecided string `json:"undecided,omitempty"`
+
+	isInterrupted bool
 }
 
 // checkShare is the share of checks in the load.
@@ -143,6 +145,7 @@ func runVerdict(c *cli.Context, cmd *cobra.Command, name string, load benchLoad)
 		UsualP50: median("usual-p50"), UsualP99: median("usual-p99"),
 		EmptyP50: median("empty-p50"), EmptyP99: median("empty-p99"), AddedP99: median("added-p99"),
 	}
+	out.isInterrupted = r.Interrupted
 	if !r.Interrupted {
 		if err := out.explain(load.latency); err != nil {
 			return err
@@ -228,6 +231,8 @@ func (v *benchVerdict) headline(load benchLoad) string {
 	added := fmt.Sprintf("consentd adds %.2f ms to the p99 of a gRPC handler that does nothing "+
 		"(limit 1 ms)", max(0, v.AddedP99)/1e3)
 	switch {
+	case v.isInterrupted:
+		return "UNDECIDED: the test was interrupted"
 	case v.Undecided != "":
 		return fmt.Sprintf("UNDECIDED: a gRPC handler that does nothing has a p99 of %.2f ms on "+
 			"this machine", v.EmptyP99/1e3)
@@ -243,6 +248,10 @@ func (v *benchVerdict) headline(load benchLoad) string {
 
 func (v *benchVerdict) write(w io.Writer, load benchLoad) {
 	fmt.Fprintln(w, v.headline(load))
+	if v.isInterrupted {
+		return
+	}
+
 	fmt.Fprintf(w, "checks took %.2f ms (p50) and %.2f ms (p99), and the handler %.2f and %.2f ms, at "+
 		"%.0f of %.0f requests/s, 5 %% of them writes\n", v.UsualP50/1e3, v.UsualP99/1e3,
 		v.EmptyP50/1e3, v.EmptyP99/1e3, v.Rate, load.rate)
