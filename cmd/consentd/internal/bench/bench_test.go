@@ -317,11 +317,15 @@ func TestBenchRemove(t *testing.T) {
 		t, addr, "bench", "--addr", addr, "--subjects", "500", "--rate", "100", "--duration",
 		"100ms", "--no-progress", "--require", "rate>=0",
 	)
-	// One is a marker.
-	if got := clitest.Must(t, addr, "bench", "--addr", addr, "--remove"); !strings.Contains(got,
-		"erased 501 ids of tenant bench") {
-		t.Error(got)
+
+	// The first number may be too low on a slow machine: it lacks the ids of a call that was repeated.
+	remove := func() string { return clitest.Must(t, addr, "bench", "--addr", addr, "--remove") }
+	const none = "erased 0 ids of tenant bench"
+	if first, second := remove(), remove(); strings.Contains(first, none) ||
+		!strings.Contains(second, none) {
+		t.Errorf("first %q, then %q", first, second)
 	}
+
 	if got := clitest.Ask(
 		t, addr, "bench", "--addr", addr, "--remove", "--tenant", "default",
 	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "may be real") {
