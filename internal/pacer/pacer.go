@@ -176,7 +176,7 @@ func (l *Loop) End() {
 	l.pacer.passSlot()
 }
 
-// passSlot first runs all ready goroutines, because Go would run the slot's next holder before them.
+// passSlot first runs all ready goroutines. Go would run the slot's next holder before them.
 func (p *Pacer) passSlot() {
 	if p.waiting.Load() > 0 {
 		runtime.Gosched()

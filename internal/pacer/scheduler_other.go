@@ -4,7 +4,7 @@ package pacer
 
 import "time"
 
-// systemScheduler is the scheduler of Go's runtime. Only on Linux are threads known to need a yield.
+// systemScheduler is the scheduler of Go's runtime. Only Linux is known to need yieldThread.
 type systemScheduler struct{}
 
 func (*systemScheduler) yieldThread() {}
