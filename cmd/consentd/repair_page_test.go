@@ -79,7 +79,12 @@ func TestLostWritesWithoutMajority(t *testing.T) {
 	t.Parallel()
 	commands := repairCommands(t)
 	r := newRepair(t, nil)
-	r.forkWithOldCopy(func() { r.raiseTerm(r.n1, r.n3, r.status(r.n1).Term+6) })
+	var sharedTerm uint64
+	r.forkWithOldCopy(func() {
+		sharedTerm = r.status(r.n1).Term
+		r.raiseTerm(r.n1, r.n3, sharedTerm+6)
+	})
+	r.raiseTerm(r.n2, r.n3, sharedTerm+1) // n1 has an older term at the index of n2's last entry
 	r.n3.Stop(t)
 	r.n1.Launch(t)
 	r.wantStop(r.n2, "lost acknowledged writes")
@@ -113,6 +118,7 @@ type repair struct {
 func newRepair(t *testing.T, commands []string) *repair {
 	t.Helper()
 	c := clitest.Plain.Cluster(t, 3, "--election-timeout", "500ms") // for a busy machine
+	t.Cleanup(func() { logMembersIfFailed(t, c) })
 	r := &repair{
 		Cluster: c, t: t, n1: c.Members[0], n2: c.Members[1], n3: c.Members[2], commands: commands,
 	}
@@ -120,6 +126,17 @@ func newRepair(t *testing.T, commands []string) *repair {
 		clitest.ProofArgs...)...)
 	c.WaitStatus(t, r.n1, "a healthy cluster", clitest.Healthy(3, 3))
 	return r
+}
+
+// logMembersIfFailed shows what the last process of each member has logged.
+func logMembersIfFailed(t *testing.T, c *clitest.Cluster) {
+	if !t.Failed() {
+		return
+	}
+	for _, m := range c.Members {
+		m.Kill(t)
+		t.Logf("the log of %s:\n%s", m.ID, m.Log.Text.String())
+	}
 }
 
 func (r *repair) deadReplica() {
@@ -235,15 +252,18 @@ func (r *repair) differentRecords() {
 func (r *repair) forkWithOldCopy(beforeWithdrawal ...func()) {
 	r.n2.Stop(r.t)
 	old := r.copyData(r.n3)
-	for _, step := range beforeWithdrawal {
-		step()
-	}
-	r.withdraw(r.n1.Addr, "anna")
-	// The others may use n1's term again. If their log were then as long as n1's, its last entry would
-	// seem to match, and only the comparison of records would find the loss, minutes later.
+
+	// The others may use n1's terms again. If one log then ended with an index and a term that the
+	// other has too, they would seem to match, and only the comparison of records would find the loss,
+	// minutes later. So n1's log gets longer than theirs, before its term is raised.
 	for i := range 40 {
 		r.withdraw(r.n1.Addr, fmt.Sprint("other-", i))
 	}
+	for _, step := range beforeWithdrawal {
+		step()
+	}
+
+	r.withdraw(r.n1.Addr, "anna")
 	r.waitAnswer(r.n1.Addr, "anna", "WITHDRAWN")
 	r.n3.Kill(r.t)
 	r.forkTerm = r.status(r.n1).Term
