@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/listlimit"
@@ -23,6 +24,7 @@ import (
 type receiver struct {
 	limits *requestLimits
 	method string
+	ctx    context.Context // of the call
 	decode func(any) error // of the library
 
 	into    any // the message that is being decoded
@@ -52,13 +54,19 @@ func (r *receiver) check(request []byte) error {
 }
 
 // limitingCodec is the codec of package wire, extended by receivers.
-type limitingCodec struct{ wire.Codec }
+type limitingCodec struct {
+	wire.Codec
+	pacer *pacer.Pacer
+}
 
 // Unmarshal decodes a message, or stores the reason for refusing it in its receiver.
 func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	r, ok := v.(*receiver)
 	if !ok {
 		return c.Codec.Unmarshal(data, v)
+	}
+	if mayBeJob(r.method, data.Len()) {
+		return c.unmarshalPaced(data, r)
 	}
 	if data.Len() <= maxUncountedBytes {
 		return c.Codec.Unmarshal(data, r.into)
@@ -69,6 +77,22 @@ func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return nil //nolint:nilerr // receive returns it
 	}
 	return c.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(whole)}, r.into)
+}
+
+// unmarshalPaced is Unmarshal for a request that gives way to checks.
+func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
+	job := newDecodingJob(r.ctx, c.pacer, r.method)
+	defer job.loop.End()
+
+	whole := make([]byte, 0, data.Len())
+	for _, piece := range data {
+		whole = append(whole, piece.ReadOnlyData()...)
+		job.loop.Pace()
+	}
+	if r.refusal = r.check(whole); r.refusal != nil {
+		return nil //nolint:nilerr // receive returns it
+	}
+	return wire.UnmarshalPaced(whole, r.into, job)
 }
 
 // limitMethods returns a service whose unary methods refuse requests that are too large.
@@ -99,9 +123,9 @@ func (l *requestLimits) limitUnary(method string, handler grpc.MethodHandler) gr
 		intercept grpc.UnaryServerInterceptor,
 	) (any, error) {
 		p := pool.Get().(*pooled) //nolint:errcheck // from New
-		p.decode = decode
+		p.ctx, p.decode = ctx, decode
 		reply, err := handler(service, ctx, p.bound, intercept)
-		p.decode = nil
+		p.ctx, p.decode = nil, nil
 		pool.Put(p)
 		return reply, interceptRefusal(ctx, method, err, intercept)
 	}
@@ -131,7 +155,9 @@ func (l *requestLimits) limitStreams(
 	) error {
 		limited := &limitedStream{
 			ServerStream: stream,
-			receiver:     receiver{limits: l, method: info.FullMethod, decode: stream.RecvMsg},
+			receiver: receiver{
+				limits: l, method: info.FullMethod, ctx: stream.Context(), decode: stream.RecvMsg,
+			},
 		}
 		return intercept(service, limited, info, handler)
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // pacedState is a State with bulk work of its own, such as snapshots. A replica's node is one.
@@ -29,4 +30,45 @@ func (c *core) newestView(ctx context.Context, old consent.View, t *consent.Tena
 		return old
 	}
 	return newest
+}
+
+// maxUnpacedBytes is the size up to which each request is decoded at once.
+const maxUnpacedBytes = 8 << 10
+
+// mayBeJob reports whether a gRPC request has to give way to checks while it is decoded.
+func mayBeJob(method string, size int) bool {
+	if size <= maxUnpacedBytes {
+		return false
+	}
+	return method == consentv1.PermissionService_BatchCheck_FullMethodName ||
+		method == consentv1.PermissionService_CheckSegment_FullMethodName ||
+		method == consentv1.RecordService_ImportEvents_FullMethodName
+}
+
+// decodingJob paces the decoding of a request. It needs a slot, because it would otherwise take the
+// processor that is kept for checks, for some 0.3 ms.
+type decodingJob struct {
+	ctx      context.Context
+	pacer    *pacer.Pacer
+	loop     pacer.Loop
+	hasBegun bool
+}
+
+// newDecodingJob waits for a slot, unless the request is a batch. A batch with long consent strings
+// may still be a check, so it waits only once its decoder has found many questions, and calls Pace.
+func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) *decodingJob {
+	job := &decodingJob{ctx: ctx, pacer: p}
+	if method != consentv1.PermissionService_BatchCheck_FullMethodName {
+		job.Pace()
+	}
+	return job
+}
+
+// Pace implements wire.Pacer.
+func (j *decodingJob) Pace() {
+	if !j.hasBegun {
+		j.hasBegun = true
+		j.loop, _ = j.pacer.Begin(j.ctx) // the handler fails if the call has ended
+	}
+	j.loop.Pace()
 }

@@ -2,29 +2,29 @@ package server
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
 )
 
 // TestOnlyJobsWaitForSlots calls while all slots of the pacer are taken.
 func TestOnlyJobsWaitForSlots(t *testing.T) {
 	r := newRig(t)
-	for range runtime.GOMAXPROCS(0) {
-		job, err := r.server.core.pacer.Begin(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer job.End() //nolint:gocritic // all are held until the end
-	}
+	defer takeAllSlots(t, r.server.core.pacer)()
 	batchOf := func(ctx context.Context, questions int) error {
 		_, err := r.permissions.BatchCheck(ctx, &consentv1.BatchCheckRequest{
 			Permissions: []string{"crm_storage"},
@@ -41,11 +41,81 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 	if err := batchOf(background(t), answers.MaxPermissions); err != nil {
 		t.Errorf("a small batch: %v", err)
 	}
+	long := &consentv1.CheckQuestion{Subject: strings.Repeat("a", 200)}
+	if _, err := r.permissions.BatchCheck(background(t), &consentv1.BatchCheckRequest{
+		Permissions: []string{"crm_storage"},
+		Questions:   slices.Repeat([]*consentv1.CheckQuestion{long}, answers.MaxPermissions),
+	}); err != nil {
+		t.Errorf("a small batch of more than %d bytes: %v", maxUnpacedBytes, err)
+	}
 	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
 	if _, err := r.permissions.Check(background(t), check); err != nil {
 		t.Errorf("a check: %v", err)
 	}
-	r.write(t, withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents()...)
+	r.write(t, slices.Repeat(withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents(), 900)...)
+}
+
+// TestJobsAreDecodedInASlot decodes requests while all slots of the pacer are taken.
+func TestJobsAreDecodedInASlot(t *testing.T) {
+	ids := slices.Repeat([]string{anna}, 1000)
+	questions := slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}}, 1000)
+	for method, test := range map[string]struct {
+		request proto.Message
+		into    any
+	}{
+		consentv1.PermissionService_BatchCheck_FullMethodName: {
+			&consentv1.BatchCheckRequest{Questions: questions}, new(wire.BatchQuestions),
+		},
+		consentv1.PermissionService_CheckSegment_FullMethodName: {
+			&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Subjects{
+				Subjects: &consentv1.SubjectList{Ids: ids},
+			}},
+			new(wire.Chunk),
+		},
+		consentv1.RecordService_ImportEvents_FullMethodName: {
+			importRows(1, 1000, subjectGrant), new(consentv1.ImportEventsRequest),
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			codec := limitingCodec{wire.NewCodec(), pacer.New()}
+			request, err := codec.Marshal(test.request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			releaseSlots := takeAllSlots(t, codec.pacer)
+
+			decoded := make(chan error, 1)
+			r := &receiver{limits: new(requestLimits), method: method, ctx: t.Context(), into: test.into}
+			go func() { decoded <- codec.Unmarshal(request, r) }()
+			synctest.Wait()
+			if len(decoded) > 0 {
+				t.Errorf("%s was decoded without a slot", method)
+			}
+
+			releaseSlots()
+			if err := errors.Join(<-decoded, r.refusal); err != nil {
+				t.Errorf("%s: %v", method, err)
+			}
+			takeAllSlots(t, codec.pacer) // it blocks for ever if the decoder kept its slot
+		})
+	}
+}
+
+func takeAllSlots(t *testing.T, p *pacer.Pacer) (release func()) {
+	t.Helper()
+	jobs := make([]pacer.Loop, runtime.GOMAXPROCS(0))
+	for i := range jobs {
+		var err error
+		if jobs[i], err = p.Begin(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	return func() {
+		for i := range jobs {
+			jobs[i].End()
+		}
+	}
 }
 
 // TestChecksThrottleOnlyImports checks on two processors, where imports always compete with checks.
