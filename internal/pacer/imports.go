@@ -33,6 +33,7 @@ type importThrottle struct {
 
 	writing   *semaphore.Weighted // held during a throttled write and the rest before it
 	restUntil time.Duration       // guarded by writing
+	mayPace   atomic.Bool         // no entry was paced yet during the current throttled write
 }
 
 // noteWaits takes the number of waits for a processor in a window with checks.
@@ -62,9 +63,9 @@ func (p *Pacer) WriteSize(most int) int {
 // BeginWrite blocks until an import may write. The caller calls end after the write. Writes outside
 // imports never call it. Its error is that of the context.
 //
-// Most of a write's work is in goroutines that can't call Pace: those of gRPC, Pebble and the
-// garbage collector, and the one that applies the log, for which withdrawals wait. So while imports
-// compete with checks, they write one at a time, and rest in between.
+// Much of a write's work is in goroutines that can't call Pace: those of Raft, Pebble and the
+// garbage collector. So while imports compete with checks, they write one at a time, and rest in
+// between.
 func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 	if !p.throttlesImports() {
 		return func() {}, nil
@@ -83,11 +84,25 @@ func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 	}
 
 	began := p.now()
+	t.mayPace.Store(true)
 	return func() {
+		t.mayPace.Store(false)
 		ended := p.now()
 		t.restUntil = ended + min(restFactor*(ended-began), maxRest)
 		t.writing.Release(1)
 	}, nil
+}
+
+// ImportLoop returns the loop for applying a log entry with so many imported events, and no others.
+//
+// Withdrawals wait for all entries before them. If each import's entry were paced, a replica with
+// checks would fall seconds behind a leader without any. So the loop paces only one small entry for
+// each throttled write of this process, and the rest after that write makes up for the time.
+func (p *Pacer) ImportLoop(events int) Loop {
+	if p == nil || events > throttledWrite || !p.imports.mayPace.Swap(false) {
+		return Loop{}
+	}
+	return p.Loop()
 }
 
 // Rested returns how long imports have rested in total.

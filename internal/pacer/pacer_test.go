@@ -242,6 +242,42 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// TestOneEntryIsPacedForAWrite: a replica mustn't fall behind on entries that others write.
+func TestOneEntryIsPacedForAWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer(2, new(fakeScheduler))
+		want := func(entry string, events int, isPaced bool) {
+			if got := p.ImportLoop(events) != (Loop{}); got != isPaced {
+				t.Errorf("%s: paced is %t", entry, got)
+			}
+		}
+		beginWrite := func() (end func()) {
+			end, err := p.BeginWrite(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return end
+		}
+
+		end := beginWrite()
+		want("an entry without checks", throttledWrite, false)
+		end()
+
+		withChecks(p, func() {
+			want("an entry of another replica", throttledWrite, false)
+
+			end := beginWrite()
+			want("a large entry during a write", throttledWrite+1, false)
+			want("the entry of the write", throttledWrite, true)
+			want("a second entry during the write", 1, false)
+			end()
+
+			beginWrite()()
+			want("an entry after a failed write", 1, false)
+		})
+	})
+}
+
 func TestImportCanceledWhileItRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer(2, new(fakeScheduler))
