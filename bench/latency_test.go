@@ -128,7 +128,7 @@ func usualP99(r bench.Result) float64 {
 // handler. It draws the usual p99 into the file that CHART names.
 func BenchmarkLatencyByRate(b *testing.B) {
 	replica, g := startWithDataset(b)
-	empty := startEmptyHandler(b, replica.Program)
+	empty, _ := startEmptyHandler(b, replica.Program)
 
 	var curves []report.RateCurve
 	for _, way := range []struct{ scenario, name string }{
@@ -167,8 +167,8 @@ func BenchmarkLatencyByRate(b *testing.B) {
 	}
 }
 
-// startEmptyHandler starts the empty handler of consentd bench verdict, and returns its target.
-func startEmptyHandler(b *testing.B, program string) string {
+// startEmptyHandler starts the empty handler of consentd bench verdict.
+func startEmptyHandler(b *testing.B, program string) (target string, pid int) {
 	b.Helper()
 	dir := shortDir(b)
 	path := filepath.Join(dir, "s")
@@ -182,7 +182,7 @@ func startEmptyHandler(b *testing.B, program string) string {
 		_, err := os.Stat(path)
 		return err == nil
 	})
-	return "unix://" + path
+	return "unix://" + path, p.PID()
 }
 
 // A job starts bulk work on a server. The function that it returns is called after the checks, and
@@ -290,37 +290,4 @@ func cacheAll(b *testing.B, sidecar *process) {
 	if err := checks.Wait(); err != nil {
 		b.Fatal(err)
 	}
-}
-
-// BenchmarkSidecarMiss measures checks at a new sidecar, which has to request nearly each record,
-// beside checks at its replica. The processor time is that of both servers.
-func BenchmarkSidecarMiss(b *testing.B) {
-	replica, g := startWithDataset(b)
-	measure := func(target string, servers ...*process) (r bench.Result, cpu time.Duration) {
-		for _, p := range servers {
-			cpu -= usedCPU(b, p.PID())
-		}
-		r = g.measure(target, "--rate", everydayRate)
-		for _, p := range servers {
-			cpu += usedCPU(b, p.PID())
-		}
-		return r, cpu
-	}
-
-	f := figures{}
-	for b.Loop() {
-		direct, directCPU := measure(replica.socket, replica)
-
-		sidecar := newSidecar(b, 1, []*process{replica})
-		sidecar.start()
-		sidecar.awaitReady()
-		missed, missedCPU := measure(sidecar.socket, replica, sidecar)
-		sidecar.Kill()
-
-		f.addLatency("", missed)
-		f.addLatency("replica-", direct)
-		f.addRatios("", missed, direct)
-		f.add("cpu-ratio", float64(missedCPU)/float64(directCPU))
-	}
-	f.reportMedians(b)
 }
