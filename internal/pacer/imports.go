@@ -16,6 +16,8 @@ const (
 	restFactor = 4
 	// maxRest lets an import proceed on a slow disk.
 	maxRest = 10 * time.Millisecond
+	// compactionRestFactor is higher, because an import's compactions run beside its writes.
+	compactionRestFactor = 9
 
 	// importProcessors is the number of processors that an import keeps busy by itself.
 	importProcessors = 2
@@ -103,6 +105,24 @@ func (p *Pacer) ImportLoop(events int) Loop {
 		return Loop{}
 	}
 	return p.Loop()
+}
+
+// Rest is Pace for a compaction, whose work is in a goroutine that can't yield. Whenever imports are
+// throttled, it sleeps for a multiple of the time since the last rest.
+func (l *Loop) Rest() {
+	p := l.pacer
+	if p == nil {
+		return
+	}
+
+	if p.throttlesImports() {
+		rest := compactionRestFactor * (p.now() - l.stepBegan)
+		if rest < time.Millisecond { // no sleep is shorter
+			return
+		}
+		time.Sleep(min(rest, maxRest))
+	}
+	l.stepBegan = p.now()
 }
 
 // Rested returns how long imports have rested in total.

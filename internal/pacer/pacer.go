@@ -13,7 +13,8 @@
 //
 // Without checks, and without jobs that wait for a slot, Pace only loads two words.
 //
-// An import needs more, because its loops are the smaller part of its cost: see Pacer.BeginWrite.
+// An import needs more, because its loops are the smaller part of its cost: see Pacer.BeginWrite,
+// and Loop.Rest for the compactions that follow it.
 package pacer
 
 import (

@@ -278,6 +278,32 @@ func TestOneEntryIsPacedForAWrite(t *testing.T) {
 	})
 }
 
+func TestCompactionsRestBesideChecks(t *testing.T) {
+	const blocks, perBlock = 100, 100 * time.Microsecond
+	compact := func(p *Pacer) (share float64) {
+		began, loop := time.Now(), p.Loop()
+		for range blocks {
+			time.Sleep(perBlock)
+			loop.Rest()
+		}
+		return float64(blocks*perBlock) / float64(time.Since(began))
+	}
+
+	for processors, want := range map[int]float64{2: 0.1, 16: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPacer(processors, new(fakeScheduler))
+			withChecks(p, func() {
+				if share := compact(p); share != want {
+					t.Errorf("%d processors: work in %.2f of the time, want %.2f", processors, share, want)
+				}
+			})
+			if share := compact(p); share != 1 {
+				t.Errorf("%d processors, after the checks: work in %.2f of the time", processors, share)
+			}
+		})
+	}
+}
+
 func TestImportCanceledWhileItRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer(2, new(fakeScheduler))

@@ -1,0 +1,76 @@
+package store
+
+import (
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/pacer"
+)
+
+// The categories in which Pebble creates tables.
+const (
+	flushedTable   vfs.DiskWriteCategory = "pebble-memtable-flush"
+	compactedTable vfs.DiskWriteCategory = "pebble-compaction"
+)
+
+// maxPacedBacklog is the size of level 0 up to which compactions give way to checks. It is far
+// below the size at which writes wait.
+const maxPacedBacklog = 4 * uncompactedBytes
+
+// pacedCompactions is a file system on which a ledger's compactions give way to checks. At full
+// speed, a compaction delays checks by milliseconds, for a second at a time.
+//
+// Withdrawals must never wait for the pacer. So the log and flushes aren't paced, and neither are
+// compactions that fall behind, or that somebody waits for.
+type pacedCompactions struct {
+	vfs.FS
+	pacer      *pacer.Pacer
+	maxBacklog int64 // see maxPacedBacklog
+
+	db       atomic.Pointer[pebble.DB] // nil until the database is open
+	keepsUp  atomic.Bool               // the backlog was small when the last table was created
+	awaiting atomic.Int64              // callers of hurry
+}
+
+// hurry lets compactions run at full speed until end is called.
+func (fs *pacedCompactions) hurry() (end func()) {
+	fs.awaiting.Add(1)
+	return func() { fs.awaiting.Add(-1) }
+}
+
+func (fs *pacedCompactions) mayRest() bool {
+	return fs.keepsUp.Load() && fs.awaiting.Load() == 0
+}
+
+// Create implements vfs.FS. Pebble holds no lock while it creates a table.
+func (fs *pacedCompactions) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	isTable := category == flushedTable || category == compactedTable
+	if db := fs.db.Load(); db != nil && isTable {
+		fs.keepsUp.Store(db.Metrics().Levels[0].TablesSize < fs.maxBacklog)
+	}
+
+	file, err := fs.FS.Create(name, category)
+	if err != nil || category != compactedTable {
+		return file, err
+	}
+	return &pacedTable{File: file, fs: fs, loop: fs.pacer.Loop()}, nil
+}
+
+// Unwrap implements vfs.FS.
+func (fs *pacedCompactions) Unwrap() vfs.FS { return fs.FS }
+
+// pacedTable is a table that a compaction writes.
+type pacedTable struct {
+	vfs.File
+	fs   *pacedCompactions
+	loop pacer.Loop
+}
+
+// Write writes a block. Another goroutine builds the blocks, so a yield here wouldn't stop the work.
+func (t *pacedTable) Write(block []byte) (int, error) {
+	if t.fs.mayRest() {
+		t.loop.Rest()
+	}
+	return t.File.Write(block)
+}
