@@ -90,7 +90,7 @@ func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
 		job.loop.Pace()
 	}
 	if r.refusal = r.check(whole); r.refusal != nil {
-		return nil //nolint:nilerr // receive returns it
+		return nil // receive returns the refusal
 	}
 	return wire.UnmarshalPaced(whole, r.into, job)
 }
