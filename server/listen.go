@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/consentd/consentd/internal/userpath"
 )
 
 const (
@@ -60,6 +62,9 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 	if !strings.HasPrefix(path, "/") {
 		return nil, fmt.Errorf("listening on unix://%s: use an absolute path, such as "+
 			"unix:///run/consentd.sock", path)
+	}
+	if target, err := userpath.Resolve(path); err == nil { // removeStale reports the other cases
+		path = target.Path
 	}
 	if longest := len(syscall.RawSockaddrUnix{}.Path) - 1; len(path) > longest {
 		return nil, fmt.Errorf("the path of the unix socket has %d bytes, and the system allows "+

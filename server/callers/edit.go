@@ -22,6 +22,7 @@ import (
 
 	"github.com/consentd/consentd/internal/owner"
 	"github.com/consentd/consentd/internal/spelling"
+	"github.com/consentd/consentd/internal/userpath"
 )
 
 // tokenPrefix marks tokens, so that scanners find those in clear text.
@@ -381,9 +382,15 @@ const lockSuffix = ".lock"
 // EditFile replaces the text of a callers file. Readers see the old or the new text, complete. Mode
 // and owner stay. If there is no file, change gets nil, and a file of mode 0640 is made.
 func EditFile(path string, change func(text []byte) ([]byte, error)) (err error) {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
+	target, err := userpath.Resolve(path)
+	switch {
+	case target.IsStream, errors.Is(err, userpath.ErrDirectory):
+		return fmt.Errorf("%s isn't a regular file", path)
+	case err != nil:
+		return fmt.Errorf("failed to read the callers file: %w", err)
 	}
+
+	path = target.Path
 	lock := path + lockSuffix
 	f, err := os.OpenFile(lock, os.O_WRONLY|os.O_CREATE|os.O_EXCL, newFileMode)
 	switch {
@@ -404,8 +411,6 @@ func EditFile(path string, change func(text []byte) ([]byte, error)) (err error)
 	before, err := os.Stat(path)
 	var text []byte
 	switch {
-	case err == nil && !before.Mode().IsRegular():
-		return fmt.Errorf("%s isn't a regular file", path)
 	case err == nil:
 		text, err = os.ReadFile(path)
 	case errors.Is(err, fs.ErrNotExist):

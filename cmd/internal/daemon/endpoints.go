@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
@@ -23,6 +22,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/userpath"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
 )
@@ -255,28 +255,40 @@ func (f *Endpoints) ServeOps(ready func() error) *http.Server {
 // AnnounceReady writes the ready file and logs the addresses.
 func (f *Endpoints) AnnounceReady() error {
 	ready := f.ReadyOutput()
-	if path := f.config.readyFile; path != "" {
-		text, err := cli.ToJSON(ready)
-		if err != nil {
-			return err
-		}
-		file, err := cli.CreateAtomic(path)
-		if err != nil {
-			return err
-		}
-		defer file.Discard()
-		if _, err = file.Write(text); err == nil {
-			err = file.Commit()
-		}
-		if err != nil {
-			return err
-		}
+	if err := f.writeReadyFile(ready); err != nil {
+		return err
 	}
+
 	attributes := []any{"listen", ready.Listen, "ops_listen", ready.OpsListen}
 	if ready.HTTPListen != "" {
 		attributes = append(attributes, "http_listen", ready.HTTPListen)
 	}
 	f.Log.Info("ready", append(attributes, "version", f.version)...)
+	return nil
+}
+
+func (f *Endpoints) writeReadyFile(ready ReadyOutput) error {
+	if f.config.readyFile == "" {
+		return nil
+	}
+	text, err := cli.ToJSON(ready)
+	if err != nil {
+		return err
+	}
+	target, err := cli.ResolveOutput(f.config.readyFile)
+	if err != nil {
+		return err
+	}
+	if !target.IsStream {
+		return target.Write(text)
+	}
+
+	// A pipe may never get a reader, and the server has to react to signals meanwhile.
+	go func() {
+		if err := target.Write(text); err != nil {
+			f.Log.Error("failed to write --ready-file", "error", err)
+		}
+	}()
 	return nil
 }
 
@@ -335,8 +347,11 @@ func (f *Endpoints) ReadyOutput() ReadyOutput {
 
 // RemoveReadyFile removes the file, during shutdown or after a killed process left it.
 func (f *Endpoints) RemoveReadyFile() error {
-	if err := os.Remove(f.config.readyFile); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if f.config.readyFile == "" {
+		return nil
+	}
+	if err := userpath.Remove(f.config.readyFile); err != nil {
+		return fmt.Errorf("--ready-file: %w", err)
 	}
 	return nil
 }

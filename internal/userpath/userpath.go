@@ -1,0 +1,166 @@
+// Package userpath replaces and removes files at paths that users name. A rename or an unlink at
+// such a path would destroy whatever is there: as root, --ready-file /dev/null would delete the
+// device. So all code that changes such a path calls Resolve first.
+package userpath
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+)
+
+// ErrDirectory is returned when a path names a directory instead of a file.
+var ErrDirectory = errors.New("is a directory: name a file")
+
+// maxLinks is the length of the longest chain of symbolic links, as in Linux.
+const maxLinks = 40
+
+// descriptors matches the directories of a process's open files, to which /dev/stdout leads.
+var descriptors = regexp.MustCompile(`^(/dev|/proc/\d+(/task/\d+)?)/fd$`)
+
+// Target is what a path leads to.
+type Target struct {
+	// Path is the end of the symbolic links. It needn't exist.
+	Path string
+	// Info is nil if nothing is there.
+	Info fs.FileInfo
+	// IsStream is true for a device, a pipe, a socket, and a file that a process has open, such as
+	// /dev/stdout. A stream is written to, and never replaced or removed.
+	IsStream bool
+}
+
+// Resolve follows the symbolic links of a path, also one whose target doesn't exist yet.
+func Resolve(path string) (Target, error) {
+	// The kernel follows the links first, because it refuses loops, and links of other users in /tmp.
+	info, err := os.Stat(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Target{}, err
+	}
+	if info != nil && info.IsDir() {
+		return Target{}, fmt.Errorf("%s %w", path, ErrDirectory)
+	}
+
+	target := Target{Path: path, Info: info, IsStream: info != nil && !info.Mode().IsRegular()}
+	for range maxLinks {
+		dir, _ := filepath.Split(target.Path)
+		dir, err := filepath.EvalSymlinks(dir + ".")
+		if err != nil {
+			break // creating the file reports the missing directory
+		}
+		if descriptors.MatchString(dir) {
+			target.IsStream = true
+			break
+		}
+
+		next, err := os.Readlink(target.Path)
+		if err != nil {
+			break // it isn't a link
+		}
+		if !filepath.IsAbs(next) {
+			next = dir + string(filepath.Separator) + next // Join would misread ".." after a link
+		}
+		target.Path = next
+	}
+	return target, nil
+}
+
+// HoldsData reports whether writing would overwrite something: a file, or a disk.
+func (t Target) HoldsData() bool {
+	if t.Info == nil {
+		return false
+	}
+	isDisk := t.Info.Mode().Type() == fs.ModeDevice
+	return isDisk || !t.IsStream
+}
+
+// OpenStream opens a stream for writing. For a pipe, it waits until there is a reader.
+func (t Target) OpenStream() (*os.File, error) {
+	flags := os.O_WRONLY
+	if t.Info != nil && t.Info.Mode().IsRegular() {
+		flags |= os.O_APPEND // standard output may be a log
+	}
+	return os.OpenFile(t.Path, flags, 0)
+}
+
+// Remove removes the regular file that a path leads to, if there is one. Links and streams stay.
+func Remove(path string) error {
+	target, err := Resolve(path)
+	if err != nil || target.IsStream {
+		return err
+	}
+
+	if err := os.Remove(target.Path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// File is an output that appears complete or not at all: it is written to a temporary file beside
+// its target, which Commit renames. A stream is written directly.
+type File struct {
+	*os.File
+	target Target
+}
+
+// Create creates the output.
+func (t Target) Create() (*File, error) {
+	if t.IsStream {
+		file, err := t.OpenStream()
+		if err != nil {
+			return nil, err
+		}
+		return &File{File: file, target: t}, nil
+	}
+
+	dir, name := filepath.Split(t.Path)
+	file, err := os.CreateTemp(dir+".", "."+name+".*")
+	if err != nil {
+		return nil, fmt.Errorf("%s can't be written: %w", t.Path, err)
+	}
+	return &File{File: file, target: t}, nil
+}
+
+// Commit closes the file, and gives it its name.
+func (f *File) Commit() error {
+	err := f.Close()
+	if f.target.IsStream {
+		return err
+	}
+
+	if err == nil {
+		err = os.Rename(f.Name(), f.target.Path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}
+
+// Discard removes the file unless it was committed. A nil file is allowed.
+func (f *File) Discard() {
+	if f != nil && f.Close() == nil && !f.target.IsStream {
+		_ = os.Remove(f.Name()) // a leftover temporary file is harmless
+	}
+}
+
+// Write writes a whole output. After a crash, a file is the old or the new one, complete.
+func (t Target) Write(text []byte) error {
+	file, err := t.Create()
+	if err != nil {
+		return err
+	}
+	defer file.Discard()
+
+	if _, err := file.Write(text); err != nil {
+		return err
+	}
+	if !t.IsStream {
+		if err := file.Sync(); err != nil {
+			return err
+		}
+	}
+	return file.Commit()
+}
