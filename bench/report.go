@@ -170,7 +170,7 @@ func (l *load) serverInfo(ctx context.Context) string {
 		ctx, &consentv1.GetClusterStatusRequest{},
 	)
 	if err != nil {
-		return "says nothing of itself: " + errorKind(err)
+		return "version unknown: " + errorKind(err)
 	}
 	version := "unknown"
 	for _, m := range status.GetMembers() {

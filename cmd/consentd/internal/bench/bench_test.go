@@ -309,6 +309,31 @@ func TestBenchUsage(t *testing.T) {
 	}
 }
 
+// TestBenchRefusesOtherData: a second data set would make the answers for both of them wrong.
+func TestBenchRefusesOtherData(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t)
+	want := func(code int, more ...string) {
+		t.Helper()
+		got := clitest.Ask(t, addr, append([]string{
+			"bench", "--addr", addr, "--subjects", "200", "--rate", "100", "--duration", "100ms",
+			"--no-progress", "--require", "wrong=0",
+		}, more...)...)
+		isRefused := strings.Contains(got.Stderr, "name another --tenant")
+		if got.Code != code || isRefused != (code == cli.ExitFailed) {
+			t.Errorf("%q: %+v", more, got)
+		}
+	}
+
+	want(cli.ExitDone)
+	want(cli.ExitFailed, "--seed", "2")
+	want(cli.ExitFailed, "--allowed", "10%")
+	want(cli.ExitDone, "--subjects", "300")
+
+	clitest.Must(t, addr, "bench", "--addr", addr, "--remove")
+	want(cli.ExitFailed)
+}
+
 // TestBenchRemove removes the subjects of a benchmark, but refuses a tenant with another policy.
 func TestBenchRemove(t *testing.T) {
 	t.Parallel()
