@@ -274,3 +274,13 @@ func TestNoProposalForUnknownWords(t *testing.T) {
 		equal(t, text, last.Proposal, want)
 	}
 }
+
+func TestAnswersBehindALink(t *testing.T) {
+	link, target := filepath.Join(t.TempDir(), "link"), filepath.Join(t.TempDir(), "answers.yaml")
+	noError(t, os.Symlink(target, link))
+
+	noError(t, (&Answers{}).Save(link, nil))
+	if text, err := os.ReadFile(target); !strings.HasPrefix(string(text), answersComment) {
+		t.Errorf("the link's target has %q: %v", text, err)
+	}
+}

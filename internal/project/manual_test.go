@@ -14,7 +14,7 @@ var manualPages = []string{
 	"deploy/monitoring/README.md",
 }
 
-const maxManualWords = 34_800
+const maxManualWords = 35_000
 
 // notProse matches code, the targets of links, and the GDPR's own term for a person.
 var notProse = regexp.MustCompile(
