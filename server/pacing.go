@@ -54,11 +54,15 @@ type decodingJob struct {
 	hasBegun bool
 }
 
-// newDecodingJob waits for a slot, unless the request is a batch. A batch with long consent strings
-// may still be a check, so it waits only once its decoder has found many questions, and calls Pace.
 func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) *decodingJob {
 	job := &decodingJob{ctx: ctx, pacer: p}
-	if method != consentv1.PermissionService_BatchCheck_FullMethodName {
+	switch method {
+	case consentv1.PermissionService_BatchCheck_FullMethodName:
+		// A batch with long consent strings may still be a check. So it waits for a slot only once
+		// its decoder has found many questions, and calls Pace.
+	case consentv1.RecordService_ImportEvents_FullMethodName:
+		job.loop, job.hasBegun = p.Loop(), true // its opt-outs mustn't wait behind segments
+	default:
 		job.Pace()
 	}
 	return job
@@ -67,8 +71,7 @@ func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) *decodin
 // Pace implements wire.Pacer.
 func (j *decodingJob) Pace() {
 	if !j.hasBegun {
-		j.hasBegun = true
-		j.loop, _ = j.pacer.Begin(j.ctx) // the handler fails if the call has ended
+		j.loop, j.hasBegun = j.pacer.BeginUnlessBusy(j.ctx), true
 	}
 	j.loop.Pace()
 }

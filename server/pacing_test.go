@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"runtime"
 	"slices"
 	"strings"
@@ -55,25 +54,35 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 	r.write(t, slices.Repeat(withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents(), 900)...)
 }
 
-// TestJobsAreDecodedInASlot decodes requests while all slots of the pacer are taken.
-func TestJobsAreDecodedInASlot(t *testing.T) {
-	ids := slices.Repeat([]string{anna}, 1000)
-	questions := slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}}, 1000)
-	for method, test := range map[string]struct {
-		request proto.Message
-		into    any
+// TestDecodingWaitsForASlot decodes requests while all slots of the pacer are taken.
+func TestDecodingWaitsForASlot(t *testing.T) {
+	const overload = 1000 // waiting jobs
+	batch := &consentv1.BatchCheckRequest{
+		Questions: slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}}, 1000),
+	}
+	chunk := &consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Subjects{
+		Subjects: &consentv1.SubjectList{Ids: slices.Repeat([]string{anna}, 1000)},
+	}}
+	const (
+		batchCheck   = consentv1.PermissionService_BatchCheck_FullMethodName
+		checkSegment = consentv1.PermissionService_CheckSegment_FullMethodName
+		importEvents = consentv1.RecordService_ImportEvents_FullMethodName
+	)
+
+	for _, test := range []struct {
+		name, method string
+		request      proto.Message
+		into         any
+		queue        int
+		waits        bool
 	}{
-		consentv1.PermissionService_BatchCheck_FullMethodName: {
-			&consentv1.BatchCheckRequest{Questions: questions}, new(wire.BatchQuestions),
-		},
-		consentv1.PermissionService_CheckSegment_FullMethodName: {
-			&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Subjects{
-				Subjects: &consentv1.SubjectList{Ids: ids},
-			}},
-			new(wire.Chunk),
-		},
-		consentv1.RecordService_ImportEvents_FullMethodName: {
-			importRows(1, 1000, subjectGrant), new(consentv1.ImportEventsRequest),
+		{"a batch", batchCheck, batch, new(wire.BatchQuestions), 0, true},
+		{"a chunk", checkSegment, chunk, new(wire.Chunk), 0, true},
+		{"a batch in an overload", batchCheck, batch, new(wire.BatchQuestions), overload, false},
+		{"a chunk in an overload", checkSegment, chunk, new(wire.Chunk), overload, false},
+		{
+			"an import", importEvents, importRows(1, 1000, subjectGrant),
+			new(consentv1.ImportEventsRequest), 0, false,
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -83,18 +92,27 @@ func TestJobsAreDecodedInASlot(t *testing.T) {
 				t.Fatal(err)
 			}
 			releaseSlots := takeAllSlots(t, codec.pacer)
+			for range test.queue {
+				go func() {
+					job, _ := codec.pacer.Begin(t.Context())
+					job.End()
+				}()
+			}
+			synctest.Wait()
 
 			decoded := make(chan error, 1)
-			r := &receiver{limits: new(requestLimits), method: method, ctx: t.Context(), into: test.into}
+			r := &receiver{
+				limits: new(requestLimits), method: test.method, ctx: t.Context(), into: test.into,
+			}
 			go func() { decoded <- codec.Unmarshal(request, r) }()
 			synctest.Wait()
-			if len(decoded) > 0 {
-				t.Errorf("%s was decoded without a slot", method)
+			if waits := len(decoded) == 0; waits != test.waits {
+				t.Errorf("%s waits for a slot: %t", test.name, waits)
 			}
 
 			releaseSlots()
-			if err := errors.Join(<-decoded, r.refusal); err != nil {
-				t.Errorf("%s: %v", method, err)
+			if err := <-decoded; err != nil || r.refusal != nil {
+				t.Errorf("%s: %v, %v", test.name, err, r.refusal)
 			}
 			takeAllSlots(t, codec.pacer) // it blocks for ever if the decoder kept its slot
 		})

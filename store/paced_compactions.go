@@ -14,9 +14,9 @@ const (
 	compactedTable vfs.DiskWriteCategory = "pebble-compaction"
 )
 
-// maxPacedBacklog is the size of level 0 up to which compactions give way to checks. It is far
-// below the size at which writes wait.
-const maxPacedBacklog = 4 * uncompactedBytes
+// maxPacedSublevels is the depth of level 0 up to which compactions give way to checks. Pebble counts
+// sublevels, not bytes, and lets writes wait at eight times as many.
+const maxPacedSublevels = maxUncompactedBytes / memTableBytes / 8
 
 // pacedCompactions is a file system on which a ledger's compactions give way to checks. At full
 // speed, a compaction delays checks by milliseconds, for a second at a time.
@@ -25,8 +25,7 @@ const maxPacedBacklog = 4 * uncompactedBytes
 // compactions that fall behind, or that somebody waits for.
 type pacedCompactions struct {
 	vfs.FS
-	pacer      *pacer.Pacer
-	maxBacklog int64 // see maxPacedBacklog
+	pacer *pacer.Pacer
 
 	db       atomic.Pointer[pebble.DB] // nil until the database is open
 	keepsUp  atomic.Bool               // the backlog was small when the last table was created
@@ -47,7 +46,7 @@ func (fs *pacedCompactions) mayRest() bool {
 func (fs *pacedCompactions) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	isTable := category == flushedTable || category == compactedTable
 	if db := fs.db.Load(); db != nil && isTable {
-		fs.keepsUp.Store(db.Metrics().Levels[0].TablesSize < fs.maxBacklog)
+		fs.keepsUp.Store(db.Metrics().Levels[0].Sublevels < maxPacedSublevels)
 	}
 
 	file, err := fs.FS.Create(name, category)

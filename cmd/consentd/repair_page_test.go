@@ -130,6 +130,7 @@ func newRepair(t *testing.T, commands []string) *repair {
 
 // logMembersIfFailed shows what the last process of each member has logged.
 func logMembersIfFailed(t *testing.T, c *clitest.Cluster) {
+	t.Helper()
 	if !t.Failed() {
 		return
 	}

@@ -99,7 +99,7 @@ func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 //
 // Withdrawals wait for all entries before them. If each import's entry were paced, a replica with
 // checks would fall seconds behind a leader without any. So the loop paces only one small entry for
-// each throttled write of this process, and the rest after that write makes up for the time.
+// each throttled write of this process. A withdrawal waits for at most one such entry.
 func (p *Pacer) ImportLoop(events int) Loop {
 	if p == nil || events > throttledWrite || !p.imports.mayPace.Swap(false) {
 		return Loop{}

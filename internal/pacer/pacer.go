@@ -35,6 +35,8 @@ const (
 	// window is the interval in which a pacer looks for checks. It also limits the time for yields
 	// that loops can save up.
 	window = 100 * time.Millisecond
+	// shortQueue is the number of waiting jobs for each processor that isn't an overload yet.
+	shortQueue = 4
 )
 
 // Pacer paces the bulk work of one process. It is safe for concurrent use.
@@ -164,6 +166,20 @@ func (p *Pacer) Begin(ctx context.Context) (Loop, error) {
 
 	now := p.now()
 	return Loop{pacer: p, hasSlot: true, stepBegan: now, turnBegan: now}, nil
+}
+
+// BeginUnlessBusy is Begin for a call that isn't admitted yet. If many jobs wait, or the context ends,
+// it returns a loop without a slot: an overloaded server has to refuse calls, not to queue them.
+func (p *Pacer) BeginUnlessBusy(ctx context.Context) Loop {
+	if p.waiting.Load() >= int64(shortQueue*p.processors) {
+		return p.Loop()
+	}
+
+	loop, err := p.Begin(ctx)
+	if err != nil {
+		return p.Loop()
+	}
+	return loop
 }
 
 // End releases the loop's slot, if it has one.

@@ -43,28 +43,33 @@ func Resolve(path string) (Target, error) {
 		return Target{}, fmt.Errorf("%s %w", path, ErrDirectory)
 	}
 
-	target := Target{Path: path, Info: info, IsStream: info != nil && !info.Mode().IsRegular()}
+	end, isDescriptor := followLinks(path)
+	isSpecial := info != nil && !info.Mode().IsRegular()
+	return Target{Path: end, Info: info, IsStream: isSpecial || isDescriptor}, nil
+}
+
+// followLinks returns the end of a chain of links. It stops at the descriptor of an open file.
+func followLinks(path string) (end string, isDescriptor bool) {
 	for range maxLinks {
-		dir, _ := filepath.Split(target.Path)
+		dir, _ := filepath.Split(path)
 		dir, err := filepath.EvalSymlinks(dir + ".")
 		if err != nil {
 			break // creating the file reports the missing directory
 		}
 		if descriptors.MatchString(dir) {
-			target.IsStream = true
-			break
+			return path, true
 		}
 
-		next, err := os.Readlink(target.Path)
+		next, err := os.Readlink(path)
 		if err != nil {
 			break // it isn't a link
 		}
 		if !filepath.IsAbs(next) {
 			next = dir + string(filepath.Separator) + next // Join would misread ".." after a link
 		}
-		target.Path = next
+		path = next
 	}
-	return target, nil
+	return path, false
 }
 
 // HoldsData reports whether writing would overwrite something: a file, or a disk.
