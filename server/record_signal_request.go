@@ -33,6 +33,7 @@ type statement struct {
 	stringTime consent.Time
 
 	objectionSource string // empty without an objection
+	hasWithheld     bool   // see withholdConsents
 }
 
 // permissionAnswer is what a statement says about one permission.
@@ -81,6 +82,8 @@ func readStatement(
 	switch {
 	case slices.ContainsFunc(s.answers, makesEvent):
 		return s, nil
+	case s.hasWithheld:
+		return nil, optOutFault
 	case hasString && stringFault == nil, hasOptOuts && optOutFault == nil && !hasString:
 		return s, nil // the signals are fine, and have neither a consent nor an opt-out
 	default:
@@ -212,9 +215,23 @@ func (s *statement) readOptOuts(
 	}
 	if unreadable != nil {
 		s.ignored |= wire.SignalGPP
+		s.withholdConsents()
 		return true, errProvesNothing(wire.SignalGPP, unreadable.Error())
 	}
 	return true, nil
+}
+
+// withholdConsents drops the answers of the TC string that "do not sell" would take back. A section
+// that can't be read may say just that, and a check with the same signals denies.
+func (s *statement) withholdConsents() {
+	for i := range s.answers {
+		answer := &s.answers[i]
+		allows := answer.inString == consents || answer.inString == acceptsInterest
+		if allows && answer.permission.HonoursGPC {
+			answer.inString = answersNothing
+			s.hasWithheld = true
+		}
+	}
 }
 
 func errProvesNothing(field wire.SignalSet, cause string) error {
