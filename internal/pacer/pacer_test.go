@@ -1,6 +1,7 @@
 package pacer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"sync"
@@ -89,6 +90,25 @@ func TestYields(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReaderYieldsWithinALargeBuffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const pieces = 16
+		s := new(fakeScheduler)
+		p := newPacer(2, s)
+		withChecks(p, func() {
+			r := p.Reader(bytes.NewReader(make([]byte, pieces*readBytes)))
+			buffer := make([]byte, pieces*readBytes)
+			for err := error(nil); err == nil; time.Sleep(step) {
+				_, err = r.Read(buffer)
+			}
+		})
+
+		if got := s.threadYields.Load(); got != pieces {
+			t.Errorf("%d yields, want %d", got, pieces)
+		}
+	})
 }
 
 func TestJobProceedsOnBusyMachine(t *testing.T) {

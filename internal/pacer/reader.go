@@ -1,0 +1,24 @@
+package pacer
+
+import "io"
+
+// readBytes is about what a decoder of records gets through in a step.
+const readBytes = 4 << 10
+
+// Reader paces a decoder by its input, which it hands out in small pieces. A nil pacer returns r.
+func (p *Pacer) Reader(r io.Reader) io.Reader {
+	if p == nil {
+		return r
+	}
+	return &reader{from: r, loop: p.Loop()}
+}
+
+type reader struct {
+	from io.Reader
+	loop Loop
+}
+
+func (r *reader) Read(into []byte) (int, error) {
+	r.loop.Pace()
+	return r.from.Read(into[:min(len(into), readBytes)])
+}
