@@ -137,6 +137,10 @@ func (l *unixListener) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
+
+	if there, err := os.Lstat(l.path); err == nil && there.Mode().Type() != fs.ModeSocket {
+		l.SetUnlinkOnClose(false) // somebody has moved a file there
+	}
 	return l.UnixListener.Close()
 }
 

@@ -74,18 +74,86 @@ func TestOutputsKeepLinksAndPipes(t *testing.T) {
 	}
 }
 
-func TestBackupKeepsWhatHasItsTemporaryName(t *testing.T) {
+func wantFileText(t *testing.T, path, want string) {
+	t.Helper()
+	if got, err := os.ReadFile(path); string(got) != want {
+		t.Errorf("%s has %.50q, want %q: %v", path, got, want, err)
+	}
+}
+
+func TestBackupKeepsAFileNamedPart(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "backup")
-	other := clitest.WriteFile(t, "other", "text")
-	if err := os.Symlink(other, path+".part"); err != nil {
+	other := clitest.WriteFile(t, "backup.part", "text")
+	clitest.Must(t, clitest.StartShop(t), "cluster", "backup", strings.TrimSuffix(other, ".part"))
+	wantFileText(t, other, "text")
+}
+
+// wantRefusal starts a server that has to end by itself.
+func wantRefusal(t *testing.T, message string, args ...string) {
+	t.Helper()
+	args = append(args, "--listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0")
+	got := clitest.Plain.Run(t, nil, args...)
+	if got.Code == 0 || !strings.Contains(got.Stderr, message) {
+		t.Errorf("%s: %+v, want %q", args, got, message)
+	}
+}
+
+func TestReadyFileReplacesNoOtherFile(t *testing.T) {
+	t.Parallel()
+	const refusal = "isn't a ready file"
+	data := filepath.Join(t.TempDir(), "data")
+	key := filepath.Join(data, "pseudonym.key") // the first start creates it
+	wantRefusal(t, refusal, "serve", "--data-dir", data, "--ready-file", key)
+
+	for _, leftover := range []string{"", `{"listen": ["127.0.0.1:1"], "pid": 7}`} {
+		ready := clitest.WriteFile(t, "ready", leftover)
+		clitest.Plain.Replica(t, data, "--ready-file", ready).Stop(t)
+	}
+
+	link, target := newLink(t)
+	const settings = `{"listen": ["127.0.0.1:1"]}`
+	if err := os.WriteFile(target, []byte(settings), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusal(t, refusal, "serve", "--data-dir", data, "--ready-file", link)
+	wantRefusal(t, refusal, "sidecar", "--upstream", clitest.StartShop(t), "--ready-file", target)
+	wantFileText(t, target, settings)
+}
+
+// TestNoKeyIsMadeBehindALink is the case of a volume with the key that isn't mounted yet.
+func TestNoKeyIsMadeBehindALink(t *testing.T) {
+	t.Parallel()
+	link, _ := newLink(t)
+	wantRefusal(t, "link to a missing file",
+		"serve", "--data-dir", filepath.Join(t.TempDir(), "data"), "--pseudonym-key-file", link)
+}
+
+func TestServerKeepsAFileInPlaceOfItsSocket(t *testing.T) {
+	t.Parallel()
+	socket := filepath.Join(clitest.ShortDir(t), "socket")
+	p := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", "unix://"+socket)
+	err := os.WriteFile(socket+".new", []byte("text"), 0o600)
+	if err := errors.Join(err, os.Rename(socket+".new", socket)); err != nil {
 		t.Fatal(err)
 	}
 
-	got := clitest.Ask(t, clitest.StartShop(t), "cluster", "backup", path)
-	if text, _ := os.ReadFile(other); got.Code == 0 || string(text) != "text" {
-		t.Errorf("exit code %d, and the other file has %d bytes", got.Code, len(text))
+	p.Stop(t)
+	wantFileText(t, socket, "text")
+}
+
+// TestAnswersFromAPipe has a pipe that nobody reads, although the import has questions to save.
+func TestAnswersFromAPipe(t *testing.T) {
+	t.Parallel()
+	pipe := newPipe(t)
+	go os.WriteFile(pipe, []byte("[]"), 0o600)
+
+	list := clitest.WriteFile(t, "list.csv", "email,status\nanna@example.com,xyzzy\n")
+	got := clitest.Plain.Run(t, nil, "import", list, "--permission", "newsletter/email",
+		"--answers", pipe, "--addr", clitest.StartShop(t))
+	if !strings.Contains(got.Stderr, "nobody reads the pipe") {
+		t.Errorf("%+v", got)
 	}
+	wantFileType(t, pipe, fs.ModeNamedPipe)
 }
 
 func TestCallersFileBehindALink(t *testing.T) {

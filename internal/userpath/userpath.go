@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"syscall"
+	"time"
 )
 
 // ErrDirectory is returned when a path names a directory instead of a file.
@@ -27,7 +29,7 @@ type Target struct {
 	Path string
 	// Info is nil if nothing is there.
 	Info fs.FileInfo
-	// IsStream is true for a device, a pipe, a socket, and a file that a process has open, such as
+	// IsStream is true for a device, a pipe, a socket, and a file that a process writes to, such as
 	// /dev/stdout. A stream is written to, and never replaced or removed.
 	IsStream bool
 }
@@ -50,13 +52,16 @@ func Resolve(path string) (Target, error) {
 
 // followLinks returns the end of a chain of links. It stops at the descriptor of an open file.
 func followLinks(path string) (end string, isDescriptor bool) {
-	for range maxLinks {
-		dir, _ := filepath.Split(path)
+	for followed := range maxLinks {
+		dir, name := filepath.Split(path)
 		dir, err := filepath.EvalSymlinks(dir + ".")
 		if err != nil {
 			break // creating the file reports the missing directory
 		}
-		if descriptors.MatchString(dir) {
+		if followed > 0 {
+			path = filepath.Join(dir, name) // so that callers can use filepath.Dir
+		}
+		if descriptors.MatchString(dir) && !isInputFile(path) {
 			return path, true
 		}
 
@@ -70,6 +75,16 @@ func followLinks(path string) (end string, isDescriptor bool) {
 		path = next
 	}
 	return path, false
+}
+
+// isInputFile reports whether a descriptor is that of a regular file that is open only for reading.
+func isInputFile(descriptor string) bool {
+	link, err := os.Lstat(descriptor) // its mode is that in which the file was opened
+	if err != nil || link.Mode().Perm()&0o200 != 0 {
+		return false
+	}
+	file, err := os.Stat(descriptor)
+	return err == nil && file.Mode().IsRegular()
 }
 
 // HoldsData reports whether writing would overwrite something: a file, or a disk.
@@ -88,6 +103,26 @@ func (t Target) OpenStream() (*os.File, error) {
 		flags |= os.O_APPEND // standard output may be a log
 	}
 	return os.OpenFile(t.Path, flags, 0)
+}
+
+// AwaitReader waits until a pipe has a reader, and returns an error if none comes in time. Until
+// release is called, the reader sees no end of the pipe. Other targets need no reader.
+func (t Target) AwaitReader(timeout time.Duration) (release func(), err error) {
+	if t.Info == nil || t.Info.Mode().Type() != fs.ModeNamedPipe {
+		return func() {}, nil
+	}
+
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(timeout / 100) {
+		pipe, err := os.OpenFile(t.Path, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+		if errors.Is(err, syscall.ENXIO) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		return func() { _ = pipe.Close() }, nil
+	}
+	return nil, fmt.Errorf("nobody reads the pipe %s", t.Path)
 }
 
 // Remove removes the regular file that a path leads to, if there is one. Links and streams stay.

@@ -53,6 +53,10 @@ func TestLinksAreFollowed(t *testing.T) {
 			wantText(t, "a/file", text)
 		}
 
+		if target, err := Resolve(link); filepath.Dir(target.Path) != "a" {
+			t.Errorf("%s leads to %s, whose directory can't be told: %v", link, target.Path, err)
+		}
+
 		must(t, Remove(link), Remove(link))
 		wantType(t, link, fs.ModeSymlink)
 		if _, err := os.Stat("a/file"); !errors.Is(err, fs.ErrNotExist) {
@@ -88,6 +92,20 @@ func TestOpenFilesAreAppendedTo(t *testing.T) {
 	must(t, write("stdout", "new"), Remove("stdout"))
 	wantText(t, "log", "old new")
 	wantType(t, "stdout", fs.ModeSymlink)
+}
+
+// TestFilesOpenForReadingAreNoStreams is the case of /dev/fd/3 with 3<pseudonym.key.
+func TestFilesOpenForReadingAreNoStreams(t *testing.T) {
+	t.Chdir(t.TempDir())
+	must(t, os.WriteFile("key", []byte("old"), 0o600))
+	key, err := os.Open("key")
+	must(t, err)
+	defer key.Close()
+
+	target, err := Resolve(fmt.Sprint("/dev/fd/", key.Fd()))
+	if err != nil || !target.HoldsData() {
+		t.Errorf("%+v, want a file with data: %v", target, err)
+	}
 }
 
 func TestRefusedPaths(t *testing.T) {

@@ -38,10 +38,4 @@ func TestOutFile(t *testing.T) {
 	if _, err := CreateAtomic(dir); err == nil {
 		t.Error("a directory was overwritten")
 	}
-	if out, err = CreateAtomic(os.DevNull); err != nil {
-		t.Fatal(err)
-	}
-	if err := out.Commit(); err != nil {
-		t.Error(err)
-	}
 }

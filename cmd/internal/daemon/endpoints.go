@@ -22,7 +22,6 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/certs"
-	"github.com/consentd/consentd/internal/userpath"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
 )
@@ -267,31 +266,6 @@ func (f *Endpoints) AnnounceReady() error {
 	return nil
 }
 
-func (f *Endpoints) writeReadyFile(ready ReadyOutput) error {
-	if f.config.readyFile == "" {
-		return nil
-	}
-	text, err := cli.ToJSON(ready)
-	if err != nil {
-		return err
-	}
-	target, err := cli.ResolveOutput(f.config.readyFile)
-	if err != nil {
-		return err
-	}
-	if !target.IsStream {
-		return target.Write(text)
-	}
-
-	// A pipe may never get a reader, and the server has to react to signals meanwhile.
-	go func() {
-		if err := target.Write(text); err != nil {
-			f.Log.Error("failed to write --ready-file", "error", err)
-		}
-	}()
-	return nil
-}
-
 // DelayStop makes /readyz fail, and returns a context that ends after --shutdown-delay.
 func (f *Endpoints) DelayStop() (context.Context, context.CancelFunc) {
 	f.Stopping.Store(true)
@@ -343,17 +317,6 @@ func (f *Endpoints) ReadyOutput() ReadyOutput {
 		ready.HTTPListen = AddrOf(f.http)
 	}
 	return ready
-}
-
-// RemoveReadyFile removes the file, during shutdown or after a killed process left it.
-func (f *Endpoints) RemoveReadyFile() error {
-	if f.config.readyFile == "" {
-		return nil
-	}
-	if err := userpath.Remove(f.config.readyFile); err != nil {
-		return fmt.Errorf("--ready-file: %w", err)
-	}
-	return nil
 }
 
 // mayListenOnNetwork reports whether an address may be one that other machines reach. With callers,

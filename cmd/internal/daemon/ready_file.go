@@ -1,0 +1,81 @@
+package daemon
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/userpath"
+)
+
+// maxReadyFileBytes is far above the size of any ready file.
+const maxReadyFileBytes = 1 << 20
+
+func (f *Endpoints) writeReadyFile(ready ReadyOutput) error {
+	if f.config.readyFile == "" {
+		return nil
+	}
+	text, err := cli.ToJSON(ready)
+	if err != nil {
+		return err
+	}
+	target, err := resolveReadyFile(f.config.readyFile)
+	if err != nil {
+		return err
+	}
+	if !target.IsStream {
+		return target.Write(text)
+	}
+
+	// A pipe may never get a reader, and the server has to react to signals meanwhile.
+	go func() {
+		if err := target.Write(text); err != nil {
+			f.Log.Error("failed to write --ready-file", "error", err)
+		}
+	}()
+	return nil
+}
+
+// RemoveReadyFile removes the file, during shutdown or after a killed process left it.
+func (f *Endpoints) RemoveReadyFile() error {
+	if f.config.readyFile == "" {
+		return nil
+	}
+	target, err := resolveReadyFile(f.config.readyFile)
+	if err != nil {
+		return err
+	}
+	return userpath.Remove(target.Path)
+}
+
+// resolveReadyFile refuses a path with other data, such as a key that was named by mistake.
+func resolveReadyFile(path string) (userpath.Target, error) {
+	target, err := userpath.Resolve(path)
+	if err != nil {
+		return target, fmt.Errorf("--ready-file: %w", err)
+	}
+	if target.HoldsData() && !isReadyFile(target) {
+		return target, cli.UsageErrorf("--ready-file %s exists, and isn't a ready file: choose "+
+			"another name, or delete it", path)
+	}
+	return target, nil
+}
+
+func isReadyFile(target userpath.Target) bool {
+	if target.IsStream || target.Info.Size() > maxReadyFileBytes {
+		return false
+	}
+	text, err := os.ReadFile(target.Path)
+	if err != nil {
+		return os.IsNotExist(err) // its server has just ended
+	}
+
+	// mktemp makes an empty file, and a power failure may leave one of zeros.
+	if len(bytes.Trim(text, "\x00\n")) == 0 {
+		return true
+	}
+	var ready ReadyOutput
+	return json.Unmarshal(text, &ready) == nil && ready.PID != 0 && len(ready.Listen) > 0
+}
