@@ -47,6 +47,7 @@ func TestExportsOfDataTools(t *testing.T) {
 		"R's write.csv":     {"\"\",\"x\"\n\"1\",7\n\"2\",NA\n", "7 !"},
 		"R's write.table":   {"\"user_id\" \"score\"\n\"1\" 7 0.9\n\"5\" 8 NA\n", "7 8"},
 		"R with a comma":    {"\"user_id\",\"score\"\n\"1\",7,0.9\n\"2\",8,\n", "7 8"},
+		"Python's repr":     {"uid\nb'7'\nnp.int64(7)\nUUID('7a')\nbo(7)\n", "! ! ! bo(7)"},
 		"a last comma":      {"\"user_id\",\"score\"\n\"7\",\"1\",\n", "7"},
 		"Hive":              {"user_id\x01score\n7\x010.9\n", "7"},
 		"Hive, no header":   {"al@example.com\x017\n", "al@example.com"},
@@ -103,6 +104,43 @@ func TestColumnsWithoutNamesAreRefused(t *testing.T) {
 	} {
 		hasText(t, list, listError(t, onlyIDs, list), want)
 	}
+}
+
+func TestRowNumbersAreNoIDs(t *testing.T) {
+	for _, list := range []string{
+		"\"id\",\"note\"\n\"5\",4101,\n\"9\",4102,\n",
+		"\"id\";\"note\"\n\"1\";\"c-7\";\n\"2\";\"c-8\";\n",
+		"\"email\",\"note\"\n\"1\",\"al@example.com\",\n",
+	} {
+		hasText(t, list, listError(t, onlyIDs, list), "row.names = FALSE")
+	}
+
+	const aligned = "\"nr\",\"email\"\n\"1\",\"al@example.com\",\n"
+	equal(t, aligned, idsOf(readList(t, onlyIDs, aligned)), "al@example.com")
+}
+
+func TestOptOutsWithoutHeader(t *testing.T) {
+	o := Options{Format: Auto, Permission: "recommendations",
+		AllRows: consentv1.EventKind_EVENT_KIND_OBJECTED}
+	for _, ids := range []string{"4201 4202", "7 4202.0", "c-1 c-2", "4201"} {
+		equal(t, ids, idsOf(readList(t, o, strings.ReplaceAll(ids, " ", "\n"))), ids)
+	}
+
+	for first, rest := range map[string]string{"4201": "\n4202\n", "c-1": ",DE\nc-2,AT\n"} {
+		o.Column = first
+		hasText(t, first, listError(t, o, first+rest), "no row names the columns")
+	}
+
+	// pandas numbers the columns that have no names.
+	o.Column = "1"
+	equal(t, "pandas", idsOf(readList(t, o, "0,1\nDE,4201\n")), "4201")
+}
+
+func TestEventWithMisnamedKindIsNoContact(t *testing.T) {
+	o := Options{Format: Auto, Permission: "recommendations"}
+	const event = `{"subject": "9", "type": "withdrawn", "scope": {"permissions": ["stats"]}}`
+	rows := readAll(t, openList(t, o, writeList(t, "events.ndjson", event)))
+	equal(t, "a lost opt-out", rows[0].LostOptOut, true)
 }
 
 func TestIndexIsNoQuestion(t *testing.T) {

@@ -14,6 +14,8 @@ import (
 type eventOutline struct {
 	keys []string            // of the object, up to a fault in its syntax
 	kind consentv1.EventKind // 0 if it is missing, unknown or given twice
+	// hasScope is set if scope is an object, which no cell of a table is.
+	hasScope bool
 }
 
 func outlineEvent(text []byte) eventOutline {
@@ -38,6 +40,9 @@ func outlineEvent(text []byte) eventOutline {
 			kind, _ := parseEnum(scalarText(value), "EVENT_KIND_", consentv1.EventKind_value)
 			outline.kind = consentv1.EventKind(kind)
 		}
+		if _, isObject := value.(map[string]any); isObject && key == "scope" {
+			outline.hasScope = true
+		}
 		outline.keys = append(outline.keys, key)
 	}
 	return outline
@@ -51,6 +56,8 @@ func (o eventOutline) isEvent() bool {
 		return false
 	case o.kind != 0:
 		return has("subject") || has("scope")
+	case o.hasScope:
+		return has("subject")
 	}
 	return has("subject") && has("kind") && has("scope")
 }
