@@ -46,6 +46,7 @@ var foreignFlags = []string{
 	"from-file", "now", "system", "local", "help", "subject", "unary", "near-cache", "python",
 	"pyi", "grpc", "plugin", "data-binary", "cacert", "java", "csharp", "php",
 	"retry", "retry-delay", "retry-all-errors", "unbuffered", "argjson",
+	"take-ownership", "force-conflicts",
 }
 
 // TestMentionedFlagsExist checks every flag that documents and examples mention.
@@ -64,8 +65,8 @@ func TestMentionedFlagsExist(t *testing.T) {
 	mention := regexp.MustCompile("(?:^|[\\s`'(|])--([a-z][a-z-]+)")
 	mentions := 0
 	for _, pattern := range []string{
-		"README.md", "CHANGELOG.md", "docs/*.md", "deploy/*.md", "deploy/*/*", "examples/*.md",
-		"examples/*/*.md",
+		"README.md", "CHANGELOG.md", "docs/*.md", "deploy/*.md", "deploy/*/*.*",
+		"deploy/*/templates/*", "examples/*.md", "examples/*/*.md",
 	} {
 		files, err := filepath.Glob("../../" + pattern)
 		if err != nil {

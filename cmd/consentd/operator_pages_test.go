@@ -55,15 +55,16 @@ func TestCertificatesOfPages(t *testing.T) {
 		"deploy/README.md": "openssl verify -x509_strict -verify_hostname consentd-2 " +
 			"-CAfile ca.pem consentd-2/replica.pem",
 		"deploy/kubernetes/README.md": "for host in consentd consentd-0 " +
-			"consentd-1.consentd-members; do openssl verify -x509_strict -verify_hostname $host " +
-			"-CAfile ca.crt tls.crt; done",
+			"consentd-1.consentd-members consentd.$ns.svc consentd-6.consentd-members.$ns.svc; " +
+			"do openssl verify -x509_strict -verify_hostname $host -CAfile ca.crt tls.crt; done",
 		"docs/security.md": "openssl verify -x509_strict -CAfile callers-ca.pem crm.pem",
 	} {
 		folder := t.TempDir()
 		for _, block := range pageBlocks(t, page, "openssl") {
 			commands := regexp.MustCompile(`(?m)^(consentd|kubectl|mkdir -m).*\n`).
 				ReplaceAllString(block, "")
-			if out, err := runScript(t, folder, "set -e\n"+commands+verify); err != nil {
+			out, err := runScript(t, folder, "set -e\n"+commands+verify, "ns=privacy")
+			if err != nil {
 				t.Errorf("%s: %v\n%s", page, err, out)
 			}
 		}

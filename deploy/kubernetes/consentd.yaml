@@ -1,4 +1,57 @@
-# A cluster of three replicas. Every pod gets the same flags; its own name is the node's id and part of its address.
+# A cluster of three replicas. "make generate" renders this file from the chart: change templates/ instead.
+# In your own copy, replace the image by that of your registry, as README.md says.
+---
+# Only pods with the label consentd-client reach the API. There they also need a token.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: consentd
+  labels:
+    app.kubernetes.io/name: consentd
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: consentd
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: consentd
+      ports:
+        - port: 7433
+        - port: 7435
+    - from:
+        - podSelector:
+            matchLabels:
+              consentd-client: "true"
+        - podSelector:
+            matchLabels:
+              consentd-client: "true"
+          namespaceSelector:
+            matchLabels:
+              consentd-client: "true"
+      ports:
+        - port: 7433
+        - port: 7436
+    # Metrics and probes. The kubelet's probes come from the node.
+    - ports:
+        - port: 7434
+---
+# Replicas are evicted one at a time, because a majority has to run.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: consentd
+  labels:
+    app.kubernetes.io/name: consentd
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: consentd
+---
+# The names of single replicas, such as consentd-0.consentd-members.
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,50 +86,7 @@ spec:
     - name: http
       port: 7436
 ---
-# Only pods with this label reach the API. There they also need a token.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: consentd
-  labels:
-    app.kubernetes.io/name: consentd
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: consentd
-  policyTypes: [Ingress]
-  ingress:
-    - from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: consentd
-      ports:
-        - port: 7433
-        - port: 7435
-    - from:
-        - podSelector:
-            matchLabels:
-              consentd-client: "true"
-      ports:
-        - port: 7433
-        - port: 7436
-    # Metrics and probes. The kubelet's probes come from the node.
-    - ports:
-        - port: 7434
----
-# One at a time: two of three have to be there.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: consentd
-  labels:
-    app.kubernetes.io/name: consentd
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: consentd
----
+# Every pod gets the same flags. Its own name is the node's id, and part of its address.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -124,7 +134,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: consentd
-          image: consentd:latest # write your registry and a version: see README.md
+          image: consentd:latest
           args:
             - serve
             - --data-dir=/var/lib/consentd/data
@@ -177,13 +187,11 @@ spec:
               scheme: HTTPS
             periodSeconds: 10
             failureThreshold: 6
-          # Without requests, replicas are the first to be evicted. The memory has to hold all records
-          # (consentd_records_bytes) beside the Go heap: raise both figures as they grow.
           resources:
+            limits:
+              memory: 2Gi
             requests:
               cpu: "1"
-              memory: 2Gi
-            limits:
               memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
@@ -205,15 +213,15 @@ spec:
       volumes:
         - name: key
           secret:
-            secretName: consentd-pseudonym-key
+            secretName: "consentd-pseudonym-key"
             defaultMode: 0440
         - name: tls
           secret:
-            secretName: consentd-tls
+            secretName: "consentd-tls"
             defaultMode: 0440
         - name: callers
           secret:
-            secretName: consentd-callers
+            secretName: "consentd-callers"
             defaultMode: 0440
   volumeClaimTemplates:
     - metadata:

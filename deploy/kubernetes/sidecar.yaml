@@ -30,11 +30,16 @@ spec:
           args:
             # All replicas, each by its own name, which is looked up for each connection: a pod that comes back
             # with another address is found at once. Those that aren't ready aren't asked.
-            - --upstream=consentd-0.consentd-members:7433,consentd-1.consentd-members:7433,consentd-2.consentd-members:7433
+            # "privacy" is the namespace of the replicas.
+            - --upstream=consentd-0.consentd-members.privacy.svc:7433,consentd-1.consentd-members.privacy.svc:7433,consentd-2.consentd-members.privacy.svc:7433
             - --upstream-tls-ca=/etc/consentd/ca.crt
+            # The certificate has this name in every namespace.
+            - --upstream-tls-server-name=consentd
             # The token of a caller with the roles check and follow. The application may check by it, and nothing else.
             - --upstream-token-file=/etc/consentd/sidecar.token
             - --listen=unix:///run/consentd/consentd.sock
+            # For gRPC libraries that can't open a socket, such as Java's.
+            - --listen=127.0.0.1:7433
             # For the packages for Python, JavaScript and PHP.
             - --http-listen=127.0.0.1:7436
             - --ops-listen=0.0.0.0:7434
@@ -60,7 +65,7 @@ spec:
               port: ops
             periodSeconds: 10
             failureThreshold: 6
-          # No readiness probe: without replicas the application gets no answer, which it takes for a no. One here would take all pods out
+          # No readiness probe: without replicas the application gets no answer, which it takes for a denial. One here would take all pods out
           # of service at once.
           resources:
             requests:
@@ -88,11 +93,18 @@ spec:
         - name: shop
           image: shop # yours
           env:
+            # Every language can use the port. Go is faster with unix:///run/consentd/consentd.sock.
             - name: CONSENTD_ADDR
-              value: unix:///run/consentd/consentd.sock
+              value: 127.0.0.1:7433
+            # The application records opt-outs with its own token. The sidecar passes it on.
+            - name: CONSENTD_TOKEN_FILE
+              value: /etc/consentd/shop.token
           volumeMounts:
             - name: consentd
               mountPath: /run/consentd
+            - name: shop-credentials
+              mountPath: /etc/consentd
+              readOnly: true
       volumes:
         - name: consentd
           emptyDir:
@@ -101,4 +113,8 @@ spec:
         - name: credentials
           secret:
             secretName: consentd-sidecar
+            defaultMode: 0440
+        - name: shop-credentials
+          secret:
+            secretName: consentd-shop
             defaultMode: 0440

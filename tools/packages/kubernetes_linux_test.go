@@ -1,146 +1,198 @@
 package main
 
 import (
-	"errors"
 	"fmt"
-	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
-
-	"go.yaml.in/yaml/v3"
 )
 
-// pod is the part of a pod template that the test follows.
-type pod struct {
-	Containers     []container
-	InitContainers []container `yaml:"initContainers"`
-	Volumes        []struct {
-		Name   string
-		Secret struct {
-			SecretName string `yaml:"secretName"`
-		}
-	}
+// The namespaces differ from those of the page, so that no step can rely on these.
+const (
+	replicasNamespace = "legal"
+	shopNamespace     = "store"
+)
+
+// firstDay follows deploy/kubernetes/README.md on a machine.
+type firstDay struct {
+	*machine
+
+	page     string
+	shared   string // /mnt of the machine
+	replicas []pod
+	shop     pod
 }
 
-type container struct {
-	Image        string
-	Args         []string
-	VolumeMounts []struct {
-		Name      string
-		MountPath string `yaml:"mountPath"`
-	} `yaml:"volumeMounts"`
-}
-
-// kubectl keeps secrets in /mnt, and does nothing else.
-const kubectl = `
-kubectl() {
-	[ "$1 $2" = "create secret" ] || return 0
-	mkdir -p "/mnt/$4"
-	for file; do
-		case $file in --from-file=*) cp "${file#*=}" "/mnt/$4/" ;; esac
-	done
-}
-`
-
-// imageScript unpacks the images into a folder for each pod.
-const imageScript = `
-for pod in consentd-0 consentd-1 consentd-2 released shop; do
-	image=consentd
-	[ $pod != shop ] || image=consentd-sidecar
-	mkdir -p "/pods/$pod" "/images/$pod" && cd "/images/$pod"
-	tar -xf /opt/v0.2.0/${image}_*_image.tar
-	tar -xzf "$(find blobs -type f -size +1M)" -C "/pods/$pod"
-done
-`
-
-// TestKubernetesByThePage runs the commands of deploy/kubernetes/README.md, and the containers of
-// the manifests from their images, with their arguments, user and secrets. The released manifest of
-// a sidecar goes on working with the new image of consentd.
+// TestKubernetesByThePage runs the commands of the chart's README. Its containers are processes
+// from the images, with the arguments, user and secrets of the rendered chart.
 func TestKubernetesByThePage(t *testing.T) {
-	page := readFile(t, "../../deploy/kubernetes/README.md")
-	m := newMachine(t, "node", t.TempDir())
-	build(t, "v0.2.0")
-	m.run(t, "dpkg --install /opt/v0.2.0/consentd_*.deb\n"+imageScript)
-	blocks := codeBlock.FindAllString(page, -1)
-	m.run(t, kubectl+"mkdir /root/keys && cd /root/keys\n"+blocks[1])
+	day := beginFirstDay(t)
+	day.follow(t, "1.", 1)
+	day.follow(t, "2.", 0)
+	day.follow(t, "3.", 0, 1)
+	day.startReplicas(t)
+	day.follow(t, "4.", 0, 1)
 
-	hosts := "127.0.0.1 localhost\n"
-	for i := range 3 {
-		name := fmt.Sprintf("consentd-%d", i)
-		hosts += fmt.Sprintf("%s %s.consentd-members %[2]s.consentd-members.default.svc\n",
-			m.address(i+1), name)
+	day.follow(t, "5.", 0, 1)
+	day.startShop(t)
+	if got := day.follow(t, "5.", 2); !strings.Contains(got, "WITHDRAWN") {
+		t.Errorf("after the withdrawal, the sidecar answers:\n%s", got)
 	}
-	m.run(t, "cat >/etc/hosts <<EOF\n"+hosts+"EOF\n"+
-		`for pod in /pods/*; do mkdir -p "$pod/etc" && cp /etc/hosts "$pod/etc/"; done`)
-	replica := podOf(t, readFile(t, "../../deploy/kubernetes/consentd.yaml"), "StatefulSet")
-	for i := range 3 {
-		name := fmt.Sprintf("consentd-%d", i)
-		m.start(t, name, m.address(i+1), replica, replica.Containers[0])
-	}
-	m.run(t, kubectl+"export CONSENTD_ADDR="+m.address(1)+`:7433
-		cd /root/keys
-		cp /usr/share/doc/consentd/examples/shop/policy.yaml .
-		`+blocks[2])
 
-	const manifest = "deploy/kubernetes/sidecar.yaml"
-	for name, text := range map[string]string{
-		"shop": readFile(t, "../..", manifest), "released": releasedFile(t, manifest),
-	} {
-		p := podOf(t, text, "Deployment")
-		m.run(t, "install -d -o 65532 /pods/"+name+"/run/consentd")
-		m.start(t, name, m.address(4+len(name)), p, p.InitContainers[0])
-		got, _ := m.try(t, "socket=/pods/"+name+`/run/consentd/consentd.sock
-			until [ -S $socket ]; do sleep 0.1; done
-			consentd check anna@example.com newsletter/email --timeout 50s --addr unix://$socket`)
-		if !strings.Contains(got, "DENY") {
-			t.Errorf("the sidecar of the pod %s answers %s", name, got)
-		}
-	}
-	if got, _ := m.try(t, `tar -xOf /opt/v0.2.0/consentd-sidecar_*_image.tar |
+	day.scrapeAsPodMonitor(t)
+	day.follow(t, "6.", 0)
+
+	day.await(t, "ls /mnt/"+replicasNamespace+"/consentd-backups/*.backup")
+	day.follow(t, "7.", 0, 1, 2)
+
+	day.askReleasedSidecar(t)
+	day.withdrawAsShop(t)
+
+	if got, _ := day.try(t, `tar -xOf /opt/v0.2.0/consentd-sidecar_*_image.tar |
 		grep -ao '"Test":[^]]*'`); !strings.Contains(got, `"CMD","consentd-sidecar","--check-ready"`) {
 		t.Errorf("the image's health check is %q", got)
 	}
 }
 
-// start runs a container with the secrets of its pod.
-func (m *machine) start(t *testing.T, name, address string, p pod, c container) {
+func beginFirstDay(t *testing.T) *firstDay {
 	t.Helper()
-	secrets := map[string]string{}
-	for _, volume := range p.Volumes {
-		secrets[volume.Name] = volume.Secret.SecretName
+	day := &firstDay{page: readFile(t, "../..", chartFolder, "README.md"), shared: t.TempDir()}
+	helm := []byte(readFile(t, helmProgram(t)))
+	if err := os.WriteFile(filepath.Join(day.shared, "helm"), helm, 0o700); err != nil {
+		t.Fatal(err)
 	}
-	var script strings.Builder
-	for _, mount := range c.VolumeMounts {
-		if secret := secrets[mount.Name]; secret != "" {
-			fmt.Fprintf(&script, "install -D -m 440 -g 65532 -t /pods/%s%s /mnt/%s/*\n",
-				name, mount.MountPath, secret)
-		}
-	}
-	program, _, _ := strings.Cut(c.Image, ":")
-	args := strings.NewReplacer("$(POD_NAME)", name, "$(POD_NAMESPACE)", "default",
-		"=0.0.0.0:", "="+address+":", "=127.0.0.1:", "="+address+":",
-	).Replace("'" + strings.Join(c.Args, "' '") + "'")
-	fmt.Fprintf(&script, "setsid chroot --userspec=65532:65532 /pods/%s /usr/bin/%s %s "+
-		">/var/log/%[1]s.log 2>&1 </dev/null &\n", name, program, args)
-	m.run(t, script.String())
+
+	day.machine = newMachine(t, "node", day.shared)
+	day.shop = pod{name: "shop", namespace: shopNamespace, address: day.address(10)}
+	build(t, "v0.2.0")
+	day.run(t, `dpkg --install /opt/v0.2.0/consentd_*.deb
+		/mnt/helm lint --strict /opt/v0.2.0/consentd_*_chart.tgz
+		echo "export dist=/opt/v0.2.0 HOME=$(mktemp -d)" >/mnt/variables`)
+	return day
 }
 
-// podOf returns the pod template of the object of a kind in a manifest.
-func podOf(t *testing.T, manifest, kind string) pod {
+// follow runs blocks of commands of a step, as if all steps were typed into one shell.
+func (d *firstDay) follow(t *testing.T, step string, blocks ...int) string {
 	t.Helper()
-	objects := yaml.NewDecoder(strings.NewReader(manifest))
-	for {
-		var object struct {
-			Kind string
-			Spec struct{ Template struct{ Spec pod } }
+	adapt := strings.NewReplacer(
+		"ns=privacy", "ns="+replicasNamespace, "app_ns=shop", "app_ns="+shopNamespace,
+		// The forwarded ports.
+		"127.0.0.1:7433", d.address(1)+":7433", "127.0.0.1:7533", d.shop.address+":7433",
+		"# DENY", "|| test $? = 3 #",
+		// Without a requirement, bench fails on a busy machine.
+		"--duration 5s", "--duration 1s --warmup 0s --require 'p50<10s'",
+	)
+
+	lines := []string{readFile(t, "testdata/kubernetes.sh"), `. /mnt/variables; cd "$PWD"; set -a`}
+	for _, block := range blocks {
+		lines = append(lines, adapt.Replace(commands(t, d.page, step, block)))
+	}
+	lines = append(lines, "export -p >/mnt/variables")
+	return d.run(t, strings.Join(lines, "\n"))
+}
+
+// startReplicas runs the installed StatefulSet. As in Kubernetes, a name without a namespace can
+// only be resolved within that namespace.
+func (d *firstDay) startReplicas(t *testing.T) {
+	t.Helper()
+	manifest := readFile(t, d.shared, replicasNamespace, "chart.yaml")
+	set := objectsOf[workload](t, manifest)["StatefulSet/consentd"].Spec
+	if image := set.Template.Spec.Containers[0].Image; image != "registry.example.com/consentd:0.2.0" {
+		t.Errorf("the replicas have the image %s, which step 1 doesn't copy", image)
+	}
+
+	var shortNames, longNames strings.Builder
+	for i := range set.Replicas {
+		host := fmt.Sprintf("%s consentd-%d.%s", d.address(i+1), i, set.ServiceName)
+		fmt.Fprintln(&shortNames, host)
+		fmt.Fprintln(&longNames, host+"."+replicasNamespace+".svc")
+	}
+	d.shop.hosts = longNames.String()
+
+	for i := range set.Replicas {
+		replica := pod{
+			podSpec: set.Template.Spec, name: fmt.Sprint("consentd-", i), namespace: replicasNamespace,
+			address: d.address(i + 1), hosts: shortNames.String() + longNames.String(),
 		}
-		if err := objects.Decode(&object); errors.Is(err, io.EOF) {
-			t.Fatalf("the manifest has no %s", kind)
-		} else if err != nil {
-			t.Fatal(err)
-		}
-		if object.Kind == kind {
-			return object.Spec.Template.Spec
+		d.replicas = append(d.replicas, replica)
+		d.start(t, replica, replica.Containers[0])
+	}
+	for _, replica := range d.replicas {
+		d.await(t, "curl -sf http://"+replica.address+":7434/readyz")
+	}
+}
+
+func (d *firstDay) startShop(t *testing.T) {
+	t.Helper()
+	manifest := readFile(t, d.shared, shopNamespace, "shop.yaml")
+	d.shop.podSpec = objectsOf[workload](t, manifest)["Deployment/shop"].Spec.Template.Spec
+	d.start(t, d.shop, d.shop.InitContainers[0])
+	d.await(t, "curl -sf http://"+d.shop.address+":7434/readyz")
+}
+
+// scrapeAsPodMonitor tries the credentials of the installed PodMonitor. On loopback, the metrics
+// need none. So it uses them for the status, which has the same certificate and the same role.
+func (d *firstDay) scrapeAsPodMonitor(t *testing.T) {
+	t.Helper()
+	type secretKey struct{ Name, Key string }
+	type podMonitor struct {
+		Spec struct {
+			Endpoints []struct {
+				TLS struct {
+					ServerName string `yaml:"serverName"`
+					CA         struct{ Secret secretKey }
+				} `yaml:"tlsConfig"`
+				Authorization struct{ Credentials secretKey }
+			} `yaml:"podMetricsEndpoints"`
 		}
 	}
+	manifest := readFile(t, d.shared, replicasNamespace, "chart.yaml")
+	endpoint := objectsOf[podMonitor](t, manifest)["PodMonitor/consentd"].Spec.Endpoints[0]
+	file := func(s secretKey) string { return filepath.Join("/mnt", replicasNamespace, s.Name, s.Key) }
+
+	for _, replica := range d.replicas {
+		d.await(t, fmt.Sprintf(
+			"consentd cluster status --addr %s:7433 --ca %s --server-name %s --token-file %s",
+			replica.address, file(endpoint.TLS.CA.Secret), endpoint.TLS.ServerName,
+			file(endpoint.Authorization.Credentials)))
+
+		got := d.run(t, "curl -sS http://"+replica.address+":7434/metrics")
+		if !strings.Contains(got, "consentd_backup_interval_seconds 3600") {
+			t.Errorf("%s has no metric of scheduled backups:\n%.500s", replica.name, got)
+		}
+	}
+}
+
+// askReleasedSidecar runs a released sidecar.yaml with the new image, in the replicas' namespace.
+// Its answer also shows that the restore has kept Anna's withdrawal.
+func (d *firstDay) askReleasedSidecar(t *testing.T) {
+	t.Helper()
+	manifest := releasedFile(t, chartFolder+"/sidecar.yaml")
+	released := pod{
+		podSpec: objectsOf[workload](t, manifest)["Deployment/shop"].Spec.Template.Spec,
+		name:    "released", namespace: replicasNamespace,
+		address: d.address(11), hosts: d.replicas[0].hosts,
+	}
+	d.run(t, "cp -r /mnt/"+shopNamespace+"/consentd-sidecar /mnt/"+replicasNamespace)
+	d.start(t, released, released.InitContainers[0])
+
+	d.await(t, "consentd check anna@example.com newsletter/email "+
+		"--addr unix:///pods/released/run/consentd/consentd.sock | grep WITHDRAWN")
+}
+
+// withdrawAsShop runs the command line in the application's container, with nothing but its
+// variables and secrets.
+func (d *firstDay) withdrawAsShop(t *testing.T) {
+	t.Helper()
+	const root = "/pods/application"
+	application := d.shop.Containers[0]
+	application.Image = "consentd"
+	d.run(t, d.shop.unpack(application, root))
+
+	application.Args = []string{"record", "withdraw", "ben@example.com", "newsletter/email"}
+	d.run(t, d.shop.command(application, root))
+
+	application.Args = []string{"check", "ben@example.com", "newsletter/email"}
+	d.await(t, d.shop.command(application, root)+" | grep 'DENY.*WITHDRAWN'")
 }

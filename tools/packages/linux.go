@@ -111,7 +111,8 @@ func (r *release) writeSidecarFiles() error {
 // findDocuments lists the manual and the examples that it links to.
 func (r *release) findDocuments() error {
 	for _, pattern := range []string{
-		"docs/*.md", "deploy/README.md", "deploy/*/*", "examples/shop/policy.yaml",
+		"docs/*.md", "deploy/README.md", "deploy/*/*.*", chartFolder + "/templates/*",
+		"examples/shop/policy.yaml",
 	} {
 		found, err := fs.Glob(os.DirFS(r.root), pattern)
 		if err != nil {

@@ -1,6 +1,6 @@
 // Packages builds what a release of consentd consists of: archives for Linux, macOS and Windows,
-// deb and rpm packages, a container image, packages of the clients for other languages, a
-// list of the libraries in it, and checksums of all.
+// deb and rpm packages, container images, a Helm chart, packages of the clients for other
+// languages, a list of the libraries in it, and checksums of all.
 //
 // Equal sources, versions and times give equal bytes: every file has the time of the commit,
 // belongs to root, and stands in a fixed order. "make packages" runs this program.
@@ -122,6 +122,9 @@ func (r *release) build(ctx context.Context) error {
 		if err := r.writeImage(images, program); err != nil {
 			return fmt.Errorf("image of %s: %w", program, err)
 		}
+	}
+	if err := r.writeChart(); err != nil {
+		return fmt.Errorf("chart: %w", err)
 	}
 	if err := r.writeClients(); err != nil {
 		return fmt.Errorf("clients: %w", err)

@@ -61,8 +61,8 @@ func TestPackagesAreReproducible(t *testing.T) {
 	first, second := build(t, "v0.2.0"), t.TempDir()
 	buildFrom(t, copySources(t), second, "v0.2.0")
 	want, got := readFile(t, first, "SHA256SUMS"), readFile(t, second, "SHA256SUMS")
-	if lines := strings.Count(want, "\n"); lines != 11 {
-		t.Errorf("%d files were built, and 11 are made for linux:\n%s", lines, want)
+	if lines := strings.Count(want, "\n"); lines != 12 {
+		t.Errorf("%d files were built, and 12 are made for linux:\n%s", lines, want)
 	}
 	if got != want {
 		t.Errorf("the second build differs:\n%sThe first:\n%s", got, want)
@@ -100,8 +100,13 @@ func copySources(t *testing.T) (copied string) {
 // releasedFile returns a file of the release ea9690f1.
 func releasedFile(t *testing.T, name string) string {
 	t.Helper()
+	return fileAt(t, "ea9690f1", name)
+}
+
+func fileAt(t *testing.T, release, name string) string {
+	t.Helper()
 	content, err := exec.CommandContext(
-		t.Context(), "git", "-C", "../..", "show", "ea9690f1:"+name,
+		t.Context(), "git", "-C", "../..", "show", release+":"+name,
 	).Output()
 	if err != nil {
 		t.Skipf("the release isn't in this clone: %v", err)

@@ -20,12 +20,13 @@ const deploy = "../../../deploy/"
 // TestDeployedSidecars validates the examples in deploy.
 func TestDeployedSidecars(t *testing.T) {
 	for name, of := range map[string]struct {
-		socket string
+		listen []string
 		args   []string
 	}{
-		"systemd": {"unix:///run/consentd-sidecar/consentd.sock",
+		"systemd": {[]string{"unix:///run/consentd-sidecar/consentd.sock"},
 			append(unitArgs(t), "--config", deploy+"systemd/sidecar.yaml")},
-		"kubernetes": {"unix:///run/consentd/consentd.sock", manifestArgs(t)},
+		"kubernetes": {[]string{"unix:///run/consentd/consentd.sock", "127.0.0.1:7433"},
+			manifestArgs(t)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &sidecarConfig{}
@@ -51,7 +52,7 @@ func TestDeployedSidecars(t *testing.T) {
 			}
 			conn.Close()
 			if s.cacheSize != defaultCacheSize ||
-				!slices.Equal(s.endpoints.Listen, []string{of.socket}) {
+				!slices.Equal(s.endpoints.Listen, of.listen) {
 				t.Errorf("%+v", s)
 			}
 		})

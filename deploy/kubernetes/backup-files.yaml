@@ -1,0 +1,33 @@
+# A pod for reading scheduled backups, because the image of consentd has neither ls nor cat.
+# README.md has the commands. The chart doesn't install it.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: backup-files
+spec:
+  restartPolicy: Never
+  terminationGracePeriodSeconds: 1
+  automountServiceAccountToken: false
+  securityContext:
+    runAsNonRoot: true
+    # Only the replicas' user may read the files.
+    runAsUser: 65532
+    runAsGroup: 65532
+    seccompProfile:
+      type: RuntimeDefault
+  containers:
+    - name: files
+      image: busybox:1.37
+      command: [sleep, "86400"]
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities:
+          drop: [ALL]
+      volumeMounts:
+        - name: backups
+          mountPath: /backups
+          readOnly: true
+  volumes:
+    - name: backups
+      persistentVolumeClaim:
+        claimName: consentd-backups # or your backups.existingClaim

@@ -1,0 +1,180 @@
+{{- $members := list }}
+{{- range until (int .Values.replicas) }}
+  {{- $members = append $members (printf "consentd-%d.consentd-members:7433" .) }}
+{{- end -}}
+# Every pod gets the same flags. Its own name is the node's id, and part of its address.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: consentd
+  labels:
+    app.kubernetes.io/name: consentd
+spec:
+  serviceName: consentd-members
+  replicas: {{ .Values.replicas }}
+  # The first replica isn't ready before it has found the others: they have to start together.
+  podManagementPolicy: Parallel
+  # Pods are replaced one by one, each once the one before is ready. But an update that begins while a pod
+  # is down replaces another one all the same, which leaves one of three: look at "consentd cluster status"
+  # first. The disruption budget doesn't hold for updates.
+  updateStrategy:
+    type: {{ .Values.updateStrategy }}
+  # Clients that a replica refused wait some seconds before they try it again. The next replica goes away
+  # once they are back.
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: consentd
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: consentd
+    spec:
+      # 5 s of --shutdown-delay, 5 s to hand over leadership, 30 s for calls that run, and 15 s to close.
+      terminationGracePeriodSeconds: 60
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: consentd
+      {{- if ne .Values.spreadOverZones "none" }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ eq .Values.spreadOverZones "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: consentd
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: consentd
+          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          args:
+            - serve
+            - --data-dir=/var/lib/consentd/data
+            - --node-id=$(POD_NAME)
+            - --listen=0.0.0.0:7433
+            - --http-listen=0.0.0.0:7436
+            - --ops-listen=0.0.0.0:7434
+            - --raft-listen=0.0.0.0:7435
+            - --advertise=$(POD_NAME).consentd-members.$(POD_NAMESPACE).svc:7435
+            - --join={{ join "," $members }}
+            - --bootstrap-expect={{ .Values.replicas }}
+            - --pseudonym-key-file=/etc/consentd/key/pseudonym.key
+            - --callers=/etc/consentd/callers/callers.yaml
+            # One certificate for callers and for the other replicas.
+            - --tls-cert=/etc/consentd/tls/tls.crt
+            - --tls-key=/etc/consentd/tls/tls.key
+            - --peer-tls-cert=/etc/consentd/tls/tls.crt
+            - --peer-tls-key=/etc/consentd/tls/tls.key
+            - --peer-tls-ca=/etc/consentd/tls/ca.crt
+            # Kubernetes goes on sending calls to a pod for a moment after it has told it to stop.
+            - --shutdown-delay=5s
+            {{- if .Values.backups.enabled }}
+            - --backup-to=/backups
+            - --backup-every={{ .Values.backups.every }}
+            - --backup-keep={{ int .Values.backups.keep }}
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+          ports:
+            - name: grpc
+              containerPort: 7433
+            - name: http
+              containerPort: 7436
+            - name: ops
+              containerPort: 7434
+            - name: peers
+              containerPort: 7435
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: ops
+              scheme: HTTPS
+            periodSeconds: 2
+          livenessProbe:
+            httpGet:
+              path: /livez
+              port: ops
+              scheme: HTTPS
+            periodSeconds: 10
+            failureThreshold: 6
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: data
+              mountPath: /var/lib/consentd
+            - name: key
+              mountPath: /etc/consentd/key
+              readOnly: true
+            - name: tls
+              mountPath: /etc/consentd/tls
+              readOnly: true
+            - name: callers
+              mountPath: /etc/consentd/callers
+              readOnly: true
+            {{- if .Values.backups.enabled }}
+            - name: backups
+              mountPath: /backups
+            {{- end }}
+      volumes:
+        - name: key
+          secret:
+            secretName: {{ quote .Values.secrets.pseudonymKey }}
+            defaultMode: 0440
+        - name: tls
+          secret:
+            secretName: {{ quote .Values.secrets.tls }}
+            defaultMode: 0440
+        - name: callers
+          secret:
+            secretName: {{ quote .Values.secrets.callers }}
+            defaultMode: 0440
+        {{- if .Values.backups.enabled }}
+        - name: backups
+          persistentVolumeClaim:
+            claimName: {{ .Values.backups.existingClaim | default "consentd-backups" | quote }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

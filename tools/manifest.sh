@@ -1,0 +1,9 @@
+#!/bin/sh
+# Prints deploy/kubernetes/consentd.yaml: the chart with its default values.
+set -eu
+objects=$(.tools/helm template consentd deploy/kubernetes --set image.tag=latest)
+
+echo '# A cluster of three replicas. "make generate" renders this file from the chart: change templates/ instead.'
+echo '# In your own copy, replace the image by that of your registry, as README.md says.'
+# Versions of Helm differ in their blank lines.
+printf '%s\n' "$objects" | sed -e '/^# Source: /d' -e '/^$/d'

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+)
+
+// chartFolder is the Helm chart, below the root of the checkout.
+const chartFolder = "deploy/kubernetes"
+
+// chartFiles are the patterns of the chart's files beside Chart.yaml. They leave out any keys and
+// callers that somebody has made in the folder.
+var chartFiles = []string{
+	".helmignore", "README.md", "values.yaml", "values.schema.json", "templates/*",
+	"consentd.yaml", "sidecar.yaml", "backup-files.yaml",
+}
+
+var appVersion = regexp.MustCompile(`(?m)^appVersion: .*$`)
+
+// writeChart packs the Helm chart, without needing Helm. The usual name of such an archive,
+// consentd-VERSION.tgz, belongs to the package for npm.
+func (r *release) writeChart() error {
+	folder := filepath.Join(r.root, chartFolder)
+	description, err := r.describeChart(folder)
+	if err != nil {
+		return err
+	}
+
+	entries := []entry{{name: "consentd/Chart.yaml", source: description, mode: 0o644}}
+	for _, pattern := range chartFiles {
+		names, err := fs.Glob(os.DirFS(folder), pattern)
+		if err != nil {
+			return err
+		}
+		if len(names) == 0 {
+			return fmt.Errorf("%s has no %s", folder, pattern)
+		}
+		for _, name := range names {
+			entries = append(entries, entry{
+				name: path.Join("consentd", name), source: filepath.Join(folder, name), mode: 0o644,
+			})
+		}
+	}
+	return r.writeTarGz("consentd_"+r.plainVersion()+"_chart.tgz", entries)
+}
+
+// describeChart writes a Chart.yaml that names the images of this release, and returns its path.
+func (r *release) describeChart(folder string) (string, error) {
+	text, err := os.ReadFile(filepath.Join(folder, "Chart.yaml"))
+	if err != nil {
+		return "", err
+	}
+	text = appVersion.ReplaceAllLiteral(text, fmt.Appendf(nil, "appVersion: %q", r.plainVersion()))
+
+	description := filepath.Join(r.scratch, "Chart.yaml")
+	return description, os.WriteFile(description, text, 0o600)
+}

@@ -1,0 +1,42 @@
+# Stand-ins for the commands that need a cluster. A namespace is a folder below /mnt, with a folder for each secret and
+# claim, and the applied manifests.
+
+# helm renders what it would install.
+helm() {
+	if [ "$1" = install ]; then
+		shift
+		/mnt/helm template "$@" >"/mnt/$4/chart.yaml"
+	else
+		/mnt/helm "$@"
+	fi
+}
+
+kubectl() (
+	folder=/mnt/default
+	if [ "$1" = -n ]; then
+		folder=/mnt/$2
+		shift 2
+	fi
+
+	case "$1 $2" in
+	"create namespace") mkdir "/mnt/$3" ;;
+	"create secret")
+		mkdir "$folder/$4"
+		for flag; do
+			case $flag in --from-file=*) cp "${flag#*=}" "$folder/$4/" ;; esac
+		done
+		;;
+	"apply -f") cp "$3" "$folder/" ;;
+	"exec backup-files")
+		shift 3
+		claim=$(awk '$1 == "claimName:" { print $2 }' "$folder/backup-files.yaml")
+		ln -sfn "$folder/$claim" /backups
+		"$@"
+		;;
+	"rollout status" | "port-forward "* | "wait "* | "delete pod") ;;
+	*)
+		echo "no stand-in for kubectl $*" >&2
+		return 1
+		;;
+	esac
+)
