@@ -109,7 +109,7 @@ func TestColumnsWithoutNamesAreRefused(t *testing.T) {
 func TestRowNumbersAreNoIDs(t *testing.T) {
 	for _, list := range []string{
 		"\"id\",\"note\"\n\"5\",4101,\n\"9\",4102,\n",
-		"\"id\";\"note\"\n\"1\";\"c-7\";\n\"2\";\"c-8\";\n",
+		"\"id\";\"note\"\n\"5\";\"c-7\";\n\"9\";\"c-8\";\n",
 		"\"email\",\"note\"\n\"1\",\"al@example.com\",\n",
 	} {
 		hasText(t, list, listError(t, onlyIDs, list), "row.names = FALSE")
@@ -120,20 +120,22 @@ func TestRowNumbersAreNoIDs(t *testing.T) {
 }
 
 func TestOptOutsWithoutHeader(t *testing.T) {
-	o := Options{Format: Auto, Permission: "recommendations",
-		AllRows: consentv1.EventKind_EVENT_KIND_OBJECTED}
-	for _, ids := range []string{"4201 4202", "7 4202.0", "c-1 c-2", "4201"} {
-		equal(t, ids, idsOf(readList(t, o, strings.ReplaceAll(ids, " ", "\n"))), ids)
-	}
+	o := allObjected
+	hasText(t, "no column", listError(t, o, "4201\n4202\n"), `write the line "id" above it`)
 
-	for first, rest := range map[string]string{"4201": "\n4202\n", "c-1": ",DE\nc-2,AT\n"} {
+	for first, rest := range map[string]string{
+		"4201": "\nc-2\n", "7": "\n", "c-9": "\nc-10\n", "c-1": ",DE\nc-2,AT\n",
+	} {
 		o.Column = first
 		hasText(t, first, listError(t, o, first+rest), "no row names the columns")
 	}
 
-	// pandas numbers the columns that have no names.
-	o.Column = "1"
-	equal(t, "pandas", idsOf(readList(t, o, "0,1\nDE,4201\n")), "4201")
+	for name, list := range map[string]string{
+		"0": "0\nab12\n", "1": "0,1\nDE,ab12\n", "2": "1,2\nDE,ab12\n", "col1": "col1\nab12\n",
+	} {
+		o.Column = name
+		equal(t, list, idsOf(readList(t, o, list)), "ab12")
+	}
 }
 
 func TestEventWithMisnamedKindIsNoContact(t *testing.T) {

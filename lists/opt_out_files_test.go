@@ -3,7 +3,6 @@ package lists
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -40,11 +39,9 @@ func TestRowsAmongOptOutsAreReadOrRefused(t *testing.T) {
 					hasText(t, name+": "+tt.content, err, name)
 					continue
 				}
-				want := "al@example.com 4033"
-				if strings.Contains(tt.content, "4034") {
-					want += " 4034"
-				}
-				equal(t, name+": "+tt.content, idsOf(readAll(t, openList(t, o, path))), want)
+				rows := readAll(t, openList(t, o, path))
+				equal(t, name+": "+tt.content, rows[len(rows)-1].Subject, "4033")
+				equal(t, name+": rows", len(rows), 2)
 			}
 		}
 	}
