@@ -174,6 +174,7 @@ func TestJavaClientWithUnreliableServers(t *testing.T) {
 
 	t.Run("unusable addresses are refused", func(t *testing.T) {
 		java.expect(t, "connect unix:///run/consentd.sock", "write it like localhost:7433")
+		java.expect(t, "connect localhost", "write it like localhost:7433")
 		java.expect(t, "connect 127.0.0.1.invalid:7433", "needs TLS")
 	})
 

@@ -26,7 +26,7 @@ public final class Check implements AutoCloseable {
   private static final Duration SHORT_TIMEOUT = Duration.ofMillis(50);
   /** The time for connect, check and withdraw. */
   private static final Duration LONG_TIMEOUT = Duration.ofSeconds(10);
-  /** The time after which a withdrawal is sent again, to the next server. */
+  /** The time after which a call is sent again, to the next server. */
   private static final Duration ATTEMPT_TIMEOUT = Duration.ofSeconds(2);
   /** The pause before another attempt to connect, or to withdraw. */
   private static final Duration PAUSE = Duration.ofMillis(200);
@@ -91,7 +91,7 @@ public final class Check implements AutoCloseable {
     return consentd;
   }
 
-  /** Returns within 50 ms. It is false for a denial, without an id, and without an answer. */
+  /** Waits up to 50 ms. It is false for a denial, without an id, and without an answer. */
   public boolean allowed(String subject, String permission) {
     return allowed(subject, permission, SHORT_TIMEOUT);
   }
@@ -158,18 +158,23 @@ public final class Check implements AutoCloseable {
 
   /** Asks the servers in order. Each but the last gets half of the time, in case it hangs. */
   private Permission askAny(CheckRequest question, Deadline end) {
-    List<ManagedChannel> connected = servers.stream().filter(Check::isReady).toList();
-    List<ManagedChannel> candidates = connected.isEmpty() ? servers : connected;
-
+    List<ManagedChannel> candidates = candidates();
     int last = candidates.size() - 1;
     for (ManagedChannel server : candidates.subList(0, last)) {
+      Deadline half = Deadline.after(end.timeRemaining(NANOSECONDS) / 2, NANOSECONDS);
       try {
-        return ask(server, question, Deadline.after(end.timeRemaining(NANOSECONDS) / 2, NANOSECONDS));
+        return ask(server, question, half.minimum(deadlineAfter(ATTEMPT_TIMEOUT)));
       } catch (StatusRuntimeException error) {
         if (!isTransient(error)) throw error;
       }
     }
     return ask(candidates.get(last), question, end);
+  }
+
+  /** Returns the connected servers, or all if there is none. */
+  private List<ManagedChannel> candidates() {
+    List<ManagedChannel> connected = servers.stream().filter(Check::isReady).toList();
+    return connected.isEmpty() ? servers : connected;
   }
 
   private static Permission ask(Channel server, CheckRequest question, Deadline end) {
@@ -196,8 +201,9 @@ public final class Check implements AutoCloseable {
   private WriteEventsResponse write(WriteEventsRequest request) {
     Deadline end = deadlineAfter(LONG_TIMEOUT);
     for (int attempt = 0; ; attempt++) {
+      List<ManagedChannel> candidates = candidates();
       try {
-        return RecordServiceGrpc.newBlockingStub(servers.get(attempt % servers.size()))
+        return RecordServiceGrpc.newBlockingStub(candidates.get(attempt % candidates.size()))
             .withDeadline(end.minimum(deadlineAfter(ATTEMPT_TIMEOUT)))
             .writeEvents(request);
       } catch (StatusRuntimeException error) {
@@ -216,7 +222,8 @@ public final class Check implements AutoCloseable {
   }
 
   private static void validateAddress(String address, String ca) {
-    if (address.isEmpty() || address.startsWith("unix:") || address.matches("https?://.*")) {
+    boolean lacksPort = address.isEmpty() || isLoopback(address + ":0");
+    if (lacksPort || address.matches("(unix|https?):/.*")) {
       throw new IllegalArgumentException(
           "\"" + address + "\" isn't a port of the gRPC API: write it like localhost:7433");
     }
