@@ -21,7 +21,7 @@ func (f *Endpoints) writeReadyFile(ready ReadyOutput) error {
 	if err != nil {
 		return err
 	}
-	target, err := resolveReadyFile(f.config.readyFile)
+	target, err := f.resolveReadyFile()
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (f *Endpoints) RemoveReadyFile() error {
 	if f.config.readyFile == "" {
 		return nil
 	}
-	target, err := resolveReadyFile(f.config.readyFile)
+	target, err := f.resolveReadyFile()
 	if err != nil {
 		return err
 	}
@@ -51,12 +51,14 @@ func (f *Endpoints) RemoveReadyFile() error {
 }
 
 // resolveReadyFile refuses a path with other data, such as a key that was named by mistake.
-func resolveReadyFile(path string) (userpath.Target, error) {
+func (f *Endpoints) resolveReadyFile() (userpath.Target, error) {
+	path := f.config.readyFile
 	target, err := userpath.Resolve(path)
 	if err != nil {
 		return target, fmt.Errorf("--ready-file: %w", err)
 	}
 	if target.HoldsData() && !isReadyFile(target) {
+		f.config.readyFile = "" // the shutdown has nothing to remove, and nothing to report again
 		return target, cli.UsageErrorf("--ready-file %s exists, and isn't a ready file: choose "+
 			"another name, or delete it", path)
 	}
