@@ -25,7 +25,7 @@ spec:
         fsGroup: 2000
       initContainers:
         - name: consentd
-          image: consentd-sidecar:latest # write your registry and a version: see README.md
+          image: consentd-sidecar:latest # with your registry and version: see README.md
           restartPolicy: Always
           args:
             # All replicas, each by its own name, which is looked up for each connection: a pod that comes back
@@ -91,7 +91,7 @@ spec:
               readOnly: true
       containers:
         - name: shop
-          image: shop # yours
+          image: shop # yours, with its own securityContext
           env:
             # Every language can use the port. Go is faster with unix:///run/consentd/consentd.sock.
             - name: CONSENTD_ADDR

@@ -63,7 +63,7 @@ backups:
   every: 1h
   keep: 72
   size: 50Gi
-  # A storage class that offers ReadWriteMany, such as NFS.
+  # A storage class that offers ReadWriteMany, such as NFS. It can't be changed later.
   className: ""
   # A claim of your own with ReadWriteMany, instead of size and className.
   existingClaim: ""

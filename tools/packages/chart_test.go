@@ -88,6 +88,7 @@ func TestChartValues(t *testing.T) {
 			`kubernetes.io/metadata.name operator: In values: ["shop","007"] ports:`},
 		{"image: {repository: 'r.example:5000/c', tag: '1.10'}", "image: r.example:5000/c:1.10"},
 		{"image: {pullSecrets: [pull]}", `imagePullSecrets: - name: "pull"`},
+		{"replicas: 1", ".svc:7435 - --bootstrap-expect=1"}, // serve would refuse --join
 		{"replicas: 5", "replicas: 5"},
 		{"replicas: 5", ",consentd-4.consentd-members:7433 - --bootstrap-expect=5"},
 		{"storage: {size: 1Ti, className: ssd}", `"ssd" resources: requests: storage: 1Ti`},

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -30,7 +31,7 @@ func TestKubernetesByThePage(t *testing.T) {
 	day := beginFirstDay(t)
 	day.follow(t, "1.", 1)
 	day.follow(t, "2.", 0)
-	day.follow(t, "3.", 0, 1)
+	day.follow(t, "3.", 0, 1, 2, 3)
 	day.startReplicas(t)
 	day.follow(t, "4.", 0, 1)
 
@@ -149,7 +150,7 @@ func (d *firstDay) scrapeAsPodMonitor(t *testing.T) {
 	}
 	manifest := readFile(t, d.shared, replicasNamespace, "chart.yaml")
 	endpoint := objectsOf[podMonitor](t, manifest)["PodMonitor/consentd"].Spec.Endpoints[0]
-	file := func(s secretKey) string { return filepath.Join("/mnt", replicasNamespace, s.Name, s.Key) }
+	file := func(s secretKey) string { return path.Join("/mnt", replicasNamespace, s.Name, s.Key) }
 
 	for _, replica := range d.replicas {
 		d.await(t, fmt.Sprintf(

@@ -75,7 +75,9 @@ spec:
             - --ops-listen=0.0.0.0:7434
             - --raft-listen=0.0.0.0:7435
             - --advertise=$(POD_NAME).consentd-members.$(POD_NAMESPACE).svc:7435
+            {{- if gt (len $members) 1 }}
             - --join={{ join "," $members }}
+            {{- end }}
             - --bootstrap-expect={{ .Values.replicas }}
             - --pseudonym-key-file=/etc/consentd/key/pseudonym.key
             - --callers=/etc/consentd/callers/callers.yaml

@@ -3,8 +3,8 @@
 
 # helm renders what it would install.
 helm() {
-	if [ "$1" = install ]; then
-		shift
+	if [ "$1 $2" = "upgrade --install" ]; then
+		shift 2
 		/mnt/helm template "$@" >"/mnt/$4/chart.yaml"
 	else
 		/mnt/helm "$@"
