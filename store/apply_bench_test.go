@@ -154,9 +154,9 @@ func BenchmarkApplyLinked(b *testing.B) {
 			}
 			link := f.command(Key{})
 			link.Write.Events = linkEvents(0, group...)
-			f.applySecondRules(link)
+			f.apply(link)
 			for b.Loop() {
-				f.applySecondRules(f.command(group[f.ids%size],
+				f.apply(f.command(group[f.ids%size],
 					event(consent.Withdrawn, 0, benchPermissions[f.ids%4])))
 			}
 		})

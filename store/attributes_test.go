@@ -55,12 +55,12 @@ func TestCorrectedFact(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{}))
-			f.applyBy(consent.SixthRules, f.command(nthKey(1), granted(0, "games")))
+			f.apply(f.command(nthKey(1), granted(0, "games")))
 			for i, e := range tt.events {
 				if e.Kind == consent.Retracted {
 					e = retractionOf(0, history(t, f.store, nthKey(1))[i].Event)
 				}
-				f.applyBy(consent.SixthRules, f.command(nthKey(1), e))
+				f.apply(f.command(nthKey(1), e))
 			}
 			last := tt.events[len(tt.events)-1].Attributes
 			is := f.record(nthKey(1)).Expand(f.store.Head().Tenants[testTenant].Names).Attributes
@@ -85,7 +85,7 @@ func TestRetractedWithItsDate(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
 	write := func(e consent.Event) consent.State {
-		f.applyBy(consent.SixthRules, f.command(nthKey(1), e))
+		f.apply(f.command(nthKey(1), e))
 		return f.consent("games").State
 	}
 	no := event(consent.Withdrawn, firstStamp-hour, "games")
@@ -206,14 +206,14 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{}))
 			f.mustPutPolicy(shopPolicy(t, 1), "")
-			f.applyBy(consent.SixthRules, f.command(nthKey(1), child))
+			f.apply(f.command(nthKey(1), child))
 			for i, events := range tt.entries {
 				c := f.command(nthKey(1), events...)
 				if tt.imports != nil {
 					c.Write.Import, c.Write.ImportNumber = true, tt.imports[i]
 					c.Write.Rows = make([]uint64, len(events))
 				}
-				f.applyBy(consent.SixthRules, c)
+				f.apply(c)
 			}
 			check := func(when string, s *Store, key Key) {
 				t.Helper()

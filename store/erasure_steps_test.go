@@ -56,7 +56,7 @@ func TestGuardianInSteps(t *testing.T) {
 		bare, retractionOf(0, bare), full, event(consent.Erased, 0), event(consent.Unsuppressed, 0),
 		granted(0, "newsletter/email"), confirmed,
 	} {
-		f.applyBy(consent.NewestRules, f.command(nthKey(1), e))
+		f.apply(f.command(nthKey(1), e))
 		for f.store.NextDue() <= f.stamp {
 			f.apply()
 		}

@@ -39,7 +39,7 @@ func TestFoldedWithoutHistory(t *testing.T) {
 				}
 			}
 			if commands := l.commands(); len(commands) > 0 {
-				f.applyBy(consent.NewestRules, commands...)
+				f.apply(commands...)
 			}
 			if key := nthKey(uint64(l.draw(8, "studied"))); len(f.record(key)) > 0 {
 				if err := s.studyOne(t.Context(), s.state.Load(), key); err != nil {
@@ -76,11 +76,11 @@ func TestErasedInSteps(t *testing.T) {
 			case 0, 1:
 				erasure := KeyedEvent{nthKey(0), event(consent.Erased, f.stamp+1)}
 				l.written = append(l.written, erasure)
-				f.applyBy(consent.NewestRules, f.command(erasure.Key, erasure.Event))
+				f.apply(f.command(erasure.Key, erasure.Event))
 			case 2:
 				f.replaceBy(t, consent.NewestRules, uint64(i+1), snapshotOf(t, s)) //nolint:gosec // small
 			default:
-				f.applyBy(consent.NewestRules, l.commands()...)
+				f.apply(l.commands()...)
 			}
 			f.applyLog(whole, f.index())
 			for _, p := range s.Head().Tenants[testTenant].Policy.Permissions {
@@ -113,7 +113,7 @@ func TestRepeatedNo(t *testing.T) {
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir(), FS: vfs.Default}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 	write := func(events ...consent.Event) Result {
-		return f.applyBy(consent.NewestRules, f.command(nthKey(1), events...))[0]
+		return f.apply(f.command(nthKey(1), events...))[0]
 	}
 	write(granted(0, "newsletter/email"))
 	var repeated consent.Event
@@ -156,7 +156,7 @@ func TestRepeatedNo(t *testing.T) {
 	measure("a link", func() Result {
 		w := f.command(Key{})
 		w.Write.Events = linkEvents(0, nthKey(1), nthKey(2))
-		return f.applyBy(consent.NewestRules, w)[0]
+		return f.apply(w)[0]
 	})
 	if state := f.consent("newsletter/email").State; state == consent.StateGiven {
 		t.Error("an erased consent counts")

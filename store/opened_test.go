@@ -85,7 +85,7 @@ func TestOpensNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{}))
-			if r := f.applyBy(consent.NewestRules, Command{Policy: &PolicyCommand{
+			if r := f.apply(Command{Policy: &PolicyCommand{
 				Tenant: testTenant, RequestID: f.id(), Document: []byte(openedPolicy),
 			}})[0]; r.Err != nil {
 				t.Fatal(r.Err)
@@ -94,7 +94,7 @@ func TestOpensNothing(t *testing.T) {
 			for i, events := range tt.events {
 				c := f.command(Key{})
 				c.Write.Events = append([]KeyedEvent{}, events...)
-				if r := f.applyBy(consent.NewestRules, c)[0]; r.Err != nil {
+				if r := f.apply(c)[0]; r.Err != nil {
 					t.Fatal(r.Err)
 				}
 				p := f.store.Head().Tenants[testTenant].Policy.Permission(tt.permission)

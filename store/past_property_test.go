@@ -83,7 +83,7 @@ func (h *pastHistory) step() {
 		h.undo(rapid.SampledFrom(h.imports).Draw(h.rt, "undone"))
 	case kind <= 5:
 		c := h.command(Key{})
-		if r := h.applyBy(consent.NewestRules, Command{Policy: &PolicyCommand{
+		if r := h.apply(Command{Policy: &PolicyCommand{
 			Tenant: testTenant, RequestID: c.Write.RequestID,
 			Document: []byte(rapid.SampledFrom(pastPolicies).Draw(h.rt, "policy")),
 		}})[0]; r.Err != nil {
@@ -116,7 +116,7 @@ func (h *pastHistory) writeAny(imported bool) {
 			c.Write.Rows = append(c.Write.Rows, uint64(i+1))
 		}
 	}
-	h.applyBy(consent.NewestRules, c)
+	h.apply(c)
 	for i := range c.Write.Events {
 		kind := c.Write.Events[i].Event.Kind
 		h.erased = h.erased || kind == consent.Erased

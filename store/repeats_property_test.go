@@ -43,7 +43,7 @@ func TestRepeatedAtNight(t *testing.T) {
 		}
 		defer closeStore(t, s)
 		f := newFeeder(t, s)
-		if r := f.applyBy(consent.NewestRules, Command{Policy: &PolicyCommand{
+		if r := f.apply(Command{Policy: &PolicyCommand{
 			Tenant: testTenant, RequestID: f.id(), Document: []byte(repeatedPolicy),
 		}})[0]; r.Err != nil {
 			rt.Fatal(r.Err)
@@ -56,7 +56,7 @@ func TestRepeatedAtNight(t *testing.T) {
 
 func (f *feeder) repeatOne(rt *rapid.T, key Key) {
 	yes := true
-	f.applyBy(consent.NewestRules, f.command(key, granted(0, "news/email", "stock/email"), consent.Event{
+	f.apply(f.command(key, granted(0, "news/email", "stock/email"), consent.Event{
 		Kind: consent.AttributesSet, Evidence: consent.Evidence{Source: "shop"},
 		Attributes: consent.Attributes{Relationship: consent.RelationshipCustomer, AddressFromSale: &yes,
 			OptOutNoticeGiven: &yes},
@@ -83,7 +83,7 @@ func (f *feeder) repeatOne(rt *rapid.T, key Key) {
 				e = retractionOf(0, of.Event)
 			}
 		}
-		if f.applyBy(consent.NewestRules, f.command(key, e))[0].Err == nil {
+		if f.apply(f.command(key, e))[0].Err == nil {
 			sent = append(sent, e)
 		}
 	}

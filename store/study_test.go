@@ -34,7 +34,7 @@ func TestStudyGrown(t *testing.T) {
 		for i := range batch {
 			batch[i] = historyKinds["withdrawals in turns"](i, l.stamp+1+consent.Time(i))
 		}
-		l.applyBy(consent.NewestRules, l.command(nthKey(1), batch...))
+		l.apply(l.command(nthKey(1), batch...))
 	}
 }
 
@@ -56,7 +56,7 @@ func TestStudy(t *testing.T) {
 		for i := range events {
 			events[i] = next(i)
 		}
-		f.applyBy(consent.NewestRules, f.command(nthKey(1), events...))
+		f.apply(f.command(nthKey(1), events...))
 	}
 	f.store.state.Load().known.forget(nthKey(1))
 	if err := f.store.Study(t.Context()); err != nil || f.store.state.Load().known.of[nthKey(1)] == nil {
@@ -78,7 +78,7 @@ func TestStudy(t *testing.T) {
 			pieces := 0
 			ctx := pieceContext{t.Context(), func() {
 				if pieces++; pieces == 2 && c.between != nil {
-					f.applyBy(consent.NewestRules, f.command(nthKey(1), *c.between))
+					f.apply(f.command(nthKey(1), *c.between))
 				}
 			}}
 			if err := f.store.studyOne(ctx, st, nthKey(1)); err != nil || (pieces > 3) != c.goesOn {
@@ -87,7 +87,7 @@ func TestStudy(t *testing.T) {
 			if isKnown := st.known.of[nthKey(1)] != nil; isKnown != c.isKnown {
 				t.Errorf("known: %t, want %t", isKnown, c.isKnown)
 			}
-			f.applyBy(consent.NewestRules, f.command(nthKey(1), next(0)))
+			f.apply(f.command(nthKey(1), next(0)))
 		})
 	}
 	if !f.replaysAlike() {
