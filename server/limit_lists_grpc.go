@@ -29,6 +29,8 @@ type receiver struct {
 
 	into    any // the message that is being decoded
 	refusal error
+
+	job decodingJob // of the current request; kept here, so that it needs no allocation
 }
 
 // receive decodes the next request, unless it is too large.
@@ -81,7 +83,8 @@ func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 
 // unmarshalPaced is Unmarshal for a request that gives way to checks.
 func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
-	job := newDecodingJob(r.ctx, c.pacer, r.method)
+	r.job = newDecodingJob(r.ctx, c.pacer, r.method)
+	job := &r.job
 	defer job.loop.End()
 
 	whole := make([]byte, 0, data.Len())

@@ -54,8 +54,8 @@ type decodingJob struct {
 	hasBegun bool
 }
 
-func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) *decodingJob {
-	job := &decodingJob{ctx: ctx, pacer: p}
+func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) decodingJob {
+	job := decodingJob{ctx: ctx, pacer: p}
 	switch method {
 	case consentv1.PermissionService_BatchCheck_FullMethodName:
 		// A batch with long consent strings may still be a check. So it waits for a slot only once
