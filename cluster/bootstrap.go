@@ -112,7 +112,7 @@ func (b *bootstrapper) join(ctx context.Context, members []peerInfo) (wait strin
 	switch {
 	case err == nil:
 		return "", nil
-	case b.node.failStop.err() != nil:
+	case b.node.failStop.err() != nil, errors.Is(err, ErrOutdatedPeer):
 		return "", err
 	case !errors.Is(err, consent.ErrMembership):
 		b.refusedSince = time.Time{}

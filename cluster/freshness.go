@@ -47,6 +47,8 @@ type freshnessProof struct {
 	// duringLoss is true if lost writes were known at asOf. Their restore may be later than asOf, so
 	// the proof doesn't show that this replica has applied it.
 	duringLoss bool
+	// migrating is true if the replicas had yet to agree on one state after an upgrade.
+	migrating bool
 }
 
 // A proof is renewed roundsPerBound times within the staleness bound, and a query for the read
@@ -69,6 +71,7 @@ type readIndexReplica interface {
 	// waitApplied waits until the store has applied an index.
 	waitApplied(context.Context, uint64) error
 	LostWrites() error // why the cluster lacks acknowledged writes, or nil
+	isMigrating() bool // see Node.Migrating
 	warnHigherBound()  // called after the first proof
 }
 
@@ -135,6 +138,7 @@ func (l *readIndexLoop) runRound(ctx context.Context) error {
 		// The bound is no newer than the state that the readers of the proof see.
 		err = l.publish(freshnessProof{
 			asOf: began, bound: l.replica.stalenessBound(), duringLoss: duringLoss,
+			migrating: l.replica.isMigrating(),
 		})
 	}
 	r.End(err)

@@ -319,6 +319,9 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		report.Warnings = append(report.Warnings, fmt.Sprint(text))
 		return true
 	})
+	if warning := n.agreementWarning(); warning != "" {
+		report.Warnings = append(report.Warnings, warning)
+	}
 	slices.Sort(report.Warnings)
 	if load := n.load.Load(); load != nil {
 		report.Load = (*load)()

@@ -51,6 +51,12 @@ func (n *Node) joinVia(ctx context.Context, members []peerInfo) (clusterID strin
 	case binding.state != stateNew:
 		return "", binding.refuseOther(n.dir.nodeID)
 	}
+	peers := mapped(members, func(m peerInfo) Peer {
+		return Peer{ID: m.GetNodeId(), Address: m.GetAddress()}
+	})
+	if err := n.refuseOutdatedPeers(ctx, clusterID, peers); err != nil {
+		return "", refuse("%w", err)
+	}
 	if err := n.registerVia(ctx, members, ""); err != nil {
 		return "", err
 	}

@@ -285,6 +285,14 @@ func (m *memberNotes) peers(inLog []raft.Server) (peers []Peer) {
 	return peers
 }
 
+// rulesOf returns the newest rules that a member has reported, and whether it has.
+func (m *memberNotes) rulesOf(id string) (consent.Rules, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	last, found := m.reported[id]
+	return last.rules, found
+}
+
 // olderThan returns why members may not know the rules, sorted. It is called for each write.
 func (m *memberNotes) olderThan(rules consent.Rules, members []raft.Server) (reasons []string) {
 	m.mu.Lock()

@@ -195,13 +195,11 @@ func (n *Node) announceStart(
 	return remembering, refusal
 }
 
-// announceStartTo returns nil if a member remembers a start, or runs a version that remembers none.
+// announceStartTo returns nil if a member remembers a start.
 func (n *Node) announceStartTo(ctx context.Context, m member, start []byte) error {
 	switch {
 	case m.report == nil:
 		return consent.ErrUnreached
-	case consent.Rules(m.report.GetRules()) < consent.SixthRules:
-		return nil
 	case start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], start):
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/store"
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 )
@@ -158,6 +159,7 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 	if err := copyDatabases(original.fs, o.DataDir, copied.DataDir, original.fs.Link); err != nil {
 		return nil, dataDirError(err)
 	}
+	r.pseudonyms = readOwnKey(original)
 	if err = r.openDatabases(); err == nil {
 		err = r.checkDatabases()
 	}
@@ -169,6 +171,17 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 			dataDirError(err))
 	}
 	return r, nil
+}
+
+// readOwnKey returns the pseudonym key in a data directory. If the key is kept elsewhere, it returns
+// the zero key, with which the store migrates nothing.
+func readOwnKey(dir *dataDir) store.Pseudonymizer {
+	text, _ := dir.read(keyFile)
+	key, err := parseKey(dir.join(keyFile), text)
+	if err != nil {
+		return store.Pseudonymizer{}
+	}
+	return store.NewPseudonymizer(key)
 }
 
 // replay applies the log, and describes the result. It applies all entries: see BackUpStopped.

@@ -137,7 +137,8 @@ func (n *Node) Stats() Stats {
 	if newest := n.snapshots.Latest(); newest != nil {
 		s.Covered = newest.Covers
 	}
-	s.Fresh, s.Age = n.Ready() == nil && n.LostWrites() == nil, -time.Second
+	s.Fresh = n.Ready() == nil && n.LostWrites() == nil && n.Migrating() == nil
+	s.Age = -time.Second
 	if p := n.freshness.proof.Load(); p != nil {
 		s.Age = n.options.Now().Sub(p.asOf)
 	}

@@ -177,7 +177,7 @@ func (n *Node) dataDirFlag() string {
 // announceStop tells the other members why this replica stops, within stopNoticeTimeout or
 // lossNoticeTimeout. It reads no disk, because that may hang.
 func (n *Node) announceStop(err error) {
-	if n.dir == nil || n.dir.binding().state != stateMember || errors.Is(err, ErrRemoved) {
+	if n.dir == nil || n.dir.binding().state != stateMember || isAny(err, ErrRemoved, ErrOutdatedPeer) {
 		return
 	}
 	note := &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}

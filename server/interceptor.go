@@ -172,7 +172,7 @@ func (c *core) toStatus(ctx context.Context, method string, err error) *status.S
 		}
 	}
 	if s.Message() == consent.ErrStale.Error() {
-		s = cmp.Or(c.lossStatus(), s)
+		s = cmp.Or(c.lossStatus(), c.migrationStatus(), s)
 	}
 	var library interface{ GRPCStatus() *status.Status }
 	switch {

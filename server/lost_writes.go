@@ -37,6 +37,19 @@ func (c *core) lossStatus() *status.Status {
 	}
 }
 
+// migrationStatus returns the status of a STALE that is due to an upgrade, or nil. Views aren't
+// fresh then either, but that ends by itself.
+func (c *core) migrationStatus() *status.Status {
+	state, reports := c.State.(interface{ Migrating() error })
+	if !reports {
+		return nil
+	}
+	if err := state.Migrating(); err != nil {
+		return statusOf(err)
+	}
+	return nil
+}
+
 // despiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It is
 // for reads that decide nothing. Commands read records and histories after an opt-out, and operators
 // need them to find what is missing.

@@ -68,6 +68,13 @@ func (c *changeLog) reset(head *consent.Head) {
 	c.start, c.base = head.Revision.Index, head.Revision.Index
 }
 
+// forgetBefore makes all subscribers that haven't reached a head begin anew.
+func (c *changeLog) forgetBefore(head *consent.Head) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reset(head)
+}
+
 // record adds a subject to the changes of the entry being applied.
 func (c *changeLog) record(index uint64, tenant uint32, key Key) {
 	c.pending = append(c.pending, recordChange{index, tenant, key.Bucket()})

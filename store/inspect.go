@@ -27,6 +27,7 @@ type Contents struct {
 	Events   int           // including events kept as evidence
 	Policies int           // all versions of all tenants
 	Rules    consent.Rules // that a replica must know to restore the stream
+	Outdated int           // records of outdated rules: see MigrateStream
 }
 
 // TenantContents describes a tenant in a snapshot stream.
@@ -90,6 +91,9 @@ func (i *inspector) add(key, value []byte) (err error) {
 		if i.words, err = decodeRecordValue(i.words, key, value); err == nil {
 			i.recordTenants[consent.Record(i.words).Tenant()] = struct{}{}
 			i.contents.Rules = max(i.contents.Rules, consent.Record(i.words).FoldedBy())
+			if isOutdated(i.words) {
+				i.contents.Outdated++
+			}
 			if consent.Record(i.words).HasLinks() {
 				i.toggleLinked(key)
 			}

@@ -142,19 +142,21 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 
 // settings are immutable replicated values that are read without a lock.
 type settings struct {
-	keyCheck [16]byte
-	keyed    bool
-	learners learners
-	nextDue  consent.Time
+	keyCheck  [16]byte
+	keyed     bool
+	learners  learners
+	nextDue   consent.Time
+	agreement Agreement
 }
 
 func (st *state) publishSettings(l learners) {
 	now := &settings{
 		keyCheck: st.meta.keyCheck, keyed: st.meta.hasKeyCheck, learners: l, nextDue: st.nextDue,
+		agreement: st.agreement,
 	}
 	old := st.settings.Load()
 	if old == nil || old.keyed != now.keyed || old.nextDue != now.nextDue ||
-		!maps.Equal(old.learners, l) {
+		old.agreement != now.agreement || !maps.Equal(old.learners, l) {
 		st.settings.Store(now)
 	}
 }

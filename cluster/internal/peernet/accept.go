@@ -102,7 +102,7 @@ func (m *Mux) receive(raw net.Conn) {
 func (m *Mux) checkPreface(p preface) error {
 	me := m.identity.Load()
 	switch {
-	case me == nil:
+	case me == nil, me.onlyDials:
 		return errNotReady
 	case p.cluster != me.clusterID:
 		return fmt.Errorf("node %s belongs to cluster %s, but this replica to cluster %s: check "+

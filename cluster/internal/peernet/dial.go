@@ -94,3 +94,9 @@ func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn,
 	}
 	return conn, err
 }
+
+// DialAs lets a replica that doesn't run yet call the members of a cluster. Their connections are
+// refused until SetIdentity.
+func (m *Mux) DialAs(clusterID, nodeID string) {
+	m.identity.Store(&identity{clusterID: clusterID, nodeID: nodeID, onlyDials: true})
+}

@@ -96,7 +96,10 @@ type connInfo struct {
 	certs *peerCerts // nil without TLS, and before its handshake is complete
 }
 
-type identity struct{ clusterID, nodeID string }
+type identity struct {
+	clusterID, nodeID string
+	onlyDials         bool // connections of other replicas are still refused
+}
 
 // Open listens for connections of other replicas. It refuses them until a node sets its
 // identity. Without TLS it returns ErrPlaintext for any address except loopback, unless

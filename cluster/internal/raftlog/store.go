@@ -255,6 +255,11 @@ func (s *Store) DeleteRange(lowest, highest uint64) error {
 			return nil
 		}
 	}
+	return s.Discard(lowest, highest)
+}
+
+// Discard removes entries at either end of the log, whatever Retention would keep.
+func (s *Store) Discard(lowest, highest uint64) error {
 	s.recent.remove(lowest, highest)
 	if err := s.commit(func(b *pebble.Batch) error {
 		return b.DeleteRange(entryKey(lowest), append(entryKey(highest), 0), nil)

@@ -79,24 +79,45 @@ func OpenStore(o Options) (*Store, error) {
 				return nil, err
 			}
 		}
-		if !strings.HasSuffix(name, markerSuffix) {
+	}
+
+	newest, err := ReadLatest(fs, dir)
+	if err != nil {
+		return nil, err
+	}
+	ss.newest.Store(newest)
+	err = ss.removeOld()
+	return ss, err
+}
+
+// ReadLatest returns the newest snapshot in a directory, or nil. It changes no file.
+func ReadLatest(fs vfs.FS, dir string) (newest *Info, err error) {
+	names, err := fs.List(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, name := range names {
+		id, isMarker := strings.CutSuffix(name, markerSuffix)
+		if !isMarker {
 			continue
 		}
-		contents, err := durable.ReadFile(fs, ss.path(name))
+		path := fs.PathJoin(dir, name)
+		contents, err := durable.ReadFile(fs, path)
 		if err != nil {
 			return nil, err
 		}
 		info, err := decodeSnapshot(contents)
 		if err != nil {
-			return nil, fmt.Errorf("the snapshot %s %w", ss.path(name), err)
+			return nil, fmt.Errorf("the snapshot %s %w", path, err)
 		}
-		info.Meta.ID = strings.TrimSuffix(name, markerSuffix)
-		if newest := ss.Latest(); newest == nil || newest.olderThan(info) {
-			ss.newest.Store(info)
+
+		info.Meta.ID = id
+		if newest == nil || newest.olderThan(info) {
+			newest = info
 		}
 	}
-	err = ss.removeOld()
-	return ss, err
+	return newest, nil
 }
 
 // olderThan reports whether another snapshot is newer: at a later index, or at the same with more.

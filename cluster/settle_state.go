@@ -1,0 +1,215 @@
+package cluster
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// Replicas that have met outdated rules may have different states: see store.Agreement. One of them
+// then sends its state through the log, as it would send a backup. So all replicas switch at one
+// index, also those that are down or run the last release, and blocking events are written meanwhile.
+//
+// After an upgrade from an outdated release, any record may differ. Those replicas answer no check
+// until then. During an upgrade from the last release, only the writes differ that it has made by the
+// first rules, and checks go on.
+
+const (
+	// agreementInterval is the time after which a replica looks whether its state is settled.
+	agreementInterval = 100 * time.Millisecond
+	// settleDelay is the pause before a follower sends its state, and after a failure. The leader goes
+	// first, because its old version has most likely applied the whole log.
+	settleDelay = 3 * time.Second
+)
+
+var errMigrating = apierrors.WithText(consent.ErrStale, "the replicas were upgraded from an older "+
+	"release, and answer no check until they have the same records. That ends by itself: try again")
+
+// Migrating returns a consent.ErrStale while this replica answers no check, because it might allow
+// what another one denies. That happens once, after an upgrade from a release before the last one.
+// The replica is Ready meanwhile, so that opt-outs reach it.
+func (n *Node) Migrating() error {
+	if n.started.Load() && n.isMigrating() {
+		return errMigrating
+	}
+	return nil
+}
+
+func (n *Node) isMigrating() bool {
+	return n.store.Agreement() == store.Migrated && len(n.servers()) > 1
+}
+
+// agreementWarning returns the warning of an unsettled replica for the cluster's status, or nothing.
+func (n *Node) agreementWarning() string {
+	switch {
+	case n.store.Agreement() == store.Settled, len(n.servers()) == 1:
+		return ""
+	case n.store.Agreement() == store.Migrated:
+		return "upgraded from an older release: no check is answered until all replicas have the " +
+			"same records, which takes a leader"
+	default:
+		return "applied writes of an older release: some records may differ until this replica has " +
+			"sent its own to the others. If that doesn't happen, start or remove the members that " +
+			"are down"
+	}
+}
+
+// noteMigration marks the state as migrated if an outdated release has had the cluster until now. It
+// runs before the start is recorded, so that a kill in between repeats it.
+func (n *Node) noteMigration() error {
+	hadOutdatedMember := slices.ContainsFunc(*n.lastMembers.Load(), func(s raft.Server) bool {
+		rules, hasReported := n.notes.rulesOf(string(s.ID))
+		return hasReported && rules < consent.OldestRules
+	})
+	wasMixed := hadOutdatedMember && n.store.Agreement() == store.Deviating
+
+	if n.dir.isFromOutdatedRelease() || wasMixed {
+		return n.store.SetAgreement(store.Migrated)
+	}
+	return nil
+}
+
+// stateSettler makes all replicas agree on one state if this one's may differ.
+type stateSettler struct {
+	node      *Node
+	dueSince  time.Time // since when nobody has been sending a state; zero if none is needed
+	hasFailed bool
+}
+
+func (s *stateSettler) check(ctx context.Context) {
+	n := s.node
+	_, isRestoring := n.store.RestoreProgress()
+	if n.store.Agreement() == store.Settled || isRestoring || n.Ready() != nil {
+		s.dueSince = time.Time{}
+		return
+	}
+
+	if s.dueSince.IsZero() {
+		s.dueSince = time.Now()
+	}
+	goesFirst := n.leads() && !s.hasFailed
+	if !goesFirst && time.Since(s.dueSince) < settleDelay {
+		return
+	}
+
+	err := n.settleState(ctx)
+	s.dueSince = time.Time{}
+	s.hasFailed = err != nil
+	if err != nil && ctx.Err() == nil {
+		n.log.Warn("failed to send the records to the other replicas, retrying", "error", err)
+	}
+}
+
+// settleState gives all replicas the state of this one, unless another replica is faster.
+func (n *Node) settleState(ctx context.Context) error {
+	// The rest of the log may have further outdated commands, or the state of another replica.
+	if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
+		return err
+	}
+	if n.store.Agreement() == store.Settled {
+		return nil
+	}
+	if len(n.servers()) == 1 { // a later member gets a snapshot: see withholdOutdatedLog
+		return n.store.SetAgreement(store.Settled)
+	}
+
+	began := time.Now()
+	sender := &restoreSender{
+		node: n, rules: n.rules.newestKnown(),
+		command: store.RestoreCommand{Epoch: randomEpoch(), Replace: true},
+	}
+	revision, err := sender.sendOwnState(ctx)
+	if err != nil {
+		sender.abort(ctx)
+		if errors.Is(err, consent.ErrRestoring) {
+			return nil
+		}
+		return err
+	}
+
+	n.log.Info("sent the records to the other replicas", "index", revision.Index,
+		"took", time.Since(began).Round(time.Millisecond))
+	return nil
+}
+
+// sendOwnState begins a restore, and then sends the state that the restore replaces. So no write
+// falls between the two. It returns consent.ErrRestoring if another replica was faster.
+func (s *restoreSender) sendOwnState(ctx context.Context) (consent.Revision, error) {
+	n := s.node
+	first, err := s.step(ctx, store.RestorePiece, nil)
+	if err != nil {
+		return consent.Revision{}, err
+	}
+	if err := n.store.WaitApplied(ctx, first.Index); err != nil {
+		return consent.Revision{}, err
+	}
+	if n.store.Agreement() == store.Settled {
+		return consent.Revision{}, consent.ErrRestoring
+	}
+
+	n.log.Info("sending the records to the other replicas")
+	snapshot, err := n.store.ReplacedSnapshot(s.command.Epoch)
+	if err != nil {
+		return consent.Revision{}, err
+	}
+	if err := errors.Join(s.sendSnapshot(ctx, snapshot), snapshot.Close()); err != nil {
+		return consent.Revision{}, err
+	}
+	return s.finish(ctx)
+}
+
+// sendSnapshot sends the pieces of a snapshot, and sets the command's checksum.
+func (s *restoreSender) sendSnapshot(ctx context.Context, snapshot *store.Snapshot) error {
+	stream, pipe := io.Pipe()
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		_, err := snapshot.WriteTo(pipe)
+		_ = pipe.CloseWithError(err) // it never fails
+	})
+	defer writing.Wait()
+	defer stream.Close() //nolint:errcheck // it never fails, and ends the writing
+
+	sum := sha256.New()
+	if err := s.sendPieces(ctx, io.TeeReader(stream, sum)); err != nil {
+		return err
+	}
+	s.command.Sum = [sha256.Size]byte(sum.Sum(nil))
+	return nil
+}
+
+// withholdOutdatedLog makes sure that a new member gets a snapshot if the log has outdated commands.
+// By applying them, it would come to another state, and send that to all others. Raft sends a
+// snapshot if the first entry is gone.
+func (n *Node) withholdOutdatedLog(ctx context.Context) error {
+	if first, _ := n.logs.Bounds(); first != 1 {
+		return nil
+	}
+
+	// A long log isn't searched to its end, because a snapshot is the faster way then anyway.
+	giveUp := time.Now().Add(time.Second)
+	errFound := errors.New("the log may have an outdated entry")
+	err := n.logs.Verify(1, func(entry *raft.Log) error {
+		isOutdated := entry.Type == raft.LogCommand && store.IsOutdatedEntry(entry.Data)
+		if isOutdated || time.Now().After(giveUp) {
+			return errFound
+		}
+		return nil
+	})
+	if !errors.Is(err, errFound) {
+		return err
+	}
+
+	if _, err := n.TakeSnapshot(ctx); err != nil {
+		return err
+	}
+	return n.logs.Discard(1, 1)
+}

@@ -1,0 +1,122 @@
+package store
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+)
+
+// A release that corrects the fold has the rules of the release before it too. Once all replicas
+// know the new rules, the leader has all records folded again through the log. A record that gets an
+// event earlier is folded again at that time.
+
+// RefoldCommand folds the histories of some subjects again, because older rules folded them in
+// another way: see consent.Record.NeedsRefold.
+type RefoldCommand struct {
+	Subjects []Key
+}
+
+// rulesOf returns the rules by which the entry folds a subject's events. A record never returns to
+// older rules.
+func (e *entryTxn) rulesOf(s *pendingSubject) consent.Rules {
+	return max(consent.OldestRules, min(e.rules, consent.NewestRules), s.record.FoldedBy())
+}
+
+func (e *entryTxn) applyRefold(c *RefoldCommand) Result {
+	tenants := e.tenantsByNumber()
+	for _, key := range c.Subjects {
+		e.refoldOlder(key, tenants)
+	}
+	return Result{Revision: e.revision(), Stamp: e.now}
+}
+
+// refoldOlder folds a subject's history again if its record needs that, and reports whether it did.
+func (e *entryTxn) refoldOlder(key Key, tenants map[uint32]*consent.Tenant) bool {
+	s := e.subject(key)
+	t, found := tenants[s.record.Tenant()]
+	if !found || !s.record.NeedsRefold(e.rulesOf(s)) {
+		return false
+	}
+
+	in := e.foldContext(key, s, t)
+	if e.refoldLong(key, s, in) {
+		return true
+	}
+	if e.loadToFold(key, s, false) != nil {
+		return false
+	}
+	s.refold(e.plainEvents(s.history), in)
+	return true
+}
+
+// refoldLong folds a history one event after the other, if all events together would take much
+// memory. It reports whether it did.
+func (e *entryTxn) refoldLong(key Key, s *pendingSubject, in consent.FoldContext) bool {
+	if s.loaded || e.hasEvidence(key, s) {
+		return false
+	}
+	e.loadTogether(maxLateHistory, key)
+	if s.loaded {
+		return false
+	}
+
+	l := e.newStudy(key)
+	isEnough, _ := l.read(e, s, in, readsAll)
+	if isEnough {
+		s.record = l.record
+		s.setKnown(&l.knownHistory)
+	}
+	return isEnough
+}
+
+// trackRules records whether there are records folded by older rules.
+func (st *state) trackRules(r consent.Record) {
+	if !st.mayNeedRefold.Load() && r.NeedsRefold(consent.NewestRules) {
+		st.mayNeedRefold.Store(true)
+	}
+}
+
+// MayNeedRefold reports whether SubjectsToRefold may find subjects.
+func (s *Store) MayNeedRefold() bool { return s.state.Load().mayNeedRefold.Load() }
+
+// HasOlderFolds reports whether there are records that older rules folded. It reads all records.
+func (s *Store) HasOlderFolds() (found bool) {
+	st := s.state.Load()
+	if !st.mayNeedRefold.Load() {
+		return false
+	}
+
+	loop := s.options.Pacer.Loop()
+	st.memory.Each(func(_ Key, words []uint64) bool {
+		loop.Pace()
+		found = consent.Record(words).NeedsRefold(consent.NewestRules)
+		return !found
+	})
+	return found
+}
+
+// SubjectsToRefold returns up to limit subjects with records that older rules folded.
+// They are in key order and follow after. next is the start of the next page, or nil if there is
+// none. A page may be empty, because one call scans a limited number of records. The subjects of a
+// page must be folded again before the next page is requested.
+func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *Key, err error) {
+	err = s.withState(func(st *state) error {
+		subjects, next, err = subjectsToRefold(st.ledger.db, consent.NewestRules, after, limit)
+		if err == nil {
+			st.mayNeedRefold.Store(next != nil || len(subjects) > 0)
+		}
+		return err
+	})
+	return subjects, next, err
+}
+
+func subjectsToRefold(
+	from pebble.Reader, by consent.Rules, after *Key, limit int,
+) (subjects []Key, next *Key, err error) {
+	next, err = scanRecords(from, after, func(key Key, r consent.Record) bool {
+		if r.NeedsRefold(by) {
+			subjects = append(subjects, key)
+		}
+		return len(subjects) < limit
+	})
+	return subjects, next, err
+}
