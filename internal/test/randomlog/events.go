@@ -1,0 +1,244 @@
+package randomlog
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+// policyFormat is a policy that all rules accept, with settings that vary.
+const policyFormat = `notice: {current: 3, min_material: %d}
+purposes:
+  news:
+    direct_marketing: true
+    channels:
+      email: {bases: [consent, existing_customer], double_opt_in: %t}
+      phone: {bases: [consent]%s}
+      post: {bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+  ads: {bases: [consent], profiling_for_marketing: true, direct_marketing: true, channels: {web: }}
+  crm: {bases: [contract], necessary_for_contract: true}
+`
+
+func oneOf[T any](l *Log, values ...T) T { return values[l.random.IntN(len(values))] }
+
+func (l *Log) oneIn(n int) bool { return l.random.IntN(n) == 0 }
+
+func (l *Log) key() store.Key { return Key(l.random.IntN(l.IDs)) }
+
+func (l *Log) policy() store.Command {
+	limit := oneOf(l, "", ", expires_after: 1y", ", dormant_after: 2d")
+	if l.Rules >= consent.SixthRules && l.oneIn(4) {
+		limit = ", once: true"
+	}
+
+	document := fmt.Appendf(nil, policyFormat, oneOf(l, 1, 2), l.oneIn(2), limit)
+	_, err := consent.ParsePolicyBy(document, l.Rules)
+	l.fail(err)
+
+	return store.Command{
+		Policy: &store.PolicyCommand{Tenant: Tenant, RequestID: l.requestID(), Document: document},
+	}
+}
+
+// events returns the events of one write.
+func (l *Log) events() (events []store.KeyedEvent) {
+	key := l.key()
+	if l.Rules >= consent.SecondRules {
+		switch percent := l.random.IntN(100); {
+		case percent < 7:
+			return l.link()
+		case percent < 11:
+			return []store.KeyedEvent{{Key: key, Event: l.event(consent.Unlinked)}}
+		case percent < 19:
+			return []store.KeyedEvent{l.Retraction(key)}
+		}
+	}
+
+	for range oneOf(l, 1, 1, 2, 4) {
+		events = append(events, l.newOrRepeated(key))
+		if l.oneIn(3) {
+			key = l.key()
+		}
+	}
+	return events
+}
+
+// link returns the events that link two or three ids of a group of four, so that people stay small.
+func (l *Log) link() (events []store.KeyedEvent) {
+	const group = 4
+	first := l.random.IntN(l.IDs/group) * group
+	members := l.random.Perm(group)[:oneOf(l, 2, 2, 3)]
+	slices.Sort(members)
+
+	link := consent.Event{Kind: consent.Linked, OccurredAt: l.time()}
+	for _, member := range members {
+		link.Linked = append(link.Linked, Key(first+member))
+	}
+	for _, key := range link.Linked {
+		events = append(events, store.KeyedEvent{Key: key, Event: link})
+	}
+	return events
+}
+
+// Retraction returns the retraction of an event in an id's history. If the history is empty, the
+// retraction names an unknown event.
+func (l *Log) Retraction(key store.Key) store.KeyedEvent {
+	history, _, err := l.Store.History(key, consent.HistoryPage{Limit: 1000})
+	l.fail(err)
+
+	retraction := consent.Retraction{Of: consent.EventID{1}, Reason: "mistake", Author: "desk"}
+	if len(history) > 0 {
+		mistake := oneOf(l, history...).Event
+		retraction.Of = mistake.ID()
+	}
+	return store.KeyedEvent{
+		Key: key, Event: consent.Event{Kind: consent.Retracted, Retraction: retraction},
+	}
+}
+
+// newOrRepeated returns a new event about an id, or a recent event again, as a nightly sync does.
+func (l *Log) newOrRepeated(key store.Key) store.KeyedEvent {
+	if len(l.sent) == 0 || !l.oneIn(4) {
+		event := store.KeyedEvent{Key: key, Event: l.event(l.kind())}
+		l.sent = append(l.sent, event)
+		return event
+	}
+
+	again := oneOf(l, l.sent[max(0, len(l.sent)-60):]...)
+	if l.oneIn(2) {
+		again.Event.OccurredAt = 0
+	}
+	if l.oneIn(5) {
+		again.Key = key
+	}
+	return again
+}
+
+// kind returns a kind of event that concerns one id, and that all rules know.
+func (l *Log) kind() consent.EventKind {
+	if l.oneIn(2) {
+		return consent.Granted + consent.EventKind(l.random.IntN(int(consent.Erased)))
+	}
+	return oneOf(l, consent.Granted, consent.Granted, consent.Granted, consent.Granted,
+		consent.AttributesSet, consent.AttributesSet, consent.Confirmed, consent.Used,
+		consent.Withdrawn)
+}
+
+// time returns no time, a time that many events share, or a past or future time.
+func (l *Log) time() consent.Time {
+	switch percent := l.random.IntN(100); {
+	case percent < 40:
+		return 0
+	case percent < 55:
+		return l.stamp - l.stamp%(4*day)
+	case percent < 92:
+		return l.stamp - oneOf(l, 0, second, minute, 10*minute, day, 20*day, 400*day)
+	default:
+		return l.stamp + oneOf(l, 2*second, minute, day)
+	}
+}
+
+// event draws events of a kind until one is valid, and known to the log's rules.
+func (l *Log) event(kind consent.EventKind) consent.Event {
+	for {
+		e := consent.Event{
+			Kind: kind, OccurredAt: l.time(), Undated: l.oneIn(8),
+			Scope: l.scope(), Evidence: l.evidence(),
+		}
+
+		switch kind {
+		case consent.Granted:
+			e.Terms = l.terms()
+		case consent.Objected, consent.ObjectionLifted:
+			e.Objection = consent.ObjectionKind(l.random.IntN(int(consent.ObjectionProfiling) + 1))
+		case consent.EvidenceAdded:
+			e.GrantAt = l.time()
+		case consent.AttributesSet:
+			e.Attributes = l.attributes()
+		default:
+		}
+
+		if consent.ValidateEvent(e) == nil && e.RequiredRules() <= l.Rules {
+			return e
+		}
+	}
+}
+
+func (l *Log) scope() consent.Scope {
+	switch l.random.IntN(8) {
+	case 0, 1:
+		return consent.Scope{}
+	case 2:
+		return consent.Scope{Purposes: []string{oneOf(l, "news", "ads")}}
+	case 3:
+		return consent.Scope{Channels: []string{oneOf(l, "email", "phone")}}
+	case 4:
+		return consent.Scope{Permissions: []string{"news/email", "news/phone"}}
+	case 5:
+		return consent.Scope{Permissions: []string{oneOf(l, "news/post", "ads/web", "crm", "x")}}
+	default:
+		return consent.Scope{Permissions: []string{oneOf(l, "news/email", "news/phone")}}
+	}
+}
+
+func (l *Log) evidence() consent.Evidence {
+	if l.oneIn(4) {
+		return consent.Evidence{}
+	}
+
+	evidence := consent.Evidence{
+		NoticeVersion: oneOf[uint32](l, 0, 1, 3, 3, 3),
+		Method:        consent.MethodWebForm,
+		Source:        oneOf(l, "shop", "shop", "crm"),
+		Reference:     oneOf(l, "", "form-1", "form-1", "form-2", "form-3"),
+	}
+	if l.oneIn(8) {
+		evidence.Method = oneOf(l, consent.MethodUnknown, consent.MethodBanner,
+			consent.MethodPhone, consent.MethodPreTicked)
+	}
+	if l.oneIn(10) {
+		evidence.NoticeHash = strings.Repeat("h", 32)
+	}
+	return evidence
+}
+
+func (l *Log) terms() consent.Terms {
+	terms := consent.Terms{Explicit: l.oneIn(5), OverridesRestriction: l.oneIn(10)}
+	if l.oneIn(8) {
+		terms.ValidFrom = l.stamp + oneOf(l, -day, minute, 30*day)
+	}
+	if l.oneIn(6) {
+		terms.ExpiresAt = l.stamp + oneOf(l, minute, 3*day, 400*day)
+	}
+	return terms
+}
+
+func (l *Log) attributes() consent.Attributes {
+	if l.oneIn(8) {
+		return consent.Attributes{GuardianAuthorised: new(l.oneIn(2))}
+	}
+
+	inMay := func(year uint16) consent.Date { return consent.Date{Year: year, Month: 5, Day: 1} }
+	return consent.Attributes{
+		BirthDate:          sometimes(l, consent.Date{}, inMay(1980), inMay(2018)),
+		Country:            sometimes(l, "", "DE", "AT"),
+		GuardianAuthorised: sometimes(l, true, false),
+		Relationship:       oneOf[consent.Relationship](l, 0, 0, 0, 1, 2, 2, 3),
+		AddressFromSale:    sometimes(l, true, true, false),
+		OptOutNoticeGiven:  sometimes(l, true, true, false),
+		ContractActive:     sometimes(l, true, false),
+		Business:           sometimes(l, true, false),
+		LastSale:           sometimes(l, consent.Date{}, inMay(2024), inMay(2026)),
+	}
+}
+
+// sometimes returns one of the values, or mostly nil.
+func sometimes[T any](l *Log, values ...T) *T {
+	if !l.oneIn(4) {
+		return nil
+	}
+	return new(oneOf(l, values...))
+}

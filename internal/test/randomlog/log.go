@@ -1,0 +1,285 @@
+// Package randomlog applies seeded random logs to a store, to compare versions of the store.
+//
+// The package uses only the exported API of release 216d0fa3, so that it also compiles in that
+// release's sources. After a change here, run store/testdata/released/record.sh.
+package randomlog
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+// Tenant is the tenant of all commands.
+const Tenant = "shop"
+
+const (
+	firstStamp consent.Time = 1_800_000_000_000
+	second     consent.Time = 1000
+	minute                  = 60 * second
+	day                     = 24 * 60 * minute
+)
+
+// Log draws entries and applies them at once, because later entries name what the store recorded.
+type Log struct {
+	Store   *store.Store
+	Rules   consent.Rules // of the next commands
+	IDs     int           // the next commands are about Key(0) to Key(IDs-1)
+	Entries [][]byte
+
+	random  *rand.Rand
+	stamp   consent.Time
+	sent    []store.KeyedEvent
+	imports []uint64 // the numbers of the imports that aren't undone
+	err     error    // the first failure of the store
+}
+
+// Open returns a store in memory with the state of a snapshot, or an empty store for nil.
+func Open(snapshot []byte) (*store.Store, error) {
+	s, err := store.Open(store.Options{Logger: slog.New(slog.DiscardHandler), Changes: 1024})
+	if err != nil || snapshot == nil {
+		return s, err
+	}
+	if err := s.Restore(bytes.NewReader(snapshot)); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// New begins a log after the store's last entry, with a new term and a policy.
+func New(s *store.Store, seed uint64, rules consent.Rules, ids int) *Log {
+	l := &Log{
+		Store: s, Rules: rules, IDs: ids,
+		random: rand.New(rand.NewPCG(seed, 0)),
+		stamp:  max(firstStamp, s.Head().Stamp),
+	}
+
+	start := store.TermStart{Term: s.Applied() + 1, Epoch: 1, Bound: 2 * time.Second}
+	l.Apply(store.Command{TermStart: &start})
+	l.Apply(l.policy())
+	return l
+}
+
+// Key returns the pseudonym of the n-th id. The pseudonyms are sorted by n.
+func Key(n int) store.Key {
+	return store.Key{uint64(n+1) << 52, uint64(n+1) * 0x9e3779b97f4a7c15}
+}
+
+// Err returns the first failure of the store. A refused command is no failure.
+func (l *Log) Err() error { return l.err }
+
+func (l *Log) fail(err error) {
+	if l.err == nil {
+		l.err = err
+	}
+}
+
+// Apply applies one entry, and returns the result of its first command.
+func (l *Log) Apply(commands ...store.Command) store.Result {
+	for i := range commands {
+		commands[i].Rules = l.Rules
+	}
+
+	// All times are whole seconds. Release 216d0fa3 rounds up the late confirmation of a form that
+	// linked ids share twice, and then refuses its own record.
+	l.stamp += second
+	entry := store.EncodeEntry(l.stamp, commands)
+	if l.Rules >= consent.SecondRules && l.oneIn(10) {
+		times := store.EntryTimes{Stamp: l.stamp, Now: l.stamp - second, DueBy: l.stamp - minute}
+		entry = store.EncodeClockedEntry(times, "random", commands)
+	}
+	l.Entries = append(l.Entries, entry)
+
+	results, err := l.Store.Apply(l.Store.Applied()+1, entry)
+	if err != nil {
+		l.fail(err)
+		return store.Result{Err: err}
+	}
+	return results[0]
+}
+
+// Run applies a number of random steps: writes, imports, undos and policies.
+func (l *Log) Run(steps int) {
+	for range steps {
+		l.stamp += oneOf(l, 0, 0, 0, 5*second, minute, 6*minute, day)
+		if l.oneIn(150) {
+			l.stamp += 1000 * day // so that retained evidence becomes due
+		}
+
+		switch percent := l.random.IntN(100); {
+		case percent < 2:
+			l.Apply(l.policy())
+		case percent < 10 && l.Rules >= consent.SecondRules:
+			l.importList()
+		case percent < 14 && len(l.imports) > 0:
+			l.undoImport()
+		case percent < 16:
+			repeated := l.Write(l.events()...)
+			l.Apply(repeated)
+			l.Apply(repeated)
+		case percent < 35:
+			l.Apply(l.Write(l.events()...), l.Write(l.events()...), l.Write(l.events()...))
+		default:
+			l.Apply(l.Write(l.events()...))
+		}
+	}
+}
+
+// Write returns a command that writes events, with a new request id.
+func (l *Log) Write(events ...store.KeyedEvent) store.Command {
+	return store.Command{Write: &store.WriteCommand{
+		Tenant: Tenant, RequestID: l.requestID(), Events: events, Caller: oneOf(l, "", "", "crm"),
+	}}
+}
+
+// requestID returns a UUIDv7 with the current time.
+func (l *Log) requestID() (id consent.RequestID) {
+	binary.BigEndian.PutUint64(id[:], uint64(l.stamp)<<16|7<<12)
+	binary.BigEndian.PutUint64(id[8:], 2<<62|uint64(len(l.sent))<<16|l.random.Uint64N(1<<16))
+	return id
+}
+
+func (l *Log) importList() {
+	var number uint64
+	if l.Rules >= consent.FourthRules && !l.oneIn(5) {
+		begun := l.Apply(store.Command{Import: &store.ImportCommand{Tenant: Tenant}})
+		l.fail(begun.Err)
+		number = uint64(begun.Stamp)
+		l.imports = append(l.imports, number)
+	}
+
+	var row uint64
+	for range oneOf(l, 1, 2) {
+		c := l.Write()
+		c.Write.Import = true
+		c.Write.ImportNumber = number
+		for range oneOf(l, 1, 3, 5) {
+			row++
+			c.Write.Rows = append(c.Write.Rows, row)
+			c.Write.Events = append(c.Write.Events, l.newOrRepeated(l.key()))
+		}
+		l.Apply(c)
+	}
+}
+
+func (l *Log) undoImport() {
+	i := l.random.IntN(len(l.imports))
+	undo := store.ImportCommand{Tenant: Tenant, Number: l.imports[i]}
+	l.imports = slices.Delete(l.imports, i, i+1)
+
+	subjects, err := l.Store.ImportedSubjects(Tenant, undo.Number, nil, l.IDs)
+	if errors.Is(err, consent.ErrUnknownImport) { // a restore has dropped the import
+		return
+	}
+	l.fail(err)
+
+	for _, subject := range subjects {
+		undo.Subjects = append(undo.Subjects, subject.Key)
+	}
+	l.Apply(store.Command{Import: &undo})
+}
+
+// lengthenHistory gives an id so many events that the store no longer reads all for each write.
+func (l *Log) lengthenHistory() {
+	key := l.key()
+	frequent := l.event(oneOf(l, consent.Used, consent.Granted, consent.Withdrawn))
+	frequent.OccurredAt = 0
+
+	for range 160 {
+		event := frequent
+		if l.oneIn(2) {
+			event = l.event(l.kind())
+		}
+		if event.Kind != consent.Erased {
+			l.Apply(l.Write(store.KeyedEvent{Key: key, Event: event}))
+		}
+	}
+}
+
+// Snapshot returns the store's state as a stream.
+func (l *Log) Snapshot() []byte {
+	snapshot, err := l.Store.Snapshot()
+	if err != nil {
+		l.fail(err)
+		return nil
+	}
+
+	var stream bytes.Buffer
+	_, err = snapshot.WriteTo(&stream)
+	l.fail(errors.Join(err, snapshot.Close()))
+	return stream.Bytes()
+}
+
+// Restore sends a snapshot through the log, with an opt-out after each step.
+func (l *Log) Restore(stream []byte, keepDenials bool) {
+	size := uint64(len(stream))
+	keepDenials = keepDenials && l.Rules >= consent.ThirdRules
+	steps := []store.RestoreCommand{
+		{Replace: true, KeepDenials: keepDenials, Size: size, Piece: stream[:size/2]},
+		{Offset: size / 2, Piece: stream[size/2:]},
+		{Step: store.RestoreVerify, Offset: size, Sum: sha256.Sum256(stream)},
+		{Step: store.RestoreFinish},
+	}
+
+	epoch := l.random.Uint64()
+	for _, step := range steps {
+		step.Epoch = epoch
+		l.fail(l.Apply(store.Command{Restore: &step}).Err)
+
+		kind := oneOf(l, consent.Withdrawn, consent.Objected, consent.Suppressed, consent.Erased)
+		l.Apply(l.Write(store.KeyedEvent{Key: l.key(), Event: l.event(kind)}))
+	}
+}
+
+// UpgradedIDs is the number of ids in the snapshot with which Hashes may begin.
+const UpgradedIDs = 40
+
+// Hashes applies the log of a seed by the sixth rules, and returns a line with the StateHash after
+// each phase. The log begins with a snapshot, or with an empty store for nil.
+func Hashes(seed uint64, snapshot []byte) (lines []string, err error) {
+	s, err := Open(snapshot)
+	if err != nil {
+		return nil, err
+	}
+
+	ids := []int{4, 12, 24}[seed%3]
+	if snapshot != nil {
+		ids = UpgradedIDs
+	}
+	l := New(s, seed, consent.SixthRules, ids)
+	hashAfter := func(phase string) {
+		sum, err := s.StateHash()
+		l.fail(err)
+		lines = append(lines, fmt.Sprintf("%d %s@%d %x", seed, phase, s.Applied(), sum[:8]))
+	}
+	hashAfter("start")
+
+	for round := range uint64(2) {
+		l.Run(50)
+		hashAfter("writes")
+		backup := l.Snapshot()
+
+		if seed%5 == round {
+			l.lengthenHistory()
+			hashAfter("long-history")
+		}
+		l.Run(40)
+		hashAfter("writes")
+
+		l.Restore(backup, !l.oneIn(3))
+		hashAfter("restore")
+	}
+
+	l.Run(30)
+	hashAfter("writes")
+	return lines, errors.Join(l.err, s.Close())
+}

@@ -1,0 +1,225 @@
+// Record writes the files of store/testdata/released into the current directory. The script there
+// runs it in the sources of release 216d0fa3, which applies commands by all six rules.
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/gob"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/randomlog"
+	"github.com/consentd/consentd/store"
+)
+
+func main() {
+	seeds := flag.Uint64("seeds", 16, "number of logs that begin with an empty store")
+	flag.Parse()
+
+	if err := record(*seeds); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func record(seeds uint64) error {
+	for rules := consent.FirstRules; rules <= consent.FifthRules; rules++ {
+		if err := recordOldLog(rules); err != nil {
+			return err
+		}
+	}
+
+	upgraded, err := upgradedSnapshot()
+	if err != nil {
+		return err
+	}
+	return errors.Join(
+		writeGob("upgraded.gob.gz", upgraded),
+		recordHashes("hashes-empty.txt", seeds, nil),
+		recordHashes("hashes-upgraded.txt", seeds/4, upgraded),
+	)
+}
+
+// recordHashes writes a paragraph of hashes for each seed.
+func recordHashes(name string, seeds uint64, snapshot []byte) error {
+	var paragraphs []string
+	for seed := range seeds {
+		lines, err := randomlog.Hashes(seed, snapshot)
+		if err != nil {
+			return fmt.Errorf("%s, seed %d: %w", name, seed, err)
+		}
+		paragraphs = append(paragraphs, strings.Join(lines, "\n")+"\n")
+	}
+	return os.WriteFile(name, []byte(strings.Join(paragraphs, "\n")), 0o600)
+}
+
+// upgradedSnapshot returns a state that the first to fifth rules wrote in turn, after its refold.
+// The upper half of its ids have records without facts, which the refold leaves in old formats.
+func upgradedSnapshot() ([]byte, error) {
+	s, err := randomlog.Open(nil)
+	if err != nil {
+		return nil, err
+	}
+
+	l := randomlog.New(s, 1000, consent.FirstRules, randomlog.UpgradedIDs/2)
+	next := l.IDs
+	for ; l.Rules <= consent.FifthRules; l.Rules++ {
+		l.Run(30)
+		for range 4 {
+			writeWithoutFacts(l, randomlog.Key(next))
+			next++
+		}
+	}
+
+	if err := refold(s); err != nil {
+		return nil, err
+	}
+	snapshot := l.Snapshot()
+
+	old := map[consent.Rules]int{}
+	for n := range randomlog.UpgradedIDs {
+		r := s.Record(randomlog.Key(n), new(store.Buffer))
+		if len(r) > 0 && r.FoldedBy() < consent.SixthRules {
+			old[r.FoldedBy()]++
+		}
+	}
+	log.Printf("records in old formats after the refold, by rules from 0: %v", old)
+	if len(old) < 3 {
+		return nil, errors.New("the refold has left too few old formats")
+	}
+	return snapshot, errors.Join(l.Err(), s.Close())
+}
+
+// writeWithoutFacts writes a withdrawal and its retraction. The first rules know no retraction, so
+// they get a confirmation without a consent.
+func writeWithoutFacts(l *randomlog.Log, key store.Key) {
+	event := store.KeyedEvent{Key: key}
+	event.Event.Scope.Permissions = []string{"news/email"}
+
+	if l.Rules == consent.FirstRules {
+		event.Event.Kind = consent.Confirmed
+		l.Apply(l.Write(event))
+		return
+	}
+
+	event.Event.Kind = consent.Withdrawn
+	l.Apply(l.Write(event))
+	l.Apply(l.Write(l.Retraction(key)))
+}
+
+// refold upgrades all records of older rules, as a leader does.
+func refold(s *store.Store) error {
+	for {
+		subjects, _, err := s.SubjectsToRefold(nil, 64)
+		if err != nil || len(subjects) == 0 {
+			return err
+		}
+
+		entry := store.EncodeEntry(s.Head().Stamp+1000, []store.Command{
+			{Refold: &store.RefoldCommand{Subjects: subjects}, Rules: consent.SixthRules},
+		})
+		if _, err := s.Apply(s.Applied()+1, entry); err != nil {
+			return err
+		}
+	}
+}
+
+// The types below have documented twins in store/old_logs_test.go, which can't import this package.
+type (
+	oldLog struct {
+		Keys        []store.Key
+		Entries     [][]byte
+		Middle, End oldState
+	}
+	oldState struct {
+		Index    uint64
+		Now      consent.Time
+		Snapshot []byte
+		Answers  []oldAnswers
+	}
+	oldAnswers struct {
+		Events    int
+		Decisions []consent.Decision
+	}
+)
+
+func recordOldLog(rules consent.Rules) error {
+	s, err := randomlog.Open(nil)
+	if err != nil {
+		return err
+	}
+	l := randomlog.New(s, 2000+uint64(rules), rules, 24)
+
+	l.Run(10)
+	backup := l.Snapshot()
+	l.Run(10)
+	l.Restore(backup, true)
+	l.Run(60)
+
+	// One log has more ids than a migration takes in one step.
+	if rules == consent.SecondRules {
+		l.IDs = 400
+		l.Run(400)
+	}
+
+	var old oldLog
+	for n := range l.IDs {
+		old.Keys = append(old.Keys, randomlog.Key(n))
+	}
+	if old.Middle, err = stateOf(l.Snapshot(), old.Keys); err != nil {
+		return err
+	}
+
+	l.Run(80)
+	if old.End, err = stateOf(l.Snapshot(), old.Keys); err != nil {
+		return err
+	}
+	old.Entries = l.Entries
+
+	name := fmt.Sprintf("rules-%d.gob.gz", rules-consent.FirstRules+1)
+	return errors.Join(l.Err(), s.Close(), writeGob(name, old))
+}
+
+// stateOf returns a snapshot with the answers that it gives after a refold.
+func stateOf(snapshot []byte, keys []store.Key) (oldState, error) {
+	s, err := randomlog.Open(snapshot)
+	if err != nil {
+		return oldState{}, err
+	}
+	state := oldState{Index: s.Applied(), Now: s.Head().Stamp + 1000, Snapshot: snapshot}
+	if err := refold(s); err != nil {
+		return oldState{}, err
+	}
+
+	permissions := s.Head().Tenants[randomlog.Tenant].Policy.Permissions
+	question := consent.Question{SimilarGoods: true}
+	for _, key := range keys {
+		events, _, err := s.History(key, consent.HistoryPage{Limit: 1000, IncludeRetained: true})
+		if err != nil {
+			return oldState{}, err
+		}
+
+		answers := oldAnswers{Events: len(events)}
+		r := s.Record(key, new(store.Buffer))
+		for i := range permissions {
+			decision := consent.Decide(&permissions[i], r, question, state.Now)
+			answers.Decisions = append(answers.Decisions, decision)
+		}
+		state.Answers = append(state.Answers, answers)
+	}
+	return state, s.Close()
+}
+
+func writeGob(name string, value any) error {
+	var file bytes.Buffer
+	compressor := gzip.NewWriter(&file)
+	if err := errors.Join(gob.NewEncoder(compressor).Encode(value), compressor.Close()); err != nil {
+		return err
+	}
+	return os.WriteFile(name, file.Bytes(), 0o600)
+}

@@ -1,0 +1,45 @@
+package store_test
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/internal/test/randomlog"
+	"github.com/consentd/consentd/store"
+)
+
+var releasedHashes = flag.String("released-hashes", "testdata/released",
+	"directory with the hashes that testdata/released/record.sh has written")
+
+// TestSameStateAsRelease applies random logs by the sixth rules. Each must lead to the state that
+// release 216d0fa3 reaches, or replicas would differ during a rolling upgrade.
+func TestSameStateAsRelease(t *testing.T) {
+	t.Parallel()
+	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
+
+	for name, snapshot := range starts {
+		text, err := os.ReadFile(filepath.Join(*releasedHashes, "hashes-"+name+".txt"))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for seed, want := range strings.Split(strings.TrimSpace(string(text)), "\n\n") {
+			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) {
+				t.Parallel()
+				got, err := randomlog.Hashes(uint64(seed), snapshot)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if diff := cmp.Diff(strings.Split(want, "\n"), got); diff != "" {
+					t.Errorf("hashes (-released +got):\n%s", diff)
+				}
+			})
+		}
+	}
+}
