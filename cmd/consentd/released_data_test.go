@@ -1,0 +1,171 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
+)
+
+// TestReleasedData opens the data directories and backups that each release has written. Every
+// replica must give the answers and events that 216d0fa3 gives for the same data. The script
+// testdata/releases/record.sh describes the data.
+func TestReleasedData(t *testing.T) {
+	t.Parallel()
+	releases := []string{released.First, released.Fifth}
+	if !testing.Short() {
+		releases = append(releases, released.Second, released.Third, released.Fourth)
+	}
+
+	// The releases take turns, because each needs seven processes.
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			recorded := filepath.Join("testdata", "releases", release)
+			dir := unpackRecorded(t, filepath.Join(recorded, "data.tar.gz"))
+			key := filepath.Join(dir, "pseudonym.key")
+
+			clusters := map[string]*clitest.Cluster{
+				"one":    launchRecorded(t, filepath.Join(dir, "one"), key, 1),
+				"three":  launchRecorded(t, filepath.Join(dir, "three"), key, 3),
+				"backup": launchRecorded(t, t.TempDir(), key, 3),
+			}
+
+			for _, name := range []string{"one", "three", "backup"} {
+				t.Run(name, func(t *testing.T) {
+					members := clusters[name].Members
+					for _, m := range members {
+						m.WaitReady(t)
+					}
+
+					if name == "backup" {
+						backup := filepath.Join(dir, "backup")
+						clitest.Must(t, members[0].Addr, "cluster", "restore", backup)
+					}
+
+					for _, m := range members {
+						checkRecorded(t, m, filepath.Join(recorded, name+".txt"))
+					}
+				})
+			}
+		})
+	}
+}
+
+func unpackRecorded(t *testing.T, archive string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	if out, err := exec.Command("tar", "-xzf", archive, "-C", dir).CombinedOutput(); err != nil {
+		t.Fatalf("unpacking %s: %v: %s", archive, err, out)
+	}
+	return dir
+}
+
+// launchRecorded starts replicas at new addresses, with the directories n1, n2 and so on in data.
+func launchRecorded(t *testing.T, data, key string, replicas int) *clitest.Cluster {
+	t.Helper()
+	c := clitest.Plain.NewCluster(t)
+	for range replicas {
+		c.Add(t)
+	}
+
+	for _, m := range c.Members {
+		m.Data = filepath.Join(data, m.ID)
+		m.Flags = []string{"--node-id", m.ID, "--pseudonym-key-file", key}
+		if replicas > 1 {
+			m.Flags = append(m.Flags, "--raft-listen", testnet.FreeAddress(t),
+				"--bootstrap-expect", fmt.Sprint(replicas), "--join", strings.Join(c.Addrs(), ","))
+		}
+		m.Launch(t)
+	}
+	return c
+}
+
+// checkRecorded compares a replica's answers and events with a file.
+func checkRecorded(t *testing.T, m *clitest.Member, file string) {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := strings.Split(strings.TrimSpace(string(text)), "\n")
+
+	var ids []string
+	for _, line := range want {
+		ids = append(ids, strings.Fields(line)[0])
+	}
+
+	ids = slices.Compact(ids)
+	got := describePeople(t, m, ids)
+
+	// A replica answers by older rules until the leader has refolded its records.
+	for began := time.Now(); !slices.Equal(want, got) && time.Since(began) < clitest.Timeout; {
+		got = describePeople(t, m, ids)
+	}
+
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("replica %s (-released +got):\n%s\nits log:\n%s", m.ID, diff, m.Log.Text.String())
+	}
+}
+
+// describePeople returns a sorted line for each answer and event. The lines have no revisions or
+// positions, because an upgrade may change them.
+func describePeople(t *testing.T, m *clitest.Member, ids []string) (lines []string) {
+	t.Helper()
+	type answers struct {
+		Decisions []struct{ Permission, Decision, Reason string }
+	}
+	type history struct {
+		Events []struct{ Event map[string]any }
+	}
+
+	// After this answer, the replica has applied the whole log.
+	waitForReply[answers](t, m, "check", ids[0], "--fully-consistent")
+
+	for _, id := range ids {
+		for _, d := range waitForReply[answers](t, m, "check", id).Decisions {
+			line := fmt.Sprintf("%s answer %s %s %s", id, d.Permission, d.Decision, d.Reason)
+			lines = append(lines, line)
+		}
+
+		for _, recorded := range waitForReply[history](t, m, "subject", "history", id).Events {
+			e := recorded.Event
+			fields := []any{e["occurred_at"], e["kind"], e["scope"], e["evidence"], e["attributes"]}
+			text, err := json.Marshal(fields)
+			if err != nil {
+				t.Fatal(err)
+			}
+			lines = append(lines, fmt.Sprintf("%s event %s", id, text))
+		}
+	}
+
+	slices.Sort(lines)
+	return lines
+}
+
+// waitForReply repeats a command until the replica answers it, and returns the decoded output.
+func waitForReply[T any](t *testing.T, m *clitest.Member, args ...string) T {
+	t.Helper()
+	const denied = 3 // the exit code of a check with a denial
+	args = append(args, "-o", "json")
+
+	for began := time.Now(); ; time.Sleep(clitest.PollInterval) {
+		got := clitest.Ask(t, m.Addr, args...)
+		if got.Code == 0 || got.Code == denied {
+			return clitest.Decode[T](t, got.Stdout)
+		}
+		if time.Since(began) > clitest.Timeout {
+			t.Fatalf("%s doesn't answer %v: %s\n%s", m.ID, args, got.Stderr, m.Log.Text.String())
+		}
+	}
+}
