@@ -20,7 +20,7 @@ func TestChecksum(t *testing.T) {
 		stamp += second
 		index++
 		for _, s := range to {
-			results, err := s.Apply(index, EncodeEntry(stamp, commands))
+			results, err := s.Apply(index, EncodeEntry(stamp, withRules(commands)))
 			for _, r := range results {
 				if err == nil {
 					err = r.Err

@@ -35,7 +35,7 @@ func TestFoldedWithoutHistory(t *testing.T) {
 				backup = snapshotOf(t, s)
 			case 1:
 				if backup != nil {
-					f.replaceBy(t, consent.NewestRules, uint64(i), backup) //nolint:gosec // small
+					f.replace(t, uint64(i), backup) //nolint:gosec // small
 				}
 			}
 			if commands := l.commands(); len(commands) > 0 {
@@ -78,7 +78,7 @@ func TestErasedInSteps(t *testing.T) {
 				l.written = append(l.written, erasure)
 				f.apply(f.command(erasure.Key, erasure.Event))
 			case 2:
-				f.replaceBy(t, consent.NewestRules, uint64(i+1), snapshotOf(t, s)) //nolint:gosec // small
+				f.replace(t, uint64(i+1), snapshotOf(t, s)) //nolint:gosec // small
 			default:
 				f.apply(l.commands()...)
 			}
