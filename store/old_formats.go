@@ -54,6 +54,31 @@ func (e *entryTxn) idsOfUnlinked(key Key) []Key {
 	}
 }
 
+// foldOldCopy folds an event that only repeats an earlier one, if its command's rules record it all the
+// same. It reports whether they do: the first two releases knew only equal times, and repeated lists.
+func (e *entryTxn) foldOldCopy(
+	key Key, s *pendingSubject, event *consent.Event, in consent.FoldContext,
+) bool {
+	if e.rules >= consent.ThirdRules || event.OccurredAt <= s.record.ErasedAt() {
+		return false
+	}
+
+	e.loadHistory(key, s)
+	id := event.ID()
+	isRecorded := slices.ContainsFunc(s.history, func(h storedEvent) bool {
+		known := *h.event
+		if known.Undated && event.Undated {
+			known.OccurredAt = event.OccurredAt
+		}
+		return known.ID() == id
+	})
+	if isRecorded || event.IsDenial() {
+		return false
+	}
+	s.refold(append(e.plainEvents(s.history), *event), in)
+	return true
+}
+
 // longestDelivery is the time in milliseconds from a click to its arrival, with retries.
 const longestDelivery = 10 * 1000
 

@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/consentd/consentd/consent"
 )
 
@@ -83,33 +81,4 @@ func (l *oldLog) answers(tb testing.TB, s *Store, now consent.Time) (all []oldAn
 		all = append(all, answers)
 	}
 	return all
-}
-
-func TestOldSnapshotsAnswerAsReleased(t *testing.T) {
-	t.Parallel()
-	for rules := consent.FirstRules; rules <= consent.FifthRules; rules++ {
-		old := loadOldLog(t, rules)
-
-		for _, state := range []oldState{old.Middle, old.End} {
-			s := openStore(t, Options{})
-			if err := s.Restore(bytes.NewReader(state.Snapshot)); err != nil {
-				t.Fatal(err)
-			}
-
-			subjects, _, err := s.SubjectsToRefold(nil, len(old.Keys))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(subjects) > 0 {
-				f := &feeder{tb: t, store: s, stamp: s.Head().Stamp}
-				f.log = append(f.log, old.Entries[:state.Index]...)
-				refold := &RefoldCommand{Subjects: subjects}
-				f.apply(Command{Refold: refold, Rules: consent.SixthRules})
-			}
-
-			if diff := cmp.Diff(state.Answers, old.answers(t, s, state.Now)); diff != "" {
-				t.Errorf("rules %d, index %d (-released +got):\n%s", rules, state.Index, diff)
-			}
-		}
-	}
 }

@@ -107,12 +107,6 @@ func checkRecorded(t *testing.T, m *clitest.Member, file string) {
 
 	ids = slices.Compact(ids)
 	got := describePeople(t, m, ids)
-
-	// A replica answers by older rules until the leader has refolded its records.
-	for began := time.Now(); !slices.Equal(want, got) && time.Since(began) < clitest.Timeout; {
-		got = describePeople(t, m, ids)
-	}
-
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("replica %s (-released +got):\n%s\nits log:\n%s", m.ID, diff, m.Log.Text.String())
 	}
