@@ -54,12 +54,16 @@ func (e *entryTxn) idsOfUnlinked(key Key) []Key {
 	}
 }
 
-// foldOldCopy folds an event that only repeats an earlier one, if its command's rules record it all the
-// same. It reports whether they do: the first two releases knew only equal times, and repeated lists.
+// recordsCopies reports whether the current command records an event that is sent again. The first two
+// releases recognized only equal times, and repeated lists.
+func (e *entryTxn) recordsCopies() bool { return e.rules < consent.ThirdRules }
+
+// foldOldCopy folds an event that only repeats an earlier one if its command recordsCopies, and
+// reports whether it did.
 func (e *entryTxn) foldOldCopy(
 	key Key, s *pendingSubject, event *consent.Event, in consent.FoldContext,
 ) bool {
-	if e.rules >= consent.ThirdRules || event.OccurredAt <= s.record.ErasedAt() {
+	if !e.recordsCopies() || event.OccurredAt <= s.record.ErasedAt() {
 		return false
 	}
 
