@@ -72,22 +72,25 @@ func (r *replica) tryToWrite(ctx context.Context, w Write) (Reply, error) {
 	return r.writeEvent(ctx, "", w)
 }
 
-func (r *replica) writeEvent(ctx context.Context, tenant string, w Write) (Reply, error) {
+func eventOf(w Write) *consentv1.Event {
 	kind := consentv1.EventKind_EVENT_KIND_GRANTED
 	if w.Kind == Withdraw {
 		kind = consentv1.EventKind_EVENT_KIND_WITHDRAWN
 	}
+	return &consentv1.Event{
+		Subject: w.Subject, Kind: kind,
+		Scope: &consentv1.Scope{Permissions: []string{"newsletter/email"}},
+		Evidence: &consentv1.Evidence{
+			NoticeVersion: 1, Method: consentv1.Method_METHOD_WEB_FORM, Source: "chaos",
+			Reference: w.Reference,
+		},
+	}
+}
+
+func (r *replica) writeEvent(ctx context.Context, tenant string, w Write) (Reply, error) {
 	reply, err := r.records.WriteEvents(ctx, &consentv1.WriteEventsRequest{
 		Tenant: tenant, RequestId: uuid.UUID(w.RequestID).String(),
-		Events: []*consentv1.Event{{
-			Subject: w.Subject, Kind: kind, Scope: &consentv1.Scope{
-				Permissions: []string{"newsletter/email"},
-			},
-			Evidence: &consentv1.Evidence{
-				NoticeVersion: 1, Method: consentv1.Method_METHOD_WEB_FORM, Source: "chaos",
-				Reference: w.Reference,
-			},
-		}},
+		Events: []*consentv1.Event{eventOf(w)},
 	})
 	if err != nil {
 		return Reply{}, err
@@ -141,7 +144,7 @@ func (r *replica) Check(ctx context.Context, q Question) (Reply, error) {
 	if err != nil {
 		reason := reasonOf(err)
 		if !isConnectionError(err) && reason != "OVERLOADED" &&
-			(reason != "EPOCH_CHANGED" || !r.unexpected.restored.Load()) {
+			(reason != "EPOCH_CHANGED" || !r.unexpected.epochMayChange.Load()) {
 			r.unexpected.add(fmt.Errorf("%s answered a check with %w", r.id, err))
 		} else if reason == "STALE" {
 			err = fmt.Errorf("%w: %w", consent.ErrStale, err)

@@ -26,7 +26,7 @@ func TestDamagedFiles(t *testing.T) {
 	damages := Runs(t, 1)
 	report := NewReport(t, "damaged files")
 	result := report.Begin(t, 1, nil)
-	r := newRunOf(t, 1, 3, 0, "")
+	r := newRunOf(t, 1, 3, 0)
 	refused, right := 0, 0
 	for seed := range Seeds(t, damages) {
 		rng := rand.New(rand.NewPCG(seed, 4))
@@ -58,7 +58,7 @@ func TestDamagedFiles(t *testing.T) {
 // two voters is no majority.
 func (r *run) damage(d *rand.Rand) func() {
 	target := r.anyFollower(d)
-	if target == nil || r.removed != nil || len(r.demoted) > 0 || !r.takeRisk("loss") {
+	if !r.mayRemove(target) || len(r.demoted) > 0 || !r.takeRisk("loss") {
 		return nil
 	}
 	r.exclude(target)
@@ -160,7 +160,7 @@ func TestFullDisk(t *testing.T) {
 		t.Skipf("no file system can be mounted here: %v", err)
 	}
 	t.Cleanup(func() { syscall.Unmount(disk, 0) })
-	r := newRunOf(t, 1, 3, 0, "")
+	r := newRunOf(t, 1, 3, 0)
 	victim := r.anyFollower(rand.New(rand.NewPCG(1, 1)))
 	r.kill(victim)
 	if err := errors.Join(

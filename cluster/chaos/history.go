@@ -88,6 +88,9 @@ type History struct {
 	// subject, oldest first.
 	Recorded map[string]map[string][]Event
 	Restore  *Restore // of a backup during the history; nil for none
+	// MaySettle is true if replicas may have sent their state through the log: see JudgeSettling.
+	// With a Restore, that has to be over before the backup begins.
+	MaySettle bool
 }
 
 // Recorder records a history. Several goroutines may use it.

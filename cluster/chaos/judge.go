@@ -16,7 +16,9 @@ const maxFaults = 10
 
 // Judge returns all violations of a cluster's guarantees in a history, or nil if there are none.
 func Judge(h *History) error {
-	err := errors.Join(JudgeWrites(h), JudgeRevisions(h), JudgeRestore(h), JudgeExact(h))
+	err := errors.Join(
+		JudgeWrites(h), JudgeRevisions(h), JudgeRestore(h), JudgeSettling(h), JudgeExact(h),
+	)
 	for _, era := range h.eras() {
 		err = errors.Join(err, JudgeStale(era), JudgeLinear(era))
 	}
@@ -132,6 +134,8 @@ func JudgeWrites(h *History) error {
 	if len(replicas) == 0 {
 		v.fault("no replica was asked what it has recorded")
 	}
+
+	first := h.firstRecorded()
 	for _, replica := range replicas {
 		recorded := map[string][]Event{} // by reference
 		total, expected := 0, 0
@@ -148,7 +152,7 @@ func JudgeWrites(h *History) error {
 			}
 			found, isReplaced := recorded[o.Reference], o.Outcome == Done && h.Restore.before(o)
 			expected += len(found)
-			isRestored := len(found) > 0 && found[0].Revision.Index == h.firstRecorded().Index
+			isRestored := len(found) > 0 && found[0].Revision.Index == first.Index
 			switch {
 			case len(found) > 1:
 				v.fault("%s was executed %d times, says %s", o, len(found), replica)
@@ -166,7 +170,7 @@ func JudgeWrites(h *History) error {
 			case o.Outcome == NotDone && len(found) > 0:
 				v.fault("%s was said not to be written, and %s has it", o, replica)
 			case o.Outcome == Done &&
-				(found[0].Revision != o.Revision || found[0].Stamp != o.Stamp):
+				(found[0].Revision != h.finalRevision(o, first) || found[0].Stamp != o.Stamp):
 				v.fault("%s has another revision or stamp on %s: %d, %s", o, replica,
 					found[0].Revision.Index, found[0].Stamp)
 			}

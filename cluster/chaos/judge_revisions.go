@@ -26,6 +26,7 @@ func JudgeRevisions(h *History) error {
 	var answered, checks, writes, stamped []*Op
 	byReplica := map[string][]*Op{}
 	restored := h.firstRecorded().Index
+	mayBeMoved := h.writesAcrossSettling()
 	for i := range h.Ops {
 		o := &h.Ops[i]
 		if !o.answered() {
@@ -37,7 +38,9 @@ func JudgeRevisions(h *History) error {
 			continue
 		}
 		writes = append(writes, o)
-		if h.Restore == nil || h.Restore.before(o) || o.Revision.Index != restored {
+
+		isFromBackup := h.Restore != nil && !h.Restore.before(o) && o.Revision.Index == restored
+		if !isFromBackup && !mayBeMoved[o] {
 			stamped = append(stamped, o)
 		}
 	}

@@ -46,8 +46,10 @@ func TestProcesses(t *testing.T) {
 // run is a cluster of processes under load.
 type run struct {
 	*realCluster
-	oldest   *replica               // always runs an older release; may be nil
-	release  func() (string, error) // builds the older release of this run
+	oldest         *replica               // always runs the last release; may be nil
+	sidecarRelease func() (string, error) // builds the older release for sidecars
+	maySettle      bool                   // replicas of an older release take part: see JudgeSettling
+
 	sidecars []*sidecar
 	load     *Load
 	subjects []string
@@ -69,6 +71,8 @@ type run struct {
 	toRestore    *backupFile // the backup to restore
 	restoreDone  chan struct{}
 	restoreFault string // the fault that restores it
+
+	postponedRestore *rand.Rand // has the details of a restore that waits; may be nil
 }
 
 // chaosSubjects is so low that callers often use the same subject.
@@ -84,26 +88,34 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 	if slices.ContainsFunc(plan, func(s Step) bool { return s.Fault == leftWithLearners }) {
 		learners = 1
 	}
-	oldest, release := "", firstRelease
-	if rng.IntN(2) == 0 {
-		release = lastRelease
-	}
+
+	var older []string
 	if slices.ContainsFunc(plan, func(s Step) bool { return s.Fault == otherVersion }) {
-		oldest = olderProgram(t, release)
+		// With more voters of the last release, the leader is more often one of them.
+		if program := olderProgram(t, lastRelease); program != "" {
+			older = slices.Repeat([]string{program}, 1+rng.IntN(voters-1))
+		}
 	}
-	r := newRunOf(t, seed, voters, learners, oldest)
-	r.release = release
+	r := newRunOf(t, seed, voters, learners, older...)
+	if len(older) > 0 {
+		r.oldest = r.replicas[voters-1]
+	}
+
+	r.sidecarRelease = firstRelease
+	if rng.IntN(2) == 0 {
+		r.sidecarRelease = lastRelease
+	}
 	r.addSidecars()
 	return r
 }
 
-// newRunOf starts a run. If oldest isn't empty, it is the program of the last voter.
-func newRunOf(t *testing.T, seed uint64, voters, learners int, oldest string) *run {
+// newRunOf starts a run. The last voters run the older programs.
+func newRunOf(t *testing.T, seed uint64, voters, learners int, older ...string) *run {
 	t.Helper()
-	r := &run{realCluster: newProcesses(t, voters, learners, oldest), effects: map[string]int{}}
-	if oldest != "" {
-		r.oldest = r.replicas[voters-1]
-	}
+	r := &run{realCluster: newProcesses(t, voters, learners, older), effects: map[string]int{}}
+	r.maySettle = len(older) > 0
+	r.unexpected.epochMayChange.Store(r.maySettle)
+
 	r.replicas[0].preparePolicy()
 	r.subjects = []string{PolicySubject}
 	for i := range chaosSubjects {
@@ -129,12 +141,14 @@ func newRunOf(t *testing.T, seed uint64, voters, learners int, oldest string) *r
 // runPlan injects the plan's faults, ends them all and returns the calls.
 func (r *run) runPlan(plan Plan) []Op {
 	r.t.Helper()
-	loading, stopLoad := context.WithCancel(context.Background())
-	calm, stopCalm := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() { defer close(done); r.load.Run(loading, calm) }()
-	defer func() { stopLoad(); stopCalm(); <-done }()
+	return r.underLoad(func() {
+		r.play(plan)
+		r.endFaults()
+	})
+}
 
+// play injects the faults of a plan.
+func (r *run) play(plan Plan) {
 	Play(plan, func(s Step) func() {
 		r.step = s.Fault
 		end := nemeses[s.Fault](r, s.Random())
@@ -143,7 +157,19 @@ func (r *run) runPlan(plan Plan) []Op {
 		}
 		return func() { r.step = s.Fault; end() }
 	})
-	r.endFaults()
+}
+
+// underLoad runs the load during a function, and returns the calls.
+func (r *run) underLoad(during func()) []Op {
+	r.t.Helper()
+	loading, stopLoad := context.WithCancel(context.Background())
+	calm, stopCalm := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() { defer close(done); r.load.Run(loading, calm) }()
+	defer func() { stopLoad(); stopCalm(); <-done }()
+
+	during()
+
 	stopLoad()
 	timeout := time.AfterFunc(20*time.Second, stopCalm)
 	defer timeout.Stop()
@@ -178,6 +204,9 @@ func (r *run) endFaults() {
 			r.effects[awayPastTheLog]++
 		}
 	}
+
+	r.waitSettled()
+	r.restorePostponed()
 	r.waitRestored()
 }
 
@@ -188,8 +217,14 @@ func (r *run) waitRestored() {
 		return
 	}
 	<-r.restoreDone
+	r.waitCalls("calls after the restore")
+}
+
+// waitCalls waits until the load has made some more calls.
+func (r *run) waitCalls(what string) {
+	r.t.Helper()
 	calls := len(r.load.Recorder.Ops())
-	testwait.For(r.t, "calls after the restore", func() bool {
+	testwait.For(r.t, what, func() bool {
 		return len(r.load.Recorder.Ops()) > calls+100
 	})
 }
@@ -199,21 +234,19 @@ func (r *run) judge(ops []Op) error {
 	r.t.Helper()
 	h := &History{
 		Bound: r.bound, Began: r.load.Recorder.Began(), Ops: ops, Recorded: r.readRecorded(),
+		MaySettle: r.maySettle,
 	}
 	err := r.resolveRestore(h)
 	return errors.Join(
 		err, r.unexpected.err(), Judge(h), r.judgeBackups(h), r.judgeDisks(), r.judgeLossReports(),
+		r.judgeSendings(),
 	)
 }
 
 // judgeLossReports returns an error if a replica has ever reported lost writes. No fault loses one,
 // and a false report would end the answers of a whole cluster.
 func (r *run) judgeLossReports() error {
-	all := slices.Clone(r.replicas)
-	if r.removed != nil {
-		all = append(all, r.removed)
-	}
-	for _, o := range all {
+	for _, o := range r.withRemoved() {
 		for line := range strings.Lines(o.log()) {
 			if strings.Contains(line, "lost acknowledged writes") {
 				return fmt.Errorf("%s reports a loss: %s", o.id, line)
@@ -221,6 +254,15 @@ func (r *run) judgeLossReports() error {
 		}
 	}
 	return nil
+}
+
+// withRemoved returns all replicas that have been members.
+func (r *run) withRemoved() []*replica {
+	all := slices.Clone(r.replicas)
+	if r.removed != nil {
+		all = append(all, r.removed)
+	}
+	return all
 }
 
 // rereads is how often the replicas are read again if they seem to have recorded different events.
@@ -294,11 +336,11 @@ func (r *run) judgeBackups(h *History) error {
 }
 
 // judgeDisks stops all replicas at the same index, and compares the states on their disks. If an
-// election comes between, it tries again.
+// election or a refold comes between, it tries again, and waits for a longer rest of the log.
 func (r *run) judgeDisks() error {
 	r.t.Helper()
-	for range 5 {
-		testwait.For(r.t, "the replicas to stand at the same index", r.level)
+	for attempt := range 5 + len(r.replicas) {
+		r.waitLevel(time.Duration(attempt) * 250 * time.Millisecond)
 		r.stopAll()
 		level, err := r.compareDisks()
 		if level || err != nil {
@@ -306,8 +348,9 @@ func (r *run) judgeDisks() error {
 		}
 		r.restart(r.replicas)
 		r.waitReady()
+		r.waitSettled()
 	}
-	return errors.New("the replicas never stop at the same index")
+	return errors.New("the replicas never stop settled and at the same index")
 }
 
 // stopAll shuts all replicas down gracefully, because the ledger of a killed one may lack entries
@@ -325,6 +368,9 @@ func (r *run) stopAll() {
 
 // compareDisks reports whether all replicas have stopped at the same index, and returns an error if
 // their states differ there.
+//
+// A replica that went back to the last release before it had settled can't send its state. It gets
+// today's version for its next start, and the disks have to be compared again.
 func (r *run) compareDisks() (level bool, err error) {
 	r.t.Helper()
 	type state struct {
@@ -341,9 +387,20 @@ func (r *run) compareDisks() (level bool, err error) {
 			return false, fmt.Errorf("opening the ledger of %s: %w", o.id, err)
 		}
 		is := state{index: s.Head().Revision.Index}
+		isSettled := s.Agreement() == store.Settled
 		is.hash, err = s.StateHash()
 		if err := errors.Join(err, s.Close()); err != nil {
 			return false, fmt.Errorf("the state of %s: %w", o.id, err)
+		}
+
+		switch {
+		case isSettled:
+		case o.program == "":
+			return false, fmt.Errorf("the disk of %s isn't settled, and it didn't say so", o.id)
+		default:
+			r.t.Logf("%s can't settle with the last release, and is upgraded", o.id)
+			o.program = ""
+			return false, nil
 		}
 		states[is], indexes[is.index] = o.id, true
 	}
@@ -356,16 +413,32 @@ func (r *run) compareDisks() (level bool, err error) {
 	return len(indexes) == 1, nil
 }
 
-// level reports whether all replicas are healthy and have applied the same index.
-func (r *run) level() bool {
-	status := r.status()
-	if status == nil || len(status.GetMembers()) != len(r.replicas) {
-		return false
-	}
-	same := func(m *consentv1.Member) bool {
-		return m.GetHealthy() && m.GetApplied() == status.GetMembers()[0].GetApplied()
-	}
-	return !slices.ContainsFunc(status.GetMembers(), func(m *consentv1.Member) bool {
-		return !same(m)
+// waitLevel waits until all replicas have stood at the same index for some time.
+func (r *run) waitLevel(rest time.Duration) {
+	r.t.Helper()
+	var index uint64
+	var since time.Time
+	testwait.For(r.t, "the replicas to stand at the same index", func() bool {
+		if now := r.commonIndex(); now != index {
+			index = now
+			since = time.Now()
+		}
+		return index != 0 && time.Since(since) >= rest
 	})
+}
+
+// commonIndex returns the index that all replicas have applied. It returns 0 if they differ, or if
+// a replica isn't healthy.
+func (r *run) commonIndex() uint64 {
+	members := r.status().GetMembers()
+	if len(members) != len(r.replicas) {
+		return 0
+	}
+
+	index := members[0].GetApplied()
+	differs := func(m *consentv1.Member) bool { return !m.GetHealthy() || m.GetApplied() != index }
+	if slices.ContainsFunc(members, differs) {
+		return 0
+	}
+	return index
 }

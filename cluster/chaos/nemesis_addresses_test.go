@@ -85,8 +85,8 @@ func (r *run) mayMoveAll() bool {
 	return len(r.current()) == len(r.replicas) && r.oldest == nil
 }
 
-// changeAllAddresses restarts all members at new addresses, or at those of each other. The first
-// release wouldn't find them.
+// changeAllAddresses restarts all members at new addresses, or at those of each other. All of them
+// have to run today's version.
 func (r *run) changeAllAddresses(d *rand.Rand) func() {
 	isOld := func(o *replica) bool { return o.program != "" }
 	if len(r.running()) < len(r.replicas) || slices.ContainsFunc(r.replicas, isOld) ||
@@ -117,8 +117,6 @@ func (r *run) moveAll(d *rand.Rand) (restart func()) {
 
 // reuseAddress moves a member to another address, and gives the old address to another member when
 // the fault ends. A vote for the first member mustn't count for the second in the same term.
-// Members of the first release can't swap their addresses at once: a majority has to know each
-// address.
 func (r *run) reuseAddress(d *rand.Rand) func() {
 	first := r.anyFollower(d)
 	if first == nil || len(r.running()) < len(r.replicas) || !r.takeRisk("move") {

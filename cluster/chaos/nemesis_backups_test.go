@@ -313,7 +313,33 @@ func (r *run) backup(d *rand.Rand) func() {
 }
 
 // restore makes a backup, and restores it under load when the fault ends. It does so once a run.
+//
+// Beside the last release, it waits for the end of the other faults. Until then replicas may
+// settle, and the judges couldn't tell the events of the backup from later ones.
 func (r *run) restore(d *rand.Rand) func() {
+	if r.maySettle {
+		r.restoreFault = r.step
+		r.postponedRestore = d
+		return nil
+	}
+	return r.beginRestore(d)
+}
+
+// restorePostponed makes and restores a backup if that had to wait until the replicas have settled.
+func (r *run) restorePostponed() {
+	if r.postponedRestore == nil {
+		return
+	}
+
+	r.step = r.restoreFault
+	if end := r.beginRestore(r.postponedRestore); end != nil {
+		r.waitCalls("calls after the backup")
+		end()
+	}
+}
+
+// beginRestore makes a backup, and returns the function that restores it, or nil.
+func (r *run) beginRestore(d *rand.Rand) func() {
 	if r.restored != nil {
 		return nil
 	}
@@ -324,7 +350,7 @@ func (r *run) restore(d *rand.Rand) func() {
 	r.backups = append(r.backups, c)
 	r.restored, r.toRestore = &Restore{Began: c.began, Ended: c.ended, Return: Never}, c
 	r.restoreDone, r.restoreFault = make(chan struct{}), r.step
-	r.unexpected.restored.Store(true)
+	r.unexpected.epochMayChange.Store(true)
 	return func() {
 		running := r.running()
 		r.restored.Call = r.load.Recorder.Now()

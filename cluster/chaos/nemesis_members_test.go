@@ -94,12 +94,18 @@ func (r *run) remove(d *rand.Rand) func() {
 	if d.IntN(3) == 0 {
 		target = r.knownLeader()
 	}
-	if target == nil || r.removed != nil || !r.takeRisk("loss") {
+	if !r.mayRemove(target) || !r.takeRisk("loss") {
 		return nil
 	}
 	r.exclude(target)
 	_ = r.removeMember() // waitRemoved repeats a removal that may have failed
 	return func() { r.addMember("") }
+}
+
+// mayRemove reports whether a member may be the one that a run removes. Without the oldest member,
+// the cluster would begin to use newer rules, and no replica could go back to the last release.
+func (r *run) mayRemove(target *replica) bool {
+	return target != nil && target != r.oldest && r.removed == nil
 }
 
 // exclude removes a member from the replicas that have to be healthy at the end.
@@ -141,7 +147,7 @@ func (r *run) waitRemoved() {
 	}
 	testwait.For(r.t, o.id+", which was removed, to end by itself", o.ended)
 	if tail := o.logTail(); !o.logsElsewhere && !strings.Contains(tail, "has no replica "+o.id) &&
-		!strings.Contains(tail, "has removed "+o.id) { // as the first release says
+		!strings.Contains(tail, "has removed "+o.id) {
 		r.t.Errorf("%s doesn't say that it was removed:\n%s", o.id, tail)
 	}
 	r.effects[r.removalFault]++

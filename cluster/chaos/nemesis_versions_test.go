@@ -1,19 +1,25 @@
 package chaos
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // otherVersion is the name of the fault changeVersion.
 const otherVersion = "another version"
 
-// changeVersion restarts a member with the other version: the run's release, or today's. A
+// changeVersion restarts a member with the other version: the last release, or today's. A
 // downgrade is only possible until the last member is upgraded, so one member of the run always
 // runs that release.
 func (r *run) changeVersion(d *rand.Rand) func() {
@@ -24,7 +30,7 @@ func (r *run) changeVersion(d *rand.Rand) func() {
 	target := running[d.IntN(len(running))]
 	target.signal(syscall.SIGTERM)
 	target.reap()
-	if !target.switchProgram(r.release) {
+	if !target.switchProgram(lastRelease) {
 		return func() { r.restart([]*replica{target}) }
 	}
 	r.countEffect()
@@ -38,7 +44,7 @@ func (r *run) changeSidecarVersion(d *rand.Rand) func() {
 		return nil
 	}
 	end := r.restartSidecar(s)
-	s.switchProgram(r.release)
+	s.switchProgram(r.sidecarRelease)
 	return end
 }
 
@@ -66,4 +72,70 @@ func olderProgram(t *testing.T, release func() (string, error)) string {
 		t.Fatal(err)
 	}
 	return program
+}
+
+// A replica logs these lines when it sends its state through the log.
+const (
+	logSending = "sending the records to the other replicas"
+	logSent    = "sent the records to the other replicas"
+)
+
+// unsettledWarning is a part of each warning of a replica whose state may differ.
+const unsettledWarning = "an older release"
+
+// judgeSendings returns an error if a replica has sent its state although all have only ever run
+// today's version. Consents would be refused for no reason.
+func (r *run) judgeSendings() error {
+	for _, o := range r.withRemoved() {
+		log := o.log()
+		began := strings.Count(log, logSending)
+		if began == 0 {
+			continue
+		}
+		if !r.maySettle {
+			return fmt.Errorf("%s sent its state, and no older release took part", o.id)
+		}
+		r.t.Logf("%s sent its state: %d begun, %d done", o.id, began, strings.Count(log, logSent))
+	}
+	return nil
+}
+
+// waitSettled waits until no replica has a reason to send its state, or will get one.
+func (r *run) waitSettled() {
+	r.t.Helper()
+	if !r.maySettle {
+		return
+	}
+
+	// After the first round, every replica knows all versions, so none writes by the first rules.
+	// In the second round, every replica has applied the last of those writes.
+	for range 2 {
+		for _, o := range r.replicas {
+			testwait.For(r.t, o.id+" to answer checks", o.answersChecks)
+			testwait.For(r.t, o.id+" to find all members settled", o.findsAllSettled)
+		}
+	}
+}
+
+// answersChecks reports whether a replica answers a fully consistent check.
+func (r *replica) answersChecks() bool {
+	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Second)
+	defer cancel()
+	_, err := r.Check(ctx, Question{Subject: PolicySubject, Level: Full})
+	return err == nil
+}
+
+// findsAllSettled reports whether a replica reaches all members, and none warns of its state.
+func (r *replica) findsAllSettled() bool {
+	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Second)
+	defer cancel()
+	status, err := r.members.GetClusterStatus(ctx, &consentv1.GetClusterStatusRequest{})
+	if err != nil {
+		return false
+	}
+
+	isUnhealthy := func(m *consentv1.Member) bool { return !m.GetHealthy() }
+	warnings := strings.Join(status.GetWarnings(), "\n")
+	return !slices.ContainsFunc(status.GetMembers(), isUnhealthy) &&
+		!strings.Contains(warnings, unsettledWarning)
 }

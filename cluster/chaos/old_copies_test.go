@@ -26,7 +26,7 @@ func TestOldCopies(t *testing.T) {
 	copies := Runs(t, 1)
 	report := NewReport(t, "old copies")
 	result := report.Begin(t, 1, nil)
-	r := newRunOf(t, 1, 3, 0, "")
+	r := newRunOf(t, 1, 3, 0)
 	for seed := range Seeds(t, copies) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		victim, asked := r.replicas[0], r.replicas[1]

@@ -268,9 +268,9 @@ type realCluster struct {
 
 const chaosPolicy = "purposes: {newsletter: {channels: {email: {bases: [consent]}}}}\n"
 
-// newProcesses starts voters and learners, and waits until all are ready. If oldest isn't empty, it
-// is the program of the last voter.
-func newProcesses(t *testing.T, voters, learners int, oldest string) *realCluster {
+// newProcesses starts voters and learners, and waits until all are ready. The last voters run the
+// older programs.
+func newProcesses(t *testing.T, voters, learners int, older []string) *realCluster {
 	t.Helper()
 	p := &realCluster{
 		t: t, dir: t.TempDir(), links: NewLinks(), unexpected: &unexpectedErrors{},
@@ -290,7 +290,9 @@ func newProcesses(t *testing.T, voters, learners int, oldest string) *realCluste
 		)
 	}
 	founders := p.addresses()
-	p.replicas[voters-1].program = oldest
+	for i, program := range older {
+		p.replicas[voters-1-i].program = program
+	}
 	for _, r := range p.replicas {
 		r.args = append(
 			append(r.args, p.common...), "--bootstrap-expect", fmt.Sprint(voters), "--join",
@@ -379,7 +381,7 @@ func (p *realCluster) leaderOrAny() *replica {
 
 // unexpectedErrors are errors that no fault explains.
 type unexpectedErrors struct {
-	restored atomic.Bool // a restore was requested, so the epoch may change
+	epochMayChange atomic.Bool // a restore was requested, or replicas may settle
 
 	mu  sync.Mutex
 	all []error

@@ -62,6 +62,9 @@ func (h *History) anyRecorded() map[string][]Event {
 // acknowledged in the first era and aren't in the backup, if a late copy of the request was written
 // again.
 func (h *History) eras() []*History {
+	if h.Restore == nil && h.MaySettle {
+		return []*History{h.withoutUnrecorded()}
+	}
 	if h.Restore == nil {
 		return []*History{h}
 	}
@@ -109,7 +112,8 @@ func (h *History) eras() []*History {
 
 // JudgeRestore checks the replies before and after a restore. Once the restore is acknowledged,
 // only checks within the staleness bound may return the old state. Before the restore was
-// requested, no reply returns the new state. Without a restore, all replies have the same epoch.
+// requested, no reply returns the new state. Without a restore, all replies have the same epoch,
+// unless History.MaySettle is set.
 //
 // The restored state becomes visible at a later index than that of the events from the backup. The
 // acknowledgement has that index, or a higher one if the last step was repeated.
@@ -123,7 +127,7 @@ func JudgeRestore(h *History) error {
 			continue
 		}
 		isOld := r.before(o)
-		if r == nil || isOld {
+		if !h.MaySettle && (r == nil || isOld) {
 			first = cmp.Or(first, o)
 			if o.Revision.Epoch != first.Revision.Epoch {
 				v.fault("%s is of another epoch than %s", o, first)

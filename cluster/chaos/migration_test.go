@@ -1,0 +1,315 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/uuid"
+)
+
+// TestMigration kills three replicas of a release before the last, and starts them with today's
+// version. The load goes on all the time, and faults hit the migration. There is one run for every
+// ten of CHAOSRUNS.
+func TestMigration(t *testing.T) {
+	if testing.Short() {
+		t.Skip(released.ErrNoHistory)
+	}
+	commits := slices.Sorted(maps.Keys(outdatedReleases))
+	report := NewReport(t, "migrations")
+
+	for seed := range Seeds(t, max(1, Runs(t, 1)/10)) {
+		commit := commits[seed%uint64(len(commits))]
+		t.Run(fmt.Sprintf("seed %d from %s", seed, commit), func(t *testing.T) {
+			program := olderProgram(t, outdatedReleases[commit])
+			if program == "" {
+				t.Skip(released.ErrNoHistory)
+			}
+			rng := rand.New(rand.NewPCG(seed, 7))
+			plan := newMigrationPlan(rng)
+			result := report.Begin(t, seed, plan)
+			report.logf(t, "seed %d: from %s", seed, commit)
+
+			m := &migration{run: newRunOf(t, seed, 3, 0, program, program, program), rng: rng}
+			result.Ops = m.upgradeUnderLoad(plan)
+			if err := errors.Join(m.judgePause(result.Ops), m.judgeCrowd()); err != nil {
+				t.Error(err)
+			}
+			if err := m.judge(result.Ops); err != nil {
+				t.Error(err)
+			}
+			result.Refused, result.Took, result.Judged = m.load.Recorder.Refused(), m.effects, true
+		})
+	}
+}
+
+// outdatedReleases build the releases before the last, by commit.
+var outdatedReleases = map[string]func() (string, error){
+	released.First:  firstRelease,
+	released.Second: releaseBuilder(released.Second),
+	released.Third:  releaseBuilder(released.Third),
+	released.Fourth: releaseBuilder(released.Fourth),
+}
+
+// migration is a run that begins with an outdated release.
+type migration struct {
+	*run
+	rng      *rand.Rand
+	oldEpoch uint64
+}
+
+// upgradeUnderLoad returns all writes, and the checks since the upgrade. The answers of the old
+// release aren't under test.
+func (m *migration) upgradeUnderLoad(plan Plan) []Op {
+	m.t.Helper()
+	m.writeCrowd()
+
+	var upgraded time.Duration
+	ops := m.underLoad(func() {
+		m.crashWithDifferentPrefixes()
+		m.oldEpoch = m.load.Recorder.Newest().Epoch
+		upgraded = m.load.Recorder.Now()
+
+		for _, o := range m.replicas {
+			o.program = ""
+			o.start()
+		}
+		m.playInTurn(plan)
+
+		// A majority doesn't need the replica that is late.
+		for _, o := range m.running() {
+			testwait.For(m.t, o.id+" to answer checks again", o.answersChecks)
+		}
+		m.endFaults()
+		m.waitCalls("calls after the migration")
+	})
+
+	return slices.DeleteFunc(slices.Clone(ops), func(o Op) bool {
+		return o.Kind == Check && o.Call < upgraded
+	})
+}
+
+// crashWithDifferentPrefixes kills all replicas. Before that, each stops gracefully at another
+// time, which syncs its ledger. The last one stays down, so its log is shorter too.
+func (m *migration) crashWithDifferentPrefixes() {
+	m.t.Helper()
+	for turn, i := range m.rng.Perm(len(m.replicas)) {
+		o := m.replicas[i]
+		o.signal(syscall.SIGTERM)
+		o.reap()
+		if turn < len(m.replicas)-1 {
+			o.start()
+			o.waitReady()
+		}
+
+		wanted := m.load.Recorder.Newest().Index + 50
+		testwait.For(m.t, "writes of the old release", func() bool {
+			return m.load.Recorder.Newest().Index > wanted
+		})
+	}
+	for _, o := range m.replicas {
+		o.kill()
+	}
+}
+
+// playInTurn injects one fault after the other. A fault that waits for its moment delays the rest.
+func (m *migration) playInTurn(plan Plan) {
+	faults := maps.Clone(nemeses)
+	maps.Copy(faults, sendingFaults)
+	faults[returnsLate] = (*run).keepDown
+	faults[killedMigrating] = (*run).killMigrating
+
+	var played time.Duration
+	for _, step := range plan {
+		<-time.After(step.At - played)
+		m.step = step.Fault
+		if end := faults[step.Fault](m.run, step.Random()); end != nil {
+			<-time.After(step.For)
+			end()
+		}
+		played = step.At + step.For
+	}
+}
+
+// judgePause looks for a check that was answered before the replicas had one state.
+func (m *migration) judgePause(ops []Op) error {
+	v := &verdict{judge: "migration"}
+	for i := range ops {
+		if o := &ops[i]; o.Kind == Check && o.Revision.Epoch == m.oldEpoch {
+			v.fault("%s is of the old release's epoch", o)
+		}
+	}
+	return v.err()
+}
+
+// The crowd are people with one consent, whom the load leaves alone. They make the migration and
+// the sending last long enough for a fault to hit them.
+const (
+	crowdSize  = 20_000
+	crowdBatch = 500
+)
+
+func crowdSubject(number int) string { return fmt.Sprintf("person-%d", number) }
+
+func (m *migration) writeCrowd() {
+	m.t.Helper()
+	for first := 0; first < crowdSize; first += crowdBatch {
+		request := &consentv1.WriteEventsRequest{RequestId: uuid.Must(uuid.NewV7()).String()}
+		for i := range crowdBatch {
+			grant := Write{Kind: Grant, Subject: crowdSubject(first + i), Reference: "crowd"}
+			request.Events = append(request.Events, eventOf(grant))
+		}
+
+		testwait.For(m.t, "the crowd to be written", func() bool {
+			ctx, cancel := context.WithTimeout(m.t.Context(), 10*time.Second)
+			defer cancel()
+			_, err := m.replicas[0].records.WriteEvents(ctx, request)
+			return err == nil
+		})
+	}
+}
+
+// judgeCrowd checks some people of the crowd. It also makes a backup, so that judgeBackups notices
+// if the event of any person is missing.
+func (m *migration) judgeCrowd() error {
+	m.t.Helper()
+	testwait.For(m.t, "a backup", func() bool {
+		backup, err := m.backUp(m.rng)
+		if err != nil {
+			return false
+		}
+		backup.events -= crowdSize
+		m.backups = append(m.backups, backup)
+		return true
+	})
+
+	v := &verdict{judge: "crowd"}
+	for i := range 100 {
+		o := m.replicas[i%len(m.replicas)]
+		subject := crowdSubject(m.rng.IntN(crowdSize))
+		testwait.For(m.t, "an answer about "+subject, func() bool {
+			ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Second)
+			defer cancel()
+			reply, err := o.Check(ctx, Question{Subject: subject})
+			if err == nil && !reply.Allowed {
+				v.fault("%s has lost the consent of %s", o.id, subject)
+			}
+			return err == nil
+		})
+	}
+	return v.err()
+}
+
+// The names of the faults keepDown and killMigrating.
+const (
+	returnsLate     = "replica returns late"
+	killedMigrating = "kill -9 while migrating"
+)
+
+// sendingFaults begin while a replica sends its state.
+var sendingFaults = map[string]func(*run, *rand.Rand) func(){
+	"kill -9 of the sender": func(r *run, d *rand.Rand) func() {
+		return r.kill(r.waitSender(d))
+	},
+	"sender cut off": func(r *run, d *rand.Rand) func() {
+		return r.isolate(d, r.waitSender(d))
+	},
+	"kill -9 of a receiver": func(r *run, d *rand.Rand) func() {
+		sender := r.waitSender(d)
+		if sender == nil {
+			return nil
+		}
+		others := slices.DeleteFunc(r.running(), func(o *replica) bool { return o == sender })
+		return r.kill(others[d.IntN(len(others))])
+	},
+}
+
+// newMigrationPlan returns faults for the migration, for the sending, and at random times. They
+// don't overlap, but for a late replica, which misses all of them.
+func newMigrationPlan(rng *rand.Rand) Plan {
+	var plan Plan
+	var end time.Duration
+	upTo := func(most time.Duration) time.Duration {
+		return time.Duration(rng.Int64N(int64(most) + 1))
+	}
+	add := func(pause, duration time.Duration, oneOf ...string) {
+		plan = append(plan, Step{
+			Fault: oneOf[rng.IntN(len(oneOf))], At: end + pause, For: duration, Dice: rng.Uint64(),
+		})
+		end += pause + duration
+	}
+
+	if rng.IntN(3) == 0 {
+		add(0, 0, returnsLate)
+	}
+	add(0, 0, killedMigrating)
+	if rng.IntN(2) == 0 {
+		add(upTo(time.Second), 0, "kill -9 of all")
+	}
+	add(0, upTo(2*time.Second), slices.Sorted(maps.Keys(sendingFaults))...)
+	for range 2 {
+		add(upTo(2*time.Second), upTo(time.Second),
+			"kill -9 of the leader", "kill -9 of a follower", "kill -9 of all",
+			"leader cut off", "follower cut off", "snapshots")
+	}
+	return plan
+}
+
+// keepDown kills a replica, which only endFaults starts again.
+func (r *run) keepDown(d *rand.Rand) func() {
+	r.kill(r.replicas[d.IntN(len(r.replicas))])
+	return nil
+}
+
+// A replica logs these lines when it migrates its records.
+const (
+	logMigrating = "migrating records of an older version"
+	logMigrated  = "migrated records of an older version"
+)
+
+// killMigrating kills the first replica that migrates. The fault had an effect if the migration
+// wasn't complete.
+func (r *run) killMigrating(d *rand.Rand) func() {
+	target := r.waitLogged(d, logMigrating)
+	target.kill()
+	if !strings.Contains(target.log(), logMigrated) {
+		r.countEffect()
+	}
+	return target.start
+}
+
+// waitSender returns the first replica that sends its state, or nil if it has finished already.
+func (r *run) waitSender(d *rand.Rand) *replica {
+	sender := r.waitLogged(d, logSending)
+	if strings.Contains(sender.log(), logSent) {
+		return nil
+	}
+	return sender
+}
+
+// waitLogged returns the first running replica that logs a text. It returns a random moment later,
+// so that faults hit different parts of the work.
+func (r *run) waitLogged(d *rand.Rand, text string) *replica {
+	r.t.Helper()
+	running := r.running()
+	found := -1
+	testwait.For(r.t, fmt.Sprintf("a replica to log %q", text), func() bool {
+		found = slices.IndexFunc(running, func(o *replica) bool {
+			return strings.Contains(o.log(), text)
+		})
+		return found >= 0
+	})
+
+	<-time.After(time.Duration(d.IntN(200)) * time.Millisecond)
+	return running[found]
+}

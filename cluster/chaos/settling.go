@@ -1,0 +1,94 @@
+package chaos
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// JudgeSettling checks the epochs of a history with MaySettle.
+//
+// Replicas that have met an older release settle: one of them sends its state through the log. That
+// begins an epoch, and moves all earlier events to the index at which the sending began. Unlike the
+// restore of a backup, it loses no write, so the other judges treat these epochs as one era.
+//
+// All replicas switch at one index. So the checks of an index have one epoch, and an epoch that has
+// ended never returns.
+func JudgeSettling(h *History) error {
+	if !h.MaySettle {
+		return nil
+	}
+
+	checks := slices.DeleteFunc(slices.Clone(h.Ops), func(o Op) bool { return o.Kind != Check })
+	slices.SortFunc(checks, func(a, b Op) int {
+		return cmp.Compare(a.Revision.Index, b.Revision.Index)
+	})
+
+	v := &verdict{judge: "settling"}
+	hasEnded := map[uint64]bool{}
+	for i := 1; i < len(checks); i++ {
+		before, o := &checks[i-1], &checks[i]
+		if o.Revision.Epoch == before.Revision.Epoch {
+			continue
+		}
+		if hasEnded[o.Revision.Epoch] || o.Revision.Index == before.Revision.Index {
+			v.fault("the epoch of %s overlaps with the epoch of %s", o, before)
+		}
+		hasEnded[before.Revision.Epoch] = true
+	}
+	return v.err()
+}
+
+// finalRevision returns the revision that the event of an acknowledged write has at the end. first
+// is the lowest recorded revision. A withdrawal during the last sending keeps its index.
+func (h *History) finalRevision(write *Op, first consent.Revision) consent.Revision {
+	if !h.MaySettle || write.Revision.Epoch == first.Epoch {
+		return write.Revision
+	}
+	return consent.Revision{Epoch: first.Epoch, Index: max(write.Revision.Index, first.Index)}
+}
+
+// writesAcrossSettling returns the acknowledged writes that began before any reply had their epoch.
+// Such a write may have been executed in an earlier epoch. Its repeat then has the old stamp and
+// the moved index.
+func (h *History) writesAcrossSettling() map[*Op]bool {
+	if !h.MaySettle {
+		return nil
+	}
+
+	firstReply := map[uint64]time.Duration{} // by epoch
+	for i := range h.Ops {
+		o := &h.Ops[i]
+		if earliest, isKnown := firstReply[o.Revision.Epoch]; !isKnown || o.Return < earliest {
+			firstReply[o.Revision.Epoch] = o.Return
+		}
+	}
+
+	across := map[*Op]bool{}
+	for i := range h.Ops {
+		o := &h.Ops[i]
+		if o.Outcome == Done && o.Call <= firstReply[o.Revision.Epoch] {
+			across[o] = true
+		}
+	}
+	return across
+}
+
+// withoutUnrecorded returns the history without the writes of unknown outcome that turned out not
+// to be done. A migration leaves hundreds of them, and each can double the search of JudgeLinear.
+func (h *History) withoutUnrecorded() *History {
+	isRecorded := map[string]bool{} // by reference
+	for _, events := range h.anyRecorded() {
+		for _, e := range events {
+			isRecorded[e.Reference] = true
+		}
+	}
+
+	rest := *h
+	rest.Ops = slices.DeleteFunc(slices.Clone(h.Ops), func(o Op) bool {
+		return o.Kind != Check && o.Outcome == Unknown && !isRecorded[o.Reference]
+	})
+	return &rest
+}
