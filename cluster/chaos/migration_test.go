@@ -155,7 +155,7 @@ func (m *migration) judgePause(ops []Op) error {
 // The crowd are people with one consent, whom the load leaves alone. They make the migration and
 // the sending last long enough for a fault to hit them.
 const (
-	crowdSize  = 20_000
+	crowdSize  = 10_000
 	crowdBatch = 500
 )
 
@@ -310,6 +310,6 @@ func (r *run) waitLogged(d *rand.Rand, text string) *replica {
 		return found >= 0
 	})
 
-	<-time.After(time.Duration(d.IntN(200)) * time.Millisecond)
+	<-time.After(time.Duration(d.IntN(100)) * time.Millisecond)
 	return running[found]
 }

@@ -90,7 +90,7 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 	}
 
 	var older []string
-	if slices.ContainsFunc(plan, func(s Step) bool { return s.Fault == otherVersion }) {
+	if slices.ContainsFunc(plan, needsLastRelease) {
 		// With more voters of the last release, the leader is more often one of them.
 		if program := olderProgram(t, lastRelease); program != "" {
 			older = slices.Repeat([]string{program}, 1+rng.IntN(voters-1))

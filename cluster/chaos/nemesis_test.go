@@ -31,6 +31,7 @@ var nemeses = map[string]func(*run, *rand.Rand) func(){
 	"log unread":                           (*run).ignoreLog,
 	"SIGHUP and SIGPIPE":                   (*run).sendSignals,
 	otherVersion:                           (*run).changeVersion,
+	versionsForgotten:                      (*run).forgetVersions,
 	"sidecar of another version":           (*run).changeSidecarVersion,
 	"address passed on":                    (*run).reuseAddress,
 	"new address":                          (*run).changeAddress,

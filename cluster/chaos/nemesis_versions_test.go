@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -16,8 +18,56 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// otherVersion is the name of the fault changeVersion.
-const otherVersion = "another version"
+// The names of the faults changeVersion and forgetVersions.
+const (
+	otherVersion      = "another version"
+	versionsForgotten = "versions forgotten"
+)
+
+func needsLastRelease(s Step) bool {
+	return s.Fault == otherVersion || s.Fault == versionsForgotten
+}
+
+// forgetVersions makes the last release write by the first rules. Its replica loses its notes about
+// the members, and becomes leader while a member is down and can't report its version.
+func (r *run) forgetVersions(d *rand.Rand) func() {
+	// The notes also have the addresses of members that have moved.
+	if r.oldest == nil || len(r.running()) < len(r.replicas) || !r.takeRisk("loss") {
+		return nil
+	}
+	others := slices.DeleteFunc(r.running(), func(o *replica) bool { return o == r.oldest })
+	absent := others[d.IntN(len(others))]
+	absent.kill()
+
+	r.oldest.kill()
+	if err := os.RemoveAll(filepath.Join(r.oldest.dir, "data", "members.rules")); err != nil {
+		r.t.Fatal(err)
+	}
+	r.oldest.start()
+
+	if r.writesAsLeader(r.oldest) {
+		r.countEffect()
+	}
+	return func() { r.restart([]*replica{absent}) }
+}
+
+// writesAsLeader reports whether a replica can be made the leader within a few seconds, and writes.
+func (r *run) writesAsLeader(o *replica) bool {
+	const patience = 5 * time.Second
+	poll := time.NewTicker(100 * time.Millisecond)
+	defer poll.Stop()
+
+	for began := time.Now(); r.knownLeader() != o; <-poll.C {
+		if time.Since(began) > patience {
+			return false // another fault is in the way
+		}
+		_ = r.changeCluster(func(ctx context.Context, c consentv1.ClusterServiceClient) error {
+			_, err := c.TransferLeadership(ctx, &consentv1.TransferLeadershipRequest{Id: o.id})
+			return err
+		})
+	}
+	return flood([]*replica{o}, 10) > 0
+}
 
 // changeVersion restarts a member with the other version: the last release, or today's. A
 // downgrade is only possible until the last member is upgraded, so one member of the run always
