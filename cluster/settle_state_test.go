@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/store"
+)
+
+// newMigratedCluster returns three stopped replicas. Each has applied the last entry with another
+// result, and has no recorded start, as after an outdated release. Messages take some time, so that
+// a test can act while a state is sent.
+func newMigratedCluster(t *testing.T) *testCluster {
+	t.Helper()
+	c := newCluster(t, 3, 0, func(o *Options) { o.tuning.electionTimeout = 300 * time.Millisecond })
+	leader := c.node(c.leader())
+	mustWrite(t, leader, withdrawal(t, "anna"))
+	c.waitEqual()
+
+	for _, id := range c.followers() {
+		n := c.node(id)
+		own := store.Command{Rules: consent.OldestRules, Write: n.pseudonymize(grant(t, id))}
+		entry := store.EncodeEntry(n.store.Head().Stamp+1, []store.Command{own})
+		if _, err := n.store.Apply(n.store.Applied()+1, entry); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustWrite(t, leader, grant(t, "at the same index"))
+	synctest.Wait()
+
+	for _, id := range append(c.followers(), c.leader()) {
+		c.stop(id)
+		fs := c.replicas[id].fs
+		for _, name := range []string{startsFile, memberNotesFile} {
+			if err := fs.Remove(fs.PathJoin("data", name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, to := range c.ids {
+			c.delay(id, to, 20*time.Millisecond)
+		}
+	}
+	return c
+}
+
+// waitSender waits until the leader has begun to send its state, and returns its id.
+func (c *testCluster) waitSender() string {
+	c.tb.Helper()
+	testwait.For(c.tb, "the leader to send its state", func() bool {
+		_, isSending := c.node(c.leader()).store.RestoreProgress()
+		return isSending
+	})
+	return c.leader()
+}
+
+// waitSettled waits until the running replicas answer checks, and compares their states.
+func (c *testCluster) waitSettled() {
+	c.tb.Helper()
+	for _, id := range c.running() {
+		testwait.For(c.tb, id+" to answer checks", func() bool {
+			return answersChecks(c.node(id))
+		})
+	}
+	c.waitEqual()
+}
+
+func wantOneEventEach(t *testing.T, n *Node, subjects ...string) {
+	t.Helper()
+	for _, subject := range subjects {
+		if events := historyOf(t, n, subject); len(events) != 1 {
+			t.Errorf("%s has the events %+v, want one", subject, events)
+		}
+	}
+}
+
+// TestMigratedReplicasSettle starts two migrated replicas, and the third once they have settled.
+func TestMigratedReplicasSettle(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newMigratedCluster(t)
+		c.start("n1")
+		c.start("n2")
+
+		sender := c.node(c.waitSender())
+		for _, id := range c.running() {
+			wantError(t, c.node(id).Migrating(), consent.ErrStale, "upgraded")
+			if answersChecks(c.node(id)) {
+				t.Errorf("%s answers checks", id)
+			}
+		}
+		mustWrite(t, sender, withdrawal(t, "bert"))
+		c.waitSettled()
+		epoch := sender.store.Head().Revision.Epoch
+
+		c.start("n3")
+		c.waitSettled()
+		wantOneEventEach(t, c.node("n3"), "anna", "bert")
+		if sender.store.Head().Revision.Epoch != epoch {
+			t.Error("the late replica has caused another restore")
+		}
+	})
+}
+
+// TestSenderOfAStateIsKilled writes opt-outs before and after the kill. They survive the next attempt.
+func TestSenderOfAStateIsKilled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newMigratedCluster(t)
+		for _, id := range c.ids {
+			c.start(id)
+		}
+
+		sender := c.waitSender()
+		mustWrite(t, c.node(sender), withdrawal(t, "bert"))
+		c.kill(sender)
+		killed := time.Now()
+
+		next := c.node(c.leader())
+		mustWrite(t, next, withdrawal(t, "carl"))
+		wantError(t, next.Migrating(), consent.ErrStale, "upgraded")
+		c.waitSettled()
+		if took := time.Since(killed); took > 15*time.Second {
+			t.Errorf("no check was answered for %s", took)
+		}
+
+		c.start(sender)
+		c.waitSettled()
+		wantOneEventEach(t, c.node(sender), "anna", "bert", "carl")
+	})
+}
