@@ -5,31 +5,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestStalenessBoundWithReleases changes the bound while a replica of a release is a member, and
-// again after its upgrade. A sidecar of the release then answers within the new bound.
+// TestStalenessBoundWithReleases changes the bound beside replicas of the last release. A sidecar
+// of an older release then answers within the new bound.
 func TestStalenessBoundWithReleases(t *testing.T) {
 	t.Parallel()
-	c := clitest.SecondRelease.Cluster(t, 3)
+	c := clitest.LastRelease.Cluster(t, 3)
 	all := strings.Join(c.Addrs(), ",")
 	sidecar := clitest.SecondRelease.Sidecar(t, all)
-	for i, m := range c.Members {
-		if i > 0 {
-			got := clitest.Ask(t, c.Members[0].Addr, "cluster", "set", "--max-staleness", "20s")
-			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "UPGRADE_REPLICAS") {
-				t.Errorf("with %d upgraded replicas: %+v", i, got)
-			}
-		}
-		runAs(t, c, m, clitest.Plain)
-	}
-	testwait.For(t, "the replicas to know that all are upgraded", func() bool {
-		return clitest.Ask(t, c.Members[0].Addr, "cluster", "set", "--max-staleness", "20s").Code ==
-			cli.ExitDone
-	})
+	runAs(t, c, c.Members[0], clitest.Plain)
+	clitest.Must(t, c.Members[0].Addr, "cluster", "set", "--max-staleness", "20s")
+
 	ask := func() string {
 		return clitest.Ask(t, sidecar.Addr, "check", "anna", "newsletter/email", "-o", "json").Stdout
 	}

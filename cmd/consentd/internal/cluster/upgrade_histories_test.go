@@ -12,12 +12,11 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// TestHistoriesHalfWay writes long random histories to a cluster of ea9690f1 and this
-// version, which remembers what they said instead of reading them. All replicas have the same state
-// in the end.
+// TestHistoriesHalfWay writes long random histories to a cluster of the last release and this
+// version. All replicas have the same state in the end.
 func TestHistoriesHalfWay(t *testing.T) {
 	t.Parallel()
-	c := clitest.FourthRelease.Cluster(t, 3)
+	c := clitest.LastRelease.Cluster(t, 3)
 	c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 	runAs(t, c, c.Members[0], clitest.Plain)
 	sdk := dialSDK(t, strings.Join(c.Addrs(), ","))

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -9,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -17,11 +15,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestPoliciesHalfWay applies policies beside ea9690f1, and after the upgrade. Until then,
-// the keys for letters are refused, and a version keeps neither its reason nor its numbers.
+// TestPoliciesHalfWay applies policies beside the last release, and after the upgrade. A sidecar of
+// an older release decides by a policy with keys that it doesn't know.
 func TestPoliciesHalfWay(t *testing.T) {
 	t.Parallel()
-	c := clitest.FourthRelease.Cluster(t, 3)
+	c := clitest.LastRelease.Cluster(t, 3)
 	upgraded, old := c.Members[0], c.Members[1]
 	c.WaitStatus(t, upgraded, "a cluster of three", clitest.Healthy(3, 3))
 	text, err := os.ReadFile(clitest.CommonPolicy(t))
@@ -40,20 +38,12 @@ func TestPoliciesHalfWay(t *testing.T) {
 	runAs(t, c, upgraded, clitest.Plain)
 
 	withTexts := strings.Replace(shop, "min_material: 2}", "min_material: 2, texts: {3: folder}}", 1)
-	for m, refusal := range map[*clitest.Member]string{
-		upgraded: "UPGRADE_REPLICAS", old: "INVALID_POLICY",
-	} {
-		for _, document := range []string{shop + "controller: Shop GmbH\n", withTexts} {
-			got := apply(m, document)
-			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, refusal) {
-				t.Errorf("a key for letters at %s: %+v, want %s", m.ID, got, refusal)
-			}
+	for _, m := range []*clitest.Member{upgraded, old} {
+		got := apply(m, withTexts+"# "+m.ID)
+		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "--reason") {
+			t.Errorf("a policy with a reason at %s: %+v", m.ID, got)
 		}
-		if got := apply(m, shop+"# "+m.ID); got.Code != cli.ExitDone ||
-			!strings.Contains(got.Stderr, "--reason wasn't stored") {
-			t.Errorf("a reason at %s: %+v", m.ID, got)
-		}
-		wantAnswersBeforePolicy(t, m, anna, m == upgraded)
+		wantAnswersBeforePolicy(t, m, anna)
 	}
 
 	for _, m := range c.Members[1:] {
@@ -72,22 +62,21 @@ func TestPoliciesHalfWay(t *testing.T) {
 	})
 	versions, err := (&people.Tenant{Client: dialSDK(t, follower.Addr)}).Versions(t.Context())
 	if err != nil || len(versions) != 4 || versions[0].GetReason() != "ticket 7" ||
-		versions[0].GetOpened().GetPeople() != 1 || versions[1].GetOpened() != nil {
+		versions[0].GetOpened().GetPeople() != 1 || versions[1].GetReason() != "ticket 7" {
 		t.Errorf("%v, %v: want four versions, of which the newest has a reason and a person", versions, err)
 	}
 	sidecar.Stop(t)
 	wantSameState(t, c)
 }
 
-// wantAnswersBeforePolicy asks about a linked id at a time before the first policy. A replica of
-// ea9690f1 gives no answer, so that no page shows a wrong one.
-func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string, isAnswered bool) {
+// wantAnswersBeforePolicy asks about a linked id at a time before the first policy.
+func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string) {
 	t.Helper()
 	tenant, at := &people.Tenant{Client: dialSDK(t, m.Addr)}, time.Date(2026, 2, 1, 0, 0, 0, 0, time.UTC)
 	_, err := tenant.Client.Explain(t.Context(), &consentv1.ExplainRequest{
 		Subject: id, At: timestamppb.New(at), OrNewestPolicy: true,
 	})
-	if isAnswered && err != nil || !isAnswered && !errors.Is(err, client.ErrInvalid) {
+	if err != nil {
 		t.Errorf("or_newest_policy at %s: %v", m.ID, err)
 	}
 	file, err := tenant.Read(t.Context(), id)
@@ -95,7 +84,7 @@ func wantAnswersBeforePolicy(t *testing.T, m *clitest.Member, id string, isAnswe
 		t.Fatal(err)
 	}
 	if answers, _, err := tenant.AnswersInHindsight(t.Context(), file, at); err != nil ||
-		len(answers) > 0 != isAnswered {
+		len(answers) == 0 {
 		t.Errorf("%s answers %v, %v", m.ID, answers, err)
 	}
 }

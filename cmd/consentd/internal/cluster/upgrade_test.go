@@ -25,30 +25,34 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// TestUpgradeFromARelease upgrades a cluster replica by replica under load. The clients use the
-// replicas, a sidecar of the same release, and the SDK. No check fails, no acknowledged write
-// is lost, and all replicas have the same state.
+// TestUpgradeFromARelease upgrades a cluster of the last release replica by replica under load. The
+// clients use the replicas, a released sidecar, and the SDK. No check fails, no acknowledged write
+// is lost, the epoch stays, and all replicas have the same state.
 func TestUpgradeFromARelease(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		release     clitest.Program
+		release     clitest.Program // of the sidecar, and of the first data
 		leaderFirst bool
 		child       bool // recordChild is decided in another way
 	}{
-		"the first, the leader last":   {clitest.FirstRelease, false, true},
-		"the first, the leader first":  {clitest.FirstRelease, true, true},
-		"the second, the leader first": {clitest.SecondRelease, true, false},
+		"data of the first, the leader last": {clitest.FirstRelease, false, true},
+		"data of the last, the leader first": {clitest.LastRelease, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := tt.release.Cluster(t, 3)
+			if tt.child {
+				recordChild(t, c.Members[0].Addr)
+				stopAll(t, c.Members)
+				startAllAs(t, c.Members, clitest.LastRelease)
+				waitChildDecision(t, c.Members[0].Addr)
+			}
+			epoch := epochOf(t, c.Members[0].Addr)
+
 			status := c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
 			members := append(c.Except(status.Leader), c.Member(t, status.Leader))
 			if tt.leaderFirst {
 				slices.Reverse(members)
-			}
-			if tt.child {
-				recordChild(t, members[0].Addr)
 			}
 			all, near := strings.Join(c.Addrs(), ","), "unix://"+filepath.Join(c.Dir, "c.sock")
 			sidecar := tt.release.Start(t, near, "sidecar", "--upstream", all, "--listen", near,
@@ -61,8 +65,8 @@ func TestUpgradeFromARelease(t *testing.T) {
 			})
 			for i, m := range members {
 				programs := []clitest.Program{clitest.Plain}
-				if i == 0 { // without new kinds of data, a downgrade is possible
-					programs = []clitest.Program{clitest.Plain, tt.release, clitest.Plain}
+				if i < len(members)-1 { // a replica can go back until the last one is upgraded
+					programs = []clitest.Program{clitest.Plain, clitest.LastRelease, clitest.Plain}
 				}
 				for _, program := range programs {
 					runAs(t, c, m, program)
@@ -83,6 +87,7 @@ func TestUpgradeFromARelease(t *testing.T) {
 					waitChildDecision(t, m.Addr)
 				}
 			}
+			wantEpoch(t, c.Members[0].Addr, epoch)
 			wantSameState(t, c)
 			t.Logf("%d writes acknowledged, none lost; %d and %d checks, none failed",
 				len(acknowledged), load.checks.Load(), steady.checks.Load())
@@ -200,6 +205,10 @@ func stateOnDisk(t *testing.T, m *clitest.Member) (index uint64, hash [32]byte) 
 	if err != nil {
 		t.Fatal(err)
 	}
+	if s.Agreement() != store.Settled {
+		t.Errorf("%s has yet to send its state to the others", m.ID)
+	}
+
 	hash, err = s.StateHash()
 	if err := errors.Join(err, s.Close()); err != nil {
 		t.Fatal(err)

@@ -22,13 +22,8 @@ const (
 		`"evidence":{"method":"METHOD_WEB_FORM","source":"fair","reference":"f9","notice_version":3}}`
 )
 
-// halfWayCases are commands about one person. The last one is refused beside some releases: the
-// first, the first two, or none. By older rules, others allow more until the upgrade is complete.
-var halfWayCases = []struct {
-	commands []string
-	refused  int
-	older    bool
-}{
+// halfWayCases are commands about one person.
+var halfWayCases = []struct{ commands []string }{
 	{commands: []string{halfWayYes}},
 	{commands: []string{"grant ID newsletter/phone --proof f1 --at 2026-01-10" + halfWayForm}},
 	{commands: []string{"grant ID newsletter/phone notice_hash=" + strings.Repeat("0a", 32) +
@@ -61,7 +56,7 @@ var halfWayCases = []struct {
 		"lift-objection ID --all --proof l1 --at 2026-01-12",
 		"object ID --all", "lift-objection ID --all --proof l1"}},
 	{commands: []string{halfWayCustomer, halfWayYes, "object ID --all objection=profiling"}},
-	{commands: []string{halfWayCustomer, "lift-objection ID --all objection=profiling"}, refused: 2},
+	{commands: []string{halfWayCustomer, "lift-objection ID --all objection=profiling"}},
 	{commands: []string{halfWayCustomer, "object ID --all objection=processing", "grounds ID --all"}},
 	{commands: []string{halfWayCustomer, "suppress ID --at 2026-01-10",
 		"unsuppress ID --proof u1 --at 2026-01-12", "suppress ID",
@@ -72,29 +67,26 @@ var halfWayCases = []struct {
 	{commands: []string{halfWayCustomer, "undeliverable ID channels=post --at 2026-01-10",
 		"deliverable ID channels=post --proof d1 --at 2026-01-12", "undeliverable ID channels=post",
 		"deliverable ID channels=post --proof d1"}},
-	{commands: []string{halfWayCustomer, "set ID last_sale=2026-07-24"}, refused: 1},
+	{commands: []string{halfWayCustomer, "set ID last_sale=2026-07-24"}},
 
 	{commands: []string{halfWayChild, halfWayYes, "set ID guardian_authorised=true --proof g1"}},
 	{commands: []string{halfWayChild + " guardian_authorised=true", halfWayYes,
-		"set ID guardian_authorised=true"}, older: true},
+		"set ID guardian_authorised=true"}},
 	{commands: []string{halfWayChild, halfWayYes, "set ID guardian_authorised=true --at 2026-01-10",
-		"set ID guardian_authorised=false", "set ID guardian_authorised=true"}, older: true},
+		"set ID guardian_authorised=false", "set ID guardian_authorised=true"}},
 	{commands: []string{halfWayChild, halfWayYes, "set ID guardian_authorised=true",
 		"set ID newsletter/phone guardian_authorised=false"}},
-	{commands: []string{halfWayChild, halfWayYes, "set ID newsletter/phone guardian_authorised=true"},
-		refused: 1},
-	{commands: []string{"set ID birth_date=1948-05-04 guardian_authorised=false", halfWayYes},
-		older: true},
-	{commands: []string{"set ID country=DE birth_date=2011-05-04", halfWayYes, "set ID country=AT"},
-		older: true},
+	{commands: []string{halfWayChild, halfWayYes, "set ID newsletter/phone guardian_authorised=true"}},
+	{commands: []string{"set ID birth_date=1948-05-04 guardian_authorised=false", halfWayYes}},
+	{commands: []string{"set ID country=DE birth_date=2011-05-04", halfWayYes, "set ID country=AT"}},
 
 	{commands: []string{halfWayCustomer, halfWayYes, "erase ID"}},
-	{commands: []string{halfWayCustomer, halfWayYes, "erase ID", halfWayYes}, refused: 2},
-	{commands: []string{halfWayYes, "link ID other.ID"}, refused: 1},
-	{commands: []string{halfWayYes, "unlink ID"}, refused: 1},
-	{commands: []string{halfWayYes, "retract GRANTED"}, refused: 1},
+	{commands: []string{halfWayCustomer, halfWayYes, "erase ID", halfWayYes}},
+	{commands: []string{halfWayYes, "link ID other.ID"}},
+	{commands: []string{halfWayYes, "unlink ID"}},
+	{commands: []string{halfWayYes, "retract GRANTED"}},
 	{commands: []string{strings.Replace(listed, "}", `},"occurred_at":"2026-01-01T00:00:00Z"`, 1)}},
-	{commands: []string{halfWayYes, "withdraw ID --all", listed}, refused: 1},
+	{commands: []string{halfWayYes, "withdraw ID --all", listed}},
 	{commands: []string{halfWayYes, strings.Replace(listed, "GRANTED", "WITHDRAWN", 1)}},
 }
 
@@ -113,45 +105,37 @@ func TestWritesHalfWay(t *testing.T) {
 		}
 		allowed[i] = halfWayAnswers(t, reference.Addr, i)
 	}
-	for number, release := range []clitest.Program{
-		clitest.FirstRelease, clitest.SecondRelease, clitest.ThirdRelease,
-	} {
-		t.Run(fmt.Sprint("release ", number+1), func(t *testing.T) {
-			t.Parallel()
-			c := release.Cluster(t, 3)
-			status := c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
-			members := append(c.Except(status.Leader), c.Member(t, status.Leader))
-			runAs(t, c, members[0], clitest.Plain)
-			wrong := func(i int) (more []string) {
-				return slices.DeleteFunc(halfWayAnswers(t, members[0].Addr, i), func(p string) bool {
-					return slices.Contains(allowed[i], p)
-				})
-			}
-			for i, tt := range halfWayCases {
-				for j, command := range tt.commands {
-					got := writeHalfWay(t, members[0].Addr, i, command)
-					isRefused := strings.Contains(got.Stderr, "UPGRADE_REPLICAS")
-					if want := number < tt.refused && j == len(tt.commands)-1; isRefused != want ||
-						got.Code != 0 && !want {
-						t.Errorf("%q: refused %t, want %t: %+v", tt.commands[:j+1], isRefused, want, got)
-					}
-				}
-				if more := wrong(i); len(more) > 0 && !tt.older && number >= tt.refused {
-					t.Errorf("%q allow %q half way", tt.commands, more)
-				}
-			}
-			for _, m := range members[1:] {
-				runAs(t, c, m, clitest.Plain)
-			}
-			for i, tt := range halfWayCases {
-				if number >= tt.refused {
-					testwait.For(t, fmt.Sprintf("no wrong ALLOW after %q", tt.commands), func() bool {
-						return len(wrong(i)) == 0
-					})
-				}
-			}
+
+	c := clitest.LastRelease.Cluster(t, 3)
+	status := c.WaitStatus(t, c.Members[0], "a cluster of three", clitest.Healthy(3, 3))
+	upgraded := c.Except(status.Leader)[0]
+	runAs(t, c, upgraded, clitest.Plain)
+	wronglyAllowed := func(i int) []string {
+		return slices.DeleteFunc(halfWayAnswers(t, upgraded.Addr, i), func(p string) bool {
+			return slices.Contains(allowed[i], p)
 		})
 	}
+
+	for i, tt := range halfWayCases {
+		for _, command := range tt.commands {
+			if got := writeHalfWay(t, upgraded.Addr, i, command); got.Code != 0 {
+				t.Errorf("%q of %q: %+v", command, tt.commands, got)
+			}
+		}
+		if more := wronglyAllowed(i); len(more) > 0 {
+			t.Errorf("%q allow %q half way", tt.commands, more)
+		}
+	}
+
+	for _, m := range c.Except(upgraded.ID) {
+		runAs(t, c, m, clitest.Plain)
+	}
+	for i, tt := range halfWayCases {
+		testwait.For(t, fmt.Sprintf("no wrong ALLOW after %q", tt.commands), func() bool {
+			return len(wronglyAllowed(i)) == 0
+		})
+	}
+	wantSameState(t, c)
 }
 
 // writeHalfWay runs a command of a case, which is a line of a list, or an event to record.

@@ -1,0 +1,343 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/consentd/internal/ask"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/google/go-cmp/cmp"
+)
+
+// TestUpgradeFromAnOutdatedRelease tries to upgrade one replica, which is refused. It then stops all
+// replicas and upgrades them. The release's sidecar and command line go on working.
+func TestUpgradeFromAnOutdatedRelease(t *testing.T) {
+	t.Parallel()
+	for name, release := range map[string]clitest.Program{
+		"first": clitest.FirstRelease, "second": clitest.SecondRelease,
+		"third": clitest.ThirdRelease, "fourth": clitest.FourthRelease,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := release.Cluster(t, 3)
+			sidecar := release.Sidecar(t, strings.Join(c.Addrs(), ","))
+			optOut(t, release, sidecar.Addr, "anna")
+			wantUpgradeRefused(t, c, c.Members[0])
+
+			joiner := c.Add(t, "--join", c.Members[1].Addr)
+			c.Members = c.Except(joiner.ID)
+			wantStartRefused(t, *joiner)
+			c.WaitStatus(t, c.Members[0], "no further member", clitest.Healthy(3, 3))
+
+			stopAll(t, c.Members)
+			startAllAs(t, c.Members[:2], clitest.Plain)
+			optOut(t, release, c.Members[0].Addr, "bert")
+			epoch := epochOf(t, c.Members[0].Addr)
+
+			startAllAs(t, c.Members[2:], clitest.Plain)
+			for _, addr := range append(c.Addrs(), sidecar.Addr) {
+				wantEpoch(t, addr, epoch)
+				clitest.CheckWithdrawn(t, addr, []string{"anna", "bert"})
+			}
+			wantSameState(t, c)
+		})
+	}
+}
+
+// wantUpgradeRefused starts this version in a member's directory, and then its release again.
+func wantUpgradeRefused(t *testing.T, c *clitest.Cluster, m *clitest.Member) {
+	t.Helper()
+	m.Kill(t)
+	before := fileSums(t, m.Data)
+	wantStartRefused(t, *m)
+
+	withoutJoin := *m
+	withoutJoin.Flags = m.Flags[:slices.Index(m.Flags, "--bootstrap-expect")]
+	wantStartRefused(t, withoutJoin)
+	if diff := cmp.Diff(before, fileSums(t, m.Data)); diff != "" {
+		t.Errorf("files (-before +after):\n%s", diff)
+	}
+
+	m.Start(t)
+	c.WaitStatus(t, m, "a cluster of three again", clitest.Healthy(3, 3))
+}
+
+func wantStartRefused(t *testing.T, m clitest.Member) {
+	t.Helper()
+	m.Program = clitest.Plain
+	m.Launch(t)
+	select {
+	case <-m.Log.Done:
+	case <-time.After(clitest.Timeout):
+		t.Fatalf("%s runs with %q:\n%s", m.ID, m.Flags, m.Log.Text.String())
+	}
+
+	log := m.Log.Text.String()
+	namesBothWays := strings.Contains(log, "216d0fa3") && strings.Contains(log, "stop all replicas")
+	if code := m.Wait(t); code == cli.ExitDone || !namesBothWays {
+		t.Errorf("%s with %q: exit code %d:\n%s", m.ID, m.Flags, code, log)
+	}
+}
+
+func fileSums(t *testing.T, dir string) map[string][sha256.Size]byte {
+	t.Helper()
+	files := os.DirFS(dir)
+	sums := map[string][sha256.Size]byte{}
+	err := fs.WalkDir(files, ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		contents, err := fs.ReadFile(files, path)
+		sums[path] = sha256.Sum256(contents)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return sums
+}
+
+// TestMigratedReplicaTakesOptOuts keeps a migrated replica from sending its state: a leader of the
+// last release refuses that while an outdated member is down.
+func TestMigratedReplicaTakesOptOuts(t *testing.T) {
+	t.Parallel()
+	c := clitest.FourthRelease.Cluster(t, 3, "--election-timeout", "1s", "--max-staleness", "10s")
+	c.Add(t, "--learner", "--join", c.Members[0].Addr).Start(t)
+	migrated := c.Members[2]
+	optOut(t, clitest.Plain, migrated.Addr, "anna")
+
+	stopAll(t, c.Members)
+	startAllAs(t, c.Members[:2], clitest.LastRelease)
+	startAllAs(t, c.Members[2:3], clitest.Plain)
+	addrs := map[string]string{
+		"replica":     migrated.Addr,
+		"sidecar":     clitest.Plain.StartSidecar(t, migrated.Addr).Addr,
+		"old-sidecar": clitest.FirstRelease.StartSidecar(t, migrated.Addr).Addr,
+	}
+	for name, addr := range addrs {
+		testwait.For(t, "the "+name+" to listen", func() bool {
+			_, err := os.Stat(strings.TrimPrefix(addr, "unix://"))
+			return err == nil
+		})
+		optOut(t, clitest.Plain, addr, name)
+
+		got := clitest.Ask(t, addr, "check", "anna", "newsletter/email")
+		refusal := "STALE"
+		if addr != migrated.Addr {
+			refusal = "NOT_READY" // the sidecar has never had fresh data
+		}
+		if !strings.Contains(got.Stdout+got.Stderr, refusal) {
+			t.Errorf("a check at the %s: %+v", name, got)
+		}
+	}
+
+	startAllAs(t, c.Members[3:], clitest.Plain)
+	epoch := epochOf(t, migrated.Addr)
+	for name, addr := range addrs {
+		wantEpoch(t, addr, epoch)
+		clitest.CheckWithdrawn(t, addr, []string{"anna", name})
+	}
+}
+
+// TestSingleReplicaMigrates upgrades a replica without peers, lets two others join, and restores an
+// old backup. Only that restore changes the epoch, and checks go on.
+func TestSingleReplicaMigrates(t *testing.T) {
+	t.Parallel()
+	c := clitest.FirstRelease.NewCluster(t)
+	m := c.Add(t, "--bootstrap-expect", "1", "--max-staleness", "10s")
+	m.Start(t)
+	recordChild(t, m.Addr)
+	backup := filepath.Join(t.TempDir(), "backup")
+	clitest.Must(t, m.Addr, "cluster", "backup", backup)
+	epoch := epochOf(t, m.Addr)
+
+	sidecar := clitest.FirstRelease.Sidecar(t, m.Addr)
+	for range 3 { // so that the record is cached
+		clitest.Must(t, sidecar.Addr, "check", "leon", "recommendations/web")
+	}
+
+	m.Stop(t)
+	startAllAs(t, c.Members, clitest.Plain)
+	steady := startSteadyChecks(t, map[string]*client.Client{"n1": dialSDK(t, m.Addr)})
+	testwait.For(t, "the sidecar to drop the old record", func() bool {
+		got := clitest.Ask(t, sidecar.Addr, "check", "leon", "recommendations/web")
+		return got.Code == cli.ExitDenied
+	})
+
+	c.Add(t, "--join", m.Addr)
+	c.Add(t, "--join", m.Addr)
+	startAllAs(t, c.Members[1:], clitest.Plain)
+	c.WaitStatus(t, m, "a cluster of three", clitest.Healthy(3, 3))
+	wantEpoch(t, m.Addr, epoch)
+
+	clitest.Must(t, m.Addr, "cluster", "restore", backup, "--replace")
+	for _, addr := range c.Addrs() {
+		waitChildDecision(t, addr)
+	}
+	steady.stop()
+
+	var logs []*clitest.LogFollower
+	for _, member := range c.Members {
+		logs = append(logs, member.Log)
+	}
+	wantSameState(t, c)
+	for _, log := range logs {
+		if strings.Contains(log.Text.String(), "sending the records") {
+			t.Errorf("a replica has sent its state:\n%s", log.Text.String())
+		}
+	}
+}
+
+// TestLeaderWritesByTheFirstRules has a leader of the last release that doesn't know the version of
+// a dead member. Checks go on, and the states are equal once that member is back.
+func TestLeaderWritesByTheFirstRules(t *testing.T) {
+	t.Parallel()
+	c := clitest.LastRelease.Cluster(t, 3, "--election-timeout", "1s", "--max-staleness", "10s")
+	leader, upgraded, dead := c.Members[0], c.Members[1], c.Members[2]
+	epoch := epochOf(t, leader.Addr)
+	stopAll(t, c.Members)
+	if err := os.RemoveAll(filepath.Join(leader.Data, "members.rules")); err != nil {
+		t.Fatal(err)
+	}
+
+	leader.Launch(t)
+	startAllAs(t, c.Members[1:2], clitest.Plain)
+	c.WaitStatus(t, leader, "the last release to lead", func(s clitest.ClusterState) bool {
+		if s.Leader != leader.ID {
+			clitest.Ask(t, upgraded.Addr, "cluster", "transfer-leader", leader.ID)
+		}
+		return s.Leader == leader.ID
+	})
+
+	optOut(t, clitest.Plain, leader.Addr, "anna")
+	clitest.GrantSubject(t, leader.Addr, "bert")
+	clitest.GrantSubject(t, upgraded.Addr, "carl")
+	optOut(t, clitest.Plain, upgraded.Addr, "bert")
+	clients := map[string]*client.Client{}
+	for name, addr := range map[string]string{
+		"the new replica":              upgraded.Addr,
+		"a sidecar of the new replica": clitest.Plain.Sidecar(t, upgraded.Addr).Addr,
+		"a sidecar of the old replica": clitest.Plain.Sidecar(t, leader.Addr).Addr,
+	} {
+		clitest.CheckWithdrawn(t, addr, []string{"anna", "bert"})
+		clients[name] = dialSDK(t, addr)
+	}
+	steady := startSteadyChecks(t, clients)
+
+	upgraded.Log.WaitMessage(t, "failed to send the records to the other replicas, retrying")
+	status := clitest.Ask(t, upgraded.Addr, "cluster", "status")
+	if !strings.Contains(status.Stdout+status.Stderr, "applied writes of an older release") {
+		t.Errorf("the status has no warning: %+v", status)
+	}
+
+	dead.Start(t)
+	upgraded.Log.WaitMessage(t, "sent the records to the other replicas")
+	if epochOf(t, leader.Addr) == epoch {
+		t.Error("the leader has kept its state")
+	}
+	steady.stop()
+	wantSameState(t, c)
+}
+
+// TestOfflineCommandsOnOutdatedData backs up a killed replica of the first release, and makes a new
+// cluster of it. Neither command knows a key outside of the directory.
+func TestOfflineCommandsOnOutdatedData(t *testing.T) {
+	t.Parallel()
+	for name, flags := range map[string][]string{
+		"the key inside":  {},
+		"the key outside": {"--pseudonym-key-file", clitest.NewKey(t, t.TempDir())},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := clitest.FirstRelease.NewCluster(t).Add(t)
+			m.Flags = slices.Concat(flags, []string{"--policy", clitest.CommonPolicy(t)})
+			m.Start(t)
+			recordChild(t, m.Addr)
+			m.Stop(t)
+
+			// The rest of the log has an event for an outdated record.
+			m.Start(t)
+			optOut(t, clitest.Plain, m.Addr, "leon")
+			m.Kill(t)
+
+			backup := filepath.Join(t.TempDir(), "backup")
+			for _, args := range [][]string{{"backup", backup}, {"force-new", "--yes"}} {
+				got := clitest.Run(t, "cluster", args[0], args[1], "--data-dir", m.Data)
+				if got.Code != cli.ExitDone {
+					t.Fatalf("%s: %+v", args[0], got)
+				}
+			}
+
+			m.Program = clitest.Plain
+			m.Start(t)
+			addr := m.Addr
+			waitChildDecision(t, addr)
+			clitest.CheckWithdrawn(t, addr, []string{"leon"})
+
+			clitest.Must(t, addr, "cluster", "restore", backup, "--replace", "--drop-denials")
+			waitChildDecision(t, addr)
+			clitest.CheckWithdrawn(t, addr, []string{"leon"})
+		})
+	}
+}
+
+func stopAll(t *testing.T, members []*clitest.Member) {
+	t.Helper()
+	for _, m := range members {
+		m.Stop(t)
+	}
+}
+
+func startAllAs(t *testing.T, members []*clitest.Member, program clitest.Program) {
+	t.Helper()
+	for _, m := range members {
+		m.Program = program
+		m.Launch(t)
+	}
+	for _, m := range members {
+		m.WaitReady(t)
+	}
+}
+
+// optOut records a withdrawal with the command line of a program.
+func optOut(t *testing.T, program clitest.Program, addr, id string) {
+	t.Helper()
+	got := program.Run(t, nil, "record", "withdraw", id, "newsletter/email", "--addr", addr)
+	if got.Code != cli.ExitDone {
+		t.Errorf("the opt-out of %s: %+v", id, got)
+	}
+}
+
+// epochOf waits until a server answers a check, and returns the epoch of the answer.
+func epochOf(t *testing.T, addr string) uint64 {
+	t.Helper()
+	var got clitest.Result
+	testwait.For(t, "an answer of "+addr, func() bool {
+		got = clitest.Ask(t, addr, "check", "nobody", "newsletter/email", "--fully-consistent",
+			"-o", "json")
+		return got.Code == cli.ExitDenied
+	})
+
+	revision, err := consent.ParseRevision(clitest.Decode[ask.CheckOutput](t, got.Stdout).Revision)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return revision.Epoch
+}
+
+func wantEpoch(t *testing.T, addr string, want uint64) {
+	t.Helper()
+	if got := epochOf(t, addr); got != want {
+		t.Errorf("%s has the epoch %x, want %x", addr, got, want)
+	}
+}
