@@ -55,7 +55,7 @@ func (n *Node) agreementWarning() string {
 		return ""
 	case n.store.Agreement() == store.Migrated:
 		return "upgraded from an older release: no check is answered until all replicas have the " +
-			"same records, which takes a leader"
+			"same records. If that takes long, start the members that are down with this version"
 	default:
 		return "applied writes of an older release: some records may differ until this replica has " +
 			"sent its own to the others. If that doesn't happen, start or remove the members that " +
