@@ -31,11 +31,12 @@ func Event(e *consentv1.Event) consent.Event {
 			Explicit: terms.GetExplicit(), OverridesRestriction: terms.GetOverridesRestriction(),
 			ValidFrom: Time(terms.GetValidFrom()), ExpiresAt: Time(terms.GetExpiresAt()),
 		},
-		Objection: consent.ObjectionKind(e.GetObjection()),
-		GrantAt:   Time(e.GetGrantAt()),
-		Undated:   e.GetUndated(),
-		Stamped:   e.GetStamped(),
-		Dormant:   e.GetDormant(),
+		Objection:      consent.ObjectionKind(e.GetObjection()),
+		GrantAt:        Time(e.GetGrantAt()),
+		Undated:        e.GetUndated(),
+		Stamped:        e.GetStamped(),
+		SaleDayAssumed: e.GetSaleDayAssumed(),
+		Dormant:        e.GetDormant(),
 	}
 	a := e.GetAttributes()
 	if a == nil {
@@ -101,15 +102,16 @@ func Timestamp(t consent.Time) *timestamppb.Timestamp {
 // Message returns an event as a message, without its subject.
 func Message(e *consent.Event) *consentv1.Event {
 	event := &consentv1.Event{
-		Kind:       consentv1.EventKind(e.Kind),
-		OccurredAt: Timestamp(e.OccurredAt),
-		Scope:      Scope(e.Scope),
-		Objection:  consentv1.ObjectionKind(e.Objection),
-		GrantAt:    Timestamp(e.GrantAt),
-		Attributes: Attributes(&e.Attributes),
-		Undated:    e.Undated,
-		Stamped:    e.Stamped,
-		Dormant:    e.Dormant,
+		Kind:           consentv1.EventKind(e.Kind),
+		OccurredAt:     Timestamp(e.OccurredAt),
+		Scope:          Scope(e.Scope),
+		Objection:      consentv1.ObjectionKind(e.Objection),
+		GrantAt:        Timestamp(e.GrantAt),
+		Attributes:     Attributes(&e.Attributes),
+		Undated:        e.Undated,
+		Stamped:        e.Stamped,
+		SaleDayAssumed: e.SaleDayAssumed,
+		Dormant:        e.Dormant,
 	}
 	if p := e.Evidence; p != (consent.Evidence{}) {
 		event.Evidence = &consentv1.Evidence{

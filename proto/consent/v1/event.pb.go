@@ -884,9 +884,13 @@ type Event struct {
 	Stamped bool `protobuf:"varint,13,opt,name=stamped,proto3" json:"stamped,omitempty"`
 	// For used, in the history: the permissions whose consent was dormant at that time. The use
 	// doesn't make it valid again.
-	Dormant       []string `protobuf:"bytes,14,rep,name=dormant,proto3" json:"dormant,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Dormant []string `protobuf:"bytes,14,rep,name=dormant,proto3" json:"dormant,omitempty"`
+	// For address_from_sale without last_sale and occurred_at: the sale is taken for one of today,
+	// unless a sale is known already. Any last_sale replaces that day. It is for a person at a desk.
+	// A system that knows the day sends last_sale.
+	SaleDayAssumed bool `protobuf:"varint,16,opt,name=sale_day_assumed,json=saleDayAssumed,proto3" json:"sale_day_assumed,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
@@ -1017,6 +1021,13 @@ func (x *Event) GetDormant() []string {
 	return nil
 }
 
+func (x *Event) GetSaleDayAssumed() bool {
+	if x != nil {
+		return x.SaleDayAssumed
+	}
+	return false
+}
+
 var File_consent_v1_event_proto protoreflect.FileDescriptor
 
 const file_consent_v1_event_proto_rawDesc = "" +
@@ -1074,7 +1085,7 @@ const file_consent_v1_event_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tB\x03\xe0A\x02R\x06reason\x12\x1b\n" +
 	"\x06author\x18\x04 \x01(\tB\x03\xe0A\x02R\x06author\x12K\n" +
 	"\x11event_occurred_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x01R\x0feventOccurredAtB\v\n" +
-	"\t_position\"\xac\x05\n" +
+	"\t_position\"\xdb\x05\n" +
 	"\x05Event\x12\x1d\n" +
 	"\asubject\x18\x01 \x01(\tB\x03\xe0A\x02R\asubject\x12.\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.consent.v1.EventKindB\x03\xe0A\x02R\x04kind\x12@\n" +
@@ -1095,7 +1106,8 @@ const file_consent_v1_event_proto_rawDesc = "" +
 	"\aundated\x18\v \x01(\bB\x03\xe0A\x01R\aundated\x12\x1b\n" +
 	"\x06linked\x18\f \x03(\tB\x03\xe0A\x01R\x06linked\x12\x1d\n" +
 	"\astamped\x18\r \x01(\bB\x03\xe0A\x01R\astamped\x12\x1d\n" +
-	"\adormant\x18\x0e \x03(\tB\x03\xe0A\x03R\adormantJ\x04\b\x0f\x10\x10R\x06vendor*\xfa\x04\n" +
+	"\adormant\x18\x0e \x03(\tB\x03\xe0A\x03R\adormant\x12-\n" +
+	"\x10sale_day_assumed\x18\x10 \x01(\bB\x03\xe0A\x01R\x0esaleDayAssumedJ\x04\b\x0f\x10\x10R\x06vendor*\xfa\x04\n" +
 	"\tEventKind\x12\x1a\n" +
 	"\x16EVENT_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12EVENT_KIND_GRANTED\x10\x01\x12\x18\n" +

@@ -33,7 +33,6 @@ type recordFlags struct {
 	everywhere    bool
 	consentsOnly  bool
 	strict        bool
-	soldToday     *string  // the day of a sale without one
 	unlinks       []string // the ids whose links with the subject the events take back
 	times         timeline.TimeParser
 }
@@ -132,8 +131,7 @@ func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
 	}
 	if a := event.GetAttributes(); a.GetAddressFromSale() && a.LastSale == nil && f.source == "" &&
 		event.GetOccurredAt() == nil { // --at is now, unless another system sent it
-		f.soldToday = new(time.Now().UTC().Format(time.DateOnly))
-		a.LastSale = f.soldToday
+		event.SaleDayAssumed = true
 	}
 	return event, nil
 }

@@ -136,9 +136,9 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if flags.soldToday != nil {
-				c.Messagef("consentd: this is recorded as a sale of today, last_sale=%s. If the sale was "+
-					"earlier, undo the event with 'consentd record retract', and record the day", *flags.soldToday)
+			if event.GetSaleDayAssumed() {
+				c.Messagef("consentd: this is taken for a sale of today, unless the person has had one " +
+					"or was erased. To state the day, record last_sale=DATE")
 			}
 			return writeAll(cmd.Context(), c, flags, event)
 		}),

@@ -1,0 +1,179 @@
+package store
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// The fold decides what an event repeats: see consent/fold_statements.go. This file keeps what the
+// fold needs for that, and no more.
+
+// keepStatements keeps the hashes of all that later events may repeat of a removed event.
+func (e *entryTxn) keepStatements(
+	key Key, s *pendingSubject, event *consent.Event, why consent.Removal, recorded consent.Time,
+) {
+	e.keepForms(key, s, event, recorded)
+	if e.isLastRelease(s) {
+		return
+	}
+
+	for _, trace := range event.Traces(why) {
+		hash := e.state.pseudonyms.hashForm(key, &trace)
+		if first := e.evidence(key, s, hash); first == 0 || first > trace.OccurredAt {
+			s.keepEvidence(hash, trace.OccurredAt, recorded)
+		}
+	}
+}
+
+// namedByRetractions has the events that the retractions of a history name.
+type namedByRetractions map[consent.EventID]bool
+
+func retractionsIn(history []storedEvent) namedByRetractions {
+	named := namedByRetractions{}
+	for i := range history {
+		if event := history[i].event; event.Kind == consent.Retracted {
+			named[event.Retraction.Of] = true
+		}
+	}
+	return named
+}
+
+func (n namedByRetractions) has(event *consent.Event) bool { return len(n) > 0 && n[event.ID()] }
+
+// historyOf returns the events of some kinds in a subject's history, with those of the entry.
+func (e *entryTxn) historyOf(key Key, s *pendingSubject, kinds ...consent.EventKind) []storedEvent {
+	isWanted := func(kind consent.EventKind) bool { return slices.Contains(kinds, kind) }
+	events := slices.Clone(s.history)
+	if !s.loaded {
+		events = withChanges(e.eventsOfKind(key, isWanted), s.changes)
+	}
+	return slices.DeleteFunc(events, func(h storedEvent) bool { return !isWanted(h.event.Kind) })
+}
+
+// replaceRepetition removes the previous copy of a link or of facts that were just added, unless that
+// is the first one. So a nightly sync and a link at each login don't grow the history.
+func (e *entryTxn) replaceRepetition(
+	key Key, s *pendingSubject, added *storedEvent, in consent.FoldContext,
+) {
+	isKeptByRestore := e.keptStamp != 0
+	isLate := added.at < s.record.Newest() && added.event.Kind != consent.Linked
+	if !added.event.CanBeReplaced() || len(s.before) == 0 || isKeptByRestore || isLate {
+		return
+	}
+	if isShort := s.loaded && s.row.read < LongHistory; !isShort &&
+		e.countEvents(key, LongHistory) == LongHistory {
+		return // the search would take too long
+	}
+
+	history := e.historyOf(key, s, added.event.InterruptingKinds()...)
+	if len(history) < 3 {
+		return
+	}
+	run := in.ReplacedBy(e.plainEvents(history))
+	for i := len(run) - 1; i > 0; i-- {
+		// An import may be undone, so it doesn't replace what can't be.
+		previous := &history[run[i]]
+		if (previous.importedBy() == 0) == (added.importedBy() == 0) {
+			e.removeCopy(s, previous, &history[run[0]])
+			return
+		}
+	}
+}
+
+// removeCopy removes an event that says nothing more than the first one and the newest. The record
+// and the summary stay as they are.
+func (e *entryTxn) removeCopy(s *pendingSubject, h, first *storedEvent) {
+	// The first event has to stay as long as the copy would, whichever imports are undone.
+	s.knownChanges += e.recordAgain(s, first, h.recordings...)
+
+	s.changes = append(s.changes, eventChange{event: *h, removed: true})
+	s.knownChanges++
+	delete(s.beside, h.at)
+	s.history = slices.DeleteFunc(s.history, func(other storedEvent) bool {
+		return other.eventPosition == h.eventPosition
+	})
+}
+
+// sharedLiftings are the kinds of events that lift an opt-out under all ids of a person.
+var sharedLiftings = []consent.EventKind{
+	consent.ObjectionLifted, consent.Unsuppressed, consent.Unrestricted, consent.GroundsRecorded,
+}
+
+// dateSharedLiftings gives liftings without a time the first time of their reference under any id of
+// the person. Anna takes an objection back, and objects again. A CRM then copies the old lifting to her
+// customer number, which may be linked only later.
+func (e *entryTxn) dateSharedLiftings() {
+	var concerned map[Key]bool
+	for key, s := range e.subjects {
+		if s.links == nil || !s.links.stale && !s.hasNewRules() && !s.hasNewLifting() {
+			continue
+		}
+		if concerned == nil {
+			concerned = map[Key]bool{}
+		}
+		concerned[key] = true
+		for _, other := range s.links.others {
+			concerned[other.key] = true
+		}
+	}
+	if concerned == nil {
+		return
+	}
+
+	for _, key := range slices.SortedFunc(maps.Keys(concerned), compareKeys) {
+		s := e.subject(key)
+		if !s.record.HasLiftings() || s.isOfLastRelease() || !e.findEarlierLiftings(key, s) {
+			continue
+		}
+		if e.loadToFold(key, s, false) == nil {
+			t := e.tenantsByNumber()[s.record.Tenant()]
+			s.refold(e.plainEvents(s.history), e.foldContext(key, s, t))
+		}
+	}
+}
+
+func (s *pendingSubject) hasNewLifting() bool {
+	return slices.ContainsFunc(s.changes, func(c eventChange) bool {
+		return slices.Contains(sharedLiftings, c.event.event.Kind) && c.event.event.CanRepeat()
+	})
+}
+
+// findEarlierLiftings keeps the times at which other ids got the subject's liftings, if they are
+// earlier, and reports whether any is.
+func (e *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier bool) {
+	copies := slices.DeleteFunc(e.historyOf(key, s, sharedLiftings...), func(h storedEvent) bool {
+		return !h.event.MayRepeat()
+	})
+	if len(copies) == 0 {
+		return false
+	}
+
+	for _, l := range s.links.others {
+		other := e.subject(l.key)
+		firsts := map[Key]consent.Time{}
+		for _, h := range e.historyOf(l.key, other, sharedLiftings...) {
+			hash := e.state.pseudonyms.hashForm(key, h.event)
+			firsts[hash] = earliest(firsts[hash], h.at)
+		}
+
+		for _, h := range copies {
+			hash := e.state.pseudonyms.hashForm(key, h.event)
+			first := earliest(firsts[hash], e.erasedAt(l.key, other)(h.event))
+			if first != 0 && first < earliest(h.at, e.erasedAt(key, s)(h.event)) {
+				s.keepEvidence(hash, first, e.recordedAt())
+				isEarlier = true
+			}
+		}
+	}
+	return isEarlier
+}
+
+// earliest returns the earlier of two times, of which zero stands for none.
+func earliest(a, b consent.Time) consent.Time {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
