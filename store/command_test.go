@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-const nextRules = consent.SixthRules + 1
+const nextRules = consent.NewestRules + 1
 
 // nextVersion returns the rules of a fictitious later version, which has one more policy key.
 func nextVersion() consent.RuleSet {
