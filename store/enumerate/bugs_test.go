@@ -1,0 +1,168 @@
+package enumerate
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+// bug is a deliberate fault at the boundary to the store.
+type bug string
+
+const (
+	repeatIsNew      bug = "an event that is sent again gets a new reference"
+	erasureKeepsAge  bug = "an erasure keeps a child's age"
+	liftingIsLost    bug = "the lifting of an objection is lost"
+	retractionIsLost bug = "a retraction is lost"
+	datesAreIgnored  bug = "events apply in the order of arrival"
+	restartIsStale   bug = "a restart loses the last write"
+	consentIsShared  bug = "the consent of a further id allows"
+	pastIsToday      bug = "a past answer is today's"
+	previewIsEmpty   bug = "a preview changes nothing"
+	snapshotIsStale  bug = "a snapshot lacks the last write"
+	writeIsCut       bug = "a write keeps only its first event"
+	summaryForgets   bug = "a summary forgets references"
+)
+
+// bugs has a bug for each promise, and the shortest history that shows it.
+var bugs = map[string]struct {
+	bug  bug
+	want string
+}{
+	"reason":     {repeatIsNew, "grant a; withdraw a; nightly#1"},
+	"consent":    {erasureKeepsAge, "child a; erase a; grant a"},
+	"basis":      {liftingIsLost, "sale a; object a; lift a"},
+	"harmless":   {repeatIsNew, "lift a; object a; nightly#1"},
+	"correction": {retractionIsLost, "grant a; retract#1"},
+	"order":      {datesAreIgnored, "withdraw a dated; grant a before#1"},
+	"operation":  {restartIsStale, "grant a; restart"},
+	"also":       {consentIsShared, "grant b"},
+	"past":       {pastIsToday, "grant a; withdraw a"},
+	"preview":    {previewIsEmpty, "grant a"},
+	"replica":    {snapshotIsStale, "object b"},
+	"together":   {writeIsCut, "grant a dated; withdraw a dated"},
+	"summaries":  {summaryForgets, "grant a; withdraw a; nightly#1"},
+}
+
+// TestDeliberateBugs shows that each promise can fail. It enumerates the letters of the promise's
+// example, and judges by that promise alone: first without the bug, and then with it.
+func TestDeliberateBugs(t *testing.T) {
+	skipForSingleHistory(t)
+
+	for _, p := range promises {
+		t.Run(p.name, func(t *testing.T) {
+			if found := shortestCounterexample(t, p, ""); found != "" {
+				t.Fatalf("without a bug, found %q", found)
+			}
+
+			c := bugs[p.name]
+			if found := shortestCounterexample(t, p, c.bug); found == "" || found != c.want {
+				t.Errorf("with the bug %q, found %q, want %q", c.bug, found, c.want)
+			}
+		})
+	}
+}
+
+func shortestCounterexample(t *testing.T, p *promise, b bug) string {
+	t.Helper()
+	example, _, _ := strings.Cut(p.example, " => ")
+	topic, _, err := parseHistory(example)
+	must(t, err)
+	topic.length = 3
+
+	s := newSearch(t, topic)
+	s.promises = []*promise{p}
+	s.bug = b
+	s.run()
+
+	if len(s.patterns) == 0 {
+		return ""
+	}
+	return strings.TrimPrefix(s.format(s.patterns[0].history), s.name+": ")
+}
+
+// buggyReplica alters the commands or the answers of a replica.
+type buggyReplica struct {
+	replica
+	bug             bug
+	summarizes      bool
+	beforeLastWrite []byte // a snapshot
+}
+
+func (r *buggyReplica) alter(now consent.Time, w *store.WriteCommand) {
+	if r.bug == writeIsCut {
+		w.Events = w.Events[:1]
+	}
+
+	for i := range w.Events {
+		switch e := &w.Events[i].Event; {
+		case r.bug == repeatIsNew, r.bug == summaryForgets && r.summarizes:
+			e.Evidence.Reference = timeText(now)
+		case r.bug == datesAreIgnored:
+			e.OccurredAt = 0
+		case r.bug == erasureKeepsAge && e.Kind == consent.Erased:
+			e.Kind = consent.Withdrawn
+		case r.bug == liftingIsLost && e.Kind == consent.ObjectionLifted,
+			r.bug == retractionIsLost && e.Kind == consent.Retracted:
+			*e = consent.Event{Kind: consent.Unrestricted} // which changes nothing
+		}
+	}
+}
+
+func (r *buggyReplica) apply(now consent.Time, commands ...store.Command) {
+	if commands[0].Write != nil {
+		r.beforeLastWrite = r.snapshot()
+		for _, c := range commands {
+			r.alter(now, c.Write)
+		}
+	}
+	r.replica.apply(now, commands...)
+}
+
+func (r *buggyReplica) preview(now consent.Time, w store.WriteCommand) store.Result {
+	if r.bug == previewIsEmpty {
+		return store.Result{}
+	}
+	r.alter(now, &w)
+	return r.replica.preview(now, w)
+}
+
+func (r *buggyReplica) withFurtherID(own, further consent.Record) consent.Record {
+	if r.bug == consentIsShared && len(own) == 0 {
+		return further
+	}
+	return r.replica.withFurtherID(own, further)
+}
+
+func (r *buggyReplica) pastRecord(key store.Key, at consent.Time) (consent.Record, bool) {
+	if r.bug == pastIsToday {
+		return r.record(key), true
+	}
+	return r.replica.pastRecord(key, at)
+}
+
+func (r *buggyReplica) install(snapshot []byte) {
+	if r.bug == snapshotIsStale && r.beforeLastWrite != nil {
+		r.revert()
+		return
+	}
+	r.replica.install(snapshot)
+}
+
+func (r *buggyReplica) open(files vfs.FS, summarizes bool) {
+	r.summarizes = summarizes
+	r.replica.open(files, summarizes)
+	if r.bug == restartIsStale && r.beforeLastWrite != nil {
+		r.revert()
+	}
+}
+
+// revert goes on with a new store that lacks the last write.
+func (r *buggyReplica) revert() {
+	r.close()
+	r.replica.open(vfs.NewMem(), r.summarizes)
+	r.replica.install(r.beforeLastWrite)
+}

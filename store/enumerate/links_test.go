@@ -1,0 +1,113 @@
+package enumerate
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// links says which ids are one person, by docs/ids.md.
+type links struct {
+	linkedUntil [maxIDs][maxIDs]consent.Time // zero if two ids never were linked
+	everLinked  persons                      // as if there were no unlink
+	givenUpAt   [maxIDs]consent.Time         // when an id got a new owner
+	lastUnlink  consent.Time
+}
+
+// persons has the same number for all ids of one person.
+type persons [maxIDs]int
+
+func (p *persons) join(ids []int) {
+	for _, id := range ids {
+		former := p[id]
+		for other := range p {
+			if p[other] == former {
+				p[other] = p[ids[0]]
+			}
+		}
+	}
+}
+
+// readLinks follows the links and unlinks in the order of their times.
+func (v *view) readLinks() {
+	changes := make(story, 0, maxSteps)
+	for _, s := range v.story {
+		if s.is("link", "unlink") {
+			changes = append(changes, s)
+		}
+	}
+	slices.SortStableFunc(changes, func(a, b *step) int { return cmp.Compare(a.at, b.at) })
+
+	current := persons{0, 1, 2}
+	v.everLinked = current
+	for _, s := range changes {
+		switch {
+		case s.is("link") && v.applies(s):
+			current.join(s.ids)
+			v.everLinked.join(s.ids)
+		case s.is("link") && v.restore != nil: // the backup may bring it back
+			v.everLinked.join(s.ids)
+		case s.is("unlink") && v.applies(s):
+			v.noteLinked(current, s.at)
+			current[s.id] = maxIDs + s.index
+			v.lastUnlink = s.at
+			if v.givesUp(s) {
+				v.givenUpAt[s.id] = s.at
+			}
+		}
+	}
+	v.noteLinked(current, consent.MaxTime)
+}
+
+func (l *links) noteLinked(p persons, until consent.Time) {
+	for x := range p {
+		for y := range p {
+			if p[x] == p[y] {
+				l.linkedUntil[x][y] = until
+			}
+		}
+	}
+}
+
+// givesUp reports whether an unlink comes "directly after" an invalidation of everything: within
+// minutes, and as the next event of its id. The id then has a new owner.
+func (v *view) givesUp(unlink *step) bool {
+	for _, s := range slices.Backward(v.story[:unlink.index]) {
+		if s.id == unlink.id && v.applies(s) {
+			return s.is("invalidate") && s.has(everything) && unlink.at-s.at <= clockSkew
+		}
+	}
+	return false
+}
+
+// nameFurtherID gives the ids a and b each other's opt-outs, as a check with --also does.
+func (l *links) nameFurtherID() {
+	for id := range maxIDs {
+		until := max(l.linkedUntil[0][id], l.linkedUntil[1][id])
+		l.linkedUntil[0][id] = until
+		l.linkedUntil[1][id] = until
+	}
+	l.everLinked.join([]int{0, 1})
+}
+
+func (l *links) hasNewOwner() bool { return l.givenUpAt != [maxIDs]consent.Time{} }
+
+func (l *links) areLinked(x, y int) bool { return l.shares(x, y, consent.MaxTime) }
+
+// shares reports whether what was said under y at a time applies to x: the two were linked then,
+// or at any later time.
+func (l *links) shares(x, y int, at consent.Time) bool {
+	return x == y || l.givenUpAt[x] <= at && at <= l.linkedUntil[x][y]
+}
+
+// reaches reports whether an opt-out applies to today's owner of the id in a question.
+func (l *links) reaches(q question, optOut *step) bool {
+	return l.shares(q.id, optOut.id, optOut.at) && optOut.at >= l.givenUpAt[q.id]
+}
+
+// mayShare is like shares, and also true where the manual leaves it open.
+func (v *view) mayShare(x, y int, at consent.Time) bool {
+	isOpen := v.everLinked[x] == v.everLinked[y] && (v.restore != nil || at <= v.lastUnlink)
+	return at <= v.linkedUntil[x][y] || isOpen
+}

@@ -1,0 +1,136 @@
+package enumerate
+
+// This file has the predicates of the promises "consent" and "basis". Where the manual leaves a
+// case open, they accept a denial.
+
+// hasNewConsent reports whether a history has a complete consent that nothing can have ended.
+func (v *view) hasNewConsent(q question) bool {
+	return q.listsConsent && v.some(func(grant *step) bool {
+		return v.isCompleteConsent(q, grant) &&
+			!v.ever(func(s *step) bool { return v.mayApply(q, s) && v.mayEnd(q, s, grant) })
+	})
+}
+
+func (v *view) isCompleteConsent(q question, grant *step) bool {
+	switch {
+	case !grant.isConsent() || grant.id != q.id || !grant.isNew():
+		return false
+	case grant.has(ownDates|noProof|oldNotice) || grant.hasExpired(q):
+		return false
+	case !q.doubleOptIn || grant.has(confirmed):
+		return true
+	}
+
+	return v.some(func(s *step) bool {
+		return s.written.is("confirm") && s.id == grant.id && s.form == grant.form
+	})
+}
+
+// mayApply reports whether a step may affect a question. What an erasure has deleted stays deleted,
+// and a restore may drop a retraction.
+func (v *view) mayApply(q question, s *step) bool {
+	mayRemain := v.applies(s) || s.is("erase") || v.restore != nil || s.written.isRepeat()
+	return mayRemain && v.mayShare(q.id, s.id, s.at)
+}
+
+// mayEnd reports whether a step may be a reason to deny in spite of a consent.
+func (v *view) mayEnd(q question, s, grant *step) bool {
+	switch {
+	case s.is("restrict", "bounce", "veto"):
+		return true
+	case s.is("child"):
+		return !v.isAgeErased(s)
+	case s.is("retract"):
+		return v.mayRetract(s, grant)
+	case s.is("use"):
+		return q.once && s.at >= grant.at
+	case grant.has(tcString) && s.is("gpc"), grant.has(after) && s.is("withdraw", "erase"):
+		return true
+	}
+
+	hasDates := s.isConsent() && (s.has(ownDates) || s.has(tcString) && q.yearsLater)
+	return (s.isBlocking || hasDates) && s.mayFollow(grant)
+}
+
+// isAgeErased reports whether an erasure has removed a birth date. "Without a recorded birth date,
+// a person is taken for an adult".
+func (v *view) isAgeErased(child *step) bool {
+	return v.some(func(s *step) bool { return s.is("erase") && s.id == child.id && s.at > child.at })
+}
+
+// mayRetract reports whether a retraction may be about a step, which was sent at another time too.
+func (v *view) mayRetract(retraction, s *step) bool {
+	mistake := v.story[retraction.target]
+	return mistake.form == s.form || mistake.is("retract")
+}
+
+// hasUnblockedBasis reports whether the basis beside consent applies beyond doubt.
+func (v *view) hasUnblockedBasis(q question) bool {
+	return v.hasBasis(q) &&
+		!v.ever(func(s *step) bool { return v.mayApply(q, s) && v.mayRuleOutBasis(q, s) })
+}
+
+// hasBasis reports whether the sale or the contract that a basis needs is recorded, and not over.
+func (v *view) hasBasis(q question) bool {
+	return q.basis == always || v.some(func(fact *step) bool {
+		if !fact.is(q.basis) || fact.id != q.id || !v.isCertain(fact) {
+			return false
+		}
+
+		return !v.ever(func(s *step) bool {
+			ends := s.is("erase") && s.id == q.id || s.is("cancel") && fact.is("contract")
+			return ends && v.mayApply(q, s) && s.mayFollow(fact)
+		})
+	})
+}
+
+// mayRuleOutBasis reports whether a step may be a reason to deny the basis beside consent. It
+// follows the table "What allows a use again" of docs/decisions.md.
+func (v *view) mayRuleOutBasis(q question, s *step) bool {
+	isOwn := s.id == q.id
+
+	switch {
+	case s.is("restrict"):
+		return !v.isLifted(s, "unrestrict")
+	case s.is("bounce"):
+		return isOwn && !v.isLifted(s, "deliver")
+	case q.basis == byContract: // "only erase also stops what rests on a contract": see hasBasis
+		return false
+	}
+
+	switch s.verb {
+	case "withdraw", "refuse":
+		return q.isAbout(s) && (q.answerDecides() || !v.isLifted(s, "lift"))
+	case "object", "gpc":
+		return q.heedsObjection(s) && !v.isLifted(s, "lift")
+	case "suppress":
+		return q.advertises() && !v.isLifted(s, "unsuppress")
+	case "erase":
+		canReturn := isOwn && q.basis == bySale && (!q.byCountry || v.isLifted(s, "germany"))
+		return !canReturn || !v.isLifted(s, "unsuppress")
+	case "child":
+		return q.advertises() && !v.isAgeErased(s)
+	case "poland":
+		return q.byCountry && !v.isLifted(s, "germany")
+	case "request", "invalidate":
+		return isOwn && q.answerDecides()
+	case "grant":
+		return isOwn && (q.answerDecides() || !s.isInDates(q))
+	default:
+		return false
+	}
+}
+
+// isLifted reports whether a step is taken back beyond doubt: later, and under its own id.
+func (v *view) isLifted(blocking *step, verb string) bool {
+	return v.some(func(s *step) bool {
+		return s.is(verb) && s.id == blocking.id && !blocking.mayFollow(s) &&
+			v.isCertain(s) && !v.mayBeErased(s)
+	})
+}
+
+// isCertain reports whether a step that allows is new, and no correction can have removed it.
+func (v *view) isCertain(s *step) bool {
+	mayBeRetracted := v.ever(func(r *step) bool { return r.is("retract") && v.mayRetract(r, s) })
+	return s.isNew() && !v.isSinceBackup(s) && !mayBeRetracted
+}

@@ -1,0 +1,145 @@
+package enumerate
+
+// policy is one way to declare the permission that every question is about. A record doesn't depend
+// on the policy, so each history is asked under all policies of its topic.
+type policy struct {
+	name  string
+	keys  string // of the purpose
+	top   string // further top-level keys
+	onWeb bool   // the permission is news/web instead of news/email, as consent strings demand
+
+	// The fields below say the same to the promises.
+	basis        string // beside consent; empty for none
+	listsConsent bool
+	marketing    bool
+	profiling    bool
+	doubleOptIn  bool
+	once         bool
+	strict       bool // consents expire, and need the current notice
+	byCountry    bool // customers in Poland need a consent
+}
+
+// A basis is named by the verb that supports it.
+const (
+	bySale     = "sale"
+	byContract = "contract"
+	always     = "always"
+)
+
+const (
+	ads      = "direct_marketing: true, "
+	noAds    = "direct_marketing: false, "
+	assessed = noAds + "assessment: LIA-1, notice_at_collection: true, "
+)
+
+var policies = []*policy{
+	{name: "consent", keys: ads + "bases: [consent]", listsConsent: true, marketing: true},
+	{
+		name: "doi", keys: ads + "bases: [consent], double_opt_in: true",
+		listsConsent: true, marketing: true, doubleOptIn: true,
+	},
+	{
+		name: "customer", keys: ads + "bases: [consent, existing_customer]",
+		listsConsent: true, marketing: true, basis: bySale,
+	},
+	{
+		name: "doi-customer", keys: ads + "bases: [consent, existing_customer], double_opt_in: true",
+		listsConsent: true, marketing: true, doubleOptIn: true, basis: bySale,
+	},
+	{
+		name: "either", keys: assessed + "bases: [consent, legitimate_interest]",
+		listsConsent: true, basis: always,
+	},
+	{
+		name:      "interest",
+		keys:      assessed + "bases: [legitimate_interest], profiling_for_marketing: true",
+		profiling: true, basis: always,
+	},
+	{
+		name:         "profile",
+		keys:         noAds + "bases: [consent], profiling_for_marketing: true, double_opt_in: true",
+		listsConsent: true, profiling: true, doubleOptIn: true,
+	},
+	{
+		name: "once", keys: ads + "bases: [consent], once: true",
+		listsConsent: true, marketing: true, once: true,
+	},
+	{
+		name: "strict",
+		keys: ads + "bases: [consent], expires_after: 400d, " +
+			"notice: {current: 3, min_material: 3}",
+		listsConsent: true, marketing: true, strict: true,
+	},
+	{
+		name: "contract", keys: noAds + "bases: [contract], necessary_for_contract: true",
+		basis: byContract,
+	},
+	{
+		name: "vital", keys: noAds + "bases: [consent, vital_interest]",
+		listsConsent: true, basis: always,
+	},
+	{
+		name: "abroad", keys: ads + "bases: [consent, existing_customer]",
+		top:          countryRules("consumers: existing_customer, businesses: existing_customer"),
+		listsConsent: true, marketing: true, basis: bySale, byCountry: true,
+	},
+	{
+		name: "consumers", keys: ads + "bases: [consent, existing_customer]",
+		top:          countryRules("consumers: existing_customer"),
+		listsConsent: true, marketing: true, basis: bySale, byCountry: true,
+	},
+	{
+		name: "tcf", onWeb: true, keys: ads + "bases: [consent], tcf: [1], gpc: objection",
+		top:          "tcf: {vendor: 755, consent: [1]}\n",
+		listsConsent: true, marketing: true,
+	},
+}
+
+func countryRules(inGermany string) string {
+	return "marketing_without_consent: {default: DE, by_country: {" +
+		"DE: {email: {" + inGermany + ", source: UWG}}, PL: {email: {source: PKE}}}}\n"
+}
+
+// document returns the policy's file, or its version with the word oldName or lacking.
+func (p *policy) document(version word) string {
+	others := p.top + "purposes:\n  offers: {" + ads + "bases: [consent], channels: {email: }}\n"
+
+	switch version {
+	case lacking:
+		return others
+	case oldName:
+		return others + "  news: {" + p.keys + ", channels: {mail: }}\nchannels: {mail: email}\n"
+	default:
+		return others + "  news: {" + p.keys + ", channels: {" + p.channel() + ": }}\n"
+	}
+}
+
+func (p *policy) channel() string {
+	if p.onWeb {
+		return "web"
+	}
+	return "email"
+}
+
+func (p *policy) permission() string { return "news/" + p.channel() }
+
+func (p *policy) advertises() bool { return p.marketing || p.profiling }
+
+// answerDecides reports whether the basis beside consent ends once the person has been asked.
+// "The one exception is e-mail advertising to existing customers".
+func (p *policy) answerDecides() bool { return p.listsConsent && p.basis == always }
+
+// isAbout reports whether an opt-out's scope concerns the basis beside consent. Leaving one
+// newsletter ends all advertising without consent.
+func (p *policy) isAbout(optOut *step) bool { return !optOut.has(offers) || p.basis == bySale }
+
+func (p *policy) heedsObjection(objection *step) bool {
+	switch {
+	case objection.has(toProfiling):
+		return p.profiling
+	case objection.has(toMarketing):
+		return p.advertises()
+	default:
+		return true
+	}
+}

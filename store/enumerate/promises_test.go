@@ -1,0 +1,203 @@
+package enumerate
+
+// promise is something that the manual says of every history.
+type promise struct {
+	name     string
+	sentence string
+	example  string // policy and options, a history, and the answer for the id a
+
+	// brokenBy is the predicate. It returns the questions whose answers break the promise.
+	brokenBy func(*trial) questionSet
+	// needsStore is set if the predicate asks the store again, so that a preview isn't enough.
+	needsStore bool
+}
+
+var promises = []*promise{
+	{
+		name:     "reason",
+		sentence: "An ALLOW has a reason that is newer than each opt-out.",
+		// Anna unsubscribes. At night, the CRM sends her old consent again.
+		example: "consent: grant a; withdraw a; nightly#1 => DENY",
+		brokenBy: func(t *trial) questionSet {
+			return t.allowed &^ t.where(t.allowed, t.view.hasReason)
+		},
+	},
+	{
+		name: "consent",
+		sentence: "A new consent with proof and confirmation allows, until something ends it. " +
+			"A child needs a guardian too, but an erasure removes a child's age.",
+		// Lena's data is erased with her birth date. She signs up again, and is taken for an adult.
+		example: "consent: child a; erase a; grant a => ALLOW",
+		brokenBy: func(t *trial) questionSet {
+			return t.where(t.denied(), t.view.hasNewConsent)
+		},
+	},
+	{
+		name: "basis",
+		sentence: "A basis other than consent allows if its conditions are met, " +
+			"and each blocking event that concerns it is lifted.",
+		// A customer objects to the newsletter, and takes that back.
+		example: "customer: sale a; object a; lift a => ALLOW",
+		brokenBy: func(t *trial) questionSet {
+			return t.where(t.denied(), t.view.hasUnblockedBasis)
+		},
+	},
+	{
+		name: "harmless",
+		sentence: "A blocking event, a repetition, a link, a use, a request or a restore allows " +
+			"nothing, at once or later. The exception is an erasure that removes a child's age.",
+		// Anna once took an objection back. The CRM repeats that after her next objection.
+		example: "interest: lift a; object a; nightly#1 => DENY",
+		brokenBy: func(t *trial) (broken questionSet) {
+			for _, s := range t.view.story {
+				isHarmless := func(q question) bool { return t.view.isHarmless(s, q) }
+				broken |= t.where(t.allowed&t.changedBy(s.index), isHarmless)
+			}
+			return broken
+		},
+	},
+	{
+		name:     "correction",
+		sentence: "After a retraction or an undo, all is as if the mistake had never happened.",
+		// The withdrawal was another Anna's.
+		example: "consent: grant a; withdraw a; retract#2 => ALLOW",
+		brokenBy: func(t *trial) (broken questionSet) {
+			for _, s := range t.view.story {
+				if t.view.isFullCorrection(s) {
+					broken |= t.changedBy(s.index, s.target)
+				}
+			}
+			return broken
+		},
+	},
+	{
+		name:     "order",
+		sentence: "Dated events give the same answers in any order of arrival.",
+		// Anna signs up and unsubscribes. Then an older form of hers arrives.
+		example:  "consent: grant a dated; withdraw a dated; grant a before#2 => DENY",
+		brokenBy: func(t *trial) questionSet { return t.allowed ^ t.inFirstOrder() },
+	},
+	{
+		name: "operation",
+		sentence: "A restart, a snapshot, or a policy that is replaced again changes no answer, " +
+			"at once or later.",
+		// Anna unsubscribes while the policy lacks the newsletter, which returns in the end.
+		example: "consent: grant a; policy lacking; withdraw a; restart; policy => DENY",
+		brokenBy: func(t *trial) (broken questionSet) {
+			for _, s := range t.view.story {
+				if s.is("restart", "snapshot", "policy") {
+					broken |= t.changedBy(s.index)
+				}
+			}
+			return broken
+		},
+	},
+	{
+		name:     "also",
+		sentence: "A further id in a check can only take permissions away.",
+		// Somebody has consented on the tablet that Anna uses.
+		example:  "consent also: grant b => DENY",
+		brokenBy: func(t *trial) questionSet { return t.allowed &^ t.allowedAlone },
+	},
+	{
+		name: "past",
+		sentence: "A past answer is the answer of that time. " +
+			"It may be unknown after an erasure, an undo or a restore.",
+		// Anna asks why she got a mail before she unsubscribed. The answer of then stays ALLOW.
+		example:    "consent past: grant a; withdraw a => DENY",
+		needsStore: true,
+		brokenBy: func(t *trial) (broken questionSet) {
+			for steps := 1; t.has("past") && steps <= len(t.view.story); steps++ {
+				broken |= t.wrongInPast(steps)
+			}
+			return broken
+		},
+	},
+	{
+		name:       "preview",
+		sentence:   "A preview gives the answers that the write will give.",
+		example:    "consent: grant a; withdraw a => DENY",
+		needsStore: true,
+		brokenBy:   func(t *trial) questionSet { return t.allowed ^ t.previewed },
+	},
+	{
+		name:       "replica",
+		sentence:   "A replica that starts from a snapshot gives the same answers.",
+		example:    "interest replica: link a b; object b => DENY",
+		needsStore: true,
+		brokenBy:   func(t *trial) questionSet { return t.allowed ^ t.inVariant("replica") },
+	},
+	{
+		name:       "together",
+		sentence:   "Dated events give the same answers in one write as in a write each.",
+		example:    "consent together: grant a dated; withdraw a dated => DENY",
+		needsStore: true,
+		brokenBy:   func(t *trial) questionSet { return t.allowed ^ t.inVariant("together") },
+	},
+	{
+		name:       "summaries",
+		sentence:   "The summary of a long history gives the same answers as its events.",
+		example:    "consent summaries: grant a; withdraw a; nightly#1 => DENY",
+		needsStore: true,
+		brokenBy:   func(t *trial) questionSet { return t.allowed ^ t.inVariant("summaries") },
+	},
+}
+
+// isHarmless reports whether a step may never turn the answer to a question into an ALLOW.
+func (v *view) isHarmless(s *step, q question) bool {
+	// What an erasure has deleted stays deleted if the erasure is retracted.
+	hasLostEvents := v.ever(func(e *step) bool { return e.is("erase") && !v.applies(e) })
+	isErasedAge := func(c *step) bool { return c.is("child") && c.id == s.id && c.at <= s.at }
+	isSameLink := func(other *step) bool { return other != s && other.letter == s.letter }
+
+	switch {
+	case v.hasNewOwner(): // the opt-outs were somebody else's
+		return false
+	case s.is("erase") && v.some(isErasedAge) && v.mayShare(q.id, s.id, s.at):
+		return false
+	case s.is("link") && v.restore != nil && v.lastUnlink != 0: // it decides whether an unlink stays
+		return false
+	case s.is("link") && v.some(isSameLink): // the other link takes its place, at another time
+		return false
+	case s.written.is("again", "nightly"): // a lost event can be recorded again
+		return !hasLostEvents && v.restore == nil && v.isRecognizable(s)
+	case s.is("restore"):
+		// Somebody whose consent a restore drops "looks like somebody who was never asked".
+		return !hasLostEvents && !q.answerDecides()
+	default:
+		return s.written.onlyRestricts
+	}
+}
+
+// isRecognizable reports whether the store can tell a repetition from a new event.
+func (v *view) isRecognizable(repeat *step) bool {
+	switch {
+	case repeat.is("confirm") && repeat.form == 0:
+		return false
+	case repeat.isUndatedRow() && repeat.onlyRestricts: // it dates the same row of later imports
+		return false
+	}
+
+	first := v.story[repeat.target]
+	return v.applies(first) || v.story[:repeat.index].isRetracted(first)
+}
+
+// isFullCorrection reports whether a step takes back all that an earlier step did.
+func (v *view) isFullCorrection(s *step) bool {
+	if !s.is("retract", "undo") || v.restore != nil {
+		return false
+	}
+
+	mistake := v.story[s.target]
+	if mistake.is("retract") {
+		if retracted := v.story[mistake.target]; retracted.is("erase") || v.isUndone(retracted) {
+			return false
+		}
+	}
+
+	// Erased events are gone, and what was sent twice is one event.
+	isSentTwice := !mistake.onlyRestricts && v.ever(func(other *step) bool {
+		return other != mistake && other.verb == mistake.verb && other.form == mistake.form
+	})
+	return !mistake.is("erase") && !isSentTwice
+}

@@ -1,0 +1,140 @@
+package enumerate
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+const tenant = "shop"
+
+// replica is the boundary to the product. The deliberate bugs wrap it.
+type replica interface {
+	apply(now consent.Time, commands ...store.Command)
+	preview(now consent.Time, w store.WriteCommand) store.Result
+
+	tenant() *consent.Tenant
+	record(key store.Key) consent.Record
+	withFurtherID(own, further consent.Record) consent.Record
+	pastRecord(key store.Key, at consent.Time) (r consent.Record, isKnown bool)
+	history(key store.Key) []consent.RecordedEvent
+	imported(number uint64) []store.Key
+
+	snapshot() []byte
+	install(snapshot []byte)
+	pin() io.Closer
+	open(files vfs.FS, summarizes bool)
+	close()
+}
+
+// realReplica is a store that gets its log from the test. Every error fails the test.
+type realReplica struct {
+	t      *testing.T
+	store  *store.Store
+	index  uint64
+	buffer store.Buffer
+}
+
+func (r *realReplica) open(files vfs.FS, summarizes bool) {
+	o := store.Options{FS: files, Logger: slog.New(slog.DiscardHandler), Changes: 64}
+	if summarizes {
+		o = o.WithSummariesFrom(1)
+	}
+
+	opened, err := store.Open(o)
+	must(r.t, err)
+	r.store = opened
+}
+
+func (r *realReplica) close() { must(r.t, r.store.Close()) }
+
+func (r *realReplica) apply(now consent.Time, commands ...store.Command) {
+	for i := range commands {
+		commands[i].Rules = consent.NewestRules
+	}
+	times := store.EntryTimes{Stamp: now, Now: now, DueBy: now}
+
+	r.index++
+	results, err := r.store.Apply(r.index, store.EncodeClockedEntry(times, "test", commands))
+	must(r.t, err)
+	for i := range results {
+		must(r.t, results[i].Err)
+	}
+}
+
+func (r *realReplica) preview(now consent.Time, w store.WriteCommand) store.Result {
+	result, err := r.store.Preview(w, now)
+	must(r.t, cmp.Or(err, result.Err))
+	return result
+}
+
+func (r *realReplica) tenant() *consent.Tenant { return r.store.Head().Tenants[tenant] }
+
+func (r *realReplica) record(key store.Key) consent.Record {
+	return slices.Clone(r.store.Record(key, &r.buffer))
+}
+
+// withFurtherID joins two records as the server does for a check with --also.
+func (r *realReplica) withFurtherID(own, further consent.Record) consent.Record {
+	return own.WithDenialsOf(further, r.tenant())
+}
+
+func (r *realReplica) pastRecord(key store.Key, at consent.Time) (consent.Record, bool) {
+	past, err := r.store.PastRecord(r.tenant(), key, at)
+	if errors.Is(err, consent.ErrPastUnknown) {
+		return nil, false
+	}
+	must(r.t, err)
+	return past.Then.Served, true
+}
+
+func (r *realReplica) history(key store.Key) []consent.RecordedEvent {
+	events, _, err := r.store.History(key, consent.HistoryPage{Limit: 100})
+	must(r.t, err)
+	return events
+}
+
+func (r *realReplica) imported(number uint64) (keys []store.Key) {
+	subjects, err := r.store.ImportedSubjects(tenant, number, nil, maxIDs*batchSize+1)
+	must(r.t, err)
+	for _, subject := range subjects {
+		keys = append(keys, subject.Key)
+	}
+	return keys
+}
+
+func (r *realReplica) snapshot() []byte {
+	snapshot, err := r.store.Snapshot()
+	must(r.t, err)
+
+	var stream bytes.Buffer
+	_, err = snapshot.WriteTo(&stream)
+	must(r.t, errors.Join(err, snapshot.Close()))
+	return stream.Bytes()
+}
+
+func (r *realReplica) install(snapshot []byte) {
+	must(r.t, r.store.Restore(bytes.NewReader(snapshot)))
+}
+
+// pin holds a snapshot open. Without one, Pebble looks for a compaction whenever a preview ends.
+func (r *realReplica) pin() io.Closer {
+	snapshot, err := r.store.Snapshot()
+	must(r.t, err)
+	return snapshot
+}
+
+func must(t *testing.T, err error) { //nolint:thelper // Helper is too slow for millions of calls
+	if err != nil {
+		t.Helper()
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,236 @@
+package enumerate
+
+// topicSpec is an alphabet, with the length up to which all its histories are tried. The alphabets
+// decide what is found: a fault that another test finds deserves a letter or a topic.
+type topicSpec struct {
+	name     string
+	length   int
+	settings string // the names of policies and options
+	alphabet string // see letter
+}
+
+var options = []string{
+	"later",   // each question is asked again years later
+	"also",    // a check of the id a names b as a further id, and a check of b names a
+	"seconds", // steps are two seconds apart, instead of 32 days
+	"instant", // all steps are one write
+	"apart",   // the pseudonyms of a person are far apart, and in reverse order
+	"renamed", // the first policy has news/mail, and one with news/email follows the last step
+
+	// These options turn on the promises of the same names, which take time.
+	"past", "replica", "together", "summaries",
+}
+
+var topics = []topicSpec{
+	// Consents with and without time, reference and proof.
+	{"forms", 4, "consent doi customer either interest profile past", `
+		grant a, grant a dated, grant a before#, grant a noref hash, grant a noproof,
+		grant a dated form#, evidence a, confirm a form#, confirm a noref, withdraw a,
+		withdraw a before#, object a profiling, object a marketing all, lift a, grant a import,
+		erase a, nightly#, again#, retract#`},
+
+	// Each opt-out, and what takes it back.
+	{"lifting", 4, "consent customer either interest contract past", `
+		sale a, grant a, withdraw a, withdraw a offers, object a, object a marketing all,
+		suppress a, restrict a, erase a, lift a, lift a noref, lift a dated, unsuppress a,
+		unrestrict a, contract a dated, cancel a, nightly#, again#, retract#`},
+
+	// Two ids of one person.
+	{"links", 4, "consent customer either interest past", `
+		link a b, unlink a, unlink b, never a b, grant a, grant b dated, sale a, withdraw a,
+		withdraw b, object b, erase b, erase a, lift a, lift b, invalidate b all, copy# a,
+		copy# b, nightly#, retract#`},
+
+	// Restores of linked ids.
+	{"restore", 4, "consent customer either interest past replica", `
+		link a b, unlink a, unlink b, never a b, grant a, grant b, withdraw b, object b,
+		erase b, lift b, copy# a, nightly#, retract#, restore#`},
+
+	// Lists, their undo, and a nightly sync beside them.
+	{"imports", 4, "consent customer either interest past", `
+		grant a, grant a import, grant a dated import, withdraw a, withdraw a import,
+		withdraw a dated import, erase a import, sale a, lift a, again#, again# import,
+		nightly#, nightly# import, undo#, retract#, restore#`},
+
+	// Dated events that arrive late.
+	{"order", 4, "consent doi customer either interest profile once", `
+		grant a dated, grant a before#, grant a before# ended, confirm a dated noref,
+		confirm a before# noref, withdraw a dated, withdraw a before#,
+		object a dated profiling, object a before#, lift a dated, lift a before#,
+		erase a dated, erase a before#, use a dated, use a before#, sale a dated,
+		sale a before#, withdraw a at#`},
+
+	// Events within the five minutes for clocks.
+	{"seconds", 4, "consent either interest seconds", `
+		link a b, unlink a, unlink b, unlink b lag before#, grant a, grant b,
+		grant a lag before#, withdraw a, withdraw b, withdraw b before#, erase b before#,
+		lift b, nightly#`},
+
+	// Ages and guardians.
+	{"children", 4, "consent customer interest past", `
+		child a, child b, adult a, guardian a, guardian a noref, guardian b, guardian a news,
+		veto a, veto b, grant a, link a b, unlink b, erase a, erase b, nightly#, retract#`},
+
+	// Consents that start, end, or are used up.
+	{"terms", 4, "consent doi customer doi-customer either once strict vital later", `
+		grant a, grant a confirmed, grant a ends, grant a starts, grant a dated ended,
+		grant a noproof ends, grant a oldnotice, confirm a form#, grant a preticked form#,
+		invalidate a, sale a, lift a, withdraw a, use a, use a form#, request a, nightly#,
+		retract#`},
+
+	// Links that end and return.
+	{"relink", 5, "consent interest past", `
+		link a b, unlink a, unlink b, never a b, withdraw b, grant b, copy# a, restore#`},
+
+	// A chain of three ids.
+	{"three", 5, "interest", `
+		link a b, link b c, unlink a, unlink b, never a b, withdraw a, withdraw c, restore#`},
+
+	// Links and unlinks that arrive late.
+	{"latelinks", 4, "consent interest", `
+		link a b dated, link a b before#, link b c dated, unlink b dated, unlink b before#,
+		unlink a before#, withdraw a dated, withdraw b before#, erase b dated, erase b before#,
+		lift b dated, grant a dated`},
+
+	// A form that is sent again under another id.
+	{"copies", 5, "consent doi profile once", `
+		link a b, unlink b, grant b confirmed, withdraw b, erase b, object b profiling,
+		use b form#, copy# a, retract#`},
+
+	// More consents than a record holds.
+	{"many", 7, "consent doi either vital doi-customer later", `
+		grant a confirmed, grant a noproof, grant a dated ended, grant a noproof ends`},
+
+	// Linked ids that a restore reaches at different times.
+	{"apart", 4, "consent interest past apart", `
+		link a b, link a b before#, link a b import, link a b c, unlink a, unlink b,
+		unlink b before#, withdraw a, withdraw b, withdraw b before#, erase b, grant b,
+		retract#, undo#, restore#`},
+
+	// What stays of a removed form.
+	{"tombs", 5, "consent doi", `
+		grant a dated import, grant a confirmed, withdraw a, erase a, nightly#, retract#,
+		undo#, restore#`},
+
+	// A fifth consent, beside uses and sales.
+	{"fifth", 6, "consent doi customer doi-customer either vital once later", `
+		grant a, grant a confirmed, grant a confirmed ends, grant a noproof ends, sale a,
+		use a`},
+
+	// Three ids that are each linked with both others.
+	{"ring", 5, "interest past", `
+		link a b, link b c, link a c before#, unlink b, unlink c before#, never b c,
+		withdraw c, retract#, restore#`},
+
+	// Facts that a restore has to keep.
+	{"limits", 4, "consent customer either once contract past", `
+		child a, veto a, guardian a, use a, cancel a, contract a dated, request a, grant a,
+		grant a dated ended, sale a, link a b, veto b, erase a, retract#, restore#`},
+
+	// An audit, and an unlink long after it.
+	{"owner", 6, "interest", `
+		link a b, withdraw a, invalidate b all, grant b, unlink b, restore#`},
+
+	// Events at the same instant.
+	{"ties", 4, "consent doi customer either interest", `
+		grant a dated, grant a at#, withdraw a dated, withdraw a at#, object a at#,
+		lift a dated, lift a at#, restrict a at#, unrestrict a at#, erase a at#,
+		unsuppress a at#, sale a dated, confirm a at# noref`},
+
+	// Undated consents, and the blocking events of a linked id.
+	{"mixed", 4, "consent doi customer either interest profile", `
+		link a b, grant a noref hash confirmed, grant a import confirmed, grant b confirmed,
+		object b profiling, suppress b, restrict b, unrestrict a, unsuppress a,
+		erase b before#, confirm a noref, sale a, withdraw b offers, lift a, unlink b, copy# a,
+		retract#`},
+
+	// Copies of consents that lack something.
+	{"shared", 4, "consent doi customer either once strict later", `
+		link a b, grant b ends, grant b, grant b oldnotice, grant b noproof, copy# a,
+		withdraw b, invalidate b, grant b preticked form#, lift a, sale a, confirm a form#,
+		use a form#, use b, unlink b, retract#`},
+
+	// One form with several times.
+	{"again", 5, "consent doi once either", `
+		grant a dated, grant a dated form#, confirm a form#, withdraw a, withdraw a before#,
+		erase a, use a form#, nightly#, retract#`},
+
+	// Sales and contracts around an erasure.
+	{"erased", 5, "customer interest contract", `
+		sale a, erase a, erase a before#, unsuppress a, contract a dated, cancel a,
+		cancel a before#, nightly#, retract#`},
+
+	// A guardian who decides under another id.
+	{"guardians", 5, "consent", `
+		child b, guardian b, guardian a noref, veto b, veto b before#, grant a, link a b,
+		unlink b, nightly#, retract#`},
+
+	// Blocking events that arrive after their lifting.
+	{"late", 4, "consent doi customer either interest", `
+		grant a confirmed, grant a noref hash confirmed, lift a, lift a noref,
+		unsuppress a noref, unrestrict a noref, deliver a noref, sale a, withdraw a before#,
+		object a before#, suppress a before#, restrict a before#, bounce a before#,
+		erase a before#, nightly#`},
+
+	// A phone number that is given up.
+	{"newowner", 5, "consent interest seconds", `
+		link a b, withdraw a, withdraw b, invalidate b all, grant b, unlink b`},
+
+	// A permission that is renamed, removed, and declared again.
+	{"policies", 4, "consent customer either interest renamed", `
+		policy, policy lacking, grant a, grant a oldname, sale a, withdraw a,
+		withdraw a oldname, object b, lift b, link a b`},
+
+	// Opt-outs while the policy lacks their permission.
+	{"removed", 4, "consent interest", `
+		policy, policy lacking, grant a, withdraw b, link a b, restore#`},
+
+	// Customers whose ids have different countries.
+	{"countries", 4, "customer abroad past", `
+		sale a, germany a, germany b, poland a, poland b, poland a before#, nowhere a,
+		link a b, unlink b, nightly#, retract#, restore#`},
+
+	// Countries around an erasure.
+	{"moved", 5, "abroad", `
+		sale a, germany a, poland a, erase a, unsuppress a, nightly#`},
+
+	// An erased customer who returns, where only consumers get mail without consent.
+	{"returned", 4, "consumers", `
+		sale a, germany a, erase a, unsuppress a`},
+
+	// Recorded consent strings and Global Privacy Control.
+	{"strings", 4, "tcf later also", `
+		grant a string, grant a string dated, grant a string after#, refuse a string dated,
+		refuse a string before#, gpc a, gpc b, grant a, withdraw a before#, withdraw b, lift a,
+		erase a, retract#`},
+
+	// A further id in the check.
+	{"cookies", 4, "consent customer either interest once also", `
+		grant a, grant b, sale a, withdraw b, object b, erase b, child b, lift a, lift b,
+		use b form#, link b c, withdraw c, copy# a, retract#`},
+
+	// Dated events that share a write.
+	{"writes", 4, "consent doi either interest together", `
+		grant a dated, grant a before#, confirm a dated form#, withdraw a dated,
+		withdraw b before#, lift a dated, erase a dated, link a b dated, unlink b dated,
+		nightly#`},
+
+	// Events without a time that share a write.
+	{"onewrite", 4, "consent doi customer either interest instant", `
+		grant a, confirm a form#, sale a, withdraw a, object b, lift a, erase a, unsuppress a,
+		link a b`},
+
+	// A replica that restarts between two events.
+	{"restarts", 4, "consent interest", `
+		grant a import, grant a, withdraw b, erase a, link a b, nightly#, retract#, undo#,
+		restart, snapshot`},
+
+	// Summaries of many kinds of events.
+	{"long", 4, "consent doi customer interest once summaries", `
+		grant a, grant a before#, confirm a form#, use a form#, sale a, withdraw a, lift a,
+		erase a, link a b, copy# b, nightly#, retract#`},
+
+	// Summaries that are brought up to date several times.
+	{"longer", 6, "consent interest summaries", `
+		grant a, withdraw a, nightly#`},
+}

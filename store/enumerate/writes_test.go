@@ -1,0 +1,153 @@
+package enumerate
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+// events returns the events of a step as the server hands them to the store. Links and retractions
+// still lack what only the store knows.
+func (s *step) events() []consent.Event {
+	e := s.event
+	if s.form != 0 {
+		e.Evidence.Reference = "forms/" + strconv.Itoa(s.form)
+	}
+	s.setTime(&e)
+
+	switch {
+	case s.has(ended):
+		e.Terms.ExpiresAt = s.firstAt + 60*second
+	case s.is("sale"):
+		y, m, d := s.firstAt.Std().UTC().Date()
+		e.Attributes.LastSale = &consent.Date{Year: uint16(y), Month: uint8(m), Day: uint8(d)}
+	case s.is("grant") && s.has(tcString):
+		s.setDatesOfString(&e)
+	}
+
+	companion := e
+	switch {
+	case s.has(confirmed):
+		companion.Kind = consent.Confirmed
+		companion.Terms = consent.Terms{}
+	case s.is("gpc"):
+		companion.Objection = consent.ObjectionProfiling
+	default:
+		return []consent.Event{e}
+	}
+	return []consent.Event{e, companion}
+}
+
+func (s *step) setTime(e *consent.Event) {
+	switch {
+	case s.hasTime:
+		e.OccurredAt = s.at
+	case s.written.has(lag):
+		e.OccurredAt, e.Stamped = s.at, true
+	case s.isUndatedRow() && s.isBlocking:
+		e.Undated = true
+	case s.isUndatedRow(): // the list is a little older than its import
+		e.OccurredAt, e.Undated = s.importStart()-10, true
+	}
+}
+
+// setDatesOfString dates a string's consent as consent/decide_recorded_string.go describes it.
+func (s *step) setDatesOfString(e *consent.Event) {
+	date := startOfDay(s.firstAt)
+	switch {
+	case s.has(after):
+		date = startOfDay(s.arrived)
+		e.Terms.ValidFrom = date
+	case !s.hasTime:
+		e.OccurredAt, e.Undated = date, true
+	}
+	e.Terms.ExpiresAt = consent.TimeOf(date.Std().AddDate(0, 13, 0))
+}
+
+// importStart returns the time at which the import of a step begins, which is also its number.
+func (s *step) importStart() consent.Time { return s.arrived - 10 }
+
+// write returns one write with the steps of a story from an index on. It has no events if there is
+// nothing to retract.
+func (b *batch) write(person int, told story, from int) store.WriteCommand {
+	w := store.WriteCommand{Tenant: tenant}
+	for _, s := range told[from:] {
+		switch s.verb {
+		case "link":
+			w.Events = append(w.Events, b.linkEvents(person, s)...)
+		case "retract", "never":
+			w.Events = append(w.Events, b.retractions(person, told, s)...)
+		default:
+			for _, e := range s.events() {
+				w.Events = append(w.Events, store.KeyedEvent{Key: b.key(person, s.id), Event: e})
+			}
+		}
+	}
+
+	if s := told[from]; s.written.has(imported) {
+		w.Import = true
+		w.ImportNumber = uint64(s.importStart())
+		w.Rows = slices.Repeat([]uint64{1}, len(w.Events))
+	}
+	return w
+}
+
+func (b *batch) linkEvents(person int, s *step) (events []store.KeyedEvent) {
+	e := s.events()[0]
+	for _, id := range s.ids {
+		e.Linked = append(e.Linked, b.key(person, id))
+	}
+	slices.SortFunc(e.Linked, func(x, y store.Key) int { return slices.Compare(x[:], y[:]) })
+
+	for _, key := range e.Linked {
+		events = append(events, store.KeyedEvent{Key: key, Event: e})
+	}
+	return events
+}
+
+// retractions finds the mistaken events in the stored history, as the command line does.
+func (b *batch) retractions(person int, told story, s *step) (events []store.KeyedEvent) {
+	key := b.key(person, s.id)
+	recorded := b.replica.history(key)
+
+	var mistakes []consent.EventID
+	if s.is("never") {
+		mistakes = currentLinks(recorded, b.key(person, s.ids[1]))
+	} else {
+		mistake := told[s.target]
+		for _, r := range recorded {
+			if r.Stamp == mistake.arrived && r.Event.Kind == mistake.event.Kind {
+				mistakes = append(mistakes, r.Event.ID())
+			}
+		}
+	}
+
+	for _, id := range mistakes {
+		events = append(events, store.KeyedEvent{Key: key, Event: consent.Event{
+			Kind:       consent.Retracted,
+			Retraction: consent.Retraction{Of: id, Reason: "a mistake", Author: "desk"},
+		}})
+	}
+	return events
+}
+
+// currentLinks returns the links with another id since the last unlink.
+func currentLinks(recorded []consent.RecordedEvent, other store.Key) (ids []consent.EventID) {
+	retracted := map[consent.EventID]bool{}
+	for _, r := range recorded {
+		retracted[r.Event.Retraction.Of] = true
+	}
+
+	for _, r := range recorded {
+		switch id := r.Event.ID(); {
+		case retracted[id]:
+		case r.Event.Kind == consent.Unlinked:
+			ids = nil
+		case slices.Contains(r.Event.Linked, other):
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
