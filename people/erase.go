@@ -23,6 +23,9 @@ type Receipt struct {
 	// LinkedIDs is the number of other ids that are linked with this one, and weren't erased with
 	// it. Their data stays, unless another command erased it.
 	LinkedIDs int `json:"linked_ids"`
+	// AgeErased is true if the erasure removed a birth date under 18. The person is taken for an adult
+	// if they consent again.
+	AgeErased bool `json:"age_erased,omitzero"`
 }
 
 // Kept are events that an erasure leaves for one reason.
@@ -88,11 +91,13 @@ func (t *Tenant) receipts(
 	} else if after, err = t.holdings(ctx, r, AtLeast(reply.GetRevision())); err != nil {
 		return nil, err
 	}
+	now := reply.GetStamp().AsTime()
 	receipts := make([]Receipt, len(before))
 	for i, erased := range r.GetEvents() {
 		receipt := Receipt{
 			Subject: erased.GetSubject(), Erased: map[string]int{}, Kept: []Kept{},
 			LinkedIDs: otherIDs(after, linksOf(after[i])),
+			AgeErased: hasMinorsAge(before[i], now) && !hasMinorsAge(after[i], now),
 		}
 		for _, e := range before[i] {
 			receipt.Erased[kindName(e)]++
@@ -107,6 +112,19 @@ func (t *Tenant) receipts(
 		receipts[i] = receipt
 	}
 	return receipts, nil
+}
+
+// hasMinorsAge reports whether the last birth date in a history is that of somebody under 18.
+func hasMinorsAge(history []*consentv1.RecordedEvent, now time.Time) bool {
+	const adultAge = 18
+	for _, e := range slices.Backward(history) {
+		born := EventOf(e.GetEvent()).Attributes.BirthDate
+		if born != nil && e.GetRetractedAt() == nil {
+			year, month, day := int(born.Year)+adultAge, time.Month(born.Month), int(born.Day)
+			return now.Before(time.Date(year, month, day, 0, 0, 0, 0, time.UTC))
+		}
+	}
+	return false
 }
 
 // holdings returns the history of each subject of a request.

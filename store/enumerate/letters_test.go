@@ -74,6 +74,7 @@ var factVerbs = map[string]struct {
 	"child":    {bornIn(2020), "birth_date=2020-01-01"},
 	"adult":    {bornIn(1980), "birth_date=1980-01-01"},
 	"germany":  {consent.Attributes{Country: new("DE")}, "country=DE"},
+	"consumer": {consent.Attributes{Business: new(false)}, "business=false"},
 	"poland":   {consent.Attributes{Country: new("PL")}, "country=PL"},
 	"nowhere":  {consent.Attributes{Country: new("")}, "country=none"},
 }

@@ -88,7 +88,8 @@ func (v *view) endsForm(q question, s, grant *step) bool {
 
 // endsConsent reports whether a step is an opt-out that is stronger than a consent.
 func (v *view) endsConsent(q question, s, grant *step) bool {
-	if s.has(offers) || !v.reaches(q, s) {
+	// An opt-out from a removed channel doesn't end "a proven consent to another one".
+	if s.has(offers|oldName) || !v.reaches(q, s) {
 		return false
 	}
 
@@ -141,7 +142,7 @@ func (v *view) mayHaveBasis(q question) bool {
 
 	return v.some(func(fact *step) bool {
 		return fact.is(q.basis) && fact.id == q.id && !v.some(func(s *step) bool {
-			ends := s.is("erase") || s.is("cancel") && fact.is("contract")
+			ends := s.is("erase") || s.is("cancel") && fact.is("contract") && !v.mayBeErased(s)
 			return ends && s.id == q.id && v.endsConsentsUntil(s) >= v.since(fact)
 		})
 	})

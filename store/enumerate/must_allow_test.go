@@ -29,7 +29,11 @@ func (v *view) isCompleteConsent(q question, grant *step) bool {
 // mayApply reports whether a step may affect a question. What an erasure has deleted stays deleted,
 // and a restore may drop a retraction.
 func (v *view) mayApply(q question, s *step) bool {
-	mayRemain := v.applies(s) || s.is("erase") || v.restore != nil || s.written.isRepeat()
+	// "A retracted opt-out stays in the history" after an undo, and its retraction can be retracted.
+	outlivesUndo := v.isUndone(s) && !v.isRetracted(s) && v.ever(func(r *step) bool {
+		return r.is("retract") && r.target == s.index
+	})
+	mayRemain := v.applies(s) || outlivesUndo || s.is("erase") || v.restore != nil || s.written.isRepeat()
 	return mayRemain && v.mayShare(q.id, s.id, s.at)
 }
 
@@ -106,7 +110,9 @@ func (v *view) mayRuleOutBasis(q question, s *step) bool {
 	case "suppress":
 		return q.advertises() && !v.isLifted(s, "unsuppress")
 	case "erase":
-		canReturn := isOwn && q.basis == bySale && (!q.byCountry || v.isLifted(s, "germany"))
+		// "Advertising then needs consent until you record these again": country and business.
+		isDescribed := v.isLifted(s, "germany") && (!q.onlyConsumers || v.isLifted(s, "consumer"))
+		canReturn := isOwn && q.basis == bySale && (!q.byCountry || isDescribed)
 		return !canReturn || !v.isLifted(s, "unsuppress")
 	case "child":
 		return q.advertises() && !v.isAgeErased(s)
@@ -115,10 +121,18 @@ func (v *view) mayRuleOutBasis(q question, s *step) bool {
 	case "request", "invalidate":
 		return isOwn && q.answerDecides()
 	case "grant":
-		return isOwn && (q.answerDecides() || !s.isInDates(q))
+		return isOwn && (q.answerDecides() || !s.isInDates(q) || v.hasLostItsStart(s))
 	default:
 		return false
 	}
+}
+
+// hasLostItsStart reports whether a consent "is ended or found invalid before its start". The pause
+// then lasts until it is lifted.
+func (v *view) hasLostItsStart(grant *step) bool {
+	return grant.has(starts) && v.some(func(s *step) bool {
+		return s.isBlocking && s.mayFollow(grant) && !v.isLifted(s, "lift")
+	})
 }
 
 // isLifted reports whether a step is taken back beyond doubt: later, and under its own id.

@@ -9,14 +9,15 @@ type policy struct {
 	onWeb bool   // the permission is news/web instead of news/email, as consent strings demand
 
 	// The fields below say the same to the promises.
-	basis        string // beside consent; empty for none
-	listsConsent bool
-	marketing    bool
-	profiling    bool
-	doubleOptIn  bool
-	once         bool
-	strict       bool // consents expire, and need the current notice
-	byCountry    bool // customers in Poland need a consent
+	basis         string // beside consent; empty for none
+	listsConsent  bool
+	marketing     bool
+	profiling     bool
+	doubleOptIn   bool
+	once          bool
+	strict        bool // consents expire, and need the current notice
+	byCountry     bool // customers in Poland need a consent
+	onlyConsumers bool // and so do businesses everywhere
 }
 
 // A basis is named by the verb that supports it.
@@ -84,7 +85,7 @@ var policies = []*policy{
 		listsConsent: true, marketing: true, basis: bySale, byCountry: true,
 	},
 	{
-		name: "consumers", keys: ads + "bases: [consent, existing_customer]",
+		name: "consumers", onlyConsumers: true, keys: ads + "bases: [consent, existing_customer]",
 		top:          countryRules("consumers: existing_customer"),
 		listsConsent: true, marketing: true, basis: bySale, byCountry: true,
 	},

@@ -179,6 +179,9 @@ func (v *view) isRecognizable(repeat *step) bool {
 	}
 
 	first := v.story[repeat.target]
+	if first.is("germany") && v.mayBeErased(first) { // "until you record these again"
+		return false
+	}
 	return v.applies(first) || v.story[:repeat.index].isRetracted(first)
 }
 

@@ -195,8 +195,8 @@ var topics = []topicSpec{
 		sale a, germany a, poland a, erase a, unsuppress a, nightly#`},
 
 	// An erased customer who returns, where only consumers get mail without consent.
-	{"returned", 4, "consumers", `
-		sale a, germany a, erase a, unsuppress a`},
+	{"returned", 5, "consumers", `
+		sale a, germany a, consumer a, erase a, unsuppress a`},
 
 	// Recorded consent strings and Global Privacy Control.
 	{"strings", 4, "tcf later also", `

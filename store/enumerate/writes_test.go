@@ -114,7 +114,7 @@ func (b *batch) retractions(person int, told story, s *step) (events []store.Key
 
 	var mistakes []consent.EventID
 	if s.is("never") {
-		mistakes = currentLinks(recorded, b.key(person, s.ids[1]))
+		mistakes = linksWith(recorded, b.key(person, s.ids[1]))
 	} else {
 		mistake := told[s.target]
 		for _, r := range recorded {
@@ -133,8 +133,8 @@ func (b *batch) retractions(person int, told story, s *step) (events []store.Key
 	return events
 }
 
-// currentLinks returns the links with another id since the last unlink.
-func currentLinks(recorded []consent.RecordedEvent, other store.Key) (ids []consent.EventID) {
+// linksWith returns the links with another id that aren't retracted.
+func linksWith(recorded []consent.RecordedEvent, other store.Key) (ids []consent.EventID) {
 	retracted := map[consent.EventID]bool{}
 	for _, r := range recorded {
 		retracted[r.Event.Retraction.Of] = true
@@ -143,8 +143,6 @@ func currentLinks(recorded []consent.RecordedEvent, other store.Key) (ids []cons
 	for _, r := range recorded {
 		switch id := r.Event.ID(); {
 		case retracted[id]:
-		case r.Event.Kind == consent.Unlinked:
-			ids = nil
 		case slices.Contains(r.Event.Linked, other):
 			ids = append(ids, id)
 		}

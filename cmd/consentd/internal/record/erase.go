@@ -78,7 +78,12 @@ func printReceipts(w io.Writer, receipts []people.Receipt) {
 	}
 	fmt.Fprintln(w, "\nSUBJECT\tDATA\tEVENTS\tUNTIL\tREASON")
 	for _, r := range receipts {
-		fmt.Fprintf(w, "%s\tERASED\t%s\t-\t-\n", r.Subject, kindCounts(r.Erased))
+		remark := "-"
+		if r.AgeErased {
+			remark = "a child's age is erased too: record it again with a new consent, or the " +
+				"person is taken for an adult"
+		}
+		fmt.Fprintf(w, "%s\tERASED\t%s\t-\t%s\n", r.Subject, kindCounts(r.Erased), remark)
 		for _, k := range r.Kept {
 			until := "-"
 			if k.Until != nil {

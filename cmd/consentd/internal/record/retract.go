@@ -226,18 +226,16 @@ func linksBetween(
 	return between, nil
 }
 
-// effectiveLinks returns the links in a subject's history that are in effect.
+// effectiveLinks returns the links in a subject's history that aren't retracted. A link that has
+// ended still shares the opt-outs of its time.
 func effectiveLinks(
 	ctx context.Context, c *cli.Context, subject string,
 ) (links []*consentv1.RecordedEvent, err error) {
 	history, _, err := timeline.History(ctx, c, subject, cli.FullyConsistent(), false)
 	for _, event := range history {
-		switch kind := event.GetEvent().GetKind(); {
-		case event.GetRetractedAt() != nil:
-		case kind == consentv1.EventKind_EVENT_KIND_LINKED:
+		isLink := event.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_LINKED
+		if isLink && event.GetRetractedAt() == nil {
 			links = append(links, event)
-		case kind == consentv1.EventKind_EVENT_KIND_UNLINKED:
-			links = nil
 		}
 	}
 	return links, err
