@@ -27,14 +27,13 @@
 //	go test ./store/enumerate -short           # one step shorter, as make test does
 //	go test ./store/enumerate                  # the full length, as .ci/run does
 //	make enumerate DEEPER=1 TOPICS='^links$'   # a step more takes some 20 times as long
-//	go test ./store/enumerate -v -patterns     # all shortest patterns, known or not
+//	go test ./store/enumerate -v -patterns     # all shortest patterns, one a line
 //	go test ./store/enumerate -v -history 'links: link a b; withdraw b; unlink a'
 //
 // # When it fails
 //
 // The manual decides whether the product is wrong, or the promise too broad. Never narrow a promise
-// to fit a fault. Until a fault is fixed, testdata/known.txt lists its patterns. A known pattern
-// hides the longer histories that contain it, so a fix may uncover further patterns.
+// to fit a fault.
 //
 // # Limits
 //

@@ -8,12 +8,11 @@ import (
 
 var (
 	deeper = flag.Int("deeper", 0, "steps to add to the length of each topic; may be negative")
-	listed = flag.Bool("patterns", false, "print each shortest pattern on one line, known or not")
+	listed = flag.Bool("patterns", false, "print each shortest pattern on one line")
 	single = flag.String("history", "", `run only this history, such as "links: link a b; erase b"`)
 )
 
-// TestTopics tries all histories of each topic. It fails on a pattern that isn't known, and on a
-// known pattern that is gone.
+// TestTopics tries all histories of each topic.
 func TestTopics(t *testing.T) {
 	skipForSingleHistory(t)
 

@@ -88,7 +88,7 @@ func (v *view) endsForm(q question, s, grant *step) bool {
 
 // endsConsent reports whether a step is an opt-out that is stronger than a consent.
 func (v *view) endsConsent(q question, s, grant *step) bool {
-	// An opt-out from a removed channel doesn't end "a proven consent to another one".
+	// An opt-out from a removed channel doesn't end "a proven consent to another channel".
 	if s.has(offers|oldName) || !v.reaches(q, s) {
 		return false
 	}

@@ -1,0 +1,24 @@
+# Other runs draw their random tests with one fixed seed. This one tries a new seed each night. A fault that it finds
+# becomes a topic of store/enumerate, or a test of its own.
+name: random
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  random:
+    runs-on: ubuntu-latest
+    container: golang:1.26-bookworm
+    timeout-minutes: 120
+    env:
+      SEED: ${{ github.run_id }} # repeat a failure with: make test SEED=…
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # some tests run the releases beside this version
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./store
+      - run: env -u CI make test SEED="$SEED" # without CI, tests skip the programs that aren't installed
+      - run: make chaos CHAOSSEED="$SEED"
