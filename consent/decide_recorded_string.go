@@ -28,29 +28,26 @@ func (e *evaluation) isOutweighedString() bool {
 	return lacksTimeOfClick && e.lastDenialBesideRefusals() != 0
 }
 
-// skipStrings replaces the consent of an outweighed string by the best consent before it that is no
-// string's, or by none. Anna ticks a box in spite of her browser's objection, and later accepts a banner.
+// skipStrings replaces the consent of an outweighed string by the latest other one that overrides
+// all opt-outs, or by none. Anna ticks a box in spite of her browser's objection, and later
+// accepts a banner.
 func (e *evaluation) skipStrings() {
 	e.c = Consent{LastUsedAt: e.c.LastUsedAt}
 	e.c.State, e.c.Since = e.facts.refusal()
 
-	// A string has an end, and its end may hide the dates of earlier consents.
-	first, last := e.r.grantsOf(e.p.ID)
-	end := first
-	for end < last && e.facts.at(factExpiresAt+factKind(end-first)) == 0 {
-		end++
-	}
-	if end == first {
-		return
-	}
+	denied := max(e.c.Since, e.facts.latestDenial(e.p))
+	first, end := e.r.grantsOf(e.p.ID)
+	for i := end - 1; i >= first; i-- {
+		g := e.r.grantFor(e.p, i, first)
+		mayBeString := e.facts.at(factExpiresAt+factKind(i-first)) != 0
+		if mayBeString || !g.overrides(denied, e.p) {
+			continue
+		}
 
-	i := e.r.effectiveGrant(e.p, first, end, &e.facts)
-	g := e.r.grantFor(e.p, i, first)
-	if !g.overrides(max(e.c.Since, e.facts.latestDenial(e.p)), e.p) {
+		e.c.give(g)
+		e.c.ValidFrom, e.c.ExpiresAt = e.facts.terms(i-first, e.p.DoubleOptIn && g.confirmedAt != 0)
 		return
 	}
-	e.c.give(g)
-	e.c.ValidFrom, e.c.ExpiresAt = e.facts.terms(i-first, e.p.DoubleOptIn && g.confirmedAt != 0)
 }
 
 // endByPerson returns the earliest end that the person set for a recorded consent, or zero. The end

@@ -73,10 +73,12 @@ func (e *entryTxn) replaceRepetition(
 	}
 	run := in.ReplacedBy(e.plainEvents(history))
 	for i := len(run) - 1; i > 0; i-- {
+		first, previous := &history[run[0]], &history[run[i]]
 		// An import may be undone, so it doesn't replace what can't be.
-		previous := &history[run[i]]
-		if (previous.importedBy() == 0) == (added.importedBy() == 0) {
-			e.removeCopy(s, previous, &history[run[0]])
+		isAsLasting := (previous.importedBy() == 0) == (added.importedBy() == 0)
+		hasDecidedPast := previous.stamp < first.stamp
+		if isAsLasting && !hasDecidedPast {
+			e.removeCopy(s, previous, first)
 			return
 		}
 	}

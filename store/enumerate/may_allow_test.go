@@ -214,7 +214,9 @@ func (v *view) mayBeLifted(q question, blocking *step, verb string) bool {
 	}
 
 	return v.some(func(s *step) bool {
-		hasFittingID := s.id == blocking.id || s.id == q.id || s.is("guardian")
+		// A further id brings only the opt-outs that still apply to it.
+		isInCheck := s.id == q.id || v.hasFurtherID && s.id <= 1 && blocking.id > 1
+		hasFittingID := s.id == blocking.id || isInCheck || s.is("guardian")
 		return s.is(verb) && hasFittingID && v.since(s) > at
 	})
 }

@@ -182,7 +182,8 @@ func (v *view) isRecognizable(repeat *step) bool {
 	if first.is("germany") && v.mayBeErased(first) { // "until you record these again"
 		return false
 	}
-	return v.applies(first) || v.story[:repeat.index].isRetracted(first)
+	staysRetracted := v.story[:repeat.index].isRetracted(first) && v.isRetracted(first)
+	return v.applies(first) || staysRetracted
 }
 
 // isFullCorrection reports whether a step takes back all that an earlier step did.

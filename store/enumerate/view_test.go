@@ -13,10 +13,12 @@ type view struct {
 	links
 	applying [maxSteps]bool
 	restore  *step // nil if there is none
+
+	hasFurtherID bool // checks name the ids a and b together
 }
 
 func (v *view) read(told story, hasFurtherID bool) {
-	*v = view{story: told}
+	*v = view{story: told, hasFurtherID: hasFurtherID}
 	for _, s := range told {
 		if s.is("restore") {
 			v.restore = s
