@@ -26,10 +26,39 @@ func (e *Event) sourceKeys() (keys []SaidKey) {
 		}
 	case e.isBareLifting():
 		keys = []SaidKey{{Kind: ofSource | e.Kind, Source: source}, {Kind: ofSource, Source: source}}
+	case e.Kind == Unlinked:
+		keys = []SaidKey{{Kind: ofSource | Unlinked}}
 	case e.Kind.isLiftable():
 		keys = []SaidKey{{Kind: ofSource, Source: source}}
 	}
 	return keys
+}
+
+// dependentKeys returns the keys of the events that may mean something else after a blocking event.
+// An unlink may give the id up, and a lifting may no longer be a repetition.
+func (e *Event) dependentKeys() (keys []SaidKey) {
+	if !e.Kind.IsDenial() {
+		return nil
+	}
+	if e.Kind == Invalidated {
+		return []SaidKey{{Kind: ofSource | Unlinked}}
+	}
+
+	for lifting := Granted; lifting <= Unlinked; lifting++ {
+		if slices.Contains(restatedKinds[lifting], e.Kind) {
+			keys = append(keys, SaidKey{Kind: ofSource | lifting, Source: e.Evidence.Source})
+		}
+	}
+	return keys
+}
+
+// changesLaterEvents reports whether a late event precedes an event under its dependentKeys.
+func (c *FoldContext) changesLaterEvents(e *Event, known map[SaidKey]Said) bool {
+	if c.isLastRelease() && e.Kind != Invalidated {
+		return false
+	}
+	isLater := func(key SaidKey) bool { return known[key].At >= e.OccurredAt }
+	return slices.ContainsFunc(e.dependentKeys(), isLater)
 }
 
 // factKeys returns a key for each of the event's fields.

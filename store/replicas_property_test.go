@@ -1,0 +1,448 @@
+package store
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+)
+
+// TestReplicasAgreeOnRepetitions applies a log full of repetitions to replicas that differ in their
+// summaries. Effects and states must be equal, and each record must be the fold of its history.
+func TestReplicasAgreeOnRepetitions(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(rt *rapid.T) {
+		c := newReplicaSet(t, rt)
+		for range 20 {
+			c.step(consent.NewestRules)
+		}
+		c.compareStates()
+	})
+}
+
+// TestReplicasAgreeDuringUpgrade does the same while commands have old and new rules.
+func TestReplicasAgreeDuringUpgrade(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(rt *rapid.T) {
+		c := newReplicaSet(t, rt)
+		for range 8 {
+			c.step(consent.OldestRules)
+		}
+
+		for range 8 {
+			c.step(oneOf(c.dice, consent.OldestRules, consent.NewestRules))
+
+			id := oneOf(c.dice, oneOf(c.dice, c.people...).ids...)
+			c.apply(Command{Refold: &RefoldCommand{Subjects: []Key{id}}})
+			c.note(fmt.Sprintf("refold %x", id[0]))
+		}
+		c.compareStates()
+	})
+}
+
+// TestSummaryIsEnoughForRepetitions compares the two folds without a store, and so for many more
+// histories.
+func TestSummaryIsEnoughForRepetitions(t *testing.T) {
+	t.Parallel()
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.mustPutPolicy([]byte(restoredPolicies[0]), "")
+	in := consent.FoldContext{Names: f.store.Head().Tenants[testTenant].Names, Index: 1}
+
+	rapid.Check(t, func(rt *rapid.T) {
+		d := drawDice(rt)
+		for range 30 {
+			if err := compareFolds(newSyncedPerson(d), in); err != nil {
+				rt.Fatal(err)
+			}
+		}
+	})
+}
+
+// compareFolds folds the events of a person with a summary and with the history, up to an erasure.
+func compareFolds(p *syncedPerson, in consent.FoldContext) error {
+	var events []consent.Event
+	eventsAt := func(at consent.Time) []consent.Event {
+		isOther := func(e consent.Event) bool { return e.OccurredAt != at }
+		return slices.DeleteFunc(slices.Clone(events), isOther)
+	}
+	known, record := consent.KnownOf(nil, in)
+	now := firstStamp
+
+	for range 16 {
+		now += oneOf[consent.Time](p.dice, 0, second, second)
+		e := asRecorded(p.nextEvent(now-second, events), now)
+		if e.Kind == consent.Erased {
+			break
+		}
+
+		want, wantEffect, keep := consent.FoldLate(record, events, e, in)
+		if !e.DependsOnHistory(record) {
+			want, wantEffect = consent.Fold(record, e, in)
+		}
+		got, effect, recordedAt, isEnough := consent.FoldKnown(record, e, in, known, eventsAt)
+		isSame := slices.Equal(got, want) && effect == wantEffect && keep == (recordedAt == 0)
+		if isEnough && !isSame {
+			return fmt.Errorf("effect %d, want %d; recorded at %d, kept %t; %x, want %x, after%s",
+				effect, wantEffect, recordedAt, keep, got, want, historyText(append(events, e)))
+		}
+
+		record = want
+		if keep {
+			events = append(events, e)
+			slices.SortStableFunc(events, func(a, b consent.Event) int {
+				return int(a.OccurredAt - b.OccurredAt)
+			})
+		}
+		if !isEnough {
+			known, record = consent.KnownOf(events, in)
+		}
+	}
+	return nil
+}
+
+// asRecorded returns an event with the fields that the store sets on arrival.
+func asRecorded(e consent.Event, now consent.Time) consent.Event {
+	e.Stamped = e.OccurredAt == 0 && !e.IsDenial()
+	e.Verbatim = e.Stamped && e.Kind == consent.AttributesSet
+	e.Recorded = consent.Recording{Index: uint64(now), At: now}
+	return e.Clamped(now)
+}
+
+func historyText(events []consent.Event) (text string) {
+	for i := range events {
+		e := &events[i]
+		text += fmt.Sprintf("\n%d: %s, stamped %t", e.Recorded.At, eventText(e), e.Stamped)
+	}
+	return text
+}
+
+// dice draws evenly. The draws of rapid prefer small values, so features would seldom meet.
+type dice struct{ *rand.Rand }
+
+func drawDice(rt *rapid.T) dice {
+	return dice{rand.New(rand.NewPCG(rapid.Uint64().Draw(rt, "seed"), rapid.Uint64().Draw(rt, "stream")))}
+}
+
+func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
+
+func oneOf[T any](d dice, values ...T) T { return values[d.IntN(len(values))] }
+
+// replicaSet has three stores with one log. The feeder's store reads whole histories.
+type replicaSet struct {
+	*feeder
+	dice
+	rt        *rapid.T
+	studying  *Store // it summarizes all histories in the background
+	restarted *Store // it summarizes histories when it reads them, and forgets that at times
+	people    []*syncedPerson
+	imports   []uint64
+	backup    []byte
+}
+
+func newReplicaSet(t *testing.T, rt *rapid.T) *replicaSet {
+	t.Helper()
+	open := func(long int) *Store {
+		s, err := Open(Options{Logger: discardLogger, Changes: fewChanges, longHistory: long})
+		if err != nil {
+			rt.Fatal(err)
+		}
+		rt.Cleanup(func() { closeStore(t, s) })
+		return s
+	}
+
+	c := &replicaSet{
+		feeder: newFeeder(t, open(readsAll)), studying: open(1), restarted: open(1), rt: rt,
+		dice: drawDice(rt),
+	}
+	c.mustPutPolicy([]byte(restoredPolicies[0]), "")
+	for n := range uint64(8) {
+		c.people = append(c.people, newSyncedPerson(c.dice, nthKey(2*n), nthKey(2*n+1)))
+	}
+	return c
+}
+
+// note adds a step that concerns everybody to the report of a failure.
+func (c *replicaSet) note(step string) {
+	for _, p := range c.people {
+		p.story += "\n" + step
+	}
+}
+
+// step applies an entry with a write about each person, and compares the replicas.
+func (c *replicaSet) step(rules consent.Rules) {
+	c.stamp += oneOf(c.dice, 0, 0, 0, minute, 24*hour)
+	c.undoOrRestore()
+
+	var imported uint64
+	if c.oneIn(4) {
+		imported = c.beginImport()
+		c.imports = append(c.imports, imported)
+	}
+	c.prepareReplicas()
+
+	c.note(fmt.Sprintf("at %d, rules %d, import %d:", c.stamp+second, rules, imported))
+	var commands []Command
+	for _, p := range c.people {
+		command := c.command(Key{})
+		command.Rules = rules
+		command.Write.Import = imported != 0
+		command.Write.ImportNumber = imported
+		command.Write.Events = p.nextWrite(c.feeder, rules)
+		commands = append(commands, command)
+	}
+
+	want := c.apply(commands...)
+	c.compareEntry(c.studying, want)
+	c.compareEntry(c.restarted, want)
+	for _, p := range c.people {
+		c.compareWithHistories(p)
+	}
+}
+
+func (c *replicaSet) undoOrRestore() {
+	switch {
+	case c.oneIn(20) && len(c.imports) > 0:
+		number := oneOf(c.dice, c.imports...)
+		c.undoImport(number)
+		c.note(fmt.Sprint("undo ", number))
+	case c.oneIn(20):
+		c.backup = snapshotOf(c.tb, c.store)
+		c.note("backup")
+	case c.oneIn(15) && c.backup != nil:
+		c.replace(c.tb, c.index(), c.backup)
+		c.imports = nil
+		c.note("restore")
+	}
+}
+
+// prepareReplicas brings the other replicas up to date, and changes their summaries.
+func (c *replicaSet) prepareReplicas() {
+	c.applyLog(c.studying, c.index())
+	c.applyLog(c.restarted, c.index())
+
+	if c.oneIn(15) {
+		if err := c.restarted.Restore(bytes.NewReader(snapshotOf(c.tb, c.restarted))); err != nil {
+			c.rt.Fatal(err)
+		}
+	}
+	for _, p := range c.people {
+		err := c.studying.studyOne(c.tb.Context(), c.studying.state.Load(), p.ids[0])
+		if err != nil {
+			c.rt.Fatal(err)
+		}
+	}
+}
+
+// compareEntry applies the newest entry to a replica, and compares effects and records.
+func (c *replicaSet) compareEntry(replica *Store, want []Result) {
+	got, err := replica.Apply(c.index(), c.log[len(c.log)-1])
+	if err != nil {
+		c.rt.Fatal(err)
+	}
+
+	for i, p := range c.people {
+		if !slices.Equal(got[i].Effects, want[i].Effects) {
+			c.fail(p, "the effects are %v with a summary, and %v without", got[i].Effects, want[i].Effects)
+		}
+		for _, id := range p.ids {
+			if record := replica.Record(id, new(Buffer)); !slices.Equal(record, c.record(id)) {
+				c.fail(p, "the record is %x with a summary, and %x without", record, c.record(id))
+			}
+		}
+	}
+}
+
+func (c *replicaSet) compareWithHistories(p *syncedPerson) {
+	tenant := c.store.Head().Tenants[testTenant]
+	for _, id := range p.ids {
+		own, _, err := c.store.OwnRecord(tenant, id)
+		if err != nil {
+			c.rt.Fatal(err)
+		}
+
+		// An erasure leaves facts of the removed events in the record, until the next fold.
+		events := c.foldedEvents(id)
+		if len(events) == 0 || own.ErasedAt() != 0 || own.FoldedBy() < consent.NewestRules {
+			continue
+		}
+
+		// Giving an id up drops the times of its removed forms, until the next fold.
+		folded := c.foldAgain(id, events)
+		if !folded.DecidesLike(own) || own.GivenUpAt() == 0 && !folded.HasFactsOf(own) {
+			c.fail(p, "the history folds to %x, and the record is %x", folded, own)
+		}
+	}
+}
+
+func (c *replicaSet) compareStates() {
+	for _, replica := range []*Store{c.studying, c.restarted} {
+		c.applyLog(replica, c.index())
+		if stateHash(c.tb, replica) == stateHash(c.tb, c.store) {
+			continue
+		}
+
+		for _, p := range c.people {
+			for _, id := range p.ids {
+				if diff := cmp.Diff(history(c.tb, c.store, id), history(c.tb, replica, id)); diff != "" {
+					c.fail(p, "the history differs (-without +with a summary):\n%s", diff)
+				}
+			}
+		}
+		c.rt.Fatal("the states differ")
+	}
+}
+
+func (c *replicaSet) fail(p *syncedPerson, format string, values ...any) {
+	c.rt.Fatalf("%s, after%s", fmt.Sprintf(format, values...), p.story)
+}
+
+// syncedPerson draws the writes about one person. They have few kinds, so that they meet.
+type syncedPerson struct {
+	dice
+	ids     []Key
+	kinds   []consent.EventKind
+	sources []string
+	sent    []consent.Event
+	story   string
+}
+
+// relatedKinds has groups of the kinds of events that depend on each other.
+var relatedKinds = [][]consent.EventKind{
+	{consent.AttributesSet, consent.AttributesSet, consent.AttributesSet},
+	{consent.AttributesSet, consent.AttributesSet, consent.Granted},
+	{consent.ObjectionLifted, consent.ObjectionLifted, consent.Objected, consent.Withdrawn},
+	{consent.GroundsRecorded, consent.Objected, consent.Deliverable, consent.Undeliverable},
+	{consent.Unsuppressed, consent.Suppressed, consent.Unrestricted, consent.Restricted},
+	{consent.Granted, consent.EvidenceAdded, consent.EvidenceAdded, consent.Requested},
+	{consent.Granted, consent.Granted, consent.Used, consent.Confirmed},
+	{consent.Linked, consent.Linked, consent.Linked, consent.Unlinked, consent.Invalidated},
+}
+
+func newSyncedPerson(d dice, ids ...Key) *syncedPerson {
+	p := &syncedPerson{dice: d, ids: ids, sources: []string{"crm", "", "desk"}[:1+d.IntN(3)]}
+	for range oneOf(d, 1, 1, 2, 3) {
+		p.kinds = append(p.kinds, oneOf(d, relatedKinds...)...)
+	}
+	return p
+}
+
+func (p *syncedPerson) nextWrite(f *feeder, rules consent.Rules) (events []KeyedEvent) {
+	for range oneOf(p.dice, 1, 1, 1, 2, 3) {
+		id := p.ids[0]
+		if slices.Contains(p.kinds, consent.Linked) {
+			id = oneOf(p.dice, p.ids...)
+		}
+
+		e := p.nextEvent(f.stamp, f.foldedEvents(id))
+		e.SaleDayAssumed = e.SaleDayAssumed && rules >= consent.SeventhRules
+		p.story += fmt.Sprintf("\n  id %d: %s", slices.Index(p.ids, id), eventText(&e))
+		if e.Kind == consent.Linked {
+			events = append(events, linkEvents(e.OccurredAt, slices.Clone(p.ids)...)...)
+			continue
+		}
+		events = append(events, KeyedEvent{id, e})
+	}
+	return events
+}
+
+func (p *syncedPerson) nextEvent(now consent.Time, recorded []consent.Event) consent.Event {
+	switch {
+	case p.oneIn(100):
+		return event(consent.Erased, 0)
+	case p.oneIn(30) && len(recorded) > 0:
+		mistake := oneOf(p.dice, recorded...)
+		p.story += "\n  a mistake: " + eventText(&mistake)
+		return retractionOf(0, mistake)
+	}
+
+	e := p.newEvent(now)
+	if len(p.sent) > 0 && p.oneIn(2) {
+		e = oneOf(p.dice, p.sent[max(0, len(p.sent)-3):]...)
+	}
+	p.sent = append(p.sent, e)
+
+	switch {
+	case p.oneIn(3):
+		e.OccurredAt = now + oneOf(p.dice, 500, 500, second, 0, -500, -2500, -2*minute)
+	case p.oneIn(8):
+		e.Undated = !e.Kind.ChangesLinks()
+	}
+	return e
+}
+
+// newEvent returns an event without a time.
+func (p *syncedPerson) newEvent(now consent.Time) consent.Event {
+	e := consent.Event{Kind: oneOf(p.dice, p.kinds...)}
+	e.Evidence.Source = oneOf(p.dice, p.sources...)
+	e.Evidence.Reference = oneOf(p.dice, "", "", "", "", "a", "b")
+	permissions := []string{"stock/email", "news/email"}[:oneOf(p.dice, 1, 1, 2)]
+
+	switch e.Kind {
+	case consent.AttributesSet:
+		for range oneOf(p.dice, 1, 2, 3) {
+			p.addFact(&e)
+		}
+	case consent.Granted, consent.EvidenceAdded, consent.Confirmed, consent.Used, consent.Requested:
+		e.Scope.Permissions = permissions
+		e.Evidence.Reference = oneOf(p.dice, "", "a", "b", "c")
+		e.Evidence.Method = oneOf(p.dice, consent.MethodWebForm, consent.MethodWebForm, 0)
+	case consent.Objected, consent.ObjectionLifted:
+		e.Scope.Permissions = oneOf(p.dice, permissions, permissions[1:], nil)
+		e.Objection = oneOf(p.dice, 0, 0, consent.ObjectionMarketing, consent.ObjectionProfiling)
+	case consent.Withdrawn, consent.GroundsRecorded, consent.Deliverable, consent.Undeliverable:
+		e.Scope.Permissions = permissions
+	default:
+	}
+
+	switch {
+	case e.Kind != consent.Granted:
+	case p.oneIn(8):
+		e.Evidence.Method = consent.MethodPreTicked
+	case p.oneIn(8):
+		e.Terms.ExpiresAt = now + 1000*hour
+	}
+	return e
+}
+
+func (p *syncedPerson) addFact(e *consent.Event) {
+	inMay := func(year uint16) *consent.Date { return &consent.Date{Year: year, Month: 5, Day: 1} }
+
+	switch a := &e.Attributes; p.IntN(8) {
+	case 0:
+		a.Country = new(oneOf(p.dice, "DE", "PL"))
+	case 1:
+		a.BirthDate = oneOf(p.dice, inMay(1980), inMay(2018), &consent.Date{})
+	case 2:
+		a.LastSale = oneOf(p.dice, inMay(2016), inMay(2026), &consent.Date{})
+	case 3:
+		a.GuardianAuthorised = new(p.oneIn(2))
+	case 4:
+		a.AddressFromSale = new(!p.oneIn(3))
+		e.SaleDayAssumed = *a.AddressFromSale && p.oneIn(2)
+	case 5:
+		a.Relationship = oneOf(p.dice, consent.RelationshipCustomer, consent.RelationshipNone)
+	default:
+		a.ContractActive = new(p.oneIn(2))
+	}
+}
+
+// eventText returns the fields that newEvent and nextEvent draw.
+func eventText(e *consent.Event) string {
+	encoded, _ := json.Marshal(&e.Attributes) // of plain fields
+	isUnset := func(field string) bool {
+		return strings.HasSuffix(field, "null") || field == `"Relationship":0`
+	}
+	facts := slices.DeleteFunc(strings.Split(strings.Trim(string(encoded), "{}"), ","), isUnset)
+
+	return fmt.Sprintf("%s at %d %v %v %v, objection %d, until %d, undated %t, assumed %t", e.Kind,
+		e.OccurredAt, e.Scope.Permissions, facts, e.Evidence, e.Objection, e.Terms.ExpiresAt,
+		e.Undated, e.SaleDayAssumed)
+}
