@@ -46,6 +46,10 @@ func everyEvent() []Event {
 			Attributes: Attributes{LastSale: &Date{}, Relationship: RelationshipCustomer}},
 		retraction(func(*Event) {}), authorised(Attributes{}),
 		Event{Kind: Withdrawn, OccurredAt: 1, Undated: true},
+		Event{Kind: Withdrawn, OccurredAt: 1, Live: true},
+		Event{Kind: Withdrawn, OccurredAt: MaxTime, Live: true, MovedBy: MaxClockSkew},
+		Event{Kind: AttributesSet, Attributes: customer, SaleDayAssumed: true},
+		Event{Kind: AttributesSet, OccurredAt: 9, Attributes: customer, Stamped: true, Verbatim: true},
 	)
 }
 
@@ -62,6 +66,16 @@ func TestEventsSurviveTheirEncoding(t *testing.T) {
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		e := drawEvent(t, Time(rapid.Int64().Draw(t, "at")&int64(MaxTime)|1))
+		id := e.ID()
+
+		e.SaleDayAssumed = rapid.Bool().Draw(t, "sale day assumed")
+		e.Verbatim = rapid.Bool().Draw(t, "verbatim")
+		e.Live = rapid.Bool().Draw(t, "live")
+		e.MovedBy = Time(rapid.Int64Range(0, int64(MaxClockSkew)).Draw(t, "moved by"))
+		if e.ID() != id {
+			t.Error("the way in which an event has arrived changes its id")
+		}
+
 		got, err := DecodeEvent(AppendEvent(nil, e))
 		if diff := cmp.Diff(e, got); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)

@@ -95,12 +95,12 @@ func ExampleFold() {
 	record, effect := consent.Fold(nil, consent.Event{Kind: consent.Granted, OccurredAt: 10,
 		Scope: newsletter}, c)
 	fmt.Println(effect == consent.Applied, len(record), "words")
-	record, effect = consent.Fold(record, consent.Event{Kind: consent.Requested, OccurredAt: 20,
+	record, effect = consent.Fold(record, consent.Event{Kind: consent.Withdrawn, OccurredAt: 20,
 		Scope: newsletter}, c)
-	fmt.Println(effect == consent.Superseded, len(record), "words")
+	fmt.Println(effect == consent.Applied, len(record), "words")
 	// Output:
 	// true 4 words
-	// true 4 words
+	// true 3 words
 }
 
 func ExampleValidateEvent() {

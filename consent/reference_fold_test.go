@@ -18,6 +18,7 @@ type refGrant struct {
 	dropped bool
 	unclear bool // the confirmation may be about another form
 	ended   bool // a use named the form
+	undated bool // nothing shows that it is newer than an opt-out
 	uses    int  // other uses before the next grant
 }
 
@@ -48,6 +49,10 @@ type refFacts struct {
 	forms       map[string]refForm // by reference; the first of all under ""
 	known       map[string]bool    // the references of all forms, also of later ones
 	given       map[string]bool    // each reference with each time from which it counted
+	invalid     []Time             // the times of the grants that a pre-ticked form has ended
+
+	said           []refFact // oldest first
+	hasGuardiansNo bool      // anywhere in the history
 }
 
 // refStay is a country in which the subject lived until a time.
@@ -73,6 +78,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 	var steps []refStep
 	for _, e := range history {
 		first := e
+		first.OccurredAt = min(refProofTime(p, e, history), refLiftingTime(e, history))
 		mayRepeat := e.Kind == Granted && !refIsDenial(e) || e.Evidence.Reference != "" &&
 			slices.Contains([]EventKind{Confirmed, ObjectionLifted, Unsuppressed, Unrestricted,
 				Deliverable, GroundsRecorded}, e.Kind)
@@ -136,6 +142,7 @@ func refFold(p *Permission, history []Event) *refFacts {
 		references: map[string]bool{}, forms: map[string]refForm{}, known: map[string]bool{},
 		doubleOptIn: p.DoubleOptIn, given: map[string]bool{}}
 	for _, e := range history {
+		f.hasGuardiansNo = f.hasGuardiansNo || e.isGuardiansNo()
 		if e.Kind == Granted && slices.Contains(e.Scope.Permissions, p.Name) {
 			f.known[e.Evidence.Reference] = e.Evidence.Reference != ""
 		}
@@ -145,11 +152,7 @@ func refFold(p *Permission, history []Event) *refFacts {
 		case !step.onlyTerms:
 			f.fold(p, step.Event)
 		case slices.Contains(step.Scope.Permissions, p.Name):
-			for i := range f.grants {
-				if f.grants[i].confirmedAt == 0 {
-					f.grants[i].limit(step.Terms.ValidFrom, step.Terms.ExpiresAt)
-				}
-			}
+			f.limitUnconfirmed(step.Terms)
 		}
 	}
 	if erased := f.times["erased"]; erased != 0 && f.lastSale <= erased {
@@ -159,6 +162,14 @@ func refFold(p *Permission, history []Event) *refFacts {
 		}
 	}
 	return f
+}
+
+func (f *refFacts) limitUnconfirmed(terms Terms) {
+	for i := range f.grants {
+		if f.grants[i].confirmedAt == 0 {
+			f.grants[i].limit(terms.ValidFrom, terms.ExpiresAt)
+		}
+	}
 }
 
 // limit narrows the terms of a grant.
@@ -238,7 +249,7 @@ func (f *refFacts) fold(p *Permission, e Event) {
 		}
 	case Requested:
 		unanswered := f.times["withdrawn"] == 0 && f.times["refused"] == 0 &&
-			f.times["invalidated"] == 0 && !f.hasGrant()
+			f.times["invalidated"] == 0 && !slices.ContainsFunc(f.left(), (*refGrant).proven)
 		f.requested = f.requested || named && unanswered
 	case Confirmed:
 		if named {
@@ -285,6 +296,7 @@ func (f *refFacts) fold(p *Permission, e Event) {
 	case GroundsRecorded:
 		mark("grounds")
 	case AttributesSet:
+		e.Attributes = f.news(e)
 		f.recordNo(e)
 		f.authorise(e, named)
 		if len(e.Scope.Permissions) == 0 {
@@ -459,11 +471,6 @@ func (f *refFacts) mayPrecedeErasure(e Event) bool {
 	return (e.Stamped || e.Undated) && f.times["erased"] != 0
 }
 
-// hasGrant reports whether any grant is left.
-func (f *refFacts) hasGrant() bool {
-	return slices.ContainsFunc(f.grants, func(g refGrant) bool { return !g.dropped })
-}
-
 // erase removes everything but denials, the events that lifted them, and the erasure itself, which
 // also suppresses.
 func (f *refFacts) erase(at Time) {
@@ -479,6 +486,6 @@ func (f *refFacts) erase(at Time) {
 	*f = refFacts{times: f.times, answers: answers, relationship: "unknown",
 		liftedByName: f.liftedByName, references: f.references, refusedByName: refused,
 		authorisedByName: isException, doubleOptIn: f.doubleOptIn, forms: map[string]refForm{},
-		known: f.known, given: f.given}
+		known: f.known, given: f.given, said: f.saidAfterErasure(), hasGuardiansNo: f.hasGuardiansNo}
 	f.times["erased"], f.times["suppressed"] = at, at
 }

@@ -79,7 +79,7 @@ func (c *refCase) isUnused() bool {
 	grants, left := c.left(), map[int]bool{}
 	isUnused := false
 	for i, g := range grants {
-		left[i] = !g.ended && g.failingRow(c) == 26
+		left[i] = !g.ended && !g.undated && g.failingRow(c) == 26
 		next := c.times["used"]
 		if i+1 < len(grants) {
 			next = min(next, grants[i+1].at)
@@ -154,6 +154,7 @@ func (f *refFacts) latestDenial() Time {
 func (f *refFacts) grant(e Event) {
 	reference, hasNoTime := e.Evidence.Reference, e.Stamped || e.Undated
 	if reference == "" && hasNoTime && f.latestDenial() != 0 {
+		f.limitUnconfirmed(e.Terms)
 		return
 	}
 	g := refGrant{
@@ -166,6 +167,7 @@ func (f *refFacts) grant(e Event) {
 	no := max(f.latestDenial(), f.times["restricted"])
 	if at := f.times["objected to profiling"]; at >= f.times["lifted for profiling"] {
 		no = max(no, at)
+		g.undated = at != 0 && reference == "" && hasNoTime
 	}
 	form := f.forms[reference]
 	for _, known := range f.left() {
@@ -225,7 +227,12 @@ func (f *refFacts) endForm(e Event) bool {
 				earlier.uses += g.uses
 			}
 		}
+		f.invalid = append(f.invalid, g.at)
 		g.at = 0
+	}
+	isOnlyOneLeft := len(kept) == 1 && len(f.left()) > 1
+	if isOnlyOneLeft && kept[0].uses == 0 && !kept[0].ended && f.times["used"] >= kept[0].at {
+		delete(f.times, "used") // the use was of another grant
 	}
 	f.grants = slices.DeleteFunc(f.grants, func(g refGrant) bool { return g.at == 0 })
 	f.times["invalidated"] = max(f.times["invalidated"], 1)
@@ -325,9 +332,11 @@ func (f *refFacts) isOldestWithTerms(i int) bool {
 // use records a use. It belongs to the form that it names, or else to the latest consent before it.
 func (f *refFacts) use(p *Permission, e Event) {
 	left, form := f.left(), f.forms[e.Evidence.Reference]
+	isOfForm := func(g *refGrant) bool {
+		return g.at == form.at || f.given[fmt.Sprint(e.Evidence.Reference, "@", g.at)]
+	}
 	isNamed := f.known[e.Evidence.Reference]
-	if isNamed && len(left) > 0 &&
-		!slices.ContainsFunc(left, func(g *refGrant) bool { return g.at == form.at }) {
+	if isNamed && len(left) > 0 && !slices.ContainsFunc(left, isOfForm) {
 		return
 	}
 	isDormant := slices.Contains(e.Dormant, p.Name)
@@ -344,7 +353,7 @@ func (f *refFacts) use(p *Permission, e Event) {
 		case isDormant && !isNamed: // it may have been any
 			g.ended = true
 		case isNamed:
-			g.ended = g.ended || g.at == form.at
+			g.ended = g.ended || isOfForm(g)
 		case i == len(left)-1:
 			g.uses++
 		}
@@ -356,7 +365,7 @@ func (f *refFacts) use(p *Permission, e Event) {
 func (f *refFacts) confirm(e Event) {
 	form, isNamed := f.forms[e.Evidence.Reference], f.known[e.Evidence.Reference]
 	isUnclear := (e.Stamped || e.Undated) && !isNamed && (len(f.left()) > 1 || f.latestDenial() != 0)
-	isEvicted := isNamed && form.at > f.latestDenial() &&
+	isEvicted := isNamed && form.at > f.latestDenial() && !slices.Contains(f.invalid, form.at) &&
 		!slices.ContainsFunc(f.left(), func(g *refGrant) bool { return g.at == form.at })
 	for _, g := range f.left() {
 		if (g.confirmedAt == 0 || g.unclear && !isUnclear) &&
@@ -374,7 +383,7 @@ func (g *refGrant) isDominatedBy(later refGrant) bool {
 	switch {
 	case g.hasMethod && !later.hasMethod, g.hasSource && !later.hasSource,
 		g.hasReference && !later.hasReference, g.explicit && !later.explicit,
-		g.overrides && !later.overrides, g.notice > later.notice:
+		g.overrides && !later.overrides, g.notice > later.notice, later.undated && !g.undated:
 		return false
 	case g.confirmedAt == 0:
 		return true

@@ -3,7 +3,6 @@ package store
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -29,10 +28,7 @@ type pastHistory struct {
 	backup   []byte
 	restores int
 	erased   bool
-	// No history has both links and a restore. After that, linked ids may lack a "no" or a form of
-	// each other, which the past answer has.
-	linked  bool
-	removed consent.Time // when events may have been removed for the last time
+	removed  consent.Time // when events may have been removed for the last time
 }
 
 // TestPastAnswers writes random histories and remembers the answers of checks. Afterwards, the past
@@ -71,7 +67,7 @@ func TestPastAnswers(t *testing.T) {
 // step applies an entry of any kind.
 func (h *pastHistory) step() {
 	switch kind := rapid.IntRange(0, 19).Draw(h.rt, "step"); {
-	case kind == 0 && h.backup != nil && !h.linked:
+	case kind == 0 && h.backup != nil:
 		h.restores++
 		h.replaceKeeping(h.tb, uint64(1000+h.restores), h.backup)
 		h.removed = h.stamp
@@ -104,11 +100,6 @@ func (h *pastHistory) undo(number uint64) {
 // writeAny writes some events, perhaps as rows of an import.
 func (h *pastHistory) writeAny(imported bool) {
 	c := drawLinkedWrite(h.rt, h.feeder)
-	if h.restores > 0 && slices.ContainsFunc(c.Write.Events, func(k KeyedEvent) bool {
-		return k.Event.Kind == consent.Linked
-	}) {
-		return
-	}
 	if imported && len(h.imports) > 0 {
 		c.Write.Import = true
 		c.Write.ImportNumber = rapid.SampledFrom(h.imports).Draw(h.rt, "import")
@@ -120,7 +111,6 @@ func (h *pastHistory) writeAny(imported bool) {
 	for i := range c.Write.Events {
 		kind := c.Write.Events[i].Event.Kind
 		h.erased = h.erased || kind == consent.Erased
-		h.linked = h.linked || kind == consent.Linked
 		if kind == consent.Erased || kind == consent.Retracted && h.erased {
 			h.removed = h.stamp // an erasure may count again
 		}

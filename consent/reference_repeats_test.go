@@ -1,0 +1,152 @@
+package consent
+
+import (
+	"reflect"
+	"slices"
+)
+
+// The reference's rules for the proofs, liftings and facts that are sent again.
+
+// refProofTime returns the time of the first proof that an event repeats, or its own.
+func refProofTime(p *Permission, e Event, history []Event) Time {
+	at := e.OccurredAt
+	if e.Kind != EvidenceAdded || !e.lacksTime() {
+		return at
+	}
+
+	for _, other := range history {
+		a, b := e.Evidence, other.Evidence
+		a.NoticeVersion = b.NoticeVersion
+		isSame := a == b || a.Reference != "" && a.Reference == b.Reference
+		isOfSameGrant := other.GrantAt == e.GrantAt && slices.Contains(other.Scope.Permissions, p.Name)
+		if other.Kind == EvidenceAdded && isSame && isOfSameGrant {
+			at = min(at, other.OccurredAt)
+		}
+	}
+	return at
+}
+
+// refLiftingTime returns the time from which a lifting without a reference applies. It repeats the
+// last word of its source about the same, if that is a lifting too.
+func refLiftingTime(e Event, history []Event) Time {
+	if e.Kind == AttributesSet || e.Evidence.Reference != "" || !e.lacksTime() {
+		return e.OccurredAt
+	}
+
+	var last Event
+	for _, said := range history {
+		isAboutSame := slices.Contains(restatedKinds[e.Kind], said.Kind) && e.Restates(&said)
+		if !isAboutSame || said.Evidence.Source != e.Evidence.Source || said.OccurredAt >= e.OccurredAt {
+			continue
+		}
+		if said.OccurredAt > last.OccurredAt || said.OccurredAt == last.OccurredAt && refIsDenial(said) {
+			last = said
+		}
+	}
+
+	if last.Kind != e.Kind {
+		return e.OccurredAt
+	}
+	return refLiftingTime(last, history)
+}
+
+// refFact is one field of Attributes, as a source has sent it.
+type refFact struct {
+	field, source, reference string
+	permissions              []string
+	value                    any
+	isRepeated               bool
+}
+
+// news returns the facts of an event without those that are ignored as old.
+func (f *refFacts) news(e Event) Attributes {
+	for field, value := range reflect.ValueOf(&e.Attributes).Elem().Fields() {
+		if value.IsZero() {
+			continue
+		}
+		fact := refFact{
+			field: field.Name, source: e.Evidence.Source, reference: e.Evidence.Reference,
+			permissions: e.Scope.Permissions, value: reflect.Indirect(value).Interface(),
+		}
+		last := f.lastSaid(fact)
+		fact.isRepeated = e.lacksTime() && last == fact.value && (e.Verbatim || fact.onlyAllows())
+		f.said = append(f.said, fact)
+
+		isOld := fact.isRepeated || e.Verbatim && f.isOutdated(fact, last != nil)
+		if isOld && !f.isLimitedBy(fact) {
+			value.SetZero()
+		}
+	}
+	return e.Attributes
+}
+
+// lastSaid returns the value that a fact's source has sent last, or nil.
+func (f *refFacts) lastSaid(fact refFact) any {
+	for _, said := range slices.Backward(f.said) {
+		hidesCorrector := fact.source == "" && (fact.field == "BirthDate" || fact.field == "Country")
+		switch {
+		case said.field != fact.field, said.source != fact.source:
+		case !slices.Equal(said.permissions, fact.permissions):
+		case said.reference != fact.reference && (fact.reference != "" || said.isRepeated):
+		case said.value != fact.value && hidesCorrector:
+		default:
+			return said.value
+		}
+	}
+	return nil
+}
+
+func (f *refFacts) saidAfterErasure() []refFact {
+	return slices.DeleteFunc(f.said, func(fact refFact) bool {
+		return fact.field != "GuardianAuthorised" || !f.hasGuardiansNo
+	})
+}
+
+func (fact refFact) onlyAllows() bool {
+	return fact.value == RelationshipCustomer || fact.value == true && fact.field != "Business"
+}
+
+// isLimitedBy reports whether a fact takes permissions away.
+func (f *refFacts) isLimitedBy(fact refFact) bool {
+	switch fact.field {
+	case "Business", "Country", "LastSale":
+		return false
+	case "BirthDate":
+		born, _ := fact.value.(Date)
+		return f.current(fact.field) == nil || dateValue(&born) > dateValue(&f.birth)
+	default:
+		return !fact.onlyAllows()
+	}
+}
+
+// isOutdated reports whether a fact is an earlier sale, or may repeat an erased fact against a newer
+// value.
+func (f *refFacts) isOutdated(fact refFact, isHeard bool) bool {
+	if day, _ := fact.value.(Date); fact.field == "LastSale" {
+		return day != Date{} && !f.saleUndated && refBirthday(day, 0)+genDay <= f.lastSale
+	}
+	now := f.current(fact.field)
+	return !isHeard && f.times["erased"] != 0 && now != nil && now != fact.value
+}
+
+// current returns the value of a field other than the country and the sale, or nil.
+func (f *refFacts) current(field string) any {
+	answer, isKnown := f.answers[map[string]string{
+		"GuardianAuthorised": "guardian", "AddressFromSale": "sale", "OptOutNoticeGiven": "opt-out",
+		"ContractActive": "contract", "Business": "business",
+	}[field]]
+
+	switch {
+	case isKnown:
+		return answer
+	case field == "BirthDate" && f.birth != Date{} && f.cleared == 0:
+		return f.birth
+	case field == "Relationship":
+		return map[string]any{
+			"none": RelationshipNone, "customer": RelationshipCustomer,
+			"former customer": RelationshipFormerCustomer,
+		}[f.relationship]
+	default:
+		return nil
+	}
+}

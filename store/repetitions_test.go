@@ -1,0 +1,100 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+func factsFrom(source string, at consent.Time, a consent.Attributes) consent.Event {
+	e := event(consent.AttributesSet, at)
+	e.Evidence.Source = source
+	e.Attributes = a
+	return e
+}
+
+// attributes returns the facts in the record of an id.
+func (f *feeder) attributes(key Key) consent.Attributes {
+	return f.record(key).Expand(f.store.Head().Tenants[testTenant].Names).Attributes
+}
+
+func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
+	t.Parallel()
+	anna := nthKey(1)
+	synced := []consent.Event{
+		factsFrom("crm", 0, consent.Attributes{ContractActive: new(true), Country: new("DE")}),
+		factsFrom("shop", 0, consent.Attributes{AddressFromSale: new(true), Country: new("PL")}),
+		granted(0, "news/email"),
+		event(consent.Deliverable, 0, "news/email"),
+	}
+
+	for _, isImport := range []bool{false, true} {
+		t.Run(fmt.Sprint("import ", isImport), func(t *testing.T) {
+			t.Parallel()
+			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+			f.mustPutPolicy([]byte(restoredPolicies[0]), "")
+
+			var lengths []int
+			for night := range 100 {
+				f.stamp += 24 * hour
+				for _, e := range synced {
+					c := f.command(anna, e)
+					if isImport {
+						e.Undated = true
+						c = f.importRows(f.beginImport(), anna, e)
+					}
+					f.mustApply(c)
+				}
+				lengths = append(lengths, len(history(t, f.store, anna))-night)
+				f.mustApply(f.command(anna, event(consent.Used, 0, "news/email")))
+			}
+
+			if slices.Max(lengths) > lengths[2] {
+				t.Errorf("the history grows after the third night, apart from its uses: %v", lengths)
+			}
+			if !f.foldAgain(anna, f.foldedEvents(anna)).HasFactsOf(f.record(anna)) {
+				t.Error("the history folds to another record")
+			}
+			if !f.replaysAlike() {
+				t.Error("another state than with whole histories")
+			}
+		})
+	}
+}
+
+func TestAssumedSaleDay(t *testing.T) {
+	t.Parallel()
+	firstDay := consent.Date{Year: 2027, Month: 1, Day: 15} // of firstStamp
+	longAgo := consent.Date{Year: 2016, Month: 5, Day: 1}
+
+	stated := factsFrom("shop", 0, consent.Attributes{LastSale: &longAgo})
+	assumed := factsFrom("crm", 0, consent.Attributes{AddressFromSale: new(true)})
+	assumed.SaleDayAssumed = true
+	elsewhere := assumed
+	elsewhere.Evidence.Source = "desk"
+
+	for name, c := range map[string]struct {
+		daily []consent.Event
+		want  consent.Date
+	}{
+		"alone":               {[]consent.Event{assumed}, firstDay},
+		"repeated":            {[]consent.Event{assumed, assumed, assumed, elsewhere}, firstDay},
+		"after a stated day":  {[]consent.Event{stated, assumed}, longAgo},
+		"before a stated day": {[]consent.Event{assumed, stated, assumed}, longAgo},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+			for _, e := range c.daily {
+				f.mustApply(f.command(nthKey(1), e))
+				f.stamp += 24 * hour
+			}
+
+			if got := f.attributes(nthKey(1)).LastSale; got == nil || *got != c.want {
+				t.Errorf("the last sale is of %v, want %v", got, c.want)
+			}
+		})
+	}
+}
