@@ -130,7 +130,13 @@ func TestFurtherIDCountsAsRecorded(t *testing.T) {
 				}))
 			// Nor that an undated confirmation came after a denial, and may be about an older consent.
 			forgot = forgot || s.p.ConfirmByReference
-			if got.Allowed && !want.Allowed && !forgot && !mayComeFromEvictedGrant(s, got) {
+
+			// The other id's liftings may apply to its withdrawals, but never to this id's own.
+			allows := func(events ...[]Event) bool {
+				return Decide(s.p, FoldHistory(slices.Concat(events...), genContext), s.q, s.now).Allowed
+			}
+			mayAllow := want.Allowed || allows(own) && allows(own, denials, liftingsByName(other))
+			if got.Allowed && !mayAllow && !forgot && !mayComeFromEvictedGrant(s, got) {
 				t.Fatalf("the denials %+v give %+v, and as events %+v, after %+v", denials, got, want, own)
 			}
 			isUndated := func(e Event) bool { // void instead of forgotten: see WithDenialsOf
@@ -143,6 +149,25 @@ func TestFurtherIDCountsAsRecorded(t *testing.T) {
 			}
 		}
 	})
+}
+
+// liftingsByName returns the liftings in a record that name a permission or a purpose.
+func liftingsByName(r Record) (events []Event) {
+	for _, word := range r.facts() {
+		kind, id, at := factOf(word)
+		if factEvents[kind] != ObjectionLifted || id == 0 {
+			continue
+		}
+		if of, name := genContext.Names.Name(id); of != ChannelName {
+			e := Event{Kind: ObjectionLifted, OccurredAt: Time(at), Objection: markObjections[kind]}
+			e.Scope.Permissions = []string{name}
+			if of == PurposeName {
+				e.Scope = Scope{Purposes: []string{name}}
+			}
+			events = append(events, e)
+		}
+	}
+	return events
 }
 
 // withOtherForms renames the forms of a history, so that another one has no copies of them. None of

@@ -137,6 +137,29 @@ func (c *refCase) hasLaterConsent(denial Time) bool {
 		(!c.p.DoubleOptIn || c.grant.confirmed(c.p))
 }
 
+// consentsToProfiling reports whether an objection to profiling isn't overridden by undated consents
+// alone. Beside such a consent, a later one has to be valid by itself.
+func (c *refCase) consentsToProfiling() bool {
+	objected := c.times["objected to profiling"]
+	applies := c.p.ProfilingForMarketing && objected >= c.times["lifted for profiling"]
+	if !applies || !slices.ContainsFunc(c.left(), func(g *refGrant) bool { return g.undated }) {
+		return true
+	}
+
+	for i, g := range c.grants {
+		from, until := c.limits(i)
+		if c.p.ExpiresAfter != 0 {
+			until = earlier(until, g.at+Time(c.p.ExpiresAfter))
+		}
+		isValid := from <= c.now && (until == 0 || c.now < until) && g.failingRow(c) == 26
+		isLater := !g.undated && (&refCase{p: c.p, grant: &g}).hasLaterConsent(objected)
+		if !g.dropped && isValid && isLater {
+			return true
+		}
+	}
+	return false
+}
+
 // latestDenial returns the time of the latest "no" that stands, or zero.
 func (f *refFacts) latestDenial() Time {
 	latest := max(f.times["withdrawn"], f.times["refused"], f.times["invalidated"],
@@ -154,7 +177,7 @@ func (f *refFacts) latestDenial() Time {
 func (f *refFacts) grant(e Event) {
 	reference, hasNoTime := e.Evidence.Reference, e.Stamped || e.Undated
 	if reference == "" && hasNoTime && f.latestDenial() != 0 {
-		f.limitUnconfirmed(e.Terms)
+		f.limitEndless(e.Terms)
 		return
 	}
 	g := refGrant{
@@ -199,6 +222,17 @@ func (f *refFacts) grant(e Event) {
 	}
 	f.prune()
 	f.evict()
+}
+
+// limitEndless applies the terms of an ignored consent to the unconfirmed grants without an end.
+func (f *refFacts) limitEndless(terms Terms) {
+	endsEarlierGrants := func(g *refGrant) bool { return g.confirmedAt != 0 && g.expiresAt != 0 }
+	left := f.left()
+	for i, g := range left {
+		if g.confirmedAt == 0 && g.expiresAt == 0 && !slices.ContainsFunc(left[i:], endsEarlierGrants) {
+			g.limit(terms.ValidFrom, terms.ExpiresAt)
+		}
+	}
 }
 
 // endForm ends the consents that a void one is about. It returns false if it ends all: without a

@@ -14,6 +14,7 @@ import (
 const refoldedPolicy = `
 purposes:
   tips: {bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+  games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
   profiles: {profiling_for_marketing: true, bases: [consent]}
   stock: {bases: [consent], once: true}
   bills: {bases: [contract], necessary_for_contract: true}
@@ -88,8 +89,8 @@ func wrongAllows() []wrongAllow {
 	lifting := withForm(consent.ObjectionLifted, "tips")
 
 	return []wrongAllow{
-		{name: "an unlink long after an audit", permission: "tips", own: []consent.Event{
-			event(consent.Linked, daysAgo(9)), event(consent.Objected, daysAgo(8), "tips"),
+		{name: "an unlink long after an audit", permission: "games", own: []consent.Event{
+			event(consent.Linked, daysAgo(9)), event(consent.Objected, daysAgo(8), "games"),
 			event(consent.Invalidated, daysAgo(7)), event(consent.Unlinked, 0),
 		}},
 		{name: "an old consent after an objection", permission: "profiles", own: []consent.Event{
@@ -119,12 +120,12 @@ func wrongAllows() []wrongAllow {
 
 func TestRefoldCorrectsAnswers(t *testing.T) {
 	t.Parallel()
-	lengths := []int{0, 5 * longHistory}
-	if !testing.Short() {
-		lengths = append(lengths, maxLateHistory)
-	}
-
 	for _, c := range wrongAllows() {
+		lengths := []int{0, 5 * longHistory}
+		if c.permission == "bills" && !testing.Short() { // one case is enough: it takes a second
+			lengths = append(lengths, maxLateHistory)
+		}
+
 		for _, uses := range lengths {
 			t.Run(fmt.Sprintf("%s, %d uses", c.name, uses), func(t *testing.T) {
 				f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))

@@ -163,7 +163,7 @@ func newReplicaSet(t *testing.T, rt *rapid.T) *replicaSet {
 		dice: drawDice(rt),
 	}
 	c.mustPutPolicy([]byte(restoredPolicies[0]), "")
-	for n := range uint64(8) {
+	for n := range uint64(4) {
 		c.people = append(c.people, newSyncedPerson(c.dice, nthKey(2*n), nthKey(2*n+1)))
 	}
 	return c

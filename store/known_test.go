@@ -1,0 +1,63 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// TestSummaryIsNotEnough has the histories in which a summary lacks what the last event needs. Random
+// draws seldom find them.
+func TestSummaryIsNotEnough(t *testing.T) {
+	t.Parallel()
+	const stock = "stock/email"
+	day := func(n consent.Time) consent.Time { return firstStamp + (n-10)*24*hour }
+
+	use := event(consent.Used, 0, stock)
+	use.Evidence.Reference = "form-1"
+	unproven := granted(day(2), stock)
+	unproven.Evidence.Source = ""
+	preTicked := granted(day(3), stock)
+	preTicked.Evidence = consent.Evidence{Method: consent.MethodPreTicked, Reference: "form-2"}
+	inOtherWords := granted(0, stock)
+	inOtherWords.Evidence.Source = "crm"
+	authorised := factsFrom("desk", day(3), consent.Attributes{GuardianAuthorised: new(true)})
+	link := event(consent.Linked, day(1))
+	link.Linked = linkEvents(0, nthKey(1), nthKey(2))[0].Event.Linked
+	lifting := event(consent.ObjectionLifted, 0, stock)
+
+	for name, entries := range map[string][][]consent.Event{
+		"a use names the earlier time of a form": {{granted(day(1), stock), unproven, preTicked}, {use}},
+		"a late invalidation gives an id up": {
+			{link}, {event(consent.Unlinked, day(2))}, {event(consent.Invalidated, day(2)-second)},
+		},
+		"a form of the former owner is sent again": {
+			{link}, {granted(day(2), stock), event(consent.Invalidated, day(3))},
+			{event(consent.Unlinked, day(3)+second)}, {inOtherWords},
+		},
+		"a late withdrawal precedes an authorisation": {
+			{authorised}, {granted(day(1), stock)}, {event(consent.Withdrawn, day(2), "news/email")},
+			{event(consent.Withdrawn, day(2)+hour, stock)},
+		},
+		"an objection in the same write makes a lifting new": {
+			{event(consent.ObjectionLifted, day(1))}, {lifting, event(consent.Objected, day(2), stock)},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := openStore(t, Options{Changes: fewChanges, longHistory: 1})
+			f := newFeeder(t, s)
+			f.mustPutPolicy([]byte(restoredPolicies[0]), "")
+
+			for _, events := range entries {
+				f.mustApply(f.command(nthKey(1), events...))
+				if err := s.studyOne(t.Context(), s.state.Load(), nthKey(1)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if !f.replaysAlike() {
+				t.Error("another state than with whole histories")
+			}
+		})
+	}
+}
