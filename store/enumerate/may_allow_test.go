@@ -54,7 +54,7 @@ func (v *view) isConfirmed(grant *step) bool {
 		}
 
 		if s.has(sameForm) && s.form != grant.form {
-			if other := v.story[s.form-1]; other.id == s.id && v.applies(other) {
+			if other := v.story[s.form-1]; other.id == s.id {
 				return false
 			}
 		}

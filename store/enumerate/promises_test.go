@@ -193,8 +193,9 @@ func (v *view) isFullCorrection(s *step) bool {
 	}
 
 	mistake := v.story[s.target]
-	if mistake.is("retract") {
-		if retracted := v.story[mistake.target]; retracted.is("erase") || v.isUndone(retracted) {
+	for retracted := mistake; retracted.is("retract"); {
+		retracted = v.story[retracted.target]
+		if retracted.is("erase") || v.isUndone(retracted) {
 			return false
 		}
 	}

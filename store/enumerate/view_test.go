@@ -73,6 +73,10 @@ func (v *view) repeatsRetracted(s *step) bool {
 		return s.event.Kind != consent.AttributesSet && v.story[:s.index].ever(func(c *step) bool {
 			return c.written == s.written && c.target == s.target && v.isRetracted(c)
 		})
+	case "confirm": // so does a second click for one form
+		return !s.hasTime && s.form != 0 && v.story[:s.index].ever(func(c *step) bool {
+			return c.is("confirm") && c.id == s.id && c.form == s.form && v.isRetracted(c)
+		})
 	default:
 		return false
 	}

@@ -174,7 +174,7 @@ func TestMuxRefusals(t *testing.T) {
 			a, b := openMux(t, tt.caller), openMux(t, tt.called)
 			// skips the check of its certificate
 			a.identity.Store(&identity{cmp.Or(tt.cluster, testClusterID), "a"})
-			b.identity.Store(&identity{testClusterID, "b"})
+			b.identity.Store(&identity{clusterID: testClusterID, nodeID: "b"})
 			conn, err := a.DialPeer(t.Context(), cmp.Or(tt.wants, "b"), b.Address())
 			if err == nil {
 				conn.Close()

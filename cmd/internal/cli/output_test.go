@@ -81,7 +81,8 @@ func TestOutputFormats(t *testing.T) {
       "contract_active": true
     },
     "undated": false,
-    "stamped": false
+    "stamped": false,
+    "sale_day_assumed": false
   },
   "age": {
     "age": "1.75s"
@@ -115,6 +116,7 @@ func TestOutputFormats(t *testing.T) {
     contract_active: true
   undated: false
   stamped: false
+  sale_day_assumed: false
 age:
   age: 1.75s
 version: "3"
