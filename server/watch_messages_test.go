@@ -160,7 +160,7 @@ func TestFill(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant("anna", "newsletter/phone"))
 	got := must[*consentv1.FillResponse](t)(r.watch.Fill(background(t), &consentv1.FillRequest{
-		Subject: "anna", Epoch: memoryEpoch, Position: 2,
+		Subject: "anna", Epoch: memoryEpoch, Position: 2, Rules: uint32(consent.NewestRules),
 	}))
 	key := memoryKey{defaultTenant, "anna"}
 	if got.GetEpoch() != memoryEpoch || got.GetPosition() != 2 ||

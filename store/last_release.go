@@ -15,6 +15,8 @@ func (e *entryTxn) isLastRelease(s *pendingSubject) bool { return e.rulesOf(s) =
 
 func (s *pendingSubject) isOfLastRelease() bool { return s.record.FoldedBy() <= consent.SixthRules }
 
+func (k *denialKeeper) isLastRelease() bool { return k.rules == consent.SixthRules }
+
 // foldByLastRelease is fold after the decisions that the last release makes on arrival. It drops a
 // link that exists, and repeated facts.
 func (e *entryTxn) foldByLastRelease(

@@ -163,10 +163,17 @@ func (v *view) isHarmless(s *step, q question) bool {
 		return !hasLostEvents && v.restore == nil && v.isRecognizable(s)
 	case s.is("restore"):
 		// Somebody whose consent a restore drops "looks like somebody who was never asked".
-		return !hasLostEvents && !q.answerDecides()
+		return !hasLostEvents && !q.answerDecides() && !v.ever(v.isRetractedRowSinceBackup)
 	default:
 		return s.written.onlyRestricts
 	}
+}
+
+// isRetractedRowSinceBackup reports whether a restore has dropped a retracted opt-out that two lists
+// have. Without the restore, an undo of the first list would bring it back.
+func (v *view) isRetractedRowSinceBackup(s *step) bool {
+	isRepeated := v.ever(func(r *step) bool { return r.written.isRepeat() && r.target == s.index })
+	return s.isBlocking && v.isSinceBackup(s) && v.isRetracted(s) && v.isUndone(s) && isRepeated
 }
 
 // isRecognizable reports whether the store can tell a repetition from a new event.
@@ -204,5 +211,6 @@ func (v *view) isFullCorrection(s *step) bool {
 	isSentTwice := !mistake.onlyRestricts && v.ever(func(other *step) bool {
 		return other != mistake && other.verb == mistake.verb && other.form == mistake.form
 	})
-	return !mistake.is("erase") && !isSentTwice
+	hasTwin := s.is("retract") && v.ever(func(other *step) bool { return isTwin(mistake, other) })
+	return !mistake.is("erase") && !isSentTwice && !hasTwin
 }

@@ -68,7 +68,9 @@ func (v *view) repeatsRetracted(s *step) bool {
 	switch s.written.verb {
 	case "again", "nightly":
 		isSameEvent := s.hasTime || s.written.has(imported) || !s.onlyRestricts && s.form != 0
-		return isSameEvent && v.isRetracted(v.story[s.target])
+		return isSameEvent && (v.isRetracted(v.story[s.target]) || v.ever(func(twin *step) bool {
+			return s.onlyRestricts && isTwin(s, twin) && v.isRetracted(twin)
+		}))
 	case "copy": // a second copy repeats the first copy
 		return s.event.Kind != consent.AttributesSet && v.story[:s.index].ever(func(c *step) bool {
 			return c.written == s.written && c.target == s.target && v.isRetracted(c)
@@ -80,6 +82,14 @@ func (v *view) repeatsRetracted(s *step) bool {
 	default:
 		return false
 	}
+}
+
+// isTwin reports whether two steps repeat one event alike, with its date or in a list. The history has
+// one event for both, and "the same event stays retracted if it arrives again".
+func isTwin(s, other *step) bool {
+	bothRepeat := s != other && s.written.isRepeat() && other.written.isRepeat()
+	isAlike := s.hasTime && other.hasTime || s.isUndatedRow() && other.isUndatedRow()
+	return bothRepeat && isAlike && s.target == other.target
 }
 
 // since returns the time from which a step that allows something applies. Without a time of its

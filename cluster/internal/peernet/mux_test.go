@@ -173,7 +173,7 @@ func TestMuxRefusals(t *testing.T) {
 			tt.called.Logger = book.Logger()
 			a, b := openMux(t, tt.caller), openMux(t, tt.called)
 			// skips the check of its certificate
-			a.identity.Store(&identity{cmp.Or(tt.cluster, testClusterID), "a"})
+			a.identity.Store(&identity{clusterID: cmp.Or(tt.cluster, testClusterID), nodeID: "a"})
 			b.identity.Store(&identity{clusterID: testClusterID, nodeID: "b"})
 			conn, err := a.DialPeer(t.Context(), cmp.Or(tt.wants, "b"), b.Address())
 			if err == nil {
