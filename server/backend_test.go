@@ -34,7 +34,6 @@ type memoryBackend struct {
 	overrunUpTo   uint64          // a connected reader at or below this index has been overrun
 	waiters       []chan struct{} // closed at the next change
 
-	rules     consent.Rules // of folding; by default those of the first release
 	bound     time.Duration
 	freshAsOf func() time.Time
 	clocks    *consent.Clocks
@@ -217,7 +216,7 @@ func (m *memoryBackend) fold(
 		panic(err)
 	}
 	t.Names = names
-	c := consent.FoldContext{Tenant: t.Number, Names: names, Index: m.index, Rules: m.rules}
+	c := consent.FoldContext{Tenant: t.Number, Names: names, Index: m.index}
 	var history []consent.Event
 	for _, h := range s.history {
 		history = append(history, h.Event)

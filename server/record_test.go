@@ -51,7 +51,6 @@ func TestGetRecord(t *testing.T) {
 // own data is still stored.
 func TestGetRecordOfLinkedSubject(t *testing.T) {
 	r := newRig(t)
-	r.memory.rules = consent.NewestRules
 	linked := event("1001", consentv1.EventKind_EVENT_KIND_LINKED)
 	linked.Scope, linked.Linked = nil, []string{anna}
 	withdrawn := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/phone")
@@ -83,7 +82,6 @@ func TestGetRecordOfLinkedSubject(t *testing.T) {
 // TestObjectionKindsInRecord lists an objection of each kind as it was made.
 func TestObjectionKindsInRecord(t *testing.T) {
 	r := newRig(t)
-	r.memory.rules = consent.NewestRules
 	var want []consentv1.ObjectionKind
 	for number := range consentv1.ObjectionKind_name {
 		if kind := consentv1.ObjectionKind(number); kind != 0 {
