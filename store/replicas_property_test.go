@@ -406,7 +406,7 @@ func (p *syncedPerson) newEvent(now consent.Time) consent.Event {
 	case e.Kind != consent.Granted:
 	case p.oneIn(8):
 		e.Evidence.Method = consent.MethodPreTicked
-	case p.oneIn(8):
+	case p.oneIn(7):
 		e.Terms.ExpiresAt = now + 1000*hour
 	}
 	return e
