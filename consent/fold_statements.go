@@ -205,7 +205,7 @@ func isFirst(e, other *Event) bool {
 func (s *statements) own(index int) origin {
 	e := &s.events[index]
 	o := origin{at: e.OccurredAt, isUndated: e.Kind == Granted && e.isUndated()}
-	if s.by != nil && s.by[index] >= 0 {
+	if index < len(s.by) && s.by[index] >= 0 {
 		o.retractedAt = s.events[s.by[index]].OccurredAt
 	}
 	return o

@@ -6,6 +6,24 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
+func TestRestoreDatesCopiesInBackup(t *testing.T) {
+	t.Parallel()
+	anna := nthKey(1)
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.write(anna, event(consent.Restricted, firstStamp-hour))
+	f.write(anna, consent.Event{Kind: consent.Unrestricted, Evidence: consent.Evidence{Source: "crm"}})
+	backup := snapshotOf(t, f.store)
+
+	first := event(consent.Unrestricted, firstStamp-2*hour)
+	first.Evidence.Source = "crm"
+	f.write(anna, first)
+	f.replace(t, 1, backup)
+
+	if f.record(anna).RestrictedAt() == 0 {
+		t.Error("the copy of an old lifting ends the restriction")
+	}
+}
+
 // TestSummaryIsNotEnough has the histories in which a summary lacks what the last event needs. Random
 // draws seldom find them.
 func TestSummaryIsNotEnough(t *testing.T) {
@@ -41,6 +59,16 @@ func TestSummaryIsNotEnough(t *testing.T) {
 		},
 		"an objection in the same write makes a lifting new": {
 			{event(consent.ObjectionLifted, day(1))}, {lifting, event(consent.Objected, day(2), stock)},
+		},
+		"a lifting has the time of the last of equal suppressions": {
+			{event(consent.Suppressed, day(1)), event(consent.Suppressed, day(2))},
+			{event(consent.Suppressed, day(3))}, {event(consent.Unsuppressed, day(3))},
+			{granted(day(1)-hour, stock)},
+		},
+		"only the middle of equal objections has arrived before a lifting": {
+			{event(consent.ObjectionLifted, day(1), stock)}, {event(consent.Objected, day(3), stock)},
+			{lifting}, {event(consent.Objected, day(2), stock)}, {event(consent.Objected, day(4), stock)},
+			{granted(day(5), stock)},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
