@@ -30,7 +30,7 @@ const (
 //
 // The key looks like an event of the import 0, which doesn't exist. So the last release treats it
 // rightly without knowing it: it accepts the key in a backup, and drops it in a restore.
-func agreementKey() []byte { return importedKey(nil, 0, make([]byte, eventKeyBytes)) }
+func agreementKey() []byte { return importedKey(0, make([]byte, eventKeyBytes)) }
 
 func readAgreement(from pebble.Reader) (Agreement, error) {
 	value, err := get(from, agreementKey())

@@ -121,7 +121,7 @@ func (i *inspector) add(key, value []byte) (err error) {
 			i.contents.Rules = max(i.contents.Rules, consent.SixthRules)
 		}
 	case prefixImported:
-		err = checkLength(key, len(importedKey(nil, 0, make([]byte, eventKeyBytes))))
+		err = checkLength(key, len(importedKey(0, make([]byte, eventKeyBytes))))
 	case prefixPolicy:
 		i.contents.Policies++
 		if err = checkLength(key, len(policyKey(0, 0))); err == nil {
