@@ -48,6 +48,7 @@ func TestRowsMakeNoDifference(t *testing.T) {
 				of := rapid.SampledFrom(all).Draw(t, "retracted")
 				e = Event{Kind: Retracted, OccurredAt: e.OccurredAt, Retraction: Retraction{Of: of.ID()}}
 			}
+			e.Recorded.Index = 1
 			e.Undated = e.Kind != AttributesSet && e.Kind != Retracted &&
 				rapid.IntRange(0, 4).Draw(t, "undated") == 0
 			for range rapid.IntRange(1, 8).Draw(t, "times") {
@@ -62,6 +63,7 @@ func TestRowsMakeNoDifference(t *testing.T) {
 		e.OccurredAt = rapid.SampledFrom(all).Draw(t, "beside").OccurredAt +
 			Time(rapid.IntRange(0, 7).Draw(t, "after"))
 		e.Terms.ValidFrom, e.Terms.ExpiresAt = 0, 0
+		e.Recorded.Index = 2
 		e.Stamped = !e.IsDenial() && rapid.Bool().Draw(t, "stamped")
 		short, r := withoutRows(all, e.OccurredAt), FoldHistory(all, c)
 		if got := FoldHistory(short, c); !slices.Equal(r, got) {

@@ -40,6 +40,7 @@ type refFacts struct {
 	saleUndated      bool            // lastSale is only the day on which a sale was recorded
 	authorised       Time            // a guardian authorised all consents up to this time
 	authorisedByName bool            // a guardian authorised the consents to this permission
+	ignoredAt        Time            // of the last consent that a denial made add no grant
 	deniedEnd        Time            // the earliest end of a grant before a denial
 	liftedByName     Time            // the last end of an objection to the permission or its purpose
 	refusedByName    bool            // a guardian refused the consents to this permission
@@ -228,7 +229,7 @@ func (f *refFacts) fold(p *Permission, e Event) {
 	deny := func(name string) {
 		if covered {
 			f.times[name] = e.OccurredAt
-			f.keepEnd(e.OccurredAt)
+			f.keepEnd(e.OccurredAt, func(*refGrant) bool { return false })
 			f.grants, f.requested = nil, false
 		}
 	}
@@ -351,7 +352,7 @@ func (f *refFacts) prove(e Event) {
 	}
 	last, at := f.grants[len(f.grants)-1], e.GrantAt
 	if at == 0 {
-		at = last.at
+		at = max(last.at, f.ignoredAt)
 	}
 	if last.dropped && last.at == at {
 		return

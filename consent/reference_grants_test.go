@@ -178,6 +178,7 @@ func (f *refFacts) grant(e Event) {
 	reference, hasNoTime := e.Evidence.Reference, e.Stamped || e.Undated
 	if reference == "" && hasNoTime && f.latestDenial() != 0 {
 		f.limitEndless(e.Terms)
+		f.ignoredAt = e.OccurredAt
 		return
 	}
 	g := refGrant{
@@ -247,7 +248,7 @@ func (f *refFacts) endForm(e Event) bool {
 		return false
 	}
 	if slices.ContainsFunc(f.left(), func(g *refGrant) bool { return !isOther(g) }) {
-		f.keepEnd(e.OccurredAt)
+		f.keepEnd(e.OccurredAt, isOther)
 	}
 	var kept []*refGrant
 	for _, g := range f.left() {
@@ -273,16 +274,29 @@ func (f *refFacts) endForm(e Event) bool {
 	return true
 }
 
-// keepEnd keeps the earliest end that the subject set for a consent, before a denial ends some.
-func (f *refFacts) keepEnd(denied Time) {
-	for i, g := range f.grants {
-		start, end := f.limits(i)
-		if start > denied && f.liftedByName <= g.at {
-			end = max(1, f.liftedByName) // the subject asked for silence
+// keepEnd keeps the earliest end of the consents that a denial ends, unless it was lifted.
+func (f *refFacts) keepEnd(denied Time, stays func(*refGrant) bool) {
+	ends, left := []Time{f.deniedEnd}, f.left()
+	for i, g := range left {
+		if stays(g) {
+			continue
 		}
-		if !g.dropped && end != 0 && (f.deniedEnd == 0 || end < f.deniedEnd) {
-			f.deniedEnd = end
+		limited := *g
+		for _, later := range left[i:] {
+			if later.confirmedAt != 0 {
+				limited.limit(later.validFrom, later.expiresAt)
+			}
 		}
+
+		ends = append(ends, limited.expiresAt)
+		if limited.validFrom > denied && f.liftedByName <= g.at {
+			ends = append(ends, max(1, f.liftedByName)) // the subject asked for silence
+		}
+	}
+
+	ends = slices.DeleteFunc(ends, func(end Time) bool { return end == 0 || end < f.liftedByName })
+	if len(ends) > 0 {
+		f.deniedEnd = slices.Min(ends)
 	}
 }
 

@@ -38,6 +38,9 @@ func checkRepeat(t *rapid.T) {
 		if yes := e.Attributes.GuardianAuthorised; yes != nil && *yes && once.forgotten[e.OccurredAt] {
 			continue
 		}
+		if e.isBareLifting() && e.lacksTime() { // it is new after an opt-out from its source
+			continue
+		}
 		again := e
 		if canBeKnown(e, once.record) && rapid.Bool().Draw(t, "without its date") {
 			again.Stamped, again.OccurredAt = true, s.last()+2

@@ -659,7 +659,8 @@ type Attributes struct {
 	// also has to set subject_type to BUSINESS.
 	Business *bool `protobuf:"varint,8,opt,name=business,proto3,oneof" json:"business,omitempty"`
 	// The day of the latest sale, for example "2026-07-24", or "none" to clear it. Without it, an
-	// event with address_from_sale is recorded as a sale on the event's day.
+	// event with address_from_sale is a sale on the event's day, if it has a time of its own and no
+	// sale is known.
 	LastSale      *string `protobuf:"bytes,9,opt,name=last_sale,json=lastSale,proto3,oneof" json:"last_sale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -302,7 +302,7 @@ func TestFactsAfterErasure(t *testing.T) {
 		set := []string{"record", "set", subject, fact}
 		got := clitest.Ask(t, addr, set...)
 		if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
-			!strings.Contains(got.Stderr, "Add its time, such as --at") {
+			!strings.Contains(got.Stderr, "add its time, such as --at") {
 			t.Errorf("%s: %+v", fact, got)
 		}
 		got = clitest.Ask(t, addr, append(set, "--at", "2026-07-24T14:30:00Z")...)

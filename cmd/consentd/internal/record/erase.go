@@ -80,8 +80,8 @@ func printReceipts(w io.Writer, receipts []people.Receipt) {
 	for _, r := range receipts {
 		remark := "-"
 		if r.AgeErased {
-			remark = "a child's age is erased too: record it again with a new consent, or the " +
-				"person is taken for an adult"
+			remark = "a child's age is erased too: if the child consents again, record the birth " +
+				"date too, or it is taken for an adult"
 		}
 		fmt.Fprintf(w, "%s\tERASED\t%s\t-\t%s\n", r.Subject, kindCounts(r.Erased), remark)
 		for _, k := range r.Kept {
