@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,9 +51,15 @@ func (n *Node) isMigrating() bool {
 
 // agreementWarning returns the warning of an unsettled replica for the cluster's status, or nothing.
 func (n *Node) agreementWarning() string {
-	switch {
-	case n.store.Agreement() == store.Settled, len(n.servers()) == 1:
+	if n.store.Agreement() == store.Settled || len(n.servers()) == 1 {
 		return ""
+	}
+
+	outdated := n.notes.olderThan(consent.OldestRules, n.servers())
+	switch {
+	case n.store.Agreement() == store.Migrated && len(outdated) > 0:
+		return "upgraded from an older release: no check is answered until the replicas have the " +
+			"same records. Start the others with this version too: " + strings.Join(outdated, "; ")
 	case n.store.Agreement() == store.Migrated:
 		return "upgraded from an older release: no check is answered until all replicas have the " +
 			"same records. If that takes long, start the members that are down with this version"

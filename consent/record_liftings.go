@@ -105,14 +105,13 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 	})
 }
 
-// returnLiftings removes the liftings that came from other ids, if they would lift what one more id
-// has said.
-func (m *denialMerger) returnLiftings(other Record) {
-	first := m.record.subjectTime(firstBorrowed)
-	if first == 0 || !other.hasOpenOptOut(MaxTime, m.t) {
+// returnLiftings removes the liftings that may have come from other ids.
+func (f *foldState) returnLiftings() {
+	first := f.record.subjectTime(firstBorrowed)
+	if first == 0 {
 		return
 	}
-	m.dropFacts(func(kind factKind, id NameID, at Time) bool {
+	f.dropFacts(func(kind factKind, id NameID, at Time) bool {
 		return factEvents[kind] == ObjectionLifted && at >= first ||
 			kind == factSubject && id == firstBorrowed
 	})

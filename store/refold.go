@@ -78,22 +78,6 @@ func (st *state) trackRules(r consent.Record) {
 // MayNeedRefold reports whether SubjectsToRefold may find subjects.
 func (s *Store) MayNeedRefold() bool { return s.state.Load().mayNeedRefold.Load() }
 
-// HasOlderFolds reports whether there are records that older rules folded. It reads all records.
-func (s *Store) HasOlderFolds() (found bool) {
-	st := s.state.Load()
-	if !st.mayNeedRefold.Load() {
-		return false
-	}
-
-	loop := s.options.Pacer.Loop()
-	st.memory.Each(func(_ Key, words []uint64) bool {
-		loop.Pace()
-		found = consent.Record(words).NeedsRefold(consent.NewestRules)
-		return !found
-	})
-	return found
-}
-
 // SubjectsToRefold returns up to limit subjects with records that older rules folded.
 // They are in key order and follow after. next is the start of the next page, or nil if there is
 // none. A page may be empty, because one call scans a limited number of records. The subjects of a
