@@ -156,11 +156,12 @@ func (f *foldState) omitOldFacts(e *Event, said *restatement) (isSuperseded bool
 	var old factFields
 	for field := range sent.fields().each {
 		differs := now.value(field) != sent.value(field)
-		overrides := e.Verbatim && differs && now.value(field) != 0
+		isCorrected := differs && now.value(field) != 0
+		overrides := e.Verbatim && isCorrected
 		switch {
 		case sent.limits(field, &now):
 			continue
-		case said.repeated.has(field):
+		case said.repeated.has(field), said.weak.has(field) && isCorrected:
 		case overrides && said.unheard.has(field) && f.mayBeErased(field):
 		case overrides && field == fieldLastSale && f.hasLaterSale(sent, &now):
 		default:

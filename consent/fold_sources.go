@@ -30,6 +30,8 @@ type restatement struct {
 
 	// Of facts: the fields that repeat a value, and those that the source has never named.
 	repeated, unheard factFields
+	// the fields that repeat a value which was retracted later, beside news: they override nothing
+	weak factFields
 	// the first times of the repeated fields whose first event is gone
 	firstAt [factFieldCount]Time
 }
@@ -180,9 +182,10 @@ func (s *sources) restatedFacts(e *Event) (found *restatement, takenBack factFie
 	}
 
 	// A retraction takes the mere copies of an event along. But an event with news that was there
-	// already, such as a second order, stands for itself.
+	// already, such as a second order, stands for itself, unless somebody has corrected it.
 	if hasNews := found.repeated != e.Attributes.fields(); hasNews {
 		found.repeated &^= takenBackLater
+		found.weak = takenBackLater
 		return found, takenBack
 	}
 	return found, takenBack | takenBackLater
@@ -252,7 +255,7 @@ func (e *Event) InterruptingKinds() []EventKind {
 // events are all of a history with the InterruptingKinds of the last of them, which is the new one.
 func (c *FoldContext) ReplacedBy(events []Event) (run []int) {
 	newest := len(events) - 1
-	content := events[newest].contentID()
+	added := &events[newest]
 	s := c.statementsOf(events)
 	found := s.restatements()
 
@@ -260,15 +263,25 @@ func (c *FoldContext) ReplacedBy(events []Event) (run []int) {
 		e := &events[i]
 		isRepetition := e.Kind == Linked ||
 			e.Verbatim && found[i] != nil && found[i].repeated == e.Attributes.fields()
-		if !isRepetition {
+		isAboutOthers := e.Kind == AttributesSet && e.Attributes.fields()&added.Attributes.fields() == 0
+		if !isRepetition && !isAboutOthers {
 			run = nil
 		}
 		if i == newest {
 			return run
 		}
-		if e.contentID() == content && isEffective(events, s.by, i) {
+		if e.isCopyOf(added) && isEffective(events, s.by, i) {
 			run = append(run, i)
 		}
 	}
 	return nil
+}
+
+// isCopyOf reports whether two events differ only in their times. Each login may have a reference of its
+// own, so only the ids of links are compared.
+func (e *Event) isCopyOf(other *Event) bool {
+	if e.Kind == Linked && other.Kind == Linked {
+		return slices.Equal(e.Linked, other.Linked)
+	}
+	return e.Evidence == other.Evidence && e.contentID() == other.contentID()
 }

@@ -87,7 +87,7 @@ func (r Record) withLiftingsDatedBy(other Record) Record {
 // hasOpenOptOut reports whether a lifting at a time could take back something that the record still
 // has: an opt-out, or the dates of a consent.
 func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
-	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
+	return r.hasOpenObjection(before, t) || slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
 		switch event := factEvents[kind]; {
 		case kind.isTerm(), kind == factEnded:
@@ -97,11 +97,19 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 		case event == Withdrawn, event == Refused:
 			purpose, _ := t.parts(id)
 			return id == 0 || r.lastLifted(MarkKind(kind), ScopeID{id, cmp.Or(purpose, id)}) <= Time(at)
-		case event == Objected:
-			return !r.isLiftedWholly(MarkKind(kind), id, Time(at), t)
 		default:
 			return event == Erased || kind == factSubject && id == otherErased
 		}
+	})
+}
+
+// hasOpenObjection reports whether the record has an objection from before a time that isn't lifted as a
+// whole. Other ids get all of it, whether or not there is a withdrawal too.
+func (r Record) hasOpenObjection(before Time, t *Tenant) bool {
+	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
+		kind, id, at := factOf(word)
+		return factEvents[kind] == Objected && Time(at) < before &&
+			!r.isLiftedWholly(MarkKind(kind), id, Time(at), t)
 	})
 }
 
@@ -130,7 +138,8 @@ func (m *denialMerger) borrowLiftings(own, other Record) {
 	for _, word := range other.facts() {
 		kind, id, at := factOf(word)
 		isNewer := factEvents[kind] == ObjectionLifted && id != 0 && at > m.record.fact(kind, id)
-		if !isNewer || !m.fits(1) || own.hasOpenOptOut(Time(at), m.t) {
+		if !isNewer || !m.fits(1) || own.hasOpenOptOut(Time(at), m.t) ||
+			other.hasOpenObjection(Time(at), m.t) {
 			continue
 		}
 		m.set(kind, id, at)
