@@ -1,0 +1,84 @@
+package people
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// asImported returns events as another tenant stores them.
+func asImported(events []*consentv1.Event) []consent.Event {
+	history := make([]consent.Event, len(events))
+	for i, e := range events {
+		history[i] = EventOf(e)
+		history[i].Verbatim = hasUndatedFacts(e)
+	}
+	return history
+}
+
+func hasUndatedFacts(e *consentv1.Event) bool {
+	return e.GetAttributes() != nil && (e.GetStamped() || e.GetUndated())
+}
+
+// withoutRepeatedFacts leaves out the facts that don't apply here, and would apply elsewhere. They
+// repeat an event that isn't exported, because it was retracted or undone.
+func withoutRepeatedFacts(s *Subject, events []*consentv1.Event) []*consentv1.Event {
+	if !slices.ContainsFunc(events, hasUndatedFacts) {
+		return events
+	}
+
+	here := s.Record.GetAttributes().ProtoReflect()
+	there := factsAfter(events)
+	fields := here.Descriptor().Fields()
+	for i := range fields.Len() {
+		field := fields.Get(i)
+		if hasSameValue(here, there, field) {
+			continue
+		}
+		if fewer := withoutLastValues(events, field, here); hasSameValue(here, factsAfter(fewer), field) {
+			events = fewer
+		}
+	}
+	return events
+}
+
+// factsAfter returns the facts that another tenant has after some events.
+func factsAfter(events []*consentv1.Event) protoreflect.Message {
+	history := asImported(events)
+	c := foldContext(nil, history)
+	facts := consent.FoldHistory(history, c).Expand(c.Names).Attributes
+
+	event := consent.Event{Kind: consent.AttributesSet, Attributes: facts}
+	return protoevent.Message(&event).GetAttributes().ProtoReflect()
+}
+
+func hasSameValue(a, b protoreflect.Message, field protoreflect.FieldDescriptor) bool {
+	return a.Has(field) == b.Has(field) && a.Get(field).Equal(b.Get(field))
+}
+
+// withoutLastValues removes a field from the undated events that follow the last one with the wanted
+// value.
+func withoutLastValues(
+	events []*consentv1.Event, field protoreflect.FieldDescriptor, wanted protoreflect.Message,
+) []*consentv1.Event {
+	events = slices.Clone(events)
+	for i, e := range slices.Backward(events) {
+		facts := e.GetAttributes().ProtoReflect()
+		if !facts.Has(field) || len(e.GetScope().GetPermissions()) > 0 {
+			continue
+		}
+		if !hasUndatedFacts(e) || hasSameValue(facts, wanted, field) {
+			break
+		}
+		events[i] = proto.CloneOf(e)
+		events[i].GetAttributes().ProtoReflect().Clear(field)
+	}
+
+	return slices.DeleteFunc(events, func(e *consentv1.Event) bool {
+		return e.GetAttributes() != nil && proto.Size(e.GetAttributes()) == 0
+	})
+}
