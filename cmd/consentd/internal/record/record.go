@@ -137,7 +137,7 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 				return err
 			}
 			if event.GetSaleDayAssumed() {
-				c.Messagef("consentd: this is taken for a sale of today, unless the person has had one, " +
+				c.Messagef("consentd: this is taken for a sale of today, unless this id has had one, " +
 					"was erased, or a replica is older than 0.5.0. To state the day, record last_sale=DATE")
 			}
 			return writeAll(cmd.Context(), c, flags, event)
