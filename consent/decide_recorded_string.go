@@ -39,8 +39,7 @@ func (e *evaluation) skipStrings() {
 	first, end := e.r.grantsOf(e.p.ID)
 	for i := end - 1; i >= first; i-- {
 		g := e.r.grantFor(e.p, i, first)
-		mayBeString := e.facts.at(factExpiresAt+factKind(i-first)) != 0
-		if mayBeString || !g.overrides(denied, e.p) {
+		if e.mayBeString(g.at, i-first) || !g.overrides(denied, e.p) {
 			continue
 		}
 
@@ -48,6 +47,16 @@ func (e *evaluation) skipStrings() {
 		e.c.ValidFrom, e.c.ExpiresAt = e.facts.terms(i-first, e.p.DoubleOptIn && g.confirmedAt != 0)
 		return
 	}
+}
+
+// mayBeString reports whether the grant at a position may come from a string. Later consents may
+// have shortened it, so only a grant that lasts longer than any string is known not to.
+func (e *evaluation) mayBeString(givenAt Time, position int) bool {
+	const longestString = stringMonths * 31 * day
+
+	start := max(givenAt, e.facts.at(factValidFrom+factKind(position)))
+	end := e.facts.at(factExpiresAt + factKind(position))
+	return end != 0 && end <= start+longestString
 }
 
 // endByPerson returns the earliest end that the person set for a recorded consent, or zero. The end
