@@ -10,8 +10,8 @@ import (
 // Writes for the last release, for as long as its replicas may be in the cluster. The next release
 // deletes this file: see "Correct a rule" in CONTRIBUTING.md.
 
-// forLastRelease returns a write that all members can apply. The last release can't assume the day of
-// a sale, so that day stays unknown. w may be nil.
+// forLastRelease returns a write that all members can apply. The last release can't assume the day
+// of a sale, so that day stays unknown. w may be nil.
 func (n *Node) forLastRelease(w *store.WriteCommand) *store.WriteCommand {
 	assumesDay := func(k store.KeyedEvent) bool { return k.Event.SaleDayAssumed }
 	if w == nil || !slices.ContainsFunc(w.Events, assumesDay) ||

@@ -438,7 +438,8 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	}
 	ctx, cancel := answers.WithReplyMargin(ctx, changeTimeout)
 	defer cancel()
-	if isNew := c.GetChange() == peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD && !c.GetBound(); isNew {
+	isNew := c.GetChange() == peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD && !c.GetBound()
+	if isNew {
 		if err := n.withholdOutdatedLog(ctx); err != nil {
 			n.log.Warn("failed to drop the log of an older version", "error", err)
 		}

@@ -173,8 +173,8 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 	return r, nil
 }
 
-// readOwnKey returns the pseudonym key in a data directory. If the key is kept elsewhere, it returns
-// the zero key, with which the store migrates nothing.
+// readOwnKey returns the pseudonym key in a data directory. If the key is kept elsewhere, it
+// returns the zero key, with which the store migrates nothing.
 func readOwnKey(dir *dataDir) store.Pseudonymizer {
 	text, _ := dir.read(keyFile)
 	key, err := parseKey(dir.join(keyFile), text)

@@ -23,8 +23,8 @@ import (
 // lastRelease is the oldest version that knows consent.OldestRules.
 const lastRelease = "0.4.0 (commit 216d0fa3)"
 
-// refuseOutdatedMembers returns ErrOutdatedPeer if a running member of this replica's cluster is too
-// old. Members that have reported a recent version aren't asked, so a usual start doesn't wait.
+// refuseOutdatedMembers returns ErrOutdatedPeer if a running member of this replica's cluster is
+// too old. Members that have reported a recent version aren't asked, so a usual start doesn't wait.
 func (n *Node) refuseOutdatedMembers() error {
 	var inLog []raft.Server
 	if n.dir.isFromOutdatedRelease() { // its notes may lack the addresses
@@ -37,8 +37,8 @@ func (n *Node) refuseOutdatedMembers() error {
 	return n.refuseOutdatedPeers(context.Background(), n.dir.binding().clusterID, doubtful)
 }
 
-// refuseOutdatedPeers returns ErrOutdatedPeer if one of some members of a cluster answers, and is too
-// old.
+// refuseOutdatedPeers returns ErrOutdatedPeer if one of some members of a cluster answers, and is
+// too old.
 func (n *Node) refuseOutdatedPeers(ctx context.Context, clusterID string, peers []Peer) error {
 	if len(peers) == 0 || n.options.isolated() {
 		return nil

@@ -18,7 +18,8 @@ import (
 
 // Replicas that have met outdated rules may have different states: see store.Agreement. One of them
 // then sends its state through the log, as it would send a backup. So all replicas switch at one
-// index, also those that are down or run the last release, and blocking events are written meanwhile.
+// index, also those that are down or run the last release, and blocking events are written
+// meanwhile.
 //
 // After an upgrade from an outdated release, any record may differ. Those replicas answer no check
 // until then. During an upgrade from the last release, only the writes differ that it has made by the

@@ -22,7 +22,8 @@ func (e *Event) SentAt() Time { return e.OccurredAt - e.MovedBy }
 // later date, given the time of its arrival.
 func (e *Event) MayHaveSlowClock(arrival Time) bool {
 	age := arrival - e.OccurredAt
-	return e.isOptOut() && !e.Undated && age > 0 && age <= 2*MaxClockSkew
+	isRecent := age > 0 && age <= 2*MaxClockSkew
+	return e.isOptOut() && !e.Undated && isRecent
 }
 
 // mayFollow reports whether an opt-out that has arrived after a consent is taken for the later one.
