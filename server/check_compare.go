@@ -8,6 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"golang.org/x/sync/errgroup"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 )
@@ -21,12 +22,12 @@ func (s *permissionService) Compare(
 ) (*consentv1.CompareResponse, error) {
 	own := r.GetDecisions()
 	if n := len(own); n == 0 || n > maxOwnDecisions {
-		return nil, invalid("decisions", "send 1 to %d, not %d", maxOwnDecisions, n)
+		return nil, rpcerror.Invalid("decisions", "send 1 to %d, not %d", maxOwnDecisions, n)
 	}
 	for i, o := range own {
 		if d := o.GetDecision(); d != consentv1.Decision_DECISION_ALLOW &&
 			d != consentv1.Decision_DECISION_DENY {
-			return nil, invalid(fmt.Sprintf("decisions[%d].decision", i), "missing: send the "+
+			return nil, rpcerror.Invalid(fmt.Sprintf("decisions[%d].decision", i), "missing: send the "+
 				"application's own decision, DECISION_ALLOW or DECISION_DENY")
 		}
 	}

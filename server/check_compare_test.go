@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/testing/protocmp"
@@ -42,7 +43,7 @@ func TestCompare(t *testing.T) {
 		t.Errorf("differences (-want +got):\n%s", diff)
 	}
 	for i, reason := range map[int]string{3: "UNKNOWN_PERMISSION", 4: "INVALID_ARGUMENT"} {
-		if got := reasonIn(status.FromProto(reply.GetDifferences()[i].GetStatus())); got != reason {
+		if got := rpcerror.Reason(status.FromProto(reply.GetDifferences()[i].GetStatus())); got != reason {
 			t.Errorf("difference %d has the reason %q, want %s", i, got, reason)
 		}
 	}

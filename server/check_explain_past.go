@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // PastRecords is a Records that also has the records of past times. A replica's node is one.
@@ -26,7 +27,7 @@ func (s *permissionService) explainPast(
 ) (*consentv1.ExplainResponse, error) {
 	records, ok := s.Records.(PastRecords)
 	if !ok {
-		return nil, errUnimplemented
+		return nil, rpcerror.ErrUnimplemented
 	}
 	// with everything that was acknowledged by now, which includes the events of that time
 	newest := &consentv1.Consistency{
@@ -42,13 +43,13 @@ func (s *permissionService) explainPast(
 	at := consent.TimeOf(r.GetAt().AsTime())
 	switch {
 	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
-		return nil, invalid("at", "it isn't a time since 1970")
+		return nil, rpcerror.Invalid("at", "it isn't a time since 1970")
 	case at > s.clusterTime(view):
-		return nil, invalid("at", "it is in the future: omit it for the current answer")
+		return nil, rpcerror.Invalid("at", "it is in the future: omit it for the current answer")
 	}
 	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
 		if len(q.GetSuppose()) > 0 {
-			return nil, invalid("suppose", "it can't be combined with at: a past answer has only "+
+			return nil, rpcerror.Invalid("suppose", "it can't be combined with at: a past answer has only "+
 				"what was recorded then")
 		}
 	}
@@ -61,7 +62,7 @@ func (s *permissionService) explainPast(
 	case then.Policy == nil && r.GetOrNewestPolicy():
 		then = tenant
 	case then.Policy == nil:
-		return nil, invalid("at", "it is before the tenant's first policy: 'consentd policy "+
+		return nil, rpcerror.Invalid("at", "it is before the tenant's first policy: 'consentd policy "+
 			"list' shows when that was applied")
 	}
 	reply, _, err := s.explainAll(ctx, r, view, then, func(
@@ -93,7 +94,7 @@ func readPast(
 	p := x.person
 	field, fault := p.SetIDs(x.tenant.KeepsCase(), r.GetSubject(), r.GetAlsoKnownAs())
 	if fault != "" {
-		return invalid(field, "it %s", fault)
+		return rpcerror.Invalid(field, "it %s", fault)
 	}
 	var then, today [1 + answers.MaxFurtherIDs]consent.PersonRecord
 	var hindsight [1 + answers.MaxFurtherIDs]consent.Record

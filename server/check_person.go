@@ -6,6 +6,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // person is a pooled answers.Person with memory for its records.
@@ -32,7 +33,7 @@ func (c *core) readPerson(
 ) (consent.View, *consent.Tenant, error) {
 	for {
 		if field, fault := p.SetIDs(t.KeepsCase(), subject, further); fault != "" {
-			return view, t, invalid(field, "it %s", fault)
+			return view, t, rpcerror.Invalid(field, "it %s", fault)
 		}
 		if c.cache == nil {
 			return view, t, c.readReplica(ctx, view, t, p, mode)

@@ -9,6 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 )
 
@@ -61,11 +62,11 @@ func (a *checkStream) run() error {
 			return err
 		}
 		if n := len(a.questions.List); n > maxQuestionsPerMessage {
-			return invalid("also", "%d questions in a message: send at most %d", n,
+			return rpcerror.Invalid("also", "%d questions in a message: send at most %d", n,
 				maxQuestionsPerMessage)
 		}
 		if a.questions.Deep {
-			return invalid("also.also", "nested too deeply: put all further questions into the "+
+			return rpcerror.Invalid("also.also", "nested too deeply: put all further questions into the "+
 				"first one")
 		}
 		if err := a.answerMessage(); err != nil {
@@ -144,7 +145,7 @@ func (a *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
 			a.answers.Drop()
 			return false
 		default:
-			err = errOverloaded
+			err = rpcerror.ErrOverloaded
 		}
 	}
 	a.setError(answer, err)
@@ -198,10 +199,10 @@ func (a *checkStream) check(
 // admit validates a question, and acquires capacity for it.
 func (a *checkStream) admit(question *wire.StreamQuestion) (held reservation, err error) {
 	if question.None {
-		return held, invalid("check", "missing: send subject and permissions")
+		return held, rpcerror.Invalid("check", "missing: send subject and permissions")
 	}
 	if question.Beyond && a.service.cache != nil {
-		return held, invalid("check", "the message has fields that this sidecar doesn't know: "+
+		return held, rpcerror.Invalid("check", "the message has fields that this sidecar doesn't know: "+
 			"upgrade the sidecar, or call a replica directly")
 	}
 	if err := a.service.checkRequest(a.stream.Context(),

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -30,7 +31,7 @@ func (s *clusterService) GetClusterStatus(
 ) (*consentv1.GetClusterStatusResponse, error) {
 	reply, err := s.Cluster.Status(ctx)
 	if err != nil {
-		return nil, public(err)
+		return nil, rpcerror.Public(err)
 	}
 	if s.authorizer != nil {
 		for _, caller := range s.authorizer.file.List().All() {
@@ -51,7 +52,7 @@ func (s *clusterService) JoinCluster(
 	ctx context.Context, r *consentv1.JoinClusterRequest,
 ) (*consentv1.JoinClusterResponse, error) {
 	if n := len(r.GetPeers()); n == 0 || n > maxPeers {
-		return nil, invalid("peers", "send 1 to %d, not %d", maxPeers, n)
+		return nil, rpcerror.Invalid("peers", "send 1 to %d, not %d", maxPeers, n)
 	}
 	for i, address := range r.GetPeers() {
 		if strings.HasPrefix(address, unixScheme+"/") { // --listen accepts it too
@@ -69,7 +70,7 @@ func (s *clusterService) JoinCluster(
 		})
 	})
 	if err != nil {
-		return nil, public(err)
+		return nil, rpcerror.Public(err)
 	}
 	return reply, nil
 }
@@ -89,7 +90,7 @@ func (s *clusterService) RemoveMember(
 	if r.GetGoneForGood() {
 		remover, can := s.Cluster.(GoneMemberRemover)
 		if !can {
-			return nil, errUnimplemented
+			return nil, rpcerror.ErrUnimplemented
 		}
 		remove = func(ctx context.Context, id string) (err error) {
 			reply.Lost, err = remover.RemoveGoneMember(ctx, id)
@@ -116,7 +117,7 @@ func changeMember(ctx context.Context, id string, call func(context.Context, str
 	if err := checkName("id", id); err != nil {
 		return err
 	}
-	return public(call(ctx, id))
+	return rpcerror.Public(call(ctx, id))
 }
 
 func (s *clusterService) TransferLeadership(
@@ -128,20 +129,20 @@ func (s *clusterService) TransferLeadership(
 		}
 	}
 	leader, err := s.Cluster.TransferLeadership(ctx, r.GetId())
-	return &consentv1.TransferLeadershipResponse{Leader: leader}, public(err)
+	return &consentv1.TransferLeadershipResponse{Leader: leader}, rpcerror.Public(err)
 }
 
 func (s *clusterService) TakeSnapshot(
 	ctx context.Context, _ *consentv1.TakeSnapshotRequest,
 ) (*consentv1.TakeSnapshotResponse, error) {
 	index, err := s.Cluster.TakeSnapshot(ctx)
-	return &consentv1.TakeSnapshotResponse{Index: index}, public(err)
+	return &consentv1.TakeSnapshotResponse{Index: index}, rpcerror.Public(err)
 }
 
 func checkName(field, name string) error {
 	if name == "" || len(name) > maxNameBytes || !utf8.ValidString(name) ||
 		strings.ContainsFunc(name, unicode.IsControl) {
-		return invalid(field, "invalid name of %d bytes: use 1 to %d bytes of UTF-8 without "+
+		return rpcerror.Invalid(field, "invalid name of %d bytes: use 1 to %d bytes of UTF-8 without "+
 			"control characters", len(name), maxNameBytes)
 	}
 	return nil
@@ -153,7 +154,7 @@ func checkHostPort(field, address string) error {
 		_, err = strconv.ParseUint(port, 10, 16)
 	}
 	if err != nil || host == "" || len(address) > maxNameBytes {
-		return invalid(field, "invalid address: use host:port")
+		return rpcerror.Invalid(field, "invalid address: use host:port")
 	}
 	return nil
 }
@@ -170,13 +171,13 @@ func (s *clusterService) SetMaxStaleness(
 ) (*consentv1.SetMaxStalenessResponse, error) {
 	setter, can := s.Cluster.(boundSetter)
 	if !can {
-		return nil, errUnimplemented
+		return nil, rpcerror.ErrUnimplemented
 	}
 	if err := r.GetMaxStaleness().CheckValid(); err != nil {
-		return nil, invalid("max_staleness", "missing or invalid: set a duration, such as 30s")
+		return nil, rpcerror.Invalid("max_staleness", "missing or invalid: set a duration, such as 30s")
 	}
 	reply, err := setter.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
-	return reply, public(err)
+	return reply, rpcerror.Public(err)
 }
 
 // TenantRemover is a Cluster that can remove tenants.
@@ -192,14 +193,14 @@ func (s *clusterService) RemoveTenant(
 ) (*consentv1.RemoveTenantResponse, error) {
 	remover, can := s.Cluster.(TenantRemover)
 	if !can {
-		return nil, errUnimplemented
+		return nil, rpcerror.ErrUnimplemented
 	}
 	if r.GetTenant() == "" {
-		return nil, invalid("tenant", "missing: set the tenant, even if it is %s", defaultTenant)
+		return nil, rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s", defaultTenant)
 	}
 	if _, err := tenantName(r.GetTenant()); err != nil {
 		return nil, err
 	}
 	reply, err := remover.RemoveTenant(ctx, r)
-	return reply, public(err)
+	return reply, rpcerror.Public(err)
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 )
 
@@ -30,7 +31,7 @@ func (s *clusterService) BackUp(_ *consentv1.BackUpRequest, stream backUpStream)
 	defer held.release()
 	w := bufio.NewWriterSize(chunkWriter{stream}, chunkBytes)
 	if err := s.Cluster.BackUp(stream.Context(), w); err != nil {
-		return public(err)
+		return rpcerror.Public(err)
 	}
 	return w.Flush()
 }
@@ -67,7 +68,7 @@ func (s *clusterService) Restore(stream restoreStream) error {
 	r := &chunkReader{core: s.core, stream: stream}
 	first, err := r.receive()
 	if errors.Is(err, io.EOF) {
-		return invalid("chunk", "missing: send the backup")
+		return rpcerror.Invalid("chunk", "missing: send the backup")
 	}
 	if err != nil {
 		return err
@@ -85,7 +86,7 @@ func (s *clusterService) Restore(stream restoreStream) error {
 	case r.err != nil: // the stream failed, not the file
 		return r.err
 	default:
-		return public(err)
+		return rpcerror.Public(err)
 	}
 }
 
@@ -111,7 +112,7 @@ func (r *chunkReader) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// receive returns the next message, or errDraining when the server drains first. In that case the
+// receive returns the next message, or rpcerror.ErrDraining when the server drains first. In that case the
 // stream is about to end, which also ends the pending Recv.
 func (r *chunkReader) receive() (*consentv1.RestoreRequest, error) {
 	if r.err != nil {

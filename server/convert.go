@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -19,7 +20,7 @@ func tenantName(name string) (string, error) {
 	}
 	// ValidName's message repeats the name, which may be a subject's id in the wrong field
 	if consent.ValidName(name) != nil {
-		return "", invalid("tenant", "invalid name: use 1 to 64 characters of a to z, 0 to 9, _ "+
+		return "", rpcerror.Invalid("tenant", "invalid name: use 1 to 64 characters of a to z, 0 to 9, _ "+
 			"- and .")
 	}
 	return name, nil
@@ -29,7 +30,7 @@ func consistencyOf(c *consentv1.Consistency) (consent.Consistency, error) {
 	if token := c.GetAtLeast(); token != "" {
 		revision, err := consent.ParseRevision(token)
 		if err != nil {
-			return consent.Consistency{}, invalid("consistency.at_least", "invalid revision: "+
+			return consent.Consistency{}, rpcerror.Invalid("consistency.at_least", "invalid revision: "+
 				"copy it unchanged from a reply")
 		}
 		return consent.Consistency{AtLeast: revision}, nil
@@ -46,7 +47,7 @@ func questionOf(t consentv1.SubjectType, similarGoods bool) (consent.Question, e
 	case consentv1.SubjectType_SUBJECT_TYPE_BUSINESS:
 		return consent.Question{SubjectType: consent.Business, SimilarGoods: similarGoods}, nil
 	default:
-		return consent.Question{}, invalid("subject_type", "unknown subject type %d: use one of "+
+		return consent.Question{}, rpcerror.Invalid("subject_type", "unknown subject type %d: use one of "+
 			"the enum, or omit it", t)
 	}
 }
@@ -77,7 +78,7 @@ func timeOf(t *timestamppb.Timestamp) consent.Time { return protoevent.Time(t) }
 func normalizeSubject(id string, t *consent.Tenant) (string, error) {
 	normalized, usable := consent.NormalizeSubject(id, t.KeepsCase())
 	if !usable {
-		return "", invalid("subject", "it %s", consent.UnusableID)
+		return "", rpcerror.Invalid("subject", "it %s", consent.UnusableID)
 	}
 	return normalized, nil
 }
@@ -86,7 +87,7 @@ func normalizeSubject(id string, t *consent.Tenant) (string, error) {
 func checkedSubject(id string, keepCase bool) (string, error) {
 	normalized, fault := consent.CheckableSubject(id, keepCase)
 	if fault != "" {
-		return "", invalid("subject", "it %s", fault)
+		return "", rpcerror.Invalid("subject", "it %s", fault)
 	}
 	return normalized, nil
 }
@@ -106,7 +107,7 @@ func pageSize(requested int32) (int, error) {
 	case requested == 0:
 		return defaultPage, nil
 	case requested < 0:
-		return 0, invalid("page_size", "%d: use 1 to %d, or 0 for %d", requested, maxPage,
+		return 0, rpcerror.Invalid("page_size", "%d: use 1 to %d, or 0 for %d", requested, maxPage,
 			defaultPage)
 	}
 	return min(int(requested), maxPage), nil
@@ -136,7 +137,7 @@ func parsePageToken(token string, pages byte, last any) error {
 	// The decoder skips line breaks, so the token's length is compared as well.
 	if err != nil || len(token) != base64.RawURLEncoding.EncodedLen(size) || len(raw) != size ||
 		raw[0] != pages {
-		return invalid("page_token", "invalid page token: copy next_page_token unchanged "+
+		return rpcerror.Invalid("page_token", "invalid page token: copy next_page_token unchanged "+
 			"from the previous reply")
 	}
 	_, err = binary.Decode(raw[1:], binary.BigEndian, last)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // core is the state that all services share.
@@ -115,7 +116,7 @@ func (c *core) whileAllowed(stream *callerStream, handle func() error) error {
 		case err := <-done:
 			return err
 		case <-c.draining.Done():
-			return errDraining
+			return rpcerror.ErrDraining
 		case <-changed:
 		}
 	}
@@ -149,7 +150,7 @@ func (c *core) ownRecord(
 ) (own, served consent.Record, err error) {
 	linked, ok := c.Records.(LinkedRecords)
 	if !ok {
-		return nil, nil, errUnimplemented
+		return nil, nil, rpcerror.ErrUnimplemented
 	}
 	return linked.OwnRecord(ctx, t, subject)
 }

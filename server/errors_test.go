@@ -11,26 +11,11 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"pgregory.net/rapid"
 )
-
-// TestTruncate: a shortened text has no half characters.
-func TestTruncate(t *testing.T) {
-	const limit = 10
-	for text, want := range map[string]string{
-		strings.Repeat("a", limit):       strings.Repeat("a", limit),
-		strings.Repeat("a", limit+1):     strings.Repeat("a", limit) + "...",
-		strings.Repeat("ä", limit):       strings.Repeat("ä", limit/2) + "...",
-		"a" + strings.Repeat("ä", limit): "a" + strings.Repeat("ä", limit/2-1) + "...",
-	} {
-		if got := truncateTo(limit, text); got != want {
-			t.Errorf("%q is shortened to %q, want %q", text, got, want)
-		}
-	}
-}
 
 func TestStatusOf(t *testing.T) {
 	_, policyError := consent.ParsePolicy([]byte(
@@ -54,22 +39,22 @@ func TestStatusOf(t *testing.T) {
 		{consent.ErrUpgrade, codes.FailedPrecondition, "UPGRADE_REPLICAS"},
 		{consent.ErrUnknownTenant, codes.NotFound, "UNKNOWN_TENANT"},
 		{consent.ErrUnknownVersion, codes.NotFound, "UNKNOWN_VERSION"},
-		{errNoPolicy, codes.NotFound, "UNKNOWN_VERSION"},
+		{rpcerror.ErrNoPolicy, codes.NotFound, "UNKNOWN_VERSION"},
 		{consent.ErrStorageFull, codes.ResourceExhausted, "STORAGE_FULL"},
 		{consent.ErrTooManyNames, codes.FailedPrecondition, "TOO_MANY_NAMES"},
 		{consent.ErrTooManyLinks, codes.FailedPrecondition, "TOO_MANY_LINKS"},
 		{policyError, codes.InvalidArgument, "INVALID_POLICY"},
 		{&consent.EventError{Field: "kind", Message: "no"}, codes.InvalidArgument,
 			"INVALID_ARGUMENT"},
-		{invalid("subject", "no"), codes.InvalidArgument, "INVALID_ARGUMENT"},
-		{unknownPermission("a/b"), codes.NotFound, "UNKNOWN_PERMISSION"},
-		{&shortDeadlineError{time.Second, time.Minute}, codes.InvalidArgument,
+		{rpcerror.Invalid("subject", "no"), codes.InvalidArgument, "INVALID_ARGUMENT"},
+		{rpcerror.UnknownPermission("a/b"), codes.NotFound, "UNKNOWN_PERMISSION"},
+		{&rpcerror.ShortDeadlineError{Left: time.Second, Takes: time.Minute}, codes.InvalidArgument,
 			"DEADLINE_TOO_SHORT"},
-		{errOverloaded, codes.ResourceExhausted, "OVERLOADED"},
+		{rpcerror.ErrOverloaded, codes.ResourceExhausted, "OVERLOADED"},
 		{apierrors.ErrFutureTime, codes.FailedPrecondition, "FUTURE_TIME"},
-		{errTooLarge, codes.ResourceExhausted, "MESSAGE_TOO_LARGE"},
-		{errUnimplemented, codes.Unimplemented, "UNIMPLEMENTED"},
-		{errDraining, codes.Unavailable, "NOT_READY"},
+		{rpcerror.ErrCheckTooLarge, codes.ResourceExhausted, "MESSAGE_TOO_LARGE"},
+		{rpcerror.ErrUnimplemented, codes.Unimplemented, "UNIMPLEMENTED"},
+		{rpcerror.ErrDraining, codes.Unavailable, "NOT_READY"},
 		{apierrors.ErrInternal, codes.Internal, "INTERNAL"},
 		{context.Canceled, codes.Canceled, "CANCELLED"},
 		{context.DeadlineExceeded, codes.DeadlineExceeded, "DEADLINE_EXCEEDED"},
@@ -89,16 +74,16 @@ func TestStatusOf(t *testing.T) {
 		{status.Error(codes.DeadlineExceeded, "late"), codes.DeadlineExceeded, "DEADLINE_EXCEEDED"},
 		{status.Error(codes.Unavailable, "transport is closing"), codes.Canceled, "CANCELLED"},
 		{status.Error(codes.Internal, "failed to unmarshal"), codes.Internal, "INTERNAL"},
-		{statusOf(consent.ErrStale).Err(), codes.Unavailable, "STALE"},
+		{rpcerror.Status(consent.ErrStale).Err(), codes.Unavailable, "STALE"},
 		{fmt.Errorf("%w (%w)", consent.ErrNotReady, status.Error(codes.Unavailable, "gone")),
 			codes.Unavailable, "NOT_READY"},
-		{fmt.Errorf("%w (%w)", consent.ErrNotReady, statusOf(consent.ErrEpoch).Err()),
+		{fmt.Errorf("%w (%w)", consent.ErrNotReady, rpcerror.Status(consent.ErrEpoch).Err()),
 			codes.Unavailable, "NOT_READY"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.reason, func(t *testing.T) {
-			wantStatus(t, statusOf(tt.err), tt.code, tt.reason)
-			wantStatus(t, statusOf(fmt.Errorf("asking: %w", tt.err)), tt.code, tt.reason)
+			wantStatus(t, rpcerror.Status(tt.err), tt.code, tt.reason)
+			wantStatus(t, rpcerror.Status(fmt.Errorf("asking: %w", tt.err)), tt.code, tt.reason)
 		})
 	}
 }
@@ -109,8 +94,8 @@ func TestErrorsReachCallers(t *testing.T) {
 		if known.Err == nil {
 			continue
 		}
-		s := statusOf(fmt.Errorf("asking: %w", known.Err))
-		got, want := apierrors.Named(reasonIn(s)), known.Err
+		s := rpcerror.Status(fmt.Errorf("asking: %w", known.Err))
+		got, want := apierrors.Named(rpcerror.Reason(s)), known.Err
 		if errors.Is(want, consent.ErrUnreached) { // of a forwarded call
 			want = consent.ErrNoLeader
 		}
@@ -124,7 +109,7 @@ func TestPolicyFaultsHaveLines(t *testing.T) {
 	_, err := consent.ParsePolicy([]byte(
 		"purposes:\n  a: {bases: [contract], necessary_for_contract: true}\nnonsense: 1\nmore: 2\n",
 	))
-	for _, detail := range statusOf(err).Details() {
+	for _, detail := range rpcerror.Status(err).Details() {
 		if bad, ok := detail.(*errdetails.BadRequest); ok {
 			if len(bad.GetFieldViolations()) != 2 {
 				t.Errorf("violations %v, want two", bad.GetFieldViolations())
@@ -183,55 +168,4 @@ func TestRequestsWithManyFaults(t *testing.T) {
 	}
 	_, err = r.policies.PutPolicy(background(t), &consentv1.PutPolicyRequest{Document: document})
 	wantFaults(t, wantError(t, err, codes.InvalidArgument, "INVALID_POLICY"), "document", faults)
-}
-
-// TestEveryErrorFitsIntoHeaders includes errors of replicas with another version.
-func TestEveryErrorFitsIntoHeaders(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		words := func(name string, most int) string {
-			return strings.Repeat(rapid.SampledFrom([]string{
-				"a", "ü", "%", "\n", "語",
-			}).Draw(t, name),
-				rapid.IntRange(0, most).Draw(t, name+" length"))
-		}
-		bad := &errdetails.BadRequest{}
-		faults := rapid.IntRange(0, 100).Draw(t, "faults")
-		field, description := words("field", 500), words("description", 1000)
-		for range faults {
-			bad.FieldViolations = append(bad.FieldViolations,
-				&errdetails.BadRequest_FieldViolation{Field: field, Description: description})
-		}
-		s := fitHeaders(newStatus(consentv1.ErrorReason_INVALID_ARGUMENT,
-			words("message", 10_000), bad))
-		if n := headerBytes(s.Proto()); n > maxErrorHeaders {
-			t.Fatalf("%d bytes of headers", n)
-		}
-		if s.Code() != codes.InvalidArgument || errorReason(s.Err()) != "INVALID_ARGUMENT" {
-			t.Fatalf("%v lost its reason", s)
-		}
-		told := violationsOf(s)
-		if faults > 0 && len(told) == 0 {
-			t.Fatal("no fault is told")
-		}
-		if n := len(told); n < faults &&
-			!strings.HasPrefix(told[n-1].GetDescription(), fmt.Sprint(faults-n+1, " more")) {
-			t.Fatalf("the last of %d faults is %v", n, told[n-1])
-		}
-	})
-}
-
-// TestOmittedFaultsAreCountedOnce shortens a list that was shortened before.
-func TestOmittedFaultsAreCountedOnce(t *testing.T) {
-	all := make([]*errdetails.BadRequest_FieldViolation, 0, maxViolations)
-	for i := range maxViolations {
-		all = append(all, &errdetails.BadRequest_FieldViolation{
-			Field: fmt.Sprintf("events[%d].subject", i),
-		})
-	}
-	once := omitLast(all, 50)
-	twice := omitLast(once, 11)
-	if n, last := len(twice), twice[len(twice)-1]; n != 41 || last.GetField() != "events" ||
-		!strings.HasPrefix(last.GetDescription(), "60 more faults follow") {
-		t.Errorf("%d violations, the last of which is %v", n, last)
-	}
 }

@@ -40,7 +40,7 @@ func TestErrorNamesCompression(t *testing.T) {
 	} {
 		for _, test := range tests {
 			t.Run(test.name+method, func(t *testing.T) {
-				request := r.request(t, http.MethodPost, r.pathOf(method), test.body)
+				request := r.request(t, http.MethodPost, pathOf(method), test.body)
 				request.Header.Set("Content-Encoding", test.header)
 				reply, body := r.do(t, request)
 

@@ -10,6 +10,7 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/gateway"
 )
 
 // TestForwardAuth asks as proxies do, with the headers of visitors.
@@ -59,7 +60,7 @@ func TestForwardAuth(t *testing.T) {
 				"": http.StatusOK, "enforce=true&": http.StatusForbidden,
 			} {
 				for _, method := range []string{"GET", "HEAD", "POST", "OPTIONS"} {
-					request := r.request(t, method, forwardAuthPath+"?"+enforce+tt.query[1:], "")
+					request := r.request(t, method, gateway.ForwardAuthPath+"?"+enforce+tt.query[1:], "")
 					request.Header = headersOf(tt.headers)
 					request.Host = request.Header.Get("Host")
 					reply, body := r.do(t, request)
@@ -68,10 +69,10 @@ func TestForwardAuth(t *testing.T) {
 						want = http.StatusOK
 					}
 					got := reply.Header
-					if reply.StatusCode != want || got.Get(allowedHeader) != tt.allowed ||
-						got.Get(reasonHeader) != tt.reason || body != "" {
+					if reply.StatusCode != want || got.Get(gateway.AllowedHeader) != tt.allowed ||
+						got.Get(gateway.ReasonHeader) != tt.reason || body != "" {
 						t.Errorf("%s: %s, allowed %q, reason %q, want %d, %q, %q", method, reply.Status,
-							got.Get(allowedHeader), got.Get(reasonHeader), want, tt.allowed, tt.reason)
+							got.Get(gateway.AllowedHeader), got.Get(gateway.ReasonHeader), want, tt.allowed, tt.reason)
 					}
 				}
 			}
@@ -99,10 +100,10 @@ func TestForwardAuthConfiguration(t *testing.T) {
 		"permission=a&cookie=a&cookie=b", "permission=a&cookie=", "permission=a&subject=anna", "permission=%a",
 		"permission=a" + strings.Repeat("&permission=a", 64), "path=/&permission=a",
 	} {
-		request := r.request(t, "GET", forwardAuthPath+"?"+query, "")
-		request.Header.Set(subjectHeader, anna)
+		request := r.request(t, "GET", gateway.ForwardAuthPath+"?"+query, "")
+		request.Header.Set(gateway.SubjectHeader, anna)
 		reply, body := r.do(t, request)
-		if reply.StatusCode != http.StatusBadRequest || reply.Header[allowedHeader] != nil ||
+		if reply.StatusCode != http.StatusBadRequest || reply.Header[gateway.AllowedHeader] != nil ||
 			strings.Contains(body, "anna") {
 			t.Errorf("%s: %s %v %s", query, reply.Status, reply.Header, body)
 		}
@@ -121,10 +122,10 @@ func TestForwardAuthIsAuthenticated(t *testing.T) {
 		"Bearer " + token: "NO_CONTRACT", "": "UNAUTHENTICATED", "Basic YTpi": "UNAUTHENTICATED",
 		"Bearer " + other: "PERMISSION_DENIED",
 	} {
-		request := r.request(t, "GET", forwardAuthPath+"?permission=crm_storage", "")
-		request.Header = http.Header{subjectHeader: {anna}, "Authorization": {authorization}}
-		if reply, _ := r.do(t, request); reply.Header.Get(reasonHeader) != want ||
-			reply.Header.Get(allowedHeader) != "" || reply.StatusCode != http.StatusOK {
+		request := r.request(t, "GET", gateway.ForwardAuthPath+"?permission=crm_storage", "")
+		request.Header = http.Header{gateway.SubjectHeader: {anna}, "Authorization": {authorization}}
+		if reply, _ := r.do(t, request); reply.Header.Get(gateway.ReasonHeader) != want ||
+			reply.Header.Get(gateway.AllowedHeader) != "" || reply.StatusCode != http.StatusOK {
 			t.Errorf("%q: %s %v, want %s", authorization, reply.Status, reply.Header, want)
 		}
 	}

@@ -1,18 +1,14 @@
 package server
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,13 +16,12 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testca"
-	"github.com/consentd/consentd/proto/openapi"
 	"github.com/consentd/consentd/server/callers"
-	"go.yaml.in/yaml/v3"
+	"github.com/consentd/consentd/server/internal/gateway"
+	"github.com/consentd/consentd/server/internal/limits"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
-	"google.golang.org/grpc/test/bufconn"
 )
 
 const question = `{"subject": "` + anna + `", "permissions": ["crm_storage"]}`
@@ -59,17 +54,17 @@ func TestHTTPErrors(t *testing.T) {
 		{"misspelt field", "POST /v1/check", `{"subjet": "anna"}`, "", "400 INVALID_ARGUMENT"},
 		{"invalid for gRPC too", "POST /v1/check", `{"subject": "anna"}`, "", "400 INVALID_ARGUMENT"},
 		{
-			"too large", "POST /v1/events", strings.Repeat(" ", maxBodyBytes+1),
+			"too large", "POST /v1/events", strings.Repeat(" ", gateway.MaxBodyBytes+1),
 			"", "413 MESSAGE_TOO_LARGE",
 		},
 		{
 			"too large for gRPC", "POST /v1/events",
-			`{"request_id": "` + strings.Repeat("a", maxMessageBytes) + `"}`,
+			`{"request_id": "` + strings.Repeat("a", limits.MaxMessageBytes) + `"}`,
 			"", "413 MESSAGE_TOO_LARGE",
 		},
 		{
 			"too large for a check", "POST /v1/check",
-			`{"subject": "` + strings.Repeat("a", maxCheckBytes) + `"}`,
+			`{"subject": "` + strings.Repeat("a", limits.MaxCheckBytes) + `"}`,
 			"", "413 MESSAGE_TOO_LARGE",
 		},
 		{"subject in the URL", "POST /v1/check?subject=anna", question, "", "400 INVALID_ARGUMENT"},
@@ -208,49 +203,6 @@ func TestAllowedSite(t *testing.T) {
 	}
 }
 
-func TestInvalidOrigins(t *testing.T) {
-	for _, origin := range []string{
-		"*", "null", "shop.example", "https://", "ftp://a", "https://a/b", "https://a?b", "https://a@b",
-	} {
-		if _, err := newSiteGuard([]string{origin}); err == nil {
-			t.Errorf("%s is accepted", origin)
-		}
-	}
-}
-
-// TestTokenWithoutTLS: a token from another machine that came in the clear is refused.
-func TestTokenWithoutTLS(t *testing.T) {
-	for _, tt := range []struct {
-		name    string
-		from    net.Addr
-		secured bool
-		refused bool
-	}{
-		{"loopback", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}, false, false},
-		{"unix socket", &net.UnixAddr{Net: "unix"}, false, false},
-		{"another machine", &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}, false, true},
-		{"another machine with TLS", &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}, true, false},
-	} {
-		request := &http.Request{Header: http.Header{"Authorization": {"Bearer a"}}}
-		if tt.secured {
-			request.TLS = new(tls.ConnectionState)
-		}
-		request = request.WithContext(withPeer(context.Background(), addressedConn{from: tt.from}))
-		md, err := callMetadata(request)
-		if (err != nil) != tt.refused || !tt.refused && md.Get("authorization")[0] != "Bearer a" {
-			t.Errorf("%s: metadata %v, error %v", tt.name, md, err)
-		}
-	}
-}
-
-type addressedConn struct {
-	net.Conn
-	from net.Addr
-}
-
-func (c addressedConn) RemoteAddr() net.Addr { return c.from }
-func (addressedConn) LocalAddr() net.Addr    { return nil }
-
 // metadataProbe sends the metadata of each call.
 type metadataProbe struct{ seen chan<- metadata.MD }
 
@@ -360,27 +312,6 @@ func TestHTTPOnUnixSocket(t *testing.T) {
 	r.post(t, "/v1/check", question)
 }
 
-// TestSlowHeaders: a client that sends nothing is disconnected.
-func TestSlowHeaders(t *testing.T) {
-	listener := must[net.Listener](t)(Listen(background(t), "127.0.0.1:0", ListenOptions{}))
-	s := must[*Server](t)(New(Options{State: newMemory(), HTTP: &HTTPOptions{Listener: listener}}))
-	timeout := &s.http.http.ReadHeaderTimeout
-	if *timeout <= 0 || *timeout > handshakeTimeout {
-		t.Errorf("clients get %s for their headers", *timeout)
-	}
-	*timeout = time.Millisecond
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(bufconn.Listen(1)) }()
-	conn := must[net.Conn](t)(net.Dial("tcp", listener.Addr().String()))
-	defer conn.Close()
-	if _, err := bufio.NewReader(conn).ReadByte(); err == nil {
-		t.Error("the connection has an answer")
-	}
-	if err := errors.Join(s.Drain(background(t)), <-served); err != nil {
-		t.Error(err)
-	}
-}
-
 // TestRolesOverHTTP: a caller may do by HTTP what it may do by gRPC.
 func TestRolesOverHTTP(t *testing.T) {
 	const token = "cd_of_the_shop"
@@ -428,46 +359,15 @@ func TestRolesOverHTTP(t *testing.T) {
 	}
 }
 
-// TestDocumentHasEveryRoute compares the OpenAPI document with the paths that are served.
-func TestDocumentHasEveryRoute(t *testing.T) {
-	var document struct {
-		Paths      map[string]map[string]any
-		Components struct {
-			Schemas map[string]struct{ Properties map[string]any }
-		}
-	}
-	if err := yaml.Unmarshal(openapi.Document, &document); err != nil {
-		t.Fatal(err)
-	}
-	routes := must[map[string]map[string]route](t)(newRoutes())
-	routes["/healthz"] = map[string]route{"GET": {}}
-	routes[forwardAuthPath] = map[string]route{"GET": {}}
-	for path, methods := range routes {
-		for method := range methods {
-			if document.Paths[path][strings.ToLower(method)] == nil {
-				t.Errorf("%s %s isn't in the document", method, path)
-			}
-		}
-	}
-	if len(document.Paths) != len(routes) {
-		t.Errorf("the document has %d paths, and %d are served", len(document.Paths), len(routes))
-	}
-	if document.Components.Schemas["Answer"].Properties["cache_for"] == nil {
-		t.Error("the document has other names than the replies")
-	}
-}
-
-// TestHTTPIsDocumented compares docs/http.md with the errors. The OpenAPI document has the paths.
-func TestHTTPIsDocumented(t *testing.T) {
-	docs := string(must[[]byte](t)(os.ReadFile("../docs/http.md")))
-	for _, err := range []error{
-		errUnknownPath, errWrongMethod, errNotJSON, errForeignHost, errForeignOrigin, errBodyTooLarge,
-		errSlowBody, errCutBody, errPlainToken,
+// TestLocalAddresses: a token without TLS is accepted only from these.
+func TestLocalAddresses(t *testing.T) {
+	for addr, want := range map[net.Addr]bool{
+		&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}: true,
+		&net.UnixAddr{Net: "unix"}:               true,
+		&net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}: false,
 	} {
-		reason := errorReason(err)
-		row := regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \|.*\b%s\b`, httpStatus(err), reason))
-		if !row.MatchString(docs) {
-			t.Errorf("the docs lack %s or its status", reason)
+		if got := (httpIdentity{}).IsLocal(addr); got != want {
+			t.Errorf("%s %s is local: %t, want %t", addr.Network(), addr, got, want)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // writeMessage writes a message. In a live import, correctClockSkew compares its rows with the
@@ -111,7 +112,7 @@ func (i *importSession) correctClockSkew(ctx context.Context, t *target, rows []
 			rejected = rejected || sent.Event.MayPrecedeOptOut(record, t.tenant.Names)
 		}
 		if rejected {
-			keepDenials(rows[r:r+1], i.itemStatus(ctx, invalid("events.occurred_at",
+			keepDenials(rows[r:r+1], i.itemStatus(ctx, rpcerror.Invalid("events.occurred_at",
 				"the consent is dated less than ten seconds after an opt-out, and clocks may "+
 					"differ. If the person did consent again, use 'consentd record grant'")))
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // undosPerCall limits the subjects of one call of UndoImport.
@@ -44,7 +45,7 @@ func (s *recordService) beginImport(
 ) (uint64, error) {
 	undoer, can := s.Records.(ImportUndoer)
 	if !can {
-		return 0, errUnimplemented
+		return 0, rpcerror.ErrUnimplemented
 	}
 	if _, err := s.view(ctx, consent.Consistency{}); err != nil { // the replica isn't ready
 		return 0, err
@@ -58,14 +59,14 @@ func (s *recordService) UndoImport(
 ) (*consentv1.UndoImportResponse, error) {
 	undoer, can := s.Records.(ImportUndoer)
 	if !can {
-		return nil, errUnimplemented
+		return nil, rpcerror.ErrUnimplemented
 	}
 	name, err := tenantName(r.GetTenant())
 	if err != nil {
 		return nil, err
 	}
 	if r.GetNumber() == 0 {
-		return nil, invalid("number", "missing: copy the number from the reply of the import")
+		return nil, rpcerror.Invalid("number", "missing: copy the number from the reply of the import")
 	}
 
 	limit := s.pacer.WriteSize(undosPerCall)
@@ -139,7 +140,7 @@ func (s *recordService) ListImports(
 ) (*consentv1.ListImportsResponse, error) {
 	lister, can := s.Records.(ImportLister)
 	if !can {
-		return nil, errUnimplemented
+		return nil, rpcerror.ErrUnimplemented
 	}
 	name, err := tenantName(r.GetTenant())
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/recovery"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
@@ -37,11 +38,11 @@ func (c *core) unaryInterceptor(m *callMetrics) grpc.UnaryServerInterceptor {
 		) (any, error) {
 			caller, err := c.authorizer.authorize(ctx, info.FullMethod)
 			if err != nil {
-				return nil, fitHeaders(statusOf(err)).Err()
+				return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
 			}
 			held, err := c.admit(ctx, info.FullMethod, caller, request)
 			if err != nil {
-				return nil, fitHeaders(statusOf(err)).Err()
+				return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
 			}
 			defer held.release()
 			if caller != nil {
@@ -49,7 +50,7 @@ func (c *core) unaryInterceptor(m *callMetrics) grpc.UnaryServerInterceptor {
 			}
 			reply, err := recovered(ctx, request, info, handler)
 			if err != nil {
-				return nil, fitHeaders(c.toStatus(ctx, info.FullMethod, err)).Err()
+				return nil, rpcerror.FitHeaders(c.toStatus(ctx, info.FullMethod, err)).Err()
 			}
 			c.logOperation(ctx, info.FullMethod, request)
 			return reply, nil
@@ -59,7 +60,7 @@ func (c *core) unaryInterceptor(m *callMetrics) grpc.UnaryServerInterceptor {
 		}
 		if write, ok := awaitedWriteOf(request); ok && waitsEverywhere(write) {
 			if err := c.acknowledge(ctx, reply); err != nil {
-				return nil, fitHeaders(c.toStatus(ctx, info.FullMethod, err)).Err()
+				return nil, rpcerror.FitHeaders(c.toStatus(ctx, info.FullMethod, err)).Err()
 			}
 		}
 		return reply, nil
@@ -123,7 +124,7 @@ func (c *core) streamInterceptor(m *callMetrics) grpc.StreamServerInterceptor {
 			if err := c.runStream(stream, info.FullMethod, func(stream grpc.ServerStream) error {
 				return recovered(service, stream, info, handler)
 			}); err != nil {
-				return fitHeaders(c.toStatus(stream.Context(), info.FullMethod, err)).Err()
+				return rpcerror.FitHeaders(c.toStatus(stream.Context(), info.FullMethod, err)).Err()
 			}
 			return nil
 		})
@@ -141,7 +142,7 @@ func (c *core) runStream(
 	}
 	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
 	if want != "" && c.ClusterID != nil && c.ClusterID() != "" && c.ClusterID() != want {
-		return invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this server has "+
+		return rpcerror.Invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this server has "+
 			"cluster %s: correct the addresses, and start again after the last position",
 			want, c.ClusterID())
 	}
@@ -165,10 +166,10 @@ func (c *core) runStream(
 // toStatus returns the status for an error, and logs unexpected errors. That of a server that isn't
 // ready says why, and so does that of a cluster that has lost writes.
 func (c *core) toStatus(ctx context.Context, method string, err error) *status.Status {
-	s := statusOf(err)
+	s := rpcerror.Status(err)
 	if s.Message() == consent.ErrNotReady.Error() {
 		if why := cmp.Or(c.lostWrites(), c.Ready()); why != nil {
-			s = statusOf(withText(consent.ErrNotReady, why.Error()))
+			s = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, why.Error()))
 		}
 	}
 	if s.Message() == consent.ErrStale.Error() {

@@ -8,13 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
-
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 )
 
 // DefaultInFlight is the default of Options.MaxInFlight.
@@ -22,11 +23,8 @@ const DefaultInFlight = 8192
 
 // Limits of connections and messages. The handlers validate the other limits.
 const (
-	maxCheckBytes    = 64 << 10
-	maxMessageBytes  = 4 << 20
 	maxHeaderBytes   = 8 << 10
-	maxStreams       = 1024 // of one connection
-	handshakeTimeout = 5 * time.Second
+	maxStreams       = 1024             // of one connection
 	minPingInterval  = 10 * time.Second // of clients; those that ping more often are disconnected
 	idlePing         = time.Minute      // between pings, which detect dead connections
 	idlePingTimeout  = 20 * time.Second
@@ -44,12 +42,12 @@ const (
 // isn't closed, because imports, backups and change streams may last for hours.
 func serverLimits(maxAge time.Duration) []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.MaxRecvMsgSize(maxMessageBytes),
+		grpc.MaxRecvMsgSize(limits.MaxMessageBytes),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(streamWindow),
-		grpc.ConnectionTimeout(handshakeTimeout),
+		grpc.ConnectionTimeout(limits.HandshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime: minPingInterval, PermitWithoutStream: true,
 		}),
@@ -83,7 +81,7 @@ func (r reservation) release() {
 	}
 }
 
-// acquire admits a call, or returns errOverloaded or errCallerOverloaded.
+// acquire admits a call, or returns rpcerror.ErrOverloaded or errCallerOverloaded.
 func (g *admission) acquire(by *callerLoad) (reservation, error) {
 	return g.reserve(by, 1, g.capacity)
 }
@@ -111,7 +109,7 @@ func (g *admission) reserve(by *callerLoad, weight, capacity int64) (reservation
 	switch {
 	case weight > free:
 		held.release()
-		return reservation{}, errOverloaded
+		return reservation{}, rpcerror.ErrOverloaded
 	case own > free:
 		held.release()
 		by.refused.Inc()
@@ -122,7 +120,7 @@ func (g *admission) reserve(by *callerLoad, weight, capacity int64) (reservation
 }
 
 // errCallerOverloaded is returned when one caller would crowd out others.
-var errCallerOverloaded = withText(consent.ErrOverloaded, "this caller has too many calls in "+
+var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller has too many calls in "+
 	"progress, or exceeds its max_checks_per_second: wait, then try again")
 
 // callerLoad is the load of one caller on this server. Callers have limits, and connections and

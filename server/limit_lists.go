@@ -9,7 +9,9 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/listlimit"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
@@ -20,14 +22,14 @@ import (
 
 // maxUncountedBytes is the size up to which a request is built without counting. So no valid check
 // in gRPC's encoding pays for it, and such a request takes no more memory than a valid batch.
-const maxUncountedBytes = maxCheckBytes
+const maxUncountedBytes = limits.MaxCheckBytes
 
 // The slack of lists: see listlimit.Limit. Each is about a megabyte once it is built.
 const (
 	callSlack = 1000 // of a list whose handler refuses the whole call
 	rowSlack  = 5000 // of the events in the rows of an import
 	// itemSlack is that of names, ids and vendors. No check within its size limit exceeds it.
-	itemSlack = maxCheckBytes
+	itemSlack = limits.MaxCheckBytes
 )
 
 // Limits that other packages enforce. A test compares them.
@@ -161,9 +163,9 @@ func (l *requestLimits) check(method string, request []byte, count counting) err
 	}
 	counted := count(schema, request)
 
-	maxBytes, tooLarge := maxMessageBytes, public(apierrors.ErrTooLarge)
+	maxBytes, tooLarge := limits.MaxMessageBytes, rpcerror.Public(apierrors.ErrTooLarge)
 	if method == consentv1.PermissionService_Check_FullMethodName {
-		maxBytes, tooLarge = maxCheckBytes, errTooLarge
+		maxBytes, tooLarge = limits.MaxCheckBytes, rpcerror.ErrCheckTooLarge
 	}
 
 	// The size decides the reason, because clients split a request after MESSAGE_TOO_LARGE.
@@ -173,9 +175,9 @@ func (l *requestLimits) check(method string, request []byte, count counting) err
 	case list == nil:
 		return &refusedRequestError{tooLarge}
 	case fits:
-		return &refusedRequestError{invalid(list.Field, "%s", list.Mistake)}
+		return &refusedRequestError{rpcerror.Invalid(list.Field, "%s", list.Mistake)}
 	default:
-		return &refusedRequestError{withText(apierrors.ErrTooLarge, list.Field+": "+list.Mistake)}
+		return &refusedRequestError{rpcerror.WithText(apierrors.ErrTooLarge, list.Field+": "+list.Mistake)}
 	}
 }
 

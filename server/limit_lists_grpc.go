@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"google.golang.org/grpc"
-	_ "google.golang.org/grpc/encoding/gzip" // the library stops decompressing at maxMessageBytes
+	_ "google.golang.org/grpc/encoding/gzip" // the library stops decompressing at limits.MaxMessageBytes
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/stats"
 )

@@ -3,6 +3,7 @@ package server
 import (
 	"iter"
 
+	"github.com/consentd/consentd/server/internal/limits"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -16,7 +17,7 @@ const (
 	tenantField, subjectField protowire.Number = 1, 2
 )
 
-// blankLargeChecks overwrites the checks above maxCheckBytes in an encoded StreamCheckRequest.
+// blankLargeChecks overwrites the checks above limits.MaxCheckBytes in an encoded StreamCheckRequest.
 func blankLargeChecks(request []byte) {
 	blankOwnCheck(request)
 	for further := range contentsOf(request, alsoField) {
@@ -28,11 +29,11 @@ func blankLargeChecks(request []byte) {
 func blankOwnCheck(request []byte) {
 	// Several occurrences would be merged, and a later subject would make the check valid.
 	check, occurrences := lastContent(request, checkField)
-	if occurrences != 1 || len(check) <= maxCheckBytes {
+	if occurrences != 1 || len(check) <= limits.MaxCheckBytes {
 		return
 	}
 	tenant, _ := lastContent(check, tenantField)
-	if len(tenant) > maxCheckBytes/2 { // it leaves no room, and is no tenant's name
+	if len(tenant) > limits.MaxCheckBytes/2 { // it leaves no room, and is no tenant's name
 		return
 	}
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/limits"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -48,7 +49,7 @@ func FuzzBlankLargeChecks(f *testing.F) {
 	f.Add([]byte{}, []byte{}, encode(ask(1, valid)))
 	f.Add(encode(ask(1, valid)), []byte{0xff}, []byte{3<<3 | 2, 0})
 	list := must[[]byte](f)(proto.Marshal(&consentv1.CheckRequest{
-		AlsoKnownAs: []string{string(make([]byte, maxCheckBytes))},
+		AlsoKnownAs: []string{string(make([]byte, limits.MaxCheckBytes))},
 	}))
 
 	f.Fuzz(func(t *testing.T, before, inCheck, after []byte) {

@@ -14,6 +14,8 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/gateway"
+	"github.com/consentd/consentd/server/internal/rpcmethod"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -109,7 +111,7 @@ func listsOfCalls(t *testing.T) map[string][]listPath {
 			for i := range file.Services().Len() {
 				methods := file.Services().Get(i).Methods()
 				for j := range methods.Len() {
-					name := must[rpc](t)(newRPC(methods.Get(j))).name
+					name := must[rpcmethod.Method](t)(rpcmethod.Of(methods.Get(j))).Name
 					lists[name] = listsIn(methods.Get(j).Input(), nil)
 				}
 			}
@@ -187,16 +189,6 @@ func (r *httpRig) sendJSON(t *testing.T, path, request string) *status.Status {
 	return status.FromProto(s)
 }
 
-// pathOf returns the path of a method in the HTTP API, or an empty string.
-func (r *httpRig) pathOf(method string) string {
-	for path, routes := range r.server.http.routes {
-		if routes[http.MethodPost].name == method {
-			return path
-		}
-	}
-	return ""
-}
-
 // wantCheap fails if the process allocates over five times a request's size during a call.
 // With the race detector, io.ReadAll alone allocates about twice as much, so make test runs these
 // tests once more without it.
@@ -262,13 +254,13 @@ func TestLongListsAreRefusedCheaply(t *testing.T) {
 						wantRefusal(t, s)
 					}
 				})
-				if r.pathOf(method) == "" {
+				if pathOf(method) == "" {
 					continue
 				}
 				t.Run("HTTP"+method+"/"+path.String(), func(t *testing.T) {
 					request := path.json(elements)
 					wantRefusal(t, wantCheap(t, len(request), func() *status.Status {
-						return r.sendJSON(t, r.pathOf(method), request)
+						return r.sendJSON(t, pathOf(method), request)
 					}))
 				})
 			}
@@ -343,7 +335,7 @@ func TestLargeJSONIsRefusedCheaply(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			s := wantCheap(t, len(test.request), func() *status.Status {
-				return r.sendJSON(t, r.pathOf(test.method), test.request)
+				return r.sendJSON(t, pathOf(test.method), test.request)
 			})
 			if !strings.Contains(s.String(), test.want) {
 				t.Errorf("got %v, want %s", s, test.want)
@@ -467,4 +459,19 @@ func TestStatsHandlerGetsTheRequest(t *testing.T) {
 	if got := recorder.last.Load(); got != "*consentv1.WriteEventsRequest" {
 		t.Errorf("the payload is a %v", got)
 	}
+}
+
+// pathOf returns the path under which the HTTP API takes a method by POST, or an empty string.
+func pathOf(method string) string {
+	name := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
+	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+	if err != nil {
+		panic(err)
+	}
+
+	httpMethod, path := gateway.RouteOf(found.(protoreflect.MethodDescriptor))
+	if httpMethod != http.MethodPost {
+		return ""
+	}
+	return path
 }

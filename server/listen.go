@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/userpath"
+	"github.com/consentd/consentd/server/internal/limits"
 )
 
 const (
@@ -236,7 +237,7 @@ func (l *tlsListener) acceptLoop() {
 // detect returns a local connection from Accept once its first byte shows whether it uses TLS.
 func (l *tlsListener) detect(conn *tlsConn) {
 	first := make([]byte, 1)
-	_ = conn.SetReadDeadline(time.Now().Add(handshakeTimeout)) // reading fails if this does
+	_ = conn.SetReadDeadline(time.Now().Add(limits.HandshakeTimeout)) // reading fails if this does
 	isRead := context.AfterFunc(l.open, func() { _ = conn.Close() })
 	_, err := io.ReadFull(conn.Conn, first)
 	isRead()

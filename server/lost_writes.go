@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc/status"
 )
 
@@ -31,9 +32,9 @@ func (c *core) lossStatus() *status.Status {
 		return nil
 	case c.Ready() != nil:
 		// This server is cut off, and may have missed the repair. So another one is worth a try.
-		return statusOf(withText(consent.ErrStale, loss.Error()))
+		return rpcerror.Status(rpcerror.WithText(consent.ErrStale, loss.Error()))
 	default:
-		return statusOf(loss)
+		return rpcerror.Status(loss)
 	}
 }
 
@@ -45,7 +46,7 @@ func (c *core) migrationStatus() *status.Status {
 		return nil
 	}
 	if err := state.Migrating(); err != nil {
-		return statusOf(err)
+		return rpcerror.Status(err)
 	}
 	return nil
 }

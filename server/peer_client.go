@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/steps"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -221,7 +222,7 @@ func callPeer[Q, A any](
 // failures are returned as they are.
 func fromPeerStatus(err error) error {
 	s := status.Convert(err)
-	if known := apierrors.Named(reasonIn(s)); known != nil {
+	if known := apierrors.Named(rpcerror.Reason(s)); known != nil {
 		return apierrors.WithText(known.Err, s.Message())
 	}
 	switch s.Code() {

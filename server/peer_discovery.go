@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/internal/apierrors"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 const maxKeyCheck = 64 // bytes
@@ -25,7 +26,7 @@ func (s *discoveryService) Introduce(
 	ctx context.Context, _ *peerv1.IntroduceRequest,
 ) (*peerv1.IntroduceResponse, error) {
 	reply, err := s.discovery.Introduce(ctx)
-	return reply, public(err)
+	return reply, rpcerror.Public(err)
 }
 
 func (s *discoveryService) Promise(
@@ -35,7 +36,7 @@ func (s *discoveryService) Promise(
 		checkName("cluster_id", r.GetClusterId()), checkKeyCheck(r.GetKeyCheck())); err != nil {
 		return nil, err
 	}
-	return &peerv1.PromiseResponse{}, public(s.discovery.Promise(ctx, r))
+	return &peerv1.PromiseResponse{}, rpcerror.Public(s.discovery.Promise(ctx, r))
 }
 
 func (s *discoveryService) Enrol(
@@ -46,12 +47,12 @@ func (s *discoveryService) Enrol(
 		return nil, err
 	}
 	reply, err := s.discovery.Enrol(ctx, r)
-	return reply, public(err)
+	return reply, rpcerror.Public(err)
 }
 
 func checkKeyCheck(check []byte) error {
 	if n := len(check); n == 0 || n > maxKeyCheck {
-		return invalid("key_check", "send 1 to %d, not %d", maxKeyCheck, n)
+		return rpcerror.Invalid("key_check", "send 1 to %d, not %d", maxKeyCheck, n)
 	}
 	return nil
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/rpcmethod"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -32,7 +34,7 @@ var proxiedServices = []*grpc.ServiceDesc{
 // proxiedMethod proxies the calls of one method.
 type proxiedMethod struct {
 	*core
-	rpc
+	rpcmethod.Method
 	desc *grpc.StreamDesc
 }
 
@@ -46,16 +48,16 @@ func (c *core) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error)
 	methods := found.(protoreflect.ServiceDescriptor).Methods() //nolint:errcheck // it is a service
 	proxied := &grpc.ServiceDesc{ServiceName: like.ServiceName, Metadata: like.Metadata}
 	for i := range methods.Len() {
-		called, err := newRPC(methods.Get(i))
+		called, err := rpcmethod.Of(methods.Get(i))
 		if err != nil {
 			return nil, err
 		}
-		m := &proxiedMethod{core: c, rpc: called}
+		m := &proxiedMethod{core: c, Method: called}
 		m.desc = &grpc.StreamDesc{
 			StreamName: string(methods.Get(i).Name()), Handler: m.handleStream,
-			ClientStreams: m.requests, ServerStreams: m.replies,
+			ClientStreams: m.ClientStreams, ServerStreams: m.ServerStreams,
 		}
-		if m.requests || m.replies {
+		if m.ClientStreams || m.ServerStreams {
 			proxied.Streams = append(proxied.Streams, *m.desc)
 		} else {
 			proxied.Methods = append(proxied.Methods, grpc.MethodDesc{
@@ -70,16 +72,16 @@ func (m *proxiedMethod) handle(
 	_ any, ctx context.Context, decode func(any) error, //nolint:revive // the library's order
 	interceptor grpc.UnaryServerInterceptor,
 ) (any, error) {
-	request := m.input.New().Interface()
+	request := m.Input.New().Interface()
 	if err := decode(request); err != nil {
 		return nil, err
 	}
-	return interceptor(ctx, request, &grpc.UnaryServerInfo{FullMethod: m.name}, func(
+	return interceptor(ctx, request, &grpc.UnaryServerInfo{FullMethod: m.Name}, func(
 		ctx context.Context, _ any,
 	) (any, error) {
-		reply := m.output.New().Interface()
+		reply := m.Output.New().Interface()
 		if r, ok := request.(readRequest); ok {
-			return reply, m.proxyRead(ctx, m.name, r, reply)
+			return reply, m.proxyRead(ctx, m.Name, r, reply)
 		}
 		// The replica only commits a write that has to be in effect everywhere, and acknowledge waits
 		// here: at the replica each such call would occupy one of the connection's streams for as long
@@ -95,7 +97,7 @@ func (m *proxiedMethod) handle(
 			setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_EVERYWHERE)
 		}
-		err := m.invokeUpstream(ctx, m.name, request, reply)
+		err := m.invokeUpstream(ctx, m.Name, request, reply)
 		if err == nil {
 			m.waitForWrite(ctx, reply)
 		}
@@ -138,23 +140,23 @@ func (c *core) viewSoon(ctx context.Context, revision consent.Revision) (consent
 
 func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	// a change stream is long-lived and mostly idle
-	if m.name != consentv1.WatchService_Watch_FullMethodName {
+	if m.Name != consentv1.WatchService_Watch_FullMethodName {
 		held, err := m.admission.acquire(m.callerLoad(caller.Context()))
 		if err != nil {
 			return err
 		}
 		defer held.release()
 	}
-	ctx, err := m.withCredentials(caller.Context(), m.name)
+	ctx, err := m.withCredentials(caller.Context(), m.Name)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var upstream peer.Peer
-	replica, err := m.Upstream.NewStream(ctx, m.desc, m.name, proxyCallOptions(&upstream)...)
+	replica, err := m.Upstream.NewStream(ctx, m.desc, m.Name, proxyCallOptions(&upstream)...)
 	if err != nil {
-		return convertProxyError(ctx, m.name, err, &upstream)
+		return convertProxyError(ctx, m.Name, err, &upstream)
 	}
 	var requestsDone atomic.Bool // the end of the requests was forwarded, or never will be
 	m.streams.Go(func() {        // may stay blocked on the caller's next message until the call ends
@@ -167,16 +169,16 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	// can't be undone.
 	defer context.AfterFunc(m.draining, func() {
 		if requestsDone.CompareAndSwap(false, true) {
-			cancel(errDraining)
+			cancel(rpcerror.ErrDraining)
 		}
 	})()
 	var last proto.Message
-	for last == nil || m.replies {
-		reply := m.output.New().Interface()
+	for last == nil || m.ServerStreams {
+		reply := m.Output.New().Interface()
 		if err := replica.RecvMsg(reply); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			return cmp.Or(context.Cause(ctx), convertProxyError(ctx, m.name, err, &upstream))
+			return cmp.Or(context.Cause(ctx), convertProxyError(ctx, m.Name, err, &upstream))
 		}
 		if err := caller.SendMsg(reply); err != nil {
 			return cmp.Or(context.Cause(ctx), err)
@@ -192,10 +194,10 @@ func (m *proxiedMethod) forwardRequests(
 	caller grpc.ServerStream, replica grpc.ClientStream, done *atomic.Bool,
 ) error {
 	for {
-		request := m.input.New().Interface()
+		request := m.Input.New().Interface()
 		switch err := caller.RecvMsg(request); {
 		case errors.Is(err, io.EOF) && m.draining.Err() != nil:
-			return errDraining
+			return rpcerror.ErrDraining
 		case errors.Is(err, io.EOF) && done.CompareAndSwap(false, true): // or else it was cancelled
 			return replica.CloseSend()
 		case err != nil:
@@ -228,10 +230,10 @@ func (c *core) withCredentials(ctx context.Context, method string) (context.Cont
 	tokens := metadata.ValueFromIncomingContext(ctx, tokenHeader)
 	switch {
 	case len(tokens) == 0 && c.authorizer != nil:
-		return nil, public(fmt.Errorf("%w: a sidecar can't forward the caller's certificate: "+
+		return nil, rpcerror.Public(fmt.Errorf("%w: a sidecar can't forward the caller's certificate: "+
 			"send a token, or call a replica directly", errPermission))
 	case len(tokens) > 0 && c.PlaintextUpstream:
-		return nil, public(fmt.Errorf("%w: this sidecar forwards no tokens, because it reaches "+
+		return nil, rpcerror.Public(fmt.Errorf("%w: this sidecar forwards no tokens, because it reaches "+
 			"the replicas without TLS: start it with --upstream-tls-ca, or call a replica directly",
 			errPermission))
 	}
@@ -252,7 +254,7 @@ func convertProxyError(ctx context.Context, method string, err error, upstream *
 		return nil
 	// the replica refused the sidecar's own credential, and its caller has done nothing wrong
 	case ownChecks[method] && (code == codes.Unauthenticated || code == codes.PermissionDenied):
-		return withText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
+		return rpcerror.WithText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
 			status.Convert(err).Message()+"): correct its --upstream-token-file or --upstream-tls-cert")
 	case errorReason(err) != "":
 		return err
@@ -262,16 +264,16 @@ func convertProxyError(ctx context.Context, method string, err error, upstream *
 	cause := apierrors.ConnectionCause(status.Convert(err).Message())
 	switch changes, sent := !methodAccess[method].reads, wasSent(upstream); {
 	case !changes && sent:
-		return withText(consent.ErrNotReady, "the replica didn't answer ("+cause+"): try again")
+		return rpcerror.WithText(consent.ErrNotReady, "the replica didn't answer ("+cause+"): try again")
 	case !changes:
-		return withText(consent.ErrNotReady, "no replica can be reached ("+cause+"): try again in a "+
+		return rpcerror.WithText(consent.ErrNotReady, "no replica can be reached ("+cause+"): try again in a "+
 			"moment")
 	case sent:
-		return withText(consent.ErrOutcomeUnknown, "the connection ended before the replica "+
+		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection ended before the replica "+
 			"answered ("+cause+"), so the outcome is unknown: repeat the call, for a write with the "+
 			"same request id")
 	default:
-		return withText(consent.ErrNotWritten, "no replica can be reached ("+cause+"), so nothing "+
+		return rpcerror.WithText(consent.ErrNotWritten, "no replica can be reached ("+cause+"), so nothing "+
 			"was done: try again")
 	}
 }
@@ -280,4 +282,4 @@ func convertProxyError(ctx context.Context, method string, err error, upstream *
 func wasSent(upstream *peer.Peer) bool { return upstream.Addr != nil || upstream.AuthInfo != nil }
 
 // errorReason returns the reason in an error of consentd, or an empty string.
-func errorReason(err error) string { return reasonIn(status.Convert(err)) }
+func errorReason(err error) string { return rpcerror.Reason(status.Convert(err)) }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -113,7 +114,7 @@ func TestBatchIsNotSplit(t *testing.T) {
 // without results.
 func TestRefusedItemsHaveResults(t *testing.T) {
 	p := newSidecar(t, nothingCached)
-	refused := statusOf(invalid("subject", "so it is")).Proto()
+	refused := rpcerror.Status(rpcerror.Invalid("subject", "so it is")).Proto()
 	p.upstream.answer = func(_ context.Context, _, reply proto.Message) error {
 		proto.Merge(reply, &consentv1.BatchCheckResponse{
 			Age:   durationpb.New(0),
@@ -249,16 +250,16 @@ func TestOwnRevisionIsHidden(t *testing.T) {
 	p.upstream.answer = func(
 		context.Context, proto.Message, proto.Message,
 	) error {
-		return statusOf(consent.ErrEpoch).Err()
+		return rpcerror.Status(consent.ErrEpoch).Err()
 	}
 	request := batchRequest("anyone")
 	_, err := p.service.batchCheckProto(t.Context(), t, request)
-	wantStatus(t, statusOf(err), codes.Unavailable, "NOT_READY")
+	wantStatus(t, rpcerror.Status(err), codes.Unavailable, "NOT_READY")
 	request.Consistency = &consentv1.Consistency{Requirement: &consentv1.Consistency_AtLeast{
 		AtLeast: consent.Revision{Epoch: memoryEpoch, Index: 1}.String(),
 	}}
 	_, err = p.service.batchCheckProto(t.Context(), t, request)
-	wantStatus(t, statusOf(err), codes.FailedPrecondition, "EPOCH_CHANGED")
+	wantStatus(t, rpcerror.Status(err), codes.FailedPrecondition, "EPOCH_CHANGED")
 }
 
 // TestUnknownTenantIsProxied: a sidecar may follow only some tenants.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 const maxCountedIDs = 1000 // ids of one call
@@ -15,7 +16,7 @@ func (s *recordService) CountRecords(
 	ctx context.Context, r *consentv1.CountRecordsRequest,
 ) (*consentv1.CountRecordsResponse, error) {
 	if n := len(r.GetSubjects()); n == 0 || n > maxCountedIDs {
-		return nil, invalid("subjects", "send 1 to %d, not %d", maxCountedIDs, n)
+		return nil, rpcerror.Invalid("subjects", "send 1 to %d, not %d", maxCountedIDs, n)
 	}
 	_, tenant, err := s.viewTenant(ctx, r.GetTenant(), nil, blocking)
 	if err != nil {

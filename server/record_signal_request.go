@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/signals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 const (
@@ -131,7 +132,7 @@ func (s *statement) readTCString(
 
 	usesTCF := func(p consent.Permission) bool { return p.TCF != 0 }
 	if !slices.ContainsFunc(policy.Permissions, usesTCF) {
-		fault = invalid("signals", "the tenant's policy doesn't use consent strings: add tcf with "+
+		fault = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: add tcf with "+
 			"your vendor id, and tcf with the TCF purposes to each purpose")
 	} else {
 		fault = cmp.Or(wrongTime, fault)
@@ -173,9 +174,9 @@ func (s *statement) checkTime(r *consentv1.RecordSignalRequest) error {
 
 	switch at := timeOf(r.GetOccurredAt()); {
 	case at > s.now+clockTolerance:
-		return invalid("occurred_at", "%s is in the future: send the time of the person's answer", at)
+		return rpcerror.Invalid("occurred_at", "%s is in the future: send the time of the person's answer", at)
 	case at < s.stringTime-clockTolerance || at > s.stringTime+dayLength+clockTolerance:
-		return invalid("occurred_at", "%s isn't on the day of the consent string, %s: send the time "+
+		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s: send the time "+
 			"of the person's answer, or omit it", at, s.tcString.At.Format(time.DateOnly))
 	default:
 		return nil
@@ -204,7 +205,7 @@ func (s *statement) readOptOuts(
 	honoursGPC := func(p consent.Permission) bool { return p.HonoursGPC }
 	if !slices.ContainsFunc(policy.Permissions, honoursGPC) {
 		s.ignored |= fields
-		return true, invalid("signals", "no permission of the tenant's policy takes Global Privacy "+
+		return true, rpcerror.Invalid("signals", "no permission of the tenant's policy takes Global Privacy "+
 			"Control or \"do not sell\" for an objection: add gpc: objection to the purposes that "+
 			"advertise or make profiles")
 	}
@@ -235,15 +236,15 @@ func (s *statement) withholdConsents() {
 }
 
 func errProvesNothing(field wire.SignalSet, cause string) error {
-	return invalid("signals."+field.String(), "nothing was written, because %s",
+	return rpcerror.Invalid("signals."+field.String(), "nothing was written, because %s",
 		strings.TrimPrefix(cause, "tcf: "))
 }
 
 func errNoSignal(sent *wire.Signals) error {
 	if sent.GPP != "" {
-		return invalid("signals.gpp", "no section for the EU or the US applies: correct gpp_sid, "+
+		return rpcerror.Invalid("signals.gpp", "no section for the EU or the US applies: correct gpp_sid, "+
 			"or send the string with each check instead")
 	}
-	return invalid("signals.tc_string", "no consent string and no objection: send the tc_string "+
+	return rpcerror.Invalid("signals.tc_string", "no consent string and no objection: send the tc_string "+
 		"of the consent dialog, gpp or gpc")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -38,9 +39,9 @@ func (s *watchService) Watch(stream watchStream) error {
 	start := first.GetStart()
 	switch {
 	case start == nil:
-		return invalid("start", "missing: the first message must contain it")
+		return rpcerror.Invalid("start", "missing: the first message must contain it")
 	case start.GetEpoch() == 0 && start.GetPosition() != 0:
-		return invalid("start.epoch", "missing: send the epoch of the position")
+		return rpcerror.Invalid("start.epoch", "missing: send the epoch of the position")
 	}
 	r := &watchReader{
 		service: s, stream: stream, ctx: stream.Context(), pings: make(chan ping, maxPings),
@@ -91,7 +92,7 @@ func (s *watchService) Fill(
 		return nil, err
 	}
 	if r.GetEpoch() == 0 {
-		return nil, invalid("epoch", "missing: send the epoch of the position")
+		return nil, rpcerror.Invalid("epoch", "missing: send the epoch of the position")
 	}
 
 	s.pacer.NoteCheck() // a check at a sidecar waits for this record
@@ -169,10 +170,10 @@ func (r *watchReader) receivePings() error {
 		}
 		request := message.GetPing()
 		if request == nil {
-			return invalid("ping", "missing: every message after the first must be a ping or fills")
+			return rpcerror.Invalid("ping", "missing: every message after the first must be a ping or fills")
 		}
 		if r.unanswered.Add(1) > maxPings {
-			return invalid("ping", "more than %d pings without an answer: wait for the pongs",
+			return rpcerror.Invalid("ping", "more than %d pings without an answer: wait for the pongs",
 				maxPings)
 		}
 		p := ping{id: request.GetId(), receivedAt: r.service.Now()}
@@ -315,7 +316,7 @@ func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age 
 // wait for it, so it leaves large records to Fill, and positions that this replica hasn't reached.
 func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
 	if n := len(fills.GetRequests()); n > maxFills {
-		return invalid("fills", "%d records requested: request at most %d", n, maxFills)
+		return rpcerror.Invalid("fills", "%d records requested: request at most %d", n, maxFills)
 	}
 	view, err := r.service.State.View(r.ctx, consent.Consistency{})
 	if err != nil {

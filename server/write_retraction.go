@@ -6,6 +6,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // resolveRetractions finds the events that the retractions among the events of a write name.
@@ -14,15 +15,15 @@ import (
 func (c *core) resolveRetractions(
 	ctx context.Context, tenant string, list []*consentv1.Event, events []consent.SubjectEvent,
 ) error {
-	var bad invalidError
+	var bad rpcerror.InvalidError
 	for i := range events {
 		e := &events[i]
 		err := c.resolveRetraction(ctx, tenant, e.Subject, list[i].GetRetraction(), &e.Event)
-		if err != nil && !bad.add(fmt.Sprintf("events[%d]", i), err) {
+		if err != nil && !bad.Add(fmt.Sprintf("events[%d]", i), err) {
 			return err
 		}
 	}
-	if len(bad.violations) > 0 {
+	if bad.HasViolations() {
 		return &bad
 	}
 	return nil
@@ -37,10 +38,10 @@ func (c *core) resolveRetraction(
 	}
 	at, err := consent.ParseRevision(named.GetRevision())
 	if err != nil {
-		return invalid("retraction.revision", "%v", err)
+		return rpcerror.Invalid("retraction.revision", "%v", err)
 	}
 	if at == (consent.Revision{}) {
-		return invalid("retraction.revision", "missing: copy it from the person's history")
+		return rpcerror.Invalid("retraction.revision", "missing: copy it from the person's history")
 	}
 	view, err := c.view(ctx, consent.Consistency{AtLeast: at})
 	if err != nil {
@@ -86,16 +87,16 @@ func findRetracted(
 	}
 	switch {
 	case len(found) == 0:
-		return nil, invalid("retraction", "this id has no such event: copy revision and position "+
+		return nil, rpcerror.Invalid("retraction", "this id has no such event: copy revision and position "+
 			"from its history")
 	case len(found) > 1 && named.Position == nil:
-		return nil, invalid("retraction.position", "%d events of this id have this revision: "+
+		return nil, rpcerror.Invalid("retraction.position", "%d events of this id have this revision: "+
 			"copy the position from its history", len(found))
 	case len(found) > 1:
-		return nil, invalid("retraction.event_occurred_at", "%d events of this id have this "+
+		return nil, rpcerror.Invalid("retraction.event_occurred_at", "%d events of this id have this "+
 			"revision and position: also send the time of the event", len(found))
 	case found[0].RetainedUntil != 0:
-		return nil, invalid("retraction", "the event has no effect any more: an erasure kept it "+
+		return nil, rpcerror.Invalid("retraction", "the event has no effect any more: an erasure kept it "+
 			"only as a proof")
 	}
 	return &found[0].Event, nil

@@ -10,19 +10,12 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/protobuf/proto"
 )
 
 // clockDriftParts is the part of the staleness bound that is added to it: clocks may drift by 1 %.
 const clockDriftParts = 100
-
-// shortDeadlineError is for a write that has to be in effect everywhere, with an earlier deadline.
-type shortDeadlineError struct{ left, takes time.Duration }
-
-func (e *shortDeadlineError) Error() string {
-	return fmt.Sprintf("the deadline is in %s, but a write takes %s to be in effect everywhere. "+
-		"Nothing was written: allow more time", max(e.left, 0).Round(time.Millisecond), e.takes)
-}
 
 // awaitedWrite is a request whose caller chooses when it is acknowledged.
 type awaitedWrite interface {
@@ -64,7 +57,7 @@ func waitsEverywhere(r awaitedWrite) bool {
 // acknowledgement.
 func (c *core) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 	if _, known := consentv1.WaitFor_name[int32(r.GetWaitFor())]; !known {
-		return invalid("wait_for", "unknown value %d: use COMMITTED or EVERYWHERE", r.GetWaitFor())
+		return rpcerror.Invalid("wait_for", "unknown value %d: use COMMITTED or EVERYWHERE", r.GetWaitFor())
 	}
 	if !waitsEverywhere(r) {
 		return nil
@@ -74,7 +67,7 @@ func (c *core) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 		return err
 	}
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= takes {
-		return &shortDeadlineError{time.Until(deadline), takes}
+		return &rpcerror.ShortDeadlineError{Left: time.Until(deadline), Takes: takes}
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package server
+package gateway
 
 import (
 	"encoding/base64"
@@ -9,7 +9,8 @@ import (
 
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"github.com/consentd/consentd/server/internal/checkjson"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -18,7 +19,7 @@ import (
 
 // httpError returns an error of the HTTP API that no gRPC call has.
 func httpError(reason consentv1.ErrorReason, message string) error {
-	return newStatus(reason, message).Err()
+	return rpcerror.NewStatus(reason, message).Err()
 }
 
 // The errors of the HTTP API. docs/http.md lists them. None repeats the URL, which may have an id.
@@ -46,56 +47,55 @@ var (
 			"token with 'consentd caller rotate'")
 )
 
-// writeHTTPError replies with an error as google.rpc.Status.
-func writeHTTPError(w http.ResponseWriter, err error) {
-	s, code := statusOf(err), httpStatus(err)
-	text, err := replyJSON.Marshal(withKnownDetails(s).Proto())
+// writeError replies with an error as google.rpc.Status.
+func writeError(w http.ResponseWriter, err error) {
+	s := rpcerror.Status(err)
+	code := httpStatus(err)
+	text, err := checkjson.Options.Marshal(withKnownDetails(s).Proto())
 	if err != nil {
-		code, text = http.StatusInternalServerError, nil
+		code = http.StatusInternalServerError
+		text = nil
 	}
+	text = append(text, '\n')
+
 	header := w.Header()
 	header.Set("Content-Type", jsonType)
-	if s.Code() == codes.Unavailable || reasonIn(s) == consentv1.ErrorReason_OVERLOADED.String() {
+	isOverloaded := rpcerror.Reason(s) == consentv1.ErrorReason_OVERLOADED.String()
+	if s.Code() == codes.Unavailable || isOverloaded {
 		header.Set("Retry-After", "1")
 	}
 	if code == http.StatusUnauthorized {
 		header.Set("Www-Authenticate", "Bearer")
 	}
-	text = append(text, '\n')
-	header.Set("Content-Length", strconv.Itoa(len(text))) // also while a stream's request goes on
+
+	// By the length, a client sees the end of the reply while its stream's request goes on.
+	header.Set("Content-Length", strconv.Itoa(len(text)))
 	w.WriteHeader(code)
-	_, _ = w.Write(text) // the client is gone
+	_, _ = w.Write(text) // fails only if the client is gone
 }
 
-// httpStatus returns the status of HTTP for the reason of an error. For a reason of a later
-// version, it is that of another error with the same code.
+// httpStatus returns the status of HTTP for the reason of an error.
 func httpStatus(err error) int {
+	// These two errors share their reasons with errors that aren't the client's fault.
 	switch {
 	case errors.Is(err, errSlowBody):
 		return http.StatusRequestTimeout
 	case errors.Is(err, errCutBody):
 		return http.StatusBadRequest
 	}
-	s := statusOf(err)
-	if known := apierrors.Named(reasonIn(s)); known != nil {
+
+	s := rpcerror.Status(err)
+	if known := apierrors.Named(rpcerror.Reason(s)); known != nil {
 		return known.HTTP
 	}
+
+	// A newer replica behind a sidecar may send an unknown reason. An error with its code stands in.
 	for i := range apierrors.Table {
 		if known := &apierrors.Table[i]; codes.Code(known.Code) == s.Code() {
 			return known.HTTP
 		}
 	}
 	return http.StatusInternalServerError
-}
-
-// reasonIn returns the reason in a status of consentd, or an empty string.
-func reasonIn(s *status.Status) string {
-	for _, detail := range s.Details() {
-		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetDomain() == Domain {
-			return info.GetReason()
-		}
-	}
-	return ""
 }
 
 // withKnownDetails removes the details whose type this version doesn't know. A newer replica behind
@@ -112,9 +112,10 @@ func withKnownDetails(s *status.Status) *status.Status {
 // refuseGRPC sets the headers of a gRPC reply. A client can't read JSON, and would report that
 // instead of the cause. By its code, a client with several addresses prefers the others.
 func refuseGRPC(header http.Header) {
-	reply := newStatus(consentv1.ErrorReason_UNIMPLEMENTED, "this address has the HTTP API, not "+
+	reply := rpcerror.NewStatus(consentv1.ErrorReason_UNIMPLEMENTED, "this address has the HTTP API, not "+
 		"gRPC: use the one of --listen, not of --http-listen").Proto()
 	reply.Code = int32(codes.FailedPrecondition)
+
 	header.Set("Content-Type", "application/grpc")
 	header.Set("Grpc-Status", strconv.Itoa(int(reply.GetCode())))
 	header.Set("Grpc-Message", reply.GetMessage())

@@ -1,4 +1,4 @@
-package server
+package gateway
 
 import (
 	"net/http"
@@ -7,21 +7,24 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc/status"
 )
 
-// forwardAuthPath answers reverse proxies that ask about a visitor before they pass the visitor's
+// ForwardAuthPath answers reverse proxies that ask about a visitor before they pass the visitor's
 // request on: auth_request of nginx, ForwardAuth of Traefik, forward_auth of Caddy, and ext_authz
 // of Envoy.
-const forwardAuthPath = "/v1/forward-auth"
+const ForwardAuthPath = "/v1/forward-auth"
 
 // The headers between proxies, consentd and applications. Their names begin alike, so that one rule
 // of a proxy deletes them from the requests of visitors.
 const (
-	subjectHeader = "Consent-Subject" // from a proxy: the visitor's id
-	allowedHeader = "Consent-Allowed" // the allowed permissions, or empty
-	reasonHeader  = "Consent-Reason"  // the reason for each permission, or one why none is decided
+	SubjectHeader = "Consent-Subject" // from a proxy: the visitor's id
+	AllowedHeader = "Consent-Allowed" // the allowed permissions, or empty
+	ReasonHeader  = "Consent-Reason"  // the reason for each permission, or one why none is decided
 )
 
 // The reasons for which a visitor's id isn't looked up.
@@ -36,7 +39,7 @@ const (
 type forwardAuth struct {
 	tenant      string
 	permissions []string
-	cookie      string // with the id; empty for the subjectHeader
+	cookie      string // with the id; empty for the SubjectHeader
 	enforce     bool   // a denial has the status 403
 }
 
@@ -48,16 +51,17 @@ type forwardAuth struct {
 // The visitor's own headers come along, so an Origin of another site is no reason for a refusal
 // here. The site guard's other rule applies, and the resource policy keeps pages of other sites
 // from learning the status.
-func (g *gateway) serveForwardAuth(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) serveForwardAuth(w http.ResponseWriter, r *http.Request) {
 	asked, err := readForwardAuth(r.URL.RawQuery)
 	if err != nil {
-		writeHTTPError(w, err)
+		writeError(w, err)
 		return
 	}
 	allowed, reasons := g.askForVisitor(r, asked)
+
 	header := w.Header()
-	header.Set(allowedHeader, strings.Join(allowed, ","))
-	header.Set(reasonHeader, strings.Join(reasons, ","))
+	header.Set(AllowedHeader, strings.Join(allowed, ","))
+	header.Set(ReasonHeader, strings.Join(reasons, ","))
 	header.Set("Cross-Origin-Resource-Policy", "same-origin")
 	if asked.enforce && len(allowed) < len(asked.permissions) {
 		w.WriteHeader(http.StatusForbidden)
@@ -70,34 +74,43 @@ func readForwardAuth(query string) (*forwardAuth, error) {
 	query, _, _ = strings.Cut(query, "&path=")
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return nil, invalid("URL", "invalid parameters: write them as "+
+		return nil, rpcerror.Invalid("URL", "invalid parameters: write them as "+
 			"?permission=newsletter/email&cookie=visitor")
 	}
+
 	asked := &forwardAuth{
-		tenant: values.Get("tenant"), permissions: values["permission"],
-		cookie: values.Get("cookie"), enforce: values.Get("enforce") == "true",
+		tenant:      values.Get("tenant"),
+		permissions: values["permission"],
+		cookie:      values.Get("cookie"),
+		enforce:     values.Get("enforce") == "true",
 	}
 	for name, given := range values {
+		isRepeated := name != "permission" && len(given) > 1
 		switch {
 		case !slices.Contains([]string{"tenant", "permission", "cookie", "enforce"}, name):
-			return nil, invalid("URL", "unknown parameter: use permission, cookie, tenant, enforce, "+
+			return nil, rpcerror.Invalid("URL", "unknown parameter: use permission, cookie, tenant, enforce, "+
 				"and path as the last one")
-		case name != "permission" && len(given) > 1, slices.Contains(given, ""):
-			return nil, invalid(name, "must be in the URL once, with a value")
+		case isRepeated || slices.Contains(given, ""):
+			return nil, rpcerror.Invalid(name, "must be in the URL once, with a value")
 		case name == "enforce" && !asked.enforce:
-			return nil, invalid(name, "must be true, or left out")
+			return nil, rpcerror.Invalid(name, "must be true, or left out")
 		}
 	}
-	return asked, checkPermissions(asked.permissions)
+
+	if n := len(asked.permissions); n == 0 || n > answers.MaxPermissions {
+		return nil, rpcerror.Invalid("permissions", "send 1 to %d, not %d", answers.MaxPermissions, n)
+	}
+	return asked, nil
 }
 
 // askForVisitor returns the allowed permissions, and the reasons for all. After an error, none is
 // allowed, and its reason is the only one.
-func (g *gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, reasons []string) {
+func (g *Gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, reasons []string) {
 	subject, fault := visitorID(r, asked.cookie)
 	if fault != "" {
 		return nil, []string{fault}
 	}
+
 	question := &consentv1.CheckRequest{
 		Tenant: asked.tenant, Subject: subject, Permissions: asked.permissions,
 	}
@@ -106,10 +119,12 @@ func (g *gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, r
 	}
 	reply, err := g.check(r, question)
 	if err != nil {
-		return nil, []string{reasonIn(statusOf(err))}
+		return nil, []string{rpcerror.Reason(rpcerror.Status(err))}
 	}
+
+	// A result has an answer, or the status of an error, as for an unknown permission.
 	for _, result := range reply.GetResults() {
-		reason := reasonIn(status.FromProto(result.GetStatus()))
+		reason := rpcerror.Reason(status.FromProto(result.GetStatus()))
 		if answer := result.GetAnswer(); answer != nil {
 			reason = strings.TrimPrefix(answer.GetReason().String(), "REASON_")
 			if answer.GetDecision() == consentv1.Decision_DECISION_ALLOW {
@@ -122,22 +137,24 @@ func (g *gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, r
 }
 
 // check passes a question on as the call of an HTTP request.
-func (g *gateway) check(
+func (g *Gateway) check(
 	r *http.Request, question *consentv1.CheckRequest,
 ) (*consentv1.CheckResponse, error) {
 	if !g.guard.knowsHost(r) {
 		return nil, errForeignHost
 	}
-	ctx, cancel, err := callContext(r)
+	ctx, cancel, err := g.callContext(r)
 	if err != nil {
 		return nil, err
 	}
 	defer cancel()
-	answer, err := g.invoke(ctx, consentv1.PermissionService_Check_FullMethodName,
+
+	answer, err := g.callUnary(ctx, consentv1.PermissionService_Check_FullMethodName,
 		func(into any) error { return transcode(question, into) })
 	if err != nil {
 		return nil, err
 	}
+
 	reply := new(consentv1.CheckResponse)
 	return reply, transcode(answer, reply)
 }
@@ -149,27 +166,35 @@ var encodedID = regexp.MustCompile(`%[0-9A-Fa-f]{2}|["\\]|=\?`)
 // visitorID returns the id in a request, or the reason why there is no certain one. A header with
 // commas may have been several.
 func visitorID(r *http.Request, cookie string) (id, fault string) {
-	values := r.Header.Values(subjectHeader)
+	values := r.Header.Values(SubjectHeader)
 	if cookie != "" {
-		values = nil
-		// http.Request.Cookies leaves out values with invalid characters, which the application may
-		// read.
-		for pair := range strings.SplitSeq(strings.Join(r.Header["Cookie"], ";"), ";") {
-			if key, value, _ := strings.Cut(pair, "="); strings.TrimSpace(key) == cookie {
-				values = append(values, strings.TrimSpace(value))
-			}
-		}
+		values = cookieValues(r, cookie)
 	}
+
 	id = strings.Join(values, ",")
-	switch _, err := checkedSubject(id, true); {
+	switch {
 	case strings.Trim(id, ", ") == "":
 		return "", subjectMissing
 	case strings.Contains(id, ","):
 		return "", subjectRepeated
 	case encodedID.MatchString(id):
 		return "", subjectEncoded
-	case err != nil:
+	}
+
+	if _, fault := consent.CheckableSubject(id, true); fault != "" {
 		return "", subjectInvalid
 	}
 	return id, ""
+}
+
+// cookieValues returns each value of a cookie. http.Request.Cookies would leave out values with
+// invalid characters, which the application may read all the same.
+func cookieValues(r *http.Request, name string) []string {
+	var values []string
+	for pair := range strings.SplitSeq(strings.Join(r.Header["Cookie"], ";"), ";") {
+		if key, value, _ := strings.Cut(pair, "="); strings.TrimSpace(key) == name {
+			values = append(values, strings.TrimSpace(value))
+		}
+	}
+	return values
 }

@@ -1,0 +1,340 @@
+package gateway
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/strictjson"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/checkjson"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/stats"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	jsonType  = "application/json"
+	linesType = "application/x-ndjson"
+
+	// lineBufferBytes is the size of the buffer for a stream. Longer lines are read in pieces.
+	lineBufferBytes = 64 << 10
+
+	// largeReply is the size from which a reply may not fit into the buffers of the connection.
+	largeReply = 64 << 10
+)
+
+// call is an HTTP request while a gRPC handler answers it. For a method with streams, the call is
+// the handler's grpc.ServerStream.
+type call struct {
+	method   rpcmethod.Method
+	services Services
+	ctx      context.Context // the context of a stream's handler
+
+	w               http.ResponseWriter
+	conn            *http.ResponseController
+	contentEncoding string // the request's header
+
+	reading    sync.Mutex            // held while a message of the request is read
+	message    []byte                // the request's only message, or nil once it is read
+	lines      *bufio.Reader         // the body of a stream, with a message in each line
+	lineNumber int                   // of the line that was read last
+	fault      atomic.Pointer[error] // the first fault in the request
+
+	writing sync.Mutex // held while a message of a stream's reply is written
+	began   bool       // the reply has a message
+	ended   bool       // the reply is complete
+}
+
+// serveCall answers a request by a gRPC method. It returns an error if nothing was written yet.
+func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcmethod.Method) error {
+	if r.Method != http.MethodGet && !isDeclaredAsJSON(r, method) {
+		return errNotJSON
+	}
+	query, err := readQuery(r, method.Input)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel, err := g.callContext(r)
+	if err != nil {
+		return err
+	}
+	defer cancel()
+
+	c := &call{
+		method:          method,
+		services:        g.services,
+		w:               w,
+		conn:            http.NewResponseController(w),
+		contentEncoding: r.Header.Get("Content-Encoding"),
+		message:         query,
+	}
+	if err := c.openBody(r); err != nil {
+		return err
+	}
+
+	if !g.services.HasUnary(method.Name) {
+		return g.callStream(ctx, cancel, c, r.ProtoMajor == 1)
+	}
+	reply, err := g.callUnary(ctx, method.Name, c.decodeNext)
+	if err != nil {
+		return err
+	}
+
+	text, err := checkjson.Marshal(reply)
+	if err != nil {
+		return err
+	}
+	c.writeReply(text)
+	return nil
+}
+
+// openBody prepares the request's messages for decodeNext. A single message is read before its
+// handler begins, because Drain waits for handlers, and must not wait for a slow client.
+func (c *call) openBody(r *http.Request) error {
+	if c.method.ClientStreams {
+		c.lines = bufio.NewReaderSize(r.Body, lineBufferBytes)
+		_ = c.conn.SetReadDeadline(time.Time{}) // a stream may take any time
+		return nil
+	}
+	if c.message != nil {
+		// The message of a GET request is in the URL.
+		return nil
+	}
+
+	body, err := io.ReadAll(http.MaxBytesReader(c.w, r.Body, MaxBodyBytes))
+	if err != nil {
+		return bodyError(err)
+	}
+	c.message = body
+	return nil
+}
+
+// callUnary calls a method with one request and one reply, which may be of package wire.
+func (g *Gateway) callUnary(
+	ctx context.Context, method string, decode func(any) error,
+) (reply any, err error) {
+	if !g.calls.TryRLock() {
+		return nil, rpcerror.ErrDraining
+	}
+	defer g.calls.RUnlock()
+
+	ctx, reportEnd := g.reportBegin(ctx, method)
+	defer func() { reportEnd(err) }()
+
+	reply, err = g.services.CallUnary(ctx, method, func(request any) error {
+		if err := decode(request); err != nil {
+			return err
+		}
+		return ctx.Err()
+	})
+
+	// After its deadline, a client of gRPC gets this error, whatever the server has replied.
+	if ctx.Err() != nil {
+		return nil, status.FromContextError(ctx.Err()).Err()
+	}
+	return reply, err
+}
+
+// reportBegin reports a call to the stats handler as the gRPC server does, except for single
+// messages. It returns the handler's context, and a function that reports the end of the call.
+func (g *Gateway) reportBegin(
+	ctx context.Context, method string,
+) (tagged context.Context, reportEnd func(error)) {
+	if g.stats == nil {
+		return ctx, func(error) {}
+	}
+
+	md, _ := metadata.FromIncomingContext(ctx)
+	from, _ := peer.FromContext(ctx)
+	tagged = g.stats.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: method})
+	g.stats.HandleRPC(tagged, &stats.InHeader{
+		FullMethod: method, Header: md, RemoteAddr: from.Addr, LocalAddr: from.LocalAddr,
+	})
+
+	began := time.Now()
+	g.stats.HandleRPC(tagged, &stats.Begin{BeginTime: began})
+	return tagged, func(err error) {
+		if err != nil {
+			err = rpcerror.Status(err).Err()
+		}
+		g.stats.HandleRPC(tagged, &stats.End{BeginTime: began, EndTime: time.Now(), Error: err})
+	}
+}
+
+// writeReply writes the only message of a reply.
+func (c *call) writeReply(text []byte) {
+	text = append(text, '\n') // so that a terminal shows its prompt in the next line
+	c.w.Header().Set("Content-Type", jsonType)
+	c.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+
+	// A small reply fits into the buffers, so a client that doesn't read can't block it.
+	if len(text) <= largeReply {
+		_, _ = c.w.Write(text) // fails only if the client is gone
+		return
+	}
+	_ = c.conn.SetWriteDeadline(time.Now().Add(transferTimeout))
+	_ = c.writeTimed(text)
+}
+
+// writeLine writes an object with one key, until the deadline for writing.
+func (c *call) writeLine(key string, text []byte) error {
+	c.w.Header().Set("Content-Type", linesType)
+	return c.writeTimed(slices.Concat([]byte(`{"`+key+`":`), text, []byte("}\n")))
+}
+
+// writeTimed writes until the deadline for writing, and then removes the deadline. It would
+// otherwise end an idle stream of HTTP/2, or the next request of the connection.
+func (c *call) writeTimed(text []byte) error {
+	if _, err := c.w.Write(text); err != nil {
+		return err
+	}
+	if err := c.conn.Flush(); err != nil {
+		return err
+	}
+
+	_ = c.conn.SetWriteDeadline(time.Time{})
+	return nil
+}
+
+// decodeNext decodes the next message of the request. It returns io.EOF at the end.
+func (c *call) decodeNext(into any) error {
+	text, err := c.nextMessage()
+	if err != nil {
+		return bodyError(err)
+	}
+	if err := c.services.CheckSize(c.method.Name, text); err != nil {
+		return err
+	}
+
+	// Questions in the usual form become messages of package wire at once. The limit is for gRPC's
+	// encoding, which is never longer than the JSON.
+	limit := limits.MaxMessageBytes
+	if _, isSingleCheck := into.(*wire.Question); isSingleCheck {
+		limit = limits.MaxCheckBytes
+	}
+	if len(text) <= limit && checkjson.Read(string(text), into) {
+		return nil
+	}
+	return c.decodeByReflection(text, into)
+}
+
+// nextMessage returns the JSON of the request's next message, or io.EOF.
+func (c *call) nextMessage() ([]byte, error) {
+	if c.lines != nil {
+		return c.readLine()
+	}
+	if c.message == nil {
+		return nil, io.EOF
+	}
+
+	text := c.message
+	c.message = nil
+	return text, nil
+}
+
+// decodeByReflection decodes any request. A message of package wire has no reflection, so its JSON
+// is decoded into the generated type first.
+func (c *call) decodeByReflection(text []byte, into any) error {
+	generated, isGenerated := into.(proto.Message)
+	if !isGenerated {
+		generated = c.method.Input.New().Interface()
+	}
+
+	if err := strictjson.Unmarshal(text, generated); err != nil {
+		if fault, ok := errors.AsType[*strictjson.Fault](err); ok {
+			return c.faultError(fault, text)
+		}
+		return err
+	}
+	if proto.Size(generated) > limits.MaxMessageBytes {
+		return rpcerror.Public(apierrors.ErrTooLarge)
+	}
+
+	if isGenerated {
+		return nil
+	}
+	return transcode(generated, into)
+}
+
+// faultError returns the error for the client if a message isn't the JSON of a request.
+func (c *call) faultError(fault *strictjson.Fault, text []byte) error {
+	if err := checkUncompressed(c.contentEncoding, text); err != nil {
+		return err
+	}
+	if c.lines != nil {
+		return rpcerror.Invalid(fault.Field,
+			"%s (in line %d of the stream)", fault.Mistake, c.lineNumber)
+	}
+	return rpcerror.Invalid(fault.Field, "%s", fault.Mistake)
+}
+
+// bodyError returns the error for the client if its request can't be read.
+func bodyError(err error) error {
+	var tooLarge *http.MaxBytesError
+	switch {
+	case errors.Is(err, io.EOF) || errors.Is(err, errBodyTooLarge):
+		return err
+	case errors.As(err, &tooLarge):
+		return errBodyTooLarge
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return errSlowBody
+	default:
+		return errCutBody
+	}
+}
+
+// readLine returns the next line of a stream that isn't blank. The last one needs no line break.
+func (c *call) readLine() ([]byte, error) {
+	for {
+		line, err := readWholeLine(c.lines)
+		if err != nil {
+			return nil, err
+		}
+
+		c.lineNumber++
+		if len(bytes.TrimSpace(line)) > 0 {
+			return line, nil
+		}
+	}
+}
+
+// readWholeLine returns a line of up to MaxBodyBytes, which is valid until the next read. The
+// pieces of a long line are joined once: a growing slice would allocate five times its size.
+func readWholeLine(from *bufio.Reader) ([]byte, error) {
+	var pieces [][]byte
+	for size := 0; ; {
+		piece, err := from.ReadSlice('\n')
+		size += len(piece)
+
+		isLastLine := errors.Is(err, io.EOF) && size > 0
+		switch {
+		case size > MaxBodyBytes:
+			return nil, errBodyTooLarge
+		case errors.Is(err, bufio.ErrBufferFull):
+			pieces = append(pieces, bytes.Clone(piece))
+		case err != nil && !isLastLine:
+			return nil, err
+		case pieces == nil:
+			return piece, nil
+		default:
+			return bytes.Join(append(pieces, piece), nil), nil
+		}
+	}
+}

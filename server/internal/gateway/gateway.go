@@ -1,0 +1,193 @@
+// Package gateway serves the API as HTTP/JSON. It calls the handlers of the gRPC server of the same
+// process, behind the same interceptors. So callers, limits, metrics and errors are the same.
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/server/internal/limits"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/stats"
+)
+
+// Limits of the HTTP listener. The limits of gRPC apply to each message as well.
+const (
+	// MaxBodyBytes is the limit of a request, or of a line of a stream. JSON takes up to four times
+	// the bytes of the same message in gRPC.
+	MaxBodyBytes = 4 * limits.MaxMessageBytes
+
+	// maxHeaderBytes is the limit of a request's headers. Proxies send all cookies of a visitor.
+	maxHeaderBytes = 64 << 10
+
+	// transferTimeout is the time for a client to send a whole request, except for a stream, and to
+	// read a reply or a line.
+	transferTimeout = time.Minute
+
+	idleTimeout = 3 * time.Minute
+)
+
+// Services are the services of the gRPC server. Methods have their full names.
+type Services interface {
+	// HasUnary reports whether the server has a method, and the method has no stream.
+	HasUnary(method string) bool
+	// CallUnary runs such a method behind the interceptors. decode fills in its request.
+	CallUnary(ctx context.Context, method string, decode func(any) error) (reply any, err error)
+	// CallStream runs any other method behind the interceptors, and refuses an unknown method.
+	CallStream(info *grpc.StreamServerInfo, stream grpc.ServerStream) error
+	// CheckSize returns an error for a request in JSON that is too large to be decoded.
+	CheckSize(method string, request []byte) error
+	// IsServing reports whether the server's health is SERVING.
+	IsServing(ctx context.Context) bool
+	// HandlePanic logs the panic of a call, and returns the error for its caller.
+	HandlePanic(ctx context.Context, value any) error
+}
+
+// Identity tells the gateway what the gRPC server makes of a connection.
+type Identity interface {
+	// AuthInfo returns the facts by which the interceptors identify the caller over TLS.
+	AuthInfo(state *tls.ConnectionState) credentials.AuthInfo
+	// IsLocal reports whether the other end of a connection is on this machine.
+	IsLocal(addr net.Addr) bool
+}
+
+// Certificate is the server's own TLS certificate.
+type Certificate interface {
+	// Covers reports whether the certificate is valid for a host name.
+	Covers(host string) bool
+}
+
+// Options configure a gateway. Listener, Services, Identity and Logger are required.
+type Options struct {
+	Listener net.Listener
+	Services Services
+	Identity Identity
+	Logger   *slog.Logger
+
+	// AllowOrigins lists the sites whose pages may use the API, as https://shop.example.
+	AllowOrigins []string
+	// Certificate is nil if the listener's certificate isn't known.
+	Certificate Certificate
+	// Stats observes all calls. It may be nil.
+	Stats stats.Handler
+}
+
+// Gateway answers HTTP requests by the methods of a gRPC server.
+type Gateway struct {
+	listener net.Listener
+	services Services
+	identity Identity
+	logger   *slog.Logger
+	stats    stats.Handler
+
+	guard  *siteGuard
+	routes routeTable
+	server *http.Server
+
+	// Each running call holds a read lock. EndCalls takes the write lock, and never releases it.
+	calls    sync.RWMutex
+	endCalls sync.Once
+}
+
+// New returns a gateway that doesn't serve yet. It returns an error for an invalid origin.
+func New(o Options) (*Gateway, error) {
+	guard, err := newSiteGuard(o.AllowOrigins)
+	if err != nil {
+		return nil, err
+	}
+	guard.certificate = o.Certificate
+
+	routes, err := newRoutes()
+	if err != nil {
+		return nil, err
+	}
+
+	g := &Gateway{
+		listener: o.Listener,
+		services: o.Services,
+		identity: o.Identity,
+		logger:   o.Logger,
+		stats:    o.Stats,
+		guard:    guard,
+		routes:   routes,
+	}
+	routes.addPage("/openapi.yaml", serveOpenAPI)
+	routes.addPage("/healthz", g.serveHealth)
+	g.server = newHTTPServer(g, o.Logger)
+	return g, nil
+}
+
+func newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetHTTP2(true)
+	protocols.SetUnencryptedHTTP2(true)
+
+	return &http.Server{
+		Handler:           handler,
+		Protocols:         protocols,
+		ReadHeaderTimeout: limits.HandshakeTimeout,
+		ReadTimeout:       transferTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ConnContext:       withPeer,
+
+		// Other machines cause these errors, by ending a handshake for example.
+		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
+	}
+}
+
+// Serve answers requests until ShutDown or Close.
+func (g *Gateway) Serve() error {
+	if err := g.server.Serve(g.listener); !errors.Is(err, http.ErrServerClosed) {
+		return fmt.Errorf("server: failed to serve HTTP: %w", err)
+	}
+	return nil
+}
+
+// ShutDown refuses new connections. It returns once the running requests are finished, or after the
+// grace period. It does nothing for a nil gateway.
+func (g *Gateway) ShutDown(ctx context.Context) {
+	if g == nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, limits.DrainGrace)
+	defer cancel()
+	_ = g.server.Shutdown(ctx) // Close cuts off the rest
+}
+
+// EndCalls refuses further calls, and waits for the handlers that are running. It does nothing for
+// a nil gateway.
+func (g *Gateway) EndCalls() {
+	if g != nil {
+		g.endCalls.Do(g.calls.Lock)
+	}
+}
+
+// TakesCalls reports whether EndCalls is yet to be called.
+func (g *Gateway) TakesCalls() bool {
+	if !g.calls.TryRLock() {
+		return false
+	}
+	g.calls.RUnlock()
+	return true
+}
+
+// Close cuts off the requests that still run. It does nothing for a nil gateway.
+func (g *Gateway) Close() {
+	if g == nil {
+		return
+	}
+
+	_ = g.server.Close()
+	_ = g.listener.Close() // the HTTP server closes only a listener that it has served
+}

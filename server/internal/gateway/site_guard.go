@@ -1,0 +1,122 @@
+package gateway
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"google.golang.org/grpc/peer"
+)
+
+// siteGuard keeps pages of other sites from using the API with the rights of their reader's
+// machine. They could otherwise send requests to an address that only the reader can reach.
+type siteGuard struct {
+	origins     map[string]bool // the allowed sites, as https://shop.example
+	hosts       map[string]bool // the host names of these sites
+	certificate Certificate     // nil if the server's certificate isn't known
+}
+
+// CheckOrigins returns an error for Options.AllowOrigins that can't be used.
+func CheckOrigins(origins []string) error {
+	_, err := newSiteGuard(origins)
+	return err
+}
+
+func newSiteGuard(allowed []string) (*siteGuard, error) {
+	g := &siteGuard{origins: map[string]bool{}, hosts: map[string]bool{}}
+	for _, origin := range allowed {
+		site, err := url.Parse(origin)
+		if err != nil || !isOrigin(site) {
+			return nil, fmt.Errorf("invalid site %q: use a URL such as https://shop.example, "+
+				"without a path", origin)
+		}
+
+		g.origins[browserOrigin(site)] = true
+		g.hosts[hostname(site.Host)] = true
+	}
+	return g, nil
+}
+
+// defaultPorts has the schemes of sites, each with the port that browsers leave out.
+var defaultPorts = map[string]string{"http": "80", "https": "443"}
+
+// isOrigin reports whether a URL names a whole site, and nothing more.
+func isOrigin(site *url.URL) bool {
+	_, isWebScheme := defaultPorts[site.Scheme]
+	if !isWebScheme || site.Hostname() == "" {
+		return false
+	}
+
+	afterHost := strings.Trim(site.Path, "/") + site.RawQuery + site.Fragment
+	return site.User == nil && afterHost == ""
+}
+
+// browserOrigin returns a site as browsers write it in the header Origin.
+func browserOrigin(site *url.URL) string {
+	host := strings.ToLower(site.Host)
+	if port := site.Port(); port == defaultPorts[site.Scheme] {
+		host = strings.TrimSuffix(host, ":"+port)
+	}
+	return site.Scheme + "://" + host
+}
+
+// hostname returns the name in a header Host, without its port.
+func hostname(host string) string {
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		host = name
+	}
+	return strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
+}
+
+// check refuses requests from pages of other sites. It reports whether the request comes from a
+// site that is allowed by name.
+func (g *siteGuard) check(r *http.Request) (isAllowedSite bool, err error) {
+	if !g.knowsHost(r) {
+		return false, errForeignHost
+	}
+	if g.origins[r.Header.Get("Origin")] {
+		return true, nil
+	}
+	if isFromOtherSite(r) {
+		return false, errForeignOrigin
+	}
+	return false, nil
+}
+
+// isFromOtherSite reports whether a browser has sent a request for a page of another origin.
+func isFromOtherSite(r *http.Request) bool {
+	origin := r.Header.Get("Origin")
+	if origin == "" {
+		// Browsers send no Origin for links and images. The values are cross-site and same-site.
+		return strings.HasSuffix(r.Header.Get("Sec-Fetch-Site"), "-site")
+	}
+
+	scheme := "http://"
+	if r.TLS != nil {
+		scheme = "https://"
+	}
+	return origin != scheme+r.Host
+}
+
+// knowsHost reports whether the header Host is this server's. The owner of a foreign name may have
+// pointed it here after a browser has loaded their page (DNS rebinding). An address can't be
+// pointed elsewhere, and nobody else gets a certificate with this server's names.
+func (g *siteGuard) knowsHost(r *http.Request) bool {
+	host := hostname(r.Host)
+	from, _ := peer.FromContext(r.Context())
+
+	switch {
+	case from != nil && from.Addr.Network() == "unix":
+		// No browser can reach a unix socket.
+		return true
+	case host == "localhost" || net.ParseIP(host) != nil || g.hosts[host]:
+		return true
+	case g.certificate != nil:
+		return g.certificate.Covers(host)
+	default:
+		// With TLS, the browser has compared the name with the certificate.
+		return r.TLS != nil && host != "" && strings.EqualFold(r.TLS.ServerName, host)
+	}
+}

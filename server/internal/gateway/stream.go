@@ -1,0 +1,228 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/checkjson"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+// callStream answers a request by a method with streams. It replies at the deadline of the call,
+// although the handler may wait for the client a moment longer.
+func (g *Gateway) callStream(
+	ctx context.Context, cancel context.CancelFunc, c *call, isHTTP1 bool,
+) error {
+	if !g.calls.TryRLock() {
+		return rpcerror.ErrDraining
+	}
+
+	handlerCtx, reportEnd := g.reportBegin(ctx, c.method.Name)
+	c.ctx = handlerCtx
+
+	var discardFor time.Duration
+	if c.method.ClientStreams && isHTTP1 {
+		_ = c.conn.EnableFullDuplex()
+
+		// The rest of this request must not be taken for the connection's next request.
+		c.w.Header().Set("Connection", "close")
+
+		// A client that still sends has to get the reply. Closing a connection with unread data
+		// would reset it.
+		discardFor = limits.DrainGrace
+	}
+
+	done := make(chan error, 1)
+	go func() {
+		defer g.calls.RUnlock()
+		err := c.runHandler()
+		reportEnd(err)
+		done <- err
+	}()
+
+	var err error
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = status.FromContextError(ctx.Err()).Err()
+	}
+
+	// The handler may still run. From here on it gets no further message, and sends none.
+	cancel()
+	c.end(err)
+	if c.method.ClientStreams {
+		c.discardRequest(discardFor)
+	}
+	return nil
+}
+
+func (c *call) runHandler() (err error) {
+	defer c.recoverTo(&err)
+
+	info := &grpc.StreamServerInfo{
+		FullMethod:     c.method.Name,
+		IsClientStream: c.method.ClientStreams,
+		IsServerStream: c.method.ServerStreams,
+	}
+	return c.services.CallStream(info, c)
+}
+
+// recoverTo turns a panic of the function that defers it into that function's error.
+func (c *call) recoverTo(err *error) {
+	if value := recover(); value != nil {
+		*err = c.services.HandlePanic(c.ctx, value)
+	}
+}
+
+// discardRequest reads the rest of the request for a time. The deadline also ends a read in which
+// the handler is blocked.
+func (c *call) discardRequest(timeout time.Duration) {
+	_ = c.conn.SetReadDeadline(time.Now().Add(timeout))
+
+	c.reading.Lock()
+	defer c.reading.Unlock()
+	_, _ = io.Copy(io.Discard, c.lines)
+}
+
+// end completes the reply. A stream ends with the call's status, also after a success, because some
+// clients don't notice a cut connection.
+func (c *call) end(err error) {
+	if !c.writing.TryLock() {
+		// The handler is writing to a client that reads slowly. The deadline ends that write.
+		_ = c.conn.SetWriteDeadline(time.Now().Add(limits.DrainGrace))
+		c.writing.Lock()
+	}
+	defer c.writing.Unlock()
+	c.ended = true
+
+	// The handler may have taken a fault for the end of the request: see RecvMsg.
+	if fault := c.fault.Load(); fault != nil {
+		err = *fault
+	}
+
+	switch {
+	case err != nil && !c.began:
+		// No header is sent yet, so the error can have its HTTP status.
+		writeError(c.w, err)
+	case c.method.ServerStreams:
+		c.writeStatusLine(err)
+	}
+	_ = c.conn.Flush()
+}
+
+func (c *call) writeStatusLine(callErr error) {
+	final := new(statuspb.Status)
+	if callErr != nil {
+		final = withKnownDetails(rpcerror.Status(callErr)).Proto()
+	}
+	text, err := checkjson.Options.Marshal(final)
+	if err != nil {
+		// A stream without its status counts as cut off.
+		return
+	}
+
+	_ = c.conn.SetWriteDeadline(time.Now().Add(transferTimeout))
+	_ = c.writeLine("status", text) // fails only if the client is gone
+}
+
+func (c *call) Context() context.Context { return c.ctx }
+
+func (*call) SetHeader(metadata.MD) error { return nil }
+
+func (*call) SendHeader(metadata.MD) error { return nil }
+
+func (*call) SetTrailer(metadata.MD) {}
+
+// RecvMsg reads a message of the request. A fault ends the request of a stream with replies, so
+// that the messages before it are still answered. Other methods, such as a restore, get the fault.
+func (c *call) RecvMsg(into any) (err error) {
+	c.reading.Lock()
+	defer c.reading.Unlock()
+	defer c.recoverTo(&err)
+
+	// Nothing is read after a fault, or a restore could take the rest for the end of its file.
+	var readErr error
+	if fault := c.fault.Load(); fault != nil {
+		readErr = *fault
+	} else if c.ctx.Err() == nil {
+		readErr = c.decodeNext(into)
+	}
+
+	if c.ctx.Err() != nil {
+		return status.FromContextError(c.ctx.Err()).Err()
+	}
+	if readErr == nil || errors.Is(readErr, io.EOF) {
+		return readErr
+	}
+
+	c.fault.Store(new(readErr))
+	if c.method.ClientStreams && c.method.ServerStreams {
+		return io.EOF
+	}
+	return readErr
+}
+
+// SendMsg writes a message of the reply.
+func (c *call) SendMsg(message any) (err error) {
+	defer c.recoverTo(&err)
+
+	text, err := c.encode(message)
+	if err != nil {
+		return err
+	}
+
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	if c.ended {
+		// The connection may have another request already.
+		return status.FromContextError(context.Canceled).Err()
+	}
+
+	// The context is tested after the deadline is set. Otherwise this deadline could replace the
+	// earlier one that end has set.
+	_ = c.conn.SetWriteDeadline(time.Now().Add(transferTimeout))
+	if c.ctx.Err() != nil {
+		return status.FromContextError(c.ctx.Err()).Err()
+	}
+
+	c.began = true
+	if c.method.ServerStreams {
+		return c.writeLine("result", text)
+	}
+	c.writeReply(text)
+	return nil
+}
+
+// encode returns the JSON of a reply. A message of package wire is copied to the generated type.
+func (c *call) encode(message any) ([]byte, error) {
+	if _, isGenerated := message.(proto.Message); isGenerated {
+		return checkjson.Marshal(message)
+	}
+
+	generated := c.method.Output.New().Interface()
+	if err := transcode(message, generated); err != nil {
+		return nil, err
+	}
+	return checkjson.Marshal(generated)
+}
+
+// transcode copies a message to another type with the same encoding, such as one of package wire.
+func transcode(from, to any) error {
+	codec := wire.NewCodec()
+	data, err := codec.Marshal(from)
+	if err != nil {
+		return err
+	}
+	defer data.Free()
+
+	return codec.Unmarshal(data, to)
+}

@@ -1,0 +1,77 @@
+// Package rpcerror turns errors into gRPC statuses, each with exactly one google.rpc.ErrorInfo.
+//
+// An error's own text may contain a subject's id, which must not reach the logs of callers. So a
+// status has the fixed text of the error's reason, unless the error is marked as Public, or is of a
+// kind that never names a subject.
+package rpcerror
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+)
+
+// Errors with a text of the server's own. The text is public, so it has nothing of a request.
+var (
+	// ErrOverloaded is returned when more calls run than are admitted.
+	ErrOverloaded = WithText(consent.ErrOverloaded,
+		"too many calls are running: wait, then try again")
+
+	// ErrCheckTooLarge is returned for a check above its size limit.
+	ErrCheckTooLarge = WithText(apierrors.ErrTooLarge,
+		"the message is too large for a check, whose limit is 64 KiB: split it into several calls")
+
+	// ErrNoPolicy is returned for the newest policy of a tenant that has records but no policy.
+	ErrNoPolicy = WithText(consent.ErrUnknownVersion, "this tenant has no policy yet: apply one")
+
+	// ErrUnimplemented is returned for an unknown method or service.
+	ErrUnimplemented = WithText(apierrors.ErrUnimplemented,
+		"unknown method: compare the versions of client and server")
+
+	// ErrUnlogged is returned for a read of a person's record that can't be logged.
+	ErrUnlogged = WithText(consent.ErrNotReady,
+		"this replica can't log who reads the record, so it refuses the call: "+
+			"ask another replica, and check the program that reads this replica's log")
+
+	// ErrDraining ends open streams when the server drains.
+	ErrDraining = fmt.Errorf("the server is shutting down: %w", consent.ErrNotReady)
+)
+
+// publicError is an error whose message can't contain a subject's id.
+type publicError struct{ error }
+
+func (e *publicError) Unwrap() error { return e.error }
+
+// Public marks an error whose message can't contain a subject's id, such as an error about the
+// cluster. Callers get that message unchanged if the error has a reason. Public returns nil for nil.
+func Public(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &publicError{err}
+}
+
+// WithText returns a public error with the reason of err and another message.
+func WithText(err error, text string) error { return Public(apierrors.WithText(err, text)) }
+
+// UnknownPermission returns the error for a permission that the tenant's policy doesn't declare.
+func UnknownPermission(name string) error { return Public(apierrors.UnknownPermission(name)) }
+
+// ShortDeadlineError is returned for a write that has to be in effect everywhere, if the call's
+// deadline comes before that.
+type ShortDeadlineError struct {
+	Left  time.Duration // until the deadline
+	Takes time.Duration // until a write is in effect everywhere
+}
+
+func (e *ShortDeadlineError) Error() string {
+	left := max(e.Left, 0).Round(time.Millisecond)
+	return fmt.Sprintf("the deadline is in %s, but a write takes %s to be in effect everywhere. "+
+		"Nothing was written: allow more time", left, e.Takes)
+}
+
+// violation is one invalid field of a request.
+type violation = errdetails.BadRequest_FieldViolation

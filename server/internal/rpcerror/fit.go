@@ -1,0 +1,155 @@
+package rpcerror
+
+import (
+	"encoding/base64"
+	"fmt"
+	"regexp"
+	"slices"
+	"sort"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+// A status travels in the headers. Many clients accept 8 KiB of headers, and report a call with
+// more as INTERNAL, without the details.
+const (
+	// MaxHeaderBytes is the largest size of a status in the headers. The rest of the 8 KiB is for
+	// the headers of gRPC and of proxies.
+	MaxHeaderBytes = 6 << 10
+
+	// MaxMessageBytes is the size limit of an error's message.
+	MaxMessageBytes = 1 << 10
+
+	// The texts of a violation are cut to these sizes in a list that is too long, so that several
+	// violations fit.
+	maxFieldBytes       = 128
+	maxDescriptionBytes = 384
+)
+
+// moreFaults is the description of the violation that stands for the omitted ones. Errors of
+// policies use the same text.
+const moreFaults = "%d more faults follow: fix these first"
+
+// moreFaultsPattern finds the number in such a description.
+var moreFaultsPattern = regexp.MustCompile(`(\d+) more faults follow`)
+
+// FitHeaders shortens a status to the size that every client accepts. A long list of violations
+// keeps its beginning, and ends with the number of omitted violations.
+func FitHeaders(s *status.Status) *status.Status {
+	full := s.Proto()
+	if HeaderBytes(full) <= MaxHeaderBytes {
+		return s
+	}
+
+	short := &statuspb.Status{Code: full.GetCode(), Message: Truncate(full.GetMessage())}
+	for _, detail := range full.GetDetails() {
+		if fitted := fitDetail(short, detail); fitted != nil {
+			short.Details = append(short.Details, fitted)
+		}
+	}
+	return status.FromProto(short)
+}
+
+// fitDetail returns as much of a detail as a status has room for, or nil. Only a list of violations
+// can be shortened.
+func fitDetail(s *statuspb.Status, detail *anypb.Any) *anypb.Any {
+	if hasRoom(s, detail) {
+		return detail
+	}
+	list := new(errdetails.BadRequest)
+	if detail.UnmarshalTo(list) != nil {
+		return nil
+	}
+
+	all := list.GetFieldViolations()
+	for _, v := range all {
+		v.Field = truncateTo(maxFieldBytes, v.GetField())
+		v.Description = truncateTo(maxDescriptionBytes, v.GetDescription())
+	}
+
+	without := func(omitted int) *anypb.Any {
+		packed, _ := anypb.New(&errdetails.BadRequest{FieldViolations: omitLast(all, omitted)})
+		return packed // nil after an error
+	}
+	omitted := sort.Search(len(all), func(n int) bool { return hasRoom(s, without(n)) })
+	if omitted == len(all) {
+		return nil
+	}
+	return without(omitted)
+}
+
+// hasRoom reports whether a status fits into the headers with one more detail.
+func hasRoom(s *statuspb.Status, detail *anypb.Any) bool {
+	longer := &statuspb.Status{
+		Code:    s.GetCode(),
+		Message: s.GetMessage(),
+		Details: append(slices.Clip(s.GetDetails()), detail),
+	}
+	return HeaderBytes(longer) <= MaxHeaderBytes
+}
+
+// omitLast replaces the last violations by one that has their number.
+func omitLast(all []*violation, omitted int) []*violation {
+	if omitted == 0 {
+		return all
+	}
+	last := all[len(all)-1]
+	kept := all[:len(all)-omitted]
+
+	// The list may have been shortened before. Its last violation then stands for several.
+	if match := moreFaultsPattern.FindStringSubmatch(last.GetDescription()); match != nil {
+		if omittedBefore, err := strconv.Atoi(match[1]); err == nil {
+			omitted += omittedBefore - 1
+		}
+	}
+	return append(slices.Clip(kept), omittedViolation(last.GetField(), omitted))
+}
+
+// omittedViolation returns a violation with the number of omitted faults. Its field is the list or
+// document that contains the given field.
+func omittedViolation(field string, omitted int) *violation {
+	if end := strings.IndexAny(field, "[."); end > 0 {
+		field = field[:end]
+	}
+	return &violation{Field: field, Description: fmt.Sprintf(moreFaults, omitted)}
+}
+
+// HeaderBytes returns the size of a status in the headers, as HTTP/2 counts it. One header has the
+// escaped message, and another the whole status in base64.
+func HeaderBytes(s *statuspb.Status) int {
+	const overhead = 32 // of each header
+
+	message := len("grpc-message") + overhead
+	for _, b := range []byte(s.GetMessage()) {
+		message++
+		if b < ' ' || b > '~' || b == '%' {
+			message += len("0A") // the byte is escaped, as in %0A
+		}
+	}
+
+	details := len("grpc-status-details-bin") + overhead
+	details += base64.RawStdEncoding.EncodedLen(proto.Size(s))
+	return message + details
+}
+
+// Truncate shortens a message to the limit for a status.
+func Truncate(text string) string { return truncateTo(MaxMessageBytes, text) }
+
+// truncateTo shortens a text to a number of bytes, between two characters.
+func truncateTo(limit int, text string) string {
+	if len(text) <= limit {
+		return text
+	}
+
+	for limit > 0 && !utf8.RuneStart(text[limit]) {
+		limit--
+	}
+	return text[:limit] + "..."
+}

@@ -1,0 +1,65 @@
+package rpcerror
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// MaxViolations is the number of invalid fields that the reply to one request lists.
+const MaxViolations = 100
+
+// InvalidError is returned for a request with invalid fields. The zero value has none yet.
+type InvalidError struct {
+	violations []*violation
+	omitted    int // the number of violations beyond MaxViolations
+}
+
+// Invalid returns an *InvalidError for one field. The description must not contain a subject's id.
+func Invalid(field, format string, args ...any) error {
+	only := &violation{Field: field, Description: fmt.Sprintf(format, args...)}
+	return &InvalidError{violations: []*violation{only}}
+}
+
+func (e *InvalidError) Error() string {
+	first := e.violations[0]
+	return fmt.Sprintf("%s: %s", first.GetField(), first.GetDescription())
+}
+
+// HasViolations reports whether Add has added an invalid field.
+func (e *InvalidError) HasViolations() bool { return len(e.violations) > 0 }
+
+// Add adds the invalid fields of a part of the request, such as "events[3]". It returns false if
+// err is neither an *InvalidError nor a *consent.EventError.
+func (e *InvalidError) Add(part string, err error) bool {
+	if event, ok := errors.AsType[*consent.EventError](err); ok {
+		err = Invalid(event.Field, "%s", event.Message)
+	}
+	ofPart, ok := errors.AsType[*InvalidError](err)
+	if !ok {
+		return false
+	}
+
+	e.omitted += ofPart.omitted
+	for _, v := range ofPart.violations {
+		if len(e.violations) == MaxViolations {
+			e.omitted++
+			continue
+		}
+		e.violations = append(e.violations, &violation{
+			Field: part + "." + v.GetField(), Description: v.GetDescription(),
+		})
+	}
+	return true
+}
+
+// PrefixField puts a part of the request before the invalid fields in an error. It returns other
+// errors unchanged.
+func PrefixField(part string, err error) error {
+	var prefixed InvalidError
+	if prefixed.Add(part, err) {
+		return &prefixed
+	}
+	return err
+}

@@ -1,0 +1,213 @@
+package rpcerror
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// retryDelays are in the RetryInfo of errors. Most restores take some seconds to minutes.
+var retryDelays = map[consentv1.ErrorReason]time.Duration{
+	consentv1.ErrorReason_OVERLOADED: 100 * time.Millisecond,
+	consentv1.ErrorReason_RESTORING:  5 * time.Second,
+}
+
+// Status returns the status for an error, with exactly one google.rpc.ErrorInfo. A status that has
+// an ErrorInfo already stays unchanged.
+func Status(err error) *status.Status {
+	if invalid, ok := errors.AsType[*InvalidError](err); ok {
+		return invalidStatus(invalid)
+	}
+	if event, ok := errors.AsType[*consent.EventError](err); ok {
+		return Status(Invalid(event.Field, "%s", event.Message))
+	}
+	if policy, ok := errors.AsType[*consent.PolicyError](err); ok {
+		return policyStatus(policy)
+	}
+	if public, ok := errors.AsType[*publicError](err); ok {
+		return publicStatus(public)
+	}
+	if deadline, ok := errors.AsType[*ShortDeadlineError](err); ok {
+		// Callers get the required time, so that they can adjust their deadline.
+		return newStatusWithMetadata(consentv1.ErrorReason_DEADLINE_TOO_SHORT, deadline.Error(),
+			map[string]string{"takes": deadline.Takes.String()})
+	}
+
+	// An error of consentd takes precedence over a status that it wraps.
+	known := Lookup(err)
+	if s, ok := embeddedStatus(err); ok && known.Reason == consentv1.ErrorReason_INTERNAL {
+		return s
+	}
+	return knownStatus(known, err)
+}
+
+func invalidStatus(err *InvalidError) *status.Status {
+	violations := err.violations
+	if err.omitted > 0 {
+		lastField := violations[len(violations)-1].GetField()
+		violations = append(slices.Clip(violations), omittedViolation(lastField, err.omitted))
+	}
+	return NewStatus(consentv1.ErrorReason_INVALID_ARGUMENT, err.Error(),
+		&errdetails.BadRequest{FieldViolations: violations})
+}
+
+func policyStatus(err *consent.PolicyError) *status.Status {
+	var faults []*violation
+	for _, fault := range err.Faults {
+		faults = append(faults, &violation{Field: "document", Description: fault.String()})
+	}
+	return NewStatus(consentv1.ErrorReason_INVALID_POLICY,
+		"the policy can't be used: fix the faults listed in the details",
+		&errdetails.BadRequest{FieldViolations: faults})
+}
+
+// publicStatus returns a status with the error's own message. The message of an unexpected error
+// stays hidden, although the error is marked as public.
+func publicStatus(err *publicError) *status.Status {
+	reason := Lookup(err.error).Reason
+	if reason == consentv1.ErrorReason_INTERNAL {
+		return Status(err.error)
+	}
+	return NewStatus(reason, Truncate(err.Error()))
+}
+
+// knownStatus returns the status for an error whose entry in the API's table is known. The message
+// is the table's, except for errors whose own message never names a subject.
+func knownStatus(known *apierrors.Error, err error) *status.Status {
+	requestTime, ok := errors.AsType[*consent.RequestTimeError](err)
+	if ok && errors.Is(requestTime.Err, known.Err) {
+		return NewStatus(known.Reason, requestTime.Error())
+	}
+
+	if errors.Is(known.Err, consent.ErrStale) {
+		// A sidecar passes a loss of writes on, and stops answering too.
+		if errors.Is(err, consent.ErrLostWrites) {
+			return newStatusWithMetadata(known.Reason, Truncate(err.Error()),
+				map[string]string{apierrors.LostWritesKey: "true"})
+		}
+		if stale, ok := errors.AsType[*consent.StaleError](err); ok {
+			return newStatusWithMetadata(known.Reason, stale.Error(),
+				map[string]string{"reached": stale.Reached.String()})
+		}
+	}
+
+	if namesNoSubject(known.Err) {
+		return NewStatus(known.Reason, Truncate(err.Error()))
+	}
+	return NewStatus(known.Reason, known.Err.Error())
+}
+
+// namesNoSubject reports whether the errors of a kind name only replicas, imports and times.
+func namesNoSubject(kind error) bool {
+	harmless := []error{
+		consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrPastUnknown, consent.ErrRestoring,
+		consent.ErrLongHistory,
+	}
+	return slices.ContainsFunc(harmless, func(target error) bool { return errors.Is(kind, target) })
+}
+
+// embeddedStatus returns the gRPC status that an error wraps. It is a replica's reply to a proxied
+// call, or an error of the gRPC library. The library has sent the caller its own status already,
+// but metrics and log use the returned one.
+func embeddedStatus(err error) (s *status.Status, ok bool) {
+	var wrapper interface{ GRPCStatus() *status.Status }
+	if !errors.As(err, &wrapper) {
+		return nil, false
+	}
+
+	s = wrapper.GRPCStatus()
+	for _, detail := range s.Details() {
+		if _, hasInfo := detail.(*errdetails.ErrorInfo); hasInfo {
+			return s, true
+		}
+	}
+	return libraryStatus(s)
+}
+
+// libraryStatus adds a reason to a status of the gRPC library, if its code is an expected one.
+func libraryStatus(s *status.Status) (withReason *status.Status, ok bool) {
+	switch s.Code() {
+	case codes.NotFound:
+		// The health service was asked about an unknown service.
+		return Status(apierrors.ErrUnknownService), true
+
+	case codes.InvalidArgument:
+		// Of the library's services, only server reflection validates requests.
+		return Status(Invalid("message_request", "not a request for server reflection")), true
+
+	case codes.ResourceExhausted:
+		// The library has no separate code for a message above the size limit.
+		isTooLarge := strings.Contains(s.Message(), "larger than max") ||
+			strings.Contains(s.Message(), "message too large")
+		if isTooLarge {
+			return NewStatus(consentv1.ErrorReason_MESSAGE_TOO_LARGE, s.Message()), true
+		}
+		// The cause is a proxy's limit, or HTTP/2's ENHANCE_YOUR_CALM.
+		return Status(ErrOverloaded), true
+
+	case codes.DeadlineExceeded:
+		return NewStatus(consentv1.ErrorReason_DEADLINE_EXCEEDED, s.Message()), true
+
+	case codes.Canceled, codes.Unavailable:
+		// The caller's connection is gone.
+		return NewStatus(consentv1.ErrorReason_CANCELLED, s.Message()), true
+
+	default:
+		return nil, false
+	}
+}
+
+// Lookup returns an error's entry in the API's table. An unexpected error gets the entry INTERNAL,
+// whose message hides the cause.
+func Lookup(err error) *apierrors.Error {
+	return cmp.Or(apierrors.Of(err), apierrors.For(consentv1.ErrorReason_INTERNAL))
+}
+
+// Reason returns the reason in a status of consentd, or an empty string.
+func Reason(s *status.Status) string {
+	for _, detail := range s.Details() {
+		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetDomain() == apierrors.Domain {
+			return info.GetReason()
+		}
+	}
+	return ""
+}
+
+// NewStatus returns a status with a reason's code and google.rpc.ErrorInfo, and further details.
+func NewStatus(
+	reason consentv1.ErrorReason, message string, more ...protoadapt.MessageV1,
+) *status.Status {
+	return newStatusWithMetadata(reason, message, nil, more...)
+}
+
+func newStatusWithMetadata(
+	reason consentv1.ErrorReason, message string, metadata map[string]string,
+	more ...protoadapt.MessageV1,
+) *status.Status {
+	info := &errdetails.ErrorInfo{
+		Domain: apierrors.Domain, Reason: reason.String(), Metadata: metadata,
+	}
+	details := append([]protoadapt.MessageV1{info}, more...)
+	if delay, found := retryDelays[reason]; found {
+		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(delay)})
+	}
+
+	plain := status.New(codes.Code(apierrors.For(reason).Code), message)
+	detailed, err := plain.WithDetails(details...)
+	if err != nil {
+		// A detail can't be encoded. Code and message are better than no reply.
+		return plain
+	}
+	return detailed
+}
