@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/randomlog"
 	"github.com/consentd/consentd/store"
+	"github.com/google/go-cmp/cmp"
 )
 
 var releasedHashes = flag.String("released-hashes", "testdata/released",
@@ -32,7 +32,7 @@ func TestSameStateAsRelease(t *testing.T) {
 		for seed, want := range strings.Split(strings.TrimSpace(string(text)), "\n\n") {
 			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) {
 				t.Parallel()
-				got, err := randomlog.Hashes(uint64(seed), snapshot)
+				got, err := randomlog.Hashes(consent.SixthRules, uint64(seed), snapshot)
 				if err != nil {
 					t.Fatal(err)
 				}

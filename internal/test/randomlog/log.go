@@ -243,9 +243,9 @@ func (l *Log) Restore(stream []byte, keepDenials bool) {
 // UpgradedIDs is the number of ids in the snapshot with which Hashes may begin.
 const UpgradedIDs = 40
 
-// Hashes applies the log of a seed by the sixth rules, and returns a line with the StateHash after
-// each phase. The log begins with a snapshot, or with an empty store for nil.
-func Hashes(seed uint64, snapshot []byte) (lines []string, err error) {
+// Hashes applies the log of a seed by some rules, and returns a line with the StateHash after each
+// phase. The log begins with a snapshot, or with an empty store for nil.
+func Hashes(rules consent.Rules, seed uint64, snapshot []byte) (lines []string, err error) {
 	s, err := Open(snapshot)
 	if err != nil {
 		return nil, err
@@ -255,7 +255,7 @@ func Hashes(seed uint64, snapshot []byte) (lines []string, err error) {
 	if snapshot != nil {
 		ids = UpgradedIDs
 	}
-	l := New(s, seed, consent.SixthRules, ids)
+	l := New(s, seed, rules, ids)
 	hashAfter := func(phase string) {
 		sum, err := s.StateHash()
 		l.fail(err)

@@ -49,7 +49,7 @@ func record(seeds uint64) error {
 func recordHashes(name string, seeds uint64, snapshot []byte) error {
 	var paragraphs []string
 	for seed := range seeds {
-		lines, err := randomlog.Hashes(seed, snapshot)
+		lines, err := randomlog.Hashes(consent.SixthRules, seed, snapshot)
 		if err != nil {
 			return fmt.Errorf("%s, seed %d: %w", name, seed, err)
 		}
