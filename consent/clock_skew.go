@@ -2,14 +2,14 @@ package consent
 
 import "slices"
 
-// Clocks differ. Anna subscribes, and unsubscribes a minute later in her account, whose clock is two
-// minutes behind. So an opt-out ends the consents that arrived shortly before it, although they are
-// dated later.
+// Clocks differ. Anna subscribes, and unsubscribes a minute later in her account, whose clock is
+// two minutes behind. So an opt-out ends the consents that arrived shortly before it, although they
+// are dated later.
 //
 // For the ids that are linked on arrival, the event gets the time of such a consent for good. The
 // consent may be erased or undone later, and a copy of it must not return. The event also keeps the
-// time that it was sent with, which decides the rest: which ids share it, and which consents it ends
-// under ids that are linked later.
+// time that it was sent with, which decides the rest: which ids share it, and which consents it
+// ends under ids that are linked later.
 
 // MaxClockSkew is the tolerated difference between the clocks of two systems, of which one records
 // a consent and the other its withdrawal.
@@ -26,7 +26,8 @@ func (e *Event) MayHaveSlowClock(arrival Time) bool {
 	return e.isOptOut() && !e.Undated && isRecent
 }
 
-// mayFollow reports whether an opt-out that has arrived after a consent is taken for the later one.
+// mayFollow reports whether an opt-out that has arrived after a consent is taken for the later of
+// the two. The consent has to be close to both the opt-out's own time and its arrival.
 func mayFollow(sent, arrival, consented Time) bool {
 	return consented-sent <= MaxClockSkew && arrival-consented <= MaxClockSkew
 }
@@ -35,19 +36,21 @@ func mayFollow(sent, arrival, consented Time) bool {
 // current record and the tenant's names. An opt-out may be dated shortly before a consent that
 // arrived earlier, because another system's clock is behind. It then gets the time of that consent,
 // and so ends it. The events of a list keep their dates: callers don't correct them.
-func (e Event) CorrectClockSkew(r Record, n *Names, now Time) Event {
+func (e Event) CorrectClockSkew(r Record, names *Names, now Time) Event {
 	if !e.isOptOut() || e.Undated || e.OccurredAt < MinTime {
 		return e
 	}
 
 	sent := e.OccurredAt
-	correct := func(_ string, at Time) {
-		if mayFollow(sent, now, at) {
-			e.OccurredAt = max(e.OccurredAt, at)
+	correct := func(_ string, consentedAt Time) {
+		if mayFollow(sent, now, consentedAt) {
+			e.OccurredAt = max(e.OccurredAt, consentedAt)
 		}
 	}
-	r.eachCovered(&e, n, correct)
-	if e.Kind == Erased { // it ends other facts too
+	r.eachCovered(&e, names, correct)
+
+	// An erasure ends other facts than consents too, so it follows the newest event of any kind.
+	if e.Kind == Erased {
 		correct("", r.Newest())
 	}
 	return e
@@ -56,31 +59,41 @@ func (e Event) CorrectClockSkew(r Record, n *Names, now Time) Event {
 // EventsBetween returns the events of an id from one time to another that aren't retracted.
 type EventsBetween func(from, until Time) []Event
 
-// WithSlowClock returns the record of a linked id as another id sees it. Its opt-outs have the time
-// of the other id's consents that they may follow. It reads events only if an opt-out is dated
-// shortly before such a consent.
-func (r Record) WithSlowClock(events EventsBetween, of Record, others EventsBetween, n *Names) Record {
-	if of.isOfLastRelease() {
+// WithSlowClock returns the record of a linked id as another id, the viewer, sees it. Its opt-outs
+// get the time of the viewer's consents that they may follow. ownEvents and viewerEvents read the
+// two histories. They are called only if an opt-out is dated shortly before such a consent.
+func (r Record) WithSlowClock(
+	ownEvents EventsBetween, viewer Record, viewerEvents EventsBetween, names *Names,
+) Record {
+	if viewer.isOfLastRelease() {
 		return r
 	}
 
-	for i := range of.grantCount() {
-		g := of.grant(i)
-		if !r.hasOptOutBetween(g.at-MaxClockSkew, g.at-1) {
+	for i := range viewer.grantCount() {
+		g := viewer.grant(i)
+		from, until := g.at-MaxClockSkew, g.at-1
+		if !r.hasOptOutBetween(from, until) {
 			continue
 		}
 
-		_, permission := n.Name(g.permission)
-		for _, optOut := range events(g.at-MaxClockSkew, g.at-1) {
+		_, permission := names.Name(g.permission)
+		for _, optOut := range ownEvents(from, until) {
 			isNear := optOut.Live && mayFollow(optOut.SentAt(), optOut.Recorded.At, g.at)
-			if isNear && optOut.Covers(permission) && !arrivedAfter(others(g.at, g.at), &optOut) {
-				r = r.withOptOutAt(&optOut, g.at, n)
+			if !isNear || !optOut.Covers(permission) {
+				continue
+			}
+
+			// A consent that has also arrived later is really the later event.
+			if !arrivedAfter(viewerEvents(g.at, g.at), &optOut) {
+				r = r.withOptOutAt(&optOut, g.at, names)
 			}
 		}
 	}
 	return r
 }
 
+// hasOptOutBetween reports whether the record has a blocking event that linked ids share, from one
+// time up to another.
 func (r Record) hasOptOutBetween(from, until Time) bool {
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, _, at := factOf(word)
@@ -88,8 +101,8 @@ func (r Record) hasOptOutBetween(from, until Time) bool {
 	})
 }
 
-// arrivedAfter reports whether it is known that the consents among some events have arrived after an
-// opt-out. Events of one write have the same clock, so their dates decide.
+// arrivedAfter reports whether it is known that the consents among some events have arrived after
+// an opt-out. Events of one write have the same clock, so their dates decide.
 func arrivedAfter(events []Event, optOut *Event) (isKnown bool) {
 	for i := range events {
 		if events[i].Kind != Granted {
@@ -103,15 +116,18 @@ func arrivedAfter(events []Event, optOut *Event) (isKnown bool) {
 	return isKnown
 }
 
-// withOptOutAt returns the record with a later time in the marks of an opt-out, and no other change.
-func (r Record) withOptOutAt(optOut *Event, at Time, n *Names) Record {
-	alone := newFoldState(nil, optOut.room(), FoldContext{Names: n})
+// withOptOutAt returns the record with a later time in the marks of an opt-out, and no other
+// change.
+func (r Record) withOptOutAt(optOut *Event, at Time, names *Names) Record {
+	// Folding the opt-out into an empty record shows which marks it sets.
+	alone := newFoldState(nil, optOut.room(), FoldContext{Names: names})
 	alone.apply(optOut)
 
 	f := newFoldState(r, 0, r.ownContext())
 	for _, word := range alone.record.facts() {
+		// A mark that the record lacks was lifted, and must not return.
 		kind, id, _ := factOf(word)
-		if was := f.record.fact(kind, id); was != 0 { // otherwise it was lifted
+		if was := f.record.fact(kind, id); was != 0 {
 			f.set(kind, id, max(was, uint64(at)))
 		}
 	}

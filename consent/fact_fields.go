@@ -1,9 +1,11 @@
 package consent
 
-// factField is one field of Attributes. Each is a statement of its own: see fold_statements.go.
+// factField is one field of Attributes. Each field is a statement of its own: see
+// fold_statements.go.
 type factField uint8
 
-// The fields. The first five are those of Attributes.answers. Stored hashes have these numbers.
+// The fields. The first five are in the order of Attributes.answers. Stored hashes have these
+// numbers, so they never change.
 const (
 	fieldGuardian factField = iota
 	fieldAddressFromSale
@@ -24,6 +26,7 @@ func (s factFields) has(field factField) bool { return s>>field&1 != 0 }
 
 func (s *factFields) add(field factField) { *s |= 1 << field }
 
+// each iterates over the fields in the set.
 func (s factFields) each(yield func(factField) bool) {
 	for field := range factFieldCount {
 		if s.has(field) && !yield(field) {
@@ -58,6 +61,7 @@ func (a *Attributes) value(field factField) int {
 	}
 }
 
+// dateValue is Attributes.value for a date. It adds 1, so that the zero Date differs from none.
 func dateValue(d *Date) int {
 	if d == nil {
 		return 0
@@ -65,6 +69,7 @@ func dateValue(d *Date) int {
 	return 1 + int(d.Year)<<16 + int(d.Month)<<8 + int(d.Day)
 }
 
+// countryValue is Attributes.value for a country. It adds 1, so that "" differs from none.
 func countryValue(code *string) int {
 	if code == nil {
 		return 0
@@ -74,6 +79,7 @@ func countryValue(code *string) int {
 	return 1 + int(letters[0])<<8 + int(letters[1])
 }
 
+// The values of a yes-or-no answer.
 const valueFalse, valueTrue = 1, 2
 
 func answerValue(answer *bool) int {
@@ -105,8 +111,9 @@ func (a *Attributes) omit(fields factFields) {
 	}
 }
 
-// onlyAllows reports whether a field's value can't take a permission away. A country's law may be
-// stricter than another's, and so may the law for businesses.
+// onlyAllows reports whether a field's value can't take a permission away. That is true of a
+// customer, and of "yes" in the fields before fieldBusiness. It is true of no country, because a
+// country's law may be stricter than another's. So may the law for businesses.
 func (a *Attributes) onlyAllows(field factField) bool {
 	if field == fieldRelationship {
 		return a.Relationship == RelationshipCustomer
@@ -114,26 +121,31 @@ func (a *Attributes) onlyAllows(field factField) bool {
 	return field < fieldBusiness && a.value(field) == valueTrue
 }
 
-// limits reports whether a field's value takes permissions away, given the record's facts.
-func (a *Attributes) limits(field factField, now *Attributes) bool {
+// limits reports whether a field's value can only take permissions away, given the record's facts.
+func (a *Attributes) limits(field factField, recorded *Attributes) bool {
 	switch field {
-	case fieldBirthDate: // born later means younger, and an unknown birth date means an adult
-		return a.value(field) > now.value(field)
+	case fieldBirthDate:
+		// Born later means younger, and an unknown birth date means an adult.
+		return a.value(field) > recorded.value(field)
 	case fieldBusiness, fieldCountry, fieldLastSale:
+		// Another value of these fields may allow more.
 		return false
 	default:
 		return !a.onlyAllows(field)
 	}
 }
 
-// mayOmit reports whether the fold may take a field for a repetition. Earlier releases have decided
-// that on arrival, and their decision stands unless it may allow too much.
-func (e *Event) mayOmit(field factField) bool { return e.Verbatim || e.Attributes.onlyAllows(field) }
+// mayOmit reports whether the fold may take a field for a repeat. An event that isn't Verbatim is
+// from an earlier release, which has decided that on arrival. Its decision applies unless it may
+// allow too much.
+func (e *Event) mayOmit(field factField) bool {
+	return e.Verbatim || e.Attributes.onlyAllows(field)
+}
 
 // factStatement returns the key of one field, under the event's reference or under none.
 func (e *Event) factStatement(field factField, reference string) Event {
-	return e.keyed(e.Kind, [2]int64{int64(field), int64(e.Attributes.value(field))}, e.Scope.text(),
-		e.Evidence.Source, reference)
+	numbers := [2]int64{int64(field), int64(e.Attributes.value(field))}
+	return e.keyed(e.Kind, numbers, e.Scope.text(), e.Evidence.Source, reference)
 }
 
 // factStatements returns the keys under which the event's facts may be sent again.
@@ -147,53 +159,74 @@ func (e *Event) factStatements() (keys []Event) {
 	return keys
 }
 
-// omitOldFacts removes the facts from an event that are no news. So a fact that somebody has
-// corrected doesn't return with the next nightly list. A fact that takes permissions away stays.
-// omitOldFacts reports whether the record has another value for one of the omitted facts.
-func (f *foldState) omitOldFacts(e *Event, said *restatement) (isSuperseded bool) {
-	now, sent := f.record.currentAttributes(), &e.Attributes
+// omitOldFacts removes the facts from an event that are no news. Support corrects Anna's birth date
+// on Monday, and the CRM's old date must not return with the next nightly list. omitOldFacts
+// reports whether the record has another value for one of the omitted facts.
+func (f *foldState) omitOldFacts(event *Event, restated *restatement) (isSuperseded bool) {
+	recorded := f.record.currentAttributes()
+	sent := &event.Attributes
 
 	var old factFields
 	for field := range sent.fields().each {
-		differs := now.value(field) != sent.value(field)
-		isCorrected := differs && now.value(field) != 0
-		overrides := e.Verbatim && isCorrected
-		switch {
-		case sent.limits(field, &now):
-			continue
-		case said.repeated.has(field), said.weak.has(field) && isCorrected:
-		case overrides && said.unheard.has(field) && f.mayBeErased(field):
-		case overrides && field == fieldLastSale && f.hasLaterSale(sent, &now):
-		default:
-			continue
+		if f.isOldFact(event, field, restated, &recorded) {
+			old.add(field)
+			isSuperseded = isSuperseded || recorded.value(field) != sent.value(field)
 		}
-		old.add(field)
-		isSuperseded = isSuperseded || differs
 	}
 
 	sent.omit(old)
 	return isSuperseded
 }
 
-// mayBeErased reports whether the source may have said the same in an event that was erased.
-func (f *foldState) mayBeErased(field factField) bool {
-	erased := max(f.record.ErasedAt(), f.record.subjectTime(erasureRetracted))
+// isOldFact reports whether one field of an event without a time is ignored as no news.
+func (f *foldState) isOldFact(
+	event *Event, field factField, restated *restatement, recorded *Attributes,
+) bool {
+	sent := &event.Attributes
+	overwrites := recorded.value(field) != 0 && recorded.value(field) != sent.value(field)
+
 	switch {
-	case erased == 0:
+	case sent.limits(field, recorded):
+		// A fact that takes permissions away always applies.
 		return false
-	case field == fieldCountry: // its law may be stricter
+	case restated.repeated.has(field):
+		return true
+	case !overwrites:
 		return false
-	case field == fieldLastSale: // the latest one applies anyway
+	case restated.weak.has(field):
+		return true
+	case !event.Verbatim:
+		// An earlier release has decided the remaining cases on arrival: see mayOmit.
+		return false
+	case restated.unheard.has(field) && f.mayBeErased(field):
+		return true
+	default:
+		return field == fieldLastSale && f.hasLaterSale(sent, recorded)
+	}
+}
+
+// mayBeErased reports whether a fact is taken for the repeat of an erased event, of which no trace
+// is left. A retracted erasure has removed its events too.
+func (f *foldState) mayBeErased(field factField) bool {
+	erasedAt := max(f.record.ErasedAt(), f.record.subjectTime(erasureRetracted))
+	switch {
+	case erasedAt == 0:
+		return false
+	case field == fieldCountry:
+		// The country may be news, and its law may be stricter.
+		return false
+	case field == fieldLastSale:
+		// The latest sale applies anyway.
 		return false
 	default:
 		return true
 	}
 }
 
-// hasLaterSale reports whether the record has a later sale, which applies whoever was last to send
-// one. A day that was only assumed gives way to a stated one.
-func (f *foldState) hasLaterSale(sent, now *Attributes) bool {
+// hasLaterSale reports whether the record has a later sale, which applies whichever source spoke
+// last. A day that was only assumed gives way to a stated day.
+func (f *foldState) hasLaterSale(sent, recorded *Attributes) bool {
 	isAssumed := Time(f.record.fact(factLastSale, 0))&saleDayBits == saleDayAssumed
 	isRemoval := *sent.LastSale == Date{}
-	return !isAssumed && !isRemoval && sent.value(fieldLastSale) < now.value(fieldLastSale)
+	return !isAssumed && !isRemoval && sent.value(fieldLastSale) < recorded.value(fieldLastSale)
 }

@@ -7,42 +7,71 @@ import "slices"
 //
 // A retraction has no effect if another effective retraction names it, so finding out is recursive.
 // The recursion ends because events are named by hashes of their contents: no two retractions can
-// name each other. Revisions can't name them, because a restore changes these.
-func Retractions(history []Event) (by []int) {
+// name each other. Revisions can't name events, because a restore changes revisions.
+func Retractions(history []Event) (retractedBy []int) {
 	if !slices.ContainsFunc(history, func(e Event) bool { return e.Kind == Retracted }) {
 		return nil
 	}
-	const unknown = -2
-	ids, naming := make([]EventID, len(history)), map[EventID][]int{}
-	by = make([]int, len(history))
+
+	const unresolved = -2
+	ids := make([]EventID, len(history))
+	retractionsOf := map[EventID][]int{}
+	retractedBy = make([]int, len(history))
 	for i := range history {
-		ids[i], by[i] = history[i].ID(), unknown
+		ids[i] = history[i].ID()
+		retractedBy[i] = unresolved
 		if history[i].Kind == Retracted {
-			named := history[i].Retraction.Of
-			naming[named] = append(naming[named], i)
+			target := history[i].Retraction.Of
+			retractionsOf[target] = append(retractionsOf[target], i)
 		}
 	}
-	var retractedBy func(event int) int
-	retractedBy = func(event int) int {
-		if by[event] == unknown {
-			by[event] = -1
-			for _, retraction := range naming[ids[event]] {
-				if retractedBy(retraction) < 0 {
-					by[event] = retraction
+
+	// An event is taken out by the first of its retractions that isn't retracted itself.
+	var resolve func(event int) int
+	resolve = func(event int) int {
+		if retractedBy[event] == unresolved {
+			retractedBy[event] = -1
+			for _, retraction := range retractionsOf[ids[event]] {
+				if resolve(retraction) < 0 {
+					retractedBy[event] = retraction
 					break
 				}
 			}
 		}
-		return by[event]
+		return retractedBy[event]
 	}
 	for i := range history {
-		retractedBy(i)
+		resolve(i)
 	}
-	return by
+	return retractedBy
+}
+
+// isRetractedAt reports whether the event at an index is retracted, by the result of Retractions.
+func isRetractedAt(retractedBy []int, index int) bool {
+	return len(retractedBy) > 0 && retractedBy[index] >= 0
 }
 
 // isEffective reports whether the event at an index is folded: it is neither a retraction nor
-// retracted, by the result of Retractions.
-func isEffective(events []Event, by []int, at int) bool {
-	return events[at].Kind != Retracted && (len(by) == 0 || by[at] < 0)
+// retracted.
+func isEffective(events []Event, retractedBy []int, index int) bool {
+	return events[index].Kind != Retracted && !isRetractedAt(retractedBy, index)
+}
+
+// idleRetractionEffect returns the effect of a retraction that changes no decision. It is
+// Superseded if the retraction takes an event out of the history: that event had no effect, or
+// other events record the same. It is Unchanged if the event is unknown or was retracted before.
+func idleRetractionEffect(history []Event, target EventID) Effect {
+	retractedBy := Retractions(history)
+	for i := range history {
+		if history[i].ID() == target && !isRetractedAt(retractedBy, i) {
+			return Superseded
+		}
+	}
+	return Unchanged
+}
+
+// onlyRetractions returns the retractions in a history.
+func onlyRetractions(history []Event) []Event {
+	isOther := func(e Event) bool { return e.Kind != Retracted }
+	return slices.DeleteFunc(slices.Clone(history), isOther)
 }

@@ -9,7 +9,7 @@ import "slices"
 // "In between" is by time and by arrival. Anna's cancellation of Monday may arrive on Friday. The
 // "has a contract" of the nights since was sent without knowing of it, and stays a repetition.
 
-// isBareLifting reports whether the event lifts a denial, and has no reference.
+// isBareLifting reports whether the event lifts a blocking event, and has no reference.
 func (e *Event) isBareLifting() bool {
 	return e.Kind != AttributesSet && e.Opens() && len(e.RestatedKinds()) > 0
 }
@@ -17,46 +17,57 @@ func (e *Event) isBareLifting() bool {
 // isLiftable reports whether an event of the kind may be the opposite of a lifting.
 func (k EventKind) isLiftable() bool { return k.IsDenial() && k != Invalidated }
 
-// mayRestate reports whether the event may repeat what its source has said.
+// mayRestate reports whether the event may repeat an earlier statement of its source.
 func (e *Event) mayRestate() bool {
 	return e.lacksTime() && (e.Kind == AttributesSet || e.isBareLifting())
 }
 
-// restatement says what an event repeats of its source.
+// restatement says which statements of its source an event repeats. The first two fields are for a
+// lifting, and the other fields for facts.
 type restatement struct {
-	// Of a lifting: its origin, and the event that said it last, or -1.
+	// origin is the first of the liftings that the source has repeated since.
 	origin origin
-	last   int
+	// last is the index of the event that said the same last, or -1.
+	last int
 
-	// Of facts: the fields that repeat a value, and those that the source has never named.
-	repeated, unheard factFields
-	// the fields that repeat a value which was retracted later, beside news: they override nothing
+	// repeated has the fields that repeat the source's last value.
+	repeated factFields
+	// unheard has the fields that the source has never named.
+	unheard factFields
+	// weak has the fields that repeat a value which was retracted later, in an event that also has
+	// news. They apply, but override no other value.
 	weak factFields
-	// the first times of the repeated fields whose first event is gone
+	// firstAt has the first times of the repeated fields whose first event is gone.
 	firstAt [factFieldCount]Time
 }
 
-// sourceKey names the statements of one source: all, or those with one reference.
+// sourceKey names the statements of one source under one reference. Without a reference, it names
+// all statements of the source.
 type sourceKey struct{ source, reference string }
 
-// saidFacts are the fields of an event that its source has said anew.
-type saidFacts struct {
+// statedFacts are the fields of an event that are its source's last word at that time.
+type statedFacts struct {
 	event  int
 	fields factFields
 }
 
-// sources follows what each source has said, in the order of time.
+// sources follows the statements of each source through a history, in the order of time.
 type sources struct {
 	*statements
-	found    map[int]*restatement      // by event
-	facts    map[sourceKey][]saidFacts // the newest last
-	liftings map[string][]int          // the liftings and denials of a source, the newest last
+
+	// found has the results, by the index of the event.
+	found map[int]*restatement
+	// facts has the facts that each source has stated so far, the newest last.
+	facts map[sourceKey][]statedFacts
+	// liftings has the indexes of each source's liftings and blocking events, the newest last.
+	liftings map[string][]int
+	// erasedAt is the time of the latest erasure so far.
 	erasedAt Time
-	// An erasure keeps a guardian's answers if one of them is a refusal.
+	// keepsGuardians is set if an erasure keeps a guardian's answers, because one is a refusal.
 	keepsGuardians bool
 }
 
-// restatements returns what the events repeat of their sources, by index. It has all that mayRestate.
+// restatements returns a restatement for each event that mayRestate, by the index of the event.
 func (s *statements) restatements() map[int]*restatement {
 	isCandidate := func(e Event) bool { return e.mayRestate() }
 	if s.c.isLastRelease() || !slices.ContainsFunc(s.events, isCandidate) {
@@ -64,8 +75,11 @@ func (s *statements) restatements() map[int]*restatement {
 	}
 
 	all := sources{
-		statements: s, found: map[int]*restatement{}, facts: map[sourceKey][]saidFacts{},
-		liftings: map[string][]int{}, keepsGuardians: hasGuardiansNo(s.events),
+		statements:     s,
+		found:          map[int]*restatement{},
+		facts:          map[sourceKey][]statedFacts{},
+		liftings:       map[string][]int{},
+		keepsGuardians: hasGuardiansNo(s.events),
 	}
 	for _, i := range inOrder(s.events) {
 		switch e := &s.events[i]; {
@@ -73,14 +87,15 @@ func (s *statements) restatements() map[int]*restatement {
 			all.addFacts(i)
 		case e.isBareLifting():
 			all.addLifting(i)
-		case e.Kind.isLiftable() && isEffective(s.events, s.by, i):
-			all.addDenial(i)
+		case e.Kind.isLiftable() && isEffective(s.events, s.retractedBy, i):
+			all.addBlocking(i)
 		}
 	}
 	return all.found
 }
 
-func (s *sources) addDenial(index int) {
+// addBlocking notes a blocking event, after which the next lifting of its source is new.
+func (s *sources) addBlocking(index int) {
 	e := &s.events[index]
 	s.liftings[e.Evidence.Source] = append(s.liftings[e.Evidence.Source], index)
 	if e.Kind == Erased {
@@ -88,6 +103,7 @@ func (s *sources) addDenial(index int) {
 	}
 }
 
+// addLifting notes a lifting without a reference. Only a lifting without a time can be a repeat.
 func (s *sources) addLifting(index int) {
 	e := &s.events[index]
 	if e.lacksTime() {
@@ -96,83 +112,94 @@ func (s *sources) addLifting(index int) {
 	s.liftings[e.Evidence.Source] = append(s.liftings[e.Evidence.Source], index)
 }
 
-// restatedLifting returns what a lifting without time and reference repeats.
+// restatedLifting finds the origin of a lifting without time and reference.
 func (s *sources) restatedLifting(index int) *restatement {
-	e := &s.events[index]
-	statement := e.statement()
-	last := s.lastAbout(e)
+	lifting := &s.events[index]
+	statement := lifting.statement()
+	last := s.lastAbout(lifting)
 
-	if last >= 0 && s.events[last].Kind == e.Kind {
+	// The lifting repeats its source's last word, which may be a repeat itself.
+	if last >= 0 && s.events[last].Kind == lifting.Kind {
 		first := s.own(last)
-		if earlier := s.found[last]; earlier != nil {
-			first.at = earlier.origin.at
-			first.retractedAt = max(first.retractedAt, earlier.origin.retractedAt)
+		if chain := s.found[last]; chain != nil {
+			first.at = chain.origin.at
+			first.retractedAt = max(first.retractedAt, chain.origin.retractedAt)
 		}
-		// Another scope may correct the retracted one.
+
+		// A lifting with another scope may be the correction of a retracted lifting.
 		if s.events[last].statement().Evidence != statement.Evidence {
 			first.retractedAt = 0
 		}
 		return &restatement{origin: first, last: last}
 	}
 
+	// It may still repeat a lifting that is gone, unless the source has said the opposite since.
 	removed := s.removed(&statement)
 	isContradicted := last >= 0 && s.events[last].OccurredAt >= removed.at
-	if removed.at == 0 || removed.at > e.OccurredAt || isContradicted {
+	if removed.at == 0 || removed.at > lifting.OccurredAt || isContradicted {
 		return &restatement{origin: s.own(index), last: -1}
 	}
 	return &restatement{origin: removed, last: -1}
 }
 
-// lastAbout returns the index of the last lifting or denial of a lifting's source that is about the
-// same, or -1.
+// lastAbout returns the index of the source's last lifting or blocking event that is about the same
+// thing as a lifting, or -1.
 func (s *sources) lastAbout(lifting *Event) int {
 	kinds := lifting.RestatedKinds()
 	for _, i := range slices.Backward(s.liftings[lifting.Evidence.Source]) {
-		said := &s.events[i]
-		cameLate := said.Kind != lifting.Kind && said.Recorded.isLaterThan(lifting.Recorded)
-		if slices.Contains(kinds, said.Kind) && !cameLate && lifting.Restates(said) {
+		previous := &s.events[i]
+
+		// A blocking event that arrived after the lifting doesn't make the lifting new.
+		cameLate := previous.Kind != lifting.Kind && previous.Recorded.isLaterThan(lifting.Recorded)
+		if slices.Contains(kinds, previous.Kind) && !cameLate && lifting.Restates(previous) {
 			return i
 		}
 	}
 	return -1
 }
 
+// addFacts finds out which facts of an event are repeats, and notes the event as its source's last
+// word.
 func (s *sources) addFacts(index int) {
-	e := &s.events[index]
-	said := saidFacts{index, e.Attributes.fields()}
-	anew := said
-	if e.lacksTime() {
-		found, takenBack := s.restatedFacts(e)
+	event := &s.events[index]
+	stated := statedFacts{index, event.Attributes.fields()}
+	news := stated
+	if event.lacksTime() {
+		found, takenBack := s.restatedFacts(event)
 		s.found[index] = found
-		said.fields &^= takenBack
-		anew.fields &^= found.repeated
+
+		// The copy of a retracted fact isn't noted, so the next copy finds the retracted fact too.
+		stated.fields &^= takenBack
+		news.fields &^= found.repeated
 	}
 
-	own := sourceKey{e.Evidence.Source, e.Evidence.Reference}
-	s.facts[own] = append(s.facts[own], said)
+	own := sourceKey{event.Evidence.Source, event.Evidence.Reference}
+	s.facts[own] = append(s.facts[own], stated)
 
 	// An old order that is sent again under its reference isn't the source's newest word.
-	if all := (sourceKey{source: own.source}); own != all {
-		s.facts[all] = append(s.facts[all], anew)
+	if own.reference != "" {
+		all := sourceKey{source: own.source}
+		s.facts[all] = append(s.facts[all], news)
 	}
 }
 
-// restatedFacts returns what facts without a time repeat, and which of them repeat retracted ones.
-func (s *sources) restatedFacts(e *Event) (found *restatement, takenBack factFields) {
+// restatedFacts compares each fact of an event without a time with its source's last word.
+// takenBack has the fields that are only copies of retracted facts.
+func (s *sources) restatedFacts(event *Event) (found *restatement, takenBack factFields) {
 	found = &restatement{}
 	var takenBackLater factFields
-	for field := range e.Attributes.fields().each {
-		first, isGone, isHeard := s.originOfFact(e, field)
+	for field := range event.Attributes.fields().each {
+		first, isGone, isHeard := s.originOfFact(event, field)
 		if !isHeard {
 			found.unheard.add(field)
 		}
-		if first.at == 0 || !e.mayOmit(field) {
+		if first.at == 0 || !event.mayOmit(field) {
 			continue
 		}
 
 		found.repeated.add(field)
 		switch {
-		case first.retractedAt > e.OccurredAt:
+		case first.retractedAt > event.OccurredAt:
 			takenBackLater.add(field)
 		case first.retractedAt != 0:
 			takenBack.add(field)
@@ -181,9 +208,9 @@ func (s *sources) restatedFacts(e *Event) (found *restatement, takenBack factFie
 		}
 	}
 
-	// A retraction takes the mere copies of an event along. But an event with news that was there
-	// already, such as a second order, stands for itself, unless somebody has corrected it.
-	if hasNews := found.repeated != e.Attributes.fields(); hasNews {
+	// A retraction takes the mere copies of an event along. But an event with news that came before
+	// the retraction, such as a second order, applies by itself, unless somebody has corrected it.
+	if hasNews := found.repeated != event.Attributes.fields(); hasNews {
 		found.repeated &^= takenBackLater
 		found.weak = takenBackLater
 		return found, takenBack
@@ -193,56 +220,69 @@ func (s *sources) restatedFacts(e *Event) (found *restatement, takenBack factFie
 
 // originOfFact returns the statement that a field repeats, or the zero origin. It also reports
 // whether that statement is gone, and whether the source has said anything about the field.
-func (s *sources) originOfFact(e *Event, field factField) (first origin, isGone, isHeard bool) {
-	last := s.lastValue(e, field)
-	if last >= 0 && s.events[last].Attributes.value(field) == e.Attributes.value(field) {
+func (s *sources) originOfFact(event *Event, field factField) (first origin, isGone, isHeard bool) {
+	last := s.lastValue(event, field)
+	if last >= 0 && s.events[last].Attributes.value(field) == event.Attributes.value(field) {
 		return s.own(last), false, true
 	}
 
-	removed := s.removed(new(e.factStatement(field, e.Evidence.Reference)))
+	// The field may still repeat an earlier statement that is gone. That statement doesn't apply if
+	// the source has named another value since, or if an erasure would have removed it anyway.
+	removed := s.removed(new(event.factStatement(field, event.Evidence.Reference)))
 	isContradicted := last >= 0 && s.events[last].OccurredAt >= removed.at
 	isErased := removed.at <= s.erasedAt && removed.retractedAt == 0
-	if removed.at > e.OccurredAt || isContradicted || isErased {
+	if removed.at > event.OccurredAt || isContradicted || isErased {
 		return origin{}, false, last >= 0
 	}
 	return removed, true, true
 }
 
-// lastValue returns the index of the event in which an event's source has named a field last, or -1.
-func (s *sources) lastValue(e *Event, field factField) int {
-	for _, facts := range slices.Backward(s.facts[sourceKey{e.Evidence.Source, e.Evidence.Reference}]) {
-		said := &s.events[facts.event]
-		if !facts.fields.has(field) || !slices.Equal(said.Scope.Permissions, e.Scope.Permissions) {
+// lastValue returns the index of the event in which an event's source has named a field last, or
+// -1.
+func (s *sources) lastValue(event *Event, field factField) int {
+	key := sourceKey{event.Evidence.Source, event.Evidence.Reference}
+	for _, stated := range slices.Backward(s.facts[key]) {
+		previous := &s.events[stated.event]
+		if !stated.fields.has(field) ||
+			!slices.Equal(previous.Scope.Permissions, event.Scope.Permissions) {
 			continue
 		}
 
-		isRetracted := !isEffective(s.events, s.by, facts.event)
-		isErased := said.OccurredAt <= s.erasedAt && (field != fieldGuardian || !s.keepsGuardians)
+		isRetracted := !isEffective(s.events, s.retractedBy, stated.event)
+		outlivesErasure := field == fieldGuardian && s.keepsGuardians
+		isErased := previous.OccurredAt <= s.erasedAt && !outlivesErasure
 		switch {
 		case isErased && !isRetracted:
-		case said.Attributes.value(field) == e.Attributes.value(field):
-			return facts.event
-		case isRetracted, said.Recorded.isLaterThan(e.Recorded), e.hidesCorrector(field):
+			// An erased fact leaves no trace, unless it was retracted: see Traces.
+			continue
+		case previous.Attributes.value(field) == event.Attributes.value(field):
+			return stated.event
+		case isRetracted,
+			previous.Recorded.isLaterThan(event.Recorded),
+			event.hidesCorrector(field):
+			// The other value doesn't show that the source has changed its mind. It was a mistake,
+			// arrived after the event, or may be somebody else's.
+			continue
 		default:
-			return facts.event
+			return stated.event
 		}
 	}
 	return -1
 }
 
-// hidesCorrector reports whether another value of a field may be somebody else's correction. Without
-// a source, nobody knows who has corrected a birth date or a country.
+// hidesCorrector reports whether another value of a field may be somebody else's correction.
+// Without a source, nobody knows who has corrected a birth date or a country.
 func (e *Event) hidesCorrector(field factField) bool {
 	return e.Evidence.Source == "" && (field == fieldBirthDate || field == fieldCountry)
 }
 
-// CanBeReplaced reports whether the event may be one of the result of ReplacedBy. A guardian's
-// refusal isn't: like an opt-out, it is news each time.
+// CanBeReplaced reports whether ReplacedBy may return the event. It never returns a guardian's
+// refusal, which is news each time, like an opt-out.
 func (e *Event) CanBeReplaced() bool {
-	return e.Kind == Linked || e.Verbatim && !e.isGuardiansNo()
+	return e.Kind == Linked || (e.Verbatim && !e.isGuardiansNo())
 }
 
-// InterruptingKinds returns the kinds of the events that ReplacedBy needs for this one.
+// InterruptingKinds returns the kinds of the events that ReplacedBy needs for this event.
 func (e *Event) InterruptingKinds() []EventKind {
 	if e.Kind == Linked {
 		return []EventKind{Linked, Unlinked, Invalidated, Retracted}
@@ -250,35 +290,42 @@ func (e *Event) InterruptingKinds() []EventKind {
 	return []EventKind{AttributesSet, Erased, Retracted}
 }
 
-// ReplacedBy returns the indexes of the earlier copies of a link or of facts that have followed each
-// other without any news, the oldest first. Only the first time and the newest of such a run matter.
-// events are all of a history with the InterruptingKinds of the last of them, which is the new one.
+// ReplacedBy returns the indexes of the earlier copies of a link or of facts that have followed
+// each other without any news, the oldest first. Only the first time and the newest copy of such a
+// run matter, so a nightly list needn't let the ledger grow.
+//
+// The new event is the last of the events. Before it come all events of the history that have its
+// InterruptingKinds.
 func (c *FoldContext) ReplacedBy(events []Event) (run []int) {
-	newest := len(events) - 1
-	added := &events[newest]
+	addedIndex := len(events) - 1
+	added := &events[addedIndex]
 	s := c.statementsOf(events)
-	found := s.restatements()
+	restated := s.restatements()
 
 	for _, i := range inOrder(events) {
-		e := &events[i]
-		isRepetition := e.Kind == Linked ||
-			e.Verbatim && found[i] != nil && found[i].repeated == e.Attributes.fields()
-		isAboutOthers := e.Kind == AttributesSet && e.Attributes.fields()&added.Attributes.fields() == 0
-		if !isRepetition && !isAboutOthers {
+		event := &events[i]
+		fields := event.Attributes.fields()
+
+		// Any news ends the run, unless it is about other fields than the new event.
+		repeatsAllFacts := event.Verbatim && restated[i] != nil && restated[i].repeated == fields
+		isRepeat := event.Kind == Linked || repeatsAllFacts
+		isAboutOtherFields := event.Kind == AttributesSet && fields&added.Attributes.fields() == 0
+		if !isRepeat && !isAboutOtherFields {
 			run = nil
 		}
-		if i == newest {
+
+		if i == addedIndex {
 			return run
 		}
-		if e.isCopyOf(added) && isEffective(events, s.by, i) {
+		if event.isCopyOf(added) && isEffective(events, s.retractedBy, i) {
 			run = append(run, i)
 		}
 	}
 	return nil
 }
 
-// isCopyOf reports whether two events differ only in their times. Each login may have a reference of its
-// own, so only the ids of links are compared.
+// isCopyOf reports whether two events differ only in their times. Each login may have a reference
+// of its own, so links are compared only by their ids.
 func (e *Event) isCopyOf(other *Event) bool {
 	if e.Kind == Linked && other.Kind == Linked {
 		return slices.Equal(e.Linked, other.Linked)

@@ -7,11 +7,12 @@ import (
 )
 
 // Systems send what they know again, each night, and mostly without a date. Anna consents on Monday
-// and opts out on Tuesday. On Wednesday the CRM sends her consent again, which must not undo Tuesday.
+// and opts out on Tuesday. On Wednesday the CRM sends her consent again, which must not undo
+// Tuesday.
 //
 // One rule covers all events that may allow something. Each makes one or more statements, and a
-// statement has a key. Without a time of its own, a statement is the first one with its key, sent
-// again. It has the time of that one, and is undated or retracted if that one is.
+// statement has a key. Without a time of its own, a statement is the first statement with its key,
+// sent again. It has the time of that origin, and is undated or retracted if the origin is.
 //
 //	consent, confirmation, proof   kind, permission and reference
 //	lifting with a reference       kind and reference
@@ -20,29 +21,36 @@ import (
 //
 // A source can change its mind about the last two: see fold_sources.go.
 //
-// The first statement may be gone, after an erasure, an undo or a restore. The store then keeps keyed
-// hashes of its key and its flags, with its time: see Traces and FoldContext.Erased.
+// The first statement may be gone, after an erasure, an undo or a restore. The store then keeps
+// keyed hashes of its key and its flags, with its time: see Traces and FoldContext.Erased.
 //
 // The obvious way is to compare an event with the record while it arrives. But a record has no
-// evidence, and a later write may retract the first event, or bring an earlier one.
+// evidence, and a later write may retract the first event, or bring an earlier event.
 
 // origin is the first statement with some key.
 type origin struct {
-	at          Time
-	isUndated   bool // at is only the time of a list
-	retractedAt Time // the time of its retraction; zero for none
+	at Time
+	// isUndated is set if at is only the time of a list.
+	isUndated bool
+	// retractedAt is the time of the statement's retraction, or zero.
+	retractedAt Time
 }
 
-// lacksTime reports whether the event's time is only that of its arrival, or of its list.
+// lacksTime reports whether the event's time is only the time of its arrival, or of its list.
 func (e *Event) lacksTime() bool { return e.Stamped || e.Undated }
 
-// mayRepeat reports whether an event may repeat one with the same evidence.
+// mayRepeat reports whether an event may repeat an event with the same evidence. It adds proofs to
+// Event.MayRepeat, because the rules decide whether a proof can be a repeat.
 func (c *FoldContext) mayRepeat(e *Event) bool {
-	return e.MayRepeat() || e.Kind == EvidenceAdded && e.lacksTime() && !c.isLastRelease()
+	if e.MayRepeat() {
+		return true
+	}
+	return e.Kind == EvidenceAdded && e.lacksTime() && !c.isLastRelease()
 }
 
-// keyed returns an event that only stands for the key of a statement. No reference of a caller
-// equals its own, because those are text. The store keeps hashes of it, so the encoding is fixed.
+// keyed returns an event that only stands for the key of a statement, which is encoded in its
+// reference. The first byte is invalid in UTF-8, so no caller's reference equals it. The store
+// keeps hashes of such keys, so the encoding is fixed.
 func (e *Event) keyed(kind EventKind, numbers [2]int64, texts ...string) Event {
 	key := append(make([]byte, 0, 128), 0xff)
 	for _, number := range numbers {
@@ -60,7 +68,9 @@ func (s *Scope) text() string {
 		strings.Join(s.Channels, ",")
 }
 
-// statement returns an event with the key of one of EachForm as its evidenceKey.
+// statement returns an event whose evidenceKey is the key of this event's statement. The event has
+// to be a result of EachForm. A consent, a confirmation and a lifting with a reference are their
+// own keys.
 func (e *Event) statement() Event {
 	switch proof := &e.Evidence; {
 	case e.Kind == EvidenceAdded && proof.Reference != "":
@@ -78,31 +88,33 @@ func (e *Event) statement() Event {
 
 // flagged returns the key under which a removed statement has a flag.
 func (e *Event) flagged(flag string) Event {
-	k := e.evidenceKey()
-	return e.keyed(Retracted, [2]int64{int64(k.Kind), int64(k.Method)}, flag, k.Permission,
-		k.Reference, k.Source)
+	key := e.evidenceKey()
+	return e.keyed(Retracted, [2]int64{int64(key.Kind), int64(key.Method)}, flag, key.Permission,
+		key.Reference, key.Source)
 }
 
-// undatedFlag is the flag of a consent with the time of a list. That of a retracted statement is the
-// EventID that the retraction names, so that the retraction can still be taken back.
+// undatedFlag is the flag of a consent with the time of a list. The flag of a retracted statement
+// is the EventID that the retraction names, so that the retraction can still be taken back.
 const undatedFlag = "undated"
 
 // Removal says why an event leaves a history.
 type Removal struct {
-	IsErasure     bool // otherwise it is an undo or a restore
-	HasRetraction bool // a retraction names the event, whether or not that applies
+	// IsErasure is false for an undo or a restore.
+	IsErasure bool
+	// HasRetraction is set if a retraction names the event, whether or not that retraction applies.
+	HasRetraction bool
 }
 
-// Traces returns what FoldContext.Erased has to know of a removed event, beside its
-// RepeatableForms: the keys of its other statements, and the flags of all.
+// Traces returns the keys that FoldContext.Erased has to know of a removed event, beside its
+// RepeatableForms: the keys of its other statements, and the flags of all its statements.
 //
 // An erased fact leaves no trace unless it was retracted, because whoever has the cluster's key
 // could guess a birth date from its hash.
 func (e *Event) Traces(why Removal) (traces []Event) {
 	switch {
 	case e.Kind == EvidenceAdded, e.isBareLifting():
-		for _, form := range e.EachForm() {
-			traces = append(traces, form.statement())
+		for _, part := range e.EachForm() {
+			traces = append(traces, part.statement())
 		}
 	case e.Kind == AttributesSet && (why.HasRetraction || !why.IsErasure):
 		traces = e.factStatements()
@@ -124,15 +136,22 @@ func (e *Event) Traces(why Removal) (traces []Event) {
 type statements struct {
 	c      *FoldContext
 	events []Event
-	by     []int           // see Retractions
-	first  map[SaidKey]int // the first event with each evidence; nil if none may repeat another
-	// the effective retractions of events that are gone
+
+	// retractedBy is the result of Retractions.
+	retractedBy []int
+	// first has the index of the first event with each evidenceKey. It is nil if no event may
+	// repeat another.
+	first map[SaidKey]int
+	// ofRemoved has the effective retractions of events that are gone.
 	ofRemoved []*Event
 }
 
+// statementsOf prepares the search for origins in a history.
 func (c *FoldContext) statementsOf(events []Event) statements {
-	s := statements{c: c, events: events, by: Retractions(events)}
+	s := statements{c: c, events: events, retractedBy: Retractions(events)}
 	s.findRetractionsOfRemoved()
+
+	// Most histories have no event that needs the map.
 	for i := range events {
 		if c.mayRepeat(&events[i]) {
 			s.findFirsts()
@@ -142,111 +161,135 @@ func (c *FoldContext) statementsOf(events []Event) statements {
 	return s
 }
 
+// findRetractionsOfRemoved fills ofRemoved with the effective retractions that take out no event of
+// the history.
 func (s *statements) findRetractionsOfRemoved() {
-	if s.by == nil {
+	if s.retractedBy == nil {
 		return
 	}
+
 	hasTarget := map[int]bool{}
-	for _, retraction := range s.by {
+	for _, retraction := range s.retractedBy {
 		hasTarget[retraction] = true
 	}
 	for i := range s.events {
-		if s.events[i].Kind == Retracted && s.by[i] < 0 && !hasTarget[i] {
+		if s.events[i].Kind == Retracted && s.retractedBy[i] < 0 && !hasTarget[i] {
 			s.ofRemoved = append(s.ofRemoved, &s.events[i])
 		}
 	}
 }
 
+// findFirsts fills first with the original of each statement.
 func (s *statements) findFirsts() {
 	s.first = make(map[SaidKey]int, len(s.events))
 	add := func(i int, statement Event) {
 		key := statement.evidenceKey()
-		if first, found := s.first[key]; !found || isFirst(&s.events[i], &s.events[first]) {
+		first, found := s.first[key]
+		if !found || isBetterOriginal(&s.events[i], &s.events[first]) {
 			s.first[key] = i
 		}
 	}
 
-	// A proof also names the form of its consent. Proofs come last, so that the order of the events
-	// has no effect.
-	for _, isProof := range [...]bool{false, true} {
-		for i := range s.events {
-			e := &s.events[i]
-			if (e.Kind == EvidenceAdded) != isProof {
-				continue
+	for i := range s.events {
+		if s.events[i].Kind != EvidenceAdded {
+			for _, part := range s.events[i].RepeatableForms() {
+				add(i, part)
 			}
-			for _, form := range e.RepeatableForms() {
-				add(i, form)
-			}
-			if isProof {
-				for _, form := range e.EachForm() {
-					add(i, form.statement())
-				}
-			}
+		}
+	}
+
+	// A proof is a statement of its own, and also names the submission of its consent. Proofs come
+	// last, so that the order of the events has no effect.
+	for i := range s.events {
+		proof := &s.events[i]
+		if proof.Kind != EvidenceAdded {
+			continue
+		}
+		for _, consent := range proof.RepeatableForms() {
+			add(i, consent)
+		}
+		for _, part := range proof.EachForm() {
+			add(i, part.statement())
 		}
 	}
 }
 
-// isFirst reports whether a form applies from one event and not from another, which was the first
-// of its kind so far. Evidence may name a form before the consent itself does. But if that has a
-// time, what repeats it adds nothing to it.
-func isFirst(e, other *Event) bool {
-	isDated := func(e *Event) bool { return e.Kind == Granted && !e.IsDenial() && !e.MayRepeat() }
-	switch {
-	case isDated(e) == isDated(other):
-	case e.Kind == EvidenceAdded:
-		return false
-	case e.OccurredAt == other.OccurredAt:
-		return isDated(e)
+// isBetterOriginal reports whether an event takes the place of the original that was found so far
+// for the same statement. That is usually the case if the event is earlier.
+func isBetterOriginal(event, current *Event) bool {
+	isDatedConsent := func(e *Event) bool {
+		return e.Kind == Granted && !e.IsDenial() && !e.MayRepeat()
 	}
-	return e.OccurredAt < other.OccurredAt
+	if isDatedConsent(event) != isDatedConsent(current) {
+		// A proof may name a submission before the consent does. But a consent with a time of its
+		// own stays the original, so that its repeats add nothing to it.
+		if event.Kind == EvidenceAdded {
+			return false
+		}
+		if event.OccurredAt == current.OccurredAt {
+			return isDatedConsent(event)
+		}
+	}
+	return event.OccurredAt < current.OccurredAt
 }
 
 // own returns the origin of an event that repeats nothing.
 func (s *statements) own(index int) origin {
 	e := &s.events[index]
-	o := origin{at: e.OccurredAt, isUndated: e.Kind == Granted && e.isUndated()}
-	if index < len(s.by) && s.by[index] >= 0 {
-		o.retractedAt = s.events[s.by[index]].OccurredAt
+	own := origin{at: e.OccurredAt, isUndated: e.Kind == Granted && e.isUndated()}
+	if isRetractedAt(s.retractedBy, index) {
+		own.retractedAt = s.events[s.retractedBy[index]].OccurredAt
 	}
-	return o
+	return own
 }
 
-// originOf returns the origin of one of the forms of an event that mayRepeat another.
-func (s *statements) originOf(form *Event) origin {
-	statement := form.statement()
+// originOf returns the origin of one permission's part of an event that mayRepeat another. The
+// origin is in the history, or among the events that are gone.
+func (s *statements) originOf(part *Event) origin {
+	statement := part.statement()
 	index := s.first[statement.evidenceKey()]
-	first, inHistory := &s.events[index], s.own(index)
+	first := &s.events[index]
+	inHistory := s.own(index)
 
-	// A first copy with a time of its own applies from then, even if another id has an earlier one.
-	if first.Kind == form.Kind && !first.IsDenial() && !first.lacksTime() {
+	// A first copy with a time of its own applies from then, even if another id has an earlier
+	// copy.
+	if first.Kind == part.Kind && !first.IsDenial() && !first.lacksTime() {
 		return inHistory
 	}
+
 	removed := s.removed(&statement)
 	switch {
 	case removed.at == 0 || removed.at > inHistory.at:
 		return inHistory
 	case s.c.isLastRelease():
 		return originOfLastRelease(inHistory, removed)
+	default:
+		// A retraction of either copy applies to the statement.
+		removed.retractedAt = max(removed.retractedAt, inHistory.retractedAt)
+		return removed
 	}
-	removed.retractedAt = max(removed.retractedAt, inHistory.retractedAt)
-	return removed
 }
 
 // removed returns the origin of a statement among the events that are gone, or the zero origin.
-func (s *statements) removed(statement *Event) (o origin) {
+func (s *statements) removed(statement *Event) (first origin) {
 	if s.c.Erased == nil {
-		return o
+		return first
 	}
-	o.at = s.c.Erased(statement)
-	if o.at == 0 || s.c.isLastRelease() {
-		return o
+	first.at = s.c.Erased(statement)
+	if first.at == 0 || s.c.isLastRelease() {
+		return first
 	}
 
-	o.isUndated = statement.Kind == Granted && s.c.Erased(new(statement.flagged(undatedFlag))) == o.at
+	// The flags are keys of their own: see Traces. The flag of a later undated copy has a later
+	// time.
+	if statement.Kind == Granted {
+		first.isUndated = s.c.Erased(new(statement.flagged(undatedFlag))) == first.at
+	}
 	for _, retraction := range s.ofRemoved {
-		if s.c.Erased(new(statement.flagged(string(retraction.Retraction.Of[:])))) != 0 {
-			o.retractedAt = max(o.retractedAt, retraction.OccurredAt)
+		flag := string(retraction.Retraction.Of[:])
+		if s.c.Erased(new(statement.flagged(flag))) != 0 {
+			first.retractedAt = max(first.retractedAt, retraction.OccurredAt)
 		}
 	}
-	return o
+	return first
 }

@@ -9,8 +9,11 @@ import (
 // deletes this file: see "Correct a rule" in CONTRIBUTING.md. Where the last release only lacks a
 // step, that step is skipped if isLastRelease.
 
+// isLastRelease reports whether the context folds by the rules of the last release.
 func (c *FoldContext) isLastRelease() bool { return c.Rules == SixthRules }
 
+// isOfLastRelease reports whether the record was folded by the last release's rules, or older
+// rules.
 func (r Record) isOfLastRelease() bool { return len(r) > 0 && r.FoldedBy() <= SixthRules }
 
 // saleTimeOfLastRelease is saleTime without the bit for an assumed day.
@@ -21,55 +24,84 @@ func saleTimeOfLastRelease(e *Event) Time {
 	return min(max(e.OccurredAt&^saleDayUnknown, MinTime+1), e.OccurredAt)
 }
 
-// WithoutRepeated returns attributes that came without a date, less those that only repeat what
-// their source said last, although the record has something else by now. So a fact that somebody
-// corrected doesn't return with the next nightly list. What takes permissions away stays. before
-// has the attributes that the source set earlier, the newest first. Those with a retraction were
-// retracted.
+// WithoutRepeated returns an event with attributes that came without a date, less the attributes
+// that only repeat their source's last word, although the record has another value by now. So a
+// fact that somebody corrected doesn't return with the next nightly list. A fact that takes
+// permissions away stays.
 //
-// Today the fold decides that. The name is released, so it moves to deprecated.go with the gate.
-func (e Event) WithoutRepeated(before []Event, r Record, n *Names) Event {
-	now, sent := r.Expand(n).Attributes, e.Attributes
-	if sale := sent.LastSale; sale != nil && *sale != (Date{}) && now.LastSale != nil &&
-		sale.reaches(0, [2]byte{}) < now.LastSale.reaches(0, [2]byte{}) {
-		e.Attributes.LastSale = nil // the latest one applies, whoever was last to send it
+// before has the events in which the source set attributes earlier, the newest first. Retracted
+// events among them have a Retraction.
+//
+// By the newest rules the fold decides this: see omitOldFacts. The name is released, so it moves to
+// deprecated.go when this file is deleted.
+func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
+	recorded := r.Expand(names).Attributes
+	sent := e.Attributes
+
+	// The latest sale applies, whichever source spoke last.
+	statesSale := sent.LastSale != nil && *sent.LastSale != (Date{})
+	if statesSale && recorded.LastSale != nil &&
+		sent.LastSale.reaches(0, [2]byte{}) < recorded.LastSale.reaches(0, [2]byte{}) {
+		e.Attributes.LastSale = nil
 	}
+
 	for i := range reflect.TypeFor[Attributes]().NumField() {
-		of := func(a *Attributes) reflect.Value { return reflect.ValueOf(a).Elem().Field(i) }
+		fieldOf := func(a *Attributes) reflect.Value { return reflect.ValueOf(a).Elem().Field(i) }
 		isSame := func(a *Attributes) bool {
-			return reflect.DeepEqual(of(&sent).Interface(), of(a).Interface())
+			return reflect.DeepEqual(fieldOf(&sent).Interface(), fieldOf(a).Interface())
 		}
-		value := of(&sent).Interface()
-		last := slices.IndexFunc(before, func(h Event) bool {
-			// Without a source, nobody knows who corrected a birth date or a country.
-			mayBeOld := h.Retraction != (Retraction{}) ||
-				e.Evidence.Source == "" && (value == any(sent.BirthDate) || value == any(sent.Country))
-			return !of(&h.Attributes).IsZero() && (!mayBeOld || isSame(&h.Attributes))
+
+		// The value is mostly a pointer, so comparing it with a field of sent tells which it is.
+		value := fieldOf(&sent).Interface()
+		isCountry := value == any(sent.Country)
+		isBirthDate := value == any(sent.BirthDate)
+
+		// Another value isn't the source's last word if it was retracted. Nor is it without a
+		// source, because nobody knows who corrected a birth date or a country.
+		hidesCorrector := e.Evidence.Source == "" && (isBirthDate || isCountry)
+		last := slices.IndexFunc(before, func(previous Event) bool {
+			needsSameValue := hidesCorrector || previous.Retraction != (Retraction{})
+			isNamed := !fieldOf(&previous.Attributes).IsZero()
+			return isNamed && (!needsSameValue || isSame(&previous.Attributes))
 		})
-		// An erasure has removed what was said before. A country's law may be stricter.
-		mayBeErased := last < 0 && r.ErasedAt() != 0 && value != any(sent.Country) &&
-			!of(&sent).IsZero() && !of(&now).IsZero()
-		if !mayBeErased && (last < 0 || !isSame(&before[last].Attributes)) || isSame(&now) {
-			continue
-		}
-		limits := false
-		switch value := value.(type) {
-		case *bool: // a law may allow more for firms, or for others
-			limits = !*value && value != sent.Business
-		case *Date: // born later means younger, and an unknown birth date means an adult
-			limits = value == sent.BirthDate && (now.BirthDate == nil ||
-				value.reaches(adultAge, [2]byte{}) > now.BirthDate.reaches(adultAge, [2]byte{}))
-		case Relationship:
-			limits = value != RelationshipCustomer
-		}
-		if !limits {
-			of(&e.Attributes).SetZero()
+		isRepeat := last >= 0 && isSame(&before[last].Attributes)
+
+		// An erasure may have removed the source's last word. A country applies anyway, because its
+		// law may be stricter.
+		overwrites := !fieldOf(&sent).IsZero() && !fieldOf(&recorded).IsZero()
+		mayBeErased := last < 0 && r.ErasedAt() != 0 && !isCountry && overwrites
+
+		isOld := isRepeat || mayBeErased
+		if isOld && !isSame(&recorded) && !limitsInLastRelease(value, &sent, &recorded) {
+			fieldOf(&e.Attributes).SetZero()
 		}
 	}
 	return e
 }
 
-// originOfLastRelease chooses between the origins of a form. A removed one had no flags.
+// limitsInLastRelease is Attributes.limits for the value of one field of sent.
+func limitsInLastRelease(value any, sent, recorded *Attributes) bool {
+	switch value := value.(type) {
+	case *bool:
+		// "No" limits, except for Business: a law may allow more for firms, or for other people.
+		return !*value && value != sent.Business
+	case *Date:
+		if value != sent.BirthDate {
+			return false
+		}
+
+		// Born later means younger, and an unknown birth date means an adult.
+		return recorded.BirthDate == nil ||
+			value.reaches(adultAge, [2]byte{}) > recorded.BirthDate.reaches(adultAge, [2]byte{})
+	case Relationship:
+		return value != RelationshipCustomer
+	default:
+		return false
+	}
+}
+
+// originOfLastRelease chooses the earlier of a statement's two origins. In the last release, a
+// removed statement has no flags.
 func originOfLastRelease(inHistory, removed origin) origin {
 	if removed.at < inHistory.at {
 		return origin{at: removed.at}

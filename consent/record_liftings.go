@@ -5,17 +5,22 @@ import (
 	"slices"
 )
 
-// A lifting applies to the opt-outs of the id that has it, wherever these are shared. It also applies to
-// older opt-outs that its own id gets from others. This file keeps both true when records are merged.
+// A lifting is an event that ends a blocking event. It applies to the opt-outs of the id that has
+// it, wherever these are shared. It also applies to older opt-outs that its own id gets from other
+// ids. This file keeps both true when records are merged.
 
-// A record has the first times of the liftings with a reference, as it has those of forms. The number of
-// such a fact has a hash of kind and reference, and whether the lifting came without a time.
+// A record has the first times of the liftings with a reference, as it has the times of
+// submissions. The number of such a fact under factSubject has a hash of kind and reference.
 const (
-	liftingFacts     = formFacts >> 1 // up to formFacts
+	// liftingFacts is the first of these numbers. The range ends at formFacts.
+	liftingFacts = formFacts >> 1
+	// liftingLacksTime is the bit of a lifting without a time of its own. The hash is below it.
 	liftingLacksTime = liftingFacts >> 1
-	maxLiftings      = 16 // Of more, the oldest are forgotten.
+	// maxLiftings is the number of such facts in a record. Beyond it, the oldest are forgotten.
+	maxLiftings = 16
 )
 
+// liftings returns the facts with the first times of liftings.
 func (r Record) liftings() []uint64 {
 	return r.factsFrom(factKey(factSubject, liftingFacts), factKey(factSubject, formFacts))
 }
@@ -28,7 +33,8 @@ func (r Record) HasLiftings() bool {
 	})
 }
 
-// isLifting reports whether a fact is the time of an event that may lift what linked ids share.
+// isLifting reports whether a fact is the time of an event that may lift a blocking event which
+// linked ids share.
 func isLifting(kind factKind, id NameID) bool {
 	if kind == factSubject {
 		return id == lastUnsuppressed || id == lastUnrestricted
@@ -36,43 +42,47 @@ func isLifting(kind factKind, id NameID) bool {
 	return factEvents[kind] == ObjectionLifted || factEvents[kind] == GroundsRecorded
 }
 
-// keepLifting makes sure that the record knows the reference of a lifting. It may be retracted.
-func (f *foldState) keepLifting(e *Event) {
-	isShared := e.Kind.rule().endsDenial && e.Kind != Deliverable
-	if !isShared || e.Evidence.Reference == "" || f.c.isLastRelease() {
+// keepLifting makes sure that the record knows the reference of a lifting, even of a retracted one.
+func (f *foldState) keepLifting(event *Event) {
+	// A bounce concerns one id, and so does its end.
+	isShared := event.Kind.rule().endsDenial && event.Kind != Deliverable
+	if !isShared || event.Evidence.Reference == "" || f.c.isLastRelease() {
 		return
 	}
 
-	id := liftingFacts | (NameID(newMark(e)&markHash)+NameID(e.Kind)<<7)%liftingLacksTime
-	if e.lacksTime() {
+	// The kind is mixed in, because liftings of two kinds may have one reference.
+	hash := NameID(newMark(event)&markHash) + NameID(event.Kind)<<7
+	id := liftingFacts | hash%liftingLacksTime
+	if event.lacksTime() {
 		id |= liftingLacksTime
 	}
-	f.rememberLifting(id, e.OccurredAt)
+	f.rememberLifting(id, event.OccurredAt)
 }
 
+// rememberLifting keeps the first time of a lifting under its number.
 func (f *foldState) rememberLifting(id NameID, at Time) {
 	f.set(factSubject, id, uint64(earlier(f.record.subjectTime(id), at)))
 
 	if known := f.record.liftings(); len(known) > maxLiftings {
-		oldest := slices.MinFunc(known, func(a, b uint64) int {
-			return cmp.Compare(a&uint64(MaxTime), b&uint64(MaxTime))
-		})
-		f.dropFacts(func(kind factKind, id NameID, at Time) bool {
-			return factKey(kind, id)|uint64(at) == oldest
-		})
+		f.dropWord(oldestFact(known))
 	}
 }
 
-// withLiftingsDatedBy returns the record with the copies of another id's liftings at their first time.
-// The store does that from the histories for linked ids. This is for the further ids of a check.
+// withLiftingsDatedBy returns the record with the copies of another id's liftings at their first
+// time, so that a copy lifts no opt-out that came in between. For linked ids, the store does that
+// from the histories. This method is for the further ids of a check.
 func (r Record) withLiftingsDatedBy(other Record) Record {
 	for _, word := range r.liftings() {
 		_, id, arrived := factOf(word)
+
+		// The original may have had a time of its own, or not.
 		first := earlier(other.subjectTime(id), other.subjectTime(id&^liftingLacksTime))
-		if id&liftingLacksTime == 0 || first == 0 || first >= Time(arrived) {
+		isCopy := id&liftingLacksTime != 0 && first != 0 && first < Time(arrived)
+		if !isCopy {
 			continue
 		}
 
+		// The marks that the copy has set are known only by their time.
 		r = slices.Clone(r)
 		facts := r.facts()
 		for i := range facts {
@@ -87,24 +97,33 @@ func (r Record) withLiftingsDatedBy(other Record) Record {
 // hasOpenOptOut reports whether a lifting at a time could take back something that the record still
 // has: an opt-out, or the dates of a consent.
 func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
-	return r.hasOpenObjection(before, t) || slices.ContainsFunc(r.facts(), func(word uint64) bool {
+	if r.hasOpenObjection(before, t) {
+		return true
+	}
+
+	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
 		switch event := factEvents[kind]; {
 		case kind.isTerm(), kind == factEnded:
+			// The value is a start or an end, and doesn't say when the person set it.
 			return true
 		case Time(at) >= before:
 			return false
 		case event == Withdrawn, event == Refused:
+			// An opt-out from everything is taken as open, whatever was lifted since.
+			if id == 0 {
+				return true
+			}
 			purpose, _ := t.parts(id)
-			return id == 0 || r.lastLifted(MarkKind(kind), ScopeID{id, cmp.Or(purpose, id)}) <= Time(at)
+			return r.lastLifted(MarkKind(kind), ScopeID{id, cmp.Or(purpose, id)}) <= Time(at)
 		default:
-			return event == Erased || kind == factSubject && id == otherErased
+			return event == Erased || (kind == factSubject && id == otherErased)
 		}
 	})
 }
 
-// hasOpenObjection reports whether the record has an objection from before a time that isn't lifted as a
-// whole. Other ids get all of it, whether or not there is a withdrawal too.
+// hasOpenObjection reports whether the record has an objection from before a time that isn't lifted
+// as a whole. Other ids get all of that objection, whether or not there is a withdrawal too.
 func (r Record) hasOpenObjection(before Time, t *Tenant) bool {
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
@@ -113,22 +132,26 @@ func (r Record) hasOpenObjection(before Time, t *Tenant) bool {
 	})
 }
 
-// returnLiftings removes the liftings that may have come from other ids.
+// returnLiftings removes the liftings that may have come from other ids. The record has only the
+// time of the first such lifting, so the id's own later liftings go too. That can only deny.
 func (f *foldState) returnLiftings() {
 	first := f.record.subjectTime(firstBorrowed)
 	if first == 0 {
 		return
 	}
+
 	f.dropFacts(func(kind factKind, id NameID, at Time) bool {
-		return factEvents[kind] == ObjectionLifted && at >= first ||
-			kind == factSubject && id == firstBorrowed
+		mayBeBorrowed := factEvents[kind] == ObjectionLifted && at >= first
+		return mayBeBorrowed || (kind == factSubject && id == firstBorrowed)
 	})
 }
 
-// borrowLiftings adds the liftings of an id whose withdrawals or refusals were added. Anna unsubscribes
-// under her address, and takes that back. Her consents have ended under all ids, but mail to existing
-// customers is allowed again. A lifting is left out if it would lift anything else.
+// borrowLiftings adds the liftings of an id whose withdrawals or refusals were added. Anna
+// unsubscribes under her address, and takes that back. Her consents have ended under all ids, but
+// mail to existing customers is allowed again. own is this id's record before the merge.
 func (m *denialMerger) borrowLiftings(own, other Record) {
+	// Withdrawals and refusals are the first two kinds of fact. An erasure is a withdrawal here,
+	// too, and a borrowed lifting must not lift it.
 	withdrawals := other.factsFrom(0, factKey(factKind(MarkInvalidated), 0))
 	isErased := other.ErasedAt() != 0 || other.subjectTime(otherErased) != 0
 	if len(withdrawals) == 0 || isErased || m.c.isLastRelease() {
@@ -137,12 +160,20 @@ func (m *denialMerger) borrowLiftings(own, other Record) {
 
 	for _, word := range other.facts() {
 		kind, id, at := factOf(word)
-		isNewer := factEvents[kind] == ObjectionLifted && id != 0 && at > m.record.fact(kind, id)
-		if !isNewer || !m.fits(1) || own.hasOpenOptOut(Time(at), m.t) ||
-			other.hasOpenObjection(Time(at), m.t) {
+		isScopedLifting := factEvents[kind] == ObjectionLifted && id != 0
+		if !isScopedLifting || at <= m.record.fact(kind, id) || !m.fits(1) {
 			continue
 		}
+
+		// A lifting is left out if it would lift anything else: an opt-out of this id, or a part of
+		// an objection that this id gets as a whole.
+		liftedAt := Time(at)
+		if own.hasOpenOptOut(liftedAt, m.t) || other.hasOpenObjection(liftedAt, m.t) {
+			continue
+		}
+
 		m.set(kind, id, at)
-		m.set(factSubject, firstBorrowed, uint64(earlier(m.record.subjectTime(firstBorrowed), Time(at))))
+		first := earlier(m.record.subjectTime(firstBorrowed), liftedAt)
+		m.set(factSubject, firstBorrowed, uint64(first))
 	}
 }

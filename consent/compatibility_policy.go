@@ -1,0 +1,246 @@
+package consent
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// DowngradedPolicy is a policy for a sidecar, or a cache in a program, that knows only older rules.
+type DowngradedPolicy struct {
+	// Document is empty if those rules can't express any of the policy.
+	Document []byte
+	// denied has the purposes whose settings those rules can't express.
+	denied map[string]bool
+}
+
+// Denies reports whether the older rules can't express the settings of a permission. Such a
+// permission has to be bound to a number under which no consent is ever recorded, so that nothing
+// allows it.
+func (d *DowngradedPolicy) Denies(permission string) bool {
+	purpose, _ := SplitPermission(permission)
+	return d.denied[purpose]
+}
+
+// Downgrade returns a policy, given its document, for a reader that knows only some rules. It
+// denies the purposes with keys that the reader doesn't know. If the reader still can't parse the
+// result, it denies all purposes.
+func (p *Policy) Downgrade(document []byte, reader Rules) DowngradedPolicy {
+	// Each attempt gives up more of the document than the attempt before.
+	if _, err := ParsePolicyBy(document, reader); err == nil {
+		return DowngradedPolicy{Document: document}
+	}
+
+	document = withoutNotes(document, reader)
+	_, err := ParsePolicyBy(document, reader)
+	if err == nil {
+		return DowngradedPolicy{Document: document}
+	}
+
+	if policyErr, ok := errors.AsType[*PolicyError](err); ok {
+		denied := p.inexpressiblePurposes(policyErr.Faults, reader)
+		reduced := p.denyPurposes(document, denied, reader)
+		if _, err := ParsePolicyBy(reduced, reader); err == nil {
+			return DowngradedPolicy{reduced, denied}
+		}
+	}
+
+	bare, denied := p.denyAll()
+	if _, err := ParsePolicyBy(bare, reader); err != nil {
+		return DowngradedPolicy{}
+	}
+	return DowngradedPolicy{bare, denied}
+}
+
+// inexpressiblePurposes returns the purposes that a reader has to deny, given the faults that its
+// rules find in the document.
+func (p *Policy) inexpressiblePurposes(faults []Fault, reader Rules) map[string]bool {
+	denied := map[string]bool{}
+	for i := range p.Permissions {
+		permission := &p.Permissions[i]
+
+		// A name may have a dot, so the fault of a purpose with a longer name may match too.
+		path := "purposes." + permission.Purpose
+		isInPurpose := func(f Fault) bool {
+			return f.Path == path || strings.HasPrefix(f.Path, path+".")
+		}
+
+		// The policy's own lines of marketing law decide about the bases other than consent. A
+		// reader that doesn't get these lines could allow too much.
+		needsOwnLaw := permission.MarketingLaw != nil &&
+			!slices.Equal(permission.Bases, []Basis{BasisConsent})
+		lacksOwnLaw := needsOwnLaw && reader < topKeys[marketingKey]
+
+		if lacksOwnLaw || slices.ContainsFunc(faults, isInPurpose) {
+			denied[permission.Purpose] = true
+		}
+	}
+	return denied
+}
+
+// denyPurposes returns a document in which some purposes keep nothing but their names and channels.
+// It also removes the top keys that the reader doesn't know.
+func (p *Policy) denyPurposes(document []byte, denied map[string]bool, reader Rules) []byte {
+	return editYAML(document, func(root *yaml.Node) bool {
+		removeUnknownKeys(root, topKeys, reader)
+
+		for name, plain := range p.consentOnly(denied) {
+			purpose := valueOf(valueOf(root, "purposes"), name)
+			if purpose == nil || purpose.Encode(plain) != nil {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// topKeys are the keys at the top of a document that later rules added.
+var topKeys = map[string]Rules{"tcf": SecondRules, marketingKey: ThirdRules}
+
+// noteKeys are the keys that no decision depends on, with the rules that added them.
+var noteKeys = map[string]Rules{
+	"title": ThirdRules, "public_description": ThirdRules, "ask_again_after": ThirdRules,
+	"keep_proof_for": ThirdRules, "recipients": FifthRules, "storage_period": FifthRules,
+	"origin": FifthRules, "controller": SixthRules,
+}
+
+// withoutNotes returns a document without the noteKeys and the texts of notices that a reader
+// doesn't know. It also replaces the ages of consent that the reader can't parse.
+func withoutNotes(document []byte, reader Rules) []byte {
+	return editYAML(document, func(root *yaml.Node) bool {
+		// Settings may be at the top, in a purpose, or in a channel of a purpose.
+		levels := []*yaml.Node{root}
+		for _, purpose := range valuesOf(valueOf(root, "purposes")) {
+			levels = append(levels, purpose)
+			levels = append(levels, valuesOf(valueOf(purpose, "channels"))...)
+		}
+
+		for _, settings := range levels {
+			removeUnknownKeys(settings, noteKeys, reader)
+			if notice := valueOf(settings, "notice"); notice != nil && reader < SixthRules {
+				removeKey(notice, "texts")
+			}
+			if ages := valueOf(settings, "age_of_consent"); ages != nil && reader < FifthRules {
+				replaceDatedAges(ages)
+			}
+		}
+		return true
+	})
+}
+
+// replaceDatedAges replaces each age of consent that changes with a date by the highest possible
+// age, which allows least. The node is the value of age_of_consent.
+func replaceDatedAges(ages *yaml.Node) {
+	candidates := append(valuesOf(valueOf(ages, "by_country")), valueOf(ages, "default"), ages)
+	for _, age := range candidates {
+		if age != nil && isDated(age) {
+			*age = yaml.Node{Kind: yaml.ScalarNode, Value: strconv.Itoa(adultAge)}
+		}
+	}
+}
+
+// plainPurpose is a purpose in a document, without any settings.
+type plainPurpose struct {
+	Bases    []string
+	Channels map[string]struct{} `yaml:",omitempty"`
+}
+
+// consentOnly returns some purposes, by name, with consent as the only basis.
+func (p *Policy) consentOnly(purposes map[string]bool) map[string]plainPurpose {
+	plain := map[string]plainPurpose{}
+	for i := range p.Permissions {
+		purpose, channel := p.Permissions[i].Purpose, p.Permissions[i].Channel
+		if !purposes[purpose] {
+			continue
+		}
+
+		if _, found := plain[purpose]; !found {
+			plain[purpose] = plainPurpose{[]string{"consent"}, map[string]struct{}{}}
+		}
+		if channel != "" {
+			plain[purpose].Channels[channel] = struct{}{}
+		}
+	}
+	return plain
+}
+
+// denyAll returns a document that declares the same permissions without their settings, and all of
+// their purposes as denied.
+func (p *Policy) denyAll() (document []byte, denied map[string]bool) {
+	denied = map[string]bool{}
+	ownChannels := map[string]string{}
+	for i := range p.Permissions {
+		permission := &p.Permissions[i]
+		denied[permission.Purpose] = true
+
+		// A channel of the tenant's own needs some kind. Nothing is allowed, so any kind does.
+		if _, isStandard := ParseKind(permission.Channel); permission.Channel != "" && !isStandard {
+			ownChannels[permission.Channel] = KindPost.String()
+		}
+	}
+
+	root := map[string]any{"keep_case": p.KeepCase, "purposes": p.consentOnly(denied)}
+	if len(ownChannels) > 0 {
+		root["channels"] = ownChannels
+	}
+
+	// Marshal can't fail for these types.
+	document, _ = yaml.Marshal(root)
+	return document, denied
+}
+
+// editYAML returns a document after a change of its top mapping. It returns the document as it was
+// if that isn't valid YAML, or if edit returns false.
+func editYAML(document []byte, edit func(root *yaml.Node) bool) []byte {
+	var parsed yaml.Node
+	if err := yaml.Unmarshal(document, &parsed); err != nil || len(parsed.Content) != 1 {
+		return document
+	}
+	if !edit(parsed.Content[0]) {
+		return document
+	}
+
+	edited, err := yaml.Marshal(&parsed)
+	if err != nil {
+		return document
+	}
+	return edited
+}
+
+// valuesOf returns the values of a mapping, which may be nil. In its Content, keys and values
+// alternate.
+func valuesOf(mapping *yaml.Node) (values []*yaml.Node) {
+	for i := 1; mapping != nil && i < len(mapping.Content); i += 2 {
+		values = append(values, mapping.Content[i])
+	}
+	return values
+}
+
+// valueOf returns the value of a key, or nil. The mapping may be nil.
+func valueOf(mapping *yaml.Node, key string) *yaml.Node {
+	for i := 0; mapping != nil && i+1 < len(mapping.Content); i += 2 {
+		if mapping.Content[i].Value == key {
+			return mapping.Content[i+1]
+		}
+	}
+	return nil
+}
+
+// removeKey removes a key and its value from a mapping, if the mapping has the key.
+func removeKey(mapping *yaml.Node, key string) {
+	if i := slices.Index(mapping.Content, valueOf(mapping, key)); i > 0 {
+		mapping.Content = slices.Delete(mapping.Content, i-1, i+1)
+	}
+}
+
+// removeUnknownKeys removes the keys from a mapping that were added after the reader's rules.
+func removeUnknownKeys(mapping *yaml.Node, addedBy map[string]Rules, reader Rules) {
+	for key, since := range addedBy {
+		if since > reader {
+			removeKey(mapping, key)
+		}
+	}
+}

@@ -1,0 +1,308 @@
+package consent
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A copy is a consent without a time of its own whose reference another id of the person had
+// earlier. WithDenialsOf gives it the time of that original: see record_submissions.go.
+
+// formBefore finds the original of a copy that arrived at a time under another id. It returns the
+// time from which the copy applies, or zero if the record has no original.
+//
+// The original is the latest grant of the submission until then, and index is its index. If the
+// permission has no such grant, the time is the first time of the submission, and index is -1.
+func (r Record) formBefore(permission NameID, hash formMark, arrived Time) (at Time, index int) {
+	for i, end := r.grantsOf(permission); i < end; i++ {
+		if g := r.grant(i); g.at <= arrived && r.isOfSubmission(g, hash) {
+			at, index = g.at, i
+		}
+	}
+	if at != 0 {
+		return at, index
+	}
+
+	submissions := r.forms()
+	oldest := MaxTime
+	for _, word := range submissions {
+		known, knownAt := submissionOf(word)
+		if hash.isSameForm(known) {
+			at = earlier(at, knownAt)
+		}
+		oldest = min(oldest, knownAt)
+	}
+
+	// The record may have forgotten the original, which then was no newer than any that it kept.
+	if at == 0 && len(submissions) >= maxForms {
+		at = oldest
+	}
+	if at > arrived {
+		return 0, -1
+	}
+	return at, -1
+}
+
+// isOfSubmission reports whether a grant belongs to the submission with a hash. A confirmed grant
+// may have the hash of any fact with its time: see markOf.
+func (r Record) isOfSubmission(g grant, hash formMark) bool {
+	if g.confirmedAt == 0 {
+		return g.mark.isSameForm(hash)
+	}
+
+	for _, word := range r.forms() {
+		if known, at := submissionOf(word); at == g.at && hash.isSameForm(known) {
+			return true
+		}
+	}
+	return false
+}
+
+// originalIn returns the result of the other id's formBefore for the grant at an index. The time is
+// zero unless the grant is the copy of an older submission.
+func (r Record) originalIn(other Record, i int) (at Time, index int) {
+	g := r.grant(i)
+	hash := r.markOf(g)
+	hasOwnTime := hash&markStamped == 0
+	hasReference := hash&markHash != 0
+	if hasOwnTime || !hasReference {
+		return 0, -1
+	}
+
+	at, index = other.formBefore(g.permission, hash, g.at)
+	if at == g.at {
+		return 0, index
+	}
+	return at, index
+}
+
+// hasCopyOf reports whether the record has a copy of one of the other id's submissions.
+func (r Record) hasCopyOf(other Record) bool {
+	if len(other) <= headerWords {
+		return false
+	}
+
+	for i := range r.grantCount() {
+		if at, _ := r.originalIn(other, i); at != 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// hasSameOriginals reports whether both records would give the same times, dates and uses to the
+// copies under another id of the person.
+func (r Record) hasSameOriginals(other Record) bool {
+	grants := func(r Record) []uint64 { return r[min(len(r), headerWords) : len(r)-len(r.facts())] }
+	return slices.Equal(grants(r), grants(other)) &&
+		slices.Equal(r.forms(), other.forms()) &&
+		slices.Equal(r.termFacts(), other.termFacts()) &&
+		r.hasUsesOf(other)
+}
+
+// termFacts returns the facts with the start and end dates of all grants.
+func (r Record) termFacts() []uint64 {
+	return r.factsFrom(factKey(factValidFrom, 0), factKey(factAttributes, 0))
+}
+
+// backdateCopies gives the copies of the other id's submissions the time, the confirmation and the
+// dates that they have there.
+func (m *denialMerger) backdateCopies(other Record) {
+	// The loop runs backwards, so that a removal doesn't move the grants that are still to come.
+	for end := m.record.grantCount(); end > 0; {
+		id := m.record.grant(end - 1).permission
+		first, _ := m.record.grantsOf(id)
+
+		hasFacts := len(m.record.facts()) > 0 || len(other.facts()) > 0
+		if end-first == 1 && !hasFacts {
+			m.backdatePlainCopy(first, other)
+		} else {
+			m.backdateCopiesOf(id, other)
+		}
+		end = first
+	}
+}
+
+// backdatePlainCopy is the short way for most people: the grant at the index is its permission's
+// only grant, and neither record has a fact. So there are no dates, and the original is a grant.
+func (m *denialMerger) backdatePlainCopy(i int, other Record) {
+	at, index := m.record.originalIn(other, i)
+	if at == 0 {
+		return
+	}
+
+	g := m.record.grant(i)
+	g.at = at
+	g.notice = min(g.notice, other.grant(index).notice)
+	offset := headerWords + grantWords*i
+	m.record[offset], m.record[offset+1] = g.words()
+}
+
+// backdateCopiesOf backdates the copies among the grants of one permission. That may change the
+// order of the grants, which must not widen the dates of any of them.
+func (m *denialMerger) backdateCopiesOf(id NameID, other Record) {
+	var space, otherSpace grantBuffer
+	before := m.record.limitedGrants(space[:0], id)
+	first, _ := m.record.grantsOf(id)
+	otherGrants := other.limitedGrants(otherSpace[:0], id)
+	otherFirst, _ := other.grantsOf(id)
+
+	var copies, rest []limitedGrant
+	for i, g := range before {
+		at, index := m.record.originalIn(other, first+i)
+		if at == 0 {
+			rest = append(rest, g)
+			continue
+		}
+
+		var fromOriginal []limitedGrant
+		if index >= 0 {
+			fromOriginal = otherGrants[index-otherFirst:]
+		}
+		backdated := m.backdate(g, at, other, fromOriginal)
+
+		// The dates of the first consent may rule out other bases. So a copy that becomes the first
+		// takes the dates of all consents.
+		passesCopies := limitOvertaken(copies, g, backdated.at)
+		passesRest := limitOvertaken(rest, g, backdated.at)
+		if i > 0 && passesCopies && passesRest {
+			for _, old := range before {
+				backdated.limit(old.validFrom, old.expiresAt)
+			}
+		}
+		copies = append(copies, backdated)
+	}
+	if len(copies) == 0 {
+		return
+	}
+
+	// At equal times the copies come first, so that the dates of this id's own consents apply.
+	list := slices.Concat(copies, rest)
+	slices.SortStableFunc(list, func(a, b limitedGrant) int { return cmp.Compare(a.at, b.at) })
+	limitEarlier(list, false)
+	moveUses(list, before)
+	m.setGrants(id, joinEqualGrants(list))
+}
+
+// limitOvertaken narrows the grants that a copy moves in front of, when it gets an earlier time.
+// The copy has limited them as the later consent, and they stay limited. limitOvertaken reports
+// whether the copy moves in front of all grants in the list.
+func limitOvertaken(list []limitedGrant, copied limitedGrant, at Time) (overtakesAll bool) {
+	overtakesAll = true
+	for i := range list {
+		if list[i].at >= at {
+			list[i].limit(copied.validFrom, copied.expiresAt)
+		} else {
+			overtakesAll = false
+		}
+	}
+	return overtakesAll
+}
+
+// joinEqualGrants joins neighbours that differ at most in the hash of their reference, as a
+// submission and its backdated copy do. A valid record has no such pair.
+func joinEqualGrants(list []limitedGrant) []limitedGrant {
+	for i := len(list) - 1; i > 0; i-- {
+		kept, next := &list[i-1], list[i]
+		next.mark = kept.mark
+		if kept.grant != next.grant {
+			continue
+		}
+
+		kept.limit(next.validFrom, next.expiresAt)
+		kept.addUses(next)
+		kept.ended = kept.ended || next.ended
+		list = slices.Delete(list, i, i+1)
+	}
+	return list
+}
+
+// backdate returns a copy as of the time of its original. fromOriginal has the other id's grants of
+// the permission from the original on. It is empty if the original is no longer a grant there.
+func (m *denialMerger) backdate(
+	copied limitedGrant, at Time, other Record, fromOriginal []limitedGrant,
+) limitedGrant {
+	id := copied.permission
+	purpose, channel := m.t.parts(id)
+	arrived := copied.at
+
+	// An invalid submission that left other consents in force has a mark without a time: see
+	// invalidate. So any submission that is no longer a grant may be the invalid one.
+	invalidatedAt := other.mark(MarkInvalidated, id, purpose, channel)
+	isInvalid := at <= invalidatedAt || (invalidatedAt != 0 && len(fromOriginal) == 0)
+
+	// A lifted objection takes back the dates of earlier consents, but not dates that were sent
+	// after it. So a copy with dates stays after the lifting, unless an opt-out ends its original.
+	liftedAt := m.record.lastLifted(MarkWithdrawn, ScopeID{id, purpose})
+	hasDates := copied.validFrom != 0 || copied.expiresAt != 0
+	if hasDates && liftedAt > at && m.endedAt(id) < at {
+		at = min(arrived, liftedAt+1)
+	}
+
+	// A guardian's authorisation from before the copy arrived doesn't apply to it.
+	if until := Time(m.record.fact(factAuthorised, 0)); at <= until && until < arrived {
+		m.set(factAuthorised, 0, uint64(max(at-1, MinTime)))
+	}
+
+	// The hash of a confirmed grant is found by the grant's time, so its fact moves along.
+	if copied.confirmedAt != 0 {
+		m.rememberSubmission(m.record.markOf(copied.grant), at)
+	}
+	copied.at = at
+	if len(fromOriginal) > 0 {
+		copied.limitToOriginal(fromOriginal)
+	}
+
+	switch {
+	case isInvalid && m.c.isLastRelease():
+		// The last release lets an invalid copy expire at once.
+		copied.limit(0, at)
+	case isInvalid:
+		m.invalid = append(m.invalid, submissionKey{permission: id, at: at})
+	}
+	return copied
+}
+
+// limitToOriginal gives a backdated copy no newer notice and no wider dates than its original has,
+// and the time of the original's confirmation. The original is the first grant in the list.
+func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
+	original := &fromOriginal[0]
+	g.notice = min(g.notice, original.notice)
+	if g.confirmedAt != 0 && original.confirmedAt != 0 {
+		g.confirmedAt = max(g.at, original.confirmedAt)
+	}
+
+	// The later consents define how long the original lasts, too. An unconfirmed consent doesn't
+	// limit a confirmed original: see limitEarlier.
+	for _, later := range fromOriginal {
+		if later.confirmedAt != 0 || original.confirmedAt == 0 {
+			g.limit(later.validFrom, later.expiresAt)
+		}
+	}
+}
+
+// dropInvalidCopies removes the copies of submissions that are invalid under the other id.
+func (m *denialMerger) dropInvalidCopies() {
+	if len(m.invalid) == 0 {
+		return
+	}
+	m.dropGrants(asInvalid, func(g limitedGrant) bool {
+		return slices.Contains(m.invalid, submissionKey{permission: g.permission, at: g.at})
+	})
+}
+
+// moveUses counts the uses again after some grants got earlier times. The uses keep their times, so
+// the uses after an old grant go to the last grant in the list that isn't later than that grant.
+func moveUses(list, before []limitedGrant) {
+	for i := range list {
+		list[i].uses = 0
+	}
+
+	for _, old := range before {
+		i := len(list) - 1
+		for i > 0 && list[i].at > old.at {
+			i--
+		}
+		list[i].addUses(old)
+	}
+}

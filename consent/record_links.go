@@ -1,0 +1,119 @@
+package consent
+
+import "slices"
+
+// LinkedAt returns the time since which the id is linked with other ids, or zero.
+func (r Record) LinkedAt() Time { return r.subjectTime(lastLinked) }
+
+// subjectTime returns one of the times under factSubject, or zero.
+func (r Record) subjectTime(id NameID) Time {
+	// Facts are sorted, and most records end before these times. That saves the search.
+	if facts := r.facts(); len(facts) == 0 || facts[len(facts)-1] < factKey(factSubject, id) {
+		return 0
+	}
+	return Time(r.fact(factSubject, id))
+}
+
+// HasLinks reports whether the id is linked, or still shares blocking events with former links.
+func (r Record) HasLinks() bool { return r.LinkedAt() != 0 || r.subjectTime(lastUnlinked) != 0 }
+
+// GivenUpAt returns the time since which the id belongs to somebody else, or zero.
+func (r Record) GivenUpAt() Time { return r.subjectTime(lastGivenUp) }
+
+// LinkPeriod has the links of an id between two events that ended all of them.
+type LinkPeriod struct {
+	// Sets has the ids of each link.
+	Sets [][]Pseudonym
+	// Until is the time up to which the ids share blocking events. It is MaxTime for the current
+	// links, and zero if they share nothing any more.
+	Until Time
+}
+
+// Has reports whether the period has a link of exactly these ids.
+func (p LinkPeriod) Has(ids []Pseudonym) bool {
+	return slices.ContainsFunc(p.Sets, func(set []Pseudonym) bool { return slices.Equal(set, ids) })
+}
+
+// keepsPastShared reports whether an unlink leaves the earlier blocking events shared. The length
+// of an unlink's Linked field is a flag:
+//
+//   - With 2, the id leaves its group, which still shares the earlier blocking events.
+//   - With 1, the id leaves its group, and shares nothing any more.
+//   - With 0, as by the oldest rules, the links also end for the other ids in them.
+func (e *Event) keepsPastShared() bool { return len(e.Linked) > 1 }
+
+// LinkPeriods returns the links in a history that aren't retracted, given the id's own record. The
+// current links come first. Then come the links that each Unlinked has ended, the newest first.
+func (r Record) LinkPeriods(history []Event) []LinkPeriod {
+	periods := []LinkPeriod{{Until: MaxTime}}
+	retractedBy := Retractions(history)
+
+	for _, i := range inOrder(history) {
+		if !isEffective(history, retractedBy, i) {
+			continue
+		}
+		event := &history[i]
+		current := &periods[0]
+
+		switch event.Kind {
+		case Linked:
+			current.Sets = append(current.Sets, event.Linked)
+		case Unlinked:
+			// If the id has passed to another person, the former owner keeps their opt-outs.
+			isShared := event.keepsPastShared() || event.OccurredAt <= r.GivenUpAt()
+			if !isShared && len(event.Linked) == 0 {
+				current.Sets = nil
+				continue
+			}
+
+			// The period stays even if it shares nothing, because its links connect other ids.
+			current.Until = 0
+			if isShared {
+				current.Until = event.OccurredAt
+			}
+			periods = slices.Insert(periods, 0, LinkPeriod{Until: MaxTime})
+		}
+	}
+	return periods
+}
+
+// SharesUntil reports whether an event of this id applies to the ids that it was linked with until
+// a time.
+func (r Record) SharesUntil(until Time, event *Event) bool {
+	switch {
+	case event.Kind == Unlinked:
+		// The unlink that ends the period is left out. As a reassignment it would drop all facts.
+		return event.OccurredAt < until
+	case event.SentAt() <= until, event.Kind.ChangesLinks():
+		// Links and retractions apply whatever their time.
+		return true
+	}
+
+	// Anna objects, unlinks the address, and lifts the objection there. The lifting has to reach
+	// the ids that got the objection, unless the address belongs to somebody else by then.
+	lifts := event.Kind.rule().endsDenial || event.Attributes.isGuardianAuthorisation()
+	isSameOwner := until > r.GivenUpAt() || event.OccurredAt < r.GivenUpAt()
+	return lifts && isSameOwner
+}
+
+// FoldShared returns a record with the blocking events that the id shares with the ids that it was
+// linked with until a time, given its own record and its history.
+func (r Record) FoldShared(history []Event, until Time, c FoldContext) Record {
+	c.Rules = r.ownContext().Rules
+	shared := slices.DeleteFunc(slices.Clone(history), func(e Event) bool {
+		return !r.SharesUntil(until, &e)
+	})
+
+	// An erasure without a time leaves little but blocking events and their liftings.
+	f := newFoldState(FoldHistory(shared, c), 0, c)
+	f.erase(0)
+
+	// An invalidation concerns only its own id. Of the id's times after otherErased, only the times
+	// of submissions are shared, because they still date copies under other ids.
+	f.dropFacts(func(kind factKind, id NameID, _ Time) bool {
+		isSubmission := id >= formFacts && id < stayFacts
+		isOwnTime := kind == factSubject && id > otherErased && !isSubmission
+		return kind == factKind(MarkInvalidated) || isOwnTime
+	})
+	return f.record
+}

@@ -1,0 +1,252 @@
+package consent
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Systems also copy consents from one id of a person to another, mostly without a date. Anna
+// consents under her customer number on Monday, and opts out on Tuesday. On Wednesday the CRM
+// copies the consent to her address. The copy must not look newer than the opt-out. So records know
+// their submissions, and WithDenialsOf dates a copy by its original: see record_copies.go.
+//
+// A whole reference would take too much room, so a record has a short hash of it. An unconfirmed
+// grant has the hash in bits that are free anyway. Any other submission is a fact with the hash and
+// the time. The price: with equal hashes, a new consent without a date looks like a copy.
+
+// formMark is the hash of a submission's reference, or zero without a reference. Its highest bit
+// says whether the consent came without a time of its own.
+type formMark uint16
+
+const (
+	// markBits is the number of bits in a formMark.
+	markBits = 14
+	// markStamped is the bit of a consent without a time of its own.
+	markStamped formMark = 1 << (markBits - 1)
+	// markHash masks the bits of the hash itself.
+	markHash = markStamped - 1
+
+	// formFacts is the first number under factSubject of the times of submissions. A formMark is
+	// added to it. The range ends at stayFacts.
+	formFacts NameID = 1 << markBits
+	// maxForms is the number of such times in a record. Beyond it, the oldest are forgotten: see
+	// formBefore.
+	maxForms = 64
+
+	// firstReplacedOptOut is the first time of an opt-out that was said again since. Like the times
+	// of submissions, it matters only to other ids. No submission has this number.
+	firstReplacedOptOut = formFacts
+)
+
+// The parameters of the 32-bit FNV-1a hash.
+const (
+	fnvOffset32 = 2166136261
+	fnvPrime32  = 16777619
+)
+
+// newMark returns the hash of an event's reference, with the bit for a missing time.
+func newMark(event *Event) (hash formMark) {
+	if reference := event.Evidence.Reference; reference != "" {
+		sum := uint32(fnvOffset32)
+		for i := range len(reference) {
+			sum = (sum ^ uint32(reference[i])) * fnvPrime32
+		}
+
+		// Zero is left for a consent without a reference.
+		hash = formMark(sum%uint32(markHash)) + 1
+	}
+
+	if event.MayRepeat() {
+		hash |= markStamped
+	}
+	return hash
+}
+
+// isSameForm reports whether two hashes belong to one submission, as far as a hash can tell.
+func (h formMark) isSameForm(other formMark) bool {
+	return h&markHash != 0 && h&markHash == other&markHash
+}
+
+// ofUse returns the hash under which a record has the time of a use of another id's submission, or
+// zero without a reference. It is the negated hash, so that the use isn't taken for a consent.
+func (h formMark) ofUse() uint16 {
+	const hashCount = markHash + 1
+	return uint16((hashCount - h&markHash) % hashCount)
+}
+
+// ErasedForm is a submission whose evidence was erased.
+type ErasedForm struct {
+	// Hash is the result of Event.FormHash.
+	Hash uint16
+	At   Time
+}
+
+// FormHash returns a hash of a consent's reference. It returns zero without a reference, and for
+// other events.
+func (e *Event) FormHash() uint16 {
+	if e.Kind != Granted {
+		return 0
+	}
+	return uint16(newMark(e) & markHash)
+}
+
+// forms returns the facts with the times of submissions.
+func (r Record) forms() []uint64 {
+	return r.factsFrom(factKey(factSubject, formFacts), factKey(factSubject, stayFacts))
+}
+
+// submissionOf decodes a fact with the time of a submission.
+func submissionOf(word uint64) (hash formMark, at Time) {
+	_, id, value := factOf(word)
+	return formMark(id - formFacts), Time(value)
+}
+
+// markOf returns the hash of a grant's reference. A confirmation takes the place of the hash in the
+// grant. So the hash of a confirmed grant is among the facts, and is found by the grant's time.
+func (r Record) markOf(g grant) (hash formMark) {
+	if g.confirmedAt == 0 {
+		return g.mark
+	}
+
+	// Of several submissions at one instant, the highest hash is taken. It has markStamped if any
+	// of them has.
+	for _, word := range r.forms() {
+		if known, at := submissionOf(word); at == g.at {
+			hash = max(hash, known)
+		}
+	}
+	return hash
+}
+
+// hasForm reports whether the record has a fact under exactly this hash.
+func (r Record) hasForm(hash uint16) bool {
+	return hash != 0 && r.fact(factSubject, formFacts|NameID(hash)) != 0
+}
+
+// rememberSubmission keeps the first time of a submission as a fact.
+func (f *foldState) rememberSubmission(hash formMark, at Time) {
+	if hash == 0 {
+		return
+	}
+	id := formFacts | NameID(hash)
+	knownAt := Time(f.record.fact(factSubject, id))
+	if knownAt != 0 && knownAt <= at {
+		return
+	}
+
+	// If there is no room, the oldest submission is forgotten. That may be the new one.
+	if known := f.record.forms(); knownAt == 0 && len(known) >= maxForms {
+		oldest := oldestFact(known)
+		if _, oldestAt := submissionOf(oldest); at <= oldestAt {
+			return
+		}
+		f.dropWord(oldest)
+	}
+	f.set(factSubject, id, uint64(at))
+}
+
+// oldestFact returns the fact with the earliest time, and the first of several such facts.
+func oldestFact(facts []uint64) uint64 {
+	return slices.MinFunc(facts, func(a, b uint64) int {
+		return cmp.Compare(a&uint64(MaxTime), b&uint64(MaxTime))
+	})
+}
+
+// dropWord removes a fact. Unlike drop, it notes no effect.
+func (f *foldState) dropWord(word uint64) {
+	f.dropFacts(func(kind factKind, id NameID, at Time) bool {
+		return factKey(kind, id)|uint64(at) == word
+	})
+}
+
+// keepSubmission makes sure that the record knows the reference of a consent, a proof or a lifting.
+// That applies also to an event without an effect, and to a retracted event, because either may be
+// copied to another id.
+func (f *foldState) keepSubmission(event *Event) {
+	f.keepLifting(event)
+	namesSubmission := event.Kind == Granted || event.Kind == EvidenceAdded
+	if !namesSubmission || event.Evidence.Reference == "" {
+		return
+	}
+
+	hash := newMark(event)
+	for i := range f.record.grantCount() {
+		if f.record.grant(i).mark.isSameForm(hash) {
+			return
+		}
+	}
+	for _, word := range f.record.forms() {
+		if known, _ := submissionOf(word); hash.isSameForm(known) {
+			return
+		}
+	}
+	f.rememberSubmission(hash, event.OccurredAt)
+}
+
+// keepErasedSubmissions adds the erased submissions that the context knows.
+func (f *foldState) keepErasedSubmissions() {
+	if f.c.ErasedForms == nil {
+		return
+	}
+	for _, erased := range f.c.ErasedForms() {
+		f.rememberSubmission(formMark(erased.Hash), erased.At)
+	}
+}
+
+// WithErasedForms returns the record with the erased submissions that a context knows. It returns r
+// itself, with its revision, if they add nothing.
+func (r Record) WithErasedForms(c FoldContext) Record {
+	if !r.canHoldSubmissions() {
+		return r
+	}
+
+	c.Rules = r.ownContext().Rules
+	f := newFoldState(r, maxForms, c)
+	f.keepErasedSubmissions()
+	if r.HasFactsOf(f.record) {
+		return r
+	}
+
+	f.record.SetIndex(c.Index)
+	return f.record
+}
+
+// LinkedWith returns the record that is served for an id, given the records of the ids that it is
+// linked with. The result also has the times of their submissions. So a further id that a check
+// names beside this id gets its copies dated too.
+func (r Record) LinkedWith(others []Record, t *Tenant) Record {
+	for _, other := range others {
+		r = r.WithDenialsOf(other, t)
+	}
+
+	// The submissions come last, because they may push the id's own submissions out of the record.
+	for _, other := range others {
+		r = r.withSubmissionsOf(other)
+	}
+	return r
+}
+
+// withSubmissionsOf returns the record with the times of another id's submissions and liftings.
+// They lose the bit for a missing time, which would make them copies under this id.
+func (r Record) withSubmissionsOf(other Record) Record {
+	if other.grantCount() == 0 && len(other.forms()) == 0 && len(other.liftings()) == 0 {
+		return r
+	}
+
+	f := newFoldState(r, maxForms, r.ownContext())
+	if !f.c.isLastRelease() {
+		for _, word := range other.liftings() {
+			_, id, at := factOf(word)
+			f.rememberLifting(id&^liftingLacksTime, Time(at))
+		}
+	}
+	for i := range other.grantCount() {
+		g := other.grant(i)
+		f.rememberSubmission(other.markOf(g)&markHash, g.at)
+	}
+	for _, word := range other.forms() {
+		hash, at := submissionOf(word)
+		f.rememberSubmission(hash&markHash, at)
+	}
+	return f.record
+}

@@ -1,0 +1,256 @@
+package consent
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A record keeps no evidence, so it can't show that an event is a repeat. The history can, but a
+// long history is slow to read. A summary takes its place: it maps each reference to a few flags
+// and times. This file builds summaries, and summary_fold.go folds events with them.
+//
+// A summary has these kinds of key:
+//
+//   - The empty key stands for the whole history.
+//   - A submission's key has the kind Granted, a permission and a reference. A consent without a
+//     reference has its method and source there instead.
+//   - A lifting or a guardian's authorisation has a key with its kind and its reference.
+//   - A content key has only the hash of a whole event without its time.
+//   - A source's keys have the times at which it last spoke: see summary_sources.go.
+
+// SaidKey names something that an event says, and that a later event may repeat or refer to. The
+// empty key stands for the whole history.
+type SaidKey struct {
+	// Kind is Granted for all events that name a submission.
+	Kind                          EventKind
+	Method                        Method
+	Source, Reference, Permission string
+	// Content is the hash of a whole event without its time. A key with it has no other field.
+	Content EventID
+}
+
+// Said is the entry of a summary under one key.
+type Said struct {
+	Flags SaidFlags
+	// At is the time from which a submission applies, or the first time of an event with the same
+	// content. Under the empty key, it is the newest time of an event that depends on consents.
+	At Time
+	// ValidFrom and ExpiresAt are the narrowest dates that a submission was sent with.
+	ValidFrom, ExpiresAt Time
+}
+
+// SaidFlags say which events have named a key.
+type SaidFlags uint8
+
+// The flags of a summary's entry.
+const (
+	// SaidBefore means that an event had the key. For a submission, and under the empty key, that
+	// event was a consent.
+	SaidBefore SaidFlags = 1 << iota
+	// SaidUndated means that an undated event had the key, or that a submission has several times.
+	SaidUndated
+	// SaidRetracted means that the first event with the key was retracted. For a submission, a
+	// source and the whole history, it means that any event was.
+	SaidRetracted
+	// SaidConfirmed means that a confirmation named the submission.
+	SaidConfirmed
+	// SaidNamed means that a confirmation, a proof or a use named the submission.
+	SaidNamed
+	// SaidVoid means that the submission was sent as an invalid consent.
+	SaidVoid
+	// SaidLimited is for the empty key. The history has more than consents without start and end
+	// dates, uses and blocking events.
+	SaidLimited
+	// SaidSeveral means under the empty key that the history has several consents. For a source, it
+	// means that the latest event may not be the source's last word.
+	SaidSeveral
+)
+
+// has reports whether the entry has any of some flags.
+func (s Said) has(flags SaidFlags) bool { return s.Flags&flags != 0 }
+
+// namesSubmission reports whether the key is the key of a submission.
+func (k *SaidKey) namesSubmission() bool { return k.Kind == Granted && k.Reference != "" }
+
+// KnownOf returns the summary of a history, and its record.
+func KnownOf(history []Event, c FoldContext) (map[SaidKey]Said, Record) {
+	summary := map[SaidKey]Said{}
+	if len(history) == 0 {
+		return summary, nil
+	}
+
+	f := foldEvents(history, -1, c)
+	retractedBy := Retractions(history)
+	for i := range history {
+		event := &history[i]
+		f.updateSummary(event, event.evidenceKeys(), summary, isRetractedAt(retractedBy, i))
+	}
+	return summary, f.record
+}
+
+// SaidKeys returns the keys of all entries that folding the event reads or changes.
+func (e *Event) SaidKeys() []SaidKey {
+	return slices.Concat(e.evidenceKeys(), e.sourceKeys(), e.dependentKeys())
+}
+
+// evidenceKeys returns the namedKeys, the empty key, and the content key if the event has one, in
+// this order.
+func (e *Event) evidenceKeys() []SaidKey {
+	keys := append(e.namedKeys(), SaidKey{})
+	if content, canRepeat := e.contentKey(); canRepeat {
+		keys = append(keys, content)
+	}
+	return keys
+}
+
+// namedKeys returns the keys of the submissions that the event names, in the order of its
+// permissions. For a lifting or a guardian's authorisation, it returns the key of the reference.
+func (e *Event) namedKeys() (keys []SaidKey) {
+	reference := e.Evidence.Reference
+	switch {
+	case e.Kind == Granted, e.isAboutConsent() && reference != "":
+		for _, name := range e.Scope.Permissions {
+			key := SaidKey{Kind: Granted, Reference: reference, Permission: name}
+			if reference == "" {
+				key.Method, key.Source = e.Evidence.Method, e.Evidence.Source
+			}
+			keys = append(keys, key)
+		}
+	case e.CanRepeat() || e.mayRepeatAuthorisation():
+		keys = append(keys, SaidKey{Kind: e.Kind, Reference: reference})
+	}
+	return keys
+}
+
+// contentKey returns the key of the event's content, if an equal event with another time may be a
+// duplicate: see FoldContext.Recorded.
+func (e *Event) contentKey() (key SaidKey, canRepeat bool) {
+	if !e.CanRepeat() && !e.matchesAtAnyTime() {
+		return key, false
+	}
+	return SaidKey{Content: e.contentID()}, true
+}
+
+// isAboutConsent reports whether the event is a consent, or its confirmation, proof or use.
+func (e *Event) isAboutConsent() bool {
+	return e.Kind == Granted || e.Kind == Confirmed || e.Kind == EvidenceAdded || e.Kind == Used
+}
+
+// dependsOnConsents reports whether the event's effect depends on the consents that are left at its
+// time. A blocking event that is older, and arrives later, may change that effect.
+func (e *Event) dependsOnConsents() bool {
+	switch e.Kind {
+	case Used:
+		return e.Evidence.Reference != ""
+	case AttributesSet:
+		return e.Attributes.isGuardianAuthorisation()
+	default:
+		return e.isAboutConsent() || e.Kind == Requested
+	}
+}
+
+// updateSummary adds an event to a summary, given its evidenceKeys. The state has folded the event
+// already, so it has the times and dates of the event's submissions.
+func (f *foldState) updateSummary(
+	event *Event, keys []SaidKey, summary map[SaidKey]Said, isRetracted bool,
+) {
+	event.updateSourceEntries(summary, isRetracted)
+
+	for _, key := range keys {
+		entry := summary[key]
+		switch {
+		case key == SaidKey{}:
+			entry = nextHistoryEntry(event, entry)
+		case key.Kind == AttributesSet:
+			// The fold knows the reference of a guardian's authorisation unless it was retracted.
+			// A retracted authorisation was never given.
+			if f.references[key.Reference] {
+				entry.Flags = SaidBefore
+			}
+		default:
+			isFirst := !entry.has(SaidBefore)
+			entry = f.nextEntry(event, &key, entry)
+			if isRetracted && (isFirst || key.namesSubmission()) {
+				entry.Flags |= SaidRetracted
+			}
+		}
+		summary[key] = entry
+	}
+}
+
+// nextHistoryEntry returns the entry under the empty key after one more event.
+func nextHistoryEntry(event *Event, entry Said) Said {
+	if event.Kind == Retracted {
+		entry.Flags |= SaidRetracted
+	}
+
+	isPlainKind := event.Kind == Granted || event.Kind == Used || event.IsDenial()
+	if event.Terms.isLimited() || !isPlainKind {
+		entry.Flags |= SaidLimited
+	}
+
+	if event.Kind == Granted {
+		if entry.has(SaidBefore) {
+			entry.Flags |= SaidSeveral
+		}
+		entry.Flags |= SaidBefore
+	}
+
+	if event.dependsOnConsents() {
+		entry.At = max(entry.At, event.OccurredAt)
+	}
+	return entry
+}
+
+// nextEntry returns the entry under a content key or one of the namedKeys after one more event.
+func (f *foldState) nextEntry(event *Event, key *SaidKey, entry Said) Said {
+	if isContentKey := key.Kind == 0; isContentKey {
+		entry.At = cmp.Or(entry.At, event.OccurredAt)
+		if event.Undated {
+			entry.Flags |= SaidUndated
+		}
+	}
+	if !key.namesSubmission() {
+		entry.Flags |= SaidBefore
+		return entry
+	}
+
+	// A submission that comes again with a time of its own applies from that time, but its copies
+	// apply from the first time. One entry can't hold both times.
+	if entry.has(SaidBefore) && event.Kind == Granted && !event.MayRepeat() {
+		entry.Flags |= SaidUndated
+	}
+	entry.Flags |= event.submissionFlags()
+
+	if entry.has(SaidBefore) && f.submissions != nil {
+		id := f.c.Names.ID(PermissionName, key.Permission)
+		folded := f.submissions[submissionKey{id, key.Reference, 0}]
+		entry.At, entry.ValidFrom, entry.ExpiresAt = folded.at, folded.validFrom, folded.expiresAt
+	}
+	return entry
+}
+
+// submissionFlags returns the flags that the event adds to the entry of a submission that it names.
+func (e *Event) submissionFlags() SaidFlags {
+	switch {
+	case e.Kind == Confirmed:
+		return SaidConfirmed | SaidNamed
+	case e.Kind != Granted:
+		return SaidNamed
+	case e.isUndated():
+		return SaidBefore | SaidUndated
+	case e.IsDenial():
+		return SaidBefore | SaidVoid
+	default:
+		return SaidBefore
+	}
+}
+
+// IsFoldOf reports whether two records have the same words, apart from the word with the revision
+// and the tenant.
+func (r Record) IsFoldOf(other Record) bool {
+	if len(r) != len(other) || len(r) < headerWords {
+		return false
+	}
+	return r[0] == other[0] && slices.Equal(r[headerWords:], other[headerWords:])
+}

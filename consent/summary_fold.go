@@ -1,0 +1,404 @@
+package consent
+
+import "slices"
+
+// A fold with a summary has to give the same record, effect and ledger as FoldLate, because other
+// replicas may fold the history. So it handles only the common cases. In every other case it
+// reports that the summary isn't enough, and the caller reads the history. That is slow, but never
+// wrong.
+
+// FoldKnown folds an event onto a record like FoldLate. In the place of the history it takes a
+// summary with the entries under the event's SaidKeys, and a function that returns the history's
+// events of one time. It adds the event to the summary.
+//
+// If the history has the event already, recorded is its time there. If the summary isn't enough,
+// FoldKnown returns false and changes nothing.
+func FoldKnown(
+	r Record, event Event, c FoldContext, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+) (next Record, effect Effect, recorded Time, isEnough bool) {
+	if event.exceedsAnySummary(r) {
+		return r, 0, 0, false
+	}
+
+	keys := event.evidenceKeys()
+	emptyKey := slices.Index(keys, SaidKey{})
+	named, content := keys[:emptyKey], keys[emptyKey+1:]
+
+	var sameTime []Event
+	if event.OccurredAt <= r.Newest() {
+		sameTime = eventsAt(event.OccurredAt)
+		if event.OccurredAt < r.Newest() || !event.foldsAfter(sameTime) {
+			return foldBetween(r, event, c, summary, sameTime)
+		}
+	}
+
+	// From here on, the event is the last of its history. It may be a duplicate in three ways: as
+	// its source's last lifting, as an equal event of another time, or of the same time.
+	restated, liftedAt, isEnough := c.restatementFromSummary(r, &event, summary, eventsAt)
+	if !isEnough {
+		return r, 0, 0, false
+	}
+	if liftedAt != 0 {
+		return r, c.effectOfCopy(r, event, liftedAt), liftedAt, true
+	}
+	if len(content) > 0 && event.duplicatesContent(summary[content[0]]) {
+		original := summary[content[0]]
+		if original.has(SaidRetracted) {
+			return r, Superseded, original.At, true
+		}
+		return r, c.effectOfCopy(r, event, original.At), original.At, true
+	}
+	if original := c.Recorded(sameTime, event); original >= 0 {
+		// The effect depends on whether the original is retracted, which the summary doesn't say.
+		hasRetraction := summary[SaidKey{}].has(SaidRetracted)
+		return r, c.duplicateEffect(r, sameTime, original), event.OccurredAt, !hasRetraction
+	}
+
+	// The event may still repeat earlier events in other words, or events that were erased.
+	repeats := c.classifyRepeat(r, &event, named, summary, eventsAt)
+	needsHistory := event.DependsOnHistory(r)
+	if repeats == repeatUnknown || (needsHistory && c.hasErased(&event)) {
+		return r, 0, 0, false
+	}
+
+	// The event is prepared as by the fold that would have got it: FoldLate splits an event that
+	// may repeat another, and Fold knows no submissions.
+	f := newFoldState(r, event.room(), c)
+	f.loadFromSummary(named, summary)
+	parts := []Event{event}
+	switch {
+	case needsHistory && c.mayRepeat(&event):
+		parts = event.EachForm()
+	case !needsHistory && event.Kind != Granted:
+		f.submissions = nil
+	}
+
+	now := moment{origin: origin{at: event.OccurredAt}, restated: restated}
+	for i := range parts {
+		partEffect := Unchanged
+		if repeats != repeatOnly {
+			partEffect = f.applyAt(&parts[i], now)
+		}
+		if effect != Applied {
+			effect = partEffect
+		}
+		f.keepSubmission(&event)
+	}
+
+	f.updateSummary(&event, keys, summary, false)
+	next, effect = f.finish(r, event.OccurredAt, effect, len(r) > 0 || needsHistory)
+	if f.omitsFacts {
+		effect = Superseded
+	}
+	return next, effect, 0, true
+}
+
+// FoldRetracted is FoldKnown for a retraction, and for an event that is retracted. It doesn't apply
+// the event. It only updates the summary, and the few facts that a record keeps of such events.
+func FoldRetracted(r Record, event Event, c FoldContext, summary map[SaidKey]Said) Record {
+	f := newFoldState(r, event.room(), c)
+	f.keepSubmission(&event)
+	if event.Kind == Erased {
+		f.raise(factSubject, erasureRetracted, event.OccurredAt)
+	}
+
+	f.updateSummary(&event, event.evidenceKeys(), summary, event.Kind != Retracted)
+	next, _ := f.finish(r, max(r.Newest(), event.OccurredAt), Unchanged, true)
+	return next
+}
+
+// exceedsAnySummary reports whether the event needs the history, whatever the summary says.
+func (e *Event) exceedsAnySummary(r Record) bool {
+	switch {
+	case e.Kind == Retracted, e.Kind == Erased:
+		// These events change which earlier events apply.
+		return true
+	case e.OccurredAt <= r.subjectTime(lastGivenUp):
+		// The event concerns the id's former owner, whose facts the record has dropped.
+		return true
+	default:
+		// An invalid consent is compared with the references of all grants: see markName.
+		return e.isSubmission() && e.IsDenial() && r.grantCount() > 0
+	}
+}
+
+// foldsAfter reports whether the timeline certainly has the event after all other events of its
+// time.
+func (e *Event) foldsAfter(sameTime []Event) bool {
+	// The copies of a submission share one rank. A copy with dates may raise it, and a copy with a
+	// time of its own may become the original.
+	changesCopies := e.Terms.isLimited() || (e.Kind == Granted && !e.MayRepeat())
+
+	for i := range sameTime {
+		other := &sameTime[i]
+		if other.rank() > e.rank() || other.isGuardiansNo() {
+			return false
+		}
+		if changesCopies && other.Evidence.Reference == e.Evidence.Reference {
+			return false
+		}
+	}
+	return true
+}
+
+// duplicatesContent reports whether the event is a duplicate of an event with another time, given
+// the entry under its content key. The two cases are those of FoldContext.Recorded.
+func (e *Event) duplicatesContent(entry Said) bool {
+	if e.MayRepeat() && entry.has(SaidBefore) {
+		return true
+	}
+	return e.matchesAtAnyTime() && entry.has(SaidUndated)
+}
+
+// effectOfCopy returns the effect of an event that the history has with another time.
+func (c *FoldContext) effectOfCopy(r Record, event Event, originalAt Time) Effect {
+	event.OccurredAt = originalAt
+	return c.duplicateEffect(r, []Event{event}, 0)
+}
+
+// repeatClass says whether an event only sends known submissions again.
+type repeatClass uint8
+
+const (
+	repeatUnknown repeatClass = iota // The summary isn't enough to tell.
+	repeatNone                       // The event is folded at its own time.
+	repeatOnly                       // The event repeats submissions, and adds nothing to them.
+)
+
+// classifyRepeat says whether an event only sends known submissions again, given its namedKeys. An
+// event that is new for one permission and a repeat for another needs the history.
+func (c *FoldContext) classifyRepeat(
+	r Record, event *Event, named []SaidKey, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+) repeatClass {
+	var hasRepeat, hasNew bool
+	for _, key := range named {
+		entry := summary[key]
+		switch {
+		case c.hasUnclearTarget(r, event, &key, entry):
+			return repeatUnknown
+		case !event.MayRepeat():
+			// The event has a time of its own, or is of a kind that is new each time.
+			continue
+		case hasUnclearOriginal(event, &key, entry):
+			return repeatUnknown
+		case event.Kind == Granted && entry.has(SaidBefore):
+			if !isIdleCopy(r, event, entry.At, eventsAt) {
+				return repeatUnknown
+			}
+			hasRepeat = true
+		default:
+			hasNew = true
+		}
+	}
+
+	switch {
+	case hasRepeat && hasNew:
+		return repeatUnknown
+	case hasRepeat:
+		return repeatOnly
+	default:
+		return repeatNone
+	}
+}
+
+// hasUnclearTarget reports whether only the history shows which grants an event about a submission
+// affects.
+func (c *FoldContext) hasUnclearTarget(r Record, event *Event, key *SaidKey, entry Said) bool {
+	switch event.Kind {
+	case Granted:
+		// An earlier event refers to this consent, and takes effect only now.
+		return key.namesSubmission() && entry.has(SaidNamed) && !entry.has(SaidBefore)
+	case Used:
+		// The submission may have several times, and the use names them all: see isNamedBy.
+		return entry.has(SaidUndated) && c.hasOtherTime(r, key, entry.At)
+	case Confirmed:
+		// The submission may have been dropped as invalid: see noteInvalid.
+		return entry.has(SaidBefore) && r.hasInvalidation()
+	default:
+		return false
+	}
+}
+
+// hasUnclearOriginal reports whether an event that may be a repeat has an original whose time or
+// state the entry doesn't show.
+func hasUnclearOriginal(event *Event, key *SaidKey, entry Said) bool {
+	switch {
+	case !key.namesSubmission():
+		// Only the entry of a submission has the time of the original.
+		return entry.Flags != 0
+	case entry.has(SaidVoid | SaidRetracted | SaidUndated):
+		// A copy shares the fate of its original, and the flags may be those of another copy.
+		return true
+	default:
+		// The entry has the time of the consent, but not of its first confirmation.
+		return event.Kind == Confirmed && entry.has(SaidConfirmed)
+	}
+}
+
+// isIdleCopy reports whether a consent that repeats a submission certainly changes nothing.
+func isIdleCopy(r Record, event *Event, originalAt Time, eventsAt func(Time) []Event) bool {
+	switch {
+	case originalAt <= max(r.ErasedAt(), r.GivenUpAt()):
+		// The original has no time yet, or has left the record with all facts of its time.
+		return false
+	case event.Terms.isLimited(), event.isUndated():
+		// The copy may narrow the dates, or is folded as undated.
+		return false
+	}
+
+	// The copy is folded after the other events of the original's time. So it could change which
+	// grant of that instant is the last, and so gets a proof. A proof may also be the original.
+	return !slices.ContainsFunc(eventsAt(originalAt), func(other Event) bool {
+		isOtherConsent := other.Kind == Granted &&
+			other.Evidence.Reference != event.Evidence.Reference
+		return isOtherConsent || other.Kind == EvidenceAdded
+	})
+}
+
+// hasOtherTime reports whether a use may name a grant that doesn't have the submission's latest
+// time. In the last release, a use names only the grant of that time.
+func (c *FoldContext) hasOtherTime(r Record, key *SaidKey, latest Time) bool {
+	for i, end := r.grantsOf(c.Names.ID(PermissionName, key.Permission)); i < end; i++ {
+		if r.grant(i).at != latest {
+			return !c.isLastRelease()
+		}
+	}
+	return false
+}
+
+// hasInvalidation reports whether any consent of the id was found invalid.
+func (r Record) hasInvalidation() bool { return len(r.factsOf(factKind(MarkInvalidated))) > 0 }
+
+// hasErased reports whether the event may repeat an erased event. The summary doesn't know such
+// events, but the context does.
+func (c *FoldContext) hasErased(event *Event) bool {
+	isErased := func(statement Event) bool { return c.Erased(&statement) != 0 }
+	if c.Erased != nil && event.MayRepeat() && slices.ContainsFunc(event.EachForm(), isErased) {
+		return true
+	}
+
+	// Facts, proofs and liftings without a reference are known by their traces.
+	mayRestate := c.Erased != nil && event.lacksTime() && !c.isLastRelease()
+	if mayRestate && slices.ContainsFunc(event.Traces(Removal{}), isErased) {
+		return true
+	}
+
+	// A record knows a submission by a short hash, which an erased submission may share.
+	hash := event.FormHash()
+	hasSameHash := func(erased ErasedForm) bool { return erased.Hash == hash }
+	return hash != 0 && c.ErasedForms != nil && slices.ContainsFunc(c.ErasedForms(), hasSameHash)
+}
+
+// loadFromSummary gives the state the submissions and references that it would have under some keys
+// after a fold of the whole history.
+func (f *foldState) loadFromSummary(named []SaidKey, summary map[SaidKey]Said) {
+	f.references = map[string]bool{}
+	f.submissions = map[submissionKey]submission{}
+
+	for _, key := range named {
+		entry := summary[key]
+		switch {
+		case key.Kind == AttributesSet:
+			f.references[key.Reference] = entry.Flags != 0
+		case key.namesSubmission() && entry.has(SaidBefore):
+			// An erasure clears the time and the dates of earlier submissions: see erase.
+			var known submission
+			if entry.At == 0 || entry.At > f.record.ErasedAt() {
+				known = submission{entry.At, entry.ValidFrom, entry.ExpiresAt}
+			}
+			id := f.c.Names.ID(PermissionName, key.Permission)
+			f.submissions[submissionKey{id, key.Reference, 0}] = known
+		}
+	}
+}
+
+// foldBetween is FoldKnown for an event that isn't the last of its history. It folds a late
+// blocking event or use onto the record, if the order makes no difference.
+func foldBetween(r Record, event Event, c FoldContext, summary map[SaidKey]Said, sameTime []Event) (
+	next Record, effect Effect, recorded Time, isEnough bool,
+) {
+	// The event needs a time of its own. An erasure may remove it, and a retraction may name it.
+	hasRetraction := summary[SaidKey{}].has(SaidRetracted)
+	if event.lacksTime() || r.ErasedAt() != 0 || (hasRetraction && event.Kind != Used) {
+		return r, 0, 0, false
+	}
+
+	if original := c.Recorded(sameTime, event); original >= 0 {
+		return r, c.duplicateEffect(r, sameTime, original), event.OccurredAt, !hasRetraction
+	}
+	if c.orderMatters(r, &event, summary, sameTime) {
+		return r, 0, 0, false
+	}
+
+	f := newFoldState(r, event.room(), c)
+	f.apply(&event)
+
+	// FoldLate reports the effect that the event has at its own time. A second state finds that
+	// effect, from the events of that time.
+	atItsTime := newFoldState(nil, 0, c)
+	for i := range sameTime {
+		atItsTime.apply(&sameTime[i])
+	}
+	effect = atItsTime.apply(&event)
+
+	f.updateSummary(&event, event.evidenceKeys(), summary, false)
+	next, effect = f.finish(r, r.Newest(), effect, true)
+	return next, effect, 0, true
+}
+
+// orderMatters reports whether folding a late event last may give another result than folding it at
+// its time.
+func (c *FoldContext) orderMatters(
+	r Record, event *Event, summary map[SaidKey]Said, sameTime []Event,
+) bool {
+	history := summary[SaidKey{}]
+	isUse := func(other Event) bool { return other.Kind == Used }
+
+	switch {
+	case c.changesLaterEvents(event, summary):
+		return true
+	case history.has(SaidSeveral) && slices.ContainsFunc(sameTime, isUse):
+		// With several consents, the effect of a use depends on grants that atItsTime lacks.
+		return true
+	case event.Kind == Used:
+		return c.orderOfUseMatters(r, event, summary)
+	case !event.Kind.IsDenial():
+		// Only blocking events are marks, whose maximum doesn't depend on the order.
+		return true
+	case history.At >= event.OccurredAt:
+		// Anna's withdrawal of Monday arrives after her consent of Tuesday, and must not end it.
+		return true
+	case r.HasLiftings() && len(r.termFacts()) > 0 && !c.isLastRelease():
+		// The ends that a blocking event keeps depend on the liftings before it: see coveredEnds.
+		return true
+	case event.Kind == Suppressed:
+		// A later lifting would have removed the fact, here and in the next case.
+		return r.subjectTime(lastUnsuppressed) >= event.OccurredAt
+	case event.Kind == Restricted:
+		return r.subjectTime(lastUnrestricted) >= event.OccurredAt
+	default:
+		return false
+	}
+}
+
+// orderOfUseMatters is orderMatters for a late use.
+func (c *FoldContext) orderOfUseMatters(r Record, use *Event, summary map[SaidKey]Said) bool {
+	history := summary[SaidKey{}]
+	hasSeveralGrants := func(permission string) bool {
+		first, end := r.grantsOf(c.Names.ID(PermissionName, permission))
+		return end-first > 1
+	}
+	isKnownSubmission := func(key SaidKey) bool { return summary[key].has(SaidBefore | SaidVoid) }
+
+	switch {
+	case history.At >= use.OccurredAt && history.has(SaidLimited):
+		// A use may come before later consents only in a plain history.
+		return true
+	case slices.ContainsFunc(use.Scope.Permissions, hasSeveralGrants):
+		// A use is counted with the grant that was the latest at its time.
+		return true
+	default:
+		// A use that names a submission depends on the state of that submission at its time.
+		return slices.ContainsFunc(use.namedKeys(), isKnownSubmission)
+	}
+}

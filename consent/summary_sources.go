@@ -1,0 +1,200 @@
+package consent
+
+import (
+	"slices"
+	"strconv"
+)
+
+// The summary of a long history has the time at which a source last spoke about each thing. The
+// events of these times are enough to tell whether facts, a lifting or a proof are new. The rules
+// for that are in fold_sources.go.
+
+// ofSource is a bit in the Kind of the keys with such times.
+const ofSource EventKind = 0x80
+
+// sourceKeys returns the keys under which the event is the last word of its source.
+func (e *Event) sourceKeys() (keys []SaidKey) {
+	// This key has the time of the source's last lifting or blocking event of any kind.
+	anyKind := SaidKey{Kind: ofSource, Source: e.Evidence.Source}
+
+	switch {
+	case e.Kind == AttributesSet:
+		// Facts with a reference may be sent again with it or without it.
+		keys = e.factKeys(e.Evidence.Reference)
+		if e.Evidence.Reference != "" {
+			keys = append(keys, e.factKeys("")...)
+		}
+	case e.Kind == EvidenceAdded:
+		for _, part := range e.EachForm() {
+			encoded := part.statement().Evidence.Reference
+			keys = append(keys, SaidKey{Kind: ofSource, Reference: encoded})
+		}
+	case e.isBareLifting():
+		keys = []SaidKey{{Kind: ofSource | e.Kind, Source: e.Evidence.Source}, anyKind}
+	case e.Kind == Unlinked:
+		keys = []SaidKey{{Kind: ofSource | Unlinked}}
+	case e.Kind.isLiftable():
+		keys = []SaidKey{anyKind}
+	}
+	return keys
+}
+
+// dependentKeys returns the keys of the events that may mean something else after a blocking event.
+// An unlink after an invalidation may reassign the id. A lifting after an opt-out of the same
+// source is no longer a repeat.
+func (e *Event) dependentKeys() (keys []SaidKey) {
+	if !e.Kind.IsDenial() {
+		return nil
+	}
+	if e.Kind == Invalidated {
+		return []SaidKey{{Kind: ofSource | Unlinked}}
+	}
+
+	// The loop counts through all kinds, because the order of a map's keys is random.
+	for lifting := Granted; lifting <= Unlinked; lifting++ {
+		if slices.Contains(restatedKinds[lifting], e.Kind) {
+			keys = append(keys, SaidKey{Kind: ofSource | lifting, Source: e.Evidence.Source})
+		}
+	}
+	return keys
+}
+
+// changesLaterEvents reports whether a late event precedes an event under its dependentKeys.
+func (c *FoldContext) changesLaterEvents(event *Event, summary map[SaidKey]Said) bool {
+	// The fold of the last release doesn't compare a lifting with the events of its source.
+	if c.isLastRelease() && event.Kind != Invalidated {
+		return false
+	}
+
+	isLater := func(key SaidKey) bool { return summary[key].At >= event.OccurredAt }
+	return slices.ContainsFunc(event.dependentKeys(), isLater)
+}
+
+// factKeys returns a key for each of the event's fields. Method holds the field, and Permission the
+// scope.
+func (e *Event) factKeys(reference string) (keys []SaidKey) {
+	scope := e.Scope.text()
+	for field := range e.Attributes.fields().each {
+		key := SaidKey{
+			Kind: ofSource | AttributesSet, Method: Method(field), Source: e.Evidence.Source,
+			Reference: reference, Permission: scope,
+		}
+
+		// For such a field only an equal value matters, so each value gets a key: see lastValue.
+		if e.hidesCorrector(field) {
+			key.Permission += strconv.Itoa(e.Attributes.value(field))
+		}
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+// updateSourceEntries notes in a summary that the event is the last word of its source.
+func (e *Event) updateSourceEntries(summary map[SaidKey]Said, isRetracted bool) {
+	// The keys with the reference come first, so this is set in time for the keys without it.
+	isKnownReference := false
+	for _, key := range e.sourceKeys() {
+		entry := summary[key]
+		if key.Reference != "" && entry.Flags != 0 {
+			isKnownReference = true
+		}
+
+		entry.At = max(entry.At, e.OccurredAt)
+		entry.Flags |= SaidBefore
+		if isRetracted {
+			entry.Flags |= SaidRetracted
+		}
+
+		// An old order that is sent again may not be the source's last word: see sources.addFacts.
+		if isKnownReference && key.Reference == "" {
+			entry.Flags |= SaidSeveral
+		}
+		summary[key] = entry
+	}
+}
+
+// restatementFromSummary returns which facts of its source the newest event of a history repeats,
+// and whether the summary is enough to tell. If the event is a duplicate of a lifting, liftedAt is
+// the time of that lifting.
+func (c *FoldContext) restatementFromSummary(
+	r Record, event *Event, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+) (found *restatement, liftedAt Time, isEnough bool) {
+	isProof := event.Kind == EvidenceAdded && event.lacksTime()
+	mayRepeat := isProof || event.mayRestate()
+	if c.isLastRelease() || !mayRepeat {
+		return nil, 0, true
+	}
+
+	keys := event.sourceKeys()
+	switch {
+	case isProof:
+		// A repeated proof applies at the time of its original, which needs the history.
+		isKnown := func(key SaidKey) bool { return summary[key].Flags != 0 }
+		return nil, 0, !slices.ContainsFunc(keys, isKnown)
+	case event.Kind == AttributesSet:
+		keys = event.factKeys(event.Evidence.Reference)
+	case summary[keys[0]].Flags == 0:
+		// The event is its source's first lifting of this kind.
+		return nil, 0, true
+	default:
+		// The second key has the source's last lifting or blocking event of any kind.
+		keys = keys[1:]
+	}
+
+	// The source's last words act as a short history. It would lack an erasure that came since.
+	events, isEnough := lastWords(event, keys, summary, eventsAt)
+	if !isEnough || (r.ErasedAt() != 0 && len(events) > 0) {
+		return nil, 0, false
+	}
+	s := c.statementsOf(append(events, *event))
+	found = s.restatements()[len(events)]
+	if event.Kind == AttributesSet {
+		return found, 0, true
+	}
+
+	// A repeated lifting is either a duplicate, or in other words. It then applies from a time in
+	// the past, which needs the history.
+	if found.last >= 0 {
+		last := &events[found.last]
+		return nil, last.OccurredAt, last.contentID() == event.contentID()
+	}
+
+	// The lifting is new if the source's last word was the opposite. If that word was about
+	// something else, an earlier event decides.
+	isContradicted := slices.ContainsFunc(events, func(last Event) bool {
+		return slices.Contains(event.RestatedKinds(), last.Kind) && event.Restates(&last)
+	})
+	return nil, 0, isContradicted
+}
+
+// lastWords returns the events of an event's source at the times under some keys. They aren't
+// enough if one of them may be retracted or a repeat, or has arrived after the event.
+func lastWords(
+	event *Event, keys []SaidKey, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+) (events []Event, isEnough bool) {
+	var times []Time
+	for _, key := range keys {
+		entry := summary[key]
+		if entry.has(^SaidBefore) {
+			return nil, false
+		}
+		if entry.Flags != 0 && !slices.Contains(times, entry.At) {
+			times = append(times, entry.At)
+		}
+	}
+
+	for _, at := range times {
+		for _, other := range eventsAt(at) {
+			// Facts are compared with facts, and a lifting with the other kinds of event.
+			isComparable := (other.Kind == AttributesSet) == (event.Kind == AttributesSet)
+			if other.Evidence.Source != event.Evidence.Source || !isComparable {
+				continue
+			}
+			if other.Recorded.isLaterThan(event.Recorded) {
+				return nil, false
+			}
+			events = append(events, other)
+		}
+	}
+	return events, true
+}
