@@ -1,42 +1,45 @@
 package consent
 
-// BatchDecider decides one permission for many subjects. It gives the same decisions as Decide, in
+// BatchDecider decides one permission for many people. It gives the same decisions as Decide, in
 // less than half of the time.
 //
-// To one permission, most subjects belong to a few classes: never asked, withdrawn, or with one
-// consent that is proven, confirmed, and under a notice that still informs. BatchDecider decides
-// the first subject of each class, and gives the others the same decision. No row can distinguish
-// two subjects of a class: with at most one fact, or one grant and no fact, a record has no times
-// to compare with each other, and the time at which a comparison with now changes is known.
-// Subjects outside these classes are decided alone.
+// For one permission, most records belong to a few classes: never asked, withdrawn, or with one
+// consent that is proven, confirmed, and under a notice that is new enough. BatchDecider decides
+// the first record of each class, and gives the rest of the class the same decision.
 //
-// It is for one goroutine at a time.
+// No rule can distinguish two records of a class. Such a record has at most one fact or one
+// consent, so it has no times to compare with each other. And the time at which its consent ends is
+// easy to compute. Records outside these classes are decided one by one.
+//
+// A BatchDecider is for one goroutine at a time.
 type BatchDecider struct {
 	permission *Permission
 	question   Question
-	lifetime   Time // of a consent that is never used; zero for no end
-	// decisions are by class. They are zero until the first subject of the class.
+	// lifetime is how long a consent lasts that is never used. It is zero if there is no limit.
+	lifetime Time
+	// decisions has the decision of each class. It is zero until a record of the class is decided.
 	decisions [grantClass + grantClasses]Decision
 }
 
-// The classes of subjects: 0 if no fact and no grant concerns the permission, or one fact, or one
-// grant with the properties that a permission may demand.
+// The numbers of the classes. Class 0 has no fact and no consent about the permission. A record
+// with one fact has factClass plus the kind of the fact. A record with one consent has grantClass
+// plus a bit for each property that a permission may demand.
 const (
-	factClass  = 1 // plus the kind of the fact
+	factClass  = 1
 	grantClass = factClass + 1<<kindBits
 
 	grantIsExplicit  = 1 << 0
 	grantIsProven    = 1 << 1
 	grantIsConfirmed = 1 << 2
-	grantInforms     = 1 << 3
+	grantInforms     = 1 << 3 // its notice is new enough
 	grantClasses     = 1 << 4
 )
 
 // Reset sets the permission and the question. It has to be called before the first decision.
 func (d *BatchDecider) Reset(p *Permission, q Question) {
 	*d = BatchDecider{permission: p, question: q, lifetime: Time(p.ExpiresAfter)}
-	if t := Time(p.DormantAfter) + 1; p.DormantAfter > 0 && (d.lifetime == 0 || t < d.lifetime) {
-		d.lifetime = t
+	if p.DormantAfter > 0 {
+		d.lifetime = earlier(d.lifetime, p.dormancy())
 	}
 }
 
@@ -47,63 +50,81 @@ func (d *BatchDecider) Decide(r Record, now Time) Decision {
 
 // DecideWithin returns the result of the function DecideWithin for a record.
 func (d *BatchDecider) DecideWithin(r Record, now Interval) Decision {
-	class, until, alike := d.classOf(r)
-	if !alike || until != 0 && until <= now.Latest {
+	// The decision of a class is only for consents that haven't ended yet.
+	class, consentEnd, hasClass := d.classOf(r)
+	if !hasClass || (consentEnd != 0 && consentEnd <= now.Latest) {
 		return DecideWithin(d.permission, r, d.question, now)
 	}
+
 	decision := d.decisions[class]
 	if decision.Reason == 0 {
 		decision = DecideWithin(d.permission, r, d.question, now)
 		d.decisions[class] = decision
 	}
+
+	// The consents of a class differ in their end, and no other time can change the decision.
 	if decision.NextChange != 0 {
-		decision.NextChange = until
+		decision.NextChange = consentEnd
 	}
 	return decision
 }
 
-// classOf returns the class of a subject, and the time at which its decision changes, zero for
-// never. It returns false if the subject has to be decided alone.
-func (d *BatchDecider) classOf(r Record) (class int, until Time, alike bool) {
+// classOf returns the class of a record, and the time at which its consent ends, or zero for never.
+// hasClass is false if the record has to be decided by itself.
+func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass bool) {
+	p := d.permission
 	facts, _ := decidingFacts(r.facts())
-	first, end := r.grantsOf(d.permission.ID)
+	first, end := r.grantsOf(p.ID)
+
 	switch {
-	// The end of the contract, unclear confirmations and uses under other ids aren't among the facts.
-	case (d.permission.EndsWithContract || d.permission.ConfirmByReference ||
-		d.permission.Once) && first < end,
-		d.permission.MarketingLaw != nil && r.subjectTime(erasureRetracted) != 0,
-		d.question.Signal.Kind != SignalNone: // its time is compared with those in the record
+	case (p.EndsWithContract || p.ConfirmByReference || p.Once) && first < end:
+		// These settings read facts that decidingFacts leaves out: the end of the contract, unclear
+		// confirmations, and uses under other ids.
 		return 0, 0, false
+	case p.MarketingLaw != nil && r.subjectTime(erasureRetracted) != 0:
+		// The erasure may have removed the country. decidingFacts leaves this time out, too.
+		return 0, 0, false
+	case d.question.Signal.Kind != SignalNone:
+		// The time of the signal is compared with times in the record.
+		return 0, 0, false
+
 	case len(facts) == 0 && first == end:
 		return 0, 0, true
+
 	case len(facts) == 1 && first == end:
-		fact, id, _ := factOf(facts[0])
-		if !fact.covers(id, d.permission) {
-			_, isSame := findScope(d.permission.SameAddress, id) // see refusesAddress
-			_, isFormer := findScope(d.permission.Former, id)
-			return 0, 0, !fact.isMark() || !isSame && !isFormer
+		kind, id, _ := factOf(facts[0])
+		if !kind.covers(id, p) {
+			// A fact about another name makes no difference, unless it may be an opt-out of the
+			// same address or of a former name: see refusesAddress and readFormer.
+			_, isSameAddress := findScope(p.SameAddress, id)
+			_, isFormerName := findScope(p.Former, id)
+			return 0, 0, !kind.isMark() || (!isSameAddress && !isFormerName)
 		}
-		// Attributes have a birth date, which is another time.
-		return factClass + int(fact), 0, fact != factAttributes
+		// Attributes differ in their values, such as the birth date.
+		return factClass + int(kind), 0, kind != factAttributes
+
 	case len(facts) > 0 || end-first > 1:
 		return 0, 0, false
 	}
-	g := r.grant(first)
+
+	// The record has one consent, and no facts.
+	consent := r.grant(first)
 	if d.lifetime != 0 {
-		until = g.at + d.lifetime
+		consentEnd = consent.at + d.lifetime
 	}
+
 	class = grantClass
-	if g.flags&grantExplicit != 0 {
+	if consent.flags&grantExplicit != 0 {
 		class += grantIsExplicit
 	}
-	if g.proven() {
+	if consent.proven() {
 		class += grantIsProven
 	}
-	if d.permission.isConfirmed(g.at, g.confirmedAt) {
+	if p.isConfirmed(consent.at, consent.confirmedAt) {
 		class += grantIsConfirmed
 	}
-	if g.notice >= d.permission.NoticeMin {
+	if consent.notice >= p.NoticeMin {
 		class += grantInforms
 	}
-	return class, until, true
+	return class, consentEnd, true
 }

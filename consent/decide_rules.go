@@ -1,0 +1,1045 @@
+package consent
+
+import (
+	"strconv"
+	"strings"
+)
+
+// This file is the decision table. Decide, Explain and docs/decisions.md use the same rules. A new
+// reason needs its number and name in reason.go, a rule here, and its sentences in
+// reason_sentences.go.
+
+// ruleID is the index of a rule in the decision table. Rules are evaluated in this order.
+type ruleID uint8
+
+const (
+	ruleNone ruleID = iota
+	ruleMinorAds
+	ruleSpecialAds
+	ruleErased
+	ruleSuppressed
+	ruleRestricted
+	ruleObjectedMarketing
+	ruleUndeliverable
+	ruleSignalRefused
+	ruleSignalObjected
+	ruleSignalInvalid
+	ruleSignalGiven
+	ruleWithdrawn
+	ruleRefused
+	ruleObjected
+	ruleSpecialCategory
+	ruleAutomated
+	ruleTerminal
+	ruleUnderAge
+	ruleMinor
+	ruleCountry
+	ruleChannel
+	rulePhone
+	ruleNoCustomer
+	ruleUndocumented
+	ruleNoRelationship
+	ruleNoConsent
+	ruleRequested
+	ruleStateRefused
+	ruleStateWithdrawn
+	ruleInvalidated
+	ruleUnproven
+	ruleUnconfirmed
+	ruleNotYetValid
+	ruleExpired
+	ruleDormant
+	ruleOutdated
+	ruleConsent
+	ruleCustomer
+	ruleInterest
+	ruleContract
+	ruleNoContract
+	ruleStatute
+	ruleVitalInterest
+	rulePublicTask
+	rulePresumed
+	ruleNoBasis
+	ruleCount
+)
+
+// Several rules give the same advice.
+const (
+	dontContact = "Don't contact the person for this, and don't use their data for it."
+	askLater    = "Ask for consent on your website, in your app or shop, or over a channel that is " +
+		"allowed"
+	withoutIt  = "Serve this request without it."
+	waitTill18 = "Wait until the person is 18, or do without profiling and marketing here."
+
+	recordBusiness = "Record that the person acts for a business, if so, and check them as a " +
+		"business (--business, or subject_type)."
+)
+
+var decisions = newTable([ruleCount]rule{
+	// The common rules deny every basis.
+	ruleMinorAds: {
+		reason: ReasonMinorProtected,
+		number: "2",
+		bases:  forAll,
+		policy: func(p *Permission, _ Basis) bool { return p.ProfiledAdsOnline },
+		holds:  func(e *evaluation, _ Basis) bool { return e.isMinor() },
+
+		condition: "the person is under 18, and an online platform would show them ads based on a " +
+			"profile",
+		source: "Art. 28(2) DSA",
+		denial: "the person is under 18, and minors get no profiled ads",
+		remedy: RemedyWait,
+		advice: waitTill18,
+		advise: adviseErasedBirthDate,
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("profiled_ads_online", e.permission.ProfiledAdsOnline, "birth_date", e.birthText(),
+				"now", e.nowText())
+		},
+	},
+
+	ruleSpecialAds: {
+		reason: ReasonSpecialCategory,
+		number: "2",
+		bases:  forAll,
+		policy: func(p *Permission, _ Basis) bool {
+			return p.ProfiledAdsOnline && p.SpecialCategory
+		},
+
+		condition: "an online platform would show such ads by health, belief or other special " +
+			"categories of data",
+		source: "Art. 26(3) DSA",
+		denial: "profiled ads must not use special categories of data",
+		remedy: RemedyDontContact,
+		advice: "Show ads that don't use special categories of data.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("profiled_ads_online", e.permission.ProfiledAdsOnline,
+				"special_category", e.permission.SpecialCategory)
+		},
+	},
+
+	ruleErased: {
+		reason: ReasonErased,
+		number: "3",
+		bases:  forAll,
+		needs:  withStop,
+		policy: func(p *Permission, _ Basis) bool { return !p.isExemptFromErasure() },
+		holds:  func(e *evaluation, _ Basis) bool { return e.isErased() },
+
+		condition: "the person's data was erased, and nothing recorded since supports a basis",
+		source:    "Art. 17 GDPR",
+		denial:    "the person's data was erased",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		isOptOut:  true,
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("erased_at", e.record.ErasedAt(),
+				"exempt_from.erasure", quotedOrNone(e.permission.ErasureExemption))
+		},
+	},
+
+	ruleSuppressed: {
+		reason: ReasonSuppressed,
+		number: "4",
+		bases:  forAll,
+		needs:  withStop,
+		policy: func(p *Permission, _ Basis) bool { return p.isAdvertising() },
+		holds: func(e *evaluation, _ Basis) bool {
+			at := e.facts.at(factSuppressed)
+			return at != 0 && !e.overriddenByConsent(ruleSuppressed, e.hasLaterConsent(at))
+		},
+
+		condition: "this is advertising, or profiling for it, and the person never wants any again",
+		source:    "Art. 21(3), 17(3)(b) GDPR",
+		denial:    "the person was put on the suppression list",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		isOptOut:  true,
+		facts: func(e *evaluation, _ Basis) []string {
+			return append(e.laterConsentFacts(), facts("suppressed_at", e.record.SuppressedAt(),
+				"direct_marketing", e.marketingText(),
+				"profiling_for_marketing", e.permission.ProfilingForMarketing)...)
+		},
+	},
+
+	ruleRestricted: {
+		reason: ReasonRestricted,
+		number: "5",
+		bases:  forAll,
+		needs:  withStop,
+		policy: func(p *Permission, _ Basis) bool { return p.RestrictionExemption == "" },
+		holds: func(e *evaluation, _ Basis) bool {
+			at := e.facts.at(factRestricted)
+			isOverridden := e.isGiven() && e.consent.Since > at && e.consent.OverridesRestriction
+			return at != 0 && !e.overriddenByConsent(ruleRestricted, isOverridden)
+		},
+
+		condition: "the person's data may only be stored for now",
+		source:    "Art. 18(2) GDPR",
+		denial:    "processing of the person's data was restricted",
+		remedy:    RemedyLift,
+		isOptOut:  true,
+		advice:    "Tell the person first, then lift the restriction, once its reason is settled.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return append(e.laterConsentFacts(), facts("restricted_at", e.record.RestrictedAt(),
+				"exempt_from.restriction", quotedOrNone(e.permission.RestrictionExemption),
+				"overrides_restriction", e.consent.OverridesRestriction)...)
+		},
+	},
+
+	ruleObjectedMarketing: {
+		reason: ReasonObjectedMarketing,
+		number: "6",
+		bases:  forAll,
+		needs:  withStop,
+		policy: func(p *Permission, _ Basis) bool { return p.isAdvertising() },
+		holds: func(e *evaluation, _ Basis) bool {
+			at := e.facts.marketingObjection(e.permission)
+			if at == 0 {
+				return false
+			}
+			isOverridden := e.hasLaterConsent(at) && e.hasLaterConsentToProfiling()
+			return !e.overriddenByConsent(ruleObjectedMarketing, isOverridden)
+		},
+
+		condition: "this is advertising, or profiling for it, and the person objected to that",
+		source:    "Art. 21(2), (3) GDPR, Sec. 7(3) no. 3 UWG",
+		denial:    "the person objected to advertising",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		isOptOut:  true,
+		facts: func(e *evaluation, _ Basis) []string {
+			return append(e.laterConsentFacts(), facts(
+				"objected_to_marketing_at", e.facts.mark(MarkObjectedMarketing),
+				"lifted_at", e.facts.mark(MarkLiftedMarketing), "direct_marketing", e.marketingText(),
+				"profiling_for_marketing", e.permission.ProfilingForMarketing,
+				"objected_to_profiling_at", e.facts.mark(MarkObjectedProfiling))...)
+		},
+	},
+
+	ruleUndeliverable: {
+		reason: ReasonUndeliverable,
+		number: "undeliverable",
+		bases:  forAll,
+		needs:  withStop,
+		policy: func(p *Permission, _ Basis) bool { return p.Kind != KindNone },
+		holds:  func(e *evaluation, _ Basis) bool { return e.isUndeliverable() },
+
+		condition: "messages to this address bounce",
+		source:    "no opt-out: a new delivery lifts it, and a click in a mail",
+		denial:    "messages to this address bounced",
+		remedy:    RemedyLift,
+		advice: "Record a successful delivery or a corrected address. Don't test the address " +
+			"with marketing.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("kind", e.permission.Kind, "undeliverable_at", e.facts.mark(MarkUndeliverable),
+				"deliverable_at", e.facts.mark(MarkDeliverable))
+		},
+	},
+
+	// The rules of signals have no conditions here: decideWithSignal chooses among them.
+	ruleSignalRefused: {
+		reason: ReasonSignalRefused,
+		number: "signal",
+
+		condition: "the consent string in the request refuses this",
+		source:    "Art. 4(11) GDPR",
+		denial:    "the request's consent string refuses this",
+		remedy:    RemedyDontContact,
+		advice:    withoutIt,
+		facts:     func(e *evaluation, _ Basis) []string { return e.signalFacts(false) },
+	},
+
+	ruleSignalObjected: {
+		reason: ReasonSignalObjected,
+		number: "signal",
+
+		condition: "the visitor's browser objects, by Global Privacy Control or a GPP string",
+		source:    "Art. 21(5) GDPR",
+		denial:    "the request objects to this",
+		remedy:    RemedyDontContact,
+		advice:    withoutIt,
+		facts:     func(e *evaluation, _ Basis) []string { return e.signalFacts(false) },
+	},
+
+	ruleSignalInvalid: {
+		reason: ReasonSignalInvalid,
+		number: "signal",
+
+		condition: "the consent string can't be read, isn't valid, or has no answer to the vendor",
+		source:    "Art. 7(1) GDPR",
+		denial:    "the request's consent string isn't valid",
+		remedy:    RemedyAttachProof,
+		advice: "Pass the consent string on unchanged. If it is complete, fix the consent " +
+			"dialog, and ask again.",
+		facts: func(e *evaluation, _ Basis) []string { return e.signalFacts(false) },
+	},
+
+	ruleSignalGiven: {
+		reason: ReasonConsent,
+		number: "signal",
+
+		condition: "the consent string in the request agrees, and no opt-out is recorded",
+		source:    "Art. 6(1)(a) GDPR",
+		facts:     func(e *evaluation, _ Basis) []string { return e.signalFacts(true) },
+	},
+
+	// An opt-out of the permission denies the bases that depend on the person's will.
+	ruleWithdrawn: {
+		reason: ReasonWithdrawn,
+		number: "7",
+		bases:  openToDenials,
+		needs:  withDenial,
+		ends:   true,
+		holds:  func(e *evaluation, b Basis) bool { return e.denialApplies(MarkWithdrawn, b) },
+
+		condition: "the person withdrew the consent, or unsubscribed",
+		source:    "Art. 7(3) GDPR",
+		denial:    "the person opted out",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		isOptOut:  true,
+		facts: func(e *evaluation, b Basis) []string {
+			return e.denialFacts(MarkWithdrawn, b, "withdrawn_at", e.facts.mark(MarkWithdrawn))
+		},
+	},
+
+	ruleRefused: {
+		reason: ReasonRefused,
+		number: "7",
+		bases:  openToDenials,
+		needs:  withDenial,
+		ends:   true,
+		holds:  func(e *evaluation, b Basis) bool { return e.denialApplies(MarkRefused, b) },
+
+		condition: "the person was asked, and refused",
+		source:    "Art. 4(11) GDPR",
+		denial:    "the person refused consent",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		isOptOut:  true,
+		facts: func(e *evaluation, b Basis) []string {
+			return e.denialFacts(MarkRefused, b, "refused_at", e.facts.mark(MarkRefused))
+		},
+	},
+
+	ruleObjected: {
+		reason: ReasonObjected,
+		number: "7",
+		bases:  openToDenials,
+		needs:  withDenial,
+		ends:   true,
+		holds:  (*evaluation).objectionApplies,
+
+		condition: "the person objected to this use",
+		source:    "Art. 21(1) GDPR",
+		denial:    "the person objected to this use of their data",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		isOptOut:  true,
+		facts: func(e *evaluation, b Basis) []string {
+			return e.denialFacts(MarkObjectedProcessing, b,
+				"objected_at", e.facts.mark(MarkObjectedProcessing),
+				"lifted_at", e.facts.mark(MarkLiftedProcessing))
+		},
+	},
+
+	// The law rules out some bases for some data, people and channels.
+	ruleSpecialCategory: {
+		reason: ReasonSpecialCategory,
+		number: "8",
+		bases:  anyBasis,
+		policy: func(p *Permission, b Basis) bool {
+			return p.SpecialCategory && (b == BasisConsent || p.Article9Ground[b] == "")
+		},
+		holds: func(e *evaluation, b Basis) bool { return b != BasisConsent || !e.isExplicit() },
+		fault: func(_ *Permission, b Basis) string {
+			if b == BasisConsent {
+				return ""
+			}
+			return "special categories of data need explicit consent, or another ground of " +
+				"Art. 9(2) GDPR: name it as " + b.String() + " under article_9_grounds, or " +
+				"remove the basis"
+		},
+
+		condition: "health, belief and the like need an explicit consent, or an exception that " +
+			"the policy names",
+		source: "Art. 9 GDPR",
+		denial: "special categories of data need an explicit consent, or a ground of Art. 9(2) " +
+			"GDPR",
+		remedy: RemedyMendPolicy,
+		advice: "Add the ground for this basis to the policy, if there is one.",
+		advise: adviseExplicitConsent,
+		facts: func(e *evaluation, b Basis) []string {
+			if b == BasisConsent {
+				return facts("special_category", e.permission.SpecialCategory, "explicit", e.isExplicit())
+			}
+			return facts("special_category", e.permission.SpecialCategory,
+				"article_9_ground", quotedOrNone(e.permission.Article9Ground[b]))
+		},
+	},
+
+	ruleAutomated: {
+		reason: ReasonAutomatedDecision,
+		number: "9",
+		bases:  anyBasis &^ (onContract | onStatute),
+		policy: func(p *Permission, _ Basis) bool { return p.SignificantDecision },
+		holds:  func(e *evaluation, b Basis) bool { return b != BasisConsent || !e.isExplicit() },
+		fault: func(_ *Permission, b Basis) string {
+			if b == BasisConsent {
+				return ""
+			}
+			return "a significant automated decision needs explicit consent, a contract or a " +
+				"statute (Art. 22(2) GDPR): remove the basis"
+		},
+
+		condition: "a machine alone decides something important. Only an explicit consent, " +
+			"contract and legal_obligation allow that",
+		source: "Art. 22 GDPR",
+		denial: "a significant automated decision needs another basis",
+		remedy: RemedyMendPolicy,
+		advice: "Use explicit consent, contract or legal obligation as the basis, or let a " +
+			"human decide.",
+		advise: adviseExplicitConsent,
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("significant_decision", e.permission.SignificantDecision, "explicit", e.isExplicit())
+		},
+	},
+
+	ruleTerminal: {
+		reason: ReasonTerminalConsentRequired,
+		number: "10",
+		bases:  anyBasis &^ onConsent,
+		policy: func(p *Permission, _ Basis) bool { return p.NeedsDeviceConsent() },
+		fault: func(_ *Permission, _ Basis) string {
+			return "reading from or writing to somebody's device needs consent unless it is " +
+				"strictly necessary (Sec. 25 TDDDG): remove the basis"
+		},
+
+		condition: "cookies, and all other access to the person's device, need consent unless " +
+			"strictly necessary",
+		source: "Sec. 25 TDDDG, Art. 5(3) ePrivacy",
+		denial: "access to the person's device needs consent",
+		remedy: RemedyMendPolicy,
+		advice: "Remove this basis from the permission in the policy, or mark the permission as " +
+			"strictly necessary, if it is.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("terminal_equipment", e.permission.TerminalEquipment,
+				"strictly_necessary", e.permission.StrictlyNecessary)
+		},
+	},
+
+	ruleUnderAge: {
+		reason: ReasonMinorNoGuardian,
+		number: "11",
+		bases:  onConsent,
+		states: 1 << StateGiven,
+		needs:  withAge,
+		ends:   true,
+		holds: func(e *evaluation, _ Basis) bool {
+			return e.facts.needsGuardian(e.record, e.permission, e.consent.Since)
+		},
+
+		condition: "the person couldn't consent alone, and no guardian authorised it",
+		source:    "Art. 8 GDPR",
+		denial:    "no guardian authorised the consent, which the person couldn't give alone",
+		remedy:    RemedyRecordFacts,
+		advice:    "Record the guardian's authorisation or the correct birth date, if you have them.",
+		facts: func(e *evaluation, _ Basis) []string {
+			authorised := e.facts.at(factAuthorised).String()
+			if e.facts.at(factAuthorised) == MaxTime {
+				authorised = "any time"
+			}
+
+			age := 0
+			e.record.eachHome(e.consent.Since, func(country [2]byte) {
+				age = max(age, e.permission.ageOfConsent(country, e.consent.Since))
+			})
+			return facts("given_at", e.consent.Since, "birth_date", e.birthText(),
+				"country", e.countryText(e.consent.Since), "age_of_consent", age,
+				"guardian_authorised", e.record.GuardianAuthorised(), "authorised_until", authorised)
+		},
+	},
+
+	ruleMinor: {
+		reason: ReasonMinorProtected,
+		number: "12",
+		bases:  onInterest | onCustomer,
+		policy: func(p *Permission, _ Basis) bool { return p.isAdvertising() },
+		holds:  func(e *evaluation, _ Basis) bool { return e.isMinor() },
+
+		condition: "the person is under 18, so that advertising, and profiling for it, needs " +
+			"consent",
+		source: "Art. 6(1)(f), recital 38 GDPR",
+		denial: "the person is under 18, and minors get no marketing without consent",
+		remedy: RemedyWait,
+		advice: waitTill18,
+		advise: adviseErasedBirthDate,
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("birth_date", e.birthText(), "now", e.nowText(),
+				"direct_marketing", e.permission.DirectMarketing,
+				"profiling_for_marketing", e.permission.ProfilingForMarketing)
+		},
+	},
+
+	ruleCountry: {
+		reason: ReasonChannelConsentRequired,
+		number: "country",
+		bases:  anyBasis &^ onConsent,
+		policy: func(p *Permission, _ Basis) bool {
+			return p.DirectMarketing && p.MarketingLaw != nil
+		},
+		holds: func(e *evaluation, b Basis) bool { return !e.lawAllows(b) },
+		fault: marketingLawFault,
+
+		condition: "the policy has rules for the person's country, and these demand consent",
+		source:    "the policy",
+		denial:    "marketing over this channel needs consent",
+		describe:  func(e *evaluation, _ string) string { return e.countryDenial() },
+		remedy:    RemedyUseAnotherChannel,
+		advice:    askLater,
+		advise: func(e *evaluation, b Basis) (Remedy, string) {
+			if !e.isBusiness() && e.marketingLine().Businesses>>b&1 != 0 {
+				return RemedyRecordFacts, recordBusiness
+			}
+			return RemedyNone, ""
+		},
+		facts: func(e *evaluation, _ Basis) []string {
+			line := e.marketingLine()
+			return append(e.businessFacts(), facts("country", e.countryText(MaxTime),
+				"consumers", setText(basisNames[:], line.Consumers, "none"),
+				"businesses", setText(basisNames[:], line.Businesses, "none"))...)
+		},
+	},
+
+	ruleChannel: {
+		reason: ReasonChannelConsentRequired,
+		number: "13",
+		bases:  anyBasis &^ (onConsent | onCustomer),
+		policy: func(p *Permission, _ Basis) bool {
+			return p.DirectMarketing && p.MarketingLaw == nil && p.isElectronicMail()
+		},
+		fault: func(p *Permission, _ Basis) string {
+			return "marketing by " + p.Kind.String() + " needs consent (Sec. 7(2) no. 2 UWG): " +
+				"remove the basis"
+		},
+
+		condition: "advertising by e-mail, text message, messenger, fax, automated call or push " +
+			"message needs consent, or existing_customer",
+		source: "Sec. 7(2) no. 2 UWG, Art. 13 ePrivacy",
+		denial: "marketing over this channel needs consent",
+		remedy: RemedyUseAnotherChannel,
+		advice: "Use a channel that is allowed on this basis, such as post.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("kind", e.permission.Kind, "direct_marketing", e.permission.DirectMarketing,
+				"electronic_mail", e.permission.isElectronicMail())
+		},
+	},
+
+	rulePhone: {
+		reason: ReasonChannelConsentRequired,
+		number: "14",
+		bases:  anyBasis &^ onConsent,
+		policy: func(p *Permission, _ Basis) bool {
+			return p.DirectMarketing && p.MarketingLaw == nil && p.Kind == KindPhone
+		},
+		holds: func(e *evaluation, b Basis) bool {
+			return b != BasisPresumedConsent || !e.isBusiness()
+		},
+		fault: func(_ *Permission, b Basis) string {
+			// These two bases have faults of their own.
+			if b == BasisPresumedConsent || b == BasisExistingCustomer {
+				return ""
+			}
+			return "marketing by phone needs consent, or a business's presumed consent (Sec. " +
+				"7(2) no. 1 UWG): remove the basis"
+		},
+
+		condition: "advertising by phone needs consent, or presumed_consent of a business",
+		source:    "Sec. 7(2) no. 1 UWG",
+		denial:    "marketing calls need consent",
+		remedy:    RemedyUseAnotherChannel,
+		advice:    "Use a channel that is allowed on this basis, such as post.",
+		advise: func(_ *evaluation, b Basis) (Remedy, string) {
+			if b == BasisPresumedConsent {
+				return RemedyRecordFacts, recordBusiness
+			}
+			return RemedyNone, ""
+		},
+		facts: func(e *evaluation, _ Basis) []string {
+			return append(e.businessFacts(), facts("direct_marketing", e.permission.DirectMarketing)...)
+		},
+	},
+
+	// The remaining rules are the conditions of each basis itself: see ownRules.
+	ruleNoCustomer: {
+		reason: ReasonExistingCustomerConditions,
+		number: "28",
+		bases:  onCustomer,
+		holds:  func(e *evaluation, _ Basis) bool { return !e.meetsCustomerConditions() },
+		fault: func(p *Permission, _ Basis) string {
+			if p.reachesCustomers() {
+				return ""
+			}
+			return "it only applies to e-mail (Sec. 7(3) UWG): remove the basis, or use a " +
+				"channel of kind email"
+		},
+
+		condition: "a condition of EXISTING_CUSTOMER isn't met",
+		source:    "Sec. 7(3) UWG",
+		denial:    "the exception for existing customers doesn't apply",
+		describe: func(e *evaluation, denial string) string {
+			return denial + ": " + strings.Join(e.missingCustomerConditions(), ", ")
+		},
+		remedy: RemedyRecordSale,
+		advice: "Record the missing facts, if they are true.",
+		advise: func(e *evaluation, _ Basis) (Remedy, string) {
+			if !e.permission.reachesCustomers() {
+				return RemedyMendPolicy, "Remove this basis from the permission in the policy: it " +
+					"applies to email alone."
+			}
+			if len(e.missingCustomerConditions()) == 1 && !e.question.SimilarGoods {
+				return RemedyRecordSale, "If you advertise goods similar to those bought, check " +
+					"with similar_goods (--similar-goods)."
+			}
+			return RemedyNone, ""
+		},
+		facts: func(e *evaluation, _ Basis) []string { return e.customerFacts() },
+	},
+
+	ruleUndocumented: {
+		reason: ReasonInterestUndocumented,
+		number: "29",
+		bases:  onInterest,
+		policy: func(p *Permission, _ Basis) bool {
+			return p.Assessment == "" || !p.NoticeAtCollect
+		},
+
+		condition: "the policy lacks assessment or notice_at_collection",
+		source:    "Art. 5(2), 13, 21(4) GDPR",
+		denial:    "the policy doesn't document the legitimate interest",
+		remedy:    RemedyMendPolicy,
+		advice: "Add the assessment to the policy, and notice_at_collection if the notice is " +
+			"given.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("assessment", quotedOrNone(e.permission.Assessment),
+				"notice_at_collection", e.permission.NoticeAtCollect)
+		},
+	},
+
+	ruleNoRelationship: {
+		reason: ReasonNoRelationship,
+		number: "30",
+		bases:  onInterest | onPresumed,
+		policy: func(p *Permission, b Basis) bool {
+			return b != BasisPresumedConsent || p.presumesConsent()
+		},
+		holds: func(e *evaluation, b Basis) bool {
+			// Presumed consent is only for businesses. A consumer is left to ruleNoBasis.
+			return !e.hasRelationship() && (b != BasisPresumedConsent || e.isBusiness())
+		},
+
+		condition: "the policy limits the basis, for example to customers, and the person isn't " +
+			"one",
+		source: "recital 47 GDPR, BVerwG 6 C 3.23",
+		denial: "the person doesn't have the relationship that the policy requires",
+		remedy: RemedyRecordFacts,
+		advice: "Record the relationship, if it exists.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("relationship", relationshipText(e.record.Relationship()),
+				"relationships", setText(relationshipNames[:], uint16(e.permission.Relationships), "any"))
+		},
+	},
+
+	ruleNoConsent: {
+		reason: ReasonNoConsent,
+		number: "15",
+		bases:  onConsent,
+		states: 1 << StateUnknown,
+
+		condition: "the person was never asked",
+		source:    "Art. 6(1) GDPR",
+		denial:    "the person was never asked for consent",
+		describe: func(e *evaluation, denial string) string {
+			if e.refusesOtherMarketing() {
+				return denial + ", and refused other advertising to this address"
+			}
+			return denial
+		},
+		remedy: RemedyUseAnotherChannel,
+		advice: askLater,
+		facts:  func(e *evaluation, _ Basis) []string { return e.stateFacts() },
+	},
+
+	ruleRequested: {
+		reason: ReasonPending,
+		number: "16",
+		bases:  onConsent,
+		states: 1 << StateRequested,
+		ends:   true,
+
+		condition: "the person was asked, and hasn't answered",
+		source:    "Art. 4(11) GDPR",
+		denial:    "the person hasn't answered the consent request",
+		remedy:    RemedyUseAnotherChannel,
+		advice:    askLater,
+		facts:     func(e *evaluation, _ Basis) []string { return e.stateFacts() },
+	},
+
+	ruleStateRefused: {
+		reason: ReasonRefused,
+		number: "17",
+		bases:  onConsent,
+		states: 1 << StateRefused,
+		ends:   true,
+
+		condition: "refused",
+		source:    "Art. 4(11) GDPR",
+		denial:    "the person refused consent",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		facts:     func(e *evaluation, _ Basis) []string { return e.stateFacts() },
+	},
+
+	ruleStateWithdrawn: {
+		reason: ReasonWithdrawn,
+		number: "18",
+		bases:  onConsent,
+		states: 1 << StateWithdrawn,
+		ends:   true,
+
+		condition: "withdrawn",
+		source:    "Art. 7(3) GDPR",
+		denial:    "the person opted out",
+		remedy:    RemedyDontContact,
+		advice:    dontContact,
+		facts:     func(e *evaluation, _ Basis) []string { return e.stateFacts() },
+	},
+
+	ruleInvalidated: {
+		reason: ReasonInvalidated,
+		number: "19",
+		bases:  onConsent,
+		states: 1 << StateInvalidated,
+		ends:   true,
+
+		condition: "the consent was never valid: pre-ticked, implied, from a bought list, or it " +
+			"failed an audit",
+		source: "Art. 4(11) GDPR, CJEU C-673/17 (Planet49)",
+		denial: "the consent was invalidated",
+		remedy: RemedyUseAnotherChannel,
+		advice: askLater,
+		facts:  func(e *evaluation, _ Basis) []string { return e.stateFacts() },
+	},
+
+	ruleUnproven: {
+		reason: ReasonUnproven,
+		number: "20",
+		bases:  onConsent,
+		states: 1 << StateGiven,
+		needs:  lacksProof,
+		policy: func(p *Permission, _ Basis) bool { return p.ProofRequired },
+
+		condition: "the policy requires a proof, and there is none",
+		source:    "Art. 7(1) GDPR",
+		denial:    "the consent has no proof",
+		remedy:    RemedyAttachProof,
+		advice: "Record the evidence, if there is any: method, source, and a reference or the " +
+			"hash of the notice.",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("given_at", e.consent.Since, "proof_required", e.permission.ProofRequired, "proven", e.consent.Proven)
+		},
+	},
+
+	ruleUnconfirmed: {
+		reason: ReasonUnconfirmed,
+		number: "21",
+		bases:  onConsent,
+		states: 1 << StateGiven,
+		ends:   true,
+		policy: func(p *Permission, _ Basis) bool { return p.DoubleOptIn },
+		holds:  func(e *evaluation, _ Basis) bool { return !e.isConfirmed() },
+
+		condition: "the policy requires a double opt-in, and it wasn't confirmed in time",
+		source:    "BGH I ZR 164/09",
+		denial:    "the consent wasn't confirmed by double opt-in",
+		remedy:    RemedyRecordConfirmation,
+		advice:    "Record the confirmation, if it came in time. Don't send another request.",
+		advise: func(e *evaluation, _ Basis) (Remedy, string) {
+			// The confirmation came too late, so only a new consent helps.
+			if e.consent.ConfirmedAt != 0 {
+				return RemedyUseAnotherChannel, askLater
+			}
+			return RemedyNone, ""
+		},
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("given_at", e.consent.Since, "double_opt_in", e.permission.DoubleOptIn,
+				"confirmed_at", e.consent.ConfirmedAt, "confirm_within", durationText(e.permission.ConfirmWithin))
+		},
+	},
+
+	ruleNotYetValid: {
+		reason: ReasonNotYetValid,
+		number: "22",
+		bases:  openToDenials,
+		needs:  withTerms,
+		ends:   true,
+		holds: func(e *evaluation, b Basis) bool {
+			if b == BasisConsent {
+				return e.isGiven() && !e.hasBegun(e.consent.ValidFrom)
+			}
+			// A basis that fails anyway is denied for its own reason.
+			return e.termsRule(b) == ruleNotYetValid && e.allowsApartFromTerms(b)
+		},
+
+		condition: "the consent begins later",
+		source:    "the consent's start date",
+		denial:    "the consent isn't valid yet",
+		remedy:    RemedyWait,
+		advice:    "Wait until it is valid.",
+		facts: func(e *evaluation, b Basis) []string {
+			if b != BasisConsent {
+				from, _ := e.ownTerms()
+				return facts("valid_from", from, "now", e.nowText())
+			}
+			return facts("given_at", e.consent.Since, "valid_from", e.consent.ValidFrom, "now", e.nowText())
+		},
+	},
+
+	ruleExpired: {
+		reason: ReasonExpired,
+		number: "23",
+		bases:  openToDenials,
+		ends:   true,
+		holds: func(e *evaluation, b Basis) bool {
+			if b != BasisConsent {
+				return e.termsRule(b) == ruleExpired && e.allowsApartFromTerms(b)
+			}
+			if !e.isGiven() {
+				return false
+			}
+
+			canBeUsedUp := e.permission.Once || e.permission.EndsWithContract
+			if canBeUsedUp && e.isUsedUp() {
+				return true
+			}
+			end := e.expiry()
+			return end != 0 && e.hasEnded(end)
+		},
+
+		condition: "the consent is over, by its own end date or by the policy (expires_after, " +
+			"once, ends_with_contract)",
+		source: "the policy, the consent's end date",
+		denial: "the consent has expired",
+		remedy: RemedyUseAnotherChannel,
+		advice: askLater,
+		facts: func(e *evaluation, b Basis) []string {
+			switch {
+			case b != BasisConsent:
+				return facts("expires_at", e.endOfConsent(), "now", e.nowText())
+			case e.isUsedUp():
+				return facts("given_at", e.consent.Since, "once", e.permission.Once, "last_used_at", e.consent.LastUsedAt,
+					"ends_with_contract", e.permission.EndsWithContract, "contract_ended_at", e.record.contractEnded())
+			}
+			return facts("given_at", e.consent.Since, "expiry", e.expiry(), "now", e.nowText())
+		},
+	},
+
+	ruleDormant: {
+		reason: ReasonDormant,
+		number: "24",
+		bases:  onConsent,
+		states: 1 << StateGiven,
+		ends:   true,
+		policy: func(p *Permission, _ Basis) bool { return p.DormantAfter > 0 },
+		holds: func(e *evaluation, _ Basis) bool {
+			lastActive := max(e.consent.Since, e.consent.LastUsedAt)
+			return e.hasEnded(lastActive + e.permission.dormancy())
+		},
+
+		condition: "the consent wasn't used for longer than dormant_after in the policy",
+		source:    "AG München 161 C 12736/22",
+		denial:    "the consent went unused for too long",
+		remedy:    RemedyUseAnotherChannel,
+		advice:    askLater,
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("given_at", e.consent.Since, "last_used_at", e.consent.LastUsedAt,
+				"dormant_after", durationText(e.permission.DormantAfter), "now", e.nowText())
+		},
+	},
+
+	ruleOutdated: {
+		reason: ReasonNoticeOutdated,
+		number: "25",
+		bases:  onConsent,
+		states: 1 << StateGiven,
+		ends:   true,
+		policy: func(p *Permission, _ Basis) bool { return p.NoticeMin > 0 },
+		holds:  func(e *evaluation, _ Basis) bool { return e.consent.NoticeVersion < e.permission.NoticeMin },
+
+		condition: "the person agreed to a notice that is older than min_material in the policy",
+		source:    "Art. 4(11) GDPR",
+		denial:    "the consent was given under an outdated notice",
+		remedy:    RemedyUseAnotherChannel,
+		advice:    askLater,
+		advise: func(e *evaluation, _ Basis) (Remedy, string) {
+			if e.consent.NoticeVersion == 0 {
+				return RemedyAttachProof, "Record the version of the notice that was shown, if it " +
+					"is known. For a list, say it when you check or import the list " +
+					"(--notice-version)."
+			}
+			return RemedyNone, ""
+		},
+		facts: func(e *evaluation, _ Basis) []string {
+			version := strconv.FormatUint(uint64(e.consent.NoticeVersion), 10)
+			if e.consent.NoticeVersion == 0 {
+				version = "unknown"
+			}
+			return facts("given_at", e.consent.Since, "notice_version", version, "min_material", e.permission.NoticeMin)
+		},
+	},
+
+	// A rule that allows is only reached if no rule before it has denied the basis.
+	ruleConsent: {
+		reason: ReasonConsent,
+		number: "26",
+		bases:  onConsent,
+		states: 1 << StateGiven,
+
+		condition: "the person consented",
+		source:    "Art. 6(1)(a) GDPR",
+		facts:     func(e *evaluation, _ Basis) []string { return facts("given_at", e.consent.Since) },
+	},
+
+	ruleCustomer: {
+		reason: ReasonExistingCustomer,
+		number: "27",
+		bases:  onCustomer,
+
+		condition: "the person is an existing customer, and similar goods are advertised",
+		source:    "Sec. 7(3) UWG, CJEU C-654/23",
+		facts:     func(e *evaluation, _ Basis) []string { return e.customerFacts() },
+	},
+
+	ruleInterest: {
+		reason: ReasonLegitimateInterest,
+		number: "31",
+		bases:  onInterest,
+
+		condition: "the policy documents a legitimate interest",
+		source:    "Art. 6(1)(f) GDPR",
+	},
+
+	ruleContract: {
+		reason: ReasonContract,
+		number: "32",
+		bases:  onContract,
+		policy: func(p *Permission, _ Basis) bool { return p.NecessaryForContract },
+		holds:  func(e *evaluation, _ Basis) bool { return e.facts.isTrue(answerContract) },
+		fault: func(_ *Permission, _ Basis) string {
+			return "the policy doesn't say that the contract needs it (Art. 6(1)(b) GDPR): set " +
+				"necessary_for_contract: true if it does, or remove the basis"
+		},
+
+		condition: "an active contract requires this",
+		source:    "Art. 6(1)(b) GDPR",
+		facts:     func(e *evaluation, _ Basis) []string { return e.contractFacts() },
+	},
+
+	ruleNoContract: {
+		reason: ReasonNoContract,
+		number: "33",
+		bases:  onContract,
+		holds: func(e *evaluation, _ Basis) bool {
+			return !e.facts.isTrue(answerContract) || !e.permission.NecessaryForContract
+		},
+
+		condition: "no contract is active, or the policy doesn't say that it needs this use",
+		source:    "Art. 6(1)(b) GDPR",
+		denial:    "no active contract requires this",
+		remedy:    RemedyRecordFacts,
+		advice:    "Record the contract, if one is active.",
+		advise: func(e *evaluation, _ Basis) (Remedy, string) {
+			if !e.permission.NecessaryForContract {
+				return RemedyMendPolicy, "Set necessary_for_contract in the policy, if it is true."
+			}
+			return RemedyNone, ""
+		},
+		facts: func(e *evaluation, _ Basis) []string { return e.contractFacts() },
+	},
+
+	ruleStatute: {
+		reason: ReasonLegalObligation,
+		number: "34",
+		bases:  onStatute,
+		policy: func(p *Permission, _ Basis) bool { return p.Statute != "" },
+		fault: func(_ *Permission, _ Basis) string {
+			return "the policy names no statute that requires it (Art. 6(1)(c) GDPR): name it " +
+				"under statute, or remove the basis"
+		},
+
+		condition: "a statute requires this",
+		source:    "Art. 6(1)(c) GDPR",
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("statute", quotedOrNone(e.permission.Statute))
+		},
+	},
+
+	ruleVitalInterest: {
+		reason: ReasonVitalInterest,
+		number: "35",
+		bases:  onVitalInterest,
+
+		condition: "a vital interest requires this",
+		source:    "Art. 6(1)(d) GDPR",
+	},
+
+	rulePublicTask: {
+		reason: ReasonPublicTask,
+		number: "35",
+		bases:  onPublicTask,
+
+		condition: "a public task requires this",
+		source:    "Art. 6(1)(e) GDPR",
+	},
+
+	rulePresumed: {
+		reason: ReasonPresumedConsent,
+		number: "35",
+		bases:  onPresumed,
+		policy: func(p *Permission, _ Basis) bool { return p.presumesConsent() },
+		holds:  func(e *evaluation, _ Basis) bool { return e.isBusiness() },
+		fault: func(p *Permission, _ Basis) string {
+			if p.Kind != KindPhone {
+				return "it only applies to calls (Sec. 7(2) no. 1 UWG): remove the basis, or use " +
+					"a channel of kind phone"
+			}
+			return "nothing says why businesses would agree (Sec. 7(2) no. 1 UWG): name it under " +
+				"presumed_consent_grounds"
+		},
+
+		condition: "the consent of a business to calls is presumed",
+		source:    "Sec. 7(2) no. 1 UWG",
+		facts: func(e *evaluation, _ Basis) []string {
+			return append(e.businessFacts(),
+				fact("presumed_consent_grounds", quotedOrNone(e.permission.PresumedGrounds)))
+		},
+	},
+
+	ruleNoBasis: {
+		reason: ReasonNoBasis,
+		number: "36",
+		bases:  anyBasis,
+
+		condition: "no basis fits",
+		source:    "Art. 5(1)(a), 6(1) GDPR: prohibition with reservation of permission",
+		denial:    "no rule allows this",
+		remedy:    RemedyMendPolicy,
+		advice:    "Add a basis to the permission in the policy, if there is one.",
+		advise: func(e *evaluation, b Basis) (Remedy, string) {
+			if b == BasisPresumedConsent && e.permission.presumesConsent() {
+				return RemedyRecordFacts, recordBusiness
+			}
+			return RemedyNone, ""
+		},
+	},
+})

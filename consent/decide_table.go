@@ -1,0 +1,309 @@
+package consent
+
+import (
+	"math/bits"
+	"unsafe"
+)
+
+// This file has the types of the decision table, and finds the rules that match. The rules
+// themselves are in decide_rules.go.
+
+// rule is a row of the decision table: a condition, the answer if it matches, and the texts that
+// explain both.
+type rule struct {
+	reason Reason
+	number string // its row in docs/decisions.md
+	// bases are the bases for which the rule is evaluated. Rules without any belong to signals.
+	bases basisSet
+	// ends says that only existing_customer is tried after the rule has denied.
+	ends bool
+
+	// The condition has four parts, and matches if all of them do. A zero part always matches. Only
+	// holds is called for each decision: the other parts are looked up in precomputed sets.
+	states uint8  // the set of 1 << State that the consent may have
+	needs  traits // the traits that the record must have
+	policy func(p *Permission, b Basis) bool
+	holds  func(e *evaluation, b Basis) bool
+
+	// condition explains the rule to data protection officers.
+	condition string
+	source    string // the law, or the judgment
+	denial    string // a sentence that explains the denial
+	remedy    Remedy
+	advice    string // the remedy in words
+	// describe adds facts to the denial.
+	describe func(e *evaluation, denial string) string
+	// advise replaces remedy and advice, unless it returns RemedyNone.
+	advise func(e *evaluation, b Basis) (Remedy, string)
+	// isOptOut says that nobody may ask the person for consent while the rule matches.
+	isOptOut bool
+	// fault explains to the author of a policy why the rule rules a basis out for everybody, and
+	// what to do: see policyFaults. An empty text means that some people may be allowed.
+	fault func(p *Permission, b Basis) string
+	// facts returns the values that the condition reads, each as "name = value".
+	facts func(e *evaluation, b Basis) []string
+}
+
+// basisSet is a set of 1 << Basis.
+type basisSet uint16
+
+const (
+	// forAll marks the common rules. They are evaluated once, before the first basis.
+	forAll basisSet = 1 << BasisNone
+
+	onConsent       basisSet = 1 << BasisConsent
+	onCustomer      basisSet = 1 << BasisExistingCustomer
+	onInterest      basisSet = 1 << BasisLegitimateInterest
+	onPresumed      basisSet = 1 << BasisPresumedConsent
+	onContract      basisSet = 1 << BasisContract
+	onStatute       basisSet = 1 << BasisLegalObligation
+	onVitalInterest basisSet = 1 << BasisVitalInterest
+	onPublicTask    basisSet = 1 << BasisPublicTask
+
+	anyBasis = 1<<(BasisPublicTask+1) - 1 - forAll
+	// Contracts, legal obligations and vital interests don't depend on the person's will.
+	openToDenials = anyBasis &^ (onContract | onStatute | onVitalInterest)
+)
+
+// traits is a set of properties that few records have. Decide skips the rules that need a trait
+// which the record lacks. A record may have a trait without need, but must never miss one.
+type traits uint8
+
+const (
+	withDenial traits = 1 << iota // a mark, a suppression, a restriction or an erasure
+	withStop                      // a blocking event that may deny every basis
+	withAge                       // a birth date, or a guardian's refusal
+	withTerms                     // a consent may have a start or an end date
+	lacksProof                    // the consent isn't proven
+	allTraits  = 1<<iota - 1
+)
+
+// traits returns the traits of a record, given the results of decidingFacts.
+func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
+	// Facts are sorted. Blocking events come first, or from firstLateDenial on.
+	if len(facts) > 0 && (facts[0] < factKey(factRequested, 0) || last >= firstLateDenial) {
+		has = withDenial
+	}
+	if s[factErased]|s[factSuppressed]|s[factRestricted]|s[MarkObjectedMarketing]|
+		s[MarkObjectedProfiling]|s[MarkUndeliverable] != 0 {
+		has |= withStop
+	}
+
+	// Start and end dates are among the kinds before the attributes.
+	if len(facts) > 0 && facts[0] < factKey(factAttributes, 0) {
+		has |= withTerms
+	}
+
+	// The place of factSubject has the time of a guardian's refusal: see readSubject.
+	if s[factAttributes]>>dateShift|s[factSubject] != 0 {
+		has |= withAge
+	}
+	return has
+}
+
+// ruleSet is a set of 1 << ruleID. It has room for 63 rules.
+type ruleSet uint64
+
+// This constant fails to compile if there are more rules.
+const _ ruleSet = 1 << (ruleCount - 1)
+
+// ownRules are the rules after rulePhone: the conditions of each basis itself. The rules before
+// them are about opt-outs, and about laws that rule out several bases.
+const ownRules = ^ruleSet(1<<(rulePhone+1) - 1)
+
+func (s ruleSet) has(id ruleID) bool { return s>>id&1 != 0 }
+
+// rulesByBasis has a set of rules for each basis. The common rules are under BasisNone.
+type rulesByBasis [BasisPublicTask + 1]ruleSet
+
+// table is the decision table, with indexes for speed.
+//
+// An evaluation reaches it by a pointer, and not by the variable decisions. The conditions of rules
+// evaluate other rules, and in Go the value of a variable can't refer to that variable.
+type table struct {
+	rules [ruleCount]rule
+
+	// holds and reasons are copies from the rules, close together in memory. With 64 entries, an
+	// index into holds needs no bounds check.
+	holds   [64]func(e *evaluation, b Basis) bool
+	reasons [ruleCount]Reason
+
+	byBasis rulesByBasis
+	// byRecord has the rules that can match a record, by the state of the consent and the traits of
+	// the record. The last state stands for all states of later versions.
+	byRecord [StateInvalidated + 2][allTraits + 1]ruleSet
+
+	// These sets have the rules that allow, the rules with ends, and the rules with isOptOut.
+	allowing, ending, optOuts ruleSet
+}
+
+func newTable(rules [ruleCount]rule) *table {
+	t := &table{rules: rules}
+	for id := ruleNone + 1; id < ruleCount; id++ {
+		t.index(id)
+	}
+	return t
+}
+
+// index adds a rule to the indexes of the table.
+func (t *table) index(id ruleID) {
+	rule := &t.rules[id]
+	bit := ruleSet(1) << id
+	t.holds[id] = rule.holds
+	t.reasons[id] = rule.reason
+
+	for basis := range t.byBasis {
+		if rule.bases>>basis&1 != 0 {
+			t.byBasis[basis] |= bit
+		}
+	}
+
+	for state := range t.byRecord {
+		acceptsState := rule.states == 0 || rule.states>>state&1 != 0
+		for has := range t.byRecord[state] {
+			missingTraits := rule.needs &^ traits(has)
+			if acceptsState && missingTraits == 0 {
+				t.byRecord[state][has] |= bit
+			}
+		}
+	}
+
+	if rule.reason.Allows() {
+		t.allowing |= bit
+	}
+	if rule.ends {
+		t.ending |= bit
+	}
+	if rule.isOptOut {
+		t.optOuts |= bit
+	}
+}
+
+// Prepared has the rules that can match under the policy, so that Decide evaluates no other rules.
+// It is valid as long as the permission doesn't change.
+type Prepared struct {
+	rules rulesByBasis
+	// from is a copy of the permission when it was prepared.
+	from *Permission
+}
+
+// Equal returns true, because two equal permissions have equal rules.
+func (Prepared) Equal(Prepared) bool { return true }
+
+// prepare evaluates the policy's part of each condition once, for all later decisions.
+func (p *Permission) prepare() {
+	from := *p
+	p.Prepared = Prepared{from: &from}
+	for basis, rules := range decisions.byBasis {
+		p.Prepared.rules[basis] = decisions.filterByPolicy(p, rules, Basis(basis))
+	}
+}
+
+// candidateRules returns the prepared rules. The fields of a permission are exported, so a caller
+// may have built or changed it. Then the result has all rules of the table.
+func (p *Permission) candidateRules() *rulesByBasis {
+	if from := p.Prepared.from; from != nil && p.memory() == from.memory() {
+		return &p.Prepared.rules
+	}
+	return &decisions.byBasis
+}
+
+// memory returns the bytes of all fields before Prepared. The contents of a slice or a map may
+// change while these bytes stay equal, so the policy function of a rule must not read them.
+func (p *Permission) memory() string {
+	return unsafe.String((*byte)(unsafe.Pointer(p)), unsafe.Offsetof(p.Prepared))
+}
+
+// filterByPolicy returns a set without the rules that can't match for a basis under the policy.
+func (t *table) filterByPolicy(p *Permission, rules ruleSet, basis Basis) ruleSet {
+	// Each round takes the lowest bit of the set, and then clears it.
+	for left := rules; left != 0; left &= left - 1 {
+		id := ruleID(bits.TrailingZeros64(uint64(left)))
+		if policy := t.rules[id].policy; policy != nil && !policy(p, basis) {
+			rules &^= 1 << id
+		}
+	}
+	return rules
+}
+
+// policyFaults returns why the policy can't ever allow a permission on a basis.
+func (t *table) policyFaults(p *Permission, basis Basis) []string {
+	canMatch := t.filterByPolicy(p, t.byBasis[basis], basis)
+
+	var faults []string
+	for id := range ruleCount {
+		rule := &t.rules[id]
+		if !t.byBasis[basis].has(id) || rule.fault == nil {
+			continue
+		}
+
+		// A rule that denies is in the way if it can match, and a rule that allows if it can't.
+		if canMatch.has(id) == rule.reason.Allows() {
+			continue
+		}
+		if text := rule.fault(p, basis); text != "" {
+			faults = append(faults, text)
+		}
+	}
+	return faults
+}
+
+// firstMatch returns the first rule of a basis that matches, or ruleNone. For most records no
+// common rule can match, and then it saves a call.
+func (eval *evaluation) firstMatch(basis Basis) ruleID {
+	if rules := eval.byPolicy[basis] & eval.byRecord; rules != 0 {
+		return eval.firstMatchAmong(rules, basis)
+	}
+	return ruleNone
+}
+
+// firstMatchAmong returns the first rule of a set that matches for a basis, or ruleNone. The set
+// has to be a part of byPolicy and of byRecord.
+func (eval *evaluation) firstMatchAmong(rules ruleSet, basis Basis) ruleID {
+	// The conditions are called by pointer, so the compiler would put the evaluation on the heap.
+	onStack := noescape(eval)
+	conditions := &eval.table.holds
+
+	if isUnprepared := eval.byPolicy == &eval.table.byBasis; isUnprepared {
+		rules = eval.table.filterByPolicy(onStack.permission, rules, basis)
+	}
+
+	// Each round takes the lowest bit of the set, and then clears it. The remainder shows the
+	// compiler that the index is in range.
+	for ; rules != 0; rules &= rules - 1 {
+		id := bits.TrailingZeros64(uint64(rules)) % 64
+		if holds := conditions[id]; holds == nil || holds(onStack, basis) {
+			return ruleID(id)
+		}
+	}
+	return ruleNone
+}
+
+// classify finds the rules that can match, by the state of the consent and the record's traits.
+func (eval *evaluation) classify() {
+	has := eval.traits
+	if !eval.consent.Proven {
+		has |= lacksProof
+	}
+	eval.byRecord = eval.table.byRecord[min(eval.consent.State, StateInvalidated+1)][has&allTraits]
+}
+
+// matches reports whether a rule's condition holds, whether or not an earlier rule has decided.
+func (eval *evaluation) matches(id ruleID, basis Basis) bool {
+	rule := &eval.table.rules[id]
+	return eval.byRecord.has(id) &&
+		(rule.policy == nil || rule.policy(eval.permission, basis)) &&
+		(rule.holds == nil || rule.holds(eval, basis))
+}
+
+// noescape returns its argument, but hides that from the compiler's escape analysis. So the
+// evaluation stays on the stack, and no condition may keep a pointer to it.
+//
+// It must not be inlined. The caller would then hold the address as a number, which the runtime
+// doesn't update when it moves the stack. Later conditions would use the old stack's memory.
+//
+//go:noinline
+func noescape(eval *evaluation) *evaluation {
+	address := uintptr(unsafe.Pointer(eval))
+	return *(**evaluation)(unsafe.Pointer(&address))
+}

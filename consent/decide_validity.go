@@ -1,0 +1,250 @@
+package consent
+
+import "cmp"
+
+// This file decides when a consent begins and ends: by the policy, by a use, and by its terms.
+// Terms are the start and end dates that the person set, as in "only until March".
+
+// expiry returns the end of the consent by its own dates and by the policy, or zero.
+func (eval *evaluation) expiry() Time {
+	p, consent := eval.permission, &eval.consent
+	if p.ExpiresAfter == 0 {
+		return consent.ExpiresAt
+	}
+
+	// For a consent string, the policy's time runs from the string's date, whether the string is
+	// recorded or in the request.
+	start := cmp.Or(p.stringDate(consent.Since, consent.ValidFrom, consent.ExpiresAt), consent.Since)
+	return earlier(consent.ExpiresAt, start+Time(p.ExpiresAfter))
+}
+
+// dormancy returns the time after its last use from which a consent is dormant. The consent has to
+// be unused for longer than DormantAfter, which is at least one millisecond more.
+func (p *Permission) dormancy() Time { return Time(p.DormantAfter) + 1 }
+
+// isUsedUp reports whether the consent was for one use or for the time of a contract, and that is
+// over.
+func (eval *evaluation) isUsedUp() bool {
+	p, consent := eval.permission, &eval.consent
+	if p.Once {
+		// A use under another id has no time in this record, but has ended the consents.
+		wasUsed := consent.LastUsedAt >= consent.Since || eval.record.allEnded(p.ID)
+		if wasUsed && !eval.hasUnused() {
+			return true
+		}
+	}
+	return p.EndsWithContract && eval.record.contractEnded() >= consent.Since
+}
+
+// hasUnused reports whether the consent that applies is still unused, because each use ended an
+// older consent. Anna asks for a call on Monday, and again on Tuesday. The call on Wednesday uses
+// Monday's consent, so one more call is allowed.
+//
+// It replays the consents and their uses in order. A record doesn't have the time of each use, but
+// only the number of uses between a consent and the next.
+func (eval *evaluation) hasUnused() bool {
+	p, record := eval.permission, eval.record
+	first, end := record.grantsOf(p.ID)
+	if end-first < 2 {
+		return false
+	}
+
+	notes := grantNotes(record.fact(factUndated, p.ID))
+	var unused unusedConsents
+	applying := 0 // the position of eval.consent
+	for position := range end - first {
+		consent := record.grantFor(p, first+position, first)
+		note := notes.of(position)
+		if consent.at == eval.consent.Since {
+			applying = position
+		}
+
+		// An undated consent has only the date of its list, so it isn't known when it was valid.
+		meetsDemands := consent.demandsMet(record, p, &eval.facts) == grantDemands
+		if meetsDemands && !note.ended && !note.undated {
+			unused[position] = eval.validityIfUnused(consent, position)
+		}
+
+		// The uses of this note came after this consent, and not after the next consent.
+		usedBy := eval.consent.LastUsedAt
+		if next := first + position + 1; next < end {
+			usedBy = min(usedBy, record.grant(next).at)
+		}
+		for range note.uses {
+			unused.useOldest(position+1, consent.at, usedBy)
+		}
+	}
+	return unused[applying].until != 0
+}
+
+// validity is the time in which a consent is valid. The zero value means never.
+type validity struct{ from, until Time }
+
+// validityIfUnused returns when the consent at a position is valid, if no use keeps it from going
+// dormant.
+func (eval *evaluation) validityIfUnused(consent grant, position int) validity {
+	p := eval.permission
+	from, until := eval.facts.terms(position, p.DoubleOptIn)
+	if p.ExpiresAfter > 0 {
+		until = earlier(until, consent.at+Time(p.ExpiresAfter))
+	}
+	if p.DormantAfter > 0 {
+		until = earlier(until, consent.at+p.dormancy())
+	}
+	return validity{from, cmp.Or(until, MaxTime+1)}
+}
+
+// unusedConsents has the validity of a permission's consents, by position. A consent that is used
+// up has the zero value.
+type unusedConsents [maxGrants]validity
+
+// useOldest applies a use, of which only the earliest and the latest possible time are known, to
+// the first count consents. The use ends the oldest consent that was valid during all of that time.
+// Without such a consent, the use may have been about any of them, so it ends them all.
+func (u *unusedConsents) useOldest(count int, earliest, latest Time) {
+	for i := range count {
+		if u[i].from <= earliest && u[i].until > latest {
+			u[i] = validity{}
+			return
+		}
+	}
+	clear(u[:])
+}
+
+// termsRule returns ruleNotYetValid or ruleExpired if now is outside the consent's own start and
+// end dates, or else ruleNone.
+//
+// These dates are an opt-out with a date. Anna says "nothing before 19 January", so she gets no
+// newsletter as an existing customer before then either. The dates rule out the same bases as an
+// opt-out, until the person takes them back (Sec. 7(3) no. 3 UWG, Art. 21(3) GDPR).
+func (eval *evaluation) termsRule(basis Basis) ruleID {
+	anyDate := eval.facts[factEnded]
+	for _, date := range eval.facts[factValidFrom:factAttributes] {
+		anyDate |= date
+	}
+
+	// An erasure forgets the dates. If they applied to a permission that is exempt from erasure,
+	// the erasure would allow that permission again.
+	if anyDate == 0 || !isOpenToDenials(basis) || eval.permission.isExemptFromErasure() {
+		return ruleNone
+	}
+
+	if start, _ := eval.ownTerms(); start != 0 && !eval.hasBegun(start) {
+		return ruleNotYetValid
+	}
+
+	end := eval.endOfConsent()
+	if end == 0 {
+		return ruleNone
+	}
+	endedBeforeStart := end == silent(eval.lastLifted(MarkWithdrawn))
+	if endedBeforeStart || eval.hasEnded(end) {
+		return ruleExpired
+	}
+	return ruleNone
+}
+
+// allowsApartFromTerms reports whether another basis than consent would allow, if the consent's
+// dates didn't rule it out.
+func (eval *evaluation) allowsApartFromTerms(basis Basis) bool {
+	const otherRules = ownRules &^ (1<<ruleNotYetValid | 1<<ruleExpired)
+	return eval.allows(eval.firstMatchAmong(eval.byPolicy[basis]&eval.byRecord&otherRules, basis))
+}
+
+// terms returns the start and the end of the consent at a position. The dates of each consent also
+// limit the consents before it.
+//
+// With a double opt-in, only a confirmed consent limits earlier consents. Folding has applied these
+// limits already, so later consents are ignored here.
+func (s *factSet) terms(position int, doubleOptIn bool) (validFrom, expiresAt Time) {
+	for i := factKind(position); i < maxGrants; i++ {
+		validFrom = max(validFrom, s.at(factValidFrom+i))
+		expiresAt = earlier(expiresAt, s.at(factExpiresAt+i))
+		if doubleOptIn {
+			break
+		}
+	}
+	return validFrom, expiresAt
+}
+
+// ownTerms returns the start and the end that the person set for the consent. It returns zeros if
+// there are no dates, or if the person took them back.
+func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
+	if !eval.isGiven() {
+		return 0, 0
+	}
+
+	// An import or an unconfirmed form lifts no dates. So the dates are those of the latest proven
+	// and confirmed consent, or else those of the oldest consent, which is limited most.
+	first, end := eval.record.grantsOf(eval.permission.ID)
+	chosen := max(first, eval.latestProvenConsent())
+	onlyConfirmed := eval.permission.DoubleOptIn && eval.record.grant(chosen).confirmedAt != 0
+	validFrom, expiresAt = eval.facts.terms(chosen-first, onlyConfirmed)
+	if validFrom == 0 && expiresAt == 0 {
+		return 0, 0
+	}
+
+	// A lifting takes back only the dates that were set before it.
+	liftedAt := eval.lastLifted(MarkWithdrawn)
+	if eval.mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt) {
+		return validFrom, expiresAt
+	}
+	for i := chosen; i < end; i++ {
+		consent := eval.record.grant(i)
+		setsTerms := !onlyConfirmed || consent.confirmedAt != 0
+		if setsTerms && consent.at >= liftedAt {
+			return eval.facts.terms(i-first, onlyConfirmed)
+		}
+	}
+	return 0, 0
+}
+
+// mayBeTermsOfInvalidConsent reports whether some dates may come from a later consent that was
+// found invalid. Such a consent is gone from the record, so nothing shows that the lifting is newer
+// than its dates. It has left factEnded behind: its end, or the result of silent for its start.
+func (eval *evaluation) mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt Time) bool {
+	endedAt := eval.facts.at(factEnded)
+	if endedAt < silent(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
+		return false
+	}
+	return endedAt == expiresAt || (endedAt == silent(liftedAt) && validFrom != 0)
+}
+
+// latestProvenConsent returns the index of the latest consent that is proven, and confirmed as the
+// policy demands, or -1. This needn't be the consent that applies to the permission.
+func (eval *evaluation) latestProvenConsent() int {
+	if !eval.isGiven() {
+		return -1
+	}
+
+	p := eval.permission
+	first, end := eval.record.grantsOf(p.ID)
+	for i := end - 1; i >= first; i-- {
+		consent := eval.record.grantFor(p, i, first)
+		if consent.proven() && p.isConfirmed(consent.at, consent.confirmedAt) {
+			return i
+		}
+	}
+	return -1
+}
+
+// silent returns the end that a record keeps for a consent that was ended before its start. The
+// person has asked for a pause, which lasts until the next lifting. So the end is the earliest time
+// that the last lifting doesn't take back.
+func silent(liftedAt Time) Time { return max(liftedAt, MinTime) }
+
+// endOfConsent returns the end that the person set for the consent, or zero.
+func (eval *evaluation) endOfConsent() Time {
+	// factEnded is the end of a consent that a blocking event has removed. A later lifting takes
+	// that end back. So does a proven consent: all that remain are later than the blocking event.
+	formerEnd := eval.facts.at(factEnded)
+	if formerEnd != 0 {
+		isLifted := eval.lastLifted(MarkWithdrawn) > formerEnd
+		if isLifted || eval.hasLaterConsent(formerEnd) || eval.latestProvenConsent() >= 0 {
+			formerEnd = 0
+		}
+	}
+
+	_, currentEnd := eval.ownTerms()
+	return earlier(formerEnd, currentEnd)
+}

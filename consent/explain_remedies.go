@@ -1,0 +1,97 @@
+package consent
+
+// Remedy is a way to change a failed condition. It is never a message that the decision table
+// denies. The values match the proto enum.
+type Remedy uint8
+
+// The remedies.
+const (
+	RemedyNone Remedy = 0
+	// Nothing may be done: the person opted out, or the law forbids it.
+	RemedyDontContact Remedy = 1
+	RemedyAttachProof Remedy = 2 // of the consent, if there is one (EvidenceAdded)
+	RemedyRecordSale  Remedy = 3 // the facts of an existing customer, if true (AttributesSet)
+	// Use an allowed channel, or the person's next visit; never this one.
+	RemedyUseAnotherChannel  Remedy = 4
+	RemedyRecordConfirmation Remedy = 5 // if it came in time (Confirmed)
+	RemedyMendPolicy         Remedy = 6 // document the interest, name the statute or ground
+	// Record the missing fact, if true: relationship, contract, guardian, birth date, business.
+	RemedyRecordFacts Remedy = 7
+	RemedyWait        Remedy = 8 // until NextChange
+	RemedyLift        Remedy = 9 // a restriction, or an undeliverable address, that no longer holds
+)
+
+var remedyNames = [...]string{
+	"UNSPECIFIED", "DONT_CONTACT", "ATTACH_PROOF", "RECORD_SALE", "USE_ANOTHER_CHANNEL",
+	"RECORD_CONFIRMATION", "MEND_POLICY", "RECORD_FACTS", "WAIT", "LIFT",
+}
+
+// String returns the remedy's name in the proto, without its prefix.
+func (r Remedy) String() string { return nameOf(remedyNames[:], int(r)) }
+
+// remedy returns the remedy of a failed condition, and the same in words.
+func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
+	rule := &eval.table.rules[id]
+	remedy, advice := rule.remedy, rule.advice
+	if rule.advise != nil {
+		if special, text := rule.advise(eval, basis); special != RemedyNone {
+			remedy, advice = special, text
+		}
+	}
+	if remedy != RemedyUseAnotherChannel {
+		return remedy, advice
+	}
+
+	// Asking for consent is itself a contact. So it is no remedy after an opt-out, and must not use
+	// the channel that is denied. Websites and apps send no messages.
+	if eval.isOptedOut() {
+		return RemedyDontContact, dontContact
+	}
+	if kind := eval.permission.Kind; kind != KindWeb && kind != KindApp {
+		advice += "; never by a message over this channel"
+	}
+	return remedy, advice + "."
+}
+
+// isOptedOut reports whether any opt-out forbids to ask the person for consent.
+func (eval *evaluation) isOptedOut() bool {
+	signalDenial := &eval.table.rules[eval.question.Signal.denial()]
+	switch {
+	case signalDenial.remedy == RemedyDontContact,
+		eval.blockedBy != ruleNone,
+		eval.marketingRule(BasisConsent) != ruleNone,
+		eval.refusesOtherMarketing():
+		return true
+	}
+
+	for id := range ruleCount {
+		if eval.table.optOuts.has(id) && eval.matches(id, BasisConsent) {
+			return true
+		}
+	}
+	return false
+}
+
+// refusesOtherMarketing reports whether the person opted out of other advertising at this address.
+func (eval *evaluation) refusesOtherMarketing() bool {
+	return eval.refusesAddress(MarkWithdrawn) || eval.refusesAddress(MarkRefused) ||
+		eval.refusesAddress(MarkObjectedProcessing) || eval.refusesAddress(MarkObjectedMarketing)
+}
+
+// adviseExplicitConsent returns the remedy for a consent that has to be explicit, and isn't.
+func adviseExplicitConsent(_ *evaluation, basis Basis) (Remedy, string) {
+	if basis != BasisConsent {
+		return RemedyNone, ""
+	}
+	return RemedyUseAnotherChannel, "Ask for explicit consent when the person visits your " +
+		"website, app or shop"
+}
+
+// adviseErasedBirthDate returns the remedy for a person who is treated as a minor because of an
+// erasure.
+func adviseErasedBirthDate(eval *evaluation, _ Basis) (Remedy, string) {
+	if eval.record.BirthDate() != (Date{}) {
+		return RemedyNone, ""
+	}
+	return RemedyRecordFacts, "Record the birth date again: it was erased."
+}
