@@ -39,15 +39,15 @@ var (
 	// clock.
 	ErrRequestFuture = errors.New("the request id has a time in the future: set the clock of the " +
 		"machine that created it")
-	// ErrETag is returned when the given ETag isn't the one of the newest policy version.
+	// ErrETag is returned when the given ETag isn't that of the newest policy version.
 	ErrETag = errors.New("the policy has changed: read the newest version, merge, and try again " +
 		"with its etag")
 	// ErrTooManyLinks is returned for a write that would link more than 100 ids with each other.
 	ErrTooManyLinks = errors.New("at most 100 ids can be linked with each other: unlink those " +
 		"that are no longer used, and link no ids that many people share")
-	// ErrLongHistory is returned if all of very many events of a subject would have to be folded
-	// again: for a retraction, an undo, an event that may allow something and isn't the newest, and
-	// a past answer.
+	// ErrLongHistory is returned if a very long history would have to be folded again. That is
+	// needed for a retraction, an undo, a past answer, and for an event that may allow something
+	// and isn't the newest.
 	ErrLongHistory = errors.New("this id has too many events to evaluate again, so nothing in " +
 		"this call was recorded. Send the events of other ids in a separate call. Use 'consentd " +
 		"subject history' to find the program that repeats events. Send this id's dated events " +
@@ -69,10 +69,10 @@ var (
 	// error names what removed them.
 	ErrPastUnknown = errors.New("the answer of that time is unknown")
 	// ErrStorageFull is returned for writes while the disk has less free space than the floor.
-	// Writes of nothing but denials have a lower one. The wrapping error names what is still
-	// written.
+	// Writes of only blocking events have a lower floor. The wrapping error says which writes are
+	// still accepted.
 	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
-	// ErrRestoring is returned for writes of anything but denials while a backup is restored.
+	// ErrRestoring is returned while a backup is restored, for all writes but blocking events.
 	ErrRestoring = errors.New("a backup is being restored: try again afterwards. Until then, " +
 		"only blocking events such as withdrawals are written")
 	// ErrNoLeader is returned for an operation that only a leader can do, while none can be
@@ -102,23 +102,28 @@ var (
 // RequestTimeError is an ErrRequestExpired or ErrRequestFuture with the times that led to it.
 type RequestTimeError struct {
 	Err    error
-	Made   Time // of the request id
-	Now    Time // by most replicas' clocks
+	Made   Time // the time in the request id
+	Now    Time // the time by most replicas' clocks
 	Agreed bool // a majority of the clocks agrees
-	Stamp  Time // of the newest log entry
+	Stamp  Time // the time of the newest log entry
 }
 
 // requestWindow is the maximum distance between the times of a request id and of its log entry, in
 // either direction.
 const requestWindow Time = 10 * 60 * 1000
 
+// Error returns both times, the likely cause, and what to do.
 func (e *RequestTimeError) Error() string {
 	clock, wrong := "the replicas' clock", "one of the two clocks is wrong: set it"
 	if e.Agreed {
 		clock, wrong = "most replicas' clocks", "the clock that made it is behind: set it"
 	}
 	times := fmt.Sprintf("the request id was made at %s, and it is %s by %s", e.Made, e.Now, clock)
-	isNear, wasAhead := (e.Made-e.Now).Abs() <= requestWindow, e.Stamp > e.Now+requestWindow/2
+
+	// If the id's time is near the replicas' time, the caller isn't at fault. The id was compared
+	// with another time, such as a stamp from a clock that was ahead.
+	isNear := (e.Made - e.Now).Abs() <= requestWindow
+	wasAhead := e.Stamp > e.Now+requestWindow/2
 	switch {
 	case isNear && wasAhead && !e.Agreed:
 		return times + fmt.Sprintf(". The newest entry is stamped %s: either the clock is slow, "+
@@ -142,6 +147,7 @@ func (e *RequestTimeError) Error() string {
 		"then use a new one; if it was just made, " + wrong
 }
 
+// Unwrap returns ErrRequestExpired or ErrRequestFuture.
 func (e *RequestTimeError) Unwrap() error { return e.Err }
 
 // StaleError is an ErrStale with the revision of the local state.

@@ -28,13 +28,14 @@ type EventError struct {
 // Error returns field and message.
 func (e *EventError) Error() string { return e.Field + ": " + e.Message }
 
+// fault returns an *EventError about a field.
 func fault(field, format string, args ...any) error {
 	return &EventError{Field: field, Message: fmt.Sprintf(format, args...)}
 }
 
 // ValidateEvent returns an *EventError if an event can't be written: an unknown kind, missing
-// permissions, details that belong to another kind, a time out of range. It never refuses a denial
-// for its time: see Clamped.
+// permissions, details that belong to another kind, a time out of range. It never refuses a
+// blocking event for its time: see Clamped.
 func ValidateEvent(e Event) error {
 	if e.Kind < Granted || int(e.Kind) >= len(kinds) {
 		return fault("kind", "unknown event kind %d: use one from docs/events.md", e.Kind)
@@ -44,8 +45,9 @@ func ValidateEvent(e Event) error {
 			return err
 		}
 	}
-	return cmp.Or(checkScope(&e), checkEvidence(&e), checkTerms(&e), checkAttributes(&e),
-		checkRetraction(&e))
+
+	return cmp.Or(checkScope(&e), checkEvidence(&e), checkTerms(&e), checkObjection(&e),
+		checkGrantAt(&e), checkAttributes(&e), checkRetraction(&e))
 }
 
 func checkTime(field string, t Time) error {
@@ -66,89 +68,121 @@ func checkText(field, text string, most int) error {
 	return nil
 }
 
+// checkScope checks that the event has the kinds of names that it needs, and no other kinds.
 func checkScope(e *Event) error {
-	rule, s := e.Kind.scope(), &e.Scope
-	if rule == scopePermissions && len(s.Permissions) == 0 && !e.IsDenial() {
+	rule, scope := e.Kind.scope(), &e.Scope
+
+	// A consent by an invalid method is a blocking event, and may apply to everything.
+	if rule == scopePermissions && len(scope.Permissions) == 0 && !e.IsDenial() {
 		return fault("scope.permissions", "%s requires at least one permission: set "+
 			"scope.permissions", e.Kind)
 	}
-	if e.Kind == AttributesSet && len(s.Permissions) > 0 {
-		if e.Attributes.GuardianAuthorised == nil ||
-			e.Attributes != (Attributes{GuardianAuthorised: e.Attributes.GuardianAuthorised}) {
+
+	// Attributes are about the whole person, but a guardian may answer for single permissions.
+	if e.Kind == AttributesSet && len(scope.Permissions) > 0 {
+		answer := e.Attributes.GuardianAuthorised
+		if answer == nil || e.Attributes != (Attributes{GuardianAuthorised: answer}) {
 			return fault("scope.permissions", "only guardian_authorised can apply to single "+
 				"permissions: set it alone, or omit the scope")
 		}
 		rule = scopePermissions
 	}
-	check := func(field string, names []string, allowed bool, valid func(string) error) error {
-		switch {
-		case len(names) > 0 && !allowed && e.Kind.scope() == scopePermissions:
-			return fault(field, "%s applies to single permissions: set only scope.permissions",
-				e.Kind)
-		case len(names) > 0 && !allowed:
-			return fault(field, "%s applies to the whole person: omit the scope, or write a "+
-				"withdrawal or an objection with it", e.Kind)
-		case len(names) > maxNames:
-			return fault(field, "%d names, but the limit is %d: write several events", len(names),
-				maxNames)
-		}
-		for _, name := range names {
-			if err := valid(name); err != nil {
-				return fault(field, "%v", err)
-			}
-		}
-		return nil
+
+	return cmp.Or(
+		checkNames(e.Kind, "scope.permissions", scope.Permissions, rule != scopeSubject,
+			ValidPermission),
+		checkNames(e.Kind, "scope.purposes", scope.Purposes, rule == scopeAny, ValidName),
+		checkNames(e.Kind, "scope.channels", scope.Channels, rule == scopeAny, ValidName))
+}
+
+// checkNames checks one list of a scope. Unless allowed is set, the list has to be empty.
+func checkNames(
+	kind EventKind, field string, names []string, allowed bool, validate func(string) error,
+) error {
+	switch {
+	case len(names) > 0 && !allowed && kind.scope() == scopePermissions:
+		return fault(field, "%s applies to single permissions: set only scope.permissions", kind)
+	case len(names) > 0 && !allowed:
+		return fault(field, "%s applies to the whole person: omit the scope, or write a "+
+			"withdrawal or an objection with it", kind)
+	case len(names) > maxNames:
+		return fault(field, "%d names, but the limit is %d: write several events", len(names),
+			maxNames)
 	}
-	return cmp.Or(check("scope.permissions", s.Permissions, rule != scopeSubject, ValidPermission),
-		check("scope.purposes", s.Purposes, rule == scopeAny, ValidName),
-		check("scope.channels", s.Channels, rule == scopeAny, ValidName))
+
+	for _, name := range names {
+		if err := validate(name); err != nil {
+			return fault(field, "%v", err)
+		}
+	}
+	return nil
 }
 
 func checkEvidence(e *Event) error {
-	v := &e.Evidence
-	switch n := len(v.NoticeHash); {
-	case e.Kind == EvidenceAdded && *v == (Evidence{}):
+	evidence := &e.Evidence
+	switch hashLength := len(evidence.NoticeHash); {
+	case e.Kind == EvidenceAdded && *evidence == (Evidence{}):
 		return fault("evidence", "missing: send method, source and reference of the proof")
-	case e.Kind == EvidenceAdded && v.Method.isInvalid():
+	case e.Kind == EvidenceAdded && evidence.Method.isInvalid():
 		return fault("evidence.method", "a pre-ticked box, silence or a bought list isn't "+
 			"consent: write invalidated ('consentd record invalidate')")
-	case n != 0 && n != hashBytes:
+	case hashLength != 0 && hashLength != hashBytes:
 		return fault("evidence.notice_hash", "%d bytes aren't a SHA-256 hash: send all %d bytes, "+
-			"or none", n, hashBytes)
-	case v.Method > MethodBanner && !v.Method.isInvalid():
+			"or none", hashLength, hashBytes)
+	case evidence.Method > MethodBanner && !evidence.Method.isInvalid():
 		return fault("evidence.method", "unknown method %d: use one of the enum, or omit it",
-			v.Method)
+			evidence.Method)
 	}
-	return cmp.Or(checkText("evidence.source", v.Source, maxSourceBytes),
-		checkText("evidence.reference", v.Reference, maxReferenceBytes))
+
+	return cmp.Or(checkText("evidence.source", evidence.Source, maxSourceBytes),
+		checkText("evidence.reference", evidence.Reference, maxReferenceBytes))
 }
 
-// checkTerms also checks the kind of an objection, and the time of the grant that evidence is for.
 func checkTerms(e *Event) error {
-	t := &e.Terms
-	if e.Kind != Granted && *t != (Terms{}) {
-		return fault("terms", "%s can't have start or end dates: omit them, or write granted", e.Kind)
+	terms := &e.Terms
+	if e.Kind != Granted && *terms != (Terms{}) {
+		return fault("terms", "%s can't have start or end dates: omit them, or write granted",
+			e.Kind)
 	}
-	if err := cmp.Or(checkTime("terms.valid_from", t.ValidFrom),
-		checkTime("terms.expires_at", t.ExpiresAt)); err != nil {
+	if err := checkTime("terms.valid_from", terms.ValidFrom); err != nil {
 		return err
 	}
+	if err := checkTime("terms.expires_at", terms.ExpiresAt); err != nil {
+		return err
+	}
+
 	switch {
-	case t.ExpiresAt != 0 && t.ExpiresAt <= t.ValidFrom:
+	case terms.ExpiresAt != 0 && terms.ExpiresAt <= terms.ValidFrom:
 		return fault("terms.expires_at", "%s isn't after valid_from, %s: use a later time",
-			t.ExpiresAt, t.ValidFrom)
-	case t.ExpiresAt != 0 && t.ExpiresAt <= e.OccurredAt:
+			terms.ExpiresAt, terms.ValidFrom)
+	case terms.ExpiresAt != 0 && terms.ExpiresAt <= e.OccurredAt:
 		return fault("terms.expires_at", "%s isn't after the consent, %s: use a later time",
-			t.ExpiresAt, e.OccurredAt)
+			terms.ExpiresAt, e.OccurredAt)
+	}
+	return nil
+}
+
+func checkObjection(e *Event) error {
+	switch {
 	case e.Objection > ObjectionProfiling:
 		return fault("objection", "unknown objection kind %d: use one of the enum, or omit it "+
 			"for all kinds", e.Objection)
 	case e.Objection != ObjectionUnclear && e.Kind != Objected && e.Kind != ObjectionLifted:
 		return fault("objection", "%s can't have this field: omit it, or write objected or "+
 			"objection_lifted", e.Kind)
-	case e.GrantAt != 0 && e.Kind != EvidenceAdded:
-		return fault("grant_at", "%s can't have this field: omit it, or write evidence_added", e.Kind)
-	case e.GrantAt != 0 && e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:
+	}
+	return nil
+}
+
+// checkGrantAt checks the time of the consent that evidence is for.
+func checkGrantAt(e *Event) error {
+	switch {
+	case e.GrantAt == 0:
+		return nil
+	case e.Kind != EvidenceAdded:
+		return fault("grant_at", "%s can't have this field: omit it, or write evidence_added",
+			e.Kind)
+	case e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:
 		return fault("grant_at", "%s is after the evidence, %s: use the time of an earlier consent",
 			e.GrantAt, e.OccurredAt)
 	}
@@ -157,7 +191,10 @@ func checkTerms(e *Event) error {
 
 func checkAttributes(e *Event) error {
 	a := &e.Attributes
+
+	// The zero Date removes a date, and needs no check.
 	isSet := func(d *Date) bool { return d != nil && *d != (Date{}) }
+
 	switch isEmpty := *a == (Attributes{}); {
 	case isEmpty && e.Kind == AttributesSet:
 		return fault("attributes", "missing: set at least one attribute")
@@ -174,7 +211,7 @@ func checkAttributes(e *Event) error {
 		d := *a.BirthDate
 		return fault("attributes.birth_date", "invalid birth date %04d-%02d-%02d: use a date "+
 			"from %d that isn't after the event", d.Year, d.Month, d.Day, firstBirthYear)
-	case isSet(a.LastSale) && (a.LastSale.Year < firstSaleYear || !a.LastSale.isPast(e.OccurredAt)):
+	case isSet(a.LastSale) && !isSaleDate(*a.LastSale, e.OccurredAt):
 		d := *a.LastSale
 		return fault("attributes.last_sale", "invalid date of a sale %04d-%02d-%02d: use a date "+
 			"from 1970 that isn't after the event", d.Year, d.Month, d.Day)
@@ -199,10 +236,12 @@ func checkRetraction(e *Event) error {
 		return fault("retraction.author", "missing: send the name of the person who retracts the "+
 			"event")
 	}
+
 	return cmp.Or(checkText("retraction.reason", r.Reason, maxReferenceBytes),
 		checkText("retraction.author", r.Author, maxSourceBytes))
 }
 
+// isCountry reports whether a text is two capital letters. The code needn't be assigned.
 func isCountry(code string) bool {
 	return len(code) == 2 && !slices.ContainsFunc([]byte(code),
 		func(c byte) bool { return c < 'A' || c > 'Z' })
@@ -212,13 +251,18 @@ func isBirthDate(d Date, reported Time) bool {
 	return d.Year >= firstBirthYear && d.isPast(reported)
 }
 
+func isSaleDate(d Date, reported Time) bool {
+	return d.Year >= firstSaleYear && d.isPast(reported)
+}
+
 // isPast reports whether a date exists in the calendar, and isn't after a time. Zero is after every
 // date.
 func (d Date) isPast(latest Time) bool {
-	latest = cmp.Or(latest, MaxTime)
+	// time.Date turns a day that doesn't exist, such as 30 February, into another day.
 	day := time.Date(int(d.Year), time.Month(d.Month), int(d.Day), 0, 0, 0, 0, time.UTC)
 	exists := day.Year() == int(d.Year) && day.Month() == time.Month(d.Month) &&
 		day.Day() == int(d.Day)
+
 	// A day begins up to 14 hours earlier east of Greenwich.
-	return exists && day.Add(-14*time.Hour).Before(latest.Std())
+	return exists && day.Add(-14*time.Hour).Before(cmp.Or(latest, MaxTime).Std())
 }

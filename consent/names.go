@@ -17,9 +17,9 @@ var ErrTooManyNames = errors.New("the tenant has no room for new names of permis
 
 const (
 	maxNameID    = 1<<16 - 1
-	maxNameBytes = 64 // of a purpose or a channel
-	chunkNames   = 256
-	maxRun       = 512
+	maxNameBytes = 64  // the longest name of a purpose or a channel
+	chunkNames   = 256 // the names in a full chunk of Names
+	maxRun       = 512 // the most numbers in a run of Names
 )
 
 // NameID is the number of a permission's, a purpose's or a channel's name in the records of one
@@ -41,16 +41,19 @@ const (
 // A number never changes its meaning. Names are immutable: adding one returns a new value, which
 // shares most of its memory with the old one. The nil *Names is empty.
 type Names struct {
-	count  int
-	chunks [][]name // by number; all but the last are full, so that adding copies only the last
-	// Numbers sorted by kind and text, and split into runs, so that adding copies only one run.
+	count int
+	// chunks has the names in the order of their numbers. All chunks but the last are full, so
+	// adding a name copies only the last chunk.
+	chunks [][]name
+	// runs has the numbers, sorted by kind and text. They are split into runs, so adding a name
+	// copies only one run.
 	runs [][]NameID
 }
 
 type name struct {
 	text             string
 	kind             NameKind
-	purpose, channel NameID // of a permission; zero for none
+	purpose, channel NameID // the parts of a permission; zero for none
 }
 
 // SplitPermission returns the purpose and the channel in a permission's name. channel is empty if
@@ -64,8 +67,12 @@ func SplitPermission(permission string) (purpose, channel string) {
 // characters long, of lower-case ASCII letters, digits, underscores, hyphens and dots.
 func ValidName(text string) error {
 	isInvalid := func(c rune) bool {
-		return (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '_' && c != '-' && c != '.'
+		isLetter := c >= 'a' && c <= 'z'
+		isDigit := c >= '0' && c <= '9'
+		isPunctuation := c == '_' || c == '-' || c == '.'
+		return !isLetter && !isDigit && !isPunctuation
 	}
+
 	switch {
 	case text == "":
 		return errors.New("the name is empty: use at least one character")
@@ -82,9 +89,12 @@ func ValidName(text string) error {
 // ValidPermission returns an error if text can't be the name of a permission: a purpose, or a
 // purpose and a channel with a slash between them.
 func ValidPermission(text string) error {
-	purpose, channel, found := strings.Cut(text, "/")
-	if err := ValidName(purpose); err != nil || !found {
+	purpose, channel, hasChannel := strings.Cut(text, "/")
+	if err := ValidName(purpose); err != nil {
 		return err
+	}
+	if !hasChannel {
+		return nil
 	}
 	return ValidName(channel)
 }
@@ -106,14 +116,17 @@ func (n *Names) search(kind NameKind, text string) (run, at int, found bool) {
 		have := n.at(id)
 		return cmp.Or(cmp.Compare(have.kind, kind), cmp.Compare(have.text, text))
 	}
+
+	// The name belongs to the first run that doesn't end before it, or else to the last run.
 	run, _ = slices.BinarySearchFunc(n.runs, text,
 		func(run []NameID, text string) int { return compare(run[len(run)-1], text) })
 	run = min(run, len(n.runs)-1)
+
 	at, found = slices.BinarySearchFunc(n.runs[run], text, compare)
 	return run, at, found
 }
 
-// at returns the name with a number, and an empty one if the number isn't assigned.
+// at returns the name with a number, or an empty name if the number isn't assigned.
 func (n *Names) at(id NameID) *name {
 	i := int(id) - 1
 	if i < 0 || i >= n.Len() {
@@ -122,7 +135,7 @@ func (n *Names) at(id NameID) *name {
 	return &n.chunks[i/chunkNames][i%chunkNames]
 }
 
-// Name returns the name with a number, and an empty one if the number isn't assigned.
+// Name returns the name with a number, or an empty name if the number isn't assigned.
 func (n *Names) Name(id NameID) (NameKind, string) {
 	have := n.at(id)
 	return have.kind, have.text
@@ -158,26 +171,30 @@ func (n *Names) Parts(permission NameID) (purpose, channel NameID) {
 // purpose and its channel. If there aren't enough numbers left, it returns the old names and
 // ErrTooManyNames.
 func (n *Names) Add(kind NameKind, text string) (*Names, error) {
-	a := nameAdder{from: n, to: n}
-	a.add(kind, text)
-	return a.result()
+	adder := nameAdder{from: n, to: n}
+	adder.add(kind, text)
+	return adder.result()
 }
 
-// AddScope returns names with all that a scope lists, or the old names and ErrTooManyNames.
+// AddScope returns the names with all names of a scope added, or the old names and ErrTooManyNames.
 func (n *Names) AddScope(s Scope) (*Names, error) {
-	a := nameAdder{from: n, to: n}
-	for i, names := range [...][]string{s.Permissions, s.Purposes, s.Channels} {
-		for _, text := range names {
-			a.add(PermissionName+NameKind(i), text) //nolint:gosec // there are three
-		}
+	adder := nameAdder{from: n, to: n}
+	for _, text := range s.Permissions {
+		adder.add(PermissionName, text)
 	}
-	return a.result()
+	for _, text := range s.Purposes {
+		adder.add(PurposeName, text)
+	}
+	for _, text := range s.Channels {
+		adder.add(ChannelName, text)
+	}
+	return adder.result()
 }
 
 // nameAdder adds names to a copy that isn't shared yet. It makes the copy for the first new name.
 type nameAdder struct {
 	from, to *Names
-	full     bool
+	full     bool // a name got no number, so the copy is discarded
 }
 
 func (a *nameAdder) result() (*Names, error) {
@@ -187,7 +204,7 @@ func (a *nameAdder) result() (*Names, error) {
 	return a.to, nil
 }
 
-// add returns a name's number, and assigns one to a new name.
+// add returns a name's number, and assigns a number to a new name. It returns zero if none is left.
 func (a *nameAdder) add(kind NameKind, text string) NameID {
 	if id := a.to.ID(kind, text); id != 0 || a.full {
 		return id
@@ -196,6 +213,7 @@ func (a *nameAdder) add(kind NameKind, text string) NameID {
 		a.full = true
 		return 0
 	}
+
 	if a.to == a.from {
 		a.to = a.from.clone()
 	}
@@ -204,14 +222,16 @@ func (a *nameAdder) add(kind NameKind, text string) NameID {
 	if kind != PermissionName {
 		return id
 	}
+
 	purpose, channel := SplitPermission(text)
-	purposeID, channelID := a.add(PurposeName, purpose), NameID(0)
+	purposeID := a.add(PurposeName, purpose)
+	var channelID NameID
 	if channel != "" {
 		channelID = a.add(ChannelName, channel)
 	}
 	if !a.full {
-		have := a.to.at(id)
-		have.purpose, have.channel = purposeID, channelID
+		permission := a.to.at(id)
+		permission.purpose, permission.channel = purposeID, channelID
 	}
 	return id
 }
@@ -225,10 +245,14 @@ func (n *Names) append(fresh name) {
 	} else {
 		n.chunks = append(n.chunks, []name{fresh})
 	}
+
 	if len(n.runs) == 0 {
 		n.runs = [][]NameID{{id}}
 		return
 	}
+
+	// The run may still be shared with older Names, so it is copied. A run that is too long is
+	// split in two.
 	i, at, _ := n.search(fresh.kind, fresh.text)
 	run := slices.Insert(slices.Clone(n.runs[i]), at, id)
 	n.runs[i] = run
@@ -238,10 +262,12 @@ func (n *Names) append(fresh name) {
 	}
 }
 
+// clone returns a copy to which append may add. It shares all runs, and all chunks but the last.
 func (n *Names) clone() *Names {
 	if n == nil {
 		return &Names{}
 	}
+
 	grown := &Names{count: n.count, chunks: slices.Clone(n.chunks), runs: slices.Clone(n.runs)}
 	if last := len(grown.chunks) - 1; last >= 0 {
 		grown.chunks[last] = slices.Clone(grown.chunks[last])

@@ -18,7 +18,11 @@ type Revision struct {
 	Index uint64
 }
 
-const revisionBytes = 17 // a format byte, and two numbers
+// A token encodes a format byte, the epoch and the index.
+const (
+	revisionFormat = 1
+	revisionBytes  = 1 + 8 + 8
+)
 
 // String returns the revision as an opaque token of 23 characters, safe in URLs. It is empty for
 // the zero Revision.
@@ -26,8 +30,9 @@ func (r Revision) String() string {
 	if r == (Revision{}) {
 		return ""
 	}
+
 	var raw [revisionBytes]byte
-	raw[0] = 1
+	raw[0] = revisionFormat
 	binary.BigEndian.PutUint64(raw[1:], r.Epoch)
 	binary.BigEndian.PutUint64(raw[9:], r.Index)
 	return base64.RawURLEncoding.EncodeToString(raw[:])
@@ -36,17 +41,18 @@ func (r Revision) String() string {
 // LogValue returns the token. Handlers of JSON would log two numbers.
 func (r Revision) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
-// ParseRevision returns the revision of a token, the zero Revision for an empty one, or
+// ParseRevision returns the revision of a token, the zero Revision for an empty token, or
 // ErrRevision.
 func ParseRevision(token string) (Revision, error) {
 	if token == "" {
 		return Revision{}, nil
 	}
+
+	// Decoding skips line breaks, so the length of the token is checked too.
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(token)
-	// Decoding skips line breaks, so the length of the result doesn't determine the length of the
-	// token.
-	if err != nil || len(token) != base64.RawURLEncoding.EncodedLen(revisionBytes) ||
-		len(raw) != revisionBytes || raw[0] != 1 {
+	hasLength := len(raw) == revisionBytes &&
+		len(token) == base64.RawURLEncoding.EncodedLen(revisionBytes)
+	if err != nil || !hasLength || raw[0] != revisionFormat {
 		return Revision{}, fmt.Errorf("%q is %w", token, ErrRevision)
 	}
 	return Revision{binary.BigEndian.Uint64(raw[1:]), binary.BigEndian.Uint64(raw[9:])}, nil

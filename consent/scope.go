@@ -13,73 +13,89 @@ const (
 
 func (k EventKind) scope() scopeRule { return k.rule().scope }
 
-// IsEmpty reports whether the scope has no names, and so covers everything.
+// IsEmpty reports whether the scope has no names, and so applies to everything.
 func (s *Scope) IsEmpty() bool { return len(s.Permissions)+len(s.Purposes)+len(s.Channels) == 0 }
 
 // SetScope sets the scope of an event to what its sender listed, and returns an *EventError for a
-// scope that the event can't have. sent is nil if the event came without a scope, which covers
-// everything like the word.
+// scope that the event can't have. sent is nil if the event came without a scope. It then applies
+// to everything, as if everything were true.
 //
 // An event that allows something has to say what. So it can't have a list without names, such as
-// the boxes that nobody ticked, nor names beside everything. A blocking event then applies to
-// everything.
+// the boxes that nobody ticked, nor names beside everything. A blocking event with such a scope
+// applies to everything.
 func (e *Event) SetScope(sent *Scope, everything bool) error {
 	const field = "scope.everything"
-	isEmpty := sent == nil || sent.IsEmpty()
+	hasNames := sent != nil && !sent.IsEmpty()
+	isEmptyList := sent != nil && !hasNames
+
 	switch {
 	case everything && e.Kind.scope() == scopePermissions && !e.IsDenial():
 		return fault(field, "%s applies to single permissions: set only scope.permissions", e.Kind)
-	case everything && !isEmpty && e.opensScope():
+	case everything && hasNames && e.opensScope():
 		return fault(field, "everything is true, but the scope has names too: omit one of them")
-	case !everything && sent != nil && isEmpty && e.opensScope():
+	case !everything && isEmptyList && e.opensScope():
 		return fault(field, "the scope of %s is empty: set everything to true, or add "+
 			"permissions, purposes or channels", e.Kind)
 	}
+
 	e.Scope = Scope{}
-	if !everything && !isEmpty {
+	if !everything && hasNames {
 		e.Scope = *sent
 	}
 	return nil
 }
 
-// opensScope reports whether the event may allow whatever is in its scope. A retraction is about
-// the event that it names, and of the attributes only a guardian's authorisation has a scope.
+// opensScope reports whether the event may allow everything if its scope is empty.
 func (e *Event) opensScope() bool {
-	switch yes := e.Attributes.GuardianAuthorised; {
-	case e.Kind == Retracted, e.Kind.scope() == scopePermissions:
+	switch {
+	case e.Kind == Retracted:
+		// A retraction is about the event that it names.
+		return false
+	case e.Kind.scope() == scopePermissions:
+		// ValidateEvent refuses these kinds without a permission.
 		return false
 	case e.Kind == AttributesSet:
-		return yes != nil && *yes
+		// Of the attributes, only a guardian's authorisation has a scope.
+		authorised := e.Attributes.GuardianAuthorised
+		return authorised != nil && *authorised
 	default:
 		return e.Opens()
 	}
 }
 
 // CoversPurpose reports whether a permission without a channel in the event's scope stands for the
-// whole purpose. It does in blocking events, and in events that lift one.
+// whole purpose. It does in blocking events, and in the events that lift them.
 func (e Event) CoversPurpose() bool { return e.IsDenial() || e.Kind.rule().endsDenial }
 
 // Covers reports whether the event is about a permission.
 func (e *Event) Covers(permission string) bool {
-	s := &e.Scope
+	scope := &e.Scope
 	purpose, channel := SplitPermission(permission)
-	return s.IsEmpty() || slices.Contains(s.Permissions, permission) ||
-		e.CoversPurpose() && slices.Contains(s.Permissions, purpose) ||
-		slices.Contains(s.Purposes, purpose) ||
-		channel != "" && slices.Contains(s.Channels, channel)
+	switch {
+	case scope.IsEmpty(), slices.Contains(scope.Permissions, permission):
+		return true
+	case e.CoversPurpose() && slices.Contains(scope.Permissions, purpose):
+		// Anna unsubscribes from "newsletter". That includes newsletter/email.
+		return true
+	case slices.Contains(scope.Purposes, purpose):
+		return true
+	default:
+		return channel != "" && slices.Contains(scope.Channels, channel)
+	}
 }
 
-// eachCovered calls visit with the permission and the time of each grant that a denial covers.
+// eachCovered calls visit with the permission and the time of each consent that a blocking event is
+// about.
 func (r Record) eachCovered(denial *Event, n *Names, visit func(permission string, at Time)) {
 	for i := range r.grantCount() {
-		g := r.grant(i)
-		if _, name := n.Name(g.permission); denial.Covers(name) {
-			visit(name, g.at)
+		consent := r.grant(i)
+		if _, name := n.Name(consent.permission); denial.Covers(name) {
+			visit(name, consent.at)
 		}
 	}
 }
 
-// LaterConsent is a consent that was given after a denial of it.
+// LaterConsent is a consent that was given after a blocking event about its permission.
 type LaterConsent struct {
 	Permission string
 	At         Time
@@ -91,12 +107,16 @@ func (r Record) LaterConsents(denial Event, n *Names) (later []LaterConsent) {
 	if !denial.isOptOut() && denial.Kind != Invalidated {
 		return nil
 	}
+
 	r.eachCovered(&denial, n, func(permission string, at Time) {
-		switch last := len(later) - 1; {
-		case at <= denial.OccurredAt:
-		case last >= 0 && later[last].Permission == permission: // grants are sorted
+		if at <= denial.OccurredAt {
+			return
+		}
+
+		// Consents are sorted by permission and time, so a later consent replaces the last entry.
+		if last := len(later) - 1; last >= 0 && later[last].Permission == permission {
 			later[last].At = at
-		default:
+		} else {
 			later = append(later, LaterConsent{permission, at})
 		}
 	})

@@ -9,7 +9,7 @@ import (
 // MaxSubjectBytes is the maximum length of a subject's id.
 const MaxSubjectBytes = subjectid.MaxBytes
 
-// UnusableID is what is wrong with an id that can't be normalized.
+// UnusableID is the text that explains why an id can't be normalized.
 const UnusableID = subjectid.Unusable
 
 // NormalizeSubject returns the canonical form of a subject's id, or false if the id can't be used:
@@ -20,10 +20,10 @@ func NormalizeSubject(id string, keepCase bool) (form string, usable bool) {
 	return subjectid.Normalize(id, keepCase)
 }
 
-// CheckableSubject is NormalizeSubject for questions: it also refuses ids that can't have the
-// denials of one person, such as undefined, user-null, and text around an address. fault says what
-// is wrong and what to do, and is empty for a usable id. Writes take all of these ids, so that no
-// denial is lost.
+// CheckableSubject is NormalizeSubject for checks. It also refuses ids under which no single
+// person's opt-outs can be found, such as undefined, user-null, and text around an address. fault
+// says what is wrong and what to do, and is empty for a usable id. Writes accept all of these ids,
+// so that no opt-out is lost.
 func CheckableSubject(id string, keepCase bool) (form, fault string) {
 	return subjectid.Checkable(id, keepCase)
 }

@@ -39,7 +39,7 @@ func (t Time) String() string {
 }
 
 // Interval is the range of times that it may be now, by all clocks that may be right. A decision
-// uses the end that denies: a term has ended if Latest is past its end, and has begun if Earliest
+// uses the end that denies: a period has ended if Latest is past its end, and has begun if Earliest
 // is past its beginning. Latest is never before Earliest.
 type Interval struct{ Earliest, Latest Time }
 
@@ -62,7 +62,7 @@ const maxStampLead = 24 * time.Hour
 
 // Clocks compares the local clock with other clocks at one moment. It is immutable.
 type Clocks struct {
-	At time.Time // of the local clock, with its monotonic reading
+	At time.Time // the local clock at that moment, with its monotonic reading
 	// Earliest and Latest are the leads over the local clock of the earliest and the latest clock
 	// that may be right.
 	Earliest, Latest time.Duration
@@ -74,27 +74,32 @@ type Clocks struct {
 // Interval returns the possible times at a reading of the local clock. It uses the monotonic clock
 // too, so that setting the clock after the comparison moves only one end of the interval.
 func (c *Clocks) Interval(now time.Time) Interval {
-	monotonic, wall := c.At.Add(now.Sub(c.At)).UnixMilli(), now.UnixMilli()
+	monotonic := c.At.Add(now.Sub(c.At)).UnixMilli()
+	wall := now.UnixMilli()
 	return Interval{
 		Earliest: Time(min(monotonic, wall) + c.Earliest.Milliseconds()),
 		Latest:   Time(max(monotonic, wall) + c.Latest.Milliseconds()),
 	}
 }
 
-// Interval returns the possible times at a reading of the local clock. If the clocks don't agree,
-// the newest stamp is a possible time: either the clock that made it was ahead, or the local one is
-// behind.
+// Interval returns the possible times at a reading of the local clock.
 func (v View) Interval(now time.Time) Interval {
-	i := Instant(TimeOf(now))
+	interval := Instant(TimeOf(now))
 	if v.Clocks != nil {
-		i = v.Clocks.Interval(now)
+		interval = v.Clocks.Interval(now)
 		if v.Clocks.Agreed {
-			return i
+			return interval
 		}
 	}
-	if v.Head != nil && v.Stamp > i.Latest &&
-		v.Stamp-i.Latest <= Time(maxStampLead/time.Millisecond) {
-		i.Latest = v.Stamp
+	if v.Head == nil {
+		return interval
 	}
-	return i
+
+	// Without a majority of clocks, a later stamp is a possible time. Either the clock that made
+	// the stamp was ahead, or the local clock is behind.
+	lead := v.Stamp - interval.Latest
+	if lead > 0 && lead <= Time(maxStampLead/time.Millisecond) {
+		interval.Latest = v.Stamp
+	}
+	return interval
 }

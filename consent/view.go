@@ -6,9 +6,9 @@ import "time"
 type Tenant struct {
 	Name   string
 	Number uint32  // the tenant's number in its subjects' records
-	Names  *Names  // of permissions, purposes and channels in those records
+	Names  *Names  // the permissions, purposes and channels in those records
 	Policy *Policy // the newest version; nil before the first is put
-	Epoch  uint64  // of the state; the numbers have another meaning in another epoch
+	Epoch  uint64  // the state's epoch; the numbers have another meaning in another epoch
 }
 
 // KeepsCase reports whether NormalizeSubject leaves e-mail addresses as they are. t may be nil.
@@ -18,8 +18,8 @@ func (t *Tenant) KeepsCase() bool { return t != nil && t.Policy != nil && t.Poli
 // least as new as its revision. It is immutable.
 type Head struct {
 	Revision Revision
-	// Stamp is the last entry's: later than all earlier stamps and event times, so it may be ahead
-	// of all clocks.
+	// Stamp is the time of the last log entry. It is later than all earlier stamps and event times,
+	// so it may be ahead of all clocks.
 	Stamp   Time
 	Now     Time // the cluster's clock when the last entry was made
 	DueBy   Time // evidence that was due for removal by then is gone
@@ -37,8 +37,8 @@ type View struct {
 	// FreshAsOf is a time before which every acknowledged write is included. It has a monotonic
 	// reading.
 	FreshAsOf time.Time
-	// Bound allows decisions while now - FreshAsOf is less. It is zero, and allows none, while the
-	// cluster knows that it has lost acknowledged writes.
+	// Bound is the time after FreshAsOf for which decisions are allowed. It is zero, and allows
+	// none, while the cluster knows that it has lost acknowledged writes.
 	Bound  time.Duration
 	Clocks *Clocks // nil if only the local clock is known; see Interval
 }
@@ -54,7 +54,7 @@ func (v View) Age(now time.Time) (age time.Duration, fresh bool) {
 
 // withinBound reports whether a proof is still valid, given the time that has passed on the
 // monotonic and on the wall clock. Either may stop while a machine is suspended, so both are
-// checked.
+// checked. The last comparison refuses a wall clock that was set back by the bound or more.
 func withinBound(monotonic, wall, bound time.Duration) bool {
 	return bound > 0 && monotonic < bound && wall < bound && monotonic-wall < bound
 }
@@ -67,15 +67,15 @@ type ChangedSubject struct{ Tenant, Bucket uint32 }
 // index.
 type Changes struct {
 	To Revision // the last position included
-	// subjects with changed records; one that changed twice may be listed twice
+	// Subjects have changed records. A subject that changed twice may be listed twice.
 	Subjects []ChangedSubject
-	// tenants that are new or have a new policy, as of position To; each once
+	// Tenants are new or have a new policy. Each is listed once, as of position To.
 	Tenants []*Tenant
 }
 
 // FillResult is a copy of a subject's record for a cache that subscribes to changes.
 type FillResult struct {
 	Revision Revision // the record is exact as of this position
-	Bucket   uint32   // of the subject
+	Bucket   uint32   // the subject's bucket
 	Record   Record   // the part that decisions need; nil if nothing is recorded
 }

@@ -8,7 +8,11 @@ import "context"
 type RequestID [16]byte
 
 // HasTime reports whether the id is a UUIDv7, which contains the time at which it was made.
-func (id RequestID) HasTime() bool { return id[6]>>4 == 7 && id[8]>>6 == 2 }
+func (id RequestID) HasTime() bool {
+	// RFC 9562 defines both fields.
+	version, variant := id[6]>>4, id[8]>>6
+	return version == 7 && variant == 2
+}
 
 // SubjectEvent is an event with its subject.
 type SubjectEvent struct {
@@ -28,17 +32,17 @@ type Write struct {
 	Compared  []string // further ids to name in the records of a preview, normalized
 	Import    bool     // the events come from a list and keep their dates: see Event.CorrectClockSkew
 
-	// ImportNumber is that of an import that can be undone, or 0. Rows then has the row of each
-	// event.
+	// ImportNumber is the number of an import that can be undone, or 0. With a number, Rows has the
+	// row of each event.
 	ImportNumber uint64
 	Rows         []uint64
 }
 
 // UndoneSubject is a subject of an import that was undone.
 type UndoneSubject struct {
-	Row           uint64 // of the import; 0 if it isn't known
+	Row           uint64 // the subject's row in the import; 0 if it isn't known
 	Before, After Record
-	HasLater      bool // events that were recorded after the import began stay
+	HasLater      bool // the subject has events from after the import began, and they stay
 }
 
 // ListedImport is an import that has a number, which is the time at which it began.
@@ -46,22 +50,22 @@ type ListedImport struct {
 	Number   uint64
 	UndoneAt Time   // 0 if no undo has begun
 	Caller   string // empty if unknown
-	Subjects int    // with events that it recorded first, and that aren't undone
+	Subjects int    // the subjects with events that the import recorded first, and that remain
 }
 
 // WriteResult is the result of a write. A repeated request gets the first result.
 type WriteResult struct {
 	Revision Revision
-	Stamp    Time     // the leader's time, also of events that had none
-	Effects  []Effect // one for each event
-	// Records are those that a preview has changed or looked at: first those of the ids in the write,
-	// in order, then those of ids that are linked with them.
+	Stamp    Time     // the leader's time, which events without a time got
+	Effects  []Effect // the effect of each event
+	// Records are the records that a preview has changed or looked at. The ids in the write come
+	// first, in order, then the ids that are linked with them.
 	Records []RecordChange
 }
 
 // RecordChange is a subject's record before and after a write.
 type RecordChange struct {
-	Subject       string // as in the write; empty for an id that isn't in it
+	Subject       string // the id as in the write; empty for an id that isn't in the write
 	Before, After Record
 }
 
@@ -70,8 +74,8 @@ type PolicyPut struct {
 	Tenant    string
 	RequestID RequestID
 	Document  []byte
-	ETag      string // if not empty, of the version that it has to follow, or ETagNone
-	Note      []byte // is stored with the version, if all replicas can read that
+	ETag      string // if not empty, the ETag that the newest version must have, or ETagNone
+	Note      []byte // a note that is stored with the version, if all replicas can read notes
 }
 
 // ETagNone is the ETag if there is no version yet.
@@ -85,8 +89,8 @@ type PolicyVersion struct {
 	PutAt    Time
 	Revision Revision
 	Rules    Rules  // the rules by which the document is read
-	Caller   string // that put it; empty if unknown
-	Note     []byte // of its PolicyPut; no decision depends on it
+	Caller   string // the caller that put the version; empty if unknown
+	Note     []byte // the note of its PolicyPut; no decision depends on it
 }
 
 type callerKey struct{}

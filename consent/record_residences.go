@@ -1,0 +1,245 @@
+package consent
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A residence is a country that applied to a person until a time, or until MaxTime if it still
+// does. A consent is judged by the law of its day. Anna consents at 14 in a country with a limit of
+// 16, and then moves to a country with a limit of 13. Her consent still needs a guardian.
+//
+// In a record, a residence is a fact under factSubject, with the time as its value. Its number has
+// these bits:
+//
+//	stayFacts 1 | fromOther 1 | position 4 | country 10
+//
+// fromOther says that the residence comes from another id of the person. The position tells several
+// residences in one country apart. The lists that functions pass around have neither of the two,
+// and are sorted by time. An id's current country isn't a residence, but an attribute.
+const (
+	stayFacts    NameID = 1 << 15
+	fromOther    NameID = 1 << 14
+	stayShift           = 2 * letterBits
+	stayPosition NameID = 1 << stayShift
+
+	// A record keeps up to maxStays residences with up to maxMoves different times, once for the id
+	// itself and once for the other ids. Beyond that, the oldest are merged.
+	maxStays = 64
+	maxMoves = int(fromOther / stayPosition)
+)
+
+// newStay returns the word of a residence.
+func newStay(until Time, country [2]byte) uint64 {
+	code := NameID(attributes(0).withCountry(string(country[:])) >> countryShift)
+	return factKey(factSubject, stayFacts|code) | uint64(until)
+}
+
+// stayOf returns the parts of a residence's word.
+func stayOf(word uint64) (until Time, country [2]byte) {
+	_, id, at := factOf(word)
+	code := attributes(id & (stayPosition - 1))
+	return Time(at), (code << countryShift).country()
+}
+
+// stayEnd returns the time until which a residence applied.
+func stayEnd(word uint64) Time { return Time(word) & MaxTime }
+
+// stayWords returns the facts of residences. origin is 0 for this id, or fromOther.
+func (r Record) stayWords(origin NameID) []uint64 {
+	first := stayFacts | origin
+	return r.factsFrom(factKey(factSubject, first), factKey(factSubject, first+(fromOther-1)))
+}
+
+// eachCountry calls visit with each country that applies to the person at a time. This id's own
+// country comes first, and is zero if none was ever known.
+func (r Record) eachCountry(at Time, visit func(country [2]byte)) {
+	if !visitStays(r.stayWords(0), at, visit) {
+		visit(r.Country())
+	}
+	visitStays(r.stayWords(fromOther), at, visit)
+}
+
+// visitStays calls visit with the countries of the residences that apply at a time, and reports
+// whether there are any. A residence has no start, so these are the residences that end next.
+func visitStays(words []uint64, at Time, visit func(country [2]byte)) (found bool) {
+	nextEnd := MaxTime + 1
+	for _, word := range words {
+		if until := stayEnd(word); until > at || until == MaxTime {
+			nextEnd = min(nextEnd, until)
+		}
+	}
+
+	for _, word := range words {
+		if until, country := stayOf(word); until == nextEnd {
+			visit(country)
+			found = true
+		}
+	}
+	return found
+}
+
+// hasMoved reports whether the person moved between two times. A consent may be valid in one
+// country alone.
+func (r Record) hasMoved(since, until Time) bool {
+	return slices.ContainsFunc(r.stayWords(0), func(word uint64) bool {
+		movedAt := stayEnd(word)
+		return movedAt > since && movedAt <= until
+	})
+}
+
+// stays returns all residences of the person that this record has, with the current country.
+func (r Record) stays() []uint64 {
+	own := slices.Clone(r.stayWords(0))
+	if country := r.Country(); country != [2]byte{} {
+		own = append(own, newStay(MaxTime, country))
+	}
+	return uniteStays(own, r.stayWords(fromOther))
+}
+
+// uniteStays returns a list in which the countries of both lists apply at each time. A residence is
+// split wherever the other list has a move.
+func uniteStays(a, b []uint64) (united []uint64) {
+	for _, word := range slices.Concat(a, b) {
+		until := stayEnd(word)
+		for _, list := range [...][]uint64{a, b} {
+			visitStays(list, until-1, func(country [2]byte) {
+				united = append(united, newStay(until, country))
+			})
+		}
+	}
+	return sortStays(united)
+}
+
+// sortStays sorts residences by their end, and removes duplicates.
+func sortStays(list []uint64) []uint64 {
+	slices.SortFunc(list, func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(stayEnd(a), stayEnd(b)), cmp.Compare(a, b))
+	})
+	return slices.Compact(list)
+}
+
+// setStays replaces the residences in the record. origin is 0 for this id, or fromOther.
+func (f *foldState) setStays(origin NameID, list []uint64) {
+	list = fitStays(sortStays(list))
+
+	// Each fact needs a number of its own, so the residences in one country are counted.
+	positions := map[[2]byte]NameID{}
+	for i, word := range list {
+		_, country := stayOf(word)
+		list[i] |= factKey(0, origin|positions[country]<<stayShift)
+		positions[country]++
+	}
+	slices.Sort(list)
+
+	old := f.record.stayWords(origin)
+	if slices.Equal(old, list) {
+		return
+	}
+
+	facts := f.record.facts()
+	start, _ := findFact(facts, factSubject, stayFacts|origin)
+	start += len(f.record) - len(facts)
+	f.record = slices.Replace(f.record, start, start+len(old), list...)
+	f.addEffect(Applied)
+}
+
+// fitStays shortens a sorted list of residences until it fits into a record. It merges the two
+// oldest periods, so that a consent of that time is judged by the strictest of their countries.
+func fitStays(list []uint64) []uint64 {
+	for len(list) > 0 {
+		periods, secondStart := countPeriods(list)
+		fits := periods <= maxMoves && len(list) <= maxStays
+		if fits || periods == 1 {
+			break
+		}
+
+		until := stayEnd(list[secondStart])
+		for i, word := range list[:secondStart] {
+			list[i] = word&^uint64(MaxTime) | uint64(until)
+		}
+		list = sortStays(list)
+	}
+
+	// Too many countries apply at once. ZZ is the code of no country, and stands for them all.
+	if len(list) > maxStays {
+		return []uint64{newStay(stayEnd(list[0]), [2]byte{'Z', 'Z'})}
+	}
+	return list
+}
+
+// countPeriods returns the number of different ends in a sorted list of residences, which isn't
+// empty. secondStart is the index of the first residence with the second end, or zero.
+func countPeriods(list []uint64) (periods, secondStart int) {
+	periods = 1
+	for i := 1; i < len(list); i++ {
+		if stayEnd(list[i]) != stayEnd(list[i-1]) {
+			periods++
+			secondStart = cmp.Or(secondStart, i)
+		}
+	}
+	return periods, secondStart
+}
+
+// move keeps the country that the person leaves, for the consents until then. A country that is
+// cleared goes on applying until another is recorded, so that clearing it allows nothing.
+func (f *foldState) move(from, to [2]byte, at Time) {
+	words := slices.Clone(f.record.stayWords(0))
+	if from != [2]byte{} && from != to {
+		words = append(words, newStay(MaxTime, from))
+	}
+
+	var list []uint64
+	for _, word := range words {
+		until, country := stayOf(word)
+		if until == MaxTime && to != [2]byte{} {
+			// The country was cleared and is recorded again, so the person hasn't moved.
+			if country == to {
+				continue
+			}
+			until = at
+		}
+		list = append(list, newStay(until, country))
+	}
+	f.setStays(0, list)
+}
+
+// eachHome calls visit with each country whose age of consent applies at a time. Zero stands for an
+// unknown country, for which the policy's default applies.
+func (r Record) eachHome(at Time, visit func(country [2]byte)) {
+	lacksOwnCountry := false
+	hasAnyCountry := false
+	r.eachCountry(at, func(country [2]byte) {
+		if country == [2]byte{} {
+			lacksOwnCountry = true
+			return
+		}
+		hasAnyCountry = true
+		visit(country)
+	})
+	if !lacksOwnCountry {
+		return
+	}
+
+	// The default applies to each id with a birth date and no country. A link to an id with a
+	// country must not lower that age. This id is such an id, unless its birth date is borrowed.
+	defaultApplies := !hasAnyCountry || !r.isBornElsewhere() ||
+		r.fact(factSubject, bornElsewhere)&bornAnywhere != 0
+	if defaultApplies {
+		visit([2]byte{})
+	}
+}
+
+// consentsFrom returns the time from which a person may consent alone, by the highest age that
+// applies at the time of the consent.
+func (r Record) consentsFrom(p *Permission, born Date, givenAt Time) (from Time) {
+	// A birth date that was cleared limits only the consents until then.
+	if clearedAt := r.subjectTime(birthCleared); clearedAt != 0 && givenAt > clearedAt {
+		return 0
+	}
+
+	r.eachHome(givenAt, func(country [2]byte) {
+		from = max(from, born.reaches(p.ageOfConsent(country, givenAt), country))
+	})
+	return from
+}

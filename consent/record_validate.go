@@ -1,0 +1,173 @@
+package consent
+
+import (
+	"errors"
+	"fmt"
+)
+
+var errRecord = errors.New("invalid record")
+
+// ErrUnknownFormat is returned for a record or an event in a format that this version can't read.
+var ErrUnknownFormat = errors.New("another version of consentd wrote it")
+
+// Validate returns an error if the words aren't a record, as after corruption. All methods can read
+// a record that passes.
+func (r Record) Validate() error {
+	if format := r.headerFormat(); format > newestFormat || (format != 0 && format < firstFormat) {
+		return fmt.Errorf("%w of format %d to %d, which this version reads, but of format %d: %w",
+			errRecord, firstFormat, newestFormat, format, ErrUnknownFormat)
+	}
+
+	// The header comes first, because it says where the facts begin.
+	if !r.hasValidHeader() || !r.hasValidFacts() || !r.hasValidGrants() {
+		return errRecord
+	}
+	return nil
+}
+
+// hasValidHeader reports whether the header fits the length and the facts of the record.
+func (r Record) hasValidHeader() bool {
+	// Without a header, the number of grants is zero.
+	if len(r) < headerWords+grantWords*r.grantCount() || len(r) > MaxRecordWords {
+		return false
+	}
+
+	// The format is read with the unused bits above it, so these bits have to be zero.
+	format := r[0] & (1<<countShift - 1)
+	return format >= r.requiredFormat() && format <= newestFormat && r.Newest() >= MinTime
+}
+
+// hasValidFacts reports whether the facts are sorted, with one valid fact for each kind and name.
+func (r Record) hasValidFacts() bool {
+	var previous uint64
+	for _, word := range r.facts() {
+		// With the highest value filled in, only kind and name are compared.
+		if previous != 0 && word <= previous|uint64(MaxTime) {
+			return false
+		}
+		if kind, id, value := factOf(word); value == 0 || !r.validFact(kind, id, value) {
+			return false
+		}
+		previous = word
+	}
+	return true
+}
+
+// hasValidGrants reports whether the consents are sorted, and folding can have written each.
+func (r Record) hasValidGrants() bool {
+	var previous limitedGrant
+	position := 0 // among the consents to one permission
+	for i := range r.grantCount() {
+		consent := limitedGrant{grant: r.grant(i)}
+		if consent.permission == previous.permission {
+			position++
+		} else {
+			position = 0
+		}
+		consent.validFrom, consent.expiresAt = r.limits(consent.permission, position)
+
+		first, second := consent.words()
+		at := headerWords + grantWords*i
+		switch {
+		case consent.permission == 0, consent.at == 0:
+			return false
+		case consent.at > r.Newest(), consent.confirmedAt > r.Newest()+roundingError:
+			return false
+		case first != r[at], second != r[at+1]:
+			// A consent has only one encoding.
+			return false
+		case consent.permission < previous.permission, position >= maxGrants:
+			return false
+		case position > 0 && !r.mayFollow(previous, consent):
+			return false
+		}
+		previous = consent
+	}
+	return true
+}
+
+// mayFollow reports whether two consents to one permission can be neighbours in the record.
+//
+// The later consent may have everything that the earlier has. Folding may have kept both because of
+// a fact that is gone by now, such as a guardian's authorisation.
+func (r Record) mayFollow(previous, next limitedGrant) bool {
+	// Two consents have to differ in more than the hash of their reference.
+	previous.mark = next.mark
+	if next.at < previous.at || next.grant == previous.grant {
+		return false
+	}
+
+	// Before the fifth rules, folding applied the dates of each consent to all earlier consents.
+	return r.FoldedBy() >= FifthRules || previous.within(next)
+}
+
+// validFact reports whether a fact is under a name that its kind can have, with a value that
+// folding can have set.
+func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
+	first, end := r.grantsOf(id)
+	switch {
+	case kind >= factKinds, kind.perPermission() && id == 0:
+		return false
+	case kind.isTerm():
+		// A start or an end needs its consent.
+		position := int(kind-factValidFrom) % maxGrants
+		return position < end-first
+	}
+
+	isPast := value <= uint64(r.Newest())
+	switch kind {
+	case factSuppressed, factRestricted, factErased, factLastSale:
+		return id == 0 && isPast
+	case factAttributes:
+		return id == 0 && attributes(value).valid()
+	case factEvicted:
+		return first < end && isPast
+	case factEnded:
+		// The end may be in the future, and its consent is gone.
+		return true
+	case factUndated:
+		// Only the consents that exist have notes.
+		var possible grantNotes
+		for position := range end - first {
+			possible |= grantNote{true, true, true, 1<<usesBits - 1}.bits(position)
+		}
+		return value&^uint64(possible) == 0
+	case factSubject:
+		return validSubjectFact(id, isPast)
+	case factAuthorised:
+		// An authorisation of one permission has no end.
+		return isPast || (id != 0 && Time(value) == MaxTime)
+	default:
+		return isPast
+	}
+}
+
+// validSubjectFact is validFact for a number under factSubject. isPast says whether the fact's time
+// is no later than the record's newest event.
+func validSubjectFact(id NameID, isPast bool) bool {
+	switch {
+	case id >= stayFacts:
+		_, country := stayOf(factKey(factSubject, id))
+		return isCountry(countryText(country))
+	case id >= liftingFacts:
+		// The times of liftings and references may be those of events that are gone.
+		return true
+	default:
+		return id != 0 && id < subjectTimes && isPast
+	}
+}
+
+// valid reports whether an event can have set the attributes.
+func (a attributes) valid() bool {
+	for of := answerGuardian; of <= answerBusiness; of += answerBits {
+		if a>>of&answerMask == answerYes|answerNo {
+			return false
+		}
+	}
+
+	if country := a.country(); country != [2]byte{} && !isCountry(string(country[:])) {
+		return false
+	}
+	born := a.birthDate()
+	return born == Date{} || isBirthDate(born, 0)
+}
