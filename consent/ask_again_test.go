@@ -39,8 +39,8 @@ func TestMayAskFrom(t *testing.T) {
 	}
 }
 
-// TestAskingIsOfUse checks that nobody is asked in vain: whoever agrees is allowed from then on.
-func TestAskingIsOfUse(t *testing.T) {
+// TestAskingAgainCanHelp checks that nobody is asked in vain: whoever agrees is allowed from then on.
+func TestAskingAgainCanHelp(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
 		s.q.Signal, s.now = Signal{}, s.last()

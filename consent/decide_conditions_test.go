@@ -388,9 +388,9 @@ func TestExpandedFacts(t *testing.T) {
 	}
 }
 
-// TestKindsOfRow13 checks which kinds are electronic mail. The policy can decide that for push
+// TestKindsThatNeedConsent checks which kinds are electronic mail. The policy can decide that for push
 // alone.
-func TestKindsOfRow13(t *testing.T) {
+func TestKindsThatNeedConsent(t *testing.T) {
 	mail := []Kind{KindEmail, KindSMS, KindMessenger, KindFax, KindAutocall, KindPush}
 	for kind := KindNone; int(kind) < len(kindNames); kind++ {
 		for _, noMail := range []bool{false, true} {

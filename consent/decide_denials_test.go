@@ -108,9 +108,9 @@ func drawDenial(t *rapid.T, s scenario) Event {
 	return denial
 }
 
-// TestEmptiedScopesOpenNothing ends a denial by an event with an emptied scope, as from a page
+// TestEmptiedScopesNeverAllow ends a denial by an event with an emptied scope, as from a page
 // without a ticked box. That is refused, or turns no DENY into ALLOW.
-func TestEmptiedScopesOpenNothing(t *testing.T) {
+func TestEmptiedScopesNeverAllow(t *testing.T) {
 	denials := []EventKind{Objected, Objected, Suppressed, Undeliverable, Restricted}
 	ends := []EventKind{ObjectionLifted, Unsuppressed, Deliverable, Unrestricted, GroundsRecorded}
 	rapid.Check(t, func(t *rapid.T) {

@@ -66,8 +66,8 @@ const (
 // Several rules give the same advice.
 const (
 	dontContact = "Don't contact the person for this, and don't use their data for it."
-	askLater    = "Ask for consent on your website, in your app or shop, or over a channel that is " +
-		"allowed"
+	askLater    = "Ask for consent on your website, in your app or shop, or over a channel " +
+		"that is allowed"
 	withoutIt  = "Serve this request without it."
 	waitTill18 = "Wait until the person is 18, or do without profiling and marketing here."
 
@@ -84,15 +84,16 @@ var decisions = newTable([ruleCount]rule{
 		policy: func(p *Permission, _ Basis) bool { return p.ProfiledAdsOnline },
 		holds:  func(e *evaluation, _ Basis) bool { return e.isMinor() },
 
-		condition: "the person is under 18, and an online platform would show them ads based on a " +
-			"profile",
+		condition: "the person is under 18, and an online platform would show them ads based " +
+			"on a profile",
 		source: "Art. 28(2) DSA",
 		denial: "the person is under 18, and minors get no profiled ads",
 		remedy: RemedyWait,
 		advice: waitTill18,
 		advise: adviseErasedBirthDate,
 		facts: func(e *evaluation, _ Basis) []string {
-			return facts("profiled_ads_online", e.permission.ProfiledAdsOnline, "birth_date", e.birthText(),
+			return facts("profiled_ads_online", e.permission.ProfiledAdsOnline,
+				"birth_date", e.birthText(),
 				"now", e.nowText())
 		},
 	},
@@ -210,7 +211,8 @@ var decisions = newTable([ruleCount]rule{
 		facts: func(e *evaluation, _ Basis) []string {
 			return append(e.laterConsentFacts(), facts(
 				"objected_to_marketing_at", e.facts.mark(MarkObjectedMarketing),
-				"lifted_at", e.facts.mark(MarkLiftedMarketing), "direct_marketing", e.marketingText(),
+				"lifted_at", e.facts.mark(MarkLiftedMarketing),
+				"direct_marketing", e.marketingText(),
 				"profiling_for_marketing", e.permission.ProfilingForMarketing,
 				"objected_to_profiling_at", e.facts.mark(MarkObjectedProfiling))...)
 		},
@@ -231,7 +233,8 @@ var decisions = newTable([ruleCount]rule{
 		advice: "Record a successful delivery or a corrected address. Don't test the address " +
 			"with marketing.",
 		facts: func(e *evaluation, _ Basis) []string {
-			return facts("kind", e.permission.Kind, "undeliverable_at", e.facts.mark(MarkUndeliverable),
+			return facts("kind", e.permission.Kind,
+				"undeliverable_at", e.facts.mark(MarkUndeliverable),
 				"deliverable_at", e.facts.mark(MarkDeliverable))
 		},
 	},
@@ -371,7 +374,8 @@ var decisions = newTable([ruleCount]rule{
 		advise: adviseExplicitConsent,
 		facts: func(e *evaluation, b Basis) []string {
 			if b == BasisConsent {
-				return facts("special_category", e.permission.SpecialCategory, "explicit", e.isExplicit())
+				return facts("special_category", e.permission.SpecialCategory,
+					"explicit", e.isExplicit())
 			}
 			return facts("special_category", e.permission.SpecialCategory,
 				"article_9_ground", quotedOrNone(e.permission.Article9Ground[b]))
@@ -401,7 +405,8 @@ var decisions = newTable([ruleCount]rule{
 			"human decide.",
 		advise: adviseExplicitConsent,
 		facts: func(e *evaluation, _ Basis) []string {
-			return facts("significant_decision", e.permission.SignificantDecision, "explicit", e.isExplicit())
+			return facts("significant_decision", e.permission.SignificantDecision,
+				"explicit", e.isExplicit())
 		},
 	},
 
@@ -443,7 +448,8 @@ var decisions = newTable([ruleCount]rule{
 		source:    "Art. 8 GDPR",
 		denial:    "no guardian authorised the consent, which the person couldn't give alone",
 		remedy:    RemedyRecordFacts,
-		advice:    "Record the guardian's authorisation or the correct birth date, if you have them.",
+		advice: "Record the guardian's authorisation or the correct birth date, if you " +
+			"have them.",
 		facts: func(e *evaluation, _ Basis) []string {
 			authorised := e.facts.at(factAuthorised).String()
 			if e.facts.at(factAuthorised) == MaxTime {
@@ -456,7 +462,8 @@ var decisions = newTable([ruleCount]rule{
 			})
 			return facts("given_at", e.consent.Since, "birth_date", e.birthText(),
 				"country", e.countryText(e.consent.Since), "age_of_consent", age,
-				"guardian_authorised", e.record.GuardianAuthorised(), "authorised_until", authorised)
+				"guardian_authorised", e.record.GuardianAuthorised(),
+				"authorised_until", authorised)
 		},
 	},
 
@@ -530,7 +537,8 @@ var decisions = newTable([ruleCount]rule{
 		remedy: RemedyUseAnotherChannel,
 		advice: "Use a channel that is allowed on this basis, such as post.",
 		facts: func(e *evaluation, _ Basis) []string {
-			return facts("kind", e.permission.Kind, "direct_marketing", e.permission.DirectMarketing,
+			return facts("kind", e.permission.Kind,
+				"direct_marketing", e.permission.DirectMarketing,
 				"electronic_mail", e.permission.isElectronicMail())
 		},
 	},
@@ -566,7 +574,8 @@ var decisions = newTable([ruleCount]rule{
 			return RemedyNone, ""
 		},
 		facts: func(e *evaluation, _ Basis) []string {
-			return append(e.businessFacts(), facts("direct_marketing", e.permission.DirectMarketing)...)
+			return append(e.businessFacts(),
+				facts("direct_marketing", e.permission.DirectMarketing)...)
 		},
 	},
 
@@ -594,8 +603,8 @@ var decisions = newTable([ruleCount]rule{
 		advice: "Record the missing facts, if they are true.",
 		advise: func(e *evaluation, _ Basis) (Remedy, string) {
 			if !e.permission.reachesCustomers() {
-				return RemedyMendPolicy, "Remove this basis from the permission in the policy: it " +
-					"applies to email alone."
+				return RemedyMendPolicy, "Remove this basis from the permission in the policy: " +
+					"it applies to email alone."
 			}
 			if len(e.missingCustomerConditions()) == 1 && !e.question.SimilarGoods {
 				return RemedyRecordSale, "If you advertise goods similar to those bought, check " +
@@ -646,7 +655,8 @@ var decisions = newTable([ruleCount]rule{
 		advice: "Record the relationship, if it exists.",
 		facts: func(e *evaluation, _ Basis) []string {
 			return facts("relationship", relationshipText(e.record.Relationship()),
-				"relationships", setText(relationshipNames[:], uint16(e.permission.Relationships), "any"))
+				"relationships",
+				setText(relationshipNames[:], uint16(e.permission.Relationships), "any"))
 		},
 	},
 
@@ -746,7 +756,8 @@ var decisions = newTable([ruleCount]rule{
 		advice: "Record the evidence, if there is any: method, source, and a reference or the " +
 			"hash of the notice.",
 		facts: func(e *evaluation, _ Basis) []string {
-			return facts("given_at", e.consent.Since, "proof_required", e.permission.ProofRequired, "proven", e.consent.Proven)
+			return facts("given_at", e.consent.Since,
+				"proof_required", e.permission.ProofRequired, "proven", e.consent.Proven)
 		},
 	},
 
@@ -773,7 +784,8 @@ var decisions = newTable([ruleCount]rule{
 		},
 		facts: func(e *evaluation, _ Basis) []string {
 			return facts("given_at", e.consent.Since, "double_opt_in", e.permission.DoubleOptIn,
-				"confirmed_at", e.consent.ConfirmedAt, "confirm_within", durationText(e.permission.ConfirmWithin))
+				"confirmed_at", e.consent.ConfirmedAt,
+				"confirm_within", durationText(e.permission.ConfirmWithin))
 		},
 	},
 
@@ -801,7 +813,8 @@ var decisions = newTable([ruleCount]rule{
 				from, _ := e.ownTerms()
 				return facts("valid_from", from, "now", e.nowText())
 			}
-			return facts("given_at", e.consent.Since, "valid_from", e.consent.ValidFrom, "now", e.nowText())
+			return facts("given_at", e.consent.Since, "valid_from", e.consent.ValidFrom,
+				"now", e.nowText())
 		},
 	},
 
@@ -837,8 +850,10 @@ var decisions = newTable([ruleCount]rule{
 			case b != BasisConsent:
 				return facts("expires_at", e.endOfConsent(), "now", e.nowText())
 			case e.isUsedUp():
-				return facts("given_at", e.consent.Since, "once", e.permission.Once, "last_used_at", e.consent.LastUsedAt,
-					"ends_with_contract", e.permission.EndsWithContract, "contract_ended_at", e.record.contractEnded())
+				return facts("given_at", e.consent.Since, "once", e.permission.Once,
+					"last_used_at", e.consent.LastUsedAt,
+					"ends_with_contract", e.permission.EndsWithContract,
+					"contract_ended_at", e.record.contractEnded())
 			}
 			return facts("given_at", e.consent.Since, "expiry", e.expiry(), "now", e.nowText())
 		},
@@ -874,7 +889,9 @@ var decisions = newTable([ruleCount]rule{
 		states: 1 << StateGiven,
 		ends:   true,
 		policy: func(p *Permission, _ Basis) bool { return p.NoticeMin > 0 },
-		holds:  func(e *evaluation, _ Basis) bool { return e.consent.NoticeVersion < e.permission.NoticeMin },
+		holds: func(e *evaluation, _ Basis) bool {
+			return e.consent.NoticeVersion < e.permission.NoticeMin
+		},
 
 		condition: "the person agreed to a notice that is older than min_material in the policy",
 		source:    "Art. 4(11) GDPR",
@@ -883,8 +900,8 @@ var decisions = newTable([ruleCount]rule{
 		advice:    askLater,
 		advise: func(e *evaluation, _ Basis) (Remedy, string) {
 			if e.consent.NoticeVersion == 0 {
-				return RemedyAttachProof, "Record the version of the notice that was shown, if it " +
-					"is known. For a list, say it when you check or import the list " +
+				return RemedyAttachProof, "Record the version of the notice that was shown, " +
+					"if it is known. For a list, say it when you check or import the list " +
 					"(--notice-version)."
 			}
 			return RemedyNone, ""
@@ -894,7 +911,8 @@ var decisions = newTable([ruleCount]rule{
 			if e.consent.NoticeVersion == 0 {
 				version = "unknown"
 			}
-			return facts("given_at", e.consent.Since, "notice_version", version, "min_material", e.permission.NoticeMin)
+			return facts("given_at", e.consent.Since, "notice_version", version,
+				"min_material", e.permission.NoticeMin)
 		},
 	},
 
@@ -907,7 +925,9 @@ var decisions = newTable([ruleCount]rule{
 
 		condition: "the person consented",
 		source:    "Art. 6(1)(a) GDPR",
-		facts:     func(e *evaluation, _ Basis) []string { return facts("given_at", e.consent.Since) },
+		facts: func(e *evaluation, _ Basis) []string {
+			return facts("given_at", e.consent.Since)
+		},
 	},
 
 	ruleCustomer: {

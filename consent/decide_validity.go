@@ -14,7 +14,8 @@ func (eval *evaluation) expiry() Time {
 
 	// For a consent string, the policy's time runs from the string's date, whether the string is
 	// recorded or in the request.
-	start := cmp.Or(p.stringDate(consent.Since, consent.ValidFrom, consent.ExpiresAt), consent.Since)
+	stringDate := p.stringDate(consent.Since, consent.ValidFrom, consent.ExpiresAt)
+	start := cmp.Or(stringDate, consent.Since)
 	return earlier(consent.ExpiresAt, start+Time(p.ExpiresAfter))
 }
 

@@ -2,9 +2,9 @@ package consent
 
 import "testing"
 
-// TestDenialsOpenNothing: a kind that can only deny neither opens anything nor ends another denial.
+// TestBlockingKindsNeverAllow: a kind that can only deny neither opens anything nor ends another denial.
 // TestDenialNeverAllows tests what its events do.
-func TestDenialsOpenNothing(t *testing.T) {
+func TestBlockingKindsNeverAllow(t *testing.T) {
 	for kind := range EventKind(len(kinds)) {
 		if rule := kind.rule(); kind.IsDenial() && (rule.opens || rule.endsDenial || rule.by == byNobody) {
 			t.Errorf("%s is a denial, and has the rules of other events: %+v", kind, *rule)

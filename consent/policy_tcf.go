@@ -1,6 +1,7 @@
 package consent
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -31,12 +32,14 @@ func purposesText(set uint32) string {
 	return "purposes " + join(numbers)
 }
 
+// iabPurposes reads a list of the IAB's purposes as a set.
 func (p *policyParser) iabPurposes(n node) (set uint32, ok bool) {
 	if n.Kind != yaml.SequenceNode {
 		p.Add(n, "expected numbers of the IAB's purposes, found %s: write them as [1, 3, "+
 			"4]", n.Describe())
 		return 0, false
 	}
+
 	ok = p.NotEmpty(n)
 	for _, item := range n.Items() {
 		purpose, valid := p.Integer(item, 1, iabPurposeCount)
@@ -53,54 +56,63 @@ func (p *policyParser) iabPurposes(n node) (set uint32, ok bool) {
 // registration reads the tenant's registration in the framework. It reports whether it could be
 // read, and has no contradictions.
 func (p *policyParser) registration(n node) bool {
-	r, set := &p.policy.TCF, map[string]node{}
+	tcf := &p.policy.TCF
+	lists := map[string]node{} // the keys of the lists of purposes that are set
 	known := keys{
-		"consent":  into(&r.Consent, p.iabPurposes),
-		"interest": into(&r.Interest, p.iabPurposes),
-		"flexible": into(&r.Flexible, p.iabPurposes),
-	}.Noting(set)
-	known["publisher"] = into(&r.Publisher, p.Boolean)
-	known["vendor"] = integer(p, &r.Vendor, 1, maxVendor)
+		"consent":  into(&tcf.Consent, p.iabPurposes),
+		"interest": into(&tcf.Interest, p.iabPurposes),
+		"flexible": into(&tcf.Flexible, p.iabPurposes),
+	}.Noting(lists)
+	known["publisher"] = into(&tcf.Publisher, p.Boolean)
+	known["vendor"] = integer(p, &tcf.Vendor, 1, maxVendor)
 	if !p.Object(n, known) {
 		return false
 	}
-	before := len(p.Faults)
-	switch { // no entry of the Global Vendor List can have these
-	case r.Vendor != 0 && r.Publisher:
+
+	faultsBefore := len(p.Faults)
+	switch {
+	case tcf.Vendor != 0 && tcf.Publisher:
 		p.Add(n, "a tenant is a vendor or the publisher, not both: keep one, and use another "+
 			"tenant for the other")
 		return false
-	case r.Vendor == 0 && !r.Publisher:
+	case tcf.Vendor == 0 && !tcf.Publisher:
 		p.Add(n, "it isn't clear whose answers to read from a consent string: write vendor with "+
 			"your id in the Global Vendor List, or publisher: true")
 		return false
-	case r.Publisher:
-		for key, at := range set {
+	case tcf.Publisher:
+		for key, at := range lists {
 			p.Add(at, "a publisher registers no purposes: leave %s out", key)
 		}
-		return len(set) == 0
-	case r.Consent|r.Interest == 0:
-		p.Add(n, "vendor %d has no purposes: list those of its registration under consent and "+
-			"interest", r.Vendor)
+		return len(lists) == 0
 	}
-	for _, wrong := range []struct {
-		key, format string
-		purposes    uint32
-	}{
-		{"interest", "legitimate interest isn't allowed for %s since TCF 2.2: move it to consent",
-			r.Interest & needConsent},
-		{"interest", "consent lists %s too: keep it only where the vendor is registered",
-			r.Interest & r.Consent &^ needConsent},
-		{"flexible", "neither consent nor interest lists %s: add it there, or remove it here",
-			r.Flexible &^ (r.Consent | r.Interest)},
-		{"flexible", "only consent is allowed for %s: remove it here",
-			r.Flexible & (r.Consent | r.Interest) & needConsent},
-	} {
-		if wrong.purposes != 0 {
-			p.Add(set[wrong.key], wrong.format, purposesText(wrong.purposes))
+
+	p.checkVendorPurposes(n, lists)
+	return len(p.Faults) == faultsBefore
+}
+
+// checkVendorPurposes refuses lists of purposes that no entry of the Global Vendor List can have.
+func (p *policyParser) checkVendorPurposes(n node, lists map[string]node) {
+	tcf := &p.policy.TCF
+	registered := tcf.Consent | tcf.Interest
+	if registered == 0 {
+		p.Add(n, "vendor %d has no purposes: list those of its registration under consent and "+
+			"interest", tcf.Vendor)
+	}
+
+	// Each wrong purpose gets only one fault for each list.
+	refuse := func(key string, wrong uint32, format string) {
+		if wrong != 0 {
+			p.Add(lists[key], format, purposesText(wrong))
 		}
 	}
-	return len(p.Faults) == before
+	refuse("interest", tcf.Interest&needConsent,
+		"legitimate interest isn't allowed for %s since TCF 2.2: move it to consent")
+	refuse("interest", tcf.Interest&tcf.Consent&^needConsent,
+		"consent lists %s too: keep it only where the vendor is registered")
+	refuse("flexible", tcf.Flexible&^registered,
+		"neither consent nor interest lists %s: add it there, or remove it here")
+	refuse("flexible", tcf.Flexible&registered&needConsent,
+		"only consent is allowed for %s: remove it here")
 }
 
 // The meanings of Global Privacy Control.
@@ -108,60 +120,97 @@ const gpcObjection, gpcIgnore = "objection", "ignore"
 
 // checkSignals refuses a permission that can't follow the signals of a request.
 func (p *policyParser) checkSignals(d *draft) {
-	var names []string
-	for _, b := range d.Bases {
-		if !isOpenToDenials(b) {
-			names = append(names, b.String())
-		}
-	}
-	closed := strings.Join(names, " and ")
-	if d.HonoursGPC && closed != "" {
+	if unobjectable := d.unobjectableBases(); d.HonoursGPC && unobjectable != "" {
 		p.Add(d.at("gpc"), "%s rests on %s too, to which people can't object: remove that basis, "+
-			"or write gpc: ignore", d.Name, closed)
+			"or write gpc: ignore", d.Name, unobjectable)
 	}
 	if d.TCF == 0 || p.tcfInvalid {
 		return
 	}
-	refuse := func(isBroken bool, reason string) {
-		if isBroken {
-			p.Add(d.at("tcf"), "%s can't use consent strings: %s", d.Name, reason)
+
+	tcf := &p.policy.TCF
+	for _, reason := range slices.Concat(tcf.basisConflicts(d), d.settingsAgainstStrings()) {
+		p.Add(d.at("tcf"), "%s can't use consent strings: %s", d.Name, reason)
+	}
+}
+
+// unobjectableBases names the permission's bases that no opt-out rules out, or returns "".
+func (d *draft) unobjectableBases() string {
+	var names []string
+	for _, basis := range d.Bases {
+		if !isOpenToDenials(basis) {
+			names = append(names, basis.String())
 		}
 	}
-	r := &p.policy.TCF
-	isVendor, isRegistered := r.Vendor != 0, *r != (TCF{})
-	onConsent, onInterest := d.HasBasis(BasisConsent), d.HasBasis(BasisLegitimateInterest)
-	missing, asked := d.TCF&^(r.Consent|r.Interest), r.Consent
-	if r.Publisher {
-		asked = needConsent
+	return strings.Join(names, " and ")
+}
+
+// basisConflicts returns why the purposes and the bases of a permission don't fit the registration.
+func (t *TCF) basisConflicts(d *draft) (reasons []string) {
+	isVendor := t.Vendor != 0
+	if *t == (TCF{}) {
+		reasons = append(reasons, "it isn't clear whose answers to read from them: write tcf at "+
+			"the top, with vendor or publisher")
 	}
-	refuse(!isRegistered, "it isn't clear whose answers to read from them: write tcf at the top, "+
-		"with vendor or publisher")
-	refuse(isVendor && missing != 0, "vendor "+strconv.Itoa(r.Vendor)+" isn't registered for "+
-		purposesText(missing)+": remove it, or complete tcf at the top")
-	refuse(!onConsent && !onInterest, "they only apply to consent and legitimate_interest: list "+
-		"one of these bases, or remove tcf")
-	// An ALLOW on such a basis would outlast an opt-out in the string.
-	refuse((onConsent || onInterest) && closed != "", `an opt-out in them has no effect on `+closed+
-		": remove that basis, or tcf")
-	refuse(isVendor && onConsent && d.TCF&asked == 0, // a publisher may ask for any
-		"dialogs never ask for consent to "+purposesText(d.TCF)+": list legitimate_interest "+
-			"in place of consent, or another purpose of the IAB")
-	// Without a string, it would allow what nobody has agreed to.
-	refuse(onInterest && d.TCF&asked != 0, "legitimate_interest isn't allowed for "+
-		purposesText(d.TCF&asked)+": remove one of the two")
-	refuse(d.NeedsDeviceConsent() && d.TCF&storeOnDevice == 0, // Sec. 25 TDDDG
-		"terminal_equipment needs the consent to purpose 1, access to devices: add 1")
-	refuse(d.Kind.reachesPeople(), "they are about pages and apps, and "+d.Kind.String()+" needs "+
-		"a consent of its own: write tcf only at other channels")
-	key, such := "", "explicit" // what the answer to a dialog never is
+	if missing := d.TCF &^ (t.Consent | t.Interest); isVendor && missing != 0 {
+		reasons = append(reasons, "vendor "+strconv.Itoa(t.Vendor)+" isn't registered for "+
+			purposesText(missing)+": remove it, or complete tcf at the top")
+	}
+
+	hasConsent := d.HasBasis(BasisConsent)
+	hasInterest := d.HasBasis(BasisLegitimateInterest)
+	if !hasConsent && !hasInterest {
+		reasons = append(reasons, "they only apply to consent and legitimate_interest: list "+
+			"one of these bases, or remove tcf")
+	} else if unobjectable := d.unobjectableBases(); unobjectable != "" {
+		// An ALLOW on such a basis would outlast an opt-out in the string.
+		reasons = append(reasons, "an opt-out in them has no effect on "+unobjectable+
+			": remove that basis, or tcf")
+	}
+
+	// A vendor has registered which purposes need consent. A publisher may ask for consent to any
+	// purpose, and has to where the framework demands it.
+	needingConsent := d.TCF & t.Consent
+	if t.Publisher {
+		needingConsent = d.TCF & needConsent
+	}
+	if isVendor && hasConsent && needingConsent == 0 {
+		reasons = append(reasons, "dialogs never ask for consent to "+purposesText(d.TCF)+
+			": list legitimate_interest in place of consent, or another purpose of the IAB")
+	}
+	if hasInterest && needingConsent != 0 {
+		// Without a string, the interest would allow a purpose to which nobody has agreed.
+		reasons = append(reasons, "legitimate_interest isn't allowed for "+
+			purposesText(needingConsent)+": remove one of the two")
+	}
+	return reasons
+}
+
+// settingsAgainstStrings returns why a permission needs more than a consent string can give.
+func (d *draft) settingsAgainstStrings() (reasons []string) {
+	// Sec. 25 TDDDG.
+	if d.NeedsDeviceConsent() && d.TCF&storeOnDevice == 0 {
+		reasons = append(reasons,
+			"terminal_equipment needs the consent to purpose 1, access to devices: add 1")
+	}
+	if d.Kind.reachesPeople() {
+		reasons = append(reasons, "they are about pages and apps, and "+d.Kind.String()+" needs "+
+			"a consent of its own: write tcf only at other channels")
+	}
+
+	// The answer to a dialog is neither confirmed nor explicit.
+	var key, demand string
 	switch {
 	case d.DoubleOptIn:
-		key, such = "double_opt_in", "confirmed"
+		key, demand = "double_opt_in", "confirmed"
 	case d.SpecialCategory:
-		key = "special_category"
+		key, demand = "special_category", "explicit"
 	case d.SignificantDecision:
-		key = "significant_decision"
+		key, demand = "significant_decision", "explicit"
 	}
-	refuse(key != "" && onConsent, "their consent is never "+such+", as "+key+" requires: remove "+
-		"one of the two")
+	if key != "" && d.HasBasis(BasisConsent) {
+		reasons = append(reasons, "their consent is never "+demand+", as "+key+" requires: remove "+
+			"one of the two")
+	}
+	return reasons
 }

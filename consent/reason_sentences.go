@@ -49,7 +49,8 @@ var ruleSentences = [ruleCount]struct {
 	},
 	ruleSpecialAds: {
 		says: Sentences{
-			Person: Words{"It needs sensitive data, such as on health or belief, and nothing allows that.",
+			Person: Words{"It needs sensitive data, such as on health or belief, and " +
+				"nothing allows that.",
 				"Es braucht heikle Daten, etwa zu Gesundheit oder Glaube, und nichts erlaubt das."},
 			Staff: Words{"Sensitive data, such as health or belief, and nothing allows their use.",
 				"Heikle Daten wie Gesundheit oder Glaube, und nichts erlaubt ihre Nutzung."},
@@ -110,7 +111,8 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: Words{"Your browser or app refuses it.",
 				"Ihr Browser oder Ihre App lehnt es ab."},
-			Staff:  Words{"The browser or app refuses it.", "Der Browser oder die App lehnt es ab."},
+			Staff: Words{"The browser or app refuses it.",
+				"Der Browser oder die App lehnt es ab."},
 			Ruling: Words{"the browser or app refuses it", "der Browser oder die App lehnt es ab"},
 		},
 	},
@@ -190,9 +192,11 @@ var ruleSentences = [ruleCount]struct {
 					"nicht zugestimmt.",
 			},
 			Staff: Words{"Too young to agree alone, and no guardian did.",
-				"Zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben nicht zugestimmt."},
+				"Zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
+					"nicht zugestimmt."},
 			Ruling: Words{"too young to agree alone, and no guardian did",
-				"zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben nicht zugestimmt"},
+				"zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
+					"nicht zugestimmt"},
 		},
 	},
 	ruleCountry: {
@@ -211,15 +215,18 @@ var ruleSentences = [ruleCount]struct {
 				"Sie haben nicht zugestimmt, und die Regeln für Kunden sind nicht erfüllt."},
 			Staff: Words{"Something is missing for writing to an existing customer.",
 				"Etwas fehlt, um Bestandskunden anzuschreiben."},
-			Ruling: Words{"no consent is recorded, and something is missing for writing to a customer",
-				"keine Einwilligung ist erfasst, und für Nachrichten an Bestandskunden fehlt etwas"},
+			Ruling: Words{"no consent is recorded, and something is missing for " +
+				"writing to a customer",
+				"keine Einwilligung ist erfasst, und für Nachrichten an Bestandskunden " +
+					"fehlt etwas"},
 		},
 	},
 	ruleUndocumented: {
 		says: Sentences{
 			Person: Words{"Nothing documents our interest.",
 				"Unser Interesse ist nicht dokumentiert."},
-			Staff:  Words{"The interest isn't documented.", "Das Interesse ist nicht dokumentiert."},
+			Staff: Words{"The interest isn't documented.",
+				"Das Interesse ist nicht dokumentiert."},
 			Ruling: Words{"the interest isn't documented", "das Interesse ist nicht dokumentiert"},
 		},
 	},

@@ -103,9 +103,9 @@ func TestFurtherIDKeepsTerms(t *testing.T) {
 	}
 }
 
-// TestFurtherIDCountsAsRecorded compares the record with a fold of both histories' events: the
+// TestFurtherIDAppliesAsRecorded compares the record with a fold of both histories' events: the
 // subject's own, and the denials of the other id that still stand.
-func TestFurtherIDCountsAsRecorded(t *testing.T) {
+func TestFurtherIDAppliesAsRecorded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tenant := genTenant(true)
 		for range historiesPerCheck {
@@ -240,9 +240,9 @@ func standingEvents(r Record, t *Tenant) (events []Event) {
 	return events
 }
 
-// TestGuardiansNoStands lets an adult's guardian say no under one id, in any history. Then neither
+// TestGuardianRefusalStillApplies lets an adult's guardian say no under one id, in any history. Then neither
 // that id nor another one of the person can consent alone, also after an erasure.
-func TestGuardiansNoStands(t *testing.T) {
+func TestGuardianRefusalStillApplies(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tenant := genTenant(true)
 		for range historiesPerCheck {

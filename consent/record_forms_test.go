@@ -125,9 +125,9 @@ func TestForgottenForms(t *testing.T) {
 	}
 }
 
-// TestNewFormsCount sends a new form, with and without its date. Another id of the person makes no
+// TestNewFormsApply sends a new form, with and without its date. Another id of the person makes no
 // difference between them, unless the form's hash is taken there.
-func TestNewFormsCount(t *testing.T) {
+func TestNewFormsApply(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		for i := range historiesPerCheck {
 			s := drawScenario(t)

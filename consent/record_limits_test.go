@@ -138,9 +138,9 @@ func reversed(list []Record) []Record {
 	return list
 }
 
-// TestManyStays sets another country each day, as two systems that contradict each other do. The
+// TestManyResidences sets another country each day, as two systems that contradict each other do. The
 // record stays small, and the strictest of the countries counts.
-func TestManyStays(t *testing.T) {
+func TestManyResidences(t *testing.T) {
 	f := newFixture(t, limitsPolicy)
 	events := []Event{attributesOn(0, customer), grantOn(1, email)}
 	for day := range 2000 {
@@ -148,13 +148,13 @@ func TestManyStays(t *testing.T) {
 		events = append(events, attributesOn(day, Attributes{Country: &code}))
 	}
 	r := FoldHistory(events, f.c)
-	if err := r.Validate(); err != nil || len(r) > 2*maxStays {
+	if err := r.Validate(); err != nil || len(r) > 2*maxResidences {
 		t.Errorf("%d words: %v", len(r), err)
 	}
 }
 
-// TestStays compares the countries that count at a time with those of all moves.
-func TestStays(t *testing.T) {
+// TestResidences compares the countries that count at a time with those of all moves.
+func TestResidences(t *testing.T) {
 	codes := []string{"DE", "FR", "AT", "PL", ""}
 	c := foldContext(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -192,7 +192,7 @@ func TestStays(t *testing.T) {
 			})
 			for _, list := range moves {
 				if code := list[day]; code != "" && !got[code] {
-					t.Fatalf("on day %d, %v lacks %s of %v: %v, %v", day, got, code, moves, r.stays(), records[1].stays())
+					t.Fatalf("on day %d, %v lacks %s of %v: %v, %v", day, got, code, moves, r.residences(), records[1].residences())
 				}
 			}
 		}

@@ -18,32 +18,32 @@ import (
 // residences in one country apart. The lists that functions pass around have neither of the two,
 // and are sorted by time. An id's current country isn't a residence, but an attribute.
 const (
-	stayFacts    NameID = 1 << 15
-	fromOther    NameID = 1 << 14
-	stayShift           = 2 * letterBits
-	stayPosition NameID = 1 << stayShift
+	stayFacts         NameID = 1 << 15
+	fromOther         NameID = 1 << 14
+	positionShift            = 2 * letterBits
+	residencePosition NameID = 1 << positionShift
 
-	// A record keeps up to maxStays residences with up to maxMoves different times, once for the id
-	// itself and once for the other ids. Beyond that, the oldest are merged.
-	maxStays = 64
-	maxMoves = int(fromOther / stayPosition)
+	// A record keeps up to maxResidences residences with up to maxMoves different ends, once for
+	// the id itself and once for the other ids. Beyond that, the oldest are merged.
+	maxResidences = 64
+	maxMoves      = int(fromOther / residencePosition)
 )
 
-// newStay returns the word of a residence.
-func newStay(until Time, country [2]byte) uint64 {
+// newResidence returns the word of a residence.
+func newResidence(until Time, country [2]byte) uint64 {
 	code := NameID(attributes(0).withCountry(string(country[:])) >> countryShift)
 	return factKey(factSubject, stayFacts|code) | uint64(until)
 }
 
-// stayOf returns the parts of a residence's word.
-func stayOf(word uint64) (until Time, country [2]byte) {
+// residenceOf returns the parts of a residence's word.
+func residenceOf(word uint64) (until Time, country [2]byte) {
 	_, id, at := factOf(word)
-	code := attributes(id & (stayPosition - 1))
+	code := attributes(id & (residencePosition - 1))
 	return Time(at), (code << countryShift).country()
 }
 
-// stayEnd returns the time until which a residence applied.
-func stayEnd(word uint64) Time { return Time(word) & MaxTime }
+// residenceEnd returns the time until which a residence applied.
+func residenceEnd(word uint64) Time { return Time(word) & MaxTime }
 
 // stayWords returns the facts of residences. origin is 0 for this id, or fromOther.
 func (r Record) stayWords(origin NameID) []uint64 {
@@ -54,24 +54,24 @@ func (r Record) stayWords(origin NameID) []uint64 {
 // eachCountry calls visit with each country that applies to the person at a time. This id's own
 // country comes first, and is zero if none was ever known.
 func (r Record) eachCountry(at Time, visit func(country [2]byte)) {
-	if !visitStays(r.stayWords(0), at, visit) {
+	if !visitResidences(r.stayWords(0), at, visit) {
 		visit(r.Country())
 	}
-	visitStays(r.stayWords(fromOther), at, visit)
+	visitResidences(r.stayWords(fromOther), at, visit)
 }
 
-// visitStays calls visit with the countries of the residences that apply at a time, and reports
-// whether there are any. A residence has no start, so these are the residences that end next.
-func visitStays(words []uint64, at Time, visit func(country [2]byte)) (found bool) {
+// visitResidences calls visit with the countries that apply at a time, and reports whether there
+// are any. A residence has no start, so the residences that end next apply.
+func visitResidences(words []uint64, at Time, visit func(country [2]byte)) (found bool) {
 	nextEnd := MaxTime + 1
 	for _, word := range words {
-		if until := stayEnd(word); until > at || until == MaxTime {
+		if until := residenceEnd(word); until > at || until == MaxTime {
 			nextEnd = min(nextEnd, until)
 		}
 	}
 
 	for _, word := range words {
-		if until, country := stayOf(word); until == nextEnd {
+		if until, country := residenceOf(word); until == nextEnd {
 			visit(country)
 			found = true
 		}
@@ -83,51 +83,51 @@ func visitStays(words []uint64, at Time, visit func(country [2]byte)) (found boo
 // country alone.
 func (r Record) hasMoved(since, until Time) bool {
 	return slices.ContainsFunc(r.stayWords(0), func(word uint64) bool {
-		movedAt := stayEnd(word)
+		movedAt := residenceEnd(word)
 		return movedAt > since && movedAt <= until
 	})
 }
 
-// stays returns all residences of the person that this record has, with the current country.
-func (r Record) stays() []uint64 {
+// residences returns all residences of the person that this record has, with the current country.
+func (r Record) residences() []uint64 {
 	own := slices.Clone(r.stayWords(0))
 	if country := r.Country(); country != [2]byte{} {
-		own = append(own, newStay(MaxTime, country))
+		own = append(own, newResidence(MaxTime, country))
 	}
-	return uniteStays(own, r.stayWords(fromOther))
+	return uniteResidences(own, r.stayWords(fromOther))
 }
 
-// uniteStays returns a list in which the countries of both lists apply at each time. A residence is
-// split wherever the other list has a move.
-func uniteStays(a, b []uint64) (united []uint64) {
+// uniteResidences returns a list in which the countries of both lists apply at each time. A
+// residence is split wherever the other list has a move.
+func uniteResidences(a, b []uint64) (united []uint64) {
 	for _, word := range slices.Concat(a, b) {
-		until := stayEnd(word)
+		until := residenceEnd(word)
 		for _, list := range [...][]uint64{a, b} {
-			visitStays(list, until-1, func(country [2]byte) {
-				united = append(united, newStay(until, country))
+			visitResidences(list, until-1, func(country [2]byte) {
+				united = append(united, newResidence(until, country))
 			})
 		}
 	}
-	return sortStays(united)
+	return sortResidences(united)
 }
 
-// sortStays sorts residences by their end, and removes duplicates.
-func sortStays(list []uint64) []uint64 {
+// sortResidences sorts residences by their end, and removes duplicates.
+func sortResidences(list []uint64) []uint64 {
 	slices.SortFunc(list, func(a, b uint64) int {
-		return cmp.Or(cmp.Compare(stayEnd(a), stayEnd(b)), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(residenceEnd(a), residenceEnd(b)), cmp.Compare(a, b))
 	})
 	return slices.Compact(list)
 }
 
 // setStays replaces the residences in the record. origin is 0 for this id, or fromOther.
 func (f *foldState) setStays(origin NameID, list []uint64) {
-	list = fitStays(sortStays(list))
+	list = fitResidences(sortResidences(list))
 
 	// Each fact needs a number of its own, so the residences in one country are counted.
 	positions := map[[2]byte]NameID{}
 	for i, word := range list {
-		_, country := stayOf(word)
-		list[i] |= factKey(0, origin|positions[country]<<stayShift)
+		_, country := residenceOf(word)
+		list[i] |= factKey(0, origin|positions[country]<<positionShift)
 		positions[country]++
 	}
 	slices.Sort(list)
@@ -144,26 +144,26 @@ func (f *foldState) setStays(origin NameID, list []uint64) {
 	f.addEffect(Applied)
 }
 
-// fitStays shortens a sorted list of residences until it fits into a record. It merges the two
-// oldest periods, so that a consent of that time is judged by the strictest of their countries.
-func fitStays(list []uint64) []uint64 {
+// fitResidences shortens a sorted list until it fits into a record. It merges the two oldest
+// periods, so that a consent of that time is judged by the strictest of their countries.
+func fitResidences(list []uint64) []uint64 {
 	for len(list) > 0 {
 		periods, secondStart := countPeriods(list)
-		fits := periods <= maxMoves && len(list) <= maxStays
+		fits := periods <= maxMoves && len(list) <= maxResidences
 		if fits || periods == 1 {
 			break
 		}
 
-		until := stayEnd(list[secondStart])
+		until := residenceEnd(list[secondStart])
 		for i, word := range list[:secondStart] {
 			list[i] = word&^uint64(MaxTime) | uint64(until)
 		}
-		list = sortStays(list)
+		list = sortResidences(list)
 	}
 
 	// Too many countries apply at once. ZZ is the code of no country, and stands for them all.
-	if len(list) > maxStays {
-		return []uint64{newStay(stayEnd(list[0]), [2]byte{'Z', 'Z'})}
+	if len(list) > maxResidences {
+		return []uint64{newResidence(residenceEnd(list[0]), [2]byte{'Z', 'Z'})}
 	}
 	return list
 }
@@ -173,7 +173,7 @@ func fitStays(list []uint64) []uint64 {
 func countPeriods(list []uint64) (periods, secondStart int) {
 	periods = 1
 	for i := 1; i < len(list); i++ {
-		if stayEnd(list[i]) != stayEnd(list[i-1]) {
+		if residenceEnd(list[i]) != residenceEnd(list[i-1]) {
 			periods++
 			secondStart = cmp.Or(secondStart, i)
 		}
@@ -186,12 +186,12 @@ func countPeriods(list []uint64) (periods, secondStart int) {
 func (f *foldState) move(from, to [2]byte, at Time) {
 	words := slices.Clone(f.record.stayWords(0))
 	if from != [2]byte{} && from != to {
-		words = append(words, newStay(MaxTime, from))
+		words = append(words, newResidence(MaxTime, from))
 	}
 
 	var list []uint64
 	for _, word := range words {
-		until, country := stayOf(word)
+		until, country := residenceOf(word)
 		if until == MaxTime && to != [2]byte{} {
 			// The country was cleared and is recorded again, so the person hasn't moved.
 			if country == to {
@@ -199,7 +199,7 @@ func (f *foldState) move(from, to [2]byte, at Time) {
 			}
 			until = at
 		}
-		list = append(list, newStay(until, country))
+		list = append(list, newResidence(until, country))
 	}
 	f.setStays(0, list)
 }

@@ -147,7 +147,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 func validSubjectFact(id NameID, isPast bool) bool {
 	switch {
 	case id >= stayFacts:
-		_, country := stayOf(factKey(factSubject, id))
+		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
 	case id >= liftingFacts:
 		// The times of liftings and references may be those of events that are gone.

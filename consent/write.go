@@ -30,7 +30,9 @@ type Write struct {
 	RequestID RequestID
 	Events    []SubjectEvent
 	Compared  []string // further ids to name in the records of a preview, normalized
-	Import    bool     // the events come from a list and keep their dates: see Event.CorrectClockSkew
+	// Import says that the events come from a list and keep their dates: see
+	// Event.CorrectClockSkew.
+	Import bool
 
 	// ImportNumber is the number of an import that can be undone, or 0. With a number, Rows has the
 	// row of each event.

@@ -7,15 +7,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestRepeatsOpenNothing sends an event again: with its date, or without it if the event is a
+// TestRepeatsNeverAllow sends an event again: with its date, or without it if the event is a
 // consent or an attribute that still has its value. That turns no DENY into ALLOW. Nor does it once
 // a denial arrives that came between the event and its repetition. A birth date is true whenever it
 // is sent: it may show again that somebody is of age, after an erasure had removed it. A guardian's
 // "yes" that an erasure has forgotten is left out: sent again, it ends an older "no" that came
 // late.
-func TestRepeatsOpenNothing(t *testing.T) { rapid.Check(t, checkRepeat) }
+func TestRepeatsNeverAllow(t *testing.T) { rapid.Check(t, checkRepeat) }
 
-func FuzzRepeatsOpenNothing(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkRepeat)) }
+func FuzzRepeatsNeverAllow(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkRepeat)) }
 
 func checkRepeat(t *rapid.T) {
 	for range historiesPerCheck {

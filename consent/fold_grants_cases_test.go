@@ -79,8 +79,8 @@ purposes:
 	})
 }
 
-// TestVoidConsentEndsItsForm records consents that are none after valid ones.
-func TestVoidConsentEndsItsForm(t *testing.T) {
+// TestInvalidConsentEndsItsForm records consents that are none after valid ones.
+func TestInvalidConsentEndsItsForm(t *testing.T) {
 	const mail, tips = "newsletter/email", "tips/email"
 	void := func(n int, permission, reference string) Event {
 		e := eventOn(Granted, n, permission)

@@ -60,11 +60,11 @@ func takeOutYes(of func(*Event) **bool) func(*Event) bool {
 	}
 }
 
-// TestMissingNeverAllows leaves out a detail of an event that may allow something, or spoils it. No
+// TestMissingDetailNeverAllows leaves out a detail of an event that may allow something, or spoils it. No
 // denial becomes an ALLOW.
-func TestMissingNeverAllows(t *testing.T) { rapid.Check(t, checkMissing) }
+func TestMissingDetailNeverAllows(t *testing.T) { rapid.Check(t, checkMissing) }
 
-func FuzzMissingNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkMissing)) }
+func FuzzMissingDetailNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkMissing)) }
 
 func checkMissing(t *rapid.T) {
 	names := slices.Sorted(func(yield func(string) bool) {

@@ -8,9 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// withoutRows returns a history without the events between the first and the newest of equal ones
+// withoutDuplicateRuns returns a history without the events between the first and the newest of equal ones
 // in a row, as SaysAgain defines them. It keeps those of a time, and retracted ones.
-func withoutRows(history []Event, at Time) (short []Event) {
+func withoutDuplicateRuns(history []Event, at Time) (short []Event) {
 	retracted := map[EventID]bool{}
 	for i := range history {
 		retracted[history[i].Retraction.Of] = true
@@ -33,9 +33,9 @@ func withoutRows(history []Event, at Time) (short []Event) {
 	return short
 }
 
-// TestRowsMakeNoDifference folds an event of any time onto histories with and without the middle of
+// TestDuplicateRunsChangeNothing folds an event of any time onto histories with and without the middle of
 // their rows.
-func TestRowsMakeNoDifference(t *testing.T) {
+func TestDuplicateRunsChangeNothing(t *testing.T) {
 	c := foldContext(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var all []Event
@@ -65,7 +65,7 @@ func TestRowsMakeNoDifference(t *testing.T) {
 		e.Terms.ValidFrom, e.Terms.ExpiresAt = 0, 0
 		e.Recorded.Index = 2
 		e.Stamped = !e.IsDenial() && rapid.Bool().Draw(t, "stamped")
-		short, r := withoutRows(all, e.OccurredAt), FoldHistory(all, c)
+		short, r := withoutDuplicateRuns(all, e.OccurredAt), FoldHistory(all, c)
 		if got := FoldHistory(short, c); !slices.Equal(r, got) {
 			t.Fatalf("of %+v (-all +short): %s", short, cmp.Diff(r.Expand(c.Names), got.Expand(c.Names)))
 		}

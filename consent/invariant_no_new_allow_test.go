@@ -8,12 +8,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestNothingOpens repeats, links, moves, clears and erases facts about a person. None of that
+// TestNoOperationAllowsAgain repeats, links, moves, clears and erases facts about a person. None of that
 // turns a DENY into an ALLOW: that takes a new fact, a deliberate correction, a date or a new
 // policy.
-func TestNothingOpens(t *testing.T) { rapid.Check(t, checkOpening) }
+func TestNoOperationAllowsAgain(t *testing.T) { rapid.Check(t, checkOpening) }
 
-func FuzzNothingOpens(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkOpening)) }
+func FuzzNoOperationAllowsAgain(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkOpening)) }
 
 // openPerson is a person with several ids. The question is about the first, with those linked.
 type openPerson struct {
@@ -66,11 +66,11 @@ func (o *openPerson) record() Record {
 	return r
 }
 
-// TestLimitsCountElsewhere records what limits a person under another id than the one of the
+// TestLimitsApplyToOtherIDs records what limits a person under another id than the one of the
 // question. That allows nothing more than recording it under the same id.
-func TestLimitsCountElsewhere(t *testing.T) { rapid.Check(t, checkElsewhere) }
+func TestLimitsApplyToOtherIDs(t *testing.T) { rapid.Check(t, checkElsewhere) }
 
-func FuzzLimitsCountElsewhere(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkElsewhere)) }
+func FuzzLimitsApplyToOtherIDs(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkElsewhere)) }
 
 func checkElsewhere(t *rapid.T) {
 	for range historiesPerCheck {
@@ -85,12 +85,12 @@ func checkElsewhere(t *rapid.T) {
 			if other.GuardianAuthorised() || slices.ContainsFunc(other.facts(), isAuthorisation) {
 				continue // the authorisation comes with the birth date
 			}
-			if here.ids[0].record.stays() == nil && here.record().stays() != nil {
+			if here.ids[0].record.residences() == nil && here.record().residences() != nil {
 				continue // without a country, the policy's default limits only this id's birth date
 			}
 			e.Attributes = born(2010, 3, 10)
 		case 1:
-			if other.stays() != nil { // which may show where the person lived before
+			if other.residences() != nil { // which may show where the person lived before
 				continue
 			}
 			e.Attributes.Country = &country
@@ -197,7 +197,7 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 			return nil // another country may allow another basis
 		}
 		l := &o.ids[rapid.IntRange(0, 2).Draw(t, "under")]
-		if l.record.stays() == nil {
+		if l.record.residences() == nil {
 			return nil // the first country that is known counts for earlier consents too
 		}
 		country := rapid.SampledFrom([]string{"AT", "DE", "FR", ""}).Draw(t, "to")

@@ -2,8 +2,8 @@ package consent
 
 import "testing"
 
-// TestGuardiansNoIsFound has histories in which a guardian's "no" stands, and is easily lost.
-func TestGuardiansNoIsFound(t *testing.T) {
+// TestGuardianRefusalIsFound has histories in which a guardian's "no" stands, and is easily lost.
+func TestGuardianRefusalIsFound(t *testing.T) {
 	const permission = "newsletter/email"
 	no, yes := new(bool), new(bool)
 	*yes = true
@@ -48,9 +48,9 @@ func TestGuardiansNoIsFound(t *testing.T) {
 	}
 }
 
-// TestGuardiansNoEndsWithChildhood repeats the "no" to a child after the 18th birthday on day 10.
+// TestGuardianRefusalEndsWithChildhood repeats the "no" to a child after the 18th birthday on day 10.
 // It doesn't become one to an adult, also if the birth date comes only now.
-func TestGuardiansNoEndsWithChildhood(t *testing.T) {
+func TestGuardianRefusalEndsWithChildhood(t *testing.T) {
 	const permission = "newsletter/email"
 	p := boundPermission(genContext.Names, permission)
 	p.Bases = []Basis{BasisConsent}
@@ -87,9 +87,9 @@ func TestImportAfterChildsConsent(t *testing.T) {
 	}
 }
 
-// TestGuardiansNoSurvivesRestore restores a backup that has the retraction of a "no" like the later
+// TestGuardianRefusalSurvivesRestore restores a backup that has the retraction of a "no" like the later
 // one, but without its other attributes.
-func TestGuardiansNoSurvivesRestore(t *testing.T) {
+func TestGuardianRefusalSurvivesRestore(t *testing.T) {
 	first := attributesOn(1, Attributes{GuardianAuthorised: new(bool)})
 	backup := []Event{first, retractionOf(onDay(2), first)}
 	second := attributesOn(1, Attributes{GuardianAuthorised: new(bool), BirthDate: &Date{1950, 1, 1}})
@@ -138,9 +138,9 @@ func TestGuardianAllowsOnePermission(t *testing.T) {
 	}
 }
 
-// TestGuardiansNoComesLast has a guardian's "no" and "yes" at one instant, in both orders. The "yes"
+// TestGuardianRefusalComesLast has a guardian's "no" and "yes" at one instant, in both orders. The "yes"
 // comes with another "no", which ranks as high.
-func TestGuardiansNoComesLast(t *testing.T) {
+func TestGuardianRefusalComesLast(t *testing.T) {
 	no, yes := false, true
 	refused := attributesOn(1, Attributes{GuardianAuthorised: &no})
 	authorised := attributesOn(1, Attributes{GuardianAuthorised: &yes, ContractActive: &no})

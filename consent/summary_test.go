@@ -9,9 +9,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestKnownIsEnough folds events by what is known, and compares each record, effect and decision to
+// TestSummaryFoldsLikeHistory folds events by what is known, and compares each record, effect and decision to
 // keep the event with those from the whole history.
-func TestKnownIsEnough(t *testing.T) {
+func TestSummaryFoldsLikeHistory(t *testing.T) {
 	c := foldContext(t)
 	enough, late := 0, 0
 	rapid.Check(t, func(t *rapid.T) {

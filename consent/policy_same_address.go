@@ -1,0 +1,215 @@
+package consent
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
+
+// An opt-out must not get lost when a newsletter or a channel is renamed. So each permission has
+// two lists of other names, whose opt-outs apply to it too. They come from all names of the tenant,
+// because an opt-out may be recorded under a name that the policy doesn't declare.
+//
+//   - SameAddress has the direct marketing over the same kind of channel: its permissions, their
+//     purposes, and the channels of that kind. An undeclared permission is treated as marketing.
+//   - Former has the undeclared permissions of the same purpose, with their channels. For a
+//     permission with a channel, these channels have to be of the same kind.
+//
+// A channel that no version of the policy has declared belongs to every kind.
+
+// WithNames returns the policy with its lists SameAddress and Former updated to a tenant's names.
+// known are the names to which the policy was bound or updated before. If the new names make no
+// difference, it returns the policy itself.
+func (p *Policy) WithNames(known, n *Names) *Policy {
+	lists := newNameLists(p, n)
+
+	differs := false
+	for number := 1; number <= n.Len(); number++ {
+		id := NameID(number)
+		isFormer := lists.addToFormer(id)
+		isSameAddress := lists.addToSameAddress(id)
+		if number > known.Len() && (isFormer || isSameAddress) {
+			differs = true
+		}
+	}
+	if !differs {
+		return p
+	}
+	return p.WithSameAddress(lists.result())
+}
+
+// nameLists builds the lists SameAddress and Former for all permissions of a policy.
+type nameLists struct {
+	policy       *Policy
+	names        *Names
+	channelKinds map[string]uint16
+	byPurpose    map[NameID][]*Permission
+
+	// sameAddress has a list for each kind of channel over which a permission needs it.
+	sameAddress map[Kind][]ScopeID
+	// former has the lists by the number of the permission.
+	former map[NameID][]ScopeID
+}
+
+func newNameLists(p *Policy, n *Names) *nameLists {
+	lists := &nameLists{
+		policy:       p,
+		names:        n,
+		channelKinds: p.channelKinds(),
+		byPurpose:    map[NameID][]*Permission{},
+		sameAddress:  map[Kind][]ScopeID{},
+		former:       map[NameID][]ScopeID{},
+	}
+	for i := range p.Permissions {
+		permission := &p.Permissions[i]
+		purpose := permission.PurposeID
+		lists.byPurpose[purpose] = append(lists.byPurpose[purpose], permission)
+		if permission.needsSameAddress() {
+			lists.sameAddress[permission.Kind] = nil
+		}
+	}
+	return lists
+}
+
+// mayBeOfKind reports whether a channel has or had a kind, or was never declared.
+func (l *nameLists) mayBeOfKind(channel NameID, kind Kind) bool {
+	kinds, isDeclared := l.channelKinds[l.names.at(channel).text]
+	return !isDeclared || kinds>>kind&1 != 0
+}
+
+// addToFormer adds a name to the lists of the permissions that may have had it. It reports whether
+// there are any.
+func (l *nameLists) addToFormer(id NameID) (added bool) {
+	// A former name is a permission with a channel that the policy no longer declares.
+	name := l.names.at(id)
+	if name.channel == 0 || l.policy.Permission(name.text) != nil {
+		return false
+	}
+
+	for _, current := range l.byPurpose[name.purpose] {
+		if current.ChannelID == 0 || l.mayBeOfKind(name.channel, current.Kind) {
+			l.former[current.ID] = append(l.former[current.ID],
+				ScopeID{id, name.purpose}, ScopeID{name.channel, name.channel})
+			added = true
+		}
+	}
+	return added
+}
+
+// addToSameAddress adds a channel, or a permission of direct marketing with its purpose, to the
+// list of each kind that the channel may have. It reports whether there are any such lists.
+func (l *nameLists) addToSameAddress(id NameID) (added bool) {
+	var channel NameID
+	var scopes []ScopeID
+	switch name := l.names.at(id); {
+	case name.channel != 0:
+		if declared := l.policy.Permission(name.text); declared != nil && !declared.isMarketing() {
+			return false
+		}
+		channel = name.channel
+		scopes = []ScopeID{{id, name.purpose}, {name.purpose, name.purpose}}
+	case name.kind == ChannelName:
+		channel = id
+		scopes = []ScopeID{{id, id}}
+	default:
+		// A purpose, or a permission without a channel, reaches no address by itself.
+		return false
+	}
+
+	for kind, list := range l.sameAddress {
+		if l.mayBeOfKind(channel, kind) {
+			l.sameAddress[kind] = append(list, scopes...)
+			added = true
+		}
+	}
+	return added
+}
+
+// result returns all lists, in the form of Policy.SameAddress. A channel and a permission never
+// have the same number, so one map holds both kinds of lists.
+func (l *nameLists) result() map[NameID][]ScopeID {
+	lists := maps.Clone(l.former)
+	for i := range l.policy.Permissions {
+		permission := &l.policy.Permissions[i]
+		lists[permission.ChannelID] = l.sameAddress[permission.Kind]
+	}
+
+	// findScope needs sorted lists. Channels of one kind share a list, so copies are sorted.
+	byNumber := func(a, b ScopeID) int { return cmp.Compare(a.ID, b.ID) }
+	for id, list := range lists {
+		lists[id] = slices.Compact(slices.SortedFunc(slices.Values(list), byNumber))
+	}
+	return lists
+}
+
+// Replacing returns the policy as the successor of an older version, which may be nil. An opt-out
+// of a channel then still applies to the kind that the channel had, whatever its name means now.
+func (p *Policy) Replacing(older *Policy) *Policy {
+	if older == nil {
+		return p
+	}
+
+	successor := *p
+	successor.formerKinds = older.channelKinds()
+	for name, kinds := range p.formerKinds {
+		successor.formerKinds[name] |= kinds
+	}
+	return &successor
+}
+
+// channelKinds returns the set of 1 << Kind that each channel has or had.
+func (p *Policy) channelKinds() map[string]uint16 {
+	kinds := map[string]uint16{}
+	maps.Copy(kinds, p.formerKinds)
+	for name, channel := range standardChannels() {
+		kinds[name] = 1 << channel.kind
+	}
+	for i := range p.Permissions {
+		kinds[p.Permissions[i].Channel] |= 1 << p.Permissions[i].Kind
+	}
+	return kinds
+}
+
+// SameAddress returns the lists of other names of all permissions, for another process. The lists
+// SameAddress are under the number of their channel, and the lists Former under the number of their
+// permission.
+func (p *Policy) SameAddress() map[NameID][]ScopeID {
+	lists := map[NameID][]ScopeID{}
+	for i := range p.Permissions {
+		permission := &p.Permissions[i]
+		if len(permission.SameAddress) > 0 {
+			lists[permission.ChannelID] = permission.SameAddress
+		}
+		if len(permission.Former) > 0 {
+			lists[permission.ID] = permission.Former
+		}
+	}
+	return lists
+}
+
+// WithSameAddress returns a copy of a bound policy with the result of SameAddress, from this
+// process or another.
+func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
+	updated := *p
+	updated.Permissions = slices.Clone(p.Permissions)
+	for i := range updated.Permissions {
+		permission := &updated.Permissions[i]
+		if permission.needsSameAddress() {
+			permission.SameAddress = lists[permission.ChannelID]
+		}
+		permission.Former = lists[permission.ID]
+		permission.prepare()
+	}
+	return &updated
+}
+
+// needsSameAddress reports whether the permission may advertise to an address without consent. A
+// consent is about one permission, so opt-outs of other names don't affect it.
+func (p *Permission) needsSameAddress() bool {
+	return p.isMarketing() && p.ChannelID != 0 && slices.ContainsFunc(p.Bases, advertises)
+}
+
+// isMarketing reports whether the permission is direct marketing, or may be.
+func (p *Permission) isMarketing() bool {
+	return p.DirectMarketing || (p.MayBeMarketing && p.carriesMarketing())
+}
