@@ -6,7 +6,7 @@ import (
 )
 
 // This file has the types of the decision table, and finds the rules that match. The rules
-// themselves are in decide_rules.go.
+// themselves are in decide_rules.go and decide_rules_bases.go.
 
 // rule is a row of the decision table: a condition, the answer if it matches, and the texts that
 // explain both.
@@ -137,9 +137,13 @@ type table struct {
 	allowing, ending, optOuts ruleSet
 }
 
-func newTable(rules [ruleCount]rule) *table {
-	t := &table{rules: rules}
+// newTable joins the two parts of the table, and indexes their rules.
+func newTable(general, own [ruleCount]rule) *table {
+	t := &table{rules: general}
 	for id := ruleNone + 1; id < ruleCount; id++ {
+		if ownRules.has(id) {
+			t.rules[id] = own[id]
+		}
 		t.index(id)
 	}
 	return t
