@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// withoutDuplicateRuns returns a history without the events between the first and the newest of equal ones
-// in a row, as SaysAgain defines them. It keeps those of a time, and retracted ones.
+// withoutDuplicateRuns returns a history with only the first and the newest event of each run of
+// equal events, as SaysAgain defines them. It keeps the events of one time, and retracted events.
 func withoutDuplicateRuns(history []Event, at Time) (short []Event) {
 	retracted := map[EventID]bool{}
 	for i := range history {
