@@ -33,6 +33,7 @@ type chunk [chunkWords]uint64
 // region is a range of words that is allocated from the front.
 type region struct{ at, end location }
 
+// take allocates n words, and returns false if the region has fewer.
 func (r *region) take(n uint64) (location, bool) {
 	if uint64(r.end-r.at) < n {
 		return 0, false
@@ -49,9 +50,9 @@ func (r *region) take(n uint64) (location, bool) {
 //
 // A chunk is a sequence of blocks, each live or dead. A dead block has its length in its first
 // word, so that a sweep can walk the chunk. The length of a live block is in the index. Dead blocks
-// of records aren't reused one by one: records change their length, and free lists by length held
-// up to three times the live words in measurements. Instead, a sweep moves the live blocks out of a
-// chunk, and the whole chunk is used again.
+// of records aren't reused one by one: records change their length, and free lists by length hold
+// up to three times the live words. Instead, a sweep moves the live blocks out of a chunk, and the
+// whole chunk is used again.
 //
 // Long dead blocks (outgrown index tables, the rest of a chunk) are runs. They are linked through
 // their second word, and records are allocated from them first.
@@ -83,6 +84,7 @@ func (a *arena) words(at location, n uint64) []uint64 {
 	if number >= uint64(len(chunks)) || offset+n > chunkWords {
 		return nil
 	}
+
 	// Without this comparison the compiled code reads a chunk's first word as a nil check. Chunks
 	// begin at multiples of 4 MiB, so these words evict each other from the processor's caches: one
 	// more cache miss for each lookup.
@@ -100,6 +102,7 @@ func (a *arena) write(key Key, record []uint64) location {
 	return at
 }
 
+// writeBlock stores key and record in words that are allocated already.
 func (a *arena) writeBlock(at location, key Key, record []uint64) {
 	block := a.words(at, uint64(keyWords+len(record)))
 	atomic.StoreUint64(&block[0], key[0])
@@ -113,19 +116,17 @@ func (a *arena) writeBlock(at location, key Key, record []uint64) {
 func (a *arena) alloc(n uint64) location {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
+	// Runs come first, because they are dead words otherwise.
 	if at, ok := a.runRest.take(n); ok {
 		return at
 	}
 	if a.runs != 0 && n <= a.runLength() {
-		rest, length := a.runRest, a.runLength()
-		a.runRest = region{a.runs, a.runs + location(length)}
-		a.deadByChunk[a.runs.chunk()] -= uint32(length)
-		a.dead.Add(-length)
-		a.runs = a.nextRun(a.runs)
-		a.free(rest)
+		a.beginNextRun()
 		at, _ := a.runRest.take(n)
 		return at
 	}
+
 	if at, ok := a.chunkRest.take(n); ok {
 		return at
 	}
@@ -133,6 +134,21 @@ func (a *arena) alloc(n uint64) location {
 	a.chunkRest = a.takeChunk()
 	at, _ := a.chunkRest.take(n)
 	return at
+}
+
+// beginNextRun takes the first run off the list, and makes it the current run.
+func (a *arena) beginNextRun() {
+	leftover := a.runRest
+	start := a.runs
+	length := a.runLength()
+
+	a.runRest = region{start, start + location(length)}
+	a.deadByChunk[start.chunk()] -= uint32(length)
+	a.dead.Add(-length)
+	a.runs = a.nextRun(start)
+
+	// The leftover may become the first run of the list, so it is freed last.
+	a.free(leftover)
 }
 
 // release marks the n words of a record's block as dead.
@@ -174,48 +190,63 @@ func (a *arena) markDead(r region) {
 func (a *arena) pushRun(r region) {
 	a.markDead(r)
 	if r.at.chunk() != a.sweeping {
-		atomic.StoreUint64(&a.words(r.at, 2)[1], uint64(a.runs))
-		a.runs = r.at
+		a.listRun(r.at)
 	}
+}
+
+// listRun makes a dead block the first run of the list.
+func (a *arena) listRun(at location) {
+	atomic.StoreUint64(&a.words(at, 2)[1], uint64(a.runs))
+	a.runs = at
 }
 
 // runLength returns the length of the first run in the list.
 func (a *arena) runLength() uint64 { return atomic.LoadUint64(&a.words(a.runs, 1)[0]) }
 
+// nextRun returns the run that follows a run in the list, or 0.
 func (a *arena) nextRun(at location) location {
 	return location(atomic.LoadUint64(&a.words(at, 2)[1]))
 }
 
-// takeChunk returns an empty chunk, and maps a new one if there is none. Running out of memory is
-// fatal, as it is for the Go heap: a replica that dropped a record would give wrong answers.
+// takeChunk returns an empty chunk, and maps a new chunk if there is none.
 func (a *arena) takeChunk() region {
 	if len(a.emptyChunks) == 0 {
-		chunks := *a.chunks.Load()
-		number := len(chunks)
-		if number == maxChunks {
-			panic(fmt.Sprintf("store: record memory is full: %d chunks of %d bytes are in use; "+
-				"split the tenants over several clusters", maxChunks, chunkWords*8))
-		}
-		c, err := mapChunk()
-		if err != nil {
-			panic(fmt.Sprintf("store: no memory for records after %d bytes: %v; give the host "+
-				"more memory or lower its limits", number*chunkWords*8, err))
-		}
-		// Readers of the old slice never read beyond its length, so appending in place is safe.
-		chunks = append(chunks, c)
-		a.chunks.Store(&chunks)
-		a.deadByChunk = append(a.deadByChunk, 0)
-		a.emptyChunks = append(a.emptyChunks, number)
+		a.addChunk()
 	}
-	number := a.emptyChunks[len(a.emptyChunks)-1]
-	a.emptyChunks = a.emptyChunks[:len(a.emptyChunks)-1]
+	last := len(a.emptyChunks) - 1
+	number := a.emptyChunks[last]
+	a.emptyChunks = a.emptyChunks[:last]
 	a.used.Add(chunkWords)
+
+	// Location 0 means none, so it is never allocated.
 	r := chunkRegion(number)
 	if number == 0 {
 		a.markDead(region{0, reservedWords})
 		r.at = reservedWords
 	}
 	return r
+}
+
+// addChunk maps another empty chunk. Running out of memory is fatal, as it is for the Go heap: a
+// replica that dropped a record would give wrong answers.
+func (a *arena) addChunk() {
+	chunks := *a.chunks.Load()
+	number := len(chunks)
+	if number == maxChunks {
+		panic(fmt.Sprintf("store: record memory is full: %d chunks of %d bytes are in use; "+
+			"split the tenants over several clusters", maxChunks, chunkWords*8))
+	}
+	mapped, err := mapChunk()
+	if err != nil {
+		panic(fmt.Sprintf("store: no memory for records after %d bytes: %v; give the host "+
+			"more memory or lower its limits", number*chunkWords*8, err))
+	}
+
+	// Readers of the old slice never read beyond its length, so appending in place is safe.
+	chunks = append(chunks, mapped)
+	a.chunks.Store(&chunks)
+	a.deadByChunk = append(a.deadByChunk, 0)
+	a.emptyChunks = append(a.emptyChunks, number)
 }
 
 func chunkRegion(number int) region {

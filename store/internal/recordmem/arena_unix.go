@@ -21,12 +21,14 @@ const (
 // a lookup touches two random addresses, and with small pages each would miss the TLB as well as
 // the cache.
 func mapChunk() (*chunk, error) {
+	// The kernel doesn't align a mapping. So it is a huge page too long, and both ends are trimmed.
 	const all = chunkBytes + hugePageBytes
 	base, err := unix.MmapPtr(-1, 0, nil, uintptr(all), unix.PROT_READ|unix.PROT_WRITE,
 		unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
 		return nil, err
 	}
+
 	head := (hugePageBytes - int(uintptr(base)%hugePageBytes)) % hugePageBytes
 	start := unsafe.Add(base, head)
 	if err := trim(base, head); err != nil {
@@ -35,6 +37,7 @@ func mapChunk() (*chunk, error) {
 	if err := trim(unsafe.Add(start, chunkBytes), all-head-chunkBytes); err != nil {
 		return nil, err
 	}
+
 	if runtime.GOOS == "linux" {
 		// The kernel may refuse the advice, which is slower, but correct.
 		_ = unix.Madvise(unsafe.Slice((*byte)(start), chunkBytes), adviseHugePage)
@@ -42,6 +45,7 @@ func mapChunk() (*chunk, error) {
 	return (*chunk)(start), nil
 }
 
+// trim unmaps a part of a mapping. The kernel refuses a length of 0.
 func trim(at unsafe.Pointer, bytes int) error {
 	if bytes == 0 {
 		return nil

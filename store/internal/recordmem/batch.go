@@ -13,15 +13,15 @@ import (
 // their blocks, and only then reads them, so that the processor has some two dozen outstanding
 // misses.
 //
-// The protocol is the one of get, interleaved: for each key it loads the version, looks up the
+// The protocol is that of Get, interleaved: for each key GetBatch loads the version, looks up the
 // slot, copies the block, and loads the version again. Between the steps of one key there are only
 // reads for other keys. So each record was published at some moment during the call. All special
-// cases, such as two keys with the same tag or a put in between, are left to get.
+// cases, such as two keys with the same tag or a put in between, are left to Get.
 
 // lineWords is the number of words in a cache line.
 const lineWords = 8
 
-// GetBatch stores the result of get for each of up to consent.BlockSize keys.
+// GetBatch stores the result of Get for each of up to consent.BlockSize keys.
 func (m *Memory) GetBatch(keys []Key, into *consent.Block) {
 	var (
 		versions [consent.BlockSize]uint64
@@ -32,23 +32,31 @@ func (m *Memory) GetBatch(keys []Key, into *consent.Block) {
 	for i := range keys {
 		versions[i] = m.shards[shardOf(keys[i])].version.Load()
 	}
+
+	// The slots are prefetched. Many probes continue in the next cache line, and would wait for it
+	// separately, so that line is prefetched too.
 	words := space[:0]
 	for i := range keys {
-		// Many probes continue in the next cache line, and would wait for it separately.
-		if slots := m.slotsOf(tableRef(m.shards[shardOf(keys[i])].table.Load())); len(slots) > 0 {
+		table := tableRef(m.shards[shardOf(keys[i])].table.Load())
+		if slots := m.slotsOf(table); len(slots) > 0 {
 			first := home(keys[i], len(slots))
-			words = append(words, &slots[first], &slots[min(first+lineWords-1, len(slots)-1)])
+			further := min(first+lineWords-1, len(slots)-1)
+			words = append(words, &slots[first], &slots[further])
 		}
 	}
 	prefetch(words)
+
+	// The blocks are prefetched at both ends, because a block may cross a cache line.
 	words = space[:0]
 	for i := range keys {
 		found[i] = m.probe(keys[i])
-		if block := m.arena.words(found[i].block()); found[i] != 0 && len(block) > 0 {
+		block := m.arena.words(found[i].block())
+		if found[i] != 0 && len(block) > 0 {
 			words = append(words, &block[0], &block[len(block)-1])
 		}
 	}
 	prefetch(words)
+
 	for i := range keys {
 		into.Records[i] = m.readFound(keys[i], versions[i], found[i], &into.Buffers[i])
 	}
@@ -68,12 +76,16 @@ func (m *Memory) probe(key Key) slot {
 	if len(slots) == 0 {
 		return 0
 	}
-	position, want := home(key, len(slots)), tag(key)
+
+	position := home(key, len(slots))
+	want := tag(key)
 	for range slots {
 		if s := slot(atomic.LoadUint64(&slots[position])); s == 0 || s.tag() == want {
 			return s
 		}
-		if position++; position == len(slots) {
+
+		position++
+		if position == len(slots) {
 			position = 0
 		}
 	}
@@ -81,17 +93,19 @@ func (m *Memory) probe(key Key) slot {
 }
 
 // readFound returns the record of a key. found is the first slot with the key's tag, and version is
-// the shard's version from before it was read. If the version has changed since, readFound calls
-// get.
+// the shard's version from before that slot was read.
 func (m *Memory) readFound(key Key, version uint64, found slot, buf *consent.Buffer) []uint64 {
 	var words []uint64
 	if found != 0 {
 		block := m.arena.words(found.block())
 		if !blockHasKey(block, key) {
+			// Another key has the same tag, or the block was reused.
 			return m.Get(key, buf)
 		}
 		words = copyRecord(block[keyWords:], buf)
 	}
+
+	// After a put into the shard, neither the copy nor the absence of a slot is certain.
 	if m.shards[shardOf(key)].version.Load() != version {
 		return m.Get(key, buf)
 	}

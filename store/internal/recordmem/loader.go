@@ -8,11 +8,12 @@ import "sync/atomic"
 type Loader struct {
 	memory *Memory
 	shard  int    // the current shard
-	keys   []Key  // its keys so far
-	slots  []slot // and their slots
+	keys   []Key  // the keys of that shard so far
+	slots  []slot // the slots of these keys
 	free   region // the rest of the allocated words
 }
 
+// loaderWords is the number of words that a loader allocates at once, at least.
 const loaderWords = 4096
 
 // NewLoader returns a loader for a memory.
@@ -34,14 +35,17 @@ func (l *Loader) write(key Key, words []uint64) location {
 	at, ok := l.free.take(n)
 	if !ok {
 		l.freeSpace()
-		start := l.memory.arena.alloc(max(n, loaderWords))
-		l.free = region{start, start + location(max(n, loaderWords))}
+		size := max(n, loaderWords)
+		start := l.memory.arena.alloc(size)
+		l.free = region{start, start + location(size)}
 		at, _ = l.free.take(n)
 	}
+
 	l.memory.arena.writeBlock(at, key, words)
 	return at
 }
 
+// finishShard builds and publishes the table of the current shard.
 func (l *Loader) finishShard() {
 	if len(l.keys) == 0 {
 		return
@@ -49,16 +53,22 @@ func (l *Loader) finishShard() {
 	s := &l.memory.shards[l.shard]
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	// The table gets the size that it would have reached by puts. The last of these puts would have
+	// found count-1 records.
+	count := uint64(len(l.keys))
 	var sized tableRef
-	for n := uint64(len(l.keys)); sized.shouldGrow(n - 1); {
+	for sized.shouldGrow(count - 1) {
 		sized = makeTableRef(0, sized.grownSize(l.shard))
 	}
+
 	table, slots := l.memory.newTable(l.shard, sized.slots())
 	for i, key := range l.keys {
 		atomic.StoreUint64(&slots[emptySlot(slots, key)], uint64(l.slots[i]))
 	}
-	s.count.Store(uint64(len(l.keys)))
+	s.count.Store(count)
 	l.memory.replaceTable(s, table)
+
 	l.keys, l.slots = l.keys[:0], l.slots[:0]
 }
 

@@ -18,6 +18,7 @@ const (
 	// MaxRecordWords is the length of the longest record.
 	MaxRecordWords = 1<<lengthBits - 1
 
+	// keyWords is the number of words before the record in a block.
 	keyWords = 2
 
 	_ = uint(MaxRecordWords - consent.MaxRecordWords) // compile-time check: every record fits
@@ -99,6 +100,8 @@ func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
 			return words
 		}
 	}
+
+	// Puts have overtaken every attempt. The writers' mutex keeps them out.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return m.lookup(s, key, buf)
@@ -110,9 +113,13 @@ func (m *Memory) Put(key Key, words []uint64) {
 	if len(words) == 0 || len(words) > MaxRecordWords {
 		panic(fmt.Sprintf("store: a record has 1 to %d words, not %d", MaxRecordWords, len(words)))
 	}
+
 	m.putLock.RLock()
-	m.publish(key, makeSlot(key, len(words), m.arena.write(key, words)))
+	at := m.arena.write(key, words)
+	m.publish(key, makeSlot(key, len(words), at))
 	m.putLock.RUnlock()
+
+	// Each put does a share of the sweeping, so that no put has to do much of it.
 	m.compact(sweepWords * uint64(keyWords+len(words)))
 }
 
@@ -136,9 +143,13 @@ func (m *Memory) Bytes() int {
 func (m *Memory) Each(f func(key Key, words []uint64) bool) {
 	var blocks []uint64
 	for i := range m.shards {
+		// f gets copies, so that puts needn't wait for it. Each block follows its length.
 		blocks = m.copyShard(&m.shards[i], blocks)
-		for rest := blocks; len(rest) > 0; rest = rest[1+rest[0]:] {
-			block := rest[1 : 1+rest[0]]
+		for rest := blocks; len(rest) > 0; {
+			length := rest[0]
+			block := rest[1 : 1+length]
+			rest = rest[1+length:]
+
 			if !f(Key{block[0], block[1]}, block[keyWords:]) {
 				return
 			}

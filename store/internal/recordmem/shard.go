@@ -20,7 +20,7 @@ const (
 	// fails if a put into the shard completed meanwhile.
 	maxReadTries = 16
 
-	minTable         = 16
+	minTable         = 16 // the number of slots of a shard's first table, at least
 	tableHeaderWords = keyWords
 )
 
@@ -57,6 +57,7 @@ func makeSlot(key Key, length int, at location) slot {
 
 func (s slot) tag() uint64 { return uint64(s) >> (64 - tagBits) }
 
+// block returns the location and the length of the slot's block, which includes the key.
 func (s slot) block() (at location, words uint64) {
 	return location(s % (1 << locationBits)), keyWords + uint64(s)>>locationBits%(1<<lengthBits)
 }
@@ -93,6 +94,7 @@ func (t tableRef) grownSize(shard int) int {
 	return t.slots() + t.slots()/4
 }
 
+// slotsOf returns the slots of a table. It returns none for a shard that has no table yet.
 func (m *Memory) slotsOf(t tableRef) []uint64 {
 	block := m.arena.words(t.block())
 	if block == nil {
@@ -114,18 +116,23 @@ func (m *Memory) find(slots []uint64, key Key) (position int, block []uint64) {
 		if s == 0 {
 			return position, nil
 		}
+
+		// The tag spares the cache miss for the blocks of most other keys.
 		if s.tag() == want {
 			if block := m.arena.words(s.block()); blockHasKey(block, key) {
 				return position, block
 			}
 		}
-		if position++; position == len(slots) {
+
+		position++
+		if position == len(slots) {
 			position = 0
 		}
 	}
 	return position, nil
 }
 
+// blockHasKey reports whether a block is a record of key. block may be nil.
 func blockHasKey(block []uint64, key Key) bool {
 	return len(block) > keyWords &&
 		atomic.LoadUint64(&block[0]) == key[0] && atomic.LoadUint64(&block[1]) == key[1]
@@ -147,6 +154,7 @@ func copyRecord(record []uint64, buf *consent.Buffer) []uint64 {
 		words = make([]uint64, len(record))
 	}
 	words = words[:len(record)]
+
 	for i := range words {
 		words[i] = atomic.LoadUint64(&record[i])
 	}
@@ -158,41 +166,49 @@ func (m *Memory) publish(key Key, entry slot) {
 	s := &m.shards[shardOf(key)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	slots := m.slotsOf(tableRef(s.table.Load()))
 	if position, block := m.find(slots, key); block != nil {
 		m.replace(s, &slots[position], entry)
 		return
 	}
+
 	if t := tableRef(s.table.Load()); t.shouldGrow(s.count.Load()) {
 		slots = m.grow(s, t, shardOf(key))
 	}
+
 	atomic.StoreUint64(&slots[emptySlot(slots, key)], uint64(entry))
 	s.count.Add(1)
 	s.version.Add(1)
 }
 
-// replace publishes a slot and releases its previous block. The order is essential.
-func (m *Memory) replace(s *shard, in *uint64, entry slot) {
-	old := slot(*in)
-	atomic.StoreUint64(in, uint64(entry))
+// replace publishes a slot and releases its previous block. The version must change in between:
+// otherwise a reader could copy reused words, and not notice.
+func (m *Memory) replace(s *shard, target *uint64, entry slot) {
+	old := slot(*target)
+	atomic.StoreUint64(target, uint64(entry))
 	s.version.Add(1)
 	m.arena.release(old.block())
 }
 
-// grow replaces a shard's table by a larger one and returns its slots.
+// grow replaces the table of the shard with a number by a larger table, and returns its slots.
 func (m *Memory) grow(s *shard, old tableRef, number int) []uint64 {
 	next, slots := m.newTable(number, old.grownSize(number))
+
+	// A slot lacks the bits of the key that determine its position, so they come from the block.
 	for _, entry := range m.slotsOf(old) {
 		if entry != 0 {
 			block := m.arena.words(slot(entry).block())
-			atomic.StoreUint64(&slots[emptySlot(slots, Key{block[0], block[1]})], entry)
+			key := Key{block[0], block[1]}
+			atomic.StoreUint64(&slots[emptySlot(slots, key)], entry)
 		}
 	}
+
 	m.replaceTable(s, next)
 	return slots
 }
 
-// newTable allocates an empty table, and returns its slots too.
+// newTable allocates an empty table for the shard with a number, and returns its slots too.
 func (m *Memory) newTable(number, slots int) (tableRef, []uint64) {
 	n := uint64(tableHeaderWords + slots)
 	if n > chunkWords-reservedWords {
@@ -200,11 +216,14 @@ func (m *Memory) newTable(number, slots int) (tableRef, []uint64) {
 			"tenants over several clusters",
 			number, m.shards[number].count.Load()))
 	}
+
+	// The words may have been used before.
 	at := m.arena.alloc(n)
 	block := m.arena.words(at, n)
 	for i := range block {
 		atomic.StoreUint64(&block[i], 0)
 	}
+
 	atomic.StoreUint64(&block[0], n)
 	atomic.StoreUint64(&block[1], uint64(number))
 	return makeTableRef(at, slots), block[tableHeaderWords:]
@@ -224,7 +243,8 @@ func (m *Memory) replaceTable(s *shard, next tableRef) {
 func emptySlot(slots []uint64, key Key) int {
 	i := home(key, len(slots))
 	for slots[i] != 0 {
-		if i++; i == len(slots) {
+		i++
+		if i == len(slots) {
 			i = 0
 		}
 	}
@@ -238,14 +258,17 @@ func (m *Memory) copyShard(s *shard, dst []uint64) []uint64 {
 			return blocks
 		}
 	}
+
+	// Puts have overtaken every attempt. The writers' mutex keeps them out.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	blocks, _ := m.appendBlocks(dst[:0], s)
 	return blocks
 }
 
-// appendBlocks returns false if a put was published meanwhile. It checks the version after every
-// block, so that it stops early in a recycled table.
+// appendBlocks appends the blocks of a shard's records, each behind its length. It returns false if
+// a put was published meanwhile. It checks the version after every block, so that it stops early in
+// a recycled table.
 func (m *Memory) appendBlocks(dst []uint64, s *shard) ([]uint64, bool) {
 	version := s.version.Load()
 	slots := m.slotsOf(tableRef(s.table.Load()))
@@ -254,6 +277,7 @@ func (m *Memory) appendBlocks(dst []uint64, s *shard) ([]uint64, bool) {
 		if entry == 0 {
 			continue
 		}
+
 		block := m.arena.words(entry.block())
 		dst = append(dst, uint64(len(block)))
 		for j := range block {

@@ -19,49 +19,71 @@ func (a *arena) needsCompaction() bool { return a.dead.Load()*slack > a.used.Loa
 func (a *arena) startSweep() (region, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	best, filling := -1, -1
-	if a.chunkRest.at != a.chunkRest.end {
-		filling = a.chunkRest.at.chunk()
-	}
-	for number, dead := range a.deadByChunk {
-		if dead >= chunkWords/(2*slack) && number != filling &&
-			(best < 0 || dead > a.deadByChunk[best]) {
-			best = number
-		}
-	}
-	if best < 0 {
+
+	number := a.chunkToSweep()
+	if number < 0 {
 		return region{}, false
 	}
-	a.sweeping = best
-	if a.runRest.at.chunk() == best {
+	a.sweeping = number
+
+	if a.runRest.at.chunk() == number {
 		a.markDead(a.runRest)
 		a.runRest = region{}
 	}
-	listed := a.runs // a short list, because allocations use runs first
-	a.runs = 0
-	for listed != 0 {
-		next := a.nextRun(listed)
-		if listed.chunk() != best {
-			atomic.StoreUint64(&a.words(listed, 2)[1], uint64(a.runs))
-			a.runs = listed
-		}
-		listed = next
-	}
-	return chunkRegion(best), true
+	a.unlistRunsOf(number)
+	return chunkRegion(number), true
 }
 
-// endSweep makes the swept chunk an empty one.
+// chunkToSweep returns the number of the chunk with the most dead words, or -1 if no chunk is worth
+// a sweep. It skips the chunk that is being filled, whose free rest isn't a block.
+func (a *arena) chunkToSweep() int {
+	filling := -1
+	if a.chunkRest.at != a.chunkRest.end {
+		filling = a.chunkRest.at.chunk()
+	}
+
+	const minDeadWords = chunkWords / (2 * slack)
+	best := -1
+	for number, dead := range a.deadByChunk {
+		if dead < minDeadWords || number == filling {
+			continue
+		}
+		if best < 0 || dead > a.deadByChunk[best] {
+			best = number
+		}
+	}
+	return best
+}
+
+// unlistRunsOf builds the list of runs anew, without the runs in a chunk. The list is short,
+// because allocations use runs first.
+func (a *arena) unlistRunsOf(number int) {
+	run := a.runs
+	a.runs = 0
+	for run != 0 {
+		next := a.nextRun(run)
+		if run.chunk() != number {
+			a.listRun(run)
+		}
+		run = next
+	}
+}
+
+// endSweep makes the swept chunk an empty chunk.
 func (a *arena) endSweep() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.deadByChunk[a.sweeping] != chunkWords {
 		panic("store: a swept chunk of the record memory still holds live words")
 	}
+
 	a.deadByChunk[a.sweeping] = 0
 	a.emptyChunks = append(a.emptyChunks, a.sweeping)
 	a.sweeping = -1
-	a.used.Add(^uint64(chunkWords - 1))
-	a.dead.Add(^uint64(chunkWords - 1))
+
+	const minusChunk = ^uint64(chunkWords - 1) // adding it subtracts chunkWords
+	a.used.Add(minusChunk)
+	a.dead.Add(minusChunk)
 }
 
 // compact continues the current sweep by some words and moves live blocks out of the chunk. It does
@@ -71,18 +93,10 @@ func (m *Memory) compact(words uint64) {
 		return
 	}
 	defer m.putLock.Unlock()
+
 	for walked := uint64(0); walked < words; {
-		if m.unswept.at == m.unswept.end {
-			if m.arena.sweeping >= 0 {
-				m.arena.endSweep()
-			}
-			if !m.arena.needsCompaction() {
-				return
-			}
-			var ok bool
-			if m.unswept, ok = m.arena.startSweep(); !ok {
-				return
-			}
+		if m.unswept.at == m.unswept.end && !m.nextSweep() {
+			return
 		}
 		n := m.evacuate(m.unswept.at)
 		m.unswept.at += location(n)
@@ -90,26 +104,46 @@ func (m *Memory) compact(words uint64) {
 	}
 }
 
+// nextSweep ends the sweep that has reached the end of its chunk, if there is one. It starts
+// another sweep if that is needed and worthwhile, and reports whether it did.
+func (m *Memory) nextSweep() (started bool) {
+	if m.arena.sweeping >= 0 {
+		m.arena.endSweep()
+	}
+	if !m.arena.needsCompaction() {
+		return false
+	}
+
+	m.unswept, started = m.arena.startSweep()
+	return started
+}
+
 // evacuate moves the block at a location if it is live, and returns its length. The index
 // determines that: a block is a record if its key's slot refers to it, and a table if its shard
 // refers to it. All other blocks are dead and begin with their length.
 func (m *Memory) evacuate(at location) uint64 {
-	head := m.arena.words(at, min(keyWords, uint64(m.unswept.end-at)))
+	remaining := uint64(m.unswept.end - at)
+	head := m.arena.words(at, min(keyWords, remaining))
 	if len(head) < keyWords {
-		return 1
+		return 1 // the last word of the chunk can only be a dead block
 	}
+
+	// The first two words may be the key of a record.
 	key := Key{head[0], head[1]}
 	if n := m.moveRecord(key, at); n > 0 {
 		return n
 	}
+
+	// Otherwise the first word is the length, and in a table the second is the shard's number.
+	length := key[0]
 	if number := head[1]; number < shardCount {
 		m.moveTable(int(number), at)
 	}
-	if n := key[0]; n > 0 && n <= uint64(m.unswept.end-at) {
-		return n
+	if length == 0 || length > remaining {
+		panic(fmt.Sprintf("store: invalid block of %d words at %d: the record memory is damaged",
+			length, at))
 	}
-	panic(fmt.Sprintf("store: invalid block of %d words at %d: the record memory is damaged",
-		key[0], at))
+	return length
 }
 
 // moveRecord moves key's record and returns its block's length, or 0 if it isn't at the location.
@@ -117,6 +151,7 @@ func (m *Memory) moveRecord(key Key, from location) uint64 {
 	s := &m.shards[shardOf(key)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	slots := m.slotsOf(tableRef(s.table.Load()))
 	position, block := m.find(slots, key)
 	if block == nil {
@@ -125,19 +160,23 @@ func (m *Memory) moveRecord(key Key, from location) uint64 {
 	if at, _ := slot(slots[position]).block(); at != from {
 		return 0
 	}
+
 	to := m.arena.write(key, block[keyWords:])
 	m.replace(s, &slots[position], makeSlot(key, len(block)-keyWords, to))
 	return uint64(len(block))
 }
 
+// moveTable moves the table of the shard with a number, if that table is at the location.
 func (m *Memory) moveTable(number int, from location) {
 	s := &m.shards[number]
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	old := tableRef(s.table.Load())
 	if at, _ := old.block(); old == 0 || at != from {
 		return
 	}
+
 	next, slots := m.newTable(number, old.slots())
 	for i, entry := range m.slotsOf(old) {
 		atomic.StoreUint64(&slots[i], entry)
