@@ -8,18 +8,21 @@ import (
 
 // appliedIndex is the index up to which the log is applied, with the goroutines that wait for it.
 type appliedIndex struct {
-	index   atomic.Uint64
-	mu      sync.Mutex
-	waiters map[chan struct{}]uint64 // closed once the index is exceeded
+	index atomic.Uint64
+
+	mu sync.Mutex
+	// waiters has a channel for each waiting goroutine, and the index beyond which it is closed.
+	waiters map[chan struct{}]uint64
 	closed  bool
 }
 
 func (a *appliedIndex) get() uint64 { return a.index.Load() }
 
-// set advances the index and releases the waiters for it.
+// set advances the index, and wakes the goroutines that wait for it.
 func (a *appliedIndex) set(index uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.index.Store(index)
 	for reached, after := range a.waiters {
 		if index > after {
@@ -29,9 +32,11 @@ func (a *appliedIndex) set(index uint64) {
 	}
 }
 
+// close wakes all waiting goroutines. Later calls of waitAfter don't wait.
 func (a *appliedIndex) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.closed = true
 	for reached := range a.waiters {
 		close(reached)
@@ -43,19 +48,21 @@ func (a *appliedIndex) close() {
 func (a *appliedIndex) waitAfter(index uint64) (reached <-chan struct{}, cancel func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	c := make(chan struct{})
+
+	waiter := make(chan struct{})
 	if a.get() > index || a.closed {
-		close(c)
-		return c, func() {}
+		close(waiter)
+		return waiter, func() {}
 	}
+
 	if a.waiters == nil {
 		a.waiters = map[chan struct{}]uint64{}
 	}
-	a.waiters[c] = index
-	return c, func() {
+	a.waiters[waiter] = index
+	return waiter, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		delete(a.waiters, c)
+		delete(a.waiters, waiter)
 	}
 }
 
@@ -64,6 +71,7 @@ func (a *appliedIndex) wait(ctx context.Context, index uint64) error {
 	if a.get() >= index {
 		return nil
 	}
+
 	reached, cancel := a.waitAfter(index - 1)
 	select {
 	case <-reached:
@@ -71,6 +79,8 @@ func (a *appliedIndex) wait(ctx context.Context, index uint64) error {
 		cancel()
 		return ctx.Err()
 	}
+
+	// Closing the store wakes the waiters too.
 	if a.get() < index {
 		return ErrClosed
 	}

@@ -35,18 +35,23 @@ const (
 // the lock held for one copy. So readers never see half an entry, and delay Apply only while they
 // copy a batch.
 type changeLog struct {
-	mu      sync.RWMutex
-	head    *consent.Head  // the newest position
-	start   uint64         // the index at which this state became the current one
-	base    uint64         // every later change is in the log
-	ring    []recordChange // the change with number n is at n modulo the length
-	first   uint64         // the number of the oldest change in the ring
-	next    uint64         // the number of the next change
+	mu    sync.RWMutex
+	head  *consent.Head // the newest position
+	start uint64        // the index at which this state became the current one
+	base  uint64        // the index after which the log has every change
+
+	// Changes of records are numbered in order. Change n is at n modulo the length of the ring.
+	ring  []recordChange
+	first uint64 // the number of the oldest change in the ring
+	next  uint64 // the number of the next change
+
 	tenants []tenantChange // the newest tenant changes, in order
 
-	pending []recordChange // changes of the entry being applied, used only by Apply
+	// pending has the changes of the entry being applied. Only Apply uses it, without the lock.
+	pending []recordChange
 }
 
+// recordChange says that the entry at an index has changed a record in a bucket of a tenant.
 type recordChange struct {
 	index          uint64
 	tenant, bucket uint32
@@ -65,7 +70,8 @@ func newChangeLog(size int) *changeLog {
 // reset sets the head at which the state becomes the current one.
 func (c *changeLog) reset(head *consent.Head) {
 	c.head = head
-	c.start, c.base = head.Revision.Index, head.Revision.Index
+	c.start = head.Revision.Index
+	c.base = head.Revision.Index
 }
 
 // forgetBefore makes all subscribers that haven't reached a head begin anew.
@@ -84,43 +90,71 @@ func (c *changeLog) record(index uint64, tenant uint32, key Key) {
 func (c *changeLog) publish(head *consent.Head, tenants []tenantChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.head = head
-	size, entry := uint64(len(c.ring)), c.pending
-	if uint64(len(entry)) > size {
-		c.base, c.first = entry[0].index, c.next
-		entry = nil
-	}
-	if end := c.next + uint64(len(entry)); end > c.first+size { // overwrites the oldest changes
-		c.first = end - size
-		// a position before the end of that entry would miss changes
-		c.base = max(c.base, c.at(c.first-1).index)
-	}
-	for at := int(c.next % size); len(entry) > 0; at = 0 {
-		n := copy(c.ring[at:], entry)
-		entry, c.next = entry[n:], c.next+uint64(n)
-	}
+	c.addToRing(c.pending)
 	c.pending = c.pending[:0]
-	c.tenants = append(c.tenants, tenants...)
-	// drops old tenant changes, but never those of the newest entry
-	if over := min(len(c.tenants)-maxTenantChanges, len(c.tenants)-len(tenants)); over > 0 {
-		c.base = max(c.base, c.tenants[over-1].index)
-		c.tenants = slices.Delete(c.tenants, 0, len(c.tenants)-len(c.tenantsAfter(c.base)))
+	c.addTenants(tenants)
+}
+
+// addToRing appends the record changes of one entry, and overwrites the oldest changes if the ring
+// is full.
+func (c *changeLog) addToRing(entry []recordChange) {
+	size := uint64(len(c.ring))
+	if uint64(len(entry)) > size {
+		// Half an entry is of no use, so the log begins anew after this entry.
+		c.base = entry[0].index
+		c.first = c.next
+		return
+	}
+
+	if end := c.next + uint64(len(entry)); end > c.first+size {
+		c.first = end - size
+		// A subscriber that hasn't reached the entry of the last dropped change would miss it.
+		lastDropped := c.at(c.first - 1)
+		c.base = max(c.base, lastDropped.index)
+	}
+
+	// The changes that don't fit before the end of the ring continue at its start.
+	for offset := int(c.next % size); len(entry) > 0; offset = 0 {
+		n := copy(c.ring[offset:], entry)
+		entry = entry[n:]
+		c.next += uint64(n)
 	}
 }
 
-// firstAfter returns the number of the first change after an index.
-func (c *changeLog) firstAfter(index uint64) uint64 {
-	return c.first + uint64(sort.Search(int(c.next-c.first), func(i int) bool {
-		return c.at(c.first+uint64(i)).index > index
-	}))
+// addTenants appends the tenant changes of one entry. Beyond maxTenantChanges, it drops the changes
+// of earlier entries, the oldest first.
+func (c *changeLog) addTenants(entry []tenantChange) {
+	earlier := len(c.tenants)
+	c.tenants = append(c.tenants, entry...)
+
+	surplus := min(len(c.tenants)-maxTenantChanges, earlier)
+	if surplus <= 0 {
+		return
+	}
+
+	// No subscriber can ask for changes up to base, so all of them are dropped.
+	c.base = max(c.base, c.tenants[surplus-1].index)
+	kept := len(c.tenantsAfter(c.base))
+	c.tenants = slices.Delete(c.tenants, 0, len(c.tenants)-kept)
 }
 
+// firstAfter returns the number of the first change after an index, or next if there is none.
+func (c *changeLog) firstAfter(index uint64) uint64 {
+	skipped := sort.Search(int(c.next-c.first), func(i int) bool {
+		return c.at(c.first+uint64(i)).index > index
+	})
+	return c.first + uint64(skipped)
+}
+
+// at returns the change with a number.
 func (c *changeLog) at(number uint64) *recordChange { return &c.ring[number%uint64(len(c.ring))] }
 
+// tenantsAfter returns the tenant changes after an index.
 func (c *changeLog) tenantsAfter(index uint64) []tenantChange {
-	return c.tenants[sort.Search(len(c.tenants), func(i int) bool {
-		return c.tenants[i].index > index
-	}):]
+	first := sort.Search(len(c.tenants), func(i int) bool { return c.tenants[i].index > index })
+	return c.tenants[first:]
 }
 
 // since returns the changes after a position: see Store.Changes. It appends the subjects to buf.
@@ -129,9 +163,11 @@ func (c *changeLog) since(
 ) (consent.Changes, error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
+
 	now := c.head.Revision
 	switch {
 	case after == consent.Revision{}:
+		// A new subscriber has no copies of records yet, and needs only the tenants.
 		all := slices.SortedFunc(maps.Values(c.head.Tenants), func(a, b *consent.Tenant) int {
 			return cmp.Compare(a.Number, b.Number)
 		})
@@ -142,22 +178,24 @@ func (c *changeLog) since(
 		return consent.Changes{}, consent.ErrPositionGone
 	case after.Index < c.base:
 		return consent.Changes{}, consent.ErrOverrun
-	case after.Index >= now.Index: // the subscriber may come from a replica that is ahead
+	case after.Index >= now.Index:
+		// Nothing has changed, or the subscriber comes from a replica that is ahead.
 		return consent.Changes{To: after}, nil
 	}
-	to, tenants := now.Index, c.tenantsAfter(after.Index)
+
+	// The batch ends with the first entry that changes a tenant, or earlier if it is too long.
+	to := now.Index
+	tenants := c.tenantsAfter(after.Index)
 	if len(tenants) > 0 {
 		to = tenants[0].index
 	}
 	first := c.firstAfter(after.Index)
 	end := c.firstAfter(to)
-	if end-first > uint64(limit) { // ends with the last whole entry, or else after the first one
-		over := c.at(first + uint64(limit)).index
-		if end = c.firstAfter(over - 1); end == first {
-			end = c.firstAfter(over)
-		}
+	if end-first > uint64(limit) {
+		end = c.endOfWholeEntries(first, limit)
 		to = c.at(end - 1).index
 	}
+
 	for n := first; n < end; n++ {
 		buf = append(buf, consent.ChangedSubject{Tenant: c.at(n).tenant, Bucket: c.at(n).bucket})
 	}
@@ -166,6 +204,18 @@ func (c *changeLog) since(
 		changes.Tenants = append(changes.Tenants, tenants[i].tenant)
 	}
 	return changes, nil
+}
+
+// endOfWholeEntries returns the number of the change after a batch that begins with the change
+// first, and holds as many whole entries as fit into limit. More than limit changes must follow.
+func (c *changeLog) endOfWholeEntries(first uint64, limit int) uint64 {
+	crossing := c.at(first + uint64(limit)).index // the first entry that doesn't fit
+	if end := c.firstAfter(crossing - 1); end != first {
+		return end
+	}
+
+	// The first entry alone exceeds the limit. Without it, the subscriber would never advance.
+	return c.firstAfter(crossing)
 }
 
 // Changes returns the changes after a position, up to the newest position. If there are more than
@@ -199,12 +249,16 @@ func (s *Store) WaitAfter(index uint64) (reached <-chan struct{}, cancel func())
 // decisions don't need are left out.
 func (s *Store) Fill(key Key) consent.FillResult {
 	st := s.state.Load()
-	// loaded before the record, which therefore has all changes up to this position
-	at := st.head.Load().Revision
+
+	// The position is loaded before the record, so the record has all changes up to it.
+	position := st.head.Load().Revision
 	var buf Buffer
 	record := consent.Record(st.memory.Get(key, &buf))
+
 	// An entry that is being published may have replaced the record already. It does so once for
 	// each subject, so the copy then belongs to that entry.
-	at.Index = max(at.Index, record.Index())
-	return consent.FillResult{Revision: at, Bucket: key.Bucket(), Record: record.ForDecisions(nil)}
+	position.Index = max(position.Index, record.Index())
+	return consent.FillResult{
+		Revision: position, Bucket: key.Bucket(), Record: record.ForDecisions(nil),
+	}
 }

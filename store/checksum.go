@@ -1,18 +1,23 @@
 package store
 
 import (
+	"bufio"
+	"crypto/sha256"
+	"fmt"
 	"math/bits"
 	"slices"
 )
 
-// Replicas compare their states by a checksum of what checks are answered from: the sum of one hash
+// Replicas compare their states by a checksum of the data that answers checks: the sum of one hash
 // for each record. A sum doesn't depend on the order of the records, so a write subtracts the hash
-// of the old record and adds that of the new one. Events that no record shows aren't part of it.
+// of the old record and adds the hash of the new record. Events that no record shows aren't part of
+// the checksum.
 //
 // Every replica keeps the checksum after each entry without commands, which the leader proposes now
 // and then. So replicas that apply the log at different speeds have checksums of the same indexes.
 
-// Checksum is that of the state after a log entry. Equal states of one version have equal ones.
+// Checksum is the checksum of the state after a log entry. Within one version of consentd, equal
+// states have equal checksums.
 type Checksum struct{ Index, Sum uint64 }
 
 // keptChecksums is the number of checksums that a replica keeps.
@@ -27,33 +32,39 @@ func (s *Store) Checksums() []Checksum {
 // addChecksum keeps the checksum of the current records and policy versions.
 func (st *state) addChecksum(index uint64) {
 	sum := st.recordSum.Load()
-	for _, t := range st.tenants() {
-		if t.Policy != nil {
-			sum += hashWords(Key{uint64(t.Number)}, []uint64{uint64(t.Policy.Version)})
+	for _, tenant := range st.tenants() {
+		if tenant.Policy != nil {
+			sum += hashWords(Key{uint64(tenant.Number)}, []uint64{uint64(tenant.Policy.Version)})
 		}
 	}
-	kept := *st.checksums.Load()
-	kept = append(slices.Clone(kept[max(0, len(kept)-keptChecksums+1):]), Checksum{index, sum})
+
+	// Readers may hold the old slice, so it is copied.
+	old := *st.checksums.Load()
+	dropped := max(0, len(old)+1-keptChecksums)
+	kept := append(slices.Clone(old[dropped:]), Checksum{index, sum})
 	st.checksums.Store(&kept)
 }
 
-// RecountChecksum computes the sum over all records anew, and reports whether the one that writes
-// keep up to date was right. If it wasn't, it is corrected, and the checksums so far are dropped.
+// RecountChecksum computes the sum over all records anew, and reports whether the running sum was
+// right. If it wasn't, it is corrected, and the checksums so far are dropped.
 // Writes wait meanwhile, so this is for the moment when a difference between replicas is found.
 func (s *Store) RecountChecksum() bool {
 	s.applying.Lock()
 	defer s.applying.Unlock()
+
 	st := s.state.Load()
-	sum := st.countRecords()
+	sum := st.sumRecords()
 	if st.recordSum.Swap(sum) == sum {
 		return true
 	}
+
 	st.checksums.Store(&[]Checksum{})
 	return false
 }
 
-// countRecords isn't paced, because writes wait for it.
-func (st *state) countRecords() (sum uint64) {
+// sumRecords returns the sum of the hashes of all records in memory. It isn't paced, because writes
+// wait for it.
+func (st *state) sumRecords() (sum uint64) {
 	st.memory.Each(func(key Key, words []uint64) bool {
 		sum += hashWords(key, words)
 		return true
@@ -61,12 +72,13 @@ func (st *state) countRecords() (sum uint64) {
 	return sum
 }
 
-// hashWords returns a hash of a record, and 0 for no record. Both halves of each product count, so
-// every bit of a word changes about half of the hash.
+// hashWords returns a hash of a record, and 0 for no record. It uses both halves of each product,
+// so every bit of a word changes about half of the hash.
 func hashWords(key Key, words []uint64) uint64 {
 	if len(words) == 0 {
 		return 0
 	}
+
 	const factor = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
 	h := key[0] ^ uint64(len(words))
 	for _, word := range words {
@@ -75,4 +87,72 @@ func hashWords(key Key, words []uint64) uint64 {
 	}
 	high, low := bits.Mul64(h^key[1], factor)
 	return high ^ low
+}
+
+// StateHash returns a hash over all replicated state except the applied index. Stores that have
+// applied the same entries have the same hash. StateHash also compares the records in memory with
+// those in the ledger. It blocks writes, so it is for tests and manual comparisons.
+func (s *Store) StateHash() ([32]byte, error) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	if s.closed.Load() {
+		return [32]byte{}, ErrClosed
+	}
+
+	sum := sha256.New()
+	out := &snapshotWriter{to: bufio.NewWriterSize(sum, snapshotBufferBytes)}
+	err := s.state.Load().writeVerified(out)
+	return [32]byte(sum.Sum(nil)), err
+}
+
+// writeVerified writes the state without its applied index. It returns ErrLedger if the records in
+// the ledger, the records in memory and the running checksum don't agree.
+func (st *state) writeVerified(out *snapshotWriter) error {
+	// The metadata comes from memory, because the ledger has none before the first entry.
+	metadata := st.meta
+	metadata.applied = 0
+	out.writeBytes(metadata.encode())
+
+	records := 0
+	err := scanState(st.ledger.db, st.meta.horizon, func(key, value []byte) error {
+		switch key[0] {
+		case prefixMeta:
+			return nil
+		case prefixRecord:
+			records++
+			if err := st.compareWithMemory(key, value); err != nil {
+				return err
+			}
+		}
+		out.writeBytes(key)
+		out.writeBytes(value)
+		return out.err
+	})
+	if err != nil {
+		return err
+	}
+
+	if records != st.memory.Len() {
+		return fmt.Errorf("%w: it has %d records, and memory has %d",
+			ErrLedger, records, st.memory.Len())
+	}
+	if st.sumRecords() != st.recordSum.Load() {
+		return fmt.Errorf("%w: the checksum doesn't match the records", ErrLedger)
+	}
+	return out.to.Flush()
+}
+
+// compareWithMemory returns ErrLedger unless memory has the same record as a pair of the ledger.
+func (st *state) compareWithMemory(key, value []byte) error {
+	inLedger, err := decodeRecordValue(nil, key, value)
+	if err != nil {
+		return err
+	}
+
+	var buf Buffer
+	inMemory := st.memory.Get(decodeKey(key[1:]), &buf)
+	if !slices.Equal(inMemory, inLedger) {
+		return fmt.Errorf("%w: the record %x differs from the one in memory", ErrLedger, key)
+	}
+	return nil
 }

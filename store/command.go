@@ -21,9 +21,10 @@ type Command struct {
 	Import    *ImportCommand
 	Bound     *BoundCommand
 
-	// Rules are the rules by which the command is applied. Writer is the version of the program
-	// that proposed it; it is encoded only with rules that the first release doesn't know.
-	Rules  consent.Rules
+	// Rules are the rules by which the command is applied.
+	Rules consent.Rules
+	// Writer is the version of the program that proposed the command. It is encoded only with rules
+	// that the first release doesn't know.
 	Writer string
 }
 
@@ -38,17 +39,7 @@ func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
 		}
 		return needs, err
 	case c.Write != nil:
-		needs := c.Rules
-		if c.Write.Import {
-			needs = max(needs, consent.SecondRules)
-		}
-		if c.Write.ImportNumber != 0 {
-			needs = max(needs, consent.FourthRules)
-		}
-		for i := range c.Write.Events {
-			needs = max(needs, c.Write.Events[i].Event.RequiredRules())
-		}
-		return needs, nil
+		return max(c.Rules, c.Write.requiredRules()), nil
 	case c.Refold != nil:
 		return max(c.Rules, consent.SecondRules), nil
 	case c.Import != nil:
@@ -66,7 +57,9 @@ type WriteCommand struct {
 	RequestID consent.RequestID
 	Events    []KeyedEvent
 	Import    bool // an import: the events' own times are authoritative
-	// ImportNumber is that of an import that can be undone, or 0. Rows has its events' rows.
+
+	// ImportNumber is the number of an import that can be undone, or 0. Rows then has the row of
+	// each event in the imported list.
 	ImportNumber uint64
 	Rows         []uint64
 
@@ -75,15 +68,39 @@ type WriteCommand struct {
 	Caller string
 }
 
-// OnlyDenies reports whether the write has events, and all of them are denials. Such a write is
-// accepted when others aren't: on a nearly full disk, and during a restore.
+// requiredRules returns the oldest rules that know the write's kind and all of its events.
+func (w *WriteCommand) requiredRules() consent.Rules {
+	needs := consent.FirstRules
+	if w.Import {
+		needs = consent.SecondRules
+	}
+	if w.ImportNumber != 0 {
+		needs = consent.FourthRules
+	}
+
+	for i := range w.Events {
+		needs = max(needs, w.Events[i].Event.RequiredRules())
+	}
+	return needs
+}
+
+// row returns the row of the event at a position of the write, or 0 if it isn't known.
+func (w *WriteCommand) row(position int) uint64 {
+	if position < len(w.Rows) {
+		return w.Rows[position]
+	}
+	return 0
+}
+
+// OnlyDenies reports whether the write has events, and all of them are blocking events. Such a
+// write is accepted when other writes aren't: on a nearly full disk, and during a restore.
 func (w *WriteCommand) OnlyDenies() bool {
 	return len(w.Events) > 0 && !slices.ContainsFunc(w.Events, func(e KeyedEvent) bool {
 		return !e.Event.IsDenial()
 	})
 }
 
-// HasDenials reports whether any event is a denial. w may be nil.
+// HasDenials reports whether any event is a blocking event. w may be nil.
 func (w *WriteCommand) HasDenials() bool {
 	return w != nil && slices.ContainsFunc(w.Events, func(e KeyedEvent) bool {
 		return e.Event.IsDenial()
@@ -101,16 +118,25 @@ type PolicyCommand struct {
 	Tenant    string
 	RequestID consent.RequestID
 	Document  []byte
-	ETag      string // if not empty: the version that must be the newest, or consent.ETagNone
-	Caller    string // of a decoded command: see WithCaller
-	Note      []byte // see consent.PolicyVersion
+
+	// ETag, unless it is empty, is the version that must be the newest, or consent.ETagNone.
+	ETag string
+	// Caller is set only in a decoded command. WithCaller adds it to the encoding.
+	Caller string
+	// Note is described at consent.PolicyVersion.
+	Note []byte
 }
 
 // TermStart is the first command of a new leader.
 type TermStart struct {
-	Term       uint64
-	CheckValue [16]byte // of the pseudonym key; the first one is kept, and a different one refused
-	Epoch      uint64   // becomes the epoch if there is none yet
+	Term uint64
+
+	// CheckValue identifies the leader's pseudonym key. The state keeps the first value, and
+	// refuses a term start with another value.
+	CheckValue [16]byte
+
+	// Epoch becomes the epoch if there is none yet.
+	Epoch uint64
 
 	// Bound, in whole milliseconds, becomes the staleness bound if there is none yet.
 	Bound time.Duration
@@ -126,7 +152,7 @@ type MemberCommand struct {
 // BoundCommand changes the cluster's staleness bound. With a Bound of 0, it ends the time in which
 // a write takes effect only after the former bound.
 type BoundCommand struct {
-	Bound     time.Duration // in whole milliseconds
+	Bound     time.Duration // the new bound, in whole milliseconds
 	LoweredAt uint64        // the log index since which the former bound has passed
 }
 
@@ -141,7 +167,7 @@ type BoundCommand struct {
 //	kindNamed | length and name | write
 //
 // An import that can be undone follows its number, and for each event the difference of its row
-// from that of the event before it:
+// from the row of the event before it:
 //
 //	kindNumbered | number | length and differences | write
 //
@@ -149,7 +175,7 @@ type BoundCommand struct {
 //
 //	kindNoted | length and note | policy
 //
-// All of these come before the payload, whose hash recognizes a repeated request.
+// All of these headers come before the payload, whose hash recognizes a repeated request.
 const (
 	kindWrite     = 1
 	kindPolicy    = 2
@@ -168,29 +194,23 @@ const (
 
 // EncodeCommand returns the encoding of one command, as EntryOf and ClockedEntryOf take it.
 func EncodeCommand(c Command) []byte {
-	const head, perEvent = 64, 128 // mostly enough to avoid a second allocation
-	size := head
+	const headerBytes, eventBytes = 64, 128 // mostly enough to avoid a second allocation
+	size := headerBytes
+	caller := ""
 	if c.Write != nil {
-		size += perEvent * len(c.Write.Events)
+		size += eventBytes * len(c.Write.Events)
+		caller = c.Write.Caller
 	}
 	dst := make([]byte, 0, size)
+
+	// The first release can't read these headers.
 	if c.Rules != consent.FirstRules {
-		caller := ""
-		if c.Write != nil {
-			caller = c.Write.Caller
-		}
 		dst = appendHeaders(dst, c.Rules, c.Writer, caller)
 		if c.Write != nil && c.Write.ImportNumber != 0 {
-			rows, last := make([]byte, 0, 2*len(c.Write.Events)), uint64(0)
-			for i := range c.Write.Events {
-				row := c.Write.row(i)
-				rows = binary.AppendVarint(rows, int64(row-last)) //nolint:gosec // it wraps back
-				last = row
-			}
-			dst = binary.AppendUvarint(append(dst, kindNumbered), c.Write.ImportNumber)
-			dst = appendBytes(dst, rows)
+			dst = appendImportHeader(dst, c.Write)
 		}
 	}
+
 	switch {
 	case c.Write != nil && c.Write.Import:
 		return appendWrite(append(dst, kindImport), c.Write)
@@ -199,17 +219,20 @@ func EncodeCommand(c Command) []byte {
 	case c.Refold != nil:
 		return appendKeys(append(dst, kindRefold), c.Refold.Subjects)
 	case c.Import != nil:
-		dst = binary.AppendUvarint(append(dst, kindUndo), c.Import.Number)
-		return appendKeys(appendBytes(dst, []byte(c.Import.Tenant)), c.Import.Subjects)
+		dst = append(dst, kindUndo)
+		dst = binary.AppendUvarint(dst, c.Import.Number)
+		dst = appendBytes(dst, []byte(c.Import.Tenant))
+		return appendKeys(dst, c.Import.Subjects)
 	case c.Bound != nil:
-		dst = binary.LittleEndian.AppendUint64(append(dst, kindBound),
-			uint64(c.Bound.Bound.Milliseconds()))
+		dst = append(dst, kindBound)
+		dst = binary.LittleEndian.AppendUint64(dst, uint64(c.Bound.Bound.Milliseconds()))
 		return binary.LittleEndian.AppendUint64(dst, c.Bound.LoweredAt)
 	case c.Policy != nil:
 		if len(c.Policy.Note) > 0 {
 			dst = appendBytes(append(dst, kindNoted), c.Policy.Note)
 		}
-		dst = append(append(dst, kindPolicy), c.Policy.RequestID[:]...)
+		dst = append(dst, kindPolicy)
+		dst = append(dst, c.Policy.RequestID[:]...)
 		dst = appendBytes(dst, []byte(c.Policy.Tenant))
 		dst = appendBytes(dst, []byte(c.Policy.ETag))
 		return append(dst, c.Policy.Document...)
@@ -220,12 +243,30 @@ func EncodeCommand(c Command) []byte {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(c.TermStart.Bound.Milliseconds()))
 		return append(dst, c.TermStart.CheckValue[:]...)
 	case c.Member != nil:
-		dst = appendBool(append(dst, kindMember), c.Member.StaysLearner)
-		return append(appendBool(dst, c.Member.Removed), c.Member.ID...)
+		dst = append(dst, kindMember)
+		dst = appendBool(dst, c.Member.StaysLearner)
+		dst = appendBool(dst, c.Member.Removed)
+		return append(dst, c.Member.ID...)
 	case c.Restore != nil:
 		return appendRestore(append(dst, kindRestore), c.Restore, c.Rules)
 	}
 	panic("store: a command without content")
+}
+
+// appendImportHeader appends the number of an import and the rows of its events. Each row is
+// encoded as its difference from the row before, which mostly takes one byte.
+func appendImportHeader(dst []byte, w *WriteCommand) []byte {
+	rows := make([]byte, 0, 2*len(w.Events))
+	previous := uint64(0)
+	for i := range w.Events {
+		row := w.row(i)
+		rows = binary.AppendVarint(rows, int64(row-previous)) //nolint:gosec // it wraps back
+		previous = row
+	}
+
+	dst = append(dst, kindNumbered)
+	dst = binary.AppendUvarint(dst, w.ImportNumber)
+	return appendBytes(dst, rows)
 }
 
 func appendKeys(dst []byte, keys []Key) []byte {
@@ -240,21 +281,25 @@ func WithRules(text []byte, rules consent.Rules, writer string) []byte {
 	return WithCaller(text, "", rules, writer)
 }
 
-// WithCaller returns an encoded command without a caller, wrapped with the caller's name, and with
-// rules and the writer's version in place of its own.
+// WithCaller adds a caller's name to an encoded command that has none, and replaces the command's
+// rules and writer's version.
 func WithCaller(text []byte, caller string, rules consent.Rules, writer string) []byte {
 	const maxHeaders = 2 + 3*binary.MaxVarintLen32
 	wrapped := make([]byte, 0, maxHeaders+len(writer)+len(caller)+len(text))
-	in := fieldReader{rest: text}
+
+	// An existing wrapper is skipped.
+	reader := fieldReader{rest: text}
 	if text[0] == kindVersioned {
-		in.byte()
-		in.uvarint() // its rules
-		in.bytes()   // its writer
+		reader.byte()    // the kind
+		reader.uvarint() // the rules
+		reader.bytes()   // the writer's version
 	}
-	return append(appendHeaders(wrapped, rules, writer, caller), in.rest...)
+
+	wrapped = appendHeaders(wrapped, rules, writer, caller)
+	return append(wrapped, reader.rest...)
 }
 
-// appendHeaders appends what wraps a command. caller is empty for none.
+// appendHeaders appends the wrapper of a command, and the caller's name unless that is empty.
 func appendHeaders(dst []byte, rules consent.Rules, writer, caller string) []byte {
 	dst = binary.AppendUvarint(append(dst, kindVersioned), uint64(rules))
 	dst = appendBytes(dst, []byte(writer))
@@ -267,6 +312,7 @@ func appendHeaders(dst []byte, rules consent.Rules, writer, caller string) []byt
 func appendWrite(dst []byte, w *WriteCommand) []byte {
 	dst = append(dst, w.RequestID[:]...)
 	dst = appendBytes(dst, []byte(w.Tenant))
+
 	var buf [256]byte // mostly enough to avoid an allocation
 	event := buf[:0]
 	for i := range w.Events {
@@ -283,6 +329,29 @@ const (
 	restoreKeepsDenials = 2
 	restoreHasSize      = 4
 )
+
+func appendRestore(dst []byte, c *RestoreCommand, rules consent.Rules) []byte {
+	options := byte(0)
+	if c.Replace {
+		options |= restoreReplaces
+	}
+	if c.KeepDenials {
+		options |= restoreKeepsDenials
+	}
+	// The size only serves to show the progress, so it is left out if the rules don't know it.
+	if c.Size != 0 && rules >= consent.FifthRules {
+		options |= restoreHasSize
+	}
+
+	dst = append(dst, byte(c.Step), options)
+	dst = binary.LittleEndian.AppendUint64(dst, c.Epoch)
+	dst = binary.LittleEndian.AppendUint64(dst, c.Offset)
+	dst = append(dst, c.Sum[:]...)
+	if options&restoreHasSize != 0 {
+		dst = binary.LittleEndian.AppendUint64(dst, c.Size)
+	}
+	return append(dst, c.Piece...)
+}
 
 // DecodeCommand decodes the result of EncodeCommand, or returns ErrEntry.
 func DecodeCommand(text []byte) (Command, error) {
@@ -305,162 +374,229 @@ type decodedCommand struct {
 	payload payloadHash
 }
 
-// decodeCommand returns a command, or an error if it needs newer rules than known.
+// commandHeaders is the content of everything that precedes the fields of an encoded command.
+type commandHeaders struct {
+	kind   byte // the kind of the command within the headers
+	rules  consent.Rules
+	writer string
+	caller string
+	note   []byte // the note of a policy
+
+	importNumber uint64
+	rows         []byte // the encoded rows of the import's events
+}
+
+// decodeCommand returns a command, or an error if it needs newer rules than known. A kind is known
+// only in a command whose rules have it, so that all versions accept the same commands.
 func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
-	in := fieldReader{rest: text}
-	c := decodedCommand{}
-	if len(text) > 0 && text[0] == kindVersioned && known > consent.FirstRules {
-		in.rest = in.rest[1:]
-		number := in.uvarint()
-		c.Rules, c.Writer = consent.Rules(number), string(in.bytes()) //nolint:gosec // checked below
-		switch {
-		case in.err != nil:
-		case number > uint64(known):
-			in.fail(&newerVersionError{fmt.Sprintf("a command by rules %d", number), c.Writer})
-		case c.Rules == consent.FirstRules:
-			in.fail(errors.New("it is wrapped, and names no rules"))
-		}
-	}
-	kind, caller := in.byte(), ""
-	if kind == kindNamed && c.Rules >= consent.SecondRules {
-		caller, kind = string(in.bytes()), in.byte()
-		if in.err == nil && kind != kindWrite && kind != kindImport && kind != kindNumbered &&
-			(kind != kindPolicy && kind != kindNoted || c.Rules < consent.SixthRules) {
-			in.fail(fmt.Errorf("it names a caller, and is of kind %d, which writes no event", kind))
-		}
-	}
-	var note []byte
-	if kind == kindNoted && c.Rules >= consent.SixthRules {
-		if note, kind = in.bytes(), in.byte(); in.err == nil && kind != kindPolicy {
-			in.fail(fmt.Errorf("it has a note, and is of kind %d, which puts no policy", kind))
-		}
-	}
-	var number uint64
-	var rows fieldReader
-	if kind == kindNumbered && c.Rules >= consent.FourthRules {
-		number, rows.rest, kind = in.uvarint(), in.bytes(), in.byte()
-		if in.err == nil && (kind != kindImport || number == 0) {
-			in.fail(fmt.Errorf("it is part of the import %d, and is of kind %d", number, kind))
-		}
-	}
+	reader := fieldReader{rest: text}
+	var headers commandHeaders
+	headers.read(&reader, known)
+	kind, rules := headers.kind, headers.rules
+
+	c := decodedCommand{Command: Command{Rules: rules, Writer: headers.writer}}
 	switch {
-	case in.err != nil:
-	case kind == kindWrite, kind == kindImport && c.Rules >= consent.SecondRules:
-		c.Write = &WriteCommand{
-			RequestID: consent.RequestID(in.array()), Import: kind == kindImport, Caller: caller,
-			ImportNumber: number,
-		}
-		c.payload = hashPayload(in.rest)
-		decodeWrite(&in, &rows, c.Write)
+	case reader.err != nil:
+		return c, reader.err
+	case kind == kindWrite, kind == kindImport && rules >= consent.SecondRules:
+		c.Write, c.payload = decodeWrite(&reader, &headers)
 	case kind == kindPolicy:
-		c.Policy = &PolicyCommand{RequestID: consent.RequestID(in.array()), Caller: caller, Note: note}
-		c.payload = hashPayload(in.rest)
-		c.Policy.Tenant, c.Policy.ETag = string(in.bytes()), string(in.bytes())
-		c.Policy.Document, in.rest = in.rest, nil
+		c.Policy, c.payload = decodePolicyCommand(&reader, &headers)
 	case kind == kindTermStart:
 		c.TermStart = &TermStart{
-			Term: in.uint64(), Epoch: in.uint64(), Bound: in.milliseconds(), CheckValue: in.array(),
+			Term:       reader.uint64(),
+			Epoch:      reader.uint64(),
+			Bound:      reader.milliseconds(),
+			CheckValue: reader.array(),
 		}
 	case kind == kindMember:
-		c.Member = &MemberCommand{StaysLearner: in.bool(), Removed: in.bool(), ID: string(in.rest)}
-		in.rest = nil
+		c.Member = &MemberCommand{StaysLearner: reader.bool(), Removed: reader.bool()}
+		c.Member.ID = string(reader.takeRest())
 	case kind == kindRestore:
-		c.Restore = decodeRestore(&in, c.Rules)
-	case kind == kindRefold && c.Rules >= consent.SecondRules:
-		c.Refold = new(RefoldCommand)
-		for len(in.rest) > 0 {
-			c.Refold.Subjects = append(c.Refold.Subjects, in.key())
+		c.Restore = decodeRestore(&reader, rules)
+	case kind == kindRefold && rules >= consent.SecondRules:
+		c.Refold = &RefoldCommand{Subjects: reader.remainingKeys()}
+	case kind == kindUndo && rules >= consent.FourthRules:
+		c.Import = &ImportCommand{
+			Number:   reader.uvarint(),
+			Tenant:   string(reader.bytes()),
+			Subjects: reader.remainingKeys(),
 		}
-	case kind == kindUndo && c.Rules >= consent.FourthRules:
-		c.Import = &ImportCommand{Number: in.uvarint(), Tenant: string(in.bytes())}
-		for len(in.rest) > 0 {
-			c.Import.Subjects = append(c.Import.Subjects, in.key())
-		}
-	case kind == kindBound && c.Rules >= consent.FifthRules:
-		c.Bound = &BoundCommand{Bound: in.milliseconds(), LoweredAt: in.uint64()}
+	case kind == kindBound && rules >= consent.FifthRules:
+		c.Bound = &BoundCommand{Bound: reader.milliseconds(), LoweredAt: reader.uint64()}
 	default:
 		return c, fmt.Errorf("kind %d is unknown: upgrade", kind)
 	}
-	if in.err == nil && len(in.rest) > 0 {
-		in.err = fmt.Errorf("%d bytes are left over", len(in.rest))
+
+	if reader.err == nil && len(reader.rest) > 0 {
+		return c, fmt.Errorf("%d bytes are left over", len(reader.rest))
 	}
-	return c, in.err
+	return c, reader.err
 }
 
-// decodeWrite decodes a write after its request id, and the rows of an import's events.
-func decodeWrite(in, rows *fieldReader, w *WriteCommand) {
-	w.Tenant = string(in.bytes())
-	for len(in.rest) > 0 && in.err == nil {
-		var e KeyedEvent
-		e.Key = in.key()
-		text := in.bytes()
-		if in.err == nil {
-			e.Event, in.err = consent.DecodeEvent(text)
-		}
-		w.Events = append(w.Events, e)
+// read reads the headers of a command, and its kind. A header that the command's rules don't have
+// is taken for the kind, which decodeCommand then refuses as unknown.
+func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
+	// The first release doesn't know the wrapper.
+	isWrapped := len(reader.rest) > 0 && reader.rest[0] == kindVersioned
+	if isWrapped && known > consent.FirstRules {
+		h.readWrapper(reader, known)
 	}
-	if w.ImportNumber == 0 {
+	h.kind = reader.byte()
+
+	if h.kind == kindNamed && h.rules >= consent.SecondRules {
+		h.caller = string(reader.bytes())
+		h.kind = reader.byte()
+		if reader.err == nil && !mayNameCaller(h.kind, h.rules) {
+			reader.fail(fmt.Errorf("it names a caller, and is of kind %d, which writes no event",
+				h.kind))
+		}
+	}
+
+	if h.kind == kindNoted && h.rules >= consent.SixthRules {
+		h.note = reader.bytes()
+		h.kind = reader.byte()
+		if reader.err == nil && h.kind != kindPolicy {
+			reader.fail(fmt.Errorf("it has a note, and is of kind %d, which puts no policy",
+				h.kind))
+		}
+	}
+
+	if h.kind == kindNumbered && h.rules >= consent.FourthRules {
+		h.importNumber = reader.uvarint()
+		h.rows = reader.bytes()
+		h.kind = reader.byte()
+		if reader.err == nil && (h.kind != kindImport || h.importNumber == 0) {
+			reader.fail(fmt.Errorf("it is part of the import %d, and is of kind %d",
+				h.importNumber, h.kind))
+		}
+	}
+}
+
+// readWrapper reads the rules of a command, and the version that wrote it. It fails the reader if
+// the rules are newer than known.
+func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
+	reader.byte() // kindVersioned
+	number := reader.uvarint()
+	h.rules = consent.Rules(number) //nolint:gosec // checked below
+	h.writer = string(reader.bytes())
+	if reader.err != nil {
 		return
 	}
-	w.Rows = make([]uint64, len(w.Events))
-	last := uint64(0)
-	for i := range w.Rows {
-		last += uint64(rows.varint()) //nolint:gosec // it wraps back
-		w.Rows[i] = last
-	}
-	if in.err == nil && (rows.err != nil || len(rows.rest) > 0) {
-		in.fail(errors.New("its rows don't match its events"))
+
+	switch {
+	case number > uint64(known):
+		reader.fail(&newerVersionError{fmt.Sprintf("a command by rules %d", number), h.writer})
+	case h.rules == consent.FirstRules:
+		reader.fail(errors.New("it is wrapped, and names no rules"))
 	}
 }
 
-// row returns the row of the event at an index, or 0 if it isn't known.
-func (w *WriteCommand) row(at int) uint64 {
-	if at < len(w.Rows) {
-		return w.Rows[at]
+// mayNameCaller reports whether a command or header of a kind may follow the name of a caller.
+func mayNameCaller(kind byte, rules consent.Rules) bool {
+	switch kind {
+	case kindWrite, kindImport, kindNumbered:
+		return true
+	case kindPolicy, kindNoted:
+		return rules >= consent.SixthRules
+	default:
+		return false
 	}
-	return 0
 }
 
-func appendRestore(dst []byte, c *RestoreCommand, by consent.Rules) []byte {
-	options := byte(0)
-	if c.Replace {
-		options |= restoreReplaces
+// decodeWrite decodes a write after its kind. The payload is everything after the request id.
+func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, payloadHash) {
+	w := &WriteCommand{
+		RequestID:    consent.RequestID(reader.array()),
+		Import:       headers.kind == kindImport,
+		ImportNumber: headers.importNumber,
+		Caller:       headers.caller,
 	}
-	if c.KeepDenials {
-		options |= restoreKeepsDenials
+	payload := hashPayload(reader.rest)
+
+	w.Tenant = string(reader.bytes())
+	for len(reader.rest) > 0 && reader.err == nil {
+		keyed := KeyedEvent{Key: reader.key()}
+		text := reader.bytes()
+		if reader.err == nil {
+			keyed.Event, reader.err = consent.DecodeEvent(text)
+		}
+		w.Events = append(w.Events, keyed)
 	}
-	if c.Size != 0 && by >= consent.FifthRules {
-		options |= restoreHasSize
+
+	if w.ImportNumber != 0 {
+		var match bool
+		w.Rows, match = decodeRows(headers.rows, len(w.Events))
+		if reader.err == nil && !match {
+			reader.fail(errors.New("its rows don't match its events"))
+		}
 	}
-	dst = append(dst, byte(c.Step), options)
-	dst = binary.LittleEndian.AppendUint64(dst, c.Epoch)
-	dst = binary.LittleEndian.AppendUint64(dst, c.Offset)
-	dst = append(dst, c.Sum[:]...)
+	return w, payload
+}
+
+// decodeRows decodes the rows of an import's events, and reports whether the text has exactly count
+// rows.
+func decodeRows(text []byte, count int) (rows []uint64, match bool) {
+	reader := fieldReader{rest: text}
+	rows = make([]uint64, count)
+	row := uint64(0)
+	for i := range rows {
+		row += uint64(reader.varint()) //nolint:gosec // it wraps back
+		rows[i] = row
+	}
+	return rows, reader.err == nil && len(reader.rest) == 0
+}
+
+// decodePolicyCommand decodes a policy command after its kind. The payload is everything after the
+// request id.
+func decodePolicyCommand(
+	reader *fieldReader, headers *commandHeaders,
+) (*PolicyCommand, payloadHash) {
+	c := &PolicyCommand{
+		RequestID: consent.RequestID(reader.array()),
+		Caller:    headers.caller,
+		Note:      headers.note,
+	}
+	payload := hashPayload(reader.rest)
+
+	c.Tenant = string(reader.bytes())
+	c.ETag = string(reader.bytes())
+	c.Document = reader.takeRest()
+	return c, payload
+}
+
+// decodeRestore decodes a step of a restore after its kind.
+func decodeRestore(reader *fieldReader, rules consent.Rules) *RestoreCommand {
+	step := RestoreStep(reader.byte())
+	options := reader.byte()
+	if step >= restoreSteps || options&^knownRestoreOptions(rules) != 0 {
+		reader.fail(fmt.Errorf("step %d of a restore with options %d is unknown: upgrade",
+			step, options))
+	}
+
+	c := &RestoreCommand{
+		Step:        step,
+		Replace:     options&restoreReplaces != 0,
+		KeepDenials: options&restoreKeepsDenials != 0,
+		Epoch:       reader.uint64(),
+		Offset:      reader.uint64(),
+	}
+	copy(c.Sum[:], reader.take(uint64(len(c.Sum))))
 	if options&restoreHasSize != 0 {
-		dst = binary.LittleEndian.AppendUint64(dst, c.Size)
+		c.Size = reader.uint64()
 	}
-	return append(dst, c.Piece...)
+	c.Piece = reader.takeRest()
+	return c
 }
 
-func decodeRestore(in *fieldReader, by consent.Rules) *RestoreCommand {
-	step, options, known := RestoreStep(in.byte()), in.byte(), byte(restoreReplaces)
-	if by >= consent.ThirdRules {
+// knownRestoreOptions returns the bits of the options that a restore may have by some rules.
+func knownRestoreOptions(rules consent.Rules) byte {
+	known := byte(restoreReplaces)
+	if rules >= consent.ThirdRules {
 		known |= restoreKeepsDenials
 	}
-	if by >= consent.FifthRules {
+	if rules >= consent.FifthRules {
 		known |= restoreHasSize
 	}
-	if step >= restoreSteps || options&^known != 0 {
-		in.fail(fmt.Errorf("step %d of a restore with options %d is unknown: upgrade", step, options))
-	}
-	c := &RestoreCommand{
-		Step: step, Replace: options&restoreReplaces != 0,
-		KeepDenials: options&restoreKeepsDenials != 0, Epoch: in.uint64(), Offset: in.uint64(),
-	}
-	copy(c.Sum[:], in.take(uint64(len(c.Sum))))
-	if options&restoreHasSize != 0 {
-		c.Size = in.uint64()
-	}
-	c.Piece, in.rest = in.rest, nil
-	return c
+	return known
 }

@@ -16,8 +16,7 @@ import (
 )
 
 // OpenDatabase is pebble.Open with errors that name the damaged file. It also refuses a database
-// that has lost a marker. Without the manifest's marker, Pebble would treat it as new, and continue
-// with the content of its log but without any of its tables.
+// that has lost a marker.
 func OpenDatabase(dir string, o *pebble.Options) (*pebble.DB, error) {
 	if err := CheckDatabaseFormat(o.FS, dir); err != nil {
 		return nil, err
@@ -26,27 +25,48 @@ func OpenDatabase(dir string, o *pebble.Options) (*pebble.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	hasTables := slices.ContainsFunc(names, func(name string) bool {
-		return strings.HasSuffix(name, ".sst")
-	})
+	if err := checkMarkers(dir, names); err != nil {
+		return nil, err
+	}
+
+	db, err := pebble.Open(dir, o)
+	if err != nil {
+		return nil, nameDamagedFile(dir, names, o, err)
+	}
+	return db, nil
+}
+
+// errMissingMarker is returned for a directory that has data, but not the marker that leads to it.
+var errMissingMarker = errors.New("the database is damaged")
+
+// checkMarkers returns errMissingMarker if the files of a database include tables, but not both of
+// Pebble's markers. Without the manifest's marker, Pebble would treat the database as new, and
+// continue with the content of its log but without any of its tables.
+func checkMarkers(dir string, names []string) error {
+	isTable := func(name string) bool { return strings.HasSuffix(name, ".sst") }
+	if !slices.ContainsFunc(names, isTable) {
+		return nil
+	}
+
 	for _, marker := range []string{"marker.manifest.", "marker.format-version."} {
-		if hasTables && !slices.ContainsFunc(names, func(name string) bool {
-			return strings.HasPrefix(name, marker)
-		}) {
-			return nil, fmt.Errorf("%w: %s has tables, and no file %s* that lists them",
+		isMarker := func(name string) bool { return strings.HasPrefix(name, marker) }
+		if !slices.ContainsFunc(names, isMarker) {
+			return fmt.Errorf("%w: %s has tables, and no file %s* that lists them",
 				errMissingMarker, dir, marker)
 		}
 	}
-	db, err := pebble.Open(dir, o)
-	if err == nil {
-		return db, nil
+	return nil
+}
+
+// nameDamagedFile adds the path of the file at fault to Pebble's refusal to open a database. names
+// are the files of the database.
+func nameDamagedFile(dir string, names []string, o *pebble.Options, refusal error) error {
+	if err := optionsError(dir, names, o, refusal); err != nil {
+		return err
 	}
-	if err := optionsError(dir, names, o, err); err != nil {
-		return nil, err
-	}
-	if pebble.ExtractDataCorruptionInfo(err) == nil && pebble.IsCorruptionError(err) &&
-		strings.Contains(strings.ToLower(err.Error()), "wal") {
-		// Pebble doesn't report which log file is damaged, and only its message shows that one is.
+
+	if isDamagedLog(refusal) {
+		// Pebble doesn't report which log file is damaged, so the error names them all.
 		var logs []string
 		for _, name := range slices.Sorted(slices.Values(names)) {
 			if strings.HasSuffix(name, ".log") {
@@ -54,13 +74,20 @@ func OpenDatabase(dir string, o *pebble.Options) (*pebble.DB, error) {
 			}
 		}
 		if len(logs) > 0 {
-			return nil, fmt.Errorf("%s: %w", strings.Join(logs, " or "), err)
+			return fmt.Errorf("%s: %w", strings.Join(logs, " or "), refusal)
 		}
 	}
-	return nil, WithCorruptFile(err)
+
+	return WithCorruptFile(refusal)
 }
 
-var errMissingMarker = errors.New("the database is damaged")
+// isDamagedLog reports whether an error is about damage to Pebble's write-ahead log. Such an error
+// has no path, and only its message shows what is damaged.
+func isDamagedLog(err error) bool {
+	hasPath := pebble.ExtractDataCorruptionInfo(err) != nil
+	return !hasPath && pebble.IsCorruptionError(err) &&
+		strings.Contains(strings.ToLower(err.Error()), "wal")
+}
 
 // CheckDatabaseFormat returns ErrFormat if the database in a directory has a format that this
 // version's Pebble doesn't read. Pebble's own error looks like damage.
@@ -69,12 +96,14 @@ func CheckDatabaseFormat(fs vfs.FS, dir string) error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
+
 	marker, err := atomicfs.ReadMarker(fs, dir, formatMarker)
 	if err != nil {
 		return fmt.Errorf("%s: %w", dir, err)
 	}
+
+	// If the marker has no number, pebble.Open reports the problem.
 	oldest, newest := uint64(pebble.FormatMinSupported), uint64(pebble.FormatNewest)
-	// If there is no number, pebble.Open reports the problem.
 	format, err := strconv.ParseUint(marker, 10, 32)
 	if err == nil && (format < oldest || format > newest) {
 		return fmt.Errorf("%s: %w (its database has format %d, and this version reads %d to %d)",
@@ -107,28 +136,31 @@ func WithCorruptFile(err error) error {
 // number at the end is the version of the key order.
 var knownComparers = regexp.MustCompile(`^consentd\.[a-z]+\.[0-9]+$`)
 
-// optionsError returns an error if Pebble can't use the newest OPTIONS file of a database, because
-// its refusal to open that doesn't name the file. The error is ErrFormat if the file names a
+// optionsError returns an error that names the newest OPTIONS file of a database, if Pebble can't
+// use that file. Pebble's own refusal doesn't name it. The error is ErrFormat if the file names a
 // comparer of another version of consentd.
 func optionsError(dir string, names []string, o *pebble.Options, refusal error) error {
-	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+	files := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return !strings.HasPrefix(name, "OPTIONS-")
 	})
-	if len(names) == 0 {
+	if len(files) == 0 {
 		return nil
 	}
-	path := o.FS.PathJoin(dir, slices.Max(names)) // the numbers have leading zeros
-	whole := o.Clone()
-	whole.EnsureDefaults()
+	// The numbers in the names have leading zeros, so the greatest name is the newest.
+	path := o.FS.PathJoin(dir, slices.Max(files))
+
+	ours := o.Clone()
+	ours.EnsureDefaults()
 	contents, err := durable.ReadFile(o.FS, path)
-	if err == nil && whole.CheckCompatibility(dir, string(contents)) == nil {
+	if err == nil && ours.CheckCompatibility(dir, string(contents)) == nil {
 		return nil
 	}
+
 	for line := range strings.Lines(string(contents)) {
-		name, is := strings.CutPrefix(strings.TrimSpace(line), "comparer=")
-		if is && name != whole.Comparer.Name && knownComparers.MatchString(name) {
+		name, isComparer := strings.CutPrefix(strings.TrimSpace(line), "comparer=")
+		if isComparer && name != ours.Comparer.Name && knownComparers.MatchString(name) {
 			return fmt.Errorf("%s: %w (its keys are in the order %s, and this version reads %s)",
-				path, ErrFormat, name, whole.Comparer.Name)
+				path, ErrFormat, name, ours.Comparer.Name)
 		}
 	}
 	return fmt.Errorf("%s: %w", path, refusal)

@@ -12,45 +12,58 @@ import (
 var (
 	// ErrClosed is returned by methods called after Close.
 	ErrClosed = errors.New("the store is closed")
+
 	// ErrEntry is returned by Apply for an entry that this version can't read or can't have
 	// written. Continuing would make replicas differ.
 	ErrEntry = errors.New("invalid log entry")
+
 	// ErrLedger is returned for a ledger that is damaged, or that a later version wrote.
 	ErrLedger = errors.New("damaged ledger")
+
 	// ErrFormat comes with ErrLedger if another version of consentd wrote the ledger or snapshot.
 	ErrFormat = errors.New("written by another version of consentd: run that version")
+
 	// ErrSnapshot is returned by Restore for a stream that isn't a complete, unaltered snapshot.
 	// With consent.ErrBackup, it is the result of a restore command with such a stream. The
 	// previous state stays.
 	ErrSnapshot = errors.New("damaged or incomplete: use another copy")
+
 	// ErrNotEmpty is the result of a restore's first step without Replace if there are tenants.
 	ErrNotEmpty = apierrors.WithText(consent.ErrBackup, "the cluster isn't empty, and nothing was "+
 		"changed: add --replace to replace its data. Consents since the backup are lost then")
+
 	// ErrRestoring is the result of a command that a pending restore refuses.
 	ErrRestoring = fmt.Errorf("%w: %w", consent.ErrNotWritten, consent.ErrRestoring)
+
 	// ErrRestoreEnded is the result of a step of a restore that is no longer pending.
 	ErrRestoreEnded = fmt.Errorf("%w: the restore was interrupted and changed nothing: run it "+
 		"again", consent.ErrBackup)
+
 	// ErrRestored is returned for a tenant from before a restore: its numbers are outdated.
 	ErrRestored = fmt.Errorf("%w: a backup was restored meanwhile", consent.ErrNotReady)
+
 	// ErrPseudonymKey is the result of a term start with the check value of another pseudonym key.
 	ErrPseudonymKey = errors.New("this isn't the cluster's pseudonym key: copy the key file from " +
 		"another replica")
-	// ErrTooManyTenants is the result of a command for which records lack a tenant number.
+
+	// ErrTooManyTenants is the result of a command that adds a tenant when no number is left.
 	ErrTooManyTenants = errors.New("the cluster has reached the limit of 4,194,303 tenants: use " +
 		"another cluster for more")
+
 	// ErrMemberID is the result of a member command with an invalid id.
 	ErrMemberID = errors.New("invalid node id: use 1 to 64 bytes")
+
 	// ErrTooManyMembers is the result of a member command that would add too many learners.
 	ErrTooManyMembers = errors.New("the cluster has reached the limit of 1,024 replicas: remove " +
 		"those that are gone")
+
 	// ErrRequestID is the result of a write without a request id, or with one that isn't a UUIDv7.
 	ErrRequestID = errors.New("the request id isn't a UUIDv7: let the client library create it")
 )
 
 // newerVersionError is returned for a log entry or command that needs a newer version.
 type newerVersionError struct {
-	item   string
+	item   string // the entry or command, in words for the message
 	writer string // the version that proposed it; empty if unknown
 }
 

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -10,33 +9,52 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Imports returns up to limit imports of a tenant, from the number newest down. It counts up to
-// most subjects of each.
+// Imports returns up to limit imports of a tenant, the newest first. It begins at the number
+// newest, and counts up to maxSubjects subjects of each import.
 func (s *Store) Imports(
-	tenant string, newest uint64, limit, most int,
+	tenant string, newest uint64, limit, maxSubjects int,
 ) (imports []consent.ListedImport, err error) {
 	err = s.withState(func(st *state) error {
 		pinned := st.ledger.db.NewSnapshot()
 		defer pinned.Close() //nolint:errcheck // closing a snapshot never fails
-		iter, err := pinned.NewIter(&pebble.IterOptions{
-			LowerBound: []byte{prefixImport}, UpperBound: prefixEnd(importKey(newest)),
-		})
-		if err != nil {
-			return err
-		}
-		for ok := iter.Last(); ok && len(imports) < limit && err == nil; ok = iter.Prev() {
-			var i *importState
-			if i, err = decodeImport(iter.Key(), iter.Value()); err == nil && i.tenant == tenant {
-				listed := consent.ListedImport{
-					Number: binary.BigEndian.Uint64(iter.Key()[1:]), UndoneAt: i.undone, Caller: i.caller,
-				}
-				err = describeImport(pinned, &listed, most)
-				imports = append(imports, listed)
-			}
-		}
-		return closeIter(iter, err)
+
+		imports, err = listImports(pinned, tenant, newest, limit, maxSubjects)
+		return err
 	})
 	return imports, err
+}
+
+// listImports is Imports for a snapshot of the ledger.
+func listImports(
+	from pebble.Reader, tenant string, newest uint64, limit, maxSubjects int,
+) (imports []consent.ListedImport, err error) {
+	iter, err := from.NewIter(&pebble.IterOptions{
+		LowerBound: []byte{prefixImport}, UpperBound: prefixEnd(importKey(newest)),
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = closeIter(iter, err) }()
+
+	for ok := iter.Last(); ok && len(imports) < limit; ok = iter.Prev() {
+		stored, err := decodeImport(iter.Key(), iter.Value())
+		if err != nil {
+			return imports, err
+		}
+		if stored.tenant != tenant {
+			continue
+		}
+
+		imports = append(imports, consent.ListedImport{
+			Number:   binary.BigEndian.Uint64(iter.Key()[1:]),
+			UndoneAt: stored.undone,
+			Caller:   stored.caller,
+		})
+		if err := describeImport(from, &imports[len(imports)-1], maxSubjects); err != nil {
+			return imports, err
+		}
+	}
+	return imports, nil
 }
 
 // importedPrefix returns the common prefix of the keys under which an import has its events.
@@ -44,23 +62,29 @@ func importedPrefix(number uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{prefixImported}, number)
 }
 
-// describeImport counts up to most subjects of an import, and reads its caller from its first
-// event.
-func describeImport(from pebble.Reader, i *consent.ListedImport, most int) error {
-	prefix, last := importedPrefix(i.Number), Key{}
+// describeImport counts up to maxSubjects subjects of an import, and reads its caller from its
+// first event.
+func describeImport(from pebble.Reader, listed *consent.ListedImport, maxSubjects int) error {
+	prefix := importedPrefix(listed.Number)
+	var previous Key
 	return scanPrefix(from, prefix, func(key, _ []byte) error {
-		if i.Subjects == 0 {
-			value, err := get(from, append([]byte{prefixEvent}, key[len(prefix):]...))
+		// The rest of the key is the event's key without its type, and begins with the subject.
+		rest := key[len(prefix):]
+		if listed.Subjects == 0 {
+			value, err := get(from, append([]byte{prefixEvent}, rest...))
 			if err != nil {
 				return err
 			}
 			_, _, header := readEventHeader(value)
-			i.Caller = string(header.caller)
+			listed.Caller = string(header.caller)
 		}
-		if subject := decodeKey(key[len(prefix):]); subject != last {
-			i.Subjects, last = i.Subjects+1, subject
+
+		// The keys of a subject's events are adjacent.
+		if subject := decodeKey(rest); subject != previous {
+			listed.Subjects++
+			previous = subject
 		}
-		if i.Subjects == most {
+		if listed.Subjects == maxSubjects {
 			return errStop
 		}
 		return nil
@@ -72,25 +96,28 @@ func describeImport(from pebble.Reader, i *consent.ListedImport, most int) error
 func (s *Store) PreviewUndo(
 	c ImportCommand, stamp consent.Time,
 ) (map[Key]consent.RecordChange, error) {
-	e, _, err := s.beginPreview(stamp)
+	txn, _, err := s.beginPreview(stamp)
 	if err != nil {
 		return nil, err
 	}
-	defer e.endPreview()
+	defer txn.endPreview()
+
+	// The import may have opt-outs under a linked id, which the subject shares.
 	subjects := map[Key]bool{}
 	for _, key := range c.Subjects {
 		subjects[key] = true
-		if links := e.subject(key).links; links != nil {
-			for _, other := range links.others { // the import may have opt-outs that they share
+		if links := txn.subject(key).links; links != nil {
+			for _, other := range links.others {
 				subjects[other.key] = true
 			}
 		}
 	}
 	c.Subjects = slices.Collect(maps.Keys(subjects))
-	if refused := e.applyImport(&c).Err; refused != nil {
+
+	if refused := txn.applyImport(&c).Err; refused != nil {
 		return nil, refused
 	}
-	return e.previewedRecords(), e.err
+	return txn.previewedRecords(), txn.err
 }
 
 // ImportedSubject is a subject with events of an import.
@@ -106,16 +133,21 @@ func (s *Store) ImportedSubjects(
 	tenant string, number uint64, after *Key, limit int,
 ) (subjects []ImportedSubject, err error) {
 	err = s.withState(func(st *state) error {
-		i, err := readImport(st.ledger.db, number)
-		if err != nil || i == nil || i.tenant != tenant {
-			return cmp.Or(err, consent.ErrUnknownImport)
+		stored, err := readImport(st.ledger.db, number)
+		if err != nil {
+			return err
 		}
+		if stored == nil || stored.tenant != tenant {
+			return consent.ErrUnknownImport
+		}
+
 		subjects, err = importedSubjects(st.ledger.db, number, after, limit)
 		return err
 	})
 	return subjects, err
 }
 
+// importedSubjects is ImportedSubjects for an import of any tenant.
 func importedSubjects(
 	from pebble.Reader, number uint64, after *Key, limit int,
 ) (subjects []ImportedSubject, err error) {
@@ -124,13 +156,17 @@ func importedSubjects(
 	if after != nil {
 		lower = prefixEnd(appendKey(slices.Clone(prefix), *after))
 	}
+
 	err = scan(from, lower, prefixEnd(prefix), func(key, value []byte) error {
 		row, _ := binary.Uvarint(value)
 		subject := ImportedSubject{decodeKey(key[len(prefix):]), row}
+
+		// A further event of the same subject only updates the row, also on a full page.
 		if last := len(subjects) - 1; last >= 0 && subjects[last].Key == subject.Key {
 			subjects[last].Row = max(subjects[last].Row, row)
 			return nil
 		}
+
 		if len(subjects) == limit {
 			return errStop
 		}

@@ -1,8 +1,6 @@
 package store
 
 import (
-	"bufio"
-	"crypto/sha256"
 	"fmt"
 	"io"
 	"log/slog"
@@ -16,18 +14,19 @@ import (
 
 // Contents describes the content of a snapshot stream.
 type Contents struct {
-	Index    uint64
-	Epoch    uint64
-	KeyCheck [16]byte // of the pseudonym key, if Keyed
+	Index uint64
+	Epoch uint64
+	// KeyCheck is the check value of the pseudonym key. It is valid only if Keyed is set.
+	KeyCheck [16]byte
 	Keyed    bool
-	Stamp    consent.Time // of the newest entry
+	Stamp    consent.Time // the stamp of the newest entry
 
-	Tenants  []TenantContents // sorted by name
+	Tenants  []TenantContents // the tenants, sorted by name
 	Subjects int
-	Events   int           // including events kept as evidence
+	Events   int           // all events, including those that are kept as evidence
 	Policies int           // all versions of all tenants
-	Rules    consent.Rules // that a replica must know to restore the stream
-	Outdated int           // records of outdated rules: see MigrateStream
+	Rules    consent.Rules // the rules that a replica must know to restore the stream
+	Outdated int           // the number of records of outdated rules: see MigrateStream
 }
 
 // TenantContents describes a tenant in a snapshot stream.
@@ -40,110 +39,155 @@ type TenantContents struct {
 // restore all of it: it verifies every checksum, and reads every record, event, policy and name as
 // a restore would. ErrSnapshot means that the stream is at fault. Inspect needs little memory, and
 // no disk.
-func Inspect(r io.Reader) (c Contents, err error) {
-	i, err := newInspector(consent.KnownRules())
+func Inspect(r io.Reader) (Contents, error) {
+	inspector, err := newInspector(consent.KnownRules())
 	if err != nil {
-		return c, err
+		return Contents{}, err
 	}
-	defer i.ledger.release()
-	if err := readSnapshot(
-		r, func(key, value []byte) error { return snapshotError(i.add(key, value)) },
-	); err != nil {
-		return c, err
+	defer inspector.ledger.release()
+
+	err = readSnapshot(r, func(key, value []byte) error {
+		return snapshotError(inspector.add(key, value))
+	})
+	if err != nil {
+		return Contents{}, err
 	}
-	err = i.finish() // before the contents are read, because it completes them
-	return i.contents, snapshotError(err)
+
+	// The contents are complete only after finish.
+	err = inspector.finish()
+	return inspector.contents, snapshotError(err)
 }
 
 // inspector verifies the pairs of a stream. All its errors are caused by the pairs.
 type inspector struct {
-	contents      Contents
-	ledger        *ledger             // in memory, with the stream's tenants, names and policies
-	recordTenants map[uint32]struct{} // the tenants of the records read so far
-	// over the pseudonyms of linked subjects: zero if each of them has both of its records
+	contents Contents
+	rules    consent.RuleSet
+	words    []uint64 // scratch space for a record
+
+	// ledger is in memory. It gets the stream's metadata, tenants, names, policies and learners, so
+	// that finish can read them with the code of a start.
+	ledger *ledger
+
+	// recordTenants has the tenants of the records that were read so far.
+	recordTenants map[uint32]struct{}
+
+	// linked is the exclusive or of the pseudonyms of linked subjects, taken once for the served
+	// record and once for the own record. It is zero if each subject has both records.
 	linked Key
-	words  []uint64
-	rules  consent.RuleSet
 }
 
-// newInspector returns an inspector for a version that knows some rules. The caller must close it.
+// newInspector returns an inspector for a version that knows some rules. The caller must release
+// its ledger.
 func newInspector(rules consent.RuleSet) (*inspector, error) {
-	// Tenants, names and policies are read from a ledger, as at a start.
 	silent := slog.New(slog.DiscardHandler)
-	l, err := openLedger(vfs.NewMem(), "inspected", silent, nil, func(error) {})
+	inMemory, err := openLedger(vfs.NewMem(), "inspected", silent, nil, func(error) {})
 	if err != nil {
 		return nil, err
 	}
-	return &inspector{ledger: l, recordTenants: map[uint32]struct{}{}, rules: rules}, nil
+	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: rules}, nil
 }
 
-// add verifies one pair.
-func (i *inspector) add(key, value []byte) (err error) {
+// add verifies one pair, and adds it to the contents.
+func (i *inspector) add(key, value []byte) error {
 	switch key[0] {
 	case prefixEvent:
-		i.contents.Events++
-		var e storedEvent
-		if e, err = decodeEventValue(key, value); err == nil {
-			i.contents.Rules = max(i.contents.Rules, e.requiredRules())
-		}
+		return i.addEvent(key, value)
 	case prefixRecord:
-		i.contents.Subjects++
-		if i.words, err = decodeRecordValue(i.words, key, value); err == nil {
-			i.recordTenants[consent.Record(i.words).Tenant()] = struct{}{}
-			i.contents.Rules = max(i.contents.Rules, consent.Record(i.words).FoldedBy())
-			if isOutdated(i.words) {
-				i.contents.Outdated++
-			}
-			if consent.Record(i.words).HasLinks() {
-				i.toggleLinked(key)
-			}
-		}
+		return i.addRecord(key, value)
 	case prefixLinks:
-		if _, err = decodeLinksValue(key, value); err == nil {
-			i.toggleLinked(key)
+		if _, err := decodeLinksValue(key, value); err != nil {
+			return err
 		}
+		i.toggleLinked(key)
+		return nil
 	case prefixEvidence:
-		i.contents.Rules = max(i.contents.Rules, consent.ThirdRules)
-		_, err = decodeEvidence(key, value)
+		i.require(consent.ThirdRules)
+		_, err := decodeEvidence(key, value)
+		return err
 	case prefixRestore, prefixGap:
-		i.contents.Rules = max(i.contents.Rules, consent.ThirdRules)
-		_, _, err = decodeGap(key, value)
+		i.require(consent.ThirdRules)
+		_, _, err := decodeGap(key, value)
+		return err
 	case prefixRequest:
-		if err = checkLength(key, 1+len(consent.RequestID{})); err == nil {
-			_, err = decodeOutcome(key, value)
+		if err := checkLength(key, 1+len(consent.RequestID{})); err != nil {
+			return err
 		}
+		_, err := decodeOutcome(key, value)
+		return err
 	case prefixDue:
-		_, _, err = parseDueKey(key)
+		_, _, err := parseDueKey(key)
+		return err
 	case prefixImport:
-		i.contents.Rules = max(i.contents.Rules, consent.FourthRules)
-		var imported *importState
-		if imported, err = decodeImport(key, value); imported.caller != "" {
-			i.contents.Rules = max(i.contents.Rules, consent.SixthRules)
+		i.require(consent.FourthRules)
+		imported, err := decodeImport(key, value)
+		if imported.caller != "" {
+			i.require(consent.SixthRules)
 		}
+		return err
 	case prefixImported:
-		err = checkLength(key, len(importedKey(0, make([]byte, eventKeyBytes))))
+		return checkLength(key, len(importedKey(0, make([]byte, eventKeyBytes))))
 	case prefixPolicy:
-		i.contents.Policies++
-		if err = checkLength(key, len(policyKey(0, 0))); err == nil {
-			err = i.ledger.db.Set(key, value, pebble.NoSync)
-		}
-		_, rules := readPolicyRules(value)
-		i.contents.Rules = max(i.contents.Rules, rules)
+		return i.addPolicy(key, value)
 	case prefixName, prefixTenant, prefixMeta, prefixLearner:
-		err = i.ledger.db.Set(key, value, pebble.NoSync)
+		return i.ledger.db.Set(key, value, pebble.NoSync) // finish verifies these pairs
 	default:
-		err = fmt.Errorf("%w: the key %q", ErrFormat, key)
+		return fmt.Errorf("%w: the key %q", ErrFormat, key)
 	}
-	return err
 }
 
-// toggleLinked adds the subject of a key to the linked ones, or removes it.
+// require notes that a replica must know some rules to restore the stream.
+func (i *inspector) require(rules consent.Rules) {
+	i.contents.Rules = max(i.contents.Rules, rules)
+}
+
+func (i *inspector) addEvent(key, value []byte) error {
+	i.contents.Events++
+	stored, err := decodeEventValue(key, value)
+	if err != nil {
+		return err
+	}
+	i.require(stored.requiredRules())
+	return nil
+}
+
+func (i *inspector) addRecord(key, value []byte) (err error) {
+	i.contents.Subjects++
+	if i.words, err = decodeRecordValue(i.words, key, value); err != nil {
+		return err
+	}
+
+	record := consent.Record(i.words)
+	i.recordTenants[record.Tenant()] = struct{}{}
+	i.require(record.FoldedBy())
+	if isOutdated(record) {
+		i.contents.Outdated++
+	}
+	if record.HasLinks() {
+		i.toggleLinked(key)
+	}
+	return nil
+}
+
+// addPolicy keeps a version of a policy for finish, which reads it with its tenant.
+func (i *inspector) addPolicy(key, value []byte) error {
+	i.contents.Policies++
+	_, rules := readPolicyRules(value)
+	i.require(rules)
+
+	if err := checkLength(key, len(policyKey(0, 0))); err != nil {
+		return err
+	}
+	return i.ledger.db.Set(key, value, pebble.NoSync)
+}
+
+// toggleLinked adds the subject of a key to i.linked, or removes it if it was added before.
 func (i *inspector) toggleLinked(key []byte) {
 	subject := decodeKey(key[1:])
 	i.linked[0] ^= subject[0]
 	i.linked[1] ^= subject[1]
 }
 
+// checkLength returns ErrLedger unless a key has the length of its type.
 func checkLength(key []byte, want int) error {
 	if len(key) != want {
 		return fmt.Errorf("%w: the key %x has %d bytes, not %d", ErrLedger, key, len(key), want)
@@ -156,86 +200,59 @@ func (i *inspector) finish() error {
 	if i.linked != (Key{}) {
 		return fmt.Errorf("%w: a linked id lacks one of its records", ErrLedger)
 	}
-	value, err := get(i.ledger.db, []byte{prefixMeta})
+
+	metadata, err := readMetadata(i.ledger.db)
 	if err != nil {
 		return err
 	}
-	m, err := decodeMeta(value)
-	if err != nil {
-		return err
-	}
-	if m.stamp >= consent.MaxTime || m.horizon > uint64(max(m.stamp, 0)+requestWindow)/second {
+	if !acceptsWrites(&metadata) {
 		return fmt.Errorf("%w: nothing could follow its stamp %d and horizon %d",
-			ErrLedger, m.stamp, m.horizon)
+			ErrLedger, metadata.stamp, metadata.horizon)
 	}
-	i.contents.Index, i.contents.Epoch, i.contents.Stamp = m.applied, m.epoch, m.stamp
-	i.contents.KeyCheck, i.contents.Keyed = m.keyCheck, m.hasKeyCheck
-	tenants, err := readTenants(i.ledger.db, m.epoch, i.rules)
-	if err != nil {
+	i.contents.Index = metadata.applied
+	i.contents.Epoch = metadata.epoch
+	i.contents.Stamp = metadata.stamp
+	i.contents.KeyCheck = metadata.keyCheck
+	i.contents.Keyed = metadata.hasKeyCheck
+
+	if err := i.listTenants(metadata.epoch); err != nil {
 		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(tenants)) {
-		t := tenants[name]
-		delete(i.recordTenants, t.Number)
-		held := TenantContents{Name: name}
-		if t.Policy != nil {
-			held.Policy = t.Policy.Version
-		}
-		i.contents.Tenants = append(i.contents.Tenants, held)
-	}
-	if len(i.recordTenants) > 0 {
-		return fmt.Errorf("it has records of tenant %d, and no such tenant",
-			slices.Min(slices.Collect(maps.Keys(i.recordTenants))))
 	}
 	_, err = readLearners(i.ledger.db)
 	return err
 }
 
-// StateHash returns a hash over all replicated state except the applied index. Stores that have
-// applied the same entries have the same hash. StateHash also compares the records in memory with
-// those in the ledger. It blocks writes, so it is for tests and manual comparisons.
-func (s *Store) StateHash() ([32]byte, error) {
-	s.applying.Lock()
-	defer s.applying.Unlock()
-	if s.closed.Load() {
-		return [32]byte{}, ErrClosed
+// acceptsWrites reports whether a state with some metadata could go on after a restore. The next
+// entry needs a later stamp, and the next request needs an id that hasn't expired.
+func acceptsWrites(metadata *meta) bool {
+	if metadata.stamp >= consent.MaxTime {
+		return false
 	}
-	st := s.state.Load()
-	sum := sha256.New()
-	out := &snapshotWriter{to: bufio.NewWriterSize(sum, snapshotBufferBytes)}
-	records := 0
-	common := st.meta
-	common.applied = 0
-	// from memory, because the ledger has no metadata before the first entry
-	out.writeBytes(common.encode())
-	err := scanState(st.ledger.db, st.meta.horizon, func(key, value []byte) error {
-		switch key[0] {
-		case prefixMeta:
-			return nil
-		case prefixRecord:
-			records++
-			want, err := decodeRecordValue(nil, key, value)
-			if err != nil {
-				return err
-			}
-			var buf Buffer
-			if got := st.memory.Get(decodeKey(key[1:]), &buf); !slices.Equal(got, want) {
-				return fmt.Errorf("%w: the record %x differs from the one in memory", ErrLedger, key)
-			}
+	newestRequestSecond := uint64(max(metadata.stamp, 0)+requestWindow) / second
+	return metadata.horizon <= newestRequestSecond
+}
+
+// listTenants adds the tenants to the contents, and verifies that each record has its tenant.
+func (i *inspector) listTenants(epoch uint64) error {
+	tenants, err := readTenants(i.ledger.db, epoch, i.rules)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(tenants)) {
+		tenant := tenants[name]
+		delete(i.recordTenants, tenant.Number)
+
+		listed := TenantContents{Name: name}
+		if tenant.Policy != nil {
+			listed.Policy = tenant.Policy.Version
 		}
-		out.writeBytes(key)
-		out.writeBytes(value)
-		return out.err
-	})
-	if err == nil && records != st.memory.Len() {
-		err = fmt.Errorf("%w: it has %d records, and memory has %d",
-			ErrLedger, records, st.memory.Len())
+		i.contents.Tenants = append(i.contents.Tenants, listed)
 	}
-	if err == nil && st.countRecords() != st.recordSum.Load() {
-		err = fmt.Errorf("%w: the checksum doesn't match the records", ErrLedger)
+
+	if len(i.recordTenants) > 0 {
+		return fmt.Errorf("it has records of tenant %d, and no such tenant",
+			slices.Min(slices.Collect(maps.Keys(i.recordTenants))))
 	}
-	if err == nil {
-		err = out.to.Flush()
-	}
-	return [32]byte(sum.Sum(nil)), err
+	return nil
 }

@@ -29,9 +29,12 @@ const (
 
 // EntryTimes are the times in an entry of format 3.
 type EntryTimes struct {
-	Stamp consent.Time // orders the entries: it is later than all earlier stamps
-	Now   consent.Time // the cluster's clock, which may go back from one entry to the next
-	DueBy consent.Time // retained evidence due by this time is removed
+	// Stamp orders the entries: it is later than all earlier stamps.
+	Stamp consent.Time
+	// Now is the cluster's clock, which may go back from one entry to the next.
+	Now consent.Time
+	// DueBy is the time up to which the entry removes retained evidence that is due.
+	DueBy consent.Time
 }
 
 // EncodeEntry returns an entry of format 2 with some commands, stamped with the leader's time.
@@ -55,7 +58,9 @@ func EncodeClockedEntry(times EntryTimes, writer string, commands []Command) []b
 func ClockedEntryOf(times EntryTimes, writer string, commands [][]byte) []byte {
 	var space [64]byte // mostly enough to avoid an allocation
 	header := appendBytes(append(space[:0], clockedFormat), []byte(writer))
-	header = appendTime(appendTime(appendTime(header, times.Stamp), times.Now), times.DueBy)
+	header = appendTime(header, times.Stamp)
+	header = appendTime(header, times.Now)
+	header = appendTime(header, times.DueBy)
 	return sealEntry(header, commands)
 }
 
@@ -73,6 +78,7 @@ func sealEntry(header []byte, commands [][]byte) []byte {
 	for _, command := range commands {
 		size += binary.MaxVarintLen32 + len(command)
 	}
+
 	entry := append(make([]byte, 0, size), header...)
 	for _, command := range commands {
 		entry = appendBytes(entry, command)
@@ -98,45 +104,54 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 		return decodedEntry{}, fmt.Errorf("%w: its checksum doesn't match its %d bytes", ErrEntry,
 			len(entry))
 	}
-	in := fieldReader{rest: body}
-	var d decodedEntry
-	switch format := in.byte(); {
-	case format == plainFormat:
-		d.Stamp = in.time()
-		d.Now, d.DueBy = d.Stamp, d.Stamp
-	case format == clockedFormat && known >= consent.SecondRules:
-		d.clocked = true
-		in.bytes() // the writer's version
-		d.EntryTimes = EntryTimes{
-			Stamp: readValidTime(&in), Now: readValidTime(&in), DueBy: readValidTime(&in),
+
+	reader := fieldReader{rest: body}
+	decoded := readEntryHeader(&reader, known)
+	for len(reader.rest) > 0 && reader.err == nil {
+		// If the command is cut off, its text is empty, and decodeCommand fails.
+		command, err := decodeCommand(reader.bytes(), known)
+		if err != nil {
+			return decodedEntry{}, fmt.Errorf("%w: command %d: %w",
+				ErrEntry, len(decoded.commands), err)
 		}
+		decoded.commands = append(decoded.commands, command)
+	}
+	if reader.err != nil {
+		return decodedEntry{}, fmt.Errorf("%w: %w", ErrEntry, reader.err)
+	}
+	return decoded, nil
+}
+
+// readEntryHeader reads an entry up to its commands. It fails the reader if a version that knows
+// rules up to known can't read the entry's format.
+func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedEntry) {
+	switch format := reader.byte(); {
+	case format == plainFormat:
+		stamp := reader.time()
+		decoded.EntryTimes = EntryTimes{Stamp: stamp, Now: stamp, DueBy: stamp}
+	case format == clockedFormat && known >= consent.SecondRules:
+		decoded.clocked = true
+		reader.bytes() // the writer's version
+		decoded.Stamp = readValidTime(reader)
+		decoded.Now = readValidTime(reader)
+		decoded.DueBy = readValidTime(reader)
 	case format > plainFormat:
-		in.fail(&newerVersionError{
-			writer: string(in.bytes()), item: fmt.Sprintf("an entry of format %d", format),
+		// Every later format begins with the version that wrote it.
+		reader.fail(&newerVersionError{
+			writer: string(reader.bytes()), item: fmt.Sprintf("an entry of format %d", format),
 		})
 	default:
-		in.fail(fmt.Errorf("it has format %d, which no released version wrote", format))
+		reader.fail(fmt.Errorf("it has format %d, which no released version wrote", format))
 	}
-	for len(in.rest) > 0 && in.err == nil {
-		var c decodedCommand
-		if c, in.err = decodeCommand(in.bytes(), known); in.err == nil {
-			d.commands = append(d.commands, c)
-		} else {
-			in.err = fmt.Errorf("command %d: %w", len(d.commands), in.err)
-		}
-	}
-	if in.err != nil {
-		return decodedEntry{}, fmt.Errorf("%w: %w", ErrEntry, in.err)
-	}
-	return d, nil
+	return decoded
 }
 
 // readValidTime reads a time within the range that events may have.
-func readValidTime(in *fieldReader) consent.Time {
-	t := in.time()
-	if in.err == nil && (t < consent.MinTime || t > consent.MaxTime) {
-		in.fail(fmt.Errorf("the time %d isn't in the years 1970 to 2248: set the leader's clock",
-			t))
+func readValidTime(reader *fieldReader) consent.Time {
+	t := reader.time()
+	if reader.err == nil && (t < consent.MinTime || t > consent.MaxTime) {
+		reader.fail(fmt.Errorf(
+			"the time %d isn't in the years 1970 to 2248: set the leader's clock", t))
 	}
 	return t
 }

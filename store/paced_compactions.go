@@ -14,8 +14,8 @@ const (
 	compactedTable vfs.DiskWriteCategory = "pebble-compaction"
 )
 
-// maxPacedSublevels is the depth of level 0 up to which compactions give way to checks. Pebble counts
-// sublevels, not bytes, and lets writes wait at eight times as many.
+// maxPacedSublevels is the depth of level 0 up to which compactions give way to checks. Pebble
+// counts sublevels, not bytes, and lets writes wait at eight times as many.
 const maxPacedSublevels = maxUncompactedBytes / memTableBytes / 8
 
 // pacedCompactions is a file system on which a ledger's compactions give way to checks. At full
@@ -29,7 +29,7 @@ type pacedCompactions struct {
 
 	db       atomic.Pointer[pebble.DB] // nil until the database is open
 	keepsUp  atomic.Bool               // the backlog was small when the last table was created
-	awaiting atomic.Int64              // callers of hurry
+	awaiting atomic.Int64              // the calls of hurry that haven't ended
 }
 
 // hurry lets compactions run at full speed until end is called.
@@ -38,11 +38,13 @@ func (fs *pacedCompactions) hurry() (end func()) {
 	return func() { fs.awaiting.Add(-1) }
 }
 
+// mayRest reports whether compactions may give way to checks now.
 func (fs *pacedCompactions) mayRest() bool {
 	return fs.keepsUp.Load() && fs.awaiting.Load() == 0
 }
 
-// Create implements vfs.FS. Pebble holds no lock while it creates a table.
+// Create implements vfs.FS. It also measures the backlog of compactions. That takes Pebble's lock,
+// which Pebble doesn't hold while it creates a table.
 func (fs *pacedCompactions) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	isTable := category == flushedTable || category == compactedTable
 	if db := fs.db.Load(); db != nil && isTable {
@@ -66,7 +68,8 @@ type pacedTable struct {
 	loop pacer.Loop
 }
 
-// Write writes a block. Another goroutine builds the blocks, so a yield here wouldn't stop the work.
+// Write writes a block. It rests instead of yielding the processor: another goroutine builds the
+// blocks, so a yield here wouldn't stop the work.
 func (t *pacedTable) Write(block []byte) (int, error) {
 	if t.fs.mayRest() {
 		t.loop.Rest()

@@ -32,13 +32,14 @@ func (p Pseudonymizer) Of(tenant, subject string) Key {
 	return p.hash(appendID(appendID(buf[:0], tenant), subject))
 }
 
-// AllOf stores the pseudonyms of a tenant's subjects in keys, which is as long.
+// AllOf stores the pseudonyms of a tenant's subjects in keys, which has the length of subjects.
 func (p Pseudonymizer) AllOf(tenant string, subjects []string, keys []Key) {
 	var buf [usualIDBytes]byte
 	text := appendID(buf[:0], tenant)
-	head := len(text)
+	tenantBytes := len(text)
+
 	for i := range keys {
-		text = appendID(text[:head], subjects[i])
+		text = appendID(text[:tenantBytes], subjects[i])
 		keys[i] = p.hash(text)
 	}
 }
@@ -52,8 +53,8 @@ func (p Pseudonymizer) hash(text []byte) Key {
 	return Key{high, low}
 }
 
-// checkText is hashed for the check value. It can't equal the text of a subject, because that
-// begins with the tenant's length.
+// checkText is hashed for the check value. It can't equal the text of a subject, which begins with
+// the tenant's length.
 const checkText = "consentd pseudonym key check, version 1"
 
 // CheckValue returns a value that differs between keys but reveals nothing about them. It is

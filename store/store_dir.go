@@ -26,66 +26,82 @@ type storeDir struct {
 	dir    string
 	lock   io.Closer
 	marker *atomicfs.Marker
-	number uint64 // of the ledger that the marker names
+	number uint64 // the number of the ledger that the marker names
 	newest uint64 // the highest number that was given to a ledger
 }
 
 // openStoreDir locks or creates a directory, and removes leftovers of interrupted restores.
-func openStoreDir(fs vfs.FS, dir string) (d *storeDir, err error) {
+func openStoreDir(fs vfs.FS, dir string) (_ *storeDir, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("opening the store in %s: %w", dir, err)
 		}
 	}()
+
 	if err := durable.MakeDir(fs, dir, 0o700); err != nil {
 		return nil, err
 	}
-	d = &storeDir{fs: fs, dir: dir}
-	if d.lock, err = fs.Lock(fs.PathJoin(dir, lockName)); err != nil {
-		return nil, err
-	}
-	opened := d // an error returns nil
-	defer func() {
-		if err != nil {
-			opened.close()
-		}
-	}()
-	marker, value, err := atomicfs.LocateMarker(fs, dir, markerName)
+	lock, err := fs.Lock(fs.PathJoin(dir, lockName))
 	if err != nil {
 		return nil, err
 	}
-	d.marker = marker
-	names, err := fs.List(dir)
-	names = slices.DeleteFunc(names, func(name string) bool {
-		return !strings.HasPrefix(name, ledgerPrefix)
-	})
-	switch {
-	case err != nil:
+
+	d := &storeDir{fs: fs, dir: dir, lock: lock}
+	if err := d.findCurrent(); err != nil {
+		d.close()
 		return nil, err
-	case value == "" && len(names) > 0:
-		return nil, fmt.Errorf("%w: there is %s, and no file marker.%s.* that names the ledger in "+
-			"use", errMissingMarker, names[0], markerName)
-	case value == "":
-		// The marker is durable before ledger 1 is created. So a ledger without any marker has lost
-		// it, and isn't a leftover of a restore.
-		err = d.setCurrent(1)
-		return d, err
-	}
-	if d.number, err = strconv.ParseUint(value, 10, 64); err != nil {
-		return nil, fmt.Errorf("the marker names no ledger: %w", err)
-	}
-	d.newest = d.number
-	if err := marker.RemoveObsolete(); err != nil {
-		return nil, err
-	}
-	for _, name := range names {
-		if name != ledgerName(d.number) {
-			if err := fs.RemoveAll(fs.PathJoin(dir, name)); err != nil {
-				return nil, err
-			}
-		}
 	}
 	return d, nil
+}
+
+// findCurrent reads the marker, or creates it in a new directory. It removes all other ledgers.
+func (d *storeDir) findCurrent() error {
+	marker, value, err := atomicfs.LocateMarker(d.fs, d.dir, markerName)
+	if err != nil {
+		return err
+	}
+	d.marker = marker
+
+	names, err := d.fs.List(d.dir)
+	if err != nil {
+		return err
+	}
+	ledgers := slices.DeleteFunc(names, func(name string) bool {
+		return !strings.HasPrefix(name, ledgerPrefix)
+	})
+
+	// The marker is durable before ledger 1 is created. So a ledger without any marker has lost
+	// it, and isn't a leftover of a restore.
+	if value == "" {
+		if len(ledgers) > 0 {
+			return fmt.Errorf("%w: there is %s, and no file marker.%s.* that names the ledger in "+
+				"use", errMissingMarker, ledgers[0], markerName)
+		}
+		return d.setCurrent(1)
+	}
+
+	if d.number, err = strconv.ParseUint(value, 10, 64); err != nil {
+		return fmt.Errorf("the marker names no ledger: %w", err)
+	}
+	d.newest = d.number
+	return d.removeLeftovers(ledgers)
+}
+
+// removeLeftovers removes older files of the marker, and all ledgers but the current one.
+func (d *storeDir) removeLeftovers(ledgers []string) error {
+	if err := d.marker.RemoveObsolete(); err != nil {
+		return err
+	}
+
+	for _, name := range ledgers {
+		if name == ledgerName(d.number) {
+			continue
+		}
+		if err := d.fs.RemoveAll(d.fs.PathJoin(d.dir, name)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // setCurrent makes another ledger the current one, which the next start opens. The change is
@@ -94,7 +110,8 @@ func (d *storeDir) setCurrent(number uint64) error {
 	if err := d.marker.Move(strconv.FormatUint(number, 10)); err != nil {
 		return err
 	}
-	d.number, d.newest = number, max(d.newest, number)
+	d.number = number
+	d.newest = max(d.newest, number)
 	return nil
 }
 

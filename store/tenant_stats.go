@@ -11,61 +11,87 @@ import (
 type TenantStats struct {
 	Subjects      int
 	Events        int
-	Denials       int          // denials, which stay in force
+	Denials       int          // blocking events, which go on applying
 	Evidence      int          // events that are kept as evidence for a time
 	EvidenceUntil consent.Time // when the last evidence is due for removal; 0 for none
 }
 
-// TenantStats returns a tenant's figures, or ErrUnknownTenant. It reads all events.
-func (s *Store) TenantStats(ctx context.Context, tenant string) (h TenantStats, err error) {
-	addEvidence := func(until consent.Time) {
-		h.Evidence++
-		h.EvidenceUntil = max(h.EvidenceUntil, until)
+// addEvidence counts an event that is kept as evidence until a time.
+func (t *TenantStats) addEvidence(until consent.Time) {
+	t.Evidence++
+	t.EvidenceUntil = max(t.EvidenceUntil, until)
+}
+
+// addKeptByErasure counts the events of events[first:end] that an erasure would keep. The events
+// around that range only help to decide.
+func (t *TenantStats) addKeptByErasure(
+	events []storedEvent, first, end int, policy *consent.Policy, now consent.Time,
+) {
+	history := make([]consent.Event, len(events))
+	for i := range events {
+		history[i] = *events[i].event
 	}
-	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
-		r := historyReader{from: st.ledger.db, long: longHistory}
-		r.handle = func(_ Key, events []storedEvent, first, end int) error {
-			history := make([]consent.Event, len(events))
-			for i := range events {
-				history[i] = *events[i].event
-			}
-			erasure := consent.Event{Kind: consent.Erased, OccurredAt: consent.MaxTime}
-			for i, effect := range consent.ErasureEffects(history, erasure, t.Policy)[first:end] {
-				switch kind := history[first+i].Kind; {
-				case kind == consent.Linked || kind == consent.Unlinked: // they deny nothing
-				case effect.Folded:
-					h.Denials++
-				case effect.RetainedUntil > st.head.Load().Stamp:
-					addEvidence(effect.RetainedUntil)
-				}
-			}
-			return ctx.Err()
+	erasure := consent.Event{Kind: consent.Erased, OccurredAt: consent.MaxTime}
+	effects := consent.ErasureEffects(history, erasure, policy)
+
+	for i := first; i < end; i++ {
+		switch kind := history[i].Kind; {
+		case kind == consent.Linked || kind == consent.Unlinked:
+			// An erasure may keep links, but they deny nothing.
+		case effects[i].Folded:
+			t.Denials++
+		case effects[i].RetainedUntil > now:
+			t.addEvidence(effects[i].RetainedUntil)
 		}
-		var buffer Buffer
-		var subject Key
-		isOurs := false
-		loop := s.options.Pacer.Loop()
-		err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
-			loop.Pace()
-			if next := decodeKey(key[1:]); next != subject {
-				record := consent.Record(st.memory.Get(next, &buffer))
-				subject, isOurs = next, record != nil && record.Tenant() == t.Number
-				if isOurs {
-					h.Subjects++
-				}
-			}
-			if !isOurs {
-				return nil
-			}
-			h.Events++
-			if _, event, _ := readEventHeader(value); event.retainedUntil != 0 {
-				addEvidence(event.retainedUntil)
-			}
-			return r.add(key, value)
-		})
-		return errors.Join(err, r.flush())
+	}
+}
+
+// TenantStats returns a tenant's figures, or ErrUnknownTenant. It reads all events.
+func (s *Store) TenantStats(ctx context.Context, tenant string) (stats TenantStats, err error) {
+	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
+		return s.countTenant(ctx, st, t, &stats)
 	})
-	return h, err
+	return stats, err
+}
+
+// countTenant adds a tenant's subjects and events to stats.
+func (s *Store) countTenant(
+	ctx context.Context, st *state, tenant *consent.Tenant, stats *TenantStats,
+) error {
+	histories := historyReader{from: st.ledger.db, long: longHistory}
+	histories.handle = func(_ Key, events []storedEvent, first, end int) error {
+		stats.addKeptByErasure(events, first, end, tenant.Policy, st.head.Load().Stamp)
+		return ctx.Err()
+	}
+
+	var buffer Buffer
+	var subject Key
+	inTenant := false
+	loop := s.options.Pacer.Loop()
+	err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
+		loop.Pace()
+
+		// The key of an event doesn't show its tenant. Only the subject's record does.
+		if next := decodeKey(key[1:]); next != subject {
+			subject = next
+			record := consent.Record(st.memory.Get(subject, &buffer))
+			inTenant = record != nil && record.Tenant() == tenant.Number
+			if inTenant {
+				stats.Subjects++
+			}
+		}
+		if !inTenant {
+			return nil
+		}
+
+		// Evidence of an earlier erasure is counted here, because histories leaves it out.
+		stats.Events++
+		if _, stored, _ := readEventHeader(value); stored.retainedUntil != 0 {
+			stats.addEvidence(stored.retainedUntil)
+		}
+		return histories.add(key, value)
+	})
+	return errors.Join(err, histories.flush())
 }
 
 // UnerasedSubjects returns up to limit subjects of a tenant that have events after their last
@@ -76,8 +102,8 @@ func (s *Store) UnerasedSubjects(
 	tenant string, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {
 	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
-		next, err = scanRecords(st.ledger.db, after, func(key Key, r consent.Record) bool {
-			if r.Tenant() == t.Number && r.ErasedAt() != r.Newest() {
+		next, err = scanRecords(st.ledger.db, after, func(key Key, record consent.Record) bool {
+			if record.Tenant() == t.Number && record.ErasedAt() != record.Newest() {
 				subjects = append(subjects, key)
 			}
 			return len(subjects) < limit
