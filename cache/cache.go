@@ -39,7 +39,7 @@ const (
 
 // FillRequest identifies the record that Options.Fill returns.
 type FillRequest struct {
-	Tenant, Subject string           // the subject's id after normalization
+	Tenant, Subject string           // the subject is its id after normalization
 	AtLeast         consent.Revision // the minimum position, and the epoch
 }
 
@@ -47,7 +47,7 @@ type FillRequest struct {
 type FillResult struct {
 	Revision consent.Revision // the record is exact at this revision
 	Bucket   uint32           // the subject's bucket, below consent.Buckets
-	Record   consent.Record   // valid; nil for an unknown subject. The cache copies it
+	Record   consent.Record   // a valid record, or nil for an unknown subject; the cache copies it
 }
 
 // Cache holds records of subjects. It is safe for concurrent use.
@@ -96,22 +96,28 @@ type FillResult struct {
 //
 // Freshness is up to the caller: it loads the View first, and reads the clock last.
 type Cache struct {
-	fillFunc     func(context.Context, FillRequest) (FillResult, error)
-	now          func() time.Time
-	buckets      int
-	hasher       hasher
-	snapshot     atomic.Pointer[snapshot]
-	clocks       *consent.Clocks // the publisher's; part of snapshots from the next proof on
-	l1           l1Table
-	store        *evictingStore
-	refs         stripedRefs // lookups, and those that read store
+	fillFunc func(context.Context, FillRequest) (FillResult, error)
+	now      func() time.Time
+	buckets  int
+	hasher   hasher
+
+	snapshot atomic.Pointer[snapshot]
+	// clocks belongs to the publisher. Snapshots have it from the next proof on.
+	clocks *consent.Clocks
+
+	l1    l1Table
+	store *evictingStore
+	// refs counts all lookups, and lets Close wait for the lookups that are reading store.
+	refs         stripedRefs
 	singleflight singleflight
-	misses       atomic.Uint64
-	fills        atomic.Uint64
-	syncPoints   syncPoints
-	storeMu      sync.RWMutex    // read-locked while an entry is added to store; locked by Close
-	ctx          context.Context // ends when the cache is closed
-	cancel       context.CancelFunc
+
+	misses     atomic.Uint64
+	fills      atomic.Uint64
+	syncPoints syncPoints
+
+	storeMu sync.RWMutex    // read-locked while an entry is added to store; locked by Close
+	ctx     context.Context // ends when the cache is closed
+	cancel  context.CancelFunc
 }
 
 // New returns an empty cache that waits for its first Reset, or an error for invalid options.
@@ -119,6 +125,7 @@ func New(o Options) (*Cache, error) {
 	if o.Fill == nil {
 		return nil, errors.New("Options.Fill is missing: set the function that loads records")
 	}
+
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultBytes)
 	if o.MaxBytes < MinBytes {
 		return nil, fmt.Errorf("%d bytes for the cache: it needs at least %d", o.MaxBytes, MinBytes)
@@ -130,20 +137,25 @@ func New(o Options) (*Cache, error) {
 	return newCache(o, consent.Buckets)
 }
 
-// newCache returns a cache with another number of buckets, and of any size.
+// newCache is New with any number of buckets and any size, so that tests can use a tiny cache.
 func newCache(o Options, buckets int) (*Cache, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+
+	// Ristretto gets the memory that the invalidation table and the L1 table leave.
 	l1 := newL1Table(o.MaxBytes)
-	store, err := newEvictingStore(o.MaxBytes - 8*int64(buckets) - l1.bytes())
+	store, err := newEvictingStore(o.MaxBytes - bucketBytes*int64(buckets) - l1.bytes())
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Cache{
 		fillFunc: o.Fill, now: o.Now, buckets: buckets, hasher: newHasher(), l1: l1, store: store,
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+
+	// Until the first Reset there is an empty snapshot, so that readers never find nil.
 	c.snapshot.Store(&snapshot{
 		view:          consent.View{Head: &consent.Head{}},
 		invalidations: newInvalidations(consent.Revision{}, 1),
@@ -159,8 +171,11 @@ func (c *Cache) Close() {
 	if c.refs.closed.Load() {
 		return
 	}
+
+	// Ristretto panics if it is closed during a Get, so the running lookups have to end first.
 	c.refs.close()
 	c.cancel()
+
 	for i := range c.l1.slots {
 		c.l1.slots[i].first.Store(nil)
 	}
@@ -179,28 +194,31 @@ func (c *Cache) put(k key, e entry) {
 // Stats are counters since the cache was created, and its current size.
 type Stats struct {
 	Hits      uint64 // lookups by Get, Record and Peek that found a valid record
-	Misses    uint64 // of Get and Record; a miss of Peek isn't counted
+	Misses    uint64 // lookups by Get and Record that found no valid record; Peek isn't counted
 	Fills     uint64 // records requested by Options.Fill
 	Evictions uint64 // records removed to make room for others
 	Rejected  uint64 // records that the admission policy rejected
-	Bytes     int64  // of memory in use, everything included
+	Bytes     int64  // the memory in use, everything included
 	Entries   int64
 }
 
 // Stats returns the counters and the current size.
 func (c *Cache) Stats() Stats {
-	s := Stats{
+	stats := Stats{
 		Misses:    c.misses.Load(),
 		Fills:     c.fills.Load(),
 		Evictions: c.store.evicted.Load(),
 		Rejected:  c.store.rejected.Load(),
 		Entries:   c.store.entries.Load(),
 	}
-	s.Bytes = 8*int64(c.buckets) + c.l1.bytes() + c.store.fixedBytes + c.store.bytes.Load() +
-		entryOverhead*s.Entries
+
+	fixedBytes := bucketBytes*int64(c.buckets) + c.l1.bytes() + c.store.fixedBytes
+	stats.Bytes = fixedBytes + c.store.bytes.Load() + entryOverhead*stats.Entries
+
 	for i := range c.refs.stripes {
+		// A miss is counted after its lookup, so in this order the difference is never negative.
 		missed := c.refs.stripes[i].missed.Load()
-		s.Hits += c.refs.stripes[i].lookups.Load() - missed
+		stats.Hits += c.refs.stripes[i].lookups.Load() - missed
 	}
-	return s
+	return stats
 }

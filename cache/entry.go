@@ -3,13 +3,10 @@ package cache
 import (
 	"crypto/rand"
 	"encoding/binary"
-	"runtime"
 	"slices"
-	"sync/atomic"
 	"unsafe"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/stripes"
 	"github.com/dchest/siphash"
 )
 
@@ -26,28 +23,30 @@ import (
 type entry struct{ first *uint64 }
 
 const (
-	entryHeader = 2
+	entryHeader = 2 // the number of words before the record
 	bucketBits  = 20
 	maxPosition = 1<<(64-bucketBits) - 1
 
 	lengthBits = 16
 	spareBits  = 8
-	maxRecord  = 1<<lengthBits - 1 - entryHeader // words
+	maxRecord  = 1<<lengthBits - 1 - entryHeader // in words
 	maxSpare   = 1<<spareBits - 1
 	tagShift   = lengthBits + spareBits
 	tagMask    = 1<<64 - 1<<tagShift
 
-	_ = uint(1<<bucketBits - consent.Buckets) // every bucket fits
+	_ = uint(1<<bucketBits - consent.Buckets) // compile-time check: every bucket fits
 )
 
 // newEntry returns an entry for a fill result. The record has at most maxRecord words.
-func newEntry(k key, f FillResult) entry {
-	words := slices.Grow([]uint64(nil), entryHeader+len(f.Record))[:entryHeader]
-	words = append(words, f.Record...)
+func newEntry(k key, filled FillResult) entry {
+	// Grow rounds the capacity up to the size of the allocation, so spare shows the real memory.
+	words := slices.Grow([]uint64(nil), entryHeader+len(filled.Record))[:entryHeader]
+	words = append(words, filled.Record...)
 	spare := min(cap(words)-len(words), maxSpare)
+
 	//nolint:gosec // neither is negative
-	words[0] = k.tag(f.Revision.Epoch) | uint64(spare)<<lengthBits | uint64(len(words))
-	words[1] = f.Revision.Index<<bucketBits | uint64(f.Bucket)
+	words[0] = k.tag(filled.Revision.Epoch) | uint64(spare)<<lengthBits | uint64(len(words))
+	words[1] = filled.Revision.Index<<bucketBits | uint64(filled.Bucket)
 	return entry{unsafe.SliceData(words)}
 }
 
@@ -69,7 +68,10 @@ func (e entry) matches(k key, epoch uint64) bool {
 	return e.first != nil && *e.first&tagMask == k.tag(epoch)
 }
 
-func (e entry) second() uint64   { return unsafe.Slice(e.first, entryHeader)[1] }
+// second returns the entry's second word, which has its position and bucket.
+func (e entry) second() uint64 { return unsafe.Slice(e.first, entryHeader)[1] }
+
+// position returns the index of the log at which the entry's record is exact.
 func (e entry) position() uint64 { return e.second() >> bucketBits }
 
 func (e entry) bucket() uint32 {
@@ -85,10 +87,11 @@ func (e entry) record() consent.Record {
 	return consent.Record(words[entryHeader:len(words):len(words)])
 }
 
-// replaces reports whether the entry may replace another one with the same hash. An older entry of
-// the same subject may not.
+// replaces reports whether the entry may replace another entry with the same hash. An older entry
+// of the same subject and epoch may not.
 func (e entry) replaces(other entry) bool {
-	return *e.first&tagMask != *other.first&tagMask || e.position() >= other.position()
+	sameTag := *e.first&tagMask == *other.first&tagMask
+	return !sameTag || e.position() >= other.position()
 }
 
 // key identifies a subject of a tenant within this process by a keyed 128-bit hash. Nobody outside
@@ -117,48 +120,6 @@ func (h hasher) key(tenant uint32, subject string) key {
 // the same time.
 func (k key) hash() uint64 { return k.first&^0xff | spread(k.second>>48) }
 
+// spread maps 16 uniform bits to a byte, along a parabola. The greatest byte is about twice as
+// likely as the smallest.
 func spread(u uint64) uint64 { return (u + u*(1<<16-u)*11>>21) >> 8 }
-
-// stripedRefs counts lookups, and references to a resource, so that close can wait for their
-// release. The counters are striped, so that readers on different processors don't write to the
-// same cache line.
-type stripedRefs struct {
-	closed  atomic.Bool
-	_       [128 - 4]byte // every reference reads closed
-	stripes [stripeCount]stripe
-}
-
-const (
-	stripeBits  = 6
-	stripeCount = 1 << stripeBits
-)
-
-type stripe struct {
-	lookups, missed    atomic.Uint64
-	acquired, released atomic.Uint64
-	_                  [128 - 4*8]byte
-}
-
-// own returns the stripe of the calling goroutine.
-func (r *stripedRefs) own() *stripe { return &r.stripes[stripes.Own(stripeBits)] }
-
-// acquire adds a reference, to be released on the same stripe. It returns false after close.
-func (r *stripedRefs) acquire(s *stripe) bool {
-	s.acquired.Add(1)
-	if r.closed.Load() {
-		s.released.Add(1)
-		return false
-	}
-	return true
-}
-
-// close refuses new references and waits until all are released. Each lasts for one lookup only.
-func (r *stripedRefs) close() {
-	r.closed.Store(true)
-	for i := range r.stripes {
-		s := &r.stripes[i]
-		for s.released.Load() != s.acquired.Load() {
-			runtime.Gosched()
-		}
-	}
-}

@@ -16,7 +16,7 @@ type evictingStore struct {
 
 	queued   atomic.Int64 // entries in ristretto's queue
 	entries  atomic.Int64
-	bytes    atomic.Int64 // of the entries themselves
+	bytes    atomic.Int64 // the size of the entries, without entryOverhead
 	evicted  atomic.Uint64
 	rejected atomic.Uint64
 }
@@ -32,11 +32,17 @@ const (
 	// read buffers.
 	ristrettoFixedBytes = 512 << 10
 
-	countersPerEntry = 8 // at most, and at least half: the number is rounded down to a power of two
-	counterBytes     = 4 // four rows of half a byte, and 16 bits of a Bloom filter
+	// Ristretto estimates the frequency of keys with up to countersPerEntry counters for each
+	// entry. Their number is rounded down to a power of two. A counter takes four rows of half a
+	// byte, and 16 bits of a Bloom filter.
+	countersPerEntry = 8
+	counterBytes     = 4
 
-	maxQueued   = 1024 // queued entries aren't accounted for, and ristretto's own limit is 32,768
-	bufferItems = 64   // recommended by ristretto
+	// maxQueued limits the entries in ristretto's queue, because their memory isn't accounted for.
+	// Ristretto's own limit is 32,768.
+	maxQueued = 1024
+	// bufferItems is the value that ristretto recommends.
+	bufferItems = 64
 )
 
 // newEvictingStore returns a store that takes maxBytes at most, everything included.
@@ -45,6 +51,7 @@ func newEvictingStore(maxBytes int64) (*evictingStore, error) {
 	s := &evictingStore{doorkeeper: make(doorkeeper, floorPowerOfTwo(entries*4))}
 	counters := floorPowerOfTwo(entries * countersPerEntry)
 	s.fixedBytes = ristrettoFixedBytes + counters*counterBytes + 4*int64(len(s.doorkeeper))
+
 	var err error
 	s.Cache, err = ristretto.NewCache(&ristretto.Config[uint64, entry]{
 		NumCounters:        counters,
@@ -53,38 +60,48 @@ func newEvictingStore(maxBytes int64) (*evictingStore, error) {
 		IgnoreInternalCost: true,
 		KeyToHash:          func(hash uint64) (uint64, uint64) { return hash, 0 },
 		ShouldUpdate:       entry.replaces,
-		Cost: func(e entry) int64 { // called once for each entry from ristretto's queue
-			s.queued.Add(-1)
-			s.entries.Add(1)
-			s.bytes.Add(e.bytes())
-			return e.bytes() + entryOverhead
-		},
-		OnExit: func(e entry) { // called for each entry that was replaced, evicted or rejected
-			if e.first != nil {
-				s.entries.Add(-1)
-				s.bytes.Add(-e.bytes())
-			}
-		},
-		OnEvict:  func(*ristretto.Item[entry]) { s.evicted.Add(1) },
-		OnReject: func(*ristretto.Item[entry]) { s.rejected.Add(1) },
+		Cost:               s.dequeued,
+		OnExit:             s.removed,
+		OnEvict:            func(*ristretto.Item[entry]) { s.evicted.Add(1) },
+		OnReject:           func(*ristretto.Item[entry]) { s.rejected.Add(1) },
 	})
 	return s, err
+}
+
+// dequeued accounts for an entry, and returns its cost. Ristretto calls it once for each entry that
+// it takes from its queue.
+func (s *evictingStore) dequeued(e entry) (cost int64) {
+	s.queued.Add(-1)
+	s.entries.Add(1)
+	s.bytes.Add(e.bytes())
+	return e.bytes() + entryOverhead
+}
+
+// removed accounts for an entry that ristretto has replaced, evicted or rejected. Ristretto may
+// also pass the zero entry.
+func (s *evictingStore) removed(e entry) {
+	if e.first != nil {
+		s.entries.Add(-1)
+		s.bytes.Add(-e.bytes())
+	}
 }
 
 // floorPowerOfTwo returns the largest power of two that is at most n.
 func floorPowerOfTwo(n int64) int64 { return 1 << (bits.Len64(uint64(n)) - 1) }
 
-// put offers an entry to ristretto, which may reject it. After the first eviction, only a newer
-// version of a held entry gets so far, or one whose hash the doorkeeper has just seen.
+// put offers an entry to ristretto, which may reject it.
 func (s *evictingStore) put(hash uint64, e entry) {
-	if s.evicted.Load() > 0 {
-		_, held := s.GetTTL(hash)
+	// Once the store is full, a new subject has to pass the doorkeeper.
+	if isFull := s.evicted.Load() > 0; isFull {
+		_, held := s.GetTTL(hash) // unlike Get, it doesn't count as an access
 		if !held && !s.doorkeeper.seen(hash) {
 			s.rejected.Add(1)
 			return
 		}
 	}
-	if s.queued.Add(1) > maxQueued || !s.Set(hash, e, 0) {
+
+	queued := s.queued.Add(1)
+	if queued > maxQueued || !s.Set(hash, e, 0) {
 		s.queued.Add(-1)
 		s.rejected.Add(1)
 	}
@@ -96,8 +113,10 @@ func (s *evictingStore) put(hash uint64, e entry) {
 // most keys are equally rare.
 type doorkeeper []atomic.Uint32
 
-// seen reports whether the hash was the last one in its slot, and stores it there.
+// seen reports whether the hash was the last hash in its slot, and stores it there.
 func (d doorkeeper) seen(hash uint64) bool {
+	// The lowest byte of a hash isn't uniform, so it is skipped: see key.hash.
+	slot := (hash >> 8) & uint64(len(d)-1)
 	tag := uint32(hash >> 32)
-	return d[(hash>>8)&uint64(len(d)-1)].Swap(tag) == tag
+	return d[slot].Swap(tag) == tag
 }

@@ -6,30 +6,30 @@ import (
 )
 
 // l1Table is a table of hot entries in front of ristretto, whose Get takes longer than the rest of
-// a lookup. Each subject has two neighbouring slots, which it shares with others. Entries from the
-// table are validated like those from ristretto, so an outdated entry costs only time.
+// a lookup. Each subject has two neighbouring slots, which it shares with other subjects. Entries
+// from the table are validated like entries from ristretto, so an outdated entry costs only time.
 //
 // One lookup in 32 bypasses the table, so that ristretto's policy still samples the accesses to hot
 // subjects. An entry found in ristretto is promoted at once if one of its slots is free, and
-// otherwise one time in 64: hot entries get in soon, and cold ones seldom evict them.
+// otherwise one time in 64: hot entries get in soon, and cold entries seldom evict them.
 type l1Table struct {
 	slots []slot
-	shift int  // from a key's first word to its slot
+	shift int  // a key's first word, shifted right by this, is the number of its slot
 	eager bool // for tests: no lookup bypasses the table, and each found entry is promoted
 }
 
 // slot holds an entry and the hash of its key. The hash and the entry's tag identify the subject.
-// While the entry is being replaced, the hash is slotBusy.
+// While the entry is being replaced, the hash is slotBusy. In an empty slot it is 0.
 type slot struct {
 	hash  atomic.Uint64
-	first atomic.Pointer[uint64] // word of the entry
+	first atomic.Pointer[uint64] // the entry's first word
 }
 
 const (
 	// At 65,536 slots the table still fits the processor's cache. It takes a fortieth of the memory
 	// at most.
 	maxL1Slots     = 1 << 16
-	bytesPerL1Slot = 4 << 10 // of Options.MaxBytes
+	bytesPerL1Slot = 4 << 10 // the bytes of Options.MaxBytes for which there is one slot
 
 	// l1SlotBytes is the memory of one slot: the slot itself, and an average share of entries that
 	// ristretto has already evicted. Entries above maxL1Entry bytes aren't promoted, so the table
@@ -45,27 +45,34 @@ func newL1Table(maxBytes int64) l1Table {
 
 func (t *l1Table) bytes() int64 { return l1SlotBytes * int64(len(t.slots)) }
 
-// bypasses reports whether the n-th lookup skips the table.
+// bypasses reports whether the n-th lookup skips the table. Five bits are zero one time in 32.
 func (t *l1Table) bypasses(n uint64) bool { return !t.eager && scatter(n)>>59 == 0 }
 
 // promotes reports whether the n-th lookup adds the entry that it found in ristretto.
 func (t *l1Table) promotes(n uint64, k key, e entry) bool {
-	return t.eager || (scatter(n)>>58 == 0 || t.isFree(k)) && e.bytes() <= maxL1Entry
+	if t.eager {
+		return true
+	}
+	mayEvict := scatter(n)>>58 == 0 // six bits are zero one time in 64
+	return (mayEvict || t.isFree(k)) && e.bytes() <= maxL1Entry
 }
 
-// slotOf returns the slot that holds a subject's entry. If there is none, it returns an empty one
-// or the subject's first. Both slots are in one cache line.
+// slotOf returns the slot that holds a subject's entry. If there is none, it returns an empty slot
+// or the subject's first slot. Both slots are in one cache line.
 func (t *l1Table) slotOf(k key) *slot {
 	i, hash := k.first>>t.shift, k.hash()
 	first, second := &t.slots[i], &t.slots[i^1]
 	inFirst, inSecond := first.hash.Load(), second.hash.Load()
-	if inFirst != hash && (inSecond == hash || inSecond == 0 && inFirst != 0) {
+
+	// The second slot is taken if it has the subject, or if it is the only empty slot.
+	if inFirst != hash && (inSecond == hash || (inSecond == 0 && inFirst != 0)) {
 		return second
 	}
 	return first
 }
 
-// isFree reports whether a slot is empty, or has a (maybe outdated) entry of the same subject.
+// isFree reports whether a subject's slot is empty, or has an entry of that subject, which may be
+// outdated.
 func (t *l1Table) isFree(k key) bool {
 	hash := t.slotOf(k).hash.Load()
 	return hash == 0 || hash == k.hash()
@@ -82,13 +89,17 @@ const slotBusy = 1
 // get returns a subject's entry, or none. It reads the hash before and after the entry, because the
 // entry may be replaced in between.
 func (t *l1Table) get(k key) entry {
-	s, hash := t.slotOf(k), k.hash()
-	if s.hash.Load() == hash {
-		if first := s.first.Load(); s.hash.Load() == hash {
-			return entry{first}
-		}
+	s := t.slotOf(k)
+	hash := k.hash()
+	if s.hash.Load() != hash {
+		return entry{}
 	}
-	return entry{}
+
+	first := s.first.Load()
+	if s.hash.Load() != hash {
+		return entry{}
+	}
+	return entry{first}
 }
 
 // put stores a subject's entry in its slot, unless another goroutine is writing to the slot. It
@@ -99,8 +110,12 @@ func (t *l1Table) put(k key, e entry) {
 	if s.first.Load() == e.first && s.hash.Load() == k.hash() {
 		return
 	}
-	if was := s.hash.Load(); was != slotBusy && s.hash.CompareAndSwap(was, slotBusy) {
-		s.first.Store(e.first)
-		s.hash.Store(k.hash())
+
+	// Marking the slot as busy locks it against other writers, and hides it from readers.
+	previous := s.hash.Load()
+	if previous == slotBusy || !s.hash.CompareAndSwap(previous, slotBusy) {
+		return
 	}
+	s.first.Store(e.first)
+	s.hash.Store(k.hash())
 }

@@ -21,14 +21,14 @@ func (c *Cache) Get(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (consent.View, consent.Record, error) {
 	k := c.hasher.key(t.Number, subject)
-	s, e := c.lookup(t, k)
-	if e.first == nil {
+	snap, found := c.lookup(t, k)
+	if found.first == nil {
 		var err error
-		if s, e, err = c.fetch(ctx, t, subject, k); err != nil {
+		if snap, found, err = c.fetch(ctx, t, subject, k); err != nil {
 			return consent.View{}, nil, err
 		}
 	}
-	return s.view, e.record(), nil
+	return snap.view, found.record(), nil
 }
 
 // Record returns the record of Get without its View.
@@ -42,89 +42,100 @@ func (c *Cache) Record(
 // Peek returns a subject's record like Get if the cache holds it, and never requests it.
 func (c *Cache) Peek(
 	t *consent.Tenant, subject string,
-) (v consent.View, r consent.Record, here bool) {
-	s, e := c.lookup(t, c.hasher.key(t.Number, subject))
-	if e.first == nil {
+) (view consent.View, record consent.Record, held bool) {
+	snap, found := c.lookup(t, c.hasher.key(t.Number, subject))
+	if found.first == nil {
 		return consent.View{}, nil, false
 	}
-	return s.view, e.record(), true
+	return snap.view, found.record(), true
 }
 
-// lookup returns a subject's entry and the snapshot in which it is valid, or nil.
-func (c *Cache) lookup(t *consent.Tenant, k key) (*snapshot, entry) {
-	counts := c.refs.own()
-	n := counts.lookups.Add(1)
-	s := c.snapshot.Load()
+// lookup returns a subject's entry and the snapshot in which it is valid, or nil and no entry.
+func (c *Cache) lookup(tenant *consent.Tenant, k key) (*snapshot, entry) {
+	counters := c.refs.own()
+	n := counters.lookups.Add(1)
+
+	snap := c.snapshot.Load()
 	c.syncPoints.at("snapshot loaded")
-	if s.revision().Epoch == t.Epoch {
+
+	// In another epoch, the tenant's numbers may mean something else.
+	if snap.revision().Epoch == tenant.Epoch {
 		if !c.l1.bypasses(n) {
-			e := c.l1.get(k)
+			hot := c.l1.get(k)
 			c.syncPoints.at("L1 table read")
-			if s.isValid(e, k) {
-				return s, e
+			if snap.isValid(hot, k) {
+				return snap, hot
 			}
 		}
-		if e := c.stored(s, k, counts, n); e.first != nil {
-			return s, e
+		if found := c.stored(snap, k, counters, n); found.first != nil {
+			return snap, found
 		}
 	}
-	counts.missed.Add(1)
+
+	counters.missed.Add(1)
 	return nil, entry{}
 }
 
-// stored returns a subject's entry from ristretto if it is valid in the snapshot. The n-th lookup
-// may promote it.
-func (c *Cache) stored(s *snapshot, k key, counts *stripe, n uint64) entry {
-	if !c.refs.acquire(counts) {
-		return entry{}
+// stored returns a subject's entry from ristretto if it is valid in the snapshot. n is the number
+// of the lookup, which decides whether the entry is promoted to the L1 table.
+func (c *Cache) stored(snap *snapshot, k key, counters *stripe, n uint64) entry {
+	if !c.refs.acquire(counters) {
+		return entry{} // the cache is closed
 	}
-	defer counts.released.Add(1)
-	e, _ := c.store.Get(k.hash())
+	defer counters.released.Add(1)
+
+	found, _ := c.store.Get(k.hash())
 	c.syncPoints.at("entry loaded")
-	if !s.isValid(e, k) {
+	if !snap.isValid(found, k) {
 		return entry{}
 	}
-	if c.l1.promotes(n, k, e) {
-		c.l1.put(k, e)
+
+	if c.l1.promotes(n, k, found) {
+		c.l1.put(k, found)
 		c.syncPoints.at("promoted")
 	}
-	return e
+	return found
 }
 
 // fetch requests a record until it is valid in the current snapshot.
 func (c *Cache) fetch(
-	ctx context.Context, t *consent.Tenant, subject string, k key,
+	ctx context.Context, tenant *consent.Tenant, subject string, k key,
 ) (*snapshot, entry, error) {
+	// The waiting also ends when the cache is closed, and after the staleness bound.
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	defer context.AfterFunc(c.ctx, func() { end(consent.ErrNotReady) })()
+	stopWatching := context.AfterFunc(c.ctx, func() { end(consent.ErrNotReady) })
+	defer stopWatching()
 	bound := c.snapshot.Load().view.Bound
 	ctx, cancel := context.WithTimeoutCause(ctx, bound, consent.ErrStale)
 	defer cancel()
+
 	c.misses.Add(1)
-	var e entry
+	var filled entry
 	for {
-		s := c.snapshot.Load()
+		snap := c.snapshot.Load()
 		c.syncPoints.at("snapshot loaded again")
-		if c.refs.closed.Load() || s.revision().Epoch != t.Epoch || !s.proven() {
-			return nil, entry{}, consent.ErrNotReady
+		if err := c.checkUsable(snap, tenant); err != nil {
+			return nil, entry{}, err
 		}
-		if _, fresh := s.view.Age(c.now()); !fresh {
-			return nil, entry{}, consent.ErrStale
+		if snap.isValid(filled, k) {
+			return snap, filled, nil
 		}
-		if s.isValid(e, k) {
-			return s, e, nil
-		}
+
 		var err error
-		if s.isAhead(e, k) {
-			err = c.waitNext(ctx, s)
+		if snap.isAhead(filled, k) {
+			// The record comes from a replica that is ahead of the change stream.
+			err = c.waitNext(ctx, snap)
 		} else {
-			want := FillRequest{Tenant: t.Name, Subject: subject, AtLeast: s.revision()}
-			e, err = c.singleflight.do(ctx, k, t.Epoch,
-				func() (entry, error) { return c.fill(ctx, want, k) })
+			// There is no record yet, or a change has overtaken it.
+			request := FillRequest{Tenant: tenant.Name, Subject: subject, AtLeast: snap.revision()}
+			filled, err = c.singleflight.do(ctx, k, tenant.Epoch,
+				func() (entry, error) { return c.fill(ctx, request, k) })
 		}
+
 		switch {
 		case err != nil && ctx.Err() != nil:
+			// The cause says more than the error of a canceled fill.
 			return nil, entry{}, context.Cause(ctx)
 		case err != nil:
 			return nil, entry{}, err
@@ -132,30 +143,51 @@ func (c *Cache) fetch(
 	}
 }
 
-// fill requests a record and adds it to the cache.
-func (c *Cache) fill(ctx context.Context, w FillRequest, k key) (entry, error) {
-	c.fills.Add(1)
-	f, err := c.fillFunc(ctx, w)
-	switch {
-	case err != nil:
-		return entry{}, err
-	case f.Revision.Epoch != w.AtLeast.Epoch:
-		return entry{}, consent.ErrNotReady
-	case f.Revision.Index < w.AtLeast.Index:
-		return entry{}, &consent.StaleError{Reached: f.Revision}
-	case len(f.Record) > maxRecord:
-		return entry{},
-			fmt.Errorf("filled with a record of %d words, which is too long", len(f.Record))
-	case f.Revision.Index > maxPosition || int(f.Bucket) >= c.buckets:
-		return entry{},
-			fmt.Errorf("filled from position %d, bucket %d, which is out of range", f.Revision.Index,
-				f.Bucket)
+// checkUsable returns consent.ErrNotReady or consent.ErrStale if a snapshot can't answer for a
+// tenant now, whatever record is requested.
+func (c *Cache) checkUsable(snap *snapshot, tenant *consent.Tenant) error {
+	if c.refs.closed.Load() || snap.revision().Epoch != tenant.Epoch || !snap.proven() {
+		return consent.ErrNotReady
 	}
-	e := newEntry(k, f)
+	if _, fresh := snap.view.Age(c.now()); !fresh {
+		return consent.ErrStale
+	}
+	return nil
+}
+
+// fill requests a record and adds it to the cache.
+func (c *Cache) fill(ctx context.Context, request FillRequest, k key) (entry, error) {
+	c.fills.Add(1)
+	result, err := c.fillFunc(ctx, request)
+	if err != nil {
+		return entry{}, err
+	}
+	if err := c.checkFill(request.AtLeast, &result); err != nil {
+		return entry{}, err
+	}
+
+	filled := newEntry(k, result)
 	c.syncPoints.at("filled")
-	c.put(k, e)
+	c.put(k, filled)
 	c.syncPoints.at("stored")
-	return e, nil
+	return filled, nil
+}
+
+// checkFill returns an error unless a result has the requested revision, and fits into an entry.
+func (c *Cache) checkFill(atLeast consent.Revision, result *FillResult) error {
+	switch {
+	case result.Revision.Epoch != atLeast.Epoch:
+		return consent.ErrNotReady
+	case result.Revision.Index < atLeast.Index:
+		return &consent.StaleError{Reached: result.Revision}
+	case len(result.Record) > maxRecord:
+		return fmt.Errorf("filled with a record of %d words, which is too long", len(result.Record))
+	case result.Revision.Index > maxPosition || int(result.Bucket) >= c.buckets:
+		return fmt.Errorf("filled from position %d, bucket %d, which is out of range",
+			result.Revision.Index, result.Bucket)
+	default:
+		return nil
+	}
 }
 
 // singleflight holds the running fills, at most one for each subject.
@@ -170,47 +202,67 @@ type call struct {
 	done     chan struct{}
 	result   entry
 	err      error
-	canceled bool // the caller that ran the fill gave up, so the result says nothing to others
+	canceled bool // the caller that ran the fill gave up, so other callers ignore the result
 }
 
 // do returns the result of the subject's running call, or runs fill if there is none. If the
-// context of the caller that runs the fill ends, the others get a zero entry and no error, and try
-// again.
+// context of the caller that runs the fill ends, the other callers get a zero entry and no error,
+// and try again.
 func (s *singleflight) do(
 	ctx context.Context, k key, epoch uint64, fill func() (entry, error),
 ) (entry, error) {
-	s.mu.Lock()
-	c := s.calls[k]
-	isNew := c == nil || c.epoch != epoch
-	if isNew {
-		if s.calls == nil {
-			s.calls = map[key]*call{}
-		}
-		c = &call{epoch: epoch, done: make(chan struct{}), canceled: true}
-		s.calls[k] = c
-	}
-	s.mu.Unlock()
+	c, isNew := s.join(k, epoch)
 	if !isNew {
-		select {
-		case <-c.done:
-		case <-ctx.Done():
-			return entry{}, context.Cause(ctx)
-		}
-		if c.canceled {
-			return entry{}, nil
-		}
-		return c.result, c.err
+		return c.wait(ctx)
 	}
-	defer func() { // also when fill panics, with a zero result
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.calls[k] == c {
-			delete(s.calls, k)
-		}
-		close(c.done)
-	}()
+
+	defer s.finish(k, c)
 	c.result, c.err = fill()
 	c.canceled = ctx.Err() != nil
+	return c.result, c.err
+}
+
+// join returns the subject's running call in an epoch, or a new call that the caller has to run.
+func (s *singleflight) join(k key, epoch uint64) (c *call, isNew bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if running := s.calls[k]; running != nil && running.epoch == epoch {
+		return running, false
+	}
+
+	if s.calls == nil {
+		s.calls = map[key]*call{}
+	}
+	// A call begins as canceled, so that the waiting callers try again if the fill panics.
+	c = &call{epoch: epoch, done: make(chan struct{}), canceled: true}
+	s.calls[k] = c
+	return c, true
+}
+
+// finish ends a call, and wakes the callers that wait for it.
+func (s *singleflight) finish(k key, c *call) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// A call of another epoch may have taken the place of this call.
+	if s.calls[k] == c {
+		delete(s.calls, k)
+	}
+	close(c.done)
+}
+
+// wait returns the result of a call that another caller runs.
+func (c *call) wait(ctx context.Context) (entry, error) {
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		return entry{}, context.Cause(ctx)
+	}
+
+	if c.canceled {
+		return entry{}, nil
+	}
 	return c.result, c.err
 }
 
@@ -231,18 +283,24 @@ func (c *Cache) Prefetch(t *consent.Tenant, subjects []string) {
 	for i, subject := range subjects {
 		keys[i] = c.hasher.key(t.Number, subject)
 	}
+
+	// The slots.
 	for i := range subjects {
 		c.l1.slots[keys[i].first>>c.l1.shift].hash.Load()
 	}
 	for i := range subjects {
 		entries[i] = c.l1.get(keys[i])
 	}
+
+	// The entries.
 	for i := range subjects {
 		if e := entries[i]; e.first != nil {
 			atomic.LoadUint64(e.first)
 		}
 	}
-	// Not nil, because an entry was added after the first Reset.
+
+	// The positions in the invalidation table. An entry is added only after the first Reset, so the
+	// table has its bucket.
 	invalidations := c.snapshot.Load().invalidations
 	for i := range subjects {
 		if e := entries[i]; e.first != nil {

@@ -19,9 +19,11 @@ type snapshot struct {
 
 func (s *snapshot) revision() consent.Revision { return s.view.Revision }
 
+// proven reports whether the snapshot has a freshness proof, however old.
 func (s *snapshot) proven() bool { return !s.view.FreshAsOf.IsZero() }
 
-// isValid reports whether the entry is the subject's, and its record is exact in this snapshot.
+// isValid reports whether the entry is the subject's, and its record is exact in this snapshot. The
+// entry must be neither ahead of the snapshot, nor older than the last change of its bucket.
 func (s *snapshot) isValid(e entry, k key) bool {
 	at := s.revision()
 	return e.matches(k, at.Epoch) && e.position() <= at.Index &&
@@ -41,12 +43,16 @@ func (s *snapshot) isAhead(e entry, k key) bool {
 //
 // Reset, Advance, SyncClock and Prove must be called from one goroutine, the publisher.
 func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
-	was := c.snapshot.Load()
+	previous := c.snapshot.Load()
 	view := consent.View{Head: &consent.Head{Revision: at, Tenants: tenants}}
-	view.Clocks = was.view.Clocks
-	if at.Epoch == was.revision().Epoch && at.Index >= was.revision().Index {
-		view.FreshAsOf, view.Bound = was.view.FreshAsOf, was.view.Bound
+	view.Clocks = previous.view.Clocks
+
+	reached := previous.revision()
+	if at.Epoch == reached.Epoch && at.Index >= reached.Index {
+		view.FreshAsOf = previous.view.FreshAsOf
+		view.Bound = previous.view.Bound
 	}
+
 	c.publish(&snapshot{view: view, invalidations: newInvalidations(at, c.buckets)})
 }
 
@@ -54,41 +60,46 @@ func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
 // subjects, each below consent.Buckets, and the tenants that are new or have another policy. It
 // ignores a position that was already reached.
 func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Tenant) {
-	was := c.snapshot.Load()
-	if position <= was.revision().Index {
+	previous := c.snapshot.Load()
+	if position <= previous.revision().Index {
 		return
 	}
-	for _, bucket := range buckets {
-		was.invalidations.last[bucket].Store(position)
-	}
+
+	// The changes come first. Otherwise a reader of the new snapshot could use an outdated record.
+	previous.invalidations.record(buckets, position)
 	c.syncPoints.at("invalidated")
-	head := *was.view.Head
+
+	// Readers still use the previous head and its map, so both are copied.
+	head := *previous.view.Head
 	head.Revision.Index = position
 	if len(tenants) > 0 {
 		head.Tenants = maps.Clone(head.Tenants)
-		for _, t := range tenants {
-			head.Tenants[t.Name] = t
+		for _, tenant := range tenants {
+			head.Tenants[tenant.Name] = tenant
 		}
 	}
-	view := was.view
+
+	view := previous.view
 	view.Head = &head
-	c.publish(&snapshot{view: view, invalidations: was.invalidations})
+	c.publish(&snapshot{view: view, invalidations: previous.invalidations})
 }
 
 // Prove records a freshness proof: the published state includes every write that was acknowledged
 // before asOf, which must carry a monotonic reading. A proof is valid for the duration bound. An
-// older asOf doesn't replace a newer one. Before the first Reset, Prove does nothing.
+// older asOf doesn't replace a newer time. Before the first Reset, Prove does nothing.
 func (c *Cache) Prove(asOf time.Time, bound time.Duration) {
-	was := c.snapshot.Load()
-	if was.revision() == (consent.Revision{}) {
+	previous := c.snapshot.Load()
+	if previous.revision() == (consent.Revision{}) {
 		return
 	}
-	view := was.view
-	view.Bound, view.Clocks = bound, c.clocks
+
+	view := previous.view
+	view.Bound = bound
+	view.Clocks = c.clocks
 	if asOf.After(view.FreshAsOf) {
 		view.FreshAsOf = asOf
 	}
-	c.publish(&snapshot{view: view, invalidations: was.invalidations})
+	c.publish(&snapshot{view: view, invalidations: previous.invalidations})
 }
 
 // SyncClock sets the offset of the cluster's clocks from the local one: the cluster's time was in
@@ -98,9 +109,13 @@ func (c *Cache) SyncClock(asked time.Time, then consent.Interval) {
 	now := c.now()
 	wall := consent.TimeOf(now)
 	ahead := func(t consent.Time) time.Duration { return time.Duration(t-wall) * time.Millisecond }
+
+	// The cluster's clocks may have been read right after asked, and have run since.
 	c.clocks = &consent.Clocks{
-		At: now, Earliest: ahead(then.Earliest), Latest: ahead(then.Latest) + now.Sub(asked),
-		Agreed: true,
+		At:       now,
+		Earliest: ahead(then.Earliest),
+		Latest:   ahead(then.Latest) + now.Sub(asked),
+		Agreed:   true,
 	}
 }
 
@@ -117,14 +132,17 @@ func (c *Cache) View() consent.View {
 // error.
 func (c *Cache) Wait(ctx context.Context, r consent.Revision) error {
 	for {
-		s := c.snapshot.Load()
-		switch at := s.revision(); {
-		case at.Epoch == r.Epoch && at.Index >= r.Index:
+		snap := c.snapshot.Load()
+		reached := snap.revision()
+		hasStarted := reached != consent.Revision{} // before the first Reset, any epoch may come
+		switch {
+		case reached.Epoch == r.Epoch && reached.Index >= r.Index:
 			return nil
-		case at.Epoch != r.Epoch && at != consent.Revision{}:
+		case reached.Epoch != r.Epoch && hasStarted:
 			return consent.ErrEpoch
 		}
-		if err := c.waitNext(ctx, s); err != nil {
+
+		if err := c.waitNext(ctx, snap); err != nil {
 			return err
 		}
 	}
@@ -152,22 +170,33 @@ func (c *Cache) LastChange(bucket uint32) uint64 {
 	return c.snapshot.Load().invalidations.minPosition(bucket)
 }
 
+// publish makes a snapshot the current snapshot, and wakes the readers that wait for it.
 func (c *Cache) publish(s *snapshot) {
 	s.next = make(chan struct{})
-	was := c.snapshot.Swap(s)
+	previous := c.snapshot.Swap(s)
 	c.syncPoints.at("published")
-	close(was.next)
+	close(previous.next)
 }
 
 // invalidations holds the position of the last change of each bucket, for one change stream without
 // gaps. The positions only grow.
 type invalidations struct {
-	start consent.Revision // where the stream began; older records aren't valid
-	last  []atomic.Uint64  // by bucket; 0 for no change
+	start consent.Revision // the revision at which the stream began; older records aren't valid
+	last  []atomic.Uint64  // the position of each bucket's last change; 0 for no change
 }
+
+// bucketBytes is the memory of one bucket in an invalidation table.
+const bucketBytes = 8
 
 func newInvalidations(start consent.Revision, buckets int) *invalidations {
 	return &invalidations{start: start, last: make([]atomic.Uint64, buckets)}
+}
+
+// record notes that records of some buckets have changed up to a position.
+func (i *invalidations) record(buckets []uint32, position uint64) {
+	for _, bucket := range buckets {
+		i.last[bucket].Store(position)
+	}
 }
 
 // minPosition returns the lowest position at which a record of the bucket is still valid.

@@ -1,0 +1,57 @@
+package cache
+
+import (
+	"runtime"
+	"sync/atomic"
+
+	"github.com/consentd/consentd/internal/stripes"
+)
+
+// stripedRefs counts lookups, and references to a resource, so that close can wait for their
+// release. The counters are striped, so that readers on different processors don't write to the
+// same cache line.
+type stripedRefs struct {
+	// Every reference reads closed, so the padding keeps it apart from the counters.
+	closed  atomic.Bool
+	_       [128 - 4]byte
+	stripes [stripeCount]stripe
+}
+
+const (
+	stripeBits  = 6
+	stripeCount = 1 << stripeBits
+)
+
+// stripe has the counters of some goroutines, on cache lines of their own.
+type stripe struct {
+	lookups, missed    atomic.Uint64
+	acquired, released atomic.Uint64
+	_                  [128 - 4*8]byte
+}
+
+// own returns the stripe of the calling goroutine.
+func (r *stripedRefs) own() *stripe { return &r.stripes[stripes.Own(stripeBits)] }
+
+// acquire adds a reference, to be released on the same stripe. It returns false after close.
+func (r *stripedRefs) acquire(s *stripe) bool {
+	// The reference is counted first. So either close sees it, or this call sees closed.
+	s.acquired.Add(1)
+	if r.closed.Load() {
+		s.released.Add(1)
+		return false
+	}
+	return true
+}
+
+// close refuses new references and waits until all are released. It spins, because a reference
+// lasts for one lookup only.
+func (r *stripedRefs) close() {
+	r.closed.Store(true)
+
+	for i := range r.stripes {
+		s := &r.stripes[i]
+		for s.released.Load() != s.acquired.Load() {
+			runtime.Gosched()
+		}
+	}
+}
