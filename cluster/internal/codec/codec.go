@@ -13,7 +13,7 @@ const ChecksumBytes = 4
 var Castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // AppendChecksum appends the checksum of dst from start on. number is part of the checksum but not
-// of the data: an entry under another one's index fails the check.
+// of the data: an entry under the index of another entry fails the check.
 func AppendChecksum(dst []byte, start int, number uint64) []byte {
 	return binary.LittleEndian.AppendUint32(dst, checksum(number, dst[start:]))
 }
@@ -28,13 +28,13 @@ func Verify(number uint64, data []byte) ([]byte, bool) {
 }
 
 func checksum(number uint64, body []byte) uint32 {
-	var at [8]byte
-	binary.BigEndian.PutUint64(at[:], number)
-	return crc32.Update(crc32.Checksum(at[:], Castagnoli), Castagnoli, body)
+	var prefix [8]byte
+	binary.BigEndian.PutUint64(prefix[:], number)
+	return crc32.Update(crc32.Checksum(prefix[:], Castagnoli), Castagnoli, body)
 }
 
 // Reader reads fields from the front of Rest. Once a field is missing or invalid, Short is true,
-// and this field and all later ones are zero.
+// and this field and all later fields are zero.
 type Reader struct {
 	Rest  []byte
 	Short bool
@@ -43,7 +43,7 @@ type Reader struct {
 // Take returns the next n bytes.
 func (r *Reader) Take(n uint64) []byte {
 	if n > uint64(len(r.Rest)) {
-		r.Rest, r.Short = nil, true
+		r.fail()
 		return nil
 	}
 	taken := r.Rest[:n:n]
@@ -76,11 +76,17 @@ func (r *Reader) Varint() int64 {
 // Text reads a length and a text.
 func (r *Reader) Text() string { return string(r.Take(r.Uvarint())) }
 
-// skip removes the n bytes of a number; n is 0 or less for an invalid one.
+// skip removes the n bytes of a number. n is 0 or less if the number is invalid.
 func (r *Reader) skip(n int) {
 	if n <= 0 {
-		r.Short, r.Rest = true, nil
+		r.fail()
 		return
 	}
 	r.Rest = r.Rest[n:]
+}
+
+// fail notes a missing field, and drops the rest, so that all later fields are missing too.
+func (r *Reader) fail() {
+	r.Short = true
+	r.Rest = nil
 }

@@ -13,89 +13,126 @@ import (
 )
 
 const (
-	acceptRetryDelay = 50 * time.Millisecond // after an error, such as too many open files
-	drainTimeout     = time.Second           // for a refused peer to read the reason
-	maxDrainBytes    = 64 << 10
-	refusedMessage   = "refused a connection to --raft-listen"
+	// acceptRetryDelay is the pause after a failed Accept, as with too many open files.
+	acceptRetryDelay = 50 * time.Millisecond
+
+	// A refused peer gets drainTimeout to read the reason. Meanwhile, up to maxDrainBytes of its
+	// data are discarded.
+	drainTimeout  = time.Second
+	maxDrainBytes = 64 << 10
+
+	refusedMessage = "refused a connection to --raft-listen"
 )
 
 // errNotReady is sent to replicas that connect before this one belongs to a cluster.
 var errNotReady = errors.New("not ready: this replica doesn't belong to a cluster yet")
 
 // accept accepts connections until the mux is closed. Handshakes run in goroutines of their own.
-// Beyond maxHandshakes it closes the oldest one: replicas need milliseconds for a handshake, so the
-// slowest connections belong to other programs.
 func (m *Mux) accept() {
 	for m.ctx.Err() == nil {
 		conn, err := m.listener.Accept()
-		if err != nil && m.ctx.Err() == nil {
-			m.warnings.Warn(m.listener.Addr(), "failed to accept a replica's connection",
-				"error", err)
-			_ = pause.For(m.ctx, acceptRetryDelay) // the loop's condition checks the context
-		}
-		if err != nil || !m.track(conn, 0) {
+		if err != nil {
+			if m.ctx.Err() == nil {
+				m.warnings.Warn(m.listener.Addr(), "failed to accept a replica's connection",
+					"error", err)
+				_ = pause.For(m.ctx, acceptRetryDelay) // the loop's condition checks the context
+			}
 			continue
 		}
-		m.mu.Lock()
-		if len(m.handshakes) >= maxHandshakes {
-			_ = m.handshakes[0].Close()
-			m.handshakes = m.handshakes[1:]
+		if !m.track(conn, 0) {
+			continue
 		}
-		m.handshakes = append(m.handshakes, conn)
-		m.mu.Unlock()
+
+		m.addHandshake(conn)
 		m.workers.Go(func() {
 			m.receive(conn)
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			m.handshakes = slices.DeleteFunc(m.handshakes, func(c net.Conn) bool { return c == conn })
+			m.removeHandshake(conn)
 		})
 	}
+}
+
+// addHandshake lists a connection whose handshake begins. Beyond maxHandshakes it closes the oldest
+// connection: replicas need milliseconds for a handshake, so the slowest connections belong to
+// other programs.
+func (m *Mux) addHandshake(conn net.Conn) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if len(m.handshakes) >= maxHandshakes {
+		_ = m.handshakes[0].Close()
+		m.handshakes = m.handshakes[1:]
+	}
+	m.handshakes = append(m.handshakes, conn)
+}
+
+func (m *Mux) removeHandshake(conn net.Conn) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.handshakes = slices.DeleteFunc(m.handshakes, func(c net.Conn) bool { return c == conn })
 }
 
 // receive performs the handshake of an accepted connection, and waits until the listener of its
 // protocol has taken it.
 func (m *Mux) receive(raw net.Conn) {
 	deadline := time.Now().Add(m.options.handshakeTimeout)
-	conn, p, err := raw, preface{}, raw.SetDeadline(deadline)
-	if err == nil {
-		conn, err = m.secure(m.ctx, raw, true)
-	}
-	if err == nil {
-		p, err = readPreface(conn)
-	}
-	if err == nil {
-		err = m.checkPreface(p)
-	}
-	if err == nil {
-		err = checkPeer(conn, p.from)
-	}
+	conn, received, err := m.identifyPeer(raw, deadline)
 	if err != nil {
 		m.refuse(conn, raw, err)
 		return
 	}
+
+	if err := m.admit(conn, raw, received.kind, deadline); err != nil {
+		m.warnings.Warn(raw.RemoteAddr(), "replica's connection ended during the handshake",
+			"replica", received.from, "error", err)
+		_ = m.drop(raw)
+	}
+}
+
+// identifyPeer performs the TLS handshake, and reads and checks the preface. Also after an error,
+// it returns the connection on which the peer can be answered.
+func (m *Mux) identifyPeer(raw net.Conn, deadline time.Time) (net.Conn, preface, error) {
+	if err := raw.SetDeadline(deadline); err != nil {
+		return raw, preface{}, err
+	}
+	conn, err := m.secure(m.ctx, raw, true)
+	if err != nil {
+		return conn, preface{}, err
+	}
+
+	received, err := readPreface(conn)
+	if err != nil {
+		return conn, preface{}, err
+	}
+	if err := m.checkPreface(received); err != nil {
+		return conn, preface{}, err
+	}
+	return conn, received, checkPeer(conn, received.from)
+}
+
+// admit tells the peer that its connection is accepted, and hands the connection to the listener of
+// its protocol.
+func (m *Mux) admit(conn, raw net.Conn, kind byte, deadline time.Time) error {
+	if err := writeReply(conn, ""); err != nil {
+		return err
+	}
+	if err := configureConn(raw, kind); err != nil {
+		return err
+	}
+	if !m.track(raw, kind) {
+		return net.ErrClosed
+	}
+
 	listener := m.peers
-	if p.kind == kindRaft {
+	if kind == kindRaft {
 		listener = m.raft
 	}
-	err = writeReply(conn, "")
-	if err == nil {
-		err = configureConn(raw, p.kind)
+	select {
+	case listener.conns <- &muxConn{Conn: conn, mux: m, raw: raw}:
+		return nil
+	case <-listener.ctx.Done():
+	case <-time.After(time.Until(deadline)):
 	}
-	if err == nil && !m.track(raw, p.kind) {
-		err = net.ErrClosed
-	}
-	if err == nil {
-		select {
-		case listener.conns <- &muxConn{Conn: conn, mux: m, raw: raw}:
-			return
-		case <-listener.ctx.Done():
-		case <-time.After(time.Until(deadline)):
-		}
-		err = errors.New("this replica doesn't take such connections now")
-	}
-	m.warnings.Warn(raw.RemoteAddr(), "replica's connection ended during the handshake",
-		"replica", p.from, "error", err)
-	_ = m.drop(raw)
+	return errors.New("this replica doesn't take such connections now")
 }
 
 // checkPreface returns nil for a preface that is addressed to this replica, or why it is refused.
@@ -117,27 +154,42 @@ func (m *Mux) checkPreface(p preface) error {
 	return nil
 }
 
+// refuse logs why a connection is refused, tells the peer, and closes the connection.
 func (m *Mux) refuse(conn, raw net.Conn, reason error) {
 	defer func() { _ = m.drop(raw) }()
+
 	switch {
-	case errors.Is(reason, io.EOF), m.ctx.Err() != nil: // a port probe, or the mux is closing
+	case errors.Is(reason, io.EOF), m.ctx.Err() != nil:
+		// The connection was a port probe, or the mux is closing.
 		return
 	case errors.Is(reason, os.ErrDeadlineExceeded):
 		reason = fmt.Errorf("no handshake within %s", m.options.handshakeTimeout)
 	case errors.Is(reason, net.ErrClosed):
+		// addHandshake has closed the connection.
 		reason = errors.New("no handshake in time, and other connections are waiting")
-	case errors.Is(reason, errNotReady): // normal while the cluster is being bootstrapped
-		m.log.Debug(refusedMessage, "remote", raw.RemoteAddr().String(), "error", reason)
 	}
-	if !errors.Is(reason, errNotReady) {
+
+	if errors.Is(reason, errNotReady) {
+		// This is normal while the cluster is being bootstrapped.
+		m.log.Debug(refusedMessage, "remote", raw.RemoteAddr().String(), "error", reason)
+	} else {
 		m.warnings.Warn(raw.RemoteAddr(), refusedMessage, "error", reason)
 	}
-	if raw.SetDeadline(time.Now().Add(drainTimeout)) != nil ||
-		writeReply(conn, reason.Error()) != nil {
+	sendRefusal(conn, raw, reason)
+}
+
+// sendRefusal tries to tell a peer why its connection is refused.
+func sendRefusal(conn, raw net.Conn, reason error) {
+	if raw.SetDeadline(time.Now().Add(drainTimeout)) != nil {
 		return
 	}
+	if writeReply(conn, reason.Error()) != nil {
+		return
+	}
+
 	// Closing a connection with unread data would reset it, and the peer could lose the reason.
-	if half, ok := conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		io.CopyN(io.Discard, conn, maxDrainBytes) //nolint:errcheck // an end of any kind is one
+	half, canCloseWrite := conn.(interface{ CloseWrite() error })
+	if canCloseWrite && half.CloseWrite() == nil {
+		io.CopyN(io.Discard, conn, maxDrainBytes) //nolint:errcheck // it is closed in any case
 	}
 }

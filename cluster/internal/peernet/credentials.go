@@ -35,11 +35,16 @@ var (
 // certificate is checked separately, once the expected id is known.
 func tlsConfig(own *certs.Set, use x509.ExtKeyUsage) *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{own.Certificate},
+		MinVersion:   tls.VersionTLS13,
+		Certificates: []tls.Certificate{own.Certificate},
+
+		// Without resumed sessions, every connection verifies the certificates again.
+		SessionTicketsDisabled: true,
+
 		// VerifyConnection verifies the chain against the replicas' own CA. The host name isn't
 		// checked, because peers are identified by node id.
-		InsecureSkipVerify: true, ClientAuth: tls.RequireAnyClientCert,
-		SessionTicketsDisabled: true, // every connection verifies the certificates again
+		InsecureSkipVerify: true,
+		ClientAuth:         tls.RequireAnyClientCert,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			return own.Verify(s.PeerCertificates, use)
 		},
@@ -50,7 +55,7 @@ func tlsConfig(own *certs.Set, use x509.ExtKeyUsage) *tls.Config {
 // or nil without TLS. It accepts each certificate of the replicas' CA.
 func (m *Mux) ServerTLS() *tls.Config { return m.newTLSConfig(x509.ExtKeyUsageClientAuth) }
 
-// ClientTLS is the equivalent for the client's side.
+// ClientTLS is ServerTLS for the client's side.
 func (m *Mux) ClientTLS() *tls.Config { return m.newTLSConfig(x509.ExtKeyUsageServerAuth) }
 
 func (m *Mux) newTLSConfig(use x509.ExtKeyUsage) *tls.Config {
@@ -61,14 +66,16 @@ func (m *Mux) newTLSConfig(use x509.ExtKeyUsage) *tls.Config {
 }
 
 // CheckNodeID returns an error if the certificate isn't valid for a node. Later certificates have
-// to be valid for the same one.
+// to be valid for the same node.
 func (m *Mux) CheckNodeID(nodeID string) error {
 	if m.certs == nil {
 		return nil
 	}
+
+	// A replica both accepts and dials, so its certificate needs both uses.
 	err := m.certs.Require(func(own *certs.Set) error {
-		asServer, asClient := own.Verify(own.Chain, x509.ExtKeyUsageServerAuth),
-			own.Verify(own.Chain, x509.ExtKeyUsageClientAuth)
+		asServer := own.Verify(own.Chain, x509.ExtKeyUsageServerAuth)
+		asClient := own.Verify(own.Chain, x509.ExtKeyUsageClientAuth)
 		if asServer != nil && asClient != nil && asServer.Error() == asClient.Error() {
 			asClient = nil // one message is enough
 		}
@@ -80,6 +87,7 @@ func (m *Mux) CheckNodeID(nodeID string) error {
 	return nil
 }
 
+// checkName returns nil if a certificate identifies a node: see uriBeforeID.
 func checkName(certificate *x509.Certificate, nodeID string) error {
 	names := slices.Clone(certificate.DNSNames)
 	if slices.Contains(names, nodeID) {
@@ -96,29 +104,36 @@ func checkName(certificate *x509.Certificate, nodeID string) error {
 }
 
 // secure performs the TLS handshake on the server's or the client's side of a connection. Without
-// TLS, it returns the connection unchanged.
+// TLS, and after an error, it returns the connection unchanged.
 func (m *Mux) secure(ctx context.Context, raw net.Conn, isServer bool) (net.Conn, error) {
 	if m.certs == nil {
 		return raw, nil
 	}
+
 	own := m.certs.Current()
-	begin, errPlain := tls.Client, errAnswersWithoutTLS
+	newConn := tls.Client
+	errPlain := errAnswersWithoutTLS
 	ownUse, otherUse := x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth
 	if isServer {
-		begin, errPlain = tls.Server, errNoTLS
+		newConn = tls.Server
+		errPlain = errNoTLS
 		ownUse, otherUse = otherUse, ownUse
 	}
-	conn := begin(raw, tlsConfig(own, otherUse))
+
+	conn := newConn(raw, tlsConfig(own, otherUse))
 	err := conn.HandshakeContext(ctx)
 	if _, isPlain := errors.AsType[tls.RecordHeaderError](err); isPlain {
 		return raw, errPlain
-	} else if err != nil {
+	}
+	if err != nil {
 		return raw, fmt.Errorf("TLS: %w", err)
 	}
+
+	// The chains are kept for reverify, unless the connection was closed meanwhile.
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if o := m.conns[raw]; o != nil {
-		o.certs = &peerCerts{
+	if info := m.conns[raw]; info != nil {
+		info.certs = &peerCerts{
 			own: own.Chain, ownUse: ownUse,
 			other: conn.ConnectionState().PeerCertificates, otherUse: otherUse,
 		}
@@ -147,12 +162,13 @@ type peerCerts struct {
 func (m *Mux) reverify() {
 	m.certs.Refresh()
 	current := m.certs.Current()
-	m.closeAll(func(o *connInfo) bool {
-		if o.certs == nil {
-			return false
+
+	m.closeAll(func(info *connInfo) bool {
+		if info.certs == nil {
+			return false // the handshake is still running
 		}
-		err := cmp.Or(current.Verify(o.certs.other, o.certs.otherUse),
-			current.Verify(o.certs.own, o.certs.ownUse))
+		err := cmp.Or(current.Verify(info.certs.other, info.certs.otherUse),
+			current.Verify(info.certs.own, info.certs.ownUse))
 		if err != nil {
 			m.log.Info("closed a connection with a replica whose certificate was replaced",
 				"error", err)

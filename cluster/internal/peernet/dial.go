@@ -15,8 +15,8 @@ func (m *Mux) DialPeer(ctx context.Context, id, address string) (net.Conn, error
 	return m.dial(ctx, kindGRPC, id, address)
 }
 
-// Redirect makes connections to a node go to another address than the configured one, until the
-// first that fails. The handshake verifies the node in any case.
+// Redirect makes connections to a node go to another address than the configured address, until a
+// connection fails. The handshake verifies the node in any case.
 func (m *Mux) Redirect(id, configured, actual string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -34,17 +34,23 @@ func (m *Mux) AddressOf(id, configured string) string {
 func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net.Conn, err error) {
 	address := m.AddressOf(id, configured)
 	defer func() {
+		// After a failure, the next attempt goes to the configured address again.
 		if err != nil && address != configured {
 			m.Redirect(id, configured, "")
 		}
 	}()
+
 	me := m.identity.Load()
 	if me == nil {
 		return nil, fmt.Errorf("connecting to node %s at %s: %w", id, address, errNotReady)
 	}
+
+	// Closing the mux ends the attempt too.
 	ctx, cancel := context.WithTimeout(ctx, m.options.handshakeTimeout)
 	defer cancel()
-	defer context.AfterFunc(m.ctx, cancel)()
+	stopWatching := context.AfterFunc(m.ctx, cancel)
+	defer stopWatching()
+
 	dialer := net.Dialer{KeepAliveConfig: keepAlive}
 	raw, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -53,12 +59,10 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 	if !m.track(raw, kind) {
 		return nil, fmt.Errorf("connecting to node %s at %s: %w", id, address, net.ErrClosed)
 	}
+
 	conn, err := m.handshake(ctx, raw, preface{
 		kind: kind, cluster: me.clusterID, from: me.nodeID, to: id,
 	})
-	if err == nil {
-		err = configureConn(raw, kind)
-	}
 	if err != nil {
 		_ = m.drop(raw)
 		return nil, fmt.Errorf("connecting to node %s at %s: %w", id, address, err)
@@ -66,33 +70,48 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 	return &muxConn{Conn: conn, mux: m, raw: raw}, nil
 }
 
-// handshake sends the preface, and returns the connection once the other side has accepted it.
+// handshake sends the preface. Once the other side has accepted it, handshake returns the
+// connection, ready for its protocol.
 func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn, error) {
 	if !m.mayConnect(raw.RemoteAddr()) {
 		return nil, ErrPlaintext
 	}
-	stopped := context.AfterFunc(ctx, func() {
-		raw.SetDeadline(time.Unix(1, 0)) //nolint:errcheck // a closed one needs none
+
+	// Reads and writes take no context. A deadline in the past interrupts them when it ends.
+	stopWatching := context.AfterFunc(ctx, func() {
+		raw.SetDeadline(time.Unix(1, 0)) //nolint:errcheck // a closed connection needs none
 	})
-	conn, err := m.secure(ctx, raw, false)
-	if err == nil {
-		err = checkPeer(conn, p.to)
-	}
-	if err == nil {
-		_, err = conn.Write(p.encode())
-	}
-	if err == nil {
-		err = readReply(conn)
-	}
-	if !stopped() {
+	conn, err := m.exchangePreface(ctx, raw, p)
+	if inTime := stopWatching(); !inTime {
 		return nil, fmt.Errorf("no answer in time: %w", ctx.Err())
 	}
+
 	// In TLS 1.3 the client receives the refusal of its certificate only after its handshake.
 	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
 		err = fmt.Errorf("the other replica refused this replica's certificate: see its log: %w",
 			err)
 	}
-	return conn, err
+	if err != nil {
+		return nil, err
+	}
+	return conn, configureConn(raw, p.kind)
+}
+
+// exchangePreface performs the TLS handshake, checks the other side's certificate, sends the
+// preface and reads the reply.
+func (m *Mux) exchangePreface(ctx context.Context, raw net.Conn, p preface) (net.Conn, error) {
+	conn, err := m.secure(ctx, raw, false)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkPeer(conn, p.to); err != nil {
+		return nil, err
+	}
+
+	if _, err := conn.Write(p.encode()); err != nil {
+		return nil, err
+	}
+	return conn, readReply(conn)
 }
 
 // DialAs lets a replica that doesn't run yet call the members of a cluster. Their connections are

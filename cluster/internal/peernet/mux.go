@@ -35,13 +35,15 @@ type Options struct {
 	Advertise string
 	// TLS enables mutual TLS on every connection. Without it, anyone who can connect can read and
 	// replace all data.
-	TLS            *TLSFiles
-	AllowPlaintext bool // without TLS, also to addresses other than loopback
+	TLS *TLSFiles
+	// AllowPlaintext allows connections without TLS to addresses other than loopback too.
+	AllowPlaintext bool
 	// Logger receives the mux's messages. Without it they are discarded.
 	Logger *slog.Logger
 
-	handshakeTimeout time.Duration    // limit for the start of a connection; shorter in tests
-	now              func() time.Time // for the validity of certificates; another one in tests
+	// Tests replace the time limit of a handshake, and the clock for the validity of certificates.
+	handshakeTimeout time.Duration
+	now              func() time.Time
 }
 
 // TLSFiles name the PEM files for the TLS between replicas: this replica's certificate, which
@@ -59,7 +61,7 @@ const (
 // may wait for a disk.
 const grpcAckTimeout = 3 * time.Second
 
-// TCP keep-alive, which detects lost machines on idle connections.
+// keepAlive configures TCP keep-alive, which detects lost machines on idle connections.
 var keepAlive = net.KeepAliveConfig{
 	Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3,
 }
@@ -91,11 +93,13 @@ type Mux struct {
 // endpoint is a node and its address in the cluster's configuration.
 type endpoint struct{ id, address string }
 
+// connInfo is the state of an open connection.
 type connInfo struct {
 	kind  byte       // kindRaft or kindGRPC; 0 before the preface
 	certs *peerCerts // nil without TLS, and before its handshake is complete
 }
 
+// identity names this replica and its cluster in handshakes.
 type identity struct {
 	clusterID, nodeID string
 	onlyDials         bool // connections of other replicas are still refused
@@ -105,31 +109,26 @@ type identity struct {
 // identity. Without TLS it returns ErrPlaintext for any address except loopback, unless
 // AllowPlaintext is set.
 func Open(ctx context.Context, o Options) (*Mux, error) {
+	log := cmp.Or(o.Logger, slog.New(slog.DiscardHandler)).With("component", "peernet")
+	o.handshakeTimeout = cmp.Or(o.handshakeTimeout, defaultHandshakeTimeout)
+	if o.now == nil {
+		o.now = time.Now
+	}
 	m := &Mux{
-		options: o, log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)).With("component", "peernet"),
-		conns: map[net.Conn]*connInfo{}, redirects: map[endpoint]string{},
+		options:   o,
+		log:       log,
+		warnings:  logs.NewRemote(log),
+		conns:     map[net.Conn]*connInfo{},
+		redirects: map[endpoint]string{},
 	}
-	m.options.handshakeTimeout = cmp.Or(o.handshakeTimeout, defaultHandshakeTimeout)
-	if m.options.now == nil {
-		m.options.now = time.Now
-	}
-	m.warnings = logs.NewRemote(m.log)
+
 	var err error
 	if o.TLS != nil {
-		for option, file := range map[string]string{
-			"certificate": o.TLS.Cert, "key": o.TLS.Key, "CA": o.TLS.CA,
-		} {
-			if file == "" {
-				return nil, fmt.Errorf("TLS between replicas has no %s: set --peer-tls-cert, "+
-					"--peer-tls-key and --peer-tls-ca", option)
-			}
-		}
-		if m.certs, err = certs.Open(certs.Options{
-			Files: *o.TLS, Logger: m.log, Now: m.options.now, Mutual: true,
-		}); err != nil {
-			return nil, fmt.Errorf("TLS between replicas: %w", err)
+		if m.certs, err = openCerts(*o.TLS, log, o.now); err != nil {
+			return nil, err
 		}
 	}
+
 	config := net.ListenConfig{KeepAliveConfig: keepAlive}
 	if m.listener, err = config.Listen(ctx, "tcp", o.Listen); err != nil {
 		return nil, fmt.Errorf("listening for replicas on %q: %w", o.Listen, err)
@@ -137,27 +136,49 @@ func Open(ctx context.Context, o Options) (*Mux, error) {
 	if m.address, err = m.advertisedAddress(); err != nil {
 		return nil, errors.Join(err, m.listener.Close())
 	}
+
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.raft, m.peers = newMuxListener(m), newMuxListener(m)
 	m.workers.Go(m.accept)
 	if m.certs != nil {
-		m.workers.Go(func() {
-			m.reverify()
-			for pause.For(m.ctx, certs.RefreshInterval) == nil {
-				m.reverify()
-			}
-		})
+		m.workers.Go(m.watchCerts)
 	}
 	return m, nil
 }
 
-// advertisedAddress returns the address for the cluster's configuration, or an error if others
-// couldn't connect to it.
+// openCerts loads the files for TLS between replicas. All three are required.
+func openCerts(files TLSFiles, log *slog.Logger, now func() time.Time) (*certs.Store, error) {
+	required := map[string]string{"certificate": files.Cert, "key": files.Key, "CA": files.CA}
+	for option, file := range required {
+		if file == "" {
+			return nil, fmt.Errorf("TLS between replicas has no %s: set --peer-tls-cert, "+
+				"--peer-tls-key and --peer-tls-ca", option)
+		}
+	}
+
+	opened, err := certs.Open(certs.Options{Files: files, Logger: log, Now: now, Mutual: true})
+	if err != nil {
+		return nil, fmt.Errorf("TLS between replicas: %w", err)
+	}
+	return opened, nil
+}
+
+// watchCerts verifies the certificates of all connections at intervals, until the mux is closed.
+func (m *Mux) watchCerts() {
+	m.reverify()
+	for pause.For(m.ctx, certs.RefreshInterval) == nil {
+		m.reverify()
+	}
+}
+
+// advertisedAddress returns the address for the cluster's configuration, or an error if other
+// replicas couldn't connect to it.
 func (m *Mux) advertisedAddress() (string, error) {
 	bound := m.listener.Addr().String()
 	if !m.mayConnect(m.listener.Addr()) {
 		return "", fmt.Errorf("listening for replicas on %s: %w", bound, ErrPlaintext)
 	}
+
 	address := cmp.Or(m.options.Advertise, bound)
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" || port == "" || port == "0" {
@@ -172,8 +193,9 @@ func (m *Mux) advertisedAddress() (string, error) {
 
 // mayConnect reports whether this mux's protection suffices for connections with an address.
 func (m *Mux) mayConnect(address net.Addr) bool {
-	tcp, ok := address.(*net.TCPAddr)
-	return m.certs != nil || m.options.AllowPlaintext || ok && tcp.IP.IsLoopback()
+	tcp, isTCP := address.(*net.TCPAddr)
+	isLoopback := isTCP && tcp.IP.IsLoopback()
+	return m.certs != nil || m.options.AllowPlaintext || isLoopback
 }
 
 // Address returns the host:port at which other replicas reach this one.
@@ -194,21 +216,23 @@ func (m *Mux) PeerListener() net.Listener { return m.peers }
 
 // Close closes all connections, and returns when all goroutines of the mux have ended.
 func (m *Mux) Close() error {
-	m.mu.Lock() // track adds no connection afterwards
+	// The context ends under the lock, so track adds no connection afterwards.
+	m.mu.Lock()
 	isOpen := m.ctx.Err() == nil
 	m.cancel()
 	m.mu.Unlock()
 	if !isOpen {
 		return nil
 	}
+
 	err := m.listener.Close()
 	m.closeAll(func(*connInfo) bool { return true })
 	m.workers.Wait()
 	return err
 }
 
-// track registers a connection, so that Close can close it. If the mux is closed already, track
-// closes the connection and returns false.
+// track registers a connection, so that Close can close it, or updates its kind. If the mux is
+// closed already, track closes the connection and returns false.
 func (m *Mux) track(conn net.Conn, kind byte) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -216,6 +240,7 @@ func (m *Mux) track(conn net.Conn, kind byte) bool {
 		_ = conn.Close()
 		return false
 	}
+
 	if known := m.conns[conn]; known != nil {
 		known.kind = kind
 	} else {
@@ -224,6 +249,7 @@ func (m *Mux) track(conn net.Conn, kind byte) bool {
 	return true
 }
 
+// drop closes a connection and forgets it.
 func (m *Mux) drop(conn net.Conn) error {
 	m.mu.Lock()
 	delete(m.conns, conn)
@@ -231,11 +257,13 @@ func (m *Mux) drop(conn net.Conn) error {
 	return conn.Close()
 }
 
-func (m *Mux) closeAll(which func(*connInfo) bool) {
+// closeAll closes and forgets the connections that match.
+func (m *Mux) closeAll(matches func(*connInfo) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for conn, o := range m.conns {
-		if which(o) {
+
+	for conn, info := range m.conns {
+		if matches(info) {
 			_ = conn.Close()
 			delete(m.conns, conn)
 		}
@@ -249,6 +277,8 @@ func configureConn(raw net.Conn, kind byte) error {
 			return err
 		}
 	}
+
+	// The deadline was only for the handshake.
 	return raw.SetDeadline(time.Time{})
 }
 
@@ -266,7 +296,7 @@ func (c *muxConn) Close() error { return c.mux.drop(c.raw) }
 type muxListener struct {
 	mux   *Mux
 	conns chan net.Conn
-	ctx   context.Context // cancelled by Close, also by that of the mux
+	ctx   context.Context // cancelled when the listener or the mux is closed
 	close context.CancelFunc
 }
 

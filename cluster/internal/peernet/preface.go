@@ -20,15 +20,16 @@ const (
 	prefaceMagic   = "cnsntd\x00p"
 	prefaceVersion = 1
 	kindRaft       = 'r'
-	kindGRPC       = 'g' // gRPC
-	maxReason      = 255
+	kindGRPC       = 'g'
+	maxReason      = 255 // the longest reason for a refusal, in bytes
 )
 
 var errNotReplica = errors.New("the connection isn't from a replica of consentd")
 
+// preface is the first message of a connection.
 type preface struct {
-	kind              byte
-	cluster, from, to string
+	kind              byte   // kindRaft or kindGRPC
+	cluster, from, to string // the ids of the cluster, the sender and the receiver
 }
 
 func (p preface) encode() []byte {
@@ -45,11 +46,13 @@ func (p preface) encode() []byte {
 func readPreface(r io.Reader) (preface, error) {
 	var head [len(prefaceMagic) + 2]byte
 	if n, err := io.ReadFull(r, head[:]); err != nil {
+		// A connection that ends before its first byte is a port probe, and keeps its io.EOF.
 		if n > 0 && errors.Is(err, io.ErrUnexpectedEOF) {
 			return preface{}, errNotReplica
 		}
 		return preface{}, err
 	}
+
 	version, kind := head[len(prefaceMagic)], head[len(prefaceMagic)+1]
 	switch {
 	case bytes.HasPrefix(head[:], []byte{0x16, 0x03}): // a TLS handshake record
@@ -63,19 +66,32 @@ func readPreface(r io.Reader) (preface, error) {
 		return preface{}, fmt.Errorf("unknown connection type %q: run the same version of "+
 			"consentd on both replicas", kind)
 	}
+
 	p := preface{kind: kind}
-	for _, name := range []*string{&p.cluster, &p.from, &p.to} {
-		text, err := readText(r)
-		switch {
-		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF),
-			err == nil && !ValidNodeID(text):
-			return preface{}, errNotReplica
-		case err != nil:
+	for _, field := range []*string{&p.cluster, &p.from, &p.to} {
+		id, err := readID(r)
+		if err != nil {
 			return preface{}, err
 		}
-		*name = text
+		*field = id
 	}
 	return p, nil
+}
+
+// readID reads the id of a node or cluster. It returns errNotReplica if the id is cut off or
+// invalid.
+func readID(r io.Reader) (string, error) {
+	id, err := readText(r)
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return "", errNotReplica
+	case err != nil:
+		return "", err
+	case !ValidNodeID(id):
+		return "", errNotReplica
+	default:
+		return id, nil
+	}
 }
 
 // ReadEnds reads a preface, and returns the ids of its sender and its receiver.
@@ -91,6 +107,7 @@ var nodeIDs = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 // hyphens and underscores.
 func ValidNodeID(id string) bool { return nodeIDs.MatchString(id) }
 
+// readText reads a length byte and a text of that length.
 func readText(r io.Reader) (string, error) {
 	var length [1]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {
@@ -103,10 +120,12 @@ func readText(r io.Reader) (string, error) {
 
 // writeReply replies to a preface. It accepts the preface if there is no reason to refuse it.
 func writeReply(w io.Writer, reason string) error {
+	// A long reason is cut off between two characters.
 	for len(reason) > maxReason {
 		_, size := utf8.DecodeLastRuneInString(reason)
 		reason = reason[:len(reason)-size]
 	}
+
 	_, err := w.Write(append([]byte{byte(len(reason))}, reason...))
 	return err
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -101,20 +100,31 @@ func (t *RaftTransport) InstallSnapshot(
 // closed, as after a restart. Without the retries, a candidate loses an election for each stale
 // connection. Repeating a vote request is safe, because the reply is the same vote.
 func retryStaleConns(request func() error) (err error) {
+	// In the worst case all pooled connections are stale, and the last attempt dials anew.
 	for range pooledConns + 1 {
-		err = request()
-		if !slices.ContainsFunc([]error{
-			io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, syscall.ECONNRESET, syscall.EPIPE,
-		}, func(stale error) bool { return errors.Is(err, stale) }) {
+		if err = request(); !isStaleConn(err) {
 			break
 		}
 	}
 	return err
 }
 
+// isStaleConn reports whether an error shows that the connection of a request is closed.
+func isStaleConn(err error) bool {
+	for _, closed := range []error{
+		io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, syscall.ECONNRESET, syscall.EPIPE,
+	} {
+		if errors.Is(err, closed) {
+			return true
+		}
+	}
+	return false
+}
+
 // snapshotPrefix marks the target of a snapshot. Ids contain no colon.
 const snapshotPrefix = "snapshot:"
 
+// target returns the name under which streamLayer dials a replica.
 func target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "@" + address
 }
@@ -122,12 +132,14 @@ func target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 // streamLayer implements raft.StreamLayer on a Mux.
 type streamLayer struct{ *muxListener }
 
+// Dial connects to a target of the form id@address, which may follow snapshotPrefix.
 func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	name, isSnapshot := strings.CutPrefix(string(target), snapshotPrefix)
 	id, address, found := strings.Cut(name, "@")
 	if !found {
 		return nil, fmt.Errorf("%q isn't id@address", target)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	conn, err := s.mux.dial(ctx, kindRaft, id, address)
@@ -137,10 +149,11 @@ func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net
 	return &snapshotConn{conn}, nil
 }
 
-// Close closes Raft's connections. Raft's own transport closes neither pooled nor accepted ones.
+// Close closes Raft's connections. Raft's own transport closes neither pooled nor accepted
+// connections.
 func (s streamLayer) Close() error {
 	err := s.muxListener.Close()
-	s.mux.closeAll(func(o *connInfo) bool { return o.kind == kindRaft })
+	s.mux.closeAll(func(info *connInfo) bool { return info.kind == kindRaft })
 	return err
 }
 
@@ -149,10 +162,12 @@ func (s streamLayer) Close() error {
 // snapshots also get enough time for the remote disk.
 type snapshotConn struct{ net.Conn }
 
+// SetDeadline extends Raft's deadline, and applies it only to the reading of the response.
 func (c *snapshotConn) SetDeadline(t time.Time) error {
 	return c.SetReadDeadline(t.Add(raftfix.SnapshotStall))
 }
 
+// Write gives each part of the snapshot a deadline of its own.
 func (c *snapshotConn) Write(b []byte) (int, error) {
 	if err := c.SetWriteDeadline(time.Now().Add(raftfix.SnapshotStall)); err != nil {
 		return 0, err

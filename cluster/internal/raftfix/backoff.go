@@ -31,7 +31,7 @@ type replicationBackoff struct {
 	raft *raftRef
 
 	mu   sync.Mutex
-	term uint64 // the newest one in which Raft has sent a request
+	term uint64 // the newest term in which Raft has sent a request
 	// blocked has a channel for each follower to which a call has failed. The follower's next
 	// successful heartbeat closes it.
 	blocked map[raft.ServerID]chan struct{}
@@ -40,6 +40,8 @@ type replicationBackoff struct {
 // backoffPoll is how often a blocked call checks whether waiting still makes sense.
 const backoffPoll = 25 * time.Millisecond
 
+// AppendEntries implements raft.Transport. A failed call with entries blocks, and a successful
+// heartbeat releases it.
 func (b *replicationBackoff) AppendEntries(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 	response *raft.AppendEntriesResponse,
@@ -47,6 +49,7 @@ func (b *replicationBackoff) AppendEntries(
 	b.mu.Lock()
 	b.term = max(b.term, request.Term)
 	b.mu.Unlock()
+
 	err := b.Network.AppendEntries(id, address, request, response)
 	switch {
 	case isHeartbeat(request) && err == nil:
@@ -65,7 +68,7 @@ func (b *replicationBackoff) InstallSnapshot(
 ) error {
 	err := b.Network.InstallSnapshot(id, address, request, response, data)
 	if err != nil {
-		if stream, is := data.(io.Closer); is {
+		if stream, ok := data.(io.Closer); ok {
 			_ = stream.Close()
 		}
 		b.waitForHeartbeat(id, address, request.Term)
@@ -74,12 +77,13 @@ func (b *replicationBackoff) InstallSnapshot(
 }
 
 // isHeartbeat reports whether a request is a heartbeat, which Raft answers without reading the
-// disk. The condition is the one in raft's NetworkTransport.
+// disk. Raft's NetworkTransport has the same condition.
 func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return r.Term != 0 && r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 &&
 		r.LeaderCommitIndex == 0
 }
 
+// release ends the waiting of all failed calls to a follower.
 func (b *replicationBackoff) release(id raft.ServerID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -89,6 +93,7 @@ func (b *replicationBackoff) release(id raft.ServerID) {
 	}
 }
 
+// isBlocked reports whether a call to a follower has failed since its last successful heartbeat.
 func (b *replicationBackoff) isBlocked(id raft.ServerID) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -107,20 +112,30 @@ func (b *replicationBackoff) waitForHeartbeat(
 	heartbeat := cmp.Or(b.blocked[id], make(chan struct{}))
 	b.blocked[id] = heartbeat
 	b.mu.Unlock()
-	for {
-		b.mu.Lock()
-		newest := b.term
-		b.mu.Unlock()
-		if newest != term || !b.raft.is(raft.Leader) || !slices.ContainsFunc(
-			b.raft.Load().GetConfiguration().Configuration().Servers,
-			func(s raft.Server) bool { return s.ID == id && s.Address == address },
-		) {
-			return
-		}
+
+	for b.replicatesTo(id, address, term) {
 		select {
 		case <-heartbeat:
 			return
 		case <-time.After(backoffPoll):
 		}
 	}
+}
+
+// replicatesTo reports whether this replica still leads in a term, and has a follower at an
+// address.
+func (b *replicationBackoff) replicatesTo(
+	id raft.ServerID, address raft.ServerAddress, term uint64,
+) bool {
+	b.mu.Lock()
+	newest := b.term
+	b.mu.Unlock()
+	if newest != term || !b.raft.is(raft.Leader) {
+		return false
+	}
+
+	members := b.raft.Load().GetConfiguration().Configuration().Servers
+	return slices.ContainsFunc(members, func(member raft.Server) bool {
+		return member.ID == id && member.Address == address
+	})
 }

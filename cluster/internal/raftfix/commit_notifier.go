@@ -44,13 +44,15 @@ type commitNotifier struct {
 	abdicated uint64 // the newest term in which this replica has given up its leadership
 }
 
+// followerProgress is the state of the replication to one follower.
 type followerProgress struct {
 	address    raft.ServerAddress
-	match      uint64 // its log equals the leader's up to this index
-	sentCommit uint64 // the newest commit index sent to it
-	// lastAck is the time of its last successful response, at first of the first request to it.
+	match      uint64 // the index up to which the follower's log equals the leader's
+	sentCommit uint64 // the newest commit index that was sent to the follower
+	// lastAck is the time of the follower's last successful response. Before that, it is the time
+	// of the first request.
 	lastAck   time.Time
-	notifying bool // messages are being sent to it
+	notifying bool // a goroutine is sending commit indexes to the follower
 }
 
 // notifyingFSM is a state machine that reports entries to a commitNotifier before it applies them.
@@ -68,26 +70,29 @@ func (f notifyingFSM) ApplyBatch(logs []*raft.Log) []any {
 func (c *commitNotifier) onCommit(entry *raft.Log) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.commit.Index, c.commit.Term = entry.Index, entry.Term
-	for id, f := range c.followers {
-		c.notify(id, f)
+	for id, follower := range c.followers {
+		c.notify(id, follower)
 	}
 }
 
+// AppendEntries implements raft.Transport. It records the request and its response.
 func (c *commitNotifier) AppendEntries(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 	response *raft.AppendEntriesResponse,
 ) error {
-	err := c.recordRequest(id, address, request)
-	if err == nil {
-		err = c.Network.AppendEntries(id, address, request, response)
+	if err := c.recordRequest(id, address, request); err != nil {
+		return err
 	}
-	if err == nil {
-		c.recordResponse(id, request, response)
+	if err := c.Network.AppendEntries(id, address, request, response); err != nil {
+		return err
 	}
-	return err
+	c.recordResponse(id, request, response)
+	return nil
 }
 
+// AppendEntriesPipeline implements raft.Transport. The pipeline records its requests and responses.
 func (c *commitNotifier) AppendEntriesPipeline(
 	id raft.ServerID, address raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
@@ -95,6 +100,7 @@ func (c *commitNotifier) AppendEntriesPipeline(
 	if err != nil {
 		return nil, err
 	}
+
 	p := &pipeline{
 		AppendPipeline: inner, notifier: c, id: id, address: address,
 		responses: make(chan raft.AppendFuture, responseBuffer), closed: make(chan struct{}),
@@ -108,6 +114,7 @@ func (c *commitNotifier) Close() error {
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()
+
 	err := c.Network.Close()
 	c.sends.Wait()
 	return err
@@ -120,35 +127,45 @@ var errAbdicated = errors.New("this replica has given up its leadership")
 func (c *commitNotifier) recordRequest(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 ) error {
-	// Raft looks at the request afterwards to see how many entries were sent, and continues with the
-	// rest. It has read all MaxAppendEntries (64) from the log by then, at worst about 64 MiB.
-	bytes := 0
-	for i, entry := range request.Entries {
-		if bytes += raftlog.EntryBytes(entry); bytes > raftlog.MaxAppendBytes && i > 0 {
-			request.Entries = request.Entries[:i]
-			break
-		}
-	}
+	limitEntries(request)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if request.Term <= c.abdicated {
+	switch {
+	case request.Term <= c.abdicated:
 		return errAbdicated
-	}
-	if request.Term > c.header.Term {
+	case request.Term < c.header.Term:
+		// A late request of an earlier term says nothing about the followers in this term.
+		return nil
+	case request.Term > c.header.Term:
+		// This replica leads in a new term, and knows nothing about its followers yet.
 		c.header = raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Term: request.Term}
 		c.followers = map[raft.ServerID]*followerProgress{}
 	}
-	if request.Term != c.header.Term {
-		return nil
+
+	follower := c.followers[id]
+	if follower == nil {
+		follower = &followerProgress{lastAck: time.Now()}
+		c.followers[id] = follower
 	}
-	f := c.followers[id]
-	if f == nil {
-		f = &followerProgress{lastAck: time.Now()}
-		c.followers[id] = f
-	}
-	f.address = address
-	f.sentCommit = max(f.sentCommit, request.LeaderCommitIndex)
+	follower.address = address
+	follower.sentCommit = max(follower.sentCommit, request.LeaderCommitIndex)
 	return nil
+}
+
+// limitEntries shortens a request to raftlog.MaxAppendBytes, but keeps at least one entry.
+//
+// Raft looks at the request afterwards to see how many entries were sent, and continues with the
+// rest. It has read all MaxAppendEntries (64) from the log by then, at worst about 64 MiB.
+func limitEntries(request *raft.AppendEntriesRequest) {
+	bytes := 0
+	for i, entry := range request.Entries {
+		bytes += raftlog.EntryBytes(entry)
+		if bytes > raftlog.MaxAppendBytes && i > 0 {
+			request.Entries = request.Entries[:i]
+			return
+		}
+	}
 }
 
 // abdicate stops all heartbeats and entries of a term, so that the followers elect another leader.
@@ -173,16 +190,19 @@ func (c *commitNotifier) recordResponse(
 	if n := len(request.Entries); n > 0 {
 		match = request.Entries[n-1].Index
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f := c.followers[id]
-	if f == nil || request.Term != c.header.Term {
-		return
+	follower := c.followers[id]
+	if follower == nil || request.Term != c.header.Term {
+		return // the response belongs to an earlier term
 	}
-	f.lastAck = time.Now()
-	if match > f.match {
-		f.match = match
-		c.notify(id, f)
+
+	// A heartbeat and a delayed response show less than is known already.
+	follower.lastAck = time.Now()
+	if match > follower.match {
+		follower.match = match
+		c.notify(id, follower)
 	}
 }
 
@@ -190,8 +210,8 @@ func (c *commitNotifier) recordResponse(
 func (c *commitNotifier) progressOf(id raft.ServerID) (progress followerProgress, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f := c.followers[id]; f != nil {
-		return *f, c.header.Term
+	if follower := c.followers[id]; follower != nil {
+		return *follower, c.header.Term
 	}
 	return progress, 0
 }
@@ -206,6 +226,7 @@ func (c *commitNotifier) timeoutNow(id raft.ServerID, address raft.ServerAddress
 		result <- raft.ErrTransportShutdown
 		return result
 	}
+
 	request := &raft.TimeoutNowRequest{RPCHeader: c.header.RPCHeader}
 	c.sends.Go(func() {
 		result <- c.TimeoutNow(id, address, request, &raft.TimeoutNowResponse{})
@@ -213,35 +234,57 @@ func (c *commitNotifier) timeoutNow(id raft.ServerID, address raft.ServerAddress
 	return result
 }
 
-// notify sends a follower the newest commit index, unless it needs none, and goes on as long as
-// there is a newer one. It is called with the lock held.
-func (c *commitNotifier) notify(id raft.ServerID, f *followerProgress) {
+// notify starts sending commit indexes to a follower, unless it needs none, or the sending runs
+// already. It is called with the lock held.
+func (c *commitNotifier) notify(id raft.ServerID, follower *followerProgress) {
 	term := c.header.Term
-	if f.notifying || !c.needsNotify(term, f) {
+	if follower.notifying || !c.needsNotify(term, follower) {
 		return
 	}
-	f.notifying = true
-	c.sends.Go(func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for c.needsNotify(term, f) {
-			address, message := f.address, commitMessage(c.header, c.commit)
-			f.sentCommit = c.commit.Index
-			c.mu.Unlock()
-			_ = c.Network.AppendEntries(id, address, &message, &raft.AppendEntriesResponse{})
-			c.mu.Lock()
-		}
-		f.notifying = false
-	})
+	follower.notifying = true
+	c.sends.Go(func() { c.sendCommits(id, follower, term) })
 }
 
-// needsNotify reports whether a follower in a term has to be sent the newest commit index. It is
-// false if there are later entries: Raft sends the index with them, or their own commit follows
-// soon.
-func (c *commitNotifier) needsNotify(term uint64, f *followerProgress) bool {
-	return !c.closed && term == c.header.Term && c.commit.Term == term && term > c.abdicated &&
-		f.sentCommit < c.commit.Index && c.commit.Index <= f.match &&
-		c.raft.is(raft.Leader) && c.raft.Load().LastIndex() == c.commit.Index
+// sendCommits sends a follower the newest commit index, until it needs no newer index. It holds the
+// lock except while a message is in flight.
+func (c *commitNotifier) sendCommits(id raft.ServerID, follower *followerProgress, term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for c.needsNotify(term, follower) {
+		address := follower.address
+		message := commitMessage(c.header, c.commit)
+		follower.sentCommit = c.commit.Index
+
+		c.mu.Unlock()
+		_ = c.Network.AppendEntries(id, address, &message, &raft.AppendEntriesResponse{})
+		c.mu.Lock()
+	}
+	follower.notifying = false
+}
+
+// needsNotify reports whether a follower in a term has to be sent the newest commit index.
+func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bool {
+	switch {
+	case c.closed, term != c.header.Term, term <= c.abdicated:
+		// This replica sends nothing more in that term.
+		return false
+	case c.commit.Term != term:
+		// Only a leader's own entries are announced. A later leader may have sent this entry.
+		return false
+	case follower.sentCommit >= c.commit.Index:
+		// The index is on its way already.
+		return false
+	case follower.match < c.commit.Index:
+		// The follower lacks the entry. recordResponse notifies it once it has the entry.
+		return false
+	case !c.raft.is(raft.Leader):
+		return false
+	default:
+		// If there are later entries, Raft sends the index with them, or their own commit follows
+		// soon.
+		return c.raft.Load().LastIndex() == c.commit.Index
+	}
 }
 
 // commitMessage returns the leader's message that an entry is committed.

@@ -14,8 +14,8 @@ import (
 // that is applied here. A majority had stored that entry, so a replica has lost a part of its log,
 // as after an old copy of its disk was put back.
 //
-// Raft doesn't notice this. It deletes applied entries, and takes new ones with the same indexes
-// for applied ones. There is no report yet: AppendEntries should refuse to replace committed
+// Raft doesn't notice this. It deletes applied entries, and treats new entries with the same
+// indexes as applied. There is no report yet: AppendEntries should refuse to replace committed
 // entries.
 var ErrCommittedLost = errors.New("the cluster has lost acknowledged writes")
 
@@ -29,8 +29,8 @@ type Ledger struct {
 	// Failed receives the error of a received snapshot that is stored, but wasn't restored. The
 	// replica has to stop, and to restore it at the next start: no more requests are answered.
 	Failed func(error)
-	// MayVote reports whether this replica may give its vote to another one, or ask for that one's.
-	// Nil means always.
+	// MayVote reports whether this replica may give its vote to another replica, or ask for that
+	// replica's vote. Nil means always.
 	MayVote func(with raft.ServerID) bool
 }
 
@@ -45,76 +45,105 @@ func (f *requestFilter) applied() uint64 {
 }
 
 // checkAppend returns an error if a request replaces an applied entry. It compares the term and the
-// contents of each one, because a term may be used twice: a majority of old copies may elect a
+// contents of each entry, because a term may be used twice: a majority of old copies may elect a
 // leader of a term that another replica knows already. Requests with applied entries are rare.
-func (f *requestFilter) checkAppend(a *raft.AppendEntriesRequest) error {
+func (f *requestFilter) checkAppend(request *raft.AppendEntriesRequest) error {
+	// Like checkCommitted, this check pauses until resetLastEntry has succeeded.
 	if f.installed != nil {
 		return nil
 	}
 
 	applied := f.applied()
-	for _, entry := range a.Entries {
+	for _, entry := range request.Entries {
 		if entry.Index > applied {
 			break
 		}
-		if err := f.checkCommitted(entry.Index, entry.Term, a.RPCHeader, a.Term); err != nil {
+		err := f.checkCommitted(entry.Index, entry.Term, request.RPCHeader, request.Term)
+		if err != nil {
 			return err
 		}
-		var own raft.Log
-		switch err := f.logs.GetLog(entry.Index, &own); {
-		case errors.Is(err, raft.ErrLogNotFound): // truncated, or still to come
-		case err != nil:
+		if err := f.checkContents(entry, request); err != nil {
 			return err
-		case own.Type == raft.LogNoop && own.AppendedAt.IsZero(): // by resetLastEntry
-		case own.Term == entry.Term &&
-			(own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data)):
-			return f.reportLost(a.Term, "entry %d of term %d isn't the one of %s",
-				entry.Index, entry.Term, a.ID)
 		}
 	}
 	return nil
 }
 
-// checkCommitted returns an error if an entry of a leader differs from the one that is applied
-// here. Entries before the newest snapshot may be gone. Their term is unknown then, but isn't newer
-// than the snapshot's.
+// checkContents returns an error if this replica's log has an entry with the index and term of an
+// entry of a request, but with other contents.
+func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntriesRequest) error {
+	var own raft.Log
+	err := f.logs.GetLog(entry.Index, &own)
+	switch {
+	case errors.Is(err, raft.ErrLogNotFound):
+		// The entry was truncated, or is still to come.
+		return nil
+	case err != nil:
+		return err
+	case own.Type == raft.LogNoop && own.AppendedAt.IsZero():
+		// resetLastEntry has stored this entry, without the real contents.
+		return nil
+	case own.Term != entry.Term:
+		// checkCommitted has judged the terms.
+		return nil
+	case own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data):
+		return f.reportLost(request.Term, "entry %d of term %d isn't the one of %s",
+			entry.Index, entry.Term, request.ID)
+	default:
+		return nil
+	}
+}
+
+// checkCommitted returns an error if a leader's entry has another term than the entry that is
+// applied here at its index.
 func (f *requestFilter) checkCommitted(
-	index, term uint64, leader raft.RPCHeader, leads uint64,
+	index, term uint64, leader raft.RPCHeader, leaderTerm uint64,
 ) error {
 	if index > f.applied() || f.installed != nil {
 		return nil
 	}
-	ours, err := f.snapshot()
+	snapshot, err := f.snapshot()
 	if err != nil {
 		return err
 	}
+
 	var own raft.Log
+	var ownTerm uint64
 	switch err := f.logs.GetLog(index, &own); {
 	case err == nil:
+		ownTerm = own.Term
 	case !errors.Is(err, raft.ErrLogNotFound):
 		return err
-	case index > ours.Index:
-		return nil // covered by a stream, and still to come
-	case index == ours.Index:
-		own.Term = ours.Term
+	case index > snapshot.Index:
+		// A stream has covered more than its snapshot's index. The entry is still to come.
+		return nil
+	case index == snapshot.Index:
+		ownTerm = snapshot.Term
 	default:
-		own.Term = min(term, ours.Term)
+		// The entry is gone. Its term is unknown, but isn't newer than the snapshot's.
+		ownTerm = min(term, snapshot.Term)
 	}
-	if own.Term == term {
+
+	if ownTerm == term {
 		return nil
 	}
-	return f.reportLost(leads, "entry %d was written in term %d, and %s has another one of "+
-		"term %d", index, own.Term, leader.ID, term)
+	return f.reportLost(leaderTerm, "entry %d was written in term %d, and %s has another one of "+
+		"term %d", index, ownTerm, leader.ID, term)
 }
 
-// reportLost reports and returns an ErrCommittedLost, unless the leader is a former one. That one
-// may have other entries, and Raft refuses them.
-func (f *requestFilter) reportLost(leads uint64, reason string, args ...any) error {
+// reportLost reports and returns an ErrCommittedLost, unless the request comes from a former
+// leader. A former leader may have other entries, and Raft refuses them.
+func (f *requestFilter) reportLost(leaderTerm uint64, reason string, args ...any) error {
 	// The term is read last, because this replica may have begun to lead meanwhile.
-	if current, err := f.logs.GetUint64(raftlog.CurrentTermKey); err != nil || leads < current {
+	currentTerm, err := f.logs.GetUint64(raftlog.CurrentTermKey)
+	if err != nil {
 		return err
 	}
-	err := fmt.Errorf("%w: "+reason, append([]any{ErrCommittedLost}, args...)...)
+	if leaderTerm < currentTerm {
+		return nil
+	}
+
+	err = fmt.Errorf("%w: "+reason, append([]any{ErrCommittedLost}, args...)...)
 	f.ledger.Lost(err)
 	return err
 }
@@ -122,8 +151,8 @@ func (f *requestFilter) reportLost(leads uint64, reason string, args ...any) err
 // InstallSnapshot implements raft.Transport. It sends no snapshot in a term that has ended.
 //
 // The stream is built from the current state, so it may cover entries of the next leader by then.
-// The follower would take those for applied, store this replica's delayed entries in their place,
-// and report a loss when the next leader replaces them.
+// The follower would treat these entries as applied, store this replica's delayed entries in their
+// place, and report a loss when the next leader replaces them.
 func (f *requestFilter) InstallSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader,

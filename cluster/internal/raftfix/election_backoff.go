@@ -28,7 +28,7 @@ type electionBackoff struct {
 	usual    time.Duration // the timeout while there is a leader
 
 	mu      sync.Mutex
-	term    uint64        // the newest one in which this replica has requested votes
+	term    uint64        // the newest term in which this replica has requested votes
 	growth  time.Duration // the timeout after the elections since the last leader
 	slowest time.Duration // the longest time that a voter took to answer since then
 }
@@ -46,15 +46,25 @@ const (
 func (b *electionBackoff) start(r *raft.Raft) {
 	b.usual = r.ReloadableConfig().ElectionTimeout
 	b.growth = b.usual
+
+	// The backoff ends as soon as there is a leader. The observer has no channel: its filter does
+	// the work, and lets nothing pass.
 	r.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
-		if l, is := o.Data.(raft.LeaderObservation); is && l.LeaderID != "" {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			b.growth, b.slowest = b.usual, 0
-			b.setTimeout(b.usual)
+		if leader, ok := o.Data.(raft.LeaderObservation); ok && leader.LeaderID != "" {
+			b.reset()
 		}
 		return false
 	}))
+}
+
+// reset returns to the usual timeout.
+func (b *electionBackoff) reset() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.growth = b.usual
+	b.slowest = 0
+	b.setTimeout(b.usual)
 }
 
 // RequestVote implements raft.Transport. It repeats a request without an answer while this replica
@@ -64,25 +74,41 @@ func (b *electionBackoff) RequestVote(
 	id raft.ServerID, address raft.ServerAddress, request *raft.RequestVoteRequest,
 	response *raft.RequestVoteResponse,
 ) error {
-	b.mu.Lock()
-	if request.Term > b.term {
-		b.term = request.Term
-		b.growth = min(2*b.growth, maxBlindGrowth*b.usual)
-		b.lengthen()
-	}
-	b.mu.Unlock()
+	b.noteElection(request.Term)
+
 	return b.measure(id, func() error {
 		for {
 			began := time.Now()
 			err := b.Network.RequestVote(id, address, request, response)
-			if err == nil || time.Since(began) < b.usual || !b.raft.is(raft.Candidate) ||
-				b.raft.Load().CurrentTerm() != request.Term {
+			if err == nil {
+				return nil
+			}
+
+			// A quick failure isn't caused by a slow disk.
+			if time.Since(began) < b.usual || !b.isCandidateIn(request.Term) {
 				return err
 			}
 		}
 	})
 }
 
+// noteElection doubles the timeout at the first request for a vote in a term.
+func (b *electionBackoff) noteElection(term uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if term > b.term {
+		b.term = term
+		b.growth = min(2*b.growth, maxBlindGrowth*b.usual)
+		b.lengthen()
+	}
+}
+
+func (b *electionBackoff) isCandidateIn(term uint64) bool {
+	return b.raft.is(raft.Candidate) && b.raft.Load().CurrentTerm() == term
+}
+
+// RequestPreVote implements raft.WithPreVote.
 func (b *electionBackoff) RequestPreVote(
 	id raft.ServerID, address raft.ServerAddress, request *raft.RequestPreVoteRequest,
 	response *raft.RequestPreVoteResponse,
@@ -97,9 +123,12 @@ func (b *electionBackoff) measure(voter raft.ServerID, send func() error) error 
 	if !b.ledger.mayVote(voter) {
 		return errMayNotVote
 	}
+
 	began := time.Now()
 	err := send()
 	took := time.Since(began)
+
+	// An answer that arrives after the election has ended mustn't lengthen the timeout again.
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err == nil && took > b.slowest && b.raft.is(raft.Candidate) {
@@ -111,11 +140,12 @@ func (b *electionBackoff) measure(voter raft.ServerID, send func() error) error 
 
 // lengthen sets the timeout of the next election. It is called with the lock held.
 func (b *electionBackoff) lengthen() {
-	vote := max(b.slowest, syncsPerVote*b.syncTime()) // this replica stores its own vote too
-	b.setTimeout(max(b.growth, min(2*vote, maxElectionTimeout)))
+	// This replica stores its own vote too, so its disk may be the slowest.
+	voteTime := max(b.slowest, syncsPerVote*b.syncTime())
+	b.setTimeout(max(b.growth, min(2*voteTime, maxElectionTimeout)))
 }
 
 func (b *electionBackoff) setTimeout(timeout time.Duration) {
-	// It is never shorter than the usual one, so Raft accepts it.
+	// The timeout is never shorter than the usual timeout, so Raft accepts it.
 	_ = b.raft.reload(func(c *raft.ReloadableConfig) { c.ElectionTimeout = timeout })
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // LeaderTransfer transfers this replica's leadership to another voter (Raft's thesis, 3.10): it
-// accepts no new entries, waits until the other voter has all existing ones, and makes that voter
-// start an election at once.
+// accepts no new entries, waits until the other voter has all existing entries, and makes that
+// voter start an election at once.
 //
 // Raft's own transfer isn't used. It leaves a message behind for a voter that accepts no entries,
 // the next attempt waits until that message is read, and Raft refuses all entries during that wait:
@@ -32,6 +32,7 @@ const transferPoll = 2 * time.Millisecond
 // Apply passes an entry to Raft, unless leadership is being transferred. The caller has to wait for
 // the future.
 func (l *LeaderTransfer) Apply(entry []byte) raft.ApplyFuture {
+	// The entry is counted first. So either a transfer waits for it, or it sees the transfer.
 	l.pending.Add(1)
 	future := &pendingEntry{transfer: l}
 	if !l.running.Load() {
@@ -40,13 +41,14 @@ func (l *LeaderTransfer) Apply(entry []byte) raft.ApplyFuture {
 	return future
 }
 
-// pendingEntry is the raft.ApplyFuture of an entry, or of one refused during a leadership transfer.
+// pendingEntry is the raft.ApplyFuture of an entry.
 type pendingEntry struct {
-	raft.ApplyFuture
-	transfer *LeaderTransfer
-	done     atomic.Bool
+	raft.ApplyFuture // nil if the entry was refused during a leadership transfer
+	transfer         *LeaderTransfer
+	done             atomic.Bool
 }
 
+// Error waits for the entry's outcome. The first call ends the entry's time as a pending entry.
 func (e *pendingEntry) Error() error {
 	err := raft.ErrLeadershipTransferInProgress
 	if e.ApplyFuture != nil {
@@ -72,18 +74,31 @@ func (l *LeaderTransfer) To(target, address string) error {
 	if l.raft.State() != raft.Leader {
 		return raft.ErrNotLeader
 	}
-	id, term := raft.ServerID(target), l.raft.CurrentTerm()
+
+	// The entries that are pending should be answered first. If this replica's disk hangs, they
+	// aren't, and it is enough that the target has all entries that are stored here.
+	id := raft.ServerID(target)
+	term := l.raft.CurrentTerm()
 	hasStored := func() bool {
-		f, in := l.notifier.progressOf(id)
-		return in == term && f.match >= l.raft.LastIndex()
+		progress, progressTerm := l.notifier.progressOf(id)
+		return progressTerm == term && progress.match >= l.raft.LastIndex()
 	}
-	if !l.wait(0, func() bool { return l.pending.Load() == 0 && hasStored() }) && !hasStored() {
+	settled := l.wait(0, func() bool { return l.pending.Load() == 0 && hasStored() })
+	if !settled && !hasStored() {
 		return fmt.Errorf("%s hasn't stored the newest entries within %s", target, l.timeout)
 	}
+
 	if l.raft.State() != raft.Leader {
 		return nil
 	}
-	result := l.notifier.timeoutNow(id, raft.ServerAddress(address))
+	return l.handOver(id, raft.ServerAddress(address))
+}
+
+// handOver makes a voter start an election, and waits until this replica doesn't lead any more.
+func (l *LeaderTransfer) handOver(target raft.ServerID, address raft.ServerAddress) error {
+	result := l.notifier.timeoutNow(target, address)
+
+	// A refusal ends the waiting early.
 	var refused error
 	elected := l.wait(syncsBeforeVote, func() bool {
 		select {
@@ -92,6 +107,7 @@ func (l *LeaderTransfer) To(target, address string) error {
 		}
 		return refused != nil
 	})
+
 	switch {
 	case refused != nil:
 		return fmt.Errorf("%s couldn't be told to start an election: %w", target, refused)
@@ -101,18 +117,21 @@ func (l *LeaderTransfer) To(target, address string) error {
 	return nil
 }
 
-// syncsBeforeVote is how many times Raft may store entries before it reads the next request: the
-// running time, and once more for entries that wait already.
+// syncsBeforeVote is how many times Raft may store entries before it reads the next request: once
+// for the write that is running, and once more for entries that wait already.
 const syncsBeforeVote = 2
 
 // wait waits until a condition holds or this replica doesn't lead any more, and reports whether
 // that happened within an election timeout and the time of some syncs.
 func (l *LeaderTransfer) wait(syncs int, condition func() bool) bool {
 	began := time.Now()
-	for poll := time.Tick(transferPoll); l.raft.State() == raft.Leader && !condition(); <-poll {
+	poll := time.Tick(transferPoll)
+	for l.raft.State() == raft.Leader && !condition() {
+		// The limit is computed anew, because the disk may become slower meanwhile.
 		if time.Since(began) > l.timeout+time.Duration(syncs)*l.syncTime() {
 			return false
 		}
+		<-poll
 	}
 	return true
 }

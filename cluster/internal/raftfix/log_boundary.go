@@ -10,57 +10,79 @@ import (
 // unexpected entries, such as a former leader that was cut off. The first two keep such a follower
 // out, while the leader sends it the whole state again and again.
 //
-//  1. Raft compares entries only with its log. Those up to the snapshot's own index may have been
+//  1. Raft compares entries only with its log. Entries up to the snapshot's own index may have been
 //     removed from the log: https://github.com/hashicorp/raft/issues/205.
 //  2. Raft still remembers the last entry of a log that an installed snapshot has emptied, and
 //     compares new entries with it: https://github.com/hashicorp/raft/issues/697.
 //  3. Raft takes everything up to the leader's commit index for committed, as far as its own log
 //     goes. Raft's paper (figure 2) allows that only up to the last entry that was compared: later
-//     ones may have been replaced by another leader. There is no report yet: appendEntries should
-//     limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
+//     entries may have been replaced by another leader. There is no report yet: appendEntries
+//     should limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
 //  4. Raft compares a request that begins at entry 1 with nothing, and stores it in a log that a
 //     snapshot has emptied. The entries after the snapshot then leave a gap. There is no report
 //     yet: appendEntries should skip the entries that its snapshot covers.
 
 // adjustAppend returns an AppendEntries request that Raft handles correctly. It leaves out the
-// entries that this replica's snapshot covers, if the leader has committed them too. A leader that
-// has lost writes may have other entries there, and must get no majority for them.
-func (f *requestFilter) adjustAppend(a *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	adjusted := *a
-	adjusted.LeaderCommitIndex = min(a.LeaderCommitIndex, a.PrevLogEntry+uint64(len(a.Entries)))
-	ours, err := f.snapshot()
-	if err != nil || a.PrevLogEntry > ours.Index ||
-		a.PrevLogEntry < ours.Index && a.LeaderCommitIndex < ours.Index {
+// entries that this replica's snapshot covers, if the leader has committed them too.
+func (f *requestFilter) adjustAppend(
+	request *raft.AppendEntriesRequest,
+) *raft.AppendEntriesRequest {
+	// Only the entries that this request compares may be committed: see mistake 3.
+	adjusted := *request
+	entries := uint64(len(request.Entries))
+	adjusted.LeaderCommitIndex = min(request.LeaderCommitIndex, request.PrevLogEntry+entries)
+
+	// After the snapshot, Raft compares with its log correctly.
+	snapshot, err := f.snapshot()
+	if err != nil || request.PrevLogEntry > snapshot.Index {
 		return &adjusted
 	}
-	covered, term := min(ours.Index-a.PrevLogEntry, uint64(len(a.Entries))), a.PrevLogTerm
-	if covered > 0 {
-		term = a.Entries[covered-1].Term
+
+	// A leader that has lost writes may have other entries where the snapshot is, and must get no
+	// majority for them. So entries are skipped only if it has committed as much.
+	if request.PrevLogEntry < snapshot.Index && request.LeaderCommitIndex < snapshot.Index {
+		return &adjusted
 	}
-	if term == ours.Term || term < ours.Term && a.PrevLogEntry+covered < ours.Index {
+
+	// The last entry that both the request and the snapshot have is compared in Raft's place.
+	covered := min(snapshot.Index-request.PrevLogEntry, entries)
+	lastIndex := request.PrevLogEntry + covered
+	lastTerm := request.PrevLogTerm
+	if covered > 0 {
+		lastTerm = request.Entries[covered-1].Term
+	}
+	if fitsSnapshot(lastIndex, lastTerm, &snapshot) {
 		adjusted.PrevLogEntry, adjusted.PrevLogTerm = 0, 0 // Raft compares these with nothing
-		adjusted.Entries = a.Entries[covered:]
+		adjusted.Entries = request.Entries[covered:]
 	}
 	return &adjusted
 }
 
+// fitsSnapshot reports whether an entry up to a snapshot's index may be part of that snapshot. The
+// last entry must have the snapshot's term. An earlier entry may have an earlier term too.
+func fitsSnapshot(index, term uint64, snapshot *raft.SnapshotMeta) bool {
+	return term == snapshot.Term || (term < snapshot.Term && index < snapshot.Index)
+}
+
 // checkGap returns an error if Raft would store entries from before this replica's snapshot without
-// a comparison. Such a request is a late one: a leader that knows of the snapshot sends later entries.
+// a comparison: see mistake 4. Such a request is late, because a leader that knows of the snapshot
+// sends later entries.
 func (f *requestFilter) checkGap(adjusted *raft.AppendEntriesRequest) error {
 	if adjusted.PrevLogEntry > 0 || len(adjusted.Entries) == 0 {
 		return nil
 	}
-	ours, err := f.snapshot()
+
+	snapshot, err := f.snapshot()
 	if err != nil {
 		return err
 	}
-	if first := adjusted.Entries[0].Index; first <= ours.Index {
-		return fmt.Errorf("entry %d comes after the snapshot at %d", first, ours.Index)
+	if first := adjusted.Entries[0].Index; first <= snapshot.Index {
+		return fmt.Errorf("entry %d comes after the snapshot at %d", first, snapshot.Index)
 	}
 	return nil
 }
 
-// snapshot returns this replica's newest snapshot, or a zero one.
+// snapshot returns this replica's newest snapshot, or the zero value if there is none.
 func (f *requestFilter) snapshot() (raft.SnapshotMeta, error) {
 	all, err := f.snapshots.List()
 	if len(all) == 0 {
@@ -69,11 +91,10 @@ func (f *requestFilter) snapshot() (raft.SnapshotMeta, error) {
 	return *all[0], err
 }
 
-// resetLastEntry makes Raft take the last entry of the installed snapshot (installed, nil for none)
-// for the last one of its log, instead of an entry that the log had before. It sends Raft the
-// snapshot's entry. Because of SetPhantomEntry, Raft finds a different one at that index and
-// replaces it. The entry is never sent to another replica: a follower that lacks it also lacks
-// earlier ones.
+// resetLastEntry makes Raft take the last entry of the snapshot f.installed for the last entry of
+// its log, instead of an entry that the log had before: see mistake 2. It sends Raft the snapshot's
+// entry. Because of SetPhantomEntry, Raft finds a different entry at that index and replaces it.
+// The entry is never sent to another replica: a follower that lacks it also lacks earlier entries.
 //
 // Raft accepts this only from the leader of its term, which may have changed by the time the
 // snapshot is installed: so it is tried for each leader that sends entries, until it succeeds.
@@ -81,6 +102,7 @@ func (f *requestFilter) resetLastEntry(leader raft.RPCHeader, term uint64) {
 	if f.installed == nil {
 		return
 	}
+
 	f.logs.SetPhantomEntry(f.installed.LastLogIndex)
 	defer f.logs.SetPhantomEntry(0)
 	answer, _ := f.callRaft(raft.RPC{Command: &raft.AppendEntriesRequest{
@@ -89,7 +111,7 @@ func (f *requestFilter) resetLastEntry(leader raft.RPCHeader, term uint64) {
 			{Index: f.installed.LastLogIndex, Term: f.installed.LastLogTerm, Type: raft.LogNoop},
 		},
 	}})
-	if got, is := answer.Response.(*raft.AppendEntriesResponse); is && got.Success {
+	if response, ok := answer.Response.(*raft.AppendEntriesResponse); ok && response.Success {
 		f.installed = nil
 	}
 }

@@ -23,37 +23,46 @@ type requestFilter struct {
 	raft      *raftRef
 	logs      Log
 	ledger    Ledger
-	snapshots *receivedSnapshots     // Raft's snapshot store
-	requests  chan raft.RPC          // for Raft
-	received  chan *snapshotReceiver // complete snapshots, for run
+	snapshots *receivedSnapshots // Raft's snapshot store
+
+	requests chan raft.RPC          // the requests that Raft gets
+	received chan *snapshotReceiver // the complete snapshots, which run installs
+
 	closed    chan struct{}
 	once      sync.Once      // closes closed
-	running   sync.WaitGroup // run
-	receiving sync.WaitGroup // snapshots that are being received
+	running   sync.WaitGroup // the goroutine of run
+	receiving sync.WaitGroup // the goroutines that receive snapshots
+
 	// installed is the snapshot that resetLastEntry still has to handle, or nil. Only run uses it.
 	installed *raft.InstallSnapshotRequest
 	// nextLeader is the newest leader whose heartbeat had to wait for Raft's main loop; may be nil.
 	nextLeader atomic.Pointer[waitingLeader]
 }
 
+// waitingLeader is the sender of a heartbeat that Raft may not have read yet.
 type waitingLeader struct {
 	term    uint64
 	id      raft.ServerID
 	address raft.ServerAddress
 }
 
+// Consumer implements raft.Transport. Raft gets only the requests that have passed the filter.
 func (f *requestFilter) Consumer() <-chan raft.RPC { return f.requests }
 
+// Close implements raft.WithClose. It returns when all goroutines of the filter have ended.
 func (f *requestFilter) Close() error {
 	f.once.Do(func() { close(f.closed) })
 	f.running.Wait()
+
 	f.snapshots.setReceiving(nil)
 	f.snapshots.canceling.Wait()
+
 	err := f.Network.Close() // ends the streams
 	f.receiving.Wait()
 	return err
 }
 
+// run handles requests and complete snapshots, one at a time, until Close.
 func (f *requestFilter) run() {
 	for {
 		select {
@@ -108,35 +117,62 @@ func (f *requestFilter) filterAppend(
 }
 
 // installSnapshot has Raft install a received snapshot, if it is still needed.
-func (f *requestFilter) installSnapshot(r *snapshotReceiver) {
-	if answer := f.redundantResponse(r.snapshot); answer != nil {
-		r.cancel(errUnneeded)
-		r.request.RespChan <- *answer
+func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
+	// Entries may have arrived while the snapshot was received.
+	snapshot := receiver.snapshot
+	if answer := f.redundantResponse(snapshot); answer != nil {
+		receiver.cancel(errUnneeded)
+		receiver.request.RespChan <- *answer
 		return
 	}
-	last, err := f.logs.LastIndex()
-	// If the log can't be read, Raft fails too.
-	reset := f.installed != nil || err == nil && last >= r.snapshot.LastLogIndex
-	f.snapshots.offered.Store(r)
-	install := *r.snapshot
-	install.Size = 0 // Raft has nothing left to read
-	answer, done := f.callRaft(raft.RPC{Command: &install, Reader: strings.NewReader("")})
-	f.snapshots.offered.Store(nil)
-	r.cancel(errUnneeded) // if Raft hasn't taken the sink
-	if done {
-		installed, is := answer.Response.(*raft.InstallSnapshotResponse)
-		if reset && is && answer.Error == nil && installed.Success {
-			f.installed = r.snapshot
-			f.resetLastEntry(r.snapshot.RPCHeader, r.snapshot.Term)
+
+	// The installation empties the log, so this is decided before.
+	needsReset := f.remembersLaterEntry(snapshot.LastLogIndex)
+
+	answer, answered := f.offerToRaft(receiver)
+	if answered {
+		response, ok := answer.Response.(*raft.InstallSnapshotResponse)
+		succeeded := ok && answer.Error == nil && response.Success
+		if succeeded && needsReset {
+			f.installed = snapshot
+			f.resetLastEntry(snapshot.RPCHeader, snapshot.Term)
 		}
-		r.request.RespChan <- answer
+		receiver.request.RespChan <- answer
 	}
-	if ours, _ := f.snapshot(); answer.Error != nil && ours.Index == install.LastLogIndex {
+
+	// If the snapshot is stored but wasn't restored, the entries after it would leave a gap in the
+	// log. So no more requests are handled.
+	newest, _ := f.snapshot()
+	if answer.Error != nil && newest.Index == snapshot.LastLogIndex {
 		if !errors.Is(answer.Error, raft.ErrRaftShutdown) {
 			f.ledger.Failed(fmt.Errorf("installing a snapshot: %w", answer.Error))
 		}
-		<-f.closed // the entries after the snapshot would leave a gap in the log
+		<-f.closed
 	}
+}
+
+// remembersLaterEntry reports whether the entry that Raft takes for its last entry may be at or
+// after an index. A snapshot up to that index then needs resetLastEntry.
+func (f *requestFilter) remembersLaterEntry(index uint64) bool {
+	// If the log can't be read, Raft fails too.
+	last, err := f.logs.LastIndex()
+	resetIsPending := f.installed != nil
+	return resetIsPending || (err == nil && last >= index)
+}
+
+// offerToRaft has Raft install a snapshot from the sink that is filled already. It returns the
+// results of callRaft.
+func (f *requestFilter) offerToRaft(receiver *snapshotReceiver) (raft.RPCResponse, bool) {
+	install := *receiver.snapshot
+	install.Size = 0 // Raft has nothing left to read
+
+	f.snapshots.offered.Store(receiver)
+	answer, answered := f.callRaft(raft.RPC{Command: &install, Reader: strings.NewReader("")})
+	f.snapshots.offered.Store(nil)
+
+	// This does nothing if Raft has taken the sink.
+	receiver.cancel(errUnneeded)
+	return answer, answered
 }
 
 // forward passes a request to Raft, and Raft's response back to the sender.
@@ -155,6 +191,7 @@ func (f *requestFilter) callRaft(request raft.RPC) (answer raft.RPCResponse, don
 	case <-f.closed:
 		return raft.RPCResponse{}, false
 	}
+
 	select {
 	case answer = <-answers:
 		return answer, true
@@ -163,10 +200,10 @@ func (f *requestFilter) callRaft(request raft.RPC) (answer raft.RPCResponse, don
 	}
 }
 
-// redundantResponse returns the response to a snapshot that isn't needed, and nil for one that is.
-// A success only means that this replica has the snapshot's contents durably, which is true. A
-// snapshot of an older term gets no success. An error, for example from SnapshotStore.Create, would
-// make the leader send the snapshot again for ever if the response to an earlier success was lost.
+// redundantResponse returns the response to a snapshot that isn't needed, and nil for a snapshot
+// that is. A success only means that this replica has the snapshot's contents durably, which is
+// true. An error, for example from SnapshotStore.Create, would make the leader send the snapshot
+// again for ever if the response to an earlier success was lost.
 func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest) *raft.RPCResponse {
 	err := f.checkCommitted(
 		snapshot.LastLogIndex, snapshot.LastLogTerm, snapshot.RPCHeader, snapshot.Term,
@@ -174,18 +211,22 @@ func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest)
 	if err != nil {
 		return &raft.RPCResponse{Error: err}
 	}
-	held, err := f.covered(snapshot)
+
+	covered, coveredErr := f.covered(snapshot)
 	term, termErr := f.logs.GetUint64(raftlog.CurrentTermKey)
-	switch err := errors.Join(err, termErr); {
-	case err != nil:
+	if err := errors.Join(coveredErr, termErr); err != nil {
 		err = fmt.Errorf("a snapshot at %d, of which it can't be told whether it is needed: %w",
 			snapshot.LastLogIndex, err)
 		return &raft.RPCResponse{Error: err}
-	case !held && snapshot.Term >= term:
+	}
+
+	// A former leader gets no success, and learns the newer term.
+	fromFormerLeader := snapshot.Term < term
+	if !covered && !fromFormerLeader {
 		return nil
 	}
 	return &raft.RPCResponse{Response: &raft.InstallSnapshotResponse{
-		Term: max(term, snapshot.Term), Success: snapshot.Term >= term,
+		Term: max(term, snapshot.Term), Success: !fromFormerLeader,
 	}}
 }
 
@@ -194,8 +235,8 @@ func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest)
 // index proves less: the log may end before it, if a stream covered more than its snapshot's index,
 // and may have later entries that aren't applied yet.
 func (f *requestFilter) covered(snapshot *raft.InstallSnapshotRequest) (bool, error) {
-	// The log first: a snapshot of our own may remove the entry from it meanwhile, and is the
-	// newest one by then.
+	// The log is read first. A snapshot of this replica may remove the entry from it meanwhile, but
+	// is the newest snapshot by then.
 	var entry raft.Log
 	err := f.logs.GetLog(snapshot.LastLogIndex, &entry)
 	if err == nil && entry.Term == snapshot.LastLogTerm {
@@ -204,29 +245,56 @@ func (f *requestFilter) covered(snapshot *raft.InstallSnapshotRequest) (bool, er
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		return false, err
 	}
-	ours, err := f.snapshot()
-	return err == nil && snapshot.LastLogIndex <= ours.Index, err
+
+	own, err := f.snapshot()
+	if err != nil {
+		return false, err
+	}
+	return snapshot.LastLogIndex <= own.Index, nil
 }
 
 // SetHeartbeatHandler implements raft.Transport. Heartbeats that may change Raft's term or state go
 // through its main loop: see raftlog.TermGuard.
 func (f *requestFilter) SetHeartbeatHandler(handle func(raft.RPC)) {
 	f.Network.SetHeartbeatHandler(func(heartbeat raft.RPC) {
-		request, is := heartbeat.Command.(*raft.AppendEntriesRequest)
-		r := f.raft.Load()
-		if !is || r == nil || !f.logs.RunInTerm(request.Term, func() bool {
-			if r.State() != raft.Follower || r.CurrentTerm() != request.Term {
-				return false
+		if request, ok := heartbeat.Command.(*raft.AppendEntriesRequest); ok {
+			if f.handleAsFollower(request.Term, heartbeat, handle) {
+				return
 			}
-			handle(heartbeat)
-			return true
-		}) {
-			if before := f.nextLeader.Load(); is && (before == nil || request.Term > before.term) {
-				f.nextLeader.Store(&waitingLeader{
-					request.Term, raft.ServerID(request.ID), f.DecodePeer(request.Addr),
-				})
-			}
-			f.forward(heartbeat)
+			f.noteNextLeader(request)
 		}
+		f.forward(heartbeat)
+	})
+}
+
+// handleAsFollower passes a heartbeat to handle, if Raft is a follower in the heartbeat's term
+// already. It reports whether it did.
+func (f *requestFilter) handleAsFollower(
+	term uint64, heartbeat raft.RPC, handle func(raft.RPC),
+) bool {
+	r := f.raft.Load()
+	if r == nil {
+		return false
+	}
+
+	return f.logs.RunInTerm(term, func() bool {
+		if r.State() != raft.Follower || r.CurrentTerm() != term {
+			return false
+		}
+		handle(heartbeat)
+		return true
+	})
+}
+
+// noteNextLeader records the sender of a heartbeat that waits for Raft's main loop, if its term is
+// the newest. Transport.Leader then knows the leader, even while the main loop waits for the disk.
+func (f *requestFilter) noteNextLeader(heartbeat *raft.AppendEntriesRequest) {
+	if known := f.nextLeader.Load(); known != nil && heartbeat.Term <= known.term {
+		return
+	}
+	f.nextLeader.Store(&waitingLeader{
+		term:    heartbeat.Term,
+		id:      raft.ServerID(heartbeat.ID),
+		address: f.DecodePeer(heartbeat.Addr),
 	})
 }

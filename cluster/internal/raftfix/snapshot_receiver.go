@@ -27,6 +27,7 @@ var (
 	errStalled    = fmt.Errorf("the snapshot's sender has been silent for %s", SnapshotStall)
 )
 
+// snapshotReceiver writes the stream of one snapshot to its sink.
 type snapshotReceiver struct {
 	request    raft.RPC // the sender waits for its response
 	snapshot   *raft.InstallSnapshotRequest
@@ -35,64 +36,91 @@ type snapshotReceiver struct {
 	mu   sync.Mutex
 	sink raft.SnapshotSink
 	size int64 // bytes received so far
-	err  error // why the sink accepts no more data
+	err  error // the reason why the sink accepts no more data
 }
 
-// receiveSnapshot starts receiving a snapshot, unless it isn't needed. It cancels the one before:
-// that one's sender has sent this one instead, or doesn't lead any more.
-func (f *requestFilter) receiveSnapshot(request raft.RPC, s *raft.InstallSnapshotRequest) {
-	answer := f.redundantResponse(s)
-	if answer == nil {
-		err := errors.New("its members can't be read")
-		var sink raft.SnapshotSink
-		if members, ok := DecodeConfiguration(s.Configuration); ok {
-			sink, err = f.snapshots.SnapshotStore.Create(
-				s.SnapshotVersion, s.LastLogIndex, s.LastLogTerm, members, s.ConfigurationIndex, f)
-		}
-		if err == nil {
-			r := &snapshotReceiver{request: request, snapshot: s, sink: sink}
-			r.stallTimer = time.AfterFunc(SnapshotStall, func() { r.cancel(errStalled) })
-			f.snapshots.setReceiving(r)
-			f.receiving.Go(func() { f.receive(r) })
-			return
-		}
-		answer = &raft.RPCResponse{Error: fmt.Errorf("creating a snapshot to receive: %w", err)}
+// receiveSnapshot starts receiving a snapshot, unless it isn't needed. It cancels the previous
+// snapshot, whose sender has sent this snapshot instead, or doesn't lead any more.
+func (f *requestFilter) receiveSnapshot(request raft.RPC, snapshot *raft.InstallSnapshotRequest) {
+	if answer := f.redundantResponse(snapshot); answer != nil {
+		f.answerAfterStream(request, *answer)
+		return
 	}
+	sink, err := f.createSink(snapshot)
+	if err != nil {
+		err = fmt.Errorf("creating a snapshot to receive: %w", err)
+		f.answerAfterStream(request, raft.RPCResponse{Error: err})
+		return
+	}
+
+	receiver := &snapshotReceiver{request: request, snapshot: snapshot, sink: sink}
+	receiver.stallTimer = time.AfterFunc(SnapshotStall, func() { receiver.cancel(errStalled) })
+	f.snapshots.setReceiving(receiver)
+	f.receiving.Go(func() { f.receive(receiver) })
+}
+
+// createSink creates the sink that Raft would create for a snapshot.
+func (f *requestFilter) createSink(s *raft.InstallSnapshotRequest) (raft.SnapshotSink, error) {
+	members, ok := DecodeConfiguration(s.Configuration)
+	if !ok {
+		return nil, errors.New("its members can't be read")
+	}
+	return f.snapshots.SnapshotStore.Create(
+		s.SnapshotVersion, s.LastLogIndex, s.LastLogTerm, members, s.ConfigurationIndex, f)
+}
+
+// answerAfterStream discards the stream of a snapshot in the background, and then answers. The
+// connection's next request follows the stream, so even an unneeded stream is read to its end.
+func (f *requestFilter) answerAfterStream(request raft.RPC, answer raft.RPCResponse) {
 	f.receiving.Go(func() {
 		answer.Error = errors.Join(answer.Error, drain(request.Reader))
-		request.RespChan <- *answer
+		request.RespChan <- answer
 	})
 }
 
-// receive reads a snapshot to its end, and makes it durable, so that Raft doesn't have to wait for
-// that. The connection's next request comes after it, so an unneeded snapshot is read to its end
-// too, and gets its response only then.
-func (f *requestFilter) receive(r *snapshotReceiver) {
-	_, err := io.Copy(r, r.request.Reader)
-	r.stallTimer.Stop()
-	if err == nil && r.size != r.snapshot.Size {
-		err = fmt.Errorf("%d of %d bytes came", r.size, r.snapshot.Size)
+// receive reads a snapshot to its end, and passes it to run. If the snapshot fails or is canceled,
+// receive discards the rest of the stream, and answers with the reason.
+func (f *requestFilter) receive(receiver *snapshotReceiver) {
+	if err := receiver.copyStream(); err != nil {
+		receiver.cancel(err)
 	}
-	if file, is := r.sink.(interface{ Sync() error }); err == nil && is {
-		err = file.Sync()
-	}
+
+	// Another goroutine may have canceled the snapshot too.
+	receiver.mu.Lock()
+	err := receiver.err
+	receiver.mu.Unlock()
 	if err != nil {
-		r.cancel(err)
-	}
-	r.mu.Lock()
-	err = r.err
-	r.mu.Unlock()
-	if err != nil {
-		err = fmt.Errorf("receiving a snapshot: %w", errors.Join(err, drain(r.request.Reader)))
-		r.request.RespChan <- raft.RPCResponse{Error: err}
+		err = errors.Join(err, drain(receiver.request.Reader))
+		err = fmt.Errorf("receiving a snapshot: %w", err)
+		receiver.request.RespChan <- raft.RPCResponse{Error: err}
 		return
 	}
+
 	select {
-	case f.received <- r:
+	case f.received <- receiver:
 	case <-f.closed:
 	}
 }
 
+// copyStream writes the whole stream to the sink. It also makes it durable, so that Raft's main
+// loop doesn't have to wait for that.
+func (r *snapshotReceiver) copyStream() error {
+	_, err := io.Copy(r, r.request.Reader)
+	r.stallTimer.Stop()
+	if err != nil {
+		return err
+	}
+	if r.size != r.snapshot.Size {
+		return fmt.Errorf("%d of %d bytes came", r.size, r.snapshot.Size)
+	}
+
+	if file, ok := r.sink.(interface{ Sync() error }); ok {
+		return file.Sync()
+	}
+	return nil
+}
+
+// drain reads a stream to its end.
 func drain(stream io.Reader) error {
 	_, err := io.Copy(io.Discard, stream)
 	return err
@@ -105,6 +133,7 @@ func (r *snapshotReceiver) Write(p []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
 	}
+
 	r.stallTimer.Reset(SnapshotStall)
 	n, err := r.sink.Write(p)
 	r.size += int64(n)
@@ -128,34 +157,38 @@ var ErrInstalling = errors.New("Raft installs the snapshot") //nolint:staticchec
 type receivedSnapshots struct {
 	raft.SnapshotStore
 	canceling sync.WaitGroup
-	receiving atomic.Pointer[snapshotReceiver] // the one that started last
-	offered   atomic.Pointer[snapshotReceiver] // the one that Raft has to install now: see Create
+	receiving atomic.Pointer[snapshotReceiver] // the snapshot that started last
+	offered   atomic.Pointer[snapshotReceiver] // the snapshot that Raft installs now: see Create
 }
 
-// setReceiving sets the snapshot that is being received, nil for none, and cancels the one before.
-// It doesn't wait for the disk.
+// setReceiving sets the snapshot that is being received, nil for none, and cancels the previous
+// snapshot. It doesn't wait for the disk.
 func (s *receivedSnapshots) setReceiving(r *snapshotReceiver) {
 	if before := s.receiving.Swap(r); before != nil {
 		s.canceling.Go(func() { before.cancel(errSuperseded) })
 	}
 }
 
-// Create implements raft.SnapshotStore. Raft calls it to install a snapshot, and to take one of its
-// own. Index and term distinguish the two: a replica that can take a snapshot there needs none from
-// another replica.
+// Create implements raft.SnapshotStore. Raft calls it to install a snapshot, and to take a snapshot
+// of its own. Index and term distinguish the two: a replica that can take a snapshot there needs
+// none from another replica.
 func (s *receivedSnapshots) Create(
 	version raft.SnapshotVersion, index, term uint64,
 	members raft.Configuration, membersIndex uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
-	r := s.offered.Load()
-	if r == nil || r.snapshot.LastLogIndex != index || r.snapshot.LastLogTerm != term {
+	offered := s.offered.Load()
+	isOffered := offered != nil &&
+		offered.snapshot.LastLogIndex == index && offered.snapshot.LastLogTerm == term
+	if !isOffered {
 		return s.SnapshotStore.Create(version, index, term, members, membersIndex, t)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.err != nil {
-		return nil, r.err
+
+	// Raft takes the sink, unless it was canceled. With err set, cancel leaves the sink alone.
+	offered.mu.Lock()
+	defer offered.mu.Unlock()
+	if offered.err != nil {
+		return nil, offered.err
 	}
-	r.err = ErrInstalling
-	return r.sink, nil
+	offered.err = ErrInstalling
+	return offered.sink, nil
 }

@@ -51,10 +51,16 @@ func New(network Network, log Log, snapshots raft.SnapshotStore, ledger Ledger) 
 		Network: backoff, raft: own, syncTime: log.SyncTime, ledger: ledger,
 	}
 	filter := &requestFilter{
-		Network: elections, raft: own, logs: log, ledger: ledger,
-		snapshots: &receivedSnapshots{SnapshotStore: snapshots}, requests: make(chan raft.RPC),
-		received: make(chan *snapshotReceiver), closed: make(chan struct{}),
+		Network:   elections,
+		raft:      own,
+		logs:      log,
+		ledger:    ledger,
+		snapshots: &receivedSnapshots{SnapshotStore: snapshots},
+		requests:  make(chan raft.RPC),
+		received:  make(chan *snapshotReceiver),
+		closed:    make(chan struct{}),
 	}
+
 	filter.running.Go(filter.run)
 	return &Transport{filter, notifier, backoff, elections}
 }
@@ -67,6 +73,7 @@ func (t *Transport) NewRaft(config *raft.Config, machine raft.BatchingFSM) (*raf
 	if err != nil {
 		return nil, fmt.Errorf("starting Raft: %w", err)
 	}
+
 	t.raft.Store(r)
 	t.elections.start(r)
 	return r, nil
@@ -97,9 +104,13 @@ func (t *Transport) Leader() (raft.ServerAddress, raft.ServerID) {
 // Unresponsive reports whether a follower accepts nothing from Raft: a call to it has failed, or it
 // has accepted nothing for longer than limit.
 func (t *Transport) Unresponsive(id string, limit time.Duration) bool {
-	f, _ := t.notifier.progressOf(raft.ServerID(id))
-	return t.backoff.isBlocked(raft.ServerID(id)) ||
-		!f.lastAck.IsZero() && time.Since(f.lastAck) > limit
+	progress, _ := t.notifier.progressOf(raft.ServerID(id))
+	if t.backoff.isBlocked(raft.ServerID(id)) {
+		return true
+	}
+
+	// The time is zero if no request was sent to the follower yet.
+	return !progress.lastAck.IsZero() && time.Since(progress.lastAck) > limit
 }
 
 // LeaderTransfer returns the transfer of this replica's leadership. It is used after NewRaft.
@@ -123,9 +134,11 @@ func (r *raftRef) is(state raft.RaftState) bool {
 	return current != nil && current.State() == state
 }
 
+// reload changes Raft's configuration. The lock keeps two changes from undoing each other.
 func (r *raftRef) reload(change func(*raft.ReloadableConfig)) error {
 	r.reloading.Lock()
 	defer r.reloading.Unlock()
+
 	config := r.Load().ReloadableConfig()
 	change(&config)
 	return r.Load().ReloadConfig(config)
@@ -156,6 +169,7 @@ type pipeline struct {
 	once      sync.Once
 }
 
+// responseBuffer is the number of responses that a pipeline holds for Raft.
 const responseBuffer = 64
 
 func (p *pipeline) AppendEntries(

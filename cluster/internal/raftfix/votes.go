@@ -70,7 +70,7 @@ func voteOf(request *raft.RequestVoteRequest) []byte {
 	return fmt.Appendf(nil, "%s#%d@%s", request.ID, request.Term, request.Addr)
 }
 
-// DecodePeer implements raft.Transport. Of a name by voteOf, it returns the address alone.
+// DecodePeer implements raft.Transport. For a name from voteOf, it returns the address alone.
 func (f *requestFilter) DecodePeer(name []byte) raft.ServerAddress {
 	if _, address, found := bytes.Cut(name, []byte("@")); found {
 		name = address

@@ -35,7 +35,7 @@ func ReadConfiguration(o Options, after uint64) (data []byte, err error) {
 			return nil, err
 		}
 		if entry.Type == raft.LogConfiguration {
-			return append(data, entry.Data...), nil
+			return append(data, entry.Data...), nil // a copy, because the iterator owns the data
 		}
 	}
 	return nil, nil

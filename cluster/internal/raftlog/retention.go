@@ -10,7 +10,7 @@ import (
 )
 
 // Retention keeps entries that a snapshot covers already, for replicas that were unreachable.
-// Raft limits the number of entries, and one may have a hundred bytes or a million: 1,024 of them
+// Raft limits the number of entries, but an entry has a hundred bytes or a million: 1,024 of them
 // are a second of one writer's work or a gigabyte. So Raft is configured to keep few, and the log
 // keeps more of them as long as they are young and fit in a number of bytes.
 type Retention struct {
@@ -28,35 +28,48 @@ const (
 	// DefaultRetention holds minutes of work of a cluster under load, and is small beside
 	// MinFreeBytes and the ledger of a cluster that writes as much.
 	DefaultRetention = 256 << 20
-	// retentionAge is how long an entry is useful for that. Without it, a quiet cluster would
-	// keep erased data in its log for years.
+	// retentionAge is how long an entry is kept for an unreachable replica. Without it, a quiet
+	// cluster would keep erased data in its log for years.
 	retentionAge = time.Hour
 )
 
 // truncateAt returns the last index to remove when Raft removes lowest to highest. It spares the
-// entries that the receiver of a snapshot needs next, and those that retention keeps. With a result
-// below lowest, nothing is removed. It does a binary search over the entries' ages and Pebble's
-// size estimates, so that a start doesn't have to scan the log.
+// entries that the receiver of a snapshot needs next, and the entries that retention keeps. With a
+// result below lowest, nothing is removed. It does a binary search over the entries' ages and
+// Pebble's size estimates, so that a start doesn't have to scan the log.
 func (s *Store) truncateAt(lowest, highest uint64) uint64 {
-	if full := s.options.Retention.DiskFull; full != nil && full() {
-		return highest // all writes matter more than the replicas that lag behind
-	}
-	highest = s.truncateLimit(highest)
-	keep := s.options.Retention.MaxBytes
-	if keep > 0 && s.options.Retention.DiskLimit != nil {
-		keep = s.options.Retention.DiskLimit(keep)
-	}
-	if keep == 0 || highest < lowest {
+	// On a full disk, writes matter more than the replicas that lag behind.
+	retention := &s.options.Retention
+	if retention.DiskFull != nil && retention.DiskFull() {
 		return highest
 	}
-	lowest = searchIndex(lowest, highest, func(index uint64) bool {
-		var entry raft.Log
-		err := s.GetLog(index, &entry)
-		return err != nil || entry.AppendedAt.IsZero() ||
-			time.Since(entry.AppendedAt) < retentionAge
+
+	highest = s.truncateLimit(highest)
+	keptBytes := retention.MaxBytes
+	if keptBytes > 0 && retention.DiskLimit != nil {
+		keptBytes = retention.DiskLimit(keptBytes)
+	}
+	if keptBytes == 0 || highest < lowest {
+		return highest
+	}
+
+	// Old entries are removed in any case. Young entries stay as far as they fit. If the log is
+	// closed, the result doesn't matter, because the removal fails.
+	firstYoung := searchIndex(lowest, highest, s.mayBeYoung)
+	_ = s.use(func() error {
+		highest = s.firstWithin(firstYoung, highest, keptBytes) - 1
+		return nil
 	})
-	_ = s.use(func() error { highest = s.firstWithin(lowest, highest, keep) - 1; return nil })
 	return highest
+}
+
+// mayBeYoung reports whether an entry is younger than retentionAge, or its age is unknown.
+func (s *Store) mayBeYoung(index uint64) bool {
+	var entry raft.Log
+	if err := s.GetLog(index, &entry); err != nil {
+		return true
+	}
+	return entry.AppendedAt.IsZero() || time.Since(entry.AppendedAt) < retentionAge
 }
 
 // NewestWithin returns how many of the newest entries fit into a number of bytes, at least one.
@@ -73,7 +86,7 @@ func (s *Store) NewestWithin(maxBytes uint64) (entries uint64) {
 // a number of bytes, or highest+1. The caller holds s.mu, and has made sure that s.db is open.
 //
 // Each probe adds up the sizes of tables, and reads at most an index block. Entries in the memtable
-// are in no table yet, so the recent ones have to fit by their size in memory too.
+// are in no table yet, so the recent entries have to fit by their size in memory too.
 func (s *Store) firstWithin(lowest, highest, maxBytes uint64) uint64 {
 	lowest = min(max(lowest, s.recent.firstWithin(maxBytes)), highest+1)
 	return searchIndex(lowest, highest, func(index uint64) bool {
@@ -83,7 +96,7 @@ func (s *Store) firstWithin(lowest, highest, maxBytes uint64) uint64 {
 }
 
 // searchIndex returns the first index for which holds is true, highest+1 if there is none. If holds
-// is true for an index, it has to be true for all later ones.
+// is true for an index, it has to be true for all later indexes.
 func searchIndex(lowest, highest uint64, holds func(index uint64) bool) uint64 {
 	count := int(highest - lowest + 1) //nolint:gosec // no log is that long
 	return lowest + uint64(sort.Search(count, func(i int) bool {
@@ -93,7 +106,8 @@ func searchIndex(lowest, highest uint64, holds func(index uint64) bool) uint64 {
 
 // truncationGuard keeps the log entries that a replica needs after the snapshot that it is being
 // sent. Raft truncates its log without regard to that: a snapshot taken during a long transfer
-// would remove the entries after the one being sent, and the receiver would need a second snapshot.
+// would remove the entries after the snapshot being sent, and the receiver would need a second
+// snapshot.
 type truncationGuard struct {
 	mu    sync.Mutex
 	holds []*logHold
@@ -115,6 +129,7 @@ func (g *truncationGuard) RetainAfter(index uint64) (release func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.holds = append(g.holds, hold)
+
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -126,93 +141,13 @@ func (g *truncationGuard) RetainAfter(index uint64) (release func()) {
 func (g *truncationGuard) truncateLimit(index uint64) uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.holds = slices.DeleteFunc(g.holds, func(hold *logHold) bool {
 		return !hold.ended.IsZero() && time.Since(hold.ended) > holdGrace
 	})
+
 	for _, hold := range g.holds {
 		index = min(index, hold.after)
 	}
 	return index
-}
-
-// MaxAppendBytes limits the entries of one request to a follower, unless the first one alone is
-// larger. A request has to be transferred within the timeout of a call, and is held in memory on
-// both sides.
-const MaxAppendBytes = 4 << 20
-
-// recentBytes limits the part of the log that is kept in memory: the current request to a lagging
-// follower, and the next one.
-const recentBytes = 4 * MaxAppendBytes
-
-// recentEntries are the newest entries of the log, without a gap. Replication to each follower
-// reads every new entry, and the one before it with each request, including the empty ones, a
-// hundred times a second. Reading a large last entry from disk would cost an idle leader a good
-// part of a core: 0.7 ms for 1 MiB, instead of 30 ns from memory. raft.LogCache counts entries and
-// not bytes, and hides the kind of a log's error.
-type recentEntries struct {
-	mu      sync.RWMutex
-	entries []*raft.Log // never changed once they are here
-	bytes   int
-}
-
-// get copies an entry to l, and returns false if it isn't here.
-func (r *recentEntries) get(index uint64, l *raft.Log) bool {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	if len(r.entries) == 0 || index < r.entries[0].Index ||
-		index-r.entries[0].Index >= uint64(len(r.entries)) {
-		return false
-	}
-	*l = *r.entries[index-r.entries[0].Index]
-	return true
-}
-
-// add appends entries that are in the log now.
-func (r *recentEntries) add(logs []*raft.Log) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, l := range logs {
-		if n := len(r.entries); n > 0 && l.Index != r.entries[n-1].Index+1 {
-			r.entries, r.bytes = nil, 0
-		}
-		r.entries = append(r.entries, l)
-		r.bytes += EntryBytes(l)
-	}
-	for r.bytes > recentBytes {
-		r.bytes -= EntryBytes(r.entries[0])
-		r.entries[0] = nil
-		r.entries = r.entries[1:]
-	}
-}
-
-// remove drops entries that are about to be removed from the log.
-func (r *recentEntries) remove(lowest, highest uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.entries = slices.DeleteFunc(r.entries, func(l *raft.Log) bool {
-		return lowest <= l.Index && l.Index <= highest
-	})
-	if n := len(r.entries); n > 0 && r.entries[n-1].Index-r.entries[0].Index >= uint64(n) { // a gap
-		r.entries = nil
-	}
-	r.bytes = 0
-	for _, l := range r.entries {
-		r.bytes += EntryBytes(l)
-	}
-}
-
-// firstWithin returns the lowest index from which on the entries fit into maxBytes, 0 if all do.
-func (r *recentEntries) firstWithin(maxBytes uint64) (first uint64) {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	for i, size := 0, r.bytes; uint64(size) > maxBytes; i++ {
-		first, size = r.entries[i].Index+1, size-EntryBytes(r.entries[i])
-	}
-	return first
-}
-
-// EntryBytes returns the approximate size of an entry in memory.
-func EntryBytes(l *raft.Log) int {
-	const overhead = 128
-	return overhead + len(l.Data) + len(l.Extensions)
 }

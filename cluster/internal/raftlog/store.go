@@ -39,13 +39,13 @@ const (
 	logMemTableBytes = 16 << 20
 )
 
-// Store is Raft's log and stable store. What a call wrote is on disk when the call returns.
+// Store is Raft's log and stable store. A write is on disk when its call returns.
 //
 // It implements raft.LogStore, raft.MonotonicLogStore and raft.StableStore.
 type Store struct {
 	options   Options
 	beforeAck func() error // see SetBeforeAck
-	saved     uint64       // by SaveApplied
+	saved     uint64       // the index that SaveApplied has stored last
 
 	recent recentEntries
 	truncationGuard
@@ -69,7 +69,7 @@ type Options struct {
 	Dir       string
 	Logger    pebble.Logger // receives Pebble's messages
 	Retention Retention
-	// Applied returns the index up to which the log is applied. nil is for a log that isn't.
+	// Applied returns the index up to which the log is applied. It is nil if nothing applies it.
 	Applied func() uint64
 	// OnDamage is called when an entry can't be read, and when Pebble fails in the background.
 	OnDamage func(error)
@@ -77,46 +77,59 @@ type Options struct {
 
 // Open opens or creates a log.
 func Open(o Options) (*Store, error) {
-	dir, onDamage := o.Dir, o.OnDamage
-	if err := checkWAL(o.FS, dir); err != nil {
+	if err := checkWAL(o.FS, o.Dir); err != nil {
 		return nil, err
 	}
-	fs := &walKeepingFS{FS: o.FS, dir: dir}
-	s := &Store{options: o}
-	db, err := store.OpenDatabase(dir, &pebble.Options{
-		FS: fs, Logger: o.Logger, CacheSize: logCacheBytes,
+	fs := &walKeepingFS{FS: o.FS, dir: o.Dir}
+	db, err := store.OpenDatabase(o.Dir, databaseOptions(fs, o.Logger, o.OnDamage))
+	if err != nil {
+		return nil, fmt.Errorf("opening the log in %s: %w", o.Dir, err)
+	}
+
+	s := &Store{options: o, db: db}
+	term, termErr := s.GetUint64(CurrentTermKey)
+	if termErr != nil {
+		termErr = fmt.Errorf("reading Raft's term: %w", termErr)
+	}
+	s.current.Store(term)
+
+	if err := errors.Join(fs.removeKept(), termErr, s.loadBounds()); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return s, nil
+}
+
+// databaseOptions returns Pebble's options for a log.
+func databaseOptions(fs vfs.FS, logger pebble.Logger, onDamage func(error)) *pebble.Options {
+	return &pebble.Options{
+		FS:                 fs,
+		Logger:             logger,
+		CacheSize:          logCacheBytes,
+		FormatMajorVersion: pebble.FormatTableFormatV6,
+
 		// An entry is written, read once or never, and truncated: much of the log never has to
 		// leave the memtable.
-		MemTableSize: logMemTableBytes, FormatMajorVersion: pebble.FormatTableFormatV6,
+		MemTableSize: logMemTableBytes,
+
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(err error) {
 				onDamage(fmt.Errorf("the log's database: %w", store.WithCorruptFile(err)))
 			},
 			// Without this listener, Pebble would call Fatalf for a damaged block. With it, the
 			// read returns the error.
-			DataCorruption: func(d pebble.DataCorruptionInfo) {
-				onDamage(fmt.Errorf("%w: %s: %w", ErrDamaged, d.Path, d.Details))
+			DataCorruption: func(info pebble.DataCorruptionInfo) {
+				onDamage(fmt.Errorf("%w: %s: %w", ErrDamaged, info.Path, info.Details))
 			},
 		},
-	})
-	if err != nil {
-		return nil, fmt.Errorf("opening the log in %s: %w", dir, err)
 	}
-	s.db = db
-	term, err := s.GetUint64(CurrentTermKey)
-	if err != nil {
-		err = fmt.Errorf("reading Raft's term: %w", err)
-	}
-	s.current.Store(term)
-	if err := errors.Join(fs.removeKept(), err, s.loadBounds()); err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return s, nil
 }
 
 // Size returns the log's size on disk in bytes, 0 once it is closed.
 func (s *Store) Size() (bytes uint64) {
-	_ = s.use(func() error { bytes = s.db.Metrics().DiskSpaceUsage(); return nil })
+	_ = s.use(func() error {
+		bytes = s.db.Metrics().DiskSpaceUsage()
+		return nil
+	})
 	return bytes
 }
 
@@ -137,6 +150,7 @@ func (s *Store) Close() error {
 	if s.db == nil {
 		return nil
 	}
+
 	err := s.db.Close()
 	s.db = nil
 	return err
@@ -165,25 +179,29 @@ func (s *Store) Bounds() (first, last uint64) {
 	return s.first, s.last
 }
 
-// GetLog returns an entry, or raft.ErrLogNotFound. The newest on disk come from memory.
-func (s *Store) GetLog(index uint64, l *raft.Log) error {
-	if s.recent.get(index, l) {
+// GetLog returns an entry, or raft.ErrLogNotFound. The newest entries come from memory.
+func (s *Store) GetLog(index uint64, entry *raft.Log) error {
+	if s.recent.get(index, entry) {
 		return nil
 	}
-	entry, err := s.get(entryKey(index))
+
+	encoded, err := s.get(entryKey(index))
 	switch {
-	case errors.Is(err, pebble.ErrNotFound) && index != 0 && index == s.phantomIndex.Load():
-		*l = raft.Log{Index: index}
-		return nil
 	case errors.Is(err, pebble.ErrNotFound):
+		if isPhantom := index != 0 && index == s.phantomIndex.Load(); isPhantom {
+			*entry = raft.Log{Index: index}
+			return nil
+		}
 		return raft.ErrLogNotFound
 	case errors.Is(err, errLogClosed):
 		return err
 	case err != nil:
 		err = fmt.Errorf("entry %d can't be read: %w", index, store.WithCorruptFile(err))
 	default:
-		err = decodeEntry(index, entry, l)
+		err = decodeEntry(index, encoded, entry)
 	}
+
+	// The entry exists, so any error means that the log is damaged.
 	if err != nil {
 		s.options.OnDamage(err)
 	}
@@ -195,47 +213,56 @@ func (s *Store) GetLog(index uint64, l *raft.Log) error {
 func (s *Store) SetPhantomEntry(index uint64) { s.phantomIndex.Store(index) }
 
 // StoreLog writes an entry.
-func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+func (s *Store) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
 
 // StoreLogs writes all of the entries or none.
-func (s *Store) StoreLogs(logs []*raft.Log) error {
-	if len(logs) == 0 {
+func (s *Store) StoreLogs(entries []*raft.Log) error {
+	if len(entries) == 0 {
 		return nil
 	}
-	if err := s.runBeforeAck(s.commit(func(b *pebble.Batch) error {
-		var value []byte
-		for _, l := range logs {
-			value = appendEntry(value[:0], l)
-			if err := b.Set(entryKey(l.Index), value, nil); err != nil {
-				return err
-			}
-		}
-		if s.options.Applied == nil {
-			return nil
-		}
-		applied := binary.BigEndian.AppendUint64(value[:0], s.options.Applied())
-		return b.Set(stableKey(appliedKey), applied, nil)
-	})); err != nil {
-		return fmt.Errorf("storing %d log entries from %d: %w", len(logs), logs[0].Index, err)
+
+	err := s.commitForAck(func(batch *pebble.Batch) error { return s.addEntries(batch, entries) })
+	if err != nil {
+		return fmt.Errorf("storing %d log entries from %d: %w", len(entries), entries[0].Index, err)
 	}
-	s.recent.add(logs)
+	s.recent.add(entries)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.first == 0 {
-		s.first = logs[0].Index
+		s.first = entries[0].Index
 	}
-	s.last = max(s.last, logs[len(logs)-1].Index)
+	s.last = max(s.last, entries[len(entries)-1].Index)
 	return nil
 }
 
-// SaveApplied stores the index up to which the log is applied, if that is all of it. Otherwise a
-// crash would leave the last entry before a pause as one that a majority may not have. Only one
-// goroutine may call it.
+// addEntries adds entries to a batch. It adds the applied index too, which so needs no sync of its
+// own: see Applied.
+func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
+	var value []byte
+	for _, entry := range entries {
+		value = appendEntry(value[:0], entry)
+		if err := batch.Set(entryKey(entry.Index), value, nil); err != nil {
+			return err
+		}
+	}
+
+	if s.options.Applied == nil {
+		return nil
+	}
+	applied := binary.BigEndian.AppendUint64(value[:0], s.options.Applied())
+	return batch.Set(stableKey(appliedKey), applied, nil)
+}
+
+// SaveApplied stores the applied index, if the whole log is applied. StoreLogs stores only the
+// index from before its entries. So without SaveApplied, the last entry before a pause would after
+// a crash look like an entry that a majority may not have. Only one goroutine may call it.
 func (s *Store) SaveApplied() error {
 	applied := s.options.Applied()
 	if _, last := s.Bounds(); applied < last || applied == s.saved {
 		return nil
 	}
+
 	if err := s.SetUint64(appliedKey, applied); err != nil {
 		return err
 	}
@@ -250,8 +277,12 @@ func (s *Store) Applied() (uint64, error) { return s.GetUint64(appliedKey) }
 // DeleteRange removes the entries from lowest to highest. A truncation of the front spares the
 // entries that are held or retained.
 func (s *Store) DeleteRange(lowest, highest uint64) error {
-	if first, last := s.Bounds(); lowest <= first && highest < last { // a snapshot covers them
-		if highest = s.truncateAt(lowest, highest); highest < lowest {
+	// Raft removes the front of the log only if a snapshot covers it. Conflicting entries at the
+	// end, and the whole log after an installed snapshot, have to go in any case.
+	first, last := s.Bounds()
+	if truncatesFront := lowest <= first && highest < last; truncatesFront {
+		highest = s.truncateAt(lowest, highest)
+		if highest < lowest {
 			return nil
 		}
 	}
@@ -261,9 +292,12 @@ func (s *Store) DeleteRange(lowest, highest uint64) error {
 // Discard removes entries at either end of the log, whatever Retention would keep.
 func (s *Store) Discard(lowest, highest uint64) error {
 	s.recent.remove(lowest, highest)
-	if err := s.commit(func(b *pebble.Batch) error {
-		return b.DeleteRange(entryKey(lowest), append(entryKey(highest), 0), nil)
-	}); err != nil {
+
+	err := s.commit(func(batch *pebble.Batch) error {
+		// The end of the range is exclusive. With a zero byte, it is the first key after highest.
+		return batch.DeleteRange(entryKey(lowest), append(entryKey(highest), 0), nil)
+	})
+	if err != nil {
 		return fmt.Errorf("removing log entries %d to %d: %w", lowest, highest, err)
 	}
 	return s.loadBounds()
@@ -271,8 +305,9 @@ func (s *Store) Discard(lowest, highest uint64) error {
 
 // Set writes a value of Raft's stable store.
 func (s *Store) Set(key, value []byte) error {
-	err := s.commit(func(b *pebble.Batch) error { return b.Set(stableKey(key), value, nil) })
-	return s.runBeforeAck(err)
+	return s.commitForAck(func(batch *pebble.Batch) error {
+		return batch.Set(stableKey(key), value, nil)
+	})
 }
 
 // Get returns a value of Raft's stable store, or nil if there is none.
@@ -284,25 +319,28 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// SetUint64 writes a number of Raft's stable store. The term 0, which Raft writes at its first
-// start, acknowledges nothing to other replicas. A term lower than the one before is an error, at
-// which Raft ends the process.
+// SetUint64 writes a number of Raft's stable store. A term lower than the previous term is an
+// error, at which Raft ends the process.
 func (s *Store) SetUint64(key []byte, value uint64) error {
 	if bytes.Equal(key, CurrentTermKey) {
-		switch known, err := s.Advance(value); {
-		case err != nil:
+		onDisk, err := s.Advance(value)
+		if err != nil {
 			return err
-		case known && value != 0:
-			return s.runBeforeAck(nil)
+		}
+		// A new log has the term 0 without having written it.
+		if onDisk && value != 0 {
+			return s.runBeforeAck()
 		}
 	}
-	err := s.commit(func(b *pebble.Batch) error {
-		return b.Set(stableKey(key), binary.BigEndian.AppendUint64(nil, value), nil)
-	})
-	if value == 0 {
-		return err
+
+	set := func(batch *pebble.Batch) error {
+		return batch.Set(stableKey(key), binary.BigEndian.AppendUint64(nil, value), nil)
 	}
-	return s.runBeforeAck(err)
+	// The term 0, which Raft writes at its first start, acknowledges nothing to other replicas.
+	if value == 0 {
+		return s.commit(set)
+	}
+	return s.commitForAck(set)
 }
 
 // ResetTerm sets the term to 0, before this replica has acknowledged anything.
@@ -324,37 +362,43 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(value), nil
 }
 
-// Verify reads all entries from an index on, calls visit with each, and returns an error for the
-// first one that is damaged or missing. Raft would panic. It stops at an error of visit.
+// Verify reads all entries from an index on, and calls visit with each. It returns an error for the
+// first entry that is damaged or missing, at which Raft would panic. It stops at an error of visit.
 func (s *Store) Verify(from uint64, visit func(*raft.Log) error) error {
 	first, last := s.Bounds()
 	for index := max(from, first); index != 0 && index <= last; index++ {
-		var l raft.Log
-		err := s.GetLog(index, &l)
+		var entry raft.Log
+		err := s.GetLog(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
-			err = fmt.Errorf("entry %d is missing between %d and %d: %w", index, first, last, ErrDamaged)
-		} else if err == nil {
-			err = visit(&l)
+			return fmt.Errorf("entry %d is missing between %d and %d: %w",
+				index, first, last, ErrDamaged)
 		}
 		if err != nil {
+			return err
+		}
+
+		if err := visit(&entry); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// loadBounds reads the indexes of the oldest and the newest entry from the database.
 func (s *Store) loadBounds() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.db == nil {
 		return errLogClosed
 	}
+
 	it, err := s.db.NewIter(&pebble.IterOptions{
 		LowerBound: []byte{entryPrefix}, UpperBound: []byte{indexEnd},
 	})
 	if err != nil {
 		return err
 	}
+
 	s.first, s.last = 0, 0
 	if it.First() {
 		s.first = indexOf(it.Key())
@@ -368,27 +412,41 @@ func (s *Store) loadBounds() error {
 	return nil
 }
 
-// commit writes a batch and waits until it is on disk.
+// commit fills a batch, writes it, and waits until it is on disk.
 func (s *Store) commit(fill func(*pebble.Batch) error) error {
 	return s.use(func() error {
-		b := s.db.NewBatch()
-		if err := fill(b); err != nil {
-			return errors.Join(err, b.Close())
+		batch := s.db.NewBatch()
+		if err := fill(batch); err != nil {
+			return errors.Join(err, batch.Close())
 		}
+
 		s.commitMu.Lock()
 		defer s.commitMu.Unlock()
-		return errors.Join(s.syncs.measure(func() error { return b.Commit(pebble.Sync) }), b.Close())
+		err := s.syncs.measure(func() error { return commitSynced(batch) })
+		return errors.Join(err, batch.Close())
 	})
+}
+
+// commitSynced writes a batch and syncs it. Without the sync, a power failure could lose entries
+// and votes that this replica has acknowledged.
+func commitSynced(batch *pebble.Batch) error { return batch.Commit(pebble.Sync) }
+
+// commitForAck is commit for a write that Raft may acknowledge to other replicas.
+func (s *Store) commitForAck(fill func(*pebble.Batch) error) error {
+	if err := s.commit(fill); err != nil {
+		return err
+	}
+	return s.runBeforeAck()
 }
 
 // SetBeforeAck sets a function that is called after each write that Raft may acknowledge to other
 // replicas, and before Raft does. It has to be set before Raft runs.
 func (s *Store) SetBeforeAck(f func() error) { s.beforeAck = f }
 
-// runBeforeAck calls beforeAck after a successful write, and returns the error of either.
-func (s *Store) runBeforeAck(err error) error {
-	if err != nil || s.beforeAck == nil {
-		return err
+// runBeforeAck calls the function of SetBeforeAck, if there is one.
+func (s *Store) runBeforeAck() error {
+	if s.beforeAck == nil {
+		return nil
 	}
 	return s.beforeAck()
 }
@@ -400,6 +458,7 @@ func (s *Store) get(key []byte) ([]byte, error) {
 	if s.db == nil {
 		return nil, errLogClosed
 	}
+
 	value, closer, err := s.db.Get(key)
 	if err != nil {
 		return nil, err
@@ -418,8 +477,8 @@ func stableKey(key []byte) []byte { return append([]byte{stablePrefix}, key...) 
 // Flush moves all entries from the memtable to the tables on disk, as Pebble does at times.
 func (s *Store) Flush() error { return s.use(func() error { return s.db.Flush() }) }
 
-// measuredCommits is how many commits count for SyncTime. With five, two slow ones in a row, as
-// while the disk tidies up, change nothing.
+// measuredCommits is the number of commits from which SyncTime is computed. With five, two slow
+// commits in a row, as while the disk tidies up, change nothing.
 const measuredCommits = 5
 
 // syncTimes are the durations of the newest commits. One commit runs at a time.
@@ -434,7 +493,9 @@ func (s *syncTimes) measure(commit func() error) error {
 	s.mu.Lock()
 	s.started = time.Now()
 	s.mu.Unlock()
+
 	err := commit()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.newest = append(s.newest, time.Since(s.started))
@@ -444,18 +505,19 @@ func (s *syncTimes) measure(commit func() error) error {
 }
 
 // SyncTime returns how long the disk takes at present to store entries: the median of the newest
-// commits, or the time that the running one has taken so far, if that is longer. It returns 0
+// commits, or the time that the running commit has taken so far, if that is longer. It returns 0
 // before the first commit.
 func (s *Store) SyncTime() time.Duration {
-	t := &s.syncs
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	syncs := &s.syncs
+	syncs.mu.Lock()
+	defer syncs.mu.Unlock()
+
 	var median time.Duration
-	if n := len(t.newest); n > 0 {
-		median = slices.Sorted(slices.Values(t.newest))[(n-1)/2]
+	if n := len(syncs.newest); n > 0 {
+		median = slices.Sorted(slices.Values(syncs.newest))[(n-1)/2]
 	}
-	if t.started.IsZero() {
+	if syncs.started.IsZero() {
 		return median
 	}
-	return max(median, time.Since(t.started))
+	return max(median, time.Since(syncs.started))
 }

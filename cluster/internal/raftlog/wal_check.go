@@ -28,13 +28,20 @@ var errDamagedWAL = errors.New("the log's newest writes are damaged")
 //	crc32c, rotated, over all from the type on: 4 bytes | length: 2 | type: 1
 //	| number of the file: 4 | in newer types, synced up to: 8 | data
 const (
-	walBlock          = 32 << 10
-	walHeader         = 4 + 2 + 1 + 4
-	walSyncHeader     = walHeader + 8
-	walTypesPerFormat = 4 // full, first, middle, last
-	walMiddle         = 2 // the types below this one begin a record
-	walOldFormat      = 5 // the first type of the format without the offset
-	walSyncFormat     = 9 // the first type of the format with it
+	walBlock = 32 << 10
+
+	// The offsets of the fields in a chunk's header, and the sizes of both forms of the header.
+	walLengthAt   = 4
+	walTypeAt     = walLengthAt + 2
+	walNumberAt   = walTypeAt + 1
+	walHeader     = walNumberAt + 4
+	walSyncHeader = walHeader + 8
+
+	// Each format has four consecutive types: a whole record, and its first, middle and last part.
+	walTypesPerFormat = 4
+	walMiddle         = 2 // the types below this type begin a record
+	walOldFormat      = 5 // the first type of the format without "synced up to"
+	walSyncFormat     = 9 // the first type of the format with that field
 
 	walChecksumDelta = 0xa282ead8
 )
@@ -61,28 +68,35 @@ func checkWAL(fs vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	logs, tables := 0, 0
+
+	hasTables, hasLogs := false, false
 	for _, name := range names {
 		if strings.HasSuffix(name, ".sst") {
-			tables++
+			hasTables = true
 		}
-		number, isLog := walNumber(name)
-		if !isLog {
-			continue
-		}
-		logs++
-		path := fs.PathJoin(dir, name)
-		contents, err := durable.ReadFile(fs, path)
-		if err != nil {
-			return err
-		}
-		if at, damaged := walDamage(contents, number); damaged {
-			return fmt.Errorf("%w: %s at byte %d, and there are later ones",
-				errDamagedWAL, path, at)
+		if number, isLog := walNumber(name); isLog {
+			hasLogs = true
+			if err := checkWALFile(fs, fs.PathJoin(dir, name), number); err != nil {
+				return err
+			}
 		}
 	}
-	if tables > 0 && logs == 0 { // a database with tables has at least one
+
+	// A database with tables always has a log file, unless that was lost.
+	if hasTables && !hasLogs {
 		return fmt.Errorf("%w: %s holds no .log file any more", errDamagedWAL, dir)
+	}
+	return nil
+}
+
+// checkWALFile is checkWAL for the file with a number.
+func checkWALFile(fs vfs.FS, path string, number uint32) error {
+	contents, err := durable.ReadFile(fs, path)
+	if err != nil {
+		return err
+	}
+	if at, damaged := walDamage(contents, number); damaged {
+		return fmt.Errorf("%w: %s at byte %d, and there are later ones", errDamagedWAL, path, at)
 	}
 	return nil
 }
@@ -90,7 +104,7 @@ func checkWAL(fs vfs.FS, dir string) error {
 // walKeepingFS keeps a database's last .log file until Pebble has created the next one.
 //
 // Pebble deletes its old files in the background while it opens a database, and may do so before it
-// creates the new one. A crash in between would leave tables without a .log file, as the loss of
+// creates the new file. A crash in between would leave tables without a .log file, as the loss of
 // acknowledged writes does, and checkWAL would refuse the log for ever.
 type walKeepingFS struct {
 	vfs.FS
@@ -100,10 +114,12 @@ type walKeepingFS struct {
 	kept string // path of a file that was to be deleted
 }
 
+// Remove implements vfs.FS. It leaves the only .log file to removeKept.
 func (f *walKeepingFS) Remove(path string) error {
 	if _, isWAL := walNumber(path); !isWAL {
 		return f.FS.Remove(path)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	names, err := f.List(f.dir)
@@ -112,6 +128,7 @@ func (f *walKeepingFS) Remove(path string) error {
 	}
 	for _, name := range names {
 		if _, isWAL := walNumber(name); isWAL && name != f.PathBase(path) {
+			// Another .log file remains.
 			return f.FS.Remove(path)
 		}
 	}
@@ -129,6 +146,7 @@ func (f *walKeepingFS) removeKept() error {
 	return f.FS.Remove(f.kept)
 }
 
+// walNumber returns the number in the name of a .log file, and false for any other file.
 func walNumber(name string) (number uint32, ok bool) {
 	digits, isLog := strings.CutSuffix(filepath.Base(name), ".log")
 	n, err := strconv.ParseUint(digits, 10, 32)
@@ -144,8 +162,10 @@ func walDamage(file []byte, number uint32) (at int, damaged bool) {
 		}
 		at += size
 	}
+
+	// The length of a damaged chunk can't be trusted, so a record may begin at any later byte.
 	for from := at + 1; from+walHeader <= len(file); from++ {
-		if binary.LittleEndian.Uint32(file[from+7:]) != number {
+		if binary.LittleEndian.Uint32(file[from+walNumberAt:]) != number {
 			continue
 		}
 		if _, begins := walChunk(file, from, number); begins {
@@ -156,27 +176,46 @@ func walDamage(file []byte, number uint32) (at int, damaged bool) {
 }
 
 // walChunk returns the size of the valid chunk or the padding at an offset, 0 if there is none, and
-// whether a record begins with it. The rest of a block that is too small for a chunk is zero.
+// whether a record begins with it.
 func walChunk(file []byte, at int, number uint32) (size int, begins bool) {
-	chunk := file[at:min(len(file), (at/walBlock+1)*walBlock)]
+	blockEnd := (at/walBlock + 1) * walBlock
+	chunk := file[at:min(len(file), blockEnd)]
+
+	// The rest of a block that is too small for a chunk is padded with zeros.
 	if len(chunk) < walSyncHeader && len(bytes.Trim(chunk, "\x00")) == 0 {
 		return len(chunk), false
 	}
 	if len(chunk) < walHeader {
 		return 0, false
 	}
-	form, head := int(chunk[6])-walOldFormat, walHeader
-	if form >= walTypesPerFormat {
-		form, head = int(chunk[6])-walSyncFormat, walSyncHeader
-	}
-	size = head + int(binary.LittleEndian.Uint16(chunk[4:]))
-	if form < 0 || form >= walTypesPerFormat || size > len(chunk) ||
-		binary.LittleEndian.Uint32(chunk[7:]) != number {
+
+	part, headerBytes, known := walType(chunk[walTypeAt])
+	size = headerBytes + int(binary.LittleEndian.Uint16(chunk[walLengthAt:]))
+	if !known || size > len(chunk) {
 		return 0, false
 	}
-	sum := crc32.Checksum(chunk[6:size], codec.Castagnoli)
+
+	// Pebble reuses its files, so a chunk with another number is left from an earlier use.
+	if binary.LittleEndian.Uint32(chunk[walNumberAt:]) != number {
+		return 0, false
+	}
+
+	sum := crc32.Checksum(chunk[walTypeAt:size], codec.Castagnoli)
 	if (sum>>15|sum<<17)+walChecksumDelta != binary.LittleEndian.Uint32(chunk) {
 		return 0, false
 	}
-	return size, form < walMiddle
+	return size, part < walMiddle
+}
+
+// walType returns the position of a chunk's type among the types of its format, and the size of the
+// chunk's header. known is false if neither format has the type.
+func walType(chunkType byte) (part, headerBytes int, known bool) {
+	switch t := int(chunkType); {
+	case t >= walOldFormat && t < walOldFormat+walTypesPerFormat:
+		return t - walOldFormat, walHeader, true
+	case t >= walSyncFormat && t < walSyncFormat+walTypesPerFormat:
+		return t - walSyncFormat, walSyncHeader, true
+	default:
+		return 0, 0, false
+	}
 }

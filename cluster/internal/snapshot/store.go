@@ -1,4 +1,4 @@
-// Package snapshot stores the snapshots of a replica, and sends its state to others.
+// Package snapshot stores the snapshots of a replica, and sends its state to other replicas.
 package snapshot
 
 import (
@@ -26,7 +26,7 @@ import (
 const StreamSuffix = ".state"
 
 const (
-	markerSuffix   = ".snapshot" // Raft's metadata of a snapshot
+	markerSuffix   = ".snapshot" // ends the names of files with Raft's metadata of a snapshot
 	snapshotFormat = 1
 )
 
@@ -46,9 +46,12 @@ type Store struct {
 
 // Info is the contents of a marker.
 type Info struct {
-	Meta     raft.SnapshotMeta
-	Covers   uint64 // the store's index that was durable, or is in the stream if that is higher
-	Streamed bool   // received from another replica
+	Meta raft.SnapshotMeta
+	// Covers is the index up to which the store was durable, or the index of the state in the
+	// stream if that is higher.
+	Covers uint64
+	// Streamed is set if the snapshot was received from another replica.
+	Streamed bool
 }
 
 // Options configure a Store.
@@ -72,9 +75,11 @@ func OpenStore(o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Temporary files were left by a crash.
 	ss := &Store{fs: fs, dir: dir, options: o}
 	for _, name := range names {
-		if strings.HasSuffix(name, durable.TemporarySuffix) { // left by a crash
+		if strings.HasSuffix(name, durable.TemporarySuffix) {
 			if err := fs.Remove(ss.path(name)); err != nil {
 				return nil, err
 			}
@@ -120,10 +125,13 @@ func ReadLatest(fs vfs.FS, dir string) (newest *Info, err error) {
 	return newest, nil
 }
 
-// olderThan reports whether another snapshot is newer: at a later index, or at the same with more.
+// olderThan reports whether another snapshot is newer: it has a later index, or covers more at the
+// same index.
 func (s *Info) olderThan(other *Info) bool {
-	a, b := s.Meta, other.Meta
-	return a.Index < b.Index || a.Index == b.Index && s.Covers < other.Covers
+	if s.Meta.Index != other.Meta.Index {
+		return s.Meta.Index < other.Meta.Index
+	}
+	return s.Covers < other.Covers
 }
 
 // Create implements raft.SnapshotStore.
@@ -140,6 +148,8 @@ func (ss *Store) Create(
 	}}}, nil
 }
 
+// name returns an unused id for a snapshot. The counter begins anew with each start, so it may
+// produce the id of the snapshot from before.
 func (ss *Store) name(index, term uint64) string {
 	for {
 		id := fmt.Sprintf("%d-%d-%d", index, term, ss.created.Add(1))
@@ -165,34 +175,46 @@ func (ss *Store) Latest() *Info { return ss.newest.Load() }
 func (ss *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	release := func() {}
 	if info := ss.Latest(); info != nil && ss.options.RetainLog != nil {
-		// Raft reads the snapshot's last entry before it sends the next one.
+		// Raft reads the snapshot's last entry before it sends the next entry.
 		release = ss.options.RetainLog(info.Meta.Index - 1)
 	}
+
+	// The snapshot is looked up again: a newer snapshot may have truncated the log before it was
+	// retained.
 	info := ss.Latest()
 	if info == nil || info.Meta.ID != id {
 		release()
 		return nil, nil, fmt.Errorf("snapshot %s is gone", id)
 	}
-	meta, path := info.Meta, ss.path(id+StreamSuffix)
+
+	meta := info.Meta
+	path := ss.path(id + StreamSuffix)
 	remove := func() error { return nil }
-	var err error
+	giveUp := func(err error) error {
+		release()
+		return errors.Join(err, remove())
+	}
+
+	// A snapshot of this replica has no stream. It gets a temporary stream for this one transfer.
 	if !info.Streamed {
 		path = ss.path(ss.name(meta.Index, meta.Term) + StreamSuffix + durable.TemporarySuffix)
 		remove = func() error { return ss.fs.Remove(path) }
-		meta.Size, err = ss.buildStream(path, info.Covers)
+
+		var err error
+		if meta.Size, err = ss.buildStream(path, info.Covers); err != nil {
+			return nil, nil, giveUp(err)
+		}
 	}
-	var f vfs.File
-	if err == nil {
-		f, err = ss.fs.Open(path)
-	}
+
+	file, err := ss.fs.Open(path)
 	if err != nil {
-		release()
-		return nil, nil, errors.Join(err, remove())
+		return nil, nil, giveUp(err)
 	}
-	return &meta, &openedStream{f, sync.OnceValue(func() error {
+	closeStream := sync.OnceValue(func() error {
 		defer release()
-		return errors.Join(f.Close(), remove())
-	})}, nil
+		return errors.Join(file.Close(), remove())
+	})
+	return &meta, &openedStream{file, closeStream}, nil
 }
 
 // openedStream is a stream that is being sent. Close may be called again.
@@ -205,19 +227,21 @@ func (s *openedStream) Close() error { return s.close() }
 
 // buildStream writes the stream of a snapshot that is only a marker to a file, because Raft needs
 // the exact size in advance. The stream covers at least as much as the marker.
-func (ss *Store) buildStream(path string, covered uint64) (size int64, err error) {
-	f, err := ss.fs.Create(path, vfs.WriteCategoryUnspecified)
+func (ss *Store) buildStream(path string, markerCovers uint64) (size int64, err error) {
+	file, err := ss.fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return 0, err
 	}
+
 	began := time.Now()
-	covers, err := WriteStream(ss.options.Source, &durable.Writer{File: f})
-	if err == nil && covers < covered {
-		err = fmt.Errorf("the state is at index %d, but its snapshot at %d", covers, covered)
+	covers, err := WriteStream(ss.options.Source, &durable.Writer{File: file})
+	if err == nil && covers < markerCovers {
+		err = fmt.Errorf("the state is at index %d, but its snapshot at %d", covers, markerCovers)
 	}
-	if err := errors.Join(err, f.Close()); err != nil {
+	if err := errors.Join(err, file.Close()); err != nil {
 		return 0, err
 	}
+
 	written, err := ss.fs.Stat(path)
 	if err != nil {
 		return 0, err
@@ -228,8 +252,8 @@ func (ss *Store) buildStream(path string, covered uint64) (size int64, err error
 	return written.Size(), nil
 }
 
-// ErrNewer is returned for a snapshot taken by this replica if a newer one came from
-// another replica meanwhile. Raft has removed its log for the newer one, so the older one mustn't
+// ErrNewer is returned for a snapshot taken by this replica if a newer snapshot came from another
+// replica meanwhile. Raft has removed its log for the newer snapshot, so the older snapshot mustn't
 // replace it: the next start would take the log for lost.
 //
 // That orders the markers, but not the index that Raft keeps in memory. Raft sets it after Publish
@@ -239,18 +263,18 @@ func (ss *Store) buildStream(path string, covered uint64) (size int64, err error
 // and the next entry or snapshot corrects the index.
 var ErrNewer = errors.New("a newer snapshot came from another replica meanwhile")
 
-// Publish makes a snapshot the newest, durably, and removes the one before. A snapshot taken by
-// this replica is dropped if it has nothing new.
+// Publish makes a snapshot the newest, durably, and removes the previous snapshot. A snapshot taken
+// by this replica is dropped if it has nothing new.
 func (ss *Store) Publish(info *Info) error {
 	info.Meta.ID = cmp.Or(info.Meta.ID, ss.name(info.Meta.Index, info.Meta.Term))
 	ss.publishMu.Lock()
 	defer ss.publishMu.Unlock()
+
 	switch newest := cmp.Or(ss.Latest(), &Info{}); {
-	case info.Streamed: // under the lock, or removeOld would take the stream for an old one
-		info.Covers = max(info.Covers, newest.Covers) // the ledger doesn't go back
-		stream := ss.path(info.Meta.ID + StreamSuffix)
-		err := ss.fs.Rename(stream+durable.TemporarySuffix, stream)
-		if err := errors.Join(err, durable.SyncDir(ss.fs, ss.dir)); err != nil {
+	case info.Streamed:
+		// The ledger doesn't go back, even if the stream covers less.
+		info.Covers = max(info.Covers, newest.Covers)
+		if err := ss.keepStream(info.Meta.ID); err != nil {
 			return err
 		}
 	case newest.Streamed && newest.Meta.Index > info.Meta.Index:
@@ -258,13 +282,21 @@ func (ss *Store) Publish(info *Info) error {
 	case newest.Streamed && newest.Meta.Index == info.Meta.Index:
 		return nil
 	}
-	if err := durable.WriteFile(
-		ss.fs, ss.dir, info.Meta.ID+markerSuffix, info.encode(),
-	); err != nil {
+
+	err := durable.WriteFile(ss.fs, ss.dir, info.Meta.ID+markerSuffix, info.encode())
+	if err != nil {
 		return fmt.Errorf("keeping snapshot %s: %w", info.Meta.ID, err)
 	}
 	ss.newest.Store(info)
 	return ss.removeOld()
+}
+
+// keepStream durably gives a received stream its final name. The caller holds publishMu, or else
+// removeOld could take the stream for that of an old snapshot.
+func (ss *Store) keepStream(id string) error {
+	stream := ss.path(id + StreamSuffix)
+	err := ss.fs.Rename(stream+durable.TemporarySuffix, stream)
+	return errors.Join(err, durable.SyncDir(ss.fs, ss.dir))
 }
 
 // removeOld removes everything but the newest snapshot and files that are being written.
@@ -274,7 +306,9 @@ func (ss *Store) removeOld() error {
 		return err
 	}
 	newest := ss.Latest()
-	slices.Sort(names) // a marker before its stream
+
+	// A marker is removed before its stream, so that a crash leaves no marker without a stream.
+	slices.Sort(names)
 	for _, name := range names {
 		isNewest := newest != nil && strings.HasPrefix(name, newest.Meta.ID+".")
 		isMarkerOrStream := strings.HasSuffix(name, markerSuffix) ||
@@ -306,19 +340,26 @@ func (s *Info) encode() []byte {
 
 // decodeSnapshot returns an error if another version of consentd wrote a marker, or it is damaged.
 func decodeSnapshot(contents []byte) (*Info, error) {
-	body, whole := codec.Verify(0, contents)
+	body, intact := codec.Verify(0, contents)
 	r := codec.Reader{Rest: body}
+
+	// Only with a right checksum does another format show another version, and not damage.
 	format := r.Byte()
-	if len(body) > 0 && whole && format != snapshotFormat {
+	if len(body) > 0 && intact && format != snapshotFormat {
 		return nil, fmt.Errorf("can't be read: %w (it has form %d, and this version reads %d)",
 			store.ErrFormat, format, snapshotFormat)
 	}
-	index, term, covers, size := r.Uvarint(), r.Uvarint(), r.Uvarint(), r.Uvarint()
+
+	index := r.Uvarint()
+	term := r.Uvarint()
+	covers := r.Uvarint()
+	size := r.Uvarint()
 	configurationIndex := r.Uvarint()
 	configuration, ok := raftfix.DecodeConfiguration(r.Rest)
-	if !whole || r.Short || !ok {
+	if !intact || r.Short || !ok {
 		return nil, errors.New("is damaged")
 	}
+
 	return &Info{
 		Meta: raft.SnapshotMeta{
 			Version: raft.SnapshotVersionMax, Index: index, Term: term, Size: int64(size),

@@ -37,14 +37,16 @@ func (m *marker) Persist(s raft.SnapshotSink) error {
 	if !ok {
 		return fmt.Errorf("a snapshot goes to our own snapshot store, not to %T", s)
 	}
-	durable, err := m.store.Sync()
+
+	synced, err := m.store.Sync()
 	if err != nil {
 		return fmt.Errorf("syncing the ledger: %w", err)
 	}
-	if durable < m.covers {
+	if synced < m.covers {
 		return fmt.Errorf("the ledger is durable up to %d only, and the snapshot covers %d",
-			durable, m.covers)
+			synced, m.covers)
 	}
+
 	own.info.Covers = m.covers
 	return own.Close()
 }
@@ -52,8 +54,8 @@ func (m *marker) Persist(s raft.SnapshotSink) error {
 func (m *marker) Release() {}
 
 // The stream of a snapshot, as it is sent to another replica, begins with a header that contains
-// the index that the state covers. That is at least the index of the Raft snapshot, and often a
-// higher one, because the state is read when the stream is built. The receiver skips entries up to
+// the index that the state covers. That is at least the index of the Raft snapshot, and often
+// higher, because the state is read when the stream is built. The receiver skips entries up to
 // there. The rest of the stream is the store's.
 //
 //	magic: 8 bytes
@@ -67,7 +69,7 @@ const (
 	HeaderBytes       = len(streamMagic) + 8 + 4 // size of the header
 )
 
-// ErrStream is returned for a stream that isn't one, or is damaged.
+// ErrStream is returned for data that isn't the stream of a snapshot, or is damaged.
 var ErrStream = errors.New("that is no snapshot of consentd, or a damaged one")
 
 func encodeStreamHeader(magic string, covers uint64) []byte {
@@ -81,11 +83,12 @@ func ReadStreamHeader(r io.Reader) (covers uint64, err error) {
 	if _, err := io.ReadFull(r, head); err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrStream, err)
 	}
-	covers = binary.BigEndian.Uint64(head[len(streamMagic):])
+
 	magic := string(head[:len(streamMagic)])
+	covers = binary.BigEndian.Uint64(head[len(streamMagic):])
+	checksumMatches := bytes.Equal(head, encodeStreamHeader(magic, covers))
 	switch {
-	case !strings.HasPrefix(magic, streamMagicPrefix),
-		!bytes.Equal(head, encodeStreamHeader(magic, covers)):
+	case !strings.HasPrefix(magic, streamMagicPrefix), !checksumMatches:
 		return 0, ErrStream
 	case magic != streamMagic:
 		return 0, fmt.Errorf("%w (the snapshot's stream begins with %q, and this version reads %q)",
@@ -101,6 +104,7 @@ func WriteStream(s *store.Store, w io.Writer) (covers uint64, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
+
 	if _, err := w.Write(encodeStreamHeader(streamMagic, snapshot.Index())); err != nil {
 		return 0, err
 	}
@@ -110,12 +114,16 @@ func WriteStream(s *store.Store, w io.Writer) (covers uint64, err error) {
 
 // Restore replaces the store's state by a stream's, unless the state already covers the stream:
 // Raft may deliver a stream late, and a replica that went back to it would have less than it has
-// proven to have. Both are states of the same log, so the newer one is right.
+// proven to have. Both are states of the same log, so the newer state is right.
 func Restore(s *store.Store, stream io.Reader) error {
 	covers, err := ReadStreamHeader(stream)
-	if err != nil || s.Applied() >= covers {
+	if err != nil {
 		return err
 	}
+	if s.Applied() >= covers {
+		return nil
+	}
+
 	if err := s.Restore(stream); err != nil {
 		return err
 	}
@@ -133,7 +141,7 @@ type sink struct {
 	file   *durable.Writer         // the stream; nil until the first write
 	check  *store.SnapshotVerifier // verifies the stream while it is written
 	header []byte                  // the stream's first HeaderBytes
-	done   bool                    // after Close or Cancel
+	done   bool                    // Close or Cancel was called
 }
 
 func (s *sink) ID() string { return s.info.Meta.ID }
@@ -145,11 +153,15 @@ func (s *sink) Write(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		s.file, s.check = &durable.Writer{File: f}, store.NewSnapshotVerifier()
+		s.file = &durable.Writer{File: f}
+		s.check = store.NewSnapshotVerifier()
 	}
+
+	// The verifier gets only the store's part of the stream, which follows the header.
 	inHeader := min(len(p), HeaderBytes-len(s.header))
 	s.header = append(s.header, p[:inHeader]...)
 	_, _ = s.check.Write(p[inHeader:]) // Close gets the errors from Err
+
 	n, err := s.file.Write(p)
 	s.info.Meta.Size += int64(n)
 	return n, err
@@ -170,26 +182,35 @@ func (s *sink) Close() error {
 		return nil
 	}
 	s.done = true
-	if s.file == nil {
-		return s.store.Publish(&s.info)
-	}
-	err := errors.Join(s.check.Err(), s.file.File.Sync(), s.file.File.Close())
-	if err == nil {
-		s.info.Streamed = true
-		s.info.Covers, err = ReadStreamHeader(bytes.NewReader(s.header))
-	}
-	if err != nil {
-		err = fmt.Errorf("receiving snapshot %s: %w", s.ID(), err)
-		return errors.Join(err, s.store.fs.Remove(s.path()))
+
+	// A snapshot taken by this replica has no stream.
+	if s.file != nil {
+		if err := s.finishStream(); err != nil {
+			err = fmt.Errorf("receiving snapshot %s: %w", s.ID(), err)
+			return errors.Join(err, s.store.fs.Remove(s.path()))
+		}
 	}
 	return s.store.Publish(&s.info)
 }
 
+// finishStream verifies, syncs and closes a received stream, and reads the index that it covers.
+func (s *sink) finishStream() (err error) {
+	if err := errors.Join(s.check.Err(), s.file.File.Sync(), s.file.File.Close()); err != nil {
+		return err
+	}
+
+	s.info.Streamed = true
+	s.info.Covers, err = ReadStreamHeader(bytes.NewReader(s.header))
+	return err
+}
+
+// Cancel gives up the snapshot, and removes the part of its stream that was received.
 func (s *sink) Cancel() error {
 	if s.done {
 		return nil
 	}
 	s.done = true
+
 	if s.file == nil {
 		return nil
 	}

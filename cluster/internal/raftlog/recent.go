@@ -1,0 +1,104 @@
+package raftlog
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// MaxAppendBytes limits the entries of one request to a follower, unless the first one alone is
+// larger. A request has to be transferred within the timeout of a call, and is held in memory on
+// both sides.
+const MaxAppendBytes = 4 << 20
+
+// recentBytes limits the part of the log that is kept in memory: the current request to a lagging
+// follower, and the next one.
+const recentBytes = 4 * MaxAppendBytes
+
+// recentEntries are the newest entries of the log, without a gap. Replication to each follower
+// reads every new entry. With each request it also reads the preceding entry, even for the empty
+// requests, a hundred times a second. Reading a large last entry from disk would cost an idle
+// leader a good part of a core: 0.7 ms for 1 MiB, instead of 30 ns from memory. raft.LogCache
+// counts entries and not bytes, and hides the kind of a log's error.
+type recentEntries struct {
+	mu      sync.RWMutex
+	entries []*raft.Log // never changed once they are here
+	bytes   int
+}
+
+// get copies the entry of an index, and returns false if it isn't here.
+func (r *recentEntries) get(index uint64, entry *raft.Log) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if len(r.entries) == 0 {
+		return false
+	}
+
+	first := r.entries[0].Index
+	if index < first || index-first >= uint64(len(r.entries)) {
+		return false
+	}
+	*entry = *r.entries[index-first]
+	return true
+}
+
+// add appends entries that are in the log now, and drops the oldest entries beyond recentBytes.
+func (r *recentEntries) add(entries []*raft.Log) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, entry := range entries {
+		// get finds an entry by its offset, so the entries before a gap are dropped.
+		if n := len(r.entries); n > 0 && entry.Index != r.entries[n-1].Index+1 {
+			r.entries = nil
+			r.bytes = 0
+		}
+		r.entries = append(r.entries, entry)
+		r.bytes += EntryBytes(entry)
+	}
+
+	for r.bytes > recentBytes {
+		r.bytes -= EntryBytes(r.entries[0])
+		r.entries[0] = nil // otherwise the array would keep the entry in memory
+		r.entries = r.entries[1:]
+	}
+}
+
+// remove drops entries that are about to be removed from the log.
+func (r *recentEntries) remove(lowest, highest uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.entries = slices.DeleteFunc(r.entries, func(entry *raft.Log) bool {
+		return lowest <= entry.Index && entry.Index <= highest
+	})
+	// A removal from the middle would leave a gap, so all entries are dropped then.
+	if n := len(r.entries); n > 0 && r.entries[n-1].Index-r.entries[0].Index >= uint64(n) {
+		r.entries = nil
+	}
+
+	r.bytes = 0
+	for _, entry := range r.entries {
+		r.bytes += EntryBytes(entry)
+	}
+}
+
+// firstWithin returns the lowest index from which on the entries fit into maxBytes, 0 if all do.
+func (r *recentEntries) firstWithin(maxBytes uint64) (first uint64) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+
+	size := r.bytes
+	for i := 0; uint64(size) > maxBytes; i++ {
+		size -= EntryBytes(r.entries[i])
+		first = r.entries[i].Index + 1
+	}
+	return first
+}
+
+// EntryBytes returns the approximate size of an entry in memory.
+func EntryBytes(entry *raft.Log) int {
+	const overhead = 128
+	return overhead + len(entry.Data) + len(entry.Extensions)
+}
