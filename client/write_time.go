@@ -89,7 +89,7 @@ func dateConsents(r *consentv1.WriteEventsRequest) (split refusals) {
 	at := timestamppb.New(time.Unix(id.Time().UnixTime()))
 	for i, e := range r.GetEvents() {
 		refused, allows := refusalsIn(e.GetAttributes())
-		if e.GetOccurredAt() != nil || e.GetUndated() || !allows || !ruleOf(e).Opens() {
+		if e.GetOccurredAt() != nil || e.GetUndated() || !allows || !ruleOf(e).MayAllow() {
 			continue
 		}
 		if refused != nil {

@@ -104,7 +104,7 @@ func readCases(t *testing.T) ([]testCase, []byte) {
 func kindCases() (cases []json.RawMessage) {
 	for kind := consent.Granted; kind.String() != "unknown"; kind++ {
 		var timed string
-		if (consent.Event{Kind: kind}).Opens() && kind != consent.Retracted { // it names its event
+		if (consent.Event{Kind: kind}).MayAllow() && kind != consent.Retracted { // it names its event
 			timed = `, "occurred_at": "now", "stamped": true`
 		}
 		cases = append(cases, fmt.Appendf(nil, `{
@@ -147,7 +147,7 @@ func TestKindsInClients(t *testing.T) {
 	var all, opening []string
 	for kind := consent.Granted; kind.String() != "unknown"; kind++ {
 		all = append(all, kind.String())
-		if (consent.Event{Kind: kind}).Opens() && kind != consent.Retracted {
+		if (consent.Event{Kind: kind}).MayAllow() && kind != consent.Retracted {
 			opening = append(opening, kind.String())
 		}
 	}

@@ -69,7 +69,7 @@ func (n *Node) PreviewUndo(
 			return err
 		}
 		for key, change := range records {
-			if !seen[key] && !change.Before.HasFactsOf(change.After) {
+			if !seen[key] && !change.Before.EqualFacts(change.After) {
 				seen[key] = true
 				visit(change)
 			}

@@ -20,8 +20,8 @@ func (eval *evaluation) isOutweighedString() bool {
 
 	// No string overrides the objection of a browser.
 	browserObjects := eval.permission.HonoursGPC &&
-		eval.facts.standing(MarkObjectedMarketing, MarkLiftedMarketing) != 0 &&
-		eval.facts.standing(MarkObjectedProfiling, MarkLiftedProfiling) != 0
+		eval.facts.unliftedObjection(MarkObjectedMarketing, MarkLiftedMarketing) != 0 &&
+		eval.facts.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling) != 0
 	if browserObjects {
 		return true
 	}

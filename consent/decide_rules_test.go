@@ -59,8 +59,8 @@ purposes:
   census: {bases: [public_task], overriding_grounds: the census act}
 `
 
-// rowCase is a history and the expected decision.
-type rowCase struct {
+// ruleCase is a history and the expected decision.
+type ruleCase struct {
 	row, name  string
 	permission string
 	history    []Event
@@ -70,13 +70,13 @@ type rowCase struct {
 	change     Time // the expected next change, or zero
 }
 
-func rowCases() []rowCase {
+func ruleCases() []ruleCase {
 	const (
 		email = "newsletter/email"
 		phone = "newsletter/phone"
 		offer = "offers/email"
 	)
-	return append(signalRowCases(), []rowCase{
+	return append(signalRuleCases(), []ruleCase{
 		{"2", "profiled ads to a minor", "ads",
 			[]Event{attributesOn(1, born(2008, 5, 1)), grantOn(2, "ads")}, Question{}, 0,
 			"MINOR_PROTECTED none", TimeOf(time.Date(2026, 5, 1, 0, 0, 0, 0, time.UTC))},
@@ -388,7 +388,7 @@ func rowCases() []rowCase {
 
 func TestRows(t *testing.T) {
 	w := newFixture(t, rowsPolicy)
-	for _, tt := range rowCases() {
+	for _, tt := range ruleCases() {
 		t.Run(tt.row+" "+tt.name, func(t *testing.T) {
 			if tt.now == 0 {
 				tt.now = onDay(30)
@@ -597,7 +597,7 @@ func TestRowsOfImpossiblePolicies(t *testing.T) {
 // ones that compareWithReference draws.
 func TestRowsAreAllTested(t *testing.T) {
 	tested := []string{"9", "10", "country", "13", "14", "36"}
-	for _, tt := range rowCases() {
+	for _, tt := range ruleCases() {
 		tested = append(tested, tt.row)
 	}
 	scenarios := rapid.Custom(drawScenario)

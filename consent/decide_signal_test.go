@@ -15,10 +15,10 @@ func agreedOn(n int) Question {
 		Why: "the consent string agrees"}}
 }
 
-func signalRowCases() []rowCase {
+func signalRuleCases() []ruleCase {
 	const offer = "offers/email"
 	asks := func(kind SignalKind) Question { return Question{Signal: Signal{Kind: kind}} }
-	return []rowCase{
+	return []ruleCase{
 		{"signal", "a string refuses what is recorded", "mixed", []Event{grantOn(2, "mixed")},
 			asks(SignalRefused), 0, "SIGNAL_REFUSED none", 0},
 		{"signal", "an objection ends every basis", "analytics", nil, asks(SignalObjected), 0,

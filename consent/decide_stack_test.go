@@ -19,7 +19,7 @@ func TestDecideWhileStackGrows(t *testing.T) {
 	const maxFrames = 256 // of 32 bytes: the stack doubles at least once
 
 	w := newFixture(t, rowsPolicy)
-	for _, tt := range rowCases() {
+	for _, tt := range ruleCases() {
 		p, r := w.permission(t, tt.permission), FoldHistory(tt.history, w.c)
 		now := max(tt.now, onDay(30))
 		want := Decide(p, r, tt.q, now)

@@ -138,7 +138,7 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 	if end == 0 {
 		return ruleNone
 	}
-	endedBeforeStart := end == silent(eval.lastLifted(MarkWithdrawn))
+	endedBeforeStart := end == endOfPause(eval.lastLifted(MarkWithdrawn))
 	if endedBeforeStart || eval.hasEnded(end) {
 		return ruleExpired
 	}
@@ -205,10 +205,10 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 // than its dates. It has left factEnded behind: its end, or the result of silent for its start.
 func (eval *evaluation) mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt Time) bool {
 	endedAt := eval.facts.at(factEnded)
-	if endedAt < silent(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
+	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
 		return false
 	}
-	return endedAt == expiresAt || (endedAt == silent(liftedAt) && validFrom != 0)
+	return endedAt == expiresAt || (endedAt == endOfPause(liftedAt) && validFrom != 0)
 }
 
 // latestProvenConsent returns the index of the latest consent that is proven, and confirmed as the
@@ -229,10 +229,10 @@ func (eval *evaluation) latestProvenConsent() int {
 	return -1
 }
 
-// silent returns the end that a record keeps for a consent that was ended before its start. The
+// endOfPause returns the end that a record keeps for a consent that was ended before its start. The
 // person has asked for a pause, which lasts until the next lifting. So the end is the earliest time
 // that the last lifting doesn't take back.
-func silent(liftedAt Time) Time { return max(liftedAt, MinTime) }
+func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 
 // endOfConsent returns the end that the person set for the consent, or zero.
 func (eval *evaluation) endOfConsent() Time {

@@ -34,7 +34,7 @@ func TestWithPlausibleTime(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			for kind := Granted; kind <= Unlinked; kind++ {
 				got := Event{Kind: kind, OccurredAt: tt.at}.WithPlausibleTime()
-				want, isUndated := tt.want, tt.at != tt.want && got.Opens()
+				want, isUndated := tt.want, tt.at != tt.want && got.MayAllow()
 				if isUndated && slices.Contains([]EventKind{
 					ObjectionLifted, Unsuppressed, Deliverable, Unrestricted}, kind) {
 					want, isUndated = first, false // older than any "no"

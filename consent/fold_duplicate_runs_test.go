@@ -9,7 +9,7 @@ import (
 )
 
 // withoutDuplicateRuns returns a history with only the first and the newest event of each run of
-// equal events, as SaysAgain defines them. It keeps the events of one time, and retracted events.
+// equal events, as IsEncodedRepeat defines them. It keeps the events of one time, and retracted events.
 func withoutDuplicateRuns(history []Event, at Time) (short []Event) {
 	retracted := map[EventID]bool{}
 	for i := range history {
@@ -20,7 +20,7 @@ func withoutDuplicateRuns(history []Event, at Time) (short []Event) {
 		switch data := AppendEvent(nil, e); {
 		case e.OccurredAt == at || retracted[e.ID()]:
 			row, first = 0, nil
-		case SaysAgain(data, first):
+		case IsEncodedRepeat(data, first):
 			row++
 		default:
 			row, first = 1, data

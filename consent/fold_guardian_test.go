@@ -99,7 +99,7 @@ func TestGuardianRefusalSurvivesRestore(t *testing.T) {
 			restored = append(restored, s.Event)
 		}
 	}
-	if r := FoldHistory(restored, genContext); r.guardiansNo() == nil {
+	if r := FoldHistory(restored, genContext); r.guardianRefusal() == nil {
 		t.Errorf("the refusal is lost in %+v", restored)
 	}
 }

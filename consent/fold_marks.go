@@ -156,12 +156,12 @@ func (f *foldState) noteReplaced(kind factKind, id NameID, at Time) {
 // must not override, or zero. Such a consent may be the older of the two.
 func (f *foldState) deniedAt(id NameID) Time {
 	return max(f.refusedAt(id), f.record.SuppressedAt(), f.record.ErasedAt(),
-		f.standing(MarkObjectedMarketing, MarkLiftedMarketing, id),
-		f.standing(MarkObjectedProcessing, MarkLiftedProcessing, id))
+		f.unliftedObjection(MarkObjectedMarketing, MarkLiftedMarketing, id),
+		f.unliftedObjection(MarkObjectedProcessing, MarkLiftedProcessing, id))
 }
 
-// standing returns the time of an objection that applies to a permission, or zero if it was lifted.
-func (f *foldState) standing(objection, lifting MarkKind, id NameID) Time {
+// unliftedObjection returns the time of an objection that applies to a permission, or zero if it was lifted.
+func (f *foldState) unliftedObjection(objection, lifting MarkKind, id NameID) Time {
 	purpose, channel := f.c.Names.Parts(id)
 	objectedAt := f.record.mark(objection, id, purpose, channel)
 	if objectedAt < f.record.mark(lifting, id, purpose, channel) {
@@ -194,7 +194,7 @@ func (f *foldState) dropCovered(name NameID, deniedAt Time) {
 
 	for i := f.record.grantCount() - 1; i >= 0; i-- {
 		if g := f.record.grant(i); f.covers(name, g.permission) {
-			f.rememberSubmission(g.mark, g.at)
+			f.rememberSubmission(g.hash, g.at)
 			offset := headerWords + grantWords*i
 			f.record = slices.Delete(f.record, offset, offset+grantWords)
 			f.addGrants(-1)
@@ -230,7 +230,7 @@ func (f *foldState) coveredEnds(name NameID, deniedAt Time, staying []int) map[N
 			continue
 		case isStart:
 			purpose, _ := f.c.Names.Parts(permission)
-			end = f.record.silence(ScopeID{permission, purpose}, kind.grantPosition(), deniedAt)
+			end = f.record.endIfPaused(ScopeID{permission, purpose}, kind.grantPosition(), deniedAt)
 		}
 
 		if end != 0 && f.covers(name, permission) {
@@ -258,17 +258,17 @@ func (f *foldState) firstEnd(permission NameID, a, b Time) Time {
 	return max(a, b)
 }
 
-// silence returns the end that a permission's grant at a position gets if a blocking event comes
-// before its start, or zero. Anna consents "from June", and so has asked for silence until then.
+// endIfPaused returns the end that a permission's grant at a position gets if a blocking event comes
+// before its start, or zero. Anna consents "from June", and so has asked for endIfPaused until then.
 // An objection that was lifted after the grant has taken the start back.
-func (r Record) silence(scope ScopeID, position int, deniedAt Time) Time {
+func (r Record) endIfPaused(scope ScopeID, position int, deniedAt Time) Time {
 	first, _ := r.grantsOf(scope.ID)
 	start, _ := r.limits(scope.ID, position)
 	liftedAt := r.lastLifted(MarkWithdrawn, scope)
 	if start <= deniedAt || liftedAt > r.grant(first+position).at {
 		return 0
 	}
-	return silent(liftedAt)
+	return endOfPause(liftedAt)
 }
 
 // setEnds records the result of coveredEnds.
@@ -292,8 +292,8 @@ func (f *foldState) set(kind factKind, id NameID, value uint64) {
 	f.record = slices.Insert(f.record, len(f.record)-len(facts)+i, factKey(kind, id)|value)
 }
 
-// setLimit sets a fact, or removes it if the time is zero.
-func (f *foldState) setLimit(kind factKind, id NameID, at Time) {
+// setOrDrop sets a fact, or removes it if the time is zero.
+func (f *foldState) setOrDrop(kind factKind, id NameID, at Time) {
 	if at == 0 {
 		f.drop(kind, id)
 		return

@@ -70,7 +70,7 @@ func TestRetractedEventsHaveNoEffect(t *testing.T) {
 		got = append(got[:len(got)-len(facts)], slices.DeleteFunc(facts, func(word uint64) bool {
 			return word&^uint64(MaxTime) == factKey(factSubject, erasureRetracted)
 		})...)
-		if !want.DecidesLike(got) {
+		if !want.EqualForDecisions(got) {
 			diff := cmp.Diff(want.Expand(c.Names), got.Expand(c.Names))
 			t.Fatalf("another record (-without +retracted):\n%s", diff)
 		}
@@ -91,13 +91,13 @@ func TestRetractionsArriveInAnyOrder(t *testing.T) {
 			before := l.record
 			effect := l.write(e)
 			grantedAgain := effect == Superseded && e.hasLaterGrant(l.record, c.Names)
-			changed := !before.DecidesLike(l.record)
+			changed := !before.EqualForDecisions(l.record)
 			if changed != (effect == Applied) && !grantedAgain || effect == 0 {
 				t.Fatalf("%v at %d: effect %d, and changed is %v", e.Kind,
 					e.OccurredAt, effect, changed)
 			}
 		}
-		if want := FoldHistory(l.remembered(counting), c); !want.DecidesLike(l.record) {
+		if want := FoldHistory(l.remembered(counting), c); !want.EqualForDecisions(l.record) {
 			diff := cmp.Diff(want.Expand(c.Names), l.record.Expand(c.Names))
 			t.Fatalf("another record (-without +retracted):\n%s", diff)
 		}

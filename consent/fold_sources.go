@@ -11,7 +11,7 @@ import "slices"
 
 // isBareLifting reports whether the event lifts a blocking event, and has no reference.
 func (e *Event) isBareLifting() bool {
-	return e.Kind != AttributesSet && e.Opens() && len(e.RestatedKinds()) > 0
+	return e.Kind != AttributesSet && e.MayAllow() && len(e.RestatedKinds()) > 0
 }
 
 // isLiftable reports whether an event of the kind may be the opposite of a lifting.
@@ -79,7 +79,7 @@ func (s *statements) restatements() map[int]*restatement {
 		found:          map[int]*restatement{},
 		facts:          map[sourceKey][]statedFacts{},
 		liftings:       map[string][]int{},
-		keepsGuardians: hasGuardiansNo(s.events),
+		keepsGuardians: hasGuardianRefusal(s.events),
 	}
 	for _, i := range inOrder(s.events) {
 		switch e := &s.events[i]; {
@@ -279,7 +279,7 @@ func (e *Event) hidesCorrector(field factField) bool {
 // CanBeReplaced reports whether ReplacedBy may return the event. It never returns a guardian's
 // refusal, which is news each time, like an opt-out.
 func (e *Event) CanBeReplaced() bool {
-	return e.Kind == Linked || (e.Verbatim && !e.isGuardiansNo())
+	return e.Kind == Linked || (e.Verbatim && !e.isGuardianRefusal())
 }
 
 // InterruptingKinds returns the kinds of the events that ReplacedBy needs for this event.

@@ -69,7 +69,7 @@ func (s *Scope) text() string {
 }
 
 // statement returns an event whose evidenceKey is the key of this event's statement. The event has
-// to be a result of EachForm. A consent, a confirmation and a lifting with a reference are their
+// to be a result of SplitByPermission. A consent, a confirmation and a lifting with a reference are their
 // own keys.
 func (e *Event) statement() Event {
 	switch proof := &e.Evidence; {
@@ -106,21 +106,21 @@ type Removal struct {
 }
 
 // Traces returns the keys that FoldContext.Erased has to know of a removed event, beside its
-// RepeatableForms: the keys of its other statements, and the flags of all its statements.
+// RepeatableParts: the keys of its other statements, and the flags of all its statements.
 //
 // An erased fact leaves no trace unless it was retracted, because whoever has the cluster's key
 // could guess a birth date from its hash.
 func (e *Event) Traces(why Removal) (traces []Event) {
 	switch {
 	case e.Kind == EvidenceAdded, e.isBareLifting():
-		for _, part := range e.EachForm() {
+		for _, part := range e.SplitByPermission() {
 			traces = append(traces, part.statement())
 		}
 	case e.Kind == AttributesSet && (why.HasRetraction || !why.IsErasure):
 		traces = e.factStatements()
 	}
 
-	for _, statement := range slices.Concat(traces, e.RepeatableForms()) {
+	for _, statement := range slices.Concat(traces, e.RepeatableParts()) {
 		if e.Kind == Granted && e.isUndated() {
 			traces = append(traces, statement.flagged(undatedFlag))
 		}
@@ -141,7 +141,7 @@ type statements struct {
 	retractedBy []int
 	// first has the index of the first event with each evidenceKey. It is nil if no event may
 	// repeat another.
-	first map[SaidKey]int
+	first map[SummaryKey]int
 	// ofRemoved has the effective retractions of events that are gone.
 	ofRemoved []*Event
 }
@@ -181,7 +181,7 @@ func (s *statements) findRetractionsOfRemoved() {
 
 // findFirsts fills first with the original of each statement.
 func (s *statements) findFirsts() {
-	s.first = make(map[SaidKey]int, len(s.events))
+	s.first = make(map[SummaryKey]int, len(s.events))
 	add := func(i int, statement Event) {
 		key := statement.evidenceKey()
 		first, found := s.first[key]
@@ -192,7 +192,7 @@ func (s *statements) findFirsts() {
 
 	for i := range s.events {
 		if s.events[i].Kind != EvidenceAdded {
-			for _, part := range s.events[i].RepeatableForms() {
+			for _, part := range s.events[i].RepeatableParts() {
 				add(i, part)
 			}
 		}
@@ -205,10 +205,10 @@ func (s *statements) findFirsts() {
 		if proof.Kind != EvidenceAdded {
 			continue
 		}
-		for _, consent := range proof.RepeatableForms() {
+		for _, consent := range proof.RepeatableParts() {
 			add(i, consent)
 		}
-		for _, part := range proof.EachForm() {
+		for _, part := range proof.SplitByPermission() {
 			add(i, part.statement())
 		}
 	}

@@ -54,7 +54,7 @@ func (s *statements) timeline() []moment {
 // evidence. Each of its permissions has an origin of its own.
 func (s *statements) appendRepeat(moments []moment, index int) []moment {
 	event := &s.events[index]
-	parts := event.EachForm()
+	parts := event.SplitByPermission()
 	for i := range parts {
 		m := moment{event: index, origin: s.originOf(&parts[i])}
 		if len(parts) > 1 {
@@ -118,7 +118,7 @@ func sortMoments(moments []moment, events []Event) {
 		switch {
 		case event.IsDenial():
 			return 2 * event.rank()
-		case event.isGuardiansNo():
+		case event.isGuardianRefusal():
 			return 2*event.rank() + 1
 		default:
 			key := submissionKey{reference: event.Evidence.Reference, at: m.at}

@@ -57,9 +57,9 @@ func (f *foldState) setGrants(id NameID, list []limitedGrant) {
 
 	// The hash of a reference leaves the grants when its grant is dropped or confirmed.
 	for _, old := range before {
-		hasSameHash := func(kept limitedGrant) bool { return kept.mark == old.mark }
+		hasSameHash := func(kept limitedGrant) bool { return kept.hash == old.hash }
 		if !slices.ContainsFunc(list, hasSameHash) {
-			f.rememberSubmission(old.mark, old.at)
+			f.rememberSubmission(old.hash, old.at)
 		}
 	}
 
@@ -83,10 +83,10 @@ func (f *foldState) setGrants(id NameID, list []limitedGrant) {
 			g.uses = 0
 		}
 		notes |= g.bits(i)
-		f.setLimit(factValidFrom+factKind(i), id, g.validFrom)
-		f.setLimit(factExpiresAt+factKind(i), id, g.expiresAt)
+		f.setOrDrop(factValidFrom+factKind(i), id, g.validFrom)
+		f.setOrDrop(factExpiresAt+factKind(i), id, g.expiresAt)
 	}
-	f.setLimit(factUndated, id, Time(notes))
+	f.setOrDrop(factUndated, id, Time(notes))
 }
 
 // addUses adds the uses of a later grant that is removed. They may have been about this grant.

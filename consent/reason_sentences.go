@@ -3,14 +3,14 @@ package consent
 // Sentences say to people why a permission is allowed or denied. Each sentence is true wherever its
 // reason is given, so it says no more than the reason does.
 type Sentences struct {
-	Person, Staff Words
+	Person, Staff LocalizedText
 	// Ruling is the sentence for an authority. It continues "Yes:" or "No:", and is true of now and
 	// of a past time. %s stands for the time of the consent or the opt-out.
-	Ruling Words
+	Ruling LocalizedText
 }
 
-// Words is one text, in English and in German.
-type Words [2]string
+// LocalizedText is one text, in English and in German.
+type LocalizedText [2]string
 
 // Sentences returns the sentences about a reason. They are empty for a reason of a later version.
 func (r Reason) Sentences() Sentences { return ruleSentences[r.explainingRule()].says }
@@ -41,181 +41,181 @@ var ruleSentences = [ruleCount]struct {
 }{
 	ruleMinorAds: {
 		says: Sentences{
-			Person: Words{"You are under 18, and protected from this.",
+			Person: LocalizedText{"You are under 18, and protected from this.",
 				"Sie sind unter 18 und davor geschützt."},
-			Staff:  Words{"Under 18, and protected from this.", "Unter 18 und davor geschützt."},
-			Ruling: Words{"under 18, and protected from this", "unter 18 und davor geschützt"},
+			Staff:  LocalizedText{"Under 18, and protected from this.", "Unter 18 und davor geschützt."},
+			Ruling: LocalizedText{"under 18, and protected from this", "unter 18 und davor geschützt"},
 		},
 	},
 	ruleSpecialAds: {
 		says: Sentences{
-			Person: Words{"It needs sensitive data, such as on health or belief, and " +
+			Person: LocalizedText{"It needs sensitive data, such as on health or belief, and " +
 				"nothing allows that.",
 				"Es braucht heikle Daten, etwa zu Gesundheit oder Glaube, und nichts erlaubt das."},
-			Staff: Words{"Sensitive data, such as health or belief, and nothing allows their use.",
+			Staff: LocalizedText{"Sensitive data, such as health or belief, and nothing allows their use.",
 				"Heikle Daten wie Gesundheit oder Glaube, und nichts erlaubt ihre Nutzung."},
-			Ruling: Words{"it needs sensitive data, and nothing allows that",
+			Ruling: LocalizedText{"it needs sensitive data, and nothing allows that",
 				"es braucht heikle Daten, und nichts erlaubt das"},
 		},
 	},
 	ruleErased: {
 		about: []EventKind{Erased},
 		says: Sentences{
-			Person: Words{"Your data was erased.", "Ihre Daten wurden gelöscht."},
-			Staff: Words{"Was erased, and nothing newer is recorded.",
+			Person: LocalizedText{"Your data was erased.", "Ihre Daten wurden gelöscht."},
+			Staff: LocalizedText{"Was erased, and nothing newer is recorded.",
 				"Wurde gelöscht, und nichts Neueres ist erfasst."},
-			Ruling: Words{"the data was erased %s, and nothing newer is recorded",
+			Ruling: LocalizedText{"the data was erased %s, and nothing newer is recorded",
 				"die Daten wurden %s gelöscht, und nichts Neueres ist erfasst"},
 		},
 	},
 	ruleSuppressed: {
 		about: []EventKind{Suppressed, Erased},
 		says: Sentences{
-			Person: Words{"You want no advertising.", "Sie möchten keine Werbung."},
-			Staff:  Words{"Is on the suppression list.", "Steht auf der Sperrliste."},
-			Ruling: Words{"the person was put on the suppression list %s",
+			Person: LocalizedText{"You want no advertising.", "Sie möchten keine Werbung."},
+			Staff:  LocalizedText{"Is on the suppression list.", "Steht auf der Sperrliste."},
+			Ruling: LocalizedText{"the person was put on the suppression list %s",
 				"die Person wurde %s auf die Sperrliste gesetzt"},
 		},
 	},
 	ruleRestricted: {
 		about: []EventKind{Restricted},
 		says: Sentences{
-			Person: Words{"The use of your data is restricted.",
+			Person: LocalizedText{"The use of your data is restricted.",
 				"Die Nutzung Ihrer Daten ist eingeschränkt."},
-			Staff: Words{"Processing is restricted.", "Die Verarbeitung ist eingeschränkt."},
-			Ruling: Words{"the use of the data was restricted %s",
+			Staff: LocalizedText{"Processing is restricted.", "Die Verarbeitung ist eingeschränkt."},
+			Ruling: LocalizedText{"the use of the data was restricted %s",
 				"die Nutzung der Daten wurde %s eingeschränkt"},
 		},
 	},
 	ruleObjectedMarketing: {
 		about: []EventKind{Objected},
 		says: Sentences{
-			Person: Words{"You objected to advertising.", "Sie haben der Werbung widersprochen."},
-			Staff:  Words{"Objected to marketing.", "Hat der Werbung widersprochen."},
-			Ruling: Words{"the person objected to advertising %s",
+			Person: LocalizedText{"You objected to advertising.", "Sie haben der Werbung widersprochen."},
+			Staff:  LocalizedText{"Objected to marketing.", "Hat der Werbung widersprochen."},
+			Ruling: LocalizedText{"the person objected to advertising %s",
 				"die Person hat %s der Werbung widersprochen"},
 		},
 	},
 	ruleUndeliverable: {
 		about: []EventKind{Undeliverable},
 		says: Sentences{
-			Person: Words{"Our messages to you came back.",
+			Person: LocalizedText{"Our messages to you came back.",
 				"Unsere Nachrichten an Sie kamen zurück."},
-			Staff: Words{"Messages to this address bounce.",
+			Staff: LocalizedText{"Messages to this address bounce.",
 				"Nachrichten an diese Adresse kommen zurück."},
-			Ruling: Words{"messages to this address bounced %s",
+			Ruling: LocalizedText{"messages to this address bounced %s",
 				"Nachrichten an diese Adresse kamen %s zurück"},
 		},
 	},
 	ruleSignalRefused: {
 		says: Sentences{
-			Person: Words{"Your browser or app refuses it.",
+			Person: LocalizedText{"Your browser or app refuses it.",
 				"Ihr Browser oder Ihre App lehnt es ab."},
-			Staff: Words{"The browser or app refuses it.",
+			Staff: LocalizedText{"The browser or app refuses it.",
 				"Der Browser oder die App lehnt es ab."},
-			Ruling: Words{"the browser or app refuses it", "der Browser oder die App lehnt es ab"},
+			Ruling: LocalizedText{"the browser or app refuses it", "der Browser oder die App lehnt es ab"},
 		},
 	},
 	ruleSignalObjected: {
 		says: Sentences{
-			Person: Words{"Your browser or app objects to it.",
+			Person: LocalizedText{"Your browser or app objects to it.",
 				"Ihr Browser oder Ihre App widerspricht."},
-			Staff: Words{"The browser or app objects to it.",
+			Staff: LocalizedText{"The browser or app objects to it.",
 				"Der Browser oder die App widerspricht."},
-			Ruling: Words{"the browser or app objects to it",
+			Ruling: LocalizedText{"the browser or app objects to it",
 				"der Browser oder die App widerspricht"},
 		},
 	},
 	ruleSignalInvalid: {
 		says: Sentences{
-			Person: Words{"Your browser or app gave no clear answer.",
+			Person: LocalizedText{"Your browser or app gave no clear answer.",
 				"Ihr Browser oder Ihre App hat nicht eindeutig geantwortet."},
-			Staff: Words{"The browser or app gave no clear answer.",
+			Staff: LocalizedText{"The browser or app gave no clear answer.",
 				"Der Browser oder die App hat nicht eindeutig geantwortet."},
-			Ruling: Words{"the browser or app gave no clear answer",
+			Ruling: LocalizedText{"the browser or app gave no clear answer",
 				"der Browser oder die App hat nicht eindeutig geantwortet"},
 		},
 	},
 	ruleWithdrawn: {
 		about: []EventKind{Withdrawn, Erased},
 		says: Sentences{
-			Person: Words{"You opted out.", "Sie haben sich davon abgemeldet."},
-			Staff:  Words{"Opted out.", "Hat sich abgemeldet."},
-			Ruling: Words{"the consent was withdrawn %s", "die Einwilligung wurde %s widerrufen"},
+			Person: LocalizedText{"You opted out.", "Sie haben sich davon abgemeldet."},
+			Staff:  LocalizedText{"Opted out.", "Hat sich abgemeldet."},
+			Ruling: LocalizedText{"the consent was withdrawn %s", "die Einwilligung wurde %s widerrufen"},
 		},
 	},
 	ruleRefused: {
 		about: []EventKind{Refused},
 		says: Sentences{
-			Person: Words{"You refused.", "Sie haben abgelehnt."},
-			Staff:  Words{"Was asked, and refused.", "Wurde gefragt und hat abgelehnt."},
-			Ruling: Words{"the person was asked, and refused %s",
+			Person: LocalizedText{"You refused.", "Sie haben abgelehnt."},
+			Staff:  LocalizedText{"Was asked, and refused.", "Wurde gefragt und hat abgelehnt."},
+			Ruling: LocalizedText{"the person was asked, and refused %s",
 				"die Person wurde gefragt und hat %s abgelehnt"},
 		},
 	},
 	ruleObjected: {
 		about: []EventKind{Objected},
 		says: Sentences{
-			Person: Words{"You objected to this use of your data.",
+			Person: LocalizedText{"You objected to this use of your data.",
 				"Sie haben dieser Nutzung Ihrer Daten widersprochen."},
-			Staff: Words{"Objected to this use of the data.",
+			Staff: LocalizedText{"Objected to this use of the data.",
 				"Hat dieser Verwendung widersprochen."},
-			Ruling: Words{"the person objected to this %s", "die Person hat dem %s widersprochen"},
+			Ruling: LocalizedText{"the person objected to this %s", "die Person hat dem %s widersprochen"},
 		},
 	},
 	ruleAutomated: {
 		says: Sentences{
-			Person: Words{"A machine alone would decide about you, and nothing allows that.",
+			Person: LocalizedText{"A machine alone would decide about you, and nothing allows that.",
 				"Eine Maschine allein würde über Sie entscheiden, und nichts erlaubt das."},
-			Staff: Words{"A machine alone would decide, and nothing allows that.",
+			Staff: LocalizedText{"A machine alone would decide, and nothing allows that.",
 				"Eine Maschine allein würde entscheiden, und nichts erlaubt das."},
-			Ruling: Words{"a machine alone would decide, and nothing allows that",
+			Ruling: LocalizedText{"a machine alone would decide, and nothing allows that",
 				"eine Maschine allein würde entscheiden, und nichts erlaubt das"},
 		},
 	},
 	ruleTerminal: {
 		says: Sentences{
-			Person: Words{"It reads from your device, and you haven't agreed to that.",
+			Person: LocalizedText{"It reads from your device, and you haven't agreed to that.",
 				"Es liest von Ihrem Gerät, und dem haben Sie nicht zugestimmt."},
-			Staff: Words{"Reads from the device, which needs consent.",
+			Staff: LocalizedText{"Reads from the device, which needs consent.",
 				"Liest vom Gerät, und das braucht eine Einwilligung."},
-			Ruling: Words{"it reads from the device, which needs consent",
+			Ruling: LocalizedText{"it reads from the device, which needs consent",
 				"es liest vom Gerät, und das braucht eine Einwilligung"},
 		},
 	},
 	ruleUnderAge: {
 		about: []EventKind{Granted, AttributesSet},
 		says: Sentences{
-			Person: Words{
+			Person: LocalizedText{
 				"You are too young to agree alone, and no parent or guardian did.",
 				"Sie sind zu jung, um allein zuzustimmen, und Ihre Sorgeberechtigten haben " +
 					"nicht zugestimmt.",
 			},
-			Staff: Words{"Too young to agree alone, and no guardian did.",
+			Staff: LocalizedText{"Too young to agree alone, and no guardian did.",
 				"Zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
 					"nicht zugestimmt."},
-			Ruling: Words{"too young to agree alone, and no guardian did",
+			Ruling: LocalizedText{"too young to agree alone, and no guardian did",
 				"zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
 					"nicht zugestimmt"},
 		},
 	},
 	ruleCountry: {
 		says: Sentences{
-			Person: Words{"Advertising this way needs your consent.",
+			Person: LocalizedText{"Advertising this way needs your consent.",
 				"Werbung auf diesem Weg braucht Ihre Einwilligung."},
-			Staff: Words{"Advertising this way needs consent.",
+			Staff: LocalizedText{"Advertising this way needs consent.",
 				"Werbung auf diesem Weg braucht eine Einwilligung."},
-			Ruling: Words{"advertising this way needs consent",
+			Ruling: LocalizedText{"advertising this way needs consent",
 				"Werbung auf diesem Weg braucht eine Einwilligung"},
 		},
 	},
 	ruleNoCustomer: {
 		says: Sentences{
-			Person: Words{"You haven't agreed, and the rules for customers aren't met.",
+			Person: LocalizedText{"You haven't agreed, and the rules for customers aren't met.",
 				"Sie haben nicht zugestimmt, und die Regeln für Kunden sind nicht erfüllt."},
-			Staff: Words{"Something is missing for writing to an existing customer.",
+			Staff: LocalizedText{"Something is missing for writing to an existing customer.",
 				"Etwas fehlt, um Bestandskunden anzuschreiben."},
-			Ruling: Words{"no consent is recorded, and something is missing for " +
+			Ruling: LocalizedText{"no consent is recorded, and something is missing for " +
 				"writing to a customer",
 				"keine Einwilligung ist erfasst, und für Nachrichten an Bestandskunden " +
 					"fehlt etwas"},
@@ -223,193 +223,193 @@ var ruleSentences = [ruleCount]struct {
 	},
 	ruleUndocumented: {
 		says: Sentences{
-			Person: Words{"Nothing documents our interest.",
+			Person: LocalizedText{"Nothing documents our interest.",
 				"Unser Interesse ist nicht dokumentiert."},
-			Staff: Words{"The interest isn't documented.",
+			Staff: LocalizedText{"The interest isn't documented.",
 				"Das Interesse ist nicht dokumentiert."},
-			Ruling: Words{"the interest isn't documented", "das Interesse ist nicht dokumentiert"},
+			Ruling: LocalizedText{"the interest isn't documented", "das Interesse ist nicht dokumentiert"},
 		},
 	},
 	ruleNoRelationship: {
 		says: Sentences{
-			Person: Words{"It is for others, such as customers.",
+			Person: LocalizedText{"It is for others, such as customers.",
 				"Es ist für andere, etwa für Kunden."},
-			Staff: Words{"Isn't a customer, as far as is recorded.",
+			Staff: LocalizedText{"Isn't a customer, as far as is recorded.",
 				"Keine Kundenbeziehung ist erfasst."},
-			Ruling: Words{"no customer relationship is recorded",
+			Ruling: LocalizedText{"no customer relationship is recorded",
 				"keine Kundenbeziehung ist erfasst"},
 		},
 	},
 	ruleNoConsent: {
 		about: []EventKind{Withdrawn, Refused, Objected},
 		says: Sentences{
-			Person: Words{"You haven't agreed.", "Sie haben nicht zugestimmt."},
-			Staff:  Words{"No consent is recorded.", "Keine Einwilligung ist erfasst."},
-			Ruling: Words{"no consent is recorded", "keine Einwilligung ist erfasst"},
+			Person: LocalizedText{"You haven't agreed.", "Sie haben nicht zugestimmt."},
+			Staff:  LocalizedText{"No consent is recorded.", "Keine Einwilligung ist erfasst."},
+			Ruling: LocalizedText{"no consent is recorded", "keine Einwilligung ist erfasst"},
 		},
 	},
 	ruleRequested: {
 		about: []EventKind{Requested},
 		says: Sentences{
-			Person: Words{"You were asked, and haven't answered yet.",
+			Person: LocalizedText{"You were asked, and haven't answered yet.",
 				"Sie wurden gefragt und haben noch nicht geantwortet."},
-			Staff: Words{"Was asked, and hasn't answered yet.",
+			Staff: LocalizedText{"Was asked, and hasn't answered yet.",
 				"Wurde gefragt und hat noch nicht geantwortet."},
-			Ruling: Words{"the person was asked %s, and didn't answer",
+			Ruling: LocalizedText{"the person was asked %s, and didn't answer",
 				"die Person wurde %s gefragt und hat nicht geantwortet"},
 		},
 	},
 	ruleInvalidated: {
 		about: []EventKind{Invalidated},
 		says: Sentences{
-			Person: Words{"The recorded consent isn't valid.",
+			Person: LocalizedText{"The recorded consent isn't valid.",
 				"Die erfasste Einwilligung ist unwirksam."},
-			Staff:  Words{"The consent is invalid.", "Die Einwilligung ist unwirksam."},
-			Ruling: Words{"the consent is invalid", "die Einwilligung ist unwirksam"},
+			Staff:  LocalizedText{"The consent is invalid.", "Die Einwilligung ist unwirksam."},
+			Ruling: LocalizedText{"the consent is invalid", "die Einwilligung ist unwirksam"},
 		},
 	},
 	ruleUnproven: {
 		about: []EventKind{Granted},
 		says: Sentences{
-			Person: Words{"We can't prove that you agreed.",
+			Person: LocalizedText{"We can't prove that you agreed.",
 				"Wir können nicht belegen, dass Sie zugestimmt haben."},
-			Staff:  Words{"Nothing proves the consent.", "Nichts belegt die Einwilligung."},
-			Ruling: Words{"nothing proves the consent", "nichts belegt die Einwilligung"},
+			Staff:  LocalizedText{"Nothing proves the consent.", "Nichts belegt die Einwilligung."},
+			Ruling: LocalizedText{"nothing proves the consent", "nichts belegt die Einwilligung"},
 		},
 	},
 	ruleUnconfirmed: {
 		about: []EventKind{Granted},
 		says: Sentences{
-			Person: Words{"You haven't confirmed it.", "Sie haben es nicht bestätigt."},
-			Staff: Words{"The subscription wasn't confirmed.",
+			Person: LocalizedText{"You haven't confirmed it.", "Sie haben es nicht bestätigt."},
+			Staff: LocalizedText{"The subscription wasn't confirmed.",
 				"Die Anmeldung wurde nicht bestätigt."},
-			Ruling: Words{"the consent given %s wasn't confirmed",
+			Ruling: LocalizedText{"the consent given %s wasn't confirmed",
 				"die %s erteilte Einwilligung wurde nicht bestätigt"},
 		},
 	},
 	ruleNotYetValid: {
 		about: []EventKind{Granted},
 		says: Sentences{
-			Person: Words{"Your consent starts on a later day.",
+			Person: LocalizedText{"Your consent starts on a later day.",
 				"Ihre Einwilligung gilt erst ab einem späteren Tag."},
-			Staff: Words{"The consent starts on a later day.",
+			Staff: LocalizedText{"The consent starts on a later day.",
 				"Die Einwilligung gilt erst ab einem späteren Tag."},
-			Ruling: Words{"the consent only starts on a later day",
+			Ruling: LocalizedText{"the consent only starts on a later day",
 				"die Einwilligung gilt erst ab einem späteren Tag"},
 		},
 	},
 	ruleExpired: {
 		about: []EventKind{Granted},
 		says: Sentences{
-			Person: Words{"Your consent has expired.", "Ihre Einwilligung ist abgelaufen."},
-			Staff:  Words{"The consent has expired.", "Die Einwilligung ist abgelaufen."},
-			Ruling: Words{"the consent given %s has expired",
+			Person: LocalizedText{"Your consent has expired.", "Ihre Einwilligung ist abgelaufen."},
+			Staff:  LocalizedText{"The consent has expired.", "Die Einwilligung ist abgelaufen."},
+			Ruling: LocalizedText{"the consent given %s has expired",
 				"die %s erteilte Einwilligung ist abgelaufen"},
 		},
 	},
 	ruleDormant: {
 		about: []EventKind{Granted},
 		says: Sentences{
-			Person: Words{"We haven't used your consent for too long.",
+			Person: LocalizedText{"We haven't used your consent for too long.",
 				"Wir haben Ihre Einwilligung zu lange nicht genutzt."},
-			Staff: Words{"The consent wasn't used for too long.",
+			Staff: LocalizedText{"The consent wasn't used for too long.",
 				"Die Einwilligung wurde zu lange nicht genutzt."},
-			Ruling: Words{"the consent given %s wasn't used for too long",
+			Ruling: LocalizedText{"the consent given %s wasn't used for too long",
 				"die %s erteilte Einwilligung wurde zu lange nicht genutzt"},
 		},
 	},
 	ruleOutdated: {
 		about: []EventKind{Granted},
 		says: Sentences{
-			Person: Words{"The information that we gave you when you agreed is out of date.",
+			Person: LocalizedText{"The information that we gave you when you agreed is out of date.",
 				"Was wir Ihnen bei der Einwilligung gesagt haben, reicht heute nicht mehr."},
-			Staff: Words{"Agreed to a notice that is out of date.",
+			Staff: LocalizedText{"Agreed to a notice that is out of date.",
 				"Hat einem Hinweis zugestimmt, der heute zu wenig sagt."},
-			Ruling: Words{"the consent given %s rests on a notice that is out of date",
+			Ruling: LocalizedText{"the consent given %s rests on a notice that is out of date",
 				"die %s erteilte Einwilligung beruht auf einem Hinweis, der zu wenig sagt"},
 		},
 	},
 	ruleConsent: {
 		about: []EventKind{Granted},
 		says: Sentences{
-			Person: Words{"You agreed.", "Sie haben zugestimmt."},
-			Staff: Words{"Gave consent, with all that it needs.",
+			Person: LocalizedText{"You agreed.", "Sie haben zugestimmt."},
+			Staff: LocalizedText{"Gave consent, with all that it needs.",
 				"Die Einwilligung liegt vor, mit allem, was dazugehört."},
-			Ruling: Words{"consent was given %s", "die Einwilligung wurde %s erteilt"},
+			Ruling: LocalizedText{"consent was given %s", "die Einwilligung wurde %s erteilt"},
 		},
 	},
 	ruleCustomer: {
 		says: Sentences{
-			Person: Words{"For goods similar to those that you bought, because you are a customer.",
+			Person: LocalizedText{"For goods similar to those that you bought, because you are a customer.",
 				"Für ähnliche Waren wie die gekauften, weil Sie Kundin oder Kunde sind."},
-			Staff: Words{"An existing customer, who was told how to object.",
+			Staff: LocalizedText{"An existing customer, who was told how to object.",
 				"Eine Kundenbeziehung besteht, und auf das Widerspruchsrecht wurde hingewiesen."},
-			Ruling: Words{"the person is an existing customer",
+			Ruling: LocalizedText{"the person is an existing customer",
 				"es besteht eine Kundenbeziehung"},
 		},
 	},
 	ruleInterest: {
 		says: Sentences{
-			Person: Words{"We have a legitimate interest, and you haven't objected.",
+			Person: LocalizedText{"We have a legitimate interest, and you haven't objected.",
 				"Wir haben ein berechtigtes Interesse, und Sie haben nicht widersprochen."},
-			Staff: Words{"The interest is documented, and the person hasn't objected.",
+			Staff: LocalizedText{"The interest is documented, and the person hasn't objected.",
 				"Das Interesse ist dokumentiert, und nichts steht dagegen."},
-			Ruling: Words{"the interest is documented, and the person hadn't objected",
+			Ruling: LocalizedText{"the interest is documented, and the person hadn't objected",
 				"das Interesse ist dokumentiert, und nichts steht dagegen"},
 		},
 	},
 	ruleContract: {
 		says: Sentences{
-			Person: Words{"Your contract needs it.", "Ihr Vertrag macht es nötig."},
-			Staff: Words{"Needed for a contract that is active.",
+			Person: LocalizedText{"Your contract needs it.", "Ihr Vertrag macht es nötig."},
+			Staff: LocalizedText{"Needed for a contract that is active.",
 				"Nötig für einen laufenden Vertrag."},
-			Ruling: Words{"a contract needs it", "ein Vertrag macht es nötig"},
+			Ruling: LocalizedText{"a contract needs it", "ein Vertrag macht es nötig"},
 		},
 	},
 	ruleNoContract: {
 		says: Sentences{
-			Person: Words{"No contract with you needs it.",
+			Person: LocalizedText{"No contract with you needs it.",
 				"Kein Vertrag mit Ihnen macht es nötig."},
-			Staff:  Words{"No active contract needs this.", "Kein laufender Vertrag braucht das."},
-			Ruling: Words{"no active contract needs it", "kein laufender Vertrag braucht das"},
+			Staff:  LocalizedText{"No active contract needs this.", "Kein laufender Vertrag braucht das."},
+			Ruling: LocalizedText{"no active contract needs it", "kein laufender Vertrag braucht das"},
 		},
 	},
 	ruleStatute: {
 		says: Sentences{
-			Person: Words{"A law demands it.", "Ein Gesetz verlangt es."},
-			Staff:  Words{"A statute demands it.", "Ein Gesetz verlangt es."},
-			Ruling: Words{"a law demands it", "ein Gesetz verlangt es"},
+			Person: LocalizedText{"A law demands it.", "Ein Gesetz verlangt es."},
+			Staff:  LocalizedText{"A statute demands it.", "Ein Gesetz verlangt es."},
+			Ruling: LocalizedText{"a law demands it", "ein Gesetz verlangt es"},
 		},
 	},
 	ruleVitalInterest: {
 		says: Sentences{
-			Person: Words{"It protects somebody's life.", "Es schützt jemandes Leben."},
-			Staff:  Words{"It protects somebody's life.", "Es schützt jemandes Leben."},
-			Ruling: Words{"it protects somebody's life", "es schützt jemandes Leben"},
+			Person: LocalizedText{"It protects somebody's life.", "Es schützt jemandes Leben."},
+			Staff:  LocalizedText{"It protects somebody's life.", "Es schützt jemandes Leben."},
+			Ruling: LocalizedText{"it protects somebody's life", "es schützt jemandes Leben"},
 		},
 	},
 	rulePublicTask: {
 		says: Sentences{
-			Person: Words{"It serves a public task.", "Es dient einer öffentlichen Aufgabe."},
-			Staff:  Words{"It serves a public task.", "Es dient einer öffentlichen Aufgabe."},
-			Ruling: Words{"it serves a public task", "es dient einer öffentlichen Aufgabe"},
+			Person: LocalizedText{"It serves a public task.", "Es dient einer öffentlichen Aufgabe."},
+			Staff:  LocalizedText{"It serves a public task.", "Es dient einer öffentlichen Aufgabe."},
+			Ruling: LocalizedText{"it serves a public task", "es dient einer öffentlichen Aufgabe"},
 		},
 	},
 	rulePresumed: {
 		says: Sentences{
-			Person: Words{"You act for a business that we may presume to agree.",
+			Person: LocalizedText{"You act for a business that we may presume to agree.",
 				"Sie handeln für ein Unternehmen, dessen Einverständnis wir annehmen dürfen."},
-			Staff: Words{"A business that would agree to a call.",
+			Staff: LocalizedText{"A business that would agree to a call.",
 				"Ein Unternehmen, das mit einem Anruf einverstanden wäre."},
-			Ruling: Words{"a business that would agree to a call",
+			Ruling: LocalizedText{"a business that would agree to a call",
 				"ein Unternehmen, das mit einem Anruf einverstanden wäre"},
 		},
 	},
 	ruleNoBasis: {
 		says: Sentences{
-			Person: Words{"Nothing allows it.", "Nichts erlaubt es."},
-			Staff:  Words{"No rule allows it.", "Keine Regel erlaubt es."},
-			Ruling: Words{"no rule allows it", "keine Regel erlaubt es"},
+			Person: LocalizedText{"Nothing allows it.", "Nichts erlaubt es."},
+			Staff:  LocalizedText{"No rule allows it.", "Keine Regel erlaubt es."},
+			Ruling: LocalizedText{"no rule allows it", "keine Regel erlaubt es"},
 		},
 	},
 }

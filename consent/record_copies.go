@@ -8,12 +8,12 @@ import (
 // A copy is a consent without a time of its own whose reference another id of the person had
 // earlier. WithDenialsOf gives it the time of that original: see record_submissions.go.
 
-// formBefore finds the original of a copy that arrived at a time under another id. It returns the
+// findOriginal finds the original of a copy that arrived at a time under another id. It returns the
 // time from which the copy applies, or zero if the record has no original.
 //
 // The original is the latest grant of the submission until then, and index is its index. If the
 // permission has no such grant, the time is the first time of the submission, and index is -1.
-func (r Record) formBefore(permission NameID, hash formMark, arrived Time) (at Time, index int) {
+func (r Record) findOriginal(permission NameID, hash referenceHash, arrived Time) (at Time, index int) {
 	for i, end := r.grantsOf(permission); i < end; i++ {
 		if g := r.grant(i); g.at <= arrived && r.isOfSubmission(g, hash) {
 			at, index = g.at, i
@@ -23,18 +23,18 @@ func (r Record) formBefore(permission NameID, hash formMark, arrived Time) (at T
 		return at, index
 	}
 
-	submissions := r.forms()
+	submissions := r.submissionTimes()
 	oldest := MaxTime
 	for _, word := range submissions {
 		known, knownAt := submissionOf(word)
-		if hash.isSameForm(known) {
+		if hash.isSameSubmission(known) {
 			at = earlier(at, knownAt)
 		}
 		oldest = min(oldest, knownAt)
 	}
 
 	// The record may have forgotten the original, which then was no newer than any that it kept.
-	if at == 0 && len(submissions) >= maxForms {
+	if at == 0 && len(submissions) >= maxSubmissions {
 		at = oldest
 	}
 	if at > arrived {
@@ -44,32 +44,32 @@ func (r Record) formBefore(permission NameID, hash formMark, arrived Time) (at T
 }
 
 // isOfSubmission reports whether a grant belongs to the submission with a hash. A confirmed grant
-// may have the hash of any fact with its time: see markOf.
-func (r Record) isOfSubmission(g grant, hash formMark) bool {
+// may have the hash of any fact with its time: see referenceHashOf.
+func (r Record) isOfSubmission(g grant, hash referenceHash) bool {
 	if g.confirmedAt == 0 {
-		return g.mark.isSameForm(hash)
+		return g.hash.isSameSubmission(hash)
 	}
 
-	for _, word := range r.forms() {
-		if known, at := submissionOf(word); at == g.at && hash.isSameForm(known) {
+	for _, word := range r.submissionTimes() {
+		if known, at := submissionOf(word); at == g.at && hash.isSameSubmission(known) {
 			return true
 		}
 	}
 	return false
 }
 
-// originalIn returns the result of the other id's formBefore for the grant at an index. The time is
+// originalIn returns the result of the other id's findOriginal for the grant at an index. The time is
 // zero unless the grant is the copy of an older submission.
 func (r Record) originalIn(other Record, i int) (at Time, index int) {
 	g := r.grant(i)
-	hash := r.markOf(g)
-	hasOwnTime := hash&markStamped == 0
-	hasReference := hash&markHash != 0
+	hash := r.referenceHashOf(g)
+	hasOwnTime := hash&hashLacksTime == 0
+	hasReference := hash&hashMask != 0
 	if hasOwnTime || !hasReference {
 		return 0, -1
 	}
 
-	at, index = other.formBefore(g.permission, hash, g.at)
+	at, index = other.findOriginal(g.permission, hash, g.at)
 	if at == g.at {
 		return 0, index
 	}
@@ -95,9 +95,9 @@ func (r Record) hasCopyOf(other Record) bool {
 func (r Record) hasSameOriginals(other Record) bool {
 	grants := func(r Record) []uint64 { return r[min(len(r), headerWords) : len(r)-len(r.facts())] }
 	return slices.Equal(grants(r), grants(other)) &&
-		slices.Equal(r.forms(), other.forms()) &&
+		slices.Equal(r.submissionTimes(), other.submissionTimes()) &&
 		slices.Equal(r.termFacts(), other.termFacts()) &&
-		r.hasUsesOf(other)
+		r.hasSameUses(other)
 }
 
 // termFacts returns the facts with the start and end dates of all grants.
@@ -204,7 +204,7 @@ func limitOvertaken(list []limitedGrant, copied limitedGrant, at Time) (overtake
 func joinEqualGrants(list []limitedGrant) []limitedGrant {
 	for i := len(list) - 1; i > 0; i-- {
 		kept, next := &list[i-1], list[i]
-		next.mark = kept.mark
+		next.hash = kept.hash
 		if kept.grant != next.grant {
 			continue
 		}
@@ -246,7 +246,7 @@ func (m *denialMerger) backdate(
 
 	// The hash of a confirmed grant is found by the grant's time, so its fact moves along.
 	if copied.confirmedAt != 0 {
-		m.rememberSubmission(m.record.markOf(copied.grant), at)
+		m.rememberSubmission(m.record.referenceHashOf(copied.grant), at)
 	}
 	copied.at = at
 	if len(fromOriginal) > 0 {

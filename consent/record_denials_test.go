@@ -124,7 +124,7 @@ func TestFurtherIDAppliesAsRecorded(t *testing.T) {
 			forgot = forgot || hasForgottenStart(own, denials, s.p)
 			// The record doesn't show that a guardian's "yes" came without a date. And it shows the birth
 			// date that goes with the other one's "no".
-			forgot = forgot || other.guardiansNo() != nil && (other.attributes().birthDate() != Date{} ||
+			forgot = forgot || other.guardianRefusal() != nil && (other.attributes().birthDate() != Date{} ||
 				slices.ContainsFunc(own, func(e Event) bool {
 					return e.Stamped && e.Attributes.GuardianAuthorised != nil
 				}))
@@ -195,8 +195,8 @@ func hasForgottenStart(own, denials []Event, p *Permission) bool {
 // permission is older, or whether an erasure removed a later one. And an event would only repeat
 // this guardian's "no", which may have been to a child.
 func isRefusedAnew(own, other Record, p *Permission) bool {
-	return other.guardiansNo() != nil &&
-		(own.guardiansNo() != nil || own.fact(factAuthorised, p.ID) == uint64(MaxTime) ||
+	return other.guardianRefusal() != nil &&
+		(own.guardianRefusal() != nil || own.fact(factAuthorised, p.ID) == uint64(MaxTime) ||
 			own.ErasedAt() >= other.subjectTime(guardianRefused))
 }
 
@@ -204,7 +204,7 @@ func isRefusedAnew(own, other Record, p *Permission) bool {
 func standingEvents(r Record, t *Tenant) (events []Event) {
 	refused := attributesOn(1, Attributes{GuardianAuthorised: new(bool)})
 	refused.OccurredAt = r.subjectTime(guardianRefused)
-	for _, word := range r.standingDenials(nil, t) {
+	for _, word := range r.sharedDenials(nil, t) {
 		kind, id, at := factOf(word)
 		switch {
 		case kind == factSubject && id == otherErased:

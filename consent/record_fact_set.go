@@ -136,7 +136,7 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	default:
 		// A refusal for a child ends with childhood. A refusal for an adult doesn't end, even if
 		// the birth date of another id says that the person was a child then.
-		return attrs.isAdult(refusedAt) || r.fact(factSubject, bornElsewhere)&endlessNo != 0
+		return attrs.isAdult(refusedAt) || r.fact(factSubject, bornElsewhere)&endlessRefusal != 0
 	}
 }
 

@@ -109,7 +109,7 @@ func TestUsesOutlastOtherIDs(t *testing.T) {
 // TestForgottenForms has more forms than a record remembers. A copy of the first stays denied.
 func TestForgottenForms(t *testing.T) {
 	there, here := testLedger{c: genContext}, testLedger{c: genContext}
-	for i := range maxForms + 9 {
+	for i := range maxSubmissions + 9 {
 		e := grantOn(1, email)
 		e.OccurredAt += Time(i)
 		e.Evidence.Reference = fmt.Sprint("form-", i)
@@ -135,7 +135,7 @@ func TestNewFormsApply(t *testing.T) {
 			e := Event{Kind: Granted, OccurredAt: onDay(26), Scope: Scope{Permissions: []string{s.p.Name}},
 				Evidence: proofOf(onDay(26))}
 			e.Evidence.Reference = fmt.Sprint("new/", i)
-			if at, _ := other.formBefore(s.p.ID, newMark(&e), MaxTime); at != 0 {
+			if at, _ := other.findOriginal(s.p.ID, newReferenceHash(&e), MaxTime); at != 0 {
 				continue
 			}
 			var got [2]Decision

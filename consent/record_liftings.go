@@ -12,8 +12,8 @@ import (
 // A record has the first times of the liftings with a reference, as it has the times of
 // submissions. The number of such a fact under factSubject has a hash of kind and reference.
 const (
-	// liftingFacts is the first of these numbers. The range ends at formFacts.
-	liftingFacts = formFacts >> 1
+	// liftingFacts is the first of these numbers. The range ends at submissionFacts.
+	liftingFacts = submissionFacts >> 1
 	// liftingLacksTime is the bit of a lifting without a time of its own. The hash is below it.
 	liftingLacksTime = liftingFacts >> 1
 	// maxLiftings is the number of such facts in a record. Beyond it, the oldest are forgotten.
@@ -22,7 +22,7 @@ const (
 
 // liftings returns the facts with the first times of liftings.
 func (r Record) liftings() []uint64 {
-	return r.factsFrom(factKey(factSubject, liftingFacts), factKey(factSubject, formFacts))
+	return r.factsFrom(factKey(factSubject, liftingFacts), factKey(factSubject, submissionFacts))
 }
 
 // HasLiftings reports whether an event in the record lifts an opt-out or a restriction.
@@ -51,7 +51,7 @@ func (f *foldState) keepLifting(event *Event) {
 	}
 
 	// The kind is mixed in, because liftings of two kinds may have one reference.
-	hash := NameID(newMark(event)&markHash) + NameID(event.Kind)<<7
+	hash := NameID(newReferenceHash(event)&hashMask) + NameID(event.Kind)<<7
 	id := liftingFacts | hash%liftingLacksTime
 	if event.lacksTime() {
 		id |= liftingLacksTime

@@ -17,8 +17,8 @@ func (r Record) subjectTime(id NameID) Time {
 // HasLinks reports whether the id is linked, or still shares blocking events with former links.
 func (r Record) HasLinks() bool { return r.LinkedAt() != 0 || r.subjectTime(lastUnlinked) != 0 }
 
-// GivenUpAt returns the time since which the id belongs to somebody else, or zero.
-func (r Record) GivenUpAt() Time { return r.subjectTime(lastGivenUp) }
+// ReassignedAt returns the time since which the id belongs to somebody else, or zero.
+func (r Record) ReassignedAt() Time { return r.subjectTime(lastReassigned) }
 
 // LinkPeriod has the links of an id between two events that ended all of them.
 type LinkPeriod struct {
@@ -60,7 +60,7 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 			current.Sets = append(current.Sets, event.Linked)
 		case Unlinked:
 			// If the id has passed to another person, the former owner keeps their opt-outs.
-			isShared := event.keepsPastShared() || event.OccurredAt <= r.GivenUpAt()
+			isShared := event.keepsPastShared() || event.OccurredAt <= r.ReassignedAt()
 			if !isShared && len(event.Linked) == 0 {
 				current.Sets = nil
 				continue
@@ -92,7 +92,7 @@ func (r Record) SharesUntil(until Time, event *Event) bool {
 	// Anna objects, unlinks the address, and lifts the objection there. The lifting has to reach
 	// the ids that got the objection, unless the address belongs to somebody else by then.
 	lifts := event.Kind.rule().endsDenial || event.Attributes.isGuardianAuthorisation()
-	isSameOwner := until > r.GivenUpAt() || event.OccurredAt < r.GivenUpAt()
+	isSameOwner := until > r.ReassignedAt() || event.OccurredAt < r.ReassignedAt()
 	return lifts && isSameOwner
 }
 
@@ -111,7 +111,7 @@ func (r Record) FoldShared(history []Event, until Time, c FoldContext) Record {
 	// An invalidation concerns only its own id. Of the id's times after otherErased, only the times
 	// of submissions are shared, because they still date copies under other ids.
 	f.dropFacts(func(kind factKind, id NameID, _ Time) bool {
-		isSubmission := id >= formFacts && id < stayFacts
+		isSubmission := id >= submissionFacts && id < residenceFacts
 		isOwnTime := kind == factSubject && id > otherErased && !isSubmission
 		return kind == factKind(MarkInvalidated) || isOwnTime
 	})

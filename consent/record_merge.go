@@ -45,7 +45,7 @@ func (r Record) Merge(other Record, names *Names) Record {
 	if describedAt == MaxTime {
 		describedAt = 0
 	}
-	f.setLimit(factSubject, firstDescribed, describedAt)
+	f.setOrDrop(factSubject, firstDescribed, describedAt)
 	f.record.setHeader(max(r.Newest(), other.Newest()), max(r.Index(), other.Index()), r.Tenant())
 	return f.record
 }

@@ -12,13 +12,13 @@ import (
 // In a record, a residence is a fact under factSubject, with the time as its value. Its number has
 // these bits:
 //
-//	stayFacts 1 | fromOther 1 | position 4 | country 10
+//	residenceFacts 1 | fromOther 1 | position 4 | country 10
 //
 // fromOther says that the residence comes from another id of the person. The position tells several
 // residences in one country apart. The lists that functions pass around have neither of the two,
 // and are sorted by time. An id's current country isn't a residence, but an attribute.
 const (
-	stayFacts         NameID = 1 << 15
+	residenceFacts    NameID = 1 << 15
 	fromOther         NameID = 1 << 14
 	positionShift            = 2 * letterBits
 	residencePosition NameID = 1 << positionShift
@@ -32,7 +32,7 @@ const (
 // newResidence returns the word of a residence.
 func newResidence(until Time, country [2]byte) uint64 {
 	code := NameID(attributes(0).withCountry(string(country[:])) >> countryShift)
-	return factKey(factSubject, stayFacts|code) | uint64(until)
+	return factKey(factSubject, residenceFacts|code) | uint64(until)
 }
 
 // residenceOf returns the parts of a residence's word.
@@ -45,19 +45,19 @@ func residenceOf(word uint64) (until Time, country [2]byte) {
 // residenceEnd returns the time until which a residence applied.
 func residenceEnd(word uint64) Time { return Time(word) & MaxTime }
 
-// stayWords returns the facts of residences. origin is 0 for this id, or fromOther.
-func (r Record) stayWords(origin NameID) []uint64 {
-	first := stayFacts | origin
+// residenceWords returns the facts of residences. origin is 0 for this id, or fromOther.
+func (r Record) residenceWords(origin NameID) []uint64 {
+	first := residenceFacts | origin
 	return r.factsFrom(factKey(factSubject, first), factKey(factSubject, first+(fromOther-1)))
 }
 
 // eachCountry calls visit with each country that applies to the person at a time. This id's own
 // country comes first, and is zero if none was ever known.
 func (r Record) eachCountry(at Time, visit func(country [2]byte)) {
-	if !visitResidences(r.stayWords(0), at, visit) {
+	if !visitResidences(r.residenceWords(0), at, visit) {
 		visit(r.Country())
 	}
-	visitResidences(r.stayWords(fromOther), at, visit)
+	visitResidences(r.residenceWords(fromOther), at, visit)
 }
 
 // visitResidences calls visit with the countries that apply at a time, and reports whether there
@@ -82,7 +82,7 @@ func visitResidences(words []uint64, at Time, visit func(country [2]byte)) (foun
 // hasMoved reports whether the person moved between two times. A consent may be valid in one
 // country alone.
 func (r Record) hasMoved(since, until Time) bool {
-	return slices.ContainsFunc(r.stayWords(0), func(word uint64) bool {
+	return slices.ContainsFunc(r.residenceWords(0), func(word uint64) bool {
 		movedAt := residenceEnd(word)
 		return movedAt > since && movedAt <= until
 	})
@@ -90,11 +90,11 @@ func (r Record) hasMoved(since, until Time) bool {
 
 // residences returns all residences of the person that this record has, with the current country.
 func (r Record) residences() []uint64 {
-	own := slices.Clone(r.stayWords(0))
+	own := slices.Clone(r.residenceWords(0))
 	if country := r.Country(); country != [2]byte{} {
 		own = append(own, newResidence(MaxTime, country))
 	}
-	return uniteResidences(own, r.stayWords(fromOther))
+	return uniteResidences(own, r.residenceWords(fromOther))
 }
 
 // uniteResidences returns a list in which the countries of both lists apply at each time. A
@@ -119,8 +119,8 @@ func sortResidences(list []uint64) []uint64 {
 	return slices.Compact(list)
 }
 
-// setStays replaces the residences in the record. origin is 0 for this id, or fromOther.
-func (f *foldState) setStays(origin NameID, list []uint64) {
+// setResidences replaces the residences in the record. origin is 0 for this id, or fromOther.
+func (f *foldState) setResidences(origin NameID, list []uint64) {
 	list = fitResidences(sortResidences(list))
 
 	// Each fact needs a number of its own, so the residences in one country are counted.
@@ -132,13 +132,13 @@ func (f *foldState) setStays(origin NameID, list []uint64) {
 	}
 	slices.Sort(list)
 
-	old := f.record.stayWords(origin)
+	old := f.record.residenceWords(origin)
 	if slices.Equal(old, list) {
 		return
 	}
 
 	facts := f.record.facts()
-	start, _ := findFact(facts, factSubject, stayFacts|origin)
+	start, _ := findFact(facts, factSubject, residenceFacts|origin)
 	start += len(f.record) - len(facts)
 	f.record = slices.Replace(f.record, start, start+len(old), list...)
 	f.addEffect(Applied)
@@ -184,7 +184,7 @@ func countPeriods(list []uint64) (periods, secondStart int) {
 // move keeps the country that the person leaves, for the consents until then. A country that is
 // cleared goes on applying until another is recorded, so that clearing it allows nothing.
 func (f *foldState) move(from, to [2]byte, at Time) {
-	words := slices.Clone(f.record.stayWords(0))
+	words := slices.Clone(f.record.residenceWords(0))
 	if from != [2]byte{} && from != to {
 		words = append(words, newResidence(MaxTime, from))
 	}
@@ -201,7 +201,7 @@ func (f *foldState) move(from, to [2]byte, at Time) {
 		}
 		list = append(list, newResidence(until, country))
 	}
-	f.setStays(0, list)
+	f.setResidences(0, list)
 }
 
 // eachHome calls visit with each country whose age of consent applies at a time. Zero stands for an

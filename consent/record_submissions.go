@@ -14,28 +14,28 @@ import (
 // grant has the hash in bits that are free anyway. Any other submission is a fact with the hash and
 // the time. The price: with equal hashes, a new consent without a date looks like a copy.
 
-// formMark is the hash of a submission's reference, or zero without a reference. Its highest bit
+// referenceHash is the hash of a submission's reference, or zero without a reference. Its highest bit
 // says whether the consent came without a time of its own.
-type formMark uint16
+type referenceHash uint16
 
 const (
-	// markBits is the number of bits in a formMark.
-	markBits = 14
-	// markStamped is the bit of a consent without a time of its own.
-	markStamped formMark = 1 << (markBits - 1)
-	// markHash masks the bits of the hash itself.
-	markHash = markStamped - 1
+	// referenceHashBits is the number of bits in a referenceHash.
+	referenceHashBits = 14
+	// hashLacksTime is the bit of a consent without a time of its own.
+	hashLacksTime referenceHash = 1 << (referenceHashBits - 1)
+	// hashMask masks the bits of the hash itself.
+	hashMask = hashLacksTime - 1
 
-	// formFacts is the first number under factSubject of the times of submissions. A formMark is
-	// added to it. The range ends at stayFacts.
-	formFacts NameID = 1 << markBits
-	// maxForms is the number of such times in a record. Beyond it, the oldest are forgotten: see
-	// formBefore.
-	maxForms = 64
+	// submissionFacts is the first number under factSubject of the times of submissions. A referenceHash is
+	// added to it. The range ends at residenceFacts.
+	submissionFacts NameID = 1 << referenceHashBits
+	// maxSubmissions is the number of such times in a record. Beyond it, the oldest are forgotten: see
+	// findOriginal.
+	maxSubmissions = 64
 
 	// firstReplacedOptOut is the first time of an opt-out that was said again since. Like the times
 	// of submissions, it matters only to other ids. No submission has this number.
-	firstReplacedOptOut = formFacts
+	firstReplacedOptOut = submissionFacts
 )
 
 // The parameters of the 32-bit FNV-1a hash.
@@ -44,8 +44,8 @@ const (
 	fnvPrime32  = 16777619
 )
 
-// newMark returns the hash of an event's reference, with the bit for a missing time.
-func newMark(event *Event) (hash formMark) {
+// newReferenceHash returns the hash of an event's reference, with the bit for a missing time.
+func newReferenceHash(event *Event) (hash referenceHash) {
 	if reference := event.Evidence.Reference; reference != "" {
 		sum := uint32(fnvOffset32)
 		for i := range len(reference) {
@@ -53,25 +53,25 @@ func newMark(event *Event) (hash formMark) {
 		}
 
 		// Zero is left for a consent without a reference.
-		hash = formMark(sum%uint32(markHash)) + 1
+		hash = referenceHash(sum%uint32(hashMask)) + 1
 	}
 
 	if event.MayRepeat() {
-		hash |= markStamped
+		hash |= hashLacksTime
 	}
 	return hash
 }
 
-// isSameForm reports whether two hashes belong to one submission, as far as a hash can tell.
-func (h formMark) isSameForm(other formMark) bool {
-	return h&markHash != 0 && h&markHash == other&markHash
+// isSameSubmission reports whether two hashes belong to one submission, as far as a hash can tell.
+func (h referenceHash) isSameSubmission(other referenceHash) bool {
+	return h&hashMask != 0 && h&hashMask == other&hashMask
 }
 
 // ofUse returns the hash under which a record has the time of a use of another id's submission, or
 // zero without a reference. It is the negated hash, so that the use isn't taken for a consent.
-func (h formMark) ofUse() uint16 {
-	const hashCount = markHash + 1
-	return uint16((hashCount - h&markHash) % hashCount)
+func (h referenceHash) ofUse() uint16 {
+	const hashCount = hashMask + 1
+	return uint16((hashCount - h&hashMask) % hashCount)
 }
 
 // ErasedForm is a submission whose evidence was erased.
@@ -87,30 +87,30 @@ func (e *Event) FormHash() uint16 {
 	if e.Kind != Granted {
 		return 0
 	}
-	return uint16(newMark(e) & markHash)
+	return uint16(newReferenceHash(e) & hashMask)
 }
 
-// forms returns the facts with the times of submissions.
-func (r Record) forms() []uint64 {
-	return r.factsFrom(factKey(factSubject, formFacts), factKey(factSubject, stayFacts))
+// submissionTimes returns the facts with the times of submissions.
+func (r Record) submissionTimes() []uint64 {
+	return r.factsFrom(factKey(factSubject, submissionFacts), factKey(factSubject, residenceFacts))
 }
 
 // submissionOf decodes a fact with the time of a submission.
-func submissionOf(word uint64) (hash formMark, at Time) {
+func submissionOf(word uint64) (hash referenceHash, at Time) {
 	_, id, value := factOf(word)
-	return formMark(id - formFacts), Time(value)
+	return referenceHash(id - submissionFacts), Time(value)
 }
 
-// markOf returns the hash of a grant's reference. A confirmation takes the place of the hash in the
+// referenceHashOf returns the hash of a grant's reference. A confirmation takes the place of the hash in the
 // grant. So the hash of a confirmed grant is among the facts, and is found by the grant's time.
-func (r Record) markOf(g grant) (hash formMark) {
+func (r Record) referenceHashOf(g grant) (hash referenceHash) {
 	if g.confirmedAt == 0 {
-		return g.mark
+		return g.hash
 	}
 
-	// Of several submissions at one instant, the highest hash is taken. It has markStamped if any
+	// Of several submissions at one instant, the highest hash is taken. It has hashLacksTime if any
 	// of them has.
-	for _, word := range r.forms() {
+	for _, word := range r.submissionTimes() {
 		if known, at := submissionOf(word); at == g.at {
 			hash = max(hash, known)
 		}
@@ -118,24 +118,24 @@ func (r Record) markOf(g grant) (hash formMark) {
 	return hash
 }
 
-// hasForm reports whether the record has a fact under exactly this hash.
-func (r Record) hasForm(hash uint16) bool {
-	return hash != 0 && r.fact(factSubject, formFacts|NameID(hash)) != 0
+// hasSubmission reports whether the record has a fact under exactly this hash.
+func (r Record) hasSubmission(hash uint16) bool {
+	return hash != 0 && r.fact(factSubject, submissionFacts|NameID(hash)) != 0
 }
 
 // rememberSubmission keeps the first time of a submission as a fact.
-func (f *foldState) rememberSubmission(hash formMark, at Time) {
+func (f *foldState) rememberSubmission(hash referenceHash, at Time) {
 	if hash == 0 {
 		return
 	}
-	id := formFacts | NameID(hash)
+	id := submissionFacts | NameID(hash)
 	knownAt := Time(f.record.fact(factSubject, id))
 	if knownAt != 0 && knownAt <= at {
 		return
 	}
 
 	// If there is no room, the oldest submission is forgotten. That may be the new one.
-	if known := f.record.forms(); knownAt == 0 && len(known) >= maxForms {
+	if known := f.record.submissionTimes(); knownAt == 0 && len(known) >= maxSubmissions {
 		oldest := oldestFact(known)
 		if _, oldestAt := submissionOf(oldest); at <= oldestAt {
 			return
@@ -169,14 +169,14 @@ func (f *foldState) keepSubmission(event *Event) {
 		return
 	}
 
-	hash := newMark(event)
+	hash := newReferenceHash(event)
 	for i := range f.record.grantCount() {
-		if f.record.grant(i).mark.isSameForm(hash) {
+		if f.record.grant(i).hash.isSameSubmission(hash) {
 			return
 		}
 	}
-	for _, word := range f.record.forms() {
-		if known, _ := submissionOf(word); hash.isSameForm(known) {
+	for _, word := range f.record.submissionTimes() {
+		if known, _ := submissionOf(word); hash.isSameSubmission(known) {
 			return
 		}
 	}
@@ -189,7 +189,7 @@ func (f *foldState) keepErasedSubmissions() {
 		return
 	}
 	for _, erased := range f.c.ErasedForms() {
-		f.rememberSubmission(formMark(erased.Hash), erased.At)
+		f.rememberSubmission(referenceHash(erased.Hash), erased.At)
 	}
 }
 
@@ -201,9 +201,9 @@ func (r Record) WithErasedForms(c FoldContext) Record {
 	}
 
 	c.Rules = r.ownContext().Rules
-	f := newFoldState(r, maxForms, c)
+	f := newFoldState(r, maxSubmissions, c)
 	f.keepErasedSubmissions()
-	if r.HasFactsOf(f.record) {
+	if r.EqualFacts(f.record) {
 		return r
 	}
 
@@ -229,11 +229,11 @@ func (r Record) LinkedWith(others []Record, t *Tenant) Record {
 // withSubmissionsOf returns the record with the times of another id's submissions and liftings.
 // They lose the bit for a missing time, which would make them copies under this id.
 func (r Record) withSubmissionsOf(other Record) Record {
-	if other.grantCount() == 0 && len(other.forms()) == 0 && len(other.liftings()) == 0 {
+	if other.grantCount() == 0 && len(other.submissionTimes()) == 0 && len(other.liftings()) == 0 {
 		return r
 	}
 
-	f := newFoldState(r, maxForms, r.ownContext())
+	f := newFoldState(r, maxSubmissions, r.ownContext())
 	if !f.c.isLastRelease() {
 		for _, word := range other.liftings() {
 			_, id, at := factOf(word)
@@ -242,11 +242,11 @@ func (r Record) withSubmissionsOf(other Record) Record {
 	}
 	for i := range other.grantCount() {
 		g := other.grant(i)
-		f.rememberSubmission(other.markOf(g)&markHash, g.at)
+		f.rememberSubmission(other.referenceHashOf(g)&hashMask, g.at)
 	}
-	for _, word := range other.forms() {
+	for _, word := range other.submissionTimes() {
 		hash, at := submissionOf(word)
-		f.rememberSubmission(hash&markHash, at)
+		f.rememberSubmission(hash&hashMask, at)
 	}
 	return f.record
 }

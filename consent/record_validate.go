@@ -92,7 +92,7 @@ func (r Record) hasValidGrants() bool {
 // a fact that is gone by now, such as a guardian's authorisation.
 func (r Record) mayFollow(previous, next limitedGrant) bool {
 	// Two consents have to differ in more than the hash of their reference.
-	previous.mark = next.mark
+	previous.hash = next.hash
 	if next.at < previous.at || next.grant == previous.grant {
 		return false
 	}
@@ -146,7 +146,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 // is no later than the record's newest event.
 func validSubjectFact(id NameID, isPast bool) bool {
 	switch {
-	case id >= stayFacts:
+	case id >= residenceFacts:
 		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
 	case id >= liftingFacts:

@@ -143,7 +143,7 @@ func refFold(p *Permission, history []Event) *refFacts {
 		references: map[string]bool{}, forms: map[string]refForm{}, known: map[string]bool{},
 		doubleOptIn: p.DoubleOptIn, given: map[string]bool{}}
 	for _, e := range history {
-		f.hasGuardiansNo = f.hasGuardiansNo || e.isGuardiansNo()
+		f.hasGuardiansNo = f.hasGuardiansNo || e.isGuardianRefusal()
 		if e.Kind == Granted && slices.Contains(e.Scope.Permissions, p.Name) {
 			f.known[e.Evidence.Reference] = e.Evidence.Reference != ""
 		}

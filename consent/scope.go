@@ -59,7 +59,7 @@ func (e *Event) opensScope() bool {
 		authorised := e.Attributes.GuardianAuthorised
 		return authorised != nil && *authorised
 	default:
-		return e.Opens()
+		return e.MayAllow()
 	}
 }
 

@@ -18,9 +18,9 @@ import (
 //   - A content key has only the hash of a whole event without its time.
 //   - A source's keys have the times at which it last spoke: see summary_sources.go.
 
-// SaidKey names something that an event says, and that a later event may repeat or refer to. The
+// SummaryKey names something that an event says, and that a later event may repeat or refer to. The
 // empty key stands for the whole history.
-type SaidKey struct {
+type SummaryKey struct {
 	// Kind is Granted for all events that name a submission.
 	Kind                          EventKind
 	Method                        Method
@@ -29,9 +29,9 @@ type SaidKey struct {
 	Content EventID
 }
 
-// Said is the entry of a summary under one key.
-type Said struct {
-	Flags SaidFlags
+// SummaryEntry is the entry of a summary under one key.
+type SummaryEntry struct {
+	Flags SummaryFlags
 	// At is the time from which a submission applies, or the first time of an event with the same
 	// content. Under the empty key, it is the newest time of an event that depends on consents.
 	At Time
@@ -39,42 +39,42 @@ type Said struct {
 	ValidFrom, ExpiresAt Time
 }
 
-// SaidFlags say which events have named a key.
-type SaidFlags uint8
+// SummaryFlags say which events have named a key.
+type SummaryFlags uint8
 
 // The flags of a summary's entry.
 const (
-	// SaidBefore means that an event had the key. For a submission, and under the empty key, that
+	// SummarySeen means that an event had the key. For a submission, and under the empty key, that
 	// event was a consent.
-	SaidBefore SaidFlags = 1 << iota
-	// SaidUndated means that an undated event had the key, or that a submission has several times.
-	SaidUndated
-	// SaidRetracted means that the first event with the key was retracted. For a submission, a
+	SummarySeen SummaryFlags = 1 << iota
+	// SummaryUndated means that an undated event had the key, or that a submission has several times.
+	SummaryUndated
+	// SummaryRetracted means that the first event with the key was retracted. For a submission, a
 	// source and the whole history, it means that any event was.
-	SaidRetracted
-	// SaidConfirmed means that a confirmation named the submission.
-	SaidConfirmed
-	// SaidNamed means that a confirmation, a proof or a use named the submission.
-	SaidNamed
-	// SaidVoid means that the submission was sent as an invalid consent.
-	SaidVoid
-	// SaidLimited is for the empty key. The history has more than consents without start and end
+	SummaryRetracted
+	// SummaryConfirmed means that a confirmation named the submission.
+	SummaryConfirmed
+	// SummaryNamed means that a confirmation, a proof or a use named the submission.
+	SummaryNamed
+	// SummaryInvalid means that the submission was sent as an invalid consent.
+	SummaryInvalid
+	// SummaryLimited is for the empty key. The history has more than consents without start and end
 	// dates, uses and blocking events.
-	SaidLimited
-	// SaidSeveral means under the empty key that the history has several consents. For a source, it
+	SummaryLimited
+	// SummarySeveral means under the empty key that the history has several consents. For a source, it
 	// means that the latest event may not be the source's last word.
-	SaidSeveral
+	SummarySeveral
 )
 
 // has reports whether the entry has any of some flags.
-func (s Said) has(flags SaidFlags) bool { return s.Flags&flags != 0 }
+func (s SummaryEntry) has(flags SummaryFlags) bool { return s.Flags&flags != 0 }
 
 // namesSubmission reports whether the key is the key of a submission.
-func (k *SaidKey) namesSubmission() bool { return k.Kind == Granted && k.Reference != "" }
+func (k *SummaryKey) namesSubmission() bool { return k.Kind == Granted && k.Reference != "" }
 
-// KnownOf returns the summary of a history, and its record.
-func KnownOf(history []Event, c FoldContext) (map[SaidKey]Said, Record) {
-	summary := map[SaidKey]Said{}
+// Summarize returns the summary of a history, and its record.
+func Summarize(history []Event, c FoldContext) (map[SummaryKey]SummaryEntry, Record) {
+	summary := map[SummaryKey]SummaryEntry{}
 	if len(history) == 0 {
 		return summary, nil
 	}
@@ -88,15 +88,15 @@ func KnownOf(history []Event, c FoldContext) (map[SaidKey]Said, Record) {
 	return summary, f.record
 }
 
-// SaidKeys returns the keys of all entries that folding the event reads or changes.
-func (e *Event) SaidKeys() []SaidKey {
+// SummaryKeys returns the keys of all entries that folding the event reads or changes.
+func (e *Event) SummaryKeys() []SummaryKey {
 	return slices.Concat(e.evidenceKeys(), e.sourceKeys(), e.dependentKeys())
 }
 
 // evidenceKeys returns the namedKeys, the empty key, and the content key if the event has one, in
 // this order.
-func (e *Event) evidenceKeys() []SaidKey {
-	keys := append(e.namedKeys(), SaidKey{})
+func (e *Event) evidenceKeys() []SummaryKey {
+	keys := append(e.namedKeys(), SummaryKey{})
 	if content, canRepeat := e.contentKey(); canRepeat {
 		keys = append(keys, content)
 	}
@@ -105,30 +105,30 @@ func (e *Event) evidenceKeys() []SaidKey {
 
 // namedKeys returns the keys of the submissions that the event names, in the order of its
 // permissions. For a lifting or a guardian's authorisation, it returns the key of the reference.
-func (e *Event) namedKeys() (keys []SaidKey) {
+func (e *Event) namedKeys() (keys []SummaryKey) {
 	reference := e.Evidence.Reference
 	switch {
 	case e.Kind == Granted, e.isAboutConsent() && reference != "":
 		for _, name := range e.Scope.Permissions {
-			key := SaidKey{Kind: Granted, Reference: reference, Permission: name}
+			key := SummaryKey{Kind: Granted, Reference: reference, Permission: name}
 			if reference == "" {
 				key.Method, key.Source = e.Evidence.Method, e.Evidence.Source
 			}
 			keys = append(keys, key)
 		}
 	case e.CanRepeat() || e.mayRepeatAuthorisation():
-		keys = append(keys, SaidKey{Kind: e.Kind, Reference: reference})
+		keys = append(keys, SummaryKey{Kind: e.Kind, Reference: reference})
 	}
 	return keys
 }
 
 // contentKey returns the key of the event's content, if an equal event with another time may be a
 // duplicate: see FoldContext.Recorded.
-func (e *Event) contentKey() (key SaidKey, canRepeat bool) {
+func (e *Event) contentKey() (key SummaryKey, canRepeat bool) {
 	if !e.CanRepeat() && !e.matchesAtAnyTime() {
 		return key, false
 	}
-	return SaidKey{Content: e.contentID()}, true
+	return SummaryKey{Content: e.contentID()}, true
 }
 
 // isAboutConsent reports whether the event is a consent, or its confirmation, proof or use.
@@ -152,26 +152,26 @@ func (e *Event) dependsOnConsents() bool {
 // updateSummary adds an event to a summary, given its evidenceKeys. The state has folded the event
 // already, so it has the times and dates of the event's submissions.
 func (f *foldState) updateSummary(
-	event *Event, keys []SaidKey, summary map[SaidKey]Said, isRetracted bool,
+	event *Event, keys []SummaryKey, summary map[SummaryKey]SummaryEntry, isRetracted bool,
 ) {
 	event.updateSourceEntries(summary, isRetracted)
 
 	for _, key := range keys {
 		entry := summary[key]
 		switch {
-		case key == SaidKey{}:
+		case key == SummaryKey{}:
 			entry = nextHistoryEntry(event, entry)
 		case key.Kind == AttributesSet:
 			// The fold knows the reference of a guardian's authorisation unless it was retracted.
 			// A retracted authorisation was never given.
 			if f.references[key.Reference] {
-				entry.Flags = SaidBefore
+				entry.Flags = SummarySeen
 			}
 		default:
-			isFirst := !entry.has(SaidBefore)
+			isFirst := !entry.has(SummarySeen)
 			entry = f.nextEntry(event, &key, entry)
 			if isRetracted && (isFirst || key.namesSubmission()) {
-				entry.Flags |= SaidRetracted
+				entry.Flags |= SummaryRetracted
 			}
 		}
 		summary[key] = entry
@@ -179,21 +179,21 @@ func (f *foldState) updateSummary(
 }
 
 // nextHistoryEntry returns the entry under the empty key after one more event.
-func nextHistoryEntry(event *Event, entry Said) Said {
+func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 	if event.Kind == Retracted {
-		entry.Flags |= SaidRetracted
+		entry.Flags |= SummaryRetracted
 	}
 
 	isPlainKind := event.Kind == Granted || event.Kind == Used || event.IsDenial()
 	if event.Terms.isLimited() || !isPlainKind {
-		entry.Flags |= SaidLimited
+		entry.Flags |= SummaryLimited
 	}
 
 	if event.Kind == Granted {
-		if entry.has(SaidBefore) {
-			entry.Flags |= SaidSeveral
+		if entry.has(SummarySeen) {
+			entry.Flags |= SummarySeveral
 		}
-		entry.Flags |= SaidBefore
+		entry.Flags |= SummarySeen
 	}
 
 	if event.dependsOnConsents() {
@@ -203,26 +203,26 @@ func nextHistoryEntry(event *Event, entry Said) Said {
 }
 
 // nextEntry returns the entry under a content key or one of the namedKeys after one more event.
-func (f *foldState) nextEntry(event *Event, key *SaidKey, entry Said) Said {
+func (f *foldState) nextEntry(event *Event, key *SummaryKey, entry SummaryEntry) SummaryEntry {
 	if isContentKey := key.Kind == 0; isContentKey {
 		entry.At = cmp.Or(entry.At, event.OccurredAt)
 		if event.Undated {
-			entry.Flags |= SaidUndated
+			entry.Flags |= SummaryUndated
 		}
 	}
 	if !key.namesSubmission() {
-		entry.Flags |= SaidBefore
+		entry.Flags |= SummarySeen
 		return entry
 	}
 
 	// A submission that comes again with a time of its own applies from that time, but its copies
 	// apply from the first time. One entry can't hold both times.
-	if entry.has(SaidBefore) && event.Kind == Granted && !event.MayRepeat() {
-		entry.Flags |= SaidUndated
+	if entry.has(SummarySeen) && event.Kind == Granted && !event.MayRepeat() {
+		entry.Flags |= SummaryUndated
 	}
 	entry.Flags |= event.submissionFlags()
 
-	if entry.has(SaidBefore) && f.submissions != nil {
+	if entry.has(SummarySeen) && f.submissions != nil {
 		id := f.c.Names.ID(PermissionName, key.Permission)
 		folded := f.submissions[submissionKey{id, key.Reference, 0}]
 		entry.At, entry.ValidFrom, entry.ExpiresAt = folded.at, folded.validFrom, folded.expiresAt
@@ -231,24 +231,24 @@ func (f *foldState) nextEntry(event *Event, key *SaidKey, entry Said) Said {
 }
 
 // submissionFlags returns the flags that the event adds to the entry of a submission that it names.
-func (e *Event) submissionFlags() SaidFlags {
+func (e *Event) submissionFlags() SummaryFlags {
 	switch {
 	case e.Kind == Confirmed:
-		return SaidConfirmed | SaidNamed
+		return SummaryConfirmed | SummaryNamed
 	case e.Kind != Granted:
-		return SaidNamed
+		return SummaryNamed
 	case e.isUndated():
-		return SaidBefore | SaidUndated
+		return SummarySeen | SummaryUndated
 	case e.IsDenial():
-		return SaidBefore | SaidVoid
+		return SummarySeen | SummaryInvalid
 	default:
-		return SaidBefore
+		return SummarySeen
 	}
 }
 
-// IsFoldOf reports whether two records have the same words, apart from the word with the revision
+// EqualExceptRevision reports whether two records have the same words, apart from the word with the revision
 // and the tenant.
-func (r Record) IsFoldOf(other Record) bool {
+func (r Record) EqualExceptRevision(other Record) bool {
 	if len(r) != len(other) || len(r) < headerWords {
 		return false
 	}

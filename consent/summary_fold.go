@@ -7,21 +7,21 @@ import "slices"
 // reports that the summary isn't enough, and the caller reads the history. That is slow, but never
 // wrong.
 
-// FoldKnown folds an event onto a record like FoldLate. In the place of the history it takes a
-// summary with the entries under the event's SaidKeys, and a function that returns the history's
+// FoldWithSummary folds an event onto a record like FoldLate. In the place of the history it takes a
+// summary with the entries under the event's SummaryKeys, and a function that returns the history's
 // events of one time. It adds the event to the summary.
 //
 // If the history has the event already, recorded is its time there. If the summary isn't enough,
-// FoldKnown returns false and changes nothing.
-func FoldKnown(
-	r Record, event Event, c FoldContext, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+// FoldWithSummary returns false and changes nothing.
+func FoldWithSummary(
+	r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
 ) (next Record, effect Effect, recorded Time, isEnough bool) {
 	if event.exceedsAnySummary(r) {
 		return r, 0, 0, false
 	}
 
 	keys := event.evidenceKeys()
-	emptyKey := slices.Index(keys, SaidKey{})
+	emptyKey := slices.Index(keys, SummaryKey{})
 	named, content := keys[:emptyKey], keys[emptyKey+1:]
 
 	var sameTime []Event
@@ -43,14 +43,14 @@ func FoldKnown(
 	}
 	if len(content) > 0 && event.duplicatesContent(summary[content[0]]) {
 		original := summary[content[0]]
-		if original.has(SaidRetracted) {
+		if original.has(SummaryRetracted) {
 			return r, Superseded, original.At, true
 		}
 		return r, c.effectOfCopy(r, event, original.At), original.At, true
 	}
-	if original := c.Recorded(sameTime, event); original >= 0 {
+	if original := c.IndexOfDuplicate(sameTime, event); original >= 0 {
 		// The effect depends on whether the original is retracted, which the summary doesn't say.
-		hasRetraction := summary[SaidKey{}].has(SaidRetracted)
+		hasRetraction := summary[SummaryKey{}].has(SummaryRetracted)
 		return r, c.duplicateEffect(r, sameTime, original), event.OccurredAt, !hasRetraction
 	}
 
@@ -68,7 +68,7 @@ func FoldKnown(
 	parts := []Event{event}
 	switch {
 	case needsHistory && c.mayRepeat(&event):
-		parts = event.EachForm()
+		parts = event.SplitByPermission()
 	case !needsHistory && event.Kind != Granted:
 		f.submissions = nil
 	}
@@ -93,9 +93,9 @@ func FoldKnown(
 	return next, effect, 0, true
 }
 
-// FoldRetracted is FoldKnown for a retraction, and for an event that is retracted. It doesn't apply
+// FoldRetracted is FoldWithSummary for a retraction, and for an event that is retracted. It doesn't apply
 // the event. It only updates the summary, and the few facts that a record keeps of such events.
-func FoldRetracted(r Record, event Event, c FoldContext, summary map[SaidKey]Said) Record {
+func FoldRetracted(r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry) Record {
 	f := newFoldState(r, event.room(), c)
 	f.keepSubmission(&event)
 	if event.Kind == Erased {
@@ -113,7 +113,7 @@ func (e *Event) exceedsAnySummary(r Record) bool {
 	case e.Kind == Retracted, e.Kind == Erased:
 		// These events change which earlier events apply.
 		return true
-	case e.OccurredAt <= r.subjectTime(lastGivenUp):
+	case e.OccurredAt <= r.subjectTime(lastReassigned):
 		// The event concerns the id's former owner, whose facts the record has dropped.
 		return true
 	default:
@@ -131,7 +131,7 @@ func (e *Event) foldsAfter(sameTime []Event) bool {
 
 	for i := range sameTime {
 		other := &sameTime[i]
-		if other.rank() > e.rank() || other.isGuardiansNo() {
+		if other.rank() > e.rank() || other.isGuardianRefusal() {
 			return false
 		}
 		if changesCopies && other.Evidence.Reference == e.Evidence.Reference {
@@ -143,11 +143,11 @@ func (e *Event) foldsAfter(sameTime []Event) bool {
 
 // duplicatesContent reports whether the event is a duplicate of an event with another time, given
 // the entry under its content key. The two cases are those of FoldContext.Recorded.
-func (e *Event) duplicatesContent(entry Said) bool {
-	if e.MayRepeat() && entry.has(SaidBefore) {
+func (e *Event) duplicatesContent(entry SummaryEntry) bool {
+	if e.MayRepeat() && entry.has(SummarySeen) {
 		return true
 	}
-	return e.matchesAtAnyTime() && entry.has(SaidUndated)
+	return e.matchesAtAnyTime() && entry.has(SummaryUndated)
 }
 
 // effectOfCopy returns the effect of an event that the history has with another time.
@@ -168,7 +168,7 @@ const (
 // classifyRepeat says whether an event only sends known submissions again, given its namedKeys. An
 // event that is new for one permission and a repeat for another needs the history.
 func (c *FoldContext) classifyRepeat(
-	r Record, event *Event, named []SaidKey, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+	r Record, event *Event, named []SummaryKey, summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
 ) repeatClass {
 	var hasRepeat, hasNew bool
 	for _, key := range named {
@@ -181,7 +181,7 @@ func (c *FoldContext) classifyRepeat(
 			continue
 		case hasUnclearOriginal(event, &key, entry):
 			return repeatUnknown
-		case event.Kind == Granted && entry.has(SaidBefore):
+		case event.Kind == Granted && entry.has(SummarySeen):
 			if !isIdleCopy(r, event, entry.At, eventsAt) {
 				return repeatUnknown
 			}
@@ -203,17 +203,17 @@ func (c *FoldContext) classifyRepeat(
 
 // hasUnclearTarget reports whether only the history shows which grants an event about a submission
 // affects.
-func (c *FoldContext) hasUnclearTarget(r Record, event *Event, key *SaidKey, entry Said) bool {
+func (c *FoldContext) hasUnclearTarget(r Record, event *Event, key *SummaryKey, entry SummaryEntry) bool {
 	switch event.Kind {
 	case Granted:
 		// An earlier event refers to this consent, and takes effect only now.
-		return key.namesSubmission() && entry.has(SaidNamed) && !entry.has(SaidBefore)
+		return key.namesSubmission() && entry.has(SummaryNamed) && !entry.has(SummarySeen)
 	case Used:
 		// The submission may have several times, and the use names them all: see isNamedBy.
-		return entry.has(SaidUndated) && c.hasOtherTime(r, key, entry.At)
+		return entry.has(SummaryUndated) && c.hasOtherTime(r, key, entry.At)
 	case Confirmed:
 		// The submission may have been dropped as invalid: see noteInvalid.
-		return entry.has(SaidBefore) && r.hasInvalidation()
+		return entry.has(SummarySeen) && r.hasInvalidation()
 	default:
 		return false
 	}
@@ -221,24 +221,24 @@ func (c *FoldContext) hasUnclearTarget(r Record, event *Event, key *SaidKey, ent
 
 // hasUnclearOriginal reports whether an event that may be a repeat has an original whose time or
 // state the entry doesn't show.
-func hasUnclearOriginal(event *Event, key *SaidKey, entry Said) bool {
+func hasUnclearOriginal(event *Event, key *SummaryKey, entry SummaryEntry) bool {
 	switch {
 	case !key.namesSubmission():
 		// Only the entry of a submission has the time of the original.
 		return entry.Flags != 0
-	case entry.has(SaidVoid | SaidRetracted | SaidUndated):
+	case entry.has(SummaryInvalid | SummaryRetracted | SummaryUndated):
 		// A copy shares the fate of its original, and the flags may be those of another copy.
 		return true
 	default:
 		// The entry has the time of the consent, but not of its first confirmation.
-		return event.Kind == Confirmed && entry.has(SaidConfirmed)
+		return event.Kind == Confirmed && entry.has(SummaryConfirmed)
 	}
 }
 
 // isIdleCopy reports whether a consent that repeats a submission certainly changes nothing.
 func isIdleCopy(r Record, event *Event, originalAt Time, eventsAt func(Time) []Event) bool {
 	switch {
-	case originalAt <= max(r.ErasedAt(), r.GivenUpAt()):
+	case originalAt <= max(r.ErasedAt(), r.ReassignedAt()):
 		// The original has no time yet, or has left the record with all facts of its time.
 		return false
 	case event.Terms.isLimited(), event.isUndated():
@@ -257,7 +257,7 @@ func isIdleCopy(r Record, event *Event, originalAt Time, eventsAt func(Time) []E
 
 // hasOtherTime reports whether a use may name a grant that doesn't have the submission's latest
 // time. In the last release, a use names only the grant of that time.
-func (c *FoldContext) hasOtherTime(r Record, key *SaidKey, latest Time) bool {
+func (c *FoldContext) hasOtherTime(r Record, key *SummaryKey, latest Time) bool {
 	for i, end := r.grantsOf(c.Names.ID(PermissionName, key.Permission)); i < end; i++ {
 		if r.grant(i).at != latest {
 			return !c.isLastRelease()
@@ -273,7 +273,7 @@ func (r Record) hasInvalidation() bool { return len(r.factsOf(factKind(MarkInval
 // events, but the context does.
 func (c *FoldContext) hasErased(event *Event) bool {
 	isErased := func(statement Event) bool { return c.Erased(&statement) != 0 }
-	if c.Erased != nil && event.MayRepeat() && slices.ContainsFunc(event.EachForm(), isErased) {
+	if c.Erased != nil && event.MayRepeat() && slices.ContainsFunc(event.SplitByPermission(), isErased) {
 		return true
 	}
 
@@ -291,7 +291,7 @@ func (c *FoldContext) hasErased(event *Event) bool {
 
 // loadFromSummary gives the state the submissions and references that it would have under some keys
 // after a fold of the whole history.
-func (f *foldState) loadFromSummary(named []SaidKey, summary map[SaidKey]Said) {
+func (f *foldState) loadFromSummary(named []SummaryKey, summary map[SummaryKey]SummaryEntry) {
 	f.references = map[string]bool{}
 	f.submissions = map[submissionKey]submission{}
 
@@ -300,7 +300,7 @@ func (f *foldState) loadFromSummary(named []SaidKey, summary map[SaidKey]Said) {
 		switch {
 		case key.Kind == AttributesSet:
 			f.references[key.Reference] = entry.Flags != 0
-		case key.namesSubmission() && entry.has(SaidBefore):
+		case key.namesSubmission() && entry.has(SummarySeen):
 			// An erasure clears the time and the dates of earlier submissions: see erase.
 			var known submission
 			if entry.At == 0 || entry.At > f.record.ErasedAt() {
@@ -312,18 +312,18 @@ func (f *foldState) loadFromSummary(named []SaidKey, summary map[SaidKey]Said) {
 	}
 }
 
-// foldBetween is FoldKnown for an event that isn't the last of its history. It folds a late
+// foldBetween is FoldWithSummary for an event that isn't the last of its history. It folds a late
 // blocking event or use onto the record, if the order makes no difference.
-func foldBetween(r Record, event Event, c FoldContext, summary map[SaidKey]Said, sameTime []Event) (
+func foldBetween(r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry, sameTime []Event) (
 	next Record, effect Effect, recorded Time, isEnough bool,
 ) {
 	// The event needs a time of its own. An erasure may remove it, and a retraction may name it.
-	hasRetraction := summary[SaidKey{}].has(SaidRetracted)
+	hasRetraction := summary[SummaryKey{}].has(SummaryRetracted)
 	if event.lacksTime() || r.ErasedAt() != 0 || (hasRetraction && event.Kind != Used) {
 		return r, 0, 0, false
 	}
 
-	if original := c.Recorded(sameTime, event); original >= 0 {
+	if original := c.IndexOfDuplicate(sameTime, event); original >= 0 {
 		return r, c.duplicateEffect(r, sameTime, original), event.OccurredAt, !hasRetraction
 	}
 	if c.orderMatters(r, &event, summary, sameTime) {
@@ -349,15 +349,15 @@ func foldBetween(r Record, event Event, c FoldContext, summary map[SaidKey]Said,
 // orderMatters reports whether folding a late event last may give another result than folding it at
 // its time.
 func (c *FoldContext) orderMatters(
-	r Record, event *Event, summary map[SaidKey]Said, sameTime []Event,
+	r Record, event *Event, summary map[SummaryKey]SummaryEntry, sameTime []Event,
 ) bool {
-	history := summary[SaidKey{}]
+	history := summary[SummaryKey{}]
 	isUse := func(other Event) bool { return other.Kind == Used }
 
 	switch {
 	case c.changesLaterEvents(event, summary):
 		return true
-	case history.has(SaidSeveral) && slices.ContainsFunc(sameTime, isUse):
+	case history.has(SummarySeveral) && slices.ContainsFunc(sameTime, isUse):
 		// With several consents, the effect of a use depends on grants that atItsTime lacks.
 		return true
 	case event.Kind == Used:
@@ -382,16 +382,16 @@ func (c *FoldContext) orderMatters(
 }
 
 // orderOfUseMatters is orderMatters for a late use.
-func (c *FoldContext) orderOfUseMatters(r Record, use *Event, summary map[SaidKey]Said) bool {
-	history := summary[SaidKey{}]
+func (c *FoldContext) orderOfUseMatters(r Record, use *Event, summary map[SummaryKey]SummaryEntry) bool {
+	history := summary[SummaryKey{}]
 	hasSeveralGrants := func(permission string) bool {
 		first, end := r.grantsOf(c.Names.ID(PermissionName, permission))
 		return end-first > 1
 	}
-	isKnownSubmission := func(key SaidKey) bool { return summary[key].has(SaidBefore | SaidVoid) }
+	isKnownSubmission := func(key SummaryKey) bool { return summary[key].has(SummarySeen | SummaryInvalid) }
 
 	switch {
-	case history.At >= use.OccurredAt && history.has(SaidLimited):
+	case history.At >= use.OccurredAt && history.has(SummaryLimited):
 		// A use may come before later consents only in a plain history.
 		return true
 	case slices.ContainsFunc(use.Scope.Permissions, hasSeveralGrants):

@@ -13,9 +13,9 @@ import (
 const ofSource EventKind = 0x80
 
 // sourceKeys returns the keys under which the event is the last word of its source.
-func (e *Event) sourceKeys() (keys []SaidKey) {
+func (e *Event) sourceKeys() (keys []SummaryKey) {
 	// This key has the time of the source's last lifting or blocking event of any kind.
-	anyKind := SaidKey{Kind: ofSource, Source: e.Evidence.Source}
+	anyKind := SummaryKey{Kind: ofSource, Source: e.Evidence.Source}
 
 	switch {
 	case e.Kind == AttributesSet:
@@ -25,16 +25,16 @@ func (e *Event) sourceKeys() (keys []SaidKey) {
 			keys = append(keys, e.factKeys("")...)
 		}
 	case e.Kind == EvidenceAdded:
-		for _, part := range e.EachForm() {
+		for _, part := range e.SplitByPermission() {
 			encoded := part.statement().Evidence.Reference
-			keys = append(keys, SaidKey{Kind: ofSource, Reference: encoded})
+			keys = append(keys, SummaryKey{Kind: ofSource, Reference: encoded})
 		}
 	case e.isBareLifting():
-		keys = []SaidKey{{Kind: ofSource | e.Kind, Source: e.Evidence.Source}, anyKind}
+		keys = []SummaryKey{{Kind: ofSource | e.Kind, Source: e.Evidence.Source}, anyKind}
 	case e.Kind == Unlinked:
-		keys = []SaidKey{{Kind: ofSource | Unlinked}}
+		keys = []SummaryKey{{Kind: ofSource | Unlinked}}
 	case e.Kind.isLiftable():
-		keys = []SaidKey{anyKind}
+		keys = []SummaryKey{anyKind}
 	}
 	return keys
 }
@@ -42,40 +42,40 @@ func (e *Event) sourceKeys() (keys []SaidKey) {
 // dependentKeys returns the keys of the events that may mean something else after a blocking event.
 // An unlink after an invalidation may reassign the id. A lifting after an opt-out of the same
 // source is no longer a repeat.
-func (e *Event) dependentKeys() (keys []SaidKey) {
+func (e *Event) dependentKeys() (keys []SummaryKey) {
 	if !e.Kind.IsDenial() {
 		return nil
 	}
 	if e.Kind == Invalidated {
-		return []SaidKey{{Kind: ofSource | Unlinked}}
+		return []SummaryKey{{Kind: ofSource | Unlinked}}
 	}
 
 	// The loop counts through all kinds, because the order of a map's keys is random.
 	for lifting := Granted; lifting <= Unlinked; lifting++ {
 		if slices.Contains(restatedKinds[lifting], e.Kind) {
-			keys = append(keys, SaidKey{Kind: ofSource | lifting, Source: e.Evidence.Source})
+			keys = append(keys, SummaryKey{Kind: ofSource | lifting, Source: e.Evidence.Source})
 		}
 	}
 	return keys
 }
 
 // changesLaterEvents reports whether a late event precedes an event under its dependentKeys.
-func (c *FoldContext) changesLaterEvents(event *Event, summary map[SaidKey]Said) bool {
+func (c *FoldContext) changesLaterEvents(event *Event, summary map[SummaryKey]SummaryEntry) bool {
 	// The fold of the last release doesn't compare a lifting with the events of its source.
 	if c.isLastRelease() && event.Kind != Invalidated {
 		return false
 	}
 
-	isLater := func(key SaidKey) bool { return summary[key].At >= event.OccurredAt }
+	isLater := func(key SummaryKey) bool { return summary[key].At >= event.OccurredAt }
 	return slices.ContainsFunc(event.dependentKeys(), isLater)
 }
 
 // factKeys returns a key for each of the event's fields. Method holds the field, and Permission the
 // scope.
-func (e *Event) factKeys(reference string) (keys []SaidKey) {
+func (e *Event) factKeys(reference string) (keys []SummaryKey) {
 	scope := e.Scope.text()
 	for field := range e.Attributes.fields().each {
-		key := SaidKey{
+		key := SummaryKey{
 			Kind: ofSource | AttributesSet, Method: Method(field), Source: e.Evidence.Source,
 			Reference: reference, Permission: scope,
 		}
@@ -90,7 +90,7 @@ func (e *Event) factKeys(reference string) (keys []SaidKey) {
 }
 
 // updateSourceEntries notes in a summary that the event is the last word of its source.
-func (e *Event) updateSourceEntries(summary map[SaidKey]Said, isRetracted bool) {
+func (e *Event) updateSourceEntries(summary map[SummaryKey]SummaryEntry, isRetracted bool) {
 	// The keys with the reference come first, so this is set in time for the keys without it.
 	isKnownReference := false
 	for _, key := range e.sourceKeys() {
@@ -100,14 +100,14 @@ func (e *Event) updateSourceEntries(summary map[SaidKey]Said, isRetracted bool) 
 		}
 
 		entry.At = max(entry.At, e.OccurredAt)
-		entry.Flags |= SaidBefore
+		entry.Flags |= SummarySeen
 		if isRetracted {
-			entry.Flags |= SaidRetracted
+			entry.Flags |= SummaryRetracted
 		}
 
 		// An old order that is sent again may not be the source's last word: see sources.addFacts.
 		if isKnownReference && key.Reference == "" {
-			entry.Flags |= SaidSeveral
+			entry.Flags |= SummarySeveral
 		}
 		summary[key] = entry
 	}
@@ -117,7 +117,7 @@ func (e *Event) updateSourceEntries(summary map[SaidKey]Said, isRetracted bool) 
 // and whether the summary is enough to tell. If the event is a duplicate of a lifting, liftedAt is
 // the time of that lifting.
 func (c *FoldContext) restatementFromSummary(
-	r Record, event *Event, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+	r Record, event *Event, summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
 ) (found *restatement, liftedAt Time, isEnough bool) {
 	isProof := event.Kind == EvidenceAdded && event.lacksTime()
 	mayRepeat := isProof || event.mayRestate()
@@ -129,7 +129,7 @@ func (c *FoldContext) restatementFromSummary(
 	switch {
 	case isProof:
 		// A repeated proof applies at the time of its original, which needs the history.
-		isKnown := func(key SaidKey) bool { return summary[key].Flags != 0 }
+		isKnown := func(key SummaryKey) bool { return summary[key].Flags != 0 }
 		return nil, 0, !slices.ContainsFunc(keys, isKnown)
 	case event.Kind == AttributesSet:
 		keys = event.factKeys(event.Evidence.Reference)
@@ -170,12 +170,12 @@ func (c *FoldContext) restatementFromSummary(
 // lastWords returns the events of an event's source at the times under some keys. They aren't
 // enough if one of them may be retracted or a repeat, or has arrived after the event.
 func lastWords(
-	event *Event, keys []SaidKey, summary map[SaidKey]Said, eventsAt func(Time) []Event,
+	event *Event, keys []SummaryKey, summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
 ) (events []Event, isEnough bool) {
 	var times []Time
 	for _, key := range keys {
 		entry := summary[key]
-		if entry.has(^SaidBefore) {
+		if entry.has(^SummarySeen) {
 			return nil, false
 		}
 		if entry.Flags != 0 && !slices.Contains(times, entry.At) {

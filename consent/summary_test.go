@@ -16,7 +16,7 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 	enough, late := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		l := testLedger{c: c}
-		known := map[SaidKey]Said{}
+		known := map[SummaryKey]SummaryEntry{}
 		for at := Time(10); at < 250; at += 10 {
 			e := drawRepeat(t, l.history, at)
 			e.Recorded.Index = uint64(at)
@@ -34,7 +34,7 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 			}
 			got, effect, recorded, isEnough := before, Effect(0), Time(0), false
 			if known != nil {
-				got, effect, recorded, isEnough = FoldKnown(before, e, l.c, known, func(at Time) []Event {
+				got, effect, recorded, isEnough = FoldWithSummary(before, e, l.c, known, func(at Time) []Event {
 					return slices.DeleteFunc(slices.Clone(history), func(h Event) bool {
 						return h.OccurredAt != at
 					})
@@ -45,7 +45,7 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 				// An erasure leaves a record that isn't that of the remaining history, until that
 				// is folded.
 				var folded Record
-				if known, folded = KnownOf(l.history, l.c); !folded.IsFoldOf(l.record) {
+				if known, folded = Summarize(l.history, l.c); !folded.EqualExceptRevision(l.record) {
 					known = nil
 				}
 				continue
@@ -58,11 +58,11 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 					e, history, effect, wantEffect, recorded, wantKeep, []uint64(got), []uint64(wantRecord),
 					cmp.Diff(wantRecord.Expand(c.Names), got.Expand(c.Names)))
 			}
-			if at := l.c.Recorded(history, e); at >= 0 && history[at].OccurredAt != recorded {
+			if at := l.c.IndexOfDuplicate(history, e); at >= 0 && history[at].OccurredAt != recorded {
 				t.Fatalf("%+v\nafter %+v\nis recorded at %d, not %d", e, history,
 					history[at].OccurredAt, recorded)
 			}
-			if again, _ := KnownOf(l.history, l.c); !maps.Equal(again, known) {
+			if again, _ := Summarize(l.history, l.c); !maps.Equal(again, known) {
 				t.Fatalf("%+v\nafter %+v\nknown (-history +got): %s", e, history, cmp.Diff(again, known))
 			}
 		}

@@ -293,7 +293,7 @@ func TestErasureOfNobody(t *testing.T) {
 func TestKindNames(t *testing.T) {
 	t.Parallel()
 	for number, name := range consentv1.EventKind_name {
-		if people.EventName(strings.TrimPrefix(name, "EVENT_KIND_")) == (consent.Words{}) && number != 0 {
+		if people.EventName(strings.TrimPrefix(name, "EVENT_KIND_")) == (consent.LocalizedText{}) && number != 0 {
 			t.Errorf("%s has no name for receipts", name)
 		}
 	}

@@ -194,7 +194,7 @@ func (r *heldRow) keepHeld() (err error) {
 				held.GetOccurredAt().AsTime().Equal(event.GetOccurredAt().AsTime())
 		})
 	}
-	if !rulesOf(event).Opens() || !slices.ContainsFunc(s.denials, func(h *consentv1.RecordedEvent) bool {
+	if !rulesOf(event).MayAllow() || !slices.ContainsFunc(s.denials, func(h *consentv1.RecordedEvent) bool {
 		return mayEnd(event, h.GetEvent().GetScope())
 	}) {
 		return nil

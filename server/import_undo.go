@@ -99,7 +99,7 @@ func (s *recordService) UndoImport(
 		if u.HasLater && u.Row != 0 {
 			reply.LaterRows = append(reply.LaterRows, u.Row)
 		}
-		if t == nil || t.Policy == nil || u.Before.HasFactsOf(u.After) {
+		if t == nil || t.Policy == nil || u.Before.EqualFacts(u.After) {
 			continue
 		}
 		for i := range t.Policy.Permissions {

@@ -54,7 +54,7 @@ func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
 			if slices.Max(lengths) > lengths[2] {
 				t.Errorf("the history grows after the third night, apart from its uses: %v", lengths)
 			}
-			if !f.foldAgain(anna, f.foldedEvents(anna)).HasFactsOf(f.record(anna)) {
+			if !f.foldAgain(anna, f.foldedEvents(anna)).EqualFacts(f.record(anna)) {
 				t.Error("the history folds to another record")
 			}
 			if !f.replaysAlike() {

@@ -73,7 +73,7 @@ func compareFolds(p *syncedPerson, in consent.FoldContext) error {
 		isOther := func(e consent.Event) bool { return e.OccurredAt != at }
 		return slices.DeleteFunc(slices.Clone(events), isOther)
 	}
-	known, record := consent.KnownOf(nil, in)
+	known, record := consent.Summarize(nil, in)
 	now := firstStamp
 
 	for range 16 {
@@ -87,7 +87,7 @@ func compareFolds(p *syncedPerson, in consent.FoldContext) error {
 		if !e.DependsOnHistory(record) {
 			want, wantEffect = consent.Fold(record, e, in)
 		}
-		got, effect, recordedAt, isEnough := consent.FoldKnown(record, e, in, known, eventsAt)
+		got, effect, recordedAt, isEnough := consent.FoldWithSummary(record, e, in, known, eventsAt)
 		isSame := slices.Equal(got, want) && effect == wantEffect && keep == (recordedAt == 0)
 		if isEnough && !isSame {
 			return fmt.Errorf("effect %d, want %d; recorded at %d, kept %t; %x, want %x, after%s",
@@ -102,7 +102,7 @@ func compareFolds(p *syncedPerson, in consent.FoldContext) error {
 			})
 		}
 		if !isEnough {
-			known, record = consent.KnownOf(events, in)
+			known, record = consent.Summarize(events, in)
 		}
 	}
 	return nil
@@ -276,7 +276,7 @@ func (c *replicaSet) compareWithHistories(p *syncedPerson) {
 
 		// Giving an id up drops the times of its removed forms, until the next fold.
 		folded := c.foldAgain(id, events)
-		if !folded.DecidesLike(own) || own.GivenUpAt() == 0 && !folded.HasFactsOf(own) {
+		if !folded.EqualForDecisions(own) || own.ReassignedAt() == 0 && !folded.EqualFacts(own) {
 			c.fail(p, "the history folds to %x, and the record is %x", folded, own)
 		}
 	}

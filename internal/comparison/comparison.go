@@ -105,7 +105,7 @@ func (c *Comparison) Add(
 	before, after consent.Record, q consent.Question, now consent.Time,
 ) (opened string) {
 	c.Compared++
-	isSame, saidNo := before.HasFactsOf(after), before.HasOptOut() || after.HasOptOut()
+	isSame, saidNo := before.EqualFacts(after), before.HasOptOut() || after.HasOptOut()
 	for i := range c.pairs {
 		p := &c.pairs[i]
 		if p.isSame && isSame {

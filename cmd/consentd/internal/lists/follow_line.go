@@ -171,5 +171,5 @@ func onlyAllows(event *consentv1.Event) bool {
 		consentv1.EventKind_EVENT_KIND_UNLINKED: // they may also take some away
 		return false
 	}
-	return event != nil && event.GetTerms() == nil && people.EventOf(event).Opens()
+	return event != nil && event.GetTerms() == nil && people.EventOf(event).MayAllow()
 }
