@@ -39,10 +39,10 @@ func newAdmission() admission {
 // admit waits until a command may be in flight, and returns it within the limits of
 // store.Store.Limit. until ends the wait for its turn at long histories. The caller calls release
 // once the command is applied or dropped.
-func (n *Node) admit(
+func (p *writePath) admit(
 	ctx context.Context, c store.Command, until time.Time,
 ) (limited store.Command, release func(), err error) {
-	load, err := n.store.LoadOf(&c)
+	load, err := p.store.LoadOf(&c)
 	if err != nil {
 		return c, nil, notWritten(err)
 	}
@@ -50,7 +50,7 @@ func (n *Node) admit(
 		return c, func() {}, nil
 	}
 	tried, readsLong, turn := c, load.ReadsLong, min(len(load.Long), 1)
-	if tried.Rules = max(c.Rules, n.rules.newestKnown()); readsLong {
+	if tried.Rules = max(c.Rules, p.rules.newestKnown()); readsLong {
 		turn = admittedEvents
 	}
 	if tried.IsDivisible() && load.Events > admittedEvents {
@@ -58,8 +58,8 @@ func (n *Node) admit(
 	}
 	var long, ordinary int64 // as acquired
 	giveBack := func() {
-		n.admission.long.Release(long)
-		n.admission.ordinary.Release(ordinary)
+		p.admission.long.Release(long)
+		p.admission.ordinary.Release(ordinary)
 	}
 	defer func() {
 		if release == nil {
@@ -68,16 +68,16 @@ func (n *Node) admit(
 	}()
 	waiting, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	long, err = acquire(waiting, n.admission.long, turn)
-	switch now := consent.TimeOf(n.clocks.time()); {
+	long, err = acquire(waiting, p.admission.long, turn)
+	switch now := consent.TimeOf(p.clockMonitor.Time()); {
 	case err == nil && readsLong:
-		c.Write, err = n.store.Limit(tried, load, now)
+		c.Write, err = p.store.Limit(tried, load, now)
 	case err != nil && c.Write != nil && c.Write.OnlyDenies() &&
 		(!readsLong || !c.Write.Import && (now-requestTime(c.Write.RequestID)).Abs() >= denialWait):
 		c.Write, err = c.Write.FromArrival(load), nil
 	}
 	if err == nil {
-		ordinary, err = acquire(ctx, n.admission.ordinary, load.Events)
+		ordinary, err = acquire(ctx, p.admission.ordinary, load.Events)
 	}
 	if err == nil {
 		return c, giveBack, nil

@@ -78,7 +78,7 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 		_, leader, follower := newestCluster(t)
 		writeUses(t, leader, "bot", store.LongHistory, 0)
 		mustWrite(t, leader, grant(t, "anna"))
-		if !leader.admission.long.TryAcquire(admittedEvents) {
+		if !leader.writePath.admission.long.TryAcquire(admittedEvents) {
 			t.Fatal("a write that is applied still has its turn")
 		}
 		for _, n := range []*Node{leader, follower} {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/consentd/consentd/store"
@@ -205,25 +206,25 @@ func commandsOf(batch []*pendingCommand) [][]byte {
 // proposer batches commands into log entries, each of which costs a disk sync on every replica.
 type proposer struct {
 	*batcher
-	apply func(entry []byte) raft.ApplyFuture
-	clock *entryClock
-	times *entryProgress
+	apply      func(entry []byte) raft.ApplyFuture
+	entryClock *clock.EntryClock
+	times      *entryProgress
 }
 
-func newProposer(apply func([]byte) raft.ApplyFuture, clock *entryClock, maxWaiting int) *proposer {
-	p := &proposer{batcher: newBatcher(maxWaiting, maxInflightEntries), apply: apply, clock: clock}
-	p.submit, p.throttle = p.submitEntry, clock.waitForClock
+func newProposer(apply func([]byte) raft.ApplyFuture, entryClock *clock.EntryClock, maxWaiting int) *proposer {
+	p := &proposer{batcher: newBatcher(maxWaiting, maxInflightEntries), apply: apply, entryClock: entryClock}
+	p.submit, p.throttle = p.submitEntry, entryClock.WaitForClock
 	return p
 }
 
 // submitEntry passes a batch to Raft as one entry. Without a valid time there is no entry.
 func (p *proposer) submitEntry(batch []*pendingCommand) (wait func() ([]store.Result, error)) {
-	at, err := p.clock.next()
+	at, err := p.entryClock.Next()
 	if err != nil {
 		return func() ([]store.Result, error) { return nil, notWritten(err) }
 	}
 	traced := traceBatch(batch)
-	future := p.apply(at.encode(commandsOf(batch)))
+	future := p.apply(at.Encode(commandsOf(batch)))
 	return func() ([]store.Result, error) {
 		results, err := waitResults(future, len(batch))
 		if err == nil && traced.traced() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
@@ -51,7 +53,7 @@ func startProposer(t *testing.T, maxWaiting int) (*proposer, <-chan *entryFuture
 		futures <- f
 		return f
 	}
-	clock, _ := newTestEntryClock(t, time.Now)
+	clock := newTestEntryClock()
 	p := newProposer(apply, clock, maxWaiting)
 	ended := make(chan struct{})
 	go func() { p.run(); close(ended) }()
@@ -261,7 +263,7 @@ func TestOutcomes(t *testing.T) {
 
 func TestProposerCloses(t *testing.T) {
 	futures := make(chan *entryFuture, 10)
-	clock, _ := newTestEntryClock(t, time.Now)
+	clock := newTestEntryClock()
 	p := newProposer(func(entry []byte) raft.ApplyFuture {
 		f := newEntryFuture(entry)
 		f.answer(make([]store.Result, 1), nil)
@@ -330,4 +332,16 @@ func BenchmarkWrite(b *testing.B) {
 				"writes/entry")
 		})
 	}
+}
+
+// loneClock is the clock of a single replica that has applied nothing.
+type loneClock struct{}
+
+func (loneClock) Time() time.Time     { return time.Now() }
+func (loneClock) Agreed() bool        { return false }
+func (loneClock) Slowest() time.Time  { return time.Now() }
+func (loneClock) Head() *consent.Head { return new(consent.Head) }
+
+func newTestEntryClock() *clock.EntryClock {
+	return clock.NewEntryClock(loneClock{}, loneClock{}, "", slog.New(slog.DiscardHandler))
 }

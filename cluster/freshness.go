@@ -225,7 +225,7 @@ func (n *Node) proofIndex(ctx context.Context) (index uint64, err error) {
 	if err := n.requireRecentNotes(ctx, r); err != nil {
 		return 0, err
 	}
-	return index, n.clocks.wait(ctx)
+	return index, n.clockMonitor.Wait(ctx)
 }
 
 func (n *Node) waitApplied(ctx context.Context, index uint64) error {

@@ -12,10 +12,10 @@ import (
 
 // forLastRelease returns a write that all members can apply. The last release can't assume the day
 // of a sale, so that day stays unknown. w may be nil.
-func (n *Node) forLastRelease(w *store.WriteCommand) *store.WriteCommand {
+func (p *writePath) forLastRelease(w *store.WriteCommand) *store.WriteCommand {
 	assumesDay := func(k store.KeyedEvent) bool { return k.Event.SaleDayAssumed }
 	if w == nil || !slices.ContainsFunc(w.Events, assumesDay) ||
-		n.rules.allow(consent.SeventhRules) == nil {
+		p.rules.allow(consent.SeventhRules) == nil {
 		return w
 	}
 

@@ -70,7 +70,7 @@ func (p *period) limit(ctx context.Context) (context.Context, context.CancelFunc
 // When this replica loses leadership, Raft clears the leader without an observation. Only the
 // notification reports that.
 type leaderTracker struct {
-	replica       candidate
+	replica       trackedReplica
 	notifications chan bool       // from Raft, which blocks until it is read
 	rounds        *answers.Rounds // of freshness proofs; an epoch with a leader requests one
 	log           *slog.Logger
@@ -81,8 +81,8 @@ type leaderTracker struct {
 	changes      atomic.Uint64               // number of epochs with a leader
 }
 
-// candidate is the replica of a leaderTracker.
-type candidate interface {
+// trackedReplica is the replica of a leaderTracker.
+type trackedReplica interface {
 	// otherLeader returns the other replica that Raft takes for the leader, or the zero Peer.
 	otherLeader() Peer
 	// startTerm applies the first command of the term that this replica was elected for.
@@ -91,7 +91,7 @@ type candidate interface {
 }
 
 func newLeaderTracker(
-	r candidate, notifications chan bool, rounds *answers.Rounds, log *slog.Logger,
+	r trackedReplica, notifications chan bool, rounds *answers.Rounds, log *slog.Logger,
 ) *leaderTracker {
 	t := &leaderTracker{
 		replica: r, notifications: notifications, rounds: rounds, log: log,
@@ -198,14 +198,14 @@ func (t *leaderTracker) beginTerm(ctx context.Context, notification int, started
 }
 
 func (n *Node) startTerm(ctx context.Context) (term uint64, err error) {
-	if err := n.clocks.wait(ctx); err != nil { // they date the entry
+	if err := n.clockMonitor.Wait(ctx); err != nil { // they date the entry
 		return 0, err
 	}
 	if term, err = n.term(); err != nil {
 		n.failStop.report(fmt.Errorf("reading Raft's term: %w", err))
 		return 0, err
 	}
-	at, err := n.clock.next()
+	at, err := n.entryClock.Next()
 	if err != nil {
 		return 0, err
 	}
@@ -213,7 +213,7 @@ func (n *Node) startTerm(ctx context.Context) (term uint64, err error) {
 		Term: term, Epoch: randomEpoch(), CheckValue: n.pseudonyms.CheckValue(),
 		Bound: cmp.Or(n.options.MaxStaleness, defaultMaxStaleness),
 	}})
-	results, err := waitResults(n.transfer.Apply(at.encode([][]byte{command})), 1)
+	results, err := waitResults(n.transfer.Apply(at.Encode([][]byte{command})), 1)
 	if err != nil {
 		return 0, err
 	}

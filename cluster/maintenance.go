@@ -21,7 +21,7 @@ const retentionInterval, studyInterval = 5 * time.Second, 250 * time.Millisecond
 // when the next event is due.
 func (n *Node) removeDue(ctx context.Context, nextDue func() consent.Time) {
 	for n.leads() && ctx.Err() == nil {
-		at, err := n.clock.peek()
+		at, err := n.entryClock.Peek()
 		if err != nil || nextDue() > at.DueBy || n.proposeEmpty() != nil {
 			return // after an error, the next leader does the same
 		}
@@ -30,11 +30,11 @@ func (n *Node) removeDue(ctx context.Context, nextDue func() consent.Time) {
 
 // proposeEmpty proposes an entry without commands, and waits until it is applied.
 func (n *Node) proposeEmpty() error {
-	at, err := n.clock.next()
+	at, err := n.entryClock.Next()
 	if err != nil {
 		return err
 	}
-	_, err = waitResults(n.transfer.Apply(at.encode(nil)), 0)
+	_, err = waitResults(n.transfer.Apply(at.Encode(nil)), 0)
 	return err
 }
 

@@ -60,10 +60,10 @@ func (n *Node) allowAfterReport(ctx context.Context, rules consent.Rules) error 
 // encodeForMembers encodes a command for the log. sent is its encoding if another replica has sent
 // it. A write, a policy, and a step of a restore or an undo get the newest rules that every member
 // knows. A write or a policy also gets the name of its caller, from the context.
-func (n *Node) encodeForMembers(ctx context.Context, c store.Command, sent []byte) []byte {
+func (p *writePath) encodeForMembers(ctx context.Context, c store.Command, sent []byte) []byte {
 	by := c.Rules
 	if c.Write != nil || c.Restore != nil || c.Policy != nil || c.Import != nil {
-		by = max(by, n.rules.newestKnown())
+		by = max(by, p.rules.newestKnown())
 	}
 	caller := ""
 	if c.Write != nil && c.Write.Caller == "" || c.Policy != nil {
@@ -72,12 +72,12 @@ func (n *Node) encodeForMembers(ctx context.Context, c store.Command, sent []byt
 
 	switch {
 	case sent == nil:
-		c.Rules, c.Writer = by, n.options.Version
+		c.Rules, c.Writer = by, p.version
 		return encodeWithCaller(c, caller)
 	case caller != "":
-		return store.WithCaller(sent, caller, by, n.options.Version)
+		return store.WithCaller(sent, caller, by, p.version)
 	case by > c.Rules:
-		return store.WithRules(sent, by, n.options.Version)
+		return store.WithRules(sent, by, p.version)
 	default:
 		return sent
 	}

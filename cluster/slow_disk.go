@@ -78,7 +78,7 @@ const (
 // leaderTracker. This replica then forwards its writes to that leader.
 func (n *Node) checkLeaderDisk(ctx context.Context) {
 	r := n.leader.current.Load()
-	n.catchUp.set(!r.isRemote() || n.logs.SyncTime() < n.options.tuning.leaderSync)
+	n.stallCanceller.set(!r.isRemote() || n.logs.SyncTime() < n.options.tuning.leaderSync)
 	if next := n.otherLeader(); next.ID != "" && next != r.remote {
 		select {
 		case n.leader.observations <- raft.Observation{}:
@@ -95,13 +95,13 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 	}
 }
 
-// catchUp ends calls that wait for newer local state while this replica can't get any, because its
+// stallCanceller ends calls that wait for newer local state while this replica can't get any, because its
 // disk hangs and another replica leads. Otherwise they would wait until their deadlines, and so
 // would writes: some need the newest policy before the leader gets them.
-type catchUp struct{ current atomic.Pointer[period] } // in which newer state can arrive
+type stallCanceller struct{ current atomic.Pointer[period] } // in which newer state can arrive
 
 // set says whether newer state can arrive. It is called from one goroutine.
-func (c *catchUp) set(possible bool) {
+func (c *stallCanceller) set(possible bool) {
 	now := c.current.Load()
 	switch {
 	case !possible && now != nil:
@@ -113,7 +113,7 @@ func (c *catchUp) set(possible bool) {
 
 // whilePossible calls wait with a context that also ends when no newer state can arrive. Then it
 // returns consent.ErrStale.
-func (c *catchUp) whilePossible(ctx context.Context, wait func(context.Context) error) error {
+func (c *stallCanceller) whilePossible(ctx context.Context, wait func(context.Context) error) error {
 	now := c.current.Load()
 	if now == nil { // before the first check of the disk
 		return wait(ctx)

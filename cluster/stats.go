@@ -88,9 +88,9 @@ func (n *Node) Stats() Stats {
 		NodeID: n.dir.nodeID, State: n.raft.State().String(), Term: n.raft.CurrentTerm(),
 		Last: n.raft.LastIndex(), Commit: n.raft.CommitIndex(), Applied: held.Applied,
 		Tenants: held.Tenants, Subjects: held.Subjects, RecordBytes: held.RecordBytes,
-		LedgerBytes: held.DiskBytes, Waiting: len(n.writes.queue) + len(n.forwards.queue),
-		Entries: n.writes.batches.Load(), Commands: n.writes.commands.Load(),
-		Forwarded: n.forwards.commands.Load(), StorageFull: n.space.full.Load(),
+		LedgerBytes: held.DiskBytes, Waiting: len(n.writePath.proposer.queue) + len(n.writePath.forwarder.queue),
+		Entries: n.writePath.proposer.batches.Load(), Commands: n.writePath.proposer.commands.Load(),
+		Forwarded: n.writePath.forwarder.commands.Load(), StorageFull: n.space.full.Load(),
 	}
 	s.RestorePercent = -1
 	if percent, pending := n.store.RestoreProgress(); pending {
@@ -133,7 +133,7 @@ func (n *Node) Stats() Stats {
 		return len(s.Warnings) < 20 // each is a series of a metric
 	})
 	s.FailuresTolerated = int(n.promoter.failuresTolerated.Load())
-	s.ClockOffset = n.clocks.offset()
+	s.ClockOffset = n.clockMonitor.Offset()
 	if newest := n.snapshots.Latest(); newest != nil {
 		s.Covered = newest.Covers
 	}
@@ -175,7 +175,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 			m.unhealthy = "has stopped: " + describeStop(stop)
 		}
 
-		flaws := []string{r.differentState(m), r.slowDisk(m), n.clocks.problemOf(m.ID)}
+		flaws := []string{r.differentState(m), r.slowDisk(m), n.clockMonitor.ProblemOf(m.ID)}
 		if m.report != nil && n.LostWrites() != nil {
 			flaws = append(flaws, "lacks acknowledged writes")
 		}

@@ -22,15 +22,16 @@ type busySubjects struct {
 }
 
 // clearWarnings removes the warnings of the last day. Lasting faults renew them.
-func (n *Node) clearWarnings(context.Context) {
-	n.busy.mu.Lock()
-	defer n.busy.mu.Unlock()
-	clear(n.busy.events)
-	n.warnings.Clear()
+func (p *writePath) clearWarnings(context.Context) {
+	p.busy.mu.Lock()
+	defer p.busy.mu.Unlock()
+	clear(p.busy.events)
+	p.warnings.Clear()
 }
 
-// count counts the events of a write on the leader, and warns of very many of one subject.
-func (b *busySubjects) count(ctx context.Context, n *Node, w *store.WriteCommand) {
+// countEvents counts the events of a write on the leader, and warns of very many of one subject.
+func (p *writePath) countEvents(ctx context.Context, w *store.WriteCommand) {
+	b := &p.busy
 	const many, few = store.LongHistory, store.LongHistory / 10 // no person causes many in a day
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -46,8 +47,8 @@ func (b *busySubjects) count(ctx context.Context, n *Node, w *store.WriteCommand
 		text := fmt.Sprintf("%s has recorded %d events of one id within a day, the newest of the kind "+
 			"%q. Look for a program that repeats itself. The id has the pseudonym %s",
 			caller, b.events[key], w.Events[i].Event.Kind, key)
-		n.warnings.Store(fmt.Sprintf("events of the pseudonym %s from %s", key, caller), text)
-		n.log.Warn("one id has very many events", "tenant", w.Tenant, "hint", text)
+		p.warnings.Store(fmt.Sprintf("events of the pseudonym %s from %s", key, caller), text)
+		p.log.Warn("one id has very many events", "tenant", w.Tenant, "hint", text)
 	}
 }
 
@@ -62,14 +63,14 @@ const (
 // with a new name applies to everything, and other events with one are refused, as in a tenant
 // without any name left. Only the leader does this, before the write is in the log: replicas of all
 // versions get the same state from the same entry.
-func (n *Node) limitNames(
+func (p *writePath) limitNames(
 	ctx context.Context, w *store.WriteCommand,
 ) (limited *store.WriteCommand, err error) {
 	if w == nil {
 		return nil, nil
 	}
 	var known *consent.Names
-	if t := n.store.Head().Tenants[w.Tenant]; t != nil {
+	if t := p.store.Head().Tenants[w.Tenant]; t != nil {
 		known = t.Names
 	}
 	names, limited := known, w
@@ -94,8 +95,8 @@ func (n *Node) limitNames(
 		"from %s: have it send only names of the policy. From %d on, an opt-out with a new name "+
 		"applies to everything", w.Tenant, names.Len(),
 		cmp.Or(consent.CallerOf(ctx), "an unnamed caller"), maxEventNames)
-	if _, found := n.warnings.Swap("names of "+w.Tenant, text); !found {
-		n.log.Warn("events use up the names of a tenant", "tenant", w.Tenant, "hint", text)
+	if _, found := p.warnings.Swap("names of "+w.Tenant, text); !found {
+		p.log.Warn("events use up the names of a tenant", "tenant", w.Tenant, "hint", text)
 	}
 	return limited, nil
 }

@@ -232,18 +232,18 @@ func TestForwardedCommandsShareCalls(t *testing.T) {
 		inflight = append(inflight, <-p.calls)
 	}
 	write() // taken from the queue, waiting for a call to end
-	testwait.For(t, "it to be taken", func() bool { return len(n.forwards.queue) == 0 })
+	testwait.For(t, "it to be taken", func() bool { return len(n.writePath.forwarder.queue) == 0 })
 	for range writers {
 		write()
 	}
-	testwait.For(t, "all to wait", func() bool { return len(n.forwards.queue) == writers })
+	testwait.For(t, "all to wait", func() bool { return len(n.writePath.forwarder.queue) == writers })
 	ctx, cancel := context.WithCancel(t.Context())
 	left := make(chan error, 1)
 	go func() {
 		_, err := n.Write(ctx, grant(t, "berta"))
 		left <- err
 	}()
-	testwait.For(t, "the last to wait", func() bool { return len(n.forwards.queue) == writers+1 })
+	testwait.For(t, "the last to wait", func() bool { return len(n.writePath.forwarder.queue) == writers+1 })
 	cancel()
 	if err := <-left; !errors.Is(err, consent.ErrNotWritten) {
 		t.Errorf("who gave up is told %v", err)
@@ -257,7 +257,7 @@ func TestForwardedCommandsShareCalls(t *testing.T) {
 	}
 	call.answer()
 	writing.Wait()
-	calls, commands := n.forwards.batches.Load(), n.Stats().Forwarded
+	calls, commands := n.writePath.forwarder.batches.Load(), n.Stats().Forwarded
 	if calls != maxInflightCalls+1 || commands != maxInflightCalls+1+writers {
 		t.Errorf("%d commands went in %d calls", commands, calls)
 	}
@@ -290,9 +290,9 @@ func TestDeadlinesOfASharedCall(t *testing.T) {
 		}
 		// taken from the queue, waiting for a call to end
 		waiting = append(waiting, outcome(time.Minute))
-		testwait.For(t, "it to be taken", func() bool { return len(n.forwards.queue) == 0 })
+		testwait.For(t, "it to be taken", func() bool { return len(n.writePath.forwarder.queue) == 0 })
 		short, long := outcome(400*time.Millisecond), outcome(time.Second)
-		testwait.For(t, "both to wait", func() bool { return len(n.forwards.queue) == 2 })
+		testwait.For(t, "both to wait", func() bool { return len(n.writePath.forwarder.queue) == 2 })
 		blockers[0].answer()
 		shared := <-p.calls
 		if len(shared.commands) != 3 {

@@ -1,17 +1,12 @@
-package cluster
+package clock
 
 import (
-	"context"
-	"errors"
 	"log/slog"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // testTimes are the clocks of a cluster, and the times of the last entry.
@@ -22,16 +17,16 @@ type testTimes struct {
 	head     consent.Head
 }
 
-func (t *testTimes) time() time.Time     { return t.now() }
-func (t *testTimes) agreed() bool        { return t.isAgreed }
-func (t *testTimes) slowest() time.Time  { return t.now().Add(-t.behind) }
+func (t *testTimes) Time() time.Time     { return t.now() }
+func (t *testTimes) Agreed() bool        { return t.isAgreed }
+func (t *testTimes) Slowest() time.Time  { return t.now().Add(-t.behind) }
 func (t *testTimes) Head() *consent.Head { return &t.head }
 
-// newTestEntryClock returns an entryClock that has applied nothing.
-func newTestEntryClock(tb testing.TB, now func() time.Time) (*entryClock, *testTimes) {
+// newTestEntryClock returns an EntryClock that has applied nothing.
+func newTestEntryClock(tb testing.TB, now func() time.Time) (*EntryClock, *testTimes) {
 	tb.Helper()
 	times := &testTimes{now: now}
-	return newEntryClock(times, times, "", slog.New(slog.DiscardHandler)), times
+	return NewEntryClock(times, times, "", slog.New(slog.DiscardHandler)), times
 }
 
 func TestStampsGrow(t *testing.T) {
@@ -39,10 +34,10 @@ func TestStampsGrow(t *testing.T) {
 	s, times := newTestEntryClock(t, func() time.Time { return now })
 	want := func(stamp consent.Time) {
 		t.Helper()
-		if peeked, err := s.peek(); peeked.Stamp != stamp || err != nil {
+		if peeked, err := s.Peek(); peeked.Stamp != stamp || err != nil {
 			t.Errorf("peek returned %d, %v, want %d", peeked.Stamp, err, stamp)
 		}
-		if got, err := s.next(); got.Stamp != stamp || err != nil {
+		if got, err := s.Next(); got.Stamp != stamp || err != nil {
 			t.Errorf("next returned %d, %v, want %d", got.Stamp, err, stamp)
 		}
 	}
@@ -61,8 +56,8 @@ func TestStampsDontRunAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestEntryClock(t, time.Now)
 		for range 100 {
-			s.waitForClock()
-			if at, err := s.next(); err != nil || at.Stamp > consent.TimeOf(time.Now()) ||
+			s.WaitForClock()
+			if at, err := s.Next(); err != nil || at.Stamp > consent.TimeOf(time.Now()) ||
 				at.clocked {
 				t.Fatalf("stamp %d, %v, and the clock says %d", at.Stamp, err,
 					consent.TimeOf(time.Now()))
@@ -119,7 +114,7 @@ func TestTimesOfEntries(t *testing.T) {
 				times.isAgreed, times.behind = tt.agreed, tt.slowest
 				<-time.After(h)
 				wall = start.Add(tt.wall)
-				at, err := s.next()
+				at, err := s.Next()
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -141,7 +136,7 @@ func TestTimesGrow(t *testing.T) {
 	times.head.Stamp = 1_900_000_000_000
 	want := func(ahead consent.Time) {
 		t.Helper()
-		if at, err := s.next(); err != nil || at.Now != consent.TimeOf(now)+ahead || !at.clocked {
+		if at, err := s.Next(); err != nil || at.Now != consent.TimeOf(now)+ahead || !at.clocked {
 			t.Errorf("%+v, %v, want it %d ms ahead of the clock", at, err, ahead)
 		}
 	}
@@ -151,43 +146,4 @@ func TestTimesGrow(t *testing.T) {
 	want(301)
 	times.head.Now = consent.TimeOf(now) + maxAhead + 400 // which was wrong
 	want(302)
-}
-
-// wrongClock returns the options of a node with a clock that is ahead by the returned offset.
-func wrongClock(t *testing.T) (o Options, ahead *atomic.Int64) {
-	t.Helper()
-	ahead = new(atomic.Int64)
-	o = memoryOptions(t, vfs.NewMem())
-	o.Now = offsetClock(ahead)
-	return o, ahead
-}
-
-// A node that starts with a wrong clock delays its term start, and then leads without an election.
-func TestStartWithWrongClock(t *testing.T) {
-	o, ahead := wrongClock(t)
-	ahead.Store(int64(250 * 365 * 24 * time.Hour))
-	n, err := Open(context.Background(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	testwait.For(t, "the term start to be refused", func() bool {
-		n.clock.mu.Lock()
-		defer n.clock.mu.Unlock()
-		return n.clock.refused
-	})
-	if err := n.Ready(); !errors.Is(err, consent.ErrNotReady) {
-		t.Errorf("Ready with a wrong clock: %v", err)
-	}
-	term := n.Stats().Term
-	ahead.Store(0)
-	waitReady(t, n)
-	mustWrite(t, n, grant(t, "anna"))
-	if got := n.Stats().Term; got != term {
-		t.Errorf("term %d, and it was %d: there was an election", got, term)
-	}
-	closeNode(t, n)
-
-	ahead.Store(int64(250 * 365 * 24 * time.Hour))
-	n = openNode(t, o) // earlier writes determine the time
-	mustWrite(t, n, scopeWithdrawal(t, "anna"))
 }

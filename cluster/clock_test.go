@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,9 +13,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/clocktest"
+	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/google/uuid"
 )
 
@@ -40,6 +39,12 @@ func checkLastEvent(t *testing.T, n *Node, subject string, kind consent.EventKin
 			subject, last.Event, last.Stamp, now)
 	}
 }
+
+// maxAhead and warnOffset are the limits of the same names in the package clock.
+const (
+	maxAhead   = consent.Time(time.Second / time.Millisecond)
+	warnOffset = time.Second
+)
 
 const years = 365 * 24 * time.Hour
 
@@ -150,8 +155,8 @@ func TestOneClockOfThreeIsOff(t *testing.T) {
 			}
 			off.Store(0)
 			testwait.For(t, "the clock to be right everywhere", func() bool {
-				return c.node("n1").clocks.problemOf("n1") == "" &&
-					c.node("n2").clocks.problemOf("n1") == ""
+				return c.node("n1").clockMonitor.ProblemOf("n1") == "" &&
+					c.node("n2").clockMonitor.ProblemOf("n1") == ""
 			})
 			checkReportedClock(t, c.node("n1"), "")
 		})
@@ -273,25 +278,6 @@ func TestRequestIDWithoutTime(t *testing.T) {
 	}
 }
 
-// A starting replica waits for the other clocks, but not for ever.
-func TestClockMonitorWait(t *testing.T) {
-	c := newClockMonitor(nil, "n1", slog.New(slog.DiscardHandler))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-	defer cancel()
-	if err := c.wait(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("before any comparison: %v", err)
-	}
-	c.waitStart = time.Now().Add(-clockWaitTimeout)
-	if err := c.wait(t.Context()); err != nil {
-		t.Errorf("after its patience: %v", err)
-	}
-	close(c.compared)
-	c.waitStart = time.Now()
-	if err := c.wait(t.Context()); err != nil {
-		t.Errorf("after a comparison: %v", err)
-	}
-}
-
 // A slow clock makes old request ids look new. The repeat of a grant with a forgotten id mustn't be
 // executed then: there may have been a denial since.
 func TestRepeatsWhileTheClockIsSlow(t *testing.T) {
@@ -338,154 +324,41 @@ func TestOldErasureIsntRepeated(t *testing.T) {
 	checkLastEvent(t, n, "anna", consent.Granted, false)
 }
 
-// exactReadings returns exact readings of clocks with these offsets from n1's, which compares them.
-// A nil offset is unknown.
-func exactReadings(now time.Time, ahead ...any) (readings map[string]reading, voters []string) {
-	readings = map[string]reading{}
-	for i, a := range ahead {
-		id := string([]byte{'n', byte('1' + i)})
-		voters = append(voters, id)
-		if apart, known := a.(time.Duration); known {
-			readings[id] = reading{now, apart, apart}
-		}
-	}
-	return readings, voters
+// wrongClock returns the options of a node with a clock that is ahead by the returned offset.
+func wrongClock(t *testing.T) (o Options, ahead *atomic.Int64) {
+	t.Helper()
+	ahead = new(atomic.Int64)
+	o = memoryOptions(t, vfs.NewMem())
+	o.Now = offsetClock(ahead)
+	return o, ahead
 }
 
-func TestCompareClocks(t *testing.T) {
-	const right, h = time.Duration(0), time.Hour
-	type span struct {
-		earliest, latest time.Duration
-		agreed           bool
+// A node that starts with a wrong clock delays its term start, and then leads without an election.
+func TestStartWithWrongClock(t *testing.T) {
+	o, ahead := wrongClock(t)
+	var log logtest.Recorder
+	o.Logger = log.Logger()
+	ahead.Store(int64(250 * 365 * 24 * time.Hour))
+	n, err := Open(context.Background(), o)
+	if err != nil {
+		t.Fatal(err)
 	}
-	tests := []struct {
-		name      string
-		ahead     []any // of n1's clock, in order: n1's own, n2's, and so on
-		most      time.Duration
-		plausible span
-		off       string // replicas with a wrong clock
-	}{
-		{"alone", []any{right}, 0, span{}, ""},
-		{"all agree", []any{right, right, right}, 0, span{0, 0, true}, ""},
-		{"a little apart", []any{right, 900 * time.Millisecond, -900 * time.Millisecond}, 0,
-			span{-900 * time.Millisecond, 900 * time.Millisecond, true}, ""},
-		{"another is ahead", []any{right, right, h}, 0, span{0, 0, true}, "n3"},
-		{"another is behind", []any{right, right, -h}, 0, span{0, 0, true}, "n3"},
-		{"the own one is ahead", []any{right, -h, -h}, -h, span{-h, -h, true}, "n1"},
-		{
-			"the own one is behind", []any{right, 2 * h, 2 * h}, 2 * h, span{2 * h, 2 * h, true},
-			"n1",
-		},
-		{
-			"the own one is behind, and another is down", []any{right, nil, 2 * h}, 0,
-			span{0, 2 * h, false}, "n1 n3",
-		},
-		{
-			"minutes apart may be right", []any{right, right, 3 * time.Minute}, 0,
-			span{0, 3 * time.Minute, true}, "n3",
-		},
-		{"two that disagree", []any{right, h}, 0, span{0, h, false}, "n1 n2"},
-		{"nobody agrees", []any{right, h, 2 * h}, h, span{0, 2 * h, false}, "n1 n2 n3"},
-		{"two of five are off", []any{h, right, right, right, -h}, 0, span{0, 0, true}, "n1 n5"},
+	testwait.For(t, "the term start to be refused", func() bool {
+		return len(log.Lines("clock is wrong, refusing all writes")) > 0
+	})
+	if err := n.Ready(); !errors.Is(err, consent.ErrNotReady) {
+		t.Errorf("Ready with a wrong clock: %v", err)
 	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			now := time.Now()
-			readings, voters := exactReadings(now, tt.ahead...)
-			c := compareClocks(now, "n1", readings, voters)
-			if c.majority.lower != tt.most || c.majority.upper != tt.most {
-				t.Errorf("most clocks are %s to %s ahead, want %s", c.majority.lower,
-					c.majority.upper, tt.most)
-			}
-			var got span
-			if p := c.plausible; p != nil {
-				got = span{p.Earliest, p.Latest, p.Agreed}
-			}
-			if got != tt.plausible {
-				t.Errorf("plausible are %v, want %v", got, tt.plausible)
-			}
-			var off []string
-			for _, id := range voters {
-				if c.problems[id] != "" {
-					off = append(off, id)
-				}
-			}
-			if got := strings.Join(off, " "); got != tt.off {
-				t.Errorf("%q are off, want %q", got, tt.off)
-			}
-		})
+	term := n.Stats().Term
+	ahead.Store(0)
+	waitReady(t, n)
+	mustWrite(t, n, grant(t, "anna"))
+	if got := n.Stats().Term; got != term {
+		t.Errorf("term %d, and it was %d: there was an election", got, term)
 	}
-}
+	closeNode(t, n)
 
-// If too few clocks are known, the time is only known from this replica's own.
-func TestCompareClocksWithoutMajority(t *testing.T) {
-	readings, voters := exactReadings(time.Now(), time.Duration(0), nil, nil)
-	if c := compareClocks(time.Now(), "n1", readings, voters); c != nil {
-		t.Errorf("compared %+v", c)
-	}
-}
-
-func TestReadingOf(t *testing.T) {
-	asked := time.Now()
-	answered := asked.Add(100 * time.Millisecond)
-	report := &peerv1.ReportResponse{ClockUs: asked.Add(time.Hour).UnixMicro()}
-	r, hasClock := readingOf(report, asked, answered)
-	if !hasClock || r.lower.Round(time.Millisecond) != time.Hour-100*time.Millisecond ||
-		r.upper-r.lower != 100*time.Millisecond {
-		t.Errorf("read %s to %s ahead, %t", r.lower, r.upper, hasClock)
-	}
-	if _, hasClock := readingOf(&peerv1.ReportResponse{}, asked, answered); hasClock {
-		t.Error("a version that doesn't tell its clock told it")
-	}
-	for _, year := range []int{1, 1970, 2300, 9999} {
-		wrong := time.Date(year, 1, 1, 0, 0, 0, 1000, time.UTC)
-		r, _ := readingOf(&peerv1.ReportResponse{ClockUs: wrong.UnixMicro()}, asked, answered)
-		r = r.extrapolate(answered.Add(time.Hour))
-		if r.upper < r.lower || (r.lower > 0) != (year > 2200) {
-			t.Errorf("a clock in the year %d is read as %s to %s ahead", year, r.lower, r.upper)
-		}
-	}
-}
-
-// A quick response is still used after a slow one, until it can't be right any more.
-func TestIntersectReadings(t *testing.T) {
-	at := time.Now()
-	quick := reading{at, time.Minute, time.Minute + time.Millisecond}
-	slow := reading{at.Add(time.Second), time.Minute - time.Second, time.Minute + time.Second}
-	if r := slow.intersect(quick); r.upper-r.lower > 10*time.Millisecond {
-		t.Errorf("narrowed to %s to %s", r.lower, r.upper)
-	}
-	set := reading{at.Add(time.Second), time.Hour, time.Hour + time.Second}
-	if r := set.intersect(quick); r != set {
-		t.Errorf("a clock that was set is read as %s to %s ahead, want %s to %s",
-			r.lower, r.upper, set.lower, set.upper)
-	}
-}
-
-// Setting this replica's clock between two comparisons changes nothing.
-func TestTimeOfMostClocks(t *testing.T) {
-	now := time.Now()
-	for _, tt := range []struct {
-		name        string
-		ahead, most time.Duration // of this replica's clock
-		set         time.Duration
-		want        time.Duration // of this replica's clock before it was set
-	}{
-		{"right", 0, 0, 0, 0},
-		{"behind", time.Hour, time.Hour, 0, time.Hour},
-		{"ahead", -time.Hour, -time.Hour, 0, -time.Hour},
-		{"set ahead since", 0, 0, time.Hour, 0},
-		{"set back since", 0, 0, -time.Hour, 0},
-		{"set right since", time.Hour, time.Hour, time.Hour, time.Hour},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			readings, voters := exactReadings(now, time.Duration(0), tt.ahead, tt.most)
-			c := compareClocks(now, "n1", readings, voters)
-			later := now.Add(time.Second)
-			got := consent.TimeOf(c.time(clocktest.MonotonicStoodStill(later, tt.set)))
-			if want := consent.TimeOf(later.Add(tt.want)); got < want-2 || got > want+2 {
-				t.Errorf("%s, want %s", got, want)
-			}
-		})
-	}
+	ahead.Store(int64(250 * 365 * 24 * time.Hour))
+	n = openNode(t, o) // earlier writes determine the time
+	mustWrite(t, n, scopeWithdrawal(t, "anna"))
 }

@@ -1,4 +1,4 @@
-package cluster
+package clock
 
 import (
 	"context"
@@ -16,16 +16,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// clockMonitor compares the clocks of the members, so that nothing is dated or decided by a clock
+// Monitor compares the clocks of the members, so that nothing is dated or decided by a clock
 // that is known to be wrong, even if it is this replica's own. Each replica compares for itself,
 // about every second.
 //
 // Between two comparisons the monotonic clock is used, which can't be set. So a clock that jumps
 // has no effect until the next comparison, which then finds it wrong.
-type clockMonitor struct {
-	replica clockReplica
+type Monitor struct {
+	replica Replica
 	self    string // this replica's id
 	log     *slog.Logger
+
+	reportTimeout time.Duration
 
 	newest   atomic.Pointer[comparison] // empty until a majority of the voters' clocks is known
 	compared chan struct{}              // closed once a majority agrees, or all were asked
@@ -47,16 +49,17 @@ const (
 	maxReadingAge    = time.Minute // how long the last reading of a silent member's clock is used
 )
 
-// clockReplica is the replica of a clockMonitor.
-type clockReplica interface {
-	now() time.Time // its wall clock, with a monotonic reading
-	servers() []raft.Server
-	memberReport(context.Context, Peer) (*peerv1.ReportResponse, error)
+// Replica is the replica of a Monitor.
+type Replica interface {
+	Now() time.Time // its wall clock, with a monotonic reading
+	Servers() []raft.Server
+	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
 }
 
-func newClockMonitor(r clockReplica, self string, log *slog.Logger) *clockMonitor {
-	c := &clockMonitor{
-		replica: r, self: self, log: log, compared: make(chan struct{}),
+func NewMonitor(r Replica, self string, reportTimeout time.Duration, log *slog.Logger) *Monitor {
+	c := &Monitor{
+		replica: r, self: self, reportTimeout: reportTimeout, log: log,
+		compared: make(chan struct{}),
 		readings: map[string]reading{}, reportedWrong: map[string]bool{},
 	}
 	c.newest.Store(new(comparison))
@@ -65,7 +68,7 @@ func newClockMonitor(r clockReplica, self string, log *slog.Logger) *clockMonito
 
 // run compares the clocks until the context ends. At first it does so more often, until all members
 // have answered once, or until clockWaitTimeout is over and a majority has answered.
-func (c *clockMonitor) run(ctx context.Context) {
+func (c *Monitor) Run(ctx context.Context) {
 	began, all := time.Now(), false
 	for {
 		all = c.compare(ctx) || all
@@ -80,10 +83,10 @@ func (c *clockMonitor) run(ctx context.Context) {
 }
 
 // compare reads all members' clocks at the same time, and reports whether all have answered.
-func (c *clockMonitor) compare(ctx context.Context) (all bool) {
-	members := c.replica.servers()
+func (c *Monitor) compare(ctx context.Context) (all bool) {
+	members := c.replica.Servers()
 	answered := c.poll(ctx, members)
-	now := c.replica.now()
+	now := c.replica.Now()
 	readings := make(map[string]reading, len(members))
 	var voters []string
 	asked := 0
@@ -126,30 +129,39 @@ func (c *clockMonitor) compare(ctx context.Context) (all bool) {
 
 // poll updates the readings of the members' clocks, and reports for each member whether it has
 // answered. A member of an earlier version answers without its clock.
-func (c *clockMonitor) poll(ctx context.Context, members []raft.Server) (answered []bool) {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+func (c *Monitor) poll(ctx context.Context, members []raft.Server) (answered []bool) {
+	ctx, cancel := context.WithTimeout(ctx, c.reportTimeout)
 	defer cancel()
-	c.readings[c.self] = reading{at: c.replica.now()}
+	c.readings[c.self] = reading{at: c.replica.Now()}
 	var mu sync.Mutex // guards the readings
-	return askAll(members, func(m raft.Server) bool {
-		id, asked := string(m.ID), c.replica.now()
+	ask := func(m raft.Server) bool {
+		id, asked := string(m.ID), c.replica.Now()
 		if id == c.self {
 			return true
 		}
-		report, err := c.replica.memberReport(ctx, peerOf(m))
-		received := c.replica.now()
+		report, err := c.replica.MemberReport(ctx, m)
+		received := c.replica.Now()
 		// A slower response is too inaccurate.
 		if r, hasClock := readingOf(report, asked, received); err == nil && hasClock &&
-			received.Sub(asked) <= reportTimeout {
+			received.Sub(asked) <= c.reportTimeout {
 			mu.Lock()
 			defer mu.Unlock()
 			c.readings[id] = r.intersect(c.readings[id])
 		}
 		return err == nil
-	})
+	}
+	answered = make([]bool, len(members))
+	var asking sync.WaitGroup
+	for i, m := range members {
+		asking.Go(func() { answered[i] = ask(m) })
+	}
+	asking.Wait()
+	return answered
 }
 
-func (c *clockMonitor) hasCompared() bool {
+func quorumSize(voters int) int { return voters/2 + 1 }
+
+func (c *Monitor) hasCompared() bool {
 	select {
 	case <-c.compared:
 		return true
@@ -161,7 +173,7 @@ func (c *clockMonitor) hasCompared() bool {
 // wait returns nil once a majority has answered, so that nothing rests on this replica's clock
 // alone, or once clockWaitTimeout is over since the first call: missing clocks mustn't keep a
 // replica from answering for good.
-func (c *clockMonitor) wait(ctx context.Context) error {
+func (c *Monitor) Wait(ctx context.Context) error {
 	c.waitOnce.Do(func() { c.waitStart = time.Now() })
 	select {
 	case <-c.compared:
@@ -175,16 +187,16 @@ func (c *clockMonitor) wait(ctx context.Context) error {
 // time returns the latest time that the clocks of a majority of the voters have reached. This is
 // the time of this replica's clock, unless that is known to be wrong, and also if too few other
 // clocks are known.
-func (c *clockMonitor) time() time.Time {
-	now := c.replica.now()
+func (c *Monitor) Time() time.Time {
+	now := c.replica.Now()
 	if newest := c.newest.Load(); newest.plausible != nil {
 		return newest.time(now)
 	}
 	return now
 }
 
-func (c *clockMonitor) slowest() time.Time {
-	now := c.replica.now()
+func (c *Monitor) Slowest() time.Time {
+	now := c.replica.Now()
 	if newest := c.newest.Load(); newest.plausible != nil {
 		slowest := reading{newest.at, newest.slowest, newest.slowest}
 		return now.Round(0).Add(slowest.extrapolate(now).lower)
@@ -192,16 +204,19 @@ func (c *clockMonitor) slowest() time.Time {
 	return now
 }
 
-func (c *clockMonitor) agreed() bool {
+func (c *Monitor) Agreed() bool {
 	p := c.newest.Load().plausible
 	return p != nil && p.Agreed
 }
 
+// Plausible returns the clocks by which checks are decided, or nil if only this replica's is known.
+func (c *Monitor) Plausible() *consent.Clocks { return c.newest.Load().plausible }
+
 // offset returns how far this replica's clock is certainly ahead of most voters' clocks.
-func (c *clockMonitor) offset() time.Duration { return c.newest.Load().distance(reading{}) }
+func (c *Monitor) Offset() time.Duration { return c.newest.Load().distance(reading{}) }
 
 // problemOf returns how a member's clock is wrong: see comparison.problems.
-func (c *clockMonitor) problemOf(id string) string { return c.newest.Load().problems[id] }
+func (c *Monitor) ProblemOf(id string) string { return c.newest.Load().problems[id] }
 
 const (
 	// maxPlausibleOffset is how far a clock that may be right differs from most voters' clocks.
