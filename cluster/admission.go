@@ -10,87 +10,163 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// admission bounds the events that all commands in flight may read, and with that each entry.
-// Commands about long histories wait for each other alone, so they delay nobody else for longer
-// than one of them takes.
+// admission bounds the events that all commands in flight may read, and with that the time to apply
+// each entry. Commands about long histories wait only for each other. So they delay any other
+// command for no longer than one of them takes.
 type admission struct {
-	ordinary *semaphore.Weighted // counts the events of ordinary histories
-	// long is held completely by a command that may read a long history, so that its trial run
-	// stays true. Commands that only add blocking events to such a history share it.
+	// ordinary has a unit for each event that commands may read of histories that aren't long.
+	ordinary *semaphore.Weighted
+	// long works like a read-write lock. A command that may read a long history holds all of it, so
+	// that its dry run stays true. Commands that only add blocking events to such a history share
+	// it.
 	long *semaphore.Weighted
 }
 
 const (
+	// admittedEvents is the size of each semaphore.
 	admittedEvents = store.LongHistory
-	// A command waits so long for its turn before it is sent again. One from another replica
-	// delays the others in its batch.
-	admissionWait, forwardedAdmissionWait = time.Second, 100 * time.Millisecond
-	// denialWait is the age from which on a blocking event no longer waits for its turn. An import
-	// does.
+
+	// admissionWait is how long a command waits for its turn before it is sent again.
+	admissionWait = time.Second
+	// forwardedAdmissionWait replaces admissionWait for a command from another replica. It is
+	// shorter, because the command delays the rest of its batch.
+	forwardedAdmissionWait = 100 * time.Millisecond
+
+	// denialWait is the age of a request after which its blocking events skip the queue, and are
+	// dated by their arrival. An import keeps waiting.
 	denialWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
 var errBusy = errors.New("other calls about ids with many events came first")
 
 func newAdmission() admission {
-	return admission{semaphore.NewWeighted(admittedEvents), semaphore.NewWeighted(admittedEvents)}
+	return admission{
+		ordinary: semaphore.NewWeighted(admittedEvents),
+		long:     semaphore.NewWeighted(admittedEvents),
+	}
 }
 
-// admit waits until a command may be in flight, and returns it within the limits of
-// store.Store.Limit. until ends the wait for its turn at long histories. The caller calls release
-// once the command is applied or dropped.
+// permit has the weights that one command holds of the semaphores of an admission.
+type permit struct {
+	admission      *admission
+	long, ordinary int64
+}
+
+func (p permit) release() {
+	p.admission.long.Release(p.long)
+	p.admission.ordinary.Release(p.ordinary)
+}
+
+// admit waits until a command may be in flight. It returns the command, whose write it may have
+// changed to fit the store's budget. until ends the wait for its turn at long histories. The caller
+// calls release once the command is applied or dropped.
 func (p *writePath) admit(
-	ctx context.Context, c store.Command, until time.Time,
-) (limited store.Command, release func(), err error) {
-	load, err := p.store.LoadOf(&c)
+	ctx context.Context, command store.Command, until time.Time,
+) (admitted store.Command, release func(), err error) {
+	cost, err := p.store.LoadOf(&command)
 	if err != nil {
-		return c, nil, notWritten(err)
+		return command, nil, notWritten(err)
 	}
-	if load.Events == 0 && len(load.Long) == 0 {
-		return c, func() {}, nil
+	if cost.Events == 0 && len(cost.Long) == 0 {
+		// Most commands read no history.
+		return command, func() {}, nil
 	}
-	tried, readsLong, turn := c, load.ReadsLong, min(len(load.Long), 1)
-	if tried.Rules = max(c.Rules, p.rules.newestKnown()); readsLong {
-		turn = admittedEvents
+
+	// A dry run needs the rules with which the command will be applied: see encodeForMembers.
+	asApplied := command
+	asApplied.Rules = max(command.Rules, p.rules.newestKnown())
+	if asApplied.IsDivisible() && cost.Events > admittedEvents {
+		// The sender splits the command, and sends the halves.
+		return command, nil, consent.ErrLongHistory
 	}
-	if tried.IsDivisible() && load.Events > admittedEvents {
-		return c, nil, consent.ErrLongHistory
-	}
-	var long, ordinary int64 // as acquired
-	giveBack := func() {
-		p.admission.long.Release(long)
-		p.admission.ordinary.Release(ordinary)
-	}
+
+	held := permit{admission: &p.admission}
 	defer func() {
 		if release == nil {
-			giveBack()
+			held.release()
 		}
 	}()
-	waiting, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	long, err = acquire(waiting, p.admission.long, turn)
-	switch now := consent.TimeOf(p.clockMonitor.Time()); {
-	case err == nil && readsLong:
-		c.Write, err = p.store.Limit(tried, load, now)
-	case err != nil && c.Write != nil && c.Write.OnlyDenies() &&
-		(!readsLong || !c.Write.Import && (now-requestTime(c.Write.RequestID)).Abs() >= denialWait):
-		c.Write, err = c.Write.FromArrival(load), nil
+
+	// A refusal for a long history is final. After "not written", the command is sent again.
+	command.Write, err = p.admitLong(ctx, asApplied, cost, until, &held)
+	if errors.Is(err, consent.ErrLongHistory) {
+		return command, nil, err
 	}
-	if err == nil {
-		ordinary, err = acquire(ctx, p.admission.ordinary, load.Events)
+	if err != nil {
+		return command, nil, notWritten(err)
 	}
-	if err == nil {
-		return c, giveBack, nil
-	} else if !errors.Is(err, consent.ErrLongHistory) {
-		err = notWritten(err) // so it is sent again
+
+	held.ordinary, err = acquire(ctx, p.admission.ordinary, cost.Events)
+	if err != nil {
+		return command, nil, notWritten(err)
 	}
-	return c, nil, err
+	return command, held.release, nil
 }
 
-// acquire returns the weight that it has acquired for some events, or errBusy.
-func acquire(ctx context.Context, s *semaphore.Weighted, events int) (int64, error) {
+// admitLong waits for a command's turn at long histories, and sets held.long. It returns the write
+// to propose, which is nil if the command is an undo.
+func (p *writePath) admitLong(
+	ctx context.Context, command store.Command, cost store.Load, until time.Time, held *permit,
+) (write *store.WriteCommand, err error) {
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	held.long, err = acquire(ctx, p.admission.long, longWeight(cost))
+	hasTurn := err == nil
+
+	now := consent.TimeOf(p.clockMonitor.Time())
+	switch {
+	case hasTurn && cost.ReadsLong:
+		return p.store.Limit(command, cost, now)
+	case hasTurn:
+		return command.Write, nil
+	case maySkipQueue(command.Write, cost, now):
+		// Without their dates, blocking events follow all other events, and need no history.
+		return command.Write.FromArrival(cost), nil
+	default:
+		return nil, err
+	}
+}
+
+// longWeight returns how much of admission.long a command needs.
+func longWeight(cost store.Load) int {
+	switch {
+	case cost.ReadsLong:
+		return admittedEvents
+	case len(cost.Long) > 0:
+		return 1
+	default:
+		return 0
+	}
+}
+
+// maySkipQueue reports whether a write that didn't get its turn at long histories is proposed all
+// the same. An opt-out mustn't wait without end behind other calls. write may be nil.
+func maySkipQueue(write *store.WriteCommand, cost store.Load, now consent.Time) bool {
+	switch {
+	case !onlyBlocks(write):
+		return false
+	case !cost.ReadsLong:
+		// The events have no dates to lose.
+		return true
+	case write.Import:
+		// An import keeps the dates of its list, and is sent again.
+		return false
+	default:
+		// The events would lose their dates, so the write first tries for a while to keep them.
+		return (now - requestTime(write.RequestID)).Abs() >= denialWait
+	}
+}
+
+// acquire takes a unit of a semaphore for each of some events, but no more than its size. It
+// returns the weight that it has taken, or errBusy if the context ends first.
+func acquire(ctx context.Context, units *semaphore.Weighted, events int) (int64, error) {
 	weight := int64(min(events, admittedEvents))
-	if weight > 0 && !s.TryAcquire(weight) && s.Acquire(ctx, weight) != nil {
+
+	// Acquire fails after the deadline even if the units are free. TryAcquire doesn't.
+	if weight <= 0 || units.TryAcquire(weight) {
+		return weight, nil
+	}
+	if units.Acquire(ctx, weight) != nil {
 		return 0, errBusy
 	}
 	return weight, nil

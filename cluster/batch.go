@@ -15,47 +15,49 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// batcher sends commands in batches, where single ones would be expensive: in entries of the log,
-// and in calls to the leader.
+// batcher sends commands in batches, where single commands would be expensive: in entries of the
+// log, and in calls to the leader.
 //
-// A batch costs about the same whatever its size, so all waiting commands share one. No command is
-// delayed to fill a batch: the first one is sent alone, and those that arrive meanwhile form the
-// next batch. With few batches in flight at a time, batches fill up by themselves, the more the
-// slower they are.
+// A batch costs about the same whatever its size, so all waiting commands share a batch. No command
+// is delayed to fill a batch: the first command is sent alone, and the commands that arrive
+// meanwhile form the next batch. With few batches in flight at a time, batches fill up by
+// themselves, the more the slower they are.
 //
 // Each command gets exactly one result, and an uncertain outcome is never reported as certain:
 // ErrNotWritten is only returned for a command that wasn't submitted.
 type batcher struct {
 	// submit starts a batch, and returns a function that waits for the result of each command.
 	// Batches are submitted one after the other.
-	submit   func(batch []*pendingCommand) (wait func() ([]store.Result, error))
-	throttle func() // waits until a batch may be submitted, before it is collected
+	submit func(batch []*pendingCommand) (wait func() ([]store.Result, error))
+	// throttle waits until a batch may be submitted. It is called before the batch is collected.
+	throttle func()
 
 	queue       chan *pendingCommand
 	queuedBytes atomic.Int64
-	slots       chan struct{}  // one for each batch in flight
-	inflight    sync.WaitGroup // the same batches, to wait for all
+	slots       chan struct{}  // has an element for each batch in flight
+	inflight    sync.WaitGroup // counts the same batches, so that run can wait for all
 
 	mu     sync.RWMutex // held for reading while adding to queue
 	closed bool
 
-	batches, commands atomic.Uint64 // submitted so far
+	batches, commands atomic.Uint64 // the numbers submitted so far
 }
 
 // pendingCommand is a command in a batcher.
 type pendingCommand struct {
 	ctx     context.Context
 	encoded []byte
-	command *store.Command // nil unless it is forwarded
-	release func()         // is called once the command has its result, or is dropped
-	state   atomic.Int32
-	done    chan store.Result // holds one
+	command *store.Command    // nil unless the command is forwarded
+	release func()            // called once the command has its result, or is dropped
+	state   atomic.Int32      // commandQueued, commandSubmitted or commandAbandoned
+	done    chan store.Result // has room for the result
 
 	steps  *steps.Recorder // nil unless the command is traced
-	queued time.Time       // set if it is
+	queued time.Time       // zero unless the command is traced
 }
 
-// A command is queued until it is either submitted, or abandoned by its sender.
+// A command is queued until it is either submitted, or abandoned by its sender. Both sides swap the
+// state atomically, so an abandoned command is never submitted.
 const (
 	commandQueued int32 = iota
 	commandSubmitted
@@ -64,45 +66,61 @@ const (
 
 func newBatcher(maxQueued, maxInflight int) *batcher {
 	return &batcher{
-		throttle: func() {}, queue: make(chan *pendingCommand, maxQueued),
-		slots: make(chan struct{}, maxInflight),
+		throttle: func() {},
+		queue:    make(chan *pendingCommand, maxQueued),
+		slots:    make(chan struct{}, maxInflight),
 	}
 }
 
-func (b *batcher) do(ctx context.Context, encoded []byte, c *store.Command) (store.Result, error) {
-	queued, err := b.enqueue(ctx, encoded, c, func() {})
+// do queues a command, and waits for its result.
+func (b *batcher) do(
+	ctx context.Context, encoded []byte, command *store.Command,
+) (store.Result, error) {
+	pending, err := b.enqueue(ctx, encoded, command, func() {})
 	if err != nil {
 		return store.Result{}, err
 	}
-	return queued.wait(nil)
+	return pending.wait(nil)
 }
 
+// enqueue queues a command without waiting. It returns consent.ErrOverloaded if the queue is full.
+// The batcher calls release later, unless enqueue returns an error.
 func (b *batcher) enqueue(
 	ctx context.Context, encoded []byte, command *store.Command, release func(),
 ) (*pendingCommand, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, notWritten(err)
 	}
+
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	if b.closed {
 		return nil, notWritten(consent.ErrNotReady)
 	}
-	c := &pendingCommand{
-		ctx: ctx, encoded: encoded, command: command, done: make(chan store.Result, 1),
-		release: release, steps: steps.Of(ctx),
+
+	pending := &pendingCommand{
+		ctx:     ctx,
+		encoded: encoded,
+		command: command,
+		release: release,
+		done:    make(chan store.Result, 1),
+		steps:   steps.Of(ctx),
 	}
-	if c.steps != nil {
-		c.queued = time.Now()
+	if pending.steps != nil {
+		pending.queued = time.Now()
 	}
-	if b.queuedBytes.Add(int64(len(encoded))) <= maxQueuedBytes {
+
+	// The queue is limited in bytes, and in commands by the capacity of its channel.
+	size := int64(len(encoded))
+	queuedBytes := b.queuedBytes.Add(size)
+	if queuedBytes <= maxQueuedBytes {
 		select {
-		case b.queue <- c:
-			return c, nil
+		case b.queue <- pending:
+			return pending, nil
 		default:
 		}
 	}
-	b.queuedBytes.Add(-int64(len(encoded)))
+	b.queuedBytes.Add(-size)
 	return nil, consent.ErrOverloaded
 }
 
@@ -110,60 +128,78 @@ func (b *batcher) enqueue(
 // Raft answers all commands at once then, unless it still waits for the disk.
 const lastResults = 100 * time.Millisecond
 
-// wait returns the result. If the context ends first, or lastResults after ended is closed, the
-// error is ErrNotWritten for a command that is still queued, and ErrOutcomeUnknown for one that was
-// submitted. ended may be nil.
-func (c *pendingCommand) wait(ended <-chan struct{}) (store.Result, error) {
-	var err error
+// wait returns the command's result. It gives up when the context ends, or lastResults after
+// leadershipEnded is closed. leadershipEnded may be nil.
+func (c *pendingCommand) wait(leadershipEnded <-chan struct{}) (store.Result, error) {
 	select {
 	case result := <-c.done:
 		return result, result.Err
 	case <-c.ctx.Done():
-		err = c.ctx.Err()
-	case <-ended:
-		err = ErrNotLeading
-		select {
-		case result := <-c.done:
-			return result, result.Err
-		case <-time.After(lastResults):
-		}
+		return c.giveUp(c.ctx.Err())
+	case <-leadershipEnded:
 	}
-	if c.state.CompareAndSwap(commandQueued, commandAbandoned) {
-		return store.Result{}, notWritten(err)
-	}
+
 	select {
-	case result := <-c.done: // it arrived at the same moment
+	case result := <-c.done:
+		return result, result.Err
+	case <-time.After(lastResults):
+		return c.giveUp(ErrNotLeading)
+	}
+}
+
+// giveUp ends the wait for a result. The error is ErrNotWritten for a command that is still queued,
+// and ErrOutcomeUnknown for a command that was submitted.
+func (c *pendingCommand) giveUp(cause error) (store.Result, error) {
+	if c.state.CompareAndSwap(commandQueued, commandAbandoned) {
+		return store.Result{}, notWritten(cause)
+	}
+
+	select {
+	case result := <-c.done:
+		// The result has arrived at the same moment.
 		return result, result.Err
 	default:
-		return store.Result{}, outcomeUnknown(err)
+		return store.Result{}, outcomeUnknown(cause)
 	}
 }
 
 // run submits batches until close and the end of the queue. It returns when all are complete.
 func (b *batcher) run() {
 	defer b.inflight.Wait()
+
 	for first := range b.queue {
+		// The commands that arrive during these two waits join the batch.
 		b.slots <- struct{}{}
 		b.throttle()
+
 		batch := b.collect(first)
 		if len(batch) == 0 {
+			// The senders of all commands have given up.
 			<-b.slots
 			continue
 		}
+
 		wait := b.submit(batch)
 		b.batches.Add(1)
 		b.commands.Add(uint64(len(batch)))
+
 		b.inflight.Go(func() {
 			results, err := wait()
-			for i, c := range batch {
-				if c.release(); err != nil {
-					c.done <- store.Result{Err: err}
-				} else {
-					c.done <- results[i]
-				}
-			}
+			deliverResults(batch, results, err)
 			<-b.slots
 		})
+	}
+}
+
+// deliverResults gives each command of a batch its result, or else the error of the whole batch.
+func deliverResults(batch []*pendingCommand, results []store.Result, err error) {
+	for i, pending := range batch {
+		pending.release()
+		if err != nil {
+			pending.done <- store.Result{Err: err}
+		} else {
+			pending.done <- results[i]
+		}
 	}
 }
 
@@ -175,30 +211,43 @@ func (b *batcher) close() {
 	close(b.queue)
 }
 
-// collect returns the first command and those queued after it, as many as fit in a batch.
+// collect returns the first command and the commands queued after it, as many as fit in a batch. It
+// drops the commands whose senders have given up.
 func (b *batcher) collect(first *pendingCommand) []*pendingCommand {
 	var batch []*pendingCommand
 	bytes := 0
-	for next := first; next != nil; {
+	for next := first; next != nil; next = b.poll() {
 		b.queuedBytes.Add(-int64(len(next.encoded)))
-		if next.ctx.Err() == nil && next.state.CompareAndSwap(commandQueued, commandSubmitted) {
-			batch = append(batch, next)
-			bytes += len(next.encoded)
-		} else {
+		if !next.markSubmitted() {
 			next.release()
+			continue
 		}
+
+		batch = append(batch, next)
+		bytes += len(next.encoded)
 		if bytes >= maxBatchBytes || len(batch) >= maxBatchCommands {
 			break
-		}
-		select {
-		case next = <-b.queue: // nil once closed and empty
-		default:
-			next = nil
 		}
 	}
 	return batch
 }
 
+// poll takes the next command from the queue without waiting. It returns nil if there is none.
+func (b *batcher) poll() *pendingCommand {
+	select {
+	case next := <-b.queue: // nil once the queue is closed and empty
+		return next
+	default:
+		return nil
+	}
+}
+
+// markSubmitted takes a queued command for a batch. It returns false if the sender has given up.
+func (c *pendingCommand) markSubmitted() bool {
+	return c.ctx.Err() == nil && c.state.CompareAndSwap(commandQueued, commandSubmitted)
+}
+
+// commandsOf returns the encoded commands of a batch.
 func commandsOf(batch []*pendingCommand) [][]byte {
 	return mapped(batch, func(c *pendingCommand) []byte { return c.encoded })
 }
@@ -208,32 +257,36 @@ type proposer struct {
 	*batcher
 	apply      func(entry []byte) raft.ApplyFuture
 	entryClock *clock.EntryClock
-	times      *entryProgress
+	progress   *entryProgress
 }
 
-func newProposer(apply func([]byte) raft.ApplyFuture, entryClock *clock.EntryClock, maxWaiting int) *proposer {
-	p := &proposer{batcher: newBatcher(maxWaiting, maxInflightEntries), apply: apply, entryClock: entryClock}
-	p.submit, p.throttle = p.submitEntry, entryClock.WaitForClock
+func newProposer(
+	apply func([]byte) raft.ApplyFuture, entryClock *clock.EntryClock, maxWaiting int,
+) *proposer {
+	p := &proposer{
+		batcher:    newBatcher(maxWaiting, maxInflightEntries),
+		apply:      apply,
+		entryClock: entryClock,
+	}
+	p.submit = p.submitEntry
+	p.throttle = entryClock.WaitForClock
 	return p
 }
 
 // submitEntry passes a batch to Raft as one entry. Without a valid time there is no entry.
 func (p *proposer) submitEntry(batch []*pendingCommand) (wait func() ([]store.Result, error)) {
-	at, err := p.entryClock.Next()
+	times, err := p.entryClock.Next()
 	if err != nil {
 		return func() ([]store.Result, error) { return nil, notWritten(err) }
 	}
-	traced := traceBatch(batch)
-	future := p.apply(at.Encode(commandsOf(batch)))
+
+	trace := traceBatch(batch)
+	future := p.apply(times.Encode(commandsOf(batch)))
+
 	return func() ([]store.Result, error) {
 		results, err := waitResults(future, len(batch))
-		if err == nil && traced.traced() {
-			now := time.Now()
-			if stored, committed, ok := p.times.of(future.Index()); ok {
-				traced.add(steps.SyncLog, traced.submitted, stored)
-				traced.add(steps.Replicate, stored, committed)
-				traced.add(steps.Apply, committed, now)
-			}
+		if err == nil && trace.isTraced() {
+			trace.addEntry(p.progress, future.Index())
 		}
 		return results, err
 	}
@@ -241,32 +294,45 @@ func (p *proposer) submitEntry(batch []*pendingCommand) (wait func() ([]store.Re
 
 // waitResults waits until an entry is applied, and returns the results of its commands.
 func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) {
-	switch err := future.Error(); {
-	case err == nil:
-	case errors.Is(err, raft.ErrNotLeader):
-		return nil, notWritten(ErrNotLeading)
-	case isAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
-		return nil, notWritten(err)
-	default:
-		// Mainly ErrLeadershipLost and ErrRaftShutdown: another leader may have the entry or not.
-		// Raft returns ErrRaftShutdown for entries that it never queued, and for committed ones.
-		return nil, outcomeUnknown(err)
+	if err := future.Error(); err != nil {
+		return nil, classifyRaftError(err)
 	}
-	switch answer := future.Response().(type) {
+
+	switch response := future.Response().(type) {
 	case []store.Result:
-		if len(answer) == commands {
-			return answer, nil
+		if len(response) != commands {
+			err := fmt.Errorf("%d results for %d commands", len(response), commands)
+			return nil, outcomeUnknown(err)
 		}
-		return nil, outcomeUnknown(fmt.Errorf("%d results for %d commands", len(answer), commands))
-	case error: // the entry is in the log, but this replica stopped before applying it
-		return nil, outcomeUnknown(answer)
+		return response, nil
+	case error:
+		// The entry is in the log, but this replica has stopped before applying it.
+		return nil, outcomeUnknown(response)
 	default:
-		return nil, outcomeUnknown(fmt.Errorf("the state machine answered %T", answer))
+		return nil, outcomeUnknown(fmt.Errorf("the state machine answered %T", response))
 	}
 }
 
+// classifyRaftError adds to Raft's error for an entry whether the entry may be in a log.
+func classifyRaftError(err error) error {
+	switch {
+	case errors.Is(err, raft.ErrNotLeader):
+		return notWritten(ErrNotLeading)
+	case isAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
+		// Raft returns these errors before it appends the entry.
+		return notWritten(err)
+	default:
+		// The error is mostly ErrLeadershipLost or ErrRaftShutdown: another leader may have the
+		// entry or not. Raft returns ErrRaftShutdown both for entries that it never queued and for
+		// committed entries.
+		return outcomeUnknown(err)
+	}
+}
+
+// notWritten returns the error of a command that can't be in any log.
 func notWritten(cause error) error { return fmt.Errorf("%w (%w)", consent.ErrNotWritten, cause) }
 
+// outcomeUnknown returns the error of a command that may have been executed, or may still be.
 func outcomeUnknown(cause error) error {
 	return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, cause)
 }

@@ -23,29 +23,29 @@ import (
 // that covers every write acknowledged before t. Once that index is applied here, the state is
 // fresh as of t. The read index rests on evidence gathered after t; responses that were in flight
 // before are ignored. So a fully consistent read can join a round that hasn't started yet, and
-// never one that has; all waiting reads share the next one.
+// never a round that has. All waiting reads share the next round.
 //
 // The proof is published after the state that it covers, and read before it: a reader that loads
 // the proof and then the head sees a head at least as new as proven. No clock of another machine is
-// read anywhere, or compared with this one.
+// read anywhere, or compared with this machine's.
 type readIndexLoop struct {
 	replica readIndexReplica
 	log     *slog.Logger
 	proof   atomic.Pointer[freshnessProof] // nil before the first proof, and after close
 	rounds  *answers.Rounds
 
-	mu     sync.Mutex
+	mu     sync.Mutex // keeps publish from storing a proof after close
 	closed bool
 }
 
 // freshnessProof proves that this replica's state has every write acknowledged before asOf. It is
-// valid for the staleness bound of its time, or for a higher one since: a lower bound applies from
-// the next proof on, and is promised to nobody before the former one has passed.
+// valid for the staleness bound of its time, or for a higher bound since: a lower bound applies
+// from the next proof on, and is promised to nobody before the former bound has passed.
 type freshnessProof struct {
 	asOf  time.Time
 	bound time.Duration
-	// duringLoss is true if lost writes were known at asOf. Their restore may be later than asOf, so
-	// the proof doesn't show that this replica has applied it.
+	// duringLoss is true if lost writes were known at asOf. Their restore may be later than asOf,
+	// so the proof doesn't show that this replica has applied it.
 	duringLoss bool
 	// migrating is true if the replicas had yet to agree on one state after an upgrade.
 	migrating bool
@@ -65,18 +65,22 @@ const retryDelay = 25 * time.Millisecond
 // readIndexReplica is the replica that a readIndexLoop proves fresh.
 type readIndexReplica interface {
 	now() time.Time
-	stalenessBound() time.Duration // maximum age of a proof
+	// stalenessBound returns the maximum age of a proof.
+	stalenessBound() time.Duration
 	// proofIndex returns a log index that covers every write acknowledged before the call.
 	proofIndex(context.Context) (uint64, error)
 	// waitApplied waits until the store has applied an index.
 	waitApplied(context.Context, uint64) error
-	LostWrites() error // why the cluster lacks acknowledged writes, or nil
-	isMigrating() bool // see Node.Migrating
-	warnHigherBound()  // called after the first proof
+	// LostWrites returns why the cluster lacks acknowledged writes, or nil.
+	LostWrites() error
+	// isMigrating reports whether the replicas have yet to agree on one state: see Node.Migrating.
+	isMigrating() bool
+	// warnHigherBound is called after the first proof, when the cluster's bound is known.
+	warnHigherBound()
 }
 
-func newReadIndexLoop(r readIndexReplica, log *slog.Logger) *readIndexLoop {
-	return &readIndexLoop{replica: r, log: log, rounds: answers.NewRounds()}
+func newReadIndexLoop(replica readIndexReplica, log *slog.Logger) *readIndexLoop {
+	return &readIndexLoop{replica: replica, log: log, rounds: answers.NewRounds()}
 }
 
 // run runs rounds one after the other until the context ends: on request, often enough that no
@@ -84,8 +88,10 @@ func newReadIndexLoop(r readIndexReplica, log *slog.Logger) *readIndexLoop {
 func (l *readIndexLoop) run(ctx context.Context) {
 	renew := time.NewTimer(l.replica.stalenessBound() / roundsPerBound)
 	defer renew.Stop()
-	staleness, failed := logs.NewStale(l.log, "no proof of fresh data, answering checks with STALE",
-		l.replica.now), error(nil)
+	staleLog := logs.NewStale(l.log, "no proof of fresh data, answering checks with STALE",
+		l.replica.now)
+
+	var roundErr error // the error of the last round
 	for {
 		select {
 		case <-renew.C:
@@ -93,17 +99,22 @@ func (l *readIndexLoop) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		l.logStaleness(staleness, failed) // the process may have been suspended since then
-		failed = l.runRound(ctx)
-		l.logStaleness(staleness, failed)
-		next := l.replica.stalenessBound() / roundsPerBound
-		if failed != nil {
-			next = 0
-			if pause.For(ctx, retryDelay) != nil {
-				return
-			}
+
+		// The proof may have expired since the last round, if the process was suspended.
+		l.logStaleness(staleLog, roundErr)
+		roundErr = l.runRound(ctx)
+		l.logStaleness(staleLog, roundErr)
+
+		if roundErr == nil {
+			renew.Reset(l.replica.stalenessBound() / roundsPerBound)
+			continue
 		}
-		renew.Reset(next)
+
+		// The pause isn't left to the timer, because a request would cut that short.
+		if pause.For(ctx, retryDelay) != nil {
+			return
+		}
+		renew.Reset(0)
 	}
 }
 
@@ -111,47 +122,70 @@ func (l *readIndexLoop) run(ctx context.Context) {
 var errNoRound = errors.New("no contact with the other replicas in time: this process was " +
 	"suspended, or the machine is overloaded")
 
-// logStaleness logs whether checks are STALE. failed is the error of the last round, if it failed.
-func (l *readIndexLoop) logStaleness(log *logs.Stale, failed error) {
+// logStaleness logs whether checks are STALE. roundErr is the error of the last round, or nil.
+func (l *readIndexLoop) logStaleness(log *logs.Stale, roundErr error) {
 	err := l.ready()
 	if err == nil {
 		log.Update(nil, time.Time{})
-	} else if p := l.proof.Load(); p != nil && errors.Is(err, consent.ErrStale) {
-		log.Update(cmp.Or(failed, errNoRound), p.asOf.Add(l.replica.stalenessBound()))
+		return
+	}
+
+	// A replica without a proof is starting or stopping, and not stale.
+	if proof := l.proof.Load(); proof != nil && errors.Is(err, consent.ErrStale) {
+		staleSince := proof.asOf.Add(l.replica.stalenessBound())
+		log.Update(cmp.Or(roundErr, errNoRound), staleSince)
 	}
 }
 
 // runRound runs the next round, and returns an error if it proves nothing.
 func (l *readIndexLoop) runRound(ctx context.Context) error {
-	r := l.rounds.Begin()
-	began, bound := l.replica.now(), l.replica.stalenessBound()
-	duringLoss := l.replica.LostWrites() != nil
-	ctx, cancel := context.WithTimeout(ctx, bound)
-	defer cancel()
-	queryCtx, endQuery := context.WithTimeout(ctx, bound/queryFraction)
-	index, err := l.replica.proofIndex(queryCtx)
-	endQuery()
-	if err == nil {
-		err = l.replica.waitApplied(ctx, index)
-	}
-	if err == nil {
-		// The bound is no newer than the state that the readers of the proof see.
-		err = l.publish(freshnessProof{
-			asOf: began, bound: l.replica.stalenessBound(), duringLoss: duringLoss,
-			migrating: l.replica.isMigrating(),
-		})
-	}
-	r.End(err)
+	// The round begins before any evidence is requested. Later reads wait for the next round.
+	round := l.rounds.Begin()
+	err := l.prove(ctx)
+	round.End(err)
 	return err
 }
 
-func (l *readIndexLoop) publish(p freshnessProof) error {
+// prove publishes a proof that the state is fresh as of the time of the call.
+func (l *readIndexLoop) prove(ctx context.Context) error {
+	began := l.replica.now()
+	bound := l.replica.stalenessBound()
+	duringLoss := l.replica.LostWrites() != nil
+
+	// A proof that takes longer than the bound is too old when it is complete.
+	ctx, cancel := context.WithTimeout(ctx, bound)
+	defer cancel()
+
+	queryCtx, endQuery := context.WithTimeout(ctx, bound/queryFraction)
+	index, err := l.replica.proofIndex(queryCtx)
+	endQuery()
+	if err != nil {
+		return err
+	}
+	if err := l.replica.waitApplied(ctx, index); err != nil {
+		return err
+	}
+
+	// The bound is read again, as the applied entries may have changed it. It is no newer than the
+	// state that the readers of the proof see.
+	return l.publish(freshnessProof{
+		asOf:       began,
+		bound:      l.replica.stalenessBound(),
+		duringLoss: duringLoss,
+		migrating:  l.replica.isMigrating(),
+	})
+}
+
+// publish makes a proof the basis of checks, unless the loop is closed.
+func (l *readIndexLoop) publish(proof freshnessProof) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		return consent.ErrNotReady
 	}
-	if l.proof.Swap(&p) == nil {
+
+	previous := l.proof.Swap(&proof)
+	if previous == nil {
 		l.replica.warnHigherBound()
 	}
 	return nil
@@ -164,6 +198,7 @@ func (l *readIndexLoop) close() {
 	l.closed = true
 	l.proof.Store(nil)
 	l.mu.Unlock()
+
 	l.rounds.End()
 }
 
@@ -174,12 +209,14 @@ func (l *readIndexLoop) waitForProof(ctx context.Context) error {
 
 // ready returns nil while decisions may be given, and otherwise the reason against it.
 func (l *readIndexLoop) ready() error {
-	p := l.proof.Load()
-	if p == nil {
+	proof := l.proof.Load()
+	if proof == nil {
 		return fmt.Errorf("%w: no proof of fresh data yet", consent.ErrNotReady)
 	}
-	bound := max(p.bound, l.replica.stalenessBound())
-	view := consent.View{Head: &consent.Head{}, FreshAsOf: p.asOf, Bound: bound}
+
+	// A view computes the age, so that readiness and checks use the same rule.
+	bound := max(proof.bound, l.replica.stalenessBound())
+	view := consent.View{Head: &consent.Head{}, FreshAsOf: proof.asOf, Bound: bound}
 	if age, fresh := view.Age(l.replica.now()); !fresh {
 		return fmt.Errorf("%w: last proof of fresh data %s ago, allowed are %s", consent.ErrStale,
 			age.Round(time.Millisecond), bound)
@@ -196,36 +233,54 @@ func (n *Node) Term(context.Context) (uint64, error) {
 }
 
 // proofIndex returns the current leader's read index: a log index that covers every write
-// acknowledged before the call. It waits while there is no leader. A call to another replica ends
-// when the leader changes, because only the new one can answer it. Decisions follow the proof that
-// rests on the index, so proofIndex also waits for the notes about lost writes, and until the clocks
-// have been compared.
-func (n *Node) proofIndex(ctx context.Context) (index uint64, err error) {
-	r := n.leader.current.Load()
-	for ; r.noLeader(); r = n.leader.current.Load() {
-		select {
-		case <-r.ended.Done():
-			if r.closing {
-				return 0, consent.ErrNotReady
-			}
-		case <-ctx.Done():
-			return 0, consent.ErrNoLeader
-		}
-	}
-	if r.local != nil {
-		index, err = n.ReadIndex(ctx)
-	} else {
-		leaderCtx, cancel := r.limit(ctx)
-		defer cancel()
-		index, err = n.peers.Cover(leaderCtx, r.remote)
-	}
+// acknowledged before the call. It waits while there is no leader.
+func (n *Node) proofIndex(ctx context.Context) (uint64, error) {
+	epoch, err := n.waitLeaderEpoch(ctx)
 	if err != nil {
 		return 0, err
 	}
-	if err := n.requireRecentNotes(ctx, r); err != nil {
+	index, err := n.readIndexOf(ctx, epoch)
+	if err != nil {
+		return 0, err
+	}
+
+	// Decisions follow the proof that rests on the index. They also need the notes about lost
+	// writes, and clocks that have been compared.
+	if err := n.requireRecentNotes(ctx, epoch); err != nil {
 		return 0, err
 	}
 	return index, n.clockMonitor.Wait(ctx)
+}
+
+// waitLeaderEpoch returns the current epoch once it has a leader.
+func (n *Node) waitLeaderEpoch(ctx context.Context) (*leaderEpoch, error) {
+	for {
+		epoch := n.leader.current.Load()
+		if !epoch.noLeader() {
+			return epoch, nil
+		}
+
+		select {
+		case <-epoch.ended.Done():
+			if epoch.closing {
+				return nil, consent.ErrNotReady
+			}
+		case <-ctx.Done():
+			return nil, consent.ErrNoLeader
+		}
+	}
+}
+
+// readIndexOf asks an epoch's leader for its read index.
+func (n *Node) readIndexOf(ctx context.Context, epoch *leaderEpoch) (uint64, error) {
+	if epoch.local != nil {
+		return n.ReadIndex(ctx)
+	}
+
+	// The call ends when the leader changes, because only the new leader can answer it.
+	ctx, cancel := epoch.limit(ctx)
+	defer cancel()
+	return n.peers.Cover(ctx, epoch.remote)
 }
 
 func (n *Node) waitApplied(ctx context.Context, index uint64) error {
@@ -236,87 +291,107 @@ func (n *Node) waitApplied(ctx context.Context, index uint64) error {
 // thesis, 6.4), or ErrNotLeading.
 //
 // It collects evidence in this order: a majority was still in our term after the call, so was this
-// voter, and it leads in that term. So no later leader has acknowledged anything before the call;
-// the writes of earlier leaders were in our log when our term start was committed; and our own are
-// committed by now.
+// voter, and it leads in that term. So no later leader has acknowledged anything before the call.
+// The writes of earlier leaders were in our log when our term start was committed, and our own
+// writes are committed by now.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := n.checkRunning(); err != nil {
 		return 0, err
 	}
 	epoch := n.leader.current.Load()
-	lead := epoch.local
-	switch {
-	case n.failStop.err() != nil:
+	if n.failStop.err() != nil {
 		return 0, consent.ErrNotReady
-	case lead == nil:
+	}
+	if epoch.local == nil {
 		return 0, ErrNotLeading
 	}
-	if err := confirmTerm(
-		ctx, lead.term, raft.ServerID(n.dir.nodeID), n.servers(), n.peers.Term,
-	); err != nil {
+
+	if err := n.confirmLeadership(ctx, epoch); err != nil {
 		return 0, err
 	}
-	if err := n.requireRecentNotes(ctx, epoch); err != nil { // followers take them from here
-		return 0, err
-	}
-	if err := n.stillLeads(lead); err != nil {
-		return 0, err
-	}
+
 	// A restored backup is applied without a commit index that covers it.
 	return max(n.raft.CommitIndex(), n.store.Applied()), nil
 }
 
+// confirmLeadership returns nil if this replica's leadership in an epoch has lasted beyond the
+// call.
+func (n *Node) confirmLeadership(ctx context.Context, epoch *leaderEpoch) error {
+	self := raft.ServerID(n.dir.nodeID)
+	if err := confirmTerm(ctx, epoch.local.term, self, n.servers(), n.peers.Term); err != nil {
+		return err
+	}
+
+	// Followers take their notes about lost writes from the leader, so its notes have to be recent.
+	if err := n.requireRecentNotes(ctx, epoch); err != nil {
+		return err
+	}
+	return n.stillLeads(epoch.local)
+}
+
 // stillLeads returns nil if a leadership has lasted until now.
 func (n *Node) stillLeads(lead *leadership) error {
-	switch term, err := n.term(); {
-	case err != nil:
+	term, err := n.term()
+	if err != nil {
 		return err
-	case term != lead.term || n.raft.State() != raft.Leader ||
-		n.leader.current.Load().local != lead:
+	}
+
+	// Raft stores a later term before it acts on it. It may also step down within the term.
+	raftLeads := term == lead.term && n.raft.State() == raft.Leader
+	if !raftLeads || n.leader.current.Load().local != lead {
 		return ErrNotLeading
 	}
 	return nil
 }
 
-// confirmTerm returns nil if a majority of the voters, including this one, is still in a term. Then
-// no leader was elected in a later one before the call: that takes a majority that has left the
-// term, and Raft persists a term before acting on it.
+// confirmTerm returns nil if a majority of the voters, including this voter, is still in a term.
+// Then no leader was elected in a later term before the call: that takes a majority that has left
+// the term, and Raft persists a term before acting on it.
 //
 // Raft's own means don't prove this: VerifyLeader counts learners, and responses to requests that
 // were sent before the call, and the leader lease is only a timer.
 func confirmTerm(
 	ctx context.Context, term uint64, self raft.ServerID, servers []raft.Server,
-	ask func(context.Context, Peer) (uint64, error),
+	askTerm func(context.Context, Peer) (uint64, error),
 ) error {
+	// The calls that are still open end once a majority has answered.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	voters, confirmed := 0, 0
-	answers := make(chan error, len(servers))
-	for _, s := range servers {
-		if s.Suffrage != raft.Voter {
+
+	var voters, confirmed int
+	replies := make(chan error, len(servers)) // nil confirms the term
+	for _, server := range servers {
+		if server.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if s.ID == self {
+		if server.ID == self {
 			confirmed++ // the caller checks this replica's own term afterwards
 			continue
 		}
+
 		go func() {
-			now, err := ask(ctx, peerOf(s))
-			if err == nil && now != term {
-				err = fmt.Errorf("%s is at term %d", s.ID, now)
+			current, err := askTerm(ctx, peerOf(server))
+			switch {
+			case err != nil:
+				replies <- err
+			case current != term:
+				replies <- fmt.Errorf("%s is at term %d", server.ID, current)
+			default:
+				replies <- nil
 			}
-			answers <- err
 		}()
 	}
-	last := ErrNotLeading
-	for outstanding := voters - confirmed; confirmed <= voters/2; outstanding-- {
+
+	lastErr := ErrNotLeading
+	for outstanding := voters - confirmed; confirmed < quorumSize(voters); outstanding-- {
 		if outstanding == 0 {
 			return fmt.Errorf("%d of %d voters are known to be at term %d: %w",
-				confirmed, voters, term, last)
+				confirmed, voters, term, lastErr)
 		}
-		if err := <-answers; err != nil {
-			last = err
+
+		if err := <-replies; err != nil {
+			lastErr = err
 		} else {
 			confirmed++
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// errStopped answers entries after one that couldn't be applied. Continuing after that one would
-// make this replica differ from the others.
+// errStopped answers the entries after an entry that couldn't be applied. Applying them would make
+// this replica differ from the other replicas.
 var errStopped = errors.New("this replica has stopped applying the log")
 
 // errRestoring refuses a snapshot while a backup is being restored through the log: after a crash,
@@ -23,31 +23,40 @@ var errRestoring = errors.New("a backup is being restored: take the snapshot aft
 type fsm struct {
 	store    *store.Store
 	failStop *failStop
-	times    *entryProgress
-	dir      *dataDir // has slowEntryFile; may be nil
-	stopped  bool     // after an entry that couldn't be applied
+	progress *entryProgress // may be nil
+	dir      *dataDir       // the directory for slowEntryFile; may be nil
+	stopped  bool           // true after an entry that couldn't be applied
 }
 
 // slowEntryFile describes the entry that is being applied, if that takes longer than slowEntry. So
 // the next start can tell why the process was killed.
-const slowEntryFile, slowEntry = "slow-entry", 250 * time.Millisecond
+const (
+	slowEntryFile = "slow-entry"
+	slowEntry     = 250 * time.Millisecond
+)
 
-func (f *fsm) ApplyBatch(logs []*raft.Log) []any { return mapped(logs, f.Apply) }
+// ApplyBatch applies entries in their order, and returns the response of Apply for each.
+func (f *fsm) ApplyBatch(entries []*raft.Log) []any { return mapped(entries, f.Apply) }
 
 // Apply returns the results of an entry's commands, or an error.
-func (f *fsm) Apply(l *raft.Log) any {
+func (f *fsm) Apply(entry *raft.Log) any {
 	if f.stopped {
 		return errStopped
 	}
-	f.times.commit(l.Index)
-	if l.Type != raft.LogCommand {
-		f.store.Advance(l.Index)
+	f.progress.noteCommitted(entry.Index)
+
+	// A change of the membership has no commands. But a read index may name it, so the store's
+	// applied index has to reach it.
+	if entry.Type != raft.LogCommand {
+		f.store.Advance(entry.Index)
 		return nil
 	}
+
 	if f.dir != nil {
-		defer f.noteSlow(l.Index)()
+		applied := f.noteSlow(entry.Index)
+		defer applied()
 	}
-	results, err := f.store.Apply(l.Index, l.Data)
+	results, err := f.store.Apply(entry.Index, entry.Data)
 	if err != nil {
 		return f.halt(err) // the error names the index
 	}
@@ -57,18 +66,21 @@ func (f *fsm) Apply(l *raft.Log) any {
 // noteSlow writes slowEntryFile after slowEntry, unless applied is called before. Only a message
 // depends on the file, so its errors are ignored.
 func (f *fsm) noteSlow(index uint64) (applied func()) {
-	noted := make(chan struct{})
+	written := make(chan struct{})
 	timer := time.AfterFunc(slowEntry, func() {
-		defer close(noted)
+		defer close(written)
+
 		text := fmt.Sprintf("entry %d", index)
 		if id := f.store.Reading(); id != nil {
 			text += fmt.Sprintf(", for which it read the history of the pseudonym %s", id)
 		}
 		_ = f.dir.write(slowEntryFile, text)
 	})
+
 	return func() {
-		if !timer.Stop() {
-			<-noted
+		wasInTime := timer.Stop()
+		if !wasInTime {
+			<-written
 			_ = f.dir.fs.Remove(f.dir.join(slowEntryFile))
 		}
 	}
@@ -83,13 +95,15 @@ func (f *fsm) halt(err error) error {
 
 // Snapshot takes no time: the state is in the ledger already, and only has to be synced.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	if f.stopped {
+	switch {
+	case f.stopped:
+		// The log has to keep the entry that couldn't be applied.
 		return nil, errStopped
-	}
-	if f.store.Restoring() {
+	case f.store.Restoring():
 		return nil, errRestoring
+	default:
+		return snapshot.New(f.store), nil
 	}
-	return snapshot.New(f.store), nil
 }
 
 // Restore reads the stream of another replica's snapshot.

@@ -152,11 +152,11 @@ func (h *spaceHandover) handOver(ctx context.Context) {
 	if err != nil && n.space.exhausted.Load() && time.Since(h.passedOn) > passOnInterval {
 		h.passedOn = time.Now()
 		all = n.membership.waitHealthy(ctx) // the next voter may need a moment after an election
-		spaceless := slices.DeleteFunc(all.voters(n.dir.nodeID), func(m member) bool {
+		whyNoSpace := slices.DeleteFunc(all.voters(n.dir.nodeID), func(m member) bool {
 			return m.unhealthy != fullDisk
 		})
-		if len(spaceless) > 0 {
-			next = &spaceless[max(0, slices.IndexFunc(spaceless, func(m member) bool {
+		if len(whyNoSpace) > 0 {
+			next = &whyNoSpace[max(0, slices.IndexFunc(whyNoSpace, func(m member) bool {
 				return m.ID > n.dir.nodeID
 			}))]
 			next.unhealthy = ""

@@ -165,9 +165,9 @@ func (h *health) failuresTolerated() int {
 	return max(0, countHealthy(voters)-quorumSize(len(voters)))
 }
 
-// spaceless returns why no majority of the voters has disk space, or nil if one has. Voters that
+// whyNoSpace returns why no majority of the voters has disk space, or nil if one has. Voters that
 // don't answer have none for the others. The leader's disk is ignored: each write checks it.
-func (h *health) spaceless() *string {
+func (h *health) whyNoSpace() *string {
 	others := h.voters(h.leader)
 	spacious, full := 1, false
 	for _, m := range others {
@@ -314,7 +314,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
 	}
-	n.notes.addMemories(report, n.servers())
+	n.notes.fillReport(report, n.servers())
 	n.warnings.Range(func(_, text any) bool {
 		report.Warnings = append(report.Warnings, fmt.Sprint(text))
 		return true

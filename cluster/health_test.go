@@ -192,7 +192,7 @@ func TestSpaceless(t *testing.T) {
 			all[id].StorageFull = slices.Contains(test.full, id)
 		}
 		r := collect(t, without(all, test.dead), "n1", "n2", "n3", "n4", "n5", "n6?")
-		got := r.spaceless()
+		got := r.whyNoSpace()
 		if (got != nil) != (test.want != "") || got != nil && !strings.Contains(*got, test.want) {
 			t.Errorf("%s: got %v, want %q", test.name, got, test.want)
 		}

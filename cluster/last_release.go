@@ -7,20 +7,23 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// Writes for the last release, for as long as its replicas may be in the cluster. The next release
-// deletes this file: see "Correct a rule" in CONTRIBUTING.md.
+// This file adapts writes to the last release, for as long as its replicas may be in the cluster.
+// The next release deletes it: see "Correct a rule" in CONTRIBUTING.md.
 
 // forLastRelease returns a write that all members can apply. The last release can't assume the day
-// of a sale, so that day stays unknown. w may be nil.
-func (p *writePath) forLastRelease(w *store.WriteCommand) *store.WriteCommand {
-	assumesDay := func(k store.KeyedEvent) bool { return k.Event.SaleDayAssumed }
-	if w == nil || !slices.ContainsFunc(w.Events, assumesDay) ||
-		p.rules.allow(consent.SeventhRules) == nil {
-		return w
+// of a sale, so that day stays unknown. The write may be nil, and is never modified.
+func (p *writePath) forLastRelease(write *store.WriteCommand) *store.WriteCommand {
+	assumesDay := func(keyed store.KeyedEvent) bool { return keyed.Event.SaleDayAssumed }
+	if write == nil || !slices.ContainsFunc(write.Events, assumesDay) {
+		return write
+	}
+	if p.rules.allow(consent.SeventhRules) == nil {
+		// No member runs the last release.
+		return write
 	}
 
-	plain := *w
-	plain.Events = slices.Clone(w.Events)
+	plain := *write
+	plain.Events = slices.Clone(write.Events)
 	for i := range plain.Events {
 		plain.Events[i].Event.SaleDayAssumed = false
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -34,7 +33,8 @@ type leaderEpoch struct {
 	closing bool        // the node is being closed
 	period
 
-	notesAsOf atomic.Pointer[time.Time] // when the last fetchNotes began that succeeded, or nil
+	// notesAsOf is the time when the last successful fetchNotes began, or nil.
+	notesAsOf atomic.Pointer[time.Time]
 }
 
 func newLeaderEpoch(local *leadership, remote Peer) *leaderEpoch {
@@ -60,7 +60,10 @@ func newPeriod() (p period) {
 func (p *period) limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(p.ended, cancel)
-	return ctx, func() { stop(); cancel() }
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // leaderTracker follows Raft's notifications of won and lost leadership, and starts each term with
@@ -71,14 +74,14 @@ func (p *period) limit(ctx context.Context) (context.Context, context.CancelFunc
 // notification reports that.
 type leaderTracker struct {
 	replica       trackedReplica
-	notifications chan bool       // from Raft, which blocks until it is read
-	rounds        *answers.Rounds // of freshness proofs; an epoch with a leader requests one
+	notifications chan bool       // true for won leadership; Raft blocks until it is read
+	rounds        *answers.Rounds // the rounds of freshness proofs
 	log           *slog.Logger
 
-	observations chan raft.Observation       // signals that otherLeader may have changed; holds one
+	observations chan raft.Observation       // signals that otherLeader may have changed
 	current      atomic.Pointer[leaderEpoch] // never nil after newLeaderTracker
-	starts       sync.WaitGroup              // running term starts
-	changes      atomic.Uint64               // number of epochs with a leader
+	starts       sync.WaitGroup              // the running term starts
+	changes      atomic.Uint64               // the number of epochs with a leader
 }
 
 // trackedReplica is the replica of a leaderTracker.
@@ -87,18 +90,33 @@ type trackedReplica interface {
 	otherLeader() Peer
 	// startTerm applies the first command of the term that this replica was elected for.
 	startTerm(context.Context) (term uint64, err error)
-	resign() error // makes another replica the leader
+	// resign makes another replica the leader.
+	resign() error
 }
 
 func newLeaderTracker(
-	r trackedReplica, notifications chan bool, rounds *answers.Rounds, log *slog.Logger,
+	replica trackedReplica, notifications chan bool, rounds *answers.Rounds, log *slog.Logger,
 ) *leaderTracker {
 	t := &leaderTracker{
-		replica: r, notifications: notifications, rounds: rounds, log: log,
-		observations: make(chan raft.Observation, 1),
+		replica:       replica,
+		notifications: notifications,
+		rounds:        rounds,
+		log:           log,
+		observations:  make(chan raft.Observation, 1),
 	}
 	t.current.Store(newLeaderEpoch(nil, Peer{}))
 	return t
+}
+
+// observe has Raft signal each change of its leader. Raft may drop a signal while an earlier signal
+// is waiting, because run then asks for the current leader anyway.
+func (t *leaderTracker) observe(r *raft.Raft) {
+	isAboutLeader := func(observation *raft.Observation) bool {
+		_, ok := observation.Data.(raft.LeaderObservation)
+		return ok
+	}
+	const blocking = false
+	r.RegisterObserver(raft.NewObserver(t.observations, blocking, isAboutLeader))
 }
 
 // termStart is the outcome of a term start, with the number of the notification that caused it.
@@ -111,31 +129,41 @@ type termStart struct {
 // run tracks the leader until the context ends. It returns when Raft has answered all term starts.
 func (t *leaderTracker) run(ctx context.Context) {
 	defer t.starts.Wait()
+
 	started := make(chan termStart, 1)
-	notification, lead := 0, (*leadership)(nil)
+	notification := 0    // the number of Raft's last notification
+	var lead *leadership // nil unless this replica leads
 	for {
+		// Raft may name another leader before it notifies this replica of the lost leadership.
 		remote := t.replica.otherLeader()
 		if remote.ID != "" {
-			lead = nil // even before the notification
+			lead = nil
 		}
-		if now := t.current.Load(); now.local != lead || now.remote != remote {
+		if epoch := t.current.Load(); epoch.local != lead || epoch.remote != remote {
 			t.setLeader(newLeaderEpoch(lead, remote))
 		}
+
 		select {
-		case leading := <-t.notifications:
+		case isElected := <-t.notifications:
+			// Even after an election, this replica leads only once its term start is applied.
 			notification++
 			lead = nil
-			if leading {
+			if isElected {
 				number := notification // the variable changes later
 				t.starts.Go(func() { t.beginTerm(ctx, number, started) })
 			}
+
 		case <-t.observations:
-		case s := <-started:
-			// An error was reported, or there is a newer notification.
-			if s.err == nil && s.notification == notification {
-				lead = &leadership{term: s.term, since: time.Now()}
+			// The next iteration asks for the new leader.
+
+		case start := <-started:
+			// A term start is void if Raft has sent another notification since.
+			if start.err == nil && start.notification == notification {
+				lead = &leadership{term: start.term, since: time.Now()}
 			}
+
 		case <-ctx.Done():
+			// The last epoch ends at once, so that no call waits for another leader.
 			last := newLeaderEpoch(nil, Peer{})
 			last.closing = true
 			t.setLeader(last)
@@ -145,13 +173,16 @@ func (t *leaderTracker) run(ctx context.Context) {
 	}
 }
 
-// setLeader starts an epoch, and ends the one before.
+// setLeader starts an epoch, and ends the previous epoch.
 func (t *leaderTracker) setLeader(next *leaderEpoch) {
-	t.current.Swap(next).end()
+	previous := t.current.Swap(next)
+	previous.end()
+
 	if !next.noLeader() {
 		t.changes.Add(1)
-		t.rounds.Request()
+		t.rounds.Request() // the last proof has aged while there was no leader
 	}
+
 	switch {
 	case next.local != nil:
 		t.log.Info("became leader", "term", next.local.term)
@@ -172,51 +203,67 @@ const termStartTimeout = 10 * time.Second
 // notification when the clock is set, or when a leadership transfer fails that was requested before
 // the term had started. So the term start is repeated until then, or until another replica leads.
 func (t *leaderTracker) beginTerm(ctx context.Context, notification int, started chan<- termStart) {
-	starting, begun := context.WithCancel(ctx)
-	defer begun()
-	t.starts.Go(func() { // another replica has to lead if this one is late, as with a wrong clock
-		for pause.For(starting, termStartTimeout) == nil {
-			if err := t.replica.resign(); err != nil {
-				t.log.Warn("elected, but failed to start the term and to transfer leadership; "+
-					"writes fail", "error", err)
-			} else {
-				t.log.Warn("elected, but failed to start the term; transferred leadership")
-			}
-		}
-	})
+	starting, finish := context.WithCancel(ctx)
+	defer finish()
+	t.starts.Go(func() { t.resignWhileLate(starting) })
+
 	term, err := t.replica.startTerm(ctx)
-	for errors.Is(err, ErrClock) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+	for isAny(err, ErrClock, raft.ErrLeadershipTransferInProgress) {
 		if pause.For(ctx, termStartRetry) != nil {
 			return
 		}
 		term, err = t.replica.startTerm(ctx)
 	}
+
 	select {
-	case started <- termStart{notification, term, err}:
+	case started <- termStart{notification: notification, term: term, err: err}:
 	case <-ctx.Done():
 	}
 }
 
-func (n *Node) startTerm(ctx context.Context) (term uint64, err error) {
-	if err := n.clockMonitor.Wait(ctx); err != nil { // they date the entry
+// resignWhileLate tries to transfer the leadership after each termStartTimeout, until the context
+// of the term start ends. Another replica has to lead if this replica can't start its term, as with
+// a wrong clock.
+func (t *leaderTracker) resignWhileLate(starting context.Context) {
+	for pause.For(starting, termStartTimeout) == nil {
+		if err := t.replica.resign(); err != nil {
+			t.log.Warn("elected, but failed to start the term and to transfer leadership; "+
+				"writes fail", "error", err)
+		} else {
+			t.log.Warn("elected, but failed to start the term; transferred leadership")
+		}
+	}
+}
+
+// startTerm implements trackedReplica. The command bypasses the write path, which accepts commands
+// only once the term has started.
+func (n *Node) startTerm(ctx context.Context) (uint64, error) {
+	// The clocks of the members date the entry.
+	if err := n.clockMonitor.Wait(ctx); err != nil {
 		return 0, err
 	}
-	if term, err = n.term(); err != nil {
+	term, err := n.term()
+	if err != nil {
 		n.failStop.report(fmt.Errorf("reading Raft's term: %w", err))
 		return 0, err
 	}
-	at, err := n.entryClock.Next()
+	times, err := n.entryClock.Next()
 	if err != nil {
 		return 0, err
 	}
+
 	command := store.EncodeCommand(store.Command{TermStart: &store.TermStart{
-		Term: term, Epoch: randomEpoch(), CheckValue: n.pseudonyms.CheckValue(),
-		Bound: cmp.Or(n.options.MaxStaleness, defaultMaxStaleness),
+		Term:       term,
+		Epoch:      randomEpoch(),
+		CheckValue: n.pseudonyms.CheckValue(),
+		Bound:      cmp.Or(n.options.MaxStaleness, defaultMaxStaleness),
 	}})
-	results, err := waitResults(n.transfer.Apply(at.Encode([][]byte{command})), 1)
+	results, err := waitResults(n.transfer.Apply(times.Encode([][]byte{command})), 1)
 	if err != nil {
 		return 0, err
 	}
+
+	// A refusal is fatal, as for a replica with the pseudonym key of another cluster.
 	if err := results[0].Err; err != nil {
 		err = fmt.Errorf("beginning term %d: %w", term, err)
 		n.failStop.report(err)

@@ -27,7 +27,7 @@ type memberNotes struct {
 	log *slog.Logger
 
 	mu       sync.Mutex
-	reported map[string]reportedRules          // by member id
+	reported map[string]memberFacts          // by member id
 	stopped  map[string]*peerv1.StoppedMember  // by member id; a note is replaced, never changed
 	reports  map[string]*peerv1.ReportResponse // the last one of each member since the start
 	applied  map[string]uint64                 // the highest index in each member's reports
@@ -36,8 +36,8 @@ type memberNotes struct {
 	saving sync.Mutex            // held while the notes are written
 }
 
-// reportedRules are from the last report of a member, or from its stop notice.
-type reportedRules struct {
+// memberFacts are from the last report of a member, or from its stop notice.
+type memberFacts struct {
 	rules   consent.Rules
 	version string
 	address string // of its peer port; empty in a file of the releases up to d1179e6f
@@ -57,7 +57,7 @@ func openMemberNotes(dir *dataDir, log *slog.Logger) *memberNotes {
 // record records another member's report, and the notes in it.
 func (m *memberNotes) record(of Peer, report *peerv1.ReportResponse) {
 	m.mu.Lock()
-	now := reportedRules{
+	now := memberFacts{
 		consent.Rules(report.GetRules()), report.GetVersion(), of.Address, m.reported[of.ID].start,
 	}
 	changed := m.reported[of.ID] != now
@@ -107,7 +107,7 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 // noteStart remembers the first and the newest start of a member's data. Reports have the start
 // only once it is on disk, because the member takes it for remembered then.
 func (m *memberNotes) noteStart(id, start string) error {
-	setStart := func(reported map[string]reportedRules) {
+	setStart := func(reported map[string]memberFacts) {
 		last := reported[id]
 		last.start = start
 		reported[id] = last
@@ -134,9 +134,9 @@ func (m *memberNotes) lastReport(id string) *peerv1.ReportResponse {
 	return m.reports[id]
 }
 
-// addMemories adds to a report why members have stopped, and what this replica remembers of the
+// fillReport adds to a report why members have stopped, and what this replica remembers of the
 // other voters' data. Learners may return without their data.
-func (m *memberNotes) addMemories(to *peerv1.ReportResponse, members []raft.Server) {
+func (m *memberNotes) fillReport(to *peerv1.ReportResponse, members []raft.Server) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	to.Stopped = slices.Collect(maps.Values(m.stopped))
@@ -318,7 +318,7 @@ func (m *memberNotes) save() error {
 	return m.write(m.clone())
 }
 
-func (m *memberNotes) clone() (map[string]reportedRules, map[string]*peerv1.StoppedMember) {
+func (m *memberNotes) clone() (map[string]memberFacts, map[string]*peerv1.StoppedMember) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.reported), maps.Clone(m.stopped)
@@ -326,7 +326,7 @@ func (m *memberNotes) clone() (map[string]reportedRules, map[string]*peerv1.Stop
 
 // write writes notes to the disk, and logs its error. The caller holds m.saving.
 func (m *memberNotes) write(
-	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,
+	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
 ) error {
 	err := m.dir.writeMemberNotes(reported, stopped)
 	if err != nil {
@@ -343,7 +343,7 @@ const memberNotesFile = "members.rules"
 const stoppedLine = "stopped "
 
 func (d *dataDir) writeMemberNotes(
-	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,
+	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
 ) error {
 	var text strings.Builder
 	for _, id := range slices.Sorted(maps.Keys(reported)) {
@@ -363,9 +363,9 @@ func (d *dataDir) writeMemberNotes(
 // readMemberNotes returns the content of the file. A missing or damaged file is like an empty one,
 // because the members are asked again anyway.
 func (d *dataDir) readMemberNotes() (
-	reported map[string]reportedRules, stopped map[string]*peerv1.StoppedMember,
+	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
 ) {
-	reported, stopped = map[string]reportedRules{}, map[string]*peerv1.StoppedMember{}
+	reported, stopped = map[string]memberFacts{}, map[string]*peerv1.StoppedMember{}
 	text, err := d.read(memberNotesFile)
 	lines, whole := cutChecksum(text)
 	if err != nil || !whole {
@@ -381,7 +381,7 @@ func (d *dataDir) readMemberNotes() (
 			}
 		}
 		var id string
-		var last reportedRules
+		var last memberFacts
 		if n, _ := fmt.Sscanf(line, "%s %d %q %q %q", &id, &last.rules, &last.version,
 			&last.address, &last.start); n >= 3 {
 			reported[id] = last

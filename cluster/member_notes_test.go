@@ -53,7 +53,7 @@ func TestMemberNotes(t *testing.T) {
 	})
 	d := notes.dir
 	again := openMemberNotes(d, notes.log)
-	if diff := cmp.Diff(notes.reported, again.reported, cmp.AllowUnexported(reportedRules{})); diff != "" {
+	if diff := cmp.Diff(notes.reported, again.reported, cmp.AllowUnexported(memberFacts{})); diff != "" {
 		t.Errorf("reports before and after a restart: %s", diff)
 	}
 	if diff := cmp.Diff(notes.stopped, again.stopped, protocmp.Transform()); diff != "" {
@@ -83,7 +83,7 @@ func TestMemberNotes(t *testing.T) {
 // remembered returns what a replica's reports say about the data of the voter n1.
 func remembered(notes *memberNotes) (applied uint64, start string) {
 	report := new(peerv1.ReportResponse)
-	notes.addMemories(report, []raft.Server{newVoter("n1", "n1")})
+	notes.fillReport(report, []raft.Server{newVoter("n1", "n1")})
 	return report.GetOthersApplied()["n1"], string(report.GetOthersStarted()["n1"])
 }
 

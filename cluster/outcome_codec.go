@@ -22,10 +22,13 @@ import (
 const (
 	outcomeFormat = 1
 
-	outcomeWrite = 1 // revision, stamp, an effect for each remaining byte
-	// revision, stamp, whether it changed, version, time of the put, its revision, ETag.
+	// outcomeWrite has the revision, the stamp, and an effect in each remaining byte.
+	outcomeWrite = 1
+	// outcomePolicy has the revision, the stamp, and whether the policy has changed. The policy's
+	// version, the time and the revision of its put, and its ETag follow.
 	outcomePolicy = 2
-	// count and codes of the known errors in it, count and fields of the faults in it, its message.
+	// outcomeError has the count and the codes of the known errors that the error wraps, the count
+	// and the fields of a policy's faults, and the error's message.
 	outcomeError = 3
 )
 
@@ -44,74 +47,102 @@ var peerErrors = map[uint64]error{
 	36: raft.ErrLeadershipTransferInProgress,
 }
 
-// firstReasonCode is the first number of the errors that only give a reason. Those before it say
-// whether the command was executed, and so does consent.ErrLongHistory.
+// firstReasonCode is the first code of the errors that only give a reason. The errors with lower
+// codes say whether the command was executed, and so does consent.ErrLongHistory.
 const firstReasonCode = 32
 
-// errorByCode returns the error with a number, or nil for one of a later version.
-func errorByCode(number uint64) error {
-	if err := peerErrors[number]; err != nil {
+// errorByCode returns the error with a code, or nil for a code of a later version.
+func errorByCode(code uint64) error {
+	if err := peerErrors[code]; err != nil {
 		return err
 	}
-	known := apierrors.For(consentv1.ErrorReason(number))
-	if known == nil || uint64(known.Reason) != number { // the enum has 32 bits
+
+	// The enum has 32 bits, so the conversion may turn an unknown code into a known code.
+	known := apierrors.For(consentv1.ErrorReason(code))
+	if known == nil || uint64(known.Reason) != code {
 		return nil
 	}
 	return known.Err
 }
 
+// errorCodes returns the codes of all known errors that an error wraps, in ascending order.
+func errorCodes(err error) []uint64 {
+	var codes []uint64
+	for _, known := range apierrors.Table {
+		if known.Err != nil && errors.Is(err, known.Err) {
+			codes = append(codes, uint64(known.Reason))
+		}
+	}
+	for code, sentinel := range peerErrors {
+		if errors.Is(err, sentinel) {
+			codes = append(codes, code)
+		}
+	}
+
+	slices.Sort(codes)
+	return slices.Compact(codes)
+}
+
+// encodeOutcome encodes the error of a command, or its result if err is nil.
 func encodeOutcome(result store.Result, err error) []byte {
-	text := []byte{outcomeFormat}
-	if err != nil {
-		var codes []uint64 // of the errors that it wraps
-		for _, known := range apierrors.Table {
-			if known.Err != nil && errors.Is(err, known.Err) {
-				codes = append(codes, uint64(known.Reason))
-			}
-		}
-		for number, sentinel := range peerErrors {
-			if errors.Is(err, sentinel) {
-				codes = append(codes, number)
-			}
-		}
-		slices.Sort(codes)
-		codes = slices.Compact(codes)
-		text = binary.AppendUvarint(append(text, outcomeError), uint64(len(codes)))
-		for _, code := range codes {
-			text = binary.AppendUvarint(text, code)
-		}
-		var policy *consent.PolicyError
-		if !errors.As(err, &policy) {
-			policy = &consent.PolicyError{}
-		}
-		text = binary.AppendUvarint(text, uint64(len(policy.Faults)))
-		for _, f := range policy.Faults {
-			text = binary.AppendUvarint(text, uint64(f.Line))
-			text = binary.AppendUvarint(text, uint64(f.Column))
-			text = appendText(appendText(text, f.Path), f.Message)
-		}
-		return append(text, err.Error()...)
+	dst := []byte{outcomeFormat}
+	switch {
+	case err != nil:
+		return appendErrorOutcome(append(dst, outcomeError), err)
+	case result.Policy != nil:
+		return appendPolicyOutcome(append(dst, outcomePolicy), &result)
+	default:
+		return appendWriteOutcome(append(dst, outcomeWrite), &result)
 	}
-	if result.Policy == nil {
-		text = appendRevision(append(text, outcomeWrite), result.Revision)
-		text = binary.AppendUvarint(text, uint64(result.Stamp))
-		for _, effect := range result.Effects {
-			text = append(text, byte(effect))
-		}
-		return text
+}
+
+func appendWriteOutcome(dst []byte, result *store.Result) []byte {
+	dst = appendRevision(dst, result.Revision)
+	dst = binary.AppendUvarint(dst, uint64(result.Stamp))
+	for _, effect := range result.Effects {
+		dst = append(dst, byte(effect))
 	}
-	p := result.Policy
-	text = appendRevision(append(text, outcomePolicy), result.Revision)
-	text = binary.AppendUvarint(text, uint64(result.Stamp))
+	return dst
+}
+
+func appendPolicyOutcome(dst []byte, result *store.Result) []byte {
+	dst = appendRevision(dst, result.Revision)
+	dst = binary.AppendUvarint(dst, uint64(result.Stamp))
+
 	changed := byte(0)
 	if result.PolicyChanged {
 		changed = 1
 	}
-	text = append(text, changed)
-	text = binary.AppendUvarint(text, uint64(p.Version))
-	text = binary.AppendUvarint(text, uint64(p.PutAt))
-	text = appendRevision(text, p.Revision)
-	return append(text, p.ETag...)
+	dst = append(dst, changed)
+
+	policy := result.Policy
+	dst = binary.AppendUvarint(dst, uint64(policy.Version))
+	dst = binary.AppendUvarint(dst, uint64(policy.PutAt))
+	dst = appendRevision(dst, policy.Revision)
+	return append(dst, policy.ETag...)
+}
+
+func appendErrorOutcome(dst []byte, err error) []byte {
+	codes := errorCodes(err)
+	dst = binary.AppendUvarint(dst, uint64(len(codes)))
+	for _, code := range codes {
+		dst = binary.AppendUvarint(dst, code)
+	}
+
+	var faults []consent.Fault
+	var policyErr *consent.PolicyError
+	if errors.As(err, &policyErr) {
+		faults = policyErr.Faults
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(faults)))
+	for _, fault := range faults {
+		dst = binary.AppendUvarint(dst, uint64(fault.Line))
+		dst = binary.AppendUvarint(dst, uint64(fault.Column))
+		dst = appendText(dst, fault.Path)
+		dst = appendText(dst, fault.Message)
+	}
+
+	return append(dst, err.Error()...)
 }
 
 func appendRevision(dst []byte, r consent.Revision) []byte {
@@ -125,79 +156,116 @@ func appendText(dst []byte, text string) []byte {
 // decodeOutcome decodes the leader's response to a command. A response that can't be decoded, or an
 // error that this version doesn't know, becomes consent.ErrOutcomeUnknown: the command did reach
 // the leader.
-func decodeOutcome(text []byte, command *store.Command) (store.Result, error) {
-	in := outcomeReader{codec.Reader{Rest: text}}
-	if format := in.Byte(); format != outcomeFormat {
+func decodeOutcome(encoded []byte, command *store.Command) (store.Result, error) {
+	reader := outcomeReader{codec.Reader{Rest: encoded}}
+	if format := reader.Byte(); format != outcomeFormat {
 		return store.Result{}, outcomeUnknown(fmt.Errorf("the leader's answer has format %d, and "+
 			"this version knows %d", format, outcomeFormat))
 	}
+
 	var result store.Result
 	var remoteErr error
-	switch kind := in.Byte(); kind {
+	switch kind := reader.Byte(); kind {
 	case outcomeWrite:
-		result.Revision, result.Stamp = in.revision(), consent.Time(in.Uvarint())
-		for _, effect := range in.Rest {
-			result.Effects = append(result.Effects, consent.Effect(effect))
-		}
+		result = reader.writeResult()
 	case outcomePolicy:
-		result.Revision, result.Stamp = in.revision(), consent.Time(in.Uvarint())
-		result.PolicyChanged = in.Uvarint() != 0
-		result.Policy = &consent.PolicyVersion{
-			Version: int64(in.Uvarint()), PutAt: consent.Time(in.Uvarint()),
-			Revision: in.revision(),
-		}
-		result.Policy.ETag = string(in.Rest)
-		if command.Policy != nil {
-			result.Policy.Document = command.Policy.Document
-		}
+		result = reader.policyResult()
 	case outcomeError:
-		remoteErr = in.error()
+		remoteErr = reader.error()
 	default:
 		return store.Result{}, outcomeUnknown(fmt.Errorf("the leader's answer is of kind %d, "+
 			"which this version doesn't know", kind))
 	}
-	if in.Short || remoteErr == nil && (command.Policy != nil) != (result.Policy != nil) {
-		err := errors.New("the leader's answer isn't one to what it was asked")
-		return store.Result{}, outcomeUnknown(err)
-	}
-	if remoteErr != nil {
+
+	isPolicy := command.Policy != nil
+	switch {
+	case reader.Short:
+		return store.Result{}, outcomeUnknown(errWrongOutcome)
+	case remoteErr != nil:
 		return store.Result{}, remoteErr
+	case isPolicy != (result.Policy != nil):
+		return store.Result{}, outcomeUnknown(errWrongOutcome)
+	}
+
+	if isPolicy {
+		result.Policy.Document = command.Policy.Document
 	}
 	return result, nil
 }
 
+// errWrongOutcome describes an outcome that is cut off, or belongs to another kind of command.
+var errWrongOutcome = errors.New("the leader's answer isn't one to what it was asked")
+
 // outcomeReader reads an outcome. After the first missing field, all are zero and Short is true.
 type outcomeReader struct{ codec.Reader }
 
-func (in *outcomeReader) revision() consent.Revision {
-	return consent.Revision{Epoch: in.Uvarint(), Index: in.Uvarint()}
+func (r *outcomeReader) revision() consent.Revision {
+	return consent.Revision{Epoch: r.Uvarint(), Index: r.Uvarint()}
+}
+
+func (r *outcomeReader) writeResult() (result store.Result) {
+	result.Revision = r.revision()
+	result.Stamp = consent.Time(r.Uvarint())
+	for _, effect := range r.Rest {
+		result.Effects = append(result.Effects, consent.Effect(effect))
+	}
+	return result
+}
+
+// policyResult reads the result of a policy command, which lacks the policy's document.
+func (r *outcomeReader) policyResult() (result store.Result) {
+	result.Revision = r.revision()
+	result.Stamp = consent.Time(r.Uvarint())
+	result.PolicyChanged = r.Uvarint() != 0
+
+	result.Policy = new(consent.PolicyVersion)
+	result.Policy.Version = int64(r.Uvarint())
+	result.Policy.PutAt = consent.Time(r.Uvarint())
+	result.Policy.Revision = r.revision()
+	result.Policy.ETag = string(r.Rest)
+	return result
 }
 
 // error reads the error of a command. If no known error in it determines whether the command was
 // executed, the outcome is unknown.
-func (in *outcomeReader) error() error {
+func (r *outcomeReader) error() error {
 	var known []error
-	decisive := false
-	for count := in.Uvarint(); count > 0 && !in.Short; count-- {
-		code := in.Uvarint()
-		if err := errorByCode(code); err != nil {
-			known = append(known, err)
-			decisive = decisive || code < firstReasonCode || errors.Is(err, consent.ErrLongHistory)
+	isDecisive := false
+	for count := r.Uvarint(); count > 0 && !r.Short; count-- {
+		code := r.Uvarint()
+		err := errorByCode(code)
+		if err == nil {
+			continue // the code is from a later version
+		}
+
+		known = append(known, err)
+		if code < firstReasonCode || errors.Is(err, consent.ErrLongHistory) {
+			isDecisive = true
 		}
 	}
-	var faults []consent.Fault
-	for count := in.Uvarint(); count > 0 && !in.Short; count-- {
-		line, column := in.Uvarint(), in.Uvarint()
-		faults = append(faults, consent.Fault{
-			Line: int(line), Column: int(column), Path: in.Text(), Message: in.Text(),
-		})
+
+	// A policy with faults was certainly refused.
+	if faults := r.faults(); faults != nil {
+		known = append(known, &consent.PolicyError{Faults: faults})
+		isDecisive = true
 	}
-	if faults != nil {
-		known, decisive = append(known, &consent.PolicyError{Faults: faults}), true
-	}
-	err := apierrors.WithText(errors.Join(known...), string(in.Rest))
-	if !decisive {
+
+	err := apierrors.WithText(errors.Join(known...), string(r.Rest))
+	if !isDecisive {
 		return outcomeUnknown(err)
 	}
 	return err
+}
+
+func (r *outcomeReader) faults() []consent.Fault {
+	var faults []consent.Fault
+	for count := r.Uvarint(); count > 0 && !r.Short; count-- {
+		var fault consent.Fault
+		fault.Line = int(r.Uvarint())
+		fault.Column = int(r.Uvarint())
+		fault.Path = r.Text()
+		fault.Message = r.Text()
+		faults = append(faults, fault)
+	}
+	return faults
 }

@@ -14,7 +14,7 @@ import (
 // that the package server can implement Peers without importing this one.
 type Peer = struct {
 	ID      string
-	Address string // of its peer port
+	Address string // the host:port of its peer port
 }
 
 func peerOf(s raft.Server) Peer { return Peer{ID: string(s.ID), Address: string(s.Address)} }
@@ -26,6 +26,7 @@ type Peers interface {
 	// Term returns a replica's current Raft term, read from its stable store after the call.
 	Term(ctx context.Context, of Peer) (uint64, error)
 	// Cover returns the leader's ReadIndex, which covers every write acknowledged before the call.
+	// Node.ReadIndex answers it.
 	Cover(ctx context.Context, leader Peer) (uint64, error)
 	// Propose sends encoded commands to the leader and returns their results. consent.ErrUnreached
 	// means that the call can't have arrived; after any other error it may have. The context there
@@ -35,7 +36,7 @@ type Peers interface {
 	Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error)
 	// ChangeMembership makes the leader change the cluster's members.
 	ChangeMembership(ctx context.Context, leader Peer, change *peerv1.ChangeMembershipRequest) error
-	// Keep closes the connections to all replicas except those given.
+	// Keep closes the connections to all replicas except the given peers.
 	Keep(peers []Peer)
 
 	Discovery
@@ -43,10 +44,14 @@ type Peers interface {
 
 // Discovery calls replicas at their API addresses, before their cluster is known.
 type Discovery interface {
+	// Introduce asks a replica who it is, and which cluster it belongs to.
 	Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error)
+	// Promise asks a new replica to bind itself to the cluster that is being founded.
 	Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error
-	Enrol(ctx context.Context, address string, enrol *peerv1.EnrolRequest) (*peerv1.EnrolResponse,
-		error)
+	// Enrol asks a member to add this replica to its cluster.
+	Enrol(
+		ctx context.Context, address string, enrol *peerv1.EnrolRequest,
+	) (*peerv1.EnrolResponse, error)
 }
 
 // noPeers implements Peers for a replica without connections to others.
@@ -113,12 +118,12 @@ type TLSFiles = peernet.TLSFiles
 //   - Address returns the host:port at which other replicas reach this one.
 //   - PeerListener returns the listener for the peers' gRPC connections, and DialPeer connects to
 //     that of another replica.
-//   - ServerTLS and ClientTLS return the configurations by which replicas prove themselves on another
-//     port, or nil without TLS.
+//   - ServerTLS and ClientTLS return the configurations by which replicas authenticate each other
+//     on another port, or nil without TLS.
 //   - CertificateExpires returns when other replicas stop accepting this one's certificate.
 //   - Close closes all connections, and returns when all goroutines of the mux have ended.
 //
-// A Node calls the others.
+// Its remaining methods are for Node.
 type PeerMux = peernet.Mux
 
 // OpenPeerMux listens for connections of other replicas. It refuses them until a node sets its

@@ -33,19 +33,24 @@ func (n *Node) NotePolicy(tenant string, note PolicyNote) error {
 	if notes[tenant] == note {
 		return nil
 	}
+
 	notes[tenant] = note
 	return n.dir.write(policyNotesFile, string(formatPolicyNotes(notes)))
 }
 
-// policyNotes returns the notes by tenant, none with an error.
+// policyNotes returns the notes by tenant. The map is empty, and not nil, if the file is missing or
+// if there is an error.
 func (d *dataDir) policyNotes() (map[string]PolicyNote, error) {
 	text, err := d.read(policyNotesFile)
-	if notes, ok := parsePolicyNotes(text); ok {
-		return notes, nil
-	} else if text != "" {
-		err = fmt.Errorf("%s is damaged", d.join(policyNotesFile))
+	if text == "" {
+		return map[string]PolicyNote{}, err
 	}
-	return map[string]PolicyNote{}, err
+
+	notes, ok := parsePolicyNotes(text)
+	if !ok {
+		return map[string]PolicyNote{}, fmt.Errorf("%s is damaged", d.join(policyNotesFile))
+	}
+	return notes, nil
 }
 
 // formatPolicyNotes returns a line for each tenant, and a checksum.
@@ -58,19 +63,21 @@ func formatPolicyNotes(notes map[string]PolicyNote) []byte {
 	return []byte(text + checksumLine(text))
 }
 
+// parsePolicyNotes is the inverse of formatPolicyNotes. ok is false for any other text.
 func parsePolicyNotes(text string) (notes map[string]PolicyNote, ok bool) {
-	text, whole := cutChecksum(text)
-	lines, titled := strings.CutPrefix(text, policyNotesTitle)
-	if !whole || !titled {
+	text, isIntact := cutChecksum(text)
+	lines, hasTitle := strings.CutPrefix(text, policyNotesTitle)
+	if !isIntact || !hasTitle {
 		return nil, false
 	}
+
 	notes = map[string]PolicyNote{}
 	for line := range strings.Lines(lines) {
 		var sum []byte
 		var version int64
 		var tenant string
-		if _, err := fmt.Sscanf(line, "%x %d %q", &sum, &version, &tenant); err != nil ||
-			len(sum) != sha256.Size {
+		_, err := fmt.Sscanf(line, "%x %d %q", &sum, &version, &tenant)
+		if err != nil || len(sum) != sha256.Size {
 			return nil, false
 		}
 		notes[tenant] = PolicyNote{Sum: [sha256.Size]byte(sum), Version: version}

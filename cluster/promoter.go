@@ -15,7 +15,7 @@ type promoter struct {
 	interval          time.Duration // between two checks of the members' health
 	slowDisk          slowDiskHandover
 	failuresTolerated atomic.Int64           // at the last check; -1 while not leading
-	spaceless         atomic.Pointer[string] // health.spaceless of the last check
+	whyNoSpace         atomic.Pointer[string] // health.whyNoSpace of the last check
 	// since when members are unhealthy, in seconds since 1970, by id; nil while not leading
 	unhealthy atomic.Pointer[map[string]int64]
 }
@@ -42,7 +42,7 @@ func (p *promoter) run(ctx context.Context, leads func() (isLeader bool, changed
 		if !isLeader {
 			due = nil
 			p.failuresTolerated.Store(-1)
-			p.spaceless.Store(nil)
+			p.whyNoSpace.Store(nil)
 			p.unhealthy.Store(new(map[string]int64))
 		}
 		select {
@@ -61,7 +61,7 @@ func (p *promoter) run(ctx context.Context, leads func() (isLeader bool, changed
 func (p *promoter) check(ctx context.Context, wereHealthy []string) []string {
 	h := p.membership.node.clusterHealth(ctx)
 	p.failuresTolerated.Store(int64(h.failuresTolerated()))
-	p.spaceless.Store(h.spaceless())
+	p.whyNoSpace.Store(h.whyNoSpace())
 	before, unhealthy := *p.unhealthy.Load(), map[string]int64{}
 	for _, m := range h.members {
 		if m.unhealthy != "" {

@@ -17,9 +17,9 @@ import (
 // same version, or a newer one. If it is started with an older version, its first error explains
 // that.
 type rulesGate struct {
-	newest  consent.Rules // newest rules that this replica knows
+	newest  consent.Rules // the newest rules that this replica knows
 	members interface{ servers() []raft.Server }
-	notes   *memberNotes // have the last reports
+	notes   *memberNotes // the last reports of the members
 }
 
 // allow returns nil if every member, including learners, can apply an entry that needs these rules.
@@ -31,6 +31,7 @@ func (g *rulesGate) allow(rules consent.Rules) error {
 	if rules > g.newest {
 		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.notes.dir.nodeID)
 	}
+
 	older := g.notes.olderThan(rules, g.members.servers())
 	if len(older) == 0 {
 		return nil
@@ -41,58 +42,79 @@ func (g *rulesGate) allow(rules consent.Rules) error {
 
 // newestKnown returns the newest rules that every member knows.
 func (g *rulesGate) newestKnown() consent.Rules {
-	by := min(g.newest, consent.NewestRules)
-	for g.allow(by) != nil {
-		by--
+	// The loop ends at consent.OldestRules, which are always allowed.
+	rules := min(g.newest, consent.NewestRules)
+	for g.allow(rules) != nil {
+		rules--
 	}
-	return by
+	return rules
 }
 
-// allowAfterReport is allow. If that refuses, it asks the members for new reports first.
+// allowAfterReport is like rulesGate.allow, but asks the members for new reports before it refuses.
+// A member may have been upgraded since its last report.
 func (n *Node) allowAfterReport(ctx context.Context, rules consent.Rules) error {
 	if n.rules.allow(rules) == nil {
 		return nil
 	}
-	n.clusterHealth(ctx)
+
+	n.clusterHealth(ctx) // records the reports in n.notes
 	return n.rules.allow(rules)
 }
 
 // encodeForMembers encodes a command for the log. sent is its encoding if another replica has sent
 // it. A write, a policy, and a step of a restore or an undo get the newest rules that every member
 // knows. A write or a policy also gets the name of its caller, from the context.
-func (p *writePath) encodeForMembers(ctx context.Context, c store.Command, sent []byte) []byte {
-	by := c.Rules
-	if c.Write != nil || c.Restore != nil || c.Policy != nil || c.Import != nil {
-		by = max(by, p.rules.newestKnown())
+func (p *writePath) encodeForMembers(
+	ctx context.Context, command store.Command, sent []byte,
+) []byte {
+	rules := command.Rules
+	if usesNewestRules(&command) {
+		rules = max(rules, p.rules.newestKnown())
 	}
+
 	caller := ""
-	if c.Write != nil && c.Write.Caller == "" || c.Policy != nil {
+	isUnnamedWrite := command.Write != nil && command.Write.Caller == ""
+	if isUnnamedWrite || command.Policy != nil {
 		caller = consent.CallerOf(ctx)
 	}
 
+	// The bytes from another replica are only wrapped, which saves encoding the command again.
 	switch {
 	case sent == nil:
-		c.Rules, c.Writer = by, p.version
-		return encodeWithCaller(c, caller)
+		command.Rules = rules
+		command.Writer = p.version
+		return encodeWithCaller(command, caller)
 	case caller != "":
-		return store.WithCaller(sent, caller, by, p.version)
-	case by > c.Rules:
-		return store.WithRules(sent, by, p.version)
+		return store.WithCaller(sent, caller, rules, p.version)
+	case rules > command.Rules:
+		return store.WithRules(sent, rules, p.version)
 	default:
 		return sent
 	}
 }
 
-func encodeWithCaller(c store.Command, caller string) []byte {
+// usesNewestRules reports whether a command is applied by the newest rules that every member knows,
+// in place of the oldest rules that it needs.
+func usesNewestRules(command *store.Command) bool {
+	return command.Write != nil ||
+		command.Policy != nil ||
+		command.Restore != nil ||
+		command.Import != nil
+}
+
+// encodeWithCaller encodes a command. caller is empty unless the command is a write or a policy.
+func encodeWithCaller(command store.Command, caller string) []byte {
 	switch {
 	case caller == "":
-		return store.EncodeCommand(c)
-	case c.Policy != nil:
-		return store.WithCaller(store.EncodeCommand(c), caller, c.Rules, c.Writer)
+		return store.EncodeCommand(command)
+	case command.Policy != nil:
+		// The encoding of a policy has no field for the caller, so the command is wrapped.
+		return store.WithCaller(store.EncodeCommand(command), caller, command.Rules, command.Writer)
 	}
 
-	named := *c.Write // the write may be sent again, to another leader
+	// The write is copied, because it may be sent again, to another leader.
+	named := *command.Write
 	named.Caller = caller
-	c.Write = &named
-	return store.EncodeCommand(c)
+	command.Write = &named
+	return store.EncodeCommand(command)
 }

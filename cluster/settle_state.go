@@ -18,18 +18,18 @@ import (
 
 // Replicas that have met outdated rules may have different states: see store.Agreement. One of them
 // then sends its state through the log, as it would send a backup. So all replicas switch at one
-// index, also those that are down or run the last release, and blocking events are written
+// index, also the replicas that are down or run the last release, and blocking events are written
 // meanwhile.
 //
 // After an upgrade from an outdated release, any record may differ. Those replicas answer no check
-// until then. During an upgrade from the last release, only the writes differ that it has made by the
-// first rules, and checks go on.
+// until the switch. During an upgrade from the last release, only the writes differ that it has
+// made by the first rules, and checks go on.
 
 const (
 	// agreementInterval is the time after which a replica looks whether its state is settled.
 	agreementInterval = 100 * time.Millisecond
-	// settleDelay is the pause before a follower sends its state, and after a failure. The leader goes
-	// first, because its old version has most likely applied the whole log.
+	// settleDelay is the pause before a follower sends its state, and after a failure. The leader
+	// goes first, because its old version has most likely applied the whole log.
 	settleDelay = 3 * time.Second
 )
 
@@ -37,7 +37,7 @@ var errMigrating = apierrors.WithText(consent.ErrStale, "the replicas were upgra
 	"release, and answer no check until they have the same records. That ends by itself: try again")
 
 // Migrating returns a consent.ErrStale while this replica answers no check, because it might allow
-// what another one denies. That happens once, after an upgrade from a release before the last one.
+// what another replica denies. That happens once, after an upgrade from a release before the last.
 // The replica is Ready meanwhile, so that opt-outs reach it.
 func (n *Node) Migrating() error {
 	if n.started.Load() && n.isMigrating() {
@@ -46,11 +46,12 @@ func (n *Node) Migrating() error {
 	return nil
 }
 
+// isMigrating is false in a cluster of one, which has no other replica to differ from.
 func (n *Node) isMigrating() bool {
 	return n.store.Agreement() == store.Migrated && len(n.servers()) > 1
 }
 
-// agreementWarning returns the warning of an unsettled replica for the cluster's status, or nothing.
+// agreementWarning returns the warning of an unsettled replica for the cluster's status, or "".
 func (n *Node) agreementWarning() string {
 	if n.store.Agreement() == store.Settled || len(n.servers()) == 1 {
 		return ""
@@ -65,17 +66,17 @@ func (n *Node) agreementWarning() string {
 		return "upgraded from an older release: no check is answered until all replicas have the " +
 			"same records. If that takes long, start the members that are down with this version"
 	default:
-		return "applied writes of an older release: some records may differ until this replica has " +
-			"sent its own to the others. If that doesn't happen, start or remove the members that " +
-			"are down"
+		return "applied writes of an older release: some records may differ until this replica " +
+			"has sent its own to the others. If that doesn't happen, start or remove the " +
+			"members that are down"
 	}
 }
 
-// noteMigration marks the state as migrated if an outdated release has had the cluster until now. It
-// runs before the start is recorded, so that a kill in between repeats it.
+// noteMigration marks the state as migrated if an outdated release has had the cluster until now.
+// It runs before the start is recorded, so that a kill in between repeats it.
 func (n *Node) noteMigration() error {
-	hadOutdatedMember := slices.ContainsFunc(*n.lastMembers.Load(), func(s raft.Server) bool {
-		rules, hasReported := n.notes.rulesOf(string(s.ID))
+	hadOutdatedMember := slices.ContainsFunc(*n.lastMembers.Load(), func(member raft.Server) bool {
+		rules, hasReported := n.notes.rulesOf(string(member.ID))
 		return hasReported && rules < consent.OldestRules
 	})
 	wasMixed := hadOutdatedMember && n.store.Agreement() == store.Deviating
@@ -86,15 +87,18 @@ func (n *Node) noteMigration() error {
 	return nil
 }
 
-// stateSettler makes all replicas agree on one state if this one's may differ.
+// stateSettler makes all replicas agree on one state if this replica's state may differ.
 type stateSettler struct {
 	node      *Node
-	dueSince  time.Time // since when nobody has been sending a state; zero if none is needed
-	hasFailed bool
+	dueSince  time.Time // the time since which a state should have been sent; zero if none is due
+	hasFailed bool      // whether the last attempt has failed
 }
 
+// check sends this replica's state if that is due, and if it is this replica's turn.
 func (s *stateSettler) check(ctx context.Context) {
 	n := s.node
+
+	// A pending restore replaces the state anyway. A replica that isn't ready may be behind.
 	_, isRestoring := n.store.RestoreProgress()
 	if n.store.Agreement() == store.Settled || isRestoring || n.Ready() != nil {
 		s.dueSince = time.Time{}
@@ -117,7 +121,7 @@ func (s *stateSettler) check(ctx context.Context) {
 	}
 }
 
-// settleState gives all replicas the state of this one, unless another replica is faster.
+// settleState gives all replicas the state of this replica, unless another replica is faster.
 func (n *Node) settleState(ctx context.Context) error {
 	// The rest of the log may have further outdated commands, or the state of another replica.
 	if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
@@ -126,20 +130,22 @@ func (n *Node) settleState(ctx context.Context) error {
 	if n.store.Agreement() == store.Settled {
 		return nil
 	}
-	if len(n.servers()) == 1 { // a later member gets a snapshot: see withholdOutdatedLog
+	if len(n.servers()) == 1 {
+		// A later member gets a snapshot of this state: see withholdOutdatedLog.
 		return n.store.SetAgreement(store.Settled)
 	}
 
 	began := time.Now()
 	sender := &restoreSender{
-		node: n, rules: n.rules.newestKnown(),
+		node:    n,
+		rules:   n.rules.newestKnown(),
 		command: store.RestoreCommand{Epoch: randomEpoch(), Replace: true},
 	}
 	revision, err := sender.sendOwnState(ctx)
 	if err != nil {
 		sender.abort(ctx)
 		if errors.Is(err, consent.ErrRestoring) {
-			return nil
+			return nil // another replica was faster
 		}
 		return err
 	}
@@ -157,6 +163,8 @@ func (s *restoreSender) sendOwnState(ctx context.Context) (consent.Revision, err
 	if err != nil {
 		return consent.Revision{}, err
 	}
+
+	// Another replica's restore may have ended just before this restore began.
 	if err := n.store.WaitApplied(ctx, first.Index); err != nil {
 		return consent.Revision{}, err
 	}
@@ -194,12 +202,12 @@ func (s *restoreSender) sendSnapshot(ctx context.Context, snapshot *store.Snapsh
 	return nil
 }
 
-// withholdOutdatedLog makes sure that a new member gets a snapshot if the log has outdated commands.
-// By applying them, it would come to another state, and send that to all others. Raft sends a
-// snapshot if the first entry is gone.
+// withholdOutdatedLog makes sure that a new member gets a snapshot if the log has outdated
+// commands. By applying them, it would come to another state, and send that to all others. Raft
+// sends a snapshot if the first entry is gone.
 func (n *Node) withholdOutdatedLog(ctx context.Context) error {
 	if first, _ := n.logs.Bounds(); first != 1 {
-		return nil
+		return nil // a new member gets a snapshot anyway
 	}
 
 	// A long log isn't searched to its end, because a snapshot is the faster way then anyway.

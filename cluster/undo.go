@@ -18,24 +18,29 @@ const (
 	undosInFlight = 8
 )
 
-// BeginImport returns the number of a new import, or the one given if that import can go on. It
+// BeginImport returns the number of a new import, or the given number if that import can go on. It
 // returns 0 for an import that can't be undone, because a replica doesn't know how, or only
 // blocking events are accepted now.
 func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error) {
 	if number != 0 {
+		// The import may have begun at another replica a moment ago.
 		if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
 			return 0, err
 		}
+
+		// An import that is unknown, as after a restore, gets a new number.
 		_, err := n.store.ImportedSubjects(tenant, number, nil, 1)
-		if !errors.Is(err, consent.ErrUnknownImport) { // as after a restore
+		if !errors.Is(err, consent.ErrUnknownImport) {
 			return number, err
 		}
 	}
+
+	// The number of an import is the stamp of the entry that begins it.
 	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{Tenant: tenant}})
 	if isAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
 		return 0, nil
 	}
-	return uint64(result.Stamp), err //nolint:gosec // a number, and never negative
+	return uint64(result.Stamp), err //nolint:gosec // a stamp is never negative
 }
 
 // Imports returns up to limit imports of a tenant, from the number newest down, as the leader has
@@ -49,28 +54,29 @@ func (n *Node) Imports(
 	return n.store.Imports(tenant, newest, limit, most)
 }
 
-// PreviewUndo calls visit once for each record that an undo of an import may change, also for those
-// of linked ids. It reads the disk, and writes nothing.
+// PreviewUndo calls visit once for each record that an undo of an import may change, also for the
+// records of linked ids. It reads the disk, and writes nothing.
 func (n *Node) PreviewUndo(
 	ctx context.Context, tenant string, number uint64, visit func(consent.RecordChange),
 ) error {
-	seen := map[store.Key]bool{}
-	for after := (*store.Key)(nil); ctx.Err() == nil; {
+	visited := map[store.Key]bool{} // several pages may concern the record of a linked id
+	var after *store.Key
+	for ctx.Err() == nil {
 		subjects, err := n.store.ImportedSubjects(tenant, number, after, undosPerCommand)
 		if err != nil || len(subjects) == 0 {
 			return err
 		}
-		c := store.ImportCommand{Tenant: tenant, Number: number}
-		for i := range subjects {
-			c.Subjects, after = append(c.Subjects, subjects[i].Key), &subjects[i].Key
-		}
-		records, err := n.store.PreviewUndo(c, consent.TimeOf(n.now()))
+		after = &subjects[len(subjects)-1].Key
+
+		command := store.ImportCommand{Tenant: tenant, Number: number, Subjects: keysOf(subjects)}
+		records, err := n.store.PreviewUndo(command, consent.TimeOf(n.now()))
 		if err != nil {
 			return err
 		}
+
 		for key, change := range records {
-			if !seen[key] && !change.Before.EqualFacts(change.After) {
-				seen[key] = true
+			if !visited[key] && !change.Before.HasFactsOf(change.After) {
+				visited[key] = true
 				visit(change)
 			}
 		}
@@ -78,8 +84,12 @@ func (n *Node) PreviewUndo(
 	return ctx.Err()
 }
 
+func keysOf(subjects []store.ImportedSubject) []store.Key {
+	return mapped(subjects, func(subject store.ImportedSubject) store.Key { return subject.Key })
+}
+
 // UndoImport takes back what an import recorded of a page of up to limit subjects, and calls visit
-// for each of them. It returns the token of the next page, or "" after the last one. An undo that
+// for each of them. It returns the token of the next page, or "" after the last page. An undo that
 // broke off can begin again.
 func (n *Node) UndoImport(
 	ctx context.Context, tenant string, number uint64, page string, limit int,
@@ -89,106 +99,169 @@ func (n *Node) UndoImport(
 	if err != nil {
 		return "", revision, err
 	}
-	if after == nil { // from here on the import can't write, so that the pages have all of it
-		if revision, err = n.undo(ctx, tenant, number, nil); err != nil {
-			return "", revision, err
-		}
-	} else {
-		view, err := n.View(ctx, consent.Consistency{Full: true})
-		if err != nil {
-			return "", revision, err
-		}
-		revision = view.Revision
+
+	undo := importUndo{node: n, tenant: tenant, number: number}
+	revision, err = undo.beginPage(ctx, after == nil)
+	if err != nil {
+		return "", revision, err
 	}
 	subjects, err := n.store.ImportedSubjects(tenant, number, after, limit)
 	if err != nil {
 		return "", revision, err
 	}
-	undone := make([]consent.UndoneSubject, len(subjects))
-	revisions := make([]consent.Revision, (len(subjects)+undosPerCommand-1)/undosPerCommand)
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(undosInFlight)
-	for i := range revisions {
-		from := i * undosPerCommand
-		some := subjects[from:min(from+undosPerCommand, len(subjects))]
-		group.Go(func() (err error) {
-			revisions[i], err = n.undoSome(ctx, tenant, number, some, undone[from:])
-			return err
-		})
-	}
-	if err := group.Wait(); err != nil {
+
+	undone, revisions, err := undo.undoPage(ctx, subjects)
+	if err != nil {
 		return "", revision, err
 	}
 	for i := range undone {
 		visit(undone[i])
 	}
-	for _, r := range revisions {
-		if r.Epoch != revision.Epoch || r.Index > revision.Index {
-			revision = r
+
+	// The commands ran in parallel, so any of them may be the newest.
+	for _, committed := range revisions {
+		if committed.Epoch != revision.Epoch || committed.Index > revision.Index {
+			revision = committed
 		}
 	}
-	var left []store.ImportedSubject // their error follows the figures of the last page
-	if len(subjects) < limit {
-		left, err = n.store.ImportedSubjects(tenant, number, nil, 1)
-	}
-	if len(subjects) == limit || len(left) > 0 && len(subjects) > 0 {
-		next = formatPageToken(&subjects[len(subjects)-1].Key)
-	} else if len(left) > 0 {
-		err = apierrors.WithText(consent.ErrLongHistory, "the import is undone, except for ids with "+
-			"too many events. Their rows are among those with later events, and still apply: record "+
-			"the opposite for them, or erase them")
-	}
+
+	next, err = undo.nextPage(subjects, limit)
 	return next, revision, err
 }
 
-// undoSome undoes an import for the subjects of one command, and describes them in undone.
-func (n *Node) undoSome(
-	ctx context.Context, tenant string, number uint64, subjects []store.ImportedSubject,
-	undone []consent.UndoneSubject,
-) (consent.Revision, error) {
-	keys := make([]store.Key, len(subjects))
-	for i := range subjects {
-		keys[i] = subjects[i].Key
-		undone[i] = consent.UndoneSubject{Row: subjects[i].Row, Before: n.copyRecord(keys[i])}
+// importUndo takes back one import of a tenant.
+type importUndo struct {
+	node   *Node
+	tenant string
+	number uint64
+}
+
+// beginPage waits until the local state has all subjects of the import, and returns its revision.
+func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revision, error) {
+	if isFirst {
+		// An undo without subjects ends the import's writes, so that the pages have all of them.
+		return u.commit(ctx, nil)
 	}
-	revision, err := n.undo(ctx, tenant, number, keys)
+
+	// Another replica may have served the earlier pages.
+	view, err := u.node.View(ctx, consent.Consistency{Full: true})
+	if err != nil {
+		return consent.Revision{}, err
+	}
+	return view.Revision, nil
+}
+
+// undoPage undoes the import for the subjects of a page, in parallel commands. It returns a
+// description of each subject, and the revision of each command.
+func (u importUndo) undoPage(
+	ctx context.Context, subjects []store.ImportedSubject,
+) ([]consent.UndoneSubject, []consent.Revision, error) {
+	commands := (len(subjects) + undosPerCommand - 1) / undosPerCommand
+	undone := make([]consent.UndoneSubject, len(subjects))
+	revisions := make([]consent.Revision, commands)
+
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(undosInFlight)
+	for i := range commands {
+		from := i * undosPerCommand
+		to := min(from+undosPerCommand, len(subjects))
+		group.Go(func() (err error) {
+			revisions[i], err = u.undoAndDescribe(ctx, subjects[from:to], undone[from:to])
+			return err
+		})
+	}
+
+	if err := group.Wait(); err != nil {
+		return nil, nil, err
+	}
+	return undone, revisions, nil
+}
+
+// errUndoIncomplete ends an undo that had to leave out subjects.
+var errUndoIncomplete = apierrors.WithText(consent.ErrLongHistory, "the import is undone, except "+
+	"for ids with too many events. Their rows are among those with later events, and still apply: "+
+	"record the opposite for them, or erase them")
+
+// nextPage returns the token of the page after some undone subjects, or "" if the undo is complete.
+func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (string, error) {
+	if len(subjects) < limit {
+		// The page was the last one. Subjects that the import still has were left out.
+		leftOut, err := u.node.store.ImportedSubjects(u.tenant, u.number, nil, 1)
+		if err != nil || len(leftOut) == 0 {
+			return "", err
+		}
+
+		// The error comes with an empty page of its own, so that the caller first gets the figures
+		// of the last page.
+		if len(subjects) == 0 {
+			return "", errUndoIncomplete
+		}
+	}
+	return formatPageToken(&subjects[len(subjects)-1].Key), nil
+}
+
+// undoAndDescribe undoes the import for the subjects of one command, and describes them in undone.
+func (u importUndo) undoAndDescribe(
+	ctx context.Context, subjects []store.ImportedSubject, undone []consent.UndoneSubject,
+) (consent.Revision, error) {
+	keys := keysOf(subjects)
+	for i, key := range keys {
+		undone[i] = consent.UndoneSubject{Row: subjects[i].Row, Before: u.node.copyRecord(key)}
+	}
+
+	revision, err := u.commit(ctx, keys)
 	if err != nil {
 		return revision, err
 	}
-	var left []int // indexes of the subjects with a history
-	var leftKeys []store.Key
-	for i := range subjects {
-		undone[i].After = n.copyRecord(subjects[i].Key)
+
+	// Only a subject that still has events can have later events than the import.
+	var withEvents []int // indexes into keys
+	for i, key := range keys {
+		undone[i].After = u.node.copyRecord(key)
 		if undone[i].After.Newest() != consent.MinTime {
-			left, leftKeys = append(left, i), append(leftKeys, subjects[i].Key)
+			withEvents = append(withEvents, i)
 		}
 	}
-	// the import's number is the time at which it began
-	later, err := n.store.RecordedSince(leftKeys, consent.Time(number))
-	for i := range later {
-		undone[left[i]].HasLater = later[i]
+
+	importBegan := consent.Time(u.number)
+	keysWithEvents := mapped(withEvents, func(i int) store.Key { return keys[i] })
+	hasLater, err := u.node.store.RecordedSince(keysWithEvents, importBegan)
+	for i := range hasLater {
+		undone[withEvents[i]].HasLater = hasLater[i]
 	}
 	return revision, err
 }
 
-// undo undoes an import for some subjects, and waits until the local state has it. It leaves out
-// those with too long a history.
-func (n *Node) undo(
-	ctx context.Context, tenant string, number uint64, subjects []store.Key,
-) (consent.Revision, error) {
-	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{
-		Tenant: tenant, Number: number, Subjects: subjects,
-	}})
-	if half := len(subjects) / 2; errors.Is(err, consent.ErrLongHistory) && len(subjects) > 0 {
-		if result.Revision, err = n.undo(ctx, tenant, number, subjects[:half]); err == nil && half > 0 {
-			return n.undo(ctx, tenant, number, subjects[half:])
-		}
-	} else if err == nil {
-		_, err = n.View(ctx, consent.Consistency{AtLeast: result.Revision})
+// commit undoes the import for some subjects, and waits until the local state has that. It leaves
+// out the subjects whose histories are too long.
+func (u importUndo) commit(ctx context.Context, subjects []store.Key) (consent.Revision, error) {
+	command := &store.ImportCommand{Tenant: u.tenant, Number: u.number, Subjects: subjects}
+	result, err := u.node.commit(ctx, store.Command{Import: command})
+	if errors.Is(err, consent.ErrLongHistory) && len(subjects) > 0 {
+		return u.commitInHalves(ctx, subjects)
 	}
+	if err != nil {
+		return result.Revision, err
+	}
+
+	_, err = u.node.View(ctx, consent.Consistency{AtLeast: result.Revision})
 	return result.Revision, err
 }
 
+// commitInHalves undoes the import for subjects whose histories are too long for one command. A
+// single such subject is left out: its first half is empty, and only yields a revision.
+func (u importUndo) commitInHalves(
+	ctx context.Context, subjects []store.Key,
+) (consent.Revision, error) {
+	half := len(subjects) / 2
+	revision, err := u.commit(ctx, subjects[:half])
+	if err != nil || len(subjects) == 1 {
+		return revision, err
+	}
+	return u.commit(ctx, subjects[half:])
+}
+
+// copyRecord returns a subject's record in memory of its own.
 func (n *Node) copyRecord(key store.Key) consent.Record {
 	var buffer consent.Buffer
 	return slices.Clone(n.store.Record(key, &buffer))

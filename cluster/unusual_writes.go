@@ -12,8 +12,14 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// countedSubjects limits the memory for counting. Beyond, those with few events are forgotten.
-const countedSubjects = 1 << 16
+const (
+	// manyEvents is a number of events that no person causes in a day.
+	manyEvents = store.LongHistory
+	// countedSubjects limits the memory for counting. With that many subjects, the subjects with
+	// less than fewEvents are forgotten.
+	countedSubjects = 1 << 16
+	fewEvents       = manyEvents / 10
+)
 
 // busySubjects counts events by subject, so that an unusual history is noticed before it is long.
 type busySubjects struct {
@@ -21,7 +27,8 @@ type busySubjects struct {
 	events map[store.Key]int
 }
 
-// clearWarnings removes the warnings of the last day. Lasting faults renew them.
+// clearWarnings removes the counts of events and all warnings of the last day. Lasting faults renew
+// their warnings.
 func (p *writePath) clearWarnings(context.Context) {
 	p.busy.mu.Lock()
 	defer p.busy.mu.Unlock()
@@ -29,74 +36,115 @@ func (p *writePath) clearWarnings(context.Context) {
 	p.warnings.Clear()
 }
 
-// countEvents counts the events of a write on the leader, and warns of very many of one subject.
-func (p *writePath) countEvents(ctx context.Context, w *store.WriteCommand) {
-	b := &p.busy
-	const many, few = store.LongHistory, store.LongHistory / 10 // no person causes many in a day
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(b.events) >= countedSubjects {
-		maps.DeleteFunc(b.events, func(_ store.Key, events int) bool { return events < few })
+// countEvents counts the events of a write on the leader. It warns each time that a subject has got
+// another manyEvents.
+func (p *writePath) countEvents(ctx context.Context, write *store.WriteCommand) {
+	p.busy.mu.Lock()
+	defer p.busy.mu.Unlock()
+
+	counts := p.busy.events
+	if len(counts) >= countedSubjects {
+		maps.DeleteFunc(counts, func(_ store.Key, events int) bool { return events < fewEvents })
 	}
-	for i := range w.Events {
-		key := w.Events[i].Key
-		if b.events[key]++; b.events[key]%many != 0 {
-			continue
+
+	for i := range write.Events {
+		keyed := &write.Events[i]
+		counts[keyed.Key]++
+		if events := counts[keyed.Key]; events%manyEvents == 0 {
+			p.warnOfEvents(ctx, write.Tenant, keyed, events)
 		}
-		caller := cmp.Or(consent.CallerOf(ctx), "an unnamed caller")
-		text := fmt.Sprintf("%s has recorded %d events of one id within a day, the newest of the kind "+
-			"%q. Look for a program that repeats itself. The id has the pseudonym %s",
-			caller, b.events[key], w.Events[i].Event.Kind, key)
-		p.warnings.Store(fmt.Sprintf("events of the pseudonym %s from %s", key, caller), text)
-		p.log.Warn("one id has very many events", "tenant", w.Tenant, "hint", text)
 	}
 }
 
+// warnOfEvents logs that one id has got very many events, and shows it in the cluster's status.
+func (p *writePath) warnOfEvents(
+	ctx context.Context, tenant string, newest *store.KeyedEvent, events int,
+) {
+	caller := describeCaller(ctx)
+	text := fmt.Sprintf("%s has recorded %d events of one id within a day, the newest of the kind "+
+		"%q. Look for a program that repeats itself. The id has the pseudonym %s",
+		caller, events, newest.Event.Kind, newest.Key)
+
+	p.warnings.Store(fmt.Sprintf("events of the pseudonym %s from %s", newest.Key, caller), text)
+	p.log.Warn("one id has very many events", "tenant", tenant, "hint", text)
+}
+
+func describeCaller(ctx context.Context) string {
+	return cmp.Or(consent.CallerOf(ctx), "an unnamed caller")
+}
+
 const (
-	// maxEventNames limits the names of a tenant to which events add. The rest of the 65,535 is for
-	// policies. Writes in flight may take a little of it.
+	// maxEventNames is the number of a tenant's names up to which events may add names. The rest of
+	// the 65,535 is reserved for policies. Writes in flight may take a little of the reserve.
 	maxEventNames = 1 << 15
-	manyNames     = 10_000 // more than those of a large policy
+	// manyNames is more than a large policy needs.
+	manyNames = 10_000
 )
 
 // limitNames returns a write that leaves a reserve of names. Beyond maxEventNames, a blocking event
-// with a new name applies to everything, and other events with one are refused, as in a tenant
-// without any name left. Only the leader does this, before the write is in the log: replicas of all
-// versions get the same state from the same entry.
+// with a new name applies to everything, and other events with a new name are refused, as in a
+// tenant without any name left. Only the leader does this, before the write is in the log: replicas
+// of all versions get the same state from the same entry.
+//
+// The write may be nil. It is returned itself if nothing changes, and is never modified.
 func (p *writePath) limitNames(
-	ctx context.Context, w *store.WriteCommand,
-) (limited *store.WriteCommand, err error) {
-	if w == nil {
+	ctx context.Context, write *store.WriteCommand,
+) (*store.WriteCommand, error) {
+	if write == nil {
 		return nil, nil
 	}
+
 	var known *consent.Names
-	if t := p.store.Head().Tenants[w.Tenant]; t != nil {
-		known = t.Names
+	if tenant := p.store.Head().Tenants[write.Tenant]; tenant != nil {
+		known = tenant.Names
 	}
-	names, limited := known, w
-	for i := range w.Events {
-		more, err := names.AddScope(w.Events[i].Event.Scope)
-		switch {
-		case err == nil && (more == names || more.Len() <= maxEventNames):
-			names = more
+
+	names := known
+	limited := write
+	for i := range write.Events {
+		event := &write.Events[i].Event
+		if extended, fits := addEventNames(names, event.Scope); fits {
+			names = extended
 			continue
-		case !w.Events[i].Event.IsDenial():
+		}
+		if !event.IsDenial() {
 			return nil, consent.ErrTooManyNames
-		case limited == w:
-			limited = new(*w)
-			limited.Events = slices.Clone(w.Events)
+		}
+
+		// An opt-out must not get lost. With an empty scope, it applies to everything.
+		if limited == write {
+			limited = new(*write)
+			limited.Events = slices.Clone(write.Events)
 		}
 		limited.Events[i].Event.Scope = consent.Scope{}
 	}
-	if names.Len() < manyNames || names == known && limited == w {
-		return limited, nil
-	}
-	text := fmt.Sprintf("tenant %s has %d names of permissions, purposes and channels, the newest "+
-		"from %s: have it send only names of the policy. From %d on, an opt-out with a new name "+
-		"applies to everything", w.Tenant, names.Len(),
-		cmp.Or(consent.CallerOf(ctx), "an unnamed caller"), maxEventNames)
-	if _, found := p.warnings.Swap("names of "+w.Tenant, text); !found {
-		p.log.Warn("events use up the names of a tenant", "tenant", w.Tenant, "hint", text)
+
+	hasNewNames := names != known || limited != write
+	if names.Len() >= manyNames && hasNewNames {
+		p.warnOfNames(ctx, write.Tenant, names.Len())
 	}
 	return limited, nil
+}
+
+// addEventNames returns names with those of an event's scope. fits is false if that would use the
+// reserve. A scope without new names always fits, even if policies have used the reserve.
+func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent.Names, fits bool) {
+	extended, err := names.AddScope(scope)
+	if err != nil {
+		return nil, false
+	}
+	return extended, extended == names || extended.Len() <= maxEventNames
+}
+
+// warnOfNames shows in the cluster's status that events use up a tenant's names. It logs that only
+// if the status had no such warning.
+func (p *writePath) warnOfNames(ctx context.Context, tenant string, names int) {
+	text := fmt.Sprintf("tenant %s has %d names of permissions, purposes and channels, the newest "+
+		"from %s: have it send only names of the policy. From %d on, an opt-out with a new name "+
+		"applies to everything", tenant, names, describeCaller(ctx), maxEventNames)
+
+	_, wasShown := p.warnings.Swap("names of "+tenant, text)
+	if !wasShown {
+		p.log.Warn("events use up the names of a tenant", "tenant", tenant, "hint", text)
+	}
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,8 +17,25 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// writePath takes commands to the leader and into the log.
+// writePath takes commands into the log: through its proposer while this replica leads, and through
+// its forwarder while another replica does.
+//
+// The leader executes all commands. It may be another replica, and may change while a command is in
+// flight. So a command is sent again, with the same request id, to the current leader until its
+// outcome is certain: the state machine executes a request once, and answers a repeat with the
+// first result.
+//
+// An uncertain outcome is never reported as certain. An attempt whose response was lost may be in a
+// log already, or get there later. After such an attempt, only a success is certain. A refusal
+// isn't, since the state machine doesn't remember refusals: the lost attempt may be applied later,
+// and not be refused.
 type writePath struct {
+	proposer  *proposer // batches commands into log entries
+	forwarder *batcher  // batches commands into calls to the leader
+	admission admission
+	busy      busySubjects
+
+	// The following fields are shared with the rest of the replica.
 	replica      writingReplica
 	store        *store.Store
 	leader       *leaderTracker
@@ -25,26 +43,41 @@ type writePath struct {
 	clockMonitor *clock.Monitor
 	failStop     *failStop
 	peers        Peers
-	warnings     *sync.Map
+	warnings     *sync.Map // see Node.warnings
 	log          *slog.Logger
-	version      string
-	ruleSet      consent.RuleSet
-
-	proposer  *proposer
-	forwarder *batcher
-	admission admission
-	busy      busySubjects
+	version      string          // the version of the program
+	ruleSet      consent.RuleSet // the rules that this version knows
 }
 
-// writingReplica is the replica of a writePath.
+// writingReplica is the replica of a writePath. It answers the questions that concern the other
+// members, the disks and a shutdown.
 type writingReplica interface {
+	// allowAfterReport returns nil if every member can apply a command that needs these rules.
 	allowAfterReport(context.Context, consent.Rules) error
+	// checkSpace returns nil if the disks have room for a command. The write may be nil.
 	checkSpace(*store.WriteCommand) error
+	// waitRetry pauses after a failed attempt, and reports whether another attempt may follow.
 	waitRetry(ctx context.Context, epoch *leaderEpoch, backoff time.Duration) bool
 }
 
-func (n *Node) newWritePath(times *entryProgress) *writePath {
+// defaultWriteTimeout limits a command without a deadline.
+const defaultWriteTimeout = 10 * time.Second
+
+// minBackoff and maxBackoff limit the pause before a command that no leader executed is sent again.
+// The pause doubles each time, and a change of leader ends it.
+const (
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 100 * time.Millisecond
+)
+
+// newWritePath returns the write path of a node whose Raft is running.
+func newWritePath(n *Node, progress *entryProgress) *writePath {
 	p := &writePath{
+		proposer:  newProposer(n.transfer.Apply, n.entryClock, n.options.MaxWaiting),
+		forwarder: newBatcher(n.options.MaxWaiting, maxInflightCalls),
+		admission: newAdmission(),
+		busy:      busySubjects{events: map[store.Key]int{}},
+
 		replica:      n,
 		store:        n.store,
 		leader:       n.leader,
@@ -56,13 +89,8 @@ func (n *Node) newWritePath(times *entryProgress) *writePath {
 		log:          n.log,
 		version:      n.options.Version,
 		ruleSet:      n.options.tuning.rules,
-
-		proposer:  newProposer(n.transfer.Apply, n.entryClock, n.options.MaxWaiting),
-		forwarder: newBatcher(n.options.MaxWaiting, maxInflightCalls),
-		admission: newAdmission(),
-		busy:      busySubjects{events: map[store.Key]int{}},
 	}
-	p.proposer.times = times
+	p.proposer.progress = progress
 	p.forwarder.submit = p.submitRemote
 	return p
 }
@@ -79,225 +107,304 @@ func (p *writePath) close() {
 	p.forwarder.close()
 }
 
-// The leader executes all commands. It may be another replica, and may change while a command is in
-// flight. So a command is sent again, with the same request id, to the current leader until its
-// outcome is certain: the state machine executes a request once, and answers a repeat with the
-// first result.
-//
-// An uncertain outcome is never reported as certain. An attempt whose response was lost may be in a
-// log already, or get there later; after one, only a success is certain. A refusal isn't, since the
-// state machine doesn't remember refusals: the lost attempt may be applied later, and not be
-// refused.
+// fillStats sets the figures of the write path.
+func (p *writePath) fillStats(stats *Stats) {
+	stats.Waiting = len(p.proposer.queue) + len(p.forwarder.queue)
+	stats.Entries = p.proposer.batches.Load()
+	stats.Commands = p.proposer.commands.Load()
+	stats.Forwarded = p.forwarder.commands.Load()
+}
 
-// defaultWriteTimeout limits a command without a deadline.
-const defaultWriteTimeout = 10 * time.Second
-
-// minBackoff and maxBackoff limit the pause before a command that no leader executed is sent again.
-// The pause doubles each time, and a change of leader ends it.
-const minBackoff, maxBackoff = 5 * time.Millisecond, 100 * time.Millisecond
-
-// commit has the leader execute a command, and returns its result.
+// commit has the leader execute a command, and returns its result. It retries until the outcome is
+// certain, or until the context ends.
 func (p *writePath) commit(ctx context.Context, command store.Command) (store.Result, error) {
 	ctx, cancel := answers.WithReplyMargin(ctx, defaultWriteTimeout)
 	defer cancel()
+
 	command.Write = p.forLastRelease(command.Write)
-	needs, err := command.Needs(p.ruleSet)
+	rules, err := command.Needs(p.ruleSet)
 	if err != nil {
 		return store.Result{}, err
 	}
-	command.Rules, command.Writer = needs, p.version
-	var encoded []byte  // for another replica
+	command.Rules = rules
+	command.Writer = p.version
+
+	var encoded []byte  // the command for another replica, encoded once for all attempts
 	var uncertain error // the error of an attempt that may have been executed, or may still be
-	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
-		r := p.leader.current.Load()
-		var result store.Result
-		var err error
-		switch {
-		case r.local != nil:
-			result, err = p.proposeLocal(ctx, command)
-		case r.isRemote():
-			if encoded == nil {
-				encoded = store.EncodeCommand(command)
-			}
-			// The leader may not know the command's rules.
-			if err = p.replica.allowAfterReport(ctx, command.Rules); err == nil {
-				result, err = p.forwarder.do(ctx, encoded, new(command))
-			}
-		default:
-			err = notWritten(consent.ErrNoLeader)
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		epoch := p.leader.current.Load()
+		if epoch.isRemote() && encoded == nil {
+			encoded = store.EncodeCommand(command)
 		}
+		result, err := p.sendToLeader(ctx, epoch, command, encoded)
 		if err == nil {
 			return result, nil
 		}
-		lost := errors.Is(err, consent.ErrOutcomeUnknown)
-		if lost {
+
+		if errors.Is(err, consent.ErrOutcomeUnknown) {
 			uncertain = err
 		}
-		// An error that says "not written" may pass by itself, or with another leader.
-		mayPass := errors.Is(err, consent.ErrNotWritten) && !errors.Is(err, ErrClock)
 		if errors.Is(err, consent.ErrRestoring) {
-			// A blocking event is only refused if there are too many.
-			isDenial := command.Write != nil && command.Write.OnlyDenies()
-			err = p.restoringError(err, isDenial)
-			if !isDenial && command.Write.HasDenials() {
-				err = apierrors.WithText(err, err.Error()+
-					". Meanwhile, send the blocking events of this write by themselves")
-			}
-			mayPass = isDenial || uncertain != nil
+			err = p.explainRestoring(err, command.Write)
 		}
-		if (lost || mayPass) && p.replica.waitRetry(ctx, r, pause) {
-			continue
+
+		retryable := isRetryable(err, command.Write, uncertain != nil)
+		if !retryable || !p.replica.waitRetry(ctx, epoch, backoff) {
+			// A refusal doesn't show that an earlier, lost attempt won't be applied.
+			return store.Result{}, cmp.Or(uncertain, err)
 		}
-		if uncertain != nil {
-			err = uncertain
-		}
-		return store.Result{}, err
 	}
 }
 
+// sendToLeader makes one attempt to have an epoch's leader execute a command. encoded is the
+// command's encoding, which only a remote leader needs.
+func (p *writePath) sendToLeader(
+	ctx context.Context, epoch *leaderEpoch, command store.Command, encoded []byte,
+) (store.Result, error) {
+	switch {
+	case epoch.local != nil:
+		return p.proposeLocal(ctx, command)
+	case epoch.isRemote():
+		// The leader may be too old to decode the command.
+		if err := p.replica.allowAfterReport(ctx, command.Rules); err != nil {
+			return store.Result{}, err
+		}
+		return p.forwarder.do(ctx, encoded, new(command))
+	default:
+		return store.Result{}, notWritten(consent.ErrNoLeader)
+	}
+}
+
+// isRetryable reports whether a command is sent again after an attempt has failed with err. write
+// is nil unless the command is a write. isUncertain says whether any attempt had no known outcome.
+func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
+	switch {
+	case errors.Is(err, consent.ErrOutcomeUnknown):
+		// Only a repeat can tell the outcome.
+		return true
+	case errors.Is(err, consent.ErrRestoring):
+		// A restore may take long, so most callers are told at once. Blocking events must not get
+		// lost, and wait. A command with an uncertain outcome has no certain answer to give yet.
+		return onlyBlocks(write) || isUncertain
+	case errors.Is(err, ErrClock):
+		// A wrong clock stays wrong until somebody sets it.
+		return false
+	default:
+		// "Not written" may end by itself, or with another leader. All other errors are final.
+		return errors.Is(err, consent.ErrNotWritten)
+	}
+}
+
+// onlyBlocks reports whether a write has nothing but blocking events. It is false for nil.
+func onlyBlocks(write *store.WriteCommand) bool { return write != nil && write.OnlyDenies() }
+
+// explainRestoring adds the progress of a restore to its refusal of a command, and what the caller
+// can do. write is nil unless the command is a write.
+func (p *writePath) explainRestoring(refusal error, write *store.WriteCommand) error {
+	// A restore refuses blocking events only if it has got too many of them.
+	if onlyBlocks(write) {
+		return p.withRestoreProgress(refusal, "nothing more is written")
+	}
+
+	err := p.withRestoreProgress(refusal, "only blocking events such as withdrawals are written")
+	if !write.HasDenials() {
+		return err
+	}
+	return apierrors.WithText(err, err.Error()+
+		". Meanwhile, send the blocking events of this write by themselves")
+}
+
+// withRestoreProgress rewords a restore's refusal. accepted says what is written until its end.
+func (p *writePath) withRestoreProgress(refusal error, accepted string) error {
+	percent, pending := p.store.RestoreProgress()
+	if !pending {
+		// The restore has just ended, or this replica is behind the leader.
+		return refusal
+	}
+
+	cause := fmt.Sprintf("a backup is being restored (%d %%)", percent)
+	if p.store.Agreement() != store.Settled {
+		cause = "a replica is sending its records to the others after an upgrade"
+	}
+	return apierrors.WithText(refusal,
+		fmt.Sprintf("%s: until it has ended, %s. Try again then", cause, accepted))
+}
+
 // proposeLocal executes a command on this replica, which leads, and returns its result.
-func (p *writePath) proposeLocal(ctx context.Context, c store.Command) (store.Result, error) {
-	leads := p.leader.current.Load()
-	queued, err := p.propose(ctx, c, nil, time.Now().Add(admissionWait))
+func (p *writePath) proposeLocal(ctx context.Context, command store.Command) (store.Result, error) {
+	epoch := p.leader.current.Load()
+	queued, err := p.propose(ctx, command, nil, time.Now().Add(admissionWait))
 	if err != nil {
 		return store.Result{}, err
 	}
-	return queued.wait(leads.ended.Done())
+	return queued.wait(epoch.ended.Done())
 }
 
 // propose queues a command for the next log entry, or returns why this replica can't execute it.
 // sent is the command's encoding if another replica has sent it. until ends the wait for admission.
 func (p *writePath) propose(
-	ctx context.Context, c store.Command, sent []byte, until time.Time,
-) (queued *pendingCommand, err error) {
-	switch {
-	case p.failStop.err() != nil: // the cause is logged here, and is of no use to the caller
+	ctx context.Context, command store.Command, sent []byte, until time.Time,
+) (*pendingCommand, error) {
+	if p.failStop.err() != nil {
+		// The cause is in this replica's log, and is of no use to the caller.
 		return nil, notWritten(consent.ErrNotReady)
-	case p.leader.current.Load().local == nil:
+	}
+	if p.leader.current.Load().local == nil {
 		return nil, notWritten(ErrNotLeading)
 	}
-	original := c.Write
-	c, release, err := p.admit(ctx, c, until)
+
+	original := command.Write
+	command, release, err := p.admit(ctx, command, until)
 	if err != nil {
 		return nil, err
 	}
+
+	// Once the command is queued, the proposer calls release.
+	isQueued := false
 	defer func() {
-		if err != nil {
+		if !isQueued {
 			release()
 		}
 	}()
-	if c.Write, err = p.limitNames(ctx, c.Write); err != nil {
+
+	command.Write, err = p.limitNames(ctx, command.Write)
+	if err != nil {
 		return nil, err
-	} else if c.Write != original {
+	}
+	if command.Write != original {
+		// Admission or the limit of names has changed the write, so it is encoded again.
 		sent = nil
 	}
-	if err := p.replica.allowAfterReport(ctx, c.Rules); err != nil {
+
+	if err := p.replica.allowAfterReport(ctx, command.Rules); err != nil {
 		return nil, err
 	}
-	encoded := p.encodeForMembers(ctx, c, sent)
-	// last, because the reports of the members may have taken a while
-	if err := p.replica.checkSpace(c.Write); err != nil {
+	encoded := p.encodeForMembers(ctx, command, sent)
+
+	// These checks come last, because the reports of the members may have taken a while.
+	if err := p.replica.checkSpace(command.Write); err != nil {
 		return nil, err
 	}
-	if err := p.checkReplay(&c); err != nil {
+	if err := p.checkReplay(&command); err != nil {
 		return nil, err
 	}
-	if c.Write != nil {
-		p.countEvents(ctx, c.Write)
+
+	if command.Write != nil {
+		p.countEvents(ctx, command.Write)
 	}
-	return p.proposer.enqueue(ctx, encoded, nil, release)
+	queued, err := p.proposer.enqueue(ctx, encoded, nil, release)
+	isQueued = err == nil
+	return queued, err
 }
 
-// submitRemote sends a batch of commands to the replica that leads.
+// preview returns the result that an admitted write would have now. It changes and refuses the
+// write for the other members as commit would, and writes nothing.
+func (p *writePath) preview(ctx context.Context, write *store.WriteCommand) (store.Result, error) {
+	write, err := p.limitNames(ctx, p.forLastRelease(write))
+	if err != nil {
+		return store.Result{}, err
+	}
+
+	command := store.Command{Write: write}
+	rules, err := command.Needs(p.ruleSet)
+	if err != nil {
+		return store.Result{}, err
+	}
+	if err := p.replica.allowAfterReport(ctx, rules); err != nil {
+		return store.Result{}, err
+	}
+
+	times, err := p.proposer.entryClock.Peek()
+	if err != nil {
+		return store.Result{}, fmt.Errorf("%w (%w)", consent.ErrNotReady, err)
+	}
+	result, err := p.store.Preview(*write, times.Now)
+	return result, cmp.Or(err, result.Err)
+}
+
+// submitRemote sends a batch of commands to the replica that leads. It is the forwarder's submit.
 func (p *writePath) submitRemote(batch []*pendingCommand) (wait func() ([]store.Result, error)) {
-	r := p.leader.current.Load()
-	if !r.isRemote() {
+	epoch := p.leader.current.Load()
+	if !epoch.isRemote() {
+		// The leader has changed while the commands were queued.
 		return func() ([]store.Result, error) { return nil, notWritten(consent.ErrNoLeader) }
 	}
-	traced := traceBatch(batch)
-	return func() ([]store.Result, error) { return p.proposeRemote(r, batch, &traced) }
+
+	trace := traceBatch(batch)
+	return func() ([]store.Result, error) { return p.proposeRemote(epoch, batch, &trace) }
 }
 
-// proposeRemote returns the results of commands from another replica. The call ends early when
-// that replica stops leading, or when no caller waits any more.
+// proposeRemote has another replica execute a batch, and returns the result of each command. The
+// call ends early when that replica stops leading, or when no caller waits any more.
 func (p *writePath) proposeRemote(
-	r *leaderEpoch, batch []*pendingCommand, traced *tracedBatch,
+	epoch *leaderEpoch, batch []*pendingCommand, trace *batchTrace,
 ) ([]store.Result, error) {
-	var callers []string // by command; nil if none is known
-	latest, most := time.Time{}, time.Now().Add(defaultWriteTimeout)
-	for i, c := range batch {
-		if name := consent.CallerOf(c.ctx); name != "" {
-			if callers == nil {
-				callers = make([]string, len(batch))
-			}
-			callers[i] = name
-		}
-		if deadline, limited := c.ctx.Deadline(); !limited || deadline.After(most) {
-			latest = most
-		} else if deadline.After(latest) {
-			latest = deadline
-		}
-	}
-	ctx, cancel := context.WithDeadline(r.ended, latest)
+	ctx, cancel := context.WithDeadline(epoch.ended, latestDeadline(batch))
 	defer cancel()
-	if callers != nil {
+
+	if callers := callersOf(batch); callers != nil {
 		ctx = consent.WithCallers(ctx, callers)
 	}
-	if traced.traced() {
-		remote := new(steps.Recorder)
-		defer func() { // also has the steps that the leader reports
-			traced.add(steps.Forward, traced.submitted, time.Now())
-			for _, step := range remote.List() {
-				traced.add(step.Name, step.Began, step.Ended)
-			}
-		}()
-		ctx = steps.With(ctx, remote)
+	if trace.isTraced() {
+		leaderSteps := new(steps.Recorder)
+		defer trace.addForward(leaderSteps)
+		ctx = steps.With(ctx, leaderSteps)
 	}
-	outcomes, err := p.peers.Propose(ctx, r.remote, commandsOf(batch))
+
+	leader := epoch.remote
+	outcomes, err := p.peers.Propose(ctx, leader, commandsOf(batch))
 	switch {
 	case errors.Is(err, consent.ErrUnreached):
 		return nil, notWritten(err)
 	case err != nil:
 		//nolint:errorlint // as text, because the wrapped error is about the call, not the commands
-		return nil, outcomeUnknown(fmt.Errorf("asking %s: %v", r.remote.ID, err))
+		return nil, outcomeUnknown(fmt.Errorf("asking %s: %v", leader.ID, err))
 	case len(outcomes) != len(batch):
 		return nil, outcomeUnknown(fmt.Errorf("%s answered %d of %d commands",
-			r.remote.ID, len(outcomes), len(batch)))
+			leader.ID, len(outcomes), len(batch)))
 	}
+
 	results := make([]store.Result, len(batch))
-	for i, c := range batch {
-		if results[i], err = decodeOutcome(outcomes[i], c.command); err != nil {
-			results[i].Err = fmt.Errorf("%s answered: %w", r.remote.ID, err)
+	for i, pending := range batch {
+		results[i], err = decodeOutcome(outcomes[i], pending.command)
+		if err != nil {
+			results[i].Err = fmt.Errorf("%s answered: %w", leader.ID, err)
 		}
 	}
 	return results, nil
 }
 
-// checkReplay returns an error for a command that may have been executed and forgotten.
-//
-// Stamps that are far ahead of the clock mean that the clock is slow, or that an earlier one was
-// ahead. If no majority of clocks decides which, a slow clock may make old ids look new. The repeat
-// of an old consent would then be applied after a later blocking event, so only new requests are
-// accepted.
-func (p *writePath) checkReplay(c *store.Command) error {
-	var id consent.RequestID
-	switch {
-	case c.Write != nil && !safeToRepeat(c.Write):
-		id = c.Write.RequestID
-	case c.Policy != nil:
-		id = c.Policy.RequestID
-	default:
-		return nil
+// latestDeadline returns when the last caller of a batch stops waiting. That is at most
+// defaultWriteTimeout from now.
+func latestDeadline(batch []*pendingCommand) time.Time {
+	limit := time.Now().Add(defaultWriteTimeout)
+
+	var latest time.Time
+	for _, pending := range batch {
+		deadline, hasDeadline := pending.ctx.Deadline()
+		if !hasDeadline || deadline.After(limit) {
+			return limit
+		}
+		if deadline.After(latest) {
+			latest = deadline
+		}
 	}
-	if p.clockMonitor.Agreed() || !p.store.MayHaveForgotten(id) {
-		return nil
+	return latest
+}
+
+// callersOf returns the name of each command's caller, or nil if no command has a named caller.
+func callersOf(batch []*pendingCommand) []string {
+	var callers []string
+	for i, pending := range batch {
+		name := consent.CallerOf(pending.ctx)
+		if name == "" {
+			continue
+		}
+
+		if callers == nil {
+			callers = make([]string, len(batch))
+		}
+		callers[i] = name
 	}
-	switch apart := requestTime(id) - consent.TimeOf(p.clockMonitor.Time()); {
-	case apart > maxRequestSkew:
-		return consent.ErrRequestFuture
-	case apart < -maxRequestSkew:
-		return consent.ErrRequestExpired
-	default:
-		return nil
-	}
+	return callers
 }

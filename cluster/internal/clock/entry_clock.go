@@ -11,24 +11,35 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// ErrWrong is returned while this machine's clock is certainly wrong.
+// ErrWrong is returned in place of an entry's times while this machine's clock is certainly wrong.
 var ErrWrong = errors.New("the clock of this machine can't be right")
 
-// maxStamp is the latest stamp that an EntryClock gives. The state machine accepts all up to
-// consent.MaxTime; the room between lets it raise the stamps of leaders that don't know the last
-// one.
-const maxStamp = consent.MaxTime - consent.Time(24*time.Hour/time.Millisecond)
-
 const (
+	// maxStamp is the latest time that an EntryClock believes. The state machine accepts stamps up
+	// to consent.MaxTime. The room between lets it raise the stamp of a leader that doesn't know
+	// the last stamp.
+	maxStamp = consent.MaxTime - consent.Time(24*time.Hour/time.Millisecond)
 	// maxAhead is how far stamps may be ahead of the clock before entries contain both times:
 	// leaders' clocks always differ a little.
 	maxAhead = consent.Time(time.Second / time.Millisecond)
-	// maxClockStep is how far a clock that no other clock confirms may be set before it counts as
-	// possibly wrong.
+	// maxClockStep is how far a clock that no other clock confirms may be set before it is taken
+	// as possibly wrong.
 	maxClockStep = consent.Time(5 * time.Minute / time.Millisecond)
 )
 
-// EntryClock gives entries their times.
+// TimeSource is the part of a Monitor that an EntryClock needs.
+type TimeSource interface {
+	Time() time.Time    // the time of most replicas' clocks
+	Agreed() bool       // whether most clocks agree on that time, so that it is right
+	Slowest() time.Time // the time of the slowest replica's clock
+}
+
+// AppliedState is a replica's store. Its head has the times of the last entry that it has applied.
+type AppliedState interface {
+	Head() *consent.Head
+}
+
+// EntryClock gives log entries their times.
 //
 // A stamp is later than all earlier stamps and times of events, by this leader or a previous one,
 // so a stamp that is ahead can't be taken back. While the clocks agree, the stamp is also their
@@ -39,28 +50,29 @@ const (
 // machine forget requests or evidence.
 type EntryClock struct {
 	clocks  TimeSource
-	store   interface{ Head() *consent.Head } // has the times of the last entry applied here
-	version string                            // version of the program
+	applied AppliedState
+	version string // the version of the program
 	log     *slog.Logger
 
-	// The clock at the start, and the machine's time then: their sum with the time elapsed since is
-	// the clock as if it hadn't been set.
-	start, began time.Time
+	// These two fields describe the same moment: see steadyTime.
+	startTime      time.Time // the time of most clocks at the start
+	startMonotonic time.Time // this machine's monotonic clock at the start
 
 	mu          sync.Mutex
-	last        consent.Time // the last stamp
-	lastNow     consent.Time // the time that belongs to it
-	refused     bool         // whether the last call of next failed
+	lastStamp   consent.Time // the Stamp of the last entry from Next
+	lastNow     consent.Time // the Now of that entry
+	refused     bool         // whether the last call of Next failed
 	stampsAhead bool         // whether stamps are ahead of the clock
 }
 
 // EntryTimes are the times of an entry.
 type EntryTimes struct {
 	store.EntryTimes
-	clocked bool   // the times differ, so the entry has to contain each of them
-	version string // version of the program that writes the entry
+	clocked bool   // whether the times differ, so that the entry has to contain each of them
+	version string // the version of the program that writes the entry
 }
 
+// Encode returns a log entry with these times and some encoded commands.
 func (t EntryTimes) Encode(commands [][]byte) []byte {
 	if t.clocked {
 		return store.ClockedEntryOf(t.EntryTimes, t.version, commands)
@@ -68,105 +80,148 @@ func (t EntryTimes) Encode(commands [][]byte) []byte {
 	return store.EntryOf(t.Stamp, commands)
 }
 
-// TimeSource is the Monitor of an EntryClock.
-type TimeSource interface {
-	Time() time.Time    // time of most replicas' clocks
-	Agreed() bool       // whether most clocks agree on it, so that it is right
-	Slowest() time.Time // time of the earliest replica's clock
-}
-
+// NewEntryClock returns the clock for the entries of a replica. version is the program's version.
 func NewEntryClock(
-	clocks TimeSource, s interface{ Head() *consent.Head }, version string,
-	log *slog.Logger,
+	clocks TimeSource, applied AppliedState, version string, log *slog.Logger,
 ) *EntryClock {
 	return &EntryClock{
-		clocks: clocks, store: s, version: version, log: log,
-		start: clocks.Time(), began: time.Now(),
+		clocks:         clocks,
+		applied:        applied,
+		version:        version,
+		log:            log,
+		startTime:      clocks.Time(),
+		startMonotonic: time.Now(),
 	}
 }
 
-// next returns the times of the next entry, or ErrWrong. It logs when that changes.
+// Next returns the times of the next entry, or ErrWrong. It logs when the clock becomes wrong or
+// right, and when stamps begin to be ahead of it.
 func (c *EntryClock) Next() (EntryTimes, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t, err := c.nextTimes()
-	wasRefused, wasAhead := c.refused, c.stampsAhead
-	c.refused = err != nil
+
+	times, err := c.nextTimes()
+	c.noteRefusal(err)
 	if err != nil {
-		if !wasRefused {
-			c.log.Error("clock is wrong, refusing all writes", "hint", "set the clock, for "+
-				"example with chrony", "error", err)
-		}
 		return EntryTimes{}, err
 	}
-	if wasRefused {
-		c.log.Info("clock is right again, accepting writes")
-	}
-	c.last, c.lastNow, c.stampsAhead = t.Stamp, t.Now, t.Stamp > t.Now+maxAhead
-	switch {
-	case !c.stampsAhead || wasAhead:
-	case c.clocks.Agreed():
-		c.log.Info("newest entry has a time in the future, writing with the time of most replicas",
-			"clock", t.Now, "newest_entry", t.Stamp)
-	default:
-		c.log.Warn("clock is behind the newest entry; consents that end before that entry are "+
-			"expired", "hint", "check the clocks of all replicas", "clock", t.Now,
-			"newest_entry", t.Stamp)
-	}
-	return t, nil
+
+	c.lastStamp, c.lastNow = times.Stamp, times.Now
+	c.noteStampsAhead(times)
+	return times, nil
 }
 
-// waitForClock waits until the next stamp isn't ahead of the clock, as it would be for entries
+// noteRefusal logs when Next begins or ceases to fail. err is nil for a success.
+func (c *EntryClock) noteRefusal(err error) {
+	refused := err != nil
+	switch {
+	case refused && !c.refused:
+		c.log.Error("clock is wrong, refusing all writes",
+			"hint", "set the clock, for example with chrony", "error", err)
+	case !refused && c.refused:
+		c.log.Info("clock is right again, accepting writes")
+	}
+	c.refused = refused
+}
+
+// noteStampsAhead logs when stamps begin to be ahead of the clock.
+func (c *EntryClock) noteStampsAhead(times EntryTimes) {
+	wasAhead := c.stampsAhead
+	c.stampsAhead = times.Stamp > times.Now+maxAhead
+	if !c.stampsAhead || wasAhead {
+		return
+	}
+
+	// If most clocks agree, an earlier clock was ahead. Otherwise this clock may be slow.
+	if c.clocks.Agreed() {
+		c.log.Info("newest entry has a time in the future, writing with the time of most replicas",
+			"clock", times.Now, "newest_entry", times.Stamp)
+		return
+	}
+	c.log.Warn("clock is behind the newest entry; consents that end before that entry are expired",
+		"hint", "check the clocks of all replicas", "clock", times.Now, "newest_entry", times.Stamp)
+}
+
+// WaitForClock waits until the next stamp isn't ahead of the clock, as it would be for entries
 // within the same millisecond. Without it, stamps would move into the future under load. It waits
 // for a millisecond at most: a clock that was set back takes longer.
 func (c *EntryClock) WaitForClock() {
 	c.mu.Lock()
-	due := (c.last + 1).Std().Sub(c.clocks.Time())
+	ahead := (c.lastStamp + 1).Std().Sub(c.clocks.Time())
 	c.mu.Unlock()
-	if due > 0 {
-		time.Sleep(min(due, time.Millisecond))
+
+	if ahead > 0 {
+		time.Sleep(min(ahead, time.Millisecond))
 	}
 }
 
-// peek returns about the times that next would return.
+// Peek returns about the times that Next would return, and changes nothing.
 func (c *EntryClock) Peek() (EntryTimes, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nextTimes()
 }
 
+// nextTimes computes the times of the next entry. The caller holds c.mu.
 func (c *EntryClock) nextTimes() (EntryTimes, error) {
-	applied := c.store.Head()
-	last := max(c.last, applied.Stamp)
-	wall, agreed := consent.TimeOf(c.clocks.Time()), c.clocks.Agreed()
-	steady := consent.TimeOf(c.start.Add(time.Since(c.began)))
-	now := wall
-	for _, known := range [...]consent.Time{steady, last} { // a clock may be centuries off
-		if now < consent.MinTime || now > maxStamp {
-			now = known
-		}
-	}
-	if now < consent.MinTime || now > maxStamp {
+	head := c.applied.Head()
+	lastStamp := max(c.lastStamp, head.Stamp)
+	wall := consent.TimeOf(c.clocks.Time())
+	agreed := c.clocks.Agreed()
+	steady := c.steadyTime()
+
+	// A clock may be centuries off. Writes then go on with the best time that is left.
+	now, found := firstValidTime(wall, steady, lastStamp)
+	if !found {
 		return EntryTimes{}, fmt.Errorf("%w: it says %s: set it", ErrWrong, wall)
 	}
-	for _, before := range [...]consent.Time{c.lastNow, applied.Now} {
-		// Another leader's clock was a little ahead, or less than a millisecond has passed.
-		if before >= now && before < now+maxAhead {
-			now = before + 1
-		}
-	}
+	now = advancePast(now, c.lastNow)
+	now = advancePast(now, head.Now)
+
+	// Evidence that is due is removed for good. So every clock that may be right has to have
+	// reached dueBy. After a step that no other clock confirms, that includes the former clock.
 	dueBy := min(now, consent.TimeOf(c.clocks.Slowest()))
-	set := !agreed && (now-steady).Abs() > maxClockStep
-	if set {
+	unconfirmedStep := !agreed && (now-steady).Abs() > maxClockStep
+	if unconfirmedStep {
 		dueBy = min(dueBy, steady)
 	}
-	t := EntryTimes{version: c.version, EntryTimes: store.EntryTimes{
-		Stamp: max(now, last+1), Now: now, DueBy: max(dueBy, consent.MinTime),
-	}}
-	t.clocked = set || t.Stamp > now+maxAhead || t.DueBy < now-maxAhead
-	if t.Stamp > consent.MaxTime {
+	dueBy = max(dueBy, consent.MinTime)
+
+	stamp := max(now, lastStamp+1)
+	if stamp > consent.MaxTime {
 		return EntryTimes{}, fmt.Errorf("%w: the time of an entry would be %s, which is the "+
-			"latest possible time: set it", ErrWrong, t.Stamp)
+			"latest possible time: set it", ErrWrong, stamp)
 	}
-	return t, nil
+
+	timesDiffer := stamp > now+maxAhead || dueBy < now-maxAhead
+	return EntryTimes{
+		EntryTimes: store.EntryTimes{Stamp: stamp, Now: now, DueBy: dueBy},
+		clocked:    unconfirmedStep || timesDiffer,
+		version:    c.version,
+	}, nil
+}
+
+// steadyTime returns the time that the clock would show if nobody had set it since the start.
+func (c *EntryClock) steadyTime() consent.Time {
+	return consent.TimeOf(c.startTime.Add(time.Since(c.startMonotonic)))
+}
+
+// firstValidTime returns the first of some times that an entry may have.
+func firstValidTime(times ...consent.Time) (first consent.Time, found bool) {
+	for _, t := range times {
+		if t >= consent.MinTime && t <= maxStamp {
+			return t, true
+		}
+	}
+	return 0, false
+}
+
+// advancePast returns a time after that of an earlier entry, if now is only a little behind it.
+// That happens if another leader's clock was a little ahead, or if less than a millisecond has
+// passed. A time that is further ahead came from a wrong clock, and is ignored.
+func advancePast(now, earlier consent.Time) consent.Time {
+	if earlier >= now && earlier < now+maxAhead {
+		return earlier + 1
+	}
+	return now
 }

@@ -35,10 +35,10 @@ func TestStampsGrow(t *testing.T) {
 	want := func(stamp consent.Time) {
 		t.Helper()
 		if peeked, err := s.Peek(); peeked.Stamp != stamp || err != nil {
-			t.Errorf("peek returned %d, %v, want %d", peeked.Stamp, err, stamp)
+			t.Errorf("Peek returned %d, %v, want %d", peeked.Stamp, err, stamp)
 		}
 		if got, err := s.Next(); got.Stamp != stamp || err != nil {
-			t.Errorf("next returned %d, %v, want %d", got.Stamp, err, stamp)
+			t.Errorf("Next returned %d, %v, want %d", got.Stamp, err, stamp)
 		}
 	}
 	want(1000)

@@ -1,10 +1,11 @@
+// Package clock keeps a wrong clock from dating events and deciding checks. A Monitor compares the
+// clocks of a cluster's members. An EntryClock derives the times of log entries from that.
 package clock
 
 import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,65 +17,82 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Monitor compares the clocks of the members, so that nothing is dated or decided by a clock
-// that is known to be wrong, even if it is this replica's own. Each replica compares for itself,
-// about every second.
+const (
+	// compareInterval is the time between two comparisons.
+	compareInterval = time.Second
+	// startInterval replaces compareInterval while a starting replica waits for other clocks.
+	startInterval = 50 * time.Millisecond
+	// waitTimeout is how long a starting replica waits for other clocks before it trusts its own.
+	waitTimeout = 2 * time.Second
+	// maxReadingAge is how long the last reading of a silent member's clock is used.
+	maxReadingAge = time.Minute
+)
+
+// Replica is the replica on which a Monitor runs.
+type Replica interface {
+	// Now returns the replica's wall clock, with a monotonic reading.
+	Now() time.Time
+	// Servers returns the members of the cluster.
+	Servers() []raft.Server
+	// MemberReport asks another member for its report, which contains its clock.
+	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
+}
+
+// Monitor compares the clocks of the members, so that nothing is dated or decided by a clock that
+// is known to be wrong, even if it is this replica's own. Each replica compares for itself, about
+// every second.
 //
 // Between two comparisons the monotonic clock is used, which can't be set. So a clock that jumps
 // has no effect until the next comparison, which then finds it wrong.
 type Monitor struct {
-	replica Replica
-	self    string // this replica's id
-	log     *slog.Logger
-
+	replica       Replica
+	self          string // this replica's id
 	reportTimeout time.Duration
+	log           *slog.Logger
 
 	newest   atomic.Pointer[comparison] // empty until a majority of the voters' clocks is known
-	compared chan struct{}              // closed once a majority agrees, or all were asked
+	compared chan struct{}              // closed once enough voters have answered: see heardEnough
 
 	waitOnce  sync.Once
-	waitStart time.Time // time of the first call of wait
+	waitStart time.Time // the time of the first call of Wait
 
-	// The following fields belong to the goroutine that compares.
+	// The following fields belong to the goroutine of Run. Their keys are replica ids.
 	readings      map[string]reading
-	reportedWrong map[string]bool // members with a clock that was logged as wrong
+	reportedWrong map[string]bool // true if the member's clock was last logged as wrong
 }
 
-const (
-	clockInterval = time.Second           // between comparisons
-	clockRetry    = 50 * time.Millisecond // the same, until a majority has answered
-	// clockWaitTimeout is how long a starting replica waits for other clocks before it trusts its
-	// own.
-	clockWaitTimeout = 2 * time.Second
-	maxReadingAge    = time.Minute // how long the last reading of a silent member's clock is used
-)
-
-// Replica is the replica of a Monitor.
-type Replica interface {
-	Now() time.Time // its wall clock, with a monotonic reading
-	Servers() []raft.Server
-	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
-}
-
-func NewMonitor(r Replica, self string, reportTimeout time.Duration, log *slog.Logger) *Monitor {
-	c := &Monitor{
-		replica: r, self: self, reportTimeout: reportTimeout, log: log,
-		compared: make(chan struct{}),
-		readings: map[string]reading{}, reportedWrong: map[string]bool{},
+// NewMonitor returns the monitor of the replica with the id self. A member may take reportTimeout
+// to answer. The monitor knows no other clock until Run is called.
+func NewMonitor(
+	replica Replica, self string, reportTimeout time.Duration, log *slog.Logger,
+) *Monitor {
+	m := &Monitor{
+		replica:       replica,
+		self:          self,
+		reportTimeout: reportTimeout,
+		log:           log,
+		compared:      make(chan struct{}),
+		readings:      map[string]reading{},
+		reportedWrong: map[string]bool{},
 	}
-	c.newest.Store(new(comparison))
-	return c
+	m.newest.Store(new(comparison))
+	return m
 }
 
-// run compares the clocks until the context ends. At first it does so more often, until all members
-// have answered once, or until clockWaitTimeout is over and a majority has answered.
-func (c *Monitor) Run(ctx context.Context) {
-	began, all := time.Now(), false
+// Run compares the clocks until the context ends. At first it does so more often, until all members
+// have answered once, or until waitTimeout is over and a majority has answered.
+func (m *Monitor) Run(ctx context.Context) {
+	began := time.Now()
+	allAnswered := false
 	for {
-		all = c.compare(ctx) || all
-		interval := clockInterval
-		if !c.hasCompared() || !all && time.Since(began) < clockWaitTimeout {
-			interval = clockRetry
+		if m.compare(ctx) {
+			allAnswered = true
+		}
+
+		interval := compareInterval
+		expectsMore := !allAnswered && time.Since(began) < waitTimeout
+		if !m.hasCompared() || expectsMore {
+			interval = startInterval
 		}
 		if pause.For(ctx, interval) != nil {
 			return
@@ -83,298 +101,196 @@ func (c *Monitor) Run(ctx context.Context) {
 }
 
 // compare reads all members' clocks at the same time, and reports whether all have answered.
-func (c *Monitor) compare(ctx context.Context) (all bool) {
-	members := c.replica.Servers()
-	answered := c.poll(ctx, members)
-	now := c.replica.Now()
-	readings := make(map[string]reading, len(members))
+func (m *Monitor) compare(ctx context.Context) (allAnswered bool) {
+	members := m.replica.Servers()
+	answered := m.poll(ctx, members)
+
 	var voters []string
-	asked := 0
-	for i, m := range members {
-		id := string(m.ID)
-		if r, known := c.readings[id]; known && now.Sub(r.at) < maxReadingAge {
-			readings[id] = r.extrapolate(now)
+	answeredVoters := 0
+	for i, member := range members {
+		if member.Suffrage != raft.Voter {
+			continue
 		}
-		if m.Suffrage == raft.Voter {
-			voters = append(voters, id)
-			if answered[i] {
-				asked++
-			}
+		voters = append(voters, string(member.ID))
+		if answered[i] {
+			answeredVoters++
 		}
 	}
-	newest := compareClocks(now, c.self, readings, voters)
+
+	// While too few clocks are known, the last comparison stays in use.
+	now := m.replica.Now()
+	newest := compareClocks(now, m.self, m.readingsAt(now, members), voters)
 	if newest != nil {
-		c.newest.Store(newest)
+		m.newest.Store(newest)
 	}
-	// Two of three may disagree about the time. Then the third is worth waiting for.
-	settled := newest == nil || newest.plausible == nil || newest.plausible.Agreed
-	enough := asked > 0 && (asked == len(voters) || settled && asked >= quorumSize(len(voters)))
-	if enough && !c.hasCompared() {
-		close(c.compared)
+
+	if !m.hasCompared() && heardEnough(newest, answeredVoters, len(voters)) {
+		close(m.compared)
 	}
-	if newest == nil || !c.hasCompared() {
-		return !slices.Contains(answered, false)
-	}
-	for id := range c.readings {
-		switch reason, wasWrong := newest.problems[id], c.reportedWrong[id]; {
-		case reason != "" && !wasWrong:
-			c.log.Warn("replica's clock is wrong", "replica", id, "reason", reason)
-		case reason == "" && wasWrong:
-			c.log.Info("replica's clock is right again", "replica", id)
-		}
-		c.reportedWrong[id] = newest.problems[id] != ""
+	if newest != nil && m.hasCompared() {
+		m.logProblems(newest)
 	}
 	return !slices.Contains(answered, false)
 }
 
+// heardEnough reports whether a starting replica may stop waiting for other clocks. newest is nil
+// if too few clocks are known for a comparison.
+func heardEnough(newest *comparison, answeredVoters, voters int) bool {
+	disagree := newest != nil && newest.plausible != nil && !newest.plausible.Agreed
+	switch {
+	case answeredVoters == 0:
+		// A joining replica knows no voters yet.
+		return false
+	case answeredVoters == voters:
+		return true
+	case disagree:
+		// Two of three clocks may disagree. Then the third one is worth waiting for.
+		return false
+	default:
+		return answeredVoters >= quorumSize(voters)
+	}
+}
+
+func quorumSize(voters int) int { return voters/2 + 1 }
+
 // poll updates the readings of the members' clocks, and reports for each member whether it has
 // answered. A member of an earlier version answers without its clock.
-func (c *Monitor) poll(ctx context.Context, members []raft.Server) (answered []bool) {
-	ctx, cancel := context.WithTimeout(ctx, c.reportTimeout)
+func (m *Monitor) poll(ctx context.Context, members []raft.Server) (answered []bool) {
+	ctx, cancel := context.WithTimeout(ctx, m.reportTimeout)
 	defer cancel()
-	c.readings[c.self] = reading{at: c.replica.Now()}
-	var mu sync.Mutex // guards the readings
-	ask := func(m raft.Server) bool {
-		id, asked := string(m.ID), c.replica.Now()
-		if id == c.self {
-			return true
-		}
-		report, err := c.replica.MemberReport(ctx, m)
-		received := c.replica.Now()
-		// A slower response is too inaccurate.
-		if r, hasClock := readingOf(report, asked, received); err == nil && hasClock &&
-			received.Sub(asked) <= c.reportTimeout {
-			mu.Lock()
-			defer mu.Unlock()
-			c.readings[id] = r.intersect(c.readings[id])
-		}
-		return err == nil
-	}
+
+	// Readings are offsets from this replica's clock, so its own reading is zero.
+	m.readings[m.self] = reading{at: m.replica.Now()}
+
 	answered = make([]bool, len(members))
+	var mu sync.Mutex // guards m.readings
 	var asking sync.WaitGroup
-	for i, m := range members {
-		asking.Go(func() { answered[i] = ask(m) })
+	for i, member := range members {
+		id := string(member.ID)
+		if id == m.self {
+			answered[i] = true
+			continue
+		}
+
+		asking.Go(func() {
+			measured, usable, err := m.readClock(ctx, member)
+			answered[i] = err == nil
+			if usable {
+				mu.Lock()
+				defer mu.Unlock()
+				m.readings[id] = measured.intersect(m.readings[id])
+			}
+		})
 	}
 	asking.Wait()
 	return answered
 }
 
-func quorumSize(voters int) int { return voters/2 + 1 }
+// readClock measures the clock of another member. usable is false if the answer lacks the clock, or
+// took so long that the reading is too inaccurate.
+func (m *Monitor) readClock(
+	ctx context.Context, member raft.Server,
+) (measured reading, usable bool, err error) {
+	asked := m.replica.Now()
+	report, err := m.replica.MemberReport(ctx, member)
+	received := m.replica.Now()
+	if err != nil {
+		return reading{}, false, err
+	}
 
-func (c *Monitor) hasCompared() bool {
+	measured, hasClock := readingOf(report, asked, received)
+	return measured, hasClock && received.Sub(asked) <= m.reportTimeout, nil
+}
+
+// readingsAt returns the recent readings of the members' clocks, all as of the same moment.
+func (m *Monitor) readingsAt(now time.Time, members []raft.Server) map[string]reading {
+	readings := make(map[string]reading, len(members))
+	for _, member := range members {
+		id := string(member.ID)
+		if last, known := m.readings[id]; known && now.Sub(last.at) < maxReadingAge {
+			readings[id] = last.extrapolate(now)
+		}
+	}
+	return readings
+}
+
+// logProblems logs each clock that has become wrong, or right again, since the last call.
+func (m *Monitor) logProblems(newest *comparison) {
+	for id := range m.readings {
+		problem := newest.problems[id]
+		isWrong := problem != ""
+		wasWrong := m.reportedWrong[id]
+
+		switch {
+		case isWrong && !wasWrong:
+			m.log.Warn("replica's clock is wrong", "replica", id, "reason", problem)
+		case !isWrong && wasWrong:
+			m.log.Info("replica's clock is right again", "replica", id)
+		}
+		m.reportedWrong[id] = isWrong
+	}
+}
+
+func (m *Monitor) hasCompared() bool {
 	select {
-	case <-c.compared:
+	case <-m.compared:
 		return true
 	default:
 		return false
 	}
 }
 
-// wait returns nil once a majority has answered, so that nothing rests on this replica's clock
-// alone, or once clockWaitTimeout is over since the first call: missing clocks mustn't keep a
-// replica from answering for good.
-func (c *Monitor) Wait(ctx context.Context) error {
-	c.waitOnce.Do(func() { c.waitStart = time.Now() })
+// Wait returns nil once a majority has answered, so that nothing rests on this replica's clock
+// alone. It also returns nil once waitTimeout is over since the first call, because missing clocks
+// mustn't keep a replica from answering for good.
+func (m *Monitor) Wait(ctx context.Context) error {
+	m.waitOnce.Do(func() { m.waitStart = time.Now() })
+
 	select {
-	case <-c.compared:
-	case <-time.After(clockWaitTimeout - time.Since(c.waitStart)):
+	case <-m.compared:
+	case <-time.After(waitTimeout - time.Since(m.waitStart)):
 	case <-ctx.Done():
 		return fmt.Errorf("the clocks of the other replicas aren't known yet: %w", ctx.Err())
 	}
 	return nil
 }
 
-// time returns the latest time that the clocks of a majority of the voters have reached. This is
+// Time returns the latest time that the clocks of a majority of the voters have reached. This is
 // the time of this replica's clock, unless that is known to be wrong, and also if too few other
 // clocks are known.
-func (c *Monitor) Time() time.Time {
-	now := c.replica.Now()
-	if newest := c.newest.Load(); newest.plausible != nil {
-		return newest.time(now)
+func (m *Monitor) Time() time.Time {
+	now := m.replica.Now()
+	if newest := m.newest.Load(); newest.plausible != nil {
+		return newest.majorityTime(now)
 	}
 	return now
 }
 
-func (c *Monitor) Slowest() time.Time {
-	now := c.replica.Now()
-	if newest := c.newest.Load(); newest.plausible != nil {
-		slowest := reading{newest.at, newest.slowest, newest.slowest}
-		return now.Round(0).Add(slowest.extrapolate(now).lower)
+// Slowest returns a time that all known clocks of voters have reached. If too few of them are
+// known, it returns the time of this replica's clock.
+func (m *Monitor) Slowest() time.Time {
+	now := m.replica.Now()
+	if newest := m.newest.Load(); newest.plausible != nil {
+		return newest.slowestTime(now)
 	}
 	return now
 }
 
-func (c *Monitor) Agreed() bool {
-	p := c.newest.Load().plausible
-	return p != nil && p.Agreed
+// Agreed reports whether the clocks of a majority of the voters agree, so that Time is right. It is
+// false in a cluster with one voter, whose clock no other clock confirms.
+func (m *Monitor) Agreed() bool {
+	plausible := m.Plausible()
+	return plausible != nil && plausible.Agreed
 }
 
-// Plausible returns the clocks by which checks are decided, or nil if only this replica's is known.
-func (c *Monitor) Plausible() *consent.Clocks { return c.newest.Load().plausible }
+// Plausible returns the range of clocks by which checks are decided. It returns nil if this replica
+// is the only voter, or before the first comparison.
+func (m *Monitor) Plausible() *consent.Clocks { return m.newest.Load().plausible }
 
-// offset returns how far this replica's clock is certainly ahead of most voters' clocks.
-func (c *Monitor) Offset() time.Duration { return c.newest.Load().distance(reading{}) }
+// Offset returns how far this replica's clock is certainly ahead of most voters' clocks. It is
+// negative if the clock is behind.
+func (m *Monitor) Offset() time.Duration { return m.newest.Load().distance(reading{}) }
 
-// problemOf returns how a member's clock is wrong: see comparison.problems.
-func (c *Monitor) ProblemOf(id string) string { return c.newest.Load().problems[id] }
-
-const (
-	// maxPlausibleOffset is how far a clock that may be right differs from most voters' clocks.
-	maxPlausibleOffset = 5 * time.Minute
-	// warnOffset is how far a clock may differ from most voters' clocks before it is reported.
-	warnOffset = time.Second
-	// driftDivisor limits the drift between two clocks to this part of the elapsed time. NTP slews
-	// by half of that.
-	driftDivisor = 1000
-)
-
-// reading is the offset of a replica's clock from this replica's, measured over the network:
-// between lower and upper ahead.
-type reading struct {
-	at           time.Time // this replica's clock at the measurement, with its monotonic reading
-	lower, upper time.Duration
-}
-
-// readingOf returns the reading of a replica's clock, which was read between the request and the
-// response. It returns false for a replica of a version that doesn't report its clock.
-func readingOf(r *peerv1.ReportResponse, asked, answered time.Time) (reading, bool) {
-	ahead := time.UnixMicro(r.GetClockUs()).Sub(answered.Round(0))
-	return reading{answered, ahead, addSaturating(ahead, answered.Sub(asked))}, r.GetClockUs() != 0
-}
-
-// addSaturating adds differences of clocks, which may be centuries apart: a sum that is too large
-// becomes the largest duration.
-func addSaturating(a, b time.Duration) time.Duration {
-	const most = time.Duration(math.MaxInt64)
-	switch {
-	case a > 0 && b > most-a:
-		return most
-	case a < 0 && b < -most-a:
-		return -most
-	default:
-		return a + b
-	}
-}
-
-// extrapolate returns the reading as of a later time. It takes the elapsed time from the monotonic
-// clock, so it makes no difference whether this replica's wall clock was set.
-func (r reading) extrapolate(now time.Time) reading {
-	passed := now.Sub(r.at)
-	set, drift := addSaturating(passed, -now.Round(0).Sub(r.at.Round(0))), passed/driftDivisor
-	return reading{
-		now, addSaturating(r.lower, addSaturating(set, -drift)),
-		addSaturating(r.upper, addSaturating(set, drift)),
-	}
-}
-
-// intersect returns a reading narrowed by the one before: a slow response is less accurate than an
-// earlier quick one.
-func (r reading) intersect(before reading) reading {
-	if before.at.IsZero() {
-		return r
-	}
-	before = before.extrapolate(r.at)
-	if lower, upper := max(r.lower, before.lower), min(r.upper, before.upper); lower <= upper {
-		r.lower, r.upper = lower, upper
-	}
-	return r
-}
-
-// comparison is the result of comparing the clocks at one moment. It is immutable.
-type comparison struct {
-	at        time.Time
-	majority  reading         // the latest time that a majority of the voters' clocks had reached
-	slowest   time.Duration   // of the voters' clocks: how far it is ahead of this replica's
-	plausible *consent.Clocks // used for decisions; nil if there is only this replica's
-	// problems describes wrong clocks by replica id, as the end of a sentence about the replica.
-	problems map[string]string
-}
-
-// compareClocks compares readings of the same moment, by replica id, including self. It returns nil
-// unless the clocks of a majority of the voters are known.
-func compareClocks(
-	now time.Time, self string, readings map[string]reading, voters []string,
-) *comparison {
-	var lower, upper []time.Duration
-	for _, id := range voters {
-		if r, known := readings[id]; known {
-			lower, upper = append(lower, r.lower), append(upper, r.upper)
-		}
-	}
-	quorum := quorumSize(len(voters))
-	if len(lower) < quorum || len(voters) == 0 {
-		return nil
-	}
-	slices.Sort(lower)
-	slices.Sort(upper)
-	c := &comparison{at: now, slowest: lower[0], problems: map[string]string{}}
-	c.majority = reading{now, lower[len(lower)-quorum], upper[len(upper)-quorum]}
-	if len(voters) > 1 || voters[0] != self {
-		c.plausible = &consent.Clocks{At: now, Earliest: lower[0], Latest: upper[len(upper)-1]}
-		if near := c.within(maxPlausibleOffset, readings, voters); len(near) >= quorum {
-			*c.plausible = consent.Clocks{
-				At: now, Earliest: near[0].lower, Latest: near[0].upper, Agreed: quorum > 1,
-			}
-			for _, r := range near {
-				c.plausible.Earliest = min(c.plausible.Earliest, r.lower)
-				c.plausible.Latest = max(c.plausible.Latest, r.upper)
-			}
-		}
-	}
-	// If no majority agrees on the time, any clock may be wrong.
-	agreed := len(c.within(warnOffset, readings, voters)) >= quorum
-	for id, r := range readings {
-		switch apart := c.distance(r); {
-		case !agreed:
-			c.problems[id] = fmt.Sprintf("has a clock that reads %s, and no majority of the "+
-				"voters agrees on the time: set those that are wrong",
-				consent.TimeOf(now.Add(r.lower)))
-		case apart > warnOffset:
-			c.problems[id] = fmt.Sprintf("has a clock that is %s ahead of most replicas' clocks: "+
-				"set it", rounded(apart))
-		case apart < -warnOffset:
-			c.problems[id] = fmt.Sprintf("has a clock that is %s behind most replicas' clocks: "+
-				"set it", rounded(-apart))
-		}
-	}
-	return c
-}
-
-// within returns the readings of the voters' clocks that may be within maxOffset of most.
-func (c *comparison) within(
-	maxOffset time.Duration, readings map[string]reading, voters []string,
-) (found []reading) {
-	for _, id := range voters {
-		if r, known := readings[id]; known && c.distance(r).Abs() <= maxOffset {
-			found = append(found, r)
-		}
-	}
-	return found
-}
-
-// distance returns how far a clock is certainly ahead of most voters' clocks, negative if behind.
-func (c *comparison) distance(r reading) time.Duration {
-	switch {
-	case r.lower > c.majority.upper:
-		return addSaturating(r.lower, -c.majority.upper)
-	case r.upper < c.majority.lower:
-		return addSaturating(r.upper, -c.majority.lower)
-	default:
-		return 0
-	}
-}
-
-// rounded returns a difference with the precision that a reader needs.
-func rounded(apart time.Duration) time.Duration {
-	if apart > time.Minute {
-		return apart.Round(time.Second)
-	}
-	return apart.Round(time.Millisecond)
-}
-
-// time returns the time of most voters' clocks when this replica's clock reads now. This is now
-// itself, unless it is known to be wrong.
-func (c *comparison) time(now time.Time) time.Time {
-	r := c.majority.extrapolate(now)
-	return now.Round(0).Add(max(r.lower, min(0, r.upper)))
-}
+// ProblemOf returns how a member's clock is wrong, as the end of a sentence about the member. It
+// returns "" if the clock is right or unknown.
+func (m *Monitor) ProblemOf(id string) string { return m.newest.Load().problems[id] }

@@ -44,7 +44,7 @@ func (s *slowHistory) unblock() {
 func TestKilledWhileApplying(t *testing.T) {
 	t.Parallel()
 	disk := new(slowHistory)
-	c := newCluster(t, 1, 0, func(o *Options) { o.FS, o.tuning.neverStudies = disk, true })
+	c := newCluster(t, 1, 0, func(o *Options) { o.FS, o.tuning.skipSummaries = disk, true })
 	long := grant(t, "anna")
 	long.Events[0].Event = consent.Event{Kind: consent.Withdrawn}
 	long.Events = slices.Repeat(long.Events, 1000) // more than one block of the ledger

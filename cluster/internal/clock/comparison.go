@@ -1,0 +1,236 @@
+package clock
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+const (
+	// maxPlausibleOffset is how far a clock that may be right differs from most voters' clocks.
+	maxPlausibleOffset = 5 * time.Minute
+	// warnOffset is how far a clock may differ from most voters' clocks before it is reported.
+	warnOffset = time.Second
+	// driftDivisor limits the drift between two clocks to this part of the elapsed time. NTP slews
+	// by half of that.
+	driftDivisor = 1000
+)
+
+// reading is the offset of a replica's clock from this replica's. A measurement over the network
+// gives only bounds: the other clock is at least lower and at most upper ahead.
+type reading struct {
+	at           time.Time // this replica's clock at the measurement, with its monotonic reading
+	lower, upper time.Duration
+}
+
+// readingOf returns the reading of a replica's clock, which was read between the request and the
+// response. hasClock is false for a replica of a version that doesn't report its clock.
+func readingOf(
+	report *peerv1.ReportResponse, asked, answered time.Time,
+) (measured reading, hasClock bool) {
+	// The offset is smallest if the clock was read at the very end of the round trip.
+	lower := time.UnixMicro(report.GetClockUs()).Sub(wallOnly(answered))
+	upper := addSaturating(lower, answered.Sub(asked))
+	return reading{at: answered, lower: lower, upper: upper}, report.GetClockUs() != 0
+}
+
+// wallOnly returns a time without its monotonic reading, which Sub and Before would prefer.
+func wallOnly(t time.Time) time.Time { return t.Round(0) }
+
+// addSaturating adds differences of clocks, which may be centuries apart: a sum that is too large
+// becomes the largest duration.
+func addSaturating(a, b time.Duration) time.Duration {
+	const most = time.Duration(math.MaxInt64)
+	switch {
+	case a > 0 && b > most-a:
+		return most
+	case a < 0 && b < -most-a:
+		return -most
+	default:
+		return a + b
+	}
+}
+
+// extrapolate returns the reading as of a later time. It takes the elapsed time from the monotonic
+// clock, so it makes no difference whether this replica's wall clock was set.
+func (r reading) extrapolate(now time.Time) reading {
+	elapsed := now.Sub(r.at)
+	wallElapsed := wallOnly(now).Sub(wallOnly(r.at))
+
+	// If this replica's clock was set back by an hour, the other clock is an hour further ahead.
+	setBack := addSaturating(elapsed, -wallElapsed)
+	drift := elapsed / driftDivisor
+
+	return reading{
+		at:    now,
+		lower: addSaturating(r.lower, addSaturating(setBack, -drift)),
+		upper: addSaturating(r.upper, addSaturating(setBack, drift)),
+	}
+}
+
+// intersect returns a reading narrowed by the previous reading of the same clock, if there is any.
+// A slow response is less accurate than an earlier quick response.
+func (r reading) intersect(previous reading) reading {
+	if previous.at.IsZero() {
+		return r
+	}
+
+	previous = previous.extrapolate(r.at)
+	lower := max(r.lower, previous.lower)
+	upper := min(r.upper, previous.upper)
+	if lower > upper {
+		// The readings contradict each other, so the other clock was set in between.
+		return r
+	}
+	return reading{at: r.at, lower: lower, upper: upper}
+}
+
+// comparison is the result of comparing the clocks at one moment. It is immutable.
+type comparison struct {
+	at       time.Time
+	majority reading       // the latest time that a majority of the voters' clocks had reached
+	slowest  time.Duration // how far the slowest voter's clock is at least ahead of this replica's
+	// plausible has the clocks by which checks are decided. It is nil if this replica is the only
+	// voter.
+	plausible *consent.Clocks
+	// problems describes wrong clocks by replica id, as the end of a sentence about the replica.
+	problems map[string]string
+}
+
+// compareClocks compares readings of the same moment, by replica id, including self. It returns nil
+// unless the clocks of a majority of the voters are known.
+func compareClocks(
+	now time.Time, self string, readings map[string]reading, voters []string,
+) *comparison {
+	var ofVoters []reading
+	for _, id := range voters {
+		if r, known := readings[id]; known {
+			ofVoters = append(ofVoters, r)
+		}
+	}
+	quorum := quorumSize(len(voters))
+	if len(ofVoters) < quorum {
+		return nil
+	}
+
+	// A majority of the clocks has reached the time of the quorum-th clock, counted from the
+	// latest.
+	lower, upper := sortedBounds(ofVoters)
+	nth := len(ofVoters) - quorum
+	c := &comparison{
+		at:       now,
+		majority: reading{at: now, lower: lower[nth], upper: upper[nth]},
+		slowest:  lower[0],
+		problems: map[string]string{},
+	}
+
+	isOnlyVoter := len(voters) == 1 && voters[0] == self
+	if !isOnlyVoter {
+		c.plausible = c.plausibleClocks(ofVoters, quorum)
+	}
+
+	agreed := len(c.within(warnOffset, ofVoters)) >= quorum
+	for id, r := range readings {
+		if problem := c.describeProblem(r, agreed); problem != "" {
+			c.problems[id] = problem
+		}
+	}
+	return c
+}
+
+// sortedBounds returns the lower and the upper bounds of readings, each in ascending order.
+func sortedBounds(readings []reading) (lower, upper []time.Duration) {
+	for _, r := range readings {
+		lower = append(lower, r.lower)
+		upper = append(upper, r.upper)
+	}
+	slices.Sort(lower)
+	slices.Sort(upper)
+	return lower, upper
+}
+
+// plausibleClocks returns the range of the voters' clocks that may be right. If a majority of the
+// clocks is close together, the remaining clocks are wrong. Otherwise any clock may be right.
+func (c *comparison) plausibleClocks(ofVoters []reading, quorum int) *consent.Clocks {
+	clocks := &consent.Clocks{At: c.at}
+	mayBeRight := ofVoters
+	if near := c.within(maxPlausibleOffset, ofVoters); len(near) >= quorum {
+		mayBeRight = near
+		clocks.Agreed = quorum > 1 // a single clock can't confirm itself
+	}
+
+	lower, upper := sortedBounds(mayBeRight)
+	clocks.Earliest = lower[0]
+	clocks.Latest = upper[len(upper)-1]
+	return clocks
+}
+
+// describeProblem returns how a clock is wrong, or "" if it is right. agreed says whether a
+// majority of the voters agrees on the time. Without that, any clock may be wrong.
+func (c *comparison) describeProblem(r reading, agreed bool) string {
+	ahead := c.distance(r)
+	switch {
+	case !agreed:
+		return fmt.Sprintf("has a clock that reads %s, and no majority of the voters agrees on "+
+			"the time: set those that are wrong", consent.TimeOf(c.at.Add(r.lower)))
+	case ahead > warnOffset:
+		return fmt.Sprintf("has a clock that is %s ahead of most replicas' clocks: set it",
+			rounded(ahead))
+	case ahead < -warnOffset:
+		return fmt.Sprintf("has a clock that is %s behind most replicas' clocks: set it",
+			rounded(-ahead))
+	default:
+		return ""
+	}
+}
+
+// rounded returns a difference with the precision that a reader needs.
+func rounded(apart time.Duration) time.Duration {
+	if apart > time.Minute {
+		return apart.Round(time.Second)
+	}
+	return apart.Round(time.Millisecond)
+}
+
+// within returns the readings of the clocks that may be within maxOffset of most voters' clocks.
+func (c *comparison) within(maxOffset time.Duration, readings []reading) (near []reading) {
+	for _, r := range readings {
+		if c.distance(r).Abs() <= maxOffset {
+			near = append(near, r)
+		}
+	}
+	return near
+}
+
+// distance returns how far a clock is certainly ahead of most voters' clocks, negative if behind.
+// It returns 0 if the bounds overlap.
+func (c *comparison) distance(r reading) time.Duration {
+	switch {
+	case r.lower > c.majority.upper:
+		return addSaturating(r.lower, -c.majority.upper)
+	case r.upper < c.majority.lower:
+		return addSaturating(r.upper, -c.majority.lower)
+	default:
+		return 0
+	}
+}
+
+// majorityTime returns the time of most voters' clocks when this replica's clock reads now. This is
+// now itself, unless it is known to be wrong.
+func (c *comparison) majorityTime(now time.Time) time.Time {
+	// The correction is the offset within the bounds that is closest to zero.
+	majority := c.majority.extrapolate(now)
+	correction := max(majority.lower, min(0, majority.upper))
+	return wallOnly(now).Add(correction)
+}
+
+// slowestTime returns a time that the slowest voter's clock has reached when this replica's clock
+// reads now.
+func (c *comparison) slowestTime(now time.Time) time.Time {
+	slowest := reading{at: c.at, lower: c.slowest, upper: c.slowest}
+	return wallOnly(now).Add(slowest.extrapolate(now).lower)
+}

@@ -1,0 +1,122 @@
+package cluster
+
+import (
+	"encoding/binary"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/consent"
+	"github.com/google/uuid"
+)
+
+// A denial is accepted with any time in its request id, and a repeat is the same write. Any other
+// write is refused, with both times.
+func TestRequestIDsOfCallersWhoseClocksAreOff(t *testing.T) {
+	n := openNode(t, memoryOptions(t, vfs.NewMem()))
+	for _, by := range []time.Duration{
+		11 * time.Minute, -20 * time.Minute, 48 * time.Hour, -56 * years,
+	} {
+		made := consent.TimeOf(time.Now().Add(by))
+		timed := func(w consent.Write) consent.Write {
+			id := requestIDAt(w.RequestID, made)
+			w.RequestID = id
+			return w
+		}
+		w := timed(scopeWithdrawal(t, "anna"))
+		first := mustWrite(t, n, w)
+		again := mustWrite(t, n, w)
+		if again.Revision != first.Revision &&
+			again.Stamp/requestIDStep == first.Stamp/requestIDStep {
+			t.Errorf("%s off: a repeat is another write", by)
+		}
+		_, err := n.Write(t.Context(), timed(grant(t, "anna")))
+		var timeErr *consent.RequestTimeError
+		if !isRequestTimeError(err) || !errors.As(err, &timeErr) ||
+			(timeErr.Made-made).Abs() > requestIDStep ||
+			(timeErr.Now-first.Stamp).Abs() > requestIDStep {
+			t.Errorf("%s off: a grant: %v", by, err)
+		}
+		mixed := timed(scopeWithdrawal(t, "anna"))
+		mixed.Events = append(mixed.Events, grant(t, "anna").Events...)
+		if _, err := n.Write(t.Context(), mixed); !isRequestTimeError(err) {
+			t.Errorf("%s off: a grant beside a withdrawal: %v", by, err)
+		}
+	}
+}
+
+// TestRequestIDWithoutTime writes with UUIDs that aren't of version 7. A caller may make them from
+// names, so a denial with the id of an earlier one is written too, and not taken for a repeat.
+func TestRequestIDWithoutTime(t *testing.T) {
+	n := openNode(t, memoryOptions(t, vfs.NewMem()))
+	for name, id := range map[string]uuid.UUID{
+		"random": uuid.New(), "from a name": uuid.NewSHA1(uuid.NameSpaceURL, []byte("anna")),
+	} {
+		for i := range 2 {
+			mustWrite(t, n, grant(t, "anna"))
+			w := scopeWithdrawal(t, "anna")
+			w.RequestID = consent.RequestID(id)
+			mustWrite(t, n, w)
+			events := historyOf(t, n, "anna")
+			if last := events[len(events)-1].Event.Kind; last != consent.Withdrawn {
+				t.Errorf("%s, denial %d: the newest event is %s", name, i, last)
+			}
+		}
+		another := scopeWithdrawal(t, "bert "+name)
+		another.RequestID = consent.RequestID(id)
+		mustWrite(t, n, another)
+		g := grant(t, "anna")
+		g.RequestID = consent.RequestID(id)
+		if _, err := n.Write(t.Context(), g); err == nil {
+			t.Errorf("%s: a grant is written, although a late repeat of it couldn't be recognized",
+				name)
+		}
+	}
+}
+
+// A slow clock makes old request ids look new. The repeat of a grant with a forgotten id mustn't be
+// executed then: there may have been a denial since.
+func TestRepeatsWhileTheClockIsSlow(t *testing.T) {
+	o, off := wrongClock(t)
+	n := openNode(t, o)
+	set := func(to time.Duration) {
+		off.Store(int64(to))
+		closeNode(t, n)
+		n = openNode(t, o)
+	}
+	old := grant(t, "anna")
+	mustWrite(t, n, old)
+	mustWrite(t, n, scopeWithdrawal(t, "anna"))
+	set(15 * time.Minute)
+	mustWrite(t, n, scopeWithdrawal(t, "bert"))
+
+	set(-time.Minute)
+	if _, err := n.Write(t.Context(), old); !isRequestTimeError(err) {
+		t.Errorf("a grant that was executed and forgotten: %v", err)
+	}
+	checkLastEvent(t, n, "anna", consent.Withdrawn, false)
+	now := grant(t, "carl")
+	now.RequestID = requestIDAt(now.RequestID, 0)
+	binary.BigEndian.PutUint32(now.RequestID[:], uint32(n.options.Now().UnixMilli()>>16))
+	binary.BigEndian.PutUint16(now.RequestID[4:], uint16(n.options.Now().UnixMilli()))
+	first := mustWrite(t, n, now)
+	off.Add(int64(time.Minute))
+	if again := mustWrite(t, n, now); again.Revision != first.Revision {
+		t.Error("a repeat that is remembered was executed twice")
+	}
+}
+
+// An erasure that is delivered again after its id was forgotten would remove everything recorded
+// since.
+func TestOldErasureIsntRepeated(t *testing.T) {
+	n := openNode(t, memoryOptions(t, vfs.NewMem()))
+	mustWrite(t, n, grant(t, "anna"))
+	erasure := scopeWithdrawal(t, "anna")
+	erasure.Events[0].Event = consent.Event{Kind: consent.Erased}
+	erasure.RequestID = requestIDAt(erasure.RequestID, consent.TimeOf(time.Now().Add(-time.Hour)))
+	if _, err := n.Write(t.Context(), erasure); !errors.Is(err, consent.ErrRequestExpired) {
+		t.Errorf("an erasure of an hour ago: %v", err)
+	}
+	checkLastEvent(t, n, "anna", consent.Granted, false)
+}

@@ -1,0 +1,154 @@
+package cluster
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/internal/pause"
+)
+
+// workerGroup starts goroutines that all end with one context.
+type workerGroup struct {
+	ctx     context.Context
+	running *sync.WaitGroup
+	log     *slog.Logger
+}
+
+// run starts a worker that returns when its context ends.
+func (g workerGroup) run(work func(context.Context)) {
+	g.running.Go(func() { work(g.ctx) })
+}
+
+// every calls work again and again, after a pause each time.
+func (g workerGroup) every(interval time.Duration, work func(context.Context)) {
+	g.running.Go(func() {
+		for pause.For(g.ctx, interval) == nil {
+			work(g.ctx)
+		}
+	})
+}
+
+// tryEvery is like every, for work that may fail. It logs each error with the message failure,
+// except during the shutdown.
+func (g workerGroup) tryEvery(
+	interval time.Duration, failure string, work func(context.Context) error,
+) {
+	g.every(interval, func(ctx context.Context) {
+		if err := work(ctx); err != nil && ctx.Err() == nil {
+			g.log.Warn(failure, "error", err)
+		}
+	})
+}
+
+// startWorkers starts the node's goroutines. Close ends them while Raft still runs, so that every
+// pending write gets its result: after its shutdown Raft may leave some unanswered.
+func (n *Node) startWorkers() {
+	ctx, cancel := context.WithCancel(context.Background())
+	n.onClose(func() error {
+		n.writePath.close()
+		cancel()
+		n.workers.Wait()
+		return nil
+	})
+
+	workers := workerGroup{ctx: ctx, running: &n.workers, log: n.log}
+	n.startClusterWorkers(workers)
+	n.writePath.start(&n.workers)
+	n.startDiskWorkers(workers)
+	n.startStateWorkers(workers)
+}
+
+// startClusterWorkers starts the workers that follow the leader and the other members.
+func (n *Node) startClusterWorkers(workers workerGroup) {
+	workers.run(n.keepConfirming)
+	workers.run(n.exchangeNotes)
+	workers.run(n.leader.run)
+	workers.run(n.freshness.run)
+	workers.run(n.clockMonitor.Run)
+
+	if n.options.Wire != nil {
+		keeper := addressKeeper{node: n, waitLog: waitLogger{log: n.log}, startedAt: time.Now()}
+		workers.every(n.options.tuning.registerInterval, keeper.check)
+		workers.run(n.warnIgnoredOptions)
+	}
+
+	workers.run(func(ctx context.Context) {
+		n.promoter.run(ctx, func() (isLeader bool, changed <-chan struct{}) {
+			epoch := n.leader.current.Load()
+			return epoch.local != nil, epoch.ended.Done()
+		})
+	})
+}
+
+// startDiskWorkers starts the workers that watch the disk, and write to it by a schedule.
+func (n *Node) startDiskWorkers(workers workerGroup) {
+	workers.run(n.stopOnStoreFailure)
+	workers.every(diskCheckInterval, n.checkLeaderDisk)
+	workers.every(diskCheckInterval, (&spaceHandover{node: n}).check)
+
+	workers.tryEvery(spaceInterval, "failed to read the free disk space",
+		func(context.Context) error { return n.space.check() })
+	workers.tryEvery(shrinkInterval, "failed to shrink the Raft log on a nearly full disk",
+		n.shrinkLogIfFull)
+	workers.tryEvery(appliedInterval, "failed to store how far the log is applied",
+		func(context.Context) error { return n.logs.SaveApplied() })
+
+	if schedule := n.options.Backups; schedule.Dir != "" {
+		scheduler := &backupScheduler{
+			BackupSchedule: schedule,
+			node:           n,
+			verified:       map[string]os.FileInfo{},
+		}
+		workers.run(scheduler.run)
+	}
+}
+
+// startStateWorkers starts the workers that maintain the replicated state.
+func (n *Node) startStateWorkers(workers workerGroup) {
+	workers.every(retentionInterval,
+		func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
+	workers.every(refoldInterval, n.refold)
+	workers.every(refoldInterval, n.expireAbandonedRestore)
+	workers.every(agreementInterval, (&stateSettler{node: n}).check)
+	workers.every(settleInterval, (&boundSettler{node: n}).check)
+	workers.every(24*time.Hour, n.writePath.clearWarnings)
+
+	// Without a summary, the next event of an id would wait until its long history is read.
+	if !n.options.tuning.skipSummaries {
+		workers.tryEvery(studyInterval, "failed to read long histories ahead", n.store.Study)
+	}
+
+	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {
+		if len(n.servers()) > 1 {
+			n.probeDisks()
+		}
+		n.states.check(ctx)
+	})
+}
+
+// stopOnStoreFailure stops the replica once its store fails in the background.
+func (n *Node) stopOnStoreFailure(ctx context.Context) {
+	select {
+	case err := <-n.store.Failed():
+		n.failStop.report(dataDirError(err))
+	case <-ctx.Done():
+	}
+}
+
+func (n *Node) shrinkLogIfFull(ctx context.Context) error {
+	if !n.space.full.Load() {
+		return nil
+	}
+	return n.shrinkLog(ctx, fullLogBytes)
+}
+
+// expireAbandonedRestore has the leader write an empty entry while a restore is pending. Only an
+// entry can abort a restore whose sender has failed, and an idle cluster would write none.
+func (n *Node) expireAbandonedRestore(context.Context) {
+	if n.leads() && n.store.Restoring() {
+		_ = n.proposeEmpty() // the next call tries again
+	}
+}

@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/internal/steps"
+	"github.com/hashicorp/raft"
+)
+
+// entryProgress remembers when the newest log entries were stored and committed here, for the
+// traces of writes. Raft reports neither time. It is a ring with a slot for each log index.
+type entryProgress [4 * maxInflightEntries]struct {
+	index             atomic.Uint64
+	stored, committed atomic.Int64 // nanoseconds since 1970
+}
+
+// noteStored records that an entry has reached this replica's disk now.
+func (p *entryProgress) noteStored(index uint64) {
+	slot := &p[index%uint64(len(p))]
+	slot.stored.Store(time.Now().UnixNano())
+	slot.index.Store(index)
+}
+
+// noteCommitted records that an entry has reached the state machine now. p may be nil.
+func (p *entryProgress) noteCommitted(index uint64) {
+	if p != nil {
+		p[index%uint64(len(p))].committed.Store(time.Now().UnixNano())
+	}
+}
+
+// timesOf returns the times of an applied entry. ok is false if a newer entry has taken its slot.
+func (p *entryProgress) timesOf(index uint64) (stored, committed time.Time, ok bool) {
+	slot := &p[index%uint64(len(p))]
+	stored = time.Unix(0, slot.stored.Load())
+	committed = time.Unix(0, slot.committed.Load())
+
+	// noteStored sets the time before the index. Until then, only the order of the times shows it.
+	return stored, committed, slot.index.Load() == index && !committed.Before(stored)
+}
+
+// timedLog is a Raft log that records when its entries were stored.
+type timedLog struct {
+	*raftlog.Store
+	progress *entryProgress
+}
+
+// StoreLogs implements raft.LogStore.
+func (l timedLog) StoreLogs(entries []*raft.Log) error {
+	err := l.Store.StoreLogs(entries)
+	for _, entry := range entries {
+		l.progress.noteStored(entry.Index)
+	}
+	return err
+}
+
+// batchTrace records the steps of a batch for its traced commands. It is empty for most batches.
+type batchTrace struct {
+	// recorders has no duplicates, although the commands from another replica share a recorder.
+	recorders []*steps.Recorder
+	submitted time.Time
+}
+
+// traceBatch begins the trace of a batch that is being submitted. Its first step is the time that
+// each traced command has spent in the queue.
+func traceBatch(batch []*pendingCommand) (trace batchTrace) {
+	for _, pending := range batch {
+		if pending.steps == nil || slices.Contains(trace.recorders, pending.steps) {
+			continue
+		}
+
+		if trace.submitted.IsZero() {
+			trace.submitted = time.Now()
+		}
+		pending.steps.Add(steps.Queue, pending.queued, trace.submitted)
+		trace.recorders = append(trace.recorders, pending.steps)
+	}
+	return trace
+}
+
+func (t *batchTrace) isTraced() bool { return len(t.recorders) > 0 }
+
+// addEntry records the steps of the batch's log entry, which has just been applied.
+func (t *batchTrace) addEntry(progress *entryProgress, index uint64) {
+	applied := time.Now()
+	stored, committed, ok := progress.timesOf(index)
+	if !ok {
+		return
+	}
+
+	t.add(steps.SyncLog, t.submitted, stored)
+	t.add(steps.Replicate, stored, committed)
+	t.add(steps.Apply, committed, applied)
+}
+
+// addForward records the batch's call to the leader, which has just ended, and the steps that the
+// leader has reported.
+func (t *batchTrace) addForward(leaderSteps *steps.Recorder) {
+	t.add(steps.Forward, t.submitted, time.Now())
+	for _, step := range leaderSteps.List() {
+		t.add(step.Name, step.Began, step.Ended)
+	}
+}
+
+func (t *batchTrace) add(name string, began, ended time.Time) {
+	for _, recorder := range t.recorders {
+		recorder.Add(name, began, ended)
+	}
+}
