@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/consentd/consentd/consent"
@@ -21,61 +20,97 @@ import (
 // them, and no leader can be elected that would update it. So a replica that hears of no leader
 // looks the members up at Options.Join, and reaches them by id.
 type addressKeeper struct {
-	node           *Node
-	waitLog        waitLogger
-	startedAt      time.Time
-	unknownAnswers int // ErrUnknownMember answers since the last contact with the cluster
+	node      *Node
+	waitLog   waitLogger
+	startedAt time.Time
+
+	// unknownAnswers counts the ErrUnknownMember answers since the last contact with the cluster.
+	unknownAnswers int
 }
 
 const (
-	// after this many election timeouts of silence the leader may be using an old address.
+	// maxSilentElections is the number of election timeouts without a message from the leader,
+	// after which the leader may be using an old address.
 	maxSilentElections = 8
-	// A leader that has just lost its leadership may not know of its successor's changes. By the
-	// time of the second answer such a leader has stepped down.
+
+	// maxUnknownAnswers is the number of ErrUnknownMember answers that prove a removal. The first
+	// answer may come from a leader that has just lost its leadership, and doesn't know of its
+	// successor's changes. By the time of the second answer such a leader has stepped down.
 	maxUnknownAnswers = 2
 )
 
 // check registers this replica again if necessary.
 func (k *addressKeeper) check(ctx context.Context) {
 	n := k.node
-	// happens on a leader that has removed itself
+
+	// Raft shuts down by itself on a leader that has removed itself.
 	if n.raft.State() == raft.Shutdown && ctx.Err() == nil {
 		n.failStop.report(k.removedError())
 		return
 	}
-	self, _ := splitMembers(n.servers(), n.dir.nodeID)
-	isRegistered := self.ID == "" || self.Address == n.address()
-	silence := min(time.Since(n.raft.LastContact()), time.Since(k.startedAt))
-	if isRegistered && (n.raft.State() == raft.Leader ||
-		silence < maxSilentElections*n.options.tuning.electionTimeout) {
+
+	if !k.needsRegistration() {
 		k.unknownAnswers = 0
-		k.waitLog.since = time.Time{}
+		k.waitLog.endWait()
 		return
 	}
-	if err := n.confirmStart(ctx, n.servers()); err != nil { // a copy must not take the address
+
+	// A copy of a member's data must not take over the address of its original.
+	if err := n.confirmStart(ctx, n.servers()); err != nil {
 		n.failStop.report(err)
 		return
 	}
-	switch err := n.register(ctx); {
+
+	err := n.register(ctx)
+	switch {
 	case errors.Is(err, consent.ErrUnknownMember):
-		if k.unknownAnswers++; k.unknownAnswers == maxUnknownAnswers {
+		k.unknownAnswers++
+		if k.unknownAnswers == maxUnknownAnswers {
 			n.failStop.report(k.removedError())
 		}
 	case err != nil && ctx.Err() == nil:
-		binding := n.dir.binding()
-		reason, fields := "looking for the cluster's leader", []any(nil)
-		if binding.founder != "" {
-			reason, fields = "waiting for a replica to create the cluster", []any{
-				"replica", binding.founder, "hint",
-				"if it is lost, empty the data directories of all replicas, and start again",
-			}
-		} else if binding.state == stateJoining {
-			reason = "waiting for the cluster's leader"
-		}
-		k.waitLog.waiting(reason, append(fields, "cluster", binding.clusterID, "error", err)...)
+		k.logWait(err)
 	default:
 		k.unknownAnswers = 0
 	}
+}
+
+// needsRegistration reports whether the leader may have a wrong address of this replica.
+func (k *addressKeeper) needsRegistration() bool {
+	n := k.node
+	self, _ := splitMembers(n.servers(), n.dir.nodeID)
+	silence := min(time.Since(n.raft.LastContact()), time.Since(k.startedAt))
+
+	switch {
+	case self.ID != "" && self.Address != n.address():
+		return true
+	case n.raft.State() == raft.Leader:
+		// A leader gets no heartbeats, so the silence means nothing.
+		return false
+	default:
+		return silence >= maxSilentElections*n.options.tuning.electionTimeout
+	}
+}
+
+// logWait logs what this replica is waiting for, after a registration has failed.
+func (k *addressKeeper) logWait(cause error) {
+	binding := k.node.dir.binding()
+
+	var reason string
+	var fields []any
+	switch {
+	case binding.founder != "":
+		reason = "waiting for a replica to create the cluster"
+		fields = []any{
+			"replica", binding.founder,
+			"hint", "if it is lost, empty the data directories of all replicas, and start again",
+		}
+	case binding.state == stateJoining:
+		reason = "waiting for the cluster's leader"
+	default:
+		reason = "looking for the cluster's leader"
+	}
+	k.waitLog.waiting(reason, append(fields, "cluster", binding.clusterID, "error", cause)...)
 }
 
 func (k *addressKeeper) removedError() error {
@@ -88,60 +123,76 @@ func (k *addressKeeper) removedError() error {
 // tries the other members in this replica's configuration, one of which may lead. Then it tries the
 // members that answer at the addresses in Options.Join.
 func (n *Node) register(ctx context.Context) error {
-	change := addRequest(n.dir.nodeID, string(n.address()), n.options.Learner, true, n.instance[:])
+	const isBound = true // the replica has its data, and isn't asking to be added as a new member
+	address := string(n.address())
+	change := addRequest(n.dir.nodeID, address, n.options.Learner, isBound, n.instance[:])
 	if n.raft.State() == raft.Leader {
 		return n.ChangeMembership(ctx, change)
 	}
+
 	err := errors.New("no other replica is known")
 	_, others := splitMembers(n.servers(), n.dir.nodeID)
-	for _, s := range others {
+	for _, other := range others {
 		memberCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
-		err = n.peers.ChangeMembership(memberCtx, peerOf(s), change)
+		err = n.peers.ChangeMembership(memberCtx, peerOf(other), change)
 		cancel()
-		if err == nil || errors.Is(err, consent.ErrUnknownMember) {
+
+		isLeadersAnswer := err == nil || errors.Is(err, consent.ErrUnknownMember)
+		if isLeadersAnswer {
 			return err
 		}
 	}
+
 	if len(n.options.Join) == 0 {
 		return err
 	}
+	return n.registerAtJoinAddresses(ctx)
+}
+
+// registerAtJoinAddresses registers this replica through the members of its cluster that answer at
+// the addresses in Options.Join.
+func (n *Node) registerAtJoinAddresses(ctx context.Context) error {
 	seen, err := n.discover(ctx, n.options.Join)
 	if err != nil {
 		return err
 	}
 	clusterID := n.dir.binding().clusterID
-	members := slices.DeleteFunc(seen.inState(peerv1.NodeState_NODE_STATE_MEMBER),
-		func(s peerInfo) bool { return s.GetClusterId() != clusterID })
+	members := ofCluster(seen.inState(peerv1.NodeState_NODE_STATE_MEMBER), clusterID)
 	if len(members) == 0 {
 		return fmt.Errorf("no member of the cluster answers%s", seen.probeErrors())
 	}
-	for _, s := range n.servers() {
-		for _, m := range members {
-			if m.GetNodeId() == string(s.ID) {
-				n.options.Wire.Redirect(m.GetNodeId(), string(s.Address), m.GetAddress())
+
+	// These members may have moved too. Raft needs their new addresses to elect a leader, and only
+	// a leader can update the configuration.
+	for _, listed := range n.servers() {
+		for _, found := range members {
+			if id := found.GetNodeId(); id == string(listed.ID) {
+				n.options.Wire.Redirect(id, string(listed.Address), found.GetAddress())
 			}
 		}
 	}
 	return n.registerVia(ctx, members, clusterID)
 }
 
-func (n *Node) answersAt(ctx context.Context, m Peer) bool {
-	if m.ID == n.dir.nodeID {
-		return m.Address == string(n.address())
+// answersAt reports whether the member with the peer's id can be reached at the peer's address.
+func (n *Node) answersAt(ctx context.Context, peer Peer) bool {
+	if peer.ID == n.dir.nodeID {
+		return peer.Address == string(n.address())
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, err := n.peers.Report(ctx, m)
+	_, err := n.peers.Report(ctx, peer)
 	return err == nil
 }
 
-// movedAddress returns the placeholder in the cluster's configuration for the address of a member
-// that has moved, and whose old address belongs to another member now, until the member registers
-// its new one. This replica still reaches the member.
-func (n *Node) movedAddress(m Peer) string {
-	moved := m.ID + " moved"
-	if n.options.Wire != nil {
-		n.options.Wire.Redirect(m.ID, moved, n.options.Wire.AddressOf(m.ID, m.Address))
+// movedAddress returns a placeholder for the address of a member that has moved, and whose old
+// address belongs to another member now. The cluster's configuration has the placeholder until the
+// member registers its new address. Meanwhile a redirection lets this replica reach the member.
+func (n *Node) movedAddress(peer Peer) string {
+	placeholder := peer.ID + " moved"
+	if wire := n.options.Wire; wire != nil {
+		wire.Redirect(peer.ID, placeholder, wire.AddressOf(peer.ID, peer.Address))
 	}
-	return moved
+	return placeholder
 }

@@ -215,8 +215,8 @@ func TestHangingBackup(t *testing.T) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		n := openNode(t, o)
 		s := backupScheduler{BackupSchedule: BackupSchedule{Dir: "/backup"}, node: n}
-		hangs := time.AfterFunc(backupPoll, s.warnHang) // a check begins
-		slow := ctxWriter{progressContext{t.Context(), hangs}, io.Discard}
+		hangTimer := time.AfterFunc(backupPoll, s.warnHang) // a check begins
+		slow := ctxWriter{progressContext{t.Context(), hangTimer}, io.Discard}
 		for range 5 {
 			time.Sleep(backupPoll - time.Second)
 			if _, err := slow.Write(nil); err != nil {

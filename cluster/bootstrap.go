@@ -26,6 +26,7 @@ type action struct {
 
 const (
 	maxDiscoveryDelay = time.Second // maximum delay between two discoveries
+
 	// refusalTimeout is how long a replica retries after a cluster has refused it. Temporary
 	// reasons disappear within this time.
 	refusalTimeout = 5 * time.Second
@@ -37,12 +38,15 @@ const (
 // so that a start after a crash continues where the last one ended.
 func (n *Node) bootstrapOrJoin(ctx context.Context) error {
 	defer n.waitReason.Store(nil)
+
 	b := bootstrapper{node: n, waitLog: waitLogger{log: n.log}}
 	delay := n.options.tuning.discoveryDelay
+
 	for {
 		if done, err := b.next(ctx); done || err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(delay):
 		case <-n.wake: // bound by another replica or by an operator
@@ -63,46 +67,64 @@ type bootstrapper struct {
 // next performs the next step, and returns whether the replica is bound.
 func (b *bootstrapper) next(ctx context.Context) (done bool, err error) {
 	n := b.node
-	if err := n.failStop.err(); err != nil { // of a promise that couldn't be written to disk
+
+	// Another goroutine may have failed to write a promise to the disk.
+	if err := n.failStop.err(); err != nil {
 		return false, err
 	}
+
 	binding := n.dir.binding()
 	isFounder := binding.founder == n.dir.nodeID
 	_, lastEntry := n.logs.Bounds()
 	switch {
 	case binding.state != stateNew && !isFounder:
+		// The replica is a member, or has nothing left to do but to wait for its leader.
 		return true, nil
-	// the log has its first entry, but the state "member" isn't recorded yet
 	case isFounder && lastEntry != 0:
+		// A crash came after the first entry of the log, and before the state "member".
 		return true, n.bootstrapRaft(nil)
 	case n.options.bootstrapsAlone():
 		if err := n.becomeFounder(); err != nil {
 			return false, err
 		}
 		return true, n.bootstrapRaft(nil)
+	default:
+		return b.discoverAndAct(ctx)
 	}
+}
+
+// discoverAndAct probes the addresses in Options.Join, and bootstraps or joins a cluster with the
+// replicas that it finds. If this replica has to wait instead, it publishes the reason.
+func (b *bootstrapper) discoverAndAct(ctx context.Context) (done bool, err error) {
+	n := b.node
 	seen, err := n.discover(ctx, n.options.Join)
 	if err != nil {
 		return false, err
 	}
-	a, err := seen.next()
+	step, err := seen.next()
 	if err != nil {
 		return false, err
 	}
+
+	wait := step.wait
 	switch {
-	case len(a.bootstrap) > 0:
-		a.wait, err = n.bootstrapWith(ctx, a.bootstrap)
-	case len(a.join) > 0:
-		a.wait, err = b.join(ctx, a.join)
+	case len(step.bootstrap) > 0:
+		wait, err = n.bootstrapWith(ctx, step.bootstrap)
+	case len(step.join) > 0:
+		wait, err = b.join(ctx, step.join)
 	case len(n.options.Join) == 0:
-		a.wait += ", or to be told by 'consentd cluster join' where one is"
+		wait += ", or to be told by 'consentd cluster join' where one is"
 	}
-	if err != nil || a.wait == "" {
-		return err == nil, err
+	if err != nil {
+		return false, err
 	}
-	reason := a.wait + seen.probeErrors()
+	if wait == "" {
+		return true, nil
+	}
+
+	reason := wait + seen.probeErrors()
 	n.waitReason.Store(&reason)
-	b.waitLog.waiting(a.wait, seen.logFields()...)
+	b.waitLog.waiting(wait, seen.logFields()...)
 	return false, nil
 }
 
@@ -113,30 +135,37 @@ func (b *bootstrapper) join(ctx context.Context, members []peerInfo) (wait strin
 	case err == nil:
 		return "", nil
 	case b.node.failStop.err() != nil, errors.Is(err, ErrOutdatedPeer):
+		// Waiting doesn't help against a failed disk, or against a member that needs an upgrade.
 		return "", err
 	case !errors.Is(err, consent.ErrMembership):
+		// The cluster hasn't refused. It may have no leader, and that may last for any time.
 		b.refusedSince = time.Time{}
 	case b.refusedSince.IsZero():
 		b.refusedSince = time.Now()
 	case time.Since(b.refusedSince) > refusalTimeout:
 		return "", fmt.Errorf("%w: %w", ErrForming, err)
 	}
-	return fmt.Sprintf("waiting to be taken into cluster %s: %s", members[0].GetClusterId(), err),
-		nil
+
+	clusterID := members[0].GetClusterId()
+	return fmt.Sprintf("waiting to be taken into cluster %s: %s", clusterID, err), nil
 }
 
-// bind binds this replica to a cluster durably. The caller holds n.bindMu.
+// bind binds this replica to a cluster durably, and wakes bootstrapOrJoin. The caller holds
+// n.bindMu.
 func (n *Node) bind(clusterID, founder string) error {
-	err := n.dir.bind(clusterID, founder)
-	if err == nil {
-		select {
-		case n.wake <- struct{}{}:
-		default:
+	if err := n.dir.bind(clusterID, founder); err != nil {
+		// Each error but a refusal is a failed write, after which the state on disk is unknown.
+		if !errors.Is(err, consent.ErrMembership) {
+			n.failStop.report(err)
 		}
-	} else if !errors.Is(err, consent.ErrMembership) {
-		n.failStop.report(err) // the state on disk after a failed write is unknown
+		return err
 	}
-	return err
+
+	select {
+	case n.wake <- struct{}{}:
+	default:
+	}
+	return nil
 }
 
 // Introduce returns the identity and bootstrap state of this replica (the RPC is an Identify).
@@ -147,10 +176,14 @@ func (n *Node) Introduce(context.Context) (*peerv1.IntroduceResponse, error) {
 func (n *Node) selfInfo() *peerv1.IntroduceResponse {
 	binding := n.dir.binding()
 	return &peerv1.IntroduceResponse{
-		NodeId: n.dir.nodeID, Address: string(n.address()), State: protoStates[binding.state],
-		ClusterId: binding.clusterID,
-		FounderId: binding.founder, BootstrapExpect: uint32(n.options.expectedReplicas()),
-		Version: n.options.Version, Instance: n.instance[:],
+		NodeId:          n.dir.nodeID,
+		Address:         string(n.address()),
+		State:           protoStates[binding.state],
+		ClusterId:       binding.clusterID,
+		FounderId:       binding.founder,
+		BootstrapExpect: uint32(n.options.expectedReplicas()),
+		Version:         n.options.Version,
+		Instance:        n.instance[:],
 	}
 }
 
@@ -160,6 +193,7 @@ var protoStates = map[nodeState]peerv1.NodeState{
 	stateMember:  peerv1.NodeState_NODE_STATE_MEMBER,
 }
 
+// bootstrapsAlone reports whether a new replica with these options founds a cluster of one.
 func (o Options) bootstrapsAlone() bool {
 	return o.BootstrapExpect <= 1 && len(o.Join) == 0 && !o.Learner
 }
@@ -193,18 +227,21 @@ func (n *Node) bootstrapRaft(others []raft.Server) error {
 		if err := n.logs.ResetTerm(); err != nil {
 			return err
 		}
+
 		self := newVoter(n.dir.nodeID, n.address())
 		all := raft.Configuration{Servers: append([]raft.Server{self}, others...)}
 		if n.options.tuning.members != nil {
 			all.Servers = n.options.tuning.members
 		}
 		config := raftConfig(n.options, n.dir.nodeID, nil)
+
 		if err := raft.BootstrapCluster(config, n.logs, n.logs, n.snapshots, nil, all); err != nil {
 			return fmt.Errorf("bootstrapping a cluster of %d: %w", len(all.Servers), err)
 		}
 		n.log.Info("created a cluster", "cluster", n.dir.binding().clusterID,
 			"members", len(all.Servers))
 	}
+
 	return n.dir.becomeMember()
 }
 
@@ -216,28 +253,32 @@ func (n *Node) bootstrapWith(ctx context.Context, others []peerInfo) (wait strin
 	if err := n.becomeFounder(); err != nil {
 		return "", err
 	}
-	check := n.pseudonyms.CheckValue()
+
+	keyCheck := n.pseudonyms.CheckValue()
 	promise := &peerv1.PromiseRequest{
-		FounderId: n.dir.nodeID, ClusterId: n.dir.binding().clusterID, KeyCheck: check[:],
+		FounderId: n.dir.nodeID, ClusterId: n.dir.binding().clusterID, KeyCheck: keyCheck[:],
 	}
 	promiseCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	var servers []raft.Server
-	var refused []string
-	for i, err := range askAll(others, func(o peerInfo) error {
-		return n.peers.Promise(promiseCtx, o.api, promise)
-	}) {
-		id, address := others[i].GetNodeId(), others[i].GetAddress()
-		servers = append(servers, newVoter(id, raft.ServerAddress(address)))
+	answers := askAll(others, func(other peerInfo) error {
+		return n.peers.Promise(promiseCtx, other.api, promise)
+	})
+
+	var refusals []string
+	for i, err := range answers {
 		if err != nil {
-			refused = append(refused, fmt.Sprintf("%s: %s", id, err))
+			refusals = append(refusals, fmt.Sprintf("%s: %s", others[i].GetNodeId(), err))
 		}
 	}
-	if len(refused) > 0 {
+	if len(refusals) > 0 {
 		return "waiting for all expected replicas to promise that they take part: " +
-			strings.Join(refused, "; "), nil
+			strings.Join(refusals, "; "), nil
 	}
-	return "", n.bootstrapRaft(servers)
+
+	voters := mapped(others, func(other peerInfo) raft.Server {
+		return newVoter(other.GetNodeId(), raft.ServerAddress(other.GetAddress()))
+	})
+	return "", n.bootstrapRaft(voters)
 }
 
 // Promise binds this replica to a cluster that another replica is founding, and returns once that
@@ -249,10 +290,13 @@ func (n *Node) Promise(_ context.Context, p *peerv1.PromiseRequest) error {
 			"founder", p.GetFounderId(), "error", err)
 		return err
 	}
+
 	n.bindMu.Lock()
 	defer n.bindMu.Unlock()
 	was := n.dir.binding()
 	err := n.bind(p.GetClusterId(), p.GetFounderId())
+
+	// The founder repeats its request until all replicas have promised. Only the first is logged.
 	if err == nil && was.state == stateNew {
 		n.log.Info("agreed to create a cluster", "founder", p.GetFounderId(),
 			"cluster", p.GetClusterId())
@@ -260,114 +304,161 @@ func (n *Node) Promise(_ context.Context, p *peerv1.PromiseRequest) error {
 	return err
 }
 
+// checkPromise returns consent.ErrMembership if this replica can't be part of a founder's cluster.
 func (n *Node) checkPromise(p *peerv1.PromiseRequest) error {
-	check, id := n.pseudonyms.CheckValue(), n.dir.nodeID
+	self := n.dir.nodeID
+	founder := p.GetFounderId()
+	keyCheck := n.pseudonyms.CheckValue()
+
 	switch {
-	case uuid.Validate(p.GetClusterId()) != nil || !peernet.ValidNodeID(p.GetFounderId()):
-		return refuse("%q of %q is no cluster", p.GetClusterId(), p.GetFounderId())
-	case p.GetFounderId() == id:
-		return refuse("two replicas call themselves %s: give one of them another node id", id)
+	case uuid.Validate(p.GetClusterId()) != nil || !peernet.ValidNodeID(founder):
+		return refuse("%q of %q is no cluster", p.GetClusterId(), founder)
+	case founder == self:
+		return refuse("two replicas call themselves %s: give one of them another node id", self)
 	case n.options.expectedReplicas() < 2:
 		return refuse("%s isn't to found a cluster with others: start it with the same "+
-			"--bootstrap-expect", id)
-	case !bytes.Equal(p.GetKeyCheck(), check[:]):
+			"--bootstrap-expect", self)
+	case !bytes.Equal(p.GetKeyCheck(), keyCheck[:]):
 		return refuse("%s has another pseudonym key than %s: copy the key file of %s to %s on %s, "+
-			"and restart it", id, p.GetFounderId(), p.GetFounderId(), n.options.PseudonymKeyFile,
-			id)
+			"and restart it", self, founder, founder, n.options.PseudonymKeyFile, self)
 	}
 	return nil
 }
 
 // next returns the next action of a replica that is new, or has begun to found a cluster.
 func (d *discovery) next() (action, error) {
-	self, expect := d.self.GetNodeId(), int(d.self.GetBootstrapExpect())
-	founds := d.self.GetFounderId() == self
+	self := d.self.GetNodeId()
+	isFounder := d.self.GetFounderId() == self
+	expectsOthers := d.self.GetBootstrapExpect() >= 2
 	members := d.inState(peerv1.NodeState_NODE_STATE_MEMBER)
+
 	switch {
-	case founds && len(members) > 0:
+	case isFounder && len(members) > 0:
+		// A founder is bound to its own cluster, and can't join another.
 		return action{}, formingError("%s started to create cluster %s, but %s belong to a "+
 			"cluster already: start %s with an empty data directory", self, d.self.GetClusterId(),
 			joinNames(members), self)
 	case len(members) > 0:
 		return joinAction(members)
-	case founds && expect < 2:
+	case isFounder && !expectsOthers:
 		return action{}, formingError("%s started to create cluster %s with other replicas: start "+
 			"it with the same flags as then, or with an empty data directory", self,
 			d.self.GetClusterId())
-	case expect < 2:
+	case !expectsOthers:
 		return action{wait: "waiting for a replica that belongs to a cluster"}, nil
+	default:
+		return d.foundingAction(isFounder)
 	}
-	var cofounders []peerInfo // new replicas that expect the same number
-	for _, s := range d.inState(peerv1.NodeState_NODE_STATE_NEW) {
-		switch theirs := int(s.GetBootstrapExpect()); {
-		case theirs == expect:
-			cofounders = append(cofounders, s)
-		case theirs > 1: // a replica that only joins expects none
-			return action{}, formingError("%s expects %d replicas, and %s expects %d: start both "+
-				"with the same --bootstrap-expect", self, expect, s, theirs)
-		}
-	}
-	bound := d.inState(peerv1.NodeState_NODE_STATE_JOINING)
-	if founds {
-		promised := slices.DeleteFunc(bound, func(s peerInfo) bool {
-			return s.GetClusterId() != d.self.GetClusterId()
-		})
-		if len(promised) >= expect-1 {
-			return bootstrapAction(d.self, promised[:expect-1])
-		}
-		cofounders = append(promised, cofounders...)
-	} else if len(bound) > 0 {
-		founder := bound[0].GetFounderId()
-		if founder == self {
-			return action{}, formingError("%s agreed to join cluster %s, which %s started to "+
-				"create before its data directory was emptied: empty their data directories too, "+
-				"and start again", joinNames(bound), bound[0].GetClusterId(), founder)
-		}
-		return action{wait: "waiting for the cluster that " + cmp.Or(founder, "another replica") +
-			" is founding"}, nil
-	}
-	switch missing := expect - 1 - len(cofounders); {
-	case missing < 0:
-		return action{}, formingError("--bootstrap-expect is %d, but there are %d new replicas: "+
-			"%s, %s. Stop the extra ones, and start them again once the cluster exists", expect,
-			len(cofounders)+1, self, joinNames(cofounders))
-	case missing > 0:
-		wait := fmt.Sprintf("waiting for %d of %d expected replicas", missing, expect)
-		return action{wait: wait}, nil
-	case !founds && cofounders[0].GetNodeId() < self:
-		return action{wait: fmt.Sprintf("waiting for %s to found the cluster", cofounders[0])}, nil
-	}
-	return bootstrapAction(d.self, cofounders)
 }
 
-// bootstrapAction checks that no two of the replicas have the same id or address.
-func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
-	for i, s := range others {
-		if i > 0 && s.GetNodeId() == others[i-1].GetNodeId() {
-			return action{wait: fmt.Sprintf("waiting until only one of %s and %s has its node id",
-				others[i-1], s)}, nil
+// foundingAction returns the next action of a replica that expects to bootstrap a cluster with
+// others, and has found no member of an existing cluster.
+func (d *discovery) foundingAction(isFounder bool) (action, error) {
+	self := d.self.GetNodeId()
+	expected := int(d.self.GetBootstrapExpect())
+	cofounders, err := d.newCofounders()
+	if err != nil {
+		return action{}, err
+	}
+
+	bound := d.inState(peerv1.NodeState_NODE_STATE_JOINING)
+	switch {
+	case isFounder:
+		// An earlier attempt may have got promises. These replicas can't join any other cluster,
+		// so they come first. If they are enough, new replicas join later.
+		promised := ofCluster(bound, d.self.GetClusterId())
+		if len(promised) >= expected-1 {
+			return bootstrapAction(d.self, promised[:expected-1])
 		}
-		shares := func(o peerInfo) bool { return o.GetAddress() == s.GetAddress() }
-		if s.GetAddress() == self.GetAddress() || slices.ContainsFunc(others[:i], shares) {
+		cofounders = slices.Concat(promised, cofounders)
+	case len(bound) > 0:
+		return d.waitForFounder(bound)
+	}
+
+	missing := expected - 1 - len(cofounders)
+	switch {
+	case missing < 0:
+		// With extra replicas, two groups could each found a cluster.
+		return action{}, formingError("--bootstrap-expect is %d, but there are %d new replicas: "+
+			"%s, %s. Stop the extra ones, and start them again once the cluster exists", expected,
+			len(cofounders)+1, self, joinNames(cofounders))
+	case missing > 0:
+		wait := fmt.Sprintf("waiting for %d of %d expected replicas", missing, expected)
+		return action{wait: wait}, nil
+	case !isFounder && cofounders[0].GetNodeId() < self:
+		// The replica with the lowest id becomes the founder.
+		return action{wait: fmt.Sprintf("waiting for %s to found the cluster", cofounders[0])}, nil
+	default:
+		return bootstrapAction(d.self, cofounders)
+	}
+}
+
+// newCofounders returns the new replicas that expect as many replicas as this one, sorted by id.
+// Replicas that only join expect none, and are left out. Any other number is an error.
+func (d *discovery) newCofounders() ([]peerInfo, error) {
+	expected := d.self.GetBootstrapExpect()
+
+	var cofounders []peerInfo
+	for _, other := range d.inState(peerv1.NodeState_NODE_STATE_NEW) {
+		switch theirs := other.GetBootstrapExpect(); {
+		case theirs == expected:
+			cofounders = append(cofounders, other)
+		case theirs > 1:
+			return nil, formingError("%s expects %d replicas, and %s expects %d: start both "+
+				"with the same --bootstrap-expect", d.self.GetNodeId(), expected, other, theirs)
+		}
+	}
+	return cofounders, nil
+}
+
+// waitForFounder returns the action of a new replica that finds others bound to a cluster already.
+// It waits for that cluster, and founds no second one.
+func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
+	founder := bound[0].GetFounderId()
+	if founder == d.self.GetNodeId() {
+		// This replica was the founder, and has forgotten it. The wait would never end.
+		return action{}, formingError("%s agreed to join cluster %s, which %s started to "+
+			"create before its data directory was emptied: empty their data directories too, "+
+			"and start again", joinNames(bound), bound[0].GetClusterId(), founder)
+	}
+
+	founder = cmp.Or(founder, "another replica")
+	return action{wait: "waiting for the cluster that " + founder + " is founding"}, nil
+}
+
+// bootstrapAction returns the action to bootstrap a cluster with other replicas, unless two of the
+// replicas have the same id or address.
+func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
+	for i, replica := range others {
+		if i > 0 && replica.GetNodeId() == others[i-1].GetNodeId() {
+			return action{wait: fmt.Sprintf("waiting until only one of %s and %s has its node id",
+				others[i-1], replica)}, nil
+		}
+
+		address := replica.GetAddress()
+		hasAddress := func(other peerInfo) bool { return other.GetAddress() == address }
+		if address == self.GetAddress() || slices.ContainsFunc(others[:i], hasAddress) {
 			return action{}, formingError("%s has the address %s, and so has another replica: set "+
-				"a different --advertise on each", s, s.GetAddress())
+				"a different --advertise on each", replica, address)
 		}
 	}
 	return action{bootstrap: others}, nil
 }
 
-// joinAction checks that the members belong to one cluster.
+// joinAction returns the action to join the cluster of some members, if they belong to one cluster.
 func joinAction(members []peerInfo) (action, error) {
-	for _, m := range members[1:] {
-		if m.GetClusterId() != members[0].GetClusterId() {
+	first := members[0]
+	for _, other := range members[1:] {
+		if other.GetClusterId() != first.GetClusterId() {
 			return action{}, formingError("%s belongs to cluster %s, but %s to cluster %s: set "+
-				"--join to addresses of one cluster", members[0], members[0].GetClusterId(), m,
-				m.GetClusterId())
+				"--join to addresses of one cluster", first, first.GetClusterId(), other,
+				other.GetClusterId())
 		}
 	}
 	return action{join: members}, nil
 }
 
+// formingError returns an ErrForming with a reason.
 func formingError(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrForming}, args...)...)
 }

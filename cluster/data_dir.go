@@ -36,10 +36,11 @@ const (
 )
 
 const (
-	startBytes = 16      // of the random number of a start
-	maxStarts  = 1 << 12 // that are kept
+	startBytes = 16      // the size of the random number that identifies a start
+	maxStarts  = 1 << 12 // how many starts a data directory remembers
 )
 
+// checksumName begins the last line of FORMAT and of memberNotesFile.
 const checksumName = "checksum: "
 
 // formatTitle is the beginning of FORMAT. The number of the format follows.
@@ -50,15 +51,22 @@ const (
 
 // dataDir is an open data directory. Its lock keeps other processes out.
 type dataDir struct {
-	fs         vfs.FS
-	path       string
-	lock       io.Closer
-	nodeID     string
-	starts     []byte       // the numbers of the first start and of the newest ones
-	startsMu   sync.Mutex   // for a stop notice before the end of addStart
-	exchanging bool         // the databases are being replaced by those in offlineDir
-	writes     sync.RWMutex // shared by writes of small files, and held by Close
-	closed     bool
+	fs     vfs.FS
+	path   string
+	lock   io.Closer
+	nodeID string
+
+	// starts holds the random numbers of the first start and of the newest starts, in that order.
+	// startsMu is needed because a stop notice may read them while addStart runs.
+	starts   []byte
+	startsMu sync.Mutex
+
+	// exchanging is true while the databases are being replaced by their copies in offlineDir.
+	exchanging bool
+
+	// Writes of small files share this lock, and Close holds it alone to set closed.
+	writes sync.RWMutex
+	closed bool
 
 	mu      sync.Mutex // held while the binding is written
 	bound   binding
@@ -72,23 +80,34 @@ func openDataDir(fs vfs.FS, path, nodeID string) (*dataDir, error) {
 	if err := durable.MakeDir(fs, path, 0o750); err != nil {
 		return nil, fmt.Errorf("%w: creating it: %w", ErrDataDir, err)
 	}
+
 	lock, err := fs.Lock(fs.PathJoin(path, lockFile))
-	switch _, isUnopened := errors.AsType[*os.PathError](err); {
-	case isUnopened:
-		return nil, dataDirError(err)
-	case errors.Is(err, syscall.ENOLCK), errors.Is(err, errors.ErrUnsupported):
-		return nil, fmt.Errorf("%w: the file system of %s can't lock files (%w), so a second "+
-			"process could damage the data: use a local disk, or mount it with locks (for NFS, "+
-			"without nolock and with rpc.statd running)", ErrDataDir, path, err)
-	case err != nil:
-		return nil, fmt.Errorf("%w: %s is in use (%w): stop the other consentd process, or "+
-			"choose another directory", ErrDataDir, path, err)
+	if err != nil {
+		return nil, dataDirLockError(path, err)
 	}
+
 	d := &dataDir{fs: fs, path: path, lock: lock, bound: binding{state: stateNew}}
 	if err := d.load(nodeID); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return d, nil
+}
+
+// dataDirLockError explains why a data directory can't be locked.
+func dataDirLockError(path string, err error) error {
+	_, failedToOpen := errors.AsType[*os.PathError](err)
+	switch {
+	case failedToOpen:
+		// The lock wasn't even tried, so this is a fault of the disk or of permissions.
+		return dataDirError(err)
+	case isAny(err, syscall.ENOLCK, errors.ErrUnsupported):
+		return fmt.Errorf("%w: the file system of %s can't lock files (%w), so a second "+
+			"process could damage the data: use a local disk, or mount it with locks (for NFS, "+
+			"without nolock and with rpc.statd running)", ErrDataDir, path, err)
+	default:
+		return fmt.Errorf("%w: %s is in use (%w): stop the other consentd process, or "+
+			"choose another directory", ErrDataDir, path, err)
+	}
 }
 
 // Close unlocks the directory. Calls of other replicas may outlive it, and then write nothing.
@@ -120,38 +139,56 @@ func (d *dataDir) write(name, text string) error {
 	return durable.WriteFile(d.fs, d.path, name, []byte(text))
 }
 
-// load reads FORMAT, or creates it in an empty directory.
+// load reads FORMAT, or creates it in an empty directory. It also cleans up after an offline
+// operation that was interrupted.
 func (d *dataDir) load(nodeID string) error {
 	text, err := durable.ReadFile(d.fs, d.join(formatFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return d.create(nodeID)
-	} else if err != nil {
+	}
+	if err != nil {
 		return dataDirError(err)
 	}
-	title, _, _ := strings.Cut(string(text), "\n")
-	number, titled := strings.CutPrefix(title, formatTitle)
-	if _, err := strconv.ParseUint(number, 10, 16); titled && err == nil && number != format &&
-		number != exchangeFormat {
-		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
-			"version that wrote it", ErrDataDir, d.join(formatFile), number, format)
+
+	if err := d.parseFormatFile(string(text)); err != nil {
+		return err
 	}
-	rest, whole := cutChecksum(string(text))
-	node, lines, _ := strings.Cut(strings.TrimPrefix(rest, title+"\n"), "\n")
-	node, named := strings.CutPrefix(node, "node: ")
-	binding, ok := parseBinding(lines)
-	d.exchanging = number == exchangeFormat
-	if number != format && !d.exchanging || !whole || !named || !ok || !peernet.ValidNodeID(node) {
-		return dataDirError(fmt.Errorf("%s is damaged", d.join(formatFile)))
-	}
-	d.nodeID, d.bound = node, binding
 	if nodeID != "" && nodeID != d.nodeID {
 		return fmt.Errorf("%w: %s belongs to node %q, not to %q: omit --node-id, or choose "+
 			"another directory", ErrDataDir, d.path, d.nodeID, nodeID)
 	}
+
 	if d.exchanging {
 		return dataDirError(d.finishExchange())
 	}
 	return dataDirError(d.removeOffline())
+}
+
+// parseFormatFile sets nodeID, bound and exchanging from the text that save has written.
+func (d *dataDir) parseFormatFile(text string) error {
+	// The format's number is checked first, because the other lines may differ in another format.
+	title, _, _ := strings.Cut(text, "\n")
+	number, hasTitle := strings.CutPrefix(title, formatTitle)
+	_, numberErr := strconv.ParseUint(number, 10, 16)
+	isSupported := number == format || number == exchangeFormat
+	if hasTitle && numberErr == nil && !isSupported {
+		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
+			"version that wrote it", ErrDataDir, d.join(formatFile), number, format)
+	}
+
+	lines, isIntact := cutChecksum(text)
+	nodeLine, bindingLines, _ := strings.Cut(strings.TrimPrefix(lines, title+"\n"), "\n")
+	nodeID, hasNode := strings.CutPrefix(nodeLine, "node: ")
+	bound, hasBinding := parseBinding(bindingLines)
+	isComplete := hasNode && peernet.ValidNodeID(nodeID) && hasBinding
+	if !isSupported || !isIntact || !isComplete {
+		return dataDirError(fmt.Errorf("%s is damaged", d.join(formatFile)))
+	}
+
+	d.nodeID = nodeID
+	d.bound = bound
+	d.exchanging = number == exchangeFormat
+	return nil
 }
 
 // create writes FORMAT, unless the directory has files that don't exist before the first start.
@@ -160,20 +197,24 @@ func (d *dataDir) create(nodeID string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
-	for _, name := range names { // first, because this error is more exact than the next one
+
+	// Databases are looked for first, because their error is more exact than the next one.
+	for _, name := range names {
 		if slices.Contains(databases, name) {
 			return dataDirError(fmt.Errorf("%s is missing, but %s exists: if you moved it, move "+
 				"it back. If it is lost, this data directory can't be used any more",
 				d.join(formatFile), d.join(name)))
 		}
 	}
-	ours := []string{lockFile, formatFile + durable.TemporarySuffix, keyFile, "lost+found"}
+
+	expected := []string{lockFile, formatFile + durable.TemporarySuffix, keyFile, "lost+found"}
 	for _, name := range names {
-		if !slices.Contains(ours, name) {
+		if !slices.Contains(expected, name) {
 			return fmt.Errorf("%w: %s has a file %q but no %s, so it isn't consentd's data "+
 				"directory: choose an empty directory", ErrDataDir, d.path, name, formatFile)
 		}
 	}
+
 	var random [6]byte
 	rand.Read(random[:])
 	d.nodeID = cmp.Or(nodeID, "node-"+hex.EncodeToString(random[:]))
@@ -183,9 +224,11 @@ func (d *dataDir) create(nodeID string) error {
 // loadStarts reads the numbers of the earlier starts.
 func (d *dataDir) loadStarts() error {
 	text, err := d.read(startsFile)
+
 	d.startsMu.Lock()
 	defer d.startsMu.Unlock()
-	d.starts = []byte(text[:len(text)-len(text)%startBytes])
+	incomplete := len(text) % startBytes
+	d.starts = []byte(text[:len(text)-incomplete])
 	return dataDirError(err)
 }
 
@@ -194,9 +237,11 @@ func (d *dataDir) addStart(number []byte) error {
 	d.startsMu.Lock()
 	d.starts = append(d.starts, number...)
 	if len(d.starts) > maxStarts*startBytes {
+		// The second start goes, because the first identifies the directory.
 		d.starts = slices.Delete(d.starts, startBytes, 2*startBytes)
 	}
 	d.startsMu.Unlock()
+
 	return dataDirError(d.write(startsFile, string(d.starts)))
 }
 
@@ -214,9 +259,10 @@ func (d *dataDir) start() []byte {
 }
 
 // lacks reports whether another replica remembers a start of this directory that it doesn't have.
-func (d *dataDir) lacks(known []byte) bool {
-	newest, isOfThis := bytes.CutPrefix(known, d.firstStart())
-	return isOfThis && !bytes.Contains(d.starts, newest)
+// The remembered value is a result of the method start.
+func (d *dataDir) lacks(remembered []byte) bool {
+	newest, isOfThisDir := bytes.CutPrefix(remembered, d.firstStart())
+	return isOfThisDir && !bytes.Contains(d.starts, newest)
 }
 
 func (d *dataDir) binding() binding {
@@ -231,10 +277,12 @@ func (d *dataDir) binding() binding {
 func (d *dataDir) bind(clusterID, founder string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
+	wanted := binding{state: stateJoining, clusterID: clusterID, founder: founder}
 	switch {
 	case d.bound.state == stateNew:
-		return d.setBinding(binding{state: stateJoining, clusterID: clusterID, founder: founder})
-	case d.bound == (binding{state: stateJoining, clusterID: clusterID, founder: founder}):
+		return d.setBinding(wanted)
+	case d.bound == wanted:
 		return nil
 	default:
 		return d.bound.refuseOther(d.nodeID)
@@ -253,34 +301,39 @@ func (d *dataDir) becomeMember() error {
 
 // setBinding writes a binding durably before it takes effect. After a failure it returns the same
 // error for ever: the state on disk is unknown, and a later successful sync would prove nothing.
+// The caller holds d.mu.
 func (d *dataDir) setBinding(to binding) error {
-	if d.saveErr == nil {
-		d.saveErr = d.save(format, to)
+	if d.saveErr != nil {
+		return d.saveErr
 	}
-	if d.saveErr == nil {
-		d.bound = to
+	if err := d.save(format, to); err != nil {
+		d.saveErr = err
+		return err
 	}
-	return d.saveErr
+
+	d.bound = to
+	return nil
 }
 
+// save writes FORMAT, with the number of a format and a binding.
 func (d *dataDir) save(format string, b binding) error {
-	marker := fmt.Sprintf("%s%s\nnode: %s\n%s", formatTitle, format, d.nodeID, b.encode())
-	if err := d.write(formatFile, marker+checksumLine(marker)); err != nil {
+	lines := fmt.Sprintf("%s%s\nnode: %s\n%s", formatTitle, format, d.nodeID, b.encode())
+	if err := d.write(formatFile, lines+checksumLine(lines)); err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
 	return nil
 }
 
-// checksumLine returns the last line of FORMAT. Without it, a flipped bit in an id would turn the
-// replica into one of another cluster, which waits for ever.
-func checksumLine(marker string) string {
-	return fmt.Sprintf("%s%08x\n", checksumName, crc32.Checksum([]byte(marker), codec.Castagnoli))
+// checksumLine returns the line that follows the other lines of a file. Without it, a flipped bit
+// in an id of FORMAT would bind the replica to another cluster, for which it would wait for ever.
+func checksumLine(lines string) string {
+	return fmt.Sprintf("%s%08x\n", checksumName, crc32.Checksum([]byte(lines), codec.Castagnoli))
 }
 
-// cutChecksum returns a text without its last line, or false if that isn't its checksumLine.
-func cutChecksum(text string) (lines string, whole bool) {
-	at := max(strings.LastIndex(text, checksumName), 0)
-	return text[:at], text[at:] == checksumLine(text[:at])
+// cutChecksum returns a text without its last line, and whether that is its checksumLine.
+func cutChecksum(text string) (lines string, isIntact bool) {
+	end := max(strings.LastIndex(text, checksumName), 0)
+	return text[:end], text[end:] == checksumLine(text[:end])
 }
 
 // nodeState is the progress of a replica towards membership. It only moves forward.
@@ -313,6 +366,7 @@ func (b binding) refuseOther(id string) error {
 		"start it with an empty data directory", id, b.clusterID)
 }
 
+// encode returns the lines of FORMAT that hold the binding.
 func (b binding) encode() string {
 	text := fmt.Sprintf("state: %s\n", b.state)
 	if b.clusterID != "" {
@@ -324,15 +378,28 @@ func (b binding) encode() string {
 	return text
 }
 
+// parseBinding is the inverse of encode. ok is false unless encode can have written the lines.
 func parseBinding(lines string) (b binding, ok bool) {
 	values := map[string]string{}
 	for line := range strings.Lines(lines) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
 		values[name] = value
 	}
-	b = binding{nodeState(values["state"]), values["cluster"], values["founder"]}
-	known := slices.Contains([]nodeState{stateNew, stateJoining, stateMember}, b.state)
-	return b, known && (b.state == stateNew) == (b.clusterID == "") && b.encode() == lines
+	b = binding{
+		state: nodeState(values["state"]), clusterID: values["cluster"], founder: values["founder"],
+	}
+	if b.encode() != lines {
+		return b, false
+	}
+
+	switch b.state {
+	case stateNew:
+		return b, b.clusterID == ""
+	case stateJoining, stateMember:
+		return b, b.clusterID != ""
+	default:
+		return b, false
+	}
 }
 
 // repairAdvice is the advice for a damaged data directory.
@@ -341,6 +408,7 @@ const repairAdvice = "move the data directory away, and keep its pseudonym.key. 
 	"others fill it; one that is alone starts with an empty one that has that key, and " +
 	"'consentd cluster restore' brings the newest backup back"
 
+// errDamaged marks the errors of a damaged data directory. Its text is the advice.
 var errDamaged = errors.New(repairAdvice)
 
 // repairHint classifies a file system error, and returns what to do about it.
@@ -373,13 +441,15 @@ func repairHint(err error) (fault, advice string) {
 // dataDirError wraps an error in the data directory as ErrDataDir and adds advice. An error that
 // doesn't come from the file system is treated as damage.
 func dataDirError(err error) error {
-	var system syscall.Errno
+	_, isFromSystem := errors.AsType[syscall.Errno](err)
 	switch {
 	case err == nil, errors.Is(err, ErrDataDir), errors.Is(err, ErrPseudonymKey):
+		// These errors have their advice already.
 		return err
 	case errors.Is(err, store.ErrFormat):
+		// The data is intact, and another version can read it.
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
-	case errors.As(err, &system):
+	case isFromSystem:
 		_, advice := repairHint(err)
 		return fmt.Errorf("%w: %w: %s", ErrDataDir, err, advice)
 	default:

@@ -19,9 +19,9 @@ import (
 // diskSpace refuses writes before the disk is full. Pebble can't compact on a full disk. With some
 // free space the replica can still be read, and accepts writes again once there is enough.
 //
-// A refused blocking event leaves a permission in force that the subject has taken back. So the
-// space below the floor is reserved for blocking events, and only below denialFloor are they
-// refused too. The rest is for compactions.
+// If Anna's opt-out is refused, she goes on getting the newsletter. So the space below the floor is
+// reserved for blocking events, and only below denialFloor are they refused too. The rest is for
+// compactions.
 //
 // The ballast is a file that only reserves space. If the disk fills up anyway, it is deleted, so
 // that blocking events, compactions or the next start have room. It is created again when there is
@@ -33,10 +33,11 @@ type diskSpace struct {
 	denialFloor uint64 // minimum free bytes for blocking events
 	ballast     uint64 // size of the ballast file in bytes
 	log         *slog.Logger
-	full        atomic.Bool  // less than the floor is free
-	exhausted   atomic.Bool  // less than denialFloor is free
-	free        atomic.Int64 // free bytes at the last check; -1 before the first
-	hasBallast  bool         // the ballast file exists
+
+	full       atomic.Bool  // less than the floor is free
+	exhausted  atomic.Bool  // less than denialFloor is free
+	free       atomic.Int64 // free bytes at the last check; -1 before the first
+	hasBallast bool         // the ballast file exists
 
 	noSuccessor atomic.Pointer[string] // why no other replica can lead; nil if unknown
 }
@@ -54,10 +55,10 @@ func openDiskSpace(dir *dataDir, floor int64, log *slog.Logger) (*diskSpace, err
 	d.ballast = d.floor / ballastShare
 	d.denialFloor = min(d.floor/denialShare, maxDenialFloor)
 	d.free.Store(-1)
-	_, err := d.fs.Stat(d.path())
+
+	_, err := d.fs.Stat(d.ballastPath())
 	d.hasBallast = err == nil
-	err = d.check()
-	return d, err
+	return d, d.check()
 }
 
 // check compares the free space with the limits, and adjusts the ballast to it.
@@ -65,6 +66,7 @@ func (d *diskSpace) check() error {
 	if d.floor == 0 {
 		return nil
 	}
+
 	free, err := d.measure()
 	if errors.Is(err, vfs.ErrUnsupported) {
 		return nil
@@ -72,21 +74,35 @@ func (d *diskSpace) check() error {
 	if err != nil {
 		return err
 	}
+
+	// A deleted ballast has made space. With the old figure, blocking events would be refused.
 	adjusted, ballastErr := d.adjustBallast(free)
-	if adjusted { // so that no blocking event is refused although the ballast has made space
-		if free, err = d.measure(); err != nil {
+	if adjusted {
+		free, err = d.measure()
+		if err != nil {
 			return err
 		}
 	}
+
+	d.publish(free)
+	return ballastErr
+}
+
+// publish sets the flags by which writes are refused, and logs if they change.
+func (d *diskSpace) publish(free uint64) {
 	d.free.Store(int64(min(free, math.MaxInt64)))
-	full, exhausted := free < d.floor, free < d.denialFloor
-	wasFull, wasExhausted := d.full.Swap(full), d.exhausted.Swap(exhausted)
+	full := free < d.floor
+	exhausted := free < d.denialFloor
+	wasFull := d.full.Swap(full)
+	wasExhausted := d.exhausted.Swap(exhausted)
 	if full == wasFull && exhausted == wasExhausted {
-		return ballastErr
+		return
 	}
+
 	switch {
 	case exhausted:
-		d.noSuccessor.Store(nil) // another replica may still take blocking events: see spaceHandover
+		// Another replica may still take blocking events, so spaceHandover looks for one again.
+		d.noSuccessor.Store(nil)
 		d.log.Error("disk nearly full, refusing all writes", "free_bytes", free,
 			"needed_bytes", d.floor, "needed_bytes_for_denials", d.denialFloor)
 	case full:
@@ -95,7 +111,6 @@ func (d *diskSpace) check() error {
 	default:
 		d.log.Info("disk has space again, accepting all writes", "free_bytes", free)
 	}
-	return ballastErr
 }
 
 // Err returns consent.ErrStorageFull while less than the floor is free.
@@ -106,6 +121,7 @@ func (d *diskSpace) Err() error {
 	return nil
 }
 
+// measure returns the number of free bytes.
 func (d *diskSpace) measure() (uint64, error) {
 	usage, err := d.fs.GetDiskUsage(d.dir)
 	if err != nil {
@@ -114,40 +130,52 @@ func (d *diskSpace) measure() (uint64, error) {
 	return usage.AvailBytes, nil
 }
 
-// adjustBallast deletes or creates the ballast file, depending on the free space.
+// adjustBallast deletes or creates the ballast file, depending on the free space. After an error,
+// the next check tries again.
 func (d *diskSpace) adjustBallast(free uint64) (adjusted bool, err error) {
 	switch {
 	case d.hasBallast && free < d.ballast:
-		if err := d.fs.Remove(d.path()); err != nil && !errors.Is(err, os.ErrNotExist) {
-			// the next check tries again
+		if err := d.fs.Remove(d.ballastPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return false, fmt.Errorf("removing the ballast file: %w", err)
 		}
 		d.hasBallast = false
 		d.log.Warn("deleted the ballast file to make space for compactions", "bytes", d.ballast)
 		return true, nil
+
 	case !d.hasBallast && free >= d.floor+d.ballast:
-		f, err := d.fs.Create(d.path(), vfs.WriteCategoryUnspecified)
-		if err != nil {
+		// The floor stays free, so the ballast itself makes no write fail.
+		if err := d.createBallast(); err != nil {
 			return false, fmt.Errorf("creating the ballast file: %w", err)
-		}
-		reserved := f.Preallocate(0, int64(d.ballast))
-		// Some file systems can't reserve space, like NFS before 4.2 and many on FUSE. POSIX allows
-		// EINVAL for it. Then the file stays empty, and only the floor applies.
-		if isAny(reserved, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
-			reserved = nil
-		}
-		if err := errors.Join(reserved, f.Sync(), f.Close()); err != nil {
-			// the next check starts anew
-			return false, fmt.Errorf("creating the ballast file: %w",
-				errors.Join(err, d.fs.Remove(d.path())))
 		}
 		d.hasBallast = true
 		return true, nil
+
+	default:
+		return false, nil
 	}
-	return false, nil
 }
 
-func (d *diskSpace) path() string { return d.fs.PathJoin(d.dir, ballastFile) }
+// createBallast creates the ballast file. It removes a file whose space it has failed to reserve.
+func (d *diskSpace) createBallast() error {
+	file, err := d.fs.Create(d.ballastPath(), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+
+	// Some file systems can't reserve space, like NFS before 4.2 and many on FUSE. POSIX allows
+	// EINVAL for it. Then the file stays empty, and only the floor applies.
+	reserveErr := file.Preallocate(0, int64(d.ballast))
+	if isAny(reserveErr, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
+		reserveErr = nil
+	}
+
+	if err := errors.Join(reserveErr, file.Sync(), file.Close()); err != nil {
+		return errors.Join(err, d.fs.Remove(d.ballastPath()))
+	}
+	return nil
+}
+
+func (d *diskSpace) ballastPath() string { return d.fs.PathJoin(d.dir, ballastFile) }
 
 // watchDisk returns a file system that reports operations which hang. Raft doesn't notice a hanging
 // disk: the leader would keep its leadership and acknowledge nothing (hashicorp/raft issue 503).
@@ -172,18 +200,24 @@ type hangingDisk struct {
 	operations map[string]hangingOperation // by path
 }
 
+// hangingOperation has the times of an operation's start, and of Pebble's first report about it.
 type hangingOperation struct{ started, reported time.Time }
 
 // hangConfirmation is the time between two reports of an operation that hangs.
 const hangConfirmation = time.Second
 
+// confirm records Pebble's report of a slow operation, and reports whether the operation hangs.
 func (h *hangingDisk) confirm(slow vfs.DiskSlowInfo) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	now := time.Now()
 	started := now.Add(-slow.Duration)
+
+	// Operations have no ids. A later start shows that this is another operation on the same file.
 	first, found := h.operations[slow.Path]
-	if !found || started.Sub(first.started) > hangConfirmation {
+	isNew := !found || started.Sub(first.started) > hangConfirmation
+	if isNew {
 		h.operations[slow.Path] = hangingOperation{started, now}
 		return false
 	}
@@ -198,13 +232,16 @@ func (n *Node) logBudget(maxBytes uint64) uint64 {
 	if free < 0 { // free space isn't monitored
 		return maxBytes
 	}
-	above := uint64(free) - min(uint64(free), n.space.floor)
-	return min(maxBytes, (above+n.logs.Size())/2)
+
+	aboveFloor := uint64(free) - min(uint64(free), n.space.floor)
+	return min(maxBytes, (aboveFloor+n.logs.Size())/2)
 }
 
 const (
-	fullLogBytes   = 16 << 20         // for entries that a snapshot covers, on a nearly full disk
-	shrinkInterval = 10 * time.Second // between two comparisons of the log with that
+	// fullLogBytes limits the entries that a snapshot covers, on a nearly full disk.
+	fullLogBytes = 16 << 20
+	// shrinkInterval is the time between two comparisons of the log's size with fullLogBytes.
+	shrinkInterval = 10 * time.Second
 )
 
 // shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
@@ -214,12 +251,14 @@ const (
 // have been applied. Few blocking events arrive, and Raft takes its next snapshot after 1,024
 // entries.
 func (n *Node) shrinkLog(ctx context.Context, maxBytes uint64) error {
-	entries := n.logs.NewestWithin(maxBytes)
-	if first, last := n.logs.Bounds(); last-first < entries {
+	fitting := n.logs.NewestWithin(maxBytes)
+	if first, last := n.logs.Bounds(); last-first < fitting {
 		return nil
 	}
+
+	// Raft truncates the log only after a snapshot, so the lower limit is set for one snapshot.
 	usual := n.options.tuning.trailingLogs
-	if err := n.transport.SetTrailingLogs(min(usual, entries)); err != nil {
+	if err := n.transport.SetTrailingLogs(min(usual, fitting)); err != nil {
 		return err
 	}
 	_, err := n.TakeSnapshot(ctx)

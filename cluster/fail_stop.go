@@ -17,27 +17,30 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// failStop keeps the node's first fatal error: one after which the node could return wrong answers.
-// It ends the freshness proofs at once, so that nothing is written or answered between the error
-// and the end of the process.
+// failStop keeps the node's first fatal error. An error is fatal if the node could return wrong
+// answers after it. failStop ends the freshness proofs at once, so that nothing is written or
+// answered between the error and the end of the process.
 type failStop struct {
-	log     *slog.Logger
-	proofs  *readIndexLoop                   // is closed at the first error
-	others  interface{ announceStop(error) } // are told of the first error; may be nil
-	first   atomic.Pointer[error]
-	told    chan struct{} // is closed once the others were told
-	ch      chan error    // receives the first error
-	limiter *logs.Limiter // a failing database retries, and fails, without a delay
+	log    *slog.Logger
+	proofs *readIndexLoop                   // the first error closes it
+	others interface{ announceStop(error) } // tells the other replicas; may be nil
+
+	first atomic.Pointer[error]
+	told  chan struct{} // closed once the other replicas were told
+	fatal chan error    // receives the first error
+
+	// limiter is needed because a failing database retries, and fails, without a delay.
+	limiter *logs.Limiter
 }
 
 func newFailStop(log *slog.Logger, proofs *readIndexLoop) *failStop {
 	return &failStop{
-		log: log, proofs: proofs, told: make(chan struct{}), ch: make(chan error, 1),
+		log: log, proofs: proofs, told: make(chan struct{}), fatal: make(chan error, 1),
 		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now),
 	}
 }
 
-// report records a fatal error, and tells the other replicas. Later ones are only logged, each
+// report records a fatal error, and tells the other replicas. Later errors are only logged, each
 // message at most once per 10 s. All calls return after the others were told, because the process
 // may end then.
 func (f *failStop) report(err error) {
@@ -46,17 +49,18 @@ func (f *failStop) report(err error) {
 		if f.others != nil {
 			f.others.announceStop(err)
 		}
-		f.ch <- err
+		f.fatal <- err
 		close(f.told)
 	}
 	<-f.told
 
+	// Logging comes last, because the log may be on the disk that hangs.
 	if f.limiter.Allow(err.Error()) {
-		// last, because the log may be on the disk that hangs
 		f.log.Error("replica failed, stopping", "error", err)
 	}
 }
 
+// err returns the first fatal error, or nil.
 func (f *failStop) err() error {
 	if err := f.first.Load(); err != nil {
 		return *err
@@ -77,7 +81,7 @@ type failStopFS struct {
 	failStop *failStop
 	exit     func() // ends the process; tests replace it
 	space    *diskSpace
-	syncs    *histogram // of the durations of syncs; may be nil
+	syncs    *histogram // receives the durations of syncs; may be nil
 	exitOnce sync.Once
 }
 
@@ -92,25 +96,28 @@ func (n *Node) databaseFS(syncs *histogram) vfs.FS {
 func (s *failStopFS) Unwrap() vfs.FS { return s.FS }
 
 // checkWrite handles the result of a write. It doesn't return if the write failed.
-func (s *failStopFS) checkWrite(what, path string, err error) error {
+func (s *failStopFS) checkWrite(operation, path string, err error) error {
 	if isHarmless(err) {
 		return err
 	}
-	s.exitOnce.Do(func() { // other goroutines block here until the process ends
-		s.failStop.report(diskError(what, path, err))
+
+	// Other goroutines with a failed write block here until the process ends.
+	s.exitOnce.Do(func() {
+		s.failStop.report(diskError(operation, path, err))
 		s.exit()
 	})
 	return err
 }
 
 // checkRead reports the error of a read, if there is one, and returns it.
-func (s *failStopFS) checkRead(what, path string, err error) error {
+func (s *failStopFS) checkRead(operation, path string, err error) error {
 	if !isHarmless(err) {
-		s.failStop.report(diskError(what, path, err))
+		s.failStop.report(diskError(operation, path, err))
 	}
 	return err
 }
 
+// isHarmless reports whether a result is one that a healthy disk gives too.
 func isHarmless(err error) bool {
 	return isAny(err, nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, vfs.ErrUnsupported)
 }
@@ -121,12 +128,12 @@ func isAny(err error, targets ...error) bool {
 }
 
 // diskError adds the operation, the path and advice to an error.
-func diskError(what, path string, err error) error {
-	if known, ok := errors.AsType[*fs.PathError](err); ok {
-		err = known.Err // the operation and path would be repeated
+func diskError(operation, path string, err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err // the operation and path would be repeated
 	}
 	fault, advice := repairHint(err)
-	return fmt.Errorf("%s: %s %s: %w: %s", fault, what, path, err, advice)
+	return fmt.Errorf("%s: %s %s: %w: %s", fault, operation, path, err, advice)
 }
 
 func (s *failStopFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
@@ -161,10 +168,11 @@ func (s *failStopFS) ReuseForWrite(
 // Link implements vfs.FS. Pebble copies a file that it can't link, except after an EPERM, which is
 // how Linux says that a file system has no hard links.
 func (s *failStopFS) Link(from, to string) error {
-	if err := s.FS.Link(from, to); !errors.Is(err, syscall.EPERM) {
-		return err
+	err := s.FS.Link(from, to)
+	if errors.Is(err, syscall.EPERM) {
+		return vfs.ErrUnsupported
 	}
-	return vfs.ErrUnsupported
+	return err
 }
 
 func (s *failStopFS) Remove(name string) error {
@@ -193,6 +201,7 @@ func (s *failStopFS) Stat(name string) (vfs.FileInfo, error) {
 	return info, s.checkRead("looking at", name, err)
 }
 
+// wrap returns a file whose errors are checked too, or nil for the nil of a failed opening.
 func (s *failStopFS) wrap(f vfs.File, name string) vfs.File {
 	if f == nil {
 		return nil

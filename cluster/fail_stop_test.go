@@ -53,7 +53,7 @@ func TestRepeatedFatalErrorIsLoggedOnce(t *testing.T) {
 	if n := strings.Count(log.String(), "\n"); n != 2 {
 		t.Errorf("two faults, one of them a thousand times, were logged %d times", n)
 	}
-	if err := <-f.ch; !f.proofs.closed || err.Error() != "no space" {
+	if err := <-f.fatal; !f.proofs.closed || err.Error() != "no space" {
 		t.Errorf("%v was told, and the proofs ended: %t, want the first fault and an end", err,
 			f.proofs.closed)
 	}

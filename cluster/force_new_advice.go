@@ -8,18 +8,19 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// forceNewAdvice is what the status advises a cluster without a majority. It is zero for a cluster
-// that has one.
+// forceNewAdvice is the advice that the status gives to a cluster without a majority. It is zero
+// for a cluster with a majority.
 type forceNewAdvice struct {
 	survivor string // the id of the voter to make a new cluster of
-	text     string // as the end of a sentence about the survivor
+	text     string // the end of a sentence that begins with the survivor's id
+
 	// onlyWay is true if no majority can return, because too many voters have stopped for good.
 	onlyWay bool
 }
 
 // adviseForceNew names the answering voter with the newest log, if too few voters answer. Voters
-// that have stopped for good can't follow that log instead: each side may have an opt-out that the
-// other lacks.
+// that have stopped for good can't return and follow that log: each side may have an opt-out that
+// the other lacks.
 func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 	var answering, silent, stoppedForGood []member
 	for _, m := range h.voters() {
@@ -32,6 +33,7 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 			silent = append(silent, m)
 		}
 	}
+
 	majority := quorumSize(len(h.voters()))
 	if len(answering) == 0 || len(answering) >= majority {
 		return forceNewAdvice{}
@@ -41,10 +43,12 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 	survivor := slices.MaxFunc(answering, func(a, b member) int {
 		return compareLogs(a.report, b.report)
 	})
+
 	dir := "--data-dir DIR"
 	if survivor.ID == n.dir.nodeID {
 		dir = n.dataDirFlag()
 	}
+
 	const newest = "has the newest log of the voters that answer, but no majority without"
 	steps := fmt.Sprintf("stop the service of %s, run 'consentd cluster force-new %s' on its "+
 		"machine, and start it again. Then replace the other replicas: run their commands, if the "+
@@ -53,6 +57,7 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 
 	switch {
 	case len(answering)+len(silent) < majority:
+		// Even the return of all silent voters would make no majority.
 		return forceNewAdvice{
 			survivor: survivor.ID, onlyWay: true,
 			text: fmt.Sprintf("%s %s. First %s", newest, idsOf(stoppedForGood, " and "), steps),
@@ -63,7 +68,8 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 			text: fmt.Sprintf("%s %s. Bring a majority back if you can. Only if the data is lost "+
 				"for good, %s", newest, idsOf(silent, " or "), steps),
 		}
-	default: // a leader reaches the voters that this replica doesn't
+	default:
+		// There is a leader, so it reaches the voters that this replica doesn't.
 		return forceNewAdvice{}
 	}
 }

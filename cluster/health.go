@@ -28,7 +28,9 @@ type member struct {
 	voter  bool
 	report *peerv1.ReportResponse // nil if the member didn't answer
 	lag    uint64                 // entries that the leader has applied and this member hasn't
-	// why the member is unhealthy, as the end of a sentence about it; empty if it is healthy
+
+	// unhealthy says why the member is unhealthy, as the end of a sentence that begins with its id.
+	// It is empty for a healthy member.
 	unhealthy string
 }
 
@@ -41,18 +43,20 @@ const maxLag = 256
 const reportTimeout = 500 * time.Millisecond
 
 // collectHealth requests the reports of all members in parallel. A member that hasn't heard from
-// the leader for longer than silence is unhealthy.
+// the leader for longer than maxSilence is unhealthy.
 func collectHealth(
-	ctx context.Context, servers []raft.Server, leader string, silence time.Duration,
-	report func(context.Context, Peer) (*peerv1.ReportResponse, error),
+	ctx context.Context, servers []raft.Server, leader string, maxSilence time.Duration,
+	requestReport func(context.Context, Peer) (*peerv1.ReportResponse, error),
 ) health {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	r := health{leader: leader, members: askAll(servers, func(s raft.Server) member {
-		m := member{Peer: peerOf(s), voter: s.Suffrage == raft.Voter}
-		switch answer, err := report(ctx, m.Peer); {
+
+	members := askAll(servers, func(server raft.Server) member {
+		m := member{Peer: peerOf(server), voter: server.Suffrage == raft.Voter}
+		report, err := requestReport(ctx, m.Peer)
+		switch {
 		case err == nil:
-			m.report = answer
+			m.report = report
 		case errors.Is(err, consent.ErrUnreached):
 			m.unhealthy = "can't be reached" + certificateFault(err)
 		case ctx.Err() != nil:
@@ -61,10 +65,12 @@ func collectHealth(
 			m.unhealthy = fmt.Sprintf("can't be asked (%s)", err)
 		}
 		return m
-	})}
-	slices.SortFunc(r.members, func(a, b member) int { return cmp.Compare(a.ID, b.ID) })
-	r.evaluate(silence)
-	return r
+	})
+	slices.SortFunc(members, func(a, b member) int { return cmp.Compare(a.ID, b.ID) })
+
+	all := health{leader: leader, members: members}
+	all.evaluate(maxSilence)
+	return all
 }
 
 // mapped returns the result of f for each element.
@@ -90,6 +96,7 @@ func askAll[T, A any](targets []T, ask func(T) A) []A {
 // certificateFault returns the reason of a failed connection, for the end of a sentence, if it is
 // about certificates. Other reasons, such as a refused connection, say nothing new.
 func certificateFault(err error) string {
+	// The reason follows the node and its address in the text of the error.
 	_, reason, _ := strings.Cut(err.Error(), "connecting to node ")
 	_, reason, _ = strings.Cut(reason, ": ")
 	if !strings.Contains(reason, "certificate") {
@@ -99,40 +106,53 @@ func certificateFault(err error) string {
 }
 
 // evaluate sets the term, and the lag and health of each member.
-func (h *health) evaluate(silence time.Duration) {
+func (h *health) evaluate(maxSilence time.Duration) {
+	// Members are compared with the leader. Without its report, the highest figures take its place.
 	var applied uint64
 	for _, m := range h.members {
-		h.term, applied = max(h.term, m.report.GetTerm()), max(applied, m.report.GetApplied())
+		h.term = max(h.term, m.report.GetTerm())
+		applied = max(applied, m.report.GetApplied())
 	}
 	if leader := h.find(h.leader); leader != nil && leader.report != nil {
-		h.term, applied = leader.report.GetTerm(), leader.report.GetApplied()
+		h.term = leader.report.GetTerm()
+		applied = leader.report.GetApplied()
 	}
+
 	for i := range h.members {
 		m := &h.members[i]
 		if m.report == nil {
-			continue
+			continue // collectHealth has set the reason
 		}
+
+		// A member that has reported later than the leader may be ahead.
 		m.lag = applied - min(applied, m.report.GetApplied())
-		silent := time.Duration(m.report.GetLastContactMs()) * time.Millisecond
-		switch {
-		case m.report.GetTerm() != h.term:
-			m.unhealthy = fmt.Sprintf("is at term %d while the cluster is at %d",
-				m.report.GetTerm(), h.term)
-		case silent < 0:
-			m.unhealthy = "has never heard of the leader"
-		case silent > silence:
-			m.unhealthy = fmt.Sprintf("last heard of the leader %s ago", silent)
-		case m.lag > maxLag:
-			m.unhealthy = fmt.Sprintf("trails the leader by %d entries", m.lag)
-		case !m.report.GetReady():
-			m.unhealthy = "doesn't answer checks"
-		case m.report.GetStorageFull():
-			m.unhealthy = fullDisk
-		}
+		m.unhealthy = m.whyUnhealthy(h.term, maxSilence)
 	}
 }
 
-// fullDisk is the reason why a member is unhealthy that lacks nothing but disk space.
+// whyUnhealthy returns the value of the field unhealthy for a member that has reported.
+func (m *member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
+	silence := time.Duration(m.report.GetLastContactMs()) * time.Millisecond
+	switch {
+	case m.report.GetTerm() != term:
+		return fmt.Sprintf("is at term %d while the cluster is at %d", m.report.GetTerm(), term)
+	case silence < 0:
+		return "has never heard of the leader"
+	case silence > maxSilence:
+		return fmt.Sprintf("last heard of the leader %s ago", silence)
+	case m.lag > maxLag:
+		return fmt.Sprintf("trails the leader by %d entries", m.lag)
+	case !m.report.GetReady():
+		return "doesn't answer checks"
+	case m.report.GetStorageFull():
+		// The disk comes last, so that fullDisk means that nothing else is wrong.
+		return fullDisk
+	default:
+		return ""
+	}
+}
+
+// fullDisk is the reason given for an unhealthy member that lacks nothing but disk space.
 const fullDisk = "has a nearly full disk"
 
 // find returns the member with an id, or nil.
@@ -144,13 +164,14 @@ func (h *health) find(id string) *member {
 	return &h.members[i]
 }
 
+// voters returns copies of the voters, except those with the given ids.
 func (h *health) voters(except ...string) []member {
 	return slices.DeleteFunc(slices.Clone(h.members), func(m member) bool {
 		return !m.voter || slices.Contains(except, m.ID)
 	})
 }
 
-// answering returns the voters that have reported, except one.
+// answering returns the voters that have reported, except the voter with an id.
 func (h *health) answering(except string) []member {
 	return slices.DeleteFunc(h.voters(except), func(m member) bool { return m.report == nil })
 }
@@ -165,40 +186,50 @@ func (h *health) failuresTolerated() int {
 	return max(0, countHealthy(voters)-quorumSize(len(voters)))
 }
 
-// whyNoSpace returns why no majority of the voters has disk space, or nil if one has. Voters that
-// don't answer have none for the others. The leader's disk is ignored: each write checks it.
+// whyNoSpace returns why no majority of the voters has disk space, or nil if a majority has. A voter
+// that doesn't answer stores nothing, and so is counted as without space. The leader's disk is
+// ignored: each write checks it.
 func (h *health) whyNoSpace() *string {
 	others := h.voters(h.leader)
-	spacious, full := 1, false
+	withSpace := 1 // the leader
+	anyFull := false
 	for _, m := range others {
-		if m.report.GetStorageFull() { // older versions don't report it, and have space
-			full = true
-		} else if m.report != nil {
-			spacious++
+		switch {
+		case m.report.GetStorageFull():
+			anyFull = true
+		case m.report != nil:
+			// Older versions don't report a full disk, and are taken to have space.
+			withSpace++
 		}
 	}
-	if !full || spacious >= quorumSize(len(others)+1) {
+
+	// Without a full disk, a missing majority isn't a matter of space.
+	if !anyFull || withSpace >= quorumSize(len(others)+1) {
 		return nil
 	}
 	why := "no majority of the voters has space" + unhealthyMembers(others)
 	return &why
 }
 
-// successor returns the most suitable next leader: the healthy voter with the newest log, among
-// those without a slow disk if there are any.
+// successor returns the most suitable next leader: the healthy voter with the newest log. A voter
+// with a slow disk is chosen only if there is no other.
 func (h *health) successor() (*member, error) {
-	fit := slices.DeleteFunc(h.voters(h.leader), func(m member) bool { return m.unhealthy != "" })
-	best := newestLog(slices.DeleteFunc(slices.Clone(fit), func(m member) bool {
-		return h.fasterDisk(&m) != nil
-	}))
-	if best == nil {
-		best = newestLog(fit)
-	}
-	if best == nil {
+	healthy := withoutUnhealthy(h.voters(h.leader))
+	if len(healthy) == 0 {
 		return nil, fmt.Errorf("%w: no other voter can lead%s: repair or promote one first",
 			consent.ErrMembership, unhealthyMembers(h.voters(h.leader)))
 	}
-	return best, nil
+
+	hasSlowDisk := func(m member) bool { return h.fasterDisk(&m) != nil }
+	if fast := slices.DeleteFunc(slices.Clone(healthy), hasSlowDisk); len(fast) > 0 {
+		return newestLog(fast), nil
+	}
+	return newestLog(healthy), nil
+}
+
+// withoutUnhealthy removes the unhealthy members from a slice.
+func withoutUnhealthy(members []member) []member {
+	return slices.DeleteFunc(members, func(m member) bool { return m.unhealthy != "" })
 }
 
 // newestLog returns the member with the newest log, or nil if there are no members.
@@ -212,8 +243,8 @@ func newestLog(members []member) (newest *member) {
 }
 
 // A disk is slow if it takes at least slowSync to store log entries, and slowSyncRatio times as
-// long as another one, or if it takes at least verySlowSync. If all are equally slow, no change of
-// the leader would help.
+// long as another disk, or if it takes at least verySlowSync. If all disks are equally slow, no
+// change of the leader would help.
 const (
 	slowSync      = 100 * time.Millisecond
 	slowSyncRatio = 5
@@ -227,9 +258,7 @@ func (m *member) logSync() time.Duration {
 
 // fasterDisk returns the healthy voter with the newest log among fasterDisks, or nil.
 func (h *health) fasterDisk(than *member) *member {
-	return newestLog(slices.DeleteFunc(h.fasterDisks(than), func(m member) bool {
-		return m.unhealthy != ""
-	}))
+	return newestLog(withoutUnhealthy(h.fasterDisks(than)))
 }
 
 // fasterDisks returns the voters whose disks are much faster than a member's. There are none if
@@ -239,10 +268,12 @@ func (h *health) fasterDisks(than *member) []member {
 		return nil
 	}
 	return slices.DeleteFunc(h.voters(than.ID), func(m member) bool {
-		return m.logSync() == 0 || m.logSync() > than.logSync()/slowSyncRatio
+		isUnknown := m.logSync() == 0
+		return isUnknown || m.logSync() > than.logSync()/slowSyncRatio
 	})
 }
 
+// quorumSize returns the size of the smallest majority of a number of voters.
 func quorumSize(voters int) int { return voters/2 + 1 }
 
 func countHealthy(members []member) (healthy int) {
@@ -262,10 +293,13 @@ func checkVoters(voters []member) error {
 		return fmt.Errorf("%w: it is the last voter: add a replica or promote a learner first",
 			consent.ErrMembership)
 	}
-	if healthy, least := countHealthy(voters), quorumSize(len(voters)); healthy < least {
+
+	healthy := countHealthy(voters)
+	needed := quorumSize(len(voters))
+	if healthy < needed {
 		return fmt.Errorf("%w: of the remaining %d voters, %d would be healthy, but writes need "+
 			"%d%s: repair or remove the unhealthy ones first", consent.ErrMembership, len(voters),
-			healthy, least, unhealthyMembers(voters))
+			healthy, needed, unhealthyMembers(voters))
 	}
 	return nil
 }
@@ -282,82 +316,4 @@ func unhealthyMembers(members []member) string {
 		return ""
 	}
 	return " (" + strings.Join(reasons, "; ") + ")"
-}
-
-// Report returns the state of this replica for the health checks of others. A LastContactMs of -1
-// means that it has never heard from a leader.
-func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
-	if err := cmp.Or(n.failStop.err(), n.checkRunning()); err != nil {
-		return nil, err
-	}
-	term, err := n.term()
-	if err != nil {
-		return nil, err
-	}
-	var last raft.Log // in the log, or covered by a snapshot
-	if newest := n.snapshots.Latest(); newest != nil {
-		last.Index, last.Term = newest.Meta.Index, newest.Meta.Term
-	}
-	if _, index := n.logs.Bounds(); index > last.Index {
-		if err := n.logs.GetLog(index, &last); err != nil {
-			return nil, err
-		}
-	}
-	report := &peerv1.ReportResponse{
-		Term: term, LastIndex: last.Index, LastTerm: last.Term, Applied: n.store.Applied(),
-		LastContactMs: n.lastContactMs(), Ready: n.Ready() == nil, Version: n.options.Version,
-		Listen: n.options.Listen, Instance: n.instance[:], StorageFull: n.space.full.Load(),
-		Rules: uint32(n.rules.newest), LogSyncUs: n.logs.SyncTime().Microseconds(),
-		Checksums: n.states.checksums(), FirstStart: n.dir.firstStart(),
-		LastBackupS: unixSeconds(n.lastBackup()), DiskFreeBytes: max(n.space.free.Load(), 0),
-		UnhealthySinceS:   *n.promoter.unhealthy.Load(),
-		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
-		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
-	}
-	n.notes.fillReport(report, n.servers())
-	n.warnings.Range(func(_, text any) bool {
-		report.Warnings = append(report.Warnings, fmt.Sprint(text))
-		return true
-	})
-	if warning := n.agreementWarning(); warning != "" {
-		report.Warnings = append(report.Warnings, warning)
-	}
-	slices.Sort(report.Warnings)
-	if load := n.load.Load(); load != nil {
-		report.Load = (*load)()
-	}
-	if n.options.Wire != nil {
-		report.PeerCertificateExpiresS = unixSeconds(n.options.Wire.CertificateExpires())
-	}
-	if n.options.CertificateExpires != nil {
-		report.CertificateExpiresS = unixSeconds(n.options.CertificateExpires())
-	}
-	if n.options.Memory != nil {
-		report.MemoryBytes, report.MemoryLimitBytes = n.options.Memory()
-	}
-	if lead := n.leader.current.Load().local; lead != nil {
-		report.LeadsSinceS = unixSeconds(lead.since)
-	}
-	report.ClockUs = n.options.Now().UnixMicro() // last, so that the caller reads it at once
-	return report, nil
-}
-
-func unixSeconds(t time.Time) int64 {
-	if t.IsZero() {
-		return 0
-	}
-	return t.Unix()
-}
-
-// lastContactMs returns how long ago the leader was last heard of, or -1 if it never was.
-func (n *Node) lastContactMs() int64 {
-	last := n.raft.LastContact()
-	switch {
-	case n.raft.State() == raft.Leader:
-		return 0
-	case last.IsZero():
-		return -1
-	default:
-		return n.options.Now().Sub(last).Milliseconds()
-	}
 }

@@ -16,12 +16,12 @@ import (
 
 // raftLogger passes Raft's messages on to slog at levels that suit an operator.
 //
-// Raft warns at every election and leadership transfer. The node logs leader changes itself,
-// Log explains elections, and the other messages of this kind have level debug. For an
-// unreachable replica Raft logs several errors a second; raftLogger writes one warning per replica
-// and 10 s instead. Other errors stay errors, with the same limit.
+// Raft warns at every election and leadership transfer. The node logs leader changes itself, Log
+// explains elections, and the other messages of this kind have level debug. For an unreachable
+// replica Raft logs several errors a second; raftLogger writes one warning per replica and 10 s
+// instead. Other errors stay errors, with the same limit.
 type raftLogger struct {
-	hclog.Logger // for methods that Raft never calls
+	hclog.Logger // a null logger, which supplies the remaining methods
 	log          *slog.Logger
 	limiter      *logs.Limiter
 }
@@ -53,25 +53,23 @@ var (
 	}
 )
 
+// Log implements hclog.Logger.
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	const advice = " within the election timeout; if this happens often on busy machines, raise " +
 		"--election-timeout"
+
 	switch {
 	case msg == "heartbeat timeout reached, starting election":
-		// no warning at a start or after an unsuccessful candidacy, because no leader was lost
-		if i := slices.Index(args, any("last-leader-id")); i < 0 || i+1 == len(args) ||
-			fmt.Sprint(args[i+1]) == "" {
-			l.write(slog.LevelInfo, "starting an election: no leader known", args)
-		} else {
+		if namesLastLeader(args) {
 			l.write(slog.LevelWarn, "starting an election: no heartbeat from the leader"+advice,
 				args)
+		} else {
+			// No leader was lost: the replica has just started, or its last candidacy has failed.
+			l.write(slog.LevelInfo, "starting an election: no leader known", args)
 		}
 	case msg == "failed to contact quorum of nodes, stepping down":
 		l.write(slog.LevelWarn, "stopped leading: no answer from most voters"+advice, args)
-	case slices.Contains(routineMessages, msg),
-		level == hclog.Warn && strings.HasPrefix(msg, "rejecting "), level == hclog.Info,
-		msg == "failed to take snapshot" &&
-			strings.Contains(fmt.Sprint(args...), errRestoring.Error()):
+	case isRoutineMessage(level, msg, args):
 		l.write(slog.LevelDebug, msg, args)
 	case slices.Contains(unreachableMessages, msg):
 		if l.limiter.Allow(peerAddress(args)) {
@@ -83,14 +81,40 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 		}
 	case level == hclog.Warn:
 		l.write(slog.LevelInfo, msg, args)
-	default: // messages about single votes and heartbeats
+	default:
+		// The lower levels are about single votes and heartbeats, and are dropped.
 	}
 }
 
+// namesLastLeader reports whether the arguments of Raft's message have the id of a lost leader.
+func namesLastLeader(args []any) bool {
+	key := slices.Index(args, any("last-leader-id"))
+	hasValue := key >= 0 && key+1 < len(args)
+	return hasValue && fmt.Sprint(args[key+1]) != ""
+}
+
+// isRoutineMessage reports whether Raft logs a message while nothing needs an operator.
+func isRoutineMessage(level hclog.Level, msg string, args []any) bool {
+	switch {
+	case level == hclog.Info, slices.Contains(routineMessages, msg):
+		return true
+	case level == hclog.Warn && strings.HasPrefix(msg, "rejecting "):
+		// A voter rejects requests for its vote in ordinary elections.
+		return true
+	case msg == "failed to take snapshot":
+		// The state machine refuses snapshots on purpose during a restore.
+		return strings.Contains(fmt.Sprint(args...), errRestoring.Error())
+	default:
+		return false
+	}
+}
+
+// write logs a message. It rewrites Raft's keys and values to look like those of other messages.
 func (l *raftLogger) write(level slog.Level, msg string, args []any) {
 	if !l.log.Enabled(context.Background(), level) {
 		return
 	}
+
 	for i, arg := range args {
 		switch arg := arg.(type) {
 		case string:
@@ -137,7 +161,7 @@ func peerAddress(args []any) string {
 }
 
 const (
-	waitLogInterval = 3 * time.Second // between messages about a wait
+	waitLogInterval = 3 * time.Second // the time between two messages about a wait
 	// waitWarnAfter is when a wait is logged as a warning, because it may need an operator.
 	waitWarnAfter = 30 * time.Second
 )
@@ -155,13 +179,19 @@ func (l *waitLogger) waiting(reason string, fields ...any) {
 	if l.since.IsZero() {
 		l.since = now
 	}
+
 	if now.Sub(l.loggedAt) < waitLogInterval {
 		return
 	}
 	l.loggedAt = now
+
 	level := slog.LevelInfo
 	if waited := now.Sub(l.since); waited >= waitWarnAfter {
-		level, fields = slog.LevelWarn, append(fields, "waited", waited.Round(time.Second))
+		level = slog.LevelWarn
+		fields = append(fields, "waited", waited.Round(time.Second))
 	}
 	l.log.Log(context.Background(), level, reason, fields...)
 }
+
+// endWait makes the next call of waiting begin a new wait.
+func (l *waitLogger) endWait() { l.since = time.Time{} }

@@ -22,8 +22,8 @@ import (
 // Any of these writes may be a withdrawal, so from then on every ALLOW may be wrong. The cluster
 // answers no check until an operator has restored the writes, or has given them up.
 //
-// The knowledge is the note about the stopped member (memberNotes). It isn't in the log, because the
-// log is what has failed, and there may be no leader. Notes are on disk, travel with reports
+// The knowledge is the note about the stopped member (memberNotes). It isn't in the log, because
+// the log itself has failed, and there may be no leader. Notes are on disk, travel with reports
 // (note_exchange.go), and outlive force-new.
 //
 // A replica with such a note returns views with a bound of zero, which are never fresh. So each
@@ -31,15 +31,18 @@ import (
 // opt-outs, backups and the repair need them.
 
 // isLoss reports whether a member has stopped with writes that the cluster has lost and hasn't got
-// back. A member with other records has a last copy too, but there the majority is probably right.
+// back. A member that has stopped because its records differ has a last copy too, but in that case
+// the majority is probably right.
 //
-// The error's text tells the two apart. It is the same in the notes that version 0.4.0 sends.
+// The error's text tells the two cases apart. It is the same in the notes that version 0.4.0 sends.
 func isLoss(stop *consentv1.MemberStop) bool {
-	return stop.GetHasLastCopy() && strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
+	return stop.GetHasLastCopy() &&
+		strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
 }
 
-// lossError returns the error of checks while a note reports a loss, or else nil. It has the steps
-// for one member, so that it fits into a status. The next member's follow when these are done.
+// lossError returns the error of checks while a note reports a loss, or else nil. The error has the
+// steps for one member only, so that it fits into a status. After these steps, it has the steps for
+// the next member.
 func lossError(stopped map[string]*peerv1.StoppedMember) error {
 	for _, id := range slices.Sorted(maps.Keys(stopped)) {
 		if stop := stopped[id].GetStop(); isLoss(stop) {
@@ -49,12 +52,15 @@ func lossError(stopped map[string]*peerv1.StoppedMember) error {
 	return nil
 }
 
+// describeLoss returns the text of lossError for a stopped member.
 func describeLoss(id string, stop *consentv1.MemberStop) string {
 	commands := stop.GetCommands()
 	removal := "consentd cluster remove " + id
 	if len(commands) > 0 {
-		removal = commands[len(commands)-1] // with the addresses of the others
+		// The member's own command for its removal has the addresses of the other replicas.
+		removal = commands[len(commands)-1]
 	}
+
 	since := ""
 	if stop.GetMissingSince() != nil {
 		since = " since " + stop.GetMissingSince().AsTime().Format(time.RFC3339)
@@ -67,8 +73,8 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 }
 
 // LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
-// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh. It takes
-// no lock.
+// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh. It
+// takes no lock.
 func (n *Node) LostWrites() error {
 	if loss := n.notes.loss.Load(); loss != nil {
 		return *loss
@@ -79,13 +85,15 @@ func (n *Node) LostWrites() error {
 // repairNoticeTimeout limits how long the reply to a repair waits for the other members.
 const repairNoticeTimeout = 3 * time.Second
 
-// waitRepairKnown returns once no member that answers takes a member's writes for lost. Otherwise the
-// operator's next check might advise a second restore, which would drop the consents since the first.
+// waitRepairKnown returns once no member that answers reports the writes of a member as lost.
+// Otherwise the operator's next check might advise a second restore, which would drop the consents
+// that were given since the first restore.
 func (n *Node) waitRepairKnown(ctx context.Context, id string) {
-	ctx, cancel := answers.WithReplyMargin(ctx, repairNoticeTimeout)
+	// The wait ends in time for the caller's deadline, and is limited even if that is far away.
+	ctx, cancelMargin := answers.WithReplyMargin(ctx, repairNoticeTimeout)
+	defer cancelMargin()
+	ctx, cancel := context.WithTimeout(ctx, repairNoticeTimeout)
 	defer cancel()
-	ctx, limit := context.WithTimeout(ctx, repairNoticeTimeout)
-	defer limit()
 
 	reportsLoss := func(m member) bool {
 		return slices.ContainsFunc(m.report.GetStopped(), func(note *peerv1.StoppedMember) bool {
@@ -99,14 +107,17 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 	}
 }
 
-// carriedLosses returns the notes that a cluster made by force-new inherits from a former one. The
-// new cluster lacks the same writes.
+// carriedLosses returns the notes that a cluster made by force-new inherits from the former
+// cluster, and changes stopped to that end. The new cluster lacks the same writes, except for the
+// writes of the survivor, whose data it is made of.
 func carriedLosses(
 	stopped map[string]*peerv1.StoppedMember, survivor, formerClusterID string,
 ) map[string]*peerv1.StoppedMember {
 	maps.DeleteFunc(stopped, func(id string, note *peerv1.StoppedMember) bool {
 		return !isLoss(note.GetStop()) || id == survivor
 	})
+
+	// noteRestore recognizes a member's backup by this id. So the oldest id stays.
 	for _, note := range stopped {
 		note.FormerClusterId = cmp.Or(note.GetFormerClusterId(), formerClusterID)
 	}

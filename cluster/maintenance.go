@@ -4,37 +4,50 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-const retentionInterval, studyInterval = 5 * time.Second, 250 * time.Millisecond
+const (
+	retentionInterval = 5 * time.Second        // the time between two calls of removeDue
+	studyInterval     = 250 * time.Millisecond // the time between two rounds of summaries
+)
 
 // removeDue removes evidence after its retention period, and the erased events of long histories,
 // if this replica leads. Each log entry removes a bounded number of them. So removeDue proposes
 // entries without commands until nothing is due any more, or the context ends. nextDue returns
 // when the next event is due.
 func (n *Node) removeDue(ctx context.Context, nextDue func() consent.Time) {
+	// After an error, the next call or the next leader goes on.
 	for n.leads() && ctx.Err() == nil {
-		at, err := n.entryClock.Peek()
-		if err != nil || nextDue() > at.DueBy || n.proposeEmpty() != nil {
-			return // after an error, the next leader does the same
+		times, err := n.entryClock.Peek()
+		if err != nil {
+			return
+		}
+		if nextDue() > times.DueBy {
+			return
+		}
+		if err := n.proposeEmpty(); err != nil {
+			return
 		}
 	}
 }
 
 // proposeEmpty proposes an entry without commands, and waits until it is applied.
 func (n *Node) proposeEmpty() error {
-	at, err := n.entryClock.Next()
+	times, err := n.entryClock.Next()
 	if err != nil {
 		return err
 	}
-	_, err = waitResults(n.transfer.Apply(at.Encode(nil)), 0)
+	_, err = waitResults(n.transfer.Apply(times.Encode(nil)), 0)
 	return err
 }
 
@@ -44,9 +57,13 @@ const appliedInterval = time.Second
 // probeDisks has all disks store an entry without commands if this replica leads, unless the last
 // such entry still waits for a disk. It doesn't wait for the entry.
 func (n *Node) probeDisks() {
-	if !n.leads() || !n.probing.CompareAndSwap(false, true) {
+	if !n.leads() {
 		return
 	}
+	if isFirst := n.probing.CompareAndSwap(false, true); !isFirst {
+		return
+	}
+
 	n.workers.Go(func() {
 		defer n.probing.Store(false)
 		if err := n.proposeEmpty(); err != nil {
@@ -61,30 +78,39 @@ const (
 	refoldBatchSize = 64
 )
 
-// refold rebuilds the records that older rules folded, once every member knows the newest ones.
+// refold rebuilds the records that older rules folded, once every member knows the newest rules.
 // Only the leader does this. An error ends it: the next call, or the next leader, starts again.
 func (n *Node) refold(ctx context.Context) {
 	if !n.leads() || !n.store.MayNeedRefold() || n.rules.allow(consent.NewestRules) != nil {
 		return
 	}
-	began, count := time.Now(), 0
-	for after, more := (*store.Key)(nil), true; more && n.leads(); more = after != nil {
+
+	began := time.Now()
+	count := 0
+	var after *store.Key // the end of the previous page
+	for n.leads() {
 		subjects, next, err := n.store.SubjectsToRefold(after, refoldBatchSize)
 		if err != nil || ctx.Err() != nil {
 			return
 		}
+
+		if len(subjects) > 0 {
+			command := store.Command{
+				Refold: &store.RefoldCommand{Subjects: subjects}, Rules: consent.NewestRules,
+			}
+			if _, err := n.commit(ctx, command); err != nil {
+				n.log.Info("failed to upgrade records of an older version, retrying", "error", err)
+				return
+			}
+			count += len(subjects)
+		}
+
+		if next == nil {
+			break
+		}
 		after = next
-		if len(subjects) == 0 {
-			continue
-		}
-		if _, err := n.commit(ctx, store.Command{
-			Refold: &store.RefoldCommand{Subjects: subjects}, Rules: consent.NewestRules,
-		}); err != nil {
-			n.log.Info("failed to upgrade records of an older version, retrying", "error", err)
-			return
-		}
-		count += len(subjects)
 	}
+
 	if count > 0 {
 		n.log.Info("upgraded records of an older version",
 			"subjects", count, "took", time.Since(began).Round(time.Millisecond))
@@ -111,19 +137,9 @@ func (n *Node) RemoveTenant(
 		return nil, err
 	}
 	if r.GetValidateOnly() {
-		h, err := n.store.TenantStats(ctx, r.GetTenant())
-		if err != nil {
-			return nil, err
-		}
-		reply := &consentv1.RemoveTenantResponse{
-			Subjects: uint64(h.Subjects), Events: uint64(h.Events), Denials: uint64(h.Denials),
-			Evidence: uint64(h.Evidence),
-		}
-		if h.EvidenceUntil != 0 {
-			reply.EvidenceUntil = timestamppb.New(h.EvidenceUntil.Std())
-		}
-		return reply, nil
+		return n.countTenantData(ctx, r.GetTenant())
 	}
+
 	after, err := parsePageToken(r.GetPageToken())
 	if err != nil {
 		return nil, err
@@ -132,24 +148,48 @@ func (n *Node) RemoveTenant(
 	if err != nil {
 		return nil, err
 	}
-	for some := range slices.Chunk(subjects, erasuresPerCommand) {
-		id, err := n.NewRequestID()
-		if err != nil {
-			return nil, err
-		}
-		w := &store.WriteCommand{
-			Tenant: r.GetTenant(), RequestID: id, Events: make([]store.KeyedEvent, len(some)),
-		}
-		for i, subject := range some {
-			w.Events[i] = store.KeyedEvent{Key: subject, Event: consent.Event{Kind: consent.Erased}}
-		}
-		if _, err := n.commit(ctx, store.Command{Write: w}); err != nil {
+	for chunk := range slices.Chunk(subjects, erasuresPerCommand) {
+		if err := n.eraseSubjects(ctx, r.GetTenant(), chunk); err != nil {
 			return nil, err
 		}
 	}
 	return &consentv1.RemoveTenantResponse{
 		Subjects: uint64(len(subjects)), NextPageToken: formatPageToken(next),
 	}, nil
+}
+
+// countTenantData returns the reply of RemoveTenant to a request with ValidateOnly.
+func (n *Node) countTenantData(
+	ctx context.Context, tenant string,
+) (*consentv1.RemoveTenantResponse, error) {
+	stats, err := n.store.TenantStats(ctx, tenant)
+	if err != nil {
+		return nil, err
+	}
+
+	reply := &consentv1.RemoveTenantResponse{
+		Subjects: uint64(stats.Subjects), Events: uint64(stats.Events),
+		Denials: uint64(stats.Denials), Evidence: uint64(stats.Evidence),
+	}
+	if stats.EvidenceUntil != 0 {
+		reply.EvidenceUntil = timestamppb.New(stats.EvidenceUntil.Std())
+	}
+	return reply, nil
+}
+
+// eraseSubjects commits one write with an erasure for each subject.
+func (n *Node) eraseSubjects(ctx context.Context, tenant string, subjects []store.Key) error {
+	id, err := n.NewRequestID()
+	if err != nil {
+		return err
+	}
+
+	erasures := mapped(subjects, func(subject store.Key) store.KeyedEvent {
+		return store.KeyedEvent{Key: subject, Event: consent.Event{Kind: consent.Erased}}
+	})
+	write := &store.WriteCommand{Tenant: tenant, RequestID: id, Events: erasures}
+	_, err = n.commit(ctx, store.Command{Write: write})
+	return err
 }
 
 // A page token is the pseudonym of the last subject of a page.
@@ -163,8 +203,9 @@ func formatPageToken(last *store.Key) string {
 
 func parsePageToken(token string) (*store.Key, error) {
 	if token == "" {
-		return nil, nil //nolint:nilnil // the first page comes after none
+		return nil, nil //nolint:nilnil // no subject comes before the first page
 	}
+
 	raw, err := hex.DecodeString(token)
 	if err != nil || len(raw) != 16 {
 		return nil, &consent.EventError{
@@ -173,4 +214,20 @@ func parsePageToken(token string) (*store.Key, error) {
 		}
 	}
 	return &store.Key{binary.BigEndian.Uint64(raw), binary.BigEndian.Uint64(raw[8:])}, nil
+}
+
+// TakeSnapshot takes a snapshot of this replica, and returns the index that the newest snapshot
+// covers. It succeeds even if there is nothing new to cover.
+func (n *Node) TakeSnapshot(ctx context.Context) (index uint64, err error) {
+	if err := n.checkRunning(); err != nil {
+		return 0, err
+	}
+	err = waitUntil(ctx, n.raft.Snapshot().Error)
+	if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		return 0, fmt.Errorf("taking a snapshot: %w", err)
+	}
+	if newest := n.snapshots.Latest(); newest != nil {
+		index = newest.Covers
+	}
+	return index, nil
 }

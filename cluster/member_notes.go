@@ -20,27 +20,29 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// memberNotes is what a replica remembers about the other members, also over a restart: which rules
-// they know, and why they have stopped. A dead member can't be asked.
+// memberNotes holds what a replica remembers about the other members, also over a restart: which
+// rules they know, and why they have stopped. A dead member can't be asked.
 type memberNotes struct {
 	dir *dataDir
 	log *slog.Logger
 
+	// mu guards the maps, whose keys are member ids. Only reported and stopped are saved.
 	mu       sync.Mutex
-	reported map[string]memberFacts          // by member id
-	stopped  map[string]*peerv1.StoppedMember  // by member id; a note is replaced, never changed
-	reports  map[string]*peerv1.ReportResponse // the last one of each member since the start
+	reported map[string]memberFacts
+	stopped  map[string]*peerv1.StoppedMember  // a note is replaced, never changed
+	reports  map[string]*peerv1.ReportResponse // each member's last report since the start
 	applied  map[string]uint64                 // the highest index in each member's reports
 
 	loss   atomic.Pointer[error] // the lossError of stopped; nil for none
 	saving sync.Mutex            // held while the notes are written
 }
 
-// memberFacts are from the last report of a member, or from its stop notice.
+// memberFacts holds the facts about a member that are saved. They come from its last report, or
+// from its stop notice.
 type memberFacts struct {
 	rules   consent.Rules
 	version string
-	address string // of its peer port; empty in a file of the releases up to d1179e6f
+	address string // the address of its peer port; empty in a file of the releases up to d1179e6f
 	start   string // the first and the newest start of its data; empty if unknown
 }
 
@@ -57,35 +59,65 @@ func openMemberNotes(dir *dataDir, log *slog.Logger) *memberNotes {
 // record records another member's report, and the notes in it.
 func (m *memberNotes) record(of Peer, report *peerv1.ReportResponse) {
 	m.mu.Lock()
-	now := memberFacts{
-		consent.Rules(report.GetRules()), report.GetVersion(), of.Address, m.reported[of.ID].start,
-	}
-	changed := m.reported[of.ID] != now
-	m.reported[of.ID] = now
-
-	// After a crash, a member reports a lower index until it has applied its log again. The log still
-	// has the entries. But another data directory begins anew.
-	dir := report.GetFirstStart()
-	if len(dir) == 0 || !bytes.Equal(dir, m.reports[of.ID].GetFirstStart()) {
-		delete(m.applied, of.ID)
-	}
-	m.applied[of.ID] = max(m.applied[of.ID], report.GetApplied())
-	m.reports[of.ID] = report
-
-	for _, note := range report.GetStopped() {
-		changed = m.take(note) || changed
-	}
-	if note := m.stopped[of.ID]; hasRecovered(note, report) {
-		changed = m.take(&peerv1.StoppedMember{
-			NodeId: of.ID, NotedUs: note.GetNotedUs() + 1, Merged: note.GetMerged(),
-			Retired: note.GetRetired(),
-		})
-	}
+	factsChanged := m.recordFacts(of, report)
+	m.recordProgress(of.ID, report)
+	stopsChanged := m.recordStops(of.ID, report)
 	m.mu.Unlock()
 
-	if changed {
-		_ = m.save() // logged
+	if factsChanged || stopsChanged {
+		_ = m.save() // save logs its error
 	}
+}
+
+// recordFacts records a member's rules, version and address. The caller holds m.mu.
+func (m *memberNotes) recordFacts(of Peer, report *peerv1.ReportResponse) (changed bool) {
+	before := m.reported[of.ID]
+	now := memberFacts{
+		rules:   consent.Rules(report.GetRules()),
+		version: report.GetVersion(),
+		address: of.Address,
+		start:   before.start, // only noteStart changes it
+	}
+	m.reported[of.ID] = now
+	return now != before
+}
+
+// recordProgress records a member's report and its applied index. The caller holds m.mu.
+//
+// After a crash, a member reports a lower index until it has applied its log again. The log still
+// has the entries, so the highest index stays. But another data directory begins anew.
+func (m *memberNotes) recordProgress(id string, report *peerv1.ReportResponse) {
+	firstStart := report.GetFirstStart()
+	isSameDir := len(firstStart) > 0 && bytes.Equal(firstStart, m.reports[id].GetFirstStart())
+	if !isSameDir {
+		delete(m.applied, id)
+	}
+
+	m.applied[id] = max(m.applied[id], report.GetApplied())
+	m.reports[id] = report
+}
+
+// recordStops merges the notes in a member's report, and ends the note about that member if it has
+// recovered. The caller holds m.mu.
+func (m *memberNotes) recordStops(id string, report *peerv1.ReportResponse) (changed bool) {
+	for _, note := range report.GetStopped() {
+		if m.merge(note) {
+			changed = true
+		}
+	}
+
+	note := m.stopped[id]
+	if !hasRecovered(note, report) {
+		return changed
+	}
+
+	// A newer note without a stop replaces the old note, also on the other replicas.
+	return m.merge(&peerv1.StoppedMember{
+		NodeId:  id,
+		NotedUs: note.GetNotedUs() + 1,
+		Merged:  note.GetMerged(),
+		Retired: note.GetRetired(),
+	})
 }
 
 // hasRecovered reports whether a member's report shows that the reason for its stop is gone.
@@ -104,13 +136,13 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 	}
 }
 
-// noteStart remembers the first and the newest start of a member's data. Reports have the start
-// only once it is on disk, because the member takes it for remembered then.
+// noteStart remembers the first and the newest start of a member's data. The start gets into memory
+// only after it is on disk: a member that finds its start in a report relies on being remembered.
 func (m *memberNotes) noteStart(id, start string) error {
 	setStart := func(reported map[string]memberFacts) {
-		last := reported[id]
-		last.start = start
-		reported[id] = last
+		facts := reported[id]
+		facts.start = start
+		reported[id] = facts
 	}
 
 	m.saving.Lock()
@@ -135,23 +167,25 @@ func (m *memberNotes) lastReport(id string) *peerv1.ReportResponse {
 }
 
 // fillReport adds to a report why members have stopped, and what this replica remembers of the
-// other voters' data. Learners may return without their data.
-func (m *memberNotes) fillReport(to *peerv1.ReportResponse, members []raft.Server) {
+// other voters' data. Learners are left out, because they may return without their data.
+func (m *memberNotes) fillReport(report *peerv1.ReportResponse, members []raft.Server) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	to.Stopped = slices.Collect(maps.Values(m.stopped))
-	to.OthersApplied, to.OthersStarted = map[string]uint64{}, map[string][]byte{}
-	for _, s := range members {
-		if id := string(s.ID); s.Suffrage == raft.Voter && id != m.dir.nodeID {
-			to.OthersApplied[id] = m.applied[id]
-			to.OthersStarted[id] = []byte(m.reported[id].start)
+
+	report.Stopped = slices.Collect(maps.Values(m.stopped))
+	report.OthersApplied = map[string]uint64{}
+	report.OthersStarted = map[string][]byte{}
+	for _, server := range members {
+		id := string(server.ID)
+		if server.Suffrage == raft.Voter && id != m.dir.nodeID {
+			report.OthersApplied[id] = m.applied[id]
+			report.OthersStarted[id] = []byte(m.reported[id].start)
 		}
 	}
 }
 
-// take replaces the note about a member by a newer one. A stopped member may never have reported,
-// so its rules are recorded too. The caller holds m.mu.
-func (m *memberNotes) take(note *peerv1.StoppedMember) (changed bool) {
+// merge keeps a note about a member, if it is newer than the known note. The caller holds m.mu.
+func (m *memberNotes) merge(note *peerv1.StoppedMember) (changed bool) {
 	id := note.GetNodeId()
 	if note.GetNotedUs() <= m.stopped[id].GetNotedUs() {
 		return false
@@ -159,12 +193,18 @@ func (m *memberNotes) take(note *peerv1.StoppedMember) (changed bool) {
 	m.stopped[id] = note
 	m.publishLoss()
 
-	if id == m.dir.nodeID { // a loss counts even so: other data has stopped under this id
+	// A note about this replica's own id is kept too, because other data may have stopped under
+	// that id. But this replica's rules don't come from notes.
+	if id == m.dir.nodeID {
 		return true
 	}
-	if last := m.reported[id]; consent.Rules(note.GetRules()) > last.rules {
-		last.rules, last.version = consent.Rules(note.GetRules()), note.GetVersion()
-		m.reported[id] = last
+
+	// A stopped member may never have reported, so its rules are taken from the note.
+	facts := m.reported[id]
+	if rules := consent.Rules(note.GetRules()); rules > facts.rules {
+		facts.rules = rules
+		facts.version = note.GetVersion()
+		m.reported[id] = facts
 	}
 	return true
 }
@@ -173,44 +213,68 @@ func (m *memberNotes) take(note *peerv1.StoppedMember) (changed bool) {
 func (m *memberNotes) publishLoss() {
 	loss := lossError(m.stopped)
 	if loss == nil {
-		if m.loss.Swap(nil) != nil {
+		if previous := m.loss.Swap(nil); previous != nil {
 			m.log.Info("lost writes were restored or given up, answering checks again")
 		}
 		return
 	}
-	if m.loss.Swap(&loss) == nil {
+
+	if previous := m.loss.Swap(&loss); previous == nil {
 		m.log.Error("lost acknowledged writes, answering checks with STALE", "error", loss)
 	}
 }
 
-// update replaces the note about a member by what change makes of a copy.
+// update replaces the note about a member by a newer note, and saves it. change is called with a
+// copy of the old note.
 func (m *memberNotes) update(id string, change func(*peerv1.StoppedMember)) {
 	m.mu.Lock()
 	note := &peerv1.StoppedMember{NodeId: id}
-	if known := m.stopped[id]; known != nil {
-		note = proto.CloneOf(known)
+	if old := m.stopped[id]; old != nil {
+		note = proto.CloneOf(old)
 	}
+	// The note has to be newer than the old note, whatever the clocks say.
 	note.NotedUs = max(time.Now().UnixMicro(), note.GetNotedUs()+1)
+
 	hadLastCopy := note.GetStop().GetHasLastCopy()
 	change(note)
-	if stop := note.GetStop(); stop.GetHasLastCopy() && note.GetMerged() > 0 &&
-		note.GetApplied() <= note.GetMerged() {
-		stop.HasLastCopy, stop.Error = false, stop.GetError()+". Its writes were restored"
-		stop.Commands = stop.GetCommands()[max(0, len(stop.GetCommands())-1):] // replaces the replica
-	}
-	if hadLastCopy && !note.GetStop().GetHasLastCopy() && len(note.GetStart()) > 0 {
+	endLastCopyIfRestored(note)
+
+	// Data that was restored or given up may be started again, and repeat its notice. Its start is
+	// remembered, so that noteStop refuses the notice.
+	lastCopyEnded := hadLastCopy && !note.GetStop().GetHasLastCopy()
+	if lastCopyEnded && len(note.GetStart()) > 0 {
 		note.Retired = append(note.Retired, note.GetStart())
 	}
-	m.take(note)
+
+	m.merge(note)
 	m.mu.Unlock()
-	_ = m.save() // logged
+
+	_ = m.save() // save logs its error
+}
+
+// endLastCopyIfRestored changes the note about a last copy if a restored backup has all entries
+// that the member had applied. The member then only has to be replaced.
+func endLastCopyIfRestored(note *peerv1.StoppedMember) {
+	stop := note.GetStop()
+	isRestored := note.GetMerged() > 0 && note.GetApplied() <= note.GetMerged()
+	if !stop.GetHasLastCopy() || !isRestored {
+		return
+	}
+
+	stop.HasLastCopy = false
+	stop.Error += ". Its writes were restored"
+
+	// Only the last command is left to do, which removes the member.
+	stop.Commands = stop.GetCommands()[max(0, len(stop.GetCommands())-1):]
 }
 
 // isRetired reports whether a notice comes from data whose last copy was restored or given up.
 func (m *memberNotes) isRetired(notice *peerv1.StoppedMember) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.ContainsFunc(m.stopped[notice.GetNodeId()].GetRetired(), func(start []byte) bool {
+
+	retired := m.stopped[notice.GetNodeId()].GetRetired()
+	return slices.ContainsFunc(retired, func(start []byte) bool {
 		return bytes.Equal(start, notice.GetStart())
 	})
 }
@@ -229,11 +293,16 @@ func (m *memberNotes) noteRestore(backup *BackupInfo) {
 	}
 }
 
-// forget empties the note about a former member. The empty note replaces those of other replicas.
+// forget empties the note about a former member. The empty note spreads like any other, and
+// replaces the old note on the other replicas.
 func (m *memberNotes) forget(id string) {
 	m.update(id, func(note *peerv1.StoppedMember) {
-		note.Stop, note.Applied, note.Merged = nil, 0, 0
-		note.Rules, note.Version, note.FormerClusterId = 0, "", ""
+		note.Stop = nil
+		note.Applied = 0
+		note.Merged = 0
+		note.Rules = 0
+		note.Version = ""
+		note.FormerClusterId = ""
 	})
 }
 
@@ -242,6 +311,7 @@ func (m *memberNotes) forget(id string) {
 func (m *memberNotes) lastCopies() (ids []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for id, note := range m.stopped {
 		if note.GetStop().GetHasLastCopy() {
 			ids = append(ids, id)
@@ -268,18 +338,21 @@ func (m *memberNotes) checkLastCopy(id string) error {
 		"--gone-for-good' removes it all the same", id, describeStop(stop), id)
 }
 
-// peers returns the other members at their last reported addresses, or else at those in the log.
+// peers returns the other members at their last reported addresses, or else at their addresses in
+// the log.
 func (m *memberNotes) peers(inLog []raft.Server) (peers []Peer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id, last := range m.reported {
-		if last.address != "" {
-			peers = append(peers, Peer{ID: id, Address: last.address})
+
+	for id, facts := range m.reported {
+		if facts.address != "" {
+			peers = append(peers, Peer{ID: id, Address: facts.address})
 		}
 	}
-	for _, s := range inLog {
-		if id := string(s.ID); id != m.dir.nodeID && m.reported[id].address == "" {
-			peers = append(peers, peerOf(s))
+	for _, server := range inLog {
+		id := string(server.ID)
+		if id != m.dir.nodeID && m.reported[id].address == "" {
+			peers = append(peers, peerOf(server))
 		}
 	}
 	return peers
@@ -289,22 +362,25 @@ func (m *memberNotes) peers(inLog []raft.Server) (peers []Peer) {
 func (m *memberNotes) rulesOf(id string) (consent.Rules, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	last, found := m.reported[id]
-	return last.rules, found
+	facts, found := m.reported[id]
+	return facts.rules, found
 }
 
 // olderThan returns why members may not know the rules, sorted. It is called for each write.
 func (m *memberNotes) olderThan(rules consent.Rules, members []raft.Server) (reasons []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, s := range members {
-		id := string(s.ID)
-		switch last, found := m.reported[id]; {
+
+	for _, server := range members {
+		id := string(server.ID)
+		facts, found := m.reported[id]
+		switch {
 		case id == m.dir.nodeID:
+			// The notes are only about other members.
 		case !found:
 			reasons = append(reasons, id+" hasn't said which version it runs")
-		case last.rules < rules:
-			version := cmp.Or(last.version, "of an older version")
+		case facts.rules < rules:
+			version := cmp.Or(facts.version, "of an older version")
 			reasons = append(reasons, fmt.Sprintf("%s runs consentd %s", id, version))
 		}
 	}
@@ -312,12 +388,14 @@ func (m *memberNotes) olderThan(rules consent.Rules, members []raft.Server) (rea
 	return reasons
 }
 
+// save writes the current notes to the disk, and logs its error.
 func (m *memberNotes) save() error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
 	return m.write(m.clone())
 }
 
+// clone returns copies of the maps that are saved, so that m.mu needn't wait for the disk.
 func (m *memberNotes) clone() (map[string]memberFacts, map[string]*peerv1.StoppedMember) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -342,13 +420,15 @@ const memberNotesFile = "members.rules"
 
 const stoppedLine = "stopped "
 
+// writeMemberNotes replaces memberNotesFile.
 func (d *dataDir) writeMemberNotes(
 	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
 ) error {
 	var text strings.Builder
 	for _, id := range slices.Sorted(maps.Keys(reported)) {
-		last := reported[id]
-		fmt.Fprintf(&text, "%s %d %q %q %q\n", id, last.rules, last.version, last.address, last.start)
+		facts := reported[id]
+		fmt.Fprintf(&text, "%s %d %q %q %q\n",
+			id, facts.rules, facts.version, facts.address, facts.start)
 	}
 	for _, id := range slices.Sorted(maps.Keys(stopped)) {
 		raw, err := proto.Marshal(stopped[id])
@@ -365,27 +445,47 @@ func (d *dataDir) writeMemberNotes(
 func (d *dataDir) readMemberNotes() (
 	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
 ) {
-	reported, stopped = map[string]memberFacts{}, map[string]*peerv1.StoppedMember{}
+	reported = map[string]memberFacts{}
+	stopped = map[string]*peerv1.StoppedMember{}
 	text, err := d.read(memberNotesFile)
-	lines, whole := cutChecksum(text)
-	if err != nil || !whole {
+	lines, isIntact := cutChecksum(text)
+	if err != nil || !isIntact {
 		return reported, stopped
 	}
+
 	for line := range strings.Lines(lines) {
-		if encoded, ok := strings.CutPrefix(line, stoppedLine); ok {
-			note := new(peerv1.StoppedMember)
-			raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
-			if err == nil && proto.Unmarshal(raw, note) == nil {
-				stopped[note.GetNodeId()] = note
-				continue
-			}
+		if note := parseStoppedLine(line); note != nil {
+			stopped[note.GetNodeId()] = note
+			continue
 		}
+
+		// Files of older releases have only the first three fields.
 		var id string
-		var last memberFacts
-		if n, _ := fmt.Sscanf(line, "%s %d %q %q %q", &id, &last.rules, &last.version,
-			&last.address, &last.start); n >= 3 {
-			reported[id] = last
+		var facts memberFacts
+		fields, _ := fmt.Sscanf(line, "%s %d %q %q %q",
+			&id, &facts.rules, &facts.version, &facts.address, &facts.start)
+		if fields >= 3 {
+			reported[id] = facts
 		}
 	}
 	return reported, stopped
+}
+
+// parseStoppedLine returns the note in a line of memberNotesFile, or nil for another line. The
+// prefix alone doesn't tell, because a member may have the id "stopped".
+func parseStoppedLine(line string) *peerv1.StoppedMember {
+	encoded, ok := strings.CutPrefix(line, stoppedLine)
+	if !ok {
+		return nil
+	}
+	raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
+	if err != nil {
+		return nil
+	}
+
+	note := new(peerv1.StoppedMember)
+	if err := proto.Unmarshal(raw, note); err != nil {
+		return nil
+	}
+	return note
 }

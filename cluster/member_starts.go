@@ -24,8 +24,8 @@ import (
 // Each start adds a random number to the data directory, and the replica asks the other members to
 // remember it. Each of them first calls the replica back, which reveals a clone beside its running
 // original. They also remember the highest index that each voter has applied. Data that lacks a
-// remembered start or index is a copy, and is refused for good. The comparison is repeated while the
-// replica runs, because the member that knows more may be down.
+// remembered start or index is a copy, and is refused for good. The comparison is repeated while
+// the replica runs, because the member that knows more may be down.
 //
 // The detection never costs a majority its leader. Two replicas take part in an election together
 // as soon as they remember each other's start, and that needs no third one.
@@ -38,12 +38,14 @@ const copyWarning = "a copy of a replica"
 
 // startProgress says which members remember the start of this replica.
 type startProgress struct {
-	confirmed atomic.Bool              // a majority of the voters does
-	unaware   atomic.Pointer[[]string] // the ids of the members that don't; set before Raft starts
+	// confirmed is true once a majority of the voters remembers the start.
+	confirmed atomic.Bool
+	// unaware holds the ids of the members that don't remember it. It is set before Raft starts.
+	unaware atomic.Pointer[[]string]
 }
 
-// mayVote reports whether this replica may vote for another one, or ask for its vote. A replica that
-// isn't in this one's configuration can't be asked to remember a start, and so needn't.
+// mayVote reports whether this replica may vote for another replica, or ask for its vote. A replica
+// that is missing in the local configuration can't be asked to remember a start, and so needn't.
 func (p *startProgress) mayVote(with raft.ServerID) bool {
 	return p.confirmed.Load() || !slices.Contains(*p.unaware.Load(), string(with))
 }
@@ -51,7 +53,7 @@ func (p *startProgress) mayVote(with raft.ServerID) bool {
 // record records which of the other members remember the start.
 func (p *startProgress) record(others []member, remembering []string) {
 	var unaware []string
-	voters, aware := 1, 1 // with this replica
+	voters, awareVoters := 1, 1 // both include this replica
 	for _, m := range others {
 		remembers := slices.Contains(remembering, m.ID)
 		if !remembers {
@@ -61,36 +63,45 @@ func (p *startProgress) record(others []member, remembering []string) {
 			voters++
 		}
 		if m.voter && remembers {
-			aware++
+			awareVoters++
 		}
 	}
 
 	p.unaware.Store(&unaware)
-	if aware >= quorumSize(voters) {
+	if awareVoters >= quorumSize(voters) {
 		p.confirmed.Store(true)
 	}
 }
 
-// splitMembers returns a member's entry in a configuration, which may be zero, and the others.
-func splitMembers(members []raft.Server, id string) (one raft.Server, others []raft.Server) {
+// splitMembers returns a member's entry in a configuration, and all other entries. The entry is
+// zero if the configuration lacks the id.
+func splitMembers(members []raft.Server, id string) (entry raft.Server, others []raft.Server) {
 	for _, m := range members {
 		if string(m.ID) == id {
-			one = m
+			entry = m
 		} else {
 			others = append(others, m)
 		}
 	}
-	return one, others
+	return entry, others
+}
+
+// isListedVoter reports whether an entry from splitMembers is a voter. The zero entry has the
+// suffrage raft.Voter too.
+func isListedVoter(entry raft.Server) bool {
+	return entry.ID != "" && entry.Suffrage == raft.Voter
 }
 
 // keepConfirming calls confirmStart until the replica stops.
 func (n *Node) keepConfirming(ctx context.Context) {
-	for wait := minBackoff; pause.For(ctx, wait) == nil; {
+	wait := minBackoff
+	for pause.For(ctx, wait) == nil {
 		if err := n.confirmStart(ctx, n.servers()); err != nil {
 			n.failStop.report(err)
 			return
 		}
 
+		// Elections may depend on the confirmation, so the attempts are frequent until then.
 		wait = maxBackoff
 		if n.startProgress.confirmed.Load() {
 			wait = n.options.tuning.registerInterval
@@ -102,29 +113,30 @@ func (n *Node) keepConfirming(ctx context.Context) {
 // remember this start. An error means that the data is a copy.
 func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	self, others := splitMembers(members, n.dir.nodeID)
-	isVoter := self.ID != "" && self.Suffrage == raft.Voter
-	if n.startProgress.confirmed.Load() && !isVoter {
+	if n.startProgress.confirmed.Load() && !isListedVoter(self) {
 		return nil // the others may still remember a removed voter with this id
 	}
 
-	h := collectHealth(ctx, others, "", 0, n.memberReport)
-	if err := n.checkCopy(ctx, &h); err != nil {
+	// Only the reports are needed, so the leader and its silence don't matter.
+	reports := collectHealth(ctx, others, "", 0, n.memberReport)
+	if err := n.checkCopy(ctx, &reports); err != nil {
 		return err
 	}
 
-	remembering, err := n.announceStart(ctx, &h, n.dir.start())
+	remembering, err := n.announceStart(ctx, &reports, n.dir.start())
 	if err != nil {
 		return n.refuseForGood(err)
 	}
-	n.startProgress.record(h.members, remembering)
+	n.startProgress.record(reports.members, remembering)
 	return nil
 }
 
-// checkCopy returns an error if a member remembers newer data of this replica, unless a majority
-// has accepted this start already.
-func (n *Node) checkCopy(ctx context.Context, h *health) error {
-	witness, accepting := "", 1 // with this replica
-	for _, m := range h.members {
+// checkCopy returns an error if another member remembers newer data of this replica, unless a
+// majority has accepted this start already.
+func (n *Node) checkCopy(ctx context.Context, others *health) error {
+	witness := ""  // the id of a member that remembers newer data
+	accepting := 1 // the voters that remember this start, and this replica
+	for _, m := range others.members {
 		remembersStart := bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], n.dir.start())
 		switch {
 		case n.lacksMemoryOf(m.report):
@@ -133,12 +145,12 @@ func (n *Node) checkCopy(ctx context.Context, h *health) error {
 			accepting++
 		}
 	}
-	if witness == "" || accepting >= quorumSize(len(h.voters())+1) {
+	if witness == "" || accepting >= quorumSize(len(others.voters())+1) {
 		return nil
 	}
 
 	// A clone at another address gets an error of its own, with other advice.
-	if _, err := n.announceStart(ctx, h, nil); err != nil {
+	if _, err := n.announceStart(ctx, others, nil); err != nil {
 		return n.refuseForGood(err)
 	}
 
@@ -146,6 +158,7 @@ func (n *Node) checkCopy(ctx context.Context, h *health) error {
 	if !n.startProgress.confirmed.Load() {
 		return n.refuseForGood(n.replaceError(fmt.Errorf("%w: %s", errOldCopy, why)))
 	}
+
 	// The copy has taken part, so it may have writes that the others lack.
 	n.stopWithLastCopy(n.lostError(fmt.Errorf("%w: %s", raftfix.ErrCommittedLost, why)))
 	return n.failStop.err()
@@ -174,20 +187,22 @@ func (n *Node) lacksMemoryOf(report *peerv1.ReportResponse) bool {
 // announceTimeout leaves a member time to call back at two addresses.
 const announceTimeout = 3 * reportTimeout
 
-// announceStart asks the members that have reported to remember a start, and returns the ids of
-// those that do. An empty start says that this replica is a copy. It returns ErrRemoved if a member
-// knows the original at another address.
+// announceStart asks the other members that have reported to remember a start, and returns the ids
+// of the members that do. An empty start says that this replica is a copy. It returns ErrRemoved if
+// a member knows the original at another address.
 func (n *Node) announceStart(
-	ctx context.Context, h *health, start []byte,
+	ctx context.Context, others *health, start []byte,
 ) (remembering []string, refusal error) {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 
-	answers := askAll(h.members, func(m member) error { return n.announceStartTo(ctx, m, start) })
+	answers := askAll(others.members, func(m member) error {
+		return n.announceStartTo(ctx, m, start)
+	})
 	for i, err := range answers {
 		switch {
 		case err == nil:
-			remembering = append(remembering, h.members[i].ID)
+			remembering = append(remembering, others.members[i].ID)
 		case errors.Is(err, consent.ErrUnknownMember):
 			refusal = n.cloneError(err)
 		}
@@ -195,14 +210,15 @@ func (n *Node) announceStart(
 	return remembering, refusal
 }
 
-// announceStartTo returns nil if a member remembers a start.
+// announceStartTo asks one member to remember a start, and returns nil if it does.
 func (n *Node) announceStartTo(ctx context.Context, m member, start []byte) error {
 	switch {
 	case m.report == nil:
 		return consent.ErrUnreached
 	case start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], start):
-		return nil
+		return nil // the member remembers it already
 	}
+
 	return n.peers.ChangeMembership(ctx, m.Peer, &peerv1.ChangeMembershipRequest{
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED, NodeId: n.dir.nodeID,
 		Address: string(n.address()), Instance: n.instance[:], Start: start,
@@ -222,21 +238,24 @@ func (n *Node) cloneError(refusal error) error {
 // noteStart remembers the start of another member, if the calling process answers at the address
 // that it names. It returns consent.ErrUnknownMember if the caller is a copy of a member that runs,
 // or that has another address.
-func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest) error {
-	id := c.GetNodeId()
+func (n *Node) noteStart(ctx context.Context, notice *peerv1.ChangeMembershipRequest) error {
+	id := notice.GetNodeId()
 	listed, _ := splitMembers(n.servers(), id)
 	if listed.ID == "" {
-		return nil
+		return nil // this replica knows no such member, and has nothing to compare
 	}
 
-	address := string(listed.Address)
+	knownAddress := string(listed.Address)
 	if n.options.Wire != nil {
-		address = n.options.Wire.AddressOf(id, address)
+		knownAddress = n.options.Wire.AddressOf(id, knownAddress)
 	}
-	moved := address != c.GetAddress()
-	if isCopy := len(c.GetStart()) == 0; isCopy {
+	moved := knownAddress != notice.GetAddress()
+
+	// A caller without a start has found out that it is a copy. It only asks whether it is a clone
+	// at another address, or an old copy in the original's place.
+	if len(notice.GetStart()) == 0 {
 		if moved {
-			return n.refuseClone(c, address)
+			return n.refuseClone(notice, knownAddress)
 		}
 		return nil
 	}
@@ -245,54 +264,60 @@ func (n *Node) noteStart(ctx context.Context, c *peerv1.ChangeMembershipRequest)
 	report, err := n.callBack(ctx, peerOf(listed))
 	originalIsDown := err != nil && !errors.Is(err, consent.ErrNotReady)
 	if moved && originalIsDown {
-		report, err = n.callBack(ctx, Peer{ID: id, Address: c.GetAddress()})
+		report, err = n.callBack(ctx, Peer{ID: id, Address: notice.GetAddress()})
 	}
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(report.GetInstance(), c.GetInstance()) {
-		return n.refuseClone(c, address)
+	if !bytes.Equal(report.GetInstance(), notice.GetInstance()) {
+		return n.refuseClone(notice, knownAddress)
 	}
 
+	// There may be no leader that could update the address in the configuration.
 	if moved && n.options.Wire != nil {
-		n.options.Wire.Redirect(id, string(listed.Address), c.GetAddress()) // there may be no leader
+		n.options.Wire.Redirect(id, string(listed.Address), notice.GetAddress())
 	}
-	n.endCloneWarning(c.GetAddress())
+	n.endCloneWarning(notice.GetAddress())
+
+	// A learner may return without its data, so its starts aren't remembered.
 	if listed.Suffrage != raft.Voter {
 		return nil
 	}
-	// The report comes first, so that the index of a former directory isn't taken for this one's.
+
+	// The report comes first, so that the index of a former directory isn't taken for an index of
+	// the directory with this start.
 	n.notes.record(peerOf(listed), report)
-	return n.notes.noteStart(id, string(c.GetStart()))
+	return n.notes.noteStart(id, string(notice.GetStart()))
 }
 
 // callBack returns the report of the process that answers for a member at an address.
-func (n *Node) callBack(ctx context.Context, at Peer) (*peerv1.ReportResponse, error) {
+func (n *Node) callBack(ctx context.Context, peer Peer) (*peerv1.ReportResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
-	report, err := n.peers.Report(ctx, at)
+	report, err := n.peers.Report(ctx, peer)
 	if ctx.Err() != nil || !errors.Is(err, consent.ErrUnreached) {
 		return report, err
 	}
 
 	// A connection fails at once during its backoff, although the member may have started since.
-	// Only a new connection shows that the member is down.
-	_, others := splitMembers(n.servers(), at.ID)
+	// Only a new connection shows that the member is down, so the old connection is closed.
+	_, others := splitMembers(n.servers(), peer.ID)
 	n.peers.Keep(mapped(others, peerOf))
-	return n.peers.Report(ctx, at)
+	return n.peers.Report(ctx, peer)
 }
 
 // refuseClone returns the refusal of a clone's start, and shows it in the cluster's status.
-func (n *Node) refuseClone(c *peerv1.ChangeMembershipRequest, originalAddress string) error {
+func (n *Node) refuseClone(notice *peerv1.ChangeMembershipRequest, originalAddress string) error {
 	text := fmt.Sprintf("%s is at %s, and a replica that advertises %s has a copy of its data",
-		c.GetNodeId(), originalAddress, c.GetAddress())
+		notice.GetNodeId(), originalAddress, notice.GetAddress())
 	n.warnings.Store(copyWarning, "refused at "+n.now().UTC().Format(time.RFC3339)+": "+text)
 	n.log.Error("refused a replica", "error", text)
 	return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
 }
 
-// endCloneWarning removes the warning about a clone at an address where a member was accepted.
+// endCloneWarning removes the warning about a clone at an address where a member was accepted. The
+// text of the warning is the only record of that address.
 func (n *Node) endCloneWarning(address string) {
 	warning, _ := n.warnings.Load(copyWarning)
 	if strings.Contains(fmt.Sprint(warning), "advertises "+address+" ") {

@@ -9,14 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A stopping replica tells only the members that it reaches. Another one may be cut off or suspended
-// then, and must not answer when it is back. So a proof of freshness also needs recent notes, from
-// the replicas that the proof rests on: a follower's from the leader, and the leader's from a
-// majority. They are fetched in the background, so that a proof rarely waits for them.
+// A stopping replica tells only the members that it reaches. Another member may be cut off or
+// suspended then, and must not answer when it is back. So a proof of freshness also needs recent
+// notes, from the replicas that the proof rests on. A follower needs the notes of the leader, and
+// the leader needs the notes of a majority. They are fetched in the background, so that a proof
+// rarely waits for them.
 
 // The notes are fetched exchangesPerBound times within the staleness bound. So a note gets from a
-// follower to the leader, and on to the other replicas and their sidecars, within the bound. A proof
-// needs notes that are no older than two of these intervals.
+// follower to the leader, and on to the other replicas and their sidecars, within the bound. A
+// proof needs notes that are no older than two of these intervals.
 const exchangesPerBound = 4
 
 // exchangeNotes keeps the notes recent until the context ends.
@@ -36,10 +37,11 @@ func (n *Node) exchangeNotes(ctx context.Context) {
 	}
 }
 
-// requireRecentNotes returns nil once this replica has recent notes of an epoch's leader, or as the
-// leader those of a majority.
+// requireRecentNotes returns nil once this replica has recent notes of an epoch's leader. The
+// leader itself needs recent notes of a majority.
 func (n *Node) requireRecentNotes(ctx context.Context, epoch *leaderEpoch) error {
 	if asOf := epoch.notesAsOf.Load(); asOf != nil {
+		// A view measures the age, so that notes grow old in the same way as proofs.
 		maxAge := 2 * n.stalenessBound() / exchangesPerBound
 		notes := consent.View{Head: n.store.Head(), FreshAsOf: *asOf, Bound: maxAge}
 		if _, recent := notes.Age(n.now()); recent {
@@ -52,17 +54,18 @@ func (n *Node) requireRecentNotes(ctx context.Context, epoch *leaderEpoch) error
 	return n.fetchNotes(ctx, epoch)
 }
 
-// fetchNotes asks for the reports of an epoch's leader, or as the leader for those of all members. It
-// returns once enough have arrived. The other calls go on until the context ends.
+// fetchNotes asks for the reports of the noteSources, which carry their notes. It returns once
+// enough voters have answered. The other calls go on until the context ends.
 func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
 	began := n.now()
 	sources, needed := n.noteSources(epoch)
 
-	counted := make(chan bool, len(sources))
+	// Each call sends whether it has got the report of a voter.
+	results := make(chan bool, len(sources))
 	for _, source := range sources {
 		go func() {
 			_, err := n.memberReport(ctx, peerOf(source))
-			counted <- err == nil && source.Suffrage == raft.Voter
+			results <- err == nil && source.Suffrage == raft.Voter
 		}()
 	}
 
@@ -72,14 +75,15 @@ func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
 				consent.ErrUnreached, needed)
 		}
 		select {
-		case counts := <-counted:
-			if counts {
+		case voterAnswered := <-results:
+			if voterAnswered {
 				needed--
 			}
 		case <-ctx.Done():
 			return fmt.Errorf("asking whether writes are lost: %w", ctx.Err())
 		}
 	}
+
 	epoch.notesAsOf.Store(&began)
 	return nil
 }
@@ -92,11 +96,11 @@ func (n *Node) noteSources(epoch *leaderEpoch) (sources []raft.Server, needed in
 	}
 
 	_, others := splitMembers(n.servers(), n.dir.nodeID)
-	voters := 1
+	voters := 1 // this replica, which leads
 	for _, m := range others {
 		if m.Suffrage == raft.Voter {
 			voters++
 		}
 	}
-	return others, quorumSize(voters) - 1
+	return others, quorumSize(voters) - 1 // this replica is a part of the majority
 }

@@ -22,9 +22,9 @@ type slowDiskHandover struct {
 	cooldown   cooldown
 }
 
-// slowDiskChecks is how many consecutive checks have to find the leader's disk slow. They are a
-// second apart, and each has an entry stored. If the disk is fast again, the median is so after
-// three of these, and a short hiccup doesn't change the leader.
+// slowDiskChecks is how many consecutive checks have to find the leader's disk slow. The checks are
+// a second apart, and each has an entry stored. A disk is judged by the median of its last syncs,
+// which is low again after three fast syncs. So a short hiccup doesn't change the leader.
 const slowDiskChecks = 4
 
 // check is called on the leader with the health of all members. While any disk is slow, it has an
@@ -33,20 +33,25 @@ func (h *slowDiskHandover) check(ctx context.Context, all *health) {
 	if slices.ContainsFunc(all.members, func(m member) bool { return all.slowDisk(&m) != "" }) {
 		h.membership.node.probeDisks()
 	}
+
 	leader := all.find(all.leader)
 	if leader == nil {
-		return
+		return // the leadership has ended meanwhile
 	}
 	if !all.majorityFaster(leader) {
 		h.slow = 0
 		return
 	}
-	next := all.fasterDisk(leader)
-	if h.slow++; h.slow < slowDiskChecks || !h.cooldown.over() {
+	h.slow++
+	if h.slow < slowDiskChecks || !h.cooldown.over() {
 		return
 	}
+
+	// The cooldown also follows a failure, because writes wait during each attempt.
 	h.slow = 0
-	h.cooldown.start() // also after a failure: writes wait during each attempt
+	h.cooldown.start()
+
+	next := all.fasterDisk(leader)
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if err := h.membership.transfer(ctx, next); err != nil {
@@ -66,72 +71,97 @@ func (h *health) majorityFaster(than *member) bool {
 }
 
 const (
-	// defaultLeaderSync leaves time for an election: no write shall wait for more than 5 s in all.
+	// defaultLeaderSync is how long the leader's disk may take for a sync. It leaves time for an
+	// election: no write shall wait for more than 5 s in all.
 	defaultLeaderSync = 3 * time.Second
+
+	// diskCheckInterval is the time between two checks for a hanging or a full disk.
 	diskCheckInterval = 100 * time.Millisecond
 )
 
-// checkLeaderDisk has the other voters elect another leader when this one's disk hangs, unless a
-// majority is as slow. slowDiskHandover can't do it: it needs Raft, which waits for the disk.
-//
-// Raft doesn't notice the next leader either before the disk answers, so checkLeaderDisk tells the
-// leaderTracker. This replica then forwards its writes to that leader.
+// checkLeaderDisk has the other voters elect another leader when this replica leads and its disk
+// hangs, unless a majority is as slow. slowDiskHandover can't do it: it needs Raft, which waits for
+// the disk.
 func (n *Node) checkLeaderDisk(ctx context.Context) {
-	r := n.leader.current.Load()
-	n.stallCanceller.set(!r.isRemote() || n.logs.SyncTime() < n.options.tuning.leaderSync)
-	if next := n.otherLeader(); next.ID != "" && next != r.remote {
+	epoch := n.leader.current.Load()
+
+	// A follower whose disk hangs can't store what its leader sends.
+	isStalled := epoch.isRemote() && n.logSyncHangs()
+	n.stallCanceller.set(!isStalled)
+
+	// Raft doesn't announce the next leader before the disk answers, so the leaderTracker is woken
+	// here. This replica then forwards its writes to that leader.
+	if next := n.otherLeader(); next.ID != "" && next != epoch.remote {
 		select {
 		case n.leader.observations <- raft.Observation{}:
 		default:
 		}
 	}
-	if r.local == nil || n.logs.SyncTime() < n.options.tuning.leaderSync {
+
+	if epoch.local == nil || !n.logSyncHangs() {
 		return
 	}
 	all := n.clusterHealth(ctx)
 	self := all.find(n.dir.nodeID)
-	if self != nil && all.majorityFaster(self) && n.transport.Abdicate(r.local.term) {
+	if self == nil || !all.majorityFaster(self) {
+		return
+	}
+	if n.transport.Abdicate(epoch.local.term) {
 		n.log.Warn("gave up leadership, because the disk hangs", "log_sync", self.logSync())
 	}
 }
 
-// stallCanceller ends calls that wait for newer local state while this replica can't get any, because its
-// disk hangs and another replica leads. Otherwise they would wait until their deadlines, and so
-// would writes: some need the newest policy before the leader gets them.
-type stallCanceller struct{ current atomic.Pointer[period] } // in which newer state can arrive
+// logSyncHangs reports whether this replica's disk takes longer for a sync than a leader's may.
+func (n *Node) logSyncHangs() bool { return n.logs.SyncTime() >= n.options.tuning.leaderSync }
+
+// stallCanceller cancels calls that wait for newer local state while this replica can't get any,
+// because its disk hangs and another replica leads. Otherwise the calls would wait until their
+// deadlines. So would writes: some need the newest policy before the leader gets them.
+type stallCanceller struct {
+	// current is the last period in which newer state could arrive. It has ended during a stall.
+	current atomic.Pointer[period]
+}
 
 // set says whether newer state can arrive. It is called from one goroutine.
 func (c *stallCanceller) set(possible bool) {
-	now := c.current.Load()
+	current := c.current.Load()
+	isOpen := current != nil && current.ended.Err() == nil
 	switch {
-	case !possible && now != nil:
-		now.end()
-	case possible && (now == nil || now.ended.Err() != nil):
+	case isOpen && !possible:
+		current.end()
+	case !isOpen && possible:
 		c.current.Store(new(newPeriod()))
 	}
 }
 
 // whilePossible calls wait with a context that also ends when no newer state can arrive. Then it
 // returns consent.ErrStale.
-func (c *stallCanceller) whilePossible(ctx context.Context, wait func(context.Context) error) error {
-	now := c.current.Load()
-	if now == nil { // before the first check of the disk
-		return wait(ctx)
+func (c *stallCanceller) whilePossible(
+	ctx context.Context, wait func(context.Context) error,
+) error {
+	current := c.current.Load()
+	if current == nil {
+		return wait(ctx) // the disk hasn't been checked yet
 	}
-	waiting, cancel := now.limit(ctx)
+
+	waitCtx, cancel := current.limit(ctx)
 	defer cancel()
-	err := wait(waiting)
+	err := wait(waitCtx)
+
+	// If the caller hasn't canceled, the end of the period has.
 	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
 		return fmt.Errorf("%w (the disk of this replica hangs)", consent.ErrStale)
 	}
 	return err
 }
 
-// slowDisk describes a member's slow disk as the end of a sentence about it. It needs no leader.
+// slowDisk describes a member's slow disk as the end of a sentence about the member, or returns an
+// empty text if the disk isn't slow. It needs no leader.
 func (h *health) slowDisk(m *member) string {
 	const precision = 100 * time.Microsecond
 	slow := fmt.Sprintf("has a slow disk: storing a log entry takes it %s",
 		m.logSync().Round(precision))
+
 	switch faster := newestLog(h.fasterDisks(m)); {
 	case faster != nil:
 		return fmt.Sprintf("%s, and %s %s", slow, faster.ID, faster.logSync().Round(precision))

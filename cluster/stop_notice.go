@@ -53,9 +53,10 @@ func describeStop(s *consentv1.MemberStop) string {
 			text += ", since " + since.AsTime().Format(time.RFC3339)
 		}
 	}
+
 	if commands := s.GetCommands(); len(commands) > 0 {
-		text += ". Run '" + strings.Join(commands, "', then '") + "' on its machine, and start it " +
-			"with an empty data directory and the same pseudonym key"
+		text += ". Run '" + strings.Join(commands, "', then '") + "' on its machine, and " +
+			"start it with an empty data directory and the same pseudonym key"
 		if s.GetHasLastCopy() {
 			text += ". Don't repeat the restore later: it would undo consents given since"
 		}
@@ -79,45 +80,55 @@ func (n *Node) replaceError(cause error, commands ...string) *stopError {
 }
 
 // lostError returns the error of a replica with acknowledged writes that the leader's log lacks.
+// Its commands restore the replica's data into the cluster.
 func (n *Node) lostError(cause error) *stopError {
-	return n.lastCopyError(cause, "consentd cluster backup lost.backup "+n.dataDirFlag(),
+	return n.lastCopyError(cause,
+		"consentd cluster backup lost.backup "+n.dataDirFlag(),
 		n.command("restore lost.backup --replace"))
 }
 
-// differsError returns the error of a replica with other records than most voters.
+// differsError returns the error of a replica with other records than most voters. Its commands
+// restore the replica's data, and then the cluster's own data again. The cluster so keeps its
+// consents, and gets the blocking events of both, because a restore drops none of these.
 func (n *Node) differsError(cause error) *stopError {
-	return n.lastCopyError(cause, n.command("backup now.backup"),
+	return n.lastCopyError(cause,
+		n.command("backup now.backup"),
 		"consentd cluster backup other.backup "+n.dataDirFlag(),
-		n.command("restore other.backup --replace"), n.command("restore now.backup --replace"))
+		n.command("restore other.backup --replace"),
+		n.command("restore now.backup --replace"))
 }
 
 // lastCopyError returns the error of a replica that may have the last copy of acknowledged writes.
 func (n *Node) lastCopyError(cause error, commands ...string) *stopError {
-	e := n.replaceError(cause, commands...)
-	e.note.Stop.HasLastCopy = true
-	return e
+	stop := n.replaceError(cause, commands...)
+	stop.note.Stop.HasLastCopy = true
+	return stop
 }
 
 // lastCopyFile marks a data directory that may have the last copy of acknowledged writes, or that
 // is itself a copy. It contains the error. Start refuses the directory: the newest entry may not be
-// known as applied after a restart, and then the leader's would replace it.
+// known as applied after a restart, and then an entry of the leader would replace it.
 const lastCopyFile = "DIFFERS"
 
 // positionLine follows the error of a last copy in lastCopyFile, for the notices of later starts.
 // Version 0.4.0 doesn't write it, and skips it.
 const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 
-// stopWithLastCopy ends this replica for good.
-func (n *Node) stopWithLastCopy(e *stopError) {
-	before, _ := n.logs.Applied() // the ledger knows nearly the same index
-	e.note.Applied = max(n.store.Applied(), before)
+// stopWithLastCopy ends this replica for good. It adds the position of the last applied entry to
+// the note, by which the others tell whether a restored backup is complete.
+func (n *Node) stopWithLastCopy(stop *stopError) {
+	note := stop.note
+	appliedByLog, _ := n.logs.Applied() // after an error, the ledger knows nearly the same index
+	note.Applied = max(n.store.Applied(), appliedByLog)
 	var entry raft.Log
-	if n.logs.GetLog(e.note.GetApplied(), &entry) == nil {
-		e.note.Term, e.note.WrittenUs = entry.Term, entry.AppendedAt.UnixMicro()
+	if n.logs.GetLog(note.GetApplied(), &entry) == nil {
+		note.Term = entry.Term
+		note.WrittenUs = entry.AppendedAt.UnixMicro()
 	}
 
-	position := fmt.Sprintf(positionLine, e.note.GetApplied(), e.note.GetTerm(), e.note.GetWrittenUs())
-	n.failStop.report(errors.Join(e, n.dir.write(lastCopyFile, e.Error()+position)))
+	position := fmt.Sprintf(positionLine, note.GetApplied(), note.GetTerm(), note.GetWrittenUs())
+	writeErr := n.dir.write(lastCopyFile, stop.Error()+position)
+	n.failStop.report(errors.Join(stop, writeErr))
 }
 
 // refuseForGood records an error that all later starts return too, and returns it.
@@ -125,47 +136,61 @@ func (n *Node) refuseForGood(err error) error {
 	return errors.Join(err, n.dir.write(lastCopyFile, err.Error()))
 }
 
-// checkLastCopy returns ErrDataDir if this replica has stopped for good.
+// checkLastCopy returns ErrDataDir or ErrRemoved if this replica has stopped for good. It rebuilds
+// the error from the text of lastCopyFile, with commands that fit the current options.
 func (n *Node) checkLastCopy() error {
 	text, err := n.dir.read(lastCopyFile)
 	if text == "" {
 		return dataDirError(err)
 	}
 	reason, _, _ := strings.Cut(text, ". ") // the commands follow
-	if why, found := strings.CutPrefix(text, ErrRemoved.Error()); found {
+
+	// A clone or an old copy that was refused at its start has no writes of its own.
+	if why, isClone := strings.CutPrefix(text, ErrRemoved.Error()); isClone {
 		return fmt.Errorf("%w%s", ErrRemoved, why)
 	}
-	if why, found := strings.CutPrefix(reason, errOldCopy.Error()); found {
+	if why, isOldCopy := strings.CutPrefix(reason, errOldCopy.Error()); isOldCopy {
 		return n.replaceError(fmt.Errorf("%w%s", errOldCopy, why))
 	}
+
 	cause := fmt.Errorf("%w: %s", ErrDataDir, reason)
-	stop := n.differsError(cause)
+	var stop *stopError
 	if strings.HasPrefix(reason, raftfix.ErrCommittedLost.Error()) {
 		stop = n.lostError(cause)
+	} else {
+		stop = n.differsError(cause)
 	}
-	if at := strings.LastIndex(text, "\napplied"); at >= 0 {
+
+	// Without a valid positionLine the figures stay 0, which means that they are unknown.
+	if i := strings.LastIndex(text, "\napplied"); i >= 0 {
 		note := stop.note
-		_, _ = fmt.Sscanf(text[at:], positionLine, &note.Applied, &note.Term, &note.WrittenUs) // or 0
+		_, _ = fmt.Sscanf(text[i:], positionLine, &note.Applied, &note.Term, &note.WrittenUs)
 	}
 	return stop
 }
 
 // command returns a command of 'consentd cluster' that works on the machine of this replica while
-// the replica is stopped.
+// the replica is stopped. So the command names the addresses of the other replicas.
 func (n *Node) command(arguments string) string {
-	host, _, _ := net.SplitHostPort(string(n.address())) // an empty host fits none
-	others := slices.DeleteFunc(slices.Clone(n.options.Join), func(address string) bool {
-		other, port, err := net.SplitHostPort(address)
-		return err == nil && other == host &&
-			slices.ContainsFunc(n.options.Listen, func(own string) bool {
-				return strings.HasSuffix(own, ":"+port)
-			})
-	})
 	text := "consentd cluster " + arguments
+	others := slices.DeleteFunc(slices.Clone(n.options.Join), n.isOwnAPIAddress)
 	if len(others) > 0 {
 		text += " --addr " + strings.Join(others, ",")
 	}
 	return text
+}
+
+// isOwnAPIAddress reports whether an address has the host that this replica advertises, and a port
+// on which its API listens.
+func (n *Node) isOwnAPIAddress(address string) bool {
+	ownHost, _, _ := net.SplitHostPort(string(n.address())) // empty after an error
+	host, port, err := net.SplitHostPort(address)
+	if err != nil || host != ownHost {
+		return false
+	}
+	return slices.ContainsFunc(n.options.Listen, func(listen string) bool {
+		return strings.HasSuffix(listen, ":"+port)
+	})
 }
 
 // dataDirFlag returns the flag of commands that read this replica's data while it is stopped.
@@ -177,21 +202,22 @@ func (n *Node) dataDirFlag() string {
 // announceStop tells the other members why this replica stops, within stopNoticeTimeout or
 // lossNoticeTimeout. It reads no disk, because that may hang.
 func (n *Node) announceStop(err error) {
-	if n.dir == nil || n.dir.binding().state != stateMember || isAny(err, ErrRemoved, ErrOutdatedPeer) {
+	isMember := n.dir != nil && n.dir.binding().state == stateMember
+	if !isMember {
 		return
 	}
-	note := &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
-	if known, ok := errors.AsType[*stopError](err); ok {
-		note = known.note
-	} else if errors.Is(err, errDamaged) {
-		note = n.replaceError(err).note
-	}
-	note.NodeId, note.Stop.Time = n.dir.nodeID, timestamppb.New(n.now())
-	note.Start = n.dir.start()
-	note.Rules, note.Version = uint32(n.options.tuning.rules.Newest), n.options.Version
-	if n.options.Wire != nil && n.options.Wire.SetIdentity(
-		n.dir.binding().clusterID, n.dir.nodeID) != nil {
+	// A removed replica or a clone doesn't speak for a member. A replica that refuses an outdated
+	// peer has nothing wrong with it.
+	if isAny(err, ErrRemoved, ErrOutdatedPeer) {
 		return
+	}
+	note := n.stopNote(err)
+
+	// A start may fail before the mux has the identity that its connections need.
+	if wire := n.options.Wire; wire != nil {
+		if err := wire.SetIdentity(n.dir.binding().clusterID, n.dir.nodeID); err != nil {
+			return
+		}
 	}
 
 	if isLoss(note.GetStop()) {
@@ -203,25 +229,47 @@ func (n *Node) announceStop(err error) {
 	_ = waitUntil(ctx, func() error { return n.sendStopNotice(ctx, note) }) // others may be dead
 }
 
-// announceLoss repeats a stop notice until one member has it. The others learn it from that one.
+// stopNote returns the note that tells the other members about this replica's fatal error.
+func (n *Node) stopNote(err error) *peerv1.StoppedMember {
+	var note *peerv1.StoppedMember
+	switch stop, hasCommands := errors.AsType[*stopError](err); {
+	case hasCommands:
+		note = stop.note
+	case errors.Is(err, errDamaged):
+		note = n.replaceError(err).note
+	default:
+		note = &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
+	}
+
+	note.NodeId = n.dir.nodeID
+	note.Stop.Time = timestamppb.New(n.now())
+	note.Start = n.dir.start()
+	note.Rules = uint32(n.options.tuning.rules.Newest)
+	note.Version = n.options.Version
+	return note
+}
+
+// announceLoss repeats a stop notice until one member has it. That member tells the others.
 func (n *Node) announceLoss(note *peerv1.StoppedMember) {
 	ctx, cancel := context.WithTimeout(context.Background(), lossNoticeTimeout)
 	defer cancel()
+
 	for {
-		attempt, end := context.WithTimeout(ctx, discoveryTimeout)
+		attempt, cancelAttempt := context.WithTimeout(ctx, discoveryTimeout)
 		err := waitUntil(ctx, func() error { return n.sendStopNotice(attempt, note) })
-		end()
+		cancelAttempt()
 		if err == nil || pause.For(ctx, maxBackoff) != nil {
 			return
 		}
 	}
 }
 
-// sendStopNotice sends a note to all other members. It returns an error if none has taken it, unless
-// none ever will.
+// sendStopNotice sends a note to all other members. It returns an error if no member has taken the
+// note, and another attempt may help.
 func (n *Node) sendStopNotice(ctx context.Context, note *peerv1.StoppedMember) error {
 	notice := &peerv1.ChangeMembershipRequest{
-		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.nodeID, Stopped: note,
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.nodeID,
+		Stopped: note,
 	}
 	answers := askAll(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {
 		return n.peers.ChangeMembership(ctx, peer, notice)
@@ -230,55 +278,68 @@ func (n *Node) sendStopNotice(ctx context.Context, note *peerv1.StoppedMember) e
 		return nil
 	}
 
-	// A member that has removed this replica refuses each notice.
+	// A member that has removed this replica will refuse the next attempt too.
 	return errors.Join(slices.DeleteFunc(answers, func(err error) bool {
 		return errors.Is(err, consent.ErrUnknownMember)
 	})...)
 }
 
 // noteStop remembers why another member has stopped.
-func (n *Node) noteStop(s *peerv1.StoppedMember) error {
-	id := s.GetNodeId()
-	if listed, _ := splitMembers(n.servers(), id); s.GetStop() == nil || listed.ID == "" {
+func (n *Node) noteStop(notice *peerv1.StoppedMember) error {
+	id := notice.GetNodeId()
+	stop := notice.GetStop()
+	listed, _ := splitMembers(n.servers(), id)
+	if stop == nil || listed.ID == "" {
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
-	if n.notes.isRetired(s) {
+	if n.notes.isRetired(notice) {
 		return fmt.Errorf("%w: the writes of this data directory of %s were restored or given up",
 			consent.ErrUnknownMember, id)
 	}
-	n.log.Error("another replica has stopped", "replica", id, "error", describeStop(s.GetStop()))
+	n.log.Error("another replica has stopped", "replica", id, "error", describeStop(stop))
 
-	// A service manager may start the replica again. The first reason stays, and so does the time of
-	// its note: a newer note would replace one about a restore that this replica hasn't seen yet.
+	// A service manager may start the replica again, which then repeats its notice. The first note
+	// stays, with its time: a newer note would replace the note about a restore that this replica
+	// hasn't seen yet.
 	if n.notes.stopOf(id).GetHasLastCopy() {
 		return nil
 	}
 
-	if s.GetStop().GetHasLastCopy() && s.GetStop().GetMissingSince() == nil {
-		s = proto.CloneOf(s)
-		s.Stop.MissingSince = n.lastCommonTime(s)
+	// The operator needs to know since when writes are missing. This replica's log may show that.
+	if stop.GetHasLastCopy() && stop.GetMissingSince() == nil {
+		stop = proto.CloneOf(stop)
+		stop.MissingSince = n.lastCommonTime(notice)
 	}
+
 	n.notes.update(id, func(note *peerv1.StoppedMember) {
-		note.Rules, note.Version = s.GetRules(), s.GetVersion()
-		note.Stop, note.Applied = s.GetStop(), max(s.GetApplied(), note.GetApplied())
-		note.Start = s.GetStart()
+		note.Stop = stop
+		note.Rules = notice.GetRules()
+		note.Version = notice.GetVersion()
+		note.Applied = max(notice.GetApplied(), note.GetApplied())
+		note.Start = notice.GetStart()
 	})
 	return nil
 }
 
 // lastCommonTime returns the time of the newest entry that this replica's log has in common with
-// that of a stopped one, or nil if the log doesn't reach back to it. All other entries here are
-// from a later term, or were written after the last write of the stopped replica.
-func (n *Node) lastCommonTime(with *peerv1.StoppedMember) *timestamppb.Timestamp {
+// the log of a stopped replica, or nil if the log doesn't reach back to it. All later entries here
+// are from a later term, or were written after the last write of the stopped replica.
+func (n *Node) lastCommonTime(stopped *peerv1.StoppedMember) *timestamppb.Timestamp {
 	first, last := n.logs.Bounds()
-	var common *timestamppb.Timestamp                 // of the newest entry that the search has found in common
-	sort.Search(int(last-first+1), func(i int) bool { //nolint:gosec // it fits in memory
+	entries := int(last - first + 1) //nolint:gosec // it fits in memory
+
+	// The binary search moves on to newer entries after each common entry. So the last common entry
+	// that it visits is the newest.
+	var common *timestamppb.Timestamp
+	sort.Search(entries, func(i int) (isLater bool) {
 		var entry raft.Log
 		err := n.logs.GetLog(first+uint64(i), &entry) //nolint:gosec // at least 0
-		if entry.Term > with.GetTerm() || entry.AppendedAt.UnixMicro() > with.GetWrittenUs() {
+		if entry.Term > stopped.GetTerm() || entry.AppendedAt.UnixMicro() > stopped.GetWrittenUs() {
 			return true
 		}
-		if common = nil; err == nil && !entry.AppendedAt.IsZero() {
+
+		common = nil
+		if err == nil && !entry.AppendedAt.IsZero() {
 			common = timestamppb.New(entry.AppendedAt)
 		}
 		return false

@@ -75,7 +75,7 @@ func (n *Node) PreviewUndo(
 		}
 
 		for key, change := range records {
-			if !visited[key] && !change.Before.HasFactsOf(change.After) {
+			if !visited[key] && !change.Before.EqualFacts(change.After) {
 				visited[key] = true
 				visit(change)
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/consentd/consentd/consent"
 )
 
 // maxFaults is how many violations a judge lists. The first ones explain most.
@@ -25,14 +26,14 @@ func Judge(h *History) error {
 	return err
 }
 
-// verdict collects the violations that a judge finds.
-type verdict struct {
+// violations collects the findings of a judge.
+type violations struct {
 	judge  string
 	faults []error
-	more   int
+	more   int // the number of violations beyond maxFaults
 }
 
-func (v *verdict) fault(format string, args ...any) {
+func (v *violations) fault(format string, args ...any) {
 	if len(v.faults) == maxFaults {
 		v.more++
 		return
@@ -40,7 +41,7 @@ func (v *verdict) fault(format string, args ...any) {
 	v.faults = append(v.faults, fmt.Errorf(v.judge+": "+format, args...))
 }
 
-func (v *verdict) err() error {
+func (v *violations) err() error {
 	if v.more > 0 {
 		v.faults = append(v.faults, fmt.Errorf("%s: and %d more", v.judge, v.more))
 	}
@@ -73,42 +74,52 @@ func (o *Op) String() string {
 // began later than the staleness bound after the withdrawal was acknowledged, and no grant can have
 // come between. It ignores revisions and consistency levels.
 func JudgeStale(h *History) error {
-	v := &verdict{judge: "stale"}
+	v := &violations{judge: "stale"}
 	for _, ops := range bySubject(h.Ops) {
-		var withdrawn, granted []*Op
-		for _, o := range ops {
-			switch {
-			case o.Kind == Withdraw && o.Outcome == Done:
-				withdrawn = append(withdrawn, o)
-			case o.Kind == Grant && o.Outcome != NotDone:
-				granted = append(granted, o)
-			}
-		}
-		for _, o := range ops {
-			if o.Kind != Check || !o.Allowed {
+		for _, op := range ops {
+			if op.Kind != Check || !op.Allowed {
 				continue
 			}
-			var last *Op // the newest withdrawal that the check had to reflect
-			for _, w := range withdrawn {
-				if w.Return+h.Bound < o.Call && (last == nil || w.Call > last.Call) {
-					last = w
-				}
-			}
-			isGranted := slices.ContainsFunc(granted, func(g *Op) bool {
-				return g.Call <= o.Return &&
-					(last == nil || g.Outcome == Unknown || g.Return >= last.Call)
-			})
+
+			withdrawal := newestWithdrawal(ops, op.Call-h.Bound)
 			switch {
-			case isGranted:
-			case last == nil:
-				v.fault("%s, and nothing was granted", o)
+			case mayBeGranted(ops, op, withdrawal):
+				// The answer may be right.
+			case withdrawal == nil:
+				v.fault("%s, and nothing was granted", op)
 			default:
-				v.fault("%s, which began %s after it was withdrawn: %s", o, o.Call-last.Return,
-					last)
+				v.fault("%s, which began %s after it was withdrawn: %s", op,
+					op.Call-withdrawal.Return, withdrawal)
 			}
 		}
 	}
 	return v.err()
+}
+
+// newestWithdrawal returns the withdrawal that began last, among the withdrawals that were
+// acknowledged before a time. It returns nil if there is none.
+func newestWithdrawal(ops []*Op, before time.Duration) (newest *Op) {
+	for _, op := range ops {
+		if op.Kind != Withdraw || op.Outcome != Done || op.Return >= before {
+			continue
+		}
+		if newest == nil || op.Call > newest.Call {
+			newest = op
+		}
+	}
+	return newest
+}
+
+// mayBeGranted reports whether a grant can have taken effect after a withdrawal, and before the end
+// of a check. The withdrawal may be nil.
+func mayBeGranted(ops []*Op, check, withdrawal *Op) bool {
+	return slices.ContainsFunc(ops, func(grant *Op) bool {
+		if grant.Kind != Grant || grant.Outcome == NotDone || grant.Call > check.Return {
+			return false
+		}
+		// A grant of unknown outcome may take effect at any time after its call.
+		return withdrawal == nil || grant.Outcome == Unknown || grant.Return >= withdrawal.Call
+	})
 }
 
 func bySubject(ops []Op) map[string][]*Op {
@@ -129,7 +140,7 @@ func bySubject(ops []Op) map[string][]*Op {
 // withdrawals during the restore. A late copy of a request may have been written again after the
 // restore, because the backup doesn't know its request id.
 func JudgeWrites(h *History) error {
-	v := &verdict{judge: "writes"}
+	v := &violations{judge: "writes"}
 	replicas := slices.Sorted(maps.Keys(h.Recorded))
 	if len(replicas) == 0 {
 		v.fault("no replica was asked what it has recorded")
@@ -137,53 +148,74 @@ func JudgeWrites(h *History) error {
 
 	first := h.firstRecorded()
 	for _, replica := range replicas {
-		recorded := map[string][]Event{} // by reference
-		total, expected := 0, 0
-		for _, events := range h.Recorded[replica] {
-			total += len(events)
-			for _, e := range events {
-				recorded[e.Reference] = append(recorded[e.Reference], e)
-			}
-		}
-		for i := range h.Ops {
-			o := &h.Ops[i]
-			if o.Kind == Check {
-				continue
-			}
-			found, isReplaced := recorded[o.Reference], o.Outcome == Done && h.Restore.before(o)
-			expected += len(found)
-			isRestored := len(found) > 0 && found[0].Revision.Index == first.Index
-			switch {
-			case len(found) > 1:
-				v.fault("%s was executed %d times, says %s", o, len(found), replica)
-			case isReplaced && !isRestored && o.Return < h.Restore.Began:
-				v.fault("%s was acknowledged before the backup was begun, at %.6fs, and isn't in "+
-					"it, says %s", o, h.Restore.Began.Seconds(), replica)
-			case isReplaced && isRestored && o.Call > h.Restore.Ended && !h.Restore.keeps(o):
-				v.fault("%s was written after the backup was whole, at %.6fs, and is in it, says "+
-					"%s", o, h.Restore.Ended.Seconds(), replica)
-			case isReplaced && isRestored && found[0].Stamp != o.Stamp:
-				v.fault("%s has another stamp on %s: %s", o, replica, found[0].Stamp)
-			case isReplaced:
-			case o.Outcome == Done && len(found) == 0:
-				v.fault("%s was acknowledged, and is lost on %s", o, replica)
-			case o.Outcome == NotDone && len(found) > 0:
-				v.fault("%s was said not to be written, and %s has it", o, replica)
-			case o.Outcome == Done &&
-				(found[0].Revision != h.finalRevision(o, first) || found[0].Stamp != o.Stamp):
-				v.fault("%s has another revision or stamp on %s: %d, %s", o, replica,
-					found[0].Revision.Index, found[0].Stamp)
-			}
-		}
-		if total != expected {
-			v.fault("%s has recorded %d events, and %d of them were written", replica, total,
-				expected)
-		}
+		h.judgeReplicaWrites(v, replica, first)
 		if !maps.EqualFunc(h.Recorded[replicas[0]], h.Recorded[replica], slices.Equal) {
 			v.fault("%s and %s have recorded different events", replicas[0], replica)
 		}
 	}
 	return v.err()
+}
+
+// judgeReplicaWrites compares all writes with the events of one replica. first is the lowest
+// recorded revision.
+func (h *History) judgeReplicaWrites(v *violations, replica string, first consent.Revision) {
+	byReference := map[string][]Event{}
+	total := 0
+	for _, events := range h.Recorded[replica] {
+		total += len(events)
+		for _, event := range events {
+			byReference[event.Reference] = append(byReference[event.Reference], event)
+		}
+	}
+
+	written := 0 // the number of events that belong to a write
+	for i := range h.Ops {
+		write := &h.Ops[i]
+		if write.Kind == Check {
+			continue
+		}
+		found := byReference[write.Reference]
+		written += len(found)
+
+		switch {
+		case len(found) > 1:
+			v.fault("%s was executed %d times, says %s", write, len(found), replica)
+		case write.Outcome == Done && h.Restore.before(write):
+			isInBackup := len(found) > 0 && found[0].Revision.Index == first.Index
+			h.Restore.judgeEarlierWrite(v, replica, write, found, isInBackup)
+		case write.Outcome == Done && len(found) == 0:
+			v.fault("%s was acknowledged, and is lost on %s", write, replica)
+		case write.Outcome == NotDone && len(found) > 0:
+			v.fault("%s was said not to be written, and %s has it", write, replica)
+		case write.Outcome == Done:
+			event := found[0]
+			if event.Revision != h.finalRevision(write, first) || event.Stamp != write.Stamp {
+				v.fault("%s has another revision or stamp on %s: %d, %s", write, replica,
+					event.Revision.Index, event.Stamp)
+			}
+		}
+	}
+
+	if total != written {
+		v.fault("%s has recorded %d events, and %d of them were written", replica, total, written)
+	}
+}
+
+// judgeEarlierWrite checks a write that was acknowledged before the restore, with the events that a
+// replica has recorded for it. A write during the backup may be in the backup or not.
+func (r *Restore) judgeEarlierWrite(
+	v *violations, replica string, write *Op, found []Event, isInBackup bool,
+) {
+	switch {
+	case !isInBackup && write.Return < r.Began:
+		v.fault("%s was acknowledged before the backup was begun, at %.6fs, and isn't in "+
+			"it, says %s", write, r.Began.Seconds(), replica)
+	case isInBackup && write.Call > r.Ended && !r.keeps(write):
+		v.fault("%s was written after the backup was whole, at %.6fs, and is in it, says "+
+			"%s", write, r.Ended.Seconds(), replica)
+	case isInBackup && found[0].Stamp != write.Stamp:
+		v.fault("%s has another stamp on %s: %s", write, replica, found[0].Stamp)
+	}
 }
 
 // linearTimeout limits porcupine's search in the history of a subject. A history that takes longer
@@ -211,21 +243,9 @@ var consentModel = porcupine.Model{
 // outcome may take effect at any time after its call, or after everything else. Subjects are
 // independent, so each has its own history.
 func JudgeLinear(h *History) error {
-	v := &verdict{judge: "linearizability"}
+	v := &violations{judge: "linearizability"}
 	for subject, ops := range bySubject(h.Ops) {
-		var history []porcupine.Operation
-		for _, o := range ops {
-			if o.Kind == Check && o.Level != Full || o.Kind != Check && o.Outcome == NotDone {
-				continue
-			}
-			end := int64(o.Return)
-			if !o.answered() {
-				end = math.MaxInt64
-			}
-			history = append(history, porcupine.Operation{
-				Input: o, Call: int64(o.Call), Return: end,
-			})
-		}
+		history := linearHistory(ops)
 		switch porcupine.CheckOperationsTimeout(consentModel, history, linearTimeout) {
 		case porcupine.Ok:
 		case porcupine.Unknown:
@@ -239,4 +259,22 @@ func JudgeLinear(h *History) error {
 		}
 	}
 	return v.err()
+}
+
+// linearHistory returns the operations that have to be linearizable, for porcupine.
+func linearHistory(ops []*Op) (history []porcupine.Operation) {
+	for _, op := range ops {
+		mayBeStale := op.Kind == Check && op.Level != Full
+		isRefusedWrite := op.Kind != Check && op.Outcome == NotDone
+		if mayBeStale || isRefusedWrite {
+			continue
+		}
+
+		end := int64(op.Return)
+		if !op.answered() {
+			end = math.MaxInt64
+		}
+		history = append(history, porcupine.Operation{Input: op, Call: int64(op.Call), Return: end})
+	}
+	return history
 }

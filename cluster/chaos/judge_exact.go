@@ -18,41 +18,62 @@ import (
 // have further writes are left out. So is the policy, because the order of two versions in the same
 // entry isn't known any more.
 func JudgeExact(h *History) error {
-	v := &verdict{judge: "exactness"}
+	v := &violations{judge: "exactness"}
 	timelines := h.timelines()
 	for i := range h.Ops {
-		o := &h.Ops[i]
-		if o.Kind != Check {
+		check := &h.Ops[i]
+		if check.Kind != Check {
 			continue
 		}
-		t := timelines[subjectEpoch{o.Revision.Epoch, o.Subject}]
-		if t == nil || slices.ContainsFunc(t.uncertain, func(write *Op) bool {
-			return write.Call <= o.Return
-		}) {
+		line := timelines[subjectEpoch{check.Revision.Epoch, check.Subject}]
+		if line == nil || line.isUncertainFor(check) {
 			continue
 		}
-		end := o.Upto // the highest index that the answer can belong to
-		if end == 0 {
-			end = o.Revision.Index
-			for _, c := range t.changes {
-				if c.write.Call <= o.Return {
-					end = max(end, c.index)
-				}
-			}
-		}
-		isGranted, isTrue := false, false // the state before each change, and whether one fits
-		for _, c := range append(slices.Clone(t.changes), change{index: math.MaxUint64}) {
-			isTrue = isTrue || isGranted == o.Allowed && c.index > o.Revision.Index
-			if c.index > end {
-				break
-			}
-			isGranted = c.write.Kind == Grant
-		}
-		if !isTrue {
-			v.fault("%s, and no state was so from there on, up to %d", o, end)
+
+		last := line.lastIndexFor(check)
+		if !line.hadState(check.Allowed, check.Revision.Index, last) {
+			v.fault("%s, and no state was so from there on, up to %d", check, last)
 		}
 	}
 	return v.err()
+}
+
+// isUncertainFor reports whether a check can have seen a write that the timeline may lack.
+func (t *timeline) isUncertainFor(check *Op) bool {
+	return slices.ContainsFunc(t.uncertain, func(write *Op) bool {
+		return write.Call <= check.Return
+	})
+}
+
+// lastIndexFor returns the highest index that the answer of a check can belong to.
+func (t *timeline) lastIndexFor(check *Op) uint64 {
+	if check.Upto != 0 {
+		return check.Upto
+	}
+
+	last := check.Revision.Index
+	for _, c := range t.changes {
+		if c.write.Call <= check.Return {
+			last = max(last, c.index)
+		}
+	}
+	return last
+}
+
+// hadState reports whether the consent was given, or not given, at any index from first to last.
+func (t *timeline) hadState(granted bool, first, last uint64) bool {
+	// Each change ends a state. An imaginary last change ends the final state.
+	state := false
+	for _, c := range append(slices.Clone(t.changes), change{index: math.MaxUint64}) {
+		if state == granted && c.index > first {
+			return true
+		}
+		if c.index > last {
+			break
+		}
+		state = c.write.Kind == Grant
+	}
+	return false
 }
 
 // subjectEpoch is a subject in an epoch.
@@ -74,52 +95,69 @@ type change struct {
 	write *Op
 }
 
-// timelines returns the timeline of each subject in each epoch. It has the last change of each
-// index. Of a withdrawal and a grant with the same time, the withdrawal counts. Of two versions of
-// the policy in one entry, the last recorded one counts.
+// timelines returns the timeline of each subject in each epoch.
 func (h *History) timelines() map[subjectEpoch]*timeline {
 	all := map[subjectEpoch]*timeline{}
 	for i := range h.Ops {
 		all[subjectEpoch{h.Ops[i].Revision.Epoch, h.Ops[i].Subject}] = &timeline{}
 	}
-	writes, final := map[string]*Op{}, h.firstRecorded().Epoch
+
+	// Earlier epochs are known only from the replies to writes.
+	finalEpoch := h.firstRecorded().Epoch
+	writes := map[string]*Op{} // by reference
 	for i := range h.Ops {
-		o := &h.Ops[i]
-		if o.Kind == Check || o.Outcome == NotDone {
+		write := &h.Ops[i]
+		if write.Kind == Check || write.Outcome == NotDone {
 			continue
 		}
-		writes[o.Reference] = o
-		for key, t := range all {
-			switch {
-			case key.epoch == final || key.subject != o.Subject:
-			case o.Outcome == Done && o.Revision.Epoch == key.epoch && o.Subject != PolicySubject:
-				t.changes = append(t.changes, change{o.Revision.Index, o.Stamp, o})
-			default:
-				t.uncertain = append(t.uncertain, o)
+		writes[write.Reference] = write
+
+		for key, line := range all {
+			if key.epoch != finalEpoch && key.subject == write.Subject {
+				line.addByReply(write, key.epoch)
 			}
 		}
 	}
+
+	// The final epoch is known from the recorded events.
 	for subject, events := range h.anyRecorded() {
-		for _, e := range events {
-			if t := all[subjectEpoch{final, subject}]; t != nil && writes[e.Reference] != nil {
-				t.changes = append(t.changes, change{
-					e.Revision.Index, e.Dated, writes[e.Reference],
-				})
+		line := all[subjectEpoch{finalEpoch, subject}]
+		for _, event := range events {
+			if write := writes[event.Reference]; line != nil && write != nil {
+				recorded := change{event.Revision.Index, event.Dated, write}
+				line.changes = append(line.changes, recorded)
 			}
 		}
 	}
-	for key, t := range all {
-		slices.Reverse(t.changes)
-		slices.SortStableFunc(t.changes, func(a, b change) int {
-			order := cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(b.dated, a.dated))
-			if key.subject == PolicySubject {
-				return order
-			}
-			return cmp.Or(order, cmp.Compare(b.write.Kind, a.write.Kind))
-		})
-		t.changes = slices.CompactFunc(t.changes, func(a, b change) bool {
-			return a.index == b.index
-		})
+
+	for key, line := range all {
+		line.keepDecidingChanges(key.subject)
 	}
 	return all
+}
+
+// addByReply adds a write to the timeline of an epoch that has ended.
+func (t *timeline) addByReply(write *Op, epoch uint64) {
+	isAcknowledgedHere := write.Outcome == Done && write.Revision.Epoch == epoch
+	if isAcknowledgedHere && write.Subject != PolicySubject {
+		t.changes = append(t.changes, change{write.Revision.Index, write.Stamp, write})
+	} else {
+		t.uncertain = append(t.uncertain, write)
+	}
+}
+
+// keepDecidingChanges sorts the changes, and keeps the latest change of each index. Of a withdrawal
+// and a grant with the same time, the withdrawal applies. Of two versions of the policy in one
+// entry, the version that was recorded last applies.
+func (t *timeline) keepDecidingChanges(subject string) {
+	// CompactFunc keeps the first change of an index, so the deciding change has to come first.
+	slices.Reverse(t.changes)
+	slices.SortStableFunc(t.changes, func(a, b change) int {
+		order := cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(b.dated, a.dated))
+		if subject == PolicySubject {
+			return order
+		}
+		return cmp.Or(order, cmp.Compare(b.write.Kind, a.write.Kind))
+	})
+	t.changes = slices.CompactFunc(t.changes, func(a, b change) bool { return a.index == b.index })
 }

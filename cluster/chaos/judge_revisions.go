@@ -22,77 +22,109 @@ import (
 // Indexes continue after a restore, so the rules hold across it, with one exception: all events of
 // the backup have the same index and their old stamps. JudgeRestore checks the epochs.
 func JudgeRevisions(h *History) error {
-	v := &verdict{judge: "revisions"}
-	var answered, checks, writes, stamped []*Op
-	byReplica := map[string][]*Op{}
-	restored := h.firstRecorded().Index
-	mayBeMoved := h.writesAcrossSettling()
+	v := &violations{judge: "revisions"}
+	var answered, checks, writes []*Op
 	for i := range h.Ops {
-		o := &h.Ops[i]
-		if !o.answered() {
+		op := &h.Ops[i]
+		if !op.answered() {
 			continue
 		}
-		answered = append(answered, o)
-		if o.Kind == Check {
-			checks, byReplica[o.Replica] = append(checks, o), append(byReplica[o.Replica], o)
-			continue
-		}
-		writes = append(writes, o)
-
-		isFromBackup := h.Restore != nil && !h.Restore.before(o) && o.Revision.Index == restored
-		if !isFromBackup && !mayBeMoved[o] {
-			stamped = append(stamped, o)
+		answered = append(answered, op)
+		if op.Kind == Check {
+			checks = append(checks, op)
+		} else {
+			writes = append(writes, op)
 		}
 	}
+
+	h.judgeStamps(v, writes)
+	judgeOrderOfReplies(v, answered)
+	h.judgeFreshness(v, checks, writes)
+	judgeMonotonicChecks(v, checks)
+	return v.err()
+}
+
+// judgeStamps checks the stamps of acknowledged writes.
+func (h *History) judgeStamps(v *violations, writes []*Op) {
+	// A write that a restore or a settling has moved to another index keeps its old stamp.
+	restored := h.firstRecorded().Index
+	mayBeMoved := h.writesAcrossSettling()
+	stamped := slices.DeleteFunc(slices.Clone(writes), func(op *Op) bool {
+		isFromBackup := h.Restore != nil && !h.Restore.before(op) && op.Revision.Index == restored
+		return isFromBackup || mayBeMoved[op]
+	})
 	slices.SortFunc(stamped, func(a, b *Op) int {
 		return cmp.Compare(a.Revision.Index, b.Revision.Index)
 	})
-	for i, o := range stamped {
-		since := o.Stamp.Std().Sub(h.Began.Std())
+
+	for i, op := range stamped {
+		stampedAt := op.Stamp.Std().Sub(h.Began.Std())
+		isOutsideCall := stampedAt < op.Call-h.Skew || stampedAt > op.Return+h.Skew
 		switch {
-		case h.Skew > 0 && (since < o.Call-h.Skew || since > o.Return+h.Skew):
-			v.fault("%s is stamped %s, and most clocks are within %s of the callers'", o, o.Stamp,
+		case h.Skew > 0 && isOutsideCall:
+			v.fault("%s is stamped %s, and most clocks are within %s of the callers'", op, op.Stamp,
 				h.Skew)
 		case h.Skew == 0 && i > 0:
 			before := stamped[i-1]
-			if cmp.Compare(before.Stamp, o.Stamp) !=
-				cmp.Compare(before.Revision.Index, o.Revision.Index) {
-				v.fault("%s is stamped %s, and %s is stamped %s", before, before.Stamp, o, o.Stamp)
+			byStamp := cmp.Compare(before.Stamp, op.Stamp)
+			byIndex := cmp.Compare(before.Revision.Index, op.Revision.Index)
+			if byStamp != byIndex {
+				v.fault("%s is stamped %s, and %s is stamped %s",
+					before, before.Stamp, op, op.Stamp)
 			}
 		}
 	}
-	called := func(o *Op) time.Duration { return o.Call }
-	withNewestReply(answered, answered, called, func(o, newest *Op) {
+}
+
+// judgeOrderOfReplies compares writes and fully consistent checks with all earlier replies.
+func judgeOrderOfReplies(v *violations, answered []*Op) {
+	withNewestReply(answered, answered, callTime, func(op, newest *Op) {
 		switch {
-		case o.Kind != Check && o.Revision.Index <= newest.Revision.Index:
-			v.fault("%s isn't above a revision seen before: %s", o, newest)
-		case o.Kind == Check && o.Level == Full && o.Revision.Index < newest.Revision.Index:
-			v.fault("%s is below a revision seen before: %s", o, newest)
+		case op.Kind != Check && op.Revision.Index <= newest.Revision.Index:
+			v.fault("%s isn't above a revision seen before: %s", op, newest)
+		case op.Kind == Check && op.Level == Full && op.Revision.Index < newest.Revision.Index:
+			v.fault("%s is below a revision seen before: %s", op, newest)
 		}
 	})
-	for _, o := range checks {
-		if o.Age < 0 || o.Age >= h.Bound {
-			v.fault("%s: its data is older than %s", o, h.Bound)
+}
+
+// judgeFreshness checks that the data of each check is as new as was required, and as it claims.
+func (h *History) judgeFreshness(v *violations, checks, writes []*Op) {
+	for _, check := range checks {
+		if check.Age < 0 || check.Age >= h.Bound {
+			v.fault("%s: its data is older than %s", check, h.Bound)
 		}
-		if o.Level == AtLeast && o.Revision.Index < o.Asked.Index {
-			v.fault("%s is below the revision asked for, %d", o, o.Asked.Index)
+		if check.Level == AtLeast && check.Revision.Index < check.Asked.Index {
+			v.fault("%s is below the revision asked for, %d", check, check.Asked.Index)
 		}
 	}
-	proven := func(o *Op) time.Duration { return o.Call - o.Age }
-	withNewestReply(checks, writes, proven, func(o, newest *Op) {
-		if o.Revision.Index < newest.Revision.Index {
-			v.fault("%s lacks a write acknowledged before its data was proven new: %s", o, newest)
+
+	provenAt := func(check *Op) time.Duration { return check.Call - check.Age }
+	withNewestReply(checks, writes, provenAt, func(check, write *Op) {
+		if check.Revision.Index < write.Revision.Index {
+			v.fault("%s lacks a write acknowledged before its data was proven new: %s",
+				check, write)
 		}
 	})
-	for _, checks := range byReplica {
-		withNewestReply(checks, checks, called, func(o, newest *Op) {
-			if o.Revision.Index < newest.Revision.Index {
-				v.fault("%s goes backward behind %s", o, newest)
+}
+
+// judgeMonotonicChecks checks that the revisions of each replica's checks never decrease.
+func judgeMonotonicChecks(v *violations, checks []*Op) {
+	byReplica := map[string][]*Op{}
+	for _, check := range checks {
+		byReplica[check.Replica] = append(byReplica[check.Replica], check)
+	}
+
+	for _, ofReplica := range byReplica {
+		withNewestReply(ofReplica, ofReplica, callTime, func(check, newest *Op) {
+			if check.Revision.Index < newest.Revision.Index {
+				v.fault("%s goes backward behind %s", check, newest)
 			}
 		})
 	}
-	return v.err()
 }
+
+func callTime(op *Op) time.Duration { return op.Call }
 
 // withNewestReply calls judge with each call, and with the newest of the replies that were returned
 // before a time of that call.
@@ -102,6 +134,7 @@ func withNewestReply(
 	calls, replies = slices.Clone(calls), slices.Clone(replies)
 	slices.SortFunc(calls, func(a, b *Op) int { return cmp.Compare(timeOf(a), timeOf(b)) })
 	slices.SortFunc(replies, func(a, b *Op) int { return cmp.Compare(a.Return, b.Return) })
+
 	var newest *Op
 	for _, o := range calls {
 		for len(replies) > 0 && replies[0].Return < timeOf(o) {

@@ -67,7 +67,7 @@ func (l *Links) Break(a, b string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for p := range l.pipes {
-		if p.from == a && p.to == b || p.from == b && p.to == a {
+		if (p.from == a && p.to == b) || (p.from == b && p.to == a) {
 			p.close()
 		}
 	}
@@ -106,16 +106,15 @@ func (l *link) carry(ctx context.Context, to io.Writer, from io.Reader) {
 	chunks := make(chan chunk, maxChunks)
 	go func() {
 		defer cancel()
-		for c := range chunks {
-			if l.pass(ctx, c) != nil {
-				return
-			}
-			if _, err := to.Write(c.bytes); err != nil {
-				return
-			}
-		}
+		l.deliver(ctx, to, chunks)
 	}()
-	defer func() { close(chunks); <-ctx.Done() }()
+
+	// After the end of the reader, the chunks that are under way still have to arrive.
+	defer func() {
+		close(chunks)
+		<-ctx.Done()
+	}()
+
 	for {
 		buf := make([]byte, chunkBytes)
 		n, err := from.Read(buf)
@@ -133,12 +132,25 @@ func (l *link) carry(ctx context.Context, to io.Writer, from io.Reader) {
 	}
 }
 
+// deliver writes each chunk when it may arrive, until the channel is closed or something fails.
+func (l *link) deliver(ctx context.Context, to io.Writer, chunks <-chan chunk) {
+	for c := range chunks {
+		if l.pass(ctx, c) != nil {
+			return
+		}
+		if _, err := to.Write(c.bytes); err != nil {
+			return
+		}
+	}
+}
+
 // pass waits until a chunk may arrive.
 func (l *link) pass(ctx context.Context, c chunk) error {
 	condition, _ := l.state()
 	if condition != (Condition{}) {
 		l.affected.Add(1)
 	}
+
 	wait := time.Until(c.due)
 	if condition.Rate > 0 {
 		wait = max(wait, time.Duration(len(c.bytes))*time.Second/time.Duration(condition.Rate))
@@ -146,6 +158,7 @@ func (l *link) pass(ctx context.Context, c chunk) error {
 	if err := pause.For(ctx, wait); err != nil {
 		return err
 	}
+
 	for {
 		condition, changed := l.state()
 		if !condition.Stalled {

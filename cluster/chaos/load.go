@@ -159,6 +159,7 @@ func (c *caller) write(context.Context) {
 	if c.rng.IntN(2) == 0 {
 		w.Kind = Withdraw
 	}
+
 	o := Op{
 		Kind: w.Kind, Subject: w.Subject, Reference: w.Reference, Call: c.Recorder.Now(),
 		Outcome: NotDone,
@@ -171,12 +172,14 @@ func (c *caller) write(context.Context) {
 		reply, err := replica.Write(ctx, w)
 		cancel()
 		o.Return = c.Recorder.Now()
+
 		switch {
 		case err == nil:
 			o.Outcome, o.Revision, o.Stamp = Done, reply.Revision, reply.Stamp
 		case !errors.Is(err, ErrNotDone):
 			o.Outcome = Unknown
 		}
+
 		// An unknown outcome stays unknown until the write succeeds: a refusal doesn't reveal the
 		// outcome of an earlier attempt.
 		if o.Outcome != Unknown || c.rng.IntN(abandonOneIn) == 0 || c.calm.Err() != nil {
@@ -184,6 +187,7 @@ func (c *caller) write(context.Context) {
 		}
 		_ = pause.For(c.calm, 20*time.Millisecond) // no tight loop of calls that are refused
 	}
+
 	c.Recorder.Add(o)
 	if o.Outcome == Done && c.rng.IntN(4) == 0 {
 		c.ask(Question{Subject: o.Subject, Level: AtLeast, Asked: o.Revision})
@@ -209,6 +213,7 @@ func (c *caller) ask(q Question) {
 		name, checker = anyOf(c.rng, c.Near)
 	}
 	c.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(context.Background(), c.CheckWait)
 	defer cancel()
 	call := c.Recorder.Now()
@@ -217,6 +222,7 @@ func (c *caller) ask(q Question) {
 		c.Recorder.Refuse(err)
 		return // a failed check promises nothing
 	}
+
 	c.Recorder.Add(Op{
 		Kind: Check, Replica: name, Near: isNear, Subject: q.Subject, Call: call,
 		Return: c.Recorder.Now(), Level: q.Level, Asked: q.Asked,

@@ -143,7 +143,7 @@ func (m *migration) playInTurn(plan Plan) {
 
 // judgePause looks for a check that was answered before the replicas had one state.
 func (m *migration) judgePause(ops []Op) error {
-	v := &verdict{judge: "migration"}
+	v := &violations{judge: "migration"}
 	for i := range ops {
 		if o := &ops[i]; o.Kind == Check && o.Revision.Epoch == m.oldEpoch {
 			v.fault("%s is of the old release's epoch", o)
@@ -193,7 +193,7 @@ func (m *migration) judgeCrowd() error {
 		return true
 	})
 
-	v := &verdict{judge: "crowd"}
+	v := &violations{judge: "crowd"}
 	for i := range 100 {
 		o := m.replicas[i%len(m.replicas)]
 		subject := crowdSubject(m.rng.IntN(crowdSize))

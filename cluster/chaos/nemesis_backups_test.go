@@ -238,7 +238,7 @@ func (r *run) backUp(d *rand.Rand) (*backupFile, error) {
 
 // judgeTimes checks for each write whether the backup has to contain it, or mustn't.
 func (b *backupFile) judgeTimes(h *History) error {
-	v := &verdict{judge: "backup"}
+	v := &violations{judge: "backup"}
 	for i := range h.Ops {
 		o := &h.Ops[i]
 		switch {

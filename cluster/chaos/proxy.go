@@ -86,6 +86,7 @@ func (p *Proxy) serve(conn net.Conn) {
 	ctx, cancel := context.WithCancel(p.life)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
+
 	var preface []byte
 	from, to := p.from, p.to
 	if from == "" {
@@ -94,12 +95,14 @@ func (p *Proxy) serve(conn net.Conn) {
 			return
 		}
 	}
+
 	dialer := net.Dialer{Timeout: prefaceWait}
 	replica, err := dialer.DialContext(ctx, "tcp", *p.target.Load())
 	if err != nil {
 		return
 	}
 	context.AfterFunc(ctx, func() { _ = replica.Close() })
+
 	through := &pipe{from: from, to: to, close: cancel}
 	p.links.mu.Lock()
 	p.links.pipes[through] = struct{}{}

@@ -59,7 +59,8 @@ func (r *Report) Begin(tb testing.TB, seed uint64, plan Plan) *RunReport {
 	began := time.Now()
 	tb.Logf("repeat with CHAOSSEED=%d CHAOSRUNS=1: %s", seed, plan)
 	tb.Cleanup(func() {
-		run.clean, run.duration = !tb.Failed() && run.Judged, time.Since(began)
+		run.clean = !tb.Failed() && run.Judged
+		run.duration = time.Since(began)
 		r.runs = append(r.runs, run)
 		r.logf(tb, "%s", run)
 	})
@@ -92,40 +93,78 @@ func (r *RunReport) String() string {
 // end writes the totals, and fails the test if a fault never had an effect.
 func (r *Report) end() {
 	r.tb.Helper()
-	planned, took := map[string]int{}, map[string]int{} // by fault
-	var c callCounts
-	judged, overlapping, isMeasured := 0, 0, false
-	var unclean []string
+	planned := map[string]int{} // by fault
+	took := map[string]int{}    // by fault
+	isMeasured := false
 	for _, run := range r.runs {
-		c.add(run)
-		if run.Judged {
-			judged++
-		}
-		if !run.clean {
-			unclean = append(unclean, fmt.Sprint(run.Seed))
-		}
-		overlaps, until := false, time.Duration(0)
-		for _, s := range run.Plan {
-			planned[s.Fault]++
-			overlaps, until = overlaps || s.At < until, max(until, s.At+s.For)
-		}
-		if overlaps {
-			overlapping++
+		for _, step := range run.Plan {
+			planned[step.Fault]++
 		}
 		for name, times := range run.Took {
 			took[name] += times
 		}
 		isMeasured = isMeasured || run.Took != nil
 	}
-	text := fmt.Sprintf(
+
+	r.logf(r.tb, "%s%s", r.totals(), faultTable(planned, took, isMeasured))
+	if isMeasured {
+		for _, name := range ineffective(planned, took) {
+			r.tb.Errorf("%q was planned %d times, and never did anything", name, planned[name])
+		}
+	}
+
+	if r.out != nil {
+		if err := r.out.Close(); err != nil {
+			r.tb.Errorf("CHAOSOUT: %v", err)
+		}
+	}
+}
+
+// totals returns the lines about the runs of the series and their calls.
+func (r *Report) totals() string {
+	var calls callCounts
+	var judged, overlapping int
+	var uncleanSeeds []string
+	for _, run := range r.runs {
+		calls.add(run)
+		if run.Judged {
+			judged++
+		}
+		if !run.clean {
+			uncleanSeeds = append(uncleanSeeds, fmt.Sprint(run.Seed))
+		}
+		if hasOverlappingFaults(run.Plan) {
+			overlapping++
+		}
+	}
+
+	return fmt.Sprintf(
 		"%s: %d runs in %s, %d judged, %d with two faults at once; "+
 			"seeds of those that weren't clean: %s\n%s",
 		r.name, len(r.runs), time.Since(r.began).Round(time.Second), judged, overlapping,
-		cmp.Or(strings.Join(unclean, ", "), "none"), &c,
+		cmp.Or(strings.Join(uncleanSeeds, ", "), "none"), &calls,
 	)
-	if len(planned) > 0 {
-		text += "\nplanned  took effect  fault"
+}
+
+// hasOverlappingFaults reports whether a fault of a plan begins before an earlier fault has ended.
+func hasOverlappingFaults(plan Plan) bool {
+	var until time.Duration
+	for _, step := range plan {
+		if step.At < until {
+			return true
+		}
+		until = max(until, step.At+step.For)
 	}
+	return false
+}
+
+// faultTable returns a table of how often each fault was planned, and how often it had an effect.
+func faultTable(planned, took map[string]int, isMeasured bool) string {
+	if len(planned) == 0 {
+		return ""
+	}
+
+	text := "\nplanned  took effect  fault"
 	for _, name := range slices.Sorted(maps.Keys(planned)) {
 		effect := "-"
 		if isMeasured {
@@ -133,17 +172,7 @@ func (r *Report) end() {
 		}
 		text += fmt.Sprintf("\n%7d  %11s  %s", planned[name], effect, name)
 	}
-	r.logf(r.tb, "%s", text)
-	for _, name := range ineffective(planned, took) {
-		if isMeasured {
-			r.tb.Errorf("%q was planned %d times, and never did anything", name, planned[name])
-		}
-	}
-	if r.out != nil {
-		if err := r.out.Close(); err != nil {
-			r.tb.Errorf("CHAOSOUT: %v", err)
-		}
-	}
+	return text
 }
 
 // minPlanned is how often a fault has to be planned before it is an error that it never works.

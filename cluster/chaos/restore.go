@@ -55,59 +55,73 @@ func (h *History) anyRecorded() map[string][]Event {
 
 // eras splits the history at the restore, for judges that check single subjects. Without a restore
 // there is one era.
-//
-// A write that was acknowledged in the second era may also have been done in the first, without an
-// acknowledgement. The second era begins with the last event of each subject in the backup. Writes
-// of unknown outcome have been done there if they are recorded. These include writes that were
-// acknowledged in the first era and aren't in the backup, if a late copy of the request was written
-// again.
 func (h *History) eras() []*History {
-	if h.Restore == nil && h.MaySettle {
+	switch {
+	case h.Restore != nil:
+		return []*History{h.eraBeforeRestore(), h.eraAfterRestore()}
+	case h.MaySettle:
 		return []*History{h.withoutUnrecorded()}
-	}
-	if h.Restore == nil {
+	default:
 		return []*History{h}
 	}
-	first, second := &History{Bound: h.Bound}, &History{Bound: h.Bound}
-	for _, o := range h.Ops {
+}
+
+// eraBeforeRestore returns the first era. A write that was acknowledged in the second era may also
+// have been done in the first, without an acknowledgement.
+func (h *History) eraBeforeRestore() *History {
+	era := &History{Bound: h.Bound}
+	for _, op := range h.Ops {
 		switch {
-		case h.Restore.before(&o) && o.answered():
-			first.Ops = append(first.Ops, o)
-		case o.Kind != Check && o.Outcome != NotDone && o.Call <= h.Restore.Return:
-			o.Outcome = Unknown
-			first.Ops = append(first.Ops, o)
+		case h.Restore.before(&op) && op.answered():
+			era.Ops = append(era.Ops, op)
+		case op.Kind != Check && op.Outcome != NotDone && op.Call <= h.Restore.Return:
+			op.Outcome = Unknown
+			era.Ops = append(era.Ops, op)
 		}
 	}
-	restored, recorded := h.firstRecorded().Index, map[string]Event{}
-	last := map[string]consent.Time{} // each subject's last event in the backup
+	return era
+}
+
+// eraAfterRestore returns the second era, which begins with the last event of each subject in the
+// backup.
+func (h *History) eraAfterRestore() *History {
+	restored := h.firstRecorded().Index
+	byReference := map[string]Event{}
+	lastInBackup := map[string]consent.Time{} // by subject
 	for subject, events := range h.anyRecorded() {
-		for _, e := range events {
-			recorded[e.Reference] = e
-			if e.Revision.Index == restored {
-				last[subject] = max(last[subject], e.Dated)
+		for _, event := range events {
+			byReference[event.Reference] = event
+			if event.Revision.Index == restored {
+				lastInBackup[subject] = max(lastInBackup[subject], event.Dated)
 			}
 		}
 	}
-	for _, o := range h.Ops {
-		e, isRecorded := recorded[o.Reference]
+
+	era := &History{Bound: h.Bound}
+	for _, op := range h.Ops {
+		event, isRecorded := byReference[op.Reference]
 		switch {
-		case o.Kind == Check:
-			if h.Restore.before(&o) {
+		case op.Kind == Check:
+			if h.Restore.before(&op) {
 				continue
 			}
 		case !isRecorded:
 			continue
-		case e.Revision.Index == restored:
-			if e.Dated < last[o.Subject] {
+		case event.Revision.Index == restored:
+			if event.Dated < lastInBackup[op.Subject] {
 				continue
 			}
-			o.Outcome, o.Call, o.Return = Done, -2, -1
-		case o.Outcome != Done || h.Restore.before(&o):
-			o.Outcome = Unknown
+			// Negative times put the write before all calls.
+			op.Outcome = Done
+			op.Call, op.Return = -2, -1
+		case op.Outcome != Done || h.Restore.before(&op):
+			// The write was done in this era at an unknown time. If it was acknowledged in the
+			// first era, a late copy of its request was written again.
+			op.Outcome = Unknown
 		}
-		second.Ops = append(second.Ops, o)
+		era.Ops = append(era.Ops, op)
 	}
-	return []*History{first, second}
+	return era
 }
 
 // JudgeRestore checks the replies before and after a restore. Once the restore is acknowledged,
@@ -118,43 +132,62 @@ func (h *History) eras() []*History {
 // The restored state becomes visible at a later index than that of the events from the backup. The
 // acknowledgement has that index, or a higher one if the last step was repeated.
 func JudgeRestore(h *History) error {
-	v := &verdict{judge: "restore"}
-	var first *Op
-	restored, r := h.firstRecorded().Index, h.Restore
+	v := &violations{judge: "restore"}
+	restored := h.firstRecorded().Index
+	var firstOld *Op // the first reply that isn't of a restored state
 	for i := range h.Ops {
-		o := &h.Ops[i]
-		if !o.answered() {
+		op := &h.Ops[i]
+		if !op.answered() {
 			continue
 		}
-		isOld := r.before(o)
-		if !h.MaySettle && (r == nil || isOld) {
-			first = cmp.Or(first, o)
-			if o.Revision.Epoch != first.Revision.Epoch {
-				v.fault("%s is of another epoch than %s", o, first)
-			}
+
+		if h.Restore != nil && !h.Restore.before(op) {
+			h.Restore.judgeNewReply(v, op, restored)
+			continue
 		}
-		switch {
-		case r == nil:
-		case !isOld && o.Return < r.Call:
-			v.fault("%s is of the restored state, and that was asked for at %.6fs", o,
-				r.Call.Seconds())
-		case !isOld && o.Kind == Check && o.Revision.Index < restored:
-			v.fault("%s is of the restored state, and before it: its events stand at %d", o,
-				restored)
-		case isOld && r.Return != Never && o.Revision.Index >= r.Revision.Index &&
-			(!r.keeps(o) || o.Revision.Index != r.Revision.Index):
-			v.fault("%s is of the state before the restore, and behind it: that stands at %d", o,
-				r.Revision.Index)
-		case isOld && o.Kind == Check && o.Call-h.Bound > r.Return:
-			v.fault("%s began later than the bound after another state was restored, at %.6fs", o,
-				r.Return.Seconds())
-		case isOld && o.Kind == Check &&
-			(o.Call-o.Age > r.Return || o.Level == Full && o.Call > r.Return):
-			v.fault("%s lacks a restore acknowledged before its data was proven new, at %.6fs", o,
-				r.Return.Seconds())
-		case isOld && o.Kind != Check && o.Call > r.Return:
-			v.fault("%s was written to a state that was replaced at %.6fs", o, r.Return.Seconds())
+
+		firstOld = cmp.Or(firstOld, op)
+		if !h.MaySettle && op.Revision.Epoch != firstOld.Revision.Epoch {
+			v.fault("%s is of another epoch than %s", op, firstOld)
+		}
+		if h.Restore != nil {
+			h.Restore.judgeOldReply(v, op, h.Bound)
 		}
 	}
 	return v.err()
+}
+
+// judgeNewReply checks a reply of the restored state. The events of the backup have the index
+// restored.
+func (r *Restore) judgeNewReply(v *violations, op *Op, restored uint64) {
+	switch {
+	case op.Return < r.Call:
+		v.fault("%s is of the restored state, and that was asked for at %.6fs", op,
+			r.Call.Seconds())
+	case op.Kind == Check && op.Revision.Index < restored:
+		v.fault("%s is of the restored state, and before it: its events stand at %d", op, restored)
+	}
+}
+
+// judgeOldReply checks a reply of the state before the restore.
+func (r *Restore) judgeOldReply(v *violations, op *Op, bound time.Duration) {
+	sharesLastStep := r.keeps(op) && op.Revision.Index == r.Revision.Index
+	hasNewIndex := r.Return != Never && op.Revision.Index >= r.Revision.Index
+
+	beganAfter := op.Call > r.Return
+	claimsNewerData := op.Call-op.Age > r.Return || (op.Level == Full && beganAfter)
+
+	switch {
+	case hasNewIndex && !sharesLastStep:
+		v.fault("%s is of the state before the restore, and behind it: that stands at %d", op,
+			r.Revision.Index)
+	case op.Kind == Check && op.Call-bound > r.Return:
+		v.fault("%s began later than the bound after another state was restored, at %.6fs", op,
+			r.Return.Seconds())
+	case op.Kind == Check && claimsNewerData:
+		v.fault("%s lacks a restore acknowledged before its data was proven new, at %.6fs", op,
+			r.Return.Seconds())
+	case op.Kind != Check && beganAfter:
+		v.fault("%s was written to a state that was replaced at %.6fs", op, r.Return.Seconds())
+	}
 }

@@ -26,7 +26,7 @@ func JudgeSettling(h *History) error {
 		return cmp.Compare(a.Revision.Index, b.Revision.Index)
 	})
 
-	v := &verdict{judge: "settling"}
+	v := &violations{judge: "settling"}
 	hasEnded := map[uint64]bool{}
 	for i := 1; i < len(checks); i++ {
 		before, o := &checks[i-1], &checks[i]

@@ -11,26 +11,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// raftConfig returns the configuration of Raft. notices receives each gain and loss of leadership.
 func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(nodeID)
 	c.Logger = newRaftLogger(o.Logger)
 	c.NotifyCh = notices
 	c.NoLegacyTelemetry = true
+
 	// A leader that loses its vote may stay in the cluster as a learner, and has to go on
 	// following: with ShutdownOnRemove, Raft would shut down without an error. A removed replica is
 	// stopped by its addressKeeper instead.
 	c.ShutdownOnRemove = false
 
-	c.HeartbeatTimeout, c.ElectionTimeout = o.tuning.electionTimeout, o.tuning.electionTimeout
+	c.HeartbeatTimeout = o.tuning.electionTimeout
+	c.ElectionTimeout = o.tuning.electionTimeout
 	c.LeaderLeaseTimeout = o.tuning.electionTimeout
 	c.CommitTimeout = o.tuning.commitTimeout
 
 	c.BatchApplyCh = true
 	c.MaxAppendEntries = 64
 
-	c.SnapshotInterval, c.SnapshotThreshold = o.tuning.snapshotInterval, o.tuning.snapshotEntries
+	c.SnapshotInterval = o.tuning.snapshotInterval
+	c.SnapshotThreshold = o.tuning.snapshotEntries
 	c.TrailingLogs = o.tuning.trailingLogs
+
 	// The ledger holds the state already, including the snapshot: see checkDatabases.
 	c.NoSnapshotRestoreOnStart = true
 	return c
@@ -40,34 +45,52 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 func (n *Node) term() (uint64, error) { return n.logs.GetUint64(raftlog.CurrentTermKey) }
 
 // checkDatabases checks that log, ledger and snapshot are consistent before Raft starts, because
-// Raft assumes it. It also reads all entries that Raft will replay, so that a damaged one is an
-// error here and not a panic there.
+// Raft assumes it. It completes the installation of a snapshot that a crash has interrupted, and
+// sets n.lastMembers.
 func (n *Node) checkDatabases() error {
 	newest := cmp.Or(n.snapshots.Latest(), &snapshot.Info{})
 	if err := n.checkLog(newest); err != nil {
 		return err
 	}
-	// After a crash between receiving a snapshot from another replica and restoring it, the ledger
-	// is behind it. A local snapshot never is ahead: it covers only what the ledger has on disk.
-	applied := n.store.Applied()
-	if applied < newest.Covers {
-		if !newest.Streamed {
-			return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
-				"durable up to %d", n.dir.join(ledgerDir), applied, newest.Covers)
-		}
-		_, stream, err := n.snapshots.Open(newest.Meta.ID)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(snapshot.Restore(n.store, stream), stream.Close()); err != nil {
-			return err
-		}
-		applied = n.store.Applied()
+
+	if err := n.bringLedgerTo(newest); err != nil {
+		return err
 	}
 	if err := n.dropReplaced(newest); err != nil {
 		return err
 	}
+
+	if err := n.checkLogBounds(newest); err != nil {
+		return err
+	}
+	return n.scanLog(newest)
+}
+
+// bringLedgerTo restores the newest snapshot if the ledger is behind it. That happens after a crash
+// between receiving a snapshot from another replica and restoring it. A local snapshot covers only
+// what the ledger has on disk, so a ledger that is behind it has lost data.
+func (n *Node) bringLedgerTo(newest *snapshot.Info) error {
+	applied := n.store.Applied()
+	if applied >= newest.Covers {
+		return nil
+	}
+	if !newest.Streamed {
+		return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
+			"durable up to %d", n.dir.join(ledgerDir), applied, newest.Covers)
+	}
+
+	_, stream, err := n.snapshots.Open(newest.Meta.ID)
+	if err != nil {
+		return err
+	}
+	return errors.Join(snapshot.Restore(n.store, stream), stream.Close())
+}
+
+// checkLogBounds checks that the log follows the newest snapshot without a gap, and that the ledger
+// isn't ahead of both.
+func (n *Node) checkLogBounds(newest *snapshot.Info) error {
 	first, last := n.logs.Bounds()
+	applied := n.store.Applied()
 	switch {
 	case last != 0 && first > newest.Meta.Index+1:
 		return fmt.Errorf("the Raft log in %s begins at %d, and the snapshot ends at %d",
@@ -75,15 +98,28 @@ func (n *Node) checkDatabases() error {
 	case applied > max(last, newest.Meta.Index, newest.Covers):
 		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
 			"entries after %d", applied, n.dir.join(logDir), last)
+	default:
+		return nil
 	}
+}
+
+// scanLog reads all entries that Raft reads at its start, so that a damaged entry is an error here
+// and not a panic there. It sets n.lastMembers to the newest configuration.
+func (n *Node) scanLog(newest *snapshot.Info) error {
 	n.lastMembers.Store(&newest.Meta.Configuration.Servers)
-	return n.logs.Verify(min(newest.Meta.Index+1, max(last, 1)), func(entry *raft.Log) error {
+
+	// Raft reads the entries after the snapshot, and the last entry even if the snapshot covers it.
+	_, last := n.logs.Bounds()
+	from := min(newest.Meta.Index+1, max(last, 1))
+
+	return n.logs.Verify(from, func(entry *raft.Log) error {
 		if entry.Type != raft.LogConfiguration || entry.Index <= newest.Meta.Index {
 			return nil
 		}
 		members, ok := raftfix.DecodeConfiguration(entry.Data)
 		if !ok {
-			return fmt.Errorf("the members in entry %d are damaged: %w", entry.Index, raftlog.ErrDamaged)
+			return fmt.Errorf("the members in entry %d are damaged: %w", entry.Index,
+				raftlog.ErrDamaged)
 		}
 		n.lastMembers.Store(&members.Servers)
 		return nil
@@ -93,33 +129,38 @@ func (n *Node) checkDatabases() error {
 // checkLog checks that a member still has its log, term and vote. With a lost log Raft would
 // restart at term 0 after a snapshot: it could vote twice in one term, and would lack entries that
 // it acknowledged after the snapshot.
-func (n *Node) checkLog(snapshot *snapshot.Info) error {
+func (n *Node) checkLog(newest *snapshot.Info) error {
+	// Only a member has acknowledged anything.
 	if n.dir.binding().state != stateMember {
 		return nil
 	}
+
 	term, err := n.term()
 	if err != nil {
 		return fmt.Errorf("reading Raft's term in %s: %w", n.dir.join(logDir), err)
 	}
-	var entry raft.Log
+
+	var lastEntry raft.Log
 	_, last := n.logs.Bounds()
 	if last != 0 {
-		if err := n.logs.GetLog(last, &entry); err != nil {
+		if err := n.logs.GetLog(last, &lastEntry); err != nil {
 			return err
 		}
 	}
-	known := max(snapshot.Meta.Term, entry.Term)
+	seenTerm := max(newest.Meta.Term, lastEntry.Term)
+
 	var lost string
 	switch {
 	case term == 0:
 		lost = "is gone"
-	case term < known:
+	case term < seenTerm:
 		lost = fmt.Sprintf("is an older one: it knows of term %d, and this replica was in term %d",
-			term, known)
-	// Raft keeps the entries that follow a local snapshot
-	case !snapshot.Streamed && last < snapshot.Meta.Index:
+			term, seenTerm)
+	case !newest.Streamed && last < newest.Meta.Index:
+		// Raft keeps the newest entries after a local snapshot. Only a snapshot from another
+		// replica may be ahead of the log.
 		lost = fmt.Sprintf("is an older one: it ends at %d, and this replica took a snapshot at %d",
-			last, snapshot.Meta.Index)
+			last, newest.Meta.Index)
 	default:
 		return nil
 	}
@@ -130,15 +171,17 @@ func (n *Node) checkLog(snapshot *snapshot.Info) error {
 
 // dropReplaced deletes the log if the newest snapshot was received from another replica and
 // replaces it. Raft deletes the log only after restoring the state, and a crash may come before.
-// The remaining entries could be ones that no other replica has, and as a leader this replica would
-// replicate them. If the log contains the snapshot's last entry, log and snapshot agree, and the
-// entries after it are kept because they may have been acknowledged.
-func (n *Node) dropReplaced(snapshot *snapshot.Info) error {
-	end := snapshot.Meta
+// No other replica may have the remaining entries, and as a leader this replica would replicate
+// them. If the log contains the snapshot's last entry, log and snapshot agree, and the entries
+// after it are kept because they may have been acknowledged.
+func (n *Node) dropReplaced(newest *snapshot.Info) error {
+	end := newest.Meta
 	first, last := n.logs.Bounds()
-	if !snapshot.Streamed || first == 0 || first > end.Index {
+	hasCoveredEntries := first != 0 && first <= end.Index
+	if !newest.Streamed || !hasCoveredEntries {
 		return nil
 	}
+
 	var entry raft.Log
 	switch err := n.logs.GetLog(end.Index, &entry); {
 	case err != nil && !errors.Is(err, raft.ErrLogNotFound):
@@ -146,6 +189,7 @@ func (n *Node) dropReplaced(snapshot *snapshot.Info) error {
 	case err == nil && entry.Term == end.Term:
 		return nil
 	}
+
 	n.log.Info("deleting Raft log entries that a snapshot replaced", "first", first,
 		"last", last, "snapshot", end.Index)
 	return n.logs.DeleteRange(first, last)

@@ -1,0 +1,140 @@
+package cluster
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+// discoveryTimeout limits a discovery. Replicas that haven't answered by then are unreachable.
+const discoveryTimeout = 2 * time.Second
+
+// peerInfo is the answer of one address to the discovery probe.
+type peerInfo struct {
+	api string // the probed address
+	*peerv1.IntroduceResponse
+	err error // why there is no answer
+}
+
+// String returns the replica's id and API address, for messages.
+func (p peerInfo) String() string { return fmt.Sprintf("%s (%s)", p.GetNodeId(), p.api) }
+
+// discovery is the result of probing a list of addresses.
+type discovery struct {
+	self         *peerv1.IntroduceResponse
+	others       []peerInfo // other replicas, each once, sorted by id
+	unreachable  []peerInfo
+	ownAddresses int // number of addresses that lead to this replica itself
+}
+
+// discover probes all addresses in parallel. Addresses of this replica itself are only counted;
+// another replica with the same id is an error.
+func (n *Node) discover(ctx context.Context, addresses []string) (discovery, error) {
+	neverEnough := func(peerInfo) bool { return false }
+	answers := n.probe(ctx, discoveryTimeout, addresses, neverEnough)
+	return newDiscovery(n.selfInfo(), answers)
+}
+
+// probe returns the answers of all addresses. It stops at the timeout or as soon as an answer
+// satisfies isEnough; the remaining addresses then have an error.
+func (n *Node) probe(
+	ctx context.Context, timeout time.Duration, addresses []string, isEnough func(peerInfo) bool,
+) []peerInfo {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	return askAll(addresses, func(address string) peerInfo {
+		info, err := n.peers.Introduce(ctx, address)
+		answer := peerInfo{address, info, err}
+		if err == nil && isEnough(answer) {
+			cancel()
+		}
+		return answer
+	})
+}
+
+// newDiscovery sorts the answers of a probe by their senders. It tells processes apart by their
+// instances, because several addresses may lead to one process, and two processes may have one id.
+func newDiscovery(self *peerv1.IntroduceResponse, answers []peerInfo) (discovery, error) {
+	found := discovery{self: self}
+	for _, answer := range answers {
+		isSameProcess := func(other peerInfo) bool {
+			return bytes.Equal(answer.GetInstance(), other.GetInstance())
+		}
+
+		switch {
+		case answer.err != nil:
+			found.unreachable = append(found.unreachable, answer)
+		case bytes.Equal(answer.GetInstance(), self.GetInstance()):
+			found.ownAddresses++
+		case slices.ContainsFunc(found.others, isSameProcess):
+			// This replica has answered at another address already.
+		case answer.GetNodeId() == self.GetNodeId():
+			return found, formingError("this replica and the one at %s both have the node id %s: "+
+				"change one of them", answer.api, self.GetNodeId())
+		default:
+			found.others = append(found.others, answer)
+		}
+	}
+
+	slices.SortFunc(found.others, func(a, b peerInfo) int {
+		return cmp.Compare(a.GetNodeId(), b.GetNodeId())
+	})
+	return found, nil
+}
+
+// inState returns the other replicas that are in a state, sorted by id.
+func (d *discovery) inState(state peerv1.NodeState) []peerInfo {
+	return slices.DeleteFunc(slices.Clone(d.others), func(other peerInfo) bool {
+		return other.GetState() != state
+	})
+}
+
+// ofCluster returns the replicas that are bound to a cluster.
+func ofCluster(replicas []peerInfo, clusterID string) []peerInfo {
+	return slices.DeleteFunc(slices.Clone(replicas), func(replica peerInfo) bool {
+		return replica.GetClusterId() != clusterID
+	})
+}
+
+// logFields describes the discovery for the log of a replica that has to wait.
+func (d *discovery) logFields() []any {
+	var fields []any
+	if len(d.others) > 0 {
+		states := mapped(d.others, func(other peerInfo) string {
+			state := strings.TrimPrefix(other.GetState().String(), "NODE_STATE_")
+			return fmt.Sprintf("%s is %s", other, strings.ToLower(state))
+		})
+		fields = append(fields, "found", strings.Join(states, ", "))
+	}
+
+	failures := d.probeErrors()
+	switch {
+	case failures != "":
+		fields = append(fields, "unreachable", strings.TrimPrefix(failures, "; "))
+	case d.ownAddresses > 0 && len(d.others) == 0:
+		// All addresses lead to this replica itself.
+		fields = append(fields, "hint", "add the --listen addresses of the other replicas to "+
+			"--join")
+	}
+	return fields
+}
+
+// probeErrors returns the errors of the unreachable addresses, if any, as the end of a sentence.
+func (d *discovery) probeErrors() (text string) {
+	for _, answer := range d.unreachable {
+		text += "; " + answer.err.Error()
+	}
+	return text
+}
+
+// joinNames lists replicas for a message.
+func joinNames(replicas []peerInfo) string {
+	return strings.Join(mapped(replicas, peerInfo.String), ", ")
+}

@@ -1,0 +1,238 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+// Any replica accepts a request to change the members, and forwards it to the leader. The leader's
+// membership then makes the change.
+
+// changeTimeout is how long a membership change may take if the caller's context has no deadline. A
+// change that removes the leader's own vote also needs an election.
+const changeTimeout = 15 * time.Second
+
+// maxLeaderlessElections is how many election timeouts a membership change waits for a leader.
+// An election takes less time, and the caller should learn of a longer absence.
+const maxLeaderlessElections = 8
+
+// RemoveMember removes a member from the cluster. A leader transfers its leadership first. It
+// returns consent.ErrMembership with the reason if the member can't be removed, for example because
+// too few healthy voters would remain, consent.ErrUnknownMember if there is no member with this id,
+// and consent.ErrNoLeader if there is no leader. A member that may have the last copy of
+// acknowledged writes can't be removed until a backup of its data was restored.
+func (n *Node) RemoveMember(ctx context.Context, id string) error {
+	_, err := n.remove(ctx, id, false)
+	return err
+}
+
+// RemoveGoneMember is RemoveMember for a member whose data is lost. If the member may have had the
+// last copy of acknowledged writes, it returns the reason why the member had stopped.
+func (n *Node) RemoveGoneMember(
+	ctx context.Context, id string,
+) (lost *consentv1.MemberStop, err error) {
+	return n.remove(ctx, id, true)
+}
+
+// remove implements RemoveMember and RemoveGoneMember.
+func (n *Node) remove(
+	ctx context.Context, id string, goneForGood bool,
+) (lost *consentv1.MemberStop, err error) {
+	if err := n.checkRunning(); err != nil {
+		return nil, err
+	}
+
+	// The reports of the others bring their notes. The leader checks for a last copy too, but a
+	// leader of a released version would remove the member.
+	n.clusterHealth(ctx)
+	if err := n.notes.checkLastCopy(id); err != nil {
+		if !goneForGood {
+			return nil, err
+		}
+		lost = n.notes.stopOf(id)
+	}
+
+	_, err = n.change(ctx, &peerv1.ChangeMembershipRequest{
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE, NodeId: id,
+		GoneForGood: goneForGood,
+	})
+	if err == nil && isLoss(lost) {
+		n.waitRepairKnown(ctx, id)
+	}
+	return lost, err
+}
+
+// PromoteMember makes a learner a voter. It returns consent.ErrMembership with the learner's lag if
+// the learner hasn't caught up, and otherwise the errors of RemoveMember.
+func (n *Node) PromoteMember(ctx context.Context, id string) error {
+	_, err := n.change(ctx, &peerv1.ChangeMembershipRequest{
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_PROMOTE, NodeId: id,
+	})
+	return err
+}
+
+// DemoteMember makes a voter a learner until PromoteMember. The errors are those of RemoveMember.
+func (n *Node) DemoteMember(ctx context.Context, id string) error {
+	_, err := n.change(ctx, &peerv1.ChangeMembershipRequest{
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_DEMOTE, NodeId: id,
+	})
+	return err
+}
+
+// TransferLeadership makes a voter the leader, or the most suitable voter for an empty id. It
+// returns the id of the new leader. The errors are those of RemoveMember.
+func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string, err error) {
+	former, err := n.change(ctx, &peerv1.ChangeMembershipRequest{
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_TRANSFER, NodeId: id,
+	})
+	if err != nil {
+		return former, err
+	}
+	if former == id {
+		return id, nil // the voter was the leader already
+	}
+
+	leader, err = n.waitNextLeader(ctx, former)
+	if err != nil {
+		return "", err
+	}
+	if id != "" && leader != id {
+		return leader, refuse("%s was elected instead of %s: try again", leader, id)
+	}
+	return leader, nil
+}
+
+// ChangeMembership changes the cluster's members if this replica leads, and returns
+// consent.ErrNoLeader if it doesn't. For a change that removes its own vote, it transfers
+// leadership first and forwards the change to the next leader. Notices of a member's start or stop
+// need no leader: every replica remembers them.
+func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipRequest) error {
+	if err := n.checkRunning(); err != nil {
+		return err
+	}
+	switch c.GetChange() {
+	case peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED:
+		return n.noteStop(c.GetStopped())
+	case peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED:
+		return n.noteStart(ctx, c)
+	}
+
+	if !n.leads() {
+		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, ErrNotLeading)
+	}
+	ctx, cancel := answers.WithReplyMargin(ctx, changeTimeout)
+	defer cancel()
+
+	// A replica without data must not build its state from the entries of an older version.
+	addsEmptyReplica := c.GetChange() == peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD &&
+		!c.GetBound()
+	if addsEmptyReplica {
+		if err := n.withholdOutdatedLog(ctx); err != nil {
+			n.log.Warn("failed to drop the log of an older version", "error", err)
+		}
+	}
+
+	err := n.membership.change(ctx, c)
+	if !errors.Is(err, errTransferred) {
+		return err
+	}
+
+	// The change takes this replica's vote away, so the next leader has to make it.
+	if _, err := n.waitNextLeader(ctx, n.dir.nodeID); err != nil {
+		return err
+	}
+	_, err = n.forwardChange(ctx, c)
+	return err
+}
+
+// change makes the leader perform a change, and returns that leader's id.
+func (n *Node) change(
+	ctx context.Context, request *peerv1.ChangeMembershipRequest,
+) (leader string, err error) {
+	if err := n.checkRunning(); err != nil {
+		return "", err
+	}
+
+	ctx, cancel := answers.WithReplyMargin(ctx, changeTimeout)
+	defer cancel()
+	return n.forwardChange(ctx, request)
+}
+
+// forwardChange has the leader make a change, and returns that leader's id. The leader may be this
+// replica. While there is no leader it retries, for at most maxLeaderlessElections.
+func (n *Node) forwardChange(
+	ctx context.Context, request *peerv1.ChangeMembershipRequest,
+) (leader string, err error) {
+	// This limit is only for the retries. An attempt that has reached a leader may take longer.
+	retryCtx, cancel := context.WithTimeout(ctx,
+		maxLeaderlessElections*n.options.tuning.electionTimeout)
+	defer cancel()
+
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		epoch := n.leader.current.Load()
+		err := n.sendChange(ctx, epoch, request)
+		if !errors.Is(err, consent.ErrNoLeader) || !n.waitRetry(retryCtx, epoch, backoff) {
+			return n.leaderID(epoch), err
+		}
+	}
+}
+
+// sendChange makes one attempt to have an epoch's leader make a change. After consent.ErrNoLeader
+// the attempt may be repeated.
+func (n *Node) sendChange(
+	ctx context.Context, epoch *leaderEpoch, request *peerv1.ChangeMembershipRequest,
+) error {
+	if epoch.local != nil {
+		return n.ChangeMembership(ctx, request)
+	}
+	if !epoch.isRemote() {
+		return consent.ErrNoLeader
+	}
+
+	err := n.peers.ChangeMembership(ctx, epoch.remote, request)
+	switch {
+	case isAny(err, nil, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
+		// This is the leader's own answer.
+		return err
+	case errors.Is(err, consent.ErrUnreached):
+		// The request can't have arrived.
+		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, err)
+	default:
+		return refuse("the leader, %s, hasn't said whether it was done (%w): look at the "+
+			"cluster's status", epoch.remote.ID, err)
+	}
+}
+
+// waitNextLeader waits until another replica than former leads, and returns its id.
+func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error) {
+	// This replica stores the new term before it knows the new leader, so a slow disk adds time.
+	election := n.options.tuning.electionTimeout + n.logs.SyncTime()
+	ctx, cancel := context.WithTimeout(ctx, maxLeaderlessElections*election)
+	defer cancel()
+
+	for {
+		epoch := n.leader.current.Load()
+		if leader := n.leaderID(epoch); leader != "" && leader != former {
+			return leader, nil
+		}
+		if !n.waitRetry(ctx, epoch, maxBackoff) {
+			return "", fmt.Errorf("%w (%s gave up leadership, and no other replica became leader)",
+				consent.ErrNoLeader, former)
+		}
+	}
+}
+
+// leaderID returns the id of an epoch's leader, or an empty string if there is none.
+func (n *Node) leaderID(epoch *leaderEpoch) string {
+	if epoch.local != nil {
+		return n.dir.nodeID
+	}
+	return epoch.remote.ID
+}
