@@ -74,9 +74,9 @@ func (s *Store) SetAgreement(a Agreement) error {
 }
 
 // deviate records that other replicas may not make the transaction's changes.
-func (e *entryTxn) deviate() {
-	e.agreement = max(e.agreement, Deviating)
-	if r := e.state.pendingRestore; r != nil {
+func (txn *entryTxn) deviate() {
+	txn.agreement = max(txn.agreement, Deviating)
+	if r := txn.state.pendingRestore; r != nil {
 		r.settles = false // the restored state gets the command too
 	}
 }

@@ -11,7 +11,9 @@ import (
 // deletes this file: see "Correct a rule" in CONTRIBUTING.md. Where the last release only lacks a
 // step, that step is skipped if isLastRelease.
 
-func (e *entryTxn) isLastRelease(s *pendingSubject) bool { return e.rulesOf(s) == consent.SixthRules }
+func (txn *entryTxn) isLastRelease(s *pendingSubject) bool {
+	return txn.rulesOf(s) == consent.SixthRules
+}
 
 func (s *pendingSubject) isOfLastRelease() bool { return s.record.FoldedBy() <= consent.SixthRules }
 
@@ -19,20 +21,20 @@ func (k *denialKeeper) isLastRelease() bool { return k.rules == consent.SixthRul
 
 // foldByLastRelease is fold after the decisions that the last release makes on arrival. It drops a
 // link that exists, and repeated facts.
-func (e *entryTxn) foldByLastRelease(
+func (txn *entryTxn) foldByLastRelease(
 	w *WriteCommand, at int, t *consent.Tenant, linkExists bool,
 ) consent.Effect {
 	if linkExists {
-		e.linkAgain(w, at)
+		txn.linkAgain(w, at)
 		return consent.Unchanged
 	}
 
 	event := &w.Events[at].Event
 	sent := event.Attributes
-	if e.onlyRepeats(w.Events[at].Key, event, t.Names) {
+	if txn.onlyRepeats(w.Events[at].Key, event, t.Names) {
 		return consent.Superseded
 	}
-	effect := e.fold(w, at, t)
+	effect := txn.fold(w, at, t)
 	if event.Attributes != sent { // some of them were known
 		return consent.Superseded
 	}
@@ -40,12 +42,12 @@ func (e *entryTxn) foldByLastRelease(
 }
 
 // linkAgain notes that a link that exists was recorded once more.
-func (e *entryTxn) linkAgain(w *WriteCommand, at int) {
-	s, event := e.subject(w.Events[at].Key), &w.Events[at].Event
-	e.setTime(event, s)
-	for _, h := range e.linkHistory(w.Events[at].Key) {
+func (txn *entryTxn) linkAgain(w *WriteCommand, at int) {
+	s, event := txn.subject(w.Events[at].Key), &w.Events[at].Event
+	txn.setTime(event, s)
+	for _, h := range txn.linkHistory(w.Events[at].Key) {
 		if h.event.Kind == consent.Linked && slices.Equal(h.event.Linked, event.Linked) {
-			s.knownChanges += e.recordAgain(s, &h, e.recordings(w, at)...)
+			s.summarizedChanges += txn.recordAgain(s, &h, txn.recordings(w, at)...)
 		}
 	}
 }
@@ -54,9 +56,9 @@ func (e *entryTxn) linkAgain(w *WriteCommand, at int) {
 // whether nothing is new. Attributes lose what is known: see consent.Event.WithoutRepeated. What
 // lifts an opt-out gets the time of the earlier event, so it lifts none that came since. In a very
 // long history, all but a country is treated as repeated.
-func (e *entryTxn) onlyRepeats(key Key, event *consent.Event, names *consent.Names) bool {
-	s, kinds := e.subject(key), event.RestatedKinds()
-	if e.isOutdated() || len(kinds) == 0 || len(s.record) == 0 ||
+func (txn *entryTxn) onlyRepeats(key Key, event *consent.Event, names *consent.Names) bool {
+	s, kinds := txn.subject(key), event.RestatedKinds()
+	if txn.isOutdated() || len(kinds) == 0 || len(s.record) == 0 ||
 		event.OccurredAt != 0 && !event.Stamped && !event.Undated {
 		return false
 	}
@@ -70,20 +72,20 @@ func (e *entryTxn) onlyRepeats(key Key, event *consent.Event, names *consent.Nam
 		}
 	}
 	left := LongHistory
-	e.fail(scanEvents(e.reader, subjectPrefix(nil, key), func(at, value []byte) error {
+	txn.fail(scanEvents(txn.reader, subjectPrefix(nil, key), func(at, value []byte) error {
 		if left--; left == 0 {
 			before = []consent.Event{*event}
 			before[0].Attributes.Country = nil // its law may be stricter
 			return errStop
 		}
 		if isOfAnotherKind(value, kinds...) && isOfAnotherKind(value, consent.Retracted) {
-			return e.spend(workScanned)
+			return txn.charge(costScanned)
 		}
 		h, err := decodeEventValue(at, value)
 		if err == nil {
 			add(h.event)
 		}
-		return cmp.Or(err, e.spend(workScanned+workLoaded))
+		return cmp.Or(err, txn.charge(costScanned+costLoaded))
 	}))
 	for i := range s.changes {
 		add(s.changes[i].event.event)

@@ -179,19 +179,19 @@ func (s *Store) LoweredBound() uint64 {
 }
 
 // applyBound changes the staleness bound, or ends the time of the former one.
-func (e *entryTxn) applyBound(c *BoundCommand) Result {
-	m := &e.meta
+func (txn *entryTxn) applyBound(c *BoundCommand) Result {
+	m := &txn.meta
 	switch {
 	case c.Bound == 0 && c.LoweredAt == m.formerBound.loweredAt:
 		m.formerBound = formerBound{}
 	case c.Bound == 0 || c.Bound == m.bound: // it was changed again, or wasn't changed
 	default:
-		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), e.index}
+		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), txn.index}
 		if m.bound = c.Bound; m.bound >= m.formerBound.bound {
 			m.formerBound = formerBound{}
 		}
 	}
-	return Result{Revision: e.revision(), Stamp: e.now}
+	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
 // KeyCheck returns the check value of the cluster's pseudonym key, and whether it is set. The first
@@ -224,25 +224,25 @@ func (s *Store) Learners() []string {
 	return slices.Sorted(maps.Keys(s.state.Load().settings.Load().learners))
 }
 
-func (e *entryTxn) applyMember(c *MemberCommand) Result {
-	_, before := e.learners[c.ID]
+func (txn *entryTxn) applyMember(c *MemberCommand) Result {
+	_, before := txn.learners[c.ID]
 	stays := c.StaysLearner && !c.Removed
 	switch {
 	case c.ID == "" || len(c.ID) > maxMemberID:
 		return Result{Err: ErrMemberID}
-	case stays && !before && len(e.learners) >= maxLearners:
+	case stays && !before && len(txn.learners) >= maxLearners:
 		return Result{Err: ErrTooManyMembers}
 	case stays != before:
-		e.learners = maps.Clone(e.learners)
+		txn.learners = maps.Clone(txn.learners)
 		if stays {
-			e.learners[c.ID] = struct{}{}
-			e.set(learnerKey(nil, c.ID), nil)
+			txn.learners[c.ID] = struct{}{}
+			txn.set(learnerKey(nil, c.ID), nil)
 		} else {
-			delete(e.learners, c.ID)
-			e.fail(e.batch.Delete(learnerKey(nil, c.ID), nil))
+			delete(txn.learners, c.ID)
+			txn.fail(txn.batch.Delete(learnerKey(nil, c.ID), nil))
 		}
 	}
-	return Result{Revision: e.revision(), Stamp: e.now}
+	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
 func readLearners(from pebble.Reader) (learners, error) {

@@ -27,27 +27,27 @@ func IsOutdatedEntry(entry []byte) bool {
 }
 
 // isOutdated reports whether the current command names outdated rules.
-func (e *entryTxn) isOutdated() bool { return e.rules < consent.OldestRules }
+func (txn *entryTxn) isOutdated() bool { return txn.rules < consent.OldestRules }
 
 // completeEvent adds to a new event what the rules of its command leave unsaid.
-func (e *entryTxn) completeEvent(k *KeyedEvent) {
+func (txn *entryTxn) completeEvent(k *KeyedEvent) {
 	event := &k.Event
 	if event.Kind == consent.Unlinked && len(event.Linked) == 0 {
-		event.Linked = e.idsOfUnlinked(k.Key)
+		event.Linked = txn.idsOfUnlinked(k.Key)
 	}
-	if lacksStampedMark(event, e.rules, e.now) {
+	if lacksStampedMark(event, txn.rules, txn.now) {
 		event.Stamped = true
 	}
 }
 
 // idsOfUnlinked returns the ids in a new Unlinked. Their number says which release's meaning the
 // event has: see consent.Record.LinkPeriods.
-func (e *entryTxn) idsOfUnlinked(key Key) []Key {
-	isKeptByRestore := e.keptStamp != 0
+func (txn *entryTxn) idsOfUnlinked(key Key) []Key {
+	isKeptByRestore := txn.restoredAt != 0
 	switch {
-	case e.rules < consent.FifthRules:
+	case txn.rules < consent.FifthRules:
 		return nil
-	case e.rules == consent.FifthRules, isKeptByRestore:
+	case txn.rules == consent.FifthRules, isKeptByRestore:
 		return []Key{key}
 	default:
 		return []Key{key, key}
@@ -56,18 +56,18 @@ func (e *entryTxn) idsOfUnlinked(key Key) []Key {
 
 // recordsCopies reports whether the current command records an event that is sent again. The first two
 // releases recognized only equal times, and repeated lists.
-func (e *entryTxn) recordsCopies() bool { return e.rules < consent.ThirdRules }
+func (txn *entryTxn) recordsCopies() bool { return txn.rules < consent.ThirdRules }
 
 // foldOldCopy folds an event that only repeats an earlier one if its command recordsCopies, and
 // reports whether it did.
-func (e *entryTxn) foldOldCopy(
-	key Key, s *pendingSubject, event *consent.Event, in consent.FoldContext,
+func (txn *entryTxn) foldOldCopy(
+	key Key, s *pendingSubject, event *consent.Event, foldCtx consent.FoldContext,
 ) bool {
-	if !e.recordsCopies() || event.OccurredAt <= s.record.ErasedAt() {
+	if !txn.recordsCopies() || event.OccurredAt <= s.record.ErasedAt() {
 		return false
 	}
 
-	e.loadHistory(key, s)
+	txn.loadHistory(key, s)
 	id := event.ID()
 	isRecorded := slices.ContainsFunc(s.history, func(h storedEvent) bool {
 		known := *h.event
@@ -79,7 +79,7 @@ func (e *entryTxn) foldOldCopy(
 	if isRecorded || event.IsDenial() {
 		return false
 	}
-	s.refold(append(e.plainEvents(s.history), *event), in)
+	s.refold(append(txn.plainEvents(s.history), *event), foldCtx)
 	return true
 }
 

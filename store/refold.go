@@ -17,55 +17,55 @@ type RefoldCommand struct {
 
 // rulesOf returns the rules by which the entry folds a subject's events. A record never returns to
 // older rules.
-func (e *entryTxn) rulesOf(s *pendingSubject) consent.Rules {
-	return max(consent.OldestRules, min(e.rules, consent.NewestRules), s.record.FoldedBy())
+func (txn *entryTxn) rulesOf(s *pendingSubject) consent.Rules {
+	return max(consent.OldestRules, min(txn.rules, consent.NewestRules), s.record.FoldedBy())
 }
 
-func (e *entryTxn) applyRefold(c *RefoldCommand) Result {
-	tenants := e.tenantsByNumber()
+func (txn *entryTxn) applyRefold(c *RefoldCommand) Result {
+	tenants := txn.tenantsByNumber()
 	for _, key := range c.Subjects {
-		e.refoldOlder(key, tenants)
+		txn.refoldOlder(key, tenants)
 	}
-	return Result{Revision: e.revision(), Stamp: e.now}
+	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
 // refoldOlder folds a subject's history again if its record needs that, and reports whether it did.
-func (e *entryTxn) refoldOlder(key Key, tenants map[uint32]*consent.Tenant) bool {
-	s := e.subject(key)
+func (txn *entryTxn) refoldOlder(key Key, tenants map[uint32]*consent.Tenant) bool {
+	s := txn.subject(key)
 	t, found := tenants[s.record.Tenant()]
-	if !found || !s.record.NeedsRefold(e.rulesOf(s)) {
+	if !found || !s.record.NeedsRefold(txn.rulesOf(s)) {
 		return false
 	}
 
-	in := e.foldContext(key, s, t)
-	if e.refoldLong(key, s, in) {
+	foldCtx := txn.foldContext(key, s, t)
+	if txn.refoldLong(key, s, foldCtx) {
 		return true
 	}
-	if e.loadToFold(key, s, false) != nil {
+	if txn.loadToFold(key, s, false) != nil {
 		return false
 	}
-	s.refold(e.plainEvents(s.history), in)
+	s.refold(txn.plainEvents(s.history), foldCtx)
 	return true
 }
 
 // refoldLong folds a history one event after the other, if all events together would take much
 // memory. It reports whether it did.
-func (e *entryTxn) refoldLong(key Key, s *pendingSubject, in consent.FoldContext) bool {
-	if s.loaded || e.hasEvidence(key, s) {
+func (txn *entryTxn) refoldLong(key Key, s *pendingSubject, foldCtx consent.FoldContext) bool {
+	if s.loaded || txn.hasEvidence(key, s) {
 		return false
 	}
-	e.loadTogether(maxLateHistory, key)
+	txn.loadTogether(maxLateHistory, key)
 	if s.loaded {
 		return false
 	}
 
-	l := e.newStudy(key)
-	isEnough, _ := l.read(e, s, in, readsAll)
-	if isEnough {
-		s.record = l.record
-		s.setKnown(&l.knownHistory)
+	builder := newSummaryBuilder(&txn.eventReader, key)
+	ok, _ := builder.read(txn, s, foldCtx, unlimited)
+	if ok {
+		s.record = builder.record
+		s.setSummary(&builder.knownHistory)
 	}
-	return isEnough
+	return ok
 }
 
 // trackRules records whether there are records folded by older rules.

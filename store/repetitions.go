@@ -11,17 +11,17 @@ import (
 // fold needs for that, and no more.
 
 // keepStatements keeps the hashes of all that later events may repeat of a removed event.
-func (e *entryTxn) keepStatements(
+func (txn *entryTxn) keepStatements(
 	key Key, s *pendingSubject, event *consent.Event, why consent.Removal, recorded consent.Time,
 ) {
-	e.keepForms(key, s, event, recorded)
-	if e.isLastRelease(s) {
+	txn.keepSubmissionHashes(key, s, event, recorded)
+	if txn.isLastRelease(s) {
 		return
 	}
 
 	for _, trace := range event.Traces(why) {
-		hash := e.state.pseudonyms.hashForm(key, &trace)
-		if first := e.evidence(key, s, hash); first == 0 || first > trace.OccurredAt {
+		hash := txn.state.pseudonyms.hashForm(key, &trace)
+		if first := txn.evidence(key, s, hash); first == 0 || first > trace.OccurredAt {
 			s.keepEvidence(hash, trace.OccurredAt, recorded)
 		}
 	}
@@ -43,42 +43,42 @@ func retractionsIn(history []storedEvent) namedByRetractions {
 func (n namedByRetractions) has(event *consent.Event) bool { return len(n) > 0 && n[event.ID()] }
 
 // historyOf returns the events of some kinds in a subject's history, with those of the entry.
-func (e *entryTxn) historyOf(key Key, s *pendingSubject, kinds ...consent.EventKind) []storedEvent {
+func (txn *entryTxn) historyOf(key Key, s *pendingSubject, kinds ...consent.EventKind) []storedEvent {
 	isWanted := func(kind consent.EventKind) bool { return slices.Contains(kinds, kind) }
 	events := slices.Clone(s.history)
 	if !s.loaded {
-		events = withChanges(e.eventsOfKind(key, isWanted), s.changes)
+		events = withChanges(txn.eventsOfKind(key, isWanted), s.changes)
 	}
 	return slices.DeleteFunc(events, func(h storedEvent) bool { return !isWanted(h.event.Kind) })
 }
 
 // replaceRepetition removes the previous copy of a link or of facts that were just added, unless that
 // is the first one. So a nightly sync and a link at each login don't grow the history.
-func (e *entryTxn) replaceRepetition(
-	key Key, s *pendingSubject, added *storedEvent, in consent.FoldContext,
+func (txn *entryTxn) replaceRepetition(
+	key Key, s *pendingSubject, added *storedEvent, foldCtx consent.FoldContext,
 ) {
-	isKeptByRestore := e.keptStamp != 0
+	isKeptByRestore := txn.restoredAt != 0
 	isLate := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 	if !added.event.CanBeReplaced() || len(s.before) == 0 || isKeptByRestore || isLate {
 		return
 	}
-	if isShort := s.loaded && s.row.read < LongHistory; !isShort &&
-		e.countEvents(key, LongHistory) == LongHistory {
+	if isShort := s.loaded && s.run.read < LongHistory; !isShort &&
+		txn.countEvents(key, LongHistory) == LongHistory {
 		return // the search would take too long
 	}
 
-	history := e.historyOf(key, s, added.event.InterruptingKinds()...)
+	history := txn.historyOf(key, s, added.event.InterruptingKinds()...)
 	if len(history) < 3 {
 		return
 	}
-	run := in.ReplacedBy(e.plainEvents(history))
+	run := foldCtx.ReplacedBy(txn.plainEvents(history))
 	for i := len(run) - 1; i > 0; i-- {
 		first, previous := &history[run[0]], &history[run[i]]
 		// An import may be undone, so it doesn't replace what can't be.
 		isAsLasting := (previous.importedBy() == 0) == (added.importedBy() == 0)
 		hasDecidedPast := previous.stamp < first.stamp
 		if isAsLasting && !hasDecidedPast {
-			e.removeCopy(s, previous, first)
+			txn.removeCopy(s, previous, first)
 			return
 		}
 	}
@@ -86,13 +86,13 @@ func (e *entryTxn) replaceRepetition(
 
 // removeCopy removes an event that says nothing more than the first one and the newest. The record
 // and the summary stay as they are.
-func (e *entryTxn) removeCopy(s *pendingSubject, h, first *storedEvent) {
+func (txn *entryTxn) removeCopy(s *pendingSubject, h, first *storedEvent) {
 	// The first event has to stay as long as the copy would, whichever imports are undone.
-	s.knownChanges += e.recordAgain(s, first, h.recordings...)
+	s.summarizedChanges += txn.recordAgain(s, first, h.recordings...)
 
 	s.changes = append(s.changes, eventChange{event: *h, removed: true})
-	s.knownChanges++
-	delete(s.beside, h.at)
+	s.summarizedChanges++
+	delete(s.eventsByTime, h.at)
 	s.history = slices.DeleteFunc(s.history, func(other storedEvent) bool {
 		return other.eventPosition == h.eventPosition
 	})
@@ -106,9 +106,9 @@ var sharedLiftings = []consent.EventKind{
 // dateSharedLiftings gives liftings without a time the first time of their reference under any id of
 // the person. Anna takes an objection back, and objects again. A CRM then copies the old lifting to her
 // customer number, which may be linked only later.
-func (e *entryTxn) dateSharedLiftings() {
+func (txn *entryTxn) dateSharedLiftings() {
 	var concerned map[Key]bool
-	for key, s := range e.subjects {
+	for key, s := range txn.subjects {
 		if s.links == nil || !s.links.stale && !s.hasNewRules() && !s.hasNewLifting() {
 			continue
 		}
@@ -125,13 +125,13 @@ func (e *entryTxn) dateSharedLiftings() {
 	}
 
 	for _, key := range slices.SortedFunc(maps.Keys(concerned), compareKeys) {
-		s := e.subject(key)
-		if !s.record.HasLiftings() || s.isOfLastRelease() || !e.findEarlierLiftings(key, s) {
+		s := txn.subject(key)
+		if !s.record.HasLiftings() || s.isOfLastRelease() || !txn.findEarlierLiftings(key, s) {
 			continue
 		}
-		if e.loadToFold(key, s, false) == nil {
-			t := e.tenantsByNumber()[s.record.Tenant()]
-			s.refold(e.plainEvents(s.history), e.foldContext(key, s, t))
+		if txn.loadToFold(key, s, false) == nil {
+			t := txn.tenantsByNumber()[s.record.Tenant()]
+			s.refold(txn.plainEvents(s.history), txn.foldContext(key, s, t))
 		}
 	}
 }
@@ -144,8 +144,8 @@ func (s *pendingSubject) hasNewLifting() bool {
 
 // findEarlierLiftings keeps the times at which other ids got the subject's liftings, if they are
 // earlier, and reports whether any is.
-func (e *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier bool) {
-	copies := slices.DeleteFunc(e.historyOf(key, s, sharedLiftings...), func(h storedEvent) bool {
+func (txn *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier bool) {
+	copies := slices.DeleteFunc(txn.historyOf(key, s, sharedLiftings...), func(h storedEvent) bool {
 		return !h.event.MayRepeat()
 	})
 	if len(copies) == 0 {
@@ -153,18 +153,18 @@ func (e *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier bo
 	}
 
 	for _, l := range s.links.others {
-		other := e.subject(l.key)
+		other := txn.subject(l.key)
 		firsts := map[Key]consent.Time{}
-		for _, h := range e.historyOf(l.key, other, sharedLiftings...) {
-			hash := e.state.pseudonyms.hashForm(key, h.event)
+		for _, h := range txn.historyOf(l.key, other, sharedLiftings...) {
+			hash := txn.state.pseudonyms.hashForm(key, h.event)
 			firsts[hash] = earliest(firsts[hash], h.at)
 		}
 
 		for _, h := range copies {
-			hash := e.state.pseudonyms.hashForm(key, h.event)
-			first := earliest(firsts[hash], e.erasedAt(l.key, other)(h.event))
-			if first != 0 && first < earliest(h.at, e.erasedAt(key, s)(h.event)) {
-				s.keepEvidence(hash, first, e.recordedAt())
+			hash := txn.state.pseudonyms.hashForm(key, h.event)
+			first := earliest(firsts[hash], txn.erasedAt(l.key, other)(h.event))
+			if first != 0 && first < earliest(h.at, txn.erasedAt(key, s)(h.event)) {
+				s.keepEvidence(hash, first, txn.recordedAt())
 				isEarlier = true
 			}
 		}

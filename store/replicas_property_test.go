@@ -159,7 +159,7 @@ func newReplicaSet(t *testing.T, rt *rapid.T) *replicaSet {
 	}
 
 	c := &replicaSet{
-		feeder: newFeeder(t, open(readsAll)), studying: open(1), restarted: open(1), rt: rt,
+		feeder: newFeeder(t, open(unlimited)), studying: open(1), restarted: open(1), rt: rt,
 		dice: drawDice(rt),
 	}
 	c.mustPutPolicy([]byte(restoredPolicies[0]), "")
@@ -234,7 +234,7 @@ func (c *replicaSet) prepareReplicas() {
 		}
 	}
 	for _, p := range c.people {
-		err := c.studying.studyOne(c.tb.Context(), c.studying.state.Load(), p.ids[0])
+		err := c.studying.buildSummary(c.tb.Context(), c.studying.state.Load(), p.ids[0])
 		if err != nil {
 			c.rt.Fatal(err)
 		}

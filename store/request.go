@@ -148,27 +148,27 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 
 // firstOutcome returns the outcome of the earlier command with the same request id, and whether
 // there was one. An error is the command's result.
-func (e *entryTxn) firstOutcome(
+func (txn *entryTxn) firstOutcome(
 	id consent.RequestID, payload payloadHash,
 ) (first outcome, found bool, err error) {
 	switch {
 	case !id.HasTime():
 		return first, false, ErrRequestID
-	case requestTime(id) > e.now+requestWindow:
+	case requestTime(id) > txn.now+requestWindow:
 		return first, false, consent.ErrRequestFuture
-	case requestSecond(id) <= e.meta.horizon:
+	case requestSecond(id) <= txn.meta.horizon:
 		return first, false, consent.ErrRequestExpired
 	}
-	if i, here := e.outcomeAt[id]; here {
-		first, found = e.outcomes[i].outcome, true
-	} else if e.state.requests.has(id) {
+	if i, here := txn.outcomeAt[id]; here {
+		first, found = txn.outcomes[i].outcome, true
+	} else if txn.state.requests.has(id) {
 		found = true
-		e.keyBuf = requestKey(e.keyBuf[:0], id)
-		value, err := get(e.reader, e.keyBuf)
+		txn.keyBuf = requestKey(txn.keyBuf[:0], id)
+		value, err := get(txn.reader, txn.keyBuf)
 		if err == nil {
-			first, err = decodeOutcome(e.keyBuf, value)
+			first, err = decodeOutcome(txn.keyBuf, value)
 		}
-		e.fail(err)
+		txn.fail(err)
 	}
 	if found && first.payload != payload {
 		return first, false, consent.ErrRequestReused
@@ -182,37 +182,37 @@ type executedRequest struct {
 }
 
 // recordOutcome adds a command's outcome, and returns it with the entry's index and time.
-func (e *entryTxn) recordOutcome(id consent.RequestID, o outcome) outcome {
-	o.index, o.stamp = e.index, e.now
-	e.outcomeAt[id] = len(e.outcomes)
-	e.outcomes = append(e.outcomes, executedRequest{id, o})
+func (txn *entryTxn) recordOutcome(id consent.RequestID, o outcome) outcome {
+	o.index, o.stamp = txn.index, txn.now
+	txn.outcomeAt[id] = len(txn.outcomes)
+	txn.outcomes = append(txn.outcomes, executedRequest{id, o})
 	return o
 }
 
 // writeOutcomes writes the outcomes of the entry to the batch, adds their ids to the set, and
 // removes expired ones from both.
-func (e *entryTxn) writeOutcomes() {
-	before := e.state.meta.horizon
-	known := e.state.requests
-	if e.meta.horizon < before { // otherwise the next start would find the expired ids again
-		e.fail(e.batch.DeleteRange(firstRequestKey(e.meta.horizon+1), firstRequestKey(before+1),
+func (txn *entryTxn) writeOutcomes() {
+	before := txn.state.meta.horizon
+	known := txn.state.requests
+	if txn.meta.horizon < before { // otherwise the next start would find the expired ids again
+		txn.fail(txn.batch.DeleteRange(firstRequestKey(txn.meta.horizon+1), firstRequestKey(before+1),
 			nil))
 	}
-	for i := range e.outcomes {
-		o := &e.outcomes[i]
+	for i := range txn.outcomes {
+		o := &txn.outcomes[i]
 		known.add(o.id)
-		e.keyBuf, e.valueBuf = requestKey(e.keyBuf[:0], o.id),
-			appendOutcome(e.valueBuf[:0], &o.outcome)
-		e.set(e.keyBuf, e.valueBuf)
+		txn.keyBuf, txn.valueBuf = requestKey(txn.keyBuf[:0], o.id),
+			appendOutcome(txn.valueBuf[:0], &o.outcome)
+		txn.set(txn.keyBuf, txn.valueBuf)
 	}
-	if e.meta.horizon > before {
-		known.forget(e.meta.horizon)
+	if txn.meta.horizon > before {
+		known.forget(txn.meta.horizon)
 	}
-	e.meta.horizon = known.evictOldest(maxRequests, e.meta.horizon)
+	txn.meta.horizon = known.evictOldest(maxRequests, txn.meta.horizon)
 	// Few ranges that don't overlap: Pebble splits overlapping range tombstones into pieces.
-	from, to := before/purgeInterval*purgeInterval, e.meta.horizon/purgeInterval*purgeInterval
+	from, to := before/purgeInterval*purgeInterval, txn.meta.horizon/purgeInterval*purgeInterval
 	if from < to {
-		e.fail(e.batch.DeleteRange(firstRequestKey(from), firstRequestKey(to), nil))
+		txn.fail(txn.batch.DeleteRange(firstRequestKey(from), firstRequestKey(to), nil))
 	}
 }
 

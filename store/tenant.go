@@ -11,87 +11,149 @@ import (
 
 // tenant returns a tenant with the entry's changes so far. An unknown tenant gets the next number,
 // which is used up only by putTenant.
-func (e *entryTxn) tenant(name string) consent.Tenant {
-	if t := cmp.Or(e.tenants[name], e.tenantsBefore[name]); t != nil {
+func (txn *entryTxn) tenant(name string) consent.Tenant {
+	if t := cmp.Or(txn.tenants[name], txn.tenantsBefore[name]); t != nil {
 		return *t
 	}
-	return consent.Tenant{Name: name, Number: e.nextTenant}
+	return consent.Tenant{Name: name, Number: txn.nextTenant}
 }
 
-func (e *entryTxn) putTenant(t consent.Tenant) {
-	if t.Number == e.nextTenant {
-		e.nextTenant++
+// putTenant adds a new or changed tenant to the transaction.
+func (txn *entryTxn) putTenant(tenant consent.Tenant) {
+	if tenant.Number == txn.nextTenant {
+		txn.nextTenant++
 	}
-	e.tenants[t.Name] = &t
+	txn.tenants[tenant.Name] = &tenant
 }
 
-func (e *entryTxn) tenantsAfter() map[string]*consent.Tenant {
-	known := e.tenantsBefore
-	before := e.state.head.Load().Revision.Epoch
-	if len(e.tenants) == 0 && before == e.meta.epoch {
-		return known
+// tenantWithNames returns the tenant of a write, with a number for each name in the write's events.
+// It adds a new or changed tenant to the transaction.
+func (txn *entryTxn) tenantWithNames(w *WriteCommand) (consent.Tenant, error) {
+	tenant := txn.tenant(w.Tenant)
+	if tenant.Number > consent.MaxTenant {
+		return consent.Tenant{}, ErrTooManyTenants
 	}
-	after := make(map[string]*consent.Tenant, len(known)+len(e.tenants))
-	for name, t := range known {
-		if before != e.meta.epoch {
-			of := *t
-			of.Epoch = e.meta.epoch
-			t = &of
+
+	namesBefore := tenant.Names
+	for i := range w.Events {
+		event := &w.Events[i].Event
+		names, err := tenant.Names.AddScope(event.Scope)
+		switch {
+		case err == nil:
+			tenant.Names = names
+		case event.IsDenial():
+			// No number is left. A blocking event is written anyway, and applies to everything.
+		default:
+			return consent.Tenant{}, err
 		}
-		after[name] = t
 	}
-	for name, t := range e.tenants {
-		t.Epoch = e.meta.epoch // a term start may have set it after the tenant was added
-		after[name] = t
+
+	hasNewNames := tenant.Names != namesBefore
+	if hasNewNames && tenant.Policy != nil {
+		tenant.Policy = tenant.Policy.WithNames(namesBefore, tenant.Names)
+	}
+	if isNew := tenant.Number == txn.nextTenant; isNew || hasNewNames {
+		txn.putTenant(tenant)
+	}
+	return tenant, nil
+}
+
+// tenantsAfter returns all tenants after the entry, by name. Checks read the published map and its
+// tenants without a lock, so any change makes copies.
+func (txn *entryTxn) tenantsAfter() map[string]*consent.Tenant {
+	hasNewEpoch := txn.state.head.Load().Revision.Epoch != txn.meta.epoch
+	if len(txn.tenants) == 0 && !hasNewEpoch {
+		return txn.tenantsBefore
+	}
+
+	after := make(map[string]*consent.Tenant, len(txn.tenantsBefore)+len(txn.tenants))
+	for name, tenant := range txn.tenantsBefore {
+		if hasNewEpoch {
+			tenant = new(*tenant)
+			tenant.Epoch = txn.meta.epoch
+		}
+		after[name] = tenant
+	}
+	for name, tenant := range txn.tenants {
+		tenant.Epoch = txn.meta.epoch // a term start may have set it after the tenant was added
+		after[name] = tenant
 	}
 	return after
 }
 
 // tenantsByNumber returns the tenants after the entry.
-func (e *entryTxn) tenantsByNumber() map[uint32]*consent.Tenant {
+func (txn *entryTxn) tenantsByNumber() map[uint32]*consent.Tenant {
 	tenants := map[uint32]*consent.Tenant{}
-	for _, t := range e.tenantsAfter() {
-		tenants[t.Number] = t
+	for _, tenant := range txn.tenantsAfter() {
+		tenants[tenant.Number] = tenant
 	}
 	return tenants
 }
 
+// writeTenants writes the new tenants, and the new names of all tenants, to the batch.
+func (txn *entryTxn) writeTenants() {
+	for name, tenant := range txn.tenants {
+		storedNames := 0
+		if old, found := txn.tenantsBefore[name]; found {
+			storedNames = old.Names.Len()
+		} else {
+			key := binary.BigEndian.AppendUint32([]byte{prefixTenant}, tenant.Number)
+			txn.set(key, []byte(name))
+		}
+
+		for id := storedNames + 1; id <= tenant.Names.Len(); id++ {
+			kind, text := tenant.Names.Name(consent.NameID(id))
+			key := nameKey(nil, tenant.Number, consent.NameID(id))
+			txn.set(key, append([]byte{byte(kind)}, text...))
+		}
+	}
+}
+
+// readTenants returns all tenants by name, each with its names and its newest policy.
 func readTenants(
 	from pebble.Reader, epoch uint64, rules consent.RuleSet,
 ) (map[string]*consent.Tenant, error) {
 	tenants := map[string]*consent.Tenant{}
-	err := scanPrefix(from, []byte{prefixTenant}, func(key, value []byte) error {
+	err := scanPrefix(from, []byte{prefixTenant}, func(key, value []byte) (err error) {
 		if len(key) != 1+4 {
 			return fmt.Errorf("%w: the tenant %x", ErrLedger, key)
 		}
-		t := &consent.Tenant{
+		tenant := &consent.Tenant{
 			Name: string(value), Number: binary.BigEndian.Uint32(key[1:]), Epoch: epoch,
 		}
-		tenants[t.Name] = t
-		prefix := nameKey(nil, t.Number, 0)
-		prefix = prefix[:len(prefix)-2]
-		// in the order of their numbers, so that each name gets its stored one
-		if err := scanPrefix(from, prefix, func(key, value []byte) error {
-			if len(key) != len(prefix)+2 || len(value) < 1 {
-				return fmt.Errorf("%w: the name %x", ErrLedger, key)
-			}
-			id := consent.NameID(binary.BigEndian.Uint16(key[len(prefix):]))
-			kind, text := consent.NameKind(value[0]), string(value[1:])
-			names, err := t.Names.Add(kind, text)
-			if err != nil {
-				return fmt.Errorf("%w: the name %x: %w", ErrLedger, key, err)
-			}
-			if t.Names = names; names.ID(kind, text) != id {
-				return fmt.Errorf("%w: the name %x has number %d", ErrLedger, key,
-					names.ID(kind, text))
-			}
-			return nil
-		}); err != nil {
+		tenants[tenant.Name] = tenant
+
+		if err := readNames(from, tenant); err != nil {
 			return err
 		}
-		var err error
-		t.Policy, err = readNewestPolicy(from, t, rules)
+		tenant.Policy, err = readNewestPolicy(from, tenant, rules)
 		return err
 	})
 	return tenants, err
+}
+
+// readNames adds a tenant's names in the order of their numbers, so that each name gets its stored
+// number again.
+func readNames(from pebble.Reader, tenant *consent.Tenant) error {
+	const numberBytes = 2
+	prefix := nameKey(nil, tenant.Number, 0)
+	prefix = prefix[:len(prefix)-numberBytes]
+
+	return scanPrefix(from, prefix, func(key, value []byte) error {
+		if len(key) != len(prefix)+numberBytes || len(value) < 1 {
+			return fmt.Errorf("%w: the name %x", ErrLedger, key)
+		}
+		kind, text := consent.NameKind(value[0]), string(value[1:])
+		names, err := tenant.Names.Add(kind, text)
+		if err != nil {
+			return fmt.Errorf("%w: the name %x: %w", ErrLedger, key, err)
+		}
+		tenant.Names = names
+
+		stored := consent.NameID(binary.BigEndian.Uint16(key[len(prefix):]))
+		if id := names.ID(kind, text); id != stored {
+			return fmt.Errorf("%w: the name %x has number %d", ErrLedger, key, id)
+		}
+		return nil
+	})
 }

@@ -155,7 +155,7 @@ func TestLimit(t *testing.T) {
 // doesn't.
 func TestLimitWhileStudying(t *testing.T) {
 	t.Parallel()
-	l := newLongID(t, Options{}, "withdrawals in turns", maxWork/workStudied+1, 0)
+	l := newLongID(t, Options{}, "withdrawals in turns", maxCost/costSummarized+1, 0)
 	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrStudying) {
 		t.Errorf("a consent: %v, want %v", err, ErrStudying)
 	}
@@ -231,10 +231,10 @@ func TestTrialEndsAnywhere(t *testing.T) {
 				}
 				defer e.endPreview() //nolint:gocritic // before the store closes, also after a panic
 				again := *commands[0].Write
-				again.Events, e.isTrial, e.work = slices.Clone(again.Events), true, maxWork-left
-				e.retract(&again)
+				again.Events, e.budget.isLimited, e.budget.spent = slices.Clone(again.Events), true, maxCost-left
+				e.collectRetractions(&again)
 				_, _ = e.write(&again)
-				e.serveLinked()
+				e.mergeLinkedRecords()
 			}
 		}
 		if !f.replaysAlike() {

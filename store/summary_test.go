@@ -79,7 +79,7 @@ func TestSummaryIsNotEnough(t *testing.T) {
 
 			for _, events := range entries {
 				f.mustApply(f.command(nthKey(1), events...))
-				if err := s.studyOne(t.Context(), s.state.Load(), nthKey(1)); err != nil {
+				if err := s.buildSummary(t.Context(), s.state.Load(), nthKey(1)); err != nil {
 					t.Fatal(err)
 				}
 			}

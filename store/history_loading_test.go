@@ -42,7 +42,7 @@ func TestFoldedWithoutHistory(t *testing.T) {
 				f.apply(commands...)
 			}
 			if key := nthKey(uint64(l.draw(8, "studied"))); len(f.record(key)) > 0 {
-				if err := s.studyOne(t.Context(), s.state.Load(), key); err != nil {
+				if err := s.buildSummary(t.Context(), s.state.Load(), key); err != nil {
 					rt.Fatal(err)
 				}
 			}

@@ -81,7 +81,7 @@ func TestStudy(t *testing.T) {
 					f.apply(f.command(nthKey(1), *c.between))
 				}
 			}}
-			if err := f.store.studyOne(ctx, st, nthKey(1)); err != nil || (pieces > 3) != c.goesOn {
+			if err := f.store.buildSummary(ctx, st, nthKey(1)); err != nil || (pieces > 3) != c.goesOn {
 				t.Fatalf("%d pieces: %v", pieces, err)
 			}
 			if isKnown := st.known.of[nthKey(1)] != nil; isKnown != c.isKnown {

@@ -1,0 +1,122 @@
+package store
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+)
+
+// historyReader hands out the ledger's histories, in chunks that take little memory.
+type historyReader struct {
+	from pebble.Reader
+	long int // the number of events from which on a history has several chunks
+	// handle gets each event once, in history[first:end]. The events around that range are the
+	// subject's decidingEvents.
+	handle func(subject Key, history []storedEvent, first, end int) error
+
+	subject  Key
+	events   []storedEvent // the current chunk
+	deciding []storedEvent // nil in the first chunk
+}
+
+// add takes the next event of the ledger, unless the event is only retained as evidence.
+func (r *historyReader) add(key, value []byte) error {
+	event, err := decodeEventValue(key, value)
+	if err != nil || event.retainedUntil != 0 {
+		return err
+	}
+
+	if subject := decodeKey(key[1:]); subject != r.subject {
+		err = r.flush()
+		r.subject = subject
+		r.deciding = nil
+	} else if r.endsChunkBefore(event.at) {
+		err = r.flushPart()
+	}
+	r.events = append(r.events, event)
+	return err
+}
+
+// endsChunkBefore reports whether the chunk is full. Events of one time stay in one chunk.
+func (r *historyReader) endsChunkBefore(next consent.Time) bool {
+	n := len(r.events)
+	return n >= r.long+len(r.deciding) && r.events[n-1].at < next
+}
+
+// flushPart hands out a chunk that isn't the last of its history.
+func (r *historyReader) flushPart() (err error) {
+	if r.deciding == nil {
+		if r.deciding, err = decidingEvents(r.from, r.subject); err != nil {
+			return err
+		}
+	}
+	return r.flush()
+}
+
+// flush hands out the current chunk, between the deciding events before and after it.
+func (r *historyReader) flush() error {
+	n := len(r.events)
+	if n == 0 {
+		return nil
+	}
+
+	oldest, newest := r.events[0].eventPosition, r.events[n-1].eventPosition
+	before, _ := slices.BinarySearchFunc(r.deciding, oldest, storedEvent.compare)
+	after, isInChunk := slices.BinarySearchFunc(r.deciding, newest, storedEvent.compare)
+	if isInChunk {
+		after++
+	}
+
+	history := r.events
+	r.events = r.events[:0]
+	if before > 0 || after < len(r.deciding) {
+		history = slices.Concat(r.deciding[:before], history, r.deciding[after:])
+	}
+	return r.handle(r.subject, history, before, before+n)
+}
+
+// decidingEvents returns the events of a subject that decide on other events: attributes, links,
+// retractions and what they retract, and the last use of each permission.
+func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
+	events := eventReader{reader: from}
+	first := subjectPrefix(nil, subject)
+	decides := func(kind consent.EventKind) bool {
+		return kind == consent.AttributesSet || kind == consent.Used || kind.ChangesLinks()
+	}
+
+	deciding := []storedEvent{} // not nil, so that the reader looks only once
+	retracted := map[consent.EventID]bool{}
+	lastUses := map[string]storedEvent{}
+	events.eachEvent(first, decides, func(stored storedEvent) error {
+		if stored.event.Kind == consent.Used {
+			for _, permission := range stored.event.Scope.Permissions {
+				lastUses[permission] = stored
+			}
+			return nil
+		}
+
+		deciding = append(deciding, stored)
+		if stored.event.Kind == consent.Retracted {
+			retracted[stored.event.Retraction.Of] = true
+		}
+		return nil
+	})
+	deciding = slices.AppendSeq(deciding, maps.Values(lastUses))
+
+	// A retraction follows its event, so finding that event takes a second pass.
+	if len(retracted) > 0 {
+		events.eachEvent(first, nil, func(stored storedEvent) error {
+			if retracted[stored.event.ID()] {
+				deciding = append(deciding, stored)
+			}
+			return nil
+		})
+	}
+
+	slices.SortFunc(deciding, func(a, b storedEvent) int { return a.compare(b.eventPosition) })
+	return slices.CompactFunc(deciding, func(a, b storedEvent) bool {
+		return a.eventPosition == b.eventPosition
+	}), events.err
+}

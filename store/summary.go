@@ -1,0 +1,361 @@
+package store
+
+import (
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// A record lacks the evidence of earlier events, so folding one more event may need the subject's
+// whole history. For the long histories that were read lately, memory has a summary: see
+// consent.Said. Summaries belong to one replica. Another replica may read the history instead, and
+// comes to the same state.
+
+const (
+	// longHistory is the number of events from which on a history gets a summary.
+	longHistory = 64
+	// unlimited is a length that no history has. It can be multiplied without an overflow.
+	unlimited = math.MaxInt >> 8
+	// maxSummaryEntries limits all summaries together. An entry takes some 100 bytes.
+	maxSummaryEntries = 1 << 20
+	// countedFrom is the number of events from which on the length of a history is cached.
+	countedFrom = 1000
+)
+
+// historyCache has what one replica remembers of long histories, so that it needn't read them.
+type historyCache struct {
+	mu   sync.RWMutex // previews read while entries are applied
+	of   map[Key]*knownHistory
+	size int // the number of entries in all summaries
+
+	shared  map[Key]map[consent.Time]consent.Record // see entryTxn.sharedWithFormerLink
+	lengths map[Key]historyLength                   // histories with countedFrom events or more
+	sampled []Key                                   // subjects that may have as many events
+
+	building  *summaryBuilder // the builder in the background; guarded by Store.applying
+	isScanned bool            // Store.Study has found all long histories
+}
+
+// historyLength is the length of a history, which is exact enough to tell a long one.
+type historyLength struct {
+	events      int
+	isAttempted bool // the background has tried to summarize the history as it is
+}
+
+// knownHistory is the summary of one history.
+type knownHistory struct {
+	entries map[Key]consent.Said // the key is the hash of a consent.SaidKey
+	links   []storedEvent        // the events that may change links
+	changed uint64               // the index of the newest log entry that changed the summary
+}
+
+// pendingSummary is a subject's summary during a transaction. Previews read the cached summary
+// meanwhile, so the transaction keeps its changes apart until they are published.
+type pendingSummary struct {
+	summary           *knownHistory                    // nil if the subject has none
+	summaryLinks      []storedEvent                    // summary.links before the transaction
+	newEntries        map[Key]consent.Said             // the entries that the transaction changed
+	summarizedChanges int                              // the number of changes that they reflect
+	eventsByTime      map[consent.Time][]consent.Event // the events that folds have asked for
+}
+
+func (p Pseudonymizer) hashSummaryKey(k *consent.SaidKey) Key {
+	var buf [usualIDBytes]byte
+	text := append(append(buf[:0], byte(k.Kind), byte(k.Method)), k.Content[:]...)
+	text = appendBytes(appendBytes(text, []byte(k.Source)), []byte(k.Reference))
+	return p.hash(append(text, k.Permission...))
+}
+
+// summaryBefore returns a subject's summary before a log entry, or nil if the cache has none.
+func (c *historyCache) summaryBefore(index uint64, key Key) (_ *knownHistory, links []storedEvent) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+
+	if summary := c.of[key]; summary != nil && summary.changed < index {
+		return summary, summary.links
+	}
+	return nil, nil
+}
+
+// hasSummary reports whether the subject has a summary that reflects all changes so far.
+func (s *pendingSubject) hasSummary() bool {
+	return s.summary != nil && s.summarizedChanges == len(s.changes) && len(s.erased) == 0
+}
+
+// foldWithSummary folds an event without the subject's history. It returns the zero outcome if
+// there is no summary, or if the summary isn't enough.
+func (txn *entryTxn) foldWithSummary(
+	f *eventFold, s *pendingSubject, foldCtx consent.FoldContext,
+) foldOutcome {
+	key, event := f.key, f.event()
+	if !s.hasSummary() {
+		return foldOutcome{}
+	}
+	// Erased evidence changes what earlier events mean, except for uses.
+	if event.Kind != consent.Used && txn.hasEvidence(key, s) {
+		return foldOutcome{}
+	}
+	if s.newEntries == nil {
+		s.newEntries = map[Key]consent.Said{}
+		s.eventsByTime = map[consent.Time][]consent.Event{}
+	}
+
+	// A log entry may have changed the summary since a preview began.
+	txn.state.known.mu.RLock()
+	isTooNew := s.summary.changed >= txn.index
+	entries := txn.state.pseudonyms.entriesOf(event, s.newEntries, s.summary.entries)
+	txn.state.known.mu.RUnlock()
+	if isTooNew {
+		return foldOutcome{}
+	}
+
+	eventsAt := func(at consent.Time) []consent.Event {
+		if _, found := s.eventsByTime[at]; !found {
+			s.eventsByTime[at] = slices.Clone(txn.plainEvents(txn.eventsAt(key, s.changes, at)))
+		}
+		return s.eventsByTime[at]
+	}
+	record, effect, originalAt, ok := consent.FoldKnown(s.record, *event, foldCtx, entries, eventsAt)
+	if !ok {
+		return foldOutcome{}
+	}
+
+	// The event is a duplicate. If an import recorded the original, its undo must now keep it.
+	if originalAt != 0 {
+		candidates := txn.eventsAt(key, s.changes, originalAt)
+		original := foldCtx.Recorded(txn.plainEvents(candidates), *event)
+		if txn.err == nil {
+			recordings := txn.recordings(f.write, f.position)
+			s.summarizedChanges += txn.recordAgain(s, &candidates[original], recordings...)
+		}
+		return foldOutcome{effect: effect, fromSummary: true}
+	}
+
+	s.record = record
+	s.summarizedChanges++ // the caller adds the event to the changes
+	if events, found := s.eventsByTime[event.OccurredAt]; found {
+		s.eventsByTime[event.OccurredAt] = append(events, *event)
+	}
+	txn.state.pseudonyms.putEntries(s.newEntries, entries)
+	return foldOutcome{effect: effect, keep: true, fromSummary: true}
+}
+
+// entriesOf returns the summary entries under an event's keys, each from the first map that has it.
+func (p Pseudonymizer) entriesOf(
+	event *consent.Event, sources ...map[Key]consent.Said,
+) map[consent.SaidKey]consent.Said {
+	entries := map[consent.SaidKey]consent.Said{}
+	for _, key := range event.SaidKeys() {
+		hash := p.hashSummaryKey(&key)
+		for _, source := range sources {
+			if entry, found := source[hash]; found {
+				entries[key] = entry
+				break
+			}
+		}
+	}
+	return entries
+}
+
+// putEntries stores summary entries under the hashes of their keys.
+func (p Pseudonymizer) putEntries(to map[Key]consent.Said, from map[consent.SaidKey]consent.Said) {
+	for key, entry := range from {
+		to[p.hashSummaryKey(&key)] = entry
+	}
+}
+
+// summarizeLoaded gives a subject a summary after its whole history was folded.
+func (txn *entryTxn) summarizeLoaded(s *pendingSubject, foldCtx consent.FoldContext) {
+	switch {
+	case len(s.history) < txn.minSummarized && !s.run.leftOut:
+		// A short history is cheap to load again.
+		return
+	case len(s.erased) > 0:
+		// Erased evidence changes what earlier events mean.
+		return
+	case len(s.history) > LongHistory/4:
+		// Thousands of events are left to a summaryBuilder, so the entry doesn't fold them twice.
+		return
+	case s.hasLateRepeatable():
+		// The original among equal events is the first in the ledger, and this order isn't final.
+		return
+	}
+
+	// The records differ after an erasure, for example, until the rest is folded.
+	entries, record := consent.KnownOf(txn.plainEvents(s.history), foldCtx)
+	if !record.IsFoldOf(s.record) {
+		return
+	}
+	s.setSummary(&knownHistory{entries: map[Key]consent.Said{}, links: linksAmong(s.history, nil)})
+	txn.state.pseudonyms.putEntries(s.summary.entries, entries)
+}
+
+// hasLateRepeatable reports whether the entry has an event that may be sent again, and that doesn't
+// follow all other events of the ledger and of the entry.
+func (s *pendingSubject) hasLateRepeatable() bool {
+	inOrderFrom := s.before.Newest() + 1
+	for i := range s.changes {
+		stored := &s.changes[i].event
+		if stored.at < inOrderFrom && (stored.event.CanRepeat() || stored.event.Undated) {
+			return true
+		}
+		inOrderFrom = max(inOrderFrom, stored.at)
+	}
+	return false
+}
+
+// setSummary gives the subject a summary that reflects all changes so far.
+func (s *pendingSubject) setSummary(summary *knownHistory) {
+	s.pendingSummary = pendingSummary{
+		summary: summary, summaryLinks: summary.links, summarizedChanges: len(s.changes),
+	}
+}
+
+// publish updates the cache after a committed entry. It drops the summaries that lack a change.
+func (c *historyCache) publish(index uint64, subjects map[Key]*pendingSubject) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for key, s := range subjects {
+		maps.DeleteFunc(c.shared[key], func(until consent.Time, _ consent.Record) bool {
+			return !s.keepsShared(until)
+		})
+		c.updateLength(index, key, s)
+		c.forget(key)
+		if !s.hasSummary() {
+			continue
+		}
+
+		maps.Copy(s.summary.entries, s.newEntries)
+		s.summary.links = linksAmong(s.summaryLinks, s.changes)
+		s.summary.changed = index
+		c.of[key] = s.summary
+		c.size += len(s.summary.entries)
+	}
+	c.evict(index)
+}
+
+// evict drops arbitrary summaries until the rest fit, except those of the entry at an index. The
+// summaries of very long histories are the last resort, because they take long to build again.
+func (c *historyCache) evict(index uint64) {
+	for key, summary := range c.of {
+		if c.size <= maxSummaryEntries {
+			break
+		}
+		isCheap := c.lengths[key].events < LongHistory
+		if summary.changed != index && (isCheap || c.size > 4*maxSummaryEntries) {
+			c.forget(key)
+		}
+	}
+}
+
+// isFull reports whether a subject's summary alone takes all the room of the cache.
+func (c *historyCache) isFull(subject Key) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	summary := c.of[subject]
+	return summary != nil && len(summary.entries) >= maxSummaryEntries
+}
+
+// updateLength adds the events of an entry to the length of a history.
+func (c *historyCache) updateLength(index uint64, key Key, s *pendingSubject) {
+	length, isCounted := c.lengths[key]
+	length.events += len(s.changes)
+
+	var removes, changesPast bool
+	for i := range s.changes {
+		change := &s.changes[i]
+		isAppended := change.event.index == index && change.event.at >= s.before.Newest()
+		removes = removes || change.removed
+		changesPast = changesPast || change.removed || !isAppended
+	}
+
+	// The builder reads forwards, and would miss a change behind it.
+	if changesPast && c.building != nil && c.building.key == key {
+		c.building = nil
+	}
+	if changesPast || c.of[key] != nil {
+		length.isAttempted = false
+	}
+
+	if isCounted && !removes {
+		c.lengths[key] = length
+		return
+	}
+
+	// The background counts a sample of the other histories, so ordinary people cost nothing.
+	if length.events > rand.IntN(countedFrom) { //nolint:gosec // a sample
+		delete(c.lengths, key)
+		c.sampled = append(c.sampled, key)
+	}
+}
+
+// takeSampled returns the subjects whose events have to be counted, and forgets them.
+func (c *historyCache) takeSampled() []Key {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	sampled := c.sampled
+	c.sampled = nil
+	return sampled
+}
+
+// length returns the length of a history, or 0 if it is short or wasn't counted.
+func (c *historyCache) length(key Key) int {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.lengths[key].events
+}
+
+// setLength never lowers a length, because counting stops at LongHistory events.
+func (c *historyCache) setLength(key Key, length historyLength) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	length.events = max(length.events, c.lengths[key].events)
+	c.lengths[key] = length
+}
+
+// pendingSummaries returns the subjects whose histories Store.Study has yet to summarize.
+func (c *historyCache) pendingSummaries() (subjects []Key) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+
+	for key, length := range c.lengths {
+		if length.events >= LongHistory && !length.isAttempted && c.of[key] == nil {
+			subjects = append(subjects, key)
+		}
+	}
+	return subjects
+}
+
+// forget drops a subject's summary. The caller holds the lock.
+func (c *historyCache) forget(key Key) {
+	if summary := c.of[key]; summary != nil {
+		c.size -= len(summary.entries)
+		delete(c.of, key)
+	}
+}
+
+// sharedUntil returns what a subject shares with the ids that were linked until a time, or nil.
+func (c *historyCache) sharedUntil(key Key, until consent.Time) consent.Record {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.shared[key][until]
+}
+
+// setSharedUntil keeps a result for sharedUntil. A full cache begins anew.
+func (c *historyCache) setSharedUntil(key Key, until consent.Time, shared consent.Record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.shared == nil || len(c.shared) == maxSummaryEntries/16 {
+		c.shared = map[Key]map[consent.Time]consent.Record{}
+	}
+	if c.shared[key] == nil {
+		c.shared[key] = map[consent.Time]consent.Record{}
+	}
+	c.shared[key][until] = shared
+}

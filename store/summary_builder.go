@@ -1,0 +1,267 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// summaryBuilder summarizes a history event by event, so that a long history takes little memory.
+type summaryBuilder struct {
+	knownHistory
+	key       Key
+	record    consent.Record  // the fold of the events so far
+	newest    []consent.Event // the events at the record's newest time
+	next      []byte          // the ledger's key at which reading goes on
+	retracted map[consent.EventID]bool
+}
+
+// newSummaryBuilder returns a builder at the beginning of a history. It reads the retractions
+// first, because they follow the events that they take back.
+func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
+	b := &summaryBuilder{
+		knownHistory: knownHistory{entries: map[Key]consent.Said{}},
+		key:          key,
+		next:         subjectPrefix(nil, key),
+		retracted:    map[consent.EventID]bool{},
+	}
+
+	retractions := events.plainEvents(events.eventsOfKind(key, isRetraction))
+	retractedBy := consent.Retractions(retractions)
+	for i := range retractions {
+		if retractedBy[i] < 0 {
+			b.retracted[retractions[i].Retraction.Of] = true
+		}
+	}
+	return b
+}
+
+// loadOrSummarize prepares a subject for an event that needs the history. It loads a short history,
+// and summarizes a long one.
+func (txn *entryTxn) loadOrSummarize(
+	key Key, s *pendingSubject, event *consent.Event, foldCtx consent.FoldContext,
+) {
+	// A summary is never enough for a late event that may allow something.
+	mayAllow := event.Kind != consent.Used && !event.IsDenial()
+	isLate := event.OccurredAt < s.record.Newest()
+	if s.loaded || s.summary != nil || (isLate && mayAllow) {
+		return
+	}
+
+	// A dry run that is too expensive now may fit once the background has built the summary.
+	cache := &txn.state.known
+	defer func() {
+		isTooLong := errors.Is(txn.err, consent.ErrLongHistory)
+		if isTooLong && slices.Contains(cache.pendingSummaries(), key) {
+			txn.err = ErrStudying
+		}
+	}()
+
+	txn.loadTogether(4*txn.minSummarized, key)
+	if s.loaded || len(s.erased) > 0 || txn.hasEvidence(key, s) {
+		return
+	}
+
+	// An entry takes over what the background has read. A preview lacks the lock for that.
+	var builder *summaryBuilder
+	if !txn.preview && cache.building != nil && cache.building.key == key {
+		builder = cache.building
+		cache.building = nil
+	} else {
+		builder = newSummaryBuilder(&txn.eventReader, key)
+	}
+
+	ok, _ := builder.read(txn, s, foldCtx, unlimited)
+	if ok && builder.record.IsFoldOf(s.record) {
+		s.setSummary(&builder.knownHistory)
+	}
+}
+
+// read adds up to limit events of the ledger to the summary, and then the entry's events. ok is
+// false if the history can't be summarized, as after an erasure. more is true if events are left.
+func (b *summaryBuilder) read(
+	txn *entryTxn, s *pendingSubject, foldCtx consent.FoldContext, limit int,
+) (ok, more bool) {
+	ok = true
+	entryChanges := s.changes // markStamped appends changes of older events
+	txn.eachEvent(b.next, nil, func(stored storedEvent) error {
+		limit--
+		if limit < 0 || !ok {
+			return errStop
+		}
+		b.next = append(eventKey(nil, b.key, stored.eventPosition), 0)
+
+		s.markStamped(&stored)
+		if stored.event.Kind.ChangesLinks() {
+			b.links = append(b.links, stored)
+		}
+		ok = b.add(txn, nil, new(stored.recorded().ToFold()), foldCtx)
+		return txn.charge(costSummarized * max(1, len(stored.event.Scope.Permissions)))
+	})
+
+	// A summary can take only new events, and no change of an older event.
+	for i := range entryChanges {
+		change := &entryChanges[i]
+		isNew := !change.removed && change.event.index == txn.index
+		ok = ok && isNew && b.add(txn, s.changes, change.event.event, foldCtx)
+	}
+	return ok && txn.err == nil, limit < 0
+}
+
+// add adds the next event to the summary, and reports whether it could. changes has the earlier
+// events that the ledger still lacks.
+func (b *summaryBuilder) add(
+	txn *entryTxn, changes []eventChange, event *consent.Event, foldCtx consent.FoldContext,
+) bool {
+	wasRefolded := len(b.record) > 0 && b.record.FoldedBy() != foldCtx.Rules
+	if event.OccurredAt < b.record.Newest() || wasRefolded {
+		return false
+	}
+	if event.OccurredAt > b.record.Newest() {
+		b.newest = b.newest[:0]
+	}
+
+	// A retraction that the builder doesn't expect may name an event that it has folded already.
+	retracts := event.Kind == consent.Retracted
+	if retracts && !b.retracted[event.Retraction.Of] {
+		return false
+	}
+
+	pseudonyms := txn.state.pseudonyms
+	entries := pseudonyms.entriesOf(event, b.entries)
+	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
+		b.record = consent.FoldRetracted(b.record, *event, foldCtx, entries)
+		b.newest = append(b.newest, *event)
+		pseudonyms.putEntries(b.entries, entries)
+		return true
+	}
+
+	eventsAt := func(at consent.Time) []consent.Event {
+		if at == event.OccurredAt {
+			return b.newest // the ledger would also return this event, and later ones
+		}
+		return txn.plainEvents(txn.eventsAt(b.key, changes, at))
+	}
+	record, _, originalAt, ok := consent.FoldKnown(b.record, *event, foldCtx, entries, eventsAt)
+	b.record = record
+	b.newest = append(b.newest, *event)
+	pseudonyms.putEntries(b.entries, entries)
+	return ok && originalAt == 0
+}
+
+// Study summarizes long histories beside checks and writes, so that no event has to wait for that.
+// The first call reads the whole ledger to find them, and may compact it. Later calls summarize the
+// histories that have grown or changed since.
+func (s *Store) Study(ctx context.Context) error {
+	return s.withState(func(st *state) error {
+		if st.known.isScanned {
+			return s.buildPendingSummaries(ctx, st)
+		}
+
+		// Much of a ledger that is largely in level 0 is older versions, which slow down reading.
+		metrics := st.ledger.db.Metrics()
+		if 3*metrics.Levels[0].TablesSize > metrics.Total().TablesSize {
+			if err := st.ledger.compact(ctx); err != nil {
+				return err
+			}
+		}
+
+		err := s.findLongHistories(ctx, st)
+		st.known.isScanned = err == nil
+		return cmp.Or(err, s.buildPendingSummaries(ctx, st))
+	})
+}
+
+// findLongHistories reads the keys of all events, and notes the subjects with long histories.
+func (s *Store) findLongHistories(ctx context.Context, st *state) error {
+	loop := s.options.Pacer.Loop()
+	var subject Key
+	var length, scanned int
+	return scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, _ []byte) error {
+		if next := decodeKey(key[1:]); next != subject {
+			subject = next
+			length = 0
+		}
+		length++
+		if length == LongHistory {
+			st.known.setLength(subject, historyLength{events: length})
+		}
+
+		// A write may be waiting for a summary, so building doesn't wait for the end of the scan.
+		loop.Pace()
+		scanned++
+		if scanned%maxLateHistory == 0 {
+			return s.buildPendingSummaries(ctx, st)
+		}
+		return ctx.Err()
+	})
+}
+
+// buildPendingSummaries summarizes the long histories that were found so far.
+func (s *Store) buildPendingSummaries(ctx context.Context, st *state) (err error) {
+	for _, key := range st.known.takeSampled() {
+		st.lengthOf(key) // it caches the length
+	}
+	for _, key := range st.known.pendingSummaries() {
+		err = cmp.Or(err, s.buildSummary(ctx, st, key))
+	}
+	return err
+}
+
+// buildSummary summarizes a history in steps between entries.
+func (s *Store) buildSummary(ctx context.Context, st *state, key Key) error {
+	builder := newSummaryBuilder(&eventReader{reader: st.ledger.db}, key)
+	for isFirst := true; ctx.Err() == nil; isFirst = false {
+		began := time.Now()
+		if more, err := s.buildStep(st, builder, isFirst); !more {
+			return err
+		}
+		time.Sleep(min(time.Since(began), time.Millisecond)) // entries get the lock meanwhile
+	}
+	return ctx.Err()
+}
+
+// summarizedAtOnce is the number of events in one step, which takes about a millisecond.
+const summarizedAtOnce = 200
+
+// buildStep adds some events to a summary, and publishes the summary after the last event.
+func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (more bool, err error) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+
+	if isFirst {
+		st.known.building = builder
+	} else if st.known.building != builder {
+		// An entry has taken the builder over, or has changed the subject's past.
+		return false, nil
+	}
+
+	// The step sees the subject as the next entry would. Its transaction is never committed.
+	key := builder.key
+	txn := newEntryTxn(st, s.applied.get()+1, EntryTimes{}, false, 0)
+	subject := txn.subject(key)
+	tenant := txn.tenantsByNumber()[subject.record.Tenant()]
+
+	ok := false
+	needsSummary := tenant != nil && subject.summary == nil
+	hasKnownRules := subject.record.FoldedBy() >= consent.OldestRules
+	if needsSummary && hasKnownRules && !txn.hasEvidence(key, subject) {
+		foldCtx := txn.foldContext(key, subject, tenant)
+		ok, more = builder.read(txn, subject, foldCtx, summarizedAtOnce)
+	}
+	if ok && more {
+		return true, nil
+	}
+
+	if ok && builder.record.IsFoldOf(subject.record) {
+		subject.setSummary(&builder.knownHistory)
+		st.known.publish(s.applied.get(), txn.subjects)
+	}
+	st.known.building = nil
+	st.known.setLength(key, historyLength{isAttempted: true})
+	return false, txn.err
+}
