@@ -53,8 +53,8 @@ func writeAgreement(to pebble.Writer, a Agreement) error {
 // Agreement returns whether other replicas may have another state. It takes no lock.
 func (s *Store) Agreement() Agreement { return s.state.Load().settings.Load().agreement }
 
-// SetAgreement durably sets the agreement, for what the store can't know: which release has left
-// the state, and that there is no other replica. It returns ErrRestoring during a restore.
+// SetAgreement durably sets the agreement. The caller knows what the store can't: which release has
+// left the state, or that there is no other replica. It returns ErrRestoring during a restore.
 func (s *Store) SetAgreement(a Agreement) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()

@@ -260,7 +260,8 @@ func foldCost(history []storedEvent) int {
 		}
 
 		scope := &event.Scope
-		folding += perName * cmp.Or(len(scope.Permissions)+len(scope.Purposes)+len(scope.Channels), 1)
+		names := len(scope.Permissions) + len(scope.Purposes) + len(scope.Channels)
+		folding += perName * cmp.Or(names, 1)
 	}
 	return folding + hashing
 }

@@ -129,8 +129,8 @@ func (txn *entryTxn) loadAhead(subjects []Key) {
 	}, nil))
 }
 
-// loadEvent adds the next event of the ledger to a history, or holds it back as the newest of a run.
-// An unreadable event passes all tests, so that decoding it reports the error.
+// loadEvent adds the next event of the ledger to a history, or holds it back as the newest of a
+// run. An unreadable event passes all tests, so that decoding it reports the error.
 func (txn *entryTxn) loadEvent(s *pendingSubject, key, value []byte) error {
 	fields, stored, header := readEventHeader(value)
 	isReadable := fields.err == nil

@@ -7,9 +7,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// What the last release stores, for as long as its replicas may be in the cluster. The next release
-// deletes this file: see "Correct a rule" in CONTRIBUTING.md. Where the last release only lacks a
-// step, that step is skipped if isLastRelease.
+// This file stores events as the last release does, for as long as its replicas may be in the
+// cluster. The next release deletes it: see "Correct a rule" in CONTRIBUTING.md. Where the last
+// release only lacks a step, that step is skipped if isLastRelease.
 
 func (txn *entryTxn) isLastRelease(s *pendingSubject) bool {
 	return txn.rulesOf(s) == consent.SixthRules
@@ -35,7 +35,7 @@ func (txn *entryTxn) foldByLastRelease(
 		return consent.Superseded
 	}
 	effect := txn.fold(w, at, t)
-	if event.Attributes != sent { // some of them were known
+	if event.Attributes != sent { // onlyRepeats has removed some repeated attributes
 		return consent.Superseded
 	}
 	return effect
@@ -53,62 +53,85 @@ func (txn *entryTxn) linkAgain(w *WriteCommand, at int) {
 }
 
 // onlyRepeats compares an event without a date with what its source has said before, and reports
-// whether nothing is new. Attributes lose what is known: see consent.Event.WithoutRepeated. What
-// lifts an opt-out gets the time of the earlier event, so it lifts none that came since. In a very
-// long history, all but a country is treated as repeated.
+// whether nothing is new. It may change the event. In a very long history, everything but a country
+// is treated as repeated.
 func (txn *entryTxn) onlyRepeats(key Key, event *consent.Event, names *consent.Names) bool {
-	s, kinds := txn.subject(key), event.RestatedKinds()
-	if txn.isOutdated() || len(kinds) == 0 || len(s.record) == 0 ||
-		event.OccurredAt != 0 && !event.Stamped && !event.Undated {
+	s := txn.subject(key)
+	kinds := event.RestatedKinds()
+	if txn.isOutdated() || len(kinds) == 0 || len(s.record) == 0 {
 		return false
 	}
-	var before []consent.Event
+	if hasOwnDate := event.OccurredAt != 0 && !event.Stamped && !event.Undated; hasOwnDate {
+		return false
+	}
+
+	earlier, isTooLong := txn.earlierStatements(key, s, event, kinds)
+	if event.Kind == consent.AttributesSet {
+		*event = event.WithoutRepeated(earlier, s.record, names)
+		return event.Attributes == (consent.Attributes{})
+	}
+	if len(earlier) == 0 || earlier[0].Kind != event.Kind {
+		return false
+	}
+
+	// A repeated event that lifts an opt-out gets the time of its original. So it can't lift a
+	// newer opt-out.
+	event.OccurredAt, event.Undated = earlier[0].OccurredAt, earlier[0].Undated
+	return isTooLong
+}
+
+// earlierStatements returns the events of some kinds from the event's source that it restates, the
+// newest first. If the history is too long to read, the event itself stands in for it.
+func (txn *entryTxn) earlierStatements(
+	key Key, s *pendingSubject, event *consent.Event, kinds []consent.EventKind,
+) (earlier []consent.Event, isTooLong bool) {
 	retracted := map[consent.EventID]bool{}
-	add := func(h *consent.Event) {
-		if h.Kind == consent.Retracted {
-			retracted[h.Retraction.Of] = true
-		} else if h.Evidence.Source == event.Evidence.Source && event.Restates(h) {
-			before = append(before, *h)
+	add := func(other *consent.Event) {
+		if other.Kind == consent.Retracted {
+			retracted[other.Retraction.Of] = true
+		} else if other.Evidence.Source == event.Evidence.Source && event.Restates(other) {
+			earlier = append(earlier, *other)
 		}
 	}
+
 	left := LongHistory
-	txn.fail(scanEvents(txn.reader, subjectPrefix(nil, key), func(at, value []byte) error {
-		if left--; left == 0 {
-			before = []consent.Event{*event}
-			before[0].Attributes.Country = nil // its law may be stricter
+	txn.fail(scanEvents(txn.reader, subjectPrefix(nil, key), func(position, value []byte) error {
+		left--
+		if left == 0 {
+			// A country is never taken for a repeat here, because its law may be stricter.
+			earlier = []consent.Event{*event}
+			earlier[0].Attributes.Country = nil
 			return errStop
 		}
 		if isOfAnotherKind(value, kinds...) && isOfAnotherKind(value, consent.Retracted) {
 			return txn.charge(costScanned)
 		}
-		h, err := decodeEventValue(at, value)
+
+		stored, err := decodeEventValue(position, value)
 		if err == nil {
-			add(h.event)
+			add(stored.event)
 		}
 		return cmp.Or(err, txn.charge(costScanned+costLoaded))
 	}))
 	for i := range s.changes {
 		add(s.changes[i].event.event)
 	}
-	before = slices.DeleteFunc(before, func(h consent.Event) bool { // it never applied
-		return h.Kind != event.Kind && retracted[h.ID()]
+
+	// A retracted event of another kind never applied. A retracted event of the same kind can still
+	// be repeated, and is marked for consent.Event.WithoutRepeated.
+	earlier = slices.DeleteFunc(earlier, func(other consent.Event) bool {
+		return other.Kind != event.Kind && retracted[other.ID()]
 	})
-	for i := range before {
-		if id := before[i].ID(); retracted[id] {
-			before[i].Retraction.Of = id
+	for i := range earlier {
+		if id := earlier[i].ID(); retracted[id] {
+			earlier[i].Retraction.Of = id
 		}
 	}
-	slices.Reverse(before)
-	slices.SortStableFunc(before, func(a, b consent.Event) int {
+
+	// At equal times, the event that arrived last comes first.
+	slices.Reverse(earlier)
+	slices.SortStableFunc(earlier, func(a, b consent.Event) int {
 		return cmp.Compare(b.OccurredAt, a.OccurredAt)
 	})
-	switch {
-	case event.Kind == consent.AttributesSet:
-		*event = event.WithoutRepeated(before, s.record, names)
-		return event.Attributes == (consent.Attributes{})
-	case len(before) == 0 || before[0].Kind != event.Kind:
-		return false
-	}
-	event.OccurredAt, event.Undated = before[0].OccurredAt, before[0].Undated
-	return left == 0
+	return earlier, left == 0
 }

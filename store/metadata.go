@@ -17,7 +17,7 @@ type meta struct {
 	applied     uint64
 	epoch       uint64
 	term        uint64        // the newest term that was started
-	stamp       consent.Time  // of the newest entry
+	stamp       consent.Time  // the stamp of the newest entry
 	horizon     uint64        // request ids of this second and earlier have expired
 	bound       time.Duration // the staleness bound; 0 if not set yet
 	formerBound formerBound
@@ -42,12 +42,14 @@ func decodeMeta(value []byte) (meta, error) {
 	if value == nil {
 		return meta{}, nil
 	}
+
 	var former formerBound
 	if value[0] == loweredFormat {
 		in := fieldReader{rest: value[1:]}
 		former = formerBound{in.milliseconds(), in.uint64()}
 		value = append([]byte{valueFormat}, in.rest...)
 	}
+
 	in := readValue(value)
 	m := meta{
 		formerBound: former,
@@ -55,7 +57,11 @@ func decodeMeta(value []byte) (meta, error) {
 		stamp: consent.Time(in.uint64()), horizon: in.uint64(),
 		bound: in.milliseconds(),
 	}
-	if m.hasKeyCheck = len(in.rest) > 0 && len(in.rest)%8 == 0; m.hasKeyCheck {
+
+	// A check value and the ended epochs are multiples of 8 bytes. Without a check value, a zero
+	// byte precedes the epochs.
+	m.hasKeyCheck = len(in.rest) > 0 && len(in.rest)%8 == 0
+	if m.hasKeyCheck {
 		m.keyCheck = in.array()
 	} else if len(in.rest) > 0 && in.byte() != 0 {
 		in.fail(errors.New("it has neither a check value nor none"))
@@ -73,11 +79,13 @@ func (m *meta) encode() []byte {
 		value = binary.LittleEndian.AppendUint64(value, uint64(f.bound.Milliseconds()))
 		value = binary.LittleEndian.AppendUint64(value, f.loweredAt)
 	}
+
 	for _, n := range [...]uint64{
 		m.applied, m.epoch, m.term, uint64(m.stamp), m.horizon, uint64(m.bound.Milliseconds()),
 	} {
 		value = binary.LittleEndian.AppendUint64(value, n)
 	}
+
 	if m.hasKeyCheck {
 		value = append(value, m.keyCheck[:]...)
 	} else if len(m.endedEpochs) > 0 {
@@ -96,10 +104,13 @@ const maxEndedEpochs = 16
 
 // addEndedEpoch records an epoch that was replaced or aborted, and must never begin again.
 func (m *meta) addEndedEpoch(epoch uint64) {
-	if epoch != 0 && !m.hasEnded(epoch) {
-		m.endedEpochs = append(slices.Clone(m.endedEpochs[max(0,
-			len(m.endedEpochs)-maxEndedEpochs+1):]), epoch)
+	if epoch == 0 || m.hasEnded(epoch) {
+		return
 	}
+
+	// Copies of the metadata share the array, so it isn't changed in place.
+	dropped := max(0, len(m.endedEpochs)-maxEndedEpochs+1)
+	m.endedEpochs = append(slices.Clone(m.endedEpochs[dropped:]), epoch)
 }
 
 func (m *meta) hasEnded(epoch uint64) bool { return slices.Contains(m.endedEpochs, epoch) }
@@ -113,16 +124,19 @@ func (m *meta) hasEnded(epoch uint64) bool { return slices.Contains(m.endedEpoch
 func (s *Store) BeginEpoch(epoch, index uint64) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
+
 	st, err := s.acquire()
 	if err != nil {
 		return err
 	}
 	defer st.ledger.release()
+
 	if st.pendingRestore != nil {
 		st.meta.addEndedEpoch(st.pendingRestore.epoch)
 		st.pendingRestore.discard()
 		st.pendingRestore = nil
 	}
+
 	// A cluster that continues from one replica may lack the newest writes. If the ledger records
 	// no restores yet, the ended epoch shows that there was one.
 	if st.recordsRestores {
@@ -131,13 +145,16 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 			return err
 		}
 	}
+
 	st.meta.addEndedEpoch(st.meta.epoch)
 	st.meta.applied, st.meta.epoch = index, epoch
-	err = st.ledger.db.Set([]byte{prefixMeta}, st.meta.encode(), pebble.Sync)
-	if err == nil && s.frozen != nil {
-		err = s.thaw(st)
+	if err := st.ledger.db.Set([]byte{prefixMeta}, st.meta.encode(), pebble.Sync); err != nil {
+		return err
 	}
-	return err
+	if s.frozen != nil {
+		return s.thaw(st)
+	}
+	return nil
 }
 
 // settings are immutable replicated values that are read without a lock.
@@ -149,16 +166,21 @@ type settings struct {
 	agreement Agreement
 }
 
+// publishSettings publishes the state's settings if they have changed.
 func (st *state) publishSettings(l learners) {
 	now := &settings{
 		keyCheck: st.meta.keyCheck, keyed: st.meta.hasKeyCheck, learners: l, nextDue: st.nextDue,
 		agreement: st.agreement,
 	}
-	old := st.settings.Load()
-	if old == nil || old.keyed != now.keyed || old.nextDue != now.nextDue ||
-		old.agreement != now.agreement || !maps.Equal(old.learners, l) {
+	if old := st.settings.Load(); old == nil || !old.equal(now) {
 		st.settings.Store(now)
 	}
+}
+
+// equal doesn't compare the check values, because a check value never changes once it is set.
+func (s *settings) equal(other *settings) bool {
+	return s.keyed == other.keyed && s.nextDue == other.nextDue &&
+		s.agreement == other.agreement && maps.Equal(s.learners, other.learners)
 }
 
 // Bound returns the cluster's staleness bound, or 0 before the first term start. It takes no lock.
@@ -183,11 +205,15 @@ func (txn *entryTxn) applyBound(c *BoundCommand) Result {
 	m := &txn.meta
 	switch {
 	case c.Bound == 0 && c.LoweredAt == m.formerBound.loweredAt:
+		// No process answers within the former bound any more.
 		m.formerBound = formerBound{}
-	case c.Bound == 0 || c.Bound == m.bound: // it was changed again, or wasn't changed
-	default:
+	case c.Bound == 0:
+		// The bound was changed again meanwhile, so the command is obsolete.
+	case c.Bound != m.bound:
+		// Processes may answer within the highest earlier bound until they learn of a lower one.
 		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), txn.index}
-		if m.bound = c.Bound; m.bound >= m.formerBound.bound {
+		m.bound = c.Bound
+		if m.bound >= m.formerBound.bound {
 			m.formerBound = formerBound{}
 		}
 	}
@@ -224,9 +250,11 @@ func (s *Store) Learners() []string {
 	return slices.Sorted(maps.Keys(s.state.Load().settings.Load().learners))
 }
 
+// applyMember records whether a member stays a learner.
 func (txn *entryTxn) applyMember(c *MemberCommand) Result {
 	_, before := txn.learners[c.ID]
 	stays := c.StaysLearner && !c.Removed
+
 	switch {
 	case c.ID == "" || len(c.ID) > maxMemberID:
 		return Result{Err: ErrMemberID}

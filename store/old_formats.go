@@ -54,8 +54,8 @@ func (txn *entryTxn) idsOfUnlinked(key Key) []Key {
 	}
 }
 
-// recordsCopies reports whether the current command records an event that is sent again. The first two
-// releases recognized only equal times, and repeated lists.
+// recordsCopies reports whether the current command records an event that is sent again. The first
+// two releases recognized only equal times, and repeated lists.
 func (txn *entryTxn) recordsCopies() bool { return txn.rules < consent.ThirdRules }
 
 // foldOldCopy folds an event that only repeats an earlier one if its command recordsCopies, and
@@ -70,15 +70,17 @@ func (txn *entryTxn) foldOldCopy(
 	txn.loadHistory(key, s)
 	id := event.ID()
 	isRecorded := slices.ContainsFunc(s.history, func(h storedEvent) bool {
-		known := *h.event
-		if known.Undated && event.Undated {
-			known.OccurredAt = event.OccurredAt
+		// An undated event has the time of its list, so the same row in a later list equals it.
+		earlier := *h.event
+		if earlier.Undated && event.Undated {
+			earlier.OccurredAt = event.OccurredAt
 		}
-		return known.ID() == id
+		return earlier.ID() == id
 	})
 	if isRecorded || event.IsDenial() {
 		return false
 	}
+
 	s.refold(append(txn.plainEvents(s.history), *event), foldCtx)
 	return true
 }

@@ -6,8 +6,8 @@ import (
 )
 
 // A release that corrects the fold has the rules of the release before it too. Once all replicas
-// know the new rules, the leader has all records folded again through the log. A record that gets an
-// event earlier is folded again at that time.
+// know the new rules, the leader has all records folded again through the log. A record that gets
+// an event earlier is folded again at that time.
 
 // RefoldCommand folds the histories of some subjects again, because older rules folded them in
 // another way: see consent.Record.NeedsRefold.

@@ -10,7 +10,7 @@ import (
 // The fold decides what an event repeats: see consent/fold_statements.go. This file keeps what the
 // fold needs for that, and no more.
 
-// keepStatements keeps the hashes of all that later events may repeat of a removed event.
+// keepStatements keeps the hashes of everything in a removed event that later events may repeat.
 func (txn *entryTxn) keepStatements(
 	key Key, s *pendingSubject, event *consent.Event, why consent.Removal, recorded consent.Time,
 ) {
@@ -43,7 +43,9 @@ func retractionsIn(history []storedEvent) namedByRetractions {
 func (n namedByRetractions) has(event *consent.Event) bool { return len(n) > 0 && n[event.ID()] }
 
 // historyOf returns the events of some kinds in a subject's history, with those of the entry.
-func (txn *entryTxn) historyOf(key Key, s *pendingSubject, kinds ...consent.EventKind) []storedEvent {
+func (txn *entryTxn) historyOf(
+	key Key, s *pendingSubject, kinds ...consent.EventKind,
+) []storedEvent {
 	isWanted := func(kind consent.EventKind) bool { return slices.Contains(kinds, kind) }
 	events := slices.Clone(s.history)
 	if !s.loaded {
@@ -52,8 +54,8 @@ func (txn *entryTxn) historyOf(key Key, s *pendingSubject, kinds ...consent.Even
 	return slices.DeleteFunc(events, func(h storedEvent) bool { return !isWanted(h.event.Kind) })
 }
 
-// replaceRepetition removes the previous copy of a link or of facts that were just added, unless that
-// is the first one. So a nightly sync and a link at each login don't grow the history.
+// replaceRepetition removes the previous copy of a link or of facts that were just added, unless
+// that copy is the first. So a nightly sync and a link at each login don't grow the history.
 func (txn *entryTxn) replaceRepetition(
 	key Key, s *pendingSubject, added *storedEvent, foldCtx consent.FoldContext,
 ) {
@@ -62,20 +64,26 @@ func (txn *entryTxn) replaceRepetition(
 	if !added.event.CanBeReplaced() || len(s.before) == 0 || isKeptByRestore || isLate {
 		return
 	}
-	if isShort := s.loaded && s.run.read < LongHistory; !isShort &&
-		txn.countEvents(key, LongHistory) == LongHistory {
-		return // the search would take too long
+
+	// In a very long history, the search would take too long.
+	isShort := s.loaded && s.run.read < LongHistory
+	if !isShort && txn.countEvents(key, LongHistory) == LongHistory {
+		return
 	}
 
+	// A copy can go only between the first event and the new one, which makes three.
 	history := txn.historyOf(key, s, added.event.InterruptingKinds()...)
 	if len(history) < 3 {
 		return
 	}
+
 	run := foldCtx.ReplacedBy(txn.plainEvents(history))
 	for i := len(run) - 1; i > 0; i-- {
 		first, previous := &history[run[0]], &history[run[i]]
-		// An import may be undone, so it doesn't replace what can't be.
+
+		// An import may be undone, so an imported event and a lasting one don't replace each other.
 		isAsLasting := (previous.importedBy() == 0) == (added.importedBy() == 0)
+		// Past answers need a copy that was recorded before the event with the first time.
 		hasDecidedPast := previous.stamp < first.stamp
 		if isAsLasting && !hasDecidedPast {
 			txn.removeCopy(s, previous, first)
@@ -103,15 +111,20 @@ var sharedLiftings = []consent.EventKind{
 	consent.ObjectionLifted, consent.Unsuppressed, consent.Unrestricted, consent.GroundsRecorded,
 }
 
-// dateSharedLiftings gives liftings without a time the first time of their reference under any id of
-// the person. Anna takes an objection back, and objects again. A CRM then copies the old lifting to her
-// customer number, which may be linked only later.
+// dateSharedLiftings gives liftings without a time the first time of their reference under any id
+// of the person. Anna takes an objection back, and objects again. A CRM then copies the old lifting
+// to her customer number, which may be linked only later.
 func (txn *entryTxn) dateSharedLiftings() {
 	var concerned map[Key]bool
 	for key, s := range txn.subjects {
-		if s.links == nil || !s.links.stale && !s.hasNewRules() && !s.hasNewLifting() {
+		if s.links == nil {
 			continue
 		}
+		mayChangeDates := s.links.stale || s.hasNewRules() || s.hasNewLifting()
+		if !mayChangeDates {
+			continue
+		}
+
 		if concerned == nil {
 			concerned = map[Key]bool{}
 		}
@@ -136,6 +149,7 @@ func (txn *entryTxn) dateSharedLiftings() {
 	}
 }
 
+// hasNewLifting reports whether the entry changes a shared lifting that can be repeated.
 func (s *pendingSubject) hasNewLifting() bool {
 	return slices.ContainsFunc(s.changes, func(c eventChange) bool {
 		return slices.Contains(sharedLiftings, c.event.event.Kind) && c.event.event.CanRepeat()

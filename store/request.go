@@ -8,13 +8,15 @@ import (
 )
 
 const (
-	// milliseconds that a request id is remembered, and that it may be ahead of the clock.
+	// requestWindow is the time in milliseconds for which a request id is remembered, and by which
+	// it may be ahead of the clock.
 	requestWindow = 10 * 60 * 1000
 	maxRequests   = 1_000_000 // the number of request ids in memory
 	second        = 1000      // milliseconds; request ids expire by the second
 	purgeInterval = 60        // seconds; expired outcomes leave the ledger by the minute
 )
 
+// payloadHash tells a repeated request from another request that reuses its id.
 type payloadHash [16]byte
 
 func hashPayload(payload []byte) payloadHash {
@@ -100,6 +102,7 @@ func (s *Store) MayHaveForgotten(id consent.RequestID) bool {
 	if requestSecond(id) > horizonAt(s.Head().Stamp) {
 		return false
 	}
+
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	return !s.state.Load().requests.has(id)
@@ -111,10 +114,10 @@ type outcome struct {
 	index   uint64
 	stamp   consent.Time
 
-	effects []consent.Effect // of a write
+	effects []consent.Effect // a write has an effect for each event
 
-	version int64 // of a policy command; not zero
-	changed bool
+	version int64 // a policy command has a version, which is never zero
+	changed bool  // the policy command created that version
 }
 
 func appendOutcome(dst []byte, o *outcome) []byte {
@@ -122,6 +125,7 @@ func appendOutcome(dst []byte, o *outcome) []byte {
 	dst = binary.AppendUvarint(dst, o.index)
 	dst = binary.AppendUvarint(dst, uint64(o.stamp))
 	dst = binary.AppendUvarint(dst, uint64(o.version))
+
 	if o.version != 0 {
 		return appendBool(dst, o.changed)
 	}
@@ -137,6 +141,7 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 		payload: payloadHash(in.array()), index: in.uvarint(), stamp: consent.Time(in.uvarint()),
 		version: int64(in.uvarint()),
 	}
+
 	if o.version != 0 {
 		o.changed = in.bool()
 	}
@@ -159,21 +164,32 @@ func (txn *entryTxn) firstOutcome(
 	case requestSecond(id) <= txn.meta.horizon:
 		return first, false, consent.ErrRequestExpired
 	}
-	if i, here := txn.outcomeAt[id]; here {
-		first, found = txn.outcomes[i].outcome, true
-	} else if txn.state.requests.has(id) {
-		found = true
-		txn.keyBuf = requestKey(txn.keyBuf[:0], id)
-		value, err := get(txn.reader, txn.keyBuf)
-		if err == nil {
-			first, err = decodeOutcome(txn.keyBuf, value)
-		}
-		txn.fail(err)
-	}
+
+	first, found = txn.findOutcome(id)
 	if found && first.payload != payload {
 		return first, false, consent.ErrRequestReused
 	}
 	return first, found, nil
+}
+
+// findOutcome returns the outcome of a request that this entry or an earlier entry has executed.
+func (txn *entryTxn) findOutcome(id consent.RequestID) (_ outcome, found bool) {
+	if i, isInEntry := txn.outcomeAt[id]; isInEntry {
+		return txn.outcomes[i].outcome, true
+	}
+	if !txn.state.requests.has(id) {
+		return outcome{}, false
+	}
+
+	txn.keyBuf = requestKey(txn.keyBuf[:0], id)
+	value, err := get(txn.reader, txn.keyBuf)
+	if err != nil {
+		txn.fail(err)
+		return outcome{}, true
+	}
+	stored, err := decodeOutcome(txn.keyBuf, value)
+	txn.fail(err)
+	return stored, true
 }
 
 type executedRequest struct {
@@ -190,27 +206,33 @@ func (txn *entryTxn) recordOutcome(id consent.RequestID, o outcome) outcome {
 }
 
 // writeOutcomes writes the outcomes of the entry to the batch, adds their ids to the set, and
-// removes expired ones from both.
+// removes expired requests from both.
 func (txn *entryTxn) writeOutcomes() {
-	before := txn.state.meta.horizon
-	known := txn.state.requests
-	if txn.meta.horizon < before { // otherwise the next start would find the expired ids again
-		txn.fail(txn.batch.DeleteRange(firstRequestKey(txn.meta.horizon+1), firstRequestKey(before+1),
-			nil))
+	requests := txn.state.requests
+	horizonBefore := txn.state.meta.horizon
+
+	// If the horizon goes back, the next start would find the ids that had expired again.
+	if txn.meta.horizon < horizonBefore {
+		from, to := firstRequestKey(txn.meta.horizon+1), firstRequestKey(horizonBefore+1)
+		txn.fail(txn.batch.DeleteRange(from, to, nil))
 	}
+
 	for i := range txn.outcomes {
-		o := &txn.outcomes[i]
-		known.add(o.id)
-		txn.keyBuf, txn.valueBuf = requestKey(txn.keyBuf[:0], o.id),
-			appendOutcome(txn.valueBuf[:0], &o.outcome)
+		executed := &txn.outcomes[i]
+		requests.add(executed.id)
+		txn.keyBuf = requestKey(txn.keyBuf[:0], executed.id)
+		txn.valueBuf = appendOutcome(txn.valueBuf[:0], &executed.outcome)
 		txn.set(txn.keyBuf, txn.valueBuf)
 	}
-	if txn.meta.horizon > before {
-		known.forget(txn.meta.horizon)
+
+	if txn.meta.horizon > horizonBefore {
+		requests.forget(txn.meta.horizon)
 	}
-	txn.meta.horizon = known.evictOldest(maxRequests, txn.meta.horizon)
-	// Few ranges that don't overlap: Pebble splits overlapping range tombstones into pieces.
-	from, to := before/purgeInterval*purgeInterval, txn.meta.horizon/purgeInterval*purgeInterval
+	txn.meta.horizon = requests.evictOldest(maxRequests, txn.meta.horizon)
+
+	// The ranges are few and don't overlap, because Pebble splits overlapping range tombstones.
+	from := horizonBefore / purgeInterval * purgeInterval
+	to := txn.meta.horizon / purgeInterval * purgeInterval
 	if from < to {
 		txn.fail(txn.batch.DeleteRange(firstRequestKey(from), firstRequestKey(to), nil))
 	}

@@ -119,7 +119,8 @@ func (txn *entryTxn) foldWithSummary(
 		}
 		return s.eventsByTime[at]
 	}
-	record, effect, originalAt, ok := consent.FoldKnown(s.record, *event, foldCtx, entries, eventsAt)
+	record, effect, originalAt, ok := consent.FoldKnown(
+		s.record, *event, foldCtx, entries, eventsAt)
 	if !ok {
 		return foldOutcome{}
 	}
