@@ -41,7 +41,7 @@ type Records interface {
 	History(
 		ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	) (events []consent.RecordedEvent, more bool, err error)
-	// EachRecord calls f for every record of a tenant, until an error of f, which it returns.
+	// EachRecord calls f for every record of a tenant. It stops at an error of f, and returns it.
 	EachRecord(ctx context.Context, t *consent.Tenant, f func(consent.Record) error) error
 	// ClusterBound returns the cluster's staleness bound, or 0 while it is unknown. The bound of a
 	// View may be lower.
@@ -50,8 +50,8 @@ type Records interface {
 
 // LinkedRecords is a Records whose subjects can be linked. A replica's node is one.
 type LinkedRecords interface {
-	// OwnRecord returns a subject's record without the denials of the ids that it is linked with,
-	// and the one that State.Record returns, both of one state.
+	// OwnRecord returns a subject's record without the blocking events of linked ids, and the
+	// record that State.Record returns. Both are of one state.
 	OwnRecord(
 		ctx context.Context, t *consent.Tenant, subject string,
 	) (own, served consent.Record, err error)
@@ -59,6 +59,7 @@ type LinkedRecords interface {
 
 // Pseudonyms is a Records that stores subjects under pseudonyms. A replica's node is one.
 type Pseudonyms interface {
+	// Pseudonym returns the pseudonym of a normalized id.
 	Pseudonym(t *consent.Tenant, subject string) consent.Pseudonym
 }
 
@@ -68,7 +69,7 @@ type Policies interface {
 	PutPolicy(
 		ctx context.Context, p consent.PolicyPut,
 	) (v consent.PolicyVersion, changed bool, err error)
-	// Policy returns a version, and the newest one for 0.
+	// Policy returns a version, and the newest version for 0.
 	Policy(ctx context.Context, tenant string, version int64) (consent.PolicyVersion, error)
 	// PolicyVersions returns up to limit versions below before, newest first, without documents. 0
 	// begins with the newest.
@@ -77,8 +78,8 @@ type Policies interface {
 	) ([]consent.PolicyVersion, error)
 }
 
-// Cluster operates the cluster. Every replica takes these calls, and forwards those that only the
-// leader can execute.
+// Cluster operates the cluster. Every replica takes these calls, and forwards the calls that only
+// the leader can execute.
 type Cluster interface {
 	// Status returns the members and their health, as far as they can be reached.
 	Status(ctx context.Context) (*consentv1.GetClusterStatusResponse, error)
@@ -107,9 +108,8 @@ type Cluster interface {
 // Watching sends near caches the changes of a replica. A position is an index of the Raft log, the
 // same on every replica.
 type Watching interface {
-	// Changes returns the changes after a position, up to the newest one. With more than most
-	// subjects it ends at an earlier position. For a zero position it returns the newest one and
-	// all tenants.
+	// Changes returns the changes after a position, up to the newest position. With more than most
+	// subjects it ends earlier. For a zero position it returns the newest position and all tenants.
 	//
 	// If nothing changed, Changes returns the position unchanged. Its errors are ErrEpoch,
 	// ErrPositionGone, and ErrOverrun for a reader that fell behind. The memory of space is used
@@ -134,7 +134,7 @@ type Watching interface {
 type Discovery interface {
 	// Introduce identifies this replica.
 	Introduce(ctx context.Context) (*peerv1.IntroduceResponse, error)
-	// Promise binds this replica, while it is new, to the one that bootstraps a cluster (a
+	// Promise binds this replica, while it is new, to the replica that bootstraps a cluster (a
 	// pre-bootstrap vote).
 	Promise(ctx context.Context, promise *peerv1.PromiseRequest) error
 	// Enrol adds a new replica to the cluster (a join).

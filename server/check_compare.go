@@ -13,59 +13,88 @@ import (
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 )
 
-const maxOwnDecisions = 1000 // in a call
+// maxOwnDecisions is the largest number of an application's decisions in one call of Compare.
+const maxOwnDecisions = 1000
 
-// Compare decides what an application has decided itself, and counts where both agree. A sidecar
-// counts the decisions of its callers, also those that a replica makes for it.
+// Compare decides the questions that an application has decided itself, and counts where both
+// agree. A sidecar counts the decisions of its callers, also if a replica makes them for it.
 func (s *permissionService) Compare(
 	ctx context.Context, r *consentv1.CompareRequest,
 ) (*consentv1.CompareResponse, error) {
 	own := r.GetDecisions()
-	if n := len(own); n == 0 || n > maxOwnDecisions {
-		return nil, rpcerror.Invalid("decisions", "send 1 to %d, not %d", maxOwnDecisions, n)
+	if err := checkOwnDecisions(own); err != nil {
+		return nil, err
 	}
-	for i, o := range own {
-		if d := o.GetDecision(); d != consentv1.Decision_DECISION_ALLOW &&
-			d != consentv1.Decision_DECISION_DENY {
-			return nil, rpcerror.Invalid(fmt.Sprintf("decisions[%d].decision", i), "missing: send the "+
-				"application's own decision, DECISION_ALLOW or DECISION_DENY")
-		}
-	}
+
 	held, err := s.admission.acquireLarge(s.callerLoad(ctx), len(own))
 	if err != nil {
 		return nil, err
 	}
 	defer held.release()
+
+	// An error of the view fails the whole call, instead of each question.
 	_, _, err = s.viewTenant(ctx, r.GetTenant(), r.GetConsistency(), blocking)
 	if err != nil && !s.needsReplica(err, false) {
 		return nil, err
 	}
+
 	s.comparisons.unanswered.Add(uint64(r.GetUnanswered()))
-	differences := make([]*consentv1.Difference, len(own)) // nil where both agree
+	differences, err := s.compareAll(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+
+	reply := new(consentv1.CompareResponse)
+	for i, difference := range differences {
+		if difference != nil {
+			difference.Index = uint32(i) //nolint:gosec // below maxOwnDecisions
+			reply.Differences = append(reply.Differences, difference)
+		}
+	}
+	return reply, nil
+}
+
+// checkOwnDecisions validates the number of an application's decisions, and their values.
+func checkOwnDecisions(list []*consentv1.OwnDecision) error {
+	if n := len(list); n == 0 || n > maxOwnDecisions {
+		return rpcerror.Invalid("decisions", "send 1 to %d, not %d", maxOwnDecisions, n)
+	}
+
+	for i, own := range list {
+		d := own.GetDecision()
+		if d != consentv1.Decision_DECISION_ALLOW && d != consentv1.Decision_DECISION_DENY {
+			return rpcerror.Invalid(fmt.Sprintf("decisions[%d].decision", i),
+				"missing: send the application's own decision, DECISION_ALLOW or DECISION_DENY")
+		}
+	}
+	return nil
+}
+
+// compareAll returns the difference for each decision of a request, or nil where both agree. A
+// question that has to wait, as for a record that a sidecar lacks, gets a goroutine of its own.
+func (s *permissionService) compareAll(
+	ctx context.Context, r *consentv1.CompareRequest,
+) ([]*consentv1.Difference, error) {
+	differences := make([]*consentv1.Difference, len(r.GetDecisions()))
 	var waiting errgroup.Group
+
 	loop := s.pacer.Loop()
-	for i, o := range own {
+	for i, own := range r.GetDecisions() {
 		loop.Pace()
-		differences[i], err = s.compare(ctx, r, o, nonBlocking)
+
+		var err error
+		differences[i], err = s.compare(ctx, r, own, nonBlocking)
 		if errors.Is(err, errWouldBlock) {
 			waiting.Go(func() (err error) {
 				defer s.recoverTo(ctx, &err)
-				differences[i], err = s.compare(ctx, r, o, blocking)
+				differences[i], err = s.compare(ctx, r, own, blocking)
 				return err
 			})
 		}
 	}
-	if err := waiting.Wait(); err != nil {
-		return nil, err
-	}
-	reply := new(consentv1.CompareResponse)
-	for i, d := range differences {
-		if d != nil {
-			d.Index = uint32(i) //nolint:gosec // below maxOwnDecisions
-			reply.Differences = append(reply.Differences, d)
-		}
-	}
-	return reply, nil
+
+	err := waiting.Wait()
+	return differences, err
 }
 
 // compare decides and counts one question. It returns nil if the application has decided alike. The
@@ -74,28 +103,21 @@ func (s *permissionService) compare(
 	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision, mode blockingMode,
 ) (*consentv1.Difference, error) {
 	q := &wire.Question{
-		Tenant: r.GetTenant(), Subject: own.GetSubject(), Permissions: []string{own.GetPermission()},
-		SubjectType: own.GetSubjectType(), SimilarGoods: own.GetSimilarGoods(),
-		AlsoKnownAs: own.GetAlsoKnownAs(), Signals: wire.SignalsOf(own.GetSignals()),
-		Consistency: r.GetConsistency(),
+		Tenant:       r.GetTenant(),
+		Subject:      own.GetSubject(),
+		Permissions:  []string{own.GetPermission()},
+		SubjectType:  own.GetSubjectType(),
+		SimilarGoods: own.GetSimilarGoods(),
+		AlsoKnownAs:  own.GetAlsoKnownAs(),
+		Signals:      wire.SignalsOf(own.GetSignals()),
+		Consistency:  r.GetConsistency(),
 	}
 	reply, err := s.check(ctx, q, newReply(q), mode)
 	if errors.Is(err, errWouldBlock) {
 		return nil, err
 	}
-	var decision consentv1.Decision
-	var reason consentv1.Reason
-	var failure *statuspb.Status
-	switch reply := reply.(type) {
-	case *wire.Reply:
-		result := &reply.Results[0]
-		decision, reason, failure = result.Decision, result.Reason, result.Status
-	case *consentv1.CheckResponse: // of a replica
-		for _, result := range reply.GetResults() {
-			answer := result.GetAnswer()
-			decision, reason, failure = answer.GetDecision(), answer.GetReason(), result.GetStatus()
-		}
-	}
+
+	decision, reason, failure := onlyResult(reply)
 	if err != nil {
 		failure = s.itemStatus(ctx, err)
 	}
@@ -103,11 +125,30 @@ func (s *permissionService) compare(
 		s.comparisons.unanswered.Add(1)
 		return &consentv1.Difference{Status: failure}, nil
 	}
+
 	isAllowed := own.GetDecision() == consentv1.Decision_DECISION_ALLOW
-	s.comparisons.byOwn[isAllowed].forPermission(own.GetPermission()).
-		add(consent.Reason(reason), 1) //nolint:gosec // a replica's may be of a later version
+	counts := s.comparisons.byOwn[isAllowed].forPermission(own.GetPermission())
+	counts.add(consent.Reason(reason), 1) //nolint:gosec // a newer replica may have other reasons
 	if decision == own.GetDecision() {
 		return nil, nil //nolint:nilnil // no difference
 	}
 	return &consentv1.Difference{Reason: reason}, nil
+}
+
+// onlyResult returns the result in the reply of check to a question with one permission.
+func onlyResult(
+	reply any,
+) (decision consentv1.Decision, reason consentv1.Reason, failure *statuspb.Status) {
+	switch reply := reply.(type) {
+	case *wire.Reply:
+		result := &reply.Results[0]
+		return result.Decision, result.Reason, result.Status
+	case *consentv1.CheckResponse: // the check was proxied
+		for _, result := range reply.GetResults() {
+			decision = result.GetAnswer().GetDecision()
+			reason = result.GetAnswer().GetReason()
+			failure = result.GetStatus()
+		}
+	}
+	return decision, reason, failure
 }

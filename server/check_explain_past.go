@@ -29,7 +29,8 @@ func (s *permissionService) explainPast(
 	if !ok {
 		return nil, rpcerror.ErrUnimplemented
 	}
-	// with everything that was acknowledged by now, which includes the events of that time
+
+	// The view needs every acknowledged write, because any of them may be of the past time.
 	newest := &consentv1.Consistency{
 		Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
 	}
@@ -40,53 +41,72 @@ func (s *permissionService) explainPast(
 	if view.Bound == 0 { // writes are lost, and may be of that time
 		return nil, consent.ErrStale
 	}
-	at := consent.TimeOf(r.GetAt().AsTime())
-	switch {
-	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
-		return nil, rpcerror.Invalid("at", "it isn't a time since 1970")
-	case at > s.clusterTime(view):
-		return nil, rpcerror.Invalid("at", "it is in the future: omit it for the current answer")
-	}
-	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
-		if len(q.GetSuppose()) > 0 {
-			return nil, rpcerror.Invalid("suppose", "it can't be combined with at: a past answer has only "+
-				"what was recorded then")
-		}
-	}
-	then, unknown := records.PastTenant(ctx, tenant.Name, at)
-	switch {
-	case errors.Is(unknown, consent.ErrPastUnknown):
-		then = tenant // for the names of the permissions
-	case unknown != nil:
-		return nil, unknown
-	case then.Policy == nil && r.GetOrNewestPolicy():
-		then = tenant
-	case then.Policy == nil:
-		return nil, rpcerror.Invalid("at", "it is before the tenant's first policy: 'consentd policy "+
-			"list' shows when that was applied")
-	}
-	reply, _, err := s.explainAll(ctx, r, view, then, func(
-		ctx context.Context, q *consentv1.ExplainRequest, _ consent.View, x *explainer,
-	) error {
-		if unknown != nil {
-			return unknown
-		}
-		return readPast(ctx, records, q, at, x)
-	})
+	at, err := s.pastTimeOf(r, view)
 	if err != nil {
 		return nil, err
 	}
+
+	then, tenantErr := records.PastTenant(ctx, tenant.Name, at)
+	switch {
+	case errors.Is(tenantErr, consent.ErrPastUnknown):
+		// Each permission gets this error as its status. Today's policy gives their names.
+		then = tenant
+	case tenantErr != nil:
+		return nil, tenantErr
+	case then.Policy == nil && r.GetOrNewestPolicy():
+		then = tenant
+	case then.Policy == nil:
+		return nil, rpcerror.Invalid("at", "it is before the tenant's first policy: "+
+			"'consentd policy list' shows when that was applied")
+	}
+
+	read := func(
+		ctx context.Context, q *consentv1.ExplainRequest, _ consent.View, x *explainer,
+	) error {
+		if tenantErr != nil {
+			return tenantErr
+		}
+		return readPast(ctx, records, q, at, x)
+	}
+	reply, _, err := s.explainAll(ctx, r, view, then, read)
+	if err != nil {
+		return nil, err
+	}
+
 	for answer := range answers.Explained(reply) {
 		withoutOutlook(answer)
 	}
-	reply.At, reply.Release = r.GetAt(), s.Release
-	if unknown == nil {
+	reply.At = r.GetAt()
+	reply.Release = s.Release
+	if tenantErr == nil {
 		reply.PolicyVersion = policyVersion(then)
 	}
 	return reply, nil
 }
 
-// readPast reads the records of a past time for an explanation, and those for its hindsight.
+// pastTimeOf validates a question about the past, and returns its time.
+func (s *permissionService) pastTimeOf(
+	r *consentv1.ExplainRequest, view consent.View,
+) (consent.Time, error) {
+	at := consent.TimeOf(r.GetAt().AsTime())
+	switch {
+	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
+		return 0, rpcerror.Invalid("at", "it isn't a time since 1970")
+	case at > s.clusterTime(view):
+		return 0, rpcerror.Invalid("at", "it is in the future: omit it for the current answer")
+	}
+
+	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
+		if len(q.GetSuppose()) > 0 {
+			return 0, rpcerror.Invalid("suppose",
+				"it can't be combined with at: a past answer has only what was recorded then")
+		}
+	}
+	return at, nil
+}
+
+// readPast reads the records of a past time into an explainer. It also gives the explainer its
+// hindsight: the records of that time by what is recorded today.
 func readPast(
 	ctx context.Context, from PastRecords, r *consentv1.ExplainRequest, at consent.Time,
 	x *explainer,
@@ -96,6 +116,7 @@ func readPast(
 	if fault != "" {
 		return rpcerror.Invalid(field, "it %s", fault)
 	}
+
 	var then, today [1 + answers.MaxFurtherIDs]consent.PersonRecord
 	var hindsight [1 + answers.MaxFurtherIDs]consent.Record
 	for i, id := range p.IDs[:p.N] {
@@ -106,25 +127,32 @@ func readPast(
 		then[i], today[i] = past.Then, past.Today
 		p.Records[i], hindsight[i] = past.Then.Served, past.Today.Served
 	}
+
 	x.record = p.Record(x.tenant)
 	if p.Records[0].HasLinks() {
 		x.unlinked = answers.Join(x.tenant, then[0].IDs[0].Own, p.Records[1:p.N]...)
 	}
 	x.moment.Times = consent.Instant(at)
+
 	x.hindsight = &explainer{
-		person: p, tenant: x.tenant, question: x.question, signals: x.signals, moment: x.moment,
-		omitSteps: true, record: answers.Join(x.tenant, hindsight[0], hindsight[1:p.N]...),
+		person:    p,
+		tenant:    x.tenant,
+		question:  x.question,
+		signals:   x.signals,
+		moment:    x.moment,
+		omitSteps: true,
+		record:    answers.Join(x.tenant, hindsight[0], hindsight[1:p.N]...),
 	}
 	if !x.omitSteps {
 		x.setEvents(x.further, then[:p.N], nil)
 		x.hindsight.setEvents(x.further, today[:p.N], x.others)
-		x.hindsight.history = nil
+		x.hindsight.history = nil // the hindsight names only events of other ids
 	}
 	return nil
 }
 
-// withoutOutlook removes the times from which on an answer may change or the person may be asked:
-// both may have passed, or later events changed them.
+// withoutOutlook removes two times from a past answer: when it may change, and when the person may
+// be asked again. Both may have passed, or later events may have changed them.
 func withoutOutlook(answer *consentv1.Answer) *consentv1.Answer {
 	answer.NextChange, answer.MayAskFrom = nil, nil
 	return answer

@@ -25,66 +25,77 @@ func (c *core) putPerson(p *person) {
 }
 
 // readPerson reads the records of a subject and its further ids, all of one state. It returns a
-// view that is as new as the given one or newer, and its tenant. On a sidecar the records are
+// view that is as new as the given view or newer, and its tenant. On a sidecar the records are
 // exactly of that view.
 func (c *core) readPerson(
-	ctx context.Context, view consent.View, t *consent.Tenant, subject string, further []string,
-	p *person, mode blockingMode,
+	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
+	further []string, p *person, mode blockingMode,
 ) (consent.View, *consent.Tenant, error) {
 	for {
-		if field, fault := p.SetIDs(t.KeepsCase(), subject, further); fault != "" {
-			return view, t, rpcerror.Invalid(field, "it %s", fault)
+		if field, fault := p.SetIDs(tenant.KeepsCase(), subject, further); fault != "" {
+			return view, tenant, rpcerror.Invalid(field, "it %s", fault)
 		}
 		if c.cache == nil {
-			return view, t, c.readReplica(ctx, view, t, p, mode)
+			return view, tenant, c.readReplica(ctx, view, tenant, p, mode)
 		}
+
 		var exact consent.View
 		var err error
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
 		if mode == blocking {
-			exact, err = answers.LookAll(ctx, c.cache, t, ids, records)
+			exact, err = answers.LookAll(ctx, c.cache, tenant, ids, records)
 		} else {
-			exact, err = c.heldRecords(t, ids, records)
+			exact, err = c.heldRecords(tenant, ids, records)
 		}
 		if err != nil {
-			return view, t, err
+			return view, tenant, err
 		}
-		current := exact.Tenants[t.Name]
-		if current == t {
-			return exact, t, nil
+
+		current := exact.Tenants[tenant.Name]
+		if current == tenant {
+			return exact, tenant, nil
 		}
 		if current == nil {
 			return exact, nil, consent.ErrUnknownTenant
 		}
-		view, t = exact, current // the policy has changed, and with it maybe the normalized ids
+
+		// The policy has changed, and may normalize the ids in another way. So they are read again.
+		view, tenant = exact, current
 	}
 }
 
-// readReplica reads the records of a replica. The view was loaded before.
+// readReplica reads a person's records on a replica, after the view was loaded.
+//
+// The records are read one by one, so a write may come in between. They are of one state if none
+// has changed after the view. Otherwise they are read again, after a view with that change.
 func (c *core) readReplica(
 	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode blockingMode,
 ) (err error) {
 	for {
 		for i, id := range p.IDs[:p.N] {
-			if p.Records[i], err = c.State.Record(ctx, t, id, &p.buffers[i]); err != nil {
+			p.Records[i], err = c.State.Record(ctx, t, id, &p.buffers[i])
+			if err != nil {
 				return err
 			}
 		}
-		if p.N == 1 { // it is as new as the view, or newer
+		if p.N == 1 {
+			return nil // a single record is of one state, which is as new as the view or newer
+		}
+
+		lastChange := answers.LastChange(p.Records[:p.N])
+		if lastChange <= view.Revision.Index {
 			return nil
 		}
+
 		at := view.Revision
-		last := answers.LastChange(p.Records[:p.N])
-		if last <= at.Index {
-			return nil
-		}
-		if at.Index = last; mode == blocking {
+		at.Index = lastChange
+		if mode == blocking {
 			view, err = c.view(ctx, consent.Consistency{AtLeast: at})
 		} else {
 			view, err = c.localView(ctx, consent.Consistency{AtLeast: at})
 		}
 		if errors.Is(err, consent.ErrEpoch) { // a backup was restored meanwhile
-			err = consent.ErrNotReady
+			return consent.ErrNotReady
 		}
 		if err != nil {
 			return err
@@ -92,13 +103,13 @@ func (c *core) readReplica(
 	}
 }
 
-// heldRecords reads the records of a sidecar, and returns the view at which they are exact. If one
-// isn't cached, or the tenant has changed, it returns errWouldBlock.
+// heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
+// record isn't cached, or the tenant has changed, it returns errWouldBlock.
 func (c *core) heldRecords(
 	t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
-	exact, here := answers.HeldAll(c.cache, t, ids, records)
-	if !here || exact.Tenants[t.Name] != t {
+	exact, cached := answers.HeldAll(c.cache, t, ids, records)
+	if !cached || exact.Tenants[t.Name] != t {
 		return consent.View{}, errWouldBlock
 	}
 	return exact, nil

@@ -14,8 +14,8 @@ import (
 )
 
 // maxAsyncQuestions is the number of questions of one stream that may wait at the same time. Each
-// of them has acquired capacity. Further ones are refused at once, because waiting for capacity
-// would block the questions that can be answered immediately.
+// of them has acquired capacity. Further questions are refused at once, because waiting for
+// capacity would block the questions that can be answered immediately.
 const maxAsyncQuestions = 1024
 
 // maxQuestionsPerMessage bounds the delay of the first answer by the last question.
@@ -24,102 +24,124 @@ const maxQuestionsPerMessage = 64
 // streamCheck answers the checks of many callers on one stream. A question with local data is
 // answered by the goroutine that reads the stream: it takes about a microsecond, less than a
 // handover to another goroutine. A question that may block gets its own goroutine, so that later
-// ones can overtake it. A message costs several times as much as a check, so questions that arrive
-// in one message are answered in one message.
+// questions can overtake it. A message costs several times as much as a check, so questions that
+// arrive in one message are answered in one message.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	caller, _ := stream.Context().Value(callerKey{}).(*callers.Caller)
-	a := checkStream{
-		service: s, stream: stream, slots: make(chan struct{}, maxAsyncQuestions), caller: caller,
-		load: s.callerLoad(stream.Context()),
+	checks := checkStream{
+		service: s,
+		stream:  stream,
+		slots:   make(chan struct{}, maxAsyncQuestions),
+		caller:  caller,
+		load:    s.callerLoad(stream.Context()),
 	}
-	err := a.run()
-	a.async.Wait()
-	return errors.Join(ignoreEOF(err), a.sendErr)
+
+	err := checks.run()
+	checks.async.Wait()
+	return errors.Join(ignoreEOF(err), checks.sendErr)
 }
 
+// checkStream is the state of one call of StreamCheck.
 type checkStream struct {
 	service *permissionService
 	stream  grpc.ServerStream
 	caller  *callers.Caller
 	load    *callerLoad // nil if callers aren't known
-	slots   chan struct{}
-	async   sync.WaitGroup
 
-	// Buffers of the reading goroutine. They are reused for each message, and empty while it waits
-	// for the next one.
+	// Each question that may block holds an element of slots, and has a goroutine in async.
+	slots chan struct{}
+	async sync.WaitGroup
+
+	// These buffers belong to the reading goroutine. They are reused for each message, and are
+	// empty between two messages.
 	questions wire.Questions
 	answers   wire.Answers
 	deferred  []int // indexes of the questions that may block
 	subjects  [maxQuestionsPerMessage]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
-	sendErr error      // of the first answer that couldn't be sent
+	sendErr error      // the first error in sending the answer to a deferred question
 }
 
-func (a *checkStream) run() error {
+// run answers messages until the stream ends.
+func (s *checkStream) run() error {
 	for {
-		if err := a.stream.RecvMsg(&a.questions); err != nil {
+		if err := s.stream.RecvMsg(&s.questions); err != nil {
 			return err
 		}
-		if n := len(a.questions.List); n > maxQuestionsPerMessage {
-			return rpcerror.Invalid("also", "%d questions in a message: send at most %d", n,
-				maxQuestionsPerMessage)
+
+		if n := len(s.questions.List); n > maxQuestionsPerMessage {
+			return rpcerror.Invalid("also",
+				"%d questions in a message: send at most %d", n, maxQuestionsPerMessage)
 		}
-		if a.questions.Deep {
-			return rpcerror.Invalid("also.also", "nested too deeply: put all further questions into the "+
-				"first one")
+		if s.questions.Deep {
+			return rpcerror.Invalid("also.also",
+				"nested too deeply: put all further questions into the first one")
 		}
-		if err := a.answerMessage(); err != nil {
+
+		if err := s.answerMessage(); err != nil {
 			return err
 		}
-		a.questions.Reset()
-		a.answers.Reset()
+		s.questions.Reset()
+		s.answers.Reset()
 	}
 }
 
-// answerMessage sends one message with the answers to all questions that can't block, or mustn't.
-// Then it starts goroutines for the others.
-func (a *checkStream) answerMessage() error {
-	a.deferred = a.deferred[:0]
-	a.prefetch()
-	for i := range a.questions.List {
-		if question := &a.questions.List[i]; !a.tryAnswer(question) {
-			a.deferred = append(a.deferred, i)
+// answerMessage sends one message with the answers that need no waiting. Then it starts a goroutine
+// for each question that may block.
+func (s *checkStream) answerMessage() error {
+	s.deferred = s.deferred[:0]
+	s.prefetch()
+
+	for i := range s.questions.List {
+		if question := &s.questions.List[i]; !s.tryAnswer(question) {
+			s.deferred = append(s.deferred, i)
 		}
 	}
-	if len(a.answers.List) > 0 {
-		if err := a.send(&a.answers); err != nil {
+
+	if len(s.answers.List) > 0 {
+		if err := s.send(&s.answers); err != nil {
 			return err
 		}
 	}
-	for _, i := range a.deferred { // each holds a slot
-		question := a.questions.List[i]
-		// the next message reuses the list
-		question.Check.Permissions = slices.Clone(question.Check.Permissions)
-		a.async.Go(func() {
-			defer func() { <-a.slots }()
-			err := a.send(a.answerBlocking(&question))
-			a.sendMu.Lock()
-			defer a.sendMu.Unlock()
-			a.sendErr = cmp.Or(a.sendErr, err)
-		})
+
+	for _, i := range s.deferred {
+		s.answerAsync(s.questions.List[i])
 	}
 	return nil
 }
 
+// answerAsync answers a question in a goroutine, which frees the question's slot.
+func (s *checkStream) answerAsync(question wire.StreamQuestion) {
+	// The next message reuses the list of permissions.
+	question.Check.Permissions = slices.Clone(question.Check.Permissions)
+
+	s.async.Go(func() {
+		defer func() { <-s.slots }()
+		err := s.send(s.answerBlocking(&question))
+
+		s.sendMu.Lock()
+		defer s.sendMu.Unlock()
+		s.sendErr = cmp.Or(s.sendErr, err)
+	})
+}
+
 // prefetch loads the cache lines of the records that the questions of a message need. It is only an
 // optimization: it covers the tenant of the first question, and ids that are already normalized.
-func (a *checkStream) prefetch() {
-	questions := a.questions.List
-	if a.service.cache == nil || len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0 {
+func (s *checkStream) prefetch() {
+	questions := s.questions.List
+	hasOneID := len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0
+	if s.service.cache == nil || hasOneID {
 		return
 	}
-	_, tenant, err := a.service.viewTenant(a.stream.Context(), questions[0].Check.Tenant, nil,
-		nonBlocking)
+
+	ctx := s.stream.Context()
+	_, tenant, err := s.service.viewTenant(ctx, questions[0].Check.Tenant, nil, nonBlocking)
 	if err != nil {
 		return
 	}
-	subjects := a.subjects[:len(questions)]
+
+	subjects := s.subjects[:len(questions)]
 	for i := range questions {
 		subjects[i] = questions[i].Check.Subject
 	}
@@ -130,91 +152,100 @@ func (a *checkStream) prefetch() {
 			}
 		}
 	}
+
 	defer clear(subjects)
-	a.service.cache.Foresee(tenant, subjects)
+	s.service.cache.Foresee(tenant, subjects)
 }
 
 // tryAnswer adds the answer to a question. It returns false if the question may block and has
 // acquired a slot.
-func (a *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
-	answer := a.answers.Add(question.ID, resultCount(&question.Check))
-	_, err := a.check(question, &answer.Check, nonBlocking)
+func (s *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
+	answer := s.answers.Add(question.ID, resultCount(&question.Check))
+	_, err := s.check(question, &answer.Check, nonBlocking)
 	if errors.Is(err, errWouldBlock) {
 		select {
-		case a.slots <- struct{}{}:
-			a.answers.Drop()
+		case s.slots <- struct{}{}:
+			s.answers.Drop()
 			return false
 		default:
 			err = rpcerror.ErrOverloaded
 		}
 	}
-	a.setError(answer, err)
+	s.setError(answer, err)
 	return true
 }
 
 // answerBlocking returns the answer to one question. It may block.
-func (a *checkStream) answerBlocking(question *wire.StreamQuestion) any {
-	reply, err := a.check(question, newReply(&question.Check), blocking)
+func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
+	reply, err := s.check(question, newReply(&question.Check), blocking)
 	if proxied, ok := reply.(*consentv1.CheckResponse); ok && err == nil {
 		return &consentv1.StreamCheckResponse{
 			CorrelationId: question.ID,
 			Result:        &consentv1.StreamCheckResponse_Check{Check: proxied},
 		}
 	}
+
 	answer := wire.Answer{ID: question.ID}
 	if own, ok := reply.(*wire.Reply); ok {
 		answer.Check = *own
 	}
-	a.setError(&answer, err)
+	s.setError(&answer, err)
 	return &wire.Answers{List: []wire.Answer{answer}}
 }
 
-// setError replaces the answer by an error, if there is one.
-func (a *checkStream) setError(answer *wire.Answer, err error) {
+// setError replaces the answer by the status of err, unless err is nil.
+func (s *checkStream) setError(answer *wire.Answer, err error) {
 	if err != nil {
-		*answer = wire.Answer{ID: answer.ID, Status: a.service.itemStatus(a.stream.Context(), err)}
+		*answer = wire.Answer{ID: answer.ID, Status: s.service.itemStatus(s.stream.Context(), err)}
 	}
 }
 
-func (a *checkStream) send(message any) error {
-	a.sendMu.Lock()
-	defer a.sendMu.Unlock()
-	return a.stream.SendMsg(message)
+func (s *checkStream) send(message any) error {
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
+	return s.stream.SendMsg(message)
 }
 
 // check decides a question. A panic becomes the error of this question only.
-func (a *checkStream) check(
+func (s *checkStream) check(
 	question *wire.StreamQuestion, reply *wire.Reply, mode blockingMode,
 ) (answer any, err error) {
-	ctx := a.stream.Context()
-	defer a.service.recoverTo(ctx, &err)
-	held, err := a.admit(question)
+	ctx := s.stream.Context()
+	defer s.service.recoverTo(ctx, &err)
+
+	held, err := s.admit(question)
 	if err != nil {
 		return nil, err
 	}
 	defer held.release()
-	return a.service.check(ctx, &question.Check, reply, mode)
+
+	return s.service.check(ctx, &question.Check, reply, mode)
 }
 
 // admit validates a question, and acquires capacity for it.
-func (a *checkStream) admit(question *wire.StreamQuestion) (held reservation, err error) {
+func (s *checkStream) admit(question *wire.StreamQuestion) (held reservation, err error) {
 	if question.None {
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")
 	}
-	if question.Beyond && a.service.cache != nil {
-		return held, rpcerror.Invalid("check", "the message has fields that this sidecar doesn't know: "+
-			"upgrade the sidecar, or call a replica directly")
+	if question.Beyond && s.service.cache != nil {
+		return held, rpcerror.Invalid("check", "the message has fields that this sidecar doesn't "+
+			"know: upgrade the sidecar, or call a replica directly")
 	}
-	if err := a.service.checkRequest(a.stream.Context(),
-		consentv1.PermissionService_StreamCheck_FullMethodName, a.caller, &question.Check); err != nil {
+
+	const method = consentv1.PermissionService_StreamCheck_FullMethodName
+	err = s.service.checkRequest(s.stream.Context(), method, s.caller, &question.Check)
+	if err != nil {
 		return held, err
 	}
+
 	if err := checkSize(question.Check.Size()); err != nil {
 		return held, err
 	}
-	if a.load != nil && a.load.maxChecks.Load() > 0 && a.load.delay(a.service.Now(), 1) > 0 {
-		a.load.refused.Inc()
+
+	hasRateLimit := s.load != nil && s.load.maxChecks.Load() > 0
+	if hasRateLimit && s.load.delay(s.service.Now(), 1) > 0 {
+		s.load.refused.Inc()
 		return held, errCallerOverloaded
 	}
-	return a.service.admission.acquire(a.load)
+	return s.service.admission.acquire(s.load)
 }

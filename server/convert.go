@@ -18,20 +18,22 @@ func tenantName(name string) (string, error) {
 	if name == "" {
 		return defaultTenant, nil
 	}
-	// ValidName's message repeats the name, which may be a subject's id in the wrong field
+
+	// The message of ValidName repeats the name, which may be a person's id in the wrong field.
 	if consent.ValidName(name) != nil {
-		return "", rpcerror.Invalid("tenant", "invalid name: use 1 to 64 characters of a to z, 0 to 9, _ "+
-			"- and .")
+		return "", rpcerror.Invalid("tenant",
+			"invalid name: use 1 to 64 characters of a to z, 0 to 9, _ - and .")
 	}
 	return name, nil
 }
 
+// consistencyOf converts the consistency of a request, which may be nil.
 func consistencyOf(c *consentv1.Consistency) (consent.Consistency, error) {
 	if token := c.GetAtLeast(); token != "" {
 		revision, err := consent.ParseRevision(token)
 		if err != nil {
-			return consent.Consistency{}, rpcerror.Invalid("consistency.at_least", "invalid revision: "+
-				"copy it unchanged from a reply")
+			return consent.Consistency{}, rpcerror.Invalid("consistency.at_least",
+				"invalid revision: copy it unchanged from a reply")
 		}
 		return consent.Consistency{AtLeast: revision}, nil
 	}
@@ -47,8 +49,8 @@ func questionOf(t consentv1.SubjectType, similarGoods bool) (consent.Question, e
 	case consentv1.SubjectType_SUBJECT_TYPE_BUSINESS:
 		return consent.Question{SubjectType: consent.Business, SimilarGoods: similarGoods}, nil
 	default:
-		return consent.Question{}, rpcerror.Invalid("subject_type", "unknown subject type %d: use one of "+
-			"the enum, or omit it", t)
+		return consent.Question{}, rpcerror.Invalid("subject_type",
+			"unknown subject type %d: use one of the enum, or omit it", t)
 	}
 }
 
@@ -83,7 +85,8 @@ func normalizeSubject(id string, t *consent.Tenant) (string, error) {
 	return normalized, nil
 }
 
-// checkedSubject normalizes the id of a question.
+// checkedSubject normalizes the id of a question. Unlike normalizeSubject, it also refuses an id
+// that comes from an unset variable.
 func checkedSubject(id string, keepCase bool) (string, error) {
 	normalized, fault := consent.CheckableSubject(id, keepCase)
 	if fault != "" {
@@ -98,6 +101,12 @@ const (
 	historyPages byte = 1
 	policyPages  byte = 2
 	importPages  byte = 3
+)
+
+// These constants are the default and the largest number of results in a page.
+const (
+	defaultPage = 100
+	maxPage     = 1000
 )
 
 // pageSize returns the number of results of a page. As AIP-158 specifies, a larger value than the
@@ -122,7 +131,7 @@ type historyPosition struct {
 
 // pageToken encodes the last element of a page, which has a fixed size.
 func pageToken(pages byte, last any) string {
-	raw, _ := binary.Append([]byte{pages}, binary.BigEndian, last) // other sizes are errors
+	raw, _ := binary.Append([]byte{pages}, binary.BigEndian, last) // a fixed size gives no error
 	return base64.RawURLEncoding.EncodeToString(raw)
 }
 
@@ -132,14 +141,16 @@ func parsePageToken(token string, pages byte, last any) error {
 	if token == "" {
 		return nil
 	}
+
 	size := 1 + binary.Size(last)
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(token)
 	// The decoder skips line breaks, so the token's length is compared as well.
-	if err != nil || len(token) != base64.RawURLEncoding.EncodedLen(size) || len(raw) != size ||
-		raw[0] != pages {
-		return rpcerror.Invalid("page_token", "invalid page token: copy next_page_token unchanged "+
-			"from the previous reply")
+	hasSize := len(raw) == size && len(token) == base64.RawURLEncoding.EncodedLen(size)
+	if err != nil || !hasSize || raw[0] != pages {
+		return rpcerror.Invalid("page_token",
+			"invalid page token: copy next_page_token unchanged from the previous reply")
 	}
+
 	_, err = binary.Decode(raw[1:], binary.BigEndian, last)
 	return err
 }

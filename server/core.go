@@ -16,8 +16,11 @@ import (
 // core is the state that all services share.
 type core struct {
 	Options
-	batchState BatchState // the state, if it reads several records at once
-	cache      CacheState // the state of a sidecar; nil on a replica
+
+	// batchState is the State if it reads several records at once, and otherwise nil.
+	batchState BatchState
+	// cache is the State of a sidecar. It is nil on a replica.
+	cache CacheState
 
 	authorizer *authorizer // nil admits everybody
 	reads      *readLog
@@ -29,32 +32,39 @@ type core struct {
 	watchMetrics *watchMetrics
 	admission    admission
 	pacer        *pacer.Pacer
-	blocks       sync.Pool
-	batches      sync.Pool // of *batch
-	persons      sync.Pool // of *person
-	lastToken    atomic.Pointer[revisionToken]
-	cluster      atomic.Pointer[namedCluster] // see nameCluster
-	instance     string                       // tells this process from others with its NodeID
 
-	acknowledging atomic.Int64  // committed writes that wait until they are in effect everywhere
-	revisionTimes revisionTimes // times at which this process reached recent revisions
+	blocks  sync.Pool // holds *block
+	batches sync.Pool // holds *batch
+	persons sync.Pool // holds *person
 
-	draining   context.Context // ends when open streams have to end
+	lastToken atomic.Pointer[revisionToken]
+	cluster   atomic.Pointer[namedCluster] // see nameCluster
+	// instance is a random text that tells this process from other processes with its NodeID.
+	instance string
+
+	// acknowledging counts the committed writes that wait until they are in effect everywhere.
+	acknowledging atomic.Int64
+	// revisionTimes has the times at which this process reached recent revisions.
+	revisionTimes revisionTimes
+
+	// draining ends when open streams have to end. Calling endStreams ends it.
+	draining   context.Context
 	endStreams context.CancelFunc
-	streams    sync.WaitGroup
+	// streams has the goroutines of streams, for which Drain waits.
+	streams sync.WaitGroup
 }
 
 func newCore(o Options) *core {
 	batchState, _ := o.State.(BatchState)
-	decisions := new(decisionCounts)
 	draining, endStreams := context.WithCancel(context.Background())
+
 	c := &core{
 		Options:      o,
 		instance:     rand.Text(),
 		batchState:   batchState,
 		authorizer:   newAuthorizer(o.Callers, o.Logger, o.Now),
 		reads:        newReadLog(o.Logger),
-		decisions:    decisions,
+		decisions:    new(decisionCounts),
 		comparisons:  &comparisonCounts{byOwn: map[bool]*decisionCounts{false: {}, true: {}}},
 		watchMetrics: newWatchMetrics(),
 		admission:    admission{capacity: o.MaxInFlight},
@@ -77,17 +87,19 @@ func (c *core) clusterTime(view consent.View) consent.Time {
 	return view.Interval(now).Clamp(consent.TimeOf(now))
 }
 
+// revisionToken is a revision with the text that replies carry.
 type revisionToken struct {
 	revision consent.Revision
 	text     string
 }
 
-// token returns the text of a revision. The last one is cached, because most calls between two
+// token returns the text of a revision. The last text is cached, because most calls between two
 // writes have the same revision.
 func (c *core) token(r consent.Revision) string {
 	if t := c.lastToken.Load(); t != nil && t.revision == r {
 		return t.text
 	}
+
 	t := &revisionToken{r, r.String()}
 	c.lastToken.Store(t)
 	return t.text
@@ -104,14 +116,18 @@ func (c *core) untilDrained(handle func() error) error {
 func (c *core) whileAllowed(stream *callerStream, handle func() error) error {
 	done := make(chan error, 1)
 	c.streams.Go(func() { done <- handle() })
+
 	for {
+		// The channel is taken before the caller is checked, so that no change of the callers file
+		// is missed.
 		var changed <-chan struct{}
-		if stream.caller != nil { // before the check, so that no change is missed
+		if stream.caller != nil {
 			changed = c.authorizer.file.Changed()
 		}
 		if err := stream.recheck(); err != nil {
 			return err
 		}
+
 		select {
 		case err := <-done:
 			return err

@@ -8,13 +8,17 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// writeMessage writes a message. In a live import, correctClockSkew compares its rows with the
-// records alone. So the previous message has to be written, and this one is written in steps.
-// Erasures are last, because they keep the proof only of consents that are recorded.
-func (i *importSession) writeMessage(ctx context.Context, m *importMessage) error {
-	if !i.live {
-		return i.writeAll(ctx, m, m.rows)
+// writeMessage writes the rows of a message.
+//
+// In a live import, correctClockSkew compares rows only with the records, not with each other. So
+// the previous message has to be written, and this message is written in steps. Links are first,
+// so that an opt-out finds all ids of its person. Erasures are last, because they keep the proof
+// only of consents that are recorded.
+func (s *importSession) writeMessage(ctx context.Context, m *importMessage) error {
+	if !s.live {
+		return s.writeAll(ctx, m, m.rows)
 	}
+
 	var links, rest, erasures []importRow
 	for _, row := range m.rows {
 		switch row.events[0].Event.Kind {
@@ -26,64 +30,86 @@ func (i *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 			rest = append(rest, row)
 		}
 	}
-	if err := i.writeSteps(ctx, m, links); err != nil {
+
+	if err := s.writeSteps(ctx, m, links); err != nil {
 		return err
 	}
-	steps, err := i.stepsOf(ctx, m.target, rest)
+	steps, err := s.stepsOf(ctx, m.target, rest)
 	if err != nil {
 		return err
 	}
-	return i.writeSteps(ctx, m, append(steps, erasures)...)
+	return s.writeSteps(ctx, m, append(steps, erasures)...)
 }
 
-// stepsOf puts denials before the other rows, so that a consent is compared with them. A denial
-// that may override an earlier row of the person begins new steps, so that it finds that recorded.
-func (i *importSession) stepsOf(
+// stepsOf orders rows in steps. Blocking events come before the other rows, so that a consent is
+// compared with them. A blocking event that may override an earlier row of its person begins new
+// steps, so that it finds that row recorded.
+func (s *importSession) stepsOf(
 	ctx context.Context, t *target, rows []importRow,
 ) (steps [][]importRow, err error) {
-	if err := t.load(ctx, consent.Consistency{Full: true}); err != nil || t.tenant == nil {
-		return [][]importRow{rows}, err
+	if err := t.loadNewest(ctx); err != nil {
+		return nil, err
 	}
-	var denials, others []importRow
+	if t.tenant == nil { // there are no records to compare with
+		return [][]importRow{rows}, nil
+	}
+
+	var blockingRows, otherRows []importRow
 	var buf consent.Buffer
 	for _, row := range rows {
 		sent := &row.events[0]
 		if !sent.Event.IsDenial() {
-			others = append(others, row)
+			otherRows = append(otherRows, row)
 			continue
 		}
-		var later []string // the subjects of earlier rows with later dates
-		for _, other := range others {
-			if other.events[0].Event.OccurredAt > sent.Event.OccurredAt {
-				later = append(later, other.events[0].Subject)
-			}
-		}
-		_, person, err := i.personOf(ctx, t, sent, later, &buf)
+
+		overrides, err := s.mayOverrideRow(ctx, t, sent, otherRows, &buf)
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(person, func(id consent.RecordChange) bool {
-			return slices.Contains(later, id.Subject)
-		}) {
-			steps, denials, others = append(steps, denials, others), nil, nil
+		if overrides {
+			steps = append(steps, blockingRows, otherRows)
+			blockingRows, otherRows = nil, nil
 		}
-		denials = append(denials, row)
+		blockingRows = append(blockingRows, row)
 	}
-	return append(steps, denials, others), nil
+	return append(steps, blockingRows, otherRows), nil
+}
+
+// mayOverrideRow reports whether a blocking event follows a row of the same person that has a later
+// date. Anna consents and then unsubscribes, but the clock of the second system is slow.
+func (s *importSession) mayOverrideRow(
+	ctx context.Context, t *target, sent *consent.SubjectEvent, earlierRows []importRow,
+	buf *consent.Buffer,
+) (bool, error) {
+	var datedLater []string
+	for _, row := range earlierRows {
+		if first := &row.events[0]; first.Event.OccurredAt > sent.Event.OccurredAt {
+			datedLater = append(datedLater, first.Subject)
+		}
+	}
+
+	_, person, err := s.personOf(ctx, t, sent, datedLater, buf)
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(person, func(id consent.RecordChange) bool {
+		return slices.Contains(datedLater, id.Subject)
+	}), nil
 }
 
 // writeSteps corrects and writes one group of rows after the other.
-func (i *importSession) writeSteps(
+func (s *importSession) writeSteps(
 	ctx context.Context, m *importMessage, steps ...[]importRow,
 ) error {
 	for _, rows := range steps {
 		if len(rows) == 0 {
 			continue
 		}
-		if err := i.correctClockSkew(ctx, m.target, rows); err != nil {
+		if err := s.correctClockSkew(ctx, m.target, rows); err != nil {
 			return err
 		}
-		if err := i.writeAll(ctx, m, rows); err != nil {
+		if err := s.writeAll(ctx, m, rows); err != nil {
 			return err
 		}
 	}
@@ -93,26 +119,35 @@ func (i *importSession) writeSteps(
 // correctClockSkew lets an opt-out override a recorded consent that is dated up to five minutes
 // later, and rejects a consent that is dated less than ten seconds after a recorded opt-out.
 // A stream may lag, so the events may be of any age.
-func (i *importSession) correctClockSkew(ctx context.Context, t *target, rows []importRow) error {
-	if err := t.load(ctx, consent.Consistency{Full: true}); err != nil || t.tenant == nil {
+func (s *importSession) correctClockSkew(ctx context.Context, t *target, rows []importRow) error {
+	if err := t.loadNewest(ctx); err != nil {
 		return err
 	}
+	if t.tenant == nil { // there are no records to compare with
+		return nil
+	}
+
+	names := t.tenant.Names
 	var buf consent.Buffer
 	for r, row := range rows {
 		rejected := false
 		for n, sent := range row.events {
-			record, person, err := i.personOf(ctx, t, &sent, nil, &buf)
+			record, person, err := s.personOf(ctx, t, &sent, nil, &buf)
 			if err != nil {
 				return err
 			}
+
+			// The event gets the latest time that any id of the person requires.
+			event := &row.events[n].Event
 			for _, id := range person {
-				e := sent.Event.CorrectClockSkew(id.Before, t.tenant.Names, sent.Event.OccurredAt)
-				row.events[n].Event.OccurredAt = max(row.events[n].Event.OccurredAt, e.OccurredAt)
+				corrected := sent.Event.CorrectClockSkew(id.Before, names, sent.Event.OccurredAt)
+				event.OccurredAt = max(event.OccurredAt, corrected.OccurredAt)
 			}
-			rejected = rejected || sent.Event.MayPrecedeOptOut(record, t.tenant.Names)
+			rejected = rejected || sent.Event.MayPrecedeOptOut(record, names)
 		}
+
 		if rejected {
-			keepDenials(rows[r:r+1], i.itemStatus(ctx, rpcerror.Invalid("events.occurred_at",
+			keepDenials(rows[r:r+1], s.itemStatus(ctx, rpcerror.Invalid("events.occurred_at",
 				"the consent is dated less than ten seconds after an opt-out, and clocks may "+
 					"differ. If the person did consent again, use 'consentd record grant'")))
 		}
@@ -121,17 +156,21 @@ func (i *importSession) correctClockSkew(ctx context.Context, t *target, rows []
 }
 
 // personOf returns the record of an event's subject, and the records of all ids that the event
-// applies to. Linked ids have their Subject only if they are among the named ones.
-func (i *importSession) personOf(
+// applies to. A linked id has its Subject only if it is among the named ids.
+func (s *importSession) personOf(
 	ctx context.Context, t *target, sent *consent.SubjectEvent, named []string, buf *consent.Buffer,
 ) (consent.Record, []consent.RecordChange, error) {
-	record, err := i.State.Record(ctx, t.tenant, sent.Subject, buf)
-	if err != nil || !record.HasLinks() || !sent.Event.IsDenial() {
-		return record, []consent.RecordChange{{Subject: sent.Subject, Before: record}}, err
+	record, err := s.State.Record(ctx, t.tenant, sent.Subject, buf)
+	if err != nil {
+		return nil, nil, err
 	}
-	// A record has the opt-outs of linked ids, but not their consents.
-	person, err := i.Records.Preview(ctx, consent.Write{
-		Tenant: i.tenant, Import: true, Events: []consent.SubjectEvent{*sent}, Compared: named,
+	if !record.HasLinks() || !sent.Event.IsDenial() { // only blocking events apply to linked ids
+		return record, []consent.RecordChange{{Subject: sent.Subject, Before: record}}, nil
+	}
+
+	// A record has the opt-outs of linked ids, but not their consents. A preview has their records.
+	preview, err := s.Records.Preview(ctx, consent.Write{
+		Tenant: s.tenant, Import: true, Events: []consent.SubjectEvent{*sent}, Compared: named,
 	})
-	return record, person.Records, err
+	return record, preview.Records, err
 }

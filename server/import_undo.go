@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"math"
@@ -17,8 +16,8 @@ const undosPerCall = 16_384
 
 // ImportUndoer is a Records that can undo imports.
 type ImportUndoer interface {
-	// BeginImport returns the number of a new import, or the one given if that import can go on. 0
-	// means that it can't be undone.
+	// BeginImport returns the number of a new import, or the given number if that import can go on.
+	// 0 means that the import can't be undone.
 	BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error)
 	// UndoImport takes back what an import recorded of a page of up to limit subjects, and calls
 	// visit for each of them. It returns the token of the next page, or "" after the last one.
@@ -28,6 +27,7 @@ type ImportUndoer interface {
 	) (next string, revision consent.Revision, err error)
 }
 
+// BeginImport returns the number of a new import, by which it can be undone.
 func (s *recordService) BeginImport(
 	ctx context.Context, r *consentv1.BeginImportRequest,
 ) (*consentv1.BeginImportResponse, error) {
@@ -39,7 +39,7 @@ func (s *recordService) BeginImport(
 	return &consentv1.BeginImportResponse{Number: number}, err
 }
 
-// beginImport returns the number of a new import, or the one given if that import can go on.
+// beginImport returns the number of a new import, or the given number if that import can go on.
 func (s *recordService) beginImport(
 	ctx context.Context, tenant string, number uint64,
 ) (uint64, error) {
@@ -66,7 +66,8 @@ func (s *recordService) UndoImport(
 		return nil, err
 	}
 	if r.GetNumber() == 0 {
-		return nil, rpcerror.Invalid("number", "missing: copy the number from the reply of the import")
+		return nil, rpcerror.Invalid("number",
+			"missing: copy the number from the reply of the import")
 	}
 
 	limit := s.pacer.WriteSize(undosPerCall)
@@ -82,11 +83,14 @@ func (s *recordService) UndoImport(
 	if err != nil {
 		return nil, err
 	}
-	if r.GetPageToken() == "" { // the history doesn't show who it was
+
+	// The histories don't show who undid an import, so the first page is logged.
+	if r.GetPageToken() == "" {
 		s.Logger.LogAttrs(ctx, slog.LevelInfo, "undoing an import",
 			slog.Uint64("number", r.GetNumber()), slog.String("caller", consent.CallerOf(ctx)),
 			slog.String("tenant", name))
 	}
+
 	reply := &consentv1.UndoImportResponse{
 		Subjects: uint64(len(undone)), NextPageToken: next, Revision: s.token(revision),
 	}
@@ -94,27 +98,39 @@ func (s *recordService) UndoImport(
 	if err != nil {
 		return nil, err
 	}
-	t, now := view.Tenants[name], s.clusterTime(view)
-	for _, u := range undone {
-		if u.HasLater && u.Row != 0 {
-			reply.LaterRows = append(reply.LaterRows, u.Row)
+	tenant := view.Tenants[name]
+	now := s.clusterTime(view)
+	for _, subject := range undone {
+		if subject.HasLater && subject.Row != 0 {
+			reply.LaterRows = append(reply.LaterRows, subject.Row)
 		}
-		if t == nil || t.Policy == nil || u.Before.EqualFacts(u.After) {
-			continue
-		}
-		for i := range t.Policy.Permissions {
-			p, q := &t.Policy.Permissions[i], consent.Question{}
-			was, is := consent.Decide(p, u.Before, q, now), consent.Decide(p, u.After, q, now)
-			switch {
-			case was.Allowed == is.Allowed:
-			case is.Allowed:
-				reply.NowAllowed++
-			default:
-				reply.NowDenied++
-			}
+		if tenant != nil && tenant.Policy != nil {
+			countUndoneAnswers(reply, subject, tenant.Policy, now)
 		}
 	}
 	return reply, nil
+}
+
+// countUndoneAnswers adds to a reply the answers of one subject that an undo has changed.
+func countUndoneAnswers(
+	reply *consentv1.UndoImportResponse, subject consent.UndoneSubject, policy *consent.Policy,
+	now consent.Time,
+) {
+	if subject.Before.HasFactsOf(subject.After) {
+		return
+	}
+
+	for i := range policy.Permissions {
+		p := &policy.Permissions[i]
+		before := consent.Decide(p, subject.Before, consent.Question{}, now)
+		after := consent.Decide(p, subject.After, consent.Question{}, now)
+		switch {
+		case !before.Allowed && after.Allowed:
+			reply.NowAllowed++
+		case before.Allowed && !after.Allowed:
+			reply.NowDenied++
+		}
+	}
 }
 
 // maxCounted limits the subjects that are counted of each import in a list.
@@ -133,8 +149,8 @@ type ImportLister interface {
 	) error
 }
 
-// ListImports returns a page of imports, or one with the preview of its undo. The preview isn't an
-// option of UndoImport, because an older replica would ignore the option, and undo.
+// ListImports returns a page of imports, or one import with the preview of its undo. The preview
+// isn't an option of UndoImport, because an older replica would ignore the option, and undo.
 func (s *recordService) ListImports(
 	ctx context.Context, r *consentv1.ListImportsRequest,
 ) (*consentv1.ListImportsResponse, error) {
@@ -146,48 +162,79 @@ func (s *recordService) ListImports(
 	if err != nil {
 		return nil, err
 	}
+
 	limit, err := pageSize(r.GetPageSize())
-	newest, most := uint64(math.MaxInt64), maxCounted
-	if err := cmp.Or(err, parsePageToken(r.GetPageToken(), importPages, &newest)); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	if r.GetNumber() != 0 {
-		newest, limit, most = r.GetNumber(), 1, math.MaxInt-1
+	newest := uint64(math.MaxInt64)
+	if err := parsePageToken(r.GetPageToken(), importPages, &newest); err != nil {
+		return nil, err
 	}
+
+	// A single import has all of its subjects counted.
+	most := maxCounted
+	isSingle := r.GetNumber() != 0
+	if isSingle {
+		newest = r.GetNumber()
+		limit = 1
+		most = math.MaxInt - 1
+	}
+
+	// One more subject is counted to show whether there are more.
 	imports, err := lister.Imports(ctx, name, newest, limit, most+1)
 	if err != nil {
 		return nil, err
 	}
 	reply := &consentv1.ListImportsResponse{}
-	for _, i := range imports {
-		reply.Imports = append(reply.Imports, &consentv1.ListedImport{
-			Number: i.Number, BeganAt: timestamp(consent.Time(i.Number)), //nolint:gosec // a time
-			UndoneAt: timestamp(i.UndoneAt), Caller: i.Caller,
-			Subjects:     uint64(min(i.Subjects, most)), //nolint:gosec // a count
-			MoreSubjects: i.Subjects > most,
-		})
+	for _, listed := range imports {
+		reply.Imports = append(reply.Imports, protoListedImport(listed, most))
 	}
-	if r.GetNumber() == 0 {
-		if len(imports) == limit {
-			reply.NextPageToken = pageToken(importPages, imports[limit-1].Number-1)
+
+	switch {
+	case isSingle:
+		reply.Flips, err = s.previewUndo(ctx, lister, name, r.GetNumber())
+		if err != nil {
+			return nil, err
 		}
-		return reply, nil
+	case len(imports) == limit:
+		reply.NextPageToken = pageToken(importPages, imports[limit-1].Number-1)
 	}
+	return reply, nil
+}
+
+// protoListedImport returns an import as a message that reports up to most subjects.
+func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedImport {
+	return &consentv1.ListedImport{
+		Number:       listed.Number,
+		BeganAt:      timestamp(consent.Time(listed.Number)), //nolint:gosec // the number is a time
+		UndoneAt:     timestamp(listed.UndoneAt),
+		Caller:       listed.Caller,
+		Subjects:     uint64(min(listed.Subjects, most)), //nolint:gosec // a count
+		MoreSubjects: listed.Subjects > most,
+	}
+}
+
+// previewUndo returns the decisions that an undo of an import would change.
+func (s *recordService) previewUndo(
+	ctx context.Context, lister ImportLister, tenant string, number uint64,
+) ([]*consentv1.Flip, error) {
 	view, err := s.view(ctx, consent.Consistency{})
 	if err != nil {
 		return nil, err
 	}
 	var policy *consent.Policy
-	if t := view.Tenants[name]; t != nil {
+	if t := view.Tenants[tenant]; t != nil {
 		policy = t.Policy
 	}
-	compared, now := comparison.New(policy, policy), s.clusterTime(view)
-	err = lister.PreviewUndo(ctx, name, r.GetNumber(), func(c consent.RecordChange) {
-		compared.Add(c.Before, c.After, consent.Question{}, now)
+
+	compared := comparison.New(policy, policy)
+	now := s.clusterTime(view)
+	err = lister.PreviewUndo(ctx, tenant, number, func(change consent.RecordChange) {
+		compared.Add(change.Before, change.After, consent.Question{}, now)
 	})
 	if err != nil {
 		return nil, err
 	}
-	reply.Flips = protoFlips(compared)
-	return reply, nil
+	return protoFlips(compared), nil
 }

@@ -10,7 +10,7 @@ import (
 // fails with STALE. This file gives those errors their reason, and lets the rest of the API go on.
 
 // lossReporter is a State that knows whether its cluster has lost acknowledged writes. A replica's
-// node and a near cache are.
+// node and a near cache implement it.
 type lossReporter interface {
 	// LostWrites returns a consent.ErrLostWrites with the remedy, or nil if no writes are lost.
 	LostWrites() error
@@ -31,7 +31,7 @@ func (c *core) lossStatus() *status.Status {
 	case loss == nil:
 		return nil
 	case c.Ready() != nil:
-		// This server is cut off, and may have missed the repair. So another one is worth a try.
+		// This server is cut off, and may have missed the repair. So another server is worth a try.
 		return rpcerror.Status(rpcerror.WithText(consent.ErrStale, loss.Error()))
 	default:
 		return rpcerror.Status(loss)
@@ -51,9 +51,9 @@ func (c *core) migrationStatus() *status.Status {
 	return nil
 }
 
-// despiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It is
-// for reads that decide nothing. Commands read records and histories after an opt-out, and operators
-// need them to find what is missing.
+// despiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It
+// is for reads that decide nothing. Commands read records and histories after an opt-out, and
+// operators need them to find what is missing.
 func (c *core) despiteLoss(view consent.View) consent.View {
 	if view.Bound == 0 {
 		view.Bound = c.everywhereWithin()

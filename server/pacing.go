@@ -23,7 +23,8 @@ func pacerOf(state State) *pacer.Pacer {
 }
 
 // newestView returns the newest view for a job that has waited for its slot. It returns the old
-// view if the tenant has changed, or if there is no other: then the age of the old one decides.
+// view if the tenant or the epoch has changed, or after an error. The job then fails only if the
+// old view is stale.
 func (c *core) newestView(ctx context.Context, old consent.View, t *consent.Tenant) consent.View {
 	newest, err := c.view(ctx, consent.Consistency{})
 	if err != nil || newest.Revision.Epoch != old.Revision.Epoch || newest.Tenants[t.Name] != t {
@@ -54,6 +55,7 @@ type decodingJob struct {
 	hasBegun bool
 }
 
+// newDecodingJob returns the job for a request of a method for which mayBeJob is true.
 func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) decodingJob {
 	job := decodingJob{ctx: ctx, pacer: p}
 	switch method {
@@ -61,7 +63,9 @@ func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) decoding
 		// A batch with long consent strings may still be a check. So it waits for a slot only once
 		// its decoder has found many questions, and calls Pace.
 	case consentv1.RecordService_ImportEvents_FullMethodName:
-		job.loop, job.hasBegun = p.Loop(), true // its opt-outs mustn't wait behind segments
+		// An import takes no slot, because its opt-outs mustn't wait behind segments.
+		job.loop = p.Loop()
+		job.hasBegun = true
 	default:
 		job.Pace()
 	}
@@ -71,7 +75,8 @@ func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) decoding
 // Pace implements wire.Pacer.
 func (j *decodingJob) Pace() {
 	if !j.hasBegun {
-		j.loop, j.hasBegun = j.pacer.BeginUnlessBusy(j.ctx), true
+		j.loop = j.pacer.BeginUnlessBusy(j.ctx)
+		j.hasBegun = true
 	}
 	j.loop.Pace()
 }

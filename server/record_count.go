@@ -9,7 +9,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-const maxCountedIDs = 1000 // ids of one call
+// maxCountedIDs is the largest number of ids in a call of CountRecords.
+const maxCountedIDs = 1000
 
 // CountRecords returns how many of some ids have a record. An unusable id has none.
 func (s *recordService) CountRecords(

@@ -29,7 +29,7 @@ func (s *recordService) RecordSignal(
 		return nil, err
 	}
 
-	said, err := readStatement(r, target.tenant.Policy, target.now)
+	statement, err := readStatement(r, target.tenant.Policy, target.now)
 	if err != nil {
 		return nil, err
 	}
@@ -37,18 +37,19 @@ func (s *recordService) RecordSignal(
 	if err != nil {
 		return nil, err
 	}
-	chosen := said.chooseEvents(history)
+	chosen := statement.chooseEvents(history)
 
 	events := make([]consent.SubjectEvent, len(chosen))
 	for i := range chosen {
 		events[i] = consent.SubjectEvent{Subject: subject, Event: chosen[i]}
 	}
-	id, err := s.requestID(ctx, r.GetRequestId(), r.GetValidateOnly() || areSafeToRepeat(events))
+	needsNoTime := r.GetValidateOnly() || areSafeToRepeat(events)
+	id, err := s.requestID(ctx, r.GetRequestId(), needsNoTime)
 	if err != nil {
 		return nil, err
 	}
 	reply := &consentv1.RecordSignalResponse{
-		RequestId: uuid.UUID(id).String(), IgnoredSignals: said.ignored.Names(),
+		RequestId: uuid.UUID(id).String(), IgnoredSignals: statement.ignored.Names(),
 	}
 	if len(events) == 0 {
 		return reply, nil
@@ -65,13 +66,14 @@ func (s *recordService) RecordSignal(
 		return nil, err
 	}
 
-	reply.Revision, reply.Stamp = s.token(result.Revision), timestamp(result.Stamp)
+	reply.Revision = s.token(result.Revision)
+	reply.Stamp = timestamp(result.Stamp)
 	reply.Recorded = recordedSignals(chosen, protoEffects(result.Effects))
 	return reply, nil
 }
 
-// recordedSignals returns the entries of a reply. An event that only supports the next one has
-// none: the one that lifts a refusal before a consent, and the objection to profiling.
+// recordedSignals returns the entries of a reply. An event that only supports the next event has no
+// entry: the lifting of a refusal before a consent, and the objection to profiling.
 func recordedSignals(
 	events []consent.Event, effects []consentv1.Effect,
 ) (list []*consentv1.RecordedSignal) {
@@ -98,7 +100,7 @@ func (c *core) newestTarget(ctx context.Context, tenant string) (*target, error)
 		return nil, err
 	}
 	if !target.newest {
-		if err := target.load(ctx, consent.Consistency{Full: true}); err != nil {
+		if err := target.loadNewest(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -130,13 +132,14 @@ func (s *recordService) writeSignals(
 func (s *recordService) writeWithNewID(
 	ctx context.Context, w consent.Write,
 ) (result consent.WriteResult, err error) {
-	if w.RequestID, err = s.requestID(ctx, "", false); err != nil {
+	w.RequestID, err = s.newRequestID(ctx)
+	if err != nil {
 		return result, err
 	}
 	return s.Records.Write(ctx, w)
 }
 
-// takesDenials reports whether a write was refused that would be accepted with denials alone.
+// takesDenials reports whether a refused write would be accepted with its blocking events alone.
 func takesDenials(err error) bool {
 	return errors.Is(err, consent.ErrStorageFull) || errors.Is(err, consent.ErrRestoring) ||
 		errors.Is(err, consent.ErrImportUndone)
@@ -146,12 +149,13 @@ func takesDenials(err error) bool {
 // send them alone. It returns the error for the whole call, which can be sent again.
 func (s *recordService) writeRefusals(ctx context.Context, w consent.Write, refused error) error {
 	refusals := denialsIn(w.Events)
-	if len(refusals) == 0 || len(refusals) == len(w.Events) {
+	if len(refusals) == 0 || len(refusals) == len(w.Events) { // there is nothing else to try
 		return refused
 	}
 
+	// The opt-outs get a new request id, because the caller's id stands for all events.
 	w.Events = refusals
-	if _, err := s.writeWithNewID(ctx, w); err != nil { // the caller's id stands for all events
+	if _, err := s.writeWithNewID(ctx, w); err != nil {
 		return err
 	}
 	return fmt.Errorf("%w. Only the refusals in the consent string were written", refused)

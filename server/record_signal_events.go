@@ -12,16 +12,16 @@ import (
 // This file chooses the events for a statement. Pages send the same signals with every view, tabs
 // stay open for days, and a TC string has a date without a time. So the choice follows four rules:
 //
-//   - The last opt-out decides. It repeats a recorded one only if nothing was allowed in between.
-//   - A consent is recorded once for each string. A copy gets the time of the first.
+//   - The last opt-out decides. It repeats a recorded opt-out only if nothing was allowed since.
+//   - A consent is recorded once for each string. A copy gets the time of the original.
 //   - What a string refused, a string of a later day may allow. It gets the earliest time at which
 //     that is possible, so that every later opt-out is stronger, also one that is reported late.
 //   - No string overrides Global Privacy Control or "do not sell".
 //
-// An event that equals a recorded one changes nothing, and isn't added to the history.
+// An event that equals a recorded event changes nothing, and isn't added to the history.
 //
-// The history lacks opt-outs that arrive later, and those of ids that only a check names. So the
-// events also show Decide what they are: see consent/decide_recorded_string.go.
+// The history lacks opt-outs that arrive later, and the opt-outs of ids that only a check names. So
+// the events also show Decide what they are: see consent/decide_recorded_string.go.
 
 // chooseEvents returns the events that record the statement, each about one permission.
 func (s *statement) chooseEvents(h *signalHistory) (events []consent.Event) {
@@ -75,8 +75,8 @@ func repeated(recorded *consent.Event, p *consent.Permission) consent.Event {
 func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Event {
 	e := s.stringEvent(consent.Refused, p)
 
-	// Without the time of the click, the person refused at any time of a day. So the refusal applies
-	// from the latest.
+	// Without the time of the click, the person refused at any time of a day. So the refusal
+	// applies from the end of that day. A time before the string's day is ignored.
 	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-clockTolerance
 	switch {
 	case hasOwnTime && s.hasTimeOfClick():
@@ -93,6 +93,7 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 		e.OccurredAt = min(s.stringTime+dayLength-1, s.now)
 	}
 
+	// dayAfter needs the string's day, so the source keeps it if the event's time doesn't show it.
 	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
 		e.Evidence.Source += otherDay + s.tcString.At.Format(time.DateOnly)
 	}
@@ -111,11 +112,14 @@ func (s *statement) objection(
 	}
 
 	e := consent.Event{
-		Kind: consent.Objected, Objection: kind, Scope: consent.Scope{Permissions: []string{p.Name}},
+		Kind: consent.Objected, Objection: kind,
+		Scope:    consent.Scope{Permissions: []string{p.Name}},
 		Evidence: consent.Evidence{Source: s.objectionSource},
 	}
 
-	// Without a time, the objection is dated by its arrival, and so follows all recorded events.
+	// The caller's time isn't used if it is that of a TC string in the request, or if a later
+	// string would override the objection. Without a time, the objection is dated by its arrival,
+	// and so follows all recorded events.
 	isLaterString := func(known consent.Event) bool {
 		return isFromString(&known) && mayOverride(&known) && known.OccurredAt >= s.occurredAt
 	}
@@ -126,8 +130,8 @@ func (s *statement) objection(
 	return e.WithPlausibleTime()
 }
 
-// hasTimeOfClick reports whether the caller sent the time at which the person answered. A date
-// alone is none.
+// hasTimeOfClick reports whether the caller sent the time at which the person answered. A time at
+// midnight is only a date.
 func (s *statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
 
 // isConsentOfString reports whether a recorded event is a consent by the same string.
@@ -149,7 +153,10 @@ func (s *statement) consent(p *consent.Permission, h *signalHistory) consent.Eve
 	return e
 }
 
+// datedConsent returns the string's consent to a permission, without its end. The time that it gets
+// decides which opt-outs it overrides.
 func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consent.Event {
+	// The click that made the string is recorded already. A copy keeps its time.
 	isClick := func(e *consent.Event) bool {
 		return s.isConsentOfString(e) && !e.Undated && e.Terms.ValidFrom == 0
 	}
@@ -157,6 +164,8 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 		return repeated(click, p)
 	}
 
+	// The time of the click applies, unless the string would then override Global Privacy Control,
+	// or a refusal that may have come after the string.
 	e := s.stringEvent(consent.Granted, p)
 	refusal := h.stringRefusal(p)
 	if s.hasTimeOfClick() && !h.hasSignalObjection(p) && !s.mayBeFromOldTab(refusal, h) {
@@ -164,10 +173,13 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 		return e
 	}
 
+	// A string of a later day overrides a string's refusal, unless the string's consent was
+	// retracted or erased.
 	recorded := s.recordedConsent(p, h)
 	at, isAllowed := s.timeAfterRefusal(refusal, p, h)
 	if isAllowed && (recorded == nil || !h.isTakenBack(recorded)) {
-		e.OccurredAt, e.Terms.ValidFrom = at, s.stringTime
+		e.OccurredAt = at
+		e.Terms.ValidFrom = s.stringTime
 		return e
 	}
 	if recorded != nil {
@@ -175,12 +187,13 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 	}
 
 	// The string's day is that of its last change, and the answer may be older.
-	e.OccurredAt, e.Undated = s.stringTime, true
+	e.OccurredAt = s.stringTime
+	e.Undated = true
 	return e
 }
 
 // recordedConsent returns the string's recorded consent to a permission, or nil. Of several it
-// prefers one that overrides a refusal.
+// prefers a dated consent, which overrides a refusal.
 func (s *statement) recordedConsent(p *consent.Permission, h *signalHistory) *consent.Event {
 	isDated := func(e *consent.Event) bool { return s.isConsentOfString(e) && !e.Undated }
 	return cmp.Or(latest(h.all, p, isDated), latest(h.all, p, s.isConsentOfString))
@@ -206,7 +219,7 @@ func (s *statement) mayBeFromOldTab(refusal *consent.Event, h *signalHistory) bo
 		switch {
 		case !s.isConsentOfString(&e):
 			return false
-		case e.Undated:
+		case e.Undated: // without a time, only the order of recording tells
 			return e.Recorded.Index < refusal.Recorded.Index
 		default:
 			return e.OccurredAt <= refusal.OccurredAt
@@ -222,15 +235,17 @@ func (s *statement) mayBeFromOldTab(refusal *consent.Event, h *signalHistory) bo
 func (s *statement) timeAfterRefusal(
 	refusal *consent.Event, p *consent.Permission, h *signalHistory,
 ) (at consent.Time, isAllowed bool) {
-	if refusal == nil || !s.isOfLaterDay(refusal) || !p.HasBasis(consent.BasisConsent) ||
-		h.hasOptOutFromElsewhere(p) {
+	if refusal == nil || !s.isOfLaterDay(refusal) {
+		return 0, false
+	}
+	if !p.HasBasis(consent.BasisConsent) || h.hasOptOutFromElsewhere(p) {
 		return 0, false
 	}
 
-	// A consent at midnight is taken for one without a time.
+	// A consent at midnight would be taken for a consent without a time.
 	at = endOfRefusalDay(refusal) + 1
 
-	// A newer string renews the consent that another one has given since the refusal.
+	// A newer string renews the consent that another string has given since the refusal.
 	if last := latest(h.own, p, isStringConsent); last != nil && last.OccurredAt >= at {
 		isNewer := s.stringTime > max(last.OccurredAt, last.Terms.ValidFrom)
 		return last.OccurredAt + 1, isNewer
@@ -247,6 +262,7 @@ func (s *statement) lift(p *consent.Permission, h *signalHistory) (consent.Event
 		return consent.Event{}, false
 	}
 
+	// A refusal is lifted once. Only the string that lifted it repeats that event.
 	isLift := func(e *consent.Event) bool {
 		return e.Kind == consent.ObjectionLifted && isFromString(e) &&
 			e.OccurredAt > refusal.OccurredAt
@@ -269,11 +285,14 @@ func (s *statement) lift(p *consent.Permission, h *signalHistory) (consent.Event
 }
 
 // isNewClickAfter reports whether the person has answered again on the day of a refusal. That is
-// known only of a string with a consent, because no other leaves a trace by which a copy is found.
+// known only of a string with a consent, because no other string leaves a trace by which a copy is
+// found.
 func (s *statement) isNewClickAfter(refusal *consent.Event, h *signalHistory) bool {
 	hasConsent := slices.ContainsFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == consents && !a.objects
 	})
-	return hasConsent && s.hasTimeOfClick() && s.occurredAt > refusal.OccurredAt &&
-		!s.mayBeFromOldTab(refusal, h)
+	if !hasConsent || !s.hasTimeOfClick() {
+		return false
+	}
+	return s.occurredAt > refusal.OccurredAt && !s.mayBeFromOldTab(refusal, h)
 }

@@ -17,7 +17,7 @@ import (
 const (
 	// dayLength is also the time after the date of a TC string within which the person answered.
 	dayLength = consent.Time(24 * time.Hour / time.Millisecond)
-	// clockTolerance is the permitted difference between the clocks of pages and replicas.
+	// clockTolerance is the permitted difference between the clocks of callers and replicas.
 	clockTolerance = consent.Time(5 * time.Minute / time.Millisecond)
 )
 
@@ -79,14 +79,20 @@ func readStatement(
 	s.answers = slices.DeleteFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == answersNothing && !a.objects
 	})
-	makesEvent := func(a permissionAnswer) bool { return a.inString != acceptsInterest || a.objects }
+
+	// Accepting a legitimate interest writes an event only if there is a refusal to lift.
+	makesEvent := func(a permissionAnswer) bool {
+		return a.inString != acceptsInterest || a.objects
+	}
 	switch {
 	case slices.ContainsFunc(s.answers, makesEvent):
 		return s, nil
 	case s.hasWithheld:
 		return nil, optOutFault
-	case hasString && stringFault == nil, hasOptOuts && optOutFault == nil && !hasString:
-		return s, nil // the signals are fine, and have neither a consent nor an opt-out
+	case hasString && stringFault == nil:
+		return s, nil // the string is fine, and has neither a consent nor a refusal
+	case !hasString && hasOptOuts && optOutFault == nil:
+		return s, nil // the other signals are fine, and have no opt-out
 	default:
 		return nil, cmp.Or(stringFault, optOutFault, errNoSignal(sent))
 	}
@@ -111,8 +117,11 @@ func (s *statement) readTCString(
 		return true, errProvesNothing(field, err.Error())
 	}
 
-	s.tcString, s.stringTime = evidence, consent.TimeOf(evidence.At)
-	if s.stringTime > s.now { // the page's clock is ahead, or the day is that of a zone in the east
+	s.tcString = evidence
+	s.stringTime = consent.TimeOf(evidence.At)
+	// A string is in the future if the page's clock is ahead, or if it has the day of a zone in the
+	// east.
+	if s.stringTime > s.now {
 		s.stringTime = min(s.stringTime-dayLength, s.now)
 	}
 	wrongTime := s.checkTime(r)
@@ -124,6 +133,8 @@ func (s *statement) readTCString(
 		if why != "" {
 			fault = errProvesNothing(field, why)
 		}
+
+		// A refusal is recorded even if the caller's time doesn't fit the string.
 		if answer == refuses || wrongTime == nil {
 			s.answers[i].inString = answer
 			isAnswered = isAnswered || answer == refuses || answer == consents
@@ -132,8 +143,8 @@ func (s *statement) readTCString(
 
 	usesTCF := func(p consent.Permission) bool { return p.TCF != 0 }
 	if !slices.ContainsFunc(policy.Permissions, usesTCF) {
-		fault = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: add tcf with "+
-			"your vendor id, and tcf with the TCF purposes to each purpose")
+		fault = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: "+
+			"add tcf with your vendor id, and tcf with the TCF purposes to each purpose")
 	} else {
 		fault = cmp.Or(wrongTime, fault)
 	}
@@ -174,10 +185,12 @@ func (s *statement) checkTime(r *consentv1.RecordSignalRequest) error {
 
 	switch at := timeOf(r.GetOccurredAt()); {
 	case at > s.now+clockTolerance:
-		return rpcerror.Invalid("occurred_at", "%s is in the future: send the time of the person's answer", at)
+		return rpcerror.Invalid("occurred_at",
+			"%s is in the future: send the time of the person's answer", at)
 	case at < s.stringTime-clockTolerance || at > s.stringTime+dayLength+clockTolerance:
-		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s: send the time "+
-			"of the person's answer, or omit it", at, s.tcString.At.Format(time.DateOnly))
+		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s: "+
+			"send the time of the person's answer, or omit it",
+			at, s.tcString.At.Format(time.DateOnly))
 	default:
 		return nil
 	}
@@ -205,9 +218,9 @@ func (s *statement) readOptOuts(
 	honoursGPC := func(p consent.Permission) bool { return p.HonoursGPC }
 	if !slices.ContainsFunc(policy.Permissions, honoursGPC) {
 		s.ignored |= fields
-		return true, rpcerror.Invalid("signals", "no permission of the tenant's policy takes Global Privacy "+
-			"Control or \"do not sell\" for an objection: add gpc: objection to the purposes that "+
-			"advertise or make profiles")
+		return true, rpcerror.Invalid("signals", "no permission of the tenant's policy takes "+
+			"Global Privacy Control or \"do not sell\" for an objection: add gpc: objection to "+
+			"the purposes that advertise or make profiles")
 	}
 
 	s.objectionSource = decoded.ObjectionSource()
@@ -242,9 +255,9 @@ func errProvesNothing(field wire.SignalSet, cause string) error {
 
 func errNoSignal(sent *wire.Signals) error {
 	if sent.GPP != "" {
-		return rpcerror.Invalid("signals.gpp", "no section for the EU or the US applies: correct gpp_sid, "+
-			"or send the string with each check instead")
+		return rpcerror.Invalid("signals.gpp", "no section for the EU or the US applies: "+
+			"correct gpp_sid, or send the string with each check instead")
 	}
-	return rpcerror.Invalid("signals.tc_string", "no consent string and no objection: send the tc_string "+
-		"of the consent dialog, gpp or gpc")
+	return rpcerror.Invalid("signals.tc_string", "no consent string and no objection: "+
+		"send the tc_string of the consent dialog, gpp or gpc")
 }

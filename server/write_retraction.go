@@ -9,9 +9,9 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// resolveRetractions finds the events that the retractions among the events of a write name.
-// Callers name an event by revision and position. A restore changes both, so the history stores the
-// event's ID. The error lists all violations.
+// resolveRetractions finds the event that each retraction of a write names. Callers name an event
+// by revision and position. A restore changes both, so the history stores the event's ID. The error
+// lists all violations.
 func (c *core) resolveRetractions(
 	ctx context.Context, tenant string, list []*consentv1.Event, events []consent.SubjectEvent,
 ) error {
@@ -29,75 +29,93 @@ func (c *core) resolveRetractions(
 	return nil
 }
 
-// resolveRetraction sets the ID of the retracted event. Events of other kinds stay unchanged.
+// resolveRetraction sets the ID of the retracted event in a retraction. Events of other kinds stay
+// unchanged.
 func (c *core) resolveRetraction(
-	ctx context.Context, tenant, subject string, named *consentv1.Retraction, e *consent.Event,
+	ctx context.Context, tenant, subject string, named *consentv1.Retraction, event *consent.Event,
 ) error {
-	if e.Kind != consent.Retracted {
+	if event.Kind != consent.Retracted {
 		return nil
 	}
-	at, err := consent.ParseRevision(named.GetRevision())
+
+	revision, err := consent.ParseRevision(named.GetRevision())
 	if err != nil {
 		return rpcerror.Invalid("retraction.revision", "%v", err)
 	}
-	if at == (consent.Revision{}) {
+	if revision == (consent.Revision{}) {
 		return rpcerror.Invalid("retraction.revision", "missing: copy it from the person's history")
 	}
-	view, err := c.view(ctx, consent.Consistency{AtLeast: at})
+
+	candidates, err := c.eventsOfRevision(ctx, tenant, subject, revision)
 	if err != nil {
 		return err
 	}
-	t := view.Tenants[tenant]
-	if t == nil {
-		return consent.ErrUnknownTenant
-	}
-	var candidates []consent.RecordedEvent
-	page := consent.HistoryPage{IncludeRetained: true}
-	err = c.eachEvent(ctx, t, subject, page, func(e *consent.RecordedEvent) {
-		if e.Index == at.Index {
-			candidates = append(candidates, *e)
-		}
-	})
+	retracted, err := findRetracted(candidates, named)
 	if err != nil {
 		return err
 	}
-	found, err := findRetracted(candidates, named)
-	if err != nil {
-		return err
-	}
-	e.Retraction.Of = found.ID()
-	if e.OccurredAt != 0 { // a caller's clock may be slow
-		e.OccurredAt = max(e.OccurredAt, found.OccurredAt)
+
+	event.Retraction.Of = retracted.ID()
+	// A retraction can't be older than its event, but the caller's clock may be slow.
+	if event.OccurredAt != 0 {
+		event.OccurredAt = max(event.OccurredAt, retracted.OccurredAt)
 	}
 	return nil
 }
 
-// findRetracted returns the event that a retraction names, from the events of one revision.
+// eventsOfRevision returns the events of a subject that were recorded at a revision. It waits until
+// the local state has that revision.
+func (c *core) eventsOfRevision(
+	ctx context.Context, tenant, subject string, revision consent.Revision,
+) ([]consent.RecordedEvent, error) {
+	view, err := c.view(ctx, consent.Consistency{AtLeast: revision})
+	if err != nil {
+		return nil, err
+	}
+	t := view.Tenants[tenant]
+	if t == nil {
+		return nil, consent.ErrUnknownTenant
+	}
+
+	var events []consent.RecordedEvent
+	page := consent.HistoryPage{IncludeRetained: true}
+	err = c.eachEvent(ctx, t, subject, page, func(e *consent.RecordedEvent) {
+		if e.Index == revision.Index {
+			events = append(events, *e)
+		}
+	})
+	return events, err
+}
+
+// findRetracted returns the event that a retraction names, from the events of one revision. The
+// position and the time are needed only if they tell several events apart.
 func findRetracted(
 	candidates []consent.RecordedEvent, named *consentv1.Retraction,
 ) (*consent.Event, error) {
 	var found []*consent.RecordedEvent
-	at := timeOf(named.GetEventOccurredAt())
+	occurredAt := timeOf(named.GetEventOccurredAt())
 	for i := range candidates {
-		e := &candidates[i]
-		if (named.Position == nil || e.Ordinal == named.GetPosition()) &&
-			(named.GetEventOccurredAt() == nil || e.Event.OccurredAt == at) {
-			found = append(found, e)
+		candidate := &candidates[i]
+		fitsPosition := named.Position == nil || candidate.Ordinal == named.GetPosition()
+		fitsTime := named.GetEventOccurredAt() == nil || candidate.Event.OccurredAt == occurredAt
+		if fitsPosition && fitsTime {
+			found = append(found, candidate)
 		}
 	}
+
 	switch {
 	case len(found) == 0:
-		return nil, rpcerror.Invalid("retraction", "this id has no such event: copy revision and position "+
-			"from its history")
+		return nil, rpcerror.Invalid("retraction",
+			"this id has no such event: copy revision and position from its history")
 	case len(found) > 1 && named.Position == nil:
-		return nil, rpcerror.Invalid("retraction.position", "%d events of this id have this revision: "+
-			"copy the position from its history", len(found))
+		return nil, rpcerror.Invalid("retraction.position", "%d events of this id have this "+
+			"revision: copy the position from its history", len(found))
 	case len(found) > 1:
-		return nil, rpcerror.Invalid("retraction.event_occurred_at", "%d events of this id have this "+
-			"revision and position: also send the time of the event", len(found))
+		return nil, rpcerror.Invalid("retraction.event_occurred_at", "%d events of this id have "+
+			"this revision and position: also send the time of the event", len(found))
 	case found[0].RetainedUntil != 0:
-		return nil, rpcerror.Invalid("retraction", "the event has no effect any more: an erasure kept it "+
-			"only as a proof")
+		return nil, rpcerror.Invalid("retraction",
+			"the event has no effect any more: an erasure kept it only as a proof")
 	}
 	return &found[0].Event, nil
 }

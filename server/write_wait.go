@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// clockDriftParts is the part of the staleness bound that is added to it: clocks may drift by 1 %.
+// clockDriftParts divides the staleness bound to give a margin: clocks may drift by 1 %.
 const clockDriftParts = 100
 
 // awaitedWrite is a request whose caller chooses when it is acknowledged.
@@ -24,8 +24,8 @@ type awaitedWrite interface {
 	GetValidateOnly() bool
 }
 
-// awaitedWriteOf returns a request as an awaitedWrite, if it is one. Every call passes here, and a
-// comparison with an interface would take longer.
+// awaitedWriteOf returns a request as an awaitedWrite, if it is one. It tests for concrete types,
+// because every call passes here, and a test for the interface would take longer.
 func awaitedWriteOf(request any) (write awaitedWrite, ok bool) {
 	switch r := request.(type) {
 	case *consentv1.WriteEventsRequest:
@@ -57,11 +57,13 @@ func waitsEverywhere(r awaitedWrite) bool {
 // acknowledgement.
 func (c *core) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 	if _, known := consentv1.WaitFor_name[int32(r.GetWaitFor())]; !known {
-		return rpcerror.Invalid("wait_for", "unknown value %d: use COMMITTED or EVERYWHERE", r.GetWaitFor())
+		return rpcerror.Invalid("wait_for",
+			"unknown value %d: use COMMITTED or EVERYWHERE", r.GetWaitFor())
 	}
 	if !waitsEverywhere(r) {
 		return nil
 	}
+
 	takes, err := c.propagationTime()
 	if err != nil {
 		return err
@@ -75,7 +77,7 @@ func (c *core) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 // propagationTime returns the time from the commit of a write until it is in effect everywhere. No
 // decision rests on a proof of freshness older than the bound, and every proof begun after the
 // commit includes the write. So this needs no list of the processes. It takes the bound of the
-// cluster, because the local one may be lower than another's.
+// cluster, because the local bound may be lower than that of another process.
 func (c *core) propagationTime() (time.Duration, error) {
 	bound := c.everywhereWithin()
 	if bound <= 0 {
@@ -85,13 +87,14 @@ func (c *core) propagationTime() (time.Duration, error) {
 }
 
 // everywhereWithin returns the staleness bound that applies to a write: the cluster's, or the
-// former one for a while after it was lowered. It returns 0 while the bound is unknown. A sidecar
+// former bound for a while after it was lowered. It returns 0 while the bound is unknown. A sidecar
 // gets it from replicas.
 func (c *core) everywhereWithin() time.Duration {
 	source := any(c.Records)
 	if c.Records == nil {
 		source = c.State
 	}
+
 	if changing, ok := source.(interface{ EverywhereWithin() time.Duration }); ok {
 		return changing.EverywhereWithin()
 	}
@@ -108,28 +111,44 @@ func (c *core) acknowledge(ctx context.Context, reply any) error {
 	if signal, ok := reply.(*consentv1.RecordSignalResponse); ok && len(signal.GetRecorded()) == 0 {
 		return nil // nothing was written
 	}
+
 	c.acknowledging.Add(1)
 	defer c.acknowledging.Add(-1)
-	committed, revision := time.Now(), consent.Revision{}
+
+	committed := time.Now()
+	var revision consent.Revision
 	if written, ok := reply.(interface{ GetRevision() string }); ok {
 		revision, _ = consent.ParseRevision(written.GetRevision())
 	}
-	// The bound may have been raised just before the write. A replica knows it once the write is
-	// applied here, and a sidecar from a proof that was requested after the write.
-	_, err := c.State.View(ctx, consent.Consistency{AtLeast: revision, Full: c.Records == nil})
-	takes := time.Duration(0)
-	if err == nil || errors.Is(err, consent.ErrEpoch) { // a restore changes no bound
-		takes, err = c.propagationTime()
-	}
+
+	takes, err := c.propagationTimeAfter(ctx, revision)
 	if err != nil { // the write has succeeded, so its outcome can't be reported as a failure
 		return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, err)
 	}
+
 	if revision != (consent.Revision{}) {
 		// A repeated write, for example after the first replica stopped responding, has been
 		// committed for a while. The caller has waited for that time already.
 		takes -= c.revisionTimes.since(revision, committed)
 	}
 	return pause.For(ctx, takes-time.Since(committed))
+}
+
+// propagationTimeAfter returns the propagationTime for a write with a revision.
+//
+// The bound may have been raised just before the write. A replica knows that once it has applied
+// the write, and a sidecar from a proof that was requested after the write.
+func (c *core) propagationTimeAfter(
+	ctx context.Context, revision consent.Revision,
+) (time.Duration, error) {
+	isSidecar := c.Records == nil
+	_, err := c.State.View(ctx, consent.Consistency{AtLeast: revision, Full: isSidecar})
+
+	// ErrEpoch means that a backup was restored since the write, which changes no bound.
+	if err != nil && !errors.Is(err, consent.ErrEpoch) {
+		return 0, err
+	}
+	return c.propagationTime()
 }
 
 // recordRevision stores the time at which the local state has reached its revision.
@@ -156,18 +175,20 @@ type revisionTimes struct {
 	list []revisionTime
 }
 
-// revisionTimeParts is the resolution of revisionTimes: the interval between two of them, as a part
-// of the period they cover.
+// revisionTimeParts is the resolution of revisionTimes: its period is divided into so many
+// intervals, each with at most one element.
 const revisionTimeParts = 32
 
-// add adds an element, unless the last one is recent. It removes elements older than the period,
-// except for the newest of them.
+// add appends an element, unless the last element is recent. It removes the elements that are older
+// than the period, except for the newest of them.
 func (s *revisionTimes) add(seen revisionTime, period time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if n := len(s.list); n > 0 && seen.at.Sub(s.list[n-1].at) < period/revisionTimeParts {
 		return
 	}
+
 	for len(s.list) > 1 && seen.at.Sub(s.list[1].at) >= period {
 		s.list = s.list[1:]
 	}
@@ -178,6 +199,7 @@ func (s *revisionTimes) add(seen revisionTime, period time.Duration) {
 func (s *revisionTimes) since(r consent.Revision, now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, seen := range s.list {
 		if seen.revision.Epoch == r.Epoch && seen.revision.Index >= r.Index {
 			return now.Sub(seen.at)

@@ -1,6 +1,6 @@
 // Package checkjson reads the questions of checks from JSON, and writes their replies, without
 // building the generated messages. It knows the forms that clients usually send. Package strictjson
-// reads all others, and finds the mistakes in invalid ones.
+// reads all other forms, and finds the mistakes in invalid JSON.
 package checkjson
 
 import (
@@ -26,6 +26,7 @@ func Read(text string, question any) bool {
 	default:
 		return false
 	}
+
 	r.skipSpace()
 	return !r.slow && r.left == ""
 }
@@ -36,12 +37,15 @@ type reader struct {
 	slow bool
 }
 
-// The fields of the messages, by their names in the protos. Other spellings are slow.
+// These lists have the fields of the messages, by their names in the protos. Other spellings are
+// left to protojson.
 var (
-	questionFields = []string{
+	// batchedFields are the fields of a question in a batch. A single question has two more.
+	batchedFields = []string{
 		"subject", "permissions", "also_known_as", "signals", "similar_goods", "subject_type",
-		"tenant", "consistency", // which a question in a batch hasn't
 	}
+	questionFields = slices.Concat(batchedFields, []string{"tenant", "consistency"})
+
 	batchFields = []string{
 		"questions", "permissions", "similar_goods", "subject_type", "tenant", "consistency",
 	}
@@ -87,7 +91,7 @@ func (r *reader) batch(q *wire.BatchQuestions) {
 			r.list('[', ']', func() {
 				q.List = append(q.List, wire.Question{})
 				one := &q.List[len(q.List)-1]
-				r.object(questionFields[:6], func(field string) { r.batchedField(one, field) })
+				r.object(batchedFields, func(field string) { r.batchedField(one, field) })
 			})
 		case "permissions":
 			q.Permissions = r.texts()
@@ -126,7 +130,7 @@ func (r *reader) signals() *wire.Signals {
 func (r *reader) consistency() *consentv1.Consistency {
 	c := new(consentv1.Consistency)
 	r.object(consistencyFields, func(field string) {
-		r.require(c.Requirement == nil) // they exclude each other
+		r.require(c.Requirement == nil) // the fields exclude each other
 		switch field {
 		case "minimize_latency":
 			c.Requirement = &consentv1.Consistency_MinimizeLatency{MinimizeLatency: r.bool()}
@@ -145,16 +149,22 @@ func (r *reader) subjectType() consentv1.SubjectType {
 	return consentv1.SubjectType(number)
 }
 
-// object calls a function for the value of each field. A repeated or unknown field is slow.
+// object calls a function for the value of each field. A repeated or unknown field sets slow.
 func (r *reader) object(fields []string, value func(field string)) {
-	seen := 0
+	seen := 0 // a bit for each field
 	r.list('{', '}', func() {
 		i := slices.Index(fields, r.text())
-		r.require(i >= 0 && r.take(':') && seen&(1<<i) == 0)
-		if !r.slow {
-			seen |= 1 << i
-			value(fields[i])
+		r.require(i >= 0 && r.take(':'))
+		if r.slow {
+			return
 		}
+
+		if seen&(1<<i) != 0 {
+			r.slow = true
+			return
+		}
+		seen |= 1 << i
+		value(fields[i])
 	})
 }
 
@@ -178,34 +188,45 @@ func (r *reader) texts() (all []string) {
 	return all
 }
 
+// text reads a string. Without escapes, the result shares the memory of the input.
 func (r *reader) text() string {
 	r.require(r.take('"'))
-	for i, isEscaped := 0, false; i < len(r.left) && !r.slow; i++ {
+
+	hasEscapes := false
+	for i := 0; i < len(r.left) && !r.slow; i++ {
 		switch c := r.left[i]; {
 		case c == '\\':
-			isEscaped = true
-			i++
+			hasEscapes = true
+			i++ // an escaped quote doesn't end the string
 		case c == '"':
 			text := r.left[:i]
 			r.left = r.left[i+1:]
 			r.require(utf8.ValidString(text))
-			if isEscaped { // half of a surrogate pair is slow: encoding/json replaces it by U+FFFD
-				var decoded string
-				err := json.Unmarshal([]byte(`"`+text+`"`), &decoded)
-				r.require(err == nil && !strings.ContainsRune(decoded, utf8.RuneError))
-				return decoded
+			if hasEscapes {
+				return r.unescape(text)
 			}
 			return text
-		case c < ' ':
+		case c < ' ': // JSON forbids control characters
 			r.slow = true
 		}
 	}
+
 	r.slow = true
 	return ""
 }
 
+// unescape decodes the escapes of a string. Half of a surrogate pair sets slow, because
+// encoding/json replaces it by U+FFFD without an error.
+func (r *reader) unescape(text string) string {
+	var decoded string
+	err := json.Unmarshal([]byte(`"`+text+`"`), &decoded)
+	r.require(err == nil && !strings.ContainsRune(decoded, utf8.RuneError))
+	return decoded
+}
+
 func (r *reader) bool() bool {
 	r.skipSpace()
+
 	left, isTrue := strings.CutPrefix(r.left, "true")
 	if !isTrue {
 		var isFalse bool
@@ -216,19 +237,24 @@ func (r *reader) bool() bool {
 	return isTrue
 }
 
-// number reads a whole number of up to nine digits.
+// number reads a whole number of up to nine digits, which always fits into an int32.
 func (r *reader) number() (n int32) {
 	r.skipSpace()
 	digits := 0
-	for ; digits < len(r.left) && r.left[digits]-'0' < 10; digits++ {
+	for digits < len(r.left) && isDigit(r.left[digits]) {
 		n = 10*n + int32(r.left[digits]-'0')
+		digits++
 	}
-	r.require(digits == 1 || digits > 1 && digits < 10 && r.left[0] != '0')
+
+	hasLeadingZero := digits > 1 && r.left[0] == '0' // JSON forbids it
+	r.require(digits > 0 && digits < 10 && !hasLeadingZero)
 	r.left = r.left[digits:]
 	return n
 }
 
-// take reports whether a character is the next one, and skips it then.
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+
+// take skips a character if it comes next, and reports whether it did.
 func (r *reader) take(c byte) bool {
 	r.skipSpace()
 	if r.left == "" || r.left[0] != c {
@@ -239,11 +265,12 @@ func (r *reader) take(c byte) bool {
 }
 
 func (r *reader) skipSpace() {
-	for r.left != "" && (r.left[0] == ' ' || r.left[0] == '\n' || r.left[0] == '\t' ||
-		r.left[0] == '\r') {
+	for r.left != "" && isSpace(r.left[0]) {
 		r.left = r.left[1:]
 	}
 }
+
+func isSpace(c byte) bool { return c == ' ' || c == '\n' || c == '\t' || c == '\r' }
 
 // require sets slow unless a condition holds.
 func (r *reader) require(condition bool) {

@@ -13,15 +13,15 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Options write the JSON of the API. It has the names of the protos, as the docs and the CLI. Zero
-// values are written, so that an answer without a decision says DECISION_UNSPECIFIED.
+// Options write the JSON of the API. It has the field names of the protos, like the docs and the
+// CLI. Zero values are written, so that an answer without a decision says DECISION_UNSPECIFIED.
 var Options = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}
 
 // usualReply is the size of most replies in bytes.
 const usualReply = 512
 
-// Marshal returns a *wire.Reply, a *wire.BatchReply or a generated message as JSON. The text is
-// that of Options, up to their random spaces.
+// Marshal returns a *wire.Reply, a *wire.BatchReply or a generated message as JSON. Options would
+// write the same text, apart from the spaces that protojson adds at random.
 func Marshal(reply any) ([]byte, error) {
 	w := writer{text: make([]byte, 0, usualReply)}
 	switch reply := reply.(type) {
@@ -34,17 +34,7 @@ func Marshal(reply any) ([]byte, error) {
 		if reply.Written != nil {
 			defer reply.Written()
 		}
-		w.add(`{"items":[`)
-		for i := range reply.Items {
-			w.separate(i)
-			w.results(reply.Items[i].Results)
-			if reply.Items[i].Status != nil {
-				w.status(reply.Items[i].Status)
-			}
-			w.considered(reply.Items[i].Considered)
-			w.add("}")
-		}
-		w.add("]")
+		w.items(reply.Items)
 		w.meta(reply.Revision, reply.PolicyVersion, reply.Age)
 		w.stalenessBound(reply.StalenessBound)
 	case proto.Message:
@@ -52,6 +42,7 @@ func Marshal(reply any) ([]byte, error) {
 	default:
 		return nil, fmt.Errorf("%T has no JSON", reply)
 	}
+
 	w.add("}")
 	return w.text, w.err
 }
@@ -59,7 +50,7 @@ func Marshal(reply any) ([]byte, error) {
 // writer appends JSON to a text.
 type writer struct {
 	text []byte
-	err  error // the first one
+	err  error // the first error
 }
 
 func (w *writer) add(text string) { w.text = append(w.text, text...) }
@@ -71,7 +62,23 @@ func (w *writer) separate(index int) {
 	}
 }
 
-// results begins the object of a reply or an item, whose first field they are.
+// items begins the object of a batch's reply with its first field.
+func (w *writer) items(items []wire.Item) {
+	w.add(`{"items":[`)
+	for i := range items {
+		item := &items[i]
+		w.separate(i)
+		w.results(item.Results)
+		if item.Status != nil {
+			w.status(item.Status)
+		}
+		w.considered(item.Considered)
+		w.add("}")
+	}
+	w.add("]")
+}
+
+// results begins the object of a reply or an item with its first field.
 func (w *writer) results(results []wire.Result) {
 	w.add(`{"results":[`)
 	for i := range results {
@@ -99,21 +106,15 @@ func (w *writer) answer(r *wire.Result) {
 	w.enum(consentv1.Reason_name, int32(r.Reason))
 	w.add(`,"basis":`)
 	w.enum(consentv1.Basis_name, int32(r.Basis))
-	w.add(`,"obligations":[`)
-	for n, written := int32(0), 0; r.Obligations>>n != 0; n++ {
-		if r.Obligations>>n&1 != 0 {
-			w.separate(written)
-			w.enum(consentv1.Obligation_name, n)
-			written++
-		}
-	}
-	w.add("]")
+
+	w.obligations(r.Obligations)
 	if !r.NextChange.IsZero() {
 		w.time(`,"next_change":"`, r.NextChange)
 	}
 	if r.CacheFor != 0 {
 		w.duration(`,"cache_for":"`, r.CacheFor)
 	}
+
 	w.add(`,"allowed_vendors":[`)
 	rare := r.Rare
 	if rare == nil {
@@ -124,15 +125,31 @@ func (w *writer) answer(r *wire.Result) {
 		w.text = strconv.AppendUint(w.text, uint64(vendor), 10)
 	}
 	w.add("]")
+
 	if !rare.MayAskFrom.IsZero() {
 		w.time(`,"may_ask_from":"`, rare.MayAskFrom)
 	}
+
 	w.add(`,"ignored_signals":[`)
 	for i, name := range r.IgnoredSignals.Names() {
 		w.separate(i)
 		w.string(name)
 	}
 	w.add("]}")
+}
+
+// obligations adds a set as a list. Bit n of the set stands for the value n of the enum.
+func (w *writer) obligations(set wire.Obligations) {
+	w.add(`,"obligations":[`)
+	written := 0
+	for n := int32(0); set>>n != 0; n++ {
+		if (set>>n)&1 != 0 {
+			w.separate(written)
+			w.enum(consentv1.Obligation_name, n)
+			written++
+		}
+	}
+	w.add("]")
 }
 
 // meta adds the fields that all replies have.
@@ -168,7 +185,7 @@ func (w *writer) considered(c wire.Considered) {
 	w.add("}")
 }
 
-// status adds a field with an error, which is rare.
+// status adds a field with an error. Errors are rare, so protojson writes them.
 func (w *writer) status(s *statuspb.Status) {
 	w.add(`,"status":`)
 	w.message(s)
@@ -182,20 +199,23 @@ func (w *writer) message(m proto.Message) {
 	w.text = append(w.text, text...)
 }
 
-// string adds a text in quotes.
+// string adds a text in quotes. A text that may need escapes is left to protojson.
 func (w *writer) string(text string) {
 	for i := range len(text) {
-		if c := text[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+		c := text[i]
+		isPrintableASCII := ' ' <= c && c <= '~'
+		if !isPrintableASCII || c == '"' || c == '\\' {
 			w.message(wrapperspb.String(text))
 			return
 		}
 	}
+
 	w.add(`"`)
 	w.add(text)
 	w.add(`"`)
 }
 
-// enum adds the name of a value, or the number of an unknown one.
+// enum adds the name of a value, or the number of an unknown value.
 func (w *writer) enum(names map[int32]string, value int32) {
 	name, known := names[value]
 	if !known {
@@ -207,7 +227,7 @@ func (w *writer) enum(names map[int32]string, value int32) {
 	w.add(`"`)
 }
 
-// time adds a field with a time, whose name ends with the quote before the value.
+// time adds a field with a time. The name includes everything up to the value's opening quote.
 func (w *writer) time(name string, t time.Time) {
 	w.add(name)
 	w.text = t.UTC().AppendFormat(w.text, "2006-01-02T15:04:05")
@@ -215,7 +235,7 @@ func (w *writer) time(name string, t time.Time) {
 	w.add(`Z"`)
 }
 
-// duration is time for a duration, which is never negative.
+// duration adds a field with a duration, which is never negative. The name is as for time.
 func (w *writer) duration(name string, d time.Duration) {
 	w.add(name)
 	w.text = strconv.AppendInt(w.text, int64(d/time.Second), 10)
@@ -228,10 +248,13 @@ func (w *writer) fraction(nanos int) {
 	if nanos == 0 {
 		return
 	}
+
 	digits := 9
 	for ; nanos%1000 == 0; nanos /= 1000 {
 		digits -= 3
 	}
+
+	// The digits are written as zeros, and then filled in from the right.
 	w.add(".000000000"[:digits+1])
 	for i := len(w.text) - 1; nanos > 0; nanos /= 10 {
 		w.text[i] += byte(nanos % 10)

@@ -1,0 +1,133 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// maxSupposed is the largest number of hypothetical events in a question.
+const maxSupposed = 100
+
+// supposedRecord returns the subject's record, including the hypothetical events of the request.
+func (s *permissionService) supposedRecord(
+	ctx context.Context, tenant *consent.Tenant, p *person, list []*consentv1.Event,
+	now consent.Time,
+) (consent.Record, error) {
+	subject, stored := p.IDs[0], p.Records[0]
+	supposed, err := supposedEvents(list, subject, tenant, now)
+	if err != nil || len(supposed) == 0 {
+		return stored, err
+	}
+
+	for i := range supposed {
+		named := list[i].GetRetraction()
+		if err := s.resolveRetraction(ctx, tenant.Name, subject, named, &supposed[i]); err != nil {
+			return nil, rpcerror.PrefixField(fmt.Sprintf("suppose[%d]", i), err)
+		}
+	}
+
+	record, err := s.foldSupposed(ctx, tenant, subject, stored, supposed, now)
+	if err != nil {
+		return nil, err
+	}
+
+	// A record that was folded from the subject's history lacks the blocking events of linked ids.
+	if stored.HasLinks() {
+		record = answers.Join(tenant, record, stored)
+	}
+	return record, nil
+}
+
+// foldSupposed folds hypothetical events into a subject's record, as the store does with written
+// events. It reads the history only for an event that needs it.
+func (s *permissionService) foldSupposed(
+	ctx context.Context, tenant *consent.Tenant, subject string, record consent.Record,
+	supposed []consent.Event, now consent.Time,
+) (consent.Record, error) {
+	// New names get numbers only for this record. If no number is left, a blocking event applies to
+	// everything, and a consent to nothing.
+	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: record.Index()}
+	for i := range supposed {
+		if names, err := fold.Names.AddScope(supposed[i].Scope); err == nil {
+			fold.Names = names
+		}
+	}
+
+	// The history has the hypothetical events so far, after the recorded events once they are read.
+	var history []consent.Event
+	hasRecorded := false
+	for i := range supposed {
+		event := supposed[i].CorrectClockSkew(record, fold.Names, now)
+		event = event.WithDormant(tenant.Policy, record)
+		if !event.DependsOnHistory(record) {
+			record, _ = consent.Fold(record, event, fold)
+			history = append(history, event)
+			continue
+		}
+
+		if !hasRecorded {
+			recorded, err := s.eventsToFold(ctx, tenant, subject)
+			if err != nil {
+				return nil, err
+			}
+			history = append(recorded, history...)
+			hasRecorded = true
+		}
+
+		var keep bool
+		record, _, keep = consent.FoldLate(record, history, event, fold)
+		if keep {
+			history = append(history, event)
+		}
+	}
+	return record, nil
+}
+
+// supposedEvents validates hypothetical events, and converts them.
+func supposedEvents(
+	list []*consentv1.Event, subject string, tenant *consent.Tenant, now consent.Time,
+) ([]consent.Event, error) {
+	if n := len(list); n > maxSupposed {
+		return nil, rpcerror.Invalid("suppose", "%d events: send up to %d", n, maxSupposed)
+	}
+
+	events := make([]consent.Event, 0, len(list))
+	for i, sent := range list {
+		field := fmt.Sprintf("suppose[%d]", i)
+		event, err := eventOf(sent)
+		if err != nil {
+			return nil, rpcerror.PrefixField(field, err)
+		}
+		if event.Kind == consent.Linked || event.Kind == consent.Unlinked {
+			return nil, rpcerror.Invalid(field+".kind",
+				"links are not allowed here: send the other ids in also_known_as")
+		}
+
+		if sent.GetOccurredAt() == nil {
+			return nil, rpcerror.Invalid(field+".occurred_at",
+				"missing: set the supposed time of the event")
+		}
+		// A consent in the future would be clamped to now, and could then override a withdrawal.
+		if event.OccurredAt > now && !event.IsDenial() {
+			return nil, rpcerror.Invalid(field+".occurred_at",
+				"only blocking events can be in the future")
+		}
+
+		normalized, _ := consent.NormalizeSubject(sent.GetSubject(), tenant.KeepsCase())
+		if sent.GetSubject() != "" && normalized != subject {
+			return nil, rpcerror.Invalid(field+".subject",
+				"differs from the subject field of the question: omit it")
+		}
+		if err := fitPolicy(&event, tenant); err != nil {
+			return nil, rpcerror.PrefixField(field, err)
+		}
+
+		events = append(events, event.Clamped(now))
+	}
+	return events, nil
+}

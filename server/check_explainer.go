@@ -1,0 +1,232 @@
+package server
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/signals"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// explainer explains the permissions of one question.
+type explainer struct {
+	// These fields come from the question.
+	person    *person
+	further   []string // the further ids of the person
+	tenant    *consent.Tenant
+	question  consent.Question
+	signals   *signals.Answers // nil without signals
+	omitSteps bool
+
+	// record is the subject's record with the blocking events of all ids. It gives the answer.
+	record consent.Record
+	// unlinked is that record without the blocking events of linked ids. It is nil for a subject
+	// without links, and for a question with hypothetical events.
+	unlinked consent.Record
+	moment   answers.Moment
+
+	// hindsight answers a question about the past by what is recorded today. It is nil for a
+	// question about the present.
+	hindsight *explainer
+
+	// setEvents sets these fields, in which decidedBy looks for the events behind an answer.
+	own     consent.Record // the record of the subject alone
+	history []personEvent  // the subject's events, without retracted events
+	others  []personEvent  // the events of other ids that may have decided
+	known   []personEvent  // in hindsight, the events of other ids that applied then already
+}
+
+// explain returns the answer for one permission, with its steps and the ids and events behind it.
+func (x *explainer) explain(name string) *consentv1.Explanation {
+	permission := x.tenant.Policy.Permission(name)
+	if permission == nil {
+		return &consentv1.Explanation{Permission: name, Status: unknownPermissionStatus(name)}
+	}
+
+	question, vendors := x.questionFor(permission)
+	explained := x.evaluate(permission, question)
+
+	explanation := protoExplanation(name, &explained)
+	if vendors != nil {
+		explanation.Answer = protoAnswer(vendors.Decision)
+		explanation.Answer.AllowedVendors = vendors.Allowed
+	}
+	if x.signals != nil {
+		explanation.Answer.IgnoredSignals = x.signals.Ignored(x.tenant.Policy, permission).Names()
+	}
+	explanation.Answer.MayAskFrom = timestamp(
+		consent.MayAskFrom(permission, x.record, explained.Decision, x.moment.Times.Latest))
+
+	x.addCauses(explanation, permission, question, explained.Decision)
+	if x.hindsight != nil {
+		x.addHindsight(explanation, name)
+	}
+	return explanation
+}
+
+// questionFor returns the question with what the signals say about a permission. If the signals
+// name vendors, it also returns the decision about these.
+func (x *explainer) questionFor(p *consent.Permission) (consent.Question, *signals.VendorDecision) {
+	question := x.question
+	if x.signals == nil {
+		return question, nil
+	}
+
+	policy, times := x.tenant.Policy, x.moment.Times
+	if !x.signals.NamesVendors() {
+		question.Signal = x.signals.Explain(policy, p, times.Latest.Std())
+		return question, nil
+	}
+
+	vendors := x.signals.DecideVendors(policy, p, x.record, question, times, times.Latest.Std())
+	question.Signal = vendors.Signal()
+	return question, &vendors
+}
+
+// evaluate returns the decision with its failed conditions, and with its steps unless the question
+// omits them.
+func (x *explainer) evaluate(p *consent.Permission, question consent.Question) consent.Explanation {
+	if x.omitSteps {
+		return consent.FailuresWithin(p, x.record, question, x.moment.Times)
+	}
+
+	explained := consent.ExplainWithin(p, x.record, question, x.moment.Times)
+	if x.signals != nil {
+		explained = explained.WithIgnored(x.signals.ExplainIgnored(x.tenant.Policy, p))
+	}
+	return explained
+}
+
+// addCauses adds the further ids, the links and the events that caused a decision.
+func (x *explainer) addCauses(
+	explanation *consentv1.Explanation, p *consent.Permission, question consent.Question,
+	decision consent.Decision,
+) {
+	decide := func(r consent.Record) consent.Decision {
+		return consent.DecideWithin(p, r, question, x.moment.Times)
+	}
+	explanation.DeniedBy = x.person.deniedBy(x.further, x.tenant, decide)
+	if x.unlinked != nil {
+		explanation.DeniedByLinked = groundsOf(decide(x.unlinked)) != groundsOf(decision)
+	}
+
+	isByOthers := explanation.GetDeniedByLinked() || len(explanation.GetDeniedBy()) > 0
+	explanation.DecidedBy = x.decidedBy(p, question, decision, isByOthers)
+
+	// deniedBy misses a further id that is also linked, because the subject's record has its
+	// blocking events anyway. The deciding events name that id.
+	for _, deciding := range explanation.GetDecidedBy() {
+		id := deciding.GetEvent().GetSubject()
+		if id != "" && !slices.Contains(explanation.DeniedBy, id) {
+			explanation.DeniedBy = append(explanation.DeniedBy, id)
+		}
+	}
+}
+
+// addHindsight adds to a past answer the answer by what is recorded today, if the two differ.
+func (x *explainer) addHindsight(explanation *consentv1.Explanation, permission string) {
+	hindsight := x.hindsight.explain(permission)
+
+	then, today := explanation.GetAnswer(), hindsight.GetAnswer()
+	if today.GetReason() != then.GetReason() || today.GetAllowed() != then.GetAllowed() {
+		explanation.InHindsight = withoutOutlook(today)
+	}
+	explanation.OtherEventsInHindsight = hindsight.GetDecidedBy()
+}
+
+// grounds is the part of a decision by which explanations tell two answers apart. The reason also
+// says whether the decision allows.
+type grounds struct {
+	reason consent.Reason
+	basis  consent.Basis
+}
+
+func groundsOf(d consent.Decision) grounds { return grounds{d.Reason, d.Basis} }
+
+// deniedBy returns the further ids without whose blocking events the answer would differ. If each
+// of several ids would suffice for the answer, it returns all of them.
+func (p *person) deniedBy(
+	ids []string, t *consent.Tenant, decide func(consent.Record) consent.Decision,
+) (denied []string) {
+	if len(ids) == 0 {
+		return nil
+	}
+
+	// answerWith decides from the subject's record and the blocking events of some further ids.
+	answerWith := func(includes func(i int) bool) grounds {
+		var others []consent.Record
+		for i := range ids {
+			if includes(i) {
+				others = append(others, p.Records[1+i])
+			}
+		}
+		return groundsOf(decide(answers.Join(t, p.Records[0], others...)))
+	}
+	withAll := answerWith(func(int) bool { return true })
+	withNone := answerWith(func(int) bool { return false })
+
+	for i, id := range ids {
+		if answerWith(func(other int) bool { return other != i }) != withAll {
+			denied = append(denied, id)
+		}
+	}
+	if len(denied) > 0 || withAll == withNone {
+		return denied
+	}
+
+	// The ids change the answer, but no single id is necessary: Anna has opted out under two of
+	// them. So each id is tried alone.
+	for i, id := range ids {
+		if answerWith(func(other int) bool { return other == i }) != withNone {
+			denied = append(denied, id)
+		}
+	}
+	return denied
+}
+
+func protoExplanation(name string, e *consent.Explanation) *consentv1.Explanation {
+	explanation := &consentv1.Explanation{Permission: name, Answer: protoAnswer(e.Decision)}
+	for i := range e.Steps {
+		explanation.Steps = append(explanation.Steps, protoStep(&e.Steps[i]))
+	}
+
+	for i := range e.Failed {
+		f := &e.Failed[i]
+		explanation.Failed = append(explanation.Failed, &consentv1.FailedCondition{
+			Row: f.Row, Basis: consentv1.Basis(f.Basis), Reason: consentv1.Reason(f.Reason),
+			Detail: f.Detail, Remedy: consentv1.Remedy(f.Remedy), Advice: f.Advice,
+			Source: f.Source, Summary: f.Summary,
+		})
+	}
+	return explanation
+}
+
+func protoStep(s *consent.Step) *consentv1.Step {
+	step := &consentv1.Step{
+		Row: s.Row, Basis: consentv1.Basis(s.Basis), Condition: s.Condition, Matched: s.Matched,
+		Facts: s.Facts, Source: s.Source,
+	}
+
+	// JSON omits "matched": false. So a step that didn't match has its decision in other fields, or
+	// that decision would look like the answer.
+	decision, reason := decisionOf(s.Allows), consentv1.Reason(s.Reason)
+	if s.Matched {
+		step.Decision, step.Reason = decision, reason
+	} else {
+		step.WouldDecide, step.WouldDecideReason = decision, reason
+	}
+	return step
+}
+
+// protoAnswer returns an answer without cache_for.
+func protoAnswer(d consent.Decision) *consentv1.Answer {
+	return &consentv1.Answer{
+		Allowed:     d.Allowed,
+		Decision:    decisionOf(d.Allowed),
+		Reason:      consentv1.Reason(d.Reason),
+		Basis:       consentv1.Basis(d.Basis),
+		Obligations: obligationSets[d.Obligations],
+		NextChange:  timestamp(d.NextChange),
+	}
+}

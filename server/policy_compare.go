@@ -1,0 +1,167 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/comparison"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const (
+	// maxComparison limits the time for a comparison in a call without a deadline.
+	maxComparison = 10 * time.Second
+	// ctxCheckInterval is the number of records between two checks of the context.
+	ctxCheckInterval = 256
+	// maxRefusedNames is the largest number of names in a reply that people have opted out of.
+	maxRefusedNames = 5
+)
+
+// countAffected is comparePolicies for a call that succeeds without the numbers. The result is
+// empty if the comparison fails, as when the time is too short.
+func (s *policyService) countAffected(
+	ctx context.Context, tenant string, before consent.PolicyVersion, to *consent.Policy,
+) *consentv1.PutPolicyResponse {
+	ctx, cancel := withSpareTime(ctx)
+	defer cancel()
+
+	reply := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
+	if err := s.comparePolicies(ctx, reply, before, to, consent.Question{}); err != nil {
+		s.Logger.LogAttrs(ctx, slog.LevelWarn, "failed to count the people whom a policy allows",
+			slog.String("tenant", tenant), slog.Any("error", err))
+		reply.Reset()
+	}
+	return reply
+}
+
+// comparePolicies sets the fields of a reply that say whose decisions a policy changes. The
+// version before may be empty. It reads all records of the tenant, and blocks no writes.
+func (s *policyService) comparePolicies(
+	ctx context.Context, reply *consentv1.PutPolicyResponse, before consent.PolicyVersion,
+	to *consent.Policy, question consent.Question,
+) error {
+	view, err := s.view(ctx, consent.Consistency{})
+	if err != nil {
+		return err
+	}
+	tenant := view.Tenants[reply.GetPolicy().GetTenant()]
+	if tenant == nil { // a new tenant has no records
+		reply.Opened = &consentv1.PeopleCount{}
+		return nil
+	}
+	from, to, err := bindPolicies(tenant, before, to)
+	if err != nil {
+		return err
+	}
+
+	compared := comparison.New(from, to)
+	needsSaleDay := slices.ContainsFunc(to.Permissions, func(p consent.Permission) bool {
+		return p.SaleDayNeeded && p.HasBasis(consent.BasisExistingCustomer)
+	})
+	// optOuts counts, for each name, the newly allowed people who once opted out of that name.
+	optOuts := map[consent.NameID]int{}
+
+	err = s.Records.EachRecord(ctx, tenant, func(record consent.Record) error {
+		if compared.Compared%ctxCheckInterval == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if needsSaleDay && record.LacksSaleDay() {
+			reply.WithoutSaleDay++
+		}
+
+		nowAllowed := compared.Add(record, record, question, consent.TimeOf(s.Now()))
+		if nowAllowed != "" {
+			for _, name := range record.OptOuts() {
+				optOuts[name]++
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	reply.Subjects = compared.Compared
+	reply.Opened = &consentv1.PeopleCount{
+		People:       compared.Opened.Number,
+		Refused:      compared.Opened.Refused,
+		RefusedNames: mostFrequentNames(optOuts, tenant.Names),
+	}
+	reply.Flips = protoFlips(compared)
+	for _, permission := range slices.Sorted(maps.Keys(compared.Retitled)) {
+		reply.Retitled = append(reply.Retitled,
+			&consentv1.Retitled{Permission: permission, People: compared.Retitled[permission]})
+	}
+	return nil
+}
+
+// bindPolicies gives a stored version and a new policy the numbers of the tenant's names, so that
+// both can decide its records. For an empty version, from is nil.
+func bindPolicies(
+	tenant *consent.Tenant, before consent.PolicyVersion, policy *consent.Policy,
+) (from, to *consent.Policy, err error) {
+	names := tenant.Names
+	if before.Version > 0 {
+		parsed, err := consent.ParsePolicyBy(before.Document, before.Rules)
+		if err != nil {
+			return nil, nil, err
+		}
+		from, names, err = parsed.Replacing(tenant.Policy).Bind(0, names)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+
+	to, _, err = policy.Replacing(tenant.Policy).Bind(0, names)
+	return from, to, err
+}
+
+// mostFrequentNames returns up to maxRefusedNames names, the name with the highest count first.
+func mostFrequentNames(counts map[consent.NameID]int, names *consent.Names) (list []string) {
+	ids := slices.SortedFunc(maps.Keys(counts), func(a, b consent.NameID) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
+	})
+
+	for _, id := range ids[:min(len(ids), maxRefusedNames)] {
+		_, name := names.Name(id)
+		list = append(list, cmp.Or(name, "everything")) // an opt-out of everything has no name
+	}
+	return list
+}
+
+// protoFlips returns the changed decisions by permission, the most frequent first.
+func protoFlips(compared *comparison.Comparison) (flips []*consentv1.Flip) {
+	for change, people := range compared.Flips {
+		flip := &consentv1.Flip{
+			Permission: change.Permission,
+			FromReason: consentv1.Reason(change.From),
+			ToReason:   consentv1.Reason(change.To),
+			Subjects:   people.Number,
+			Refused:    people.Refused,
+		}
+
+		// A policy that lacks the permission gives no reason, and no decision.
+		if change.From != 0 {
+			flip.FromDecision = decisionOf(change.From.Allows())
+		}
+		if change.To != 0 {
+			flip.ToDecision = decisionOf(change.To.Allows())
+		}
+		flips = append(flips, flip)
+	}
+
+	slices.SortFunc(flips, func(a, b *consentv1.Flip) int {
+		return cmp.Or(
+			cmp.Compare(a.Permission, b.Permission),
+			cmp.Compare(b.Subjects, a.Subjects),
+			cmp.Compare(a.FromReason, b.FromReason),
+			cmp.Compare(a.ToReason, b.ToReason),
+		)
+	})
+	return flips
+}

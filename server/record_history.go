@@ -1,0 +1,216 @@
+package server
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// ListEvents returns a page of a subject's history.
+func (s *recordService) ListEvents(
+	ctx context.Context, r *consentv1.ListEventsRequest,
+) (*consentv1.ListEventsResponse, error) {
+	limit, err := pageSize(r.GetPageSize())
+	if err != nil {
+		return nil, err
+	}
+	var after historyPosition
+	if err := parsePageToken(r.GetPageToken(), historyPages, &after); err != nil {
+		return nil, err
+	}
+
+	view, tenant, err := s.viewTenant(ctx, r.GetTenant(), r.GetConsistency(), blocking)
+	if err != nil {
+		return nil, err
+	}
+	if _, fresh := s.despiteLoss(view).Age(s.Now()); !fresh {
+		return nil, consent.ErrStale
+	}
+	subject, err := normalizeSubject(r.GetSubject(), tenant)
+	if err != nil {
+		return nil, err
+	}
+
+	page := consent.HistoryPage{
+		AfterTime: after.OccurredAt, AfterIndex: after.Index, AfterOrdinal: after.Ordinal,
+		Limit: limit, IncludeRetained: r.GetIncludeRetained(),
+	}
+	events, more, err := s.Records.History(ctx, tenant, subject, page)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.logReads(ctx, tenant, subject); err != nil {
+		return nil, err
+	}
+	retractions, err := s.retractionsOf(ctx, tenant, subject, page, events)
+	if err != nil {
+		return nil, err
+	}
+
+	reply := &consentv1.ListEventsResponse{Revision: s.token(view.Revision)}
+	for i := range events {
+		message := retractions.protoRecordedEvent(&events[i], view.Revision.Epoch)
+		reply.Events = append(reply.Events, message)
+	}
+	if more && len(events) > 0 {
+		last := &events[len(events)-1]
+		reply.NextPageToken = pageToken(historyPages,
+			historyPosition{last.Event.OccurredAt, last.Index, last.Ordinal})
+	}
+	return reply, nil
+}
+
+// eachEvent calls visit for every event of a subject, starting with the given page.
+func (c *core) eachEvent(
+	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
+	visit func(*consent.RecordedEvent),
+) error {
+	page.Limit = maxPage
+	for {
+		events, more, err := c.Records.History(ctx, t, subject, page)
+		if err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		for i := range events {
+			visit(&events[i])
+		}
+		if !more || len(events) == 0 {
+			return nil
+		}
+
+		last := &events[len(events)-1]
+		page.AfterTime = last.Event.OccurredAt
+		page.AfterIndex = last.Index
+		page.AfterOrdinal = last.Ordinal
+	}
+}
+
+// eventsToFold returns a subject's whole history, in the form that a fold takes.
+func (c *core) eventsToFold(
+	ctx context.Context, t *consent.Tenant, subject string,
+) (events []consent.Event, err error) {
+	err = c.eachEvent(ctx, t, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
+		events = append(events, e.ToFold())
+	})
+	return events, err
+}
+
+// references connects the events of a page with their retractions, which may be on other
+// pages. Both maps are nil for a subject without retractions.
+type references struct {
+	// retractionOf has the effective retraction of each retracted event.
+	retractionOf map[consent.EventID]*consent.Event
+	// named has the events that the retractions on the page name, or nil if such an event is gone.
+	named map[consent.EventID]*consent.RecordedEvent
+}
+
+// retractionsOf returns the references for the events of a page. Few subjects have
+// retractions, so the whole history is read only for a page with a retraction.
+func (c *core) retractionsOf(
+	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
+	events []consent.RecordedEvent,
+) (references, error) {
+	var history []consent.Event
+	onlyRetractions := consent.HistoryPage{Kind: consent.Retracted}
+	err := c.eachEvent(ctx, t, subject, onlyRetractions, func(e *consent.RecordedEvent) {
+		history = append(history, e.Event)
+	})
+	if err != nil || len(history) == 0 {
+		return references{}, err
+	}
+
+	found := references{
+		retractionOf: map[consent.EventID]*consent.Event{},
+		named:        map[consent.EventID]*consent.RecordedEvent{},
+	}
+
+	// All retractions and the other events of the page are enough to match them with each other.
+	for i := range events {
+		if event := &events[i].Event; event.Kind == consent.Retracted {
+			found.named[event.Retraction.Of] = nil
+		} else {
+			history = append(history, *event)
+		}
+	}
+	for i, retraction := range consent.Retractions(history) {
+		if retraction >= 0 {
+			found.retractionOf[history[i].ID()] = &history[retraction]
+		}
+	}
+	if len(found.named) == 0 {
+		return found, nil
+	}
+
+	everything := consent.HistoryPage{IncludeRetained: page.IncludeRetained}
+	err = c.eachEvent(ctx, t, subject, everything, func(e *consent.RecordedEvent) {
+		if _, isNamed := found.named[e.Event.ID()]; isNamed {
+			found.named[e.Event.ID()] = e
+		}
+	})
+	return found, err
+}
+
+// addTo completes the message of an event: a retracted event gets the time and author of its
+// retraction, and a retraction gets the revision and position of its event.
+func (r *references) addTo(message *consentv1.RecordedEvent, e *consent.Event, epoch uint64) {
+	if len(r.retractionOf) == 0 && len(r.named) == 0 {
+		return // this saves the hash in ID
+	}
+
+	if retraction := r.retractionOf[e.ID()]; retraction != nil {
+		message.RetractedAt = timestamp(retraction.OccurredAt)
+		message.RetractedBy = retraction.Retraction.Author
+	}
+	if named := r.named[e.Retraction.Of]; named != nil && e.Kind == consent.Retracted {
+		revision := consent.Revision{Epoch: epoch, Index: named.Index}
+		message.Event.Retraction.Revision = revision.String()
+		message.Event.Retraction.Position = &named.Ordinal
+	}
+}
+
+// protoRecordedEvent returns an event of the page as a message.
+func (r *references) protoRecordedEvent(
+	e *consent.RecordedEvent, epoch uint64,
+) *consentv1.RecordedEvent {
+	message := &consentv1.RecordedEvent{
+		Event:         protoevent.Message(&e.Event),
+		Stamp:         timestamp(e.Stamp),
+		Revision:      consent.Revision{Epoch: epoch, Index: e.Index}.String(),
+		Position:      &e.Ordinal,
+		RetainedUntil: timestamp(e.RetainedUntil),
+		Caller:        e.Caller,
+		ImportNumber:  e.Import,
+	}
+
+	if n := len(e.Event.Linked); n > 1 { // the list includes the subject's own id
+		message.LinkedIds = uint32(n - 1) //nolint:gosec // a group has up to 100 ids
+		message.Link = linkName(e.Event.Linked)
+	}
+	if e.Event.Kind == consent.Retracted {
+		message.Event.Retraction = &consentv1.Retraction{
+			Reason: e.Event.Retraction.Reason, Author: e.Event.Retraction.Author,
+		}
+	}
+
+	r.addTo(message, &e.Event, epoch)
+	return message
+}
+
+// linkName returns a text for the link of some ids. It survives a restore, reveals nothing of the
+// ids, and tells all links of a tenant apart.
+func linkName(ids []consent.Pseudonym) string {
+	hash := sha256.New()
+	for _, id := range ids {
+		_ = binary.Write(hash, binary.BigEndian, id) // a hash returns no error
+	}
+	return base64.RawURLEncoding.EncodeToString(hash.Sum(nil)[:12])
+}

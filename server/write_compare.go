@@ -1,0 +1,149 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/comparison"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// maxCompared is the largest number of answers in a comparison.
+const maxCompared = 10_000
+
+// withSpareTime returns a context for a part of a reply that the caller can do without. It has half
+// of the time that is left, or maxComparison if there is no deadline.
+func withSpareTime(ctx context.Context) (context.Context, context.CancelFunc) {
+	deadline, limited := ctx.Deadline()
+	if !limited {
+		return context.WithTimeout(ctx, maxComparison)
+	}
+	return context.WithTimeout(ctx, time.Until(deadline)/2)
+}
+
+// compare returns the answers before and after a write that isn't executed yet. It returns nil
+// instead of an error, because a comparison must never prevent the write.
+func (s *recordService) compare(
+	ctx context.Context, target *target, write consent.Write, r *consentv1.WriteEventsRequest,
+) *consentv1.Comparison {
+	ctx, cancel := withSpareTime(ctx)
+	defer cancel()
+
+	if !target.newest && target.loadNewest(ctx) != nil {
+		return nil
+	}
+	if view, err := s.view(ctx, consent.Consistency{}); err != nil || view.Bound == 0 {
+		return nil // with a bound of 0, writes are lost, so the answers are unknown
+	}
+
+	further, spellings, ok := comparedIDs(r, target.tenant)
+	if !ok {
+		return nil
+	}
+	write.Compared = further
+	preview, err := s.Records.Preview(ctx, write)
+	if err != nil {
+		return nil
+	}
+
+	var policy *consent.Policy
+	if target.tenant != nil {
+		policy = target.tenant.Policy
+	}
+	return protoComparison(&preview, policy, spellings)
+}
+
+// comparedIDs returns the normalized ids that a request compares beside the ids of its events. It
+// also maps the normal form of every id to its spelling in the request. ok is false if checks
+// refuse one of the ids, which then has no answers.
+func comparedIDs(
+	r *consentv1.WriteEventsRequest, tenant *consent.Tenant,
+) (further []string, spellings map[string]string, ok bool) {
+	furtherCount := min(len(r.GetCompared()), maxReported)
+	ids := slices.Clone(r.GetCompared()[:furtherCount])
+	for _, event := range r.GetEvents() {
+		ids = append(ids, event.GetSubject())
+		ids = append(ids, event.GetLinked()...)
+	}
+
+	spellings = map[string]string{}
+	for i, id := range ids {
+		normalized, fault := consent.CheckableSubject(id, tenant.KeepsCase())
+		if fault != "" {
+			return nil, nil, false
+		}
+
+		spellings[normalized] = id
+		if i < furtherCount {
+			further = append(further, normalized)
+		}
+	}
+	return further, spellings, true
+}
+
+// protoComparison returns the answers before and after a previewed write, or nil if there are more
+// than maxCompared. The policy may be nil.
+func protoComparison(
+	preview *consent.WriteResult, policy *consent.Policy, spellings map[string]string,
+) *consentv1.Comparison {
+	reply := &consentv1.Comparison{}
+	compared := comparison.New(policy, policy)
+	total := 0
+	for _, change := range preview.Records {
+		compared.Add(change.Before, change.After, consent.Question{}, preview.Stamp)
+
+		// An id that is only linked has no Subject. It is listed only if an answer changes.
+		answers := comparedAnswers(change, policy, preview.Stamp)
+		if change.Subject != "" || len(answers) > 0 {
+			reply.Subjects = append(reply.Subjects, &consentv1.ComparedSubject{
+				Subject: spellings[change.Subject],
+				IsNew:   len(change.Before) == 0,
+				Linked:  change.Before.LinkedAt() != 0,
+				Answers: answers,
+			})
+		}
+
+		total += len(answers)
+		if total > maxCompared {
+			return nil
+		}
+	}
+
+	reply.Opened = &consentv1.PeopleCount{
+		People: compared.Opened.Number, Refused: compared.Opened.Refused,
+	}
+	return reply
+}
+
+// comparedAnswers returns the answers for a record before and after a write, to the usual question
+// and to the most permissive question. An id of the request gets all permissions. An id that is
+// only linked gets the permissions whose decision changes.
+func comparedAnswers(
+	change consent.RecordChange, policy *consent.Policy, now consent.Time,
+) (list []*consentv1.ComparedAnswer) {
+	if policy == nil {
+		return nil
+	}
+
+	usual := consent.Question{}
+	widest := comparison.MostPermissive()
+	for i := range policy.Permissions {
+		p := &policy.Permissions[i]
+		answer := &consentv1.ComparedAnswer{
+			Permission:   p.Name,
+			Before:       protoAnswer(consent.Decide(p, change.Before, usual, now)),
+			After:        protoAnswer(consent.Decide(p, change.After, usual, now)),
+			WidestBefore: protoAnswer(consent.Decide(p, change.Before, widest, now)),
+			WidestAfter:  protoAnswer(consent.Decide(p, change.After, widest, now)),
+		}
+
+		changes := answer.Before.GetAllowed() != answer.After.GetAllowed() ||
+			answer.WidestBefore.GetAllowed() != answer.WidestAfter.GetAllowed()
+		if change.Subject != "" || changes {
+			list = append(list, answer)
+		}
+	}
+	return list
+}

@@ -1,0 +1,69 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// isUnclearConfirmation reports whether an event is a confirmation with neither a time nor a
+// reference. It may be an old confirmation that is sent again.
+func isUnclearConfirmation(e *consent.Event) bool {
+	if e.Kind != consent.Confirmed || e.Evidence.Reference != "" {
+		return false
+	}
+	return e.OccurredAt == 0 || e.Undated || e.Stamped
+}
+
+// unclearConfirmations returns the indexes of up to maxReported unclear confirmations.
+func unclearConfirmations(events []consent.SubjectEvent) (indexes []uint32) {
+	for i := range events {
+		if isUnclearConfirmation(&events[i].Event) && len(indexes) < maxReported {
+			indexes = append(indexes, uint32(i))
+		}
+	}
+	return indexes
+}
+
+// checkConfirmations refuses an unclear confirmation that may be about another consent than the
+// latest, if the policy wants confirmations to name their form. Anna confirms, unsubscribes, and
+// somebody enters her address again. Her old confirmation must not confirm that form.
+//
+// The local state may lag, and let such a confirmation pass. The fold ignores it then.
+func (t *target) checkConfirmations(ctx context.Context, events []consent.SubjectEvent) error {
+	buf := new(consent.Buffer)
+	var bad rpcerror.InvalidError
+	for i := range events {
+		event := &events[i].Event
+		if !isUnclearConfirmation(event) {
+			continue
+		}
+
+		for _, name := range event.Scope.Permissions {
+			if p := t.tenant.Policy.Permission(name); p == nil || !p.ConfirmByReference {
+				continue
+			}
+
+			record, err := t.core.State.Record(ctx, t.tenant, events[i].Subject, buf)
+			if err != nil {
+				return err
+			}
+			if record.MayConfirmOther(name, t.tenant.Names) {
+				bad.Add(fmt.Sprintf("events[%d]", i), errUnclearConfirmation(name))
+			}
+		}
+	}
+
+	if bad.HasViolations() {
+		return &bad
+	}
+	return nil
+}
+
+func errUnclearConfirmation(permission string) error {
+	return rpcerror.Invalid("evidence.reference", "missing: the person has sent several forms for "+
+		"%s, or has opted out, so this may be an old confirmation. Send the reference of the "+
+		"form that it confirms, or its occurred_at", permission)
+}

@@ -1,0 +1,96 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+)
+
+// target is the tenant of a write in the local state. That state may lag a little behind, which is
+// sufficient to validate most permissions, and the state machine validates again. If a name is
+// unknown locally, the newest state is loaded once.
+type target struct {
+	core   *core
+	name   string
+	tenant *consent.Tenant // nil if the tenant is unknown
+	newest bool            // the state had all acknowledged writes when it was loaded
+	now    consent.Time    // the time of the cluster's clocks when the state was loaded
+}
+
+// targetOf returns the tenant of a write.
+func (c *core) targetOf(ctx context.Context, tenant string) (*target, error) {
+	name, err := tenantName(tenant)
+	if err != nil {
+		return nil, err
+	}
+
+	t := &target{core: c, name: name}
+	if err := t.load(ctx, consent.Consistency{}); err != nil {
+		return nil, err
+	}
+	if t.tenant != nil && t.tenant.Policy != nil {
+		return t, nil
+	}
+
+	// The newest state may have a policy, which determines how ids are normalized. With another
+	// normalization, an opt-out would be recorded for another subject.
+	if err := t.loadNewest(ctx); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// load takes the tenant from a state that meets the consistency.
+func (t *target) load(ctx context.Context, c consent.Consistency) error {
+	view, err := t.core.view(ctx, c)
+	if err != nil {
+		return err
+	}
+
+	t.tenant = view.Tenants[t.name]
+	t.newest = c.Full
+	t.now = t.core.clusterTime(view)
+	return nil
+}
+
+// loadNewest waits until the local state has all acknowledged writes, and takes the tenant from it.
+func (t *target) loadNewest(ctx context.Context) error {
+	return t.load(ctx, consent.Consistency{Full: true})
+}
+
+// convertFor converts a part of a request for the tenant of a write. After an unknown permission it
+// repeats the conversion with the newest state, whose policy may declare the permission.
+func convertFor[Q, A any](
+	ctx context.Context, t *target, part Q,
+	convert func(Q, *consent.Tenant, consent.Time) (A, error),
+) (A, error) {
+	converted, err := convert(part, t.tenant, t.now)
+	if t.newest || !errors.Is(err, apierrors.ErrUnknownPermission) {
+		return converted, err
+	}
+
+	if err := t.loadNewest(ctx); err != nil {
+		return converted, err
+	}
+	return convert(part, t.tenant, t.now)
+}
+
+// tenantAfterWrite returns the tenant in the state that includes a write. If the local state
+// doesn't reach the write soon, it returns the tenant as the write found it. The result is nil for
+// an unknown tenant.
+type tenantAfterWrite func() *consent.Tenant
+
+// tenantSoon returns the tenantAfterWrite of a revision. Only its first call waits, so a reply that
+// needs no tenant doesn't wait at all.
+func (t *target) tenantSoon(ctx context.Context, written consent.Revision) tenantAfterWrite {
+	return sync.OnceValue(func() *consent.Tenant {
+		view, err := t.core.viewSoon(ctx, written)
+		if err != nil {
+			return t.tenant
+		}
+		return view.Tenants[t.name]
+	})
+}
