@@ -32,8 +32,10 @@ const (
 // clusterRoles are about the whole cluster, and not about tenants.
 const clusterRoles = Operate | Observe | BackUp
 
+// roleNames is in the order of the bits of Roles.
 var roleNames = []string{
-	"check", "record", "refuse", "read", "erase", "policy", "operate", "follow", "observe", "back-up",
+	"check", "record", "refuse", "read", "erase", "policy", "operate", "follow", "observe",
+	"back-up",
 }
 
 // RoleNames returns the names of all roles, as a callers file has them.
@@ -73,7 +75,7 @@ type tokenHash [sha256.Size]byte
 type Caller struct {
 	Name               string
 	Roles              Roles
-	Tenants            []string  // the only ones that the caller may name; nil for all
+	Tenants            []string  // the only tenants that the caller may name; nil for all
 	Certificates       []string  // names in the caller's certificate: a URI or a DNS name
 	Expires            time.Time // from then on the caller is refused; zero for never
 	MaxChecksPerSecond int64     // on each server; 0 for no limit
@@ -90,11 +92,11 @@ func (c *Caller) MayName(tenant string) bool {
 
 // List is the content of a callers file at one time. It is immutable, and safe for concurrent use.
 type List struct {
-	callers      []*Caller // sorted by name
-	tokens       map[uint64][]knownToken
-	certificates map[string]*Caller
-	asOf         time.Time
-	unset        bool // the file has the key callers, and nothing below it
+	callers      []*Caller               // sorted by name
+	tokens       map[uint64][]knownToken // by the bucket of their hash
+	certificates map[string]*Caller      // by the name in the certificate
+	asOf         time.Time               // HasExpired compares with this time
+	unset        bool                    // the file has the key callers, and nothing below it
 }
 
 type knownToken struct {
@@ -105,10 +107,13 @@ type knownToken struct {
 // newList returns the list of some callers, whose tokens and certificates are unique.
 func newList(all []*Caller, now time.Time) *List {
 	l := &List{
-		callers: all, tokens: map[uint64][]knownToken{}, certificates: map[string]*Caller{},
-		asOf: now,
+		callers:      all,
+		tokens:       map[uint64][]knownToken{},
+		certificates: map[string]*Caller{},
+		asOf:         now,
 	}
 	slices.SortFunc(l.callers, func(a, b *Caller) int { return strings.Compare(a.Name, b.Name) })
+
 	for _, caller := range all {
 		for _, hash := range caller.tokens {
 			bucket := hash.bucket()
@@ -121,6 +126,7 @@ func newList(all []*Caller, now time.Time) *List {
 	return l
 }
 
+// bucket returns the part of a hash that is the key in List.tokens.
 func (h *tokenHash) bucket() uint64 { return binary.LittleEndian.Uint64(h[:8]) }
 
 // All returns the callers, sorted by name.
@@ -168,8 +174,10 @@ func (l *List) ByCertificate(names []string) *Caller {
 
 // HasExpired reports whether the caller's time was over when the list became current. A File
 // replaces its list within a second after an expiry.
-func (l *List) HasExpired(c *Caller) bool {
-	return !c.Expires.IsZero() && !l.asOf.Before(c.Expires)
+func (l *List) HasExpired(c *Caller) bool { return c.isExpiredAt(l.asOf) }
+
+func (c *Caller) isExpiredAt(t time.Time) bool {
+	return !c.Expires.IsZero() && !t.Before(c.Expires)
 }
 
 // HashToken returns the SHA-256 of a token in hexadecimal digits, as a callers file has it.

@@ -8,9 +8,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -20,12 +17,10 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/consentd/consentd/internal/owner"
 	"github.com/consentd/consentd/internal/spelling"
-	"github.com/consentd/consentd/internal/userpath"
 )
 
-// tokenPrefix marks tokens, so that scanners find those in clear text.
+// tokenPrefix marks tokens, so that secret scanners can find a token in clear text.
 const tokenPrefix = "cd_"
 
 // NewToken returns a random token of 256 bits.
@@ -70,16 +65,14 @@ var ErrLayout = errors.New("this command can't edit the format of the callers fi
 
 // Add returns the callers file with one more caller at its end. The text may be empty.
 func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
-	added := e.node(now)
-	newFile := encode(mapping("callers", mapping(e.Name, added)))
-	alone, err := Parse(newFile, now)
-	if file := (*FileError)(nil); errors.As(err, &file) { // its line numbers are those of no file
-		var texts []string
-		for _, fault := range file.Faults {
-			texts = append(texts, fault.Message)
-		}
-		return nil, errors.New(strings.Join(texts, "\n"))
+	// The entry is validated as a file of its own.
+	entry := e.node(now)
+	ownFile := encode(mapping("callers", mapping(e.Name, entry)))
+	alone, err := Parse(ownFile, now)
+	if faults, ok := errors.AsType[*FileError](err); ok {
+		return nil, withoutLineNumbers(faults)
 	}
+
 	f, err := openText(text, now)
 	if err != nil {
 		return nil, err
@@ -92,25 +85,48 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 		return nil, fmt.Errorf("certificate %s belongs to the caller %s: use another name for "+
 			"each caller", e.Certificate, other.Name)
 	}
+
 	switch {
 	case len(f.keys) > 0:
-		last := f.end(len(f.keys) - 1)
-		f.splice(last, last, encode(mapping(e.Name, added)))
-	case f.root == nil: // there may be comments
+		// The entry follows the last caller.
+		end := f.end(len(f.keys) - 1)
+		f.splice(end, end, encode(mapping(e.Name, entry)))
+
+	case f.root == nil:
+		// The file is empty, or has only comments, which stay.
 		if len(f.lines) == 1 && f.lines[0] == "" {
 			f.lines = nil
 		}
-		f.lines = append(f.lines, linesOf(newFile)...)
-	default: // without callers, or with all in one pair of braces, the file is written anew
+		f.lines = append(f.lines, linesOf(ownFile)...)
+
+	default:
+		// The file has no callers, or has all in one pair of braces. It is written anew.
 		callers := f.root.Content[1]
-		callers.Kind, callers.Tag, callers.Value, callers.Style = yaml.MappingNode, "", "", 0
-		callers.Content = append(callers.Content, scalar(e.Name), added)
+		makeBlockMapping(callers)
+		callers.Content = append(callers.Content, scalar(e.Name), entry)
 		f.lines = linesOf(encode(f.root))
 	}
 	return f.finish(e.Name, alone.callers[0])
 }
 
-// AddToken returns the callers file with one more token of a caller, before its others.
+// withoutLineNumbers returns the faults of a text that the user has never seen.
+func withoutLineNumbers(err *FileError) error {
+	var messages []string
+	for _, fault := range err.Faults {
+		messages = append(messages, fault.Message)
+	}
+	return errors.New(strings.Join(messages, "\n"))
+}
+
+// makeBlockMapping turns a null, or a mapping in braces, into a mapping with a line for each key.
+func makeBlockMapping(node *yaml.Node) {
+	node.Kind = yaml.MappingNode
+	node.Tag = ""
+	node.Value = ""
+	node.Style = 0
+}
+
+// AddToken returns the callers file with one more token of a caller, before its other tokens.
 func AddToken(text []byte, name, token string, now time.Time) ([]byte, error) {
 	return editTokens(text, name, now, func(old []tokenHash, hashes *yaml.Node) []tokenHash {
 		hashes.Content = slices.Insert(hashes.Content, 0, hashNode(token, now, hashes.Style))
@@ -118,7 +134,7 @@ func AddToken(text []byte, name, token string, now time.Time) ([]byte, error) {
 	})
 }
 
-// RevokeOldTokens returns the callers file without a caller's tokens but the first, the newest.
+// RevokeOldTokens returns the callers file with only the first token of a caller, its newest.
 func RevokeOldTokens(text []byte, name string, now time.Time) ([]byte, error) {
 	return editTokens(text, name, now, func(old []tokenHash, hashes *yaml.Node) []tokenHash {
 		hashes.Content = hashes.Content[:min(1, len(hashes.Content))]
@@ -128,11 +144,12 @@ func RevokeOldTokens(text []byte, name string, now time.Time) ([]byte, error) {
 
 // Remove returns the callers file without a caller and the comment directly above it.
 func Remove(text []byte, name string, now time.Time) ([]byte, error) {
-	f, i, err := openCaller(text, name, now)
+	f, index, err := openCaller(text, name, now)
 	if err != nil {
 		return nil, err
 	}
-	from, to := f.keys[i].Line-1, f.end(i)
+
+	from, to := f.start(index), f.end(index)
 	for from > 0 && isComment(f.lines[from-1]) {
 		from--
 	}
@@ -140,38 +157,58 @@ func Remove(text []byte, name string, now time.Time) ([]byte, error) {
 	return f.finish(name, nil)
 }
 
-// editTokens changes the list of a caller's tokens. change returns the tokens that it has then.
+// editTokens changes the list of a caller's tokens. change edits the list in the file, and returns
+// the tokens that the caller should have then.
 func editTokens(
 	text []byte, name string, now time.Time,
 	change func(old []tokenHash, hashes *yaml.Node) []tokenHash,
 ) ([]byte, error) {
-	f, i, err := openCaller(text, name, now)
+	f, index, err := openCaller(text, name, now)
 	if err != nil {
 		return nil, err
 	}
-	from, to := f.keys[i].Line-1, f.end(i)
-	var own yaml.Node // without aliases of other callers
-	if err := yaml.Unmarshal([]byte(strings.Join(f.lines[from:to], "\n")), &own); err != nil ||
-		own.Content[0].Kind != yaml.MappingNode ||
-		own.Content[0].Content[1].Kind != yaml.MappingNode {
-		return nil, ErrLayout
+
+	from, to := f.start(index), f.end(index)
+	named, entry, err := parseOwnLines(f.lines[from:to])
+	if err != nil {
+		return nil, err
 	}
+
 	caller := *f.list.ByName(name)
-	caller.tokens = change(caller.tokens, tokenList(own.Content[0].Content[1]))
-	f.splice(from, to, encode(own.Content[0]))
+	caller.tokens = change(caller.tokens, tokenList(entry))
+	f.splice(from, to, encode(named))
 	return f.finish(name, &caller)
 }
 
-// tokenList returns the list of hashes in a caller's entry. It adds one if there is none, and makes
-// one of a single hash.
+// parseOwnLines parses the lines of one caller. It returns the mapping from the caller's name to
+// its entry, and that entry. It fails if the lines have an alias of another caller's value.
+func parseOwnLines(lines []string) (named, entry *yaml.Node, err error) {
+	var document yaml.Node
+	if err := yaml.Unmarshal([]byte(strings.Join(lines, "\n")), &document); err != nil {
+		return nil, nil, ErrLayout
+	}
+
+	named = document.Content[0]
+	if named.Kind != yaml.MappingNode || named.Content[1].Kind != yaml.MappingNode {
+		return nil, nil, ErrLayout
+	}
+	return named, named.Content[1], nil
+}
+
+// tokenList returns the list of hashes in a caller's entry. It turns a single hash into a list, and
+// adds an empty list if the entry has no hash.
 func tokenList(entry *yaml.Node) *yaml.Node {
 	const key = "token_sha256"
+
+	// The content of a mapping alternates between keys and values.
 	for i := 0; i+1 < len(entry.Content); i += 2 {
 		value := entry.Content[i+1]
 		if entry.Content[i].Value != key {
 			continue
 		}
+
 		if value.Kind == yaml.ScalarNode {
+			// The comment moves from the hash to the list.
 			only := *value
 			*value = yaml.Node{
 				Kind: yaml.SequenceNode, Style: yaml.FlowStyle, Content: []*yaml.Node{&only},
@@ -181,19 +218,22 @@ func tokenList(entry *yaml.Node) *yaml.Node {
 		}
 		return value
 	}
+
 	hashes := &yaml.Node{Kind: yaml.SequenceNode, Style: entry.Style}
 	entry.Content = append(entry.Content, scalar(key), hashes)
 	return hashes
 }
 
+// fileText is a callers file during an edit.
 type fileText struct {
-	now     time.Time
-	list    *List
-	root    *yaml.Node   // its only key is callers; nil for an empty file
-	keys    []*yaml.Node // names of the callers, each at the start of a line
+	now  time.Time
+	list *List        // the callers before the edit
+	root *yaml.Node   // its only key is callers; nil for an empty file
+	keys []*yaml.Node // the names of the callers; empty unless each starts a line
+
 	lines   []string
-	newline string
-	bom     bool
+	newline string // the file's own line ending
+	bom     bool   // the file begins with a byte order mark
 }
 
 const (
@@ -201,30 +241,41 @@ const (
 	otherNewlines = "\r\u0085\u2028\u2029" // also end a line of YAML
 )
 
+// openText splits a callers file into lines, and finds the line of each caller.
 func openText(text []byte, now time.Time) (*fileText, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("the callers file isn't UTF-8: save it as UTF-8")
 	}
-	body, marked := strings.CutPrefix(string(text), byteOrderMark)
-	f := &fileText{now: now, newline: "\n", bom: marked}
+
+	body, hasBOM := strings.CutPrefix(string(text), byteOrderMark)
+	f := &fileText{now: now, newline: "\n", bom: hasBOM}
 	if strings.Contains(body, "\r\n") {
 		f.newline = "\r\n"
 		body = strings.ReplaceAll(body, "\r\n", "\n")
 	}
+
+	// With other line endings, the line numbers of the YAML library wouldn't match f.lines.
 	if strings.ContainsAny(body, otherNewlines) {
 		return nil, ErrLayout
 	}
 	f.lines = linesOf([]byte(body))
+
+	// Parse refuses an empty file, but the first caller may be added to it.
 	var document yaml.Node
 	err := yaml.Unmarshal([]byte(body), &document)
 	if err == nil && len(document.Content) == 0 {
 		f.list = newList(nil, now)
 		return f, nil
 	}
-	if f.list, err = Parse(text, now); err != nil {
+
+	// Parse also reports invalid YAML, in better words.
+	f.list, err = Parse(text, now)
+	if err != nil {
 		return nil, err
 	}
 	f.root = document.Content[0]
+
+	// Callers in braces may share lines.
 	callers := resolve(f.root.Content[1])
 	if callers.Style&yaml.FlowStyle != 0 {
 		return f, nil
@@ -245,6 +296,7 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	if f.list.ByName(name) == nil {
 		var names []string
 		for _, caller := range f.list.callers {
@@ -253,20 +305,26 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 		return nil, 0, fmt.Errorf("unknown caller %q%s: choose %s", name,
 			spelling.Hint(name, names), cmp.Or(strings.Join(names, ", "), "none"))
 	}
-	i := slices.IndexFunc(f.keys, func(key *yaml.Node) bool { return key.Value == name })
-	if i < 0 {
+
+	// A caller in braces is in the list, but has no lines of its own.
+	index := slices.IndexFunc(f.keys, func(key *yaml.Node) bool { return key.Value == name })
+	if index < 0 {
 		return nil, 0, ErrLayout
 	}
-	return f, i, nil
+	return f, index, nil
 }
 
+// start returns the index of the first line of a caller.
+func (f *fileText) start(caller int) int { return f.keys[caller].Line - 1 }
+
 // end returns the index after the last line of a caller. Comments and blank lines behind it belong
-// to the next one.
+// to the next caller.
 func (f *fileText) end(caller int) int {
 	end := len(f.lines)
 	if caller+1 < len(f.keys) {
-		end = f.keys[caller+1].Line - 1
+		end = f.start(caller + 1)
 	}
+
 	for isComment(f.lines[end-1]) || strings.TrimSpace(f.lines[end-1]) == "" {
 		end--
 	}
@@ -275,27 +333,29 @@ func (f *fileText) end(caller int) int {
 
 func isComment(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "#") }
 
-// splice replaces some lines by others, which get the indentation of the callers.
-func (f *fileText) splice(from, to int, by []byte) {
+// splice replaces some lines by a text, which gets the indentation of the callers.
+func (f *fileText) splice(from, to int, replacement []byte) {
 	var lines []string
-	for line := range strings.Lines(string(by)) {
+	for line := range strings.Lines(string(replacement)) {
 		indent := strings.Repeat(" ", f.keys[0].Column-1)
 		lines = append(lines, indent+strings.TrimSuffix(line, "\n"))
 	}
 	f.lines = slices.Replace(f.lines, from, to, lines...)
 }
 
-// finish returns the text, if nothing but one caller has changed in it, and that as wanted. Nil
-// means that the caller is gone.
+// finish returns the edited text. It returns ErrLayout unless the named caller is as wanted there,
+// and all other callers are unchanged. want is nil for a caller that was removed.
 func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
 	text := strings.Join(f.lines, f.newline) + f.newline
 	if f.bom {
 		text = byteOrderMark + text
 	}
+
 	list, err := Parse([]byte(text), f.now)
 	if err != nil {
 		return nil, ErrLayout
 	}
+
 	expected := slices.DeleteFunc(f.list.All(), func(c *Caller) bool { return c.Name == name })
 	if want != nil {
 		expected = append(expected, want)
@@ -306,11 +366,13 @@ func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
 	return []byte(text), nil
 }
 
+// node returns the entry in YAML, without the caller's name.
 func (e *Entry) node(now time.Time) *yaml.Node {
 	node := &yaml.Node{Kind: yaml.MappingNode}
 	set := func(key string, value *yaml.Node) {
 		node.Content = append(node.Content, scalar(key), value)
 	}
+
 	set("roles", scalars(e.Roles))
 	if len(e.Tenants) > 0 {
 		set("tenants", scalars(e.Tenants))
@@ -334,7 +396,7 @@ func (e *Entry) node(now time.Time) *yaml.Node {
 	return node
 }
 
-// hashNode returns the hash of a new token. In a list with a line for each, it has the date.
+// hashNode returns the hash of a new token. In a list with a line for each hash, it has the date.
 func hashNode(token string, now time.Time, list yaml.Style) *yaml.Node {
 	node := scalar(HashToken(token))
 	if list&yaml.FlowStyle == 0 {
@@ -371,72 +433,4 @@ func encode(node *yaml.Node) []byte {
 	encoder.SetIndent(2)
 	_ = errors.Join(encoder.Encode(node), encoder.Close()) // nodes can always be written
 	return text.Bytes()
-}
-
-// newFileMode lets the file's group read it, which is the server's.
-const newFileMode = 0o640
-
-// lockSuffix ends the name of the file with the new text. While it exists, nobody else edits.
-const lockSuffix = ".lock"
-
-// EditFile replaces the text of a callers file. Readers see the old or the new text, complete. Mode
-// and owner stay. If there is no file, change gets nil, and a file of mode 0640 is made.
-func EditFile(path string, change func(text []byte) ([]byte, error)) (err error) {
-	target, err := userpath.Resolve(path)
-	switch {
-	case target.IsStream, errors.Is(err, userpath.ErrDirectory):
-		return fmt.Errorf("%s isn't a regular file", path)
-	case err != nil:
-		return fmt.Errorf("failed to read the callers file: %w", err)
-	}
-
-	path = target.Path
-	lock := path + lockSuffix
-	f, err := os.OpenFile(lock, os.O_WRONLY|os.O_CREATE|os.O_EXCL, newFileMode)
-	switch {
-	case errors.Is(err, fs.ErrExist):
-		return fmt.Errorf("%s exists: wait until the other command has edited the callers file. "+
-			"If none is running, delete the lock file", lock)
-	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("directory %s for the callers file doesn't exist: create it, or choose "+
-			"another file", filepath.Dir(path))
-	case err != nil:
-		return fmt.Errorf("failed to write the callers file: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, f.Close(), os.Remove(lock))
-		}
-	}()
-	before, err := os.Stat(path)
-	var text []byte
-	switch {
-	case err == nil:
-		text, err = os.ReadFile(path)
-	case errors.Is(err, fs.ErrNotExist):
-		err = nil
-	}
-	if err != nil {
-		return fmt.Errorf("failed to read the callers file: %w", err)
-	}
-	if text, err = change(slices.Clip(text)); err != nil {
-		return err
-	}
-	mode := fs.FileMode(newFileMode)
-	if before != nil {
-		mode, err = before.Mode().Perm(), owner.Keep(f, before)
-	} else {
-		owner.Inherit(f)
-	}
-	if err := errors.Join(err, f.Chmod(mode)); err != nil {
-		return fmt.Errorf("failed to keep owner and mode of %s: run the command as its owner, or "+
-			"as root: %w", path, err)
-	}
-	if _, err := f.Write(text); err != nil {
-		return err
-	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(lock, path)
 }

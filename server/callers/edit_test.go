@@ -91,7 +91,9 @@ func TestEdits(t *testing.T) {
 		},
 		{
 			"a token beside another in one line",
-			func(text []byte) ([]byte, error) { return AddToken(text, "shop-web", newToken, testNow) },
+			func(text []byte) ([]byte, error) {
+				return AddToken(text, "shop-web", newToken, testNow)
+			},
 			"shop-web:  {token_sha256: [HASH(cd_web)], roles: [check]}   # since June",
 			"shop-web: {token_sha256: [HASH(cd_new), HASH(cd_web)], roles: [check]} # since June",
 		},
@@ -174,12 +176,14 @@ func TestRotation(t *testing.T) {
 func TestEditOtherLayouts(t *testing.T) {
 	entry := func(roles string) string { return "{roles: " + roles + ", certificate: a.example}" }
 	add := func(text string) ([]byte, error) {
-		return Add([]byte(text), Entry{Name: "new", Roles: []string{"check"}, Token: newToken}, testNow)
+		return Add([]byte(text), Entry{Name: "new", Roles: []string{"check"}, Token: newToken},
+			testNow)
 	}
 	for name, text := range map[string]string{
 		"no text": "", "a comment": "# mine\n", "null": "callers:\n", "nobody": "callers: {}\n",
 		"nobody and a comment": "# mine\ncallers: {}\n", "no newline": "callers: {}",
-		"JSON":                 `{"callers": {"a": {"roles": ["check"], "certificate": "a.example"}}}`,
+		"JSON": `{"callers": {"a": {"roles": ["check"], ` +
+			`"certificate": "a.example"}}}`,
 		"in braces":            "callers: {a: " + entry("[check]") + "}\n",
 		"no newline at an end": "callers:\n    a: " + entry("check"),
 		"a document's start":   "---\ncallers:\n  a: " + entry("check") + "\n",
@@ -197,7 +201,8 @@ func TestEditOtherLayouts(t *testing.T) {
 			}
 		})
 	}
-	shared := "callers:\n  a: {roles: &r [check], certificate: a}\n  b: {roles: *r, certificate: b}\n"
+	shared := "callers:\n  a: {roles: &r [check], certificate: a}\n" +
+		"  b: {roles: *r, certificate: b}\n"
 	for name, edit := range map[string]func() ([]byte, error){
 		"a shared list": func() ([]byte, error) {
 			return AddToken([]byte(shared), "b", newToken, testNow)
@@ -236,7 +241,8 @@ func TestRefusedEdits(t *testing.T) {
 			"belongs to the caller crm",
 		},
 		"a broken file": {
-			add("callers:\n  crm: {role: check}\n", Entry{Name: "a", Roles: check, Token: newToken}),
+			add("callers:\n  crm: {role: check}\n",
+				Entry{Name: "a", Roles: check, Token: newToken}),
 			`line 2: crm: unknown key "role"`,
 		},
 		"another encoding": {
@@ -331,7 +337,8 @@ func TestEditFile(t *testing.T) {
 		t.Errorf("the file has %q, error %v", text, err)
 	}
 	err = EditFile(path, func(text []byte) ([]byte, error) {
-		if err := EditFile(path, write("")); err == nil || !strings.Contains(err.Error(), "has edited") {
+		if err := EditFile(path, write("")); err == nil ||
+			!strings.Contains(err.Error(), "has edited") {
 			t.Errorf("a second edit at the same time: error %v", err)
 		}
 		return text, nil

@@ -19,11 +19,11 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// reloadInterval is the time between two looks at the file. New content is used once two looks have
-// found it, because the first may find a file that is half written.
+// reloadInterval is the time between two reads of the file. New content is used once two reads have
+// found it, because the first read may find a file that is half written.
 const reloadInterval = 400 * time.Millisecond
 
-// Warnings start expiryNotice before a caller's end, and are repeated after expiryInterval.
+// Warnings start expiryNotice before a caller expires, and are repeated after expiryInterval.
 const (
 	expiryNotice   = 14 * 24 * time.Hour
 	expiryInterval = 24 * time.Hour
@@ -39,16 +39,16 @@ type Options struct {
 // content stays in force. A File is safe for concurrent use.
 type File struct {
 	path          string
-	o             Options
+	options       Options
 	list          atomic.Pointer[List]
 	err           atomic.Pointer[error] // why the current content isn't used; nil if it is
 	expiryLimiter *logs.Limiter         // for warnings about callers that expire
 
-	mu      sync.Mutex
-	reader  logs.Reader
-	changed chan struct{} // closed at the next change
-	text    []byte        // last parsed; nil if the last read failed
-	found   []byte        // by the last look; nil for no file
+	mu       sync.Mutex
+	reader   logs.Reader   // gives up on a read if the disk hangs
+	changed  chan struct{} // closed at the next change
+	parsed   []byte        // the text that was parsed last; nil after a failed read
+	lastRead []byte        // the text that the last read found; nil for no file
 
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
@@ -61,17 +61,23 @@ func Open(path string, o Options) (*File, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	f := &File{
-		path: path, o: o, changed: make(chan struct{}), stop: stop,
+		path:          path,
+		options:       o,
 		expiryLimiter: logs.NewLimiter(expiryInterval, o.Now),
+		changed:       make(chan struct{}),
+		stop:          stop,
 	}
+
 	list, err := f.read(true)
 	if err != nil {
 		stop()
 		return nil, err
 	}
 	f.list.Store(list)
+
 	f.stopped.Go(func() {
 		for pause.For(ctx, reloadInterval) == nil {
 			f.reload(false)
@@ -111,42 +117,79 @@ func (f *File) Close() {
 	f.stopped.Wait()
 }
 
-// read returns the callers in the file, or nil if they haven't changed. It ignores new content that
-// the last look hasn't found, unless that is wanted at once.
+// read returns the callers in the file. If there is nothing new, it returns nil and the current
+// error. Unless atOnce is set, it ignores content that the previous read hasn't found.
 func (f *File) read(atOnce bool) (*List, error) {
-	var text []byte
-	var info fs.FileInfo
-	var err error
-	if !f.reader.Run(f.o.Logger, f.path, func() {
-		if text, err = os.ReadFile(f.path); err == nil {
-			info, err = os.Stat(f.path)
-		}
-	}) {
-		return nil, f.Err() // the disk hangs
-	}
-	found := f.found
-	if f.found = text; !atOnce && !bytes.Equal(text, found) {
+	var (
+		text []byte
+		info fs.FileInfo
+		err  error
+	)
+	finished := f.reader.Run(f.options.Logger, f.path, func() {
+		text, info, err = readWithInfo(f.path)
+	})
+	if !finished {
+		// The disk hangs.
 		return nil, f.Err()
 	}
-	// the modes of files say nothing on Windows
-	if err == nil && runtime.GOOS != "windows" && info.Mode().Perm()&writableByAll != 0 {
-		err = fmt.Errorf("every user of this machine can write %s (mode %04o), and add callers: "+
-			"run 'chmod o-w %s', and check the callers in it", f.path, info.Mode().Perm(), f.path)
+
+	isSettled := bytes.Equal(text, f.lastRead)
+	f.lastRead = text
+	if !isSettled && !atOnce {
+		return nil, f.Err()
 	}
-	if err != nil {
-		f.text = nil
+
+	// After a fault, even the same text is parsed again, so that the error ends.
+	if err := checkUsable(f.path, info, err); err != nil {
+		f.parsed = nil
 		return nil, fmt.Errorf("invalid callers file: %w", err)
 	}
-	if f.text != nil && bytes.Equal(text, f.text) { // parsed already
+	if f.parsed != nil && bytes.Equal(text, f.parsed) {
 		return nil, f.Err()
 	}
-	f.text = text
-	list, err := Parse(text, f.o.Now())
-	if err == nil && list.unset {
-		err = errors.New(`the key callers has no value: write "callers: {}" for no callers`)
-	}
+
+	f.parsed = text
+	list, err := parseComplete(text, f.options.Now())
 	if err != nil {
 		return nil, fmt.Errorf("invalid callers file %s:\n%w", f.path, err)
+	}
+	return list, nil
+}
+
+func readWithInfo(path string) ([]byte, fs.FileInfo, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return text, nil, err
+	}
+
+	info, err := os.Stat(path)
+	return text, info, err
+}
+
+// checkUsable returns the error of reading a file, or an error if everybody can write the file.
+func checkUsable(path string, info fs.FileInfo, readErr error) error {
+	if readErr != nil {
+		return readErr
+	}
+
+	// The modes of files say nothing on Windows.
+	mode := info.Mode().Perm()
+	if runtime.GOOS != "windows" && mode&writableByAll != 0 {
+		return fmt.Errorf("every user of this machine can write %s (mode %04o), and add callers: "+
+			"run 'chmod o-w %s', and check the callers in it", path, mode, path)
+	}
+	return nil
+}
+
+// parseComplete is Parse, but refuses a file with nothing below the key callers. A file that was
+// cut off looks like that, and would lock out every caller.
+func parseComplete(text []byte, now time.Time) (*List, error) {
+	list, err := Parse(text, now)
+	if err != nil {
+		return nil, err
+	}
+	if list.unset {
+		return nil, errors.New(`the key callers has no value: write "callers: {}" for no callers`)
 	}
 	return list, nil
 }
@@ -157,45 +200,79 @@ const writableByAll = 0o002
 // Reload reads the file at once, instead of within a second.
 func (f *File) Reload() { f.reload(true) }
 
+// reload applies the changes of the file, and the expiries since the last call.
 func (f *File) reload(atOnce bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now := f.o.Now()
+	now := f.options.Now()
+
 	list, err := f.read(atOnce)
-	before := f.Err()
 	switch {
+	case err != nil:
+		f.noteError(err)
 	case list != nil:
 		f.err.Store(nil)
-		f.o.Logger.Info("reloaded the callers file", "file", f.path, "callers", len(list.callers))
+		f.options.Logger.Info("reloaded the callers file", "file", f.path,
+			"callers", len(list.callers))
 		f.replace(list)
-	case err != nil && (before == nil || before.Error() != err.Error()): // each is logged once
-		f.err.Store(&err)
-		f.o.Logger.Error("failed to load the changed callers file, keeping the previous callers",
-			"hint", "correct the file; no restart needed", "error", err)
 	}
-	current := f.list.Load()
-	if slices.ContainsFunc(current.callers, func(c *Caller) bool { // that has expired since
-		return !current.HasExpired(c) && !c.Expires.IsZero() && !now.Before(c.Expires)
-	}) {
-		later := *current
-		later.asOf = now
-		f.replace(&later)
-	}
-	for _, caller := range current.callers {
-		left := caller.Expires.Sub(now)
-		if caller.Expires.IsZero() || left > expiryNotice ||
-			!f.expiryLimiter.Allow(fmt.Sprint(caller.Name, caller.Expires, left > 0)) {
-			continue
-		}
-		log, text := f.o.Logger.Warn, "caller expires soon"
-		if left <= 0 {
-			log, text = f.o.Logger.Error, "caller has expired, refusing its calls"
-		}
-		log(text, "hint", "set a later 'expires' in the callers file, or remove the caller",
-			"caller", caller.Name, "expires", caller.Expires)
+
+	f.applyExpiries(now)
+	for _, caller := range f.list.Load().callers {
+		f.warnOfExpiry(caller, now)
 	}
 }
 
+// noteError stores why the file's content isn't used. Each error is logged once.
+func (f *File) noteError(err error) {
+	if known := f.Err(); known != nil && known.Error() == err.Error() {
+		return
+	}
+
+	f.err.Store(&err)
+	f.options.Logger.Error("failed to load the changed callers file, keeping the previous callers",
+		"hint", "correct the file; no restart needed", "error", err)
+}
+
+// applyExpiries replaces the list if a caller has expired since the list became current. So calls
+// needn't read the clock, and the open streams of that caller learn of the expiry from Changed.
+func (f *File) applyExpiries(now time.Time) {
+	current := f.list.Load()
+	hasJustExpired := func(c *Caller) bool { return !current.HasExpired(c) && c.isExpiredAt(now) }
+	if !slices.ContainsFunc(current.callers, hasJustExpired) {
+		return
+	}
+
+	later := *current
+	later.asOf = now
+	f.replace(&later)
+}
+
+// warnOfExpiry logs that a caller expires soon, or has expired.
+func (f *File) warnOfExpiry(caller *Caller, now time.Time) {
+	left := caller.Expires.Sub(now)
+	if caller.Expires.IsZero() || left > expiryNotice {
+		return
+	}
+
+	// The key changes with a new date and with the expiry itself, so both are logged at once.
+	key := fmt.Sprint(caller.Name, caller.Expires, left > 0)
+	if !f.expiryLimiter.Allow(key) {
+		return
+	}
+
+	details := []any{
+		"hint", "set a later 'expires' in the callers file, or remove the caller",
+		"caller", caller.Name, "expires", caller.Expires,
+	}
+	if left > 0 {
+		f.options.Logger.Warn("caller expires soon", details...)
+	} else {
+		f.options.Logger.Error("caller has expired, refusing its calls", details...)
+	}
+}
+
+// replace puts a list in force, and closes the channel of Changed. It needs the lock.
 func (f *File) replace(list *List) {
 	f.list.Store(list)
 	close(f.changed)

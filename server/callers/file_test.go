@@ -222,18 +222,21 @@ func TestOpenRefusesUnusableFiles(t *testing.T) {
 	}
 	replaceFile(t, missing, "callers:\n  a: {}\n")
 	if _, err := Open(missing, Options{}); err == nil ||
-		!strings.Contains(err.Error(), "invalid callers file "+missing+":\nline 2: a has no roles") {
+		!strings.Contains(err.Error(),
+			"invalid callers file "+missing+":\nline 2: a has no roles") {
 		t.Errorf("a broken file: error %v", err)
 	}
 	replaceFile(t, missing, "callers:\n")
-	if _, err := Open(missing, Options{}); err == nil || !strings.Contains(err.Error(), "no value") {
+	if _, err := Open(missing, Options{}); err == nil ||
+		!strings.Contains(err.Error(), "no value") {
 		t.Errorf("a cut file: error %v", err)
 	}
 	replaceFile(t, missing, oneCaller)
 	if err := os.Chmod(missing, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(missing, Options{}); err == nil || !strings.Contains(err.Error(), "chmod o-w") {
+	if _, err := Open(missing, Options{}); err == nil ||
+		!strings.Contains(err.Error(), "chmod o-w") {
 		t.Errorf("a file that everybody can write: error %v", err)
 	}
 }

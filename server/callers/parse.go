@@ -36,7 +36,7 @@ func (e *FileError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Parse reads a callers file. It returns a *FileError for one that can't be used.
+// Parse reads a callers file. It returns a *FileError for a file that can't be used.
 func Parse(text []byte, now time.Time) (*List, error) {
 	root, fault := yamldoc.Read(text)
 	if fault != nil {
@@ -46,7 +46,8 @@ func Parse(text []byte, now time.Time) (*List, error) {
 		return nil, &FileError{[]Fault{{Message: "the file is empty: write \"callers: {}\" to " +
 			"admit nobody, or add callers with 'consentd caller add'"}}}
 	}
-	p := parser{uses: map[string]string{}}
+
+	p := parser{owners: map[string]string{}}
 	unset := false
 	p.eachPair(root, "the file", func(key, value *yaml.Node) {
 		switch {
@@ -55,16 +56,18 @@ func Parse(text []byte, now time.Time) (*List, error) {
 		case value.Tag == "!!null":
 			unset = true
 		default:
-			p.eachPair(value, "callers", p.caller)
+			p.eachPair(value, "callers", p.readCaller)
 		}
 	})
 	if len(root.Content) == 0 && len(p.faults) == 0 {
 		p.fail(root, "there is no key callers: write \"callers: {}\" to admit nobody")
 	}
+
 	if len(p.faults) > 0 {
 		slices.SortStableFunc(p.faults, func(a, b Fault) int { return a.Line - b.Line })
 		return nil, &FileError{p.faults}
 	}
+
 	list := newList(p.callers, now)
 	list.unset = unset
 	return list, nil
@@ -74,20 +77,23 @@ func Parse(text []byte, now time.Time) (*List, error) {
 type parser struct {
 	callers []*Caller
 	faults  []Fault
-	uses    map[string]string // the caller of each token's hash and certificate
+	owners  map[string]string // the caller that has each token's hash and each certificate
 }
 
-func (p *parser) fail(at *yaml.Node, format string, args ...any) {
-	p.faults = append(p.faults, Fault{at.Line, fmt.Sprintf(format, args...)})
+// fail adds a fault at the line of a node.
+func (p *parser) fail(node *yaml.Node, format string, args ...any) {
+	p.faults = append(p.faults, Fault{node.Line, fmt.Sprintf(format, args...)})
 }
 
-// eachPair calls visit for every key and value of a mapping, without aliases.
-func (p *parser) eachPair(of *yaml.Node, what string, visit func(key, value *yaml.Node)) {
-	of = resolve(of)
-	pairs, ok := yamldoc.Pairs(of)
+// eachPair calls visit for every key and value of a mapping, with aliases resolved. A fault calls
+// the mapping by its title.
+func (p *parser) eachPair(node *yaml.Node, title string, visit func(key, value *yaml.Node)) {
+	node = resolve(node)
+	pairs, ok := yamldoc.Pairs(node)
 	if !ok {
-		p.fail(of, "%s isn't a mapping: write it as \"name: {…}\"", what)
+		p.fail(node, "%s isn't a mapping: write it as \"name: {…}\"", title)
 	}
+
 	for _, pair := range pairs {
 		if pair.Mistake != "" {
 			p.fail(pair.Key, "%s", pair.Mistake)
@@ -123,87 +129,108 @@ var callerKeys = []string{
 	"certificate", "expires", "max_checks_per_second", "roles", "tenants", "token_sha256",
 }
 
-func (p *parser) caller(name, entry *yaml.Node) {
+// readCaller adds the caller of an entry, or the faults in the entry.
+func (p *parser) readCaller(name, entry *yaml.Node) {
 	if err := CheckName(name.Value); err != nil {
 		p.fail(name, "%s", err)
 		return
 	}
-	c := &Caller{Name: name.Value}
-	before := len(p.faults)
-	p.eachPair(entry, name.Value, func(key, value *yaml.Node) {
-		switch key.Value {
-		case "roles":
-			p.list(name.Value, key.Value, value, func(item *yaml.Node) {
-				role := RoleOf(item.Value)
-				if role == 0 {
-					p.fail(item, "%s: unknown role %q%s: choose from %s", name.Value, item.Value,
-						spelling.Hint(item.Value, roleNames), strings.Join(roleNames, ", "))
-				}
-				c.Roles |= role
-			})
-		case "tenants":
-			p.list(name.Value, key.Value, value, func(item *yaml.Node) {
-				c.Tenants = append(c.Tenants, item.Value)
-			})
-		case "token_sha256":
-			p.list(name.Value, key.Value, value, func(item *yaml.Node) {
-				raw, err := hex.DecodeString(item.Value)
-				if err != nil || len(raw) != len(tokenHash{}) {
-					// the text isn't repeated: it may be a token
-					p.fail(item, "%s: this isn't a SHA-256, which has 64 hexadecimal digits. If "+
-						"it is the token itself, others may have read it: create a new one with "+
-						"'consentd caller rotate %s'", name.Value, name.Value)
-					return
-				}
-				p.claim(item, name.Value, strings.ToLower(item.Value), "this token")
-				c.tokens = append(c.tokens, tokenHash(raw))
-			})
-		case "certificate":
-			p.list(name.Value, key.Value, value, func(item *yaml.Node) {
-				p.claim(item, name.Value, item.Value, item.Value)
-				c.Certificates = append(c.Certificates, item.Value)
-			})
-		case "expires":
-			at, err := ParseExpiry(value.Value)
-			if err != nil {
-				p.fail(value, "%s: expires: %s", name.Value, err)
-			}
-			c.Expires = at
-		case "max_checks_per_second":
-			most, err := strconv.ParseInt(value.Value, 10, 32)
-			if err != nil || most < 1 {
-				p.fail(value, "%s: max_checks_per_second %q isn't a number from 1: omit it for no limit",
-					name.Value, value.Value)
-			}
-			c.MaxChecksPerSecond = most
-		case "token":
-			p.fail(key, "%s: a token in clear text doesn't belong here, where others may read "+
-				"it: create a new one with 'consentd caller rotate %s'", name.Value, name.Value)
-		default:
-			p.fail(key, "%s: unknown key %q%s: choose from %s", name.Value, key.Value,
-				spelling.Hint(key.Value, callerKeys), strings.Join(callerKeys, ", "))
-		}
-	})
-	if len(p.faults) > before {
+
+	caller := &Caller{Name: name.Value}
+	faultsBefore := len(p.faults)
+	p.eachPair(entry, caller.Name, func(key, value *yaml.Node) { p.readKey(caller, key, value) })
+
+	// A faulty value would be reported a second time, as missing.
+	if len(p.faults) > faultsBefore {
 		return
 	}
+
 	switch {
-	case c.Roles == 0:
-		p.fail(name, "%s has no roles: write \"roles: [check]\", or others of %s", c.Name,
+	case caller.Roles == 0:
+		p.fail(name, "%s has no roles: write \"roles: [check]\", or others of %s", caller.Name,
 			strings.Join(roleNames, ", "))
-	case len(c.tokens)+len(c.Certificates) == 0:
+	case len(caller.tokens)+len(caller.Certificates) == 0:
 		p.fail(name, "%s has neither token_sha256 nor certificate: create a token with 'consentd "+
-			"caller rotate %s', or write the name in its certificate", c.Name, c.Name)
-	case c.Roles&clusterRoles != 0 && c.Tenants != nil:
+			"caller rotate %s', or write the name in its certificate", caller.Name, caller.Name)
+	case caller.Roles&clusterRoles != 0 && caller.Tenants != nil:
 		p.fail(name, "%s: the role %s is about the whole cluster, and can't be limited to "+
-			"tenants: remove the role or the tenants", c.Name, c.Roles&clusterRoles)
+			"tenants: remove the role or the tenants", caller.Name, caller.Roles&clusterRoles)
 	default:
-		p.callers = append(p.callers, c)
+		p.callers = append(p.callers, caller)
 	}
 }
 
-// list calls visit for each text in a list, or for a single text.
-func (p *parser) list(caller, key string, value *yaml.Node, visit func(*yaml.Node)) {
+// readKey stores the value of one key in a caller, or adds a fault.
+func (p *parser) readKey(caller *Caller, key, value *yaml.Node) {
+	name := caller.Name
+	switch key.Value {
+	case "roles":
+		p.eachText(name, key.Value, value, func(item *yaml.Node) { p.readRole(caller, item) })
+
+	case "tenants":
+		p.eachText(name, key.Value, value, func(item *yaml.Node) {
+			caller.Tenants = append(caller.Tenants, item.Value)
+		})
+
+	case "token_sha256":
+		p.eachText(name, key.Value, value, func(item *yaml.Node) { p.readTokenHash(caller, item) })
+
+	case "certificate":
+		p.eachText(name, key.Value, value, func(item *yaml.Node) {
+			p.claim(item, name, item.Value, item.Value)
+			caller.Certificates = append(caller.Certificates, item.Value)
+		})
+
+	case "expires":
+		expires, err := ParseExpiry(value.Value)
+		if err != nil {
+			p.fail(value, "%s: expires: %s", name, err)
+		}
+		caller.Expires = expires
+
+	case "max_checks_per_second":
+		rate, err := strconv.ParseInt(value.Value, 10, 32)
+		if err != nil || rate < 1 {
+			p.fail(value, "%s: max_checks_per_second %q isn't a number from 1: omit it for no "+
+				"limit", name, value.Value)
+		}
+		caller.MaxChecksPerSecond = rate
+
+	case "token":
+		p.fail(key, "%s: a token in clear text doesn't belong here, where others may read "+
+			"it: create a new one with 'consentd caller rotate %s'", name, name)
+
+	default:
+		p.fail(key, "%s: unknown key %q%s: choose from %s", name, key.Value,
+			spelling.Hint(key.Value, callerKeys), strings.Join(callerKeys, ", "))
+	}
+}
+
+func (p *parser) readRole(caller *Caller, item *yaml.Node) {
+	role := RoleOf(item.Value)
+	if role == 0 {
+		p.fail(item, "%s: unknown role %q%s: choose from %s", caller.Name, item.Value,
+			spelling.Hint(item.Value, roleNames), strings.Join(roleNames, ", "))
+	}
+	caller.Roles |= role
+}
+
+func (p *parser) readTokenHash(caller *Caller, item *yaml.Node) {
+	hash, err := hex.DecodeString(item.Value)
+	if err != nil || len(hash) != len(tokenHash{}) {
+		// The fault doesn't repeat the text, because it may be a token.
+		p.fail(item, "%s: this isn't a SHA-256, which has 64 hexadecimal digits. If "+
+			"it is the token itself, others may have read it: create a new one with "+
+			"'consentd caller rotate %s'", caller.Name, caller.Name)
+		return
+	}
+
+	p.claim(item, caller.Name, strings.ToLower(item.Value), "this token")
+	caller.tokens = append(caller.tokens, tokenHash(hash))
+}
+
+// eachText calls visit for each text in a list, or for a single text.
+func (p *parser) eachText(caller, key string, value *yaml.Node, visit func(*yaml.Node)) {
 	items := []*yaml.Node{value}
 	if value.Kind == yaml.SequenceNode {
 		items = value.Content
@@ -212,8 +239,10 @@ func (p *parser) list(caller, key string, value *yaml.Node, visit func(*yaml.Nod
 		p.fail(value, "%s: %s is empty: name one, or leave the key out", caller, key)
 		return
 	}
+
 	for _, item := range items {
-		if item = resolve(item); item.Kind != yaml.ScalarNode || item.Value == "" {
+		item = resolve(item)
+		if item.Kind != yaml.ScalarNode || item.Value == "" {
 			p.fail(item, "%s: %s must contain only texts", caller, key)
 			continue
 		}
@@ -221,17 +250,19 @@ func (p *parser) list(caller, key string, value *yaml.Node, visit func(*yaml.Nod
 	}
 }
 
-// claim makes a token or a certificate the caller's own.
-func (p *parser) claim(at *yaml.Node, caller, key, what string) {
-	if other, taken := p.uses[key]; taken {
-		p.fail(at, "%s: %s already belongs to %s: each caller needs its own", caller, what, other)
+// claim records the owner of a credential: a token's hash, or the name in a certificate. If another
+// caller has it already, claim adds a fault that calls the credential by its title.
+func (p *parser) claim(node *yaml.Node, caller, credential, title string) {
+	if other, taken := p.owners[credential]; taken {
+		p.fail(node, "%s: %s already belongs to %s: each caller needs its own",
+			caller, title, other)
 		return
 	}
-	p.uses[key] = caller
+	p.owners[credential] = caller
 }
 
-// ParseExpiry returns the time at which a caller expires: that of a text like
-// 2027-06-30T12:00:00Z, or the beginning of a day in UTC, as 2027-06-30.
+// ParseExpiry returns the time at which a caller expires. The text is a time such as
+// 2027-06-30T12:00:00Z, or a date such as 2027-06-30, which means the beginning of that day in UTC.
 func ParseExpiry(text string) (time.Time, error) {
 	for _, layout := range []string{time.DateOnly, time.RFC3339} {
 		if at, err := time.Parse(layout, text); err == nil {

@@ -87,7 +87,8 @@ func TestRefusedFiles(t *testing.T) {
 		{"no key", "{}\n", `line 1: there is no key callers`},
 		{"another key", "caller: {}\n", `line 1: "caller" is unknown`},
 		{"a list", "callers:\n  - a\n", "line 2: callers isn't a mapping"},
-		{"tabs", "callers:\n\ta: {roles: [check]}\n", "line 2: this isn't YAML, here or nearby: a tab indents"},
+		{"tabs", "callers:\n\ta: {roles: [check]}\n",
+			"line 2: this isn't YAML, here or nearby: a tab indents"},
 		{"another encoding", "callers: {} # M\xfcller\n", "line 1: the document isn't UTF-8"},
 		{"an open brace", "callers:\n  a: {roles: [check]\n", "this isn't YAML"},
 		{
@@ -95,7 +96,8 @@ func TestRefusedFiles(t *testing.T) {
 			`line 4: a: unknown role "reed" (did you mean read?): choose from check, record`,
 		},
 		{"no roles", "callers:\n  a: {certificate: a}\n", "line 2: a has no roles"},
-		{"empty roles", "callers:\n  a: {certificate: a, roles: []}\n", "line 2: a: roles is empty"},
+		{"empty roles", "callers:\n  a: {certificate: a, roles: []}\n",
+			"line 2: a: roles is empty"},
 		{
 			"a misspelt key", "callers:\n  a: {certificat: a, roles: check}\n",
 			`line 2: a: unknown key "certificat" (did you mean certificate?)`,
@@ -105,7 +107,8 @@ func TestRefusedFiles(t *testing.T) {
 			"line 2: a: a token in clear text",
 		},
 		{
-			"a token in place of its hash", "callers:\n  a: {roles: check, token_sha256: cd_secret}\n",
+			"a token in place of its hash",
+			"callers:\n  a: {roles: check, token_sha256: cd_secret}\n",
 			"line 2: a: this isn't a SHA-256",
 		},
 		{
@@ -114,7 +117,8 @@ func TestRefusedFiles(t *testing.T) {
 		},
 		{
 			"a name twice", "callers:\n  a: {certificate: a, roles: check}\n" +
-				"  a: {certificate: b, roles: operate}\n", `line 3: the key "a" is already on line 2`,
+				"  a: {certificate: b, roles: operate}\n",
+			`line 3: the key "a" is already on line 2`,
 		},
 		{
 			"a token twice", "callers:\n  a: {roles: check, token_sha256: " + hash + "}\n" +
@@ -139,7 +143,8 @@ func TestRefusedFiles(t *testing.T) {
 			"callers:\n  a: {roles: back-up, certificate: a, tenants: shop}\n",
 			"line 2: a: the role back-up is about the whole cluster",
 		},
-		{"a name with a space", "callers:\n  a b: {}\n", `line 2: "a b" is not a valid caller name`},
+		{"a name with a space", "callers:\n  a b: {}\n",
+			`line 2: "a b" is not a valid caller name`},
 		{"two documents", "callers: {}\n---\ncallers: {}\n", "line 2: a second document"},
 	}
 	for _, tt := range tests {

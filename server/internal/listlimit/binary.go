@@ -12,7 +12,8 @@ func (s *Schema) CountBinary(data []byte) Result {
 	return Result{MinSize: len(data), Excess: c.excess()}
 }
 
-func (c *counter) binaryMessage(m *message, data []byte, in *lengths) {
+// binaryMessage counts the lists in a message, up to a fault in the encoding.
+func (c *counter) binaryMessage(m *message, data []byte, lens *lengths) {
 	for len(data) > 0 {
 		number, wireType, n := protowire.ConsumeTag(data)
 		if n < 0 {
@@ -36,23 +37,26 @@ func (c *counter) binaryMessage(m *message, data []byte, in *lengths) {
 			continue
 		}
 		if f.isList {
-			c.add(f, in, elementsIn(f, wireType, content))
+			c.add(f, lens, elementsIn(f, wireType, content))
 		}
 		if f.message != nil && len(content) > 0 {
-			c.binaryNested(f, content, in)
+			c.binaryNested(f, content, lens)
 		}
 	}
 }
 
-func (c *counter) binaryNested(f *field, content []byte, in *lengths) {
-	if !c.enter(f, in) {
+// binaryNested counts the lists in the value of a field that is a message.
+func (c *counter) binaryNested(f *field, content []byte, lens *lengths) {
+	if !c.enter(f, lens) {
 		return
 	}
+
+	// Each element of a list has lengths of its own: see lengths.
 	if f.isList {
 		var own lengths
 		c.binaryMessage(f.message, content, &own)
 	} else {
-		c.binaryMessage(f.message, content, in)
+		c.binaryMessage(f.message, content, lens)
 	}
 	c.leave()
 }
@@ -68,18 +72,20 @@ func (m *message) byNumber(number protowire.Number) *field {
 
 // elementsIn returns the number of elements in one occurrence of a list field.
 func elementsIn(f *field, wireType protowire.Type, content []byte) int {
-	own := wireTypeOf(f.kind)
+	unpacked := wireTypeOf(f.kind)
 	switch {
-	case wireType == own:
+	case wireType == unpacked:
 		return 1
-	case wireType != protowire.BytesType: // a decoder takes it for an unknown field
+	case wireType != protowire.BytesType:
+		// A decoder takes a field with the wrong wire type for an unknown field.
 		return 0
-	case own == protowire.Fixed32Type:
+	case unpacked == protowire.Fixed32Type:
 		return len(content) / 4
-	case own == protowire.Fixed64Type:
+	case unpacked == protowire.Fixed64Type:
 		return len(content) / 8
 	}
 
+	// The content is a packed list of varints.
 	packed := 0
 	for _, b := range content {
 		if b < 0x80 { // the last byte of a varint

@@ -29,8 +29,8 @@ func (s *Schema) CountJSON(text []byte) Result {
 type jsonCounter struct {
 	counter
 	text    []byte
-	at      int
-	minSize int
+	at      int // the index of the next byte to read
+	minSize int // see Result.MinSize
 }
 
 // peek skips to the next token, and returns its first byte. It returns '}' at the end of the text.
@@ -50,7 +50,7 @@ func isOpening(b byte) bool { return b == '{' || b == '[' }
 func isClosing(b byte) bool { return b == '}' || b == ']' }
 
 // object reads a message, from its opening bracket on.
-func (c *jsonCounter) object(m *message, in *lengths) {
+func (c *jsonCounter) object(m *message, lens *lengths) {
 	c.at++
 	for !isClosing(c.peek()) {
 		var f *field
@@ -60,12 +60,14 @@ func (c *jsonCounter) object(m *message, in *lengths) {
 
 		switch {
 		case f == nil:
+			// The key is unknown, or no string.
 			c.skipValue()
 		case !f.isList:
-			c.value(f, in)
+			c.value(f, lens)
 		case c.peek() == '[':
-			c.list(f, in)
+			c.list(f, lens)
 		default:
+			// The value of a list field is null or invalid, so a decoder builds no element.
 			c.skipValue()
 		}
 	}
@@ -73,29 +75,31 @@ func (c *jsonCounter) object(m *message, in *lengths) {
 }
 
 // list reads a list, from its opening bracket on.
-func (c *jsonCounter) list(f *field, in *lengths) {
+func (c *jsonCounter) list(f *field, lens *lengths) {
 	c.at++
 	for !isClosing(c.peek()) {
-		c.add(f, in, 1)
-		c.value(f, in)
+		c.add(f, lens, 1)
+		c.value(f, lens)
 	}
 	c.at++
 }
 
 // value reads the value of a field, or an element of its list.
-func (c *jsonCounter) value(f *field, in *lengths) {
+func (c *jsonCounter) value(f *field, lens *lengths) {
 	first := c.peek()
 	isText := f.kind == protoreflect.StringKind || f.kind == protoreflect.BytesKind
 	switch {
 	case first == '{' && f.message != nil:
 		c.minSize += framing
-		c.nested(f, in)
+		c.nested(f, lens)
 	case first == '"' && isText:
+		// The binary encoding leaves out an empty text, unless it is an element of a list.
 		size := minTextSize(c.quoted(), f.kind)
 		if size > 0 || f.isList {
 			c.minSize += framing + size
 		}
 	case f.isList:
+		// Any other element takes at least a byte.
 		c.minSize++
 		c.skipValue()
 	default:
@@ -103,25 +107,32 @@ func (c *jsonCounter) value(f *field, in *lengths) {
 	}
 }
 
-func (c *jsonCounter) nested(f *field, in *lengths) {
-	if !c.enter(f, in) {
+// nested reads the value of a field that is a message, from its opening bracket on.
+func (c *jsonCounter) nested(f *field, lens *lengths) {
+	if !c.enter(f, lens) {
 		c.skipValue()
 		return
 	}
+
+	// Each element of a list has lengths of its own: see lengths.
 	if f.isList {
 		var own lengths
 		c.object(f.message, &own)
 	} else {
-		c.object(f.message, in)
+		c.object(f.message, lens)
 	}
 	c.leave()
 }
 
 // skipValue skips a value of any depth. It skips nothing at a closing bracket.
 func (c *jsonCounter) skipValue() {
-	for depth := 0; ; {
-		switch b := c.peek(); {
-		case c.at >= len(c.text), isClosing(b) && depth == 0:
+	depth := 0
+	for {
+		b := c.peek()
+		isPastValue := c.at >= len(c.text) || (isClosing(b) && depth == 0)
+
+		switch {
+		case isPastValue:
 			return
 		case isClosing(b):
 			depth--
@@ -134,6 +145,7 @@ func (c *jsonCounter) skipValue() {
 		default:
 			c.skipLiteral()
 		}
+
 		if depth == 0 {
 			return
 		}
@@ -143,7 +155,9 @@ func (c *jsonCounter) skipValue() {
 // skipLiteral skips a number, true, false or null.
 func (c *jsonCounter) skipLiteral() {
 	for ; c.at < len(c.text); c.at++ {
-		if b := c.text[c.at]; isSeparator(b) || isOpening(b) || isClosing(b) || b == '"' {
+		b := c.text[c.at]
+		startsToken := isOpening(b) || isClosing(b) || b == '"'
+		if isSeparator(b) || startsToken {
 			return
 		}
 	}
@@ -155,9 +169,10 @@ func (c *jsonCounter) quoted() []byte {
 	end := 0
 	for ; end < len(rest) && rest[end] != '"'; end++ {
 		if rest[end] == '\\' {
-			end++
+			end++ // skips the escaped character, which may be a quote
 		}
 	}
+
 	c.at += end + len(`""`)
 	return rest[:min(end, len(rest))]
 }
@@ -179,9 +194,11 @@ func minTextSize(quoted []byte, kind protoreflect.Kind) int {
 		}
 	}
 
+	// Each escape stands for at least one byte.
 	if kind == protoreflect.StringKind {
 		return plain + escapes
 	}
+
 	// Base64 ignores line ends, which are escapes. Up to two characters are padding.
 	return max(plain-2, 0) * 3 / 4
 }

@@ -40,6 +40,7 @@ type Schema struct {
 // message has the fields of a type of message. There are too few for a map to be faster.
 type message struct{ fields []*field }
 
+// field has the facts about a field that counting needs in both encodings.
 type field struct {
 	name, jsonName string
 	number         protoreflect.FieldNumber
@@ -52,7 +53,7 @@ type field struct {
 }
 
 // New returns the schema of a type of request. It calls limitOf once for each list field, also for
-// those of nested messages. It returns an error for a map, and for over 16 list fields.
+// the fields of nested messages. It returns an error for a map, and for over 16 list fields.
 func New(
 	request protoreflect.MessageDescriptor, limitOf func(protoreflect.FieldDescriptor) Limit,
 ) (*Schema, error) {
@@ -64,6 +65,7 @@ func New(
 	return &Schema{root: root, lists: b.lists}, nil
 }
 
+// builder builds a Schema from descriptors.
 type builder struct {
 	limitOf func(protoreflect.FieldDescriptor) Limit
 	known   map[protoreflect.FullName]*message // a message may contain its own type
@@ -106,13 +108,14 @@ func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err 
 		f.limit = b.limitOf(descriptor)
 		b.lists = append(b.lists, f)
 	}
+
 	if descriptor.Message() != nil {
 		f.message, err = b.message(descriptor.Message())
 	}
 	return f, err
 }
 
-// Result is what was counted in a request.
+// Result has the counts of a request.
 type Result struct {
 	// MinSize is a lower bound of the request's size in the binary encoding, in bytes.
 	MinSize int
@@ -127,10 +130,11 @@ type Excess struct {
 }
 
 // lengths has the lengths of the lists in the request or in an element of a list, by slot. A nested
-// message that is no element shares them, because a decoder merges it if it occurs again.
+// message that is no element shares its parent's lengths, because a decoder merges the message if
+// it occurs again.
 type lengths [maxLists]int32
 
-// step is a part of a path.
+// step is a part of the path from the request to a nested message.
 type step struct {
 	field *field
 	index int // in a list
@@ -138,9 +142,9 @@ type step struct {
 
 // tally is the count of one list field in a whole request.
 type tally struct {
-	total   int
-	surplus int // elements beyond Limit.Each
-	longest int
+	total   int    // elements of all lists
+	surplus int    // elements beyond Limit.Each
+	longest int    // length of the longest list
 	parents []step // path of the message with the longest list
 }
 
@@ -148,18 +152,19 @@ type tally struct {
 type counter struct {
 	schema  *Schema
 	tallies [maxLists]tally
-	path    []step // of the current message
-	tooDeep *Excess
+	path    []step  // of the current message
+	tooDeep *Excess // set once a message is nested too deeply
 }
 
 // add counts further elements of a list.
-func (c *counter) add(f *field, in *lengths, elements int) {
-	length := int(in[f.slot]) + elements
-	in[f.slot] = int32(length) //nolint:gosec // no request has 2 GiB
+func (c *counter) add(f *field, lens *lengths, elements int) {
+	length := int(lens[f.slot]) + elements
+	lens[f.slot] = int32(length) //nolint:gosec // no request has 2 GiB
 
 	t := &c.tallies[f.slot]
 	t.total += elements
 	t.surplus += min(elements, max(length-f.limit.Each, 0))
+
 	if length > t.longest {
 		t.longest = length
 		t.parents = append(t.parents[:0], c.path...)
@@ -168,11 +173,12 @@ func (c *counter) add(f *field, in *lengths, elements int) {
 
 // enter begins a nested message. It returns false if the message is nested too deeply. Otherwise
 // leave has to follow.
-func (c *counter) enter(f *field, in *lengths) bool {
+func (c *counter) enter(f *field, lens *lengths) bool {
 	if len(c.path) < maxDepth {
-		c.path = append(c.path, step{f, int(in[f.slot]) - 1})
+		c.path = append(c.path, step{f, int(lens[f.slot]) - 1})
 		return true
 	}
+
 	if c.tooDeep == nil {
 		c.tooDeep = &Excess{c.path[0].field.name, fmt.Sprintf("nested over %d levels deep: put "+
 			"all elements into the first list", maxDepth)}
@@ -185,7 +191,9 @@ func (c *counter) leave() { c.path = c.path[:len(c.path)-1] }
 // excess returns the first list that exceeds its limit by more than the slack, or nil.
 func (c *counter) excess() *Excess {
 	for slot, f := range c.schema.lists {
-		t, limit := &c.tallies[slot], f.limit
+		t := &c.tallies[slot]
+		limit := f.limit
+
 		switch {
 		case limit.Each > 0 && t.surplus > limit.Slack:
 			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements, but the limit is %d: %s",
@@ -198,6 +206,7 @@ func (c *counter) excess() *Excess {
 	return c.tooDeep
 }
 
+// pathOf returns the path of a list, such as questions[3].also_known_as.
 func pathOf(parents []step, list *field) string {
 	var path strings.Builder
 	for _, parent := range parents {

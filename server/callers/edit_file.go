@@ -1,0 +1,108 @@
+package callers
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/consentd/consentd/internal/owner"
+	"github.com/consentd/consentd/internal/userpath"
+)
+
+// newFileMode lets the file's group read it, which is the server's group.
+const newFileMode = 0o640
+
+// lockSuffix ends the name of the file with the new text. While it exists, nobody else edits.
+const lockSuffix = ".lock"
+
+// EditFile replaces the text of a callers file. Readers see the old or the new text, complete. Mode
+// and owner stay. If there is no file, change gets nil, and a file of mode 0640 is made.
+func EditFile(path string, change func(text []byte) ([]byte, error)) error {
+	target, err := userpath.Resolve(path)
+	switch {
+	case target.IsStream, errors.Is(err, userpath.ErrDirectory):
+		return fmt.Errorf("%s isn't a regular file", path)
+	case err != nil:
+		return fmt.Errorf("failed to read the callers file: %w", err)
+	}
+
+	lock, err := createLock(target.Path)
+	if err != nil {
+		return err
+	}
+	if err := rewriteFile(target.Path, lock, change); err != nil {
+		return errors.Join(err, lock.Close(), os.Remove(lock.Name()))
+	}
+	return nil
+}
+
+// createLock creates the lock file for a callers file. It fails if another edit is running.
+func createLock(path string) (*os.File, error) {
+	lockPath := path + lockSuffix
+	lock, err := os.OpenFile(lockPath, os.O_WRONLY|os.O_CREATE|os.O_EXCL, newFileMode)
+	switch {
+	case errors.Is(err, fs.ErrExist):
+		return nil, fmt.Errorf("%s exists: wait until the other command has edited the callers "+
+			"file. If none is running, delete the lock file", lockPath)
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("directory %s for the callers file doesn't exist: create it, or "+
+			"choose another file", filepath.Dir(path))
+	case err != nil:
+		return nil, fmt.Errorf("failed to write the callers file: %w", err)
+	default:
+		return lock, nil
+	}
+}
+
+// rewriteFile writes the changed text into the lock file, and renames that to the callers file. So
+// one atomic step replaces the text and releases the lock.
+func rewriteFile(path string, lock *os.File, change func(text []byte) ([]byte, error)) error {
+	text, before, err := readIfExists(path)
+	if err != nil {
+		return fmt.Errorf("failed to read the callers file: %w", err)
+	}
+	text, err = change(slices.Clip(text))
+	if err != nil {
+		return err
+	}
+
+	if err := keepOwnerAndMode(lock, before); err != nil {
+		return fmt.Errorf("failed to keep owner and mode of %s: run the command as its owner, or "+
+			"as root: %w", path, err)
+	}
+
+	if _, err := lock.Write(text); err != nil {
+		return err
+	}
+	if err := errors.Join(lock.Sync(), lock.Close()); err != nil {
+		return err
+	}
+	return os.Rename(lock.Name(), path)
+}
+
+// readIfExists returns the text and the description of a file. Both are nil if there is no file.
+func readIfExists(path string) (text []byte, info fs.FileInfo, err error) {
+	info, err = os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, nil
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+
+	text, err = os.ReadFile(path)
+	return text, info, err
+}
+
+// keepOwnerAndMode gives a new file the owner and the mode of the file that it replaces. before is
+// nil if it replaces no file.
+func keepOwnerAndMode(f *os.File, before fs.FileInfo) error {
+	if before == nil {
+		owner.Inherit(f)
+		return f.Chmod(newFileMode)
+	}
+	return errors.Join(owner.Keep(f, before), f.Chmod(before.Mode().Perm()))
+}
