@@ -43,7 +43,8 @@ func TestCompare(t *testing.T) {
 		t.Errorf("differences (-want +got):\n%s", diff)
 	}
 	for i, reason := range map[int]string{3: "UNKNOWN_PERMISSION", 4: "INVALID_ARGUMENT"} {
-		if got := rpcerror.Reason(status.FromProto(reply.GetDifferences()[i].GetStatus())); got != reason {
+		got := rpcerror.Reason(status.FromProto(reply.GetDifferences()[i].GetStatus()))
+		if got != reason {
 			t.Errorf("difference %d has the reason %q, want %s", i, got, reason)
 		}
 	}

@@ -156,7 +156,8 @@ func TestFurtherIDsOverHTTP(t *testing.T) {
 		if err := json.Unmarshal([]byte(text), &reply); err != nil {
 			t.Fatal(err)
 		}
-		if !strings.Contains(text, `"REASON_WITHDRAWN"`) || !strings.Contains(text, `"considered"`) ||
+		if !strings.Contains(text, `"REASON_WITHDRAWN"`) ||
+			!strings.Contains(text, `"considered"`) ||
 			!strings.Contains(strings.ReplaceAll(text, " ", ""), `"also_known_as":1`) {
 			t.Errorf("%s: %s", path, text)
 		}
@@ -196,7 +197,8 @@ func TestDenialMovesToAnotherID(t *testing.T) {
 			}
 			for reads := range 4 {
 				for from, to := range map[string]string{anna: cookie, cookie: anna} {
-					t.Run(fmt.Sprintf("%s/cached=%t/%d reads before/from %s", endpoint, cached, reads,
+					t.Run(fmt.Sprintf("%s/cached=%t/%d reads before/from %s",
+						endpoint, cached, reads,
 						from), func(t *testing.T) {
 						r := newRig(t, func(o *Options) {
 							if cached {
@@ -233,7 +235,8 @@ func (m *memoryBackend) suppress(t *testing.T, subject string) {
 	if _, err := m.Write(t.Context(), consent.Write{
 		Tenant: defaultTenant, Events: []consent.SubjectEvent{
 			{Subject: anna, Event: consent.Event{
-				Kind: consent.Granted, Scope: consent.Scope{Permissions: []string{"newsletter/phone"}},
+				Kind:  consent.Granted,
+				Scope: consent.Scope{Permissions: []string{"newsletter/phone"}},
 				Evidence: consent.Evidence{
 					NoticeVersion: 3, Method: consent.MethodWebForm, Source: "shop", Reference: "1",
 				},
@@ -274,7 +277,8 @@ func TestOldReplicaIsNoAnswer(t *testing.T) {
 			p.upstream.answer = func(_ context.Context, _, reply proto.Message) error {
 				switch reply := reply.(type) {
 				case *consentv1.CheckResponse:
-					reply.Results, reply.Considered, reply.Age = answer(), tt.says, durationpb.New(0)
+					reply.Results, reply.Considered = answer(), tt.says
+					reply.Age = durationpb.New(0)
 				case *consentv1.ExplainResponse:
 					reply.Considered, reply.Age = tt.says, durationpb.New(0)
 					reply.Explanations = explained
@@ -310,14 +314,17 @@ func TestOldReplicaIsNoAnswer(t *testing.T) {
 				&consentv1.BatchCheckRequest{
 					Permissions: []string{"crm_storage"},
 					Questions: []*consentv1.CheckQuestion{
-						{Subject: anna, AlsoKnownAs: tt.further, Signals: tt.signals}, {Subject: anna},
+						{Subject: anna, AlsoKnownAs: tt.further, Signals: tt.signals},
+						{Subject: anna},
 					},
 				}))
 			item := batch.GetItems()[0]
 			for name, err := range map[string]error{
-				"Check": checked, "Explain": explainedOne, "Explain of a second question": explainedSecond,
-				"an item":    status.FromProto(item.GetStatus()).Err(),
-				"its result": status.FromProto(item.GetResults()[0].GetStatus()).Err(),
+				"Check": checked, "Explain": explainedOne,
+				"Explain of a second question": explainedSecond,
+				"an item":                      status.FromProto(item.GetStatus()).Err(),
+				"its result": status.FromProto(
+					item.GetResults()[0].GetStatus()).Err(),
 			} {
 				switch {
 				case tt.refused:

@@ -108,7 +108,8 @@ func TestCheckSegment(t *testing.T) {
 			located := must[*consentv1.CheckSegmentResponse](t)(segmentOnce(t, r,
 				&consentv1.Segment{Permission: "recommendations/web", Buckets: true}, list))
 			buckets, bucket := located.GetBuckets(), bucketOf(memoryKey{defaultTenant, anna})
-			if len(buckets) != 10 || buckets[1] != bucket || buckets[4] != bucket || buckets[5] != 0 {
+			if len(buckets) != 10 || buckets[1] != bucket || buckets[4] != bucket ||
+				buckets[5] != 0 {
 				t.Errorf("buckets %v, want %d for %s", buckets, bucket, anna)
 			}
 		})

@@ -40,7 +40,8 @@ func TestCheckSignals(t *testing.T) {
 		},
 		{
 			"gpc", anna, nil, &consentv1.Signals{Gpc: true, TcString: agreed},
-			consentv1.Reason_REASON_SIGNAL_OBJECTED, &consentv1.Considered{TcString: true, Gpc: true},
+			consentv1.Reason_REASON_SIGNAL_OBJECTED,
+			&consentv1.Considered{TcString: true, Gpc: true},
 		},
 		{
 			"unreadable", anna, nil, &consentv1.Signals{TcString: "C"},
@@ -96,11 +97,13 @@ func TestExplainSignals(t *testing.T) {
 	} {
 		reply := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(background(t),
 			&consentv1.ExplainRequest{
-				Subject: anna, Permissions: []string{web}, Signals: &consentv1.Signals{TcString: text},
+				Subject: anna, Permissions: []string{web},
+				Signals: &consentv1.Signals{TcString: text},
 			}))
 		found := false
 		for _, step := range reply.GetExplanations()[0].GetSteps() {
-			found = found || step.GetMatched() && strings.Contains(strings.Join(step.GetFacts(), ", "), why)
+			found = found ||
+				step.GetMatched() && strings.Contains(strings.Join(step.GetFacts(), ", "), why)
 		}
 		if !found {
 			t.Errorf("no matching step says %q: %v", why, reply.GetExplanations()[0])

@@ -16,7 +16,8 @@ func TestCheckVendors(t *testing.T) {
 	r := newRig(t)
 	withdrawn := event("withdrawn", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
 	r.write(t, grant(anna, web), withdrawn)
-	const consented, invalid = consentv1.Reason_REASON_CONSENT, consentv1.Reason_REASON_SIGNAL_INVALID
+	const consented = consentv1.Reason_REASON_CONSENT
+	const invalid = consentv1.Reason_REASON_SIGNAL_INVALID
 	tests := []struct {
 		name, subject, text string
 		vendors, allowed    []uint32
@@ -41,9 +42,11 @@ func TestCheckVendors(t *testing.T) {
 					Subject: tt.subject, Permissions: []string{web},
 					Signals: &consentv1.Signals{TcString: tt.text, Vendors: tt.vendors},
 				})
-				if diff := cmp.Diff(tt.allowed, got.vendors); got.err != nil || got.reason != tt.want ||
+				if diff := cmp.Diff(tt.allowed, got.vendors); got.err != nil ||
+					got.reason != tt.want ||
 					diff != "" || int(got.considered.GetVendors()) != len(tt.vendors) {
-					t.Errorf("%v, considered %v, error %v, want %v. Allowed vendors (-want +got):\n%s",
+					t.Errorf("%v, considered %v, error %v, want %v. "+
+						"Allowed vendors (-want +got):\n%s",
 						got.reason, got.considered, got.err, tt.want, diff)
 				}
 			})

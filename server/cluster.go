@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	maxNameBytes = 255 // of a replica or a cluster
-	maxPeers     = 64
+	maxNameBytes = 255 // limits the name of a replica or a cluster
+	maxPeers     = 64  // limits the addresses in a request to join
 )
 
 // clusterService implements ClusterService, for operators.
@@ -33,6 +33,8 @@ func (s *clusterService) GetClusterStatus(
 	if err != nil {
 		return nil, rpcerror.Public(err)
 	}
+
+	// The cluster knows nothing of callers and checks, so the server adds their figures.
 	if s.authorizer != nil {
 		for _, caller := range s.authorizer.file.List().All() {
 			if !caller.Expires.IsZero() {
@@ -42,8 +44,9 @@ func (s *clusterService) GetClusterStatus(
 			}
 		}
 	}
-	load, callers := s.load.recent(s.Now())
-	reply.CallerLoads, reply.CheckP99 = callers, load.GetCheckP99()
+	load, byCaller := s.load.recent(s.Now())
+	reply.CallerLoads = byCaller
+	reply.CheckP99 = load.GetCheckP99()
 	return reply, nil
 }
 
@@ -55,13 +58,16 @@ func (s *clusterService) JoinCluster(
 		return nil, rpcerror.Invalid("peers", "send 1 to %d, not %d", maxPeers, n)
 	}
 	for i, address := range r.GetPeers() {
-		if strings.HasPrefix(address, unixScheme+"/") { // --listen accepts it too
+		// A replica may listen on a unix socket, which has no port.
+		if strings.HasPrefix(address, unixScheme+"/") {
 			continue
 		}
 		if err := checkHostPort(fmt.Sprintf("peers[%d]", i), address); err != nil {
 			return nil, err
 		}
 	}
+
+	// Joining may last until the deadline, and must not hold up Drain.
 	reply := &consentv1.JoinClusterResponse{}
 	err := s.untilDrained(func() error {
 		return s.recoverErr(ctx, func() (err error) {
@@ -86,18 +92,20 @@ type GoneMemberRemover interface {
 func (s *clusterService) RemoveMember(
 	ctx context.Context, r *consentv1.RemoveMemberRequest,
 ) (*consentv1.RemoveMemberResponse, error) {
-	reply, remove := &consentv1.RemoveMemberResponse{}, s.Cluster.RemoveMember
-	if r.GetGoneForGood() {
-		remover, can := s.Cluster.(GoneMemberRemover)
-		if !can {
-			return nil, rpcerror.ErrUnimplemented
-		}
-		remove = func(ctx context.Context, id string) (err error) {
-			reply.Lost, err = remover.RemoveGoneMember(ctx, id)
-			return err
-		}
+	reply := &consentv1.RemoveMemberResponse{}
+	if !r.GetGoneForGood() {
+		return reply, changeMember(ctx, r.GetId(), s.Cluster.RemoveMember)
 	}
-	return reply, changeMember(ctx, r.GetId(), remove)
+
+	remover, ok := s.Cluster.(GoneMemberRemover)
+	if !ok {
+		return nil, rpcerror.ErrUnimplemented
+	}
+	removeGone := func(ctx context.Context, id string) (err error) {
+		reply.Lost, err = remover.RemoveGoneMember(ctx, id)
+		return err
+	}
+	return reply, changeMember(ctx, r.GetId(), removeGone)
 }
 
 func (s *clusterService) PromoteMember(
@@ -123,11 +131,13 @@ func changeMember(ctx context.Context, id string, call func(context.Context, str
 func (s *clusterService) TransferLeadership(
 	ctx context.Context, r *consentv1.TransferLeadershipRequest,
 ) (*consentv1.TransferLeadershipResponse, error) {
+	// An empty id leaves the choice to the cluster.
 	if r.GetId() != "" {
 		if err := checkName("id", r.GetId()); err != nil {
 			return nil, err
 		}
 	}
+
 	leader, err := s.Cluster.TransferLeadership(ctx, r.GetId())
 	return &consentv1.TransferLeadershipResponse{Leader: leader}, rpcerror.Public(err)
 }
@@ -139,24 +149,33 @@ func (s *clusterService) TakeSnapshot(
 	return &consentv1.TakeSnapshotResponse{Index: index}, rpcerror.Public(err)
 }
 
+// checkName validates the name of a replica or a cluster in a field of a request.
 func checkName(field, name string) error {
-	if name == "" || len(name) > maxNameBytes || !utf8.ValidString(name) ||
-		strings.ContainsFunc(name, unicode.IsControl) {
-		return rpcerror.Invalid(field, "invalid name of %d bytes: use 1 to %d bytes of UTF-8 without "+
-			"control characters", len(name), maxNameBytes)
+	hasValidSize := name != "" && len(name) <= maxNameBytes
+	if !hasValidSize || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+		return rpcerror.Invalid(field, "invalid name of %d bytes: use 1 to %d bytes of UTF-8 "+
+			"without control characters", len(name), maxNameBytes)
 	}
 	return nil
 }
 
+// checkHostPort validates the address of a replica in a field of a request.
 func checkHostPort(field, address string) error {
-	host, port, err := net.SplitHostPort(address)
-	if err == nil {
-		_, err = strconv.ParseUint(port, 10, 16)
-	}
-	if err != nil || host == "" || len(address) > maxNameBytes {
+	if !isHostPort(address) || len(address) > maxNameBytes {
 		return rpcerror.Invalid(field, "invalid address: use host:port")
 	}
 	return nil
+}
+
+// isHostPort reports whether an address has a host and the number of a port.
+func isHostPort(address string) bool {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil || host == "" {
+		return false
+	}
+
+	_, err = strconv.ParseUint(port, 10, 16)
+	return err == nil
 }
 
 // boundSetter is a Cluster whose staleness bound can be changed.
@@ -169,13 +188,15 @@ type boundSetter interface {
 func (s *clusterService) SetMaxStaleness(
 	ctx context.Context, r *consentv1.SetMaxStalenessRequest,
 ) (*consentv1.SetMaxStalenessResponse, error) {
-	setter, can := s.Cluster.(boundSetter)
-	if !can {
+	setter, ok := s.Cluster.(boundSetter)
+	if !ok {
 		return nil, rpcerror.ErrUnimplemented
 	}
 	if err := r.GetMaxStaleness().CheckValid(); err != nil {
-		return nil, rpcerror.Invalid("max_staleness", "missing or invalid: set a duration, such as 30s")
+		return nil, rpcerror.Invalid("max_staleness",
+			"missing or invalid: set a duration, such as 30s")
 	}
+
 	reply, err := setter.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
 	return reply, rpcerror.Public(err)
 }
@@ -191,16 +212,20 @@ type TenantRemover interface {
 func (s *clusterService) RemoveTenant(
 	ctx context.Context, r *consentv1.RemoveTenantRequest,
 ) (*consentv1.RemoveTenantResponse, error) {
-	remover, can := s.Cluster.(TenantRemover)
-	if !can {
+	remover, ok := s.Cluster.(TenantRemover)
+	if !ok {
 		return nil, rpcerror.ErrUnimplemented
 	}
+
+	// Other calls take "" for the default tenant. Here a forgotten field would erase that tenant.
 	if r.GetTenant() == "" {
-		return nil, rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s", defaultTenant)
+		return nil, rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",
+			defaultTenant)
 	}
 	if _, err := tenantName(r.GetTenant()); err != nil {
 		return nil, err
 	}
+
 	reply, err := remover.RemoveTenant(ctx, r)
 	return reply, rpcerror.Public(err)
 }

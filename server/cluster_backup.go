@@ -29,6 +29,7 @@ func (s *clusterService) BackUp(_ *consentv1.BackUpRequest, stream backUpStream)
 		return err
 	}
 	defer held.release()
+
 	w := bufio.NewWriterSize(chunkWriter{stream}, chunkBytes)
 	if err := s.Cluster.BackUp(stream.Context(), w); err != nil {
 		return rpcerror.Public(err)
@@ -42,7 +43,7 @@ type chunkWriter struct{ stream backUpStream }
 
 func (w chunkWriter) Write(p []byte) (n int, err error) {
 	for chunk := range slices.Chunk(p, chunkBytes) {
-		// a copy, because gRPC may still read it after Send
+		// The chunk is copied, because gRPC may still read it after Send.
 		if err := w.stream.Send(&consentv1.BackUpResponse{Chunk: slices.Clone(chunk)}); err != nil {
 			return n, err
 		}
@@ -51,7 +52,8 @@ func (w chunkWriter) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// denialDropper is a Cluster that can also restore a backup without the denials since.
+// denialDropper is a Cluster that can also restore a backup without keeping the blocking events
+// that were written after it.
 type denialDropper interface {
 	RestoreWithoutDenials(ctx context.Context, r io.Reader) (*consentv1.RestoreResponse, error)
 }
@@ -65,29 +67,38 @@ func (s *clusterService) Restore(stream restoreStream) error {
 		return err
 	}
 	defer held.release()
-	r := &chunkReader{core: s.core, stream: stream}
-	first, err := r.receive()
+
+	backup := &chunkReader{core: s.core, stream: stream}
+	first, err := backup.receive()
 	if errors.Is(err, io.EOF) {
 		return rpcerror.Invalid("chunk", "missing: send the backup")
 	}
 	if err != nil {
 		return err
 	}
-	r.rest = first.GetChunk()
-	var reply *consentv1.RestoreResponse
-	if dropper, can := s.Cluster.(denialDropper); can && first.GetReplace() && first.GetDropDenials() {
-		reply, err = dropper.RestoreWithoutDenials(stream.Context(), r)
-	} else {
-		reply, err = s.Cluster.Restore(stream.Context(), first.GetReplace(), r)
-	}
+	backup.rest = first.GetChunk()
+
+	reply, err := s.restoreBackup(stream.Context(), first, backup)
 	switch {
 	case err == nil:
 		return stream.SendAndClose(reply)
-	case r.err != nil: // the stream failed, not the file
-		return r.err
+	case backup.err != nil:
+		// The stream has failed, so the backup itself isn't to blame.
+		return backup.err
 	default:
 		return rpcerror.Public(err)
 	}
+}
+
+// restoreBackup restores a backup with the options in the first message of its stream.
+func (s *clusterService) restoreBackup(
+	ctx context.Context, first *consentv1.RestoreRequest, backup io.Reader,
+) (*consentv1.RestoreResponse, error) {
+	dropper, canDrop := s.Cluster.(denialDropper)
+	if canDrop && first.GetReplace() && first.GetDropDenials() {
+		return dropper.RestoreWithoutDenials(ctx, backup)
+	}
+	return s.Cluster.Restore(ctx, first.GetReplace(), backup)
 }
 
 // chunkReader reads the backup from the stream. It returns io.EOF only after the caller has closed
@@ -95,8 +106,8 @@ func (s *clusterService) Restore(stream restoreStream) error {
 type chunkReader struct {
 	*core
 	stream restoreStream
-	rest   []byte
-	err    error // the first error other than io.EOF
+	rest   []byte // the unread part of the last message
+	err    error  // the first error other than io.EOF
 }
 
 func (r *chunkReader) Read(p []byte) (n int, err error) {
@@ -107,17 +118,19 @@ func (r *chunkReader) Read(p []byte) (n int, err error) {
 		}
 		r.rest = message.GetChunk()
 	}
+
 	n = copy(p, r.rest)
 	r.rest = r.rest[n:]
 	return n, nil
 }
 
-// receive returns the next message, or rpcerror.ErrDraining when the server drains first. In that case the
-// stream is about to end, which also ends the pending Recv.
+// receive returns the next message, or rpcerror.ErrDraining when the server drains first. In that
+// case the stream is about to end, which also ends the pending Recv.
 func (r *chunkReader) receive() (*consentv1.RestoreRequest, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
+
 	var message *consentv1.RestoreRequest
 	err := r.untilDrained(func() (err error) {
 		message, err = r.stream.Recv()

@@ -142,7 +142,8 @@ func TestClusterCallsReachTheBackend(t *testing.T) {
 	want := []string{
 		"BackUp", "DemoteMember b", "Enrol b localhost:7433", "Introduce", "Join [localhost:7433]",
 		"Promise b b", "PromoteMember b",
-		"RemoveMember b", "RemoveTenant b", "Restore true", "SetMaxStaleness 1m0s", "Status", "TakeSnapshot",
+		"RemoveMember b", "RemoveTenant b", "Restore true", "SetMaxStaleness 1m0s",
+		"Status", "TakeSnapshot",
 		"TransferLeadership b",
 	}
 	r.memory.mu.Lock()
@@ -201,7 +202,8 @@ func TestRemoveGoneMember(t *testing.T) {
 			t.Errorf("gone for good: %t: %v, %v", gone, reply, err)
 		}
 	}
-	if want := []string{"RemoveMember b", "RemoveGoneMember b"}; !slices.Equal(r.replica.calls, want) {
+	want := []string{"RemoveMember b", "RemoveGoneMember b"}
+	if !slices.Equal(r.replica.calls, want) {
 		t.Errorf("the backend was asked %q, want %q", r.replica.calls, want)
 	}
 }

@@ -19,28 +19,36 @@ func TestForwardAuth(t *testing.T) {
 	const ben = "ben@example.org"
 	r.write(t, grant(anna, "recommendations/web"), grant(ben, "recommendations/web"))
 	r.write(t, event(ben, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"))
-	const web, both = "?permission=recommendations/web", "?permission=recommendations/web&permission=crm_storage"
+	const web = "?permission=recommendations/web"
+	const both = "?permission=recommendations/web&permission=crm_storage"
 	for _, tt := range []struct{ name, query, headers, allowed, reason string }{
 		{"allowed", web, "Consent-Subject: " + anna, "recommendations/web", "CONSENT"},
 		{"withdrawn", web, "Consent-Subject: " + ben, "", "WITHDRAWN"},
-		{"by cookie", web + "&cookie=id", "Cookie: a=b; id=" + anna, "recommendations/web", "CONSENT"},
-		{"cookie before the header", web + "&cookie=id", "Consent-Subject: " + anna, "", "SUBJECT_MISSING"},
+		{"by cookie", web + "&cookie=id", "Cookie: a=b; id=" + anna,
+			"recommendations/web", "CONSENT"},
+		{"cookie before the header", web + "&cookie=id", "Consent-Subject: " + anna,
+			"", "SUBJECT_MISSING"},
 		{"several", both, "Consent-Subject: " + anna, "recommendations/web", "CONSENT,NO_CONTRACT"},
 		{"objection", web, "Consent-Subject: " + anna + "\nSec-GPC: 1", "", "SIGNAL_OBJECTED"},
-		{"no objection", web, "Consent-Subject: " + anna + "\nSec-GPC: 0", "recommendations/web", "CONSENT"},
+		{"no objection", web, "Consent-Subject: " + anna + "\nSec-GPC: 0",
+			"recommendations/web", "CONSENT"},
 		{
 			"from another site", web, "Consent-Subject: " + anna +
 				"\nOrigin: https://news.example\nSec-Fetch-Site: cross-site",
 			"recommendations/web", "CONSENT",
 		},
-		{"rebound name", web, "Consent-Subject: " + anna + "\nHost: evil.example", "", "FOREIGN_SITE"},
+		{"rebound name", web, "Consent-Subject: " + anna + "\nHost: evil.example",
+			"", "FOREIGN_SITE"},
 		{"nobody", web, "", "", "SUBJECT_MISSING"},
 		{"empty header", web, "Consent-Subject: ", "", "SUBJECT_MISSING"},
 		{"empty cookie", web + "&cookie=id", "Cookie: id=; id=", "", "SUBJECT_MISSING"},
-		{"header twice", web, "Consent-Subject: " + anna + "\nConsent-Subject: " + anna, "", "SUBJECT_REPEATED"},
+		{"header twice", web, "Consent-Subject: " + anna + "\nConsent-Subject: " + anna,
+			"", "SUBJECT_REPEATED"},
 		{"headers in one", web, "Consent-Subject: " + anna + ", " + ben, "", "SUBJECT_REPEATED"},
-		{"cookie twice", web + "&cookie=id", "Cookie: id=" + anna + "; id=" + ben, "", "SUBJECT_REPEATED"},
-		{"cookie lines", web + "&cookie=id", "Cookie: id=" + anna + "\nCookie: id=\"\\", "", "SUBJECT_REPEATED"},
+		{"cookie twice", web + "&cookie=id", "Cookie: id=" + anna + "; id=" + ben,
+			"", "SUBJECT_REPEATED"},
+		{"cookie lines", web + "&cookie=id", "Cookie: id=" + anna + "\nCookie: id=\"\\",
+			"", "SUBJECT_REPEATED"},
 		{"percent", web + "&cookie=id", "Cookie: id=anna%40example.org", "", "SUBJECT_ENCODED"},
 		{"quotes", web + "&cookie=id", `Cookie: id="` + anna + `"`, "", "SUBJECT_ENCODED"},
 		{"MIME", web, "Consent-Subject: =?UTF-8?Q?anna?=", "", "SUBJECT_ENCODED"},
@@ -49,7 +57,8 @@ func TestForwardAuth(t *testing.T) {
 		{"no UTF-8", web, "Consent-Subject: \xff", "", "SUBJECT_INVALID"},
 		{"misspelt", "?permission=newsleter", "Consent-Subject: " + anna, "", "UNKNOWN_PERMISSION"},
 		{"unknown tenant", web + "&tenant=b", "Consent-Subject: " + anna, "", "UNKNOWN_TENANT"},
-		{"bad timeout", web, "Consent-Subject: " + anna + "\nGrpc-Timeout: a", "", "INVALID_ARGUMENT"},
+		{"bad timeout", web, "Consent-Subject: " + anna + "\nGrpc-Timeout: a",
+			"", "INVALID_ARGUMENT"},
 		{
 			"path of the visitor", web + "&path=/a?permission=crm_storage&enforce=a&%zz",
 			"Consent-Subject: " + anna, "recommendations/web", "CONSENT",
@@ -60,7 +69,8 @@ func TestForwardAuth(t *testing.T) {
 				"": http.StatusOK, "enforce=true&": http.StatusForbidden,
 			} {
 				for _, method := range []string{"GET", "HEAD", "POST", "OPTIONS"} {
-					request := r.request(t, method, gateway.ForwardAuthPath+"?"+enforce+tt.query[1:], "")
+					request := r.request(t, method,
+						gateway.ForwardAuthPath+"?"+enforce+tt.query[1:], "")
 					request.Header = headersOf(tt.headers)
 					request.Host = request.Header.Get("Host")
 					reply, body := r.do(t, request)
@@ -71,8 +81,10 @@ func TestForwardAuth(t *testing.T) {
 					got := reply.Header
 					if reply.StatusCode != want || got.Get(gateway.AllowedHeader) != tt.allowed ||
 						got.Get(gateway.ReasonHeader) != tt.reason || body != "" {
-						t.Errorf("%s: %s, allowed %q, reason %q, want %d, %q, %q", method, reply.Status,
-							got.Get(gateway.AllowedHeader), got.Get(gateway.ReasonHeader), want, tt.allowed, tt.reason)
+						t.Errorf("%s: %s, allowed %q, reason %q, want %d, %q, %q",
+							method, reply.Status,
+							got.Get(gateway.AllowedHeader), got.Get(gateway.ReasonHeader),
+							want, tt.allowed, tt.reason)
 					}
 				}
 			}
@@ -96,14 +108,17 @@ func headersOf(text string) http.Header {
 func TestForwardAuthConfiguration(t *testing.T) {
 	r := newHTTPRig(t)
 	for _, query := range []string{
-		"", "permission=", "permission=a&enforce", "permission=a&enforce=yes", "permission=a&enforced=true",
-		"permission=a&cookie=a&cookie=b", "permission=a&cookie=", "permission=a&subject=anna", "permission=%a",
+		"", "permission=", "permission=a&enforce", "permission=a&enforce=yes",
+		"permission=a&enforced=true",
+		"permission=a&cookie=a&cookie=b", "permission=a&cookie=", "permission=a&subject=anna",
+		"permission=%a",
 		"permission=a" + strings.Repeat("&permission=a", 64), "path=/&permission=a",
 	} {
 		request := r.request(t, "GET", gateway.ForwardAuthPath+"?"+query, "")
 		request.Header.Set(gateway.SubjectHeader, anna)
 		reply, body := r.do(t, request)
-		if reply.StatusCode != http.StatusBadRequest || reply.Header[gateway.AllowedHeader] != nil ||
+		if reply.StatusCode != http.StatusBadRequest ||
+			reply.Header[gateway.AllowedHeader] != nil ||
 			strings.Contains(body, "anna") {
 			t.Errorf("%s: %s %v %s", query, reply.Status, reply.Header, body)
 		}
@@ -123,7 +138,8 @@ func TestForwardAuthIsAuthenticated(t *testing.T) {
 		"Bearer " + other: "PERMISSION_DENIED",
 	} {
 		request := r.request(t, "GET", gateway.ForwardAuthPath+"?permission=crm_storage", "")
-		request.Header = http.Header{gateway.SubjectHeader: {anna}, "Authorization": {authorization}}
+		request.Header = http.Header{gateway.SubjectHeader: {anna},
+			"Authorization": {authorization}}
 		if reply, _ := r.do(t, request); reply.Header.Get(gateway.ReasonHeader) != want ||
 			reply.Header.Get(gateway.AllowedHeader) != "" || reply.StatusCode != http.StatusOK {
 			t.Errorf("%q: %s %v, want %s", authorization, reply.Status, reply.Header, want)

@@ -25,106 +25,129 @@ import (
 )
 
 // unaryInterceptor combines the metrics, admission and panic recovery of unary calls.
-// grpc.ChainUnaryInterceptor would allocate a closure for each of them on every call, and this
-// allocates one.
-func (c *core) unaryInterceptor(m *callMetrics) grpc.UnaryServerInterceptor {
-	reported := interceptors.UnaryServerInterceptor(m)
+// grpc.ChainUnaryInterceptor would allocate a closure for each of them on every call. This
+// interceptor allocates one closure in all.
+func (c *core) unaryInterceptor(metrics *callMetrics) grpc.UnaryServerInterceptor {
+	reported := interceptors.UnaryServerInterceptor(metrics)
 	recovered := recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(c.handlePanic))
+
 	return func(
 		ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 	) (any, error) {
-		reply, err := reported(ctx, request, info, func(
-			ctx context.Context, request any,
-		) (any, error) {
-			caller, err := c.authorizer.authorize(ctx, info.FullMethod)
-			if err != nil {
-				return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
-			}
-			held, err := c.admit(ctx, info.FullMethod, caller, request)
-			if err != nil {
-				return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
-			}
-			defer held.release()
-			if caller != nil {
-				ctx = nameCaller(ctx, info.FullMethod, caller)
-			}
-			reply, err := recovered(ctx, request, info, handler)
-			if err != nil {
-				return nil, rpcerror.FitHeaders(c.toStatus(ctx, info.FullMethod, err)).Err()
-			}
-			c.logOperation(ctx, info.FullMethod, request)
-			return reply, nil
-		})
+		run := func(ctx context.Context, request any) (any, error) {
+			return c.runUnary(ctx, request, info, handler, recovered)
+		}
+		reply, err := reported(ctx, request, info, run)
 		if err != nil {
 			return nil, err
 		}
+
+		// A write may have to wait until it is in effect everywhere. That wait holds no capacity,
+		// and the metrics don't take it for a slow call.
 		if write, ok := awaitedWriteOf(request); ok && waitsEverywhere(write) {
 			if err := c.acknowledge(ctx, reply); err != nil {
-				return nil, rpcerror.FitHeaders(c.toStatus(ctx, info.FullMethod, err)).Err()
+				return nil, c.callError(ctx, info.FullMethod, err)
 			}
 		}
 		return reply, nil
 	}
 }
 
+// runUnary runs a call's handler, if the caller may use it and the server has capacity. recovered
+// turns a panic of the handler into an error.
+func (c *core) runUnary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
+	recovered grpc.UnaryServerInterceptor,
+) (any, error) {
+	method := info.FullMethod
+	caller, err := c.authorizer.authorize(ctx, method)
+	if err != nil {
+		return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
+	}
+
+	held, err := c.admit(ctx, method, caller, request)
+	if err != nil {
+		return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
+	}
+	defer held.release()
+
+	if caller != nil {
+		ctx = nameCaller(ctx, method, caller)
+	}
+	reply, err := recovered(ctx, request, info, handler)
+	if err != nil {
+		return nil, c.callError(ctx, method, err)
+	}
+
+	c.logOperation(ctx, method, request)
+	return reply, nil
+}
+
 // admit acquires capacity for a call. It refuses requests that are too large, or that the caller
-// may not send. Health and cluster status need no capacity, so that they work on an overloaded
-// server.
+// may not send.
 func (c *core) admit(
 	ctx context.Context, method string, caller *callers.Caller, request any,
-) (held reservation, err error) {
+) (reservation, error) {
 	var load *callerLoad
 	if caller != nil {
 		load = c.authorizer.loads.of(caller)
 		requests, areChecks := requestsIn(request)
 		load.requests.Add(float64(requests))
-		if areChecks && load.maxChecks.Load() > 0 && load.delay(c.Now(), requests) > 0 {
+
+		// delay tests for a limit too, but a caller without a limit shouldn't pay for the clock.
+		isLimited := areChecks && load.maxChecks.Load() > 0
+		if isLimited && load.delay(c.Now(), requests) > 0 {
 			load.refused.Inc()
-			return held, errCallerOverloaded
+			return reservation{}, errCallerOverloaded
 		}
 	}
+
 	if err := c.checkRequest(ctx, method, caller, request); err != nil {
-		return held, err
+		return reservation{}, err
 	}
+
+	// Health and cluster status need no capacity, so that they work on an overloaded server.
 	switch request := request.(type) {
 	case *healthpb.HealthCheckRequest:
 		c.nameCluster(ctx)
-		return held, nil
+		return reservation{}, nil
 	case *consentv1.GetClusterStatusRequest:
-		return held, nil
+		return reservation{}, nil
 	case *consentv1.WriteEventsRequest, *consentv1.RecordSignalRequest:
-		// the call mostly waits, which is no load
+		// On a sidecar, a write that has to be in effect everywhere mostly waits, which is no load.
 		if write, _ := awaitedWriteOf(request); c.Upstream != nil && waitsEverywhere(write) {
-			return held, nil
+			return reservation{}, nil
 		}
-		if onlyDenies(request) { // admitted whatever else runs
-			c.admission.running.Add(1)
-			return reservation{&c.admission, nil, 1}, nil
+
+		// An opt-out must not get lost because the server is busy.
+		if onlyDenies(request) {
+			return c.admission.acquireAlways(), nil
 		}
 	case *wire.Question:
 		if err := checkSize(request.Size()); err != nil {
-			return held, err
+			return reservation{}, err
 		}
 	}
 	return c.admission.acquire(load)
 }
 
-// streamInterceptor is the equivalent for streams. It also ends the streams of health and
-// reflection, because each would block Drain. Restore handles draining itself, since a restore that
-// has begun is completed. Streams acquire capacity for each message.
-func (c *core) streamInterceptor(m *callMetrics) grpc.StreamServerInterceptor {
-	reported := interceptors.StreamServerInterceptor(m)
+// streamInterceptor combines the metrics, authorization and panic recovery of streams. Their
+// handlers acquire capacity themselves, for each message.
+func (c *core) streamInterceptor(metrics *callMetrics) grpc.StreamServerInterceptor {
+	reported := interceptors.StreamServerInterceptor(metrics)
 	recovered := recovery.StreamServerInterceptor(
 		recovery.WithRecoveryHandlerContext(c.handlePanic))
+
 	return func(
 		service any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
 		handler grpc.StreamHandler,
 	) error {
 		return reported(service, stream, info, func(service any, stream grpc.ServerStream) error {
-			if err := c.runStream(stream, info.FullMethod, func(stream grpc.ServerStream) error {
-				return recovered(service, stream, info, handler)
-			}); err != nil {
-				return rpcerror.FitHeaders(c.toStatus(stream.Context(), info.FullMethod, err)).Err()
+			handle := func(checked grpc.ServerStream) error {
+				return recovered(service, checked, info, handler)
+			}
+			if err := c.runStream(stream, info.FullMethod, handle); err != nil {
+				return c.callError(stream.Context(), info.FullMethod, err)
 			}
 			return nil
 		})
@@ -140,55 +163,90 @@ func (c *core) runStream(
 	if err != nil {
 		return err
 	}
-	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
-	if want != "" && c.ClusterID != nil && c.ClusterID() != "" && c.ClusterID() != want {
-		return rpcerror.Invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this server has "+
-			"cluster %s: correct the addresses, and start again after the last position",
-			want, c.ClusterID())
+	if err := c.checkSameCluster(ctx); err != nil {
+		return err
 	}
+
 	checked := &callerStream{ServerStream: stream, core: c, ctx: ctx, method: method}
 	if caller != nil {
 		checked.caller = caller
 		checked.load = c.authorizer.loads.of(caller)
 		checked.ctx = context.WithValue(nameCaller(ctx, method, caller), callerKey{}, caller)
 	}
+
+	// Streams end when the server drains. Otherwise even a stream of health or reflection would
+	// block Drain. Restore handles draining itself, because it completes a backup that has arrived.
 	if method == consentv1.ClusterService_Restore_FullMethodName {
 		err = handle(checked)
 	} else {
 		err = c.whileAllowed(checked, func() error { return handle(checked) })
 	}
-	if err == nil {
-		c.logOperation(checked.ctx, method, nil)
+	if err != nil {
+		return err
 	}
-	return err
+
+	c.logOperation(checked.ctx, method, nil)
+	return nil
 }
 
-// toStatus returns the status for an error, and logs unexpected errors. That of a server that isn't
-// ready says why, and so does that of a cluster that has lost writes.
+// checkSameCluster refuses a stream that a client began in one cluster, and continues in another.
+func (c *core) checkSameCluster(ctx context.Context) error {
+	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
+	if want == "" || c.ClusterID == nil {
+		return nil
+	}
+
+	// A replica has no id while it waits for a cluster.
+	own := c.ClusterID()
+	if own == "" || own == want {
+		return nil
+	}
+	return rpcerror.Invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this "+
+		"server has cluster %s: correct the addresses, and start again after the last position",
+		want, own)
+}
+
+// callError returns the error that ends a failed call. Its status fits into the reply's headers.
+func (c *core) callError(ctx context.Context, method string, err error) error {
+	return rpcerror.FitHeaders(c.toStatus(ctx, method, err)).Err()
+}
+
+// toStatus returns the status for an error, and logs unexpected errors.
 func (c *core) toStatus(ctx context.Context, method string, err error) *status.Status {
-	s := rpcerror.Status(err)
-	if s.Message() == consent.ErrNotReady.Error() {
-		if why := cmp.Or(c.lostWrites(), c.Ready()); why != nil {
-			s = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, why.Error()))
+	result := rpcerror.Status(err)
+
+	// A bare "not ready" or "stale" gets its cause, if the server knows the cause.
+	if result.Message() == consent.ErrNotReady.Error() {
+		if cause := cmp.Or(c.lostWrites(), c.Ready()); cause != nil {
+			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
 		}
 	}
-	if s.Message() == consent.ErrStale.Error() {
-		s = cmp.Or(c.lossStatus(), c.migrationStatus(), s)
+	if result.Message() == consent.ErrStale.Error() {
+		result = cmp.Or(c.lossStatus(), c.migrationStatus(), result)
 	}
-	var library interface{ GRPCStatus() *status.Status }
-	switch {
-	case s.Code() != codes.Internal:
-	// of the gRPC library, such as an undecodable message: errors of replicas have a reason
-	case errors.As(err, &library) && errorReason(err) == "":
-		c.Logger.LogAttrs(ctx, slog.LevelWarn, "received an invalid message",
-			slog.String("method", method), slog.Any("error", err))
-	default:
-		c.Logger.LogAttrs(ctx, slog.LevelError, "call failed", slog.String("method", method),
-			slog.Any("error", err))
+
+	if result.Code() == codes.Internal {
+		c.logInternalError(ctx, method, err)
 	}
-	return s
+	return result
 }
 
+// logInternalError logs an error that ends as INTERNAL.
+func (c *core) logInternalError(ctx context.Context, method string, err error) {
+	// A status without a reason comes from the gRPC library, as for an undecodable message. The
+	// statuses of replicas have a reason.
+	var withStatus interface{ GRPCStatus() *status.Status }
+	if errors.As(err, &withStatus) && errorReason(err) == "" {
+		c.Logger.LogAttrs(ctx, slog.LevelWarn, "received an invalid message",
+			slog.String("method", method), slog.Any("error", err))
+		return
+	}
+
+	c.Logger.LogAttrs(ctx, slog.LevelError, "call failed", slog.String("method", method),
+		slog.Any("error", err))
+}
+
+// itemStatus returns the status of a question or row that fails while its call goes on.
 func (c *core) itemStatus(ctx context.Context, err error) *statuspb.Status {
 	return c.toStatus(ctx, "item", err).Proto()
 }

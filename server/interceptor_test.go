@@ -49,7 +49,8 @@ func everyCall(
 		"Compare": func(ctx context.Context) error {
 			_, err := r.permissions.Compare(ctx, &consentv1.CompareRequest{
 				Tenant: tenant, Consistency: c, Decisions: []*consentv1.OwnDecision{{
-					Subject: subject, Permission: permission, Decision: consentv1.Decision_DECISION_DENY,
+					Subject: subject, Permission: permission,
+					Decision: consentv1.Decision_DECISION_DENY,
 				}},
 			})
 			return err
@@ -126,7 +127,8 @@ func everyCall(
 			return err
 		},
 		"ListImports": func(ctx context.Context) error {
-			_, err := r.records.ListImports(ctx, &consentv1.ListImportsRequest{Tenant: tenant, Number: 7})
+			_, err := r.records.ListImports(ctx,
+				&consentv1.ListImportsRequest{Tenant: tenant, Number: 7})
 			return err
 		},
 		"GetRecord": func(ctx context.Context) error {

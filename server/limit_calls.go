@@ -24,12 +24,12 @@ const DefaultInFlight = 8192
 // Limits of connections and messages. The handlers validate the other limits.
 const (
 	maxHeaderBytes   = 8 << 10
-	maxStreams       = 1024             // of one connection
-	minPingInterval  = 10 * time.Second // of clients; those that ping more often are disconnected
-	idlePing         = time.Minute      // between pings, which detect dead connections
+	maxStreams       = 1024             // on one connection
+	minPingInterval  = 10 * time.Second // clients that ping more often are disconnected
+	idlePing         = time.Minute      // between the server's pings, which detect dead connections
 	idlePingTimeout  = 20 * time.Second
-	questionsPerUnit = 256 // questions of a batch with the weight of one call
-	backupWeight     = 40  // the weight of a batch of 10,000
+	questionsPerUnit = 256 // so many questions of a batch weigh as much as one call
+	backupWeight     = 40  // a backup weighs as much as a batch of 10,000 questions
 
 	// streamWindow is the flow control window of a stream in bytes. It is fixed, because the
 	// library's dynamic window sends a ping with nearly every message of a quiet connection. With a
@@ -62,57 +62,70 @@ func serverLimits(maxAge time.Duration) []grpc.ServerOption {
 // shed before single checks.
 type admission struct {
 	capacity int64
-	running  atomic.Int64
+	running  atomic.Int64 // the total weight of the running calls
 }
 
 // reservation is the capacity that a call holds. The zero value is none.
 type reservation struct {
-	of     *admission
-	by     *callerLoad // nil if callers aren't known
-	weight int64
+	admission *admission
+	caller    *callerLoad // nil if callers aren't known
+	weight    int64
 }
 
 func (r reservation) release() {
-	if r.of != nil {
-		r.of.running.Add(-r.weight)
+	if r.admission != nil {
+		r.admission.running.Add(-r.weight)
 	}
-	if r.by != nil {
-		r.by.running.Add(-r.weight)
+	if r.caller != nil {
+		r.caller.running.Add(-r.weight)
 	}
 }
 
 // acquire admits a call, or returns rpcerror.ErrOverloaded or errCallerOverloaded.
-func (g *admission) acquire(by *callerLoad) (reservation, error) {
-	return g.reserve(by, 1, g.capacity)
+func (a *admission) acquire(caller *callerLoad) (reservation, error) {
+	return a.reserve(caller, 1, a.capacity)
+}
+
+// acquireAlways admits a call even beyond the capacity. The call still leaves less for others.
+func (a *admission) acquireAlways() reservation {
+	a.running.Add(1)
+	return reservation{admission: a, weight: 1}
 }
 
 // acquireLarge admits a call with so many questions, within the half for large calls. A call of any
 // size fits if nothing else runs.
-func (g *admission) acquireLarge(by *callerLoad, questions int) (reservation, error) {
-	half := max(g.capacity/2, 1)
-	return g.reserve(by, min(1+int64(questions)/questionsPerUnit, half), half)
+func (a *admission) acquireLarge(caller *callerLoad, questions int) (reservation, error) {
+	half := max(a.capacity/2, 1)
+	weight := min(1+int64(questions)/questionsPerUnit, half)
+	return a.reserve(caller, weight, half)
 }
 
 // acquireBackup admits a backup to the whole capacity, so that batches don't block an operator.
-func (g *admission) acquireBackup() (reservation, error) {
-	return g.reserve(nil, min(backupWeight, max(g.capacity/2, 1)), g.capacity)
+func (a *admission) acquireBackup() (reservation, error) {
+	half := max(a.capacity/2, 1)
+	return a.reserve(nil, min(backupWeight, half), a.capacity)
 }
 
-// reserve refuses a caller whose calls hold more than the free capacity. So one caller can use half
-// of the capacity, and each of several an equal share, and a further one always finds room.
-func (g *admission) reserve(by *callerLoad, weight, capacity int64) (reservation, error) {
-	held, own := reservation{g, by, weight}, int64(0)
-	free := capacity - (g.running.Add(weight) - weight)
-	if by != nil {
-		own = by.running.Add(weight) - weight
+// reserve admits a call if its weight fits into the capacity. It also refuses a caller whose calls
+// hold more than is free. So a single caller can use half of the capacity, several callers get
+// equal shares, and a further caller always finds room.
+func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (reservation, error) {
+	// The weight is added first, and taken back after a refusal. That needs no lock.
+	held := reservation{admission: a, caller: caller, weight: weight}
+	heldByAll := a.running.Add(weight) - weight
+	var heldByCaller int64
+	if caller != nil {
+		heldByCaller = caller.running.Add(weight) - weight
 	}
+
+	free := capacity - heldByAll
 	switch {
 	case weight > free:
 		held.release()
 		return reservation{}, rpcerror.ErrOverloaded
-	case own > free:
+	case heldByCaller > free:
 		held.release()
-		by.refused.Inc()
+		caller.refused.Inc()
 		return reservation{}, errCallerOverloaded
 	default:
 		return held, nil
@@ -120,8 +133,8 @@ func (g *admission) reserve(by *callerLoad, weight, capacity int64) (reservation
 }
 
 // errCallerOverloaded is returned when one caller would crowd out others.
-var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller has too many calls in "+
-	"progress, or exceeds its max_checks_per_second: wait, then try again")
+var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller has too many "+
+	"calls in progress, or exceeds its max_checks_per_second: wait, then try again")
 
 // callerLoad is the load of one caller on this server. Callers have limits, and connections and
 // tenants don't: an application may open any number of connections, and many share a tenant. So
@@ -129,13 +142,16 @@ var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller 
 type callerLoad struct {
 	requests, refused prometheus.Counter
 
-	running    atomic.Int64 // weight of its calls
-	maxChecks  atomic.Int64 // a second; 0 for no limit
-	checkedFor atomic.Int64 // time that its checks have used up, in nanoseconds since 1970
+	running   atomic.Int64 // the total weight of the caller's running calls
+	maxChecks atomic.Int64 // checks a second; 0 for no limit
+
+	// checkedFor is the time up to which the caller has used up its rate, in nanoseconds since
+	// 1970. Each check moves it forward.
+	checkedFor atomic.Int64
 }
 
-// callerLoads has the loads of all callers by name. They outlast changes of the callers file. Reads
-// take no lock, because each check needs one.
+// callerLoads has the loads of all callers by name. They outlast changes of the callers file. A
+// lookup takes no lock, because each check needs a lookup.
 type callerLoads struct {
 	requests, refused *prometheus.CounterVec
 
@@ -162,9 +178,11 @@ func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
 		})
 	}
 	load := found.(*callerLoad) //nolint:errcheck // the map has no others
+
+	// The callers file may have changed the rate. Checks at the former rate are forgotten then.
 	if load.maxChecks.Load() != caller.MaxChecksPerSecond {
 		load.maxChecks.Store(caller.MaxChecksPerSecond)
-		load.checkedFor.Store(0) // it was used up at the former rate
+		load.checkedFor.Store(0)
 	}
 	return load
 }
@@ -179,7 +197,7 @@ func (c *core) callerLoad(ctx context.Context) *callerLoad {
 }
 
 // checksBurst is the time for which a caller may exceed its rate. A call with more checks is
-// answered as a whole, and the next ones have to wait for its share of the rate.
+// answered as a whole, and the next calls have to wait for its share of the rate.
 const checksBurst = time.Second
 
 // delay counts checks, and returns 0 if they are within the caller's rate. Otherwise it counts none
@@ -188,34 +206,43 @@ func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
 	if l == nil {
 		return 0
 	}
-	most := l.maxChecks.Load()
-	if most == 0 {
+	rate := l.maxChecks.Load()
+	if rate == 0 {
 		return 0
 	}
-	cost := int64(float64(checks) / float64(most) * float64(time.Second))
+
+	cost := int64(float64(checks) / float64(rate) * float64(time.Second))
 	for {
-		used := l.checkedFor.Load()
-		if ahead := time.Duration(used - now.UnixNano()); ahead > checksBurst {
+		usedUntil := l.checkedFor.Load()
+		if ahead := time.Duration(usedUntil - now.UnixNano()); ahead > checksBurst {
 			return ahead - checksBurst
 		}
-		if l.checkedFor.CompareAndSwap(used, max(used, now.UnixNano())+cost) {
+
+		// The cost is added from now at the earliest, so an idle caller saves nothing up.
+		if l.checkedFor.CompareAndSwap(usedUntil, max(usedUntil, now.UnixNano())+cost) {
 			return 0
 		}
 	}
 }
 
-// onlyDenies reports whether a request writes nothing but denials. No limit applies to them.
+// onlyDenies reports whether a request is admitted as a write of nothing but blocking events. No
+// limit applies to such a write.
 func onlyDenies(request any) bool {
-	write, ok := request.(*consentv1.WriteEventsRequest)
-	if !ok {
-		_, ok = request.(*consentv1.RecordSignalRequest)
-		return ok
+	switch request := request.(type) {
+	case *consentv1.WriteEventsRequest:
+		return !slices.ContainsFunc(request.GetEvents(), func(event *consentv1.Event) bool {
+			return !isDenial(event.GetKind())
+		})
+	case *consentv1.RecordSignalRequest:
+		// The consent string isn't decoded yet, and may have an opt-out.
+		return true
+	default:
+		return false
 	}
-	return !slices.ContainsFunc(write.GetEvents(), func(event *consentv1.Event) bool {
-		return !isDenial(event.GetKind())
-	})
 }
 
+// isDenial reports whether events of a kind are blocking events.
 func isDenial(kind consentv1.EventKind) bool {
+	// A consent.EventKind is a byte, so a larger number would turn into another kind.
 	return kind > 0 && kind <= math.MaxUint8 && consent.EventKind(kind).IsDenial()
 }

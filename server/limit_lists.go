@@ -26,9 +26,9 @@ const maxUncountedBytes = limits.MaxCheckBytes
 
 // The slack of lists: see listlimit.Limit. Each is about a megabyte once it is built.
 const (
-	callSlack = 1000 // of a list whose handler refuses the whole call
-	rowSlack  = 5000 // of the events in the rows of an import
-	// itemSlack is that of names, ids and vendors. No check within its size limit exceeds it.
+	callSlack = 1000 // for a list whose handler refuses the whole call
+	rowSlack  = 5000 // for the events in the rows of an import
+	// itemSlack is for names, ids and vendors. No check within its size limit exceeds it.
 	itemSlack = limits.MaxCheckBytes
 )
 
@@ -133,7 +133,9 @@ func withTotal(limit listlimit.Limit, total int) listlimit.Limit {
 // listLimitOf returns the limit of a list in the requests of a method.
 func listLimitOf(method string, list protoreflect.FieldDescriptor) listlimit.Limit {
 	limit := listLimits[list.FullName()]
-	if method == consentv1.RecordService_RecordUses_FullMethodName { // fewer ids than a segment
+
+	// RecordUses has the same list of ids as a segment, but takes fewer ids.
+	if method == consentv1.RecordService_RecordUses_FullMethodName {
 		limit.Each = maxUses
 	}
 	return limit
@@ -157,6 +159,7 @@ func (l *requestLimits) check(method string, request []byte, count counting) err
 	if len(request) <= maxUncountedBytes {
 		return nil
 	}
+
 	schema, err := l.schemaOf(method)
 	if err != nil {
 		return err
@@ -169,15 +172,18 @@ func (l *requestLimits) check(method string, request []byte, count counting) err
 	}
 
 	// The size decides the reason, because clients split a request after MESSAGE_TOO_LARGE.
-	switch list, fits := counted.Excess, counted.MinSize <= maxBytes; {
-	case list == nil && fits:
+	longList := counted.Excess
+	sizeFits := counted.MinSize <= maxBytes
+	switch {
+	case longList == nil && sizeFits:
 		return nil
-	case list == nil:
+	case longList == nil:
 		return &refusedRequestError{tooLarge}
-	case fits:
-		return &refusedRequestError{rpcerror.Invalid(list.Field, "%s", list.Mistake)}
+	case sizeFits:
+		return &refusedRequestError{rpcerror.Invalid(longList.Field, "%s", longList.Mistake)}
 	default:
-		return &refusedRequestError{rpcerror.WithText(apierrors.ErrTooLarge, list.Field+": "+list.Mistake)}
+		text := longList.Field + ": " + longList.Mistake
+		return &refusedRequestError{rpcerror.WithText(apierrors.ErrTooLarge, text)}
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"google.golang.org/grpc"
-	_ "google.golang.org/grpc/encoding/gzip" // the library stops decompressing at limits.MaxMessageBytes
+	_ "google.golang.org/grpc/encoding/gzip" // decompresses up to limits.MaxMessageBytes
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/stats"
 )
@@ -24,20 +24,22 @@ import (
 type receiver struct {
 	limits *requestLimits
 	method string
-	ctx    context.Context // of the call
-	decode func(any) error // of the library
+	ctx    context.Context // the call's context
+	decode func(any) error // the library's function, which calls limitingCodec.Unmarshal
 
-	into    any // the message that is being decoded
-	refusal error
+	into    any   // the message that is being decoded
+	refusal error // why the codec has refused the message, or nil
 
-	job decodingJob // of the current request; kept here, so that it needs no allocation
+	job decodingJob // paces the current request; it is kept here to save an allocation
 }
 
 // receive decodes the next request, unless it is too large.
 func (r *receiver) receive(into any) error {
-	r.into, r.refusal = into, nil
+	r.into = into
+	r.refusal = nil
 	err := r.decode(r)
 	r.into = nil
+
 	if err != nil {
 		return err
 	}
@@ -51,6 +53,7 @@ func (r *receiver) check(request []byte) error {
 		return err
 	}
 
+	// A check that is too large must not end a stream that many callers share.
 	blankLargeChecks(request)
 	return r.limits.check(r.method, request, (*listlimit.Schema).CountBinary)
 }
@@ -74,8 +77,10 @@ func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return c.Codec.Unmarshal(data, r.into)
 	}
 
-	whole := data.Materialize() // the library's pool has no buffers between 32 KiB and 1 MiB
-	if r.refusal = r.check(whole); r.refusal != nil {
+	// The copy isn't pooled, because the library's pool has no buffers between 32 KiB and 1 MiB.
+	whole := data.Materialize()
+	r.refusal = r.check(whole)
+	if r.refusal != nil {
 		return nil //nolint:nilerr // receive returns it
 	}
 	return c.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(whole)}, r.into)
@@ -92,7 +97,9 @@ func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
 		whole = append(whole, piece.ReadOnlyData()...)
 		job.loop.Pace()
 	}
-	if r.refusal = r.check(whole); r.refusal != nil {
+
+	r.refusal = r.check(whole)
+	if r.refusal != nil {
 		return nil // receive returns the refusal
 	}
 	return wire.UnmarshalPaced(whole, r.into, job)
@@ -109,6 +116,7 @@ func (l *requestLimits) limitMethods(service *grpc.ServiceDesc) *grpc.ServiceDes
 	return &limited
 }
 
+// limitUnary returns a handler that decodes its request through a receiver.
 func (l *requestLimits) limitUnary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
 	// A receiver and its bound method are pooled, because each would be an allocation of a check.
 	type pooled struct {
@@ -127,7 +135,9 @@ func (l *requestLimits) limitUnary(method string, handler grpc.MethodHandler) gr
 	) (any, error) {
 		p := pool.Get().(*pooled) //nolint:errcheck // from New
 		p.ctx, p.decode = ctx, decode
+
 		reply, err := handler(service, ctx, p.bound, intercept)
+
 		p.ctx, p.decode = nil, nil
 		pool.Put(p)
 		return reply, interceptRefusal(ctx, method, err, intercept)
@@ -143,6 +153,7 @@ func interceptRefusal(
 	if !isRefused {
 		return err
 	}
+
 	refuse := func(context.Context, any) (any, error) { return nil, refusal.error }
 	_, err = intercept(ctx, nil, &grpc.UnaryServerInfo{FullMethod: method}, refuse)
 	return err
@@ -166,6 +177,7 @@ func (l *requestLimits) limitStreams(
 	}
 }
 
+// limitedStream is a stream that decodes its requests through a receiver.
 type limitedStream struct {
 	grpc.ServerStream
 	receiver receiver

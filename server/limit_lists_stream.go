@@ -17,7 +17,8 @@ const (
 	tenantField, subjectField protowire.Number = 1, 2
 )
 
-// blankLargeChecks overwrites the checks above limits.MaxCheckBytes in an encoded StreamCheckRequest.
+// blankLargeChecks overwrites the checks above limits.MaxCheckBytes in an encoded
+// StreamCheckRequest.
 func blankLargeChecks(request []byte) {
 	blankOwnCheck(request)
 	for further := range contentsOf(request, alsoField) {
@@ -32,8 +33,10 @@ func blankOwnCheck(request []byte) {
 	if occurrences != 1 || len(check) <= limits.MaxCheckBytes {
 		return
 	}
+
+	// So long a name is no tenant's, and might leave no room for the subject.
 	tenant, _ := lastContent(check, tenantField)
-	if len(tenant) > limits.MaxCheckBytes/2 { // it leaves no room, and is no tenant's name
+	if len(tenant) > limits.MaxCheckBytes/2 {
 		return
 	}
 
@@ -52,6 +55,7 @@ func blankOwnCheck(request []byte) {
 	}
 }
 
+// lastContent returns the last occurrence of a length-delimited field, which a decoder would keep.
 func lastContent(message []byte, field protowire.Number) (last []byte, occurrences int) {
 	for content := range contentsOf(message, field) {
 		last = content

@@ -2,10 +2,8 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -16,7 +14,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/userpath"
-	"github.com/consentd/consentd/server/internal/limits"
 )
 
 const (
@@ -48,6 +45,7 @@ func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener,
 	if path, found := strings.CutPrefix(address, unixScheme); found {
 		return listenUnix(ctx, path)
 	}
+
 	resolved, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("listening on %s: use host:port or unix:///path: %w", address, err)
@@ -55,6 +53,7 @@ func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener,
 	if !o.AllowNonLoopback && !resolved.IP.IsLoopback() {
 		return nil, fmt.Errorf("listening on %s: %w", address, ErrNotLoopback)
 	}
+
 	var config net.ListenConfig
 	return config.Listen(ctx, "tcp", resolved.String())
 }
@@ -64,16 +63,20 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 		return nil, fmt.Errorf("listening on unix://%s: use an absolute path, such as "+
 			"unix:///run/consentd.sock", path)
 	}
-	if target, err := userpath.Resolve(path); err == nil { // removeStale reports the other cases
+
+	// The path may lead through links. If it can't be resolved, removeStale reports why.
+	if target, err := userpath.Resolve(path); err == nil {
 		path = target.Path
 	}
 	if longest := len(syscall.RawSockaddrUnix{}.Path) - 1; len(path) > longest {
 		return nil, fmt.Errorf("the path of the unix socket has %d bytes, and the system allows "+
 			"%d: choose a shorter path", len(path), longest)
 	}
+
 	if err := removeStale(ctx, path); err != nil {
 		return nil, err
 	}
+
 	l := &unixListener{path: path}
 	if err := l.listen(); err != nil {
 		return nil, err
@@ -84,17 +87,20 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 // unixListener makes its socket again if the file is removed, since nobody could connect any more.
 type unixListener struct {
 	path string
-	mu   sync.Mutex
-	*net.UnixListener
-	closed bool
+
+	mu                sync.Mutex
+	*net.UnixListener // the current socket
+	closed            bool
 }
 
+// listen creates the socket, and closes the previous socket if there is one.
 func (l *unixListener) listen() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		return net.ErrClosed
 	}
+
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: l.path, Net: "unix"})
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("directory %s doesn't exist: create it, or choose another path: %w",
@@ -103,27 +109,33 @@ func (l *unixListener) listen() error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.Chmod(l.path, socketMode); err != nil {
 		return errors.Join(err, listener.Close())
 	}
+
+	// The file belongs to the new socket now, so closing the old socket must not remove it.
 	if l.UnixListener != nil {
-		l.SetUnlinkOnClose(false)  // the file is the new socket
-		_ = l.UnixListener.Close() // nobody reaches it
+		l.SetUnlinkOnClose(false)
+		_ = l.UnixListener.Close() // nobody can reach it any more
 	}
 	l.UnixListener = listener
 	return nil
 }
 
+// Accept waits for a connection. After each idle second it looks whether the file still exists.
 func (l *unixListener) Accept() (net.Conn, error) {
 	for {
 		l.mu.Lock()
 		current := l.UnixListener
 		l.mu.Unlock()
+
 		_ = current.SetDeadline(time.Now().Add(time.Second)) // Accept fails if this does
 		conn, err := current.Accept()
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return conn, err
 		}
+
 		if _, err := os.Lstat(l.path); errors.Is(err, fs.ErrNotExist) {
 			if err := l.listen(); err != nil {
 				return nil, fmt.Errorf("making the unix socket that somebody removed: %w", err)
@@ -139,8 +151,9 @@ func (l *unixListener) Close() error {
 	defer l.mu.Unlock()
 	l.closed = true
 
-	if there, err := os.Lstat(l.path); err == nil && there.Mode().Type() != fs.ModeSocket {
-		l.SetUnlinkOnClose(false) // somebody has moved a file there
+	// If somebody has moved another file to the path, that file must not be removed.
+	if info, err := os.Lstat(l.path); err == nil && info.Mode().Type() != fs.ModeSocket {
+		l.SetUnlinkOnClose(false)
 	}
 	return l.UnixListener.Close()
 }
@@ -156,6 +169,8 @@ func removeStale(ctx context.Context, path string) error {
 	case info.Mode()&fs.ModeSocket == 0:
 		return fmt.Errorf("%s is a file, not a socket: %w", path, ErrSocketInUse)
 	}
+
+	// Only a refused connection proves that nobody listens.
 	var dialer net.Dialer
 	conn, err := dialer.DialContext(ctx, "unix", path)
 	switch {
@@ -165,99 +180,5 @@ func removeStale(ctx context.Context, path string) error {
 		return os.Remove(path)
 	default:
 		return fmt.Errorf("%s: %w: %w", path, ErrSocketInUse, err)
-	}
-}
-
-// Listener returns a listener for an HTTP server whose connections use TLS. Those of this machine
-// may also be plaintext. It closes l.
-func (t *TLS) Listener(l net.Listener) net.Listener {
-	listener := &tlsListener{Listener: l, tls: t, accepted: make(chan net.Conn)}
-	listener.open, listener.stop = context.WithCancelCause(context.Background())
-	listener.config = &tls.Config{
-		MinVersion: tls.VersionTLS12,
-		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			return t.callerConfig(hello, "h2", "http/1.1")
-		},
-	}
-	return listener
-}
-
-// covers reports whether the server's certificate has a name.
-func (t *TLS) covers(host string) bool {
-	return t.certs != nil && t.certs.Current().Chain[0].VerifyHostname(host) == nil
-}
-
-// tlsListener reads the first byte of local connections before it returns them, because an HTTP
-// server has to know the type of a connection. Each is read in its own goroutine, so that silent
-// clients delay no others.
-type tlsListener struct {
-	net.Listener
-	tls      *TLS
-	config   *tls.Config
-	accepted chan net.Conn
-	start    sync.Once
-	open     context.Context // ends with the listener, and has the error of Accept as its cause
-	stop     context.CancelCauseFunc
-}
-
-// Accept implements net.Listener. The HTTP server performs the handshake.
-func (l *tlsListener) Accept() (net.Conn, error) {
-	l.start.Do(func() { go l.acceptLoop() })
-	select {
-	case conn := <-l.accepted:
-		return conn, nil
-	case <-l.open.Done():
-		return nil, context.Cause(l.open)
-	}
-}
-
-// Close implements net.Listener. It also closes the connections that Accept hasn't returned.
-func (l *tlsListener) Close() error {
-	err := l.Listener.Close()
-	l.stop(net.ErrClosed)
-	return err
-}
-
-func (l *tlsListener) acceptLoop() {
-	for {
-		raw, err := l.Listener.Accept()
-		if err != nil {
-			l.stop(err)
-			return
-		}
-		conn := &tlsConn{Conn: raw, tls: l.tls}
-		if isLocal(raw.RemoteAddr()) {
-			go l.detect(conn)
-		} else {
-			l.pass(tls.Server(conn, l.config))
-		}
-	}
-}
-
-// detect returns a local connection from Accept once its first byte shows whether it uses TLS.
-func (l *tlsListener) detect(conn *tlsConn) {
-	first := make([]byte, 1)
-	_ = conn.SetReadDeadline(time.Now().Add(limits.HandshakeTimeout)) // reading fails if this does
-	isRead := context.AfterFunc(l.open, func() { _ = conn.Close() })
-	_, err := io.ReadFull(conn.Conn, first)
-	isRead()
-	_ = conn.SetReadDeadline(time.Time{})
-	if err != nil {
-		_ = conn.Close()
-		return
-	}
-	conn.first = first
-	if first[0] == tlsHandshake {
-		l.pass(tls.Server(conn, l.config))
-	} else {
-		l.pass(conn)
-	}
-}
-
-func (l *tlsListener) pass(conn net.Conn) {
-	select {
-	case l.accepted <- conn:
-	case <-l.open.Done():
-		_ = conn.Close()
 	}
 }

@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"strconv"
 	"sync"
 	"time"
 )
 
-// defaultChange is how long a change of the settings lasts, unless the request says it.
+// defaultChange is how long a change of the settings lasts, unless the request names a time.
 const defaultChange = time.Hour
 
 // liveSettings are the settings that operators change without a restart, as during an incident. The
@@ -19,12 +20,23 @@ const defaultChange = time.Hour
 type liveSettings struct {
 	log            *slog.Logger
 	level          *slog.LevelVar
-	firstLevel     slog.Level
-	firstProfiling bool
+	firstLevel     slog.Level // the level at the start
+	firstProfiling bool       // whether profiles were on at the start
 
 	mu        sync.Mutex
 	profiling bool
 	resets    map[string]*time.Timer // by the names of the changed settings
+}
+
+func newLiveSettings(log *slog.Logger, level *slog.LevelVar, profiling bool) *liveSettings {
+	return &liveSettings{
+		log:            log,
+		level:          level,
+		firstLevel:     level.Level(),
+		firstProfiling: profiling,
+		profiling:      profiling,
+		resets:         map[string]*time.Timer{},
+	}
 }
 
 // The names of the settings in a request.
@@ -42,6 +54,7 @@ func (s *liveSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fmt.Fprintf(w, "log-level=%s pprof=%t\n", s.level.Level(), s.profiling)
@@ -51,38 +64,64 @@ func (s *liveSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *liveSettings) change(r *http.Request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	level, profiling, lasts := s.level.Level(), s.profiling, defaultChange
+
 	query := r.URL.Query()
+	wanted := settingsChange{level: s.level.Level(), profiling: s.profiling, lasts: defaultChange}
+	if err := wanted.read(query); err != nil {
+		return err
+	}
+
+	for _, name := range []string{levelSetting, profilingSetting} {
+		if query.Has(name) {
+			s.resetAfter(wanted.lasts, name)
+		}
+	}
+	s.set(wanted.level, wanted.profiling, "changed settings",
+		"for", wanted.lasts, "remote", r.RemoteAddr)
+	return nil
+}
+
+// settingsChange has the settings that a request asks for, and how long they last.
+type settingsChange struct {
+	level     slog.Level
+	profiling bool
+	lasts     time.Duration
+}
+
+// read overwrites the fields for which a query has a parameter.
+func (c *settingsChange) read(query url.Values) error {
 	if !query.Has(levelSetting) && !query.Has(profilingSetting) {
 		return errors.New("nothing to change")
 	}
+
 	for name := range query {
-		var err error
-		switch value := query.Get(name); name {
-		case levelSetting:
-			if level.UnmarshalText([]byte(value)) != nil {
-				err = errors.New("use debug, info, warn or error")
-			}
-		case profilingSetting:
-			profiling, err = strconv.ParseBool(value)
-		case "for":
-			if lasts, err = time.ParseDuration(value); lasts <= 0 {
-				err = errors.New("it must be a time such as 10m")
-			}
-		default:
-			err = errors.New("there is no such setting")
-		}
-		if err != nil {
-			return fmt.Errorf("%s=%s: %w", name, query.Get(name), err)
+		value := query.Get(name)
+		if err := c.readParameter(name, value); err != nil {
+			return fmt.Errorf("%s=%s: %w", name, value, err)
 		}
 	}
-	for _, name := range []string{levelSetting, profilingSetting} {
-		if query.Has(name) {
-			s.resetAfter(lasts, name)
-		}
-	}
-	s.set(level, profiling, "changed settings", "for", lasts, "remote", r.RemoteAddr)
 	return nil
+}
+
+func (c *settingsChange) readParameter(name, value string) (err error) {
+	switch name {
+	case levelSetting:
+		if c.level.UnmarshalText([]byte(value)) != nil {
+			return errors.New("use debug, info, warn or error")
+		}
+		return nil
+	case profilingSetting:
+		c.profiling, err = strconv.ParseBool(value)
+		return err
+	case "for":
+		c.lasts, err = time.ParseDuration(value)
+		if err != nil || c.lasts <= 0 {
+			return errors.New("it must be a time such as 10m")
+		}
+		return nil
+	default:
+		return errors.New("there is no such setting")
+	}
 }
 
 // resetAfter restores a setting after a time, unless a later request changes it. It needs the lock.
@@ -90,23 +129,33 @@ func (s *liveSettings) resetAfter(lasts time.Duration, name string) {
 	if earlier := s.resets[name]; earlier != nil {
 		earlier.Stop()
 	}
+
 	var reset *time.Timer
 	reset = time.AfterFunc(lasts, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.resets[name] != reset { // a later change has replaced it
-			return
+
+		// A later change may have replaced this timer while it waited for the lock.
+		if s.resets[name] == reset {
+			s.restore(name)
 		}
-		level, profiling := s.level.Level(), s.firstProfiling
-		if name == levelSetting {
-			level, profiling = s.firstLevel, s.profiling
-		}
-		s.set(level, profiling, "restored a setting of the start", "setting", name)
 	})
 	s.resets[name] = reset
 }
 
-// set is called with the lock. It logs the change at any level.
+// restore gives one setting its value of the start. It needs the lock.
+func (s *liveSettings) restore(name string) {
+	level := s.level.Level()
+	profiling := s.profiling
+	if name == levelSetting {
+		level = s.firstLevel
+	} else {
+		profiling = s.firstProfiling
+	}
+	s.set(level, profiling, "restored a setting of the start", "setting", name)
+}
+
+// set applies the settings, and logs them whatever the log's level is. It needs the lock.
 func (s *liveSettings) set(level slog.Level, profiling bool, message string, args ...any) {
 	s.level.Set(level)
 	s.profiling = profiling
@@ -119,6 +168,7 @@ func (s *liveSettings) profiles(serve http.HandlerFunc) http.Handler {
 		s.mu.Lock()
 		on := s.profiling
 		s.mu.Unlock()
+
 		if !on {
 			http.Error(w, "profiles are off: turn them on with --pprof, or for an hour with PUT "+
 				"/debug/settings?pprof=true", http.StatusNotFound)

@@ -39,13 +39,17 @@ func TestMetrics(t *testing.T) {
 	defer server.Close()
 	_, text := fetch(t, server, "/metrics")
 	for _, line := range []string{
-		`consentd_decisions_total{decision="ALLOW",permission="recommendations/web",reason="CONSENT"} 1`,
+		`consentd_decisions_total{decision="ALLOW",permission="recommendations/web",` +
+			`reason="CONSENT"} 1`,
 		`consentd_decisions_total{decision="DENY",permission="crm_storage",reason="NO_CONTRACT"} 3`,
 		`consentd_writes_refused_total{reason="INVALID_ARGUMENT"} 1`,
 		`consentd_writes_refused_total{reason="STORAGE_FULL"} 0`,
-		`grpc_server_handled_total{grpc_code="OK",grpc_method="Check",grpc_service="consent.v1.PermissionService",grpc_type="unary"} 1`,
-		`grpc_server_handled_total{grpc_code="InvalidArgument",grpc_method="Check",grpc_service="consent.v1.PermissionService",grpc_type="unary"} 1`,
-		`grpc_server_handling_seconds_bucket{grpc_method="Check",grpc_service="consent.v1.PermissionService",grpc_type="unary",le="1e-05"}`,
+		`grpc_server_handled_total{grpc_code="OK",grpc_method="Check",` +
+			`grpc_service="consent.v1.PermissionService",grpc_type="unary"} 1`,
+		`grpc_server_handled_total{grpc_code="InvalidArgument",grpc_method="Check",` +
+			`grpc_service="consent.v1.PermissionService",grpc_type="unary"} 1`,
+		`grpc_server_handling_seconds_bucket{grpc_method="Check",` +
+			`grpc_service="consent.v1.PermissionService",grpc_type="unary",le="1e-05"}`,
 	} {
 		if !strings.Contains(text, line) {
 			t.Errorf("/metrics lacks %s", line)

@@ -51,7 +51,8 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 	if _, err := r.permissions.Check(background(t), check); err != nil {
 		t.Errorf("a check: %v", err)
 	}
-	r.write(t, slices.Repeat(withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents(), 900)...)
+	r.write(t,
+		slices.Repeat(withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents(), 900)...)
 }
 
 // TestDecodingWaitsForASlot decodes requests while all slots of the pacer are taken.

@@ -24,23 +24,29 @@ import (
 )
 
 const (
-	maxPeerBytes = 16 << 20 // of a message between replicas
+	// maxPeerBytes is the size limit of a message between replicas.
+	maxPeerBytes = 16 << 20
+
 	// peerConnectTime is the timeout for a connection, including the round trips of the handshakes
 	// on a slow link.
 	peerConnectTime = 3 * time.Second
+
 	// The backoff is short, because writes on this replica fail until a restarted leader is
 	// reachable again.
-	firstPeerBackoff, lastPeerBackoff = 50 * time.Millisecond, time.Second
+	firstPeerBackoff = 50 * time.Millisecond
+	lastPeerBackoff  = time.Second
+
 	// peerPing is the interval of keepalive pings, which detect dead connections. The library
-	// permits no shorter one.
-	peerPing, peerPingTimeout = 10 * time.Second, 2 * time.Second
+	// permits no shorter interval.
+	peerPing        = 10 * time.Second
+	peerPingTimeout = 2 * time.Second
 )
 
-// Peer is another replica. The type is identical to the one in package cluster, which this package
-// doesn't import.
+// Peer is another replica. The type is identical to cluster.Peer, so this package needn't import
+// package cluster.
 type Peer = struct {
 	ID      string
-	Address string // of its port for peers
+	Address string // host and port for calls between replicas
 }
 
 // DialPeer connects to the peer port of another replica, and verifies the replica's identity.
@@ -50,7 +56,7 @@ type DialPeer func(ctx context.Context, id, address string) (net.Conn, error)
 // methods have the remote message, and errors.Is finds the sentinel of package consent in them.
 // Peers is safe for concurrent use.
 type Peers struct {
-	o PeersOptions
+	options PeersOptions
 
 	mu     sync.Mutex
 	conns  map[Peer]*grpc.ClientConn
@@ -59,12 +65,12 @@ type Peers struct {
 
 // PeersOptions configure Peers.
 type PeersOptions struct {
-	Dial DialPeer // to the peer port of another replica
+	Dial DialPeer // connects to the peer port of another replica
 	// TLS proves this replica and the others to each other at their API addresses. nil: replicas
 	// aren't proven there.
 	TLS PeerTLS
 	// RequireTLS refuses replicas that can't prove themselves at their API address. Without it,
-	// they are called in plaintext, as those of versions without TLS for the API.
+	// they are called in plaintext, which replicas of versions without TLS for the API need.
 	RequireTLS bool
 }
 
@@ -73,7 +79,7 @@ func NewPeers(dial DialPeer) *Peers { return NewPeersWith(PeersOptions{Dial: dia
 
 // NewPeersWith returns Peers. Close it after use.
 func NewPeersWith(o PeersOptions) *Peers {
-	return &Peers{o: o, conns: map[Peer]*grpc.ClientConn{}}
+	return &Peers{options: o, conns: map[Peer]*grpc.ClientConn{}}
 }
 
 // Term returns a replica's current Raft term, read from its stable store after the call.
@@ -94,20 +100,33 @@ func (p *Peers) Cover(ctx context.Context, leader Peer) (uint64, error) {
 func (p *Peers) Propose(
 	ctx context.Context, leader Peer, commands [][]byte,
 ) (outcomes [][]byte, err error) {
-	recorder, began := steps.Of(ctx), time.Now()
-	reply, err := callPeer(ctx, p, leader, peerv1.PeerServiceClient.Propose, &peerv1.ProposeRequest{
+	recorder := steps.Of(ctx)
+	began := time.Now()
+
+	request := &peerv1.ProposeRequest{
 		Commands: commands, Callers: consent.CallersOf(ctx), Traced: recorder != nil,
-	})
-	if list := reply.GetSteps(); len(list) > 0 {
-		// The leader's clock may differ, so its steps are placed in the middle of the call.
-		last := list[len(list)-1]
-		onTheWay := time.Since(began) - microseconds(last.GetBeganUs()+last.GetTookUs())
-		for _, step := range list {
-			at := began.Add(onTheWay/2 + microseconds(step.GetBeganUs()))
-			recorder.Add(step.GetName(), at, at.Add(microseconds(step.GetTookUs())))
-		}
 	}
+	reply, err := callPeer(ctx, p, leader, peerv1.PeerServiceClient.Propose, request)
+
+	recordLeaderSteps(recorder, reply.GetSteps(), began)
 	return reply.GetOutcomes(), err
+}
+
+// recordLeaderSteps adds the leader's steps to the trace of a call that has just ended. The
+// leader's clock may differ, so its steps are placed in the middle of the call.
+func recordLeaderSteps(recorder *steps.Recorder, leaderSteps []*peerv1.WriteStep, began time.Time) {
+	if len(leaderSteps) == 0 {
+		return
+	}
+
+	last := leaderSteps[len(leaderSteps)-1]
+	onLeader := microseconds(last.GetBeganUs() + last.GetTookUs())
+	onNetwork := time.Since(began) - onLeader
+
+	for _, step := range leaderSteps {
+		start := began.Add(onNetwork/2 + microseconds(step.GetBeganUs()))
+		recorder.Add(step.GetName(), start, start.Add(microseconds(step.GetTookUs())))
+	}
 }
 
 func microseconds(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
@@ -129,10 +148,11 @@ func (p *Peers) ChangeMembership(
 func (p *Peers) Keep(peers []Peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for one, conn := range p.conns {
-		if !slices.Contains(peers, one) {
-			delete(p.conns, one)
-			conn.Close() //nolint:errcheck // it tells only of a second closing
+
+	for replica, conn := range p.conns {
+		if !slices.Contains(peers, replica) {
+			delete(p.conns, replica)
+			conn.Close() //nolint:errcheck // it fails only if the connection is closed already
 		}
 	}
 }
@@ -140,6 +160,7 @@ func (p *Peers) Keep(peers []Peer) {
 // Close closes all connections. Running and later calls return an error.
 func (p *Peers) Close() error {
 	p.Keep(nil)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
@@ -150,19 +171,22 @@ func (p *Peers) Close() error {
 func (p *Peers) conn(to Peer) (*grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.closed {
 		return nil, fmt.Errorf("%w (this replica is closing)", consent.ErrUnreached)
 	}
 	if conn := p.conns[to]; conn != nil {
 		return conn, nil
 	}
+
 	conn, err := newConn(func(ctx context.Context) (net.Conn, error) {
-		return p.o.Dial(ctx, to.ID, to.Address)
+		return p.options.Dial(ctx, to.ID, to.Address)
 	})
-	if err == nil {
-		p.conns[to] = conn
+	if err != nil {
+		return nil, err
 	}
-	return conn, err
+	p.conns[to] = conn
+	return conn, nil
 }
 
 // newConn returns a connection that dial establishes on first use, and again after it breaks. Names
@@ -172,7 +196,7 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return dial(ctx)
 		}),
-		// dial secures the connection if it has to be secure
+		// The library adds no TLS, because dial secures the connection if it has to be secure.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
@@ -190,26 +214,26 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 }
 
 // peerMethod is a method of a service between replicas.
-type peerMethod[Client, Q, A any] func(
-	client Client, ctx context.Context, request Q, o ...grpc.CallOption,
-) (A, error)
+type peerMethod[Client, Request, Reply any] func(
+	client Client, ctx context.Context, request Request, o ...grpc.CallOption,
+) (Reply, error)
 
-// callPeer calls a replica. Without a connection the error is ErrUnreached. The library sets the
-// peer of a call as soon as it has a connection for it, before the first byte.
-func callPeer[Q, A any](
-	ctx context.Context, p *Peers, to Peer, call peerMethod[peerv1.PeerServiceClient, Q, A],
-	request Q,
-) (reply A, err error) {
+// callPeer calls a replica. If the call never had a connection, the error is ErrUnreached.
+func callPeer[Request, Reply any](
+	ctx context.Context, p *Peers, to Peer,
+	call peerMethod[peerv1.PeerServiceClient, Request, Reply], request Request,
+) (reply Reply, err error) {
 	conn, err := p.conn(to)
 	if err != nil {
 		return reply, err
 	}
+
 	var remote peer.Peer
 	reply, err = call(peerv1.NewPeerServiceClient(conn), ctx, request, grpc.Peer(&remote))
 	switch {
 	case err == nil:
 		return reply, nil
-	case remote.Addr == nil && remote.AuthInfo == nil:
+	case !wasSent(&remote):
 		return reply, fmt.Errorf("%s at %s: %w (%w)", to.ID, to.Address, consent.ErrUnreached,
 			fromPeerStatus(err))
 	default:
@@ -225,6 +249,7 @@ func fromPeerStatus(err error) error {
 	if known := apierrors.Named(rpcerror.Reason(s)); known != nil {
 		return apierrors.WithText(known.Err, s.Message())
 	}
+
 	switch s.Code() {
 	case codes.DeadlineExceeded:
 		return apierrors.WithText(context.DeadlineExceeded, s.Message())

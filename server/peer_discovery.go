@@ -13,7 +13,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-const maxKeyCheck = 64 // bytes
+// maxKeyCheck is the size limit of the field key_check, in bytes.
+const maxKeyCheck = 64
 
 // discoveryService serves replicas that look for a cluster. It only validates the form of their
 // requests, because they aren't authenticated yet.
@@ -32,24 +33,35 @@ func (s *discoveryService) Introduce(
 func (s *discoveryService) Promise(
 	ctx context.Context, r *peerv1.PromiseRequest,
 ) (*peerv1.PromiseResponse, error) {
-	if err := cmp.Or(checkName("founder_id", r.GetFounderId()),
-		checkName("cluster_id", r.GetClusterId()), checkKeyCheck(r.GetKeyCheck())); err != nil {
+	err := cmp.Or(
+		checkName("founder_id", r.GetFounderId()),
+		checkName("cluster_id", r.GetClusterId()),
+		checkKeyCheck(r.GetKeyCheck()),
+	)
+	if err != nil {
 		return nil, err
 	}
+
 	return &peerv1.PromiseResponse{}, rpcerror.Public(s.discovery.Promise(ctx, r))
 }
 
 func (s *discoveryService) Enrol(
 	ctx context.Context, r *peerv1.EnrolRequest,
 ) (*peerv1.EnrolResponse, error) {
-	if err := cmp.Or(checkName("node_id", r.GetNodeId()), checkHostPort("address", r.GetAddress()),
-		checkKeyCheck(r.GetKeyCheck())); err != nil {
+	err := cmp.Or(
+		checkName("node_id", r.GetNodeId()),
+		checkHostPort("address", r.GetAddress()),
+		checkKeyCheck(r.GetKeyCheck()),
+	)
+	if err != nil {
 		return nil, err
 	}
+
 	reply, err := s.discovery.Enrol(ctx, r)
 	return reply, rpcerror.Public(err)
 }
 
+// checkKeyCheck validates the value by which replicas compare their pseudonym keys.
 func checkKeyCheck(check []byte) error {
 	if n := len(check); n == 0 || n > maxKeyCheck {
 		return rpcerror.Invalid("key_check", "send 1 to %d, not %d", maxKeyCheck, n)
@@ -64,7 +76,7 @@ func (p *Peers) Introduce(ctx context.Context, address string) (*peerv1.Introduc
 	)
 }
 
-// Promise binds a new replica to the one that bootstraps a cluster.
+// Promise binds a new replica to the replica that bootstraps a cluster.
 func (p *Peers) Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error {
 	_, err := callDiscovery(ctx, p, address, peerv1.DiscoveryServiceClient.Promise, promise)
 	return err
@@ -79,10 +91,10 @@ func (p *Peers) Enrol(
 
 // callDiscovery calls a replica's API on a new connection. Before there is a cluster, another
 // replica may soon have the same address.
-func callDiscovery[Q, A any](
+func callDiscovery[Request, Reply any](
 	ctx context.Context, p *Peers, address string,
-	call peerMethod[peerv1.DiscoveryServiceClient, Q, A], request Q,
-) (reply A, err error) {
+	call peerMethod[peerv1.DiscoveryServiceClient, Request, Reply], request Request,
+) (reply Reply, err error) {
 	conn, err := newConn(func(ctx context.Context) (net.Conn, error) {
 		return p.dialDiscovery(ctx, address)
 	})
@@ -90,17 +102,29 @@ func callDiscovery[Q, A any](
 		return reply, fmt.Errorf("%s: %w", address, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	if reply, err = call(peerv1.NewDiscoveryServiceClient(conn), ctx, request); err == nil {
-		return reply, nil
+
+	reply, err = call(peerv1.NewDiscoveryServiceClient(conn), ctx, request)
+	if err != nil {
+		return reply, fmt.Errorf("%s: %w", address, fromDiscoveryStatus(err))
 	}
-	err = fromPeerStatus(err)
-	switch cause := apierrors.ConnectionCause(err.Error()); {
-	case cause == "EOF", strings.HasSuffix(cause, "connection reset by peer"): // it hung up at once
-		err = errWrongPort
-	case cause != err.Error(): // the library's text for a failed connection is long
-		err = errors.New(cause)
+	return reply, nil
+}
+
+// fromDiscoveryStatus is fromPeerStatus with a short text for a failed connection, because the
+// library's text is long.
+func fromDiscoveryStatus(statusErr error) error {
+	err := fromPeerStatus(statusErr)
+	cause := apierrors.ConnectionCause(err.Error())
+
+	switch {
+	case cause == "EOF", strings.HasSuffix(cause, "connection reset by peer"):
+		// The other end has hung up at once, so it doesn't serve the API.
+		return errWrongPort
+	case cause != err.Error():
+		return errors.New(cause)
+	default:
+		return err
 	}
-	return reply, fmt.Errorf("%s: %w", address, err)
 }
 
 var errWrongPort = errors.New(apierrors.WrongPort)

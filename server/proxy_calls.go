@@ -46,28 +46,34 @@ func (c *core) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error)
 		return nil, err
 	}
 	methods := found.(protoreflect.ServiceDescriptor).Methods() //nolint:errcheck // it is a service
-	proxied := &grpc.ServiceDesc{ServiceName: like.ServiceName, Metadata: like.Metadata}
+
+	service := &grpc.ServiceDesc{ServiceName: like.ServiceName, Metadata: like.Metadata}
 	for i := range methods.Len() {
-		called, err := rpcmethod.Of(methods.Get(i))
+		method, err := rpcmethod.Of(methods.Get(i))
 		if err != nil {
 			return nil, err
 		}
-		m := &proxiedMethod{core: c, Method: called}
-		m.desc = &grpc.StreamDesc{
-			StreamName: string(methods.Get(i).Name()), Handler: m.handleStream,
-			ClientStreams: m.ClientStreams, ServerStreams: m.ServerStreams,
+
+		proxy := &proxiedMethod{core: c, Method: method}
+		proxy.desc = &grpc.StreamDesc{
+			StreamName:    string(methods.Get(i).Name()),
+			Handler:       proxy.handleStream,
+			ClientStreams: method.ClientStreams,
+			ServerStreams: method.ServerStreams,
 		}
-		if m.ClientStreams || m.ServerStreams {
-			proxied.Streams = append(proxied.Streams, *m.desc)
+
+		if method.ClientStreams || method.ServerStreams {
+			service.Streams = append(service.Streams, *proxy.desc)
 		} else {
-			proxied.Methods = append(proxied.Methods, grpc.MethodDesc{
-				MethodName: m.desc.StreamName, Handler: m.handle,
+			service.Methods = append(service.Methods, grpc.MethodDesc{
+				MethodName: proxy.desc.StreamName, Handler: proxy.handle,
 			})
 		}
 	}
-	return proxied, nil
+	return service, nil
 }
 
+// handle is the grpc.MethodHandler of a unary method.
 func (m *proxiedMethod) handle(
 	_ any, ctx context.Context, decode func(any) error, //nolint:revive // the library's order
 	interceptor grpc.UnaryServerInterceptor,
@@ -76,33 +82,40 @@ func (m *proxiedMethod) handle(
 	if err := decode(request); err != nil {
 		return nil, err
 	}
-	return interceptor(ctx, request, &grpc.UnaryServerInfo{FullMethod: m.Name}, func(
-		ctx context.Context, _ any,
-	) (any, error) {
-		reply := m.Output.New().Interface()
-		if r, ok := request.(readRequest); ok {
-			return reply, m.proxyRead(ctx, m.Name, r, reply)
-		}
-		// The replica only commits a write that has to be in effect everywhere, and acknowledge waits
-		// here: at the replica each such call would occupy one of the connection's streams for as long
-		// as the bound. The replica waits only while the cluster's bound is unknown here.
-		switch write, ok := awaitedWriteOf(request); {
-		case !ok || !waitsEverywhere(write):
-		case m.everywhereWithin() <= 0:
-			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED) // nothing is left to wait for
-		default:
+
+	forward := func(ctx context.Context, _ any) (any, error) { return m.forwardUnary(ctx, request) }
+	return interceptor(ctx, request, &grpc.UnaryServerInfo{FullMethod: m.Name}, forward)
+}
+
+// forwardUnary sends a request to a replica, and returns the reply.
+func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message) (any, error) {
+	reply := m.Output.New().Interface()
+	if read, ok := request.(readRequest); ok {
+		return reply, m.proxyRead(ctx, m.Name, read, reply)
+	}
+
+	// A write may have to be in effect everywhere. After this function, the interceptor waits for
+	// that if the request still asks for it.
+	if write, ok := awaitedWriteOf(request); ok && waitsEverywhere(write) {
+		if m.everywhereWithin() <= 0 {
+			// The cluster's bound is unknown here. So the replica waits, and the interceptor won't.
+			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
+		} else {
+			// The replica only commits, and the interceptor waits. At the replica, each such call
+			// would occupy one of the connection's streams for as long as the bound.
 			if err := m.checkWaitFor(ctx, write); err != nil {
 				return nil, err
 			}
 			setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_EVERYWHERE)
 		}
-		err := m.invokeUpstream(ctx, m.Name, request, reply)
-		if err == nil {
-			m.waitForWrite(ctx, reply)
-		}
+	}
+
+	if err := m.invokeUpstream(ctx, m.Name, request, reply); err != nil {
 		return reply, err
-	})
+	}
+	m.waitForWrite(ctx, reply)
+	return reply, nil
 }
 
 // waitForWrite waits until the local state includes a write, for an eighth of the bound at most. A
@@ -115,10 +128,13 @@ func (c *core) waitForWrite(ctx context.Context, reply proto.Message) {
 	case *consentv1.PutPolicyResponse:
 		written = reply.GetPolicy().GetRevision()
 	}
+
+	// A reply without a revision has nothing to wait for.
 	revision, err := consent.ParseRevision(written)
 	if err != nil {
 		return
 	}
+
 	_, _ = c.viewSoon(ctx, revision) // the write has succeeded in any case
 }
 
@@ -129,17 +145,21 @@ func (c *core) viewSoon(ctx context.Context, revision consent.Revision) (consent
 	if err != nil {
 		return view, err
 	}
+
 	wait := c.despiteLoss(view).Bound / 8
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, deadline.Sub(c.Now())/2)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	return c.view(ctx, consent.Consistency{AtLeast: revision})
 }
 
+// handleStream is the grpc.StreamHandler of a method with a stream in either direction. It
+// forwards requests in a goroutine, and replies itself.
 func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
-	// a change stream is long-lived and mostly idle
+	// A change stream needs no capacity, because it is long-lived and mostly idle.
 	if m.Name != consentv1.WatchService_Watch_FullMethodName {
 		held, err := m.admission.acquire(m.callerLoad(caller.Context()))
 		if err != nil {
@@ -147,43 +167,44 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 		}
 		defer held.release()
 	}
+
 	ctx, err := m.withCredentials(caller.Context(), m.Name)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var upstream peer.Peer
 	replica, err := m.Upstream.NewStream(ctx, m.desc, m.Name, proxyCallOptions(&upstream)...)
 	if err != nil {
 		return convertProxyError(ctx, m.Name, err, &upstream)
 	}
-	var requestsDone atomic.Bool // the end of the requests was forwarded, or never will be
-	m.streams.Go(func() {        // may stay blocked on the caller's next message until the call ends
-		// on io.EOF, receiving returns the cause
+
+	// requestsDone is set by the first of two events: the end of the requests is forwarded, or the
+	// server drains. So draining cancels no call that has all its requests. A complete restore, for
+	// example, can't be undone.
+	var requestsDone atomic.Bool
+
+	// The goroutine may stay blocked on the caller's next message until the call ends. io.EOF means
+	// that the replica's stream has ended, and forwardReplies then receives the cause.
+	m.streams.Go(func() {
 		if err := ignoreEOF(m.forwardRequests(caller, replica, &requestsDone)); err != nil {
 			cancel(err)
 		}
 	})
-	// This cancels no call that has forwarded all its requests: a complete restore, for example,
-	// can't be undone.
-	defer context.AfterFunc(m.draining, func() {
+
+	ignoreDraining := context.AfterFunc(m.draining, func() {
 		if requestsDone.CompareAndSwap(false, true) {
 			cancel(rpcerror.ErrDraining)
 		}
-	})()
-	var last proto.Message
-	for last == nil || m.ServerStreams {
-		reply := m.Output.New().Interface()
-		if err := replica.RecvMsg(reply); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return cmp.Or(context.Cause(ctx), convertProxyError(ctx, m.Name, err, &upstream))
-		}
-		if err := caller.SendMsg(reply); err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
-		last = reply
+	})
+	defer ignoreDraining()
+
+	last, err := m.forwardReplies(ctx, caller, replica, &upstream)
+	if err != nil {
+		// If the call was cancelled, the cause says more than the error that followed from it.
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	m.waitForWrite(ctx, last)
 	return nil
@@ -195,27 +216,63 @@ func (m *proxiedMethod) forwardRequests(
 ) error {
 	for {
 		request := m.Input.New().Interface()
-		switch err := caller.RecvMsg(request); {
-		case errors.Is(err, io.EOF) && m.draining.Err() != nil:
-			return rpcerror.ErrDraining
-		case errors.Is(err, io.EOF) && done.CompareAndSwap(false, true): // or else it was cancelled
-			return replica.CloseSend()
-		case err != nil:
+		err := caller.RecvMsg(request)
+		if errors.Is(err, io.EOF) {
+			return m.endRequests(replica, done)
+		}
+		if err != nil {
 			return err
 		}
+
 		if err := replica.SendMsg(request); err != nil {
 			return err
 		}
 	}
 }
 
-// A sidecar asks replicas with two credentials. Its own is for checks and the change stream, and
-// comes from its connection. Every other call has the token of the sidecar's caller, so that the
-// caller has the same rights as on a replica, and the history names the right one. Such a call is
-// marked as forwarded: the connection then adds no token of the sidecar, and replicas ignore the
-// sidecar's certificate.
+// endRequests tells the replica that the requests are complete, unless the server drains.
+func (m *proxiedMethod) endRequests(replica grpc.ClientStream, done *atomic.Bool) error {
+	if m.draining.Err() != nil {
+		return rpcerror.ErrDraining
+	}
+	if !done.CompareAndSwap(false, true) {
+		// Draining has begun just now, and cancels the call itself.
+		return nil
+	}
+	return replica.CloseSend()
+}
 
-// ownChecks are calls with the sidecar's own credential. It has checked the role of its caller.
+// forwardReplies forwards the replica's messages, and returns the last message, if there is any.
+func (m *proxiedMethod) forwardReplies(
+	ctx context.Context, caller grpc.ServerStream, replica grpc.ClientStream, upstream *peer.Peer,
+) (last proto.Message, err error) {
+	// A method without a stream of replies has a single reply.
+	for last == nil || m.ServerStreams {
+		reply := m.Output.New().Interface()
+		err := replica.RecvMsg(reply)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, convertProxyError(ctx, m.Name, err, upstream)
+		}
+
+		if err := caller.SendMsg(reply); err != nil {
+			return nil, err
+		}
+		last = reply
+	}
+	return last, nil
+}
+
+// A sidecar asks replicas with two credentials. Its own credential is for checks and the change
+// stream, and comes from its connection. Every other call has the token of the sidecar's caller. So
+// the caller has the same rights as on a replica, and the history names the right caller. Such a
+// call is marked as forwarded: the connection then adds no token of the sidecar, and replicas
+// ignore the sidecar's certificate.
+
+// ownChecks are the calls with the sidecar's own credential. The sidecar has checked the role of
+// its caller.
 var ownChecks = map[string]bool{
 	consentv1.PermissionService_Check_FullMethodName:        true,
 	consentv1.PermissionService_BatchCheck_FullMethodName:   true,
@@ -227,16 +284,19 @@ func (c *core) withCredentials(ctx context.Context, method string) (context.Cont
 	if ownChecks[method] {
 		return ctx, nil
 	}
+
 	tokens := metadata.ValueFromIncomingContext(ctx, tokenHeader)
 	switch {
 	case len(tokens) == 0 && c.authorizer != nil:
-		return nil, rpcerror.Public(fmt.Errorf("%w: a sidecar can't forward the caller's certificate: "+
-			"send a token, or call a replica directly", errPermission))
+		// The sidecar has admitted the caller without a token, so by its certificate.
+		return nil, rpcerror.Public(fmt.Errorf("%w: a sidecar can't forward the caller's "+
+			"certificate: send a token, or call a replica directly", errPermission))
 	case len(tokens) > 0 && c.PlaintextUpstream:
-		return nil, rpcerror.Public(fmt.Errorf("%w: this sidecar forwards no tokens, because it reaches "+
-			"the replicas without TLS: start it with --upstream-tls-ca, or call a replica directly",
-			errPermission))
+		return nil, rpcerror.Public(fmt.Errorf("%w: this sidecar forwards no tokens, because it "+
+			"reaches the replicas without TLS: start it with --upstream-tls-ca, or call a replica "+
+			"directly", errPermission))
 	}
+
 	md := metadata.MD{forwardedHeader: {"1"}}
 	for _, name := range []string{tokenHeader, extraHeader, apierrors.ClusterHeader} {
 		md.Set(name, metadata.ValueFromIncomingContext(ctx, name)...)
@@ -245,40 +305,55 @@ func (c *core) withCredentials(ctx context.Context, method string) (context.Cont
 }
 
 // convertProxyError returns the error for the caller of a proxied call. It is the replica's status
-// if there is one. Otherwise it depends on the connection: without one the call can't have arrived,
-// and with one it may have had an effect. No message has text from a request.
+// if there is one. No message has text from a request.
 func convertProxyError(ctx context.Context, method string, err error, upstream *peer.Peer) error {
-	code := status.Code(err)
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	// the replica refused the sidecar's own credential, and its caller has done nothing wrong
-	case ownChecks[method] && (code == codes.Unauthenticated || code == codes.PermissionDenied):
+	}
+
+	code := status.Code(err)
+	isRefused := code == codes.Unauthenticated || code == codes.PermissionDenied
+	switch {
+	case isRefused && ownChecks[method]:
+		// The replica has refused the sidecar's own credential. The caller has done nothing wrong.
 		return rpcerror.WithText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
-			status.Convert(err).Message()+"): correct its --upstream-token-file or --upstream-tls-cert")
+			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
+			"--upstream-tls-cert")
 	case errorReason(err) != "":
+		// Only a status of the replica has a reason.
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
-	}
-	cause := apierrors.ConnectionCause(status.Convert(err).Message())
-	switch changes, sent := !methodAccess[method].reads, wasSent(upstream); {
-	case !changes && sent:
-		return rpcerror.WithText(consent.ErrNotReady, "the replica didn't answer ("+cause+"): try again")
-	case !changes:
-		return rpcerror.WithText(consent.ErrNotReady, "no replica can be reached ("+cause+"): try again in a "+
-			"moment")
-	case sent:
-		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection ended before the replica "+
-			"answered ("+cause+"), so the outcome is unknown: repeat the call, for a write with the "+
-			"same request id")
 	default:
-		return rpcerror.WithText(consent.ErrNotWritten, "no replica can be reached ("+cause+"), so nothing "+
-			"was done: try again")
+		return upstreamConnectionError(method, err, wasSent(upstream))
 	}
 }
 
-// wasSent reports whether a finished call was sent to a replica.
+// upstreamConnectionError returns the error for a proxied call whose connection has failed. A read
+// can simply be repeated. Any other call may have had an effect, if it was sent.
+func upstreamConnectionError(method string, err error, sent bool) error {
+	cause := apierrors.ConnectionCause(status.Convert(err).Message())
+	isRead := methodAccess[method].reads
+
+	switch {
+	case isRead && sent:
+		return rpcerror.WithText(consent.ErrNotReady,
+			"the replica didn't answer ("+cause+"): try again")
+	case isRead:
+		return rpcerror.WithText(consent.ErrNotReady,
+			"no replica can be reached ("+cause+"): try again in a moment")
+	case sent:
+		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection ended before the "+
+			"replica answered ("+cause+"), so the outcome is unknown: repeat the call, for a "+
+			"write with the same request id")
+	default:
+		return rpcerror.WithText(consent.ErrNotWritten,
+			"no replica can be reached ("+cause+"), so nothing was done: try again")
+	}
+}
+
+// wasSent reports whether a finished call may have reached a replica. The library fills in the peer
+// of a call as soon as it has a connection for the call, before the first byte.
 func wasSent(upstream *peer.Peer) bool { return upstream.Addr != nil || upstream.AuthInfo != nil }
 
 // errorReason returns the reason in an error of consentd, or an empty string.

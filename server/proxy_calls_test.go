@@ -91,7 +91,8 @@ func TestBatchIsNotSplit(t *testing.T) {
 			})
 			reached := consent.Revision{Epoch: memoryEpoch, Index: p.memory.index}.String()
 			p.upstream.answer = func(_ context.Context, request, reply proto.Message) error {
-				if got := request.(*consentv1.BatchCheckRequest).GetConsistency().GetAtLeast(); got != reached {
+				got := request.(*consentv1.BatchCheckRequest).GetConsistency().GetAtLeast()
+				if got != reached {
 					t.Errorf("asked at %q, want %q", got, reached)
 				}
 				proto.Merge(reply, &consentv1.BatchCheckResponse{
@@ -516,7 +517,7 @@ func TestSidecarTimesOnlyChecks(t *testing.T) {
 	s, _ := serve(t, Options{State: &memoryCache{State: newMemory()}, Upstream: &fakeUpstream{}})
 	for name, method := range s.metrics.methods {
 		if want := name.service == "consent.v1.PermissionService" ||
-			strings.HasPrefix(name.service, "grpc."); method.timed && !want {
+			strings.HasPrefix(name.service, "grpc."); method.logsSlowCalls && !want {
 			t.Errorf("%s is timed", name)
 		}
 	}

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,8 +38,8 @@ type hasAge interface {
 	GetAge() *durationpb.Duration
 }
 
-// proxyRead sends a request to the upstream, and fills in the reply. The reply is at least as new
-// as the local state.
+// proxyRead sends a request to a replica, and fills in the reply. The reply is at least as new as
+// the local state.
 func (c *core) proxyRead(
 	ctx context.Context, method string, r readRequest, reply proto.Message,
 ) error {
@@ -52,7 +51,8 @@ func (c *core) proxyRead(
 	if err != nil {
 		return err
 	}
-	// If the read is a decision, the replica refuses it.
+
+	// A read goes on after a loss of writes. If it asks for a decision, the replica refuses it.
 	return c.proxyReadAt(ctx, c.despiteLoss(view), method, r, reply)
 }
 
@@ -60,45 +60,61 @@ func (c *core) proxyRead(
 func (c *core) proxyReadAt(
 	ctx context.Context, view consent.View, method string, r readRequest, reply proto.Message,
 ) error {
-	named := r.GetConsistency().GetAtLeast() != ""
+	namesRevision := r.GetConsistency().GetAtLeast() != ""
 	setAtLeast(r, c.token(view.Revision))
-	return c.proxyFresh(ctx, view, named, reply, func(ctx context.Context) error {
+
+	return c.proxyFresh(ctx, view, namesRevision, reply, func(ctx context.Context) error {
 		return c.invokeUpstream(ctx, method, r, reply)
 	})
 }
 
-// proxyFresh calls the upstream, and adjusts the reply to the local clock and bound. named reports
-// whether the caller named a revision.
+// proxyFresh calls a replica, and adjusts the reply to the local clock and bound. namesRevision
+// reports whether the caller has asked for a minimum revision.
 func (c *core) proxyFresh(
-	ctx context.Context, view consent.View, named bool, reply proto.Message,
+	ctx context.Context, view consent.View, namesRevision bool, reply proto.Message,
 	call func(context.Context) error,
 ) error {
 	began := c.Now()
 	if _, fresh := view.Age(began); !fresh {
 		return consent.ErrStale
 	}
+
+	// A reply with an age would be stale if it came later than the bound.
 	callCtx := ctx
-	if _, ok := reply.(hasAge); ok { // a later reply would be too old
+	if _, ok := reply.(hasAge); ok {
 		var cancel context.CancelFunc
 		callCtx, cancel = context.WithTimeout(ctx, view.Bound)
 		defer cancel()
 	}
 	if err := call(callCtx); err != nil {
-		// The caller knows neither of the revision that was added to the request, nor of the deadline.
-		switch isLate := errors.Is(err, context.DeadlineExceeded) ||
-			status.Code(err) == codes.DeadlineExceeded; {
-		case isLate && ctx.Err() == nil:
-			return consent.ErrStale
-		// this process or the replica hasn't seen a restore yet
-		case !isLate && !named && errorReason(err) == consentv1.ErrorReason_EPOCH_CHANGED.String():
-			return consent.ErrNotReady
-		}
-		return err
+		return proxiedReadError(ctx, err, namesRevision)
 	}
-	if err := c.waitForRevision(ctx, reply, view.Bound-c.Now().Sub(began)); err != nil {
+
+	left := view.Bound - c.Now().Sub(began)
+	if err := c.waitForRevision(ctx, reply, left); err != nil {
 		return err
 	}
 	return c.adjustAge(reply, view.Bound, began)
+}
+
+// proxiedReadError returns the error for the caller of a failed read. The sidecar has added a
+// deadline and a revision to the request, and errors about them would mean nothing to the caller.
+func proxiedReadError(ctx context.Context, err error, namesRevision bool) error {
+	isLate := errors.Is(err, context.DeadlineExceeded) ||
+		status.Code(err) == codes.DeadlineExceeded
+
+	switch {
+	case isLate && ctx.Err() == nil:
+		// The deadline was the sidecar's.
+		return consent.ErrStale
+	case isLate:
+		return err
+	case !namesRevision && errorReason(err) == consentv1.ErrorReason_EPOCH_CHANGED.String():
+		// The revision was the sidecar's. The sidecar or the replica hasn't seen a restore yet.
+		return consent.ErrNotReady
+	default:
+		return err
+	}
 }
 
 // waitForRevision returns nil once the local state includes the revision of a reply. Otherwise a
@@ -110,16 +126,25 @@ func (c *core) waitForRevision(ctx context.Context, reply proto.Message, left ti
 	if !ok {
 		return nil
 	}
-	reached, err := consent.ParseRevision(versioned.GetRevision())
-	if err != nil || reached == (consent.Revision{}) {
+	revision, err := consent.ParseRevision(versioned.GetRevision())
+	if err != nil {
 		return err
 	}
+	if revision == (consent.Revision{}) {
+		return nil
+	}
+
 	waitCtx, cancel := context.WithTimeout(ctx, left)
 	defer cancel()
-	switch _, err = c.view(waitCtx, consent.Consistency{AtLeast: reached}); {
-	case err == nil || ctx.Err() != nil:
-		return cmp.Or(ctx.Err(), err)
-	case errors.Is(err, consent.ErrEpoch): // a backup was restored meanwhile
+	_, err = c.view(waitCtx, consent.Consistency{AtLeast: revision})
+
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err == nil:
+		return nil
+	case errors.Is(err, consent.ErrEpoch):
+		// A backup was restored meanwhile.
 		return consent.ErrNotReady
 	default:
 		return consent.ErrStale
@@ -128,53 +153,64 @@ func (c *core) waitForRevision(ctx context.Context, reply proto.Message, left ti
 
 // setAtLeast sets the minimum revision of a request. The request belongs to the handler.
 func setAtLeast(r readRequest, revision string) {
-	message := r.ProtoReflect()
-	field := message.Descriptor().Fields().ByName("consistency")
 	consistency := (&consentv1.Consistency{
 		Requirement: &consentv1.Consistency_AtLeast{AtLeast: revision},
 	}).ProtoReflect()
-	// keeps the fields of later versions
+
+	// Fields of later versions are kept, because the replica may know them.
 	consistency.SetUnknown(r.GetConsistency().ProtoReflect().GetUnknown())
+
+	message := r.ProtoReflect()
+	field := message.Descriptor().Fields().ByName("consistency")
 	message.Set(field, protoreflect.ValueOfMessage(consistency))
 }
 
-// adjustAge replaces a reply's age by its age here and now, and its staleness bound by the local
-// one. It subtracts the elapsed time from each cache_for, and limits it to the rest of the bound.
-// It also sets allowed, which older replicas leave out.
-//
-// The replica's state was the newest one at a time no earlier than the age before the request was
-// sent. A reply older than the bound returns consent.ErrStale.
+// adjustAge replaces a reply's age by its age here and now, and adjusts its answers to that age.
+// For a reply older than the bound, it returns consent.ErrStale.
 func (c *core) adjustAge(reply proto.Message, bound time.Duration, began time.Time) error {
 	aged, ok := reply.(hasAge)
 	if !ok {
 		return nil
 	}
-	now := c.Now()
+
+	// The replica has measured the age at some time during the call. To be safe, the age is counted
+	// back from the beginning of the call.
+	replyAge := aged.GetAge()
 	view := consent.View{
-		Head: new(consent.Head), FreshAsOf: began.Add(-aged.GetAge().AsDuration()), Bound: bound,
+		Head: new(consent.Head), FreshAsOf: began.Add(-replyAge.AsDuration()), Bound: bound,
 	}
+	now := c.Now()
 	age, fresh := view.Age(now)
-	if aged.GetAge() == nil || !fresh {
+	if replyAge == nil || !fresh {
 		return consent.ErrStale
 	}
-	current := aged.GetAge()
-	current.Seconds, current.Nanos = int64(age/time.Second), int32(age%time.Second)
-	elapsed, left := answers.Elapsed(began, now), bound-age
-	each := func(results []*consentv1.CheckResult) {
+
+	replyAge.Seconds = int64(age / time.Second)
+	replyAge.Nanos = int32(age % time.Second)
+	adjustProxiedAnswers(reply, bound, answers.Elapsed(began, now), bound-age)
+	return nil
+}
+
+// adjustProxiedAnswers replaces a reply's staleness bound by the local bound. It subtracts the
+// elapsed time from each cache_for, and limits cache_for to the time that is left of the bound. It
+// also sets the field allowed, which older replicas leave out.
+func adjustProxiedAnswers(reply proto.Message, bound, elapsed, left time.Duration) {
+	adjustResults := func(results []*consentv1.CheckResult) {
 		for _, result := range results {
 			if answer := result.GetAnswer(); answer != nil {
 				answers.Receive(answer, elapsed, left)
 			}
 		}
 	}
+
 	switch reply := reply.(type) {
 	case *consentv1.CheckResponse:
 		reply.StalenessBoundMs = wire.ToMillis(bound)
-		each(reply.GetResults())
+		adjustResults(reply.GetResults())
 	case *consentv1.BatchCheckResponse:
 		reply.StalenessBoundMs = wire.ToMillis(bound)
 		for _, item := range reply.GetItems() {
-			each(item.GetResults())
+			adjustResults(item.GetResults())
 		}
 	case *consentv1.CheckSegmentResponse:
 		reply.StalenessBoundMs = wire.ToMillis(bound)
@@ -185,9 +221,9 @@ func (c *core) adjustAge(reply proto.Message, bound time.Duration, began time.Ti
 			answers.Receive(answer, elapsed, left)
 		}
 	}
-	return nil
 }
 
+// invokeUpstream makes a unary call to a replica, with the right credentials.
 func (c *core) invokeUpstream(
 	ctx context.Context, method string, request, reply proto.Message,
 ) error {
@@ -195,6 +231,7 @@ func (c *core) invokeUpstream(
 	if err != nil {
 		return err
 	}
+
 	return retryRead(ctx, method, func(upstream *peer.Peer) error {
 		return c.Upstream.Invoke(ctx, method, request, reply, proxyCallOptions(upstream)...)
 	})
@@ -203,28 +240,30 @@ func (c *core) invokeUpstream(
 // maxReadAttempts is how many replicas a read is sent to if connections fail before a reply.
 const maxReadAttempts = 3
 
-// retryRead repeats a read on another replica if the connection of the first one fails. Calls that
-// may change something aren't repeated here.
+// retryRead repeats a read on another replica if its connection fails. Calls that may change
+// something aren't repeated here.
 func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) error {
 	for attempt := 1; ; attempt++ {
 		var upstream peer.Peer
 		err := call(&upstream)
-		lost := status.Code(err) == codes.Unavailable && errorReason(err) == "" &&
+
+		// The connection has broken during the call. A status of the replica would have a reason.
+		isLost := status.Code(err) == codes.Unavailable && errorReason(err) == "" &&
 			wasSent(&upstream)
-		if !lost || !methodAccess[method].reads || attempt == maxReadAttempts || ctx.Err() != nil {
+		mayRepeat := isLost && methodAccess[method].reads && attempt < maxReadAttempts
+		if !mayRepeat || ctx.Err() != nil {
 			return convertProxyError(ctx, method, err, &upstream)
 		}
 	}
 }
 
-// proxyCallOptions accept replies of any size. The library fills in the peer as soon as it has a
-// connection for the call.
+// proxyCallOptions accept replies of any size, and fill in upstream for wasSent.
 func proxyCallOptions(upstream *peer.Peer) []grpc.CallOption {
 	return []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.Peer(upstream)}
 }
 
-// proxyChunk sends a chunk of a segment to the upstream. Each chunk needs its own stream, because
-// the minimum revision is set once per stream.
+// proxyChunk sends a chunk of a segment to a replica. Each chunk needs its own stream, because the
+// minimum revision is set once per stream.
 func (s *segment) proxyChunk(
 	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
 ) (*consentv1.CheckSegmentResponse, error) {
@@ -233,40 +272,60 @@ func (s *segment) proxyChunk(
 	first := &consentv1.CheckSegmentRequest{
 		Message: &consentv1.CheckSegmentRequest_Segment{Segment: request},
 	}
+
 	reply := new(consentv1.CheckSegmentResponse)
-	named := s.request.GetConsistency().GetAtLeast() != ""
-	client := consentv1.NewPermissionServiceClient(s.Upstream)
-	err := s.proxyFresh(ctx, view, named, reply, func(ctx context.Context) error {
+	call := func(ctx context.Context) error {
 		const method = consentv1.PermissionService_CheckSegment_FullMethodName
 		return retryRead(ctx, method, func(upstream *peer.Peer) error {
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel()
-			stream, err := client.CheckSegment(ctx, proxyCallOptions(upstream)...)
-			if err != nil {
-				return err
-			}
-			if err = stream.SendMsg(first); err == nil {
-				err = stream.SendMsg(chunk)
-			}
-			if err != nil && !errors.Is(err, io.EOF) { // on io.EOF, receiving returns the cause
-				return err
-			}
-			if err := stream.CloseSend(); err != nil {
-				return err
-			}
-			if err := stream.RecvMsg(reply); err != nil {
-				return err
-			}
-			// reads the end of the stream, without which the replica would count it as cancelled
-			_, _ = stream.Recv()
-			return nil
+			return s.exchangeChunk(ctx, first, chunk, reply, upstream)
 		})
-	})
+	}
+
+	namesRevision := s.request.GetConsistency().GetAtLeast() != ""
+	err := s.proxyFresh(ctx, view, namesRevision, reply, call)
 	return reply, err
 }
 
+// exchangeChunk opens a stream to a replica, sends the first message of a segment and one chunk,
+// and fills in the reply.
+func (c *core) exchangeChunk(
+	ctx context.Context, first, chunk *consentv1.CheckSegmentRequest,
+	reply *consentv1.CheckSegmentResponse, upstream *peer.Peer,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	client := consentv1.NewPermissionServiceClient(c.Upstream)
+	stream, err := client.CheckSegment(ctx, proxyCallOptions(upstream)...)
+	if err != nil {
+		return err
+	}
+
+	for _, message := range [...]*consentv1.CheckSegmentRequest{first, chunk} {
+		err := stream.SendMsg(message)
+		if errors.Is(err, io.EOF) {
+			// The stream has ended, and RecvMsg returns the cause.
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := stream.CloseSend(); err != nil {
+		return err
+	}
+
+	if err := stream.RecvMsg(reply); err != nil {
+		return err
+	}
+
+	// The end of the stream is read too, or else the replica would count the call as cancelled.
+	_, _ = stream.Recv()
+	return nil
+}
+
 // errNotConsidered is returned for the reply of a replica that ignores further ids or signals, and
-// the denials in them.
+// so the opt-outs in them.
 var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
 	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
 

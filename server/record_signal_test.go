@@ -25,8 +25,9 @@ var agreedAt = time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -2)
 
 // TC strings of the tests of package tcf, with another day.
 var (
-	agreed = onAgreedDay("CQlH_MAQlH_MAEsACBENAHEsAP_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAA" + // N1
-		"AA.IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA")
+	agreed = onAgreedDay(
+		"CQlH_MAQlH_MAEsACBENAHEsAP_gAEPgAAYgF5wBAABAAgABoAvMC84AgAAgAQAA0AXmAA" + // N1
+			"AA.IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA")
 	refused = onAgreedDay("CQlH_MAQlH_MAEsACBENAHEgAAAAAAAAAAYgAAAAAAAA." + // N2
 		"IF5wBAABAAgABoAvMAAA.YAAAAAAAAAAA")
 	undisclosed = onAgreedDay("CQlH_MAQlH_MAEsACBENAHEgALAAAAAAAAYgF5wAQF5gAAAA.IABE." + // N4
@@ -51,7 +52,8 @@ const web = "recommendations/web"
 
 // TestRecordSignal records what strings say.
 func TestRecordSignal(t *testing.T) {
-	const granted, no = consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_REFUSED
+	const granted = consentv1.EventKind_EVENT_KIND_GRANTED
+	const no = consentv1.EventKind_EVENT_KIND_REFUSED
 	onlyEU := []int32{2}
 	for _, tt := range []struct {
 		name    string
@@ -77,18 +79,22 @@ func TestRecordSignal(t *testing.T) {
 		{name: "a no without a real time", signals: &consentv1.Signals{TcString: refused},
 			at: -agreedAt.Sub(time.Unix(0, 0)), kind: no},
 		{name: "no signals", field: "signals.tc_string", says: "no consent string"},
-		{name: "no section applies", signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{-1}},
-			field: "signals.gpp", says: "no section for the EU or the US applies"},
-		{name: "a section is missing", signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{8}},
-			field: "signals.gpp", says: "section 8 of the GPP string: applies, but is missing"},
-		{name: "cut", signals: &consentv1.Signals{TcString: agreed[:50]}, field: "signals.tc_string",
-			says: "the string ends too soon"},
+		{name: "no section applies",
+			signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{-1}},
+			field:   "signals.gpp", says: "no section for the EU or the US applies"},
+		{name: "a section is missing",
+			signals: &consentv1.Signals{Gpp: gppAgreed, GppSid: []int32{8}},
+			field:   "signals.gpp", says: "section 8 of the GPP string: applies, but is missing"},
+		{name: "cut", signals: &consentv1.Signals{TcString: agreed[:50]},
+			field: "signals.tc_string",
+			says:  "the string ends too soon"},
 		{name: "the vendor wasn't shown", signals: &consentv1.Signals{TcString: undisclosed},
 			field: "signals.tc_string", says: "vendor 755 wasn't shown to the person"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRig(t)
-			request := &consentv1.RecordSignalRequest{Subject: " ANNA@example.org", Signals: tt.signals}
+			request := &consentv1.RecordSignalRequest{Subject: " ANNA@example.org",
+				Signals: tt.signals}
 			want := agreedAt
 			if tt.at != 0 {
 				want = agreedAt.Add(tt.at)
@@ -108,7 +114,8 @@ func TestRecordSignal(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(reply.GetRecorded()) != 1 || reply.GetRevision() == "" || reply.GetStamp() == nil ||
+			if len(reply.GetRecorded()) != 1 || reply.GetRevision() == "" ||
+				reply.GetStamp() == nil ||
 				reply.GetRecorded()[0].GetPermission() != web ||
 				reply.GetRecorded()[0].GetKind() != tt.kind ||
 				reply.GetRecorded()[0].GetEffect() != consentv1.Effect_EFFECT_APPLIED {
@@ -132,7 +139,8 @@ func TestRecordSignal(t *testing.T) {
 				t.Errorf("recorded %+v, want the evidence %+v", got, evidence)
 			}
 			terms := consent.Terms{ExpiresAt: consent.TimeOf(agreedAt.AddDate(0, 13, 0))}
-			if tt.kind == granted && (got.OccurredAt != consent.TimeOf(want) || got.Terms != terms) {
+			if tt.kind == granted &&
+				(got.OccurredAt != consent.TimeOf(want) || got.Terms != terms) {
 				t.Errorf("recorded %+v, want it at %v with %+v", got, want, terms)
 			}
 		})
@@ -174,7 +182,8 @@ func TestConsentWithoutTimeOverridesNoDenial(t *testing.T) {
 		want := func(reason consentv1.Reason) {
 			t.Helper()
 			if got := reasonOf(t, r.check(t, anna, web)); got != reason {
-				t.Errorf("%v, want %v; the withdrawal is reported late: %t", got, reason, isReportedLate)
+				t.Errorf("%v, want %v; the withdrawal is reported late: %t",
+					got, reason, isReportedLate)
 			}
 		}
 		if isReportedLate {
@@ -196,8 +205,9 @@ var (
 	// refusedUndisclosed refuses every purpose, and doesn't list vendor 755 as shown.
 	refusedUndisclosed = onAgreedDay("CQvhwkAQvhwkAEsACBENAHEgAAAAAAAAAAYgAAAAAAAA.IABE")
 	// forbidden agrees to everything, and the publisher forbids vendor 755 purpose 4.
-	forbidden = onAgreedDay("CQvhwkAQvhwkAEsACBENAHEgAP_gAEPgAAYgF5wAwABAAgAXmBecAIAEAC8wARAAEBeY." +
-		"IF5wAwABAAgAXmAA")
+	forbidden = onAgreedDay(
+		"CQvhwkAQvhwkAEsACBENAHEgAP_gAEPgAAYgF5wAwABAAgAXmBecAIAEAC8wARAAEBeY." +
+			"IF5wAwABAAgAXmAA")
 )
 
 // TestRecordsWhatWasRefused: an answer that proves nothing for one permission keeps no refusal of
@@ -376,7 +386,8 @@ func TestRecordSignalNeedsPolicy(t *testing.T) {
 		t.Errorf("%v has no remedy", err)
 	}
 	request.ValidateOnly, request.Tenant = true, ""
-	reply := must[*consentv1.RecordSignalResponse](t)(r.records.RecordSignal(background(t), request))
+	reply := must[*consentv1.RecordSignalResponse](t)(
+		r.records.RecordSignal(background(t), request))
 	if len(reply.GetRecorded()) != 1 || len(r.memory.writeSizes()) != 0 {
 		t.Errorf("%v after %d writes", reply, len(r.memory.writeSizes()))
 	}
@@ -405,7 +416,8 @@ func TestSignalsWithoutKeys(t *testing.T) {
 			"EVENT_KIND_OBJECTED", []string{"tc_string"}},
 		{"a refusal of the device", withDevice, &consentv1.Signals{TcString: refused},
 			"EVENT_KIND_REFUSED", nil},
-		{"a consent to the device", withDevice, &consentv1.Signals{TcString: agreed}, "add tcf", nil},
+		{"a consent to the device", withDevice, &consentv1.Signals{TcString: agreed},
+			"add tcf", nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRig(t)
@@ -414,7 +426,8 @@ func TestSignalsWithoutKeys(t *testing.T) {
 				&consentv1.RecordSignalRequest{Subject: anna, Signals: tt.signals})
 
 			got := fmt.Sprint(reply.GetRecorded(), err)
-			if !strings.Contains(got, tt.want) || !slices.Equal(reply.GetIgnoredSignals(), tt.ignored) {
+			if !strings.Contains(got, tt.want) ||
+				!slices.Equal(reply.GetIgnoredSignals(), tt.ignored) {
 				t.Errorf("%v, %v; want %s, and %v ignored", reply, err, tt.want, tt.ignored)
 			}
 		})
@@ -434,7 +447,8 @@ func TestRefusalOfTomorrow(t *testing.T) {
 
 	for _, text := range []string{refused, agreed} {
 		must[*consentv1.RecordSignalResponse](t)(r.records.RecordSignal(background(t),
-			&consentv1.RecordSignalRequest{Subject: anna, Signals: &consentv1.Signals{TcString: text}}))
+			&consentv1.RecordSignalRequest{Subject: anna,
+				Signals: &consentv1.Signals{TcString: text}}))
 		now.Store(new(agreedAt.Add(2 * time.Hour)))
 	}
 	if got := reasonOf(t, r.check(t, anna, web)); got != consentv1.Reason_REASON_REFUSED {

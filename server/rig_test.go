@@ -245,7 +245,8 @@ func wantStatus(t *testing.T, s *status.Status, code codes.Code, reason string) 
 		reason == "INVALID_POLICY"; wants != (len(bad.GetFieldViolations()) > 0) {
 		t.Errorf("%s: violations %v", reason, bad)
 	}
-	if wants := reason == "OVERLOADED" || reason == "RESTORING"; wants != (retry.GetRetryDelay() != nil) {
+	wants := reason == "OVERLOADED" || reason == "RESTORING"
+	if wants != (retry.GetRetryDelay() != nil) {
 		t.Errorf("%s: RetryInfo %v", reason, retry)
 	}
 	if strings.Contains(strings.ToLower(s.Proto().String()), "anna") {

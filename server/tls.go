@@ -20,9 +20,6 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// tlsHandshake is the first byte of a TLS connection. No plaintext HTTP connection begins with it.
-const tlsHandshake = 0x16
-
 var (
 	errCallerPlaintext = errors.New("the caller doesn't use TLS, which this server requires from " +
 		"other machines: set the server's CA in the caller, such as with --ca")
@@ -30,7 +27,8 @@ var (
 		"--tls-cert and --tls-key, or connect without TLS")
 )
 
-// cipherSuites are those that RFC 9325 recommends for TLS 1.2, and ChaCha20. TLS 1.3 has its own.
+// cipherSuites has the suites that RFC 9325 recommends for TLS 1.2, and ChaCha20. TLS 1.3 has its
+// own suites.
 var cipherSuites = []uint16{
 	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -43,8 +41,8 @@ type TLSOptions struct {
 	// Cert and Key are the server's certificate and private key. Without them, only replicas can
 	// connect over TLS.
 	Cert, Key string
-	// ClientCA has the certificates that verify those of callers. Without it, callers aren't asked
-	// for a certificate.
+	// ClientCA has the authorities that verify the certificates of callers. Without it, callers
+	// aren't asked for a certificate.
 	ClientCA string
 	// Replicas proves other replicas, which look for a cluster at the API's address. nil: replicas
 	// can't prove themselves.
@@ -68,15 +66,16 @@ type TLS struct {
 	stopped sync.WaitGroup
 
 	mu    sync.Mutex
-	conns map[*tlsConn]*clientCerts // those with a certificate of the other end
+	conns map[*tlsConn]*clientCerts // the connections whose other end has shown a certificate
 }
 
 // clientCerts are the certificates that the other end of a connection has proven.
 type clientCerts struct {
 	chain   []*x509.Certificate
 	replica bool
-	by      *certs.Set // the last verification
-	until   time.Time  // the expiry by that
+
+	verifiedBy *certs.Set // the content of the files at the last verification
+	validUntil time.Time  // the expiry according to that verification
 }
 
 // NewTLS returns the credentials for Options.TransportCredentials. Close them after the server has
@@ -86,29 +85,21 @@ func NewTLS(o TLSOptions) (*TLS, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+
 	t := &TLS{
-		replicas: o.Replicas, warnings: logs.NewRemote(o.Logger), now: o.Now,
-		conns: map[*tlsConn]*clientCerts{},
+		replicas: o.Replicas,
+		warnings: logs.NewRemote(o.Logger),
+		now:      o.Now,
+		conns:    map[*tlsConn]*clientCerts{},
 	}
 	if o.Cert != "" {
-		var err error
-		t.certs, err = certs.Open(certs.Options{
-			Files:  certs.Files{Cert: o.Cert, Key: o.Key, CA: o.ClientCA},
-			Logger: o.Logger, Now: o.Now, PrivateKey: true,
-		})
+		store, err := openServerCerts(o)
 		if err != nil {
 			return nil, err
 		}
-		if err := t.certs.Require(func(set *certs.Set) error {
-			if expires := set.Expires(); !o.Now().Before(expires) {
-				return fmt.Errorf("the certificate %s expired at %s: renew it, and check the clock "+
-					"of this machine", o.Cert, expires.Format(time.RFC3339))
-			}
-			return nil
-		}); err != nil {
-			return nil, err
-		}
+		t.certs = store
 	}
+
 	t.open, t.stop = context.WithCancel(context.Background())
 	t.stopped.Go(func() {
 		t.refresh()
@@ -117,6 +108,31 @@ func NewTLS(o TLSOptions) (*TLS, error) {
 		}
 	})
 	return t, nil
+}
+
+// openServerCerts reads the files of the options. The store refuses an expired certificate.
+func openServerCerts(o TLSOptions) (*certs.Store, error) {
+	store, err := certs.Open(certs.Options{
+		Files:      certs.Files{Cert: o.Cert, Key: o.Key, CA: o.ClientCA},
+		Logger:     o.Logger,
+		Now:        o.Now,
+		PrivateKey: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	notExpired := func(set *certs.Set) error {
+		if expires := set.Expires(); !o.Now().Before(expires) {
+			return fmt.Errorf("the certificate %s expired at %s: renew it, and check the clock "+
+				"of this machine", o.Cert, expires.Format(time.RFC3339))
+		}
+		return nil
+	}
+	if err := store.Require(notExpired); err != nil {
+		return nil, err
+	}
+	return store, nil
 }
 
 // Close stops following the files, and ends the connections of callers with a certificate.
@@ -165,35 +181,34 @@ func (*TLS) OverrideServerName(string) error { return nil }
 
 // ServerHandshake implements credentials.TransportCredentials. Its AuthInfo is a *connInfo.
 func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info := &tlsConn{Conn: raw, tls: t}, &connInfo{replicasProve: t.replicas != nil}
+	conn := &tlsConn{Conn: raw, tls: t}
+	info := &connInfo{replicasProve: t.replicas != nil}
+
+	// Only connections from this machine may do without TLS.
 	if isLocal(raw.RemoteAddr()) {
-		first := make([]byte, 1)
-		if _, err := io.ReadFull(raw, first); err != nil {
+		if err := conn.peek(); err != nil {
 			return nil, nil, err
 		}
-		conn.first = first
-		if first[0] != tlsHandshake {
+		if !conn.beginsWithTLS() {
 			info.SecurityLevel = credentials.NoSecurity
 			return conn, info, nil
 		}
 	}
+
+	// The handshake needs no deadline here, because gRPC limits its time.
 	secured := tls.Server(conn, &tls.Config{
 		MinVersion: tls.VersionTLS12, GetConfigForClient: t.config,
 	})
-	if err := secured.HandshakeContext(context.Background()); err != nil { // gRPC limits its time
+	if err := secured.HandshakeContext(context.Background()); err != nil {
 		conn.Close() //nolint:errcheck // it is of no use any more
-		why := err
-		if _, isPlain := errors.AsType[tls.RecordHeaderError](err); isPlain {
-			why = errCallerPlaintext
-		}
-		if !errors.Is(err, io.EOF) { // port probes are normal
-			t.warnings.Warn(conn.RemoteAddr(), "refused a connection", "error", why)
-		}
+		t.warnOfHandshake(conn.RemoteAddr(), err)
 		return nil, nil, err
 	}
+	info.SecurityLevel = credentials.PrivacyAndIntegrity
+	info.encrypted = true
+
+	// Only the configuration for replicas has their protocol, and it demands their certificate.
 	state := secured.ConnectionState()
-	info.SecurityLevel, info.encrypted = credentials.PrivacyAndIntegrity, true
-	// only the configuration for replicas has this protocol, and it demands their certificate
 	info.replica = state.NegotiatedProtocol == replicaProtocol
 	if !info.replica && len(state.VerifiedChains) > 0 {
 		info.certificate = state.PeerCertificates[0]
@@ -201,11 +216,25 @@ func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, err
 	return secured, info, nil
 }
 
+// warnOfHandshake logs why a handshake has failed.
+func (t *TLS) warnOfHandshake(remote net.Addr, err error) {
+	// Port probes connect and hang up, which is normal.
+	if errors.Is(err, io.EOF) {
+		return
+	}
+
+	if _, isPlaintext := errors.AsType[tls.RecordHeaderError](err); isPlaintext {
+		err = errCallerPlaintext
+	}
+	t.warnings.Warn(remote, "refused a connection", "error", err)
+}
+
 // config returns the configuration for a new connection of the API.
 func (t *TLS) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if t.replicas == nil || !slices.Contains(hello.SupportedProtos, replicaProtocol) {
 		return t.callerConfig(hello, "h2")
 	}
+
 	config := t.replicas.ServerTLS()
 	config.NextProtos = []string{replicaProtocol}
 	t.trackCerts(config, hello, true)
@@ -217,6 +246,7 @@ func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tl
 	if t.certs == nil {
 		return nil, errNoCertificate
 	}
+
 	own := t.certs.Current()
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites,
@@ -225,13 +255,16 @@ func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tl
 		SessionTicketsDisabled: true, // every connection verifies the certificates again
 	}
 	if own.Authorities != nil {
-		config.ClientAuth, config.ClientCAs = tls.VerifyClientCertIfGiven, own.Authorities
+		// A caller may send a token instead of a certificate.
+		config.ClientAuth = tls.VerifyClientCertIfGiven
+		config.ClientCAs = own.Authorities
 		t.trackCerts(config, hello, false)
 	}
 	return config, nil
 }
 
-// trackCerts makes a configuration record the certificates of the other end.
+// trackCerts makes a configuration record the certificates of the other end, so that refresh can
+// verify them again.
 func (t *TLS) trackCerts(config *tls.Config, hello *tls.ClientHelloInfo, replica bool) {
 	verify := config.VerifyConnection
 	config.VerifyConnection = func(s tls.ConnectionState) error {
@@ -240,6 +273,7 @@ func (t *TLS) trackCerts(config *tls.Config, hello *tls.ClientHelloInfo, replica
 				return err
 			}
 		}
+
 		conn, ok := hello.Conn.(*tlsConn)
 		if ok && len(s.PeerCertificates) > 0 {
 			t.mu.Lock()
@@ -255,19 +289,25 @@ func (t *TLS) refresh() {
 	if t.certs != nil {
 		t.certs.Refresh()
 	}
-	t.closeConns(func(c *clientCerts) (err error) {
-		if c.replica {
-			return t.replicas.ServerTLS().VerifyConnection(
-				tls.ConnectionState{PeerCertificates: c.chain},
-			)
-		}
-		// the costly verification is repeated only after the files have changed
-		if current := t.certs.Current(); c.by != current || !t.now().Before(c.until) {
-			c.by = current
-			c.until, err = current.ValidUntil(c.chain, x509.ExtKeyUsageClientAuth)
-		}
-		return err
-	})
+	t.closeConns(t.verifyAgain)
+}
+
+// verifyAgain returns an error if the certificates of an open connection are no longer valid.
+func (t *TLS) verifyAgain(client *clientCerts) (err error) {
+	if client.replica {
+		state := tls.ConnectionState{PeerCertificates: client.chain}
+		return t.replicas.ServerTLS().VerifyConnection(state)
+	}
+
+	// Verification is costly, so its result is kept until it expires or the files change.
+	current := t.certs.Current()
+	if client.verifiedBy == current && t.now().Before(client.validUntil) {
+		return nil
+	}
+
+	client.verifiedBy = current
+	client.validUntil, err = current.ValidUntil(client.chain, x509.ExtKeyUsageClientAuth)
+	return err
 }
 
 // closeConns closes the connections whose certificates have a fault. TLS verifies certificates only
@@ -281,6 +321,9 @@ func (t *TLS) closeConns(fault func(*clientCerts) error) {
 		}
 	}
 	t.mu.Unlock()
+
+	// Closing a connection takes the lock. The fault net.ErrClosed comes from TLS.Close, and is no
+	// reason for a warning.
 	for conn, err := range ended {
 		conn.Close() //nolint:errcheck // it is of no use any more
 		if !errors.Is(err, net.ErrClosed) {
@@ -288,27 +331,4 @@ func (t *TLS) closeConns(fault func(*clientCerts) error) {
 				"no longer valid", "error", err)
 		}
 	}
-}
-
-// tlsConn is the connection below TLS, or one of this machine without TLS.
-type tlsConn struct {
-	net.Conn
-	tls   *TLS
-	first []byte // read already
-}
-
-func (c *tlsConn) Read(p []byte) (int, error) {
-	if len(c.first) == 0 {
-		return c.Conn.Read(p)
-	}
-	n := copy(p, c.first)
-	c.first = c.first[n:]
-	return n, nil
-}
-
-func (c *tlsConn) Close() error {
-	c.tls.mu.Lock()
-	delete(c.tls.conns, c)
-	c.tls.mu.Unlock()
-	return c.Conn.Close()
 }

@@ -36,47 +36,67 @@ func (s *watchService) Watch(stream watchStream) error {
 	if err != nil {
 		return ignoreEOF(err)
 	}
-	start := first.GetStart()
-	switch {
-	case start == nil:
-		return rpcerror.Invalid("start", "missing: the first message must contain it")
-	case start.GetEpoch() == 0 && start.GetPosition() != 0:
-		return rpcerror.Invalid("start.epoch", "missing: send the epoch of the position")
+	reader, err := s.newWatchReader(stream, first.GetStart())
+	if err != nil {
+		return err
 	}
-	r := &watchReader{
-		service: s, stream: stream, ctx: stream.Context(), pings: make(chan ping, maxPings),
-		sendTimedOut: make(chan struct{}, 1),
-		position:     consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()},
-		rules:        consent.Rules(start.GetRules()),
-	}
-	if len(start.GetTenants()) > 0 {
-		r.tenants, r.tenantNumbers = map[string]bool{}, map[uint32]bool{}
-	}
-	for _, name := range start.GetTenants() {
-		name, err := tenantName(name)
-		if err != nil {
-			return err
-		}
-		r.tenants[name] = true
-	}
-	// it ends the stream, so it isn't set again
-	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
-	r.sendTimer.Stop()
+
 	s.watchMetrics.readers.Inc()
 	defer s.watchMetrics.readers.Dec()
+
 	done := make(chan error, 2)
-	for _, run := range []func() error{r.receivePings, r.sendLoop} {
-		s.streams.Go(func() { done <- s.recoverErr(r.ctx, run) })
+	for _, run := range []func() error{reader.receiveLoop, reader.sendLoop} {
+		s.streams.Go(func() { done <- s.recoverErr(reader.ctx, run) })
 	}
 	select {
 	case err = <-done:
-	case <-r.sendTimedOut:
+	case <-reader.sendTimedOut:
 		err = apierrors.ErrSlowReader
 	}
+
 	if errors.Is(err, apierrors.ErrSlowReader) {
 		s.watchMetrics.cutOff.Inc()
 	}
 	return ignoreEOF(err)
+}
+
+// newWatchReader validates the first message of a change stream, and returns the stream's reader.
+func (s *watchService) newWatchReader(
+	stream watchStream, start *consentv1.WatchStart,
+) (*watchReader, error) {
+	switch {
+	case start == nil:
+		return nil, rpcerror.Invalid("start", "missing: the first message must contain it")
+	case start.GetEpoch() == 0 && start.GetPosition() != 0:
+		return nil, rpcerror.Invalid("start.epoch", "missing: send the epoch of the position")
+	}
+
+	r := &watchReader{
+		service:      s,
+		stream:       stream,
+		ctx:          stream.Context(),
+		position:     consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()},
+		rules:        consent.Rules(start.GetRules()),
+		pings:        make(chan ping, maxPings),
+		sendTimedOut: make(chan struct{}, 1),
+	}
+
+	if len(start.GetTenants()) > 0 {
+		r.tenants = map[string]bool{}
+		r.tenantNumbers = map[uint32]bool{}
+	}
+	for _, name := range start.GetTenants() {
+		name, err := tenantName(name)
+		if err != nil {
+			return nil, err
+		}
+		r.tenants[name] = true
+	}
+
+	// The timer runs only during send. It ends the stream, so one signal is enough.
+	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
+	r.sendTimer.Stop()
+	return r, nil
 }
 
 // Fill returns a copy of one record. The caller has normalized the id by the tenant's policy.
@@ -95,24 +115,30 @@ func (s *watchService) Fill(
 		return nil, rpcerror.Invalid("epoch", "missing: send the epoch of the position")
 	}
 
-	s.pacer.NoteCheck() // a check at a sidecar waits for this record
+	// A check at a sidecar waits for this record, so bulk work has to give way.
+	s.pacer.NoteCheck()
 	filled, err := s.Watching.Fill(ctx, tenant, subject, consent.Revision{
 		Epoch: r.GetEpoch(), Index: r.GetPosition(),
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return &consentv1.FillResponse{
-		Epoch: filled.Revision.Epoch, Position: filled.Revision.Index, Bucket: filled.Bucket,
-		Format: consent.RecordFormat, Record: filled.Record.Downgrade(consent.Rules(r.GetRules())),
+		Epoch:    filled.Revision.Epoch,
+		Position: filled.Revision.Index,
+		Bucket:   filled.Bucket,
+		Format:   consent.RecordFormat,
+		Record:   filled.Record.Downgrade(consent.Rules(r.GetRules())),
 	}, nil
 }
 
 const (
-	maxChanges     = 8192 // that are copied at once: 64 KiB
-	maxPings       = 16   // without an answer, on a stream
+	maxChanges     = 8192 // changed subjects that are copied at once: 64 KiB
+	maxPings       = 16   // unanswered pings on a stream
 	maxFills       = 64   // records that one message may request
-	maxFilledWords = 4096 // of a record that a change stream returns: 32 KiB
+	maxFilledWords = 4096 // size of the largest record that a change stream returns: 32 KiB
+
 	// sendTimeoutBounds is the timeout for sending a message, in staleness bounds. After one bound
 	// without a message, a near cache already answers STALE.
 	sendTimeoutBounds = 2
@@ -125,22 +151,23 @@ const (
 // head are sent, and then the pong. The age in a pong ends when the ping arrived, which was after
 // the near cache noted its time.
 type watchReader struct {
-	service       *watchService
-	stream        watchStream
-	ctx           context.Context
-	tenants       map[string]bool // tenants that the near cache follows; nil for all
-	tenantNumbers map[uint32]bool // numbers of those that exist
-	numbersAt     uint64          // the position up to which tenantNumbers are known
-	position      consent.Revision
-	rules         consent.Rules // the newest rules that the near cache knows
-	caughtUp      bool
-	sequence      uint64
+	service *watchService
+	stream  watchStream
+	ctx     context.Context
+	tenants map[string]bool // the tenants that the near cache follows; nil for all
+	rules   consent.Rules   // the newest rules that the near cache knows
+
+	// mu is held while a goroutine sends. It protects the fields of this paragraph.
+	mu            sync.Mutex
+	position      consent.Revision         // the near cache has all changes up to here
+	tenantNumbers map[uint32]bool          // the numbers of the followed tenants that exist
+	numbersAt     uint64                   // the index up to which tenantNumbers is complete
+	caughtUp      bool                     // the near cache has reached the newest state once
+	sequence      uint64                   // the number of the last message
 	subjectBuf    []consent.ChangedSubject // reused memory
 	bucketBuf     []uint32                 // reused memory
 
-	mu sync.Mutex // held by the goroutine that sends; protects the fields above
-
-	pings      chan ping // buffered for the largest number of unanswered ones
+	pings      chan ping // has room for all unanswered pings, so sending never blocks
 	unanswered atomic.Int64
 
 	sendTimer    *time.Timer
@@ -152,100 +179,144 @@ type ping struct {
 	id         uint64
 	receivedAt time.Time
 	view       *consent.View // nil until it is loaded
-	err        error
+	err        error         // from loading the view
 }
 
-// receivePings receives pings and requests for records until the near cache disconnects.
-func (r *watchReader) receivePings() error {
+// follows reports whether the near cache follows a tenant.
+func (r *watchReader) follows(tenant string) bool { return r.tenants == nil || r.tenants[tenant] }
+
+// receiveLoop receives pings and requests for records until the near cache disconnects.
+func (r *watchReader) receiveLoop() error {
 	for {
 		message, err := r.stream.Recv()
 		if err != nil {
 			return err
 		}
-		if fills := message.GetFills(); fills != nil {
-			if err := r.sendRecords(fills); err != nil {
-				return err
-			}
-			continue
+
+		switch {
+		case message.GetFills() != nil:
+			err = r.sendRecords(message.GetFills())
+		case message.GetPing() != nil:
+			err = r.queuePing(message.GetPing())
+		default:
+			err = rpcerror.Invalid("ping",
+				"missing: every message after the first must be a ping or fills")
 		}
-		request := message.GetPing()
-		if request == nil {
-			return rpcerror.Invalid("ping", "missing: every message after the first must be a ping or fills")
+		if err != nil {
+			return err
 		}
-		if r.unanswered.Add(1) > maxPings {
-			return rpcerror.Invalid("ping", "more than %d pings without an answer: wait for the pongs",
-				maxPings)
-		}
-		p := ping{id: request.GetId(), receivedAt: r.service.Now()}
-		if !request.GetFull() {
-			r.pings <- p
-			continue
-		}
-		r.service.streams.Go(func() {
-			p.err = r.service.recoverErr(r.ctx, func() error {
-				// the proof of freshness begins after the ping arrived
-				view, err := r.service.State.View(r.ctx, consent.Consistency{Full: true})
-				p.view = &view
-				return err
-			})
-			r.pings <- p
-		})
 	}
+}
+
+// queuePing passes a ping to sendLoop.
+func (r *watchReader) queuePing(request *consentv1.WatchPing) error {
+	if r.unanswered.Add(1) > maxPings {
+		return rpcerror.Invalid("ping", "more than %d pings without an answer: wait for the pongs",
+			maxPings)
+	}
+
+	p := ping{id: request.GetId(), receivedAt: r.service.Now()}
+	if !request.GetFull() {
+		r.pings <- p
+		return nil
+	}
+
+	// A full ping needs a proof of freshness that begins after its arrival. Other messages must not
+	// wait for that proof.
+	r.service.streams.Go(func() {
+		p.err = r.service.recoverErr(r.ctx, func() error {
+			view, err := r.service.State.View(r.ctx, consent.Consistency{Full: true})
+			p.view = &view
+			return err
+		})
+		r.pings <- p
+	})
+	return nil
 }
 
 // sendLoop brings the near cache to the current position, and then sends changes and pongs.
 func (r *watchReader) sendLoop() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now, err := r.newestState()
-	switch {
-	case err != nil:
-		return err
-	case r.position == consent.Revision{}:
-		err = r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_START)
-	case r.position.Epoch == now.To.Epoch:
-		r.filterTenants(&now)
-	}
-	if err == nil {
-		err = r.sendUpTo(now.To)
-	}
-	if err != nil {
+
+	if err := r.catchUp(); err != nil {
 		return err
 	}
-	r.caughtUp = true
-	caughtUp := &consentv1.WatchCaughtUp{AcceptsFills: true}
-	if err := r.send(&consentv1.WatchResponse{
-		Message: &consentv1.WatchResponse_CaughtUp{CaughtUp: caughtUp},
-	}); err != nil {
-		return err
-	}
+
 	for {
-		more, leave := r.service.Watching.Beyond(r.position.Index)
-		r.mu.Unlock()
-		next := r.sendNext
-		select {
-		case <-more:
-		case p := <-r.pings:
-			next = func() error { return r.sendPong(p) }
-		case <-r.ctx.Done():
-			next = r.ctx.Err
+		p, isPing, err := r.waitForWork()
+		if err != nil {
+			return err
 		}
-		leave()
-		r.mu.Lock()
-		if err := next(); err != nil {
+
+		if isPing {
+			err = r.sendPong(p)
+		} else {
+			err = r.sendNext()
+		}
+		if err != nil {
 			return err
 		}
 	}
 }
 
-// sendUpTo sends the changes up to a revision that the local state has reached. If the epochs
-// differ, one of them has ended, and any newer state will do.
+// catchUp brings the near cache to the current position, and tells it so.
+func (r *watchReader) catchUp() error {
+	newest, err := r.newestState()
+	if err != nil {
+		return err
+	}
+
+	// A near cache with a position of another epoch gets its reset from sendUpTo.
+	switch r.position.Epoch {
+	case 0:
+		// The near cache has no position yet.
+		if err := r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_START); err != nil {
+			return err
+		}
+	case newest.To.Epoch:
+		// The near cache continues. Its changes are filtered by the numbers of its tenants.
+		r.filterTenants(&newest)
+	}
+	if err := r.sendUpTo(newest.To); err != nil {
+		return err
+	}
+
+	r.caughtUp = true
+	caughtUp := &consentv1.WatchCaughtUp{AcceptsFills: true}
+	return r.send(&consentv1.WatchResponse{
+		Message: &consentv1.WatchResponse_CaughtUp{CaughtUp: caughtUp},
+	})
+}
+
+// waitForWork waits for new changes or a ping, and returns an error if the stream ends first. It
+// releases the lock meanwhile, so that sendRecords can send.
+func (r *watchReader) waitForWork() (p ping, isPing bool, err error) {
+	more, leave := r.service.Watching.Beyond(r.position.Index)
+	r.mu.Unlock()
+
+	select {
+	case <-more:
+	case p = <-r.pings:
+		isPing = true
+	case <-r.ctx.Done():
+		err = r.ctx.Err()
+	}
+
+	leave()
+	r.mu.Lock()
+	return p, isPing, err
+}
+
+// sendUpTo sends the changes up to a revision that the local state has reached.
 func (r *watchReader) sendUpTo(to consent.Revision) error {
+	// If the epochs differ, a restore has ended one of them, and any newer state will do.
 	if r.position.Epoch != to.Epoch {
 		if err := r.sendNext(); err != nil {
 			return err
 		}
 	}
+
 	for r.position.Epoch == to.Epoch && r.position.Index < to.Index {
 		if err := r.sendNext(); err != nil {
 			return err
@@ -259,61 +330,93 @@ func (r *watchReader) sendNext() error {
 	changes, err := r.service.Watching.Changes(r.position, maxChanges, r.subjectBuf)
 	switch {
 	case errors.Is(err, consent.ErrEpoch):
+		// A backup was restored.
 		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH)
 	case errors.Is(err, consent.ErrOverrun) && r.caughtUp:
+		// The near cache was up to date, and has fallen behind the remembered changes since.
 		return apierrors.ErrSlowReader
 	case errors.Is(err, consent.ErrPositionGone):
+		// The near cache has come with a position before the remembered changes.
 		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE)
-	case err != nil, changes.To == r.position:
+	case err != nil:
 		return err
+	case changes.To == r.position:
+		return nil
 	}
-	if r.subjectBuf = changes.Subjects; cap(r.subjectBuf) > maxChanges {
-		r.subjectBuf = nil // releases the memory of a huge entry
+
+	// The memory is reused, unless a huge entry has enlarged it.
+	r.subjectBuf = changes.Subjects
+	if cap(r.subjectBuf) > maxChanges {
+		r.subjectBuf = nil
 	}
 	return r.sendChanges(&changes)
 }
 
 // sendPong sends a pong after all changes that it covers.
 func (r *watchReader) sendPong(p ping) error {
+	// Only a full ping comes with its view.
 	if p.view == nil {
 		view, err := r.service.State.View(r.ctx, consent.Consistency{})
-		p.view, p.err = &view, err
+		p.view = &view
+		p.err = err
 	}
+
+	// Without a view, the pong has no age, and proves nothing.
 	pong := &consentv1.WatchPong{Id: p.id, Bound: durationpb.New(r.service.Watching.ClusterBound())}
 	if p.err == nil && p.view.Head != nil {
-		if p.view.MaxStaleness > 0 { // of the state that the pong proves
-			pong.Bound = durationpb.New(p.view.MaxStaleness)
-		}
-		if p.view.EverywhereWithin > p.view.MaxStaleness {
-			pong.EverywhereWithin = durationpb.New(p.view.EverywhereWithin)
-		}
-		if err := r.sendUpTo(p.view.Revision); err != nil {
+		if err := r.sendProvenChanges(p.view); err != nil {
 			return err
 		}
-		age, _ := p.view.Age(p.receivedAt)
-		// a proof that began after the ping makes it no fresher
-		r.setAge(pong, p.view, max(age, 0))
-		times := p.view.Interval(r.service.Now())
-		pong.EarliestTime, pong.LatestTime = timestamp(times.Earliest), timestamp(times.Latest)
+		r.setProof(pong, p.view, p.receivedAt)
 	}
+
 	pong.Position = r.position.Index
 	r.unanswered.Add(-1)
 	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Pong{Pong: pong}})
 }
 
-// setAge sets the age of the view that a pong proves. After a loss of writes, it sets it where only
-// near caches look that know of losses. For the others, the pong proves nothing.
+// sendProvenChanges sends the changes that a view's proof of freshness covers. They have to arrive
+// before the pong. Otherwise the near cache would take its state for fresh, although it lacks
+// Anna's opt-out.
+func (r *watchReader) sendProvenChanges(view *consent.View) error {
+	return r.sendUpTo(view.Revision)
+}
+
+// setProof adds the bounds, the age and the cluster's time of a view to a pong.
+func (r *watchReader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedAt time.Time) {
+	// The bound may change, so the pong has the bound of the state that it proves.
+	if view.MaxStaleness > 0 {
+		pong.Bound = durationpb.New(view.MaxStaleness)
+	}
+	if view.EverywhereWithin > view.MaxStaleness {
+		pong.EverywhereWithin = durationpb.New(view.EverywhereWithin)
+	}
+
+	// A proof that began after the ping has a negative age, but makes the pong no fresher.
+	age, _ := view.Age(pingedAt)
+	r.setAge(pong, view, max(age, 0))
+
+	times := view.Interval(r.service.Now())
+	pong.EarliestTime = timestamp(times.Earliest)
+	pong.LatestTime = timestamp(times.Latest)
+}
+
+// setAge sets the age of the view that a pong proves.
 func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
-	switch loss := r.service.lostWrites(); {
-	case loss != nil:
+	// After a loss of writes, the age is in a field that only near caches read that know of such
+	// losses. For older near caches, the pong proves nothing.
+	if loss := r.service.lostWrites(); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
-	case view.Bound > 0: // otherwise the view is from before the loss has ended
+		return
+	}
+
+	// A view without a bound was loaded before the loss ended.
+	if view.Bound > 0 {
 		pong.Age = durationpb.New(age)
 	}
 }
 
-// sendRecords answers a request for records, after all changes up to their positions. Pongs must not
-// wait for it, so it leaves large records to Fill, and positions that this replica hasn't reached.
+// sendRecords answers a request for records, after all changes up to their positions.
 func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
 	if n := len(fills.GetRequests()); n > maxFills {
 		return rpcerror.Invalid("fills", "%d records requested: request at most %d", n, maxFills)
@@ -322,19 +425,12 @@ func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
 	if err != nil {
 		return err
 	}
+
 	reply := &consentv1.WatchFilled{Id: fills.GetId()}
 	for _, request := range fills.GetRequests() {
-		response := new(consentv1.FillResponse)
-		if view.Revision.Epoch == request.GetEpoch() &&
-			view.Revision.Index >= request.GetPosition() &&
-			(r.tenants == nil || r.tenants[request.GetTenant()]) {
-			filled, err := r.service.Fill(r.ctx, request)
-			if err == nil && len(filled.GetRecord()) <= maxFilledWords {
-				response = filled
-			}
-		}
-		reply.Responses = append(reply.Responses, response)
+		reply.Responses = append(reply.Responses, r.fillAtOnce(request, view.Revision))
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.sendUpTo(view.Revision); err != nil {
@@ -343,10 +439,31 @@ func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
 	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Filled{Filled: reply}})
 }
 
+// fillAtOnce returns a record for the change stream. It returns an empty response if the near cache
+// has to call Fill instead. Pongs must not wait for a large record, or for a position that this
+// replica hasn't reached.
+func (r *watchReader) fillAtOnce(
+	request *consentv1.FillRequest, reached consent.Revision,
+) *consentv1.FillResponse {
+	hasPosition := reached.Epoch == request.GetEpoch() && reached.Index >= request.GetPosition()
+
+	// The caller's access was checked only for the tenants that the stream follows.
+	if !hasPosition || !r.follows(request.GetTenant()) {
+		return new(consentv1.FillResponse)
+	}
+
+	filled, err := r.service.Fill(r.ctx, request)
+	if err != nil || len(filled.GetRecord()) > maxFilledWords {
+		return new(consentv1.FillResponse)
+	}
+	return filled
+}
+
 // send sends the next message. If that takes too long, the stream ends.
 func (r *watchReader) send(m *consentv1.WatchResponse) error {
 	r.sequence++
 	m.Sequence = r.sequence
+
 	r.sendTimer.Reset(sendTimeoutBounds * r.service.Watching.ClusterBound())
 	defer r.sendTimer.Stop()
 	return r.stream.Send(m)

@@ -15,48 +15,65 @@ const resetPartBytes = 256 << 10
 
 // newestState returns the newest position and all tenants.
 func (r *watchReader) newestState() (consent.Changes, error) {
-	now, err := r.service.Watching.Changes(consent.Revision{}, 0, nil)
-	if err == nil && now.To.Epoch == 0 {
-		err = consent.ErrNotReady
+	newest, err := r.service.Watching.Changes(consent.Revision{}, 0, nil)
+	if err != nil {
+		return newest, err
 	}
-	return now, err
+
+	// A replica has no epoch until it has the state of a cluster.
+	if newest.To.Epoch == 0 {
+		return newest, consent.ErrNotReady
+	}
+	return newest, nil
 }
 
 // reset makes the near cache start again from the newest state.
 func (r *watchReader) reset(reason consentv1.WatchResetReason) error {
-	now, err := r.newestState()
+	newest, err := r.newestState()
 	if err != nil {
 		return err
 	}
-	name := strings.TrimPrefix(reason.String(), "WATCH_RESET_REASON_")
-	r.service.watchMetrics.resets.WithLabelValues(strings.ToLower(name)).Inc()
+
+	label := strings.ToLower(strings.TrimPrefix(reason.String(), "WATCH_RESET_REASON_"))
+	r.service.watchMetrics.resets.WithLabelValues(label).Inc()
+
 	clear(r.tenantNumbers)
-	r.position = now.To
-	var tenants []*consentv1.WatchTenant
-	send := func(more bool) error {
+	r.position = newest.To
+	return r.sendReset(reason, r.filterTenants(&newest))
+}
+
+// sendReset sends a reset with the policies of some tenants, in parts if they are large.
+func (r *watchReader) sendReset(
+	reason consentv1.WatchResetReason, tenants []*consent.Tenant,
+) error {
+	var part []*consentv1.WatchTenant
+	partBytes := 0
+	sendPart := func(more bool) error {
 		return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Reset_{
 			Reset_: &consentv1.WatchReset{
 				Epoch: r.position.Epoch, Position: r.position.Index, Reason: reason,
-				Tenants: tenants, More: more,
+				Tenants: part, More: more,
 			},
 		}})
 	}
-	bytes := 0
-	for _, t := range r.filterTenants(&now) {
-		if bytes >= resetPartBytes {
-			if err := send(true); err != nil {
+
+	for _, tenant := range tenants {
+		if partBytes >= resetPartBytes {
+			if err := sendPart(true); err != nil {
 				return err
 			}
-			tenants, bytes = nil, 0
+			part = nil
+			partBytes = 0
 		}
-		tenant, err := r.tenantMessage(t)
+
+		message, err := r.tenantMessage(tenant)
 		if err != nil {
 			return err
 		}
-		tenants = append(tenants, tenant)
-		bytes += len(tenant.GetPolicyDocument())
+		part = append(part, message)
+		partBytes += len(message.GetPolicyDocument())
 	}
-	return send(false)
+	return sendPart(false)
 }
 
 // filterTenants returns the tenants that the near cache follows, and stores their numbers.
@@ -65,6 +82,7 @@ func (r *watchReader) filterTenants(changes *consent.Changes) []*consent.Tenant 
 	if r.tenants == nil {
 		return changes.Tenants
 	}
+
 	wanted := slices.DeleteFunc(changes.Tenants, func(t *consent.Tenant) bool {
 		return !r.tenants[t.Name]
 	})
@@ -76,20 +94,21 @@ func (r *watchReader) filterTenants(changes *consent.Changes) []*consent.Tenant 
 
 // sendChanges sends a batch of changes, even an empty one: the near cache needs the position.
 func (r *watchReader) sendChanges(changes *consent.Changes) error {
-	message := &consentv1.WatchChanges{Position: changes.To.Index}
-	// the near cache comes from a replica that was ahead, and may follow tenants that were new
-	// there
+	// The near cache may come from a replica that was ahead of this one. It may then follow tenants
+	// that didn't exist here when the stream began, so their numbers are looked up now.
 	if r.numbersAt < r.position.Index {
-		now, err := r.newestState()
-		switch {
-		case err != nil:
+		newest, err := r.newestState()
+		if err != nil {
 			return err
-		// a backup was restored just now, and tenants have other numbers
-		case now.To.Epoch != changes.To.Epoch:
+		}
+		if newest.To.Epoch != changes.To.Epoch {
+			// A backup was restored just now, and tenants have other numbers.
 			return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH)
 		}
-		r.filterTenants(&now)
+		r.filterTenants(&newest)
 	}
+
+	message := &consentv1.WatchChanges{Position: changes.To.Index}
 	for _, t := range r.filterTenants(changes) {
 		tenant, err := r.tenantMessage(t)
 		if err != nil {
@@ -98,6 +117,7 @@ func (r *watchReader) sendChanges(changes *consent.Changes) error {
 		message.Tenants = append(message.Tenants, tenant)
 	}
 	message.Buckets = r.packSubjects(changes.Subjects)
+
 	r.position = changes.To
 	return r.send(&consentv1.WatchResponse{
 		Message: &consentv1.WatchResponse_Changes{Changes: message},
@@ -108,65 +128,74 @@ func (r *watchReader) sendChanges(changes *consent.Changes) error {
 // as varint differences. gRPC may keep the message, so the result isn't pooled.
 func (r *watchReader) packSubjects(subjects []consent.ChangedSubject) (packed []byte) {
 	r.bucketBuf = r.bucketBuf[:0]
-	for _, s := range subjects {
-		if r.tenants == nil || r.tenantNumbers[s.Tenant] {
-			r.bucketBuf = append(r.bucketBuf, s.Bucket)
+	for _, subject := range subjects {
+		if r.tenants == nil || r.tenantNumbers[subject.Tenant] {
+			r.bucketBuf = append(r.bucketBuf, subject.Bucket)
 		}
 	}
 	slices.Sort(r.bucketBuf)
 	r.bucketBuf = slices.Compact(r.bucketBuf)
 	r.service.watchMetrics.changes.Add(float64(len(r.bucketBuf)))
+
 	if len(r.bucketBuf) > 0 {
-		const usual = 3 // bytes of a bucket
-		packed = make([]byte, 0, usual*len(r.bucketBuf))
+		const usualBucketBytes = 3
+		packed = make([]byte, 0, usualBucketBytes*len(r.bucketBuf))
 	}
-	before := uint32(0)
+	var previous uint32
 	for _, bucket := range r.bucketBuf {
-		packed = binary.AppendUvarint(packed, uint64(bucket-before))
-		before = bucket
+		packed = binary.AppendUvarint(packed, uint64(bucket-previous))
+		previous = bucket
 	}
+
+	// The memory is reused, unless a huge entry has enlarged it.
 	if cap(r.bucketBuf) > maxChanges {
-		r.bucketBuf = nil // releases the memory of a huge entry
+		r.bucketBuf = nil
 	}
 	return packed
 }
 
-// tenantMessage returns the data of a tenant that decisions need. The policy is the version that
-// the tenant has at this position, never a newer one.
-func (r *watchReader) tenantMessage(t *consent.Tenant) (*consentv1.WatchTenant, error) {
-	message := &consentv1.WatchTenant{Name: t.Name, Number: t.Number}
-	if t.Policy == nil {
+// tenantMessage returns the data of a tenant that decisions need. Without a policy in the message,
+// the near cache answers nothing for the tenant.
+func (r *watchReader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, error) {
+	message := &consentv1.WatchTenant{Name: tenant.Name, Number: tenant.Number}
+	if tenant.Policy == nil {
 		return message, nil
 	}
-	policy, err := r.service.Policies.Policy(r.ctx, t.Name, t.Policy.Version)
-	switch {
-	case errors.Is(err, consent.ErrUnknownTenant), errors.Is(err, consent.ErrUnknownVersion),
-		err == nil && policy.Revision.Epoch != r.position.Epoch:
-		return nil, errRestoredMeanwhile // a version exists as long as its epoch
-	case err != nil:
+	policy, err := r.policyAtPosition(tenant)
+	if err != nil {
 		return nil, err
 	}
-	older := consent.DowngradedPolicy{Document: policy.Document}
+
+	// An older near cache gets the policy by the rules that it knows, if that is possible.
+	readable := consent.DowngradedPolicy{Document: policy.Document}
 	if policy.Rules > r.rules {
-		older = t.Policy.Downgrade(policy.Document, r.rules)
+		readable = tenant.Policy.Downgrade(policy.Document, r.rules)
 	}
-	if len(older.Document) == 0 { // without a policy the near cache answers nothing
+	if len(readable.Document) == 0 {
 		return message, nil
 	}
-	message.PolicyVersion, message.PolicyDocument, message.PolicyRules =
-		policy.Version, older.Document, uint32(min(policy.Rules, r.rules))
-	for i := range t.Policy.Permissions {
-		p := &t.Policy.Permissions[i]
-		id := p.ID
-		if older.Denies(p.Name) {
-			id = p.PurposeID // no consent is recorded under the number of a purpose
+	message.PolicyVersion = policy.Version
+	message.PolicyDocument = readable.Document
+	message.PolicyRules = uint32(min(policy.Rules, r.rules))
+
+	for i := range tenant.Policy.Permissions {
+		permission := &tenant.Policy.Permissions[i]
+
+		// If the downgraded policy has to deny a permission, the near cache must find no consent to
+		// it. So it gets the number of the purpose, under which no consent is recorded.
+		id := permission.ID
+		if readable.Denies(permission.Name) {
+			id = permission.PurposeID
 		}
 		message.Permissions = append(message.Permissions, &consentv1.WatchPermission{
-			Name: p.Name, Id: uint32(id), PurposeId: uint32(p.PurposeID),
-			ChannelId: uint32(p.ChannelID),
+			Name:      permission.Name,
+			Id:        uint32(id),
+			PurposeId: uint32(permission.PurposeID),
+			ChannelId: uint32(permission.ChannelID),
 		})
 	}
-	for channel, names := range t.Policy.SameAddress() {
+
+	for channel, names := range tenant.Policy.SameAddress() {
 		same := &consentv1.WatchSameAddress{ChannelId: uint32(channel)}
 		for _, name := range names {
 			same.Ids = append(same.Ids, uint32(name.ID))
@@ -175,4 +204,22 @@ func (r *watchReader) tenantMessage(t *consent.Tenant) (*consentv1.WatchTenant, 
 		message.SameAddress = append(message.SameAddress, same)
 	}
 	return message, nil
+}
+
+// policyAtPosition returns the version of the policy that a tenant has at the stream's position,
+// never a newer version.
+func (r *watchReader) policyAtPosition(tenant *consent.Tenant) (consent.PolicyVersion, error) {
+	policy, err := r.service.Policies.Policy(r.ctx, tenant.Name, tenant.Policy.Version)
+	switch {
+	case errors.Is(err, consent.ErrUnknownTenant), errors.Is(err, consent.ErrUnknownVersion):
+		// A version exists as long as its epoch.
+		return policy, errRestoredMeanwhile
+	case err != nil:
+		return policy, err
+	case policy.Revision.Epoch != r.position.Epoch:
+		// In another epoch, the same number may belong to another document.
+		return policy, errRestoredMeanwhile
+	default:
+		return policy, nil
+	}
 }

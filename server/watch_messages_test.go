@@ -201,8 +201,10 @@ func TestWatchFills(t *testing.T) {
 	}
 	requests := []*consentv1.FillRequest{
 		request("anna", defaultTenant, memoryEpoch, 3), request("anna", "brand", memoryEpoch, 2),
-		request("anna", defaultTenant, memoryEpoch+1, 2), request("", defaultTenant, memoryEpoch, 2),
-		request("bert", defaultTenant, memoryEpoch, 2), request("anna", defaultTenant, memoryEpoch, 2),
+		request("anna", defaultTenant, memoryEpoch+1, 2),
+		request("", defaultTenant, memoryEpoch, 2),
+		request("bert", defaultTenant, memoryEpoch, 2),
+		request("anna", defaultTenant, memoryEpoch, 2),
 	}
 	fills := func(requests ...*consentv1.FillRequest) *consentv1.WatchRequest {
 		return &consentv1.WatchRequest{Message: &consentv1.WatchRequest_Fills{

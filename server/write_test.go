@@ -47,7 +47,8 @@ func TestAnyUUIDWhereNoTimeIsNeeded(t *testing.T) {
 	r := newRig(t)
 	for name, request := range map[string]*consentv1.WriteEventsRequest{
 		"a denial": events(event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN)),
-		"a trial":  {Events: events(grant(anna, "recommendations/web")).GetEvents(), ValidateOnly: true},
+		"a trial": {Events: events(grant(anna, "recommendations/web")).GetEvents(),
+			ValidateOnly: true},
 	} {
 		request.RequestId = uuid.NewString()
 		reply, err := r.records.WriteEvents(background(t), request)

@@ -31,10 +31,12 @@ func TestProxies(t *testing.T) {
 			"nginx", "nginx.conf",
 			"pid nginx.pid; error_log stderr; events {}\n" +
 				"http { access_log off; client_body_temp_path body; proxy_temp_path proxy;\n" +
-				"fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;\nEXAMPLE}\n",
+				"fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;\n" +
+				"EXAMPLE}\n",
 			[]string{"-e", "stderr", "-g", "daemon off;", "-p", ".", "-c"},
 		},
-		{"caddy", "Caddyfile", "{\n\tadmin off\n}\nEXAMPLE", []string{"run", "--adapter", "caddyfile", "--config"}},
+		{"caddy", "Caddyfile", "{\n\tadmin off\n}\nEXAMPLE",
+			[]string{"run", "--adapter", "caddyfile", "--config"}},
 	} {
 		for _, way := range []string{"on this machine", "over TLS", "with enforce=true"} {
 			t.Run(tt.name+" "+way, func(t *testing.T) {
@@ -48,13 +50,15 @@ func TestProxies(t *testing.T) {
 				r, remote := newHTTPRig(t), strings.NewReplacer()
 				if way == "over TLS" {
 					files := testca.New(t).Issue(t, "consentd-1")
-					credentials := must[*TLS](t)(NewTLS(TLSOptions{Cert: files.Cert, Key: files.Key}))
+					credentials := must[*TLS](t)(
+						NewTLS(TLSOptions{Cert: files.Cert, Key: files.Key}))
 					t.Cleanup(credentials.Close)
 					r = newHTTPRig(t, func(o *Options) {
 						o.HTTP.Listener = credentials.Listener(farListener{o.HTTP.Listener})
 					})
 					remote = strings.NewReplacer("# proxy_ssl", "proxy_ssl", "# tls_", "tls_",
-						"http://consentd", "https://consentd", "/etc/nginx/consentd-ca.pem", files.CA,
+						"http://consentd", "https://consentd",
+						"/etc/nginx/consentd-ca.pem", files.CA,
 						"/etc/caddy/consentd-ca.pem", files.CA)
 				}
 				application := httptest.NewServer(http.HandlerFunc(showConsent))
@@ -72,7 +76,8 @@ func TestProxies(t *testing.T) {
 				).Replace(remote.Replace(string(must[[]byte](t)(
 					os.ReadFile("../examples/proxies/" + tt.example)))))
 				if way == "with enforce=true" {
-					config = strings.Replace(config, "&cookie=visitor", "&cookie=visitor&enforce=true", 1)
+					config = strings.Replace(config, "&cookie=visitor",
+						"&cookie=visitor&enforce=true", 1)
 				}
 				path := filepath.Join(t.TempDir(), tt.example)
 				config = strings.Replace(tt.around, "EXAMPLE", config, 1)
@@ -101,7 +106,8 @@ func TestProxies(t *testing.T) {
 // script would read.
 func showConsent(w http.ResponseWriter, r *http.Request) {
 	for name, values := range r.Header {
-		if name := strings.ReplaceAll(strings.ToLower(name), "_", "-"); strings.HasPrefix(name, "consent") {
+		name := strings.ReplaceAll(strings.ToLower(name), "_", "-")
+		if strings.HasPrefix(name, "consent") {
 			w.Header()["Got-"+http.CanonicalHeaderKey(name)] = values
 		}
 	}
@@ -165,11 +171,13 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 		t.Helper()
 		allowed, reason := visit("customer-1")
 		if strings.Join(allowed, "|") != wantAllowed || strings.Join(reason, "|") != wantReason {
-			t.Errorf("%s: the application gets %q %q, want %q %q", what, allowed, reason, wantAllowed,
+			t.Errorf("%s: the application gets %q %q, want %q %q",
+				what, allowed, reason, wantAllowed,
 				wantReason)
 		}
 	}
-	testwait.For(t, "the proxy to ask consentd", func() bool { // it leaves one out for 1 s after an error
+	// After an error, the proxy leaves a server out for 1 s.
+	testwait.For(t, "the proxy to ask consentd", func() bool {
 		_, reason := visit("customer-1")
 		return strings.Join(reason, "") != ""
 	})
@@ -195,7 +203,8 @@ func checkEnforced(t *testing.T, r *httpRig, address string) {
 		reply, _ := r.do(t, request)
 		return reply.StatusCode
 	}
-	testwait.For(t, "the proxy to ask consentd", func() bool { return visit() == http.StatusForbidden })
+	testwait.For(t, "the proxy to ask consentd",
+		func() bool { return visit() == http.StatusForbidden })
 	r.write(t, grant("customer-1", "recommendations/web"))
 	if status := visit(); status != http.StatusOK {
 		t.Errorf("consented: the visitor gets %d", status)

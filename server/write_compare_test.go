@@ -23,7 +23,8 @@ func TestWriteComparison(t *testing.T) {
 	write := func(validateOnly bool, events ...*consentv1.Event) *consentv1.WriteEventsResponse {
 		t.Helper()
 		return must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(background(t),
-			&consentv1.WriteEventsRequest{Events: events, Compare: true, ValidateOnly: validateOnly}))
+			&consentv1.WriteEventsRequest{Events: events, Compare: true,
+				ValidateOnly: validateOnly}))
 	}
 	for _, validateOnly := range []bool{true, false} {
 		compared := write(validateOnly, withdrawal(strings.ToUpper(anna))).GetComparison()

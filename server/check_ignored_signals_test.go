@@ -103,7 +103,9 @@ func TestRepliesNameTheBound(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, message := range []*consentv1.CheckSegmentRequest{
-		{Message: &consentv1.CheckSegmentRequest_Segment{Segment: &consentv1.Segment{Permission: web}}},
+		{Message: &consentv1.CheckSegmentRequest_Segment{
+			Segment: &consentv1.Segment{Permission: web},
+		}},
 		{Message: &consentv1.CheckSegmentRequest_Subjects{
 			Subjects: &consentv1.SubjectList{Ids: []string{anna}},
 		}},

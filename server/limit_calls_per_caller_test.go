@@ -85,7 +85,8 @@ func TestBusyCallerCrowdsOutNobody(t *testing.T) {
 		})
 		return err
 	}
-	wantError(t, write(consentv1.EventKind_EVENT_KIND_GRANTED), codes.ResourceExhausted, "OVERLOADED")
+	wantError(t, write(consentv1.EventKind_EVENT_KIND_GRANTED), codes.ResourceExhausted,
+		"OVERLOADED")
 	if err := write(consentv1.EventKind_EVENT_KIND_WITHDRAWN); err != nil {
 		t.Errorf("a withdrawal without any capacity left: %v", err)
 	}

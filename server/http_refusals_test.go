@@ -52,7 +52,8 @@ func TestHTTPErrors(t *testing.T) {
 		{"bad JSON", "POST /v1/check", question + "}", "", "400 INVALID_ARGUMENT"},
 		{"empty", "POST /v1/check", "", "", "400 INVALID_ARGUMENT"},
 		{"misspelt field", "POST /v1/check", `{"subjet": "anna"}`, "", "400 INVALID_ARGUMENT"},
-		{"invalid for gRPC too", "POST /v1/check", `{"subject": "anna"}`, "", "400 INVALID_ARGUMENT"},
+		{"invalid for gRPC too", "POST /v1/check", `{"subject": "anna"}`, "",
+			"400 INVALID_ARGUMENT"},
 		{
 			"too large", "POST /v1/events", strings.Repeat(" ", gateway.MaxBodyBytes+1),
 			"", "413 MESSAGE_TOO_LARGE",
@@ -70,9 +71,11 @@ func TestHTTPErrors(t *testing.T) {
 		{"subject in the URL", "POST /v1/check?subject=anna", question, "", "400 INVALID_ARGUMENT"},
 		{"misspelt parameter", "GET /v1/policy?tennant=anna", "", "", "400 INVALID_ARGUMENT"},
 		{"parameter twice", "GET /v1/policy?version=1&version=2", "", "", "400 INVALID_ARGUMENT"},
-		{"parameter by two names", "GET /v1/policies?page_size=1&pageSize=2", "", "", "400 INVALID_ARGUMENT"},
+		{"parameter by two names", "GET /v1/policies?page_size=1&pageSize=2", "", "",
+			"400 INVALID_ARGUMENT"},
 		{"no number", "GET /v1/policy?version=anna", "", "", "400 INVALID_ARGUMENT"},
-		{"number too large", "GET /v1/policies?page_size=2147483648", "", "", "400 INVALID_ARGUMENT"},
+		{"number too large", "GET /v1/policies?page_size=2147483648", "", "",
+			"400 INVALID_ARGUMENT"},
 		{"no UTF-8", "GET /v1/policy?tenant=%ff", "", "", "400 INVALID_ARGUMENT"},
 		{"unreadable parameters", "GET /v1/policy?tenant=%anna", "", "", "400 INVALID_ARGUMENT"},
 		{"unknown version", "GET /v1/policy?version=9", "", "", "404 UNKNOWN_VERSION"},
@@ -81,7 +84,8 @@ func TestHTTPErrors(t *testing.T) {
 			"unprintable token", "POST /v1/check", question,
 			"Authorization: Bearer \xe4", "400 INVALID_ARGUMENT",
 		},
-		{"foreign page", "POST /v1/check", question, "Origin: https://evil.example", "403 FOREIGN_SITE"},
+		{"foreign page", "POST /v1/check", question, "Origin: https://evil.example",
+			"403 FOREIGN_SITE"},
 		{"page without an origin", "POST /v1/check", question, "Origin: null", "403 FOREIGN_SITE"},
 		{
 			"page of another port", "POST /v1/check", question,
@@ -110,7 +114,8 @@ func TestHTTPErrors(t *testing.T) {
 			request.Host = request.Header.Get("Host")
 			reply, body := r.do(t, request)
 			code, reason, _ := strings.Cut(tt.want, " ")
-			wantHTTPError(t, reply, body, must[int](t)(strconv.Atoi(code)), grpcCodes[reason], reason)
+			wantHTTPError(t, reply, body, must[int](t)(strconv.Atoi(code)),
+				grpcCodes[reason], reason)
 			if strings.Contains(body, "anna") {
 				t.Errorf("the error repeats an id: %s", body)
 			}

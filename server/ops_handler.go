@@ -1,0 +1,142 @@
+package server
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/pprof"
+	"net/netip"
+	"time"
+
+	"github.com/consentd/consentd/server/callers"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+)
+
+// OpsOptions configure OpsHandler.
+type OpsOptions struct {
+	Gatherer  prometheus.Gatherer
+	Ready     func() error   // returns nil while calls can be answered
+	Profiling bool           // enables /debug/pprof, which exposes memory and can slow the process
+	LogLevel  *slog.LevelVar // the level that /debug/settings changes; nil for none
+	Logger    *slog.Logger   // logs changes of the settings; nil for none
+
+	// Callers restricts access: the role operate gets metrics, settings and profiles, and the role
+	// observe gets metrics. nil admits everybody.
+	Callers *callers.File
+}
+
+// startupTimeout is how long an application waits for its sidecar.
+const startupTimeout = 30 * time.Second
+
+// OpsHandler serves /metrics, /livez (200 while the process runs), /readyz (200 if it can answer,
+// otherwise 503 with the reason), /startupz (as /readyz for 30 s, and then 200), /debug/pprof and
+// /debug/settings. A PUT there changes the log level or enables profiles for a while. Without
+// Callers, only clients on this machine may do that. The handler belongs on a separate address: a
+// loopback address, unless there are Callers and TLS.
+func OpsHandler(o OpsOptions) http.Handler {
+	mux := http.NewServeMux()
+
+	metrics := promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{})
+	mux.Handle("GET /metrics", withRole(callers.Operate|callers.Observe, o.Callers, metrics))
+
+	handleProbes(mux, o.Ready)
+	handleDebugPages(mux, o)
+	return mux
+}
+
+// handleProbes adds the health probes, which need no role.
+func handleProbes(mux *http.ServeMux, ready func() error) {
+	began := time.Now()
+	hasStarted := func() error {
+		if time.Since(began) >= startupTimeout {
+			return nil
+		}
+		return ready()
+	}
+
+	mux.Handle("GET /livez", probeHandler(func() error { return nil }))
+	mux.Handle("GET /readyz", probeHandler(ready))
+	mux.Handle("GET /startupz", probeHandler(hasStarted))
+}
+
+// probeHandler answers with 200, or with 503 and the error of the probe.
+func probeHandler(probe func() error) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		w.Header().Set("Cache-Control", "no-store")
+
+		if err := probe(); err != nil {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			fmt.Fprintln(w, err)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	}
+}
+
+// handleDebugPages adds the settings and the profiles, which need the role operate.
+func handleDebugPages(mux *http.ServeMux, o OpsOptions) {
+	handle := func(pattern string, handler http.Handler) {
+		mux.Handle(pattern, withRole(callers.Operate, o.Callers, handler))
+	}
+
+	level := cmp.Or(o.LogLevel, new(slog.LevelVar))
+	log := cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	settings := newLiveSettings(log, level, o.Profiling)
+
+	var changeSettings http.Handler = settings
+	if o.Callers == nil {
+		changeSettings = onlyFromThisMachine(settings)
+	}
+	handle("GET /debug/settings", settings)
+	handle("PUT /debug/settings", changeSettings)
+
+	handle("GET /debug/pprof/", settings.profiles(pprof.Index))
+	handle("GET /debug/pprof/cmdline", settings.profiles(pprof.Cmdline))
+	handle("GET /debug/pprof/profile", settings.profiles(pprof.Profile))
+	handle("GET /debug/pprof/symbol", settings.profiles(pprof.Symbol))
+	handle("GET /debug/pprof/trace", settings.profiles(pprof.Trace))
+}
+
+// onlyFromThisMachine refuses changes of the settings that come from other machines.
+func onlyFromThisMachine(changeSettings http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		// A client on a unix socket has no IP address, and is on this machine.
+		from, err := netip.ParseAddrPort(r.RemoteAddr)
+		if err == nil && !from.Addr().IsLoopback() {
+			http.Error(w, "only clients on this machine may change settings, because callers "+
+				"aren't authenticated", http.StatusForbidden)
+			return
+		}
+		changeSettings.ServeHTTP(w, r)
+	}
+}
+
+// withRole admits callers with one of the roles. A nil file admits everybody.
+func withRole(needs callers.Roles, file *callers.File, handler http.Handler) http.Handler {
+	if file == nil {
+		return handler
+	}
+
+	auth := &authorizer{file: file}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// The authorizer expects the connection and the token where a gRPC call has them.
+		ctx := peer.NewContext(r.Context(), &peer.Peer{AuthInfo: tlsInfo(r.TLS)})
+		headers := metadata.MD{tokenHeader: r.Header.Values(tokenHeader)}
+
+		caller, err := auth.authenticate(metadata.NewIncomingContext(ctx, headers))
+		switch {
+		case err != nil:
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			http.Error(w, err.Error(), http.StatusUnauthorized)
+		case caller.Roles&needs == 0:
+			http.Error(w, caller.Name+" lacks the role "+orRoles(needs), http.StatusForbidden)
+		default:
+			handler.ServeHTTP(w, r)
+		}
+	})
+}
