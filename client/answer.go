@@ -17,18 +17,18 @@ import (
 type Answer struct {
 	consent.Decision
 	Revision      consent.Revision // the data is at least as new
-	PolicyVersion int64            // of the policy that decided
-	// Maximum age of the data: the time since it was proven to be the newest.
+	PolicyVersion int64            // the version of the policy that decided
+	// Age is the maximum age of the data: the time since it was proven to be the newest.
 	Age time.Duration
-	// How long the answer may be cached; 0 for not at all, whatever NextChange is.
+	// CacheFor is how long the answer may be cached; 0 for not at all, whatever NextChange is.
 	CacheFor time.Duration
-	// AllowedVendors are the allowed ones of Signals.Vendors, ascending; nil for none. Allowed is true
-	// only if all of them are. AllowsVendor looks for one.
+	// AllowedVendors are the allowed vendors among Signals.Vendors, ascending; nil for none.
+	// Allowed is true only if all vendors are allowed. AllowsVendor looks for one vendor.
 	AllowedVendors *Vendors
-	// MayAskFrom is since when the person may be asked for consent after a denial, where they come by
-	// themselves; zero for never. The policy has to set ask_again_after.
+	// MayAskFrom is since when the person may be asked for consent after a denial, where they come
+	// by themselves; zero for never. The policy has to set ask_again_after.
 	MayAskFrom consent.Time
-	// IgnoredSignals are those of Question.Signals that the policy can't use for this permission,
+	// IgnoredSignals are the signals of the question that the policy can't use for this permission,
 	// because it lacks tcf or gpc: objection. Replicas of 0.4.0 and older name none.
 	IgnoredSignals SignalSet
 }
@@ -77,7 +77,7 @@ func failedResults(n int, err error) []Result {
 type dataState struct {
 	revision      consent.Revision
 	policyVersion int64
-	age           time.Duration // when the replica answered; after setAge, at that moment
+	age           time.Duration // the age when the replica answered, until setAge updates it
 	bound         time.Duration // the server's staleness bound; 0 if the reply doesn't show it
 
 	// setAge sets these fields.
@@ -87,13 +87,16 @@ type dataState struct {
 
 // setAge adds the time since the attempt began to the age of the data. It returns consent.ErrEpoch
 // or consent.ErrStale for data that doesn't meet the required consistency or is too old.
-func (c *Client) setAge(s *dataState, d consent.Consistency, began time.Time) error {
+func (c *Client) setAge(s *dataState, required consent.Consistency, began time.Time) error {
+	// Later answers mustn't be older than this one, from the near cache or from a fallback.
 	c.near.observe(c.tenant, s.revision)
 	if len(c.o.conn.fallbacks) > 0 && !includes(c.seen.revision(), s.revision) {
-		c.seen.update(s.revision, d.AtLeast.Epoch)
+		c.seen.update(s.revision, required.AtLeast.Epoch)
 	}
+
 	s.maxAge = c.maxAge()
 	if s.bound > 0 {
+		// All callers share the bound, so it is written only if it has changed.
 		if c.streams.bound.Load() != int64(s.bound) {
 			c.streams.bound.Store(int64(s.bound))
 		}
@@ -101,10 +104,12 @@ func (c *Client) setAge(s *dataState, d consent.Consistency, began time.Time) er
 	}
 	s.elapsed = answers.Elapsed(began, c.o.now())
 	s.age += s.elapsed
+
+	isBehind := !includes(s.revision, required.AtLeast)
 	switch {
-	case !includes(s.revision, d.AtLeast) && s.revision.Epoch != d.AtLeast.Epoch:
+	case isBehind && s.revision.Epoch != required.AtLeast.Epoch:
 		return consent.ErrEpoch
-	case !includes(s.revision, d.AtLeast):
+	case isBehind:
 		return &consent.StaleError{Reached: s.revision}
 	case s.age >= s.maxAge:
 		return fmt.Errorf("%w (%w)", &consent.StaleError{Reached: s.revision}, errAged)
@@ -128,12 +133,12 @@ func (s *dataState) inferBoundFrom(results []wire.Result) {
 	}
 }
 
-// cacheFor converts the CacheFor of a reply, which counts from the reply, into one that counts from
-// now.
+// cacheFor returns how long an answer may be cached from now on, given the CacheFor of its reply.
 func (s *dataState) cacheFor(remote time.Duration) time.Duration {
 	return answers.Remaining(remote, s.elapsed, s.maxAge-s.age)
 }
 
+// result converts one result of a reply.
 func (s *dataState) result(r *wire.Result) Result {
 	if !r.Answered {
 		return Result{Err: itemError(r.Status), Answer: Answer{
@@ -143,6 +148,7 @@ func (s *dataState) result(r *wire.Result) Result {
 	if r.Obligations&^knownObligations != 0 {
 		return Result{Err: errUnknownObligation}
 	}
+
 	answer := Answer{
 		Decision: consent.Decision{
 			Allowed:     r.Decision == consentv1.Decision_DECISION_ALLOW, // any other value denies

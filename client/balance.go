@@ -1,8 +1,6 @@
 package client
 
 import (
-	"context"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -33,7 +31,7 @@ const (
 	extraConnDelay  = 150 * time.Millisecond
 	urgentConnDelay = 50 * time.Millisecond
 
-	// silenceWindow is the time after which an earlier silent connection doesn't count any more.
+	// silenceWindow is the time after which an earlier silent connection is forgotten.
 	silenceWindow = 5 * time.Second
 )
 
@@ -49,13 +47,14 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 		states: map[*replica]connectivity.State{},
 	}
 	p.addresses.Store(new([]string))
-	p.cluster = &oneCluster{policy: p, connected: map[*replica]*identity{},
-		answered: map[string]bool{}}
-	p.cluster.timer = time.AfterFunc(time.Hour, p.cluster.recheck)
+	p.cluster = newClusterPinner(p)
+
+	// The credentials are the only value of the client that gRPC passes to a policy.
 	if creds, ok := o.DialCreds.(trackedCredentials); ok {
 		p.client = creds.client
 		p.client.lbPolicy.Store(p)
 	}
+
 	p.addGroup()
 	return p
 }
@@ -72,22 +71,23 @@ type lbPolicy struct {
 	client              *shared
 	replicas            atomic.Int64 // number of connected replicas
 	addresses           atomic.Pointer[[]string]
-	cluster             *oneCluster
+	cluster             *clusterPinner
 	isUnready           atomic.Bool // whether outage.since is set
 	done                chan struct{}
 
 	callMu    sync.Mutex // held while a group is called, because gRPC requires serial calls
 	lastState balancer.ClientConnState
 
-	// Guards the fields below and the groups' states; no group is called under it.
+	// mu guards the fields below and the groups' states. No group is called under it.
 	mu       sync.Mutex
 	groups   []*group
 	states   map[*replica]connectivity.State
 	silences int // number of connections in a row that were closed as silent
 	silentAt time.Time
-	racing   bool
+	racing   bool // whether openExtraConns runs
 
-	// Since when calls fail, see tryReconnect. Zero while they find a replica or wait for one.
+	// failingSince is since when calls fail, see tryReconnect. It is zero while they find a replica
+	// or wait for one.
 	failingSince  time.Time
 	round         *reconnectRound // the running round, or nil
 	failedRoundAt time.Time       // end of the last round if it reached no replica, else zero
@@ -111,11 +111,13 @@ func (p *lbPolicy) addGroup() {
 		return
 	default:
 	}
+
 	g := &group{ClientConn: p.ClientConn, policy: p, state: connecting()}
 	g.balancer = balancer.Get(roundrobin.Name).Build(g, p.options)
 	p.mu.Lock()
 	p.groups = append(p.groups, g)
 	p.mu.Unlock()
+
 	if len(p.lastState.ResolverState.Endpoints) > 0 {
 		_ = g.balancer.UpdateClientConnState(p.lastState) // the first group accepted the same state
 	}
@@ -163,6 +165,7 @@ func (p *lbPolicy) ResolverError(err error) {
 	if len(*p.addresses.Load()) > 0 {
 		return
 	}
+
 	p.mu.Lock()
 	only := p.groups[0]
 	p.mu.Unlock()
@@ -196,60 +199,85 @@ func (g *group) UpdateState(s balancer.State) {
 	p := g.policy
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	g.state = s
-	worstFirst := []connectivity.State{
-		connectivity.TransientFailure, connectivity.Idle, connectivity.Connecting, connectivity.Ready,
+	if !slices.Contains(p.groups, g) {
+		return // another group has replaced this one
 	}
-	best, known := g, false
-	for _, other := range p.groups {
-		known = known || other == g
-		if slices.Index(worstFirst, other.state.ConnectivityState) >
-			slices.Index(worstFirst, best.state.ConnectivityState) {
-			best = other
-		}
-	}
-	if !known {
-		return
-	}
+	shown := p.bestState(g)
+
 	if len(p.groups) > 1 && s.ConnectivityState == connectivity.Ready {
-		for _, other := range p.groups {
-			if other != g {
-				go func() {
-					p.callMu.Lock()
-					defer p.callMu.Unlock()
-					other.balancer.Close()
-				}()
-			}
-		}
-		p.groups = []*group{g}
+		p.keepOnly(g)
 	}
-	isConnecting := best.state.ConnectivityState == connectivity.Connecting
-	if isConnecting && len(*p.addresses.Load()) == 1 && len(p.groups) == 1 && !p.racing &&
-		p.recentSilences() < 2 {
+	if shown.ConnectivityState == connectivity.Connecting && p.needsExtraConns() {
 		p.racing = true
 		go p.openExtraConns()
 	}
-	shown := best.state
+
 	shown.Picker = &picker{Picker: shown.Picker, replicas: &p.replicas}
 	p.UpdateState(shown)
-	switch o := &p.outage; {
-	case shown.ConnectivityState == connectivity.Ready, shown.ConnectivityState == connectivity.Idle:
-		o.since = time.Time{}
-	case o.since.IsZero():
-		if o.since = time.Now(); o.since.Sub(o.staleAt) < unreadyTimeout {
-			o.since = o.provenAt
-		}
-	}
+
+	p.outage.observe(shown.ConnectivityState)
 	p.isUnready.Store(!p.outage.since.IsZero())
 	if p.client != nil {
-		p.client.breaker.timeouts.Store(0)
+		p.client.breaker.timeouts.Store(0) // the next question may reach another server
 	}
-	switch {
-	case shown.ConnectivityState != connectivity.TransientFailure:
+
+	if shown.ConnectivityState != connectivity.TransientFailure {
 		p.failingSince = time.Time{}
 		p.endRound(p.round, true)
-	case p.failingSince.IsZero():
+	} else if p.failingSince.IsZero() {
 		p.failingSince = time.Now()
+	}
+}
+
+// bestState returns the best state of all groups. Among equal states, the preferred group wins. The
+// caller holds the lock.
+func (p *lbPolicy) bestState(preferred *group) balancer.State {
+	worstFirst := []connectivity.State{
+		connectivity.TransientFailure, connectivity.Idle, connectivity.Connecting,
+		connectivity.Ready,
+	}
+	rank := func(s balancer.State) int { return slices.Index(worstFirst, s.ConnectivityState) }
+
+	best := preferred.state
+	for _, g := range p.groups {
+		if rank(g.state) > rank(best) {
+			best = g.state
+		}
+	}
+	return best
+}
+
+// keepOnly closes all other groups. That takes goroutines, because the caller holds the lock, under
+// which no group may be called.
+func (p *lbPolicy) keepOnly(kept *group) {
+	for _, g := range p.groups {
+		if g == kept {
+			continue
+		}
+		go func() {
+			p.callMu.Lock()
+			defer p.callMu.Unlock()
+			g.balancer.Close()
+		}()
+	}
+	p.groups = []*group{kept}
+}
+
+// needsExtraConns reports whether a policy that is connecting should open further connections. The
+// caller holds the lock.
+func (p *lbPolicy) needsExtraConns() bool {
+	switch {
+	case len(*p.addresses.Load()) != 1:
+		// Several addresses have a connection each already.
+		return false
+	case len(p.groups) != 1 || p.racing:
+		// Further connections exist, or are being opened.
+		return false
+	default:
+		// Repeated silence suggests an overload, to which new connections would add.
+		return p.recentSilences() < 2
 	}
 }
 
@@ -261,6 +289,7 @@ func (p *lbPolicy) openExtraConns() {
 		delay = urgentConnDelay
 	}
 	p.mu.Unlock()
+
 	for range maxExtraConns {
 		select {
 		case <-time.After(delay):
@@ -273,6 +302,7 @@ func (p *lbPolicy) openExtraConns() {
 		p.addGroup()
 		delay *= 2
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.racing = false
@@ -311,28 +341,39 @@ func (g *group) NewSubConn(
 	if f := fallbackOf(addresses[0].Attributes); f != nil {
 		r.order = f.order
 	}
+
 	listener := o.StateListener
 	o.StateListener = func(s balancer.SubConnState) {
 		g.policy.onStateChange(r, s.ConnectivityState)
 		listener(s)
 	}
+
 	var err error
 	//nolint:staticcheck // it is deprecated for several addresses
 	r.SubConn, err = g.ClientConn.NewSubConn(addresses, o)
 	return r, err
 }
 
-// RegisterHealthListener also logs that the address of a replica has the HTTP API. No call returns
-// that error if there are other addresses.
+// RegisterHealthListener passes the replica's health through the clusterPinner.
 func (r *replica) RegisterHealthListener(listener func(balancer.SubConnState)) {
 	r.SubConn.RegisterHealthListener(func(s balancer.SubConnState) {
-		p, err := r.group.policy, s.ConnectionError
-		if err != nil && strings.Contains(err.Error(), httpPort) && len(*p.addresses.Load()) != 1 &&
-			p.client != nil && p.client.mistakeLimiter.Allow(httpPort+r.address) {
-			p.client.mistakeLog().Warn("wrong address", "address", r.address, "error", errHTTPPort)
-		}
-		p.cluster.update(r, s, listener)
+		r.logIfHTTPPort(s.ConnectionError)
+		r.group.policy.cluster.update(r, s, listener)
 	})
+}
+
+// logIfHTTPPort logs that the replica's address has the HTTP API, if an error of its health check
+// says so. Calls return that error only if there is no other address.
+func (r *replica) logIfHTTPPort(err error) {
+	p := r.group.policy
+	isHTTPPort := err != nil && strings.Contains(err.Error(), httpPort)
+	if !isHTTPPort || len(*p.addresses.Load()) == 1 {
+		return
+	}
+
+	if p.client != nil && p.client.mistakeLimiter.Allow(httpPort+r.address) {
+		p.client.mistakeLog().Warn("wrong address", "address", r.address, "error", errHTTPPort)
+	}
 }
 
 // connected returns the connected replicas, and how many can't be reached at present.
@@ -353,26 +394,33 @@ func (p *lbPolicy) connected() (ready map[*replica]bool, failed int) {
 func (p *lbPolicy) onStateChange(r *replica, s connectivity.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.states[r] = s
 	switch s {
 	case connectivity.Connecting:
 		r.dialedAt = time.Now()
 	case connectivity.Ready:
-		r.outdatedUntil.Store(0)
+		r.outdatedUntil.Store(0) // the replica may have restarted with a newer version
 		if time.Since(r.dialedAt) > minProbeTick {
 			go r.measureLatency()
 		}
 	case connectivity.Shutdown:
 		delete(p.states, r)
 	}
+
+	// The replica may have been the last one of the client's cluster.
 	if s != connectivity.Ready && s != connectivity.Connecting {
 		go p.cluster.recheck()
 	}
+
+	// A round fails with its last attempt.
 	if p.round != nil && (s == connectivity.TransientFailure || s == connectivity.Shutdown) {
-		if delete(p.round.pending, r); len(p.round.pending) == 0 {
+		delete(p.round.pending, r)
+		if len(p.round.pending) == 0 {
 			p.endRound(p.round, false)
 		}
 	}
+
 	connected := int64(0)
 	for _, s := range p.states {
 		if s == connectivity.Ready {
@@ -380,154 +428,4 @@ func (p *lbPolicy) onStateChange(r *replica, s connectivity.State) {
 		}
 	}
 	p.replicas.Store(connected)
-}
-
-// picker is a round robin that skips avoided replicas, the replica of the call's previous attempt,
-// targets that have refused the call, and fallbacks, if there are others.
-type picker struct {
-	balancer.Picker
-	replicas *atomic.Int64
-}
-
-// Pick returns the connection for a call, and stores its replica in the call's route.
-func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	call := routeOf(info.Ctx)
-	// A fallback is better than a replica that the call avoids.
-	cost := func(r *replica) int {
-		if call != nil && call.refusedBy.Load()>>r.order&1 != 0 {
-			return math.MaxInt
-		}
-		if r.isAvoided() || call != nil && (call.last.Load() == r ||
-			call.avoidsOutdated.Load() && time.Now().UnixNano() < r.outdatedUntil.Load()) {
-			return math.MaxInt - 1
-		}
-		return r.order
-	}
-	var best balancer.PickResult
-	var chosen *replica
-	// Other callers advance the round robin meanwhile.
-	for tries, least := 4*p.replicas.Load(), 0; chosen == nil || tries > 2 && least > 0; tries-- {
-		result, err := p.Picker.Pick(info)
-		r, ok := result.SubConn.(*replica)
-		if err != nil || !ok {
-			return result, err
-		}
-		if c := cost(r); chosen == nil || c < least {
-			best, chosen, least = result, r, c
-		}
-	}
-	if call != nil {
-		call.last.Store(chosen)
-	}
-	best.SubConn = chosen.SubConn
-	return best, nil
-}
-
-// While connecting to each replica fails, calls fail at once. gRPC dials again at growing intervals
-// of up to a second, so a recovered replica would stay unused for that long. Therefore the first
-// question without a replica dials all of them at once and waits for the result. A running machine
-// without a listener refuses the connection immediately. A dead machine doesn't respond, so one
-// question per second waits for it.
-const (
-	reconnectTimeout  = time.Second // how long questions wait for attempts that get no response
-	reconnectInterval = time.Second // minimum time between a failed round and the next
-
-	// unreadyTimeout is how long questions are retried while replicas are connected but none is
-	// ready, for example after a start.
-	unreadyTimeout = time.Second
-)
-
-// reconnectRound is a round of attempts to connect to all replicas, regardless of their backoff.
-type reconnectRound struct {
-	startedAt time.Time
-	pending   map[*replica]bool // attempts that haven't failed yet
-	done      chan struct{}     // closed at the end of the round
-	reached   bool              // whether the round reached a replica; valid once done is closed
-}
-
-// startRound returns the running round or a new one. It returns nil if a round has just failed, or
-// there is no replica to dial.
-func (p *lbPolicy) startRound() (r *reconnectRound, isNew bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	switch {
-	case p.failingSince.IsZero(): // a replica was reached meanwhile
-		r = &reconnectRound{startedAt: time.Now(), done: make(chan struct{}), reached: true}
-		close(r.done)
-		return r, false
-	case p.round != nil:
-		return p.round, false
-	case !p.failedRoundAt.IsZero() && time.Since(p.failedRoundAt) < reconnectInterval:
-		return nil, false
-	}
-	pending := map[*replica]bool{}
-	for r, s := range p.states {
-		if s != connectivity.Ready {
-			pending[r] = true
-		}
-	}
-	if len(pending) == 0 {
-		return nil, false
-	}
-	p.round = &reconnectRound{startedAt: time.Now(), pending: pending, done: make(chan struct{})}
-	return p.round, true
-}
-
-// endRound ends a round if it is the running one. The caller holds the lock.
-func (p *lbPolicy) endRound(r *reconnectRound, reached bool) {
-	if r == nil || p.round != r {
-		return
-	}
-	p.round, r.reached = nil, reached
-	if p.failedRoundAt = time.Now(); reached {
-		p.failedRoundAt = time.Time{}
-	}
-	close(r.done)
-}
-
-// isUnreachable reports whether waiting for an answer is useless: connecting to each replica has
-// failed, or the connected ones haven't been ready for unreadyTimeout.
-func (c *Client) isUnreachable() bool {
-	p := c.lbPolicy.Load()
-	if p == nil {
-		return false
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return !p.failingSince.IsZero() &&
-		(p.replicas.Load() == 0 || time.Since(p.failingSince) >= unreadyTimeout)
-}
-
-// tryReconnect reports whether a question that reached no replica should be retried. If none can be
-// reached, it ends the backoff of all replicas. Concurrent callers share a round. A machine that
-// runs responds at once, so a caller doesn't join a round that has already taken longer than the
-// caller has time.
-func (c *Client) tryReconnect(ctx context.Context, deadline time.Time) bool {
-	if !c.isUnreachable() {
-		return true
-	}
-	p := c.lbPolicy.Load()
-	r, isNew := p.startRound()
-	if r == nil {
-		return false
-	}
-	left, limited := timeLeft(ctx, deadline)
-	if isNew {
-		time.AfterFunc(reconnectTimeout, func() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.endRound(r, false)
-		})
-		c.conn.ResetConnectBackoff()
-	} else if limited && left < time.Since(r.startedAt) {
-		return false
-	}
-	ctx, cancel := withDeadline(ctx, deadline)
-	defer cancel()
-	select {
-	case <-r.done:
-		return r.reached
-	case <-ctx.Done():
-		return false
-	}
 }

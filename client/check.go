@@ -5,12 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"time"
-
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
@@ -38,15 +34,13 @@ func (c *Client) Allowed(ctx context.Context, subject, permission string) bool {
 	if !isMistake(err) || subject == "" {
 		return false
 	}
+
 	text := "check failed, denying: correct the program, its token or the policy"
-	// The permission may be a subject's id, which must not be logged.
-	areSwapped := consent.ValidPermission(permission) != nil ||
-		strings.Contains(subject, "/") && !strings.Contains(permission, "/") &&
-			consent.ValidPermission(subject) == nil
-	if errors.Is(err, ErrUnknownPermission) && areSwapped {
+	if errors.Is(err, ErrUnknownPermission) && lookSwapped(subject, permission) {
 		text = "check failed, denying: unknown permission; pass the subject first, then the " +
 			"permission"
-		err = ErrUnknownPermission // without the name
+		// The error quotes the permission. That may be a person's id, which must not be logged.
+		err = ErrUnknownPermission
 	}
 	if c.mistakeLimiter.Allow(text + err.Error() + c.tenant) {
 		c.mistakeLog().Warn(text, "tenant", c.tenant, "error", err)
@@ -54,10 +48,21 @@ func (c *Client) Allowed(ctx context.Context, subject, permission string) bool {
 	return false
 }
 
+// lookSwapped reports whether a caller may have passed the permission as the subject.
+func lookSwapped(subject, permission string) bool {
+	if consent.ValidPermission(permission) != nil {
+		return true
+	}
+
+	// An id may be a valid name too. Then only a channel, as in "newsletter/email", shows the swap.
+	hasChannel := strings.Contains(subject, "/") && !strings.Contains(permission, "/")
+	return hasChannel && consent.ValidPermission(subject) == nil
+}
+
 // isMistake reports whether only a developer or an operator can fix an error.
 func isMistake(err error) bool {
-	return isAny(err, ErrUnknownPermission, consent.ErrUnknownTenant, ErrInvalid, ErrUnauthenticated,
-		ErrPermissionDenied, ErrUnimplemented)
+	return isAny(err, ErrUnknownPermission, consent.ErrUnknownTenant, ErrInvalid,
+		ErrUnauthenticated, ErrPermissionDenied, ErrUnimplemented)
 }
 
 // Check decides one permission of one subject. A denial is an answer. An error means that there is
@@ -75,14 +80,17 @@ func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 	return answer, err
 }
 
+// check asks the near cache, and then a replica if the cache can't answer.
 func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
 	if err := q.check(); err != nil {
 		return Answer{}, err
 	}
+
 	if c.usesNearCache() {
 		answer, err := c.near.check(ctx, c, q)
 		if errors.Is(err, errNoDeadline) {
 			ctx, cancel := withTimeout(ctx, c.o.timeout)
+			// The cache has to wait, so the question starts again with a deadline.
 			defer cancel()
 			return c.check(ctx, q)
 		}
@@ -90,6 +98,7 @@ func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
 			return answer, asError(err)
 		}
 	}
+
 	r, err := c.checkRemote(ctx, q, nil)
 	if err != nil {
 		return Answer{}, err
@@ -97,6 +106,7 @@ func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
 	if r.several != nil || r.single.Permission != q.Permission {
 		return Answer{}, errMismatch
 	}
+
 	answer := r.result(&r.single)
 	if answer.Err != nil {
 		return Answer{}, answer.Err
@@ -118,6 +128,7 @@ func (c *Client) CheckAll(
 	return results, err
 }
 
+// checkAll is check for several permissions.
 func (c *Client) checkAll(
 	ctx context.Context, q *Question, permissions []string,
 ) ([]Result, error) {
@@ -128,6 +139,7 @@ func (c *Client) checkAll(
 	if err := q.check(); err != nil {
 		return nil, err
 	}
+
 	if c.usesNearCache() {
 		results, err := c.near.checkAll(ctx, c, q, permissions)
 		if errors.Is(err, errNoDeadline) {
@@ -139,16 +151,19 @@ func (c *Client) checkAll(
 			return results, asError(err)
 		}
 	}
+
 	r, err := c.checkRemote(ctx, q, permissions)
 	if err != nil {
 		return nil, err
 	}
+
 	if r.several == nil {
 		r.several = []wire.Result{r.single}
 	}
 	if len(r.several) != len(permissions) {
 		return nil, errMismatch
 	}
+
 	results := make([]Result, len(permissions))
 	for i := range results {
 		if r.several[i].Permission != permissions[i] {
@@ -166,35 +181,46 @@ func (c *Client) checkRemote(
 	if err := q.checkText(c.tenant, permissions); err != nil {
 		return reply{}, err
 	}
-	// Otherwise a select might still accept an answer that has arrived.
+	// A context that has ended gets no answer, although a select might still accept one.
 	if err := ctx.Err(); err != nil {
 		return reply{}, asError(err)
 	}
+
+	// A route lets unary retries avoid a replica that has failed, refused the caller, or is too old
+	// for the question. Other questions save its allocation: the shared stream has its own route.
 	deadline := c.deadline(ctx)
 	hasFallbacks := len(c.o.conn.fallbacks) > 0
-	if c.o.unary || hasFallbacks || q.AlsoKnownAs != nil || q.Signals != nil {
+	needsRecentVersion := q.AlsoKnownAs != nil || q.Signals != nil
+	if c.o.unary || hasFallbacks || needsRecentVersion {
 		ctx = withRoute(ctx)
 	}
-	end, stream := deadline, c.streams.current.Load()
+
+	stream := c.streams.current.Load()
 	began := time.Now()
-	ends, _ := ctx.Deadline()
-	limit := cmp.Or(deadline, ends).Sub(began)
+	callerDeadline, _ := ctx.Deadline()
+	limit := cmp.Or(deadline, callerDeadline).Sub(began)
 	if !c.breaker.admit(began, limit) {
 		return reply{}, errBreakerOpen
 	}
+
+	// The first attempt leaves half of the time to the fallbacks, in case its server hangs.
+	attemptEnd := deadline
 	if hasFallbacks {
-		end = began.Add(limit / 2) // of the first attempt
+		attemptEnd = began.Add(limit / 2)
 	}
-	err = c.query(ctx, deadline, q.Consistency, func(d consent.Consistency) (err error) {
-		r, err = c.checkOnce(ctx, end, q, permissions, d)
-		if end != deadline && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+	err = c.query(ctx, deadline, q.Consistency, func(required consent.Consistency) (err error) {
+		r, err = c.checkOnce(ctx, attemptEnd, q, permissions, required)
+		hadHalfTime := attemptEnd != deadline
+		if hadHalfTime && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 			c.streams.leave(cmp.Or(stream, c.streams.current.Load()))
 			err = errHalfTime
 		}
-		end = deadline
+		attemptEnd = deadline
 		return err
 	})
-	if err == nil || q.Consistency == (consent.Consistency{}) { // others may wait for the leader
+
+	// A question with a consistency may wait for the leader, so the breaker ignores its error.
+	if err == nil || q.Consistency == (consent.Consistency{}) {
 		c.breaker.note(err, began, limit)
 	}
 	return r, err
@@ -202,45 +228,63 @@ func (c *Client) checkRemote(
 
 var errMismatch = asError(fmt.Errorf("the reply doesn't match the request: %w", ErrInternal))
 
-// checkOnce makes one attempt, on the shared stream or by a unary call. A unary call is used for
-// full consistency, because such questions may wait for long and a stream has room for few of them;
-// if no stream accepts the question; if the stream's replica is too old for the question or refuses
-// the caller, because another may not; and if the stream's answer is older than required. The last
-// case happens because the stream omits a required revision that earlier answers had reached, and a
-// sidecar may have had those answers from a replica.
+// checkOnce makes one attempt, on the shared stream or by a unary call.
 func (c *Client) checkOnce(
 	ctx context.Context, deadline time.Time, q *Question, permissions []string,
-	d consent.Consistency,
+	required consent.Consistency,
 ) (r reply, err error) {
-	err = errNoStream
+	// A fully consistent question may wait for long, and a stream has room for few of those.
+	useUnary := c.o.unary || required.Full
 	began := c.o.now()
-	if !c.o.unary && !d.Full {
-		r, err = c.streams.check(ctx, deadline, c.requestTenant, q, permissions, d)
+	if !useUnary {
+		r, err = c.streams.check(ctx, deadline, c.requestTenant, q, permissions, required)
+		useUnary = c.needsUnaryCall(r.revision, err, required)
 	}
-	if err != nil && (isAny(err, errNoStream, consent.ErrUpgrade) ||
-		len(c.o.conn.fallbacks) > 0 && isRefusal(err)) ||
-		err == nil && !includes(r.revision, d.AtLeast) {
+	if useUnary {
 		began = c.o.now()
-		r, err = c.checkUnary(ctx, deadline, q, permissions, d)
+		r, err = c.checkUnary(ctx, deadline, q, permissions, required)
 	}
 	if err != nil {
 		return reply{}, err
 	}
-	err = c.setAge(&r.dataState, d, began)
+
+	err = c.setAge(&r.dataState, required, began)
 	return r, err
+}
+
+// needsUnaryCall reports whether to repeat a question by a unary call, given the revision or the
+// error that the shared stream returned.
+func (c *Client) needsUnaryCall(
+	reached consent.Revision, err error, required consent.Consistency,
+) bool {
+	switch {
+	case err == nil:
+		// The stream omits a required revision that earlier answers had reached. But a sidecar may
+		// have had those answers from a replica, and be behind itself.
+		return !includes(reached, required.AtLeast)
+	case isAny(err, errNoStream, consent.ErrUpgrade):
+		// No stream took the question, or its replica is too old for it. Another may be newer.
+		return true
+	default:
+		// Each target has its own token, so a fallback may admit the caller.
+		return len(c.o.conn.fallbacks) > 0 && isRefusal(err)
+	}
 }
 
 // checkUnary makes one attempt by a unary call.
 func (c *Client) checkUnary(
 	ctx context.Context, deadline time.Time, q *Question, permissions []string,
-	d consent.Consistency,
+	required consent.Consistency,
 ) (reply, error) {
 	if permissions == nil {
 		permissions = []string{q.Permission}
 	}
-	request, answer := questionOf(c.requestTenant, q, permissions), new(wire.Reply)
-	request.Consistency = consistencyOf(d)
+	request := questionOf(c.requestTenant, q, permissions)
+	request.Consistency = consistencyOf(required)
+
+	answer := new(wire.Reply)
 	const method = consentv1.PermissionService_Check_FullMethodName
+
 	err := c.attempt(ctx, deadline, func(ctx context.Context) error {
 		return c.conn.Invoke(ctx, method, &request, answer)
 	})
@@ -251,74 +295,6 @@ func (c *Client) checkUnary(
 		return reply{}, errOutdated
 	}
 	revision, err := consent.ParseRevision(answer.Revision)
+
 	return replyOf(answer, revision), err
-}
-
-// mistakeInterval is the minimum time between two equal log lines.
-const mistakeInterval = time.Minute
-
-// mistakeLog returns the logger for errors that only a developer can fix.
-func (c *shared) mistakeLog() *slog.Logger { return cmp.Or(c.o.mistakes, slog.Default()) }
-
-// Explain returns how each row of the decision table decides permissions of a subject, and how to
-// remedy a denial. With At in the request, the answer is the one of that past time. If the request
-// has no tenant, the client's is used. If it has no consistency, the data includes this client's
-// writes. It returns the same errors as Check.
-func (c *Client) Explain(
-	ctx context.Context, r *consentv1.ExplainRequest,
-) (*consentv1.ExplainResponse, error) {
-	request := proto.CloneOf(r)
-	request.Tenant = cmp.Or(request.GetTenant(), c.requestTenant)
-	if err := checkMessage(request); err != nil {
-		return nil, err
-	}
-	at, err := consent.ParseRevision(r.GetConsistency().GetAtLeast())
-	if err != nil {
-		return nil, invalid("consistency.at_least", "isn't a valid revision: copy it unchanged from a "+
-			"reply")
-	}
-	ctx, cancel := withTimeout(withRoute(ctx), c.o.timeout)
-	defer cancel()
-	var reply *consentv1.ExplainResponse
-	asked := consent.Consistency{AtLeast: at, Full: r.GetConsistency().GetFullyConsistent()}
-	err = c.query(ctx, c.deadline(ctx), asked, func(d consent.Consistency) (err error) {
-		request.Consistency = consistencyOf(d)
-		began := c.o.now()
-		err = c.attempt(ctx, time.Time{}, func(ctx context.Context) (err error) {
-			reply, err = c.permissions.Explain(ctx, request)
-			return err
-		})
-		if err != nil {
-			return errorOf(err)
-		}
-		if !answers.ConsidersAll(request, reply) {
-			return errOutdated
-		}
-		if request.GetAt() != nil { // a past answer doesn't age
-			return nil
-		}
-		state := explainedState(reply)
-		if state.revision, err = consent.ParseRevision(reply.GetRevision()); err != nil {
-			return errMismatch
-		}
-		err = c.setAge(&state, d, began)
-		reply.Age = durationpb.New(state.age)
-		for answer := range answers.Explained(reply) {
-			answers.Receive(answer, state.elapsed, state.maxAge-state.age)
-		}
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return reply, nil
-}
-
-// explainedState returns the age and the staleness bound of the data behind an explanation.
-func explainedState(r *consentv1.ExplainResponse) dataState {
-	state := dataState{age: r.GetAge().AsDuration(), bound: wire.FromMillis(r.GetStalenessBoundMs())}
-	for a := range answers.Explained(r) {
-		state.inferBound(a.GetCacheFor().AsDuration(), a.GetNextChange() != nil)
-	}
-	return state
 }

@@ -22,7 +22,8 @@ const (
 	// couldn't be cancelled.
 	maxUnansweredBytes  = 64<<10 - 1
 	maxConsistencyBytes = 32 // maximum size of a revision that the stream adds to a question
-	// Questions per message; with fewer than there are callers, both ends work at the same time.
+	// maxMessageQuestions limits a message. With fewer questions in a message than there are
+	// callers, both ends work at the same time.
 	maxMessageQuestions = 32
 )
 
@@ -55,20 +56,20 @@ type checkStream struct {
 	stream  consentv1.PermissionService_StreamCheckClient
 	cancel  context.CancelFunc
 	pool    *streamPool
-	replica *replica // at the other end; nil if unknown
+	replica *replica // the stream's other end; nil if unknown
 
 	mu              sync.Mutex
-	slots           []*call  // calls by slot; nil for a free slot
-	freeSlots       []uint32 // indexes of free slots
-	counter         uint32
-	queue           []*call // calls whose question isn't sent yet
-	sending         bool
+	slots           []*call          // calls by slot; nil for a free slot
+	freeSlots       []uint32         // indexes of free slots
+	counter         uint32           // the upper half of the last id
+	queue           []*call          // calls whose question isn't sent yet
+	sending         bool             // a goroutine runs send
 	unansweredBytes int              // bytes of unanswered questions
 	received        uint64           // number of messages
 	draining        bool             // the stream accepts no more calls
 	reached         consent.Revision // newest revision of any answer
 	silence         silence
-	// Ends calls whose context has no deadline; nil before the first one.
+	// deadlineTimer ends calls whose context has no deadline. It is nil before the first such call.
 	deadlineTimer *time.Timer
 	nextDeadline  time.Time // when deadlineTimer fires; zero if it isn't running
 
@@ -90,7 +91,9 @@ type checkStream struct {
 func (s *checkStream) submit(ctx context.Context, c *call, required consent.Consistency) error {
 	send, err := s.enqueue(c, required)
 	if send {
-		if s.waking.Load() == 0 { // otherwise the message is full
+		// Other callers get a chance to add their questions. If callers are still waking up, the
+		// send is due only because the message is full.
+		if s.waking.Load() == 0 {
 			runtime.Gosched()
 		}
 		s.send(ctx, c)
@@ -98,40 +101,47 @@ func (s *checkStream) submit(ctx context.Context, c *call, required consent.Cons
 	return err
 }
 
+// enqueue adds a call to the queue, and reports whether the caller must send the queue.
 func (s *checkStream) enqueue(c *call, required consent.Consistency) (send bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case s.draining:
 		return false, errDraining
 	case s.unansweredBytes+c.size > maxUnansweredBytes:
 		return false, errStreamFull
 	}
-	// A replica that has reached a revision doesn't go back.
+
+	// A replica doesn't go back, so a revision that it has reached needn't be sent.
 	if !includes(s.reached, required.AtLeast) {
 		c.question.Consistency = consistencyOf(required)
 	}
+
+	s.assignSlot(c)
+	s.unansweredBytes += c.size
+	s.queue = append(s.queue, c)
+
+	if !s.silence.running {
+		s.watchSilence()
+	}
+	s.armTimer(c.deadline)
+	return s.startSending(), nil
+}
+
+// assignSlot stores a call in a free slot or a new one, and sets the call's id.
+func (s *checkStream) assignSlot(c *call) {
 	slot := uint32(len(s.slots))
 	if n := len(s.freeSlots); n > 0 {
-		slot, s.freeSlots = s.freeSlots[n-1], s.freeSlots[:n-1]
+		slot = s.freeSlots[n-1]
+		s.freeSlots = s.freeSlots[:n-1]
 		s.slots[slot] = c
 	} else {
 		s.slots = append(s.slots, c)
 	}
+
 	s.counter++
 	c.id = uint64(s.counter)<<32 | uint64(slot)
-	s.unansweredBytes += c.size
-	s.queue = append(s.queue, c)
-	if m := &s.silence; !m.running {
-		m.running, m.received, m.ticks = true, s.received, 0
-		if m.timer == nil {
-			m.timer = time.AfterFunc(silenceTick, s.onSilenceTick)
-		} else {
-			m.timer.Reset(silenceTick)
-		}
-	}
-	s.armTimer(c.deadline)
-	return s.startSending(), nil
 }
 
 // startSending reports whether the caller must send the queue now.
@@ -146,7 +156,7 @@ func (s *checkStream) startSending() bool {
 // isSendDue reports whether the queue fills a message, or no caller is waking up that might add to
 // it.
 func (s *checkStream) isSendDue() bool {
-	return len(s.queue) >= maxMessageQuestions || len(s.queue) > 0 && s.waking.Load() == 0
+	return len(s.queue) >= maxMessageQuestions || (len(s.queue) > 0 && s.waking.Load() == 0)
 }
 
 // resumed notes that a woken caller runs again. The last one triggers the send of the questions
@@ -156,6 +166,7 @@ func (s *checkStream) resumed() {
 	if s.waking.Add(-1) != 0 {
 		return
 	}
+
 	s.mu.Lock()
 	mustSend := s.startSending()
 	s.mu.Unlock()
@@ -167,7 +178,7 @@ func (s *checkStream) resumed() {
 // includes reports whether a state at reached includes the revision r. Every state includes the
 // zero revision.
 func includes(reached, r consent.Revision) bool {
-	return r == consent.Revision{} || reached.Epoch == r.Epoch && reached.Index >= r.Index
+	return r == consent.Revision{} || (reached.Epoch == r.Epoch && reached.Index >= r.Index)
 }
 
 // send sends messages while any is due. Once its own call has finished or its context has ended, it
@@ -187,10 +198,15 @@ func (s *checkStream) send(ctx context.Context, own *call) {
 func (s *checkStream) nextMessage() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sending = s.isSendDue(); !s.sending {
+
+	s.sending = s.isSendDue()
+	if !s.sending {
 		return false
 	}
-	s.outgoing.List, s.permissions = s.outgoing.List[:0], s.permissions[:0]
+
+	// The permissions are copied, because a caller that gives up may reuse its slice.
+	s.outgoing.List = s.outgoing.List[:0]
+	s.permissions = s.permissions[:0]
 	n := min(len(s.queue), maxMessageQuestions)
 	for _, c := range s.queue[:n] {
 		first := len(s.permissions)
@@ -200,6 +216,7 @@ func (s *checkStream) nextMessage() bool {
 		s.outgoing.List = append(s.outgoing.List, question)
 		c.sent = true
 	}
+
 	left := copy(s.queue, s.queue[n:])
 	clear(s.queue[left:])
 	s.queue = s.queue[:left]
@@ -216,6 +233,7 @@ func (s *checkStream) deliver() {
 	}
 	done := s.draining && s.unansweredBytes == 0
 	s.mu.Unlock()
+
 	wake(s.completed)
 	clear(s.completed)
 	if done {
@@ -234,9 +252,11 @@ func (s *checkStream) complete(answer *wire.Answer) {
 	if c == nil || c.id != answer.ID || !c.sent {
 		return
 	}
+
 	s.slots[slot] = nil
 	s.freeSlots = append(s.freeSlots, slot)
 	s.unansweredBytes -= c.size
+
 	var revision consent.Revision
 	var err error
 	switch {
@@ -248,9 +268,12 @@ func (s *checkStream) complete(answer *wire.Answer) {
 	default:
 		revision = s.revisionOf(answer.Check.Revision)
 	}
-	if err != nil {
-		s.draining = s.draining || isReplicaError(err) && s.pool.mayDrain()
+
+	// Another replica may be able to answer, so later questions go to a new stream.
+	if err != nil && !s.draining {
+		s.draining = isReplicaError(err) && s.pool.mayDrain()
 	}
+
 	if !s.finish(c, err) {
 		return
 	}
@@ -266,11 +289,14 @@ func (s *checkStream) revisionOf(token string) consent.Revision {
 	if token == s.lastToken {
 		return s.lastRevision
 	}
+
 	r, err := consent.ParseRevision(token)
 	if err != nil {
 		return consent.Revision{}
 	}
-	s.lastToken, s.lastRevision = strings.Clone(token), r
+	s.lastToken = strings.Clone(token) // the token points into the receive buffer
+	s.lastRevision = r
+
 	switch {
 	case s.reached.Epoch == r.Epoch:
 		s.reached.Index = max(s.reached.Index, r.Index)
@@ -298,12 +324,14 @@ func (s *checkStream) end(err error) {
 	s.mu.Lock()
 	s.draining = true
 	left := s.slots
-	s.slots, s.freeSlots, s.queue, s.unansweredBytes = nil, nil, nil, 0
+	s.slots, s.freeSlots, s.queue = nil, nil, nil
+	s.unansweredBytes = 0
 	for _, timer := range []*time.Timer{s.silence.timer, s.deadlineTimer} {
 		if timer != nil {
 			timer.Stop()
 		}
 	}
+	// Only callers that still wait are woken.
 	left = slices.DeleteFunc(left, func(c *call) bool { return c == nil || !s.finish(c, err) })
 	s.mu.Unlock()
 	wake(left)
@@ -324,6 +352,8 @@ func (s *checkStream) wait(ctx context.Context, c *call) error {
 		finished := c.finished
 		c.finished = true
 		s.mu.Unlock()
+
+		// If the stream has finished the call meanwhile, it counts this caller as waking.
 		if finished {
 			s.resumed()
 		}
@@ -336,7 +366,8 @@ func (s *checkStream) finish(c *call, err error) bool {
 	if c.finished {
 		return false
 	}
-	c.finished, c.err = true, err
+	c.finished = true
+	c.err = err
 	s.waking.Add(1)
 	return true
 }
@@ -349,9 +380,13 @@ func wake(callers []*call) {
 
 // armTimer makes deadlineTimer fire at the deadline or earlier, unless that is zero.
 func (s *checkStream) armTimer(deadline time.Time) {
-	if deadline.IsZero() || !s.nextDeadline.IsZero() && !deadline.Before(s.nextDeadline) {
+	if deadline.IsZero() {
 		return
 	}
+	if isRunning := !s.nextDeadline.IsZero(); isRunning && !deadline.Before(s.nextDeadline) {
+		return
+	}
+
 	s.nextDeadline = deadline
 	if s.deadlineTimer == nil {
 		s.deadlineTimer = time.AfterFunc(time.Until(deadline), s.expire)
@@ -364,11 +399,13 @@ func (s *checkStream) armTimer(deadline time.Time) {
 func (s *checkStream) expire() {
 	var late []*call
 	var next time.Time
+
 	s.mu.Lock()
 	now := time.Now()
 	for _, c := range s.slots {
 		switch {
 		case c == nil || c.finished || c.deadline.IsZero():
+			// No caller waits in this slot, or the caller's context has the deadline.
 		case !now.Before(c.deadline):
 			s.finish(c, errTimeout)
 			late = append(late, c)
@@ -376,6 +413,7 @@ func (s *checkStream) expire() {
 			next = c.deadline
 		}
 	}
+
 	s.nextDeadline = time.Time{}
 	s.armTimer(next)
 	s.mu.Unlock()
@@ -390,39 +428,63 @@ type silence struct {
 	timer    *time.Timer // nil before the first question
 	running  bool        // whether the timer is running
 	received uint64      // checkStream.received at the last tick
-	ticks    int         // since the last answer, or since the first unanswered question
+	ticks    int         // ticks since the last answer, or since the first unanswered question
+}
+
+// watchSilence starts to measure the silence. The caller holds the lock.
+func (s *checkStream) watchSilence() {
+	silence := &s.silence
+	silence.running = true
+	silence.received = s.received
+	silence.ticks = 0
+
+	if silence.timer == nil {
+		silence.timer = time.AfterFunc(silenceTick, s.onSilenceTick)
+	} else {
+		silence.timer.Reset(silenceTick)
+	}
 }
 
 // onSilenceTick probes the replica of a silent stream, and ends a stream that is silent for too
-// long. A write reaches all replicas within milliseconds, so one that waits longer for a revision
-// is cut off or trails, and another one has it. If there is another replica, the limit is half a
-// second. It doubles with each stream that was ended for it, because if all replicas are slow,
-// retries only add to their load. Without another replica, a question may wait for newer state and
-// then for a record, each for up to the staleness bound.
+// long.
 func (s *checkStream) onSilenceTick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := &s.silence
-	if m.running = s.unansweredBytes > 0; !m.running {
+
+	silence := &s.silence
+	silence.running = s.unansweredBytes > 0
+	if !silence.running {
 		return
 	}
-	if s.received != m.received {
-		m.received, m.ticks = s.received, 0
+	if s.received != silence.received {
+		silence.received = s.received
+		silence.ticks = 0
 		s.pool.silentStreams.Store(0)
 	}
-	if m.ticks++; m.ticks > 1 {
+
+	// The first tick may come right after an answer.
+	silence.ticks++
+	if silence.ticks > 1 {
 		s.replica.probeAll()
 	}
-	silent := time.Duration(m.ticks) * silenceTick
+
+	silent := time.Duration(silence.ticks) * silenceTick
 	bound := max(cmp.Or(time.Duration(s.pool.bound.Load()), defaultBound), time.Second/4)
+	// The limit doubles with each stream that was ended for it: if all replicas are slow, retries
+	// only add to their load.
 	ended := s.pool.silentStreams.Load()
-	switch limit := answerTimeout << min(ended, 10); {
+	limit := answerTimeout << min(ended, 10)
+
+	switch {
 	case silent > 2*bound:
+		// A question may wait for newer state and then for a record, each for up to the bound.
 		s.cancel()
 	case silent >= limit && s.replica.avoid():
+		// A write reaches all replicas within milliseconds. So a replica that waits this long for
+		// a revision is cut off or trails, and the other replica has that revision.
 		s.pool.silentStreams.Store(ended + 1)
 		s.cancel()
 	default:
-		m.timer.Reset(silenceTick)
+		silence.timer.Reset(silenceTick)
 	}
 }

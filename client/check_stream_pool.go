@@ -17,11 +17,14 @@ import (
 )
 
 const (
-	streamLifetime   = time.Minute      // then the next stream is opened, at the next replica
-	streamRetryDelay = 10 * time.Second // no stream is tried for this long after one was refused
-	// Minimum time between two streams that are drained because their replica couldn't answer.
+	// After streamLifetime, the next stream is opened, at the next replica.
+	streamLifetime = time.Minute
+	// After a server has refused a stream, no stream is tried for streamRetryDelay.
+	streamRetryDelay = 10 * time.Second
+	// minDrainInterval is the minimum time between two streams that are drained because their
+	// replica couldn't answer.
 	minDrainInterval = time.Second / 4
-	// How long a stream may be silent if there is another replica.
+	// answerTimeout is how long a stream may be silent if there is another replica.
 	answerTimeout = time.Second / 2
 )
 
@@ -36,8 +39,8 @@ type streamPool struct {
 	cancel        context.CancelFunc
 	current       atomic.Pointer[checkStream]
 	disabledUntil atomic.Int64 // no stream is tried before, in nanoseconds of Unix time
-	// When a stream was last drained because its replica couldn't answer, in nanoseconds of Unix
-	// time.
+	// drainedAt is when a stream was last drained because its replica couldn't answer, in
+	// nanoseconds of Unix time.
 	drainedAt     atomic.Int64
 	bound         atomic.Int64 // last known staleness bound in nanoseconds; 0 if unknown
 	silentStreams atomic.Int32 // number of streams in a row that were ended for their silence
@@ -77,16 +80,17 @@ func (p *streamPool) spawn(f func()) {
 // error of the answer, of the stream or of the context.
 func (p *streamPool) check(
 	ctx context.Context, deadline time.Time, tenant string, q *Question, permissions []string,
-	d consent.Consistency,
+	required consent.Consistency,
 ) (reply, error) {
 	if until := p.disabledUntil.Load(); until != 0 && time.Now().UnixNano() < until {
 		return reply{}, errNoStream
 	}
+
 	c := newCall(deadline, tenant, q, permissions)
 	for {
 		s, err := p.get(ctx, deadline)
 		if err == nil {
-			err = s.submit(ctx, c, d)
+			err = s.submit(ctx, c, required)
 		}
 		switch {
 		case errors.Is(err, errDraining):
@@ -97,13 +101,13 @@ func (p *streamPool) check(
 		case err != nil:
 			return reply{}, err
 		}
+
 		if err := s.wait(ctx, c); err != nil {
 			return reply{}, err
 		}
 		answer, err := c.reply, c.err
 		if err == nil {
-			c.question, c.single[0], c.reply = wire.Question{}, "", reply{}
-			callPool.Put(c)
+			c.recycle()
 		}
 		return answer, err
 	}
@@ -115,8 +119,10 @@ func (p *streamPool) get(ctx context.Context, deadline time.Time) (*checkStream,
 	if s := p.current.Load(); s != nil {
 		return s, nil
 	}
+
 	p.mu.Lock()
-	s, closed := p.current.Load(), p.closed
+	s := p.current.Load()
+	closed := p.closed
 	if s == nil && !closed && p.opening == nil {
 		opening := &streamOpening{done: make(chan struct{})}
 		p.opening = opening
@@ -124,12 +130,14 @@ func (p *streamPool) get(ctx context.Context, deadline time.Time) (*checkStream,
 	}
 	o := p.opening
 	p.mu.Unlock()
+
 	switch {
 	case closed:
 		return nil, ErrClosed
 	case s != nil:
 		return s, nil
 	}
+
 	ctx, cancel := withDeadline(ctx, deadline)
 	defer cancel()
 	select {
@@ -149,9 +157,12 @@ func (p *streamPool) run(o *streamOpening) {
 		p.publish(o, nil, p.endError(err))
 		return
 	}
+
 	// Context ends gRPC's own retries. While they look for a connection, sending would block.
 	_ = stream.Context()
 	s := &checkStream{stream: stream, cancel: cancel, pool: p, replica: routeOf(ctx).last.Load()}
+
+	// The jitter keeps clients that started together from changing their streams together.
 	lifetime := streamLifetime + rand.N(streamLifetime/4)
 	if s.replica != nil && s.replica.order > 0 {
 		lifetime = fallbackLifetime
@@ -162,10 +173,15 @@ func (p *streamPool) run(o *streamOpening) {
 		s.drain()
 	})
 	defer age.Stop()
+
 	p.publish(o, s, nil)
-	for err = stream.RecvMsg(&s.incoming); err == nil; err = stream.RecvMsg(&s.incoming) {
+	for {
+		if err = stream.RecvMsg(&s.incoming); err != nil {
+			break
+		}
 		s.deliver()
 	}
+
 	err = p.endError(err)
 	p.current.CompareAndSwap(s, nil)
 	s.end(err)
@@ -184,11 +200,14 @@ func (p *streamPool) leave(s *checkStream) {
 // The rate is limited, because no replica may be able to answer, for example behind a sidecar
 // without upstream. Then new streams would only add load.
 func (p *streamPool) mayDrain() bool {
-	now, last := time.Now().UnixNano(), p.drainedAt.Load()
-	return (now < last || now-last >= int64(minDrainInterval)) &&
-		p.drainedAt.CompareAndSwap(last, now)
+	now := time.Now().UnixNano()
+	last := p.drainedAt.Load()
+	clockWentBack := now < last
+	isDue := clockWentBack || now-last >= int64(minDrainInterval)
+	return isDue && p.drainedAt.CompareAndSwap(last, now)
 }
 
+// publish passes a new stream, or the error of opening it, to the callers that wait for it.
 func (p *streamPool) publish(o *streamOpening, s *checkStream, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -202,14 +221,14 @@ func (p *streamPool) publish(o *streamOpening, s *checkStream, err error) {
 // stream. If the server refused or didn't understand the stream, they use unary calls, and streams
 // are disabled for a while.
 func (p *streamPool) endError(err error) error {
-	e := errorOf(err)
+	cause := errorOf(err)
 	switch {
 	case p.ctx.Err() != nil:
 		return ErrClosed
-	// For example while the replica shuts down.
-	case isAny(e, consent.ErrNotReady, consent.ErrStale):
-		return e
-	case isAny(e, context.Canceled, io.EOF):
+	case isAny(cause, consent.ErrNotReady, consent.ErrStale):
+		// The replica can't answer at present, for example while it shuts down.
+		return cause
+	case isAny(cause, context.Canceled, io.EOF):
 		return ErrUnreachable
 	default:
 		p.disabledUntil.Store(time.Now().Add(streamRetryDelay).UnixNano())
@@ -221,7 +240,7 @@ func (p *streamPool) endError(err error) error {
 // before it signals done. Calls are pooled. A call that failed or was abandoned isn't reused,
 // because the stream may still read it or answer it.
 type call struct {
-	id       uint64 // on its stream
+	id       uint64 // unique on the call's stream
 	size     int    // maximum size of the question in bytes
 	question wire.Question
 	single   [1]string // backing array for a single permission
@@ -261,7 +280,9 @@ var callPool = sync.Pool{New: func() any { return &call{done: make(chan struct{}
 
 func newCall(deadline time.Time, tenant string, q *Question, permissions []string) *call {
 	c := callPool.Get().(*call) //nolint:errcheck // the pool holds nothing else
-	c.deadline, c.sent, c.finished = deadline, false, false
+	c.deadline = deadline
+	c.sent, c.finished = false, false
+
 	if permissions == nil {
 		c.single[0] = q.Permission
 		permissions = c.single[:]
@@ -269,6 +290,14 @@ func newCall(deadline time.Time, tenant string, q *Question, permissions []strin
 	c.question = questionOf(tenant, q, permissions)
 	c.size = c.question.MaxSize() + maxConsistencyBytes
 	return c
+}
+
+// recycle returns an answered call to the pool, without its references to the caller's data.
+func (c *call) recycle() {
+	c.question = wire.Question{}
+	c.single[0] = ""
+	c.reply = reply{}
+	callPool.Put(c)
 }
 
 // questionOf returns the question for permissions of a subject. It copies the further ids and

@@ -16,7 +16,7 @@ import (
 type Difference struct {
 	Question Question
 	Own      bool           // how the application decided; consentd decides the opposite
-	Reason   consent.Reason // of consentd's decision
+	Reason   consent.Reason // the reason of consentd's decision
 }
 
 // WithDifferences calls a function for each difference that Client.Compare finds, one at a time and
@@ -25,16 +25,16 @@ func WithDifferences(f func(Difference)) Option { return func(o *options) { o.on
 
 const (
 	maxWaitingComparisons = 10_000
-	maxSentComparisons    = 256 // in a request, of which the size is limited too
-	comparisonsEnd        = time.Second
+	maxSentComparisons    = 256         // in one request, whose size is limited too
+	comparisonsEnd        = time.Second // how long Close waits for unsent comparisons
 )
 
 // comparisons holds own decisions of the application until they are sent.
 type comparisons struct {
 	mu         sync.Mutex
 	waiting    []comparison
-	sent       chan struct{} // closed once none is waiting; nil if none is being sent
-	unanswered uint32        // the next request reports them
+	sent       chan struct{} // closed when sendComparisons ends; nil while it doesn't run
+	unanswered uint32        // comparisons without an answer, which the next request reports
 	compared   map[Comparison]uint64
 }
 
@@ -60,62 +60,95 @@ type comparison struct {
 
 // Compare is for applications that still decide by themselves: it asks consentd how it would have
 // decided. It returns at once, and nothing to decide by. The server's metrics count where both
-// agree, and each kind of difference: see docs/comparing.md. WithDifferences reports the single
-// ones.
+// agree, and each kind of difference: see docs/comparing.md. WithDifferences reports each
+// difference.
 //
 // Comparisons go to a server, also those of a client with a near cache, and the question's
 // Consistency is ignored. If they get no answer, or are more than a server can answer, they are
 // counted as unanswered.
 func (c *Client) Compare(q Question, own bool) {
 	err := cmp.Or(q.check(), q.checkText(c.requestTenant, nil))
-	s := &c.comparisons
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err == nil && len(s.waiting) == maxWaitingComparisons {
+
+	queue := &c.comparisons
+	queue.mu.Lock()
+	defer queue.mu.Unlock()
+	if err == nil && len(queue.waiting) == maxWaitingComparisons {
 		err = consent.ErrOverloaded
 	}
 	if err != nil {
-		s.unanswered++
+		queue.unanswered++
 		c.logUncompared(err)
 		return
 	}
-	copied := questionOf("", &q, nil) // the caller may change its lists
+
+	// The question is sent later, and the caller may change its lists meanwhile.
+	copied := questionOf("", &q, nil)
 	if q.AlsoKnownAs != nil {
 		q.AlsoKnownAs = (*IDs)(&copied.AlsoKnownAs)
 	}
 	q.Signals = copied.Signals
-	s.waiting = append(s.waiting, comparison{c.requestTenant, Difference{Question: q, Own: own}})
-	if s.sent == nil {
-		s.sent = make(chan struct{})
+
+	difference := Difference{Question: q, Own: own}
+	queue.waiting = append(queue.waiting, comparison{c.requestTenant, difference})
+	if queue.sent == nil {
+		queue.sent = make(chan struct{})
 		go c.sendComparisons()
 	}
 }
 
 // sendComparisons sends comparisons until none is waiting.
 func (c *Client) sendComparisons() {
-	s := &c.comparisons
+	queue := &c.comparisons
 	for {
-		s.mu.Lock()
-		n := 0
-		for n < min(len(s.waiting), maxSentComparisons) &&
-			s.waiting[n].tenant == s.waiting[0].tenant {
-			n++
-		}
-		if n == 0 {
-			close(s.sent)
-			s.sent = nil
-			s.mu.Unlock()
+		batch, unanswered := queue.nextBatch()
+		if len(batch) == 0 {
 			return
 		}
-		batch, unanswered := slices.Clone(s.waiting[:n]), s.unanswered
-		s.waiting, s.unanswered = slices.Delete(s.waiting, 0, n), 0
-		s.mu.Unlock()
+
 		if err := c.compareAll(batch, unanswered); err != nil {
-			s.mu.Lock()
-			s.unanswered += unanswered + uint32(n) //nolint:gosec // at most maxSentComparisons
-			s.mu.Unlock()
+			queue.mu.Lock()
+			queue.unanswered += unanswered + uint32(len(batch)) //nolint:gosec // a batch is small
+			queue.mu.Unlock()
 			c.logUncompared(err)
 		}
+	}
+}
+
+// nextBatch takes the oldest comparisons, all of one tenant, and the count of unanswered
+// comparisons. If no comparison is waiting, it notes that sending has ended.
+func (q *comparisons) nextBatch() (batch []comparison, unanswered uint32) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	n := 0
+	for n < min(len(q.waiting), maxSentComparisons) && q.waiting[n].tenant == q.waiting[0].tenant {
+		n++
+	}
+	if n == 0 {
+		close(q.sent)
+		q.sent = nil
+		return nil, 0
+	}
+
+	batch = slices.Clone(q.waiting[:n])
+	q.waiting = slices.Delete(q.waiting, 0, n)
+	unanswered = q.unanswered
+	q.unanswered = 0
+	return batch, unanswered
+}
+
+// flush waits until all comparisons are sent, for comparisonsEnd at most.
+func (q *comparisons) flush() {
+	q.mu.Lock()
+	sent := q.sent
+	q.mu.Unlock()
+	if sent == nil {
+		return
+	}
+
+	select {
+	case <-sent:
+	case <-time.After(comparisonsEnd):
 	}
 }
 
@@ -123,7 +156,8 @@ func (c *Client) sendComparisons() {
 func (c *Client) compareAll(batch []comparison, unanswered uint32) error {
 	request := &consentv1.CompareRequest{Tenant: batch[0].tenant, Unanswered: unanswered}
 	for i := range batch {
-		q, decision := &batch[i].Question, consentv1.Decision_DECISION_DENY
+		q := &batch[i].Question
+		decision := consentv1.Decision_DECISION_DENY
 		if batch[i].Own {
 			decision = consentv1.Decision_DECISION_ALLOW
 		}
@@ -133,27 +167,39 @@ func (c *Client) compareAll(batch []comparison, unanswered uint32) error {
 			AlsoKnownAs: q.alsoKnownAs(), Signals: q.Signals.Message(),
 		})
 	}
+
 	ctx, cancel := withTimeout(withRoute(c.streams.ctx), max(c.o.timeout, defaultTimeout))
 	defer cancel()
 	var reply *consentv1.CompareResponse
-	err := c.query(ctx, time.Time{}, consent.Consistency{}, func(d consent.Consistency) (err error) {
-		request.Consistency = consistencyOf(d)
+	attempt := func(required consent.Consistency) (err error) {
+		request.Consistency = consistencyOf(required)
 		reply, err = c.permissions.Compare(ctx, request)
 		return errorOf(err)
-	})
+	}
+	err := c.query(ctx, time.Time{}, consent.Consistency{}, attempt)
 	if err != nil {
 		return err
 	}
+
+	c.countResults(batch, reply)
+	return nil
+}
+
+// countResults counts the result of each comparison, and reports the differences. The reply lists
+// only differences and errors: a comparison without an entry is an agreement.
+func (c *Client) countResults(batch []comparison, reply *consentv1.CompareResponse) {
 	found := make(map[int]*consentv1.Difference, len(reply.GetDifferences()))
 	for _, d := range reply.GetDifferences() {
 		found[int(d.GetIndex())] = d
 	}
+
 	for i := range batch {
 		d := found[i]
 		if d.GetStatus() != nil {
 			c.logUncompared(itemError(d.GetStatus()))
 			continue
 		}
+
 		compared := &batch[i].Difference
 		compared.Reason = consent.Reason(uint8Of(d.GetReason()))
 		result := Comparison{compared.Question.Permission, compared.Own, compared.Reason}
@@ -164,7 +210,6 @@ func (c *Client) compareAll(batch []comparison, unanswered uint32) error {
 			c.report(*compared)
 		}
 	}
-	return nil
 }
 
 // report calls the application's function, whose panic would end the process.

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	_ "google.golang.org/grpc/health" // enables client-side health checks
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/resolver"
 )
 
 // ErrPlaintext is returned for a target on another machine without TLS, because others on the
@@ -83,6 +82,8 @@ func connect(to string, o ConnOptions, c *shared) (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Fallbacks are further endpoints, so they turn any target into a list.
 	name := t.name()
 	for _, f := range o.fallbacks {
 		if f.err != nil {
@@ -90,12 +91,24 @@ func connect(to string, o ConnOptions, c *shared) (*grpc.ClientConn, error) {
 		}
 		name = listName
 	}
+
+	conn, err := grpc.NewClient(name, o.dialOptions(t, c)...)
+	if err != nil {
+		return nil, fmt.Errorf("target %q: %w", to, err)
+	}
+	return conn, nil
+}
+
+// dialOptions returns gRPC's options for the connection of a client to a target.
+func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 	transport := o.transport(t)
 	transport.client = c
+
 	longestBackoff := maxLocalDialBackoff
-	if _, found := t.remote(); found || len(o.fallbacks) > 0 {
+	if _, isRemote := t.remote(); isRemote || len(o.fallbacks) > 0 {
 		longestBackoff = maxDialBackoff
 	}
+
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(transport),
 		grpc.WithChainUnaryInterceptor(probeUnary),
@@ -117,17 +130,14 @@ func connect(to string, o ConnOptions, c *shared) (*grpc.ClientConn, error) {
 			MinConnectTimeout: connectTimeout,
 		}),
 	}
+
 	if o.UserAgent != "" {
 		options = append(options, grpc.WithUserAgent(o.UserAgent))
 	}
 	if token := o.token(); token != nil || len(o.fallbacks) > 0 {
 		options = append(options, grpc.WithPerRPCCredentials(serverTokens{token}))
 	}
-	conn, err := grpc.NewClient(name, append(options, o.More...)...)
-	if err != nil {
-		return nil, fmt.Errorf("target %q: %w", to, err)
-	}
-	return conn, nil
+	return append(options, o.More...)
 }
 
 // parse returns a target. It returns an error if the options send something to it that others on
@@ -137,6 +147,7 @@ func (o ConnOptions) parse(to string) (target, error) {
 	if err != nil {
 		return target{}, err
 	}
+
 	if p, found := t.remote(); found && o.TLS == nil {
 		switch {
 		case o.token() != nil:
@@ -162,16 +173,21 @@ func (o ConnOptions) token() credentials.PerRPCCredentials {
 
 // transport returns the credentials for the connections of a target.
 func (o ConnOptions) transport(t target) trackedCredentials {
-	transport := trackedCredentials{TransportCredentials: insecure.NewCredentials()}
-	if o.TLS != nil {
-		transport.TransportCredentials = credentials.NewTLS(o.TLS)
-		transport.serverName = o.TLS.ServerName
-		if ca, found := o.TLS.ClientSessionCache.(*caFile); found && o.TLS.RootCAs == ca.first {
-			transport.config, transport.ca = o.TLS, ca
-		}
-		transport.hasSockets = len(t.endpoints) > 1 && slices.ContainsFunc(t.endpoints,
-			func(p address.Address) bool { return p.Socket != "" })
+	if o.TLS == nil {
+		return trackedCredentials{TransportCredentials: insecure.NewCredentials()}
 	}
+	transport := trackedCredentials{
+		TransportCredentials: credentials.NewTLS(o.TLS), serverName: o.TLS.ServerName,
+	}
+
+	// The file of TLSFiles.Config is read again, unless the program has replaced its authorities.
+	if ca, found := o.TLS.ClientSessionCache.(*caFile); found && o.TLS.RootCAs == ca.first {
+		transport.config = o.TLS
+		transport.ca = ca
+	}
+
+	isSocket := func(endpoint address.Address) bool { return endpoint.Socket != "" }
+	transport.hasSockets = len(t.endpoints) > 1 && slices.ContainsFunc(t.endpoints, isSocket)
 	return transport
 }
 
@@ -207,13 +223,13 @@ func (t target) remote() (p address.Address, found bool) {
 // name returns the target for gRPC. A single name is resolved again and again by dnsBuilder, and
 // each of its addresses is a replica. A list is fixed.
 func (t target) name() string {
-	switch one := t.endpoints[0]; {
+	switch first := t.endpoints[0]; {
 	case len(t.endpoints) > 1:
 		return listName
-	case one.Socket != "":
-		return one.String()
+	case first.Socket != "":
+		return first.String()
 	default:
-		return "dns:///" + one.String()
+		return "dns:///" + first.String()
 	}
 }
 
@@ -224,9 +240,3 @@ func authorityOf(p address.Address) string {
 	}
 	return p.String()
 }
-
-// ResolveNow does nothing: the list is fixed, and its names are resolved by each dial.
-func (listBuilder) ResolveNow(resolver.ResolveNowOptions) {}
-
-// Close does nothing.
-func (listBuilder) Close() {}

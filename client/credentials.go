@@ -26,7 +26,7 @@ import (
 type TLSFiles struct {
 	CA         string // the authorities to trust instead of the system's
 	Cert, Key  string // the certificate to show to the server, and its private key
-	ServerName string // the name in the server's certificate. Empty: that of the target
+	ServerName string // the name in the server's certificate; empty for the target's name
 }
 
 // Config returns the configuration for WithTLS, which demands TLS 1.3. All files are read again for
@@ -42,9 +42,11 @@ func (f TLSFiles) Config() (*tls.Config, error) {
 		config.RootCAs = authorities
 		config.ClientSessionCache = &caFile{path: f.CA, first: authorities}
 	}
+
 	if f.Cert == "" && f.Key == "" {
 		return config, nil
 	}
+
 	read := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 		if err != nil {
@@ -52,6 +54,7 @@ func (f TLSFiles) Config() (*tls.Config, error) {
 		}
 		return &pair, nil
 	}
+	// A first reading shows a wrong file now, and not only at a handshake.
 	if _, err := read(nil); err != nil {
 		return nil, err
 	}
@@ -64,6 +67,7 @@ func readAuthorities(path string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the CA certificate: %w", err)
 	}
+
 	authorities := x509.NewCertPool()
 	if !authorities.AppendCertsFromPEM(text) {
 		return nil, fmt.Errorf("%s has no certificate in PEM format", path)
@@ -77,7 +81,7 @@ func readAuthorities(path string) (*x509.CertPool, error) {
 // there.
 type caFile struct {
 	path  string
-	first *x509.CertPool // as Config has read them
+	first *x509.CertPool // the authorities that Config has read
 	last  atomic.Pointer[x509.CertPool]
 }
 
@@ -87,17 +91,20 @@ func (*caFile) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
 // Put implements tls.ClientSessionCache.
 func (*caFile) Put(string, *tls.ClientSessionState) {}
 
-// trackedCredentials are those of a target. They create connections that track reads.
+// trackedCredentials are the transport credentials of a target. They create connections that track
+// reads.
 type trackedCredentials struct {
 	credentials.TransportCredentials
-	client     *shared // with these credentials
-	serverName string  // in the certificates; empty for that of the endpoint
-	// The configuration and the file with its authorities, which is read again for each connection;
-	// nil for authorities of the program's own.
+	client     *shared // the client that uses these credentials
+	serverName string  // the name in the certificates; empty for the endpoint's name
+
+	// ca is the file with the authorities of config, which is read again for each connection. Both
+	// are nil if the program has set authorities of its own.
 	config *tls.Config
 	ca     *caFile
-	// The target is a list that contains Unix sockets too, which need no TLS. For other targets, a
-	// dialer may reach a server with TLS through a socket.
+
+	// hasSockets is set for a list that contains Unix sockets too, which need no TLS. For other
+	// targets, a dialer may reach a server with TLS through a socket.
 	hasSockets bool
 }
 
@@ -105,30 +112,41 @@ type trackedCredentials struct {
 func (c trackedCredentials) ClientHandshake(
 	ctx context.Context, authority string, raw net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
-	f := fallbackOf(credentials.ClientHandshakeInfoFromContext(ctx).Attributes)
-	if f != nil {
-		c = f.transport
+	// A fallback has credentials of its own.
+	fallback := fallbackOf(credentials.ClientHandshakeInfoFromContext(ctx).Attributes)
+	if fallback != nil {
+		c = fallback.transport
 	}
-	authority = cmp.Or(c.serverName, authority) // gRPC takes the endpoint's for each of a list
-	transport := c.TransportCredentials
-	if c.hasSockets && raw.RemoteAddr().Network() == "unix" {
-		transport = insecure.NewCredentials()
-	} else if c.ca != nil {
-		if authorities, err := readAuthorities(c.ca.path); err == nil {
-			c.ca.last.Store(authorities)
-		}
-		config := c.config.Clone()
-		config.RootCAs = cmp.Or(c.ca.last.Load(), c.ca.first) // those before, while it can't be read
-		transport = credentials.NewTLS(config)
-	}
-	conn, info, err := transport.ClientHandshake(ctx, authority, raw)
+
+	// In a list, gRPC passes the name of each endpoint, although a server name is configured.
+	authority = cmp.Or(c.serverName, authority)
+	conn, info, err := c.transportFor(raw).ClientHandshake(ctx, authority, raw)
 	if err != nil {
 		return nil, nil, err
 	}
-	if f != nil {
-		info = fallbackAuth{info, f}
+
+	if fallback != nil {
+		info = fallbackAuth{info, fallback}
 	}
 	return &trackedConn{Conn: conn, startedAt: time.Now()}, info, nil
+}
+
+// transportFor returns the credentials for the handshake on a new connection.
+func (c trackedCredentials) transportFor(raw net.Conn) credentials.TransportCredentials {
+	if c.hasSockets && raw.RemoteAddr().Network() == "unix" {
+		return insecure.NewCredentials()
+	}
+	if c.ca == nil {
+		return c.TransportCredentials
+	}
+
+	// While the file can't be read, the last authorities stay in use.
+	if authorities, err := readAuthorities(c.ca.path); err == nil {
+		c.ca.last.Store(authorities)
+	}
+	config := c.config.Clone()
+	config.RootCAs = cmp.Or(c.ca.last.Load(), c.ca.first)
+	return credentials.NewTLS(config)
 }
 
 // Clone returns a copy.
@@ -170,9 +188,9 @@ type tokenCredentials struct {
 	path string // empty for a token that is in no file
 
 	mu     sync.Mutex
-	looked time.Time         // at the file
+	looked time.Time         // when the file was last examined
 	read   os.FileInfo       // the file when it was last read; nil if it may have changed since
-	header map[string]string // with the token
+	header map[string]string // the header with the token; nil before the first token
 }
 
 // RequireTransportSecurity returns false, because tokens are sent in plaintext on this machine.
@@ -184,16 +202,19 @@ func (c *tokenCredentials) GetRequestMetadata(
 ) (map[string]string, error) {
 	call, _ := credentials.RequestInfoFromContext(ctx)
 	sent, _ := metadata.FromOutgoingContext(ctx)
-	if call.Method == healthpb.Health_Check_FullMethodName ||
-		call.Method == healthpb.Health_Watch_FullMethodName || len(sent.Get(forwardedHeader)) > 0 {
+	isHealthCheck := call.Method == healthpb.Health_Check_FullMethodName ||
+		call.Method == healthpb.Health_Watch_FullMethodName
+	if isHealthCheck || len(sent.Get(forwardedHeader)) > 0 {
 		return nil, nil
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.path != "" && (c.header == nil || time.Since(c.looked) >= tokenInterval) {
 		c.looked = time.Now()
 		// A file that is just being replaced leaves the last token in use.
-		if err := c.readChanged(); c.header == nil {
+		err := c.readChanged()
+		if c.header == nil {
 			return nil, newError(ErrUnauthenticated, apierrors.WithText(
 				errors.Join(ErrUnauthenticated, err), "the token file can't be used: "+err.Error()))
 		}
@@ -201,25 +222,27 @@ func (c *tokenCredentials) GetRequestMetadata(
 	return c.header, nil
 }
 
-// readChanged sets the header from the file, if that has changed. Errors don't quote it.
+// readChanged sets the header from the file, if that has changed. Errors don't quote the file.
 func (c *tokenCredentials) readChanged() error {
-	now, err := os.Stat(c.path)
+	file, err := os.Stat(c.path)
 	if err != nil {
 		return fmt.Errorf("%w: create a token with 'consentd caller add' or 'consentd "+
 			"caller rotate'", err)
 	}
-	if c.read != nil && os.SameFile(c.read, now) && c.read.ModTime().Equal(now.ModTime()) &&
-		c.read.Size() == now.Size() {
+	if c.read != nil && isUnchanged(c.read, file) {
 		return nil
 	}
+
 	c.read = nil
-	if now.Size() > maxTokenBytes {
-		return fmt.Errorf("%s has %d bytes, too many for a token", c.path, now.Size())
+	if file.Size() > maxTokenBytes {
+		return fmt.Errorf("%s has %d bytes, too many for a token", c.path, file.Size())
 	}
 	text, err := os.ReadFile(c.path)
 	if err != nil {
 		return err
 	}
+
+	// Some editors begin a file with a byte order mark.
 	token := strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff"))
 	if token == "" {
 		return fmt.Errorf("%s is empty", c.path)
@@ -227,11 +250,18 @@ func (c *tokenCredentials) readChanged() error {
 	if strings.ContainsFunc(token, func(c rune) bool { return c <= ' ' || c > '~' }) {
 		return fmt.Errorf("%s must contain only the token, in one line of UTF-8", c.path)
 	}
-	if time.Since(now.ModTime()) > fileTick {
-		c.read = now
+
+	// A file that has just changed is read again next time, see fileTick.
+	if time.Since(file.ModTime()) > fileTick {
+		c.read = file
 	}
 	c.header = tokenHeaders(token)
 	return nil
+}
+
+func isUnchanged(before, now os.FileInfo) bool {
+	return os.SameFile(before, now) && before.ModTime().Equal(now.ModTime()) &&
+		before.Size() == now.Size()
 }
 
 func tokenHeaders(token string) map[string]string {

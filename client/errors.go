@@ -29,7 +29,8 @@ var (
 	// ErrUnknownPermission is returned for a permission that the tenant's policy doesn't declare.
 	ErrUnknownPermission = apierrors.ErrUnknownPermission
 	// ErrDeadlineTooShort is returned for a write that waits until it is in effect everywhere, if
-	// that takes longer than its deadline. Nothing was written, but an opt-out may go on, see Write.
+	// that takes longer than its deadline. Nothing was written, but an opt-out may go on, see
+	// Write.
 	ErrDeadlineTooShort = apierrors.ErrDeadlineTooShort
 	// ErrUnauthenticated is returned for a call without a token or certificate that the server
 	// knows. A token file that can't be read is a cause too.
@@ -57,7 +58,7 @@ var errHTTPPort = apierrors.WithText(ErrUnimplemented, "this address has the HTT
 	"use the one of --listen, not of --http-listen")
 
 const (
-	// httpStatus is part of gRPC's message for an answer by HTTP, as from servers of older versions.
+	// httpStatus is part of gRPC's message for an answer by HTTP, as older servers send it.
 	httpStatus = "unexpected HTTP status code"
 	// httpPort is part of the status with which newer servers refuse gRPC's health checks there.
 	httpPort = "this address has the HTTP API"
@@ -68,7 +69,7 @@ var errorsByCode = map[codes.Code]error{
 	codes.Canceled:          context.Canceled,
 	codes.DeadlineExceeded:  context.DeadlineExceeded,
 	codes.Internal:          ErrUnreachable,        // mostly a broken stream
-	codes.PermissionDenied:  ErrPermissionDenied,   // a proxy's
+	codes.PermissionDenied:  ErrPermissionDenied,   // a proxy's refusal
 	codes.ResourceExhausted: consent.ErrOverloaded, // a proxy's limit, or ENHANCE_YOUR_CALM
 	codes.Unauthenticated:   ErrUnauthenticated,
 	codes.Unavailable:       ErrUnreachable,
@@ -108,7 +109,7 @@ func (e *Error) GRPCStatus() *status.Status { return e.status }
 // error without a status unchanged.
 func errorOf(err error) error {
 	var withStatus interface{ GRPCStatus() *status.Status }
-	//nolint:errorlint // one that is wrapped may be of an earlier attempt
+	//nolint:errorlint // a wrapped *Error may belong to an earlier attempt
 	if _, isError := err.(*Error); isError || !errors.As(err, &withStatus) {
 		return err
 	}
@@ -132,11 +133,14 @@ var errSilentConn = fmt.Errorf("%w", ErrUnreachable)
 // for rate limits.
 const largerThanMax = "larger than max"
 
+// statusError converts a status to an *Error. Without details from consentd, the status comes from
+// gRPC or a proxy, and only its code and text show the cause.
 func statusError(s *status.Status) error {
 	e := &Error{status: s, cause: errorsByCode[s.Code()]}
 	if isAny(e.cause, context.DeadlineExceeded, context.Canceled) {
 		e.Reason = apierrors.Of(e.cause).Reason.String()
 	}
+
 	if s.Code() == codes.Unavailable && strings.Contains(s.Message(), errSilent.Error()) {
 		e.cause = errSilentConn
 	}
@@ -146,22 +150,13 @@ func statusError(s *status.Status) error {
 	if s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), largerThanMax) {
 		e.cause = ErrTooLarge
 	}
+
 	for _, detail := range s.Details() {
 		switch detail := detail.(type) {
 		case *errdetails.ErrorInfo:
-			e.Reason, e.cause, e.isComplete = detail.GetReason(), nil, true
-			known, reached := apierrors.Named(e.Reason), detail.GetMetadata()["reached"]
-			if known != nil {
-				e.cause = known.Err
-			}
-			if e.Reason == consentv1.ErrorReason_STALE.String() && reached != "" {
-				if r, err := consent.ParseRevision(reached); err == nil {
-					e.cause = &consent.StaleError{Reached: r}
-				}
-			}
-			if detail.GetMetadata()[apierrors.LostWritesKey] != "" {
-				e.cause = consent.ErrLostWrites
-			}
+			e.Reason = detail.GetReason()
+			e.cause = causeOf(detail)
+			e.isComplete = true
 		case *errdetails.RetryInfo:
 			e.RetryAfter = detail.GetRetryDelay().AsDuration()
 		}
@@ -169,37 +164,66 @@ func statusError(s *status.Status) error {
 	return e
 }
 
+// causeOf returns the error for a reason of consentd, or nil for a reason of a later version.
+func causeOf(info *errdetails.ErrorInfo) error {
+	metadata := info.GetMetadata()
+	if metadata[apierrors.LostWritesKey] != "" {
+		return consent.ErrLostWrites
+	}
+
+	isStale := info.GetReason() == consentv1.ErrorReason_STALE.String()
+	if isStale && metadata["reached"] != "" {
+		if reached, err := consent.ParseRevision(metadata["reached"]); err == nil {
+			return &consent.StaleError{Reached: reached}
+		}
+	}
+
+	if known := apierrors.Named(info.GetReason()); known != nil {
+		return known.Err
+	}
+	return nil
+}
+
 // asError converts an error to an *Error, and returns nil for nil. So callers get the same types
 // from a replica, the near cache and the client.
 func asError(err error) error {
-	//nolint:errorlint // one that is wrapped may be of an earlier attempt
+	//nolint:errorlint // a wrapped *Error may belong to an earlier attempt
 	if _, isError := err.(*Error); isError || err == nil {
 		return err
 	}
 	return newError(err, err)
 }
 
-// newError returns an *Error with the reason of an error, which wraps err and has its text.
-func newError(reason, err error, details ...protoadapt.MessageV1) *Error {
-	var number consentv1.ErrorReason // 0 for errors that no replica returns
-	code, known := codes.Unknown, apierrors.Of(reason)
+// classify returns the reason and the gRPC code of an error. The reason is 0 for errors that no
+// replica returns.
+func classify(err error) (consentv1.ErrorReason, codes.Code) {
+	known := apierrors.Of(err)
 	switch {
-	case errors.Is(reason, ErrClosed):
-		code = codes.Canceled
+	case errors.Is(err, ErrClosed):
+		return 0, codes.Canceled
 	case known == nil:
-	case known.Reason == consentv1.ErrorReason_NOT_READY && errors.Is(reason, ErrUnreachable):
-		code = codes.Unavailable
+		return 0, codes.Unknown
+	case known.Reason == consentv1.ErrorReason_NOT_READY && errors.Is(err, ErrUnreachable):
+		// ErrUnreachable is an ErrNotReady, but no replica has given that reason.
+		return 0, codes.Unavailable
 	default:
-		number, code = known.Reason, codes.Code(known.Code)
+		return known.Reason, codes.Code(known.Code)
 	}
+}
+
+// newError returns an *Error that wraps err and has its text. Its reason and code are those of the
+// error reason.
+func newError(reason, err error, details ...protoadapt.MessageV1) *Error {
+	number, code := classify(reason)
 	e := &Error{status: status.New(code, err.Error()), cause: err, isComplete: true}
 	if number == 0 {
 		return e
 	}
+
 	e.Reason = number.String()
 	info := &errdetails.ErrorInfo{Domain: apierrors.Domain, Reason: e.Reason}
-	if stale, ok := errors.AsType[*consent.StaleError](err); ok &&
-		number == consentv1.ErrorReason_STALE {
+	stale, isStale := errors.AsType[*consent.StaleError](err)
+	if isStale && number == consentv1.ErrorReason_STALE {
 		info.Metadata = map[string]string{"reached": stale.Reached.String()}
 	}
 	if s, err := e.status.WithDetails(append(details, info)...); err == nil {

@@ -12,20 +12,20 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// fallback is a target that is used while the ones before it don't answer.
+// fallback is a target that is used while the targets before it don't answer.
 type fallback struct {
 	target
 	given     string // the target as it was written
-	order     int    // from 1
+	order     int    // the position among the fallbacks, from 1
 	transport trackedCredentials
 	token     credentials.PerRPCCredentials // nil for none
-	err       error                         // of invalid arguments to WithFallback
+	err       error                         // set for invalid arguments to WithFallback
 }
 
 // WithFallback adds a target that is asked while the first one doesn't answer, for example replicas
-// behind a sidecar. It may be used several times: the first that answers counts. The options are
-// those of its connection: WithTLS, WithTokenFile, WithToken and WithPlaintext. The first target's
-// don't apply to it, so it is also asked if the first one refuses the caller.
+// behind a sidecar. It may be used several times: the first target that answers is used. The
+// options configure its connection: WithTLS, WithTokenFile, WithToken and WithPlaintext. The first
+// target's options don't apply to it, so it is also asked if the first one refuses the caller.
 //
 // Answers never go back in time if another server gives them: each is at least as new as all before
 // it. With fallbacks, a name is one server in each target. So list replicas by their own names.
@@ -37,13 +37,17 @@ func WithFallback(target string, opts ...Option) Option {
 		}
 		conn := own.conn
 		own.conn = ConnOptions{}
-		f := &fallback{order: len(o.conn.fallbacks) + 1, token: conn.token()}
+		hasOtherOptions := !reflect.ValueOf(own).IsZero() || conn.More != nil ||
+			conn.fallbacks != nil
+
+		// An option can't return an error, so Dial returns f.err.
+		f := &fallback{given: target, order: len(o.conn.fallbacks) + 1, token: conn.token()}
 		f.target, f.err = conn.parse(target)
-		if !reflect.ValueOf(own).IsZero() || conn.More != nil || conn.fallbacks != nil {
+		if hasOtherOptions {
 			f.err = errors.New("WithFallback takes WithTLS, WithTokenFile, WithToken and " +
 				"WithPlaintext: give other options to Dial")
 		}
-		f.given, f.transport = target, conn.transport(f.target)
+		f.transport = conn.transport(f.target)
 		o.conn.fallbacks = append(o.conn.fallbacks, f)
 	}
 }
@@ -64,7 +68,7 @@ type fallbackAuth struct {
 
 // serverTokens sends each server the token of its own options.
 type serverTokens struct {
-	first credentials.PerRPCCredentials // of the first target; nil for none
+	first credentials.PerRPCCredentials // the first target's token; nil for none
 }
 
 // RequireTransportSecurity returns false, because tokens are sent in plaintext on this machine.
@@ -93,8 +97,8 @@ const fallbackLifetime = time.Second
 // fallback may answer in the other half.
 var errHalfTime = fmt.Errorf("no answer in half of the time: %w", ErrUnreachable)
 
-// refusedError is a refusal by some targets. It is an ErrUnreachable, because another one may admit
-// the caller, so the call is repeated.
+// refusedError is a refusal by some targets. It is an ErrUnreachable, because another target may
+// admit the caller, so the call is repeated.
 type refusedError struct{ error }
 
 func (e refusedError) Unwrap() []error { return []error{e.error, ErrUnreachable} }
@@ -110,10 +114,13 @@ func (c *Client) asRefusal(ctx context.Context, err error) error {
 	if r == nil || r.last.Load() == nil {
 		return err
 	}
+
+	// A target that doesn't know the token would refuse all other calls too.
 	last := r.last.Load()
-	if errors.Is(err, ErrUnauthenticated) { // as any other call would be
+	if errors.Is(err, ErrUnauthenticated) {
 		last.avoid()
 	}
+
 	r.refusedBy.Or(1 << last.order)
 	if bits.OnesCount64(r.refusedBy.Load()) == targets {
 		return err

@@ -3,13 +3,12 @@ package client
 import (
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/logs"
+	"google.golang.org/grpc/connectivity"
 )
 
 // While no replica can answer, questions wait for one: for a connection, or between retries. An
@@ -21,8 +20,37 @@ const outagePart = 10
 // outage describes since when no replica can answer. The policy's lock guards it.
 type outage struct {
 	since time.Time // zero while a replica is ready
-	// When a replica last answered STALE, and when its data can have been the newest at the latest.
+	// staleAt is when a replica last answered STALE. provenAt is the latest time at which its data
+	// can have been fresh.
 	staleAt, provenAt time.Time
+}
+
+// observe begins or ends the outage, by the state of the connection.
+func (o *outage) observe(state connectivity.State) {
+	switch {
+	case state == connectivity.Ready, state == connectivity.Idle:
+		o.since = time.Time{}
+	case o.since.IsZero():
+		o.since = time.Now()
+		// A replica that has just answered STALE has been cut off since its last proof.
+		if o.since.Sub(o.staleAt) < unreadyTimeout {
+			o.since = o.provenAt
+		}
+	}
+}
+
+// noteStale notes that a replica's data is older than the bound. The replica reports that it isn't
+// ready a moment later or earlier. Either way, the outage began with its last proof.
+func (p *lbPolicy) noteStale(bound time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	o := &p.outage
+	o.staleAt = time.Now()
+	o.provenAt = o.staleAt.Add(-bound)
+	if o.provenAt.Before(o.since) {
+		o.since = o.provenAt
+	}
 }
 
 // outageDuration returns for how long no replica could answer, 0 if one is ready.
@@ -66,104 +94,24 @@ func (c *Client) isRetryUseless(
 	if !limited || p == nil || errors.Is(err, consent.ErrOverloaded) {
 		return false
 	}
+
 	lasted := p.outageDuration()
-	// Other causes of an ErrStale are a revision that the replica hasn't reached yet, and a slow
-	// answer.
-	var unreached *consent.StaleError
-	isOldData := errors.Is(err, consent.ErrStale) && !errors.As(err, &unreached) &&
-		!errors.Is(err, errAged)
-	if isOldData {
-		// The stale replica reports that it isn't ready a moment later or earlier, and the outage
-		// began with its last proof.
+	if isOldData(err) {
 		bound := c.maxAge()
-		p.mu.Lock()
-		o := &p.outage
-		o.staleAt = time.Now()
-		o.provenAt = o.staleAt.Add(-bound)
-		if o.provenAt.Before(o.since) {
-			o.since = o.provenAt
-		}
-		p.mu.Unlock()
-		if p.replicas.Load() == 1 { // a sidecar, say: there is no other to ask
+		p.noteStale(bound)
+		// With a single server, such as a sidecar, the outage has lasted for the bound already.
+		if p.replicas.Load() == 1 {
 			lasted = max(lasted, bound)
 		}
 	}
 	return left <= pause || left*outagePart < lasted
 }
 
-// A server may answer health checks, and still hang in each question. After breakerCount questions
-// in a row have timed out, over breakerSilence at least, only one question in each breakerPause is
-// sent. The others fail at once, so that a hanging server doesn't hang a site.
-const (
-	breakerCount   = 3
-	breakerSilence = 500 * time.Millisecond // a shorter pause of a server denies nobody afterwards
-	breakerPause   = time.Second
-)
-
-var errBreakerOpen = asError(apierrors.WithText(ErrUnreachable, "the last questions got no "+
-	"answer in time, so only one a second is sent: check the server and its load"))
-
-// breaker is a circuit breaker for questions. An answer resets it, and so does each change of a
-// connection or its health: the next question may reach another server.
-type breaker struct {
-	timeouts atomic.Int64 // in a row
-	// When the newest question with an answer began, in nanoseconds of Unix time. It lags by up to
-	// 10 ms, so that most answers write nothing.
-	answered atomic.Int64
-
-	mu            sync.Mutex
-	since         time.Time     // when the first question that timed out began
-	opened, until time.Time     // zero while the breaker is closed
-	limit         time.Duration // the time that the last question had
-}
-
-// admit reports whether to send a question that has the given time. One with much more time than
-// the unanswered ones may still get an answer.
-func (b *breaker) admit(now time.Time, limit time.Duration) bool {
-	if b.timeouts.Load() < breakerCount {
-		return true
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.opened.IsZero() || limit > 2*b.limit {
-		return true
-	}
-	if now.Before(b.until) {
-		return false
-	}
-	b.until = now.Add(breakerPause)
-	return true
-}
-
-// note takes the result of a question. An error of a replica, such as STALE, is a reply too.
-func (b *breaker) note(err error, began time.Time, limit time.Duration) {
-	timedOut := err != nil && (errors.Is(err, errAged) || errors.Is(err, context.DeadlineExceeded) &&
-		(!isReplicaError(err) || errors.Is(err, ErrUnreachable)))
-	sinceAnswer := time.Duration(began.UnixNano() - b.answered.Load())
-	switch {
-	case timedOut && sinceAnswer < 0, errors.Is(err, context.Canceled):
-		return // a later question got an answer, or nobody waited for this one
-	case !timedOut:
-		if sinceAnswer > 10*time.Millisecond {
-			b.answered.Store(began.UnixNano())
-		}
-		if b.timeouts.Load() > 0 {
-			b.timeouts.Store(0)
-		}
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now, count := time.Now(), b.timeouts.Add(1)
-	if count == 1 {
-		b.since, b.opened = began, time.Time{}
-	}
-	if b.opened.IsZero() && count >= breakerCount && now.Sub(b.since) >= breakerSilence {
-		b.opened, b.until = now, now.Add(breakerPause)
-	} else if began.After(b.opened) { // questions from before don't prolong the pause
-		b.until = now.Add(breakerPause)
-	}
-	b.limit = limit
+// isOldData reports whether a replica had no fresh data. The other causes of an ErrStale are a
+// revision that the replica hasn't reached yet, and a slow answer.
+func isOldData(err error) bool {
+	_, isUnreached := errors.AsType[*consent.StaleError](err)
+	return errors.Is(err, consent.ErrStale) && !isUnreached && !errors.Is(err, errAged)
 }
 
 // unansweredInterval is the minimum time between two log lines about unanswered questions.
@@ -190,6 +138,7 @@ func (c *Client) noteUnanswered(err error) {
 	if isAny(err, context.Canceled, ErrClosed, errNobody) {
 		return
 	}
+
 	u := &c.unanswered
 	u.count.Add(1)
 	if !isMistake(err) && u.limiter.Allow("") {

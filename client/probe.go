@@ -24,15 +24,15 @@ import (
 // replicas. If nothing at all was read from the connection in the meantime, it is closed: all of
 // its calls fail at once and are retried elsewhere.
 const (
-	// How long a call waits before the first probe, and between probes.
+	// probeInterval is how long a call waits before the first probe, and between probes.
 	probeInterval = 150 * time.Millisecond
-	// How long a replica is avoided that is alive but doesn't answer questions.
+	// avoidDuration is how long a replica is avoided that is alive but doesn't answer questions.
 	avoidDuration = 2 * time.Second
 
 	// A connection is silent after probeTicks ticks without a byte. A tick is the connection's
 	// latency within these limits, because answers of a distant replica take longer.
 	probeTicks   = 4
-	minProbeTick = 100 * time.Millisecond // of a tick
+	minProbeTick = 100 * time.Millisecond
 	maxProbeTick = 500 * time.Millisecond
 
 	// bulkFactor extends the time until a silent connection with an import, a backup or a restore
@@ -51,14 +51,14 @@ type replica struct {
 	probing      atomic.Bool
 	isSuspect    atomic.Bool  // whether a probe is overdue
 	avoidedUntil atomic.Int64 // in nanoseconds of Unix time
-	// Until when the replica counts as too old for questions with further ids or signals, in
-	// nanoseconds of Unix time.
+	// outdatedUntil is until when the replica is taken as too old for questions with further ids
+	// or signals, in nanoseconds of Unix time.
 	outdatedUntil atomic.Int64
 }
 
 func (r *replica) isAvoided() bool {
 	until := r.avoidedUntil.Load()
-	return r.isSuspect.Load() || until != 0 && time.Now().UnixNano() < until
+	return r.isSuspect.Load() || (until != 0 && time.Now().UnixNano() < until)
 }
 
 // avoid makes calls prefer other replicas for a while, and reports whether there are any.
@@ -84,12 +84,13 @@ func (r *replica) probeAll() {
 	if r == nil {
 		return
 	}
+
 	p := r.group.policy
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for one, s := range p.states {
-		if s == connectivity.Ready {
-			one.probe()
+	for other, state := range p.states {
+		if state == connectivity.Ready {
+			other.probe()
 		}
 	}
 }
@@ -102,19 +103,29 @@ func (r *replica) probe() {
 	}
 	go func() {
 		if conn := r.silentConn(); conn != nil {
-			p := r.group.policy
-			p.mu.Lock()
-			p.silences, p.silentAt = p.silences+1, time.Now()
-			p.mu.Unlock()
-			if p.replicas.Load() == 1 {
-				r.group.UpdateState(connecting()) // gRPC notices the closed connection a moment later
-			}
-			conn.closedSilent.Store(true)
-			conn.Close() //nolint:errcheck // it is given up in any case
+			r.closeSilent(conn)
 		}
 		r.isSuspect.Store(false)
 		r.probing.Store(false)
 	}()
+}
+
+// closeSilent closes the replica's silent connection, so that its calls are retried elsewhere.
+func (r *replica) closeSilent(conn *trackedConn) {
+	p := r.group.policy
+	p.mu.Lock()
+	p.silences++
+	p.silentAt = time.Now()
+	p.mu.Unlock()
+
+	// gRPC notices the closed connection a moment later. Without another replica, calls have to
+	// wait for a new connection from now on.
+	if p.replicas.Load() == 1 {
+		r.group.UpdateState(connecting())
+	}
+
+	conn.closedSilent.Store(true)
+	conn.Close() //nolint:errcheck // it is given up in any case
 }
 
 // connProducer gives access to a single connection.
@@ -123,7 +134,7 @@ type connProducer struct{}
 // Build returns the connection itself.
 func (connProducer) Build(conn any) (balancer.Producer, func()) { return conn, func() {} }
 
-// calls returns the replica's connection for calls that mustn't go to another one.
+// calls returns the replica's connection for calls that mustn't go to another replica.
 func (r *replica) calls() (conn grpc.ClientConnInterface, release func()) {
 	producer, release := r.GetOrBuildProducer(connProducer{})
 	return producer.(grpc.ClientConnInterface), release //nolint:errcheck // as gRPC guarantees
@@ -136,13 +147,16 @@ func (r *replica) silentConn() *trackedConn {
 	defer release()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// For the case that the connection has no free stream.
+
+	// NewStream blocks while the connection has no free stream. That doesn't prove silence, so the
+	// probe gives up.
 	begin := time.AfterFunc(probeTicks*maxProbeTick, cancel)
 	defer begin.Stop()
 	check, err := calls.NewStream(ctx, &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
 	if err != nil || !begin.Stop() {
 		return nil
 	}
+
 	conn := connOf(check.Context())
 	if conn == nil {
 		return nil
@@ -151,17 +165,12 @@ func (r *replica) silentConn() *trackedConn {
 	if sendCheck(check) != nil {
 		return nil
 	}
+
 	tick := time.NewTicker(conn.tick())
 	defer tick.Stop()
-	ticks, p := probeTicks, r.group.policy
-	if conn.bulkCalls.Load() > 0 {
-		ticks *= bulkFactor
-	}
-	p.mu.Lock()
-	ticks <<= min(p.recentSilences(), 4) // new connections and repeated calls would add to a load
-	p.mu.Unlock()
-	// Counted in ticks, so that a pause of this process counts as one.
-	for range ticks {
+
+	// The time is counted in ticks, so that a pause of this process takes only one of them.
+	for range r.ticksUntilSilent(conn) {
 		select {
 		case <-tick.C:
 		case <-check.Context().Done(): // ends with the connection
@@ -175,6 +184,20 @@ func (r *replica) silentConn() *trackedConn {
 	return conn
 }
 
+// ticksUntilSilent returns how many ticks a connection may go without a byte.
+func (r *replica) ticksUntilSilent(conn *trackedConn) int {
+	ticks := probeTicks
+	if conn.bulkCalls.Load() > 0 {
+		ticks *= bulkFactor
+	}
+
+	// Repeated silence suggests an overload, to which new connections and retries would add.
+	p := r.group.policy
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return ticks << min(p.recentSilences(), 4)
+}
+
 // maxLatencyChecks limits the health checks that measure a replica's latency.
 const maxLatencyChecks = 3
 
@@ -185,6 +208,7 @@ func (r *replica) measureLatency() {
 	defer release()
 	ctx, cancel := context.WithTimeout(context.Background(), maxLatencyChecks*connectTimeout)
 	defer cancel()
+
 	for range maxLatencyChecks {
 		began := time.Now()
 		check, err := calls.NewStream(ctx, &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
@@ -192,6 +216,7 @@ func (r *replica) measureLatency() {
 			check.RecvMsg(new(healthpb.HealthCheckResponse)) != nil {
 			return
 		}
+
 		conn := connOf(check.Context())
 		if conn == nil {
 			return
@@ -208,37 +233,6 @@ func sendCheck(check grpc.ClientStream) error {
 	return errors.Join(check.SendMsg(&healthpb.HealthCheckRequest{}), check.CloseSend())
 }
 
-// route stores the replica of a call's last attempt, which the next attempt avoids.
-type route struct {
-	last atomic.Pointer[replica]
-	// The call avoids replicas that are too old for it.
-	avoidsOutdated atomic.Bool
-	// The targets that have refused the call, by a bit for each replica.order.
-	refusedBy atomic.Uint64
-}
-
-type routeKey struct{}
-
-// withRoute returns a context whose consecutive calls go to different replicas.
-func withRoute(ctx context.Context) context.Context {
-	return context.WithValue(ctx, routeKey{}, new(route))
-}
-
-// routeOf returns the route of a call, or nil.
-func routeOf(ctx context.Context) *route {
-	r, _ := ctx.Value(routeKey{}).(*route)
-	return r
-}
-
-// ensureRoute returns the context's route, and adds one if it has none.
-func ensureRoute(ctx context.Context) (context.Context, *route) {
-	if r := routeOf(ctx); r != nil {
-		return ctx, r
-	}
-	ctx = withRoute(ctx)
-	return ctx, routeOf(ctx)
-}
-
 // probeReplicaOf probes the replicas on behalf of a stream with the given context.
 func probeReplicaOf(stream context.Context) {
 	if r := routeOf(stream); r != nil {
@@ -253,27 +247,29 @@ type probeTimer struct {
 	stopped atomic.Bool
 }
 
+// startProbes probes the replicas at intervals, until stop is called.
 func (r *route) startProbes() *probeTimer {
-	w := &probeTimer{route: r}
-	w.timer = time.AfterFunc(time.Hour, w.probe) // not before the field is set
-	w.timer.Reset(probeInterval)
-	return w
+	t := &probeTimer{route: r}
+	// probe uses the field timer, so the timer mustn't fire before that is set.
+	t.timer = time.AfterFunc(time.Hour, t.probe)
+	t.timer.Reset(probeInterval)
+	return t
 }
 
-func (w *probeTimer) probe() {
-	if !w.stopped.Load() {
-		w.route.last.Load().probeAll()
-		w.timer.Reset(probeInterval)
+func (t *probeTimer) probe() {
+	if !t.stopped.Load() {
+		t.route.last.Load().probeAll()
+		t.timer.Reset(probeInterval)
 	}
 }
 
 // stop ends the probes after the call. If the caller gave up, the replicas are probed once more.
 // Otherwise callers with short deadlines would never leave a silent replica.
-func (w *probeTimer) stop(ctx context.Context, err error) {
-	w.stopped.Store(true)
-	w.timer.Stop()
+func (t *probeTimer) stop(ctx context.Context, err error) {
+	t.stopped.Store(true)
+	t.timer.Stop()
 	if err != nil && ctx.Err() != nil {
-		w.route.last.Load().probeAll()
+		t.route.last.Load().probeAll()
 	}
 }
 
@@ -283,19 +279,21 @@ func probeUnary(
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 ) error {
 	ctx, r := ensureRoute(ctx)
-	w := r.startProbes()
+	probes := r.startProbes()
 	err := invoke(ctx, method, request, reply, conn, opts...)
-	w.stop(ctx, err)
+	probes.stop(ctx, err)
 	return err
 }
 
-// streamKind says how the client treats the streams of a method. In others, a silent server is an
-// outage, and a broken stream is retried.
+// streamKind says how the client treats the streams of a method. For a method without a kind, a
+// silent server is an outage, and a broken stream is retried.
 type streamKind uint8
 
 const (
-	idle streamKind = iota + 1 // may be silent for long: its readers have their own timeouts
-	bulk                       // can't be retried without loss
+	// An idle stream may be silent for long. Its readers have their own timeouts.
+	idle streamKind = iota + 1
+	// A bulk stream can't be retried without loss, see bulkFactor.
+	bulk
 )
 
 var streams = map[string]streamKind{
@@ -317,6 +315,7 @@ func probeStream(
 	if err != nil || streams[method] == idle {
 		return s, err
 	}
+
 	if tracked := connOf(s.Context()); tracked != nil && streams[method] == bulk {
 		tracked.bulkCalls.Add(1)
 		context.AfterFunc(s.Context(), func() { tracked.bulkCalls.Add(-1) })
@@ -332,9 +331,9 @@ type probedStream struct {
 
 // RecvMsg probes the replicas while it waits.
 func (s *probedStream) RecvMsg(m any) error {
-	w := s.route.startProbes()
+	probes := s.route.startProbes()
 	err := s.ClientStream.RecvMsg(m)
-	w.stop(s.ctx, err)
+	probes.stop(s.ctx, err)
 	return err
 }
 
@@ -363,6 +362,7 @@ func (c *trackedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// tick returns the length of a probe's tick on this connection.
 func (c *trackedConn) tick() time.Duration {
 	return min(max(time.Duration(c.latency.Load()), minProbeTick), maxProbeTick)
 }

@@ -19,8 +19,8 @@ type Question struct {
 	Subject     string              // the caller's own id of the data subject, 1 to 256 bytes
 	Permission  string              // for example "newsletter/email" or "crm_storage"
 	SubjectType consent.SubjectType // default: consumer, who has more protection
-	// The advertised goods are similar to earlier purchases of the existing customer: Sec. 7(3) no.
-	// 2 UWG.
+	// SimilarGoods says that the advertised goods are similar to earlier purchases of the existing
+	// customer: Sec. 7(3) no. 2 UWG.
 	SimilarGoods bool
 	// Consistency is the required freshness of the data. The zero value accepts data within the
 	// staleness bound that includes this client's writes.
@@ -54,7 +54,8 @@ const (
 	SignalGPC      = wire.SignalGPC
 )
 
-func (q *Question) law() consent.Question {
+// consentQuestion returns the parts of the question that the decision table reads.
+func (q *Question) consentQuestion() consent.Question {
 	return consent.Question{SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods}
 }
 
@@ -74,6 +75,7 @@ func (q *Question) check() error {
 	case q.AlsoKnownAs == nil && q.Signals == nil:
 		return nil
 	}
+
 	if err := q.setIDs(new(answers.Person), true); err != nil {
 		return err
 	}
@@ -127,6 +129,7 @@ func (q *Question) checkText(tenant string, permissions []string) error {
 	case permissions == nil && !utf8.ValidString(q.Permission):
 		return notText("permission")
 	}
+
 	for i, p := range permissions {
 		if !utf8.ValidString(p) {
 			return notText(fmt.Sprintf("permissions[%d]", i))
@@ -142,8 +145,11 @@ func checkMessage(m proto.Message) error {
 	if err == nil {
 		return nil
 	}
+
 	err = newError(ErrInvalid,
 		apierrors.WithText(ErrInvalid, "the request can't be sent: "+err.Error()))
+
+	// The encoder doesn't name the field, so the message is searched for it.
 	_ = protorange.Range(m.ProtoReflect(), func(v protopath.Values) error {
 		text, ok := v.Index(-1).Value.Interface().(string)
 		if !ok || utf8.ValidString(text) {

@@ -45,39 +45,51 @@ func (b dnsBuilder) Build(
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := netip.ParseAddr(host); err == nil {
 		return listBuilder{}, conn.UpdateState(endpointsAt([]string{host}, port))
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	r := dnsResolver{requests: make(chan struct{}, 1), cancel: cancel}
-	// Known addresses are kept until there are new ones, so a short DNS failure closes no connection.
-	go func() {
-		interval, known := minLookupInterval, false
-		for {
-			limited, cancel := context.WithTimeout(ctx, lookupTimeout)
-			addresses, err := b.lookup(limited, host)
-			cancel()
-			if len(addresses) > 0 {
-				known = true
-				slices.Sort(addresses)
-				// An error changes nothing: the next lookup comes anyway.
-				_ = conn.UpdateState(endpointsAt(slices.Compact(addresses), port))
-			} else if !known {
-				conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", host)))
-			}
-			if pause.For(ctx, minLookupInterval) != nil {
-				return
-			}
-			select {
-			case <-r.requests:
-				interval = minLookupInterval
-			case <-time.After(interval - minLookupInterval):
-				interval = min(2*interval, maxLookupInterval)
-			case <-ctx.Done():
-			}
-		}
-	}()
+	go b.follow(ctx, host, port, conn, r.requests)
 	return r, nil
+}
+
+// follow resolves a name again and again until the context ends, and passes its addresses to gRPC.
+func (b dnsBuilder) follow(
+	ctx context.Context, host string, port int, conn resolver.ClientConn, requests <-chan struct{},
+) {
+	interval := minLookupInterval
+	hasAddresses := false
+	for {
+		limited, cancel := context.WithTimeout(ctx, lookupTimeout)
+		addresses, err := b.lookup(limited, host)
+		cancel()
+
+		// Known addresses are kept until there are new addresses, so a short DNS failure closes no
+		// connection.
+		if len(addresses) > 0 {
+			hasAddresses = true
+			slices.Sort(addresses)
+			// An error changes nothing: the next lookup comes anyway.
+			_ = conn.UpdateState(endpointsAt(slices.Compact(addresses), port))
+		} else if !hasAddresses {
+			conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", host)))
+		}
+
+		// A request shortens the interval, but never below its minimum.
+		if pause.For(ctx, minLookupInterval) != nil {
+			return
+		}
+		select {
+		case <-requests:
+			interval = minLookupInterval
+		case <-time.After(interval - minLookupInterval):
+			interval = min(2*interval, maxLookupInterval)
+		case <-ctx.Done():
+		}
+	}
 }
 
 // endpointsAt returns one endpoint for each address.
@@ -106,8 +118,8 @@ func (r dnsResolver) ResolveNow(resolver.ResolveNowOptions) {
 // Close stops the lookups.
 func (r dnsResolver) Close() { r.cancel() }
 
-// listBuilder resolves a target with several endpoints, and those of its fallbacks. Each is one
-// replica.
+// listBuilder resolves a target with several endpoints, and the endpoints of its fallbacks. Each
+// endpoint is one replica.
 type listBuilder struct {
 	target
 	fallbacks []*fallback
@@ -117,7 +129,9 @@ type listBuilder struct {
 func (l listBuilder) Scheme() string { return listScheme }
 
 // OverrideAuthority returns the server name of the connection.
-func (l listBuilder) OverrideAuthority(resolver.Target) string { return authorityOf(l.endpoints[0]) }
+func (l listBuilder) OverrideAuthority(resolver.Target) string {
+	return authorityOf(l.endpoints[0])
+}
 
 // Build passes the endpoints to gRPC, once.
 func (l listBuilder) Build(
@@ -131,9 +145,17 @@ func (l listBuilder) Build(
 				resolver.Endpoint{Addresses: []resolver.Address{at}})
 		}
 	}
+
 	add(l.target, nil)
 	for _, f := range l.fallbacks {
 		add(f.target, attributes.New(fallbackKey{}, f))
 	}
+
 	return listBuilder{}, conn.UpdateState(state)
 }
+
+// ResolveNow does nothing: the list is fixed, and its names are resolved by each dial.
+func (listBuilder) ResolveNow(resolver.ResolveNowOptions) {}
+
+// Close does nothing.
+func (listBuilder) Close() {}

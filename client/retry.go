@@ -15,8 +15,8 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// Retry makes a call until it succeeds, or fails for a reason that doesn't pass. It is for calls
-// that may be repeated, for example of an RPC over Conn, in a job that has to outlast elections and
+// Retry makes a call until it succeeds, or fails with a permanent error. It is for calls that may
+// be repeated, for example of an RPC over Conn, in a job that has to outlast elections and
 // restarts: a question gives up after a second. The limit is the context's deadline, or else
 // WithTimeout. Consecutive attempts go to different replicas. Errors are *Error.
 func (c *Client) Retry(ctx context.Context, call func(context.Context) error) error {
@@ -30,15 +30,21 @@ func (c *Client) retryFor(
 	ctx, _ = ensureRoute(ctx)
 	ctx, cancel := withTimeout(ctx, timeout)
 	defer cancel()
+
 	var backoff retryBackoff
 	for {
-		err := withPrevious(backoff.last, c.asRefusal(ctx, errorOf(call(ctx))))
+		err := c.asRefusal(ctx, errorOf(call(ctx)))
+		err = withPrevious(backoff.last, err)
 		switch {
 		case err == nil:
 			return nil
 		case c.streams.ctx.Err() != nil:
 			return asError(ErrClosed)
-		case !isWriteRetryable(err) || pause.For(ctx, backoff.next(err)) != nil:
+		case !isWriteRetryable(err):
+			return asError(err)
+		}
+
+		if pause.For(ctx, backoff.next(err)) != nil {
 			return asError(err)
 		}
 	}
@@ -52,17 +58,22 @@ func (c *Client) query(
 ) (err error) {
 	defer func() { err = asError(err) }()
 	required, own := c.required(asked)
+
+	// A deadline comes from c.deadline, so it shows the start without another reading of the clock.
 	began := deadline.Add(-c.o.timeout)
 	if deadline.IsZero() {
 		began = time.Now()
 	}
+
 	var backoff retryBackoff
 	for {
 		err := c.checkConnecting(ctx, deadline)
 		if err == nil {
-			err = c.asRefusal(ctx, c.asLate(attempt(required), began))
+			err = c.asLate(attempt(required), began)
+			err = c.asRefusal(ctx, err)
 			err = withPrevious(backoff.last, err)
 		}
+
 		switch {
 		case err == nil:
 			c.near.catchUp(ctx, c.maxAge()/8)
@@ -70,28 +81,43 @@ func (c *Client) query(
 		case c.streams.ctx.Err() != nil:
 			return ErrClosed
 		case own && errors.Is(err, consent.ErrEpoch):
-			ended := required.AtLeast
-			c.session.forget(ended)
-			c.seen.forget(ended)
-			// The near cache may not have noticed yet that its epoch is over.
-			if required, own = c.required(asked); required.AtLeast.Epoch == ended.Epoch {
-				required, own = c.session.require(asked)
-			}
+			// The caller didn't ask for the revision, so the end of its epoch is no error.
+			required, own = c.forgetEpoch(required.AtLeast, asked)
 			continue
 		case errors.Is(err, ErrUnreachable) && !c.tryReconnect(ctx, deadline):
 			return err
 		}
+
 		if r := routeOf(ctx); r != nil && errors.Is(err, consent.ErrUpgrade) {
 			r.last.Load().noteOutdated()
 			r.avoidsOutdated.Store(true)
 		}
-		pause, again := backoff.nextRead(err)
-		if !again || c.isRetryUseless(ctx, deadline, err, pause) ||
-			sleepUntil(ctx, deadline, pause) != nil {
+
+		delay, again := backoff.nextRead(err)
+		if !again || c.isRetryUseless(ctx, deadline, err, delay) {
+			return err
+		}
+		if sleepUntil(ctx, deadline, delay) != nil {
 			return err
 		}
 		began = time.Now()
 	}
+}
+
+// forgetEpoch forgets a revision whose epoch is over, as after a restore. It returns the
+// consistency to require from now on, like required.
+func (c *Client) forgetEpoch(
+	ended consent.Revision, asked consent.Consistency,
+) (required consent.Consistency, own bool) {
+	c.session.forget(ended)
+	c.seen.forget(ended)
+
+	required, own = c.required(asked)
+	if required.AtLeast.Epoch == ended.Epoch {
+		// The near cache hasn't noticed yet that its epoch is over.
+		return c.session.require(asked)
+	}
+	return required, own
 }
 
 var (
@@ -113,6 +139,7 @@ type lateError struct {
 func (e *lateError) Error() string {
 	return fmt.Sprintf("%v (%v)", errLate, e.took.Round(time.Millisecond))
 }
+
 func (e *lateError) Unwrap() []error { return []error{consent.ErrOverloaded, e.err} }
 
 // asLate converts the error of an attempt to a *lateError if the answer took too long.
@@ -120,6 +147,7 @@ func (c *Client) asLate(err error, began time.Time) error {
 	if err == nil || !errors.Is(err, errAged) {
 		return err
 	}
+
 	_, isLate := errors.AsType[*lateError](err)
 	if took := time.Since(began); !isLate && took >= c.maxAge()/2 {
 		return &lateError{took, err}
@@ -145,18 +173,23 @@ func (c *Client) attempt(
 ) error {
 	maxAge := c.maxAge()
 	end := time.Now().Add(maxAge + maxAge/8)
-	unknown := c.streams.bound.Load() == 0 // the first answer includes the bound
-	isCallerDeadline := unknown || !deadline.IsZero() && deadline.Before(end)
-	if isCallerDeadline {
+	isBoundUnknown := c.streams.bound.Load() == 0 // the first answer includes the bound
+	callerEndsFirst := !deadline.IsZero() && deadline.Before(end)
+	usesCallerDeadline := isBoundUnknown || callerEndsFirst
+	if usesCallerDeadline {
 		end = deadline
 	}
+
 	callCtx, cancel := withDeadline(ctx, end)
 	defer cancel()
 	err := errorOf(call(callCtx))
+
+	// Only a timeout at the attempt's own end is converted, so that the question is retried.
 	switch {
-	case isCallerDeadline, ctx.Err() != nil, !errors.Is(err, context.DeadlineExceeded):
+	case usesCallerDeadline, ctx.Err() != nil, !errors.Is(err, context.DeadlineExceeded):
 		return err
-	case time.Until(end) > maxAge/8: // a replica may notice the same deadline earlier
+	case time.Until(end) > maxAge/8:
+		// A replica may notice the attempt's end a little earlier, but not that much.
 		return err
 	case strings.Contains(err.Error(), noConnection):
 		return fmt.Errorf("%w (%s)", ErrUnreachable, err.Error())
@@ -186,13 +219,14 @@ func withPrevious(previous, err error) error {
 
 // required returns the consistency to require from a replica: the question's, but at least this
 // client's writes, the state of its near cache, and with fallbacks all earlier answers, so that
-// repeated questions never go back in time.
+// repeated questions never go back in time. own is true if only the client requires a revision.
 func (c *Client) required(asked consent.Consistency) (required consent.Consistency, own bool) {
 	required, own = c.session.require(asked)
 	known := [...]consent.Revision{c.seen.revision(), {}}
 	if c.near != nil {
 		known[1] = c.near.newest()
 	}
+
 	for _, r := range known {
 		var isOnly bool
 		required, isOnly = atLeast(required, r)
@@ -266,16 +300,19 @@ type retryBackoff struct {
 func (b *retryBackoff) next(err error) time.Duration {
 	b.attempts++
 	b.last = err
+
 	var remote *Error
 	var late *lateError
 	switch {
-	case errors.As(err, &late): // so such callers keep a replica busy for at most half of the time
+	case errors.As(err, &late):
+		// Callers with late answers then keep a replica busy for at most half of the time.
 		return jittered(late.took)
 	case errors.As(err, &remote) && remote.RetryAfter > 0:
 		return jittered(remote.RetryAfter << min(b.attempts-1, 4))
 	case errors.Is(err, consent.ErrOverloaded):
 		return jittered(overloadDelay << min(b.attempts-1, 4))
-	case errors.Is(err, errSilentConn) && b.attempts > 1: // the replica may also be overloaded
+	case errors.Is(err, errSilentConn) && b.attempts > 1:
+		// A replica that is silent again may be overloaded.
 		return jittered(maxRetryDelay / 2 << min(b.attempts-2, 4))
 	case b.attempts == 1:
 		return 0
@@ -288,6 +325,7 @@ func (b *retryBackoff) nextRead(err error) (delay time.Duration, retry bool) {
 	if !apierrors.Question.After(err) {
 		return 0, false
 	}
+
 	delay = b.next(err)
 	switch {
 	case isAny(err, consent.ErrOverloaded, errSilentConn):

@@ -16,7 +16,7 @@ type sessionToken struct {
 
 	mu          sync.Mutex
 	endedEpochs []uint64 // epochs that are over
-	// A revision of another epoch that may be later than newest; zero for none.
+	// candidate is a revision of another epoch that may be later than newest; zero for none.
 	candidate consent.Revision
 }
 
@@ -38,13 +38,17 @@ func (t *sessionToken) revision() consent.Revision {
 func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	newest := t.revision()
 	switch {
-	case slices.Contains(t.endedEpochs, r.Epoch),
-		newest.Epoch == r.Epoch && newest.Index >= r.Index:
+	case slices.Contains(t.endedEpochs, r.Epoch):
+		// The acknowledgement was delayed beyond the end of its epoch.
+	case newest.Epoch == r.Epoch && newest.Index >= r.Index:
+		// A later write was acknowledged first.
 	case newest.Epoch == r.Epoch, newest == consent.Revision{}:
 		t.newest.Store(&r)
 	case newest.Epoch == epoch:
+		// The write began in the newest revision's epoch and ended in another, so that is over.
 		t.endEpoch(newest)
 		t.replace(r)
 	default:
@@ -67,6 +71,7 @@ func (t *sessionToken) updateBy(reply interface{ GetRevision() string }, epoch u
 func (t *sessionToken) forget(r consent.Revision) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	switch newest := t.revision(); {
 	case r == consent.Revision{}:
 	case newest.Epoch == r.Epoch:
@@ -78,11 +83,13 @@ func (t *sessionToken) forget(r consent.Revision) {
 	}
 }
 
-// replace sets the newest revision, zero for none.
+// replace sets the newest revision, zero for none. A candidate of the same epoch is merged into it.
 func (t *sessionToken) replace(r consent.Revision) {
 	if t.candidate.Epoch == r.Epoch {
-		r, t.candidate = later(r, t.candidate), consent.Revision{}
+		r = later(r, t.candidate)
+		t.candidate = consent.Revision{}
 	}
+
 	if r == (consent.Revision{}) {
 		t.newest.Store(nil)
 	} else {
@@ -109,18 +116,24 @@ func (t *sessionToken) require(c consent.Consistency) (required consent.Consiste
 	return atLeast(c, t.revision())
 }
 
-// atLeast returns the consistency for a question: the required one, or a revision that the client
-// knows if that is later. It also returns whether only the client requires a revision. Then the
+// atLeast returns the consistency for a question: the required revision, or a revision that the
+// client knows if that is later. own is true if only the client requires a revision. Then the
 // caller must not see an error for its epoch.
 func atLeast(
 	c consent.Consistency, known consent.Revision,
 ) (required consent.Consistency, own bool) {
 	switch at := c.AtLeast; {
-	case known == consent.Revision{} || c.Full: // full consistency includes every write
+	case known == consent.Revision{}:
 		return c, false
-	case at == consent.Revision{}, at.Epoch == known.Epoch && at.Index < known.Index:
-		return consent.Consistency{AtLeast: known}, at == consent.Revision{}
+	case c.Full:
+		// Full consistency includes every write.
+		return c, false
+	case at == consent.Revision{}:
+		return consent.Consistency{AtLeast: known}, true
+	case at.Epoch == known.Epoch && at.Index < known.Index:
+		return consent.Consistency{AtLeast: known}, false
 	default:
+		// The caller's revision is at least as new, or of another epoch, which can't be compared.
 		return c, false
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -79,29 +78,34 @@ func (c *Client) Write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, error) {
 	request := proto.CloneOf(r)
-	if err := c.identify(&request.Tenant, &request.RequestId); err != nil {
+	if err := c.fillDefaults(&request.Tenant, &request.RequestId); err != nil {
 		return nil, err
 	}
 	blocks := !r.GetValidateOnly() && slices.ContainsFunc(request.GetEvents(), canBlock)
-	var split refusals
+
+	// A clock that is far behind dates nothing: the consent would seem older than an opt-out that
+	// this client has written before.
+	var split blockingParts
 	if _, certain := c.leader.time(c.o.now()); certain {
 		split = dateConsents(request)
 	}
 	if len(split.events) > 0 {
 		r = proto.CloneOf(r) // the write may outlive the call
 	}
+
 	write := func(ctx context.Context) (reply *consentv1.WriteEventsResponse, err error) {
 		if len(split.events) > 0 {
 			reply, err = c.writeSplit(ctx, r, request, split)
 		} else {
 			reply, err = sendWrite(ctx, c, request, c.records.WriteEvents)
 		}
-		c.logDoubts(request, reply)
+		c.logWriteWarnings(request, reply)
 		return reply, err
 	}
 	if blocks {
-		return outliveCaller(ctx, c, write)
+		return writeDetached(ctx, c, write)
 	}
+
 	ctx, cancel := withTimeout(ctx, c.o.writeTimeout)
 	defer cancel()
 	return write(ctx)
@@ -109,8 +113,8 @@ func (c *Client) Write(
 
 // Withdraw records that a subject doesn't want these permissions any more, one at least. To object
 // to everything, use Write. Retries and errors are those of Write, but a name that the policy
-// doesn't declare is an error here, with the reason UNCOVERED: an ErrUnknownPermission. The others
-// are withdrawn then.
+// doesn't declare is an error here, with the reason UNCOVERED: an ErrUnknownPermission. The other
+// permissions are withdrawn then.
 func (c *Client) Withdraw(ctx context.Context, subject string, permissions ...string) error {
 	return c.record(ctx, consentv1.EventKind_EVENT_KIND_WITHDRAWN, subject, nil, permissions)
 }
@@ -152,6 +156,7 @@ func (c *Client) record(
 	case subject == "":
 		return invalid("subject", "is empty: pass the person's id")
 	}
+
 	reply, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject: subject, Kind: kind, Evidence: proof,
 		Scope: &consentv1.Scope{Permissions: permissions},
@@ -159,6 +164,7 @@ func (c *Client) record(
 	if err != nil || len(reply.GetUncovered()) == 0 {
 		return err
 	}
+
 	var names []string
 	for _, n := range reply.GetUncovered() {
 		names = append(names, strconv.Quote(n.GetName()))
@@ -177,16 +183,18 @@ func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {
 	request := proto.CloneOf(r)
-	if err := c.identify(&request.Tenant, &request.RequestId); err != nil {
+	if err := c.fillDefaults(&request.Tenant, &request.RequestId); err != nil {
 		return nil, err
 	}
-	return outliveCaller(ctx, c, func(ctx context.Context) (*consentv1.RecordSignalResponse, error) {
+
+	write := func(ctx context.Context) (*consentv1.RecordSignalResponse, error) {
 		reply, err := sendWrite(ctx, c, request, c.records.RecordSignal)
 		if err == nil && dropsObjection(request, reply) {
 			return nil, errObjectionDropped
 		}
 		return reply, err
-	})
+	}
+	return writeDetached(ctx, c, write)
 }
 
 var errObjectionDropped = asError(fmt.Errorf("the replica has recorded the consent string, but "+
@@ -200,24 +208,31 @@ func dropsObjection(r *consentv1.RecordSignalRequest, reply *consentv1.RecordSig
 	if sent == nil || sent.ObjectionSource() == "" || len(reply.GetIgnoredSignals()) > 0 {
 		return false
 	}
+
 	return !slices.ContainsFunc(reply.GetRecorded(), func(e *consentv1.RecordedSignal) bool {
 		return e.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTED
 	})
 }
 
-// identify sets the client's tenant and a new request id, where a request has none.
-func (c *Client) identify(tenant, requestID *string) error {
+// fillDefaults sets the client's tenant and a new request id, where a request has none.
+func (c *Client) fillDefaults(tenant, requestID *string) error {
 	*tenant = cmp.Or(*tenant, c.requestTenant)
 	if *requestID != "" {
 		return nil
 	}
+
 	at, _ := c.leader.time(c.o.now())
 	id, err := uuid.NewV7()
 	if err != nil {
 		return fmt.Errorf("creating a request id: %w", err)
 	}
-	for i, ms := 5, at.UnixMilli(); i >= 0; i, ms = i-1, ms>>8 { // the id begins with the time
-		id[i] = byte(ms)
+
+	// The first six bytes of a UUIDv7 are its time in milliseconds, big-endian. That time dates the
+	// request's consents, so it gets the correction of leaderClock.
+	millis := at.UnixMilli()
+	for i := 5; i >= 0; i-- {
+		id[i] = byte(millis)
+		millis >>= 8
 	}
 	*requestID = id.String()
 	return nil
@@ -243,22 +258,27 @@ func sendWrite[Q writeRequest, R writeReply](
 	ctx context.Context, c *Client, request Q,
 	call func(context.Context, Q, ...grpc.CallOption) (R, error),
 ) (none R, _ error) {
-	failed, epoch := WriteError{RequestID: request.GetRequestId()}, c.session.revision().Epoch
-	if failed.Err = checkMessage(request); failed.Err != nil {
+	failed := WriteError{RequestID: request.GetRequestId()}
+	epoch := c.session.revision().Epoch
+	if err := checkMessage(request); err != nil {
+		failed.Err = err
 		return none, &failed
 	}
-	var reply R
+
 	// After the timeout, the write is also sent to another replica. The request id makes that safe.
 	timeout := 700 * time.Millisecond // electing another leader usually takes less
 	if waitsEverywhere(request) {
 		timeout += 2 * cmp.Or(time.Duration(c.streams.bound.Load()), defaultBound)
 	}
-	most := timeout << 10
+	maxTimeout := timeout << 10
+
+	var reply R
 	failed.Err = c.retryFor(ctx, c.o.writeTimeout, func(ctx context.Context) (err error) {
 		var unknown bool
 		reply, unknown, err = writeOnce(ctx, request, call, timeout, failed.Unknown)
+		// A later refusal doesn't show that an earlier attempt wrote nothing.
 		failed.Unknown = failed.Unknown || unknown
-		timeout = min(2*timeout, most)
+		timeout = min(2*timeout, maxTimeout)
 		return err
 	})
 	switch {
@@ -267,36 +287,52 @@ func sendWrite[Q writeRequest, R writeReply](
 	case request.GetValidateOnly():
 		return reply, nil
 	}
+
 	c.leader.update(reply.GetStamp(), c.o.now())
 	return reply, c.session.updateBy(reply, epoch)
 }
 
-// outliveCaller runs a write that may carry an opt-out. People close the page on which they
+// writeDetached runs a write that may carry an opt-out. People close the page on which they
 // withdraw, so the write goes on for the write timeout after the caller's context is cancelled.
 // If the caller's deadline comes much earlier, the caller returns, and the write goes on alone.
-func outliveCaller[R any](
+func writeDetached[R any](
 	caller context.Context, c *Client, write func(context.Context) (R, error),
 ) (R, error) {
 	end := time.Now().Add(c.o.writeTimeout)
 	deadline, _ := caller.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), cmp.Or(deadline, end))
 	defer cancel()
-	defer context.AfterFunc(caller, func() { time.AfterFunc(c.o.writeTimeout, cancel) })()
+	stop := context.AfterFunc(caller, func() { time.AfterFunc(c.o.writeTimeout, cancel) })
+	defer stop()
+
 	reply, err := write(ctx)
-	failed, ok := errors.AsType[*WriteError](err)
-	if ok && time.Until(end) > c.o.writeTimeout/10 &&
-		(isAny(err, context.DeadlineExceeded, ErrDeadlineTooShort) || isWriteRetryable(failed.Err)) {
-		failed.Unknown = true
-		c.streams.spawn(func() { // Close leaves it a second
-			ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), end)
-			defer cancel()
-			defer context.AfterFunc(c.streams.ctx, func() { time.AfterFunc(time.Second, cancel) })()
-			if _, err := write(ctx); err != nil {
-				c.mistakeLog().Error("opt-out may be lost: record it again", "error", err)
-			}
-		})
+	failed, isWriteError := errors.AsType[*WriteError](err)
+	if !isWriteError {
+		return reply, err
+	}
+
+	hasTimeLeft := time.Until(end) > c.o.writeTimeout/10
+	ranOutOfTime := isAny(err, context.DeadlineExceeded, ErrDeadlineTooShort)
+	if hasTimeLeft && (ranOutOfTime || isWriteRetryable(failed.Err)) {
+		failed.Unknown = true // the write may still succeed in the background
+		c.streams.spawn(func() { finishWrite(caller, c, end, write) })
 	}
 	return reply, err
+}
+
+// finishWrite goes on with a write whose caller has returned, until the given end. Close leaves it
+// another second.
+func finishWrite[R any](
+	caller context.Context, c *Client, end time.Time, write func(context.Context) (R, error),
+) {
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), end)
+	defer cancel()
+	stop := context.AfterFunc(c.streams.ctx, func() { time.AfterFunc(time.Second, cancel) })
+	defer stop()
+
+	if _, err := write(ctx); err != nil {
+		c.mistakeLog().Error("opt-out may be lost: record it again", "error", err)
+	}
 }
 
 // errSlowWrite is returned for an attempt that was cancelled because another replica may be faster.
@@ -322,20 +358,25 @@ func writeOnce[Q writeRequest, R any](
 	}
 	ctx, cancel := context.WithCancelCause(rpcCtx)
 	defer cancel(nil)
-	defer context.AfterFunc(caller, func() { cancel(caller.Err()) })()
+	stop := context.AfterFunc(caller, func() { cancel(caller.Err()) })
+	defer stop()
+
+	// A slow attempt is given up only if there is another replica to try.
 	slow := time.AfterFunc(timeout, func() {
 		if routeOf(ctx).last.Load().avoid() {
 			cancel(errSlowWrite)
 		}
 	})
 	defer slow.Stop()
-	var other peer.Peer
-	reply, err = call(ctx, r, grpc.Peer(&other))
+
+	var server peer.Peer
+	reply, err = call(ctx, r, grpc.Peer(&server))
 	err = errorOf(err)
 	if cause := context.Cause(ctx); errors.Is(err, context.Canceled) && cause != nil {
 		err = cause
 	}
-	sent := other.Addr != nil || other.AuthInfo != nil
+
+	sent := server.Addr != nil || server.AuthInfo != nil
 	return reply, sent && mayHaveHappened(err) && !r.GetValidateOnly(), err
 }
 
@@ -345,74 +386,8 @@ func mayHaveHappened(err error) bool {
 	if remote, ok := errors.AsType[*Error](err); ok && remote.Reason != "" {
 		return apierrors.Doubt.After(err)
 	}
-	// Replies are short, so the request was too large. A proxy refuses callers before it passes a
-	// call on.
+
+	// An error without a reason comes from gRPC or a proxy. ErrTooLarge is about the request,
+	// because replies are short. A proxy refuses callers before it passes a call on.
 	return err != nil && !isAny(err, ErrTooLarge, ErrUnauthenticated, ErrPermissionDenied)
-}
-
-// logDoubts logs why events of a successful write may change no decision, such as a misspelt name.
-func (c *Client) logDoubts(r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse) {
-	effects := reply.GetEffects()
-	for _, n := range reply.GetUncovered() {
-		level, text := slog.LevelWarn, "name in an event isn't in any policy, so the event may have "+
-			"no effect: check the spelling"
-		for i, e := range r.GetEvents() {
-			if n.GetKind() != "tenant" && !slices.Contains(namesIn(e.GetScope()), n.GetName()) {
-				continue
-			}
-			if i < len(effects) && effects[i] == consentv1.Effect_EFFECT_UNCOVERED {
-				level, text = slog.LevelError, "opt-out applies to no permission, so the use may "+
-					"still be allowed: correct the name, and write the event again"
-				break
-			}
-			if e.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED {
-				text = "confirmation doesn't apply to a permission with another address: " +
-					"confirm that address too"
-				break
-			}
-		}
-		c.logDoubt(level, text, r, n.GetKind(), n.GetName())
-	}
-	for _, later := range reply.GetLaterConsents() {
-		c.logDoubt(slog.LevelWarn, "later consent is stronger than an opt-out: if the person "+
-			"opted out after it, write the opt-out again without a time", r, "permission",
-			later.GetPermission())
-	}
-	for i, e := range r.GetEvents() {
-		var text string
-		isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
-		isConsent := isGrant || e.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
-		switch {
-		case slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
-			text = "opt-out of an id without a record: check its spelling"
-		case isConsent && i < len(effects) && effects[i] == consentv1.Effect_EFFECT_SUPERSEDED:
-			text = "consent has no effect: an opt-out is stronger, or its reference was used before"
-		case isGrant && reply != nil && missingProof(e.GetEvidence()) != "":
-			text = "consent allows nothing without a proof: add a method, a source and a reference"
-		default:
-			continue
-		}
-		names := namesIn(e.GetScope())
-		if e.GetScope().GetEverything() || len(names) == 0 {
-			names = []string{"everything"}
-		}
-		for _, name := range names {
-			c.logDoubt(slog.LevelWarn, text, r, "permission", name)
-		}
-	}
-}
-
-func namesIn(s *consentv1.Scope) []string {
-	return slices.Concat(s.GetPermissions(), s.GetPurposes(), s.GetChannels())
-}
-
-// logDoubt logs a name in a written event. Equal lines are limited.
-func (c *Client) logDoubt(
-	level slog.Level, text string, r *consentv1.WriteEventsRequest, kind, name string,
-) {
-	tenant := cmp.Or(r.GetTenant(), defaultTenant)
-	if c.mistakeLimiter.Allow(strings.Join([]string{text, tenant, kind, name}, " ")) {
-		c.mistakeLog().Log(context.Background(), level, text, "tenant", tenant, "kind", kind,
-			"name", name)
-	}
 }

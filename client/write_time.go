@@ -33,7 +33,7 @@ import (
 // consent could get an earlier time than an opt-out that the same client has written before.
 type leaderClock struct {
 	mu        sync.Mutex
-	stamp     time.Time // the latest of all replies; zero before the first
+	stamp     time.Time // the latest stamp of all replies; zero before the first
 	repliedAt time.Time // when the client received it
 }
 
@@ -41,7 +41,7 @@ type leaderClock struct {
 // a leader whose clock was wrong, and servers refuse request ids from the future.
 const maxBehind = 5 * time.Minute
 
-// update adds the stamp of a reply, which may be the one of an earlier write.
+// update adds the stamp of a reply. The reply to a retry may have the stamp of an earlier write.
 func (c *leaderClock) update(stamp *timestamppb.Timestamp, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +58,10 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 	if c.stamp.IsZero() {
 		return now, true
 	}
-	switch after := c.stamp.Add(now.Sub(c.repliedAt) + time.Millisecond); {
+
+	// The leader's clock has gone on since its stamp.
+	after := c.stamp.Add(now.Sub(c.repliedAt) + time.Millisecond)
+	switch {
 	case !after.After(now):
 		return now, true
 	case after.Sub(now) > maxBehind:
@@ -71,48 +74,60 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 // maxEvents is the largest number of events that a server takes in a request.
 const maxEvents = 1000
 
-// refusals are undated events with the blocking attributes of events that can also allow something.
-type refusals struct {
-	events []*consentv1.Event
-	of     []int // the indexes of the caller's events
-	within bool  // the request has them at its end
+// blockingParts are undated events with the blocking attributes of events that can also allow
+// something.
+type blockingParts struct {
+	events    []*consentv1.Event
+	origins   []int // for each part, the index of the caller's event
+	inRequest bool  // the parts fit into the request, and are at its end
 }
 
 // dateConsents gives the time of the request id to each event without a time that can allow
-// something. Servers refuse such events with an id of another version. It splits the refusals off,
-// and adds them to the request if they fit.
-func dateConsents(r *consentv1.WriteEventsRequest) (split refusals) {
+// something. Servers refuse such events with an id of another version than 7. It splits the
+// blocking attributes off, and adds them to the request if they fit.
+func dateConsents(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	id, err := uuid.Parse(r.GetRequestId())
 	if err != nil || id.Version() != 7 {
 		return split
 	}
 	at := timestamppb.New(time.Unix(id.Time().UnixTime()))
-	for i, e := range r.GetEvents() {
-		refused, allows := refusalsIn(e.GetAttributes())
-		if e.GetOccurredAt() != nil || e.GetUndated() || !allows || !ruleOf(e).MayAllow() {
+
+	for i, event := range r.GetEvents() {
+		blocking, othersAllow := blockingAttributes(event.GetAttributes())
+		callerChoseTime := event.GetOccurredAt() != nil || event.GetUndated()
+		mayAllow := othersAllow && ruleOf(event).Opens()
+		if callerChoseTime || !mayAllow {
 			continue
 		}
-		if refused != nil {
-			refusal := proto.CloneOf(e)
-			refusal.Attributes = refused
-			split.events, split.of = append(split.events, refusal), append(split.of, i)
+
+		if blocking != nil {
+			part := proto.CloneOf(event)
+			part.Attributes = blocking
+			split.events = append(split.events, part)
+			split.origins = append(split.origins, i)
 		}
-		e.OccurredAt, e.Stamped = at, true
+		event.OccurredAt = at
+		event.Stamped = true
 	}
-	split.within = len(r.GetEvents())+len(split.events) <= maxEvents
-	if !split.within {
+
+	split.inRequest = len(r.GetEvents())+len(split.events) <= maxEvents
+	if !split.inRequest {
 		return split
 	}
-	for i, refusal := range split.events {
-		whole := r.GetEvents()[split.of[i]].GetAttributes().ProtoReflect()
-		refusal.GetAttributes().ProtoReflect().Range(
-			func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
-				whole.Clear(f)
-				return true
-			})
+	for i, part := range split.events {
+		clearAttributes(r.GetEvents()[split.origins[i]].GetAttributes(), part.GetAttributes())
 	}
 	r.Events = append(r.GetEvents(), split.events...)
 	return split
+}
+
+// clearAttributes clears each attribute in whole that is set in part.
+func clearAttributes(whole, part *consentv1.Attributes) {
+	fields := whole.ProtoReflect()
+	part.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+		fields.Clear(f)
+		return true
+	})
 }
 
 // ruleOf returns the parts of an event that say whether it allows or blocks.
@@ -125,87 +140,134 @@ func ruleOf(e *consentv1.Event) consent.Event {
 
 // canBlock reports whether an event, or one of its attributes, takes permissions away.
 func canBlock(e *consentv1.Event) bool {
-	refused, _ := refusalsIn(e.GetAttributes())
-	return refused != nil || ruleOf(e).IsDenial()
+	blocking, _ := blockingAttributes(e.GetAttributes())
+	return blocking != nil || ruleOf(e).IsDenial()
 }
 
-// refusalsIn returns the blocking attributes, or nil if there are none. It reports whether an
-// event with the others can allow something.
-func refusalsIn(a *consentv1.Attributes) (refused *consentv1.Attributes, allows bool) {
-	refused = proto.CloneOf(a)
-	found, fields := false, refused.ProtoReflect()
+// blockingAttributes returns the blocking attributes, or nil if there are none. othersAllow is
+// false if there are only blocking attributes: then the event can allow nothing.
+func blockingAttributes(
+	a *consentv1.Attributes,
+) (blocking *consentv1.Attributes, othersAllow bool) {
+	blocking = proto.CloneOf(a)
+	fields := blocking.ProtoReflect()
+	found := false
 	fields.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		if f.Kind() == protoreflect.BoolKind && !v.Bool() || f.Kind() == protoreflect.EnumKind &&
-			v.Enum() != consentv1.Relationship_RELATIONSHIP_CUSTOMER.Number() {
+		if isBlockingAttribute(f, v) {
 			found = true
 		} else {
-			allows = true
+			othersAllow = true
 			fields.Clear(f)
 		}
 		return true
 	})
+
 	if !found {
 		return nil, true
 	}
-	return refused, allows
+	return blocking, othersAllow
 }
 
-// writeSplit sends a request from which refusals were split. Its reply and its errors are about the
-// caller's own events.
-func (c *Client) writeSplit(
-	ctx context.Context, own, request *consentv1.WriteEventsRequest, split refusals,
-) (*consentv1.WriteEventsResponse, error) {
-	first := request
-	needsSecond := !split.within && !request.GetValidateOnly()
-	if needsSecond { // the second request is later, and waits for both
-		first = proto.CloneOf(request)
-		first.WaitFor = consentv1.WaitFor_WAIT_FOR_COMMITTED
+// isBlockingAttribute reports whether an attribute can only take permissions away: a flag that is
+// set to false, or any relationship but that of a customer.
+func isBlockingAttribute(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+	switch field.Kind() {
+	case protoreflect.BoolKind:
+		return !value.Bool()
+	case protoreflect.EnumKind:
+		return value.Enum() != consentv1.Relationship_RELATIONSHIP_CUSTOMER.Number()
+	default:
+		return false
 	}
-	reply, err := sendWrite(ctx, c, first, c.records.WriteEvents)
+}
+
+// writeSplit sends a request from which blocking parts were split. Its reply and its errors are
+// about the events of the caller's original request.
+func (c *Client) writeSplit(
+	ctx context.Context, original, request *consentv1.WriteEventsRequest, split blockingParts,
+) (*consentv1.WriteEventsResponse, error) {
 	switch {
-	case errors.Is(err, ErrInvalid) && split.within: // the fault may be listed for both parts
-		own = proto.CloneOf(own)
-		own.Tenant, own.RequestId = request.GetTenant(), request.GetRequestId()
-		own.ValidateOnly, own.Compare = true, false
-		if _, fault := sendWrite(ctx, c, own, c.records.WriteEvents); errors.Is(fault, ErrInvalid) {
+	case split.inRequest:
+		return c.writeWithParts(ctx, original, request, split)
+	case request.GetValidateOnly():
+		// The caller's events are whole, so the parts would validate nothing new.
+		return sendWrite(ctx, c, request, c.records.WriteEvents)
+	default:
+		return c.writeThenParts(ctx, request, split)
+	}
+}
+
+// writeWithParts sends a request that has the blocking parts at its end.
+func (c *Client) writeWithParts(
+	ctx context.Context, original, request *consentv1.WriteEventsRequest, split blockingParts,
+) (*consentv1.WriteEventsResponse, error) {
+	reply, err := sendWrite(ctx, c, request, c.records.WriteEvents)
+
+	// The error may list a fault for both parts of an event. Validating the original request
+	// gives an error about the caller's events alone.
+	if errors.Is(err, ErrInvalid) {
+		original = proto.CloneOf(original)
+		original.Tenant, original.RequestId = request.GetTenant(), request.GetRequestId()
+		original.ValidateOnly = true
+		original.Compare = false
+		_, fault := sendWrite(ctx, c, original, c.records.WriteEvents)
+		if errors.Is(fault, ErrInvalid) {
 			return nil, fault
 		}
 		return nil, err
-	case err != nil:
-		return reply, err
-	case split.within:
-		n := min(len(own.GetEvents()), len(reply.GetEffects()))
-		split.addEffects(reply.GetEffects()[:n], reply.GetEffects()[n:])
-		reply.Effects = reply.GetEffects()[:n]
-		return reply, nil
-	case !needsSecond:
-		return reply, nil
 	}
+	if err != nil {
+		return reply, err
+	}
+
+	n := min(len(original.GetEvents()), len(reply.GetEffects()))
+	split.addEffects(reply.GetEffects()[:n], reply.GetEffects()[n:])
+	reply.Effects = reply.GetEffects()[:n]
+	return reply, nil
+}
+
+// writeThenParts sends a request, and then a second request with the blocking parts.
+func (c *Client) writeThenParts(
+	ctx context.Context, request *consentv1.WriteEventsRequest, split blockingParts,
+) (*consentv1.WriteEventsResponse, error) {
+	// The second request is later, so its wait is enough for both.
+	first := proto.CloneOf(request)
+	first.WaitFor = consentv1.WaitFor_WAIT_FOR_COMMITTED
+	reply, err := sendWrite(ctx, c, first, c.records.WriteEvents)
+	if err != nil {
+		return reply, err
+	}
+
+	// The second id inverts random bytes of the first, so that a retry gets the same two ids.
 	id := uuid.MustParse(request.GetRequestId())
-	for i := 9; i < len(id); i++ { // the random part: a retry has the same id
+	for i := 9; i < len(id); i++ {
 		id[i] = ^id[i]
 	}
 	second, err := sendWrite(ctx, c, &consentv1.WriteEventsRequest{
 		Tenant: request.GetTenant(), RequestId: id.String(), Events: split.events,
 		WaitFor: request.GetWaitFor(),
 	}, c.records.WriteEvents)
-	if failed, ok := errors.AsType[*WriteError](err); ok { // the first request has succeeded
+	if failed, ok := errors.AsType[*WriteError](err); ok {
+		// The first request has succeeded, so the error mustn't say that nothing was written.
 		return nil, &WriteError{RequestID: request.GetRequestId(), Unknown: true, Err: failed.Err}
 	}
+
 	split.addEffects(reply.GetEffects(), second.GetEffects())
 	reply.Revision, reply.Stamp = second.GetRevision(), second.GetStamp()
 	return reply, err
 }
 
-// addEffects adds the effects of the refusals to those of the caller's events. As in a record, an
-// applied part takes precedence over a superseded one, and that over an unchanged one.
-func (s *refusals) addEffects(effects, more []consentv1.Effect) {
-	for i, effect := range more {
-		if i >= len(s.of) || s.of[i] >= len(effects) {
-			return
+// addEffects merges the effects of the parts into the effects of the caller's events. As in a
+// record, APPLIED takes precedence over SUPERSEDED, and SUPERSEDED over UNCHANGED.
+func (s *blockingParts) addEffects(effects, partEffects []consentv1.Effect) {
+	for i, effect := range partEffects {
+		if i >= len(s.origins) || s.origins[i] >= len(effects) {
+			return // the reply has another number of effects than the request has events
 		}
-		if whole := &effects[s.of[i]]; *whole != consentv1.Effect_EFFECT_APPLIED &&
-			effect != consentv1.Effect_EFFECT_UNCHANGED {
+
+		whole := &effects[s.origins[i]]
+		isApplied := *whole == consentv1.Effect_EFFECT_APPLIED
+		if !isApplied && effect != consentv1.Effect_EFFECT_UNCHANGED {
 			*whole = effect
 		}
 	}

@@ -31,8 +31,8 @@ const timeout = 30 * time.Second
 // Server is a running server. Its Client is for the tenant "default".
 type Server struct {
 	*client.Client
-	Addr string // of the gRPC API, as host:port
-	URL  string // of the HTTP API, such as http://127.0.0.1:40321
+	Addr string // the address of the gRPC API, as host:port
+	URL  string // the URL of the HTTP API, such as http://127.0.0.1:40321
 
 	node   *cluster.Node
 	server *server.Server
@@ -59,15 +59,18 @@ func Start(tb testing.TB, policy string) *Server {
 func New(policy string) (_ *Server, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+
 	s := &Server{}
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("consenttest: %w", errors.Join(err, s.Close()))
 		}
 	}()
+
 	if s.node, err = cluster.Open(ctx, cluster.Options{InMemory: true}); err != nil {
 		return nil, err
 	}
+	// A fully consistent view waits until the replica has become the leader.
 	if _, err := s.node.View(ctx, consent.Consistency{Full: true}); err != nil {
 		return nil, err
 	}
@@ -77,6 +80,7 @@ func New(policy string) (_ *Server, err error) {
 	}); err != nil {
 		return nil, err
 	}
+
 	api, err := server.Listen(ctx, "127.0.0.1:0", server.ListenOptions{})
 	if err != nil {
 		return nil, err
@@ -85,6 +89,7 @@ func New(policy string) (_ *Server, err error) {
 	if err != nil {
 		return nil, errors.Join(err, api.Close())
 	}
+
 	if s.server, err = server.New(server.Options{
 		State: s.node, Records: s.node, Policies: s.node, Cluster: s.node, Watching: s.node,
 		Ready: s.node.Ready, Logger: slog.New(slog.DiscardHandler),
@@ -95,6 +100,7 @@ func New(policy string) (_ *Server, err error) {
 	s.Addr, s.URL = api.Addr().String(), "http://"+web.Addr().String()
 	s.served = make(chan error, 1)
 	go func() { s.served <- s.server.Serve(api) }()
+
 	s.Client, err = client.Dial(ctx, s.Addr)
 	return s, err
 }
@@ -103,6 +109,7 @@ func New(policy string) (_ *Server, err error) {
 func (s *Server) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+
 	var faults []error
 	if s.Client != nil {
 		s.Client.Close()

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/durationpb"
 )
 
 // publisher is the part of the cache that the change stream updates.
@@ -46,9 +47,10 @@ type reader struct {
 	publishedAt *time.Time // when any stream last published a change
 	resets      *atomic.Uint64
 
-	sequence uint64
+	sequence uint64      // number of messages so far
 	parts    *resetParts // the received parts of an incomplete reset
-	// A complete reset to another epoch that isn't proven to be later than the published state.
+	// pendingReset is a complete reset to another epoch. It isn't published before a proof shows
+	// that it is later than the published state.
 	pendingReset *resetParts
 	buckets      []uint32      // reused
 	caughtUp     chan struct{} // closed by the CaughtUp message
@@ -72,16 +74,20 @@ var errNotProven = errors.New("the replica has no proof of fresh data")
 
 // apply publishes the content of a message. After an error the stream must end.
 func (r *reader) apply(m *consentv1.WatchResponse) error {
-	if r.sequence++; m.GetSequence() != r.sequence {
+	r.sequence++
+	if !r.isInSequence(m) {
 		return fmt.Errorf("%w: message %d has the number %d", errSequence, m.GetSequence(),
 			r.sequence)
 	}
+
 	if reset, ok := m.GetMessage().(*consentv1.WatchResponse_Reset_); ok {
 		return r.reset(reset.Reset_)
 	}
+	// All other messages need a complete state to refer to.
 	if r.parts != nil || r.position() == (consent.Revision{}) {
 		return fmt.Errorf("%w: message %d isn't part of a reset", errSequence, r.sequence)
 	}
+
 	switch m := m.GetMessage().(type) {
 	case *consentv1.WatchResponse_Changes:
 		return r.change(m.Changes)
@@ -94,17 +100,29 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 		close(r.caughtUp)
 		return nil
 	case *consentv1.WatchResponse_Filled:
-		responses, ping := m.Filled.GetResponses(), r.pings.take(m.Filled.GetId())
-		if ping == nil || len(responses) == 0 || len(ping.fills) != len(responses) {
-			return fmt.Errorf("%w: unexpected records", errSequence)
-		}
-		for i, fill := range ping.fills {
-			fill.reply <- responses[i]
-		}
-		return nil
+		return r.filled(m.Filled.GetId(), m.Filled.GetResponses())
 	default:
 		return fmt.Errorf("%w: message %d has an unknown type", errSequence, r.sequence)
 	}
+}
+
+// isInSequence reports whether a message has the expected number. Otherwise a message was lost,
+// duplicated or reordered.
+func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
+	return m.GetSequence() == r.sequence
+}
+
+// filled passes records to the callers that requested them with a ping.
+func (r *reader) filled(id uint64, responses []*consentv1.FillResponse) error {
+	ping := r.pings.take(id)
+	if ping == nil || len(responses) == 0 || len(ping.fills) != len(responses) {
+		return fmt.Errorf("%w: unexpected records", errSequence)
+	}
+
+	for i, fill := range ping.fills {
+		fill.reply <- responses[i]
+	}
+	return nil
 }
 
 // position returns the revision that the stream has reached.
@@ -115,7 +133,7 @@ func (r *reader) position() consent.Revision {
 	return r.cache.Reached()
 }
 
-// hasCaughtUp is safe for concurrent use.
+// hasCaughtUp reports whether the CaughtUp message has arrived. It is safe for concurrent use.
 func (r *reader) hasCaughtUp() bool {
 	select {
 	case <-r.caughtUp:
@@ -134,11 +152,13 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 	if at.Epoch == 0 || at.Index == 0 || at != r.parts.at {
 		return fmt.Errorf("%w: invalid reset to %d of epoch %d", errSequence, at.Index, at.Epoch)
 	}
+
 	was := r.cache.Reached()
 	if was.Epoch == at.Epoch && was.Index > at.Index {
 		return fmt.Errorf("%w: reset to %d of epoch %d, after %d", errSequence, at.Index, at.Epoch,
 			was.Index)
 	}
+
 	for _, t := range m.GetTenants() {
 		tenant, err := r.tenant(t, at.Epoch)
 		if err != nil {
@@ -152,7 +172,10 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 	if m.GetMore() {
 		return nil
 	}
-	r.pendingReset, r.parts = r.parts, nil
+
+	// Epochs are random, so another epoch may be the earlier one. Its reset waits for a pong.
+	r.pendingReset = r.parts
+	r.parts = nil
 	if was.Epoch == at.Epoch || was == (consent.Revision{}) {
 		r.publishReset()
 	}
@@ -162,16 +185,19 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 // publishReset publishes the pending reset.
 func (r *reader) publishReset() {
 	r.cache.Reset(r.pendingReset.at, r.pendingReset.tenants)
-	r.pendingReset, *r.publishedAt = nil, r.now()
+	r.pendingReset = nil
+	*r.publishedAt = r.now()
 	r.resets.Add(1)
 }
 
+// change applies the changes up to a position.
 func (r *reader) change(m *consentv1.WatchChanges) error {
 	at := r.position()
 	if m.GetPosition() <= at.Index {
 		return fmt.Errorf("%w: changes up to %d received after changes up to %d", errSequence,
 			m.GetPosition(), at.Index)
 	}
+
 	var err error
 	if r.buckets, err = appendBuckets(r.buckets[:0], m.GetBuckets()); err != nil {
 		return err
@@ -182,6 +208,7 @@ func (r *reader) change(m *consentv1.WatchChanges) error {
 			return err
 		}
 	}
+
 	// Records from before the reset aren't valid, so their changes don't matter.
 	if r.pendingReset != nil {
 		r.pendingReset.at.Index = m.GetPosition()
@@ -190,12 +217,13 @@ func (r *reader) change(m *consentv1.WatchChanges) error {
 		}
 		return nil
 	}
+
 	r.cache.Advance(m.GetPosition(), r.buckets, tenants)
 	*r.publishedAt = r.now()
 	return nil
 }
 
-// tenant decodes a tenant. One that wasn't requested is an error, because the stream wouldn't
+// tenant decodes a tenant. A tenant that wasn't requested is an error, because the stream wouldn't
 // include changes of its subjects.
 func (r *reader) tenant(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	asked := func(name string) bool { return cmp.Or(name, DefaultTenant) == m.GetName() }
@@ -205,53 +233,81 @@ func (r *reader) tenant(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant
 	return tenantOf(m, epoch)
 }
 
+// pong applies the answer to a ping: the cluster's bounds and time, and a freshness proof if the
+// replica has one.
 func (r *reader) pong(m *consentv1.WatchPong) error {
-	if at := r.position(); m.GetPosition() > at.Index {
-		return fmt.Errorf("%w: position %d received, but the cache is at %d", errSequence,
-			m.GetPosition(), at.Index)
-	}
-	bound, age := m.GetBound().AsDuration(), m.GetAge()
-	if m.GetLostWrites() != nil {
-		age = m.GetLostWrites().GetAge()
-	}
-	isInvalidProof := age != nil && (age.CheckValid() != nil || age.AsDuration() < 0 || bound == 0)
-	if bound < 0 || isInvalidProof {
-		return fmt.Errorf("%w: pong with age %s and bound %s", errSequence, age.AsDuration(), bound)
+	if err := r.checkPong(m); err != nil {
+		return err
 	}
 	ping := r.pings.take(m.GetId())
 	if ping == nil || ping.fills != nil {
 		return fmt.Errorf("%w: unexpected pong %d", errSequence, m.GetId())
 	}
-	if bound > 0 {
+
+	if bound := m.GetBound().AsDuration(); bound > 0 {
 		r.bounds.cluster.Store(int64(bound))
 		r.bounds.everywhere.Store(int64(max(bound, m.GetEverywhereWithin().AsDuration())))
 	}
 	if first, last := m.GetEarliestTime(), m.GetLatestTime(); first.IsValid() && last.IsValid() {
-		r.cache.SyncClock(ping.sentAt,
-			consent.Interval{
-				Earliest: consent.TimeOf(first.AsTime()), Latest: consent.TimeOf(last.AsTime()),
-			})
+		r.cache.SyncClock(ping.sentAt, consent.Interval{
+			Earliest: consent.TimeOf(first.AsTime()), Latest: consent.TimeOf(last.AsTime()),
+		})
 	}
 	r.noteLoss(m.GetLostWrites())
-	if age == nil {
-		ping.finish(errNotProven)
-		return nil
+
+	// A pong without a usable proof fails only its round. The stream goes on.
+	ping.finish(r.prove(m, ping))
+	return nil
+}
+
+// checkPong returns an error for a pong that no correct replica sends.
+func (r *reader) checkPong(m *consentv1.WatchPong) error {
+	if at := r.position(); m.GetPosition() > at.Index {
+		return fmt.Errorf("%w: position %d received, but the cache is at %d", errSequence,
+			m.GetPosition(), at.Index)
 	}
-	asOf := ping.sentAt.Add(-age.AsDuration())
+
+	bound := m.GetBound().AsDuration()
+	age := proofAge(m)
+	isInvalidProof := age != nil && (age.CheckValid() != nil || age.AsDuration() < 0 || bound == 0)
+	if bound < 0 || isInvalidProof {
+		return fmt.Errorf("%w: pong with age %s and bound %s", errSequence, age.AsDuration(), bound)
+	}
+	return nil
+}
+
+// proofAge returns the age of the proof in a pong, or nil if it has none. While the cluster has
+// lost writes, the age is part of the message about the loss.
+func proofAge(m *consentv1.WatchPong) *durationpb.Duration {
+	if lost := m.GetLostWrites(); lost != nil {
+		return lost.GetAge()
+	}
+	return m.GetAge()
+}
+
+// prove publishes the freshness proof in a pong, or returns errNotProven.
+func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
+	age := proofAge(m)
+	if age == nil {
+		return errNotProven
+	}
+	asOf := ping.provenAt(age.AsDuration())
+
+	// A lagging replica may still be in an earlier epoch. Only a proof from after the last
+	// published change shows that its epoch is the later one.
 	if r.pendingReset != nil {
 		if !asOf.After(*r.publishedAt) {
-			ping.finish(errNotProven)
-			return nil
+			return errNotProven
 		}
 		r.publishReset()
 	}
+
 	r.provenAt = asOf
 	validFor := r.bounds.effective()
 	if m.GetLostWrites() != nil {
 		validFor = 0 // the state still serves to prepare opt-outs, but no decision
 	}
-	r.cache.Prove(r.provenAt, validFor)
-	ping.finish(nil)
+	r.cache.Prove(asOf, validFor)
 	return nil
 }
 

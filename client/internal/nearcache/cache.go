@@ -86,18 +86,20 @@ func New(o Options, calls Calls) (*Cache, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+
 	n := &Cache{done: make(chan struct{})}
 	var err error
-	if n.cache, err = cache.New(cache.Options{
-		MaxBytes: o.MaxBytes, Fill: n.fill, Now: o.Now,
-	}); err != nil {
+	n.cache, err = cache.New(cache.Options{MaxBytes: o.MaxBytes, Fill: n.fill, Now: o.Now})
+	if err != nil {
 		return nil, err
 	}
+
 	n.watcher = watcher{
 		rpc: consentv1.NewWatchServiceClient(o.Conn), calls: calls, cache: n.cache,
-		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: answers.NewRounds(), now: o.Now,
-		log: o.Logger, startedAt: o.Now(),
+		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: answers.NewRounds(),
+		now: o.Now, log: o.Logger, startedAt: o.Now(),
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	go func() {
@@ -170,16 +172,19 @@ func (n *Cache) HeldAll(
 // together. It changes no result.
 func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
 
-// LastChange returns the position up to which the records of a bucket may have changed: that of
-// their last change, or of the last reset. CheckSegment returns the buckets of subjects.
+// LastChange returns the position up to which the records of a bucket may have changed: the
+// position of their last change, or of the last reset. CheckSegment returns the buckets of
+// subjects.
 func (n *Cache) LastChange(bucket uint32) uint64 { return n.cache.LastChange(bucket) }
 
 // Ready returns nil while the cache is proven fresh, or else the reason. LostWrites doesn't end the
 // readiness, so that opt-outs still reach a sidecar.
 func (n *Cache) Ready() error {
-	v, failure := n.cache.View(), n.watcher.failure.Load()
-	v.Bound = cmp.Or(v.Bound, n.watcher.bounds.effective()) // it is zero after a loss
+	v := n.cache.View()
+	failure := n.watcher.failure.Load()
+	v.Bound = cmp.Or(v.Bound, n.watcher.bounds.effective()) // the view's bound is 0 after a loss
 	age, fresh := v.Age(n.watcher.now())
+
 	switch {
 	case v.Head == nil && failure != nil:
 		return *failure
@@ -224,7 +229,8 @@ func (n *Cache) EverywhereWithin() time.Duration {
 type Stats struct {
 	cache.Stats
 	Streams uint64 // number of change streams that were tried
-	// How often a stream started from a new state: at first, after a gap, and after a restore.
+	// Resets is how often a stream started from a new state: at first, after a gap, and after a
+	// restore.
 	Resets uint64
 }
 
@@ -245,21 +251,11 @@ func (n *Cache) Stats() Stats {
 // another epoch than the current one.
 func (n *Cache) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
 	if c != (consent.Consistency{}) {
-		ctx, cancel := answers.WithReplyMargin(ctx, n.watcher.bounds.effective())
-		defer cancel()
-		state := replicated{n.cache, n.watcher.rounds}
-		if c.AtLeast != (consent.Revision{}) {
-			if err := answers.WaitRevision(ctx, state, c.AtLeast); err != nil {
-				return consent.View{}, err
-			}
-		}
-		unproven := n.cache.View().Head == nil // before the first proof, and after a restore
-		if unproven || c.Full {
-			if err := state.WaitProof(ctx); err != nil {
-				return consent.View{}, err
-			}
+		if err := n.waitFor(ctx, c); err != nil {
+			return consent.View{}, err
 		}
 	}
+
 	v := n.cache.View()
 	switch at := c.AtLeast; {
 	case v.Head == nil:
@@ -268,6 +264,30 @@ func (n *Cache) View(ctx context.Context, c consent.Consistency) (consent.View, 
 		return consent.View{}, consent.ErrEpoch // a backup was restored after that revision
 	}
 	return v, nil
+}
+
+// waitFor waits until the state meets a consistency.
+func (n *Cache) waitFor(ctx context.Context, c consent.Consistency) error {
+	ctx, cancel := answers.WithReplyMargin(ctx, n.watcher.bounds.effective())
+	defer cancel()
+
+	state := replicated{n.cache, n.watcher.rounds}
+	if c.AtLeast != (consent.Revision{}) {
+		if err := answers.WaitRevision(ctx, state, c.AtLeast); err != nil {
+			return err
+		}
+	}
+
+	if n.needsProof(c) {
+		return state.WaitProof(ctx)
+	}
+	return nil
+}
+
+// needsProof reports whether a question has to wait for a new freshness proof.
+func (n *Cache) needsProof(c consent.Consistency) bool {
+	unproven := n.cache.View().Head == nil // before the first proof, and after a restore
+	return unproven || c.Full
 }
 
 // replicated is the state of a near cache for answers.WaitRevision.

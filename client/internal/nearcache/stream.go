@@ -52,26 +52,37 @@ func (s *changeStream) run(ctx context.Context) (err error) {
 		writing.Wait()
 		s.reader.pings.end(err)
 	}()
-	if s.stream, err = s.rpc.Watch(ctx, grpc.MaxCallRecvMsgSize(maxWatchBytes)); err == nil {
-		// The replica continues from the cache's revision, or starts with a reset if there is none.
-		at := s.cache.Reached()
-		start := &consentv1.WatchStart{
-			Tenants: s.tenants, Epoch: at.Epoch, Position: at.Index,
-			Rules: uint32(consent.NewestRules),
-		}
-		err = s.stream.Send(&consentv1.WatchRequest{
-			Message: &consentv1.WatchRequest_Start{Start: start},
-		})
-	}
+
+	err = s.open(ctx)
 	if err == nil {
 		writing.Go(func() { s.sendPings(ctx) })
 		err = s.read()
 	}
+
+	// A timer may have ended the stream. If no message came at all, the replica doesn't respond.
 	err = cmp.Or(context.Cause(ctx), err)
 	if errors.Is(err, errUnproven) && s.reader.sequence == 0 {
 		return errNoPong
 	}
 	return err
+}
+
+// open opens the stream. The replica continues from the cache's revision, or starts with a reset if
+// there is none.
+func (s *changeStream) open(ctx context.Context) (err error) {
+	s.stream, err = s.rpc.Watch(ctx, grpc.MaxCallRecvMsgSize(maxWatchBytes))
+	if err != nil {
+		return err
+	}
+
+	at := s.cache.Reached()
+	start := &consentv1.WatchStart{
+		Tenants: s.tenants, Epoch: at.Epoch, Position: at.Index,
+		Rules: uint32(consent.NewestRules),
+	}
+	return s.stream.Send(&consentv1.WatchRequest{
+		Message: &consentv1.WatchRequest_Start{Start: start},
+	})
 }
 
 // read applies messages until one is invalid or the stream ends.
@@ -82,53 +93,69 @@ func (s *changeStream) read() error {
 			return err
 		}
 		s.onReceive()
-		hadCaughtUp, provenAt := s.reader.hasCaughtUp(), s.reader.provenAt
-		pendingReset := s.reader.pendingReset
+
+		hadCaughtUp := s.reader.hasCaughtUp()
+		formerProof := s.reader.provenAt
+		formerReset := s.reader.pendingReset
 		if err := s.reader.apply(m); err != nil {
 			return err
 		}
+
+		// Any message shows that the replica responds, so it gets requests for records again.
 		s.acceptsFills = s.acceptsFills || m.GetCaughtUp().GetAcceptsFills()
 		if s.acceptsFills && s.filling.Load() != s {
 			s.filling.Store(s)
 		}
-		if s.reader.pendingReset != nil && s.reader.pendingReset != pendingReset {
-			s.rounds.Request() // a reset to another epoch is published only after a proof
+
+		// A reset to another epoch is published only after a proof.
+		if s.reader.pendingReset != nil && s.reader.pendingReset != formerReset {
+			s.rounds.Request()
 		}
-		if s.reader.provenAt != provenAt {
+
+		hasNewProof := s.reader.provenAt != formerProof
+		if hasNewProof {
 			s.calls.Bound(s.stream.Context(), s.bounds.clusterBound())
 		}
+
 		// A large reset takes time, so until the stream has caught up, each message resets the
 		// timer. After that only recent proofs do: a partitioned replica proves ever older states.
 		timeout := s.bounds.proofTimeout()
-		if !hadCaughtUp ||
-			s.reader.provenAt != provenAt && s.now().Sub(s.reader.provenAt) < timeout {
+		if !hadCaughtUp || (hasNewProof && s.now().Sub(s.reader.provenAt) < timeout) {
 			s.idleTimer.Reset(timeout)
 		}
 	}
 }
 
 // sendPings sends a ping whenever a proof is due for renewal, and one for each round, until the
-// stream ends. At most one ping of each kind is unanswered at a time. It also sends the requests for
-// records, because only one goroutine may send.
+// stream ends. At most one ping of each kind is unanswered at a time. It also sends the requests
+// for records, because only one goroutine may send.
 func (s *changeStream) sendPings(ctx context.Context) {
-	renew, pause := time.NewTimer(0), time.NewTimer(0)
+	renew := time.NewTimer(0)
 	defer renew.Stop()
+	pause := time.NewTimer(0) // runs after a failed round
 	defer pause.Stop()
 	pause.Stop()
-	// Nil while a round waits for its pong, and in the pause after a failed one.
+
+	// A nil channel switches its case off. requested is nil until the stream has caught up, while a
+	// round waits for its pong, and in the pause. The Done of an empty round is nil too.
 	var requested <-chan struct{}
-	caughtUp, round := s.reader.caughtUp, new(answers.Round)
+	caughtUp := s.reader.caughtUp
+	round := new(answers.Round)
+
 	for {
 		var err error
 		select {
 		case <-renew.C:
-			if renew.Reset(s.bounds.renewInterval()); !s.reader.pings.isRenewing() {
+			renew.Reset(s.bounds.renewInterval())
+			if !s.reader.pings.isRenewing() {
 				err = s.sendPing(nil)
 			}
 		case <-caughtUp:
-			caughtUp, requested = nil, s.rounds.Requested
+			caughtUp = nil
+			requested = s.rounds.Requested
 		case <-requested:
-			round, requested = s.rounds.Begin(), nil
+			round = s.rounds.Begin()
+			requested = nil
 			err = s.sendPing(round)
 		case <-round.Done:
 			if round.Err != nil {
@@ -152,8 +179,8 @@ func (s *changeStream) sendPings(ctx context.Context) {
 
 // sendPing asks the replica for a freshness proof, for a round if r isn't nil.
 func (s *changeStream) sendPing(r *answers.Round) error {
-	// Until the stream has caught up, a pong follows all other messages, however long they take. For
-	// a round, a replica needs up to the staleness bound to prove its state anew or to give up.
+	// Until the stream has caught up, a pong follows all other messages, however long they take.
+	// For a round, a replica needs up to the staleness bound to prove its state anew or to give up.
 	var timeout time.Duration
 	if s.reader.hasCaughtUp() {
 		timeout = max(s.bounds.effective()/pongPart, minPongTimeout)
@@ -161,11 +188,13 @@ func (s *changeStream) sendPing(r *answers.Round) error {
 			timeout += cmp.Or(s.bounds.clusterBound(), DefaultBound)
 		}
 	}
+
 	sent := &ping{sentAt: s.now(), round: r}
 	s.reader.pings.add(sent, timeout, func() {
 		s.calls.Probe(s.stream.Context())
 		s.cancel(errNoPong)
 	})
+
 	message := &consentv1.WatchRequest_Ping{Ping: &consentv1.WatchPing{Id: sent.id, Full: r != nil}}
 	return s.stream.Send(&consentv1.WatchRequest{Message: message})
 }
@@ -182,7 +211,7 @@ type pings struct {
 // ping asks a replica for a freshness proof, or for records.
 type ping struct {
 	id     uint64
-	sentAt time.Time      // or slightly earlier: read before the ping was sent
+	sentAt time.Time      // read just before the ping was sent
 	round  *answers.Round // nil for a periodic ping
 	timer  *time.Timer    // ends the stream; nil for a ping without a time limit
 	fills  []streamFill   // the requests for records; nil for a freshness proof
@@ -241,6 +270,10 @@ func (p *pings) remove(sent *ping) {
 		sent.timer.Stop()
 	}
 }
+
+// provenAt returns when the state was fresh, by a pong whose proof has the given age. The replica
+// answered at an unknown time after the ping was sent, so the earliest such time is assumed.
+func (p *ping) provenAt(age time.Duration) time.Time { return p.sentAt.Add(-age) }
 
 // finish ends the ping's round, if it has one.
 func (p *ping) finish(err error) {

@@ -33,34 +33,45 @@ func (w *watcher) requestRecord(
 	if s == nil {
 		return nil
 	}
+
 	own := streamFill{request, make(chan *consentv1.FillResponse, 1)}
 	silence := time.NewTimer(maxFillSilence)
 	defer silence.Stop()
-	for queue := s.fills; ; queue = nil {
+
+	// The first pass queues the request. A nil channel never accepts, so the second only waits.
+	queue := s.fills
+	for {
 		select {
 		case queue <- own:
-			continue
+			queue = nil
 		case reply := <-own.reply:
-			if reply.GetEpoch() != 0 {
-				return reply
+			if reply.GetEpoch() == 0 {
+				return nil // an empty reply: the replica couldn't provide the record
 			}
+			return reply
 		case <-silence.C:
-			w.filling.CompareAndSwap(s, nil) // until the replica sends something
+			// Other callers skip the stream until the replica sends something.
+			w.filling.CompareAndSwap(s, nil)
+			return nil
 		case <-s.stream.Context().Done():
+			return nil
 		case <-ctx.Done():
+			return nil
 		}
-		return nil
 	}
 }
 
-// sendFills sends a request and those that wait behind it. Their ping has no time limit, because a
-// silent replica doesn't answer the others either.
+// sendFills sends a request and the requests that wait behind it. Their ping has no time limit: a
+// silent replica doesn't answer the periodic pings either, and those end the stream.
 func (s *changeStream) sendFills(first streamFill) error {
-	runtime.Gosched() // callers that one reply woke add their next requests
-	sent, message := &ping{fills: []streamFill{first}}, new(consentv1.WatchFills)
+	// Callers that the last reply has woken get a chance to add their next requests.
+	runtime.Gosched()
+	sent := &ping{fills: []streamFill{first}}
 	for n := min(len(s.fills), maxStreamFills-1); n > 0; n-- {
 		sent.fills = append(sent.fills, <-s.fills)
 	}
+
+	message := new(consentv1.WatchFills)
 	for _, fill := range sent.fills {
 		message.Requests = append(message.Requests, fill.request)
 	}

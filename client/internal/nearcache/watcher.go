@@ -37,12 +37,13 @@ type watcher struct {
 
 	publishedAt time.Time // when any change was last published
 	startedAt   time.Time
-	// Time of the last message from a replica since startedAt, in nanoseconds.
+	// lastReceived is the time of the last message from a replica, in nanoseconds since startedAt.
 	lastReceived    atomic.Int64
 	lastPing        atomic.Uint64                // id of the last ping
-	filling         atomic.Pointer[changeStream] // the last stream that accepted requests for records
+	filling         atomic.Pointer[changeStream] // the last stream that took requests for records
 	streams, resets atomic.Uint64
-	failure         atomic.Pointer[error] // of the last stream; nil once a replica has answered
+	// failure is the error of the last stream. It is nil once a replica has answered.
+	failure atomic.Pointer[error]
 }
 
 // onReceive notes that a replica has sent a message.
@@ -55,40 +56,61 @@ func (w *watcher) onReceive() {
 func (w *watcher) run(ctx context.Context) {
 	defer w.rounds.End()
 	ctx = w.calls.Route(ctx)
-	delay, warnings := minReopenDelay, logs.NewLimiter(logs.ErrorInterval, w.now)
+	delay := minReopenDelay
+	warnings := logs.NewLimiter(logs.ErrorInterval, w.now)
+
 	for {
 		w.streams.Add(1)
-		s := &changeStream{watcher: w, fills: make(chan streamFill, maxStreamFills), reader: reader{
-			cache: w.cache, tenants: w.tenants, bounds: &w.bounds, pings: newPings(&w.lastPing),
-			now: w.now, publishedAt: &w.publishedAt, resets: &w.resets,
-			caughtUp: make(chan struct{}),
-		}}
-		err := s.run(ctx)
+		stream := w.newStream()
+		err := stream.run(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if !s.reader.provenAt.IsZero() {
-			delay = minReopenDelay
-		}
-		switch err = w.calls.Error(err); {
-		case apierrors.Of(err) == nil:
-			err = apierrors.WithText(consent.ErrNotReady, err.Error())
-		case !errors.Is(err, consent.ErrNotReady):
-			err = apierrors.WithText(err, "a replica refuses to send changes: "+err.Error())
-		}
-		w.failure.Store(&err)
+
+		failure := w.failureOf(err)
+		w.failure.Store(&failure)
 		text := "change stream ended, reconnecting; cached records age until then"
 		if w.cache.Reached() == (consent.Revision{}) {
 			text = "waiting for a change stream from a replica; calls fail until then"
 		}
 		if warnings.Allow("") {
-			w.log.Warn(text, "error", err)
+			w.log.Warn(text, "error", failure)
 		}
-		// Jitter, so that the readers of a failed replica don't reconnect at the same time.
+
+		if !stream.reader.provenAt.IsZero() {
+			delay = minReopenDelay
+		}
+		// The jitter keeps the readers of a failed replica from reconnecting at the same time.
 		if pause.For(ctx, delay/2+rand.N(delay/2)) != nil {
 			return
 		}
 		delay = min(2*delay, maxReopenDelay)
+	}
+}
+
+func (w *watcher) newStream() *changeStream {
+	return &changeStream{
+		watcher: w,
+		fills:   make(chan streamFill, maxStreamFills),
+		reader: reader{
+			cache: w.cache, tenants: w.tenants, bounds: &w.bounds, pings: newPings(&w.lastPing),
+			now: w.now, publishedAt: &w.publishedAt, resets: &w.resets,
+			caughtUp: make(chan struct{}),
+		},
+	}
+}
+
+// failureOf converts the error that ended a stream into the error that Cache.Ready reports.
+func (w *watcher) failureOf(err error) error {
+	err = w.calls.Error(err)
+	switch {
+	case apierrors.Of(err) == nil:
+		// The error has no reason of the API, such as an invalid message or a missing pong.
+		return apierrors.WithText(consent.ErrNotReady, err.Error())
+	case errors.Is(err, consent.ErrNotReady):
+		return err
+	default:
+		return apierrors.WithText(err, "a replica refuses to send changes: "+err.Error())
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testhistory"
 	"github.com/consentd/consentd/internal/test/watchtest"
 
@@ -26,6 +27,9 @@ import (
 type clusterModel struct {
 	t         *testing.T
 	faultRate float64 // probability of a fault for each message
+
+	// questions chooses the subjects to ask about. Only the test's own goroutine uses it.
+	questions *rand.Rand
 
 	mu       sync.Mutex
 	random   *rand.Rand
@@ -63,7 +67,8 @@ func newClusterModel(t *testing.T, seed uint64, faultRate float64) *clusterModel
 	t.Helper()
 	w := &clusterModel{
 		t: t, faultRate: faultRate, random: rand.New(rand.NewPCG(seed, 0)),
-		history: testhistory.New(consent.Revision{Epoch: 1, Index: 5}, subjects),
+		questions: rand.New(rand.NewPCG(seed, 1)),
+		history:   testhistory.New(consent.Revision{Epoch: 1, Index: 5}, subjects),
 	}
 	for range 3 {
 		w.replicas = append(w.replicas, &replicaModel{asOf: time.Now()})
@@ -250,7 +255,7 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 		return
 	}
 	w.verifyView(v)
-	shop, subject := v.Tenants["shop"], rand.IntN(subjects)
+	shop, subject := v.Tenants["shop"], w.questions.IntN(subjects)
 	exact, record, err := near.Look(w.t.Context(), shop, subjectName(subject))
 	if err != nil {
 		if !errors.Is(err, consent.ErrNotReady) && !errors.Is(err, consent.ErrStale) {
@@ -279,7 +284,7 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 // verifyAll reads several records together, and fails unless all are those of one revision.
 func (w *clusterModel) verifyAll(near *Cache, shop *consent.Tenant, counts *answerCounts) {
 	w.t.Helper()
-	asked := rand.Perm(subjects)[:2+rand.IntN(3)]
+	asked := w.questions.Perm(subjects)[:2+w.questions.IntN(3)]
 	var names []string
 	for _, subject := range asked {
 		names = append(names, subjectName(subject))
@@ -335,11 +340,12 @@ func (w *clusterModel) verifyRecord(
 // but each answer is correct.
 func TestCacheIsExact(t *testing.T) {
 	var sum answerCounts
-	for seed := range uint64(3) {
+	seed := testcrash.Seed(t)
+	for run := range uint64(3) {
 		for _, faultRate := range []float64{0, 0.02, 0.1} {
-			t.Run(fmt.Sprintf("seed %d, harm %v", seed, faultRate), func(t *testing.T) {
+			t.Run(fmt.Sprintf("run %d, harm %v", run, faultRate), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					one := runHistory(t, newClusterModel(t, seed, faultRate))
+					one := runHistory(t, newClusterModel(t, seed+run, faultRate))
 					if faultRate == 0 && (one.answered == 0 || one.together == 0) {
 						t.Errorf("nothing was answered: %+v", one)
 					}

@@ -26,10 +26,11 @@ type IgnoredSignals struct {
 	adding sync.Mutex
 }
 
-// Add counts the signals that an answer ignored. The names have to be those of the policy, because
-// a request's own strings may be reused.
+// Add counts the signals that an answer ignored. The names have to come from the policy, because a
+// request's own strings may be reused.
 func (c *IgnoredSignals) Add(log *slog.Logger, tenant, permission string, ignored wire.SignalSet) {
-	for _, signal := range [...]wire.SignalSet{wire.SignalTCString, wire.SignalGPP, wire.SignalGPC} {
+	kinds := [...]wire.SignalSet{wire.SignalTCString, wire.SignalGPP, wire.SignalGPC}
+	for _, signal := range kinds {
 		if !ignored.Has(signal) {
 			continue
 		}
@@ -61,6 +62,7 @@ func (c *IgnoredSignals) snapshot() map[IgnoredKey]*atomic.Uint64 {
 	return nil
 }
 
+// addKey returns the counter for a key that the caller didn't find, and logs a new key.
 func (c *IgnoredSignals) addKey(log *slog.Logger, key IgnoredKey) *atomic.Uint64 {
 	c.adding.Lock()
 	defer c.adding.Unlock()

@@ -191,7 +191,7 @@ func TestOtherClusterWaitsForTheBound(t *testing.T) {
 				defer chooser.mu.Unlock()
 				chooser.seenAt = time.Now().Add(-away)
 				chooser.choose()
-				return chooser.chosen, chooser.isHere, len(chooser.answered)
+				return chooser.chosen, chooser.isServed, len(chooser.answered)
 			}
 			testwait.For(t, "both to name their cluster", func() bool {
 				chosen, _, answered := state(0)

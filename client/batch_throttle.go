@@ -1,0 +1,118 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/internal/answers"
+)
+
+const (
+	minThrottledBatch = 1_000 // questions; smaller batches aren't throttled
+
+	// Limits for the total questions of concurrent large batches.
+	initialWindow = 4 * answers.MaxQuestions
+	maxWindow     = 32 * answers.MaxQuestions
+)
+
+// throttle limits concurrent large batches. Replicas process all batches in parallel, so too many
+// at once are all late, although a few at a time would all be on time. The limit adapts like the
+// congestion window of TCP: it doubles with each round of answers until one is late. A late answer
+// halves it, and from then on it grows by one batch per round.
+type throttle struct {
+	mu         sync.Mutex
+	window     int // limit in questions, at first initialWindow
+	reductions int // how often the window was halved
+	running    int // total questions of the admitted batches
+	queue      []*waiter
+}
+
+// waiter is a batch that waits for admission or was admitted.
+type waiter struct {
+	questions  int
+	admitted   chan struct{} // closed on admission
+	reductions int           // the throttle's reductions at that time
+}
+
+// run waits for admission and makes an attempt to have a batch answered. It returns a *lateError if
+// the answer took too long.
+func (t *throttle) run(ctx context.Context, c *Client, questions int, attempt func() error) error {
+	if questions < minThrottledBatch {
+		return attempt()
+	}
+
+	w := &waiter{questions: questions, admitted: make(chan struct{})}
+	if err := t.wait(ctx, w); err != nil {
+		return fmt.Errorf("waiting for other large batches of this client: %w", err)
+	}
+
+	began := time.Now()
+	err := c.asLate(attempt(), began)
+	t.finish(w, err)
+	return err
+}
+
+// wait returns once a batch is admitted, or with the context's error.
+func (t *throttle) wait(ctx context.Context, w *waiter) error {
+	t.mu.Lock()
+	t.queue = append(t.queue, w)
+	t.admit()
+	t.mu.Unlock()
+
+	select {
+	case <-w.admitted:
+		return nil
+	case <-ctx.Done():
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if at := slices.Index(t.queue, w); at >= 0 {
+		t.queue = slices.Delete(t.queue, at, at+1)
+	} else {
+		t.running -= w.questions // the batch was admitted meanwhile
+	}
+	t.admit()
+	return ctx.Err()
+}
+
+// finish adapts the window to the result of a batch, and admits the next batches.
+func (t *throttle) finish(w *waiter, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.running -= w.questions
+
+	_, isLate := errors.AsType[*lateError](err)
+	switch {
+	case err == nil && t.reductions == 0:
+		// The window doubles with each round.
+		t.window = min(t.window+w.questions, maxWindow)
+	case err == nil:
+		// The window grows by one batch with each round.
+		t.window = min(t.window+max(w.questions*w.questions/t.window, 1), maxWindow)
+	case w.reductions != t.reductions:
+		// A batch that was admitted before the last reduction doesn't reduce the window again.
+	case isLate || errors.Is(err, errSilentConn):
+		t.window = max(t.window/2, 1)
+		t.reductions++
+	}
+	t.admit()
+}
+
+// admit admits waiting batches while they fit, oldest first, and always at least one.
+func (t *throttle) admit() {
+	for len(t.queue) > 0 {
+		w := t.queue[0]
+		if t.running > 0 && t.running+w.questions > t.window {
+			return
+		}
+		t.running += w.questions
+		t.queue = t.queue[1:]
+		w.reductions = t.reductions
+		close(w.admitted)
+	}
+}

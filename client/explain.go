@@ -1,0 +1,92 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// Explain returns how each row of the decision table decides permissions of a subject, and how to
+// remedy a denial. With At in the request, the answer is the one of that past time. If the request
+// has no tenant, the client's is used. If it has no consistency, the data includes this client's
+// writes. It returns the same errors as Check.
+func (c *Client) Explain(
+	ctx context.Context, r *consentv1.ExplainRequest,
+) (*consentv1.ExplainResponse, error) {
+	request := proto.CloneOf(r)
+	request.Tenant = cmp.Or(request.GetTenant(), c.requestTenant)
+	if err := checkMessage(request); err != nil {
+		return nil, err
+	}
+	at, err := consent.ParseRevision(r.GetConsistency().GetAtLeast())
+	if err != nil {
+		return nil, invalid("consistency.at_least",
+			"isn't a valid revision: copy it unchanged from a reply")
+	}
+
+	ctx, cancel := withTimeout(withRoute(ctx), c.o.timeout)
+	defer cancel()
+	var reply *consentv1.ExplainResponse
+	asked := consent.Consistency{AtLeast: at, Full: r.GetConsistency().GetFullyConsistent()}
+	err = c.query(ctx, c.deadline(ctx), asked, func(required consent.Consistency) (err error) {
+		reply, err = c.explainOnce(ctx, request, required)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return reply, nil
+}
+
+// explainOnce makes one attempt of Explain.
+func (c *Client) explainOnce(
+	ctx context.Context, request *consentv1.ExplainRequest, required consent.Consistency,
+) (reply *consentv1.ExplainResponse, err error) {
+	request.Consistency = consistencyOf(required)
+	began := c.o.now()
+	err = c.attempt(ctx, time.Time{}, func(ctx context.Context) (err error) {
+		reply, err = c.permissions.Explain(ctx, request)
+		return err
+	})
+	if err != nil {
+		return nil, errorOf(err)
+	}
+	if !answers.ConsidersAll(request, reply) {
+		return nil, errOutdated
+	}
+	if request.GetAt() != nil {
+		return reply, nil // an answer about the past doesn't age
+	}
+
+	state := explainedState(reply)
+	if state.revision, err = consent.ParseRevision(reply.GetRevision()); err != nil {
+		return nil, errMismatch
+	}
+	if err := c.setAge(&state, required, began); err != nil {
+		return nil, err
+	}
+
+	reply.Age = durationpb.New(state.age)
+	for answer := range answers.Explained(reply) {
+		answers.Receive(answer, state.elapsed, state.maxAge-state.age)
+	}
+	return reply, nil
+}
+
+// explainedState returns the age and the staleness bound of the data behind an explanation.
+func explainedState(r *consentv1.ExplainResponse) dataState {
+	state := dataState{
+		age: r.GetAge().AsDuration(), bound: wire.FromMillis(r.GetStalenessBoundMs()),
+	}
+	for a := range answers.Explained(r) {
+		state.inferBound(a.GetCacheFor().AsDuration(), a.GetNextChange() != nil)
+	}
+	return state
+}

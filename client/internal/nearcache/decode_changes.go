@@ -1,0 +1,119 @@
+package nearcache
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// errTenant is returned for an invalid tenant, for example if its policy has keys that this version
+// doesn't know. An incomplete policy is never used.
+var errTenant = errors.New("invalid tenant in the change stream")
+
+// errNameID is returned for the number of a name with more than 16 bits. Truncated it would
+// identify another name.
+var errNameID = fmt.Errorf("%w: numbers of names go up to %d", errTenant, math.MaxUint16)
+
+// tenantOf decodes a tenant of an epoch.
+func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
+	t := &consent.Tenant{Name: m.GetName(), Number: m.GetNumber(), Epoch: epoch}
+	version := m.GetPolicyVersion()
+	switch {
+	case t.Name == "" || t.Number > consent.MaxTenant:
+		return nil, fmt.Errorf("%w: no name, or number %d", errTenant, t.Number)
+	case version < 0 || (version == 0) != (len(m.GetPolicyDocument()) == 0):
+		return nil, fmt.Errorf("%w: version %d of its policy has %d bytes", errTenant, version,
+			len(m.GetPolicyDocument()))
+	case version == 0:
+		return t, nil // the tenant has no policy yet
+	}
+
+	parsed, err := consent.ParsePolicyBy(m.GetPolicyDocument(), consent.Rules(m.GetPolicyRules()))
+	if err != nil {
+		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, version, err)
+	}
+	bindings, err := bindingsOf(m)
+	if err != nil {
+		return nil, err
+	}
+	if t.Policy, err = parsed.BindTo(version, bindings); err != nil {
+		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, version, err)
+	}
+
+	sameAddress, err := sameAddressOf(m)
+	if err != nil {
+		return nil, err
+	}
+	if len(sameAddress) > 0 {
+		t.Policy = t.Policy.WithSameAddress(sameAddress)
+	}
+	return t, nil
+}
+
+// bindingsOf decodes the numbers by which a tenant's records refer to each permission.
+func bindingsOf(m *consentv1.WatchTenant) (map[string]consent.Binding, error) {
+	bindings := make(map[string]consent.Binding, len(m.GetPermissions()))
+	for _, p := range m.GetPermissions() {
+		if max(p.GetId(), p.GetPurposeId(), p.GetChannelId()) > math.MaxUint16 {
+			return nil, errNameID
+		}
+		bindings[p.GetName()] = consent.Binding{
+			ID: consent.NameID(p.GetId()), PurposeID: consent.NameID(p.GetPurposeId()),
+			ChannelID: consent.NameID(p.GetChannelId()),
+		}
+	}
+	return bindings, nil
+}
+
+// sameAddressOf decodes a tenant's permissions for direct marketing, by their channel.
+func sameAddressOf(m *consentv1.WatchTenant) (map[consent.NameID][]consent.ScopeID, error) {
+	byChannel := map[consent.NameID][]consent.ScopeID{}
+	for _, same := range m.GetSameAddress() {
+		ids, purposes := same.GetIds(), same.GetPurposeIds()
+		if len(ids) != len(purposes) || same.GetChannelId() > math.MaxUint16 ||
+			!slices.IsSorted(ids) {
+			return nil, fmt.Errorf("%w: invalid list of a channel's direct marketing", errTenant)
+		}
+
+		channel := consent.NameID(same.GetChannelId())
+		for i := range ids {
+			if max(ids[i], purposes[i]) > math.MaxUint16 {
+				return nil, errNameID
+			}
+			byChannel[channel] = append(byChannel[channel], consent.ScopeID{
+				ID: consent.NameID(ids[i]), PurposeID: consent.NameID(purposes[i]),
+			})
+		}
+	}
+	return byChannel, nil
+}
+
+var errBuckets = errors.New("invalid buckets in the change stream")
+
+// appendBuckets decodes the buckets of a change: ascending, each once, and each as the varint of
+// its difference to the previous bucket. It returns errBuckets if they are invalid, because then
+// the cache can't know which subjects are unchanged.
+func appendBuckets(dst []uint32, encoded []byte) ([]uint32, error) {
+	var bucket uint64
+	for at := 0; at < len(encoded); {
+		difference, n := binary.Uvarint(encoded[at:])
+		switch {
+		case n <= 0:
+			return dst, fmt.Errorf("%w: no number at byte %d of %d", errBuckets, at, len(encoded))
+		case difference == 0 && at > 0:
+			return dst, fmt.Errorf("%w: duplicate bucket", errBuckets)
+		case difference >= consent.Buckets || bucket+difference >= consent.Buckets:
+			return dst, fmt.Errorf("%w: the highest bucket is %d", errBuckets, consent.Buckets-1)
+		}
+
+		bucket += difference
+		dst = append(dst, uint32(bucket))
+		at += n
+	}
+	return dst, nil
+}

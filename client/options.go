@@ -1,0 +1,92 @@
+package client
+
+import (
+	"crypto/tls"
+	"log/slog"
+	"time"
+
+	"google.golang.org/grpc"
+)
+
+// Option configures a Client.
+type Option func(*options)
+
+type options struct {
+	conn         ConnOptions
+	tenant       string
+	timeout      time.Duration
+	writeTimeout time.Duration // 0 for the default
+	maxStaleness time.Duration
+	nearBytes    int64
+	nearTenants  []string
+	unary        bool
+	lazy         bool
+	logger       *slog.Logger // the near cache's logger
+	mistakes     *slog.Logger // nil for slog.Default()
+	onDifference func(Difference)
+	now          func() time.Time
+}
+
+// WithTenant sets the tenant whose subjects are checked. The default is the tenant "default",
+// except that servers with --require-tenant return ErrInvalid for calls without a tenant. See also
+// Client.ForTenant.
+func WithTenant(name string) Option {
+	return func(o *options) { o.tenant = name }
+}
+
+// WithTimeout limits a question whose context has no deadline, including all retries. The default
+// is 5 s. It doesn't limit Dial, and jobs are repeated for a minute at least: see CheckSegment.
+func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
+
+// WithWriteTimeout limits a write whose context has no deadline, including all retries, and for how
+// long an import waits without progress. The default is 5 s, or the value of WithTimeout if that is
+// longer, because an opt-out that gets lost is worse than a slow page.
+func WithWriteTimeout(d time.Duration) Option { return func(o *options) { o.writeTimeout = d } }
+
+// WithMaxStaleness rejects answers from data that may be d old or older. It can only lower the
+// cluster's bound.
+func WithMaxStaleness(d time.Duration) Option { return func(o *options) { o.maxStaleness = d } }
+
+// WithNearCache answers checks from the process's own memory. Bytes limits its size and must be at
+// least 16 MiB. Missing records are requested once. A change stream from the replicas keeps the
+// cache current: it never answers from data older than the staleness bound, and checks that it
+// can't answer go to a replica. It holds subjects of the given tenants; the default is the tenant
+// of WithTenant.
+func WithNearCache(bytes int64, tenants ...string) Option {
+	return func(o *options) { o.nearBytes, o.nearTenants = bytes, tenants }
+}
+
+// WithTLS encrypts the connection and verifies the server, as configured. TLSFiles make a
+// configuration from files.
+func WithTLS(c *tls.Config) Option { return func(o *options) { o.conn.TLS = c } }
+
+// WithTokenFile sends the token in a file with every call. The file is read again when it changes.
+// Dial returns ErrTokenPlaintext for a target on another machine without TLS.
+func WithTokenFile(path string) Option { return func(o *options) { o.conn.TokenFile = path } }
+
+// WithToken sends a token with every call, like WithTokenFile. Use it for a token that must not be
+// in a file, such as the token of a user of your pages.
+func WithToken(token string) Option { return func(o *options) { o.conn.Token = token } }
+
+// WithPlaintext allows targets on other machines without TLS, for networks with their own
+// encryption, like a service mesh.
+func WithPlaintext() Option { return func(o *options) { o.conn.Plaintext = true } }
+
+// WithLogger sets the client's logger. It receives errors that only a developer can fix: errors
+// hidden by Allowed, an address of the HTTP API while others answer, and names in written events
+// that no policy covers. While questions get no answer, it receives one line a minute, see
+// Client.Unanswered. The default for these is slog.Default(). It also receives interruptions of the
+// near cache's change stream, which aren't logged by default.
+func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger, o.mistakes = l, l } }
+
+// WithDialOptions adds gRPC options to the connection, for example for tracing.
+func WithDialOptions(more ...grpc.DialOption) Option {
+	return func(o *options) { o.conn.More = append(o.conn.More, more...) }
+}
+
+// WithUnaryCalls sends each check as a unary call instead of using the shared stream. It is slower,
+// but lets a proxy balance the calls over replicas.
+func WithUnaryCalls() Option { return func(o *options) { o.unary = true } }
+
+// WithoutWaiting makes Dial return at once. Calls fail until a replica can be reached.
+func WithoutWaiting() Option { return func(o *options) { o.lazy = true } }

@@ -1,0 +1,105 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// logWriteWarnings logs why events of a successful write may change no decision, such as a misspelt
+// name. The reply of a failed write is nil, and logs nothing.
+func (c *Client) logWriteWarnings(
+	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
+) {
+	for _, unknown := range reply.GetUncovered() {
+		level, text := uncoveredWarning(r, reply, unknown.GetKind(), unknown.GetName())
+		c.logWriteWarning(level, text, r, unknown.GetKind(), unknown.GetName())
+	}
+
+	for _, later := range reply.GetLaterConsents() {
+		c.logWriteWarning(slog.LevelWarn, "later consent is stronger than an opt-out: if the "+
+			"person opted out after it, write the opt-out again without a time", r, "permission",
+			later.GetPermission())
+	}
+
+	for i, event := range r.GetEvents() {
+		text := eventWarning(event, i, reply)
+		if text == "" {
+			continue
+		}
+
+		names := namesIn(event.GetScope())
+		if event.GetScope().GetEverything() || len(names) == 0 {
+			names = []string{"everything"}
+		}
+		for _, name := range names {
+			c.logWriteWarning(slog.LevelWarn, text, r, "permission", name)
+		}
+	}
+}
+
+// uncoveredWarning returns the log line for a name that a reply lists as uncovered. The harm
+// depends on the events that use the name.
+func uncoveredWarning(
+	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, kind, name string,
+) (level slog.Level, text string) {
+	for i, event := range r.GetEvents() {
+		usesName := kind == "tenant" || slices.Contains(namesIn(event.GetScope()), name)
+		if !usesName {
+			continue
+		}
+
+		if hasEffect(reply, i, consentv1.Effect_EFFECT_UNCOVERED) {
+			return slog.LevelError, "opt-out applies to no permission, so the use may " +
+				"still be allowed: correct the name, and write the event again"
+		}
+		if event.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED {
+			return slog.LevelWarn, "confirmation doesn't apply to a permission with another " +
+				"address: confirm that address too"
+		}
+	}
+	return slog.LevelWarn, "name in an event isn't in any policy, so the event may have " +
+		"no effect: check the spelling"
+}
+
+// eventWarning returns the log line for the i-th event of a write, or "" if the event is fine.
+func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsResponse) string {
+	isGrant := event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
+	isConsent := isGrant || event.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
+
+	switch {
+	case slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
+		return "opt-out of an id without a record: check its spelling"
+	case isConsent && hasEffect(reply, i, consentv1.Effect_EFFECT_SUPERSEDED):
+		return "consent has no effect: an opt-out is stronger, or its reference was used before"
+	case isGrant && reply != nil && missingProof(event.GetEvidence()) != "":
+		return "consent allows nothing without a proof: add a method, a source and a reference"
+	default:
+		return ""
+	}
+}
+
+// hasEffect reports whether a reply has the given effect for the i-th event.
+func hasEffect(reply *consentv1.WriteEventsResponse, i int, effect consentv1.Effect) bool {
+	effects := reply.GetEffects()
+	return i < len(effects) && effects[i] == effect
+}
+
+func namesIn(s *consentv1.Scope) []string {
+	return slices.Concat(s.GetPermissions(), s.GetPurposes(), s.GetChannels())
+}
+
+// logWriteWarning logs a name in a written event. Equal lines are limited.
+func (c *Client) logWriteWarning(
+	level slog.Level, text string, r *consentv1.WriteEventsRequest, kind, name string,
+) {
+	tenant := cmp.Or(r.GetTenant(), defaultTenant)
+	if c.mistakeLimiter.Allow(strings.Join([]string{text, tenant, kind, name}, " ")) {
+		c.mistakeLog().Log(context.Background(), level, text, "tenant", tenant, "kind", kind,
+			"name", name)
+	}
+}

@@ -1,0 +1,68 @@
+package answers
+
+import (
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+// Moment is the time at which answers are given from a view.
+type Moment struct {
+	Times consent.Interval // the earliest and the latest time that it may be
+	Age   time.Duration    // the age of the view
+	left  time.Duration    // the time until the view is stale
+}
+
+// At returns the moment at a reading of the local clock, and whether the view may still be used
+// then. The clock has to be read after the records, so that the age includes every pause before it.
+func At(v consent.View, now time.Time) (m Moment, fresh bool) {
+	age, fresh := v.Age(now)
+	return Moment{Times: v.Interval(now), Age: age, left: v.Bound - age}, fresh
+}
+
+// CacheFor returns how long an answer may be cached: until its next change by the latest possible
+// clock, zero for none, and no longer than the view stays fresh. It returns zero for an answer that
+// mustn't be cached.
+func (m *Moment) CacheFor(change consent.Time) time.Duration {
+	left := m.left
+	if change != 0 {
+		// Times are cut to milliseconds, so the latest clock may be ahead by almost another one.
+		unchanged := change - m.Times.Latest - 1
+		if unchanged < consent.Time(left/time.Millisecond) {
+			left = time.Duration(unchanged) * time.Millisecond
+		}
+	}
+	return max(left, 0)
+}
+
+// Signals decodes the signals of a request, nil for none. It is short enough to be inlined, so that
+// its result stays on the caller's stack.
+func Signals(s *wire.Signals) *signals.Answers {
+	if s == nil {
+		return nil
+	}
+	decoded := signals.Decode(s)
+	return &decoded
+}
+
+// Decide is consent.DecideWithin for a question with signals. If they name vendors, it also returns
+// the allowed vendors, nil for none.
+func (m *Moment) Decide(
+	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
+	s *signals.Answers,
+) (consent.Decision, *[]uint32) {
+	latest := m.Times.Latest.Std()
+	if !s.NamesVendors() {
+		q.Signal = s.For(p, permission, latest)
+		return consent.DecideWithin(permission, r, q, m.Times), nil
+	}
+
+	d := s.DecideVendors(p, permission, r, q, m.Times, latest)
+	if len(d.Allowed) == 0 {
+		return d.Decision, nil
+	}
+	allowed := d.Allowed // a pointer into d would move all of d to the heap
+	return d.Decision, &allowed
+}

@@ -1,0 +1,37 @@
+package answers
+
+import (
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// Remaining returns how long an answer of another process may still be cached. That process allowed
+// cacheFor, the time elapsed has passed since, and after the time left the data is stale here.
+func Remaining(cacheFor, elapsed, left time.Duration) time.Duration {
+	return max(min(cacheFor-elapsed, left), 0)
+}
+
+// Elapsed returns the time since an earlier reading of the local clock, by the monotonic or the
+// wall clock, whichever moved more. Either may stand still while a machine is suspended.
+func Elapsed(since, now time.Time) time.Duration {
+	return max(now.Sub(since), time.Duration(now.UnixNano()-since.UnixNano()), 0)
+}
+
+// Receive adjusts an answer of another process: how long it may be cached is measured from now, and
+// older versions leave out whether it allows.
+func Receive(a *consentv1.Answer, elapsed, left time.Duration) {
+	a.CacheFor = ReceiveCacheFor(a.GetCacheFor(), elapsed, left)
+	a.Allowed = a.GetDecision() == consentv1.Decision_DECISION_ALLOW
+}
+
+// ReceiveCacheFor is Remaining for a message, which is nil for zero.
+func ReceiveCacheFor(
+	cacheFor *durationpb.Duration, elapsed, left time.Duration,
+) *durationpb.Duration {
+	if kept := Remaining(cacheFor.AsDuration(), elapsed, left); kept > 0 {
+		return durationpb.New(kept)
+	}
+	return nil
+}
