@@ -294,7 +294,7 @@ func (s *checkStream) revisionOf(token string) consent.Revision {
 	if err != nil {
 		return consent.Revision{}
 	}
-	s.lastToken = strings.Clone(token) // the token points into the receive buffer
+	s.lastToken = strings.Clone(token) // the token shares the memory of its whole message
 	s.lastRevision = r
 
 	switch {

@@ -211,8 +211,8 @@ func classify(err error) (consentv1.ErrorReason, codes.Code) {
 	}
 }
 
-// newError returns an *Error that wraps err and has its text. Its reason and code are those of the
-// error reason.
+// newError returns an *Error that wraps err and has its text. The first argument determines its
+// Reason and its gRPC code.
 func newError(reason, err error, details ...protoadapt.MessageV1) *Error {
 	number, code := classify(reason)
 	e := &Error{status: status.New(code, err.Error()), cause: err, isComplete: true}
