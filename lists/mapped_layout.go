@@ -50,10 +50,14 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 		if err != nil {
 			return nil, fmt.Errorf("field %s: %w", fd.name, err)
 		}
-		l.fields, mapped = append(l.fields, mappedField{field: fd, column: c}), append(mapped, c)
-		hasEvents, hasFacts = hasEvents || fd.group == eventField, hasFacts || fd.group == factField
+		l.fields = append(l.fields, mappedField{field: fd, column: c})
+		mapped = append(mapped, c)
+		hasEvents = hasEvents || fd.group == eventField
+		hasFacts = hasFacts || fd.group == factField
 	}
 	l.defaultsToGrant = !hasFacts && (o.Columns["granted_at"] != "" || !hasEvents)
+
+	// Cells beside the table may move the mapped columns, so the fields get them anew.
 	s, err := f.inferSchema(o, mapped)
 	if err != nil {
 		return nil, err
@@ -63,12 +67,14 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 		l.fields[i].times = s.profile.columns[c].dates
 		uses[c] = l.fields[i].name
 	}
+
 	subject, err := s.findSubject(o, f.header)
 	if err != nil {
 		return nil, err
 	}
 	l.subjects = f.newSubjectReader(o, subject)
 	l.subjects.isPhone = l.subjects.isPhone || s.profile.columns[subject].holdsPhones()
+
 	l.consent = s.consentColumns(o, f, append(mapped, subject))
 	uses[subject] = cmp.Or(uses[subject], "subject")
 	f.describe(o, s, l, l.consent, uses)
@@ -122,74 +128,116 @@ func (l *mappedLayout) readEvents(row *Row, b *eventBuilder, cells []string) {
 // A row with another event doesn't get one either: dated after a blocking event, the consent would
 // override it.
 func (l *mappedLayout) addEvents(b *eventBuilder, cells []string) error {
-	details := &consentv1.Event{Evidence: l.options.evidence(), Terms: &consentv1.GrantTerms{},
-		Attributes: &consentv1.Attributes{}}
-	var granted, factsSince interval
-	var errs [factField + 1]error // the first of each group
-	hasFacts := false
+	row := l.readFields(b, cells)
+	if isDenialKind(l.allRows) && !b.hasKind(l.allRows) {
+		b.addListed(l.allRows, interval{})
+	}
+
+	err := row.errs[eventField]
+	hasNoEvent := row.granted.isZero() && len(b.events) == 0 && err == nil
+	if hasNoEvent && l.defaultsToGrant {
+		if l.options.At.IsZero() {
+			return errGrantTime
+		}
+		row.granted = l.options.defaultTime()
+	}
+	row.addGrant(b)
+
+	// A mistake in the evidence only matters if an event carries the evidence.
+	for _, event := range b.events {
+		switch event.Kind {
+		case consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_REQUESTED:
+			event.Evidence = row.details.Evidence
+			err = cmp.Or(err, row.errs[evidenceField])
+		}
+	}
+
+	if err != nil || !row.hasFacts {
+		return err
+	}
+	return l.addFacts(b, &row)
+}
+
+// mappedRow holds the values of a row's mapped cells that don't become an event at once.
+type mappedRow struct {
+	details             *consentv1.Event // holds the evidence, the terms and the facts
+	granted, factsSince interval
+	hasFacts            bool
+	errs                [factField + 1]error // the first error of each group of fields
+}
+
+// readFields reads the mapped cells. It adds the events that need nothing but their own cell.
+func (l *mappedLayout) readFields(b *eventBuilder, cells []string) mappedRow {
+	row := mappedRow{details: &consentv1.Event{Evidence: l.options.evidence(),
+		Terms: &consentv1.GrantTerms{}, Attributes: &consentv1.Attributes{}}}
+
 	for _, f := range l.fields {
 		cell := f.cell(cells)
 		if cell == "" {
 			continue
 		}
-		var err error
-		switch {
-		case f.group == eventField && isDenialKind(f.kind):
-			at, denied := parseDenial(cell, f.times, !l.defaultsToGrant)
-			if denied && !isAbsence(cell) {
-				b.addEvent(f.kind, at)
-			}
-		case f.name == "granted_at":
-			granted, err = f.times.read(cell)
-		case f.name == "facts_at":
-			factsSince, err = f.times.read(cell)
-		case f.group == eventField:
-			var at interval
-			if at, err = f.times.read(cell); err == nil {
-				b.addEvent(f.kind, at)
-			}
-		default:
-			err = setField(details, f.name, cell, f.times)
-			hasFacts = hasFacts || f.group == factField
-		}
-		if err != nil && errs[f.group] == nil {
-			errs[f.group] = fmt.Errorf("%s: %w", f.name, err)
+		if err := l.readField(b, &row, f, cell); err != nil && row.errs[f.group] == nil {
+			row.errs[f.group] = fmt.Errorf("%s: %w", f.name, err)
 		}
 	}
-	if isDenialKind(l.allRows) && !b.hasKind(l.allRows) {
-		b.addListed(l.allRows, interval{})
+	return row
+}
+
+// readField reads a cell that isn't empty into an event, or into the row.
+func (l *mappedLayout) readField(b *eventBuilder, row *mappedRow, f mappedField,
+	cell string) (err error) {
+	switch {
+	case f.group == eventField && isDenialKind(f.kind):
+		at, denied := parseDenial(cell, f.times, !l.defaultsToGrant)
+		if denied && !isAbsence(cell) {
+			b.addEvent(f.kind, at)
+		}
+	case f.name == "granted_at":
+		row.granted, err = f.times.read(cell)
+	case f.name == "facts_at":
+		row.factsSince, err = f.times.read(cell)
+	case f.group == eventField:
+		at, err := f.times.read(cell)
+		if err != nil {
+			return err
+		}
+		b.addEvent(f.kind, at)
+	default:
+		err = setField(row.details, f.name, cell, f.times)
+		row.hasFacts = row.hasFacts || f.group == factField
+	}
+	return err
+}
+
+// addGrant adds the row's consent, if it has one.
+func (r *mappedRow) addGrant(b *eventBuilder) {
+	if r.granted.isZero() {
+		return
 	}
 
-	first := errs[eventField]
-	if granted.isZero() && l.defaultsToGrant && len(b.events) == 0 && first == nil {
-		if granted = l.options.defaultTime(); l.options.At.IsZero() {
-			return errGrantTime
-		}
+	event := b.addEvent(consentv1.EventKind_EVENT_KIND_GRANTED, r.granted)
+	if t := r.details.Terms; t.Explicit || t.ValidFrom != nil || t.ExpiresAt != nil {
+		event.Terms = t
 	}
-	if !granted.isZero() {
-		event := b.addEvent(consentv1.EventKind_EVENT_KIND_GRANTED, granted)
-		if t := details.Terms; t.Explicit || t.ValidFrom != nil || t.ExpiresAt != nil {
-			event.Terms = t
-		}
+}
+
+// addFacts adds the event that sets the facts about the person.
+func (l *mappedLayout) addFacts(b *eventBuilder, row *mappedRow) error {
+	if err := row.errs[factField]; err != nil {
+		return err
 	}
-	for _, event := range b.events {
-		switch event.Kind {
-		case consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_REQUESTED:
-			event.Evidence, first = details.Evidence, cmp.Or(first, errs[evidenceField])
-		}
-	}
-	if hasFacts {
-		first = cmp.Or(first, errs[factField])
-	}
-	if !hasFacts || first != nil {
-		return first
-	}
-	if factsSince.isZero() {
-		if factsSince = l.options.defaultTime(); l.options.At.IsZero() {
+
+	since := row.factsSince
+	if since.isZero() {
+		if l.options.At.IsZero() {
 			return errFactsTime
 		}
+		since = l.options.defaultTime()
 	}
-	event := b.appendEvent(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, factsSince.first())
-	event.Scope, event.Attributes, event.Undated = nil, details.Attributes, factsSince.undated
+
+	event := b.appendEvent(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, since.first())
+	event.Scope = nil
+	event.Attributes = row.details.Attributes
+	event.Undated = since.undated
 	return nil
 }

@@ -43,26 +43,68 @@ func (r *Reader) addInspected(from source) error {
 		return fmt.Errorf("%s in %s may say who left, and can't be read: %s, or move it elsewhere",
 			old, from.name, hint)
 	}
+
 	group := slices.Clone(r.files[before:])
-	for i, f := range r.files[before:] {
-		for _, other := range r.files[:before+i] {
+	if err := r.nameLists(before); err != nil {
+		return err
+	}
+	if len(group) == 1 {
+		return group[0].wrapError(group[0].inspect(), 1)
+	}
+
+	contents, failures, err := inspectGroup(group)
+	if err != nil {
+		return err
+	}
+
+	r.files = r.files[:before]
+	if err := r.keepLists(group, contents, failures); err != nil {
+		return err
+	}
+	lists := r.files[before:]
+	if len(lists) == 0 {
+		return cmp.Or(failures...)
+	}
+
+	// One of several lists may hold the opt-outs, so they can't all be declared consents.
+	if len(lists) > 1 && r.options.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED {
+		return fmt.Errorf("%s and %s both name people, and can't all be consents unseen: save the "+
+			"one that is meant as a file of its own, and name that", lists[0].label(len(lists)),
+			lists[1].label(len(lists)))
+	}
+	return nil
+}
+
+// nameLists gives each file from an index on a unique name, and the options for that name.
+func (r *Reader) nameLists(first int) error {
+	added := r.files[first:]
+	for i, f := range added {
+		for _, other := range r.files[:first+i] {
 			if other.fullName() == f.fullName() {
 				f.earlier++
 			}
 		}
 		f.list = numbered(f.label(2), f.earlier)
+
 		var err error
-		if f.options, err = r.options.forList(f.list); err != nil {
-			return f.wrapError(err, len(group))
+		f.options, err = r.options.forList(f.list)
+		if err != nil {
+			return f.wrapError(err, len(added))
 		}
 	}
-	if len(group) == 1 {
-		return group[0].wrapError(group[0].inspect(), 1)
-	}
-	contents, failures := make([]fileContent, len(group)), make([]error, len(group))
+	return nil
+}
+
+// inspectGroup returns the content of each file, and the error of its inspection. It fails if a
+// file that may be a list can't be used.
+func inspectGroup(group []*file) (contents []fileContent, failures []error, err error) {
+	// All files are inspected first, because isEmptyPart compares their headers.
+	failures = make([]error, len(group))
 	for i, f := range group {
 		failures[i] = f.wrapError(f.inspect(), len(group))
 	}
+
+	contents = make([]fileContent, len(group))
 	for i, f := range group {
 		if f.isEmptyPart(failures[i], group) {
 			contents[i] = emptyPart
@@ -70,50 +112,69 @@ func (r *Reader) addInspected(from source) error {
 		}
 		contents[i] = f.classify(failures[i])
 		if failures[i] != nil && contents[i] == contactList {
-			return failures[i]
+			return nil, nil, failures[i]
 		}
 	}
+	return contents, failures, nil
+}
+
+// keepLists adds the files of a group that will be read, and skips the other files. A usable file
+// with rows is only skipped if the group has a list.
+func (r *Reader) keepLists(group []*file, contents []fileContent, failures []error) error {
 	hasList := slices.Contains(contents, contactList)
-	r.files = r.files[:before]
 	for i, f := range group {
-		if contents[i] == emptyPart {
+		content := contents[i]
+		if content == emptyPart {
 			r.skipped = append(r.skipped, f.fullName())
 			continue
 		}
-
-		// Reports have columns named "subject" or "id" too, as has a generated header of a sheet.
-		namesIDs := f.options.Column != "" || slices.ContainsFunc(f.header, func(name string) bool {
-			plain := normalizeName(name)
-			return plain != "id" && (plain != "subject" || f.noHeader && f.sheet == nil) &&
-				isSubjectName(name)
-		})
-		isOther := contents[i] == activityReport || contents[i] == noContacts && !namesIDs
-		if hasList && contents[i] == noContacts && slices.ContainsFunc(f.header,
-			func(name string) bool { return namesPeople.MatchString(foldName(name)) }) {
-			if _, meaning := f.denialTitle(); meaning.isDenial() {
-				return fmt.Errorf("%s says who left, and has no addresses: add a column with them",
-					f.label(len(group)))
-			}
+		if hasList && content == noContacts && f.namesPeopleWhoLeft() {
+			return fmt.Errorf("%s says who left, and has no addresses: add a column with them",
+				f.label(len(group)))
 		}
-		if failures[i] != nil || (hasList && isOther) {
-			if err := f.checkSkippable(contents[i]); err != nil {
-				return err
-			}
-			r.skip(f)
+
+		isNoList := content == activityReport || (content == noContacts && !f.hasIDColumn())
+		isSkipped := failures[i] != nil || (hasList && isNoList)
+		if !isSkipped {
+			r.files = append(r.files, f)
 			continue
 		}
-		r.files = append(r.files, f)
-	}
-	if len(r.files) == before {
-		return cmp.Or(failures...)
-	}
-	if lists := r.files[before:]; len(lists) > 1 &&
-		r.options.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED { // some may list opt-outs
-		return fmt.Errorf("%s and %s both name people, and can't all be consents unseen: save the "+
-			"one that is meant as a file of its own, and name that", lists[0].label(len(lists)),
-			lists[1].label(len(lists)))
+
+		if err := f.checkSkippable(content); err != nil {
+			return err
+		}
+		r.skip(f)
 	}
 	return nil
+}
+
+// hasIDColumn reports whether the options or the header name a column of people's ids.
+func (f *file) hasIDColumn() bool {
+	if f.options.Column != "" {
+		return true
+	}
+
+	// Reports have columns named "subject" or "id" too, as has a generated header of a sheet.
+	return slices.ContainsFunc(f.header, func(name string) bool {
+		switch normalizeName(name) {
+		case "id":
+			return false
+		case "subject":
+			return f.noHeader && f.sheet == nil
+		}
+		return isSubjectName(name)
+	})
+}
+
+// namesPeopleWhoLeft reports whether a file has a column about people, and a title with an opt-out.
+func (f *file) namesPeopleWhoLeft() bool {
+	isAboutPeople := func(name string) bool { return namesPeople.MatchString(foldName(name)) }
+	if !slices.ContainsFunc(f.header, isAboutPeople) {
+		return false
+	}
+
+	_, meaning := f.denialTitle()
+	return meaning.isDenial()
 }
 
 // namesPeople matches the folded names of columns with names and numbers of people. Reports have
@@ -196,7 +257,7 @@ func (f *file) hasRecords() bool {
 
 // classify looks for contacts in a file. The error is the result of its inspection.
 func (f *file) classify(inspected error) fileContent {
-	var err error // a file that can't be read may be a list
+	var err error
 	hasContact := false
 	switch {
 	case f.sheet != nil && errors.Is(inspected, errEmpty):
@@ -212,29 +273,55 @@ func (f *file) classify(inspected error) fileContent {
 		return contactList
 	default:
 		err = f.eachRecord(func(r textfile.Record) bool {
-			hasContact = r.Err != nil || slices.ContainsFunc(r.Cells, func(cell string) bool {
-				isNote := f.mayHoldNotes() && inspected != nil && countFilled(r.Cells) == 1 &&
-					remarkBeside(cell) != ""
-				return holdsContact(cell) && !isNote // "Printer: printer@example.org"
-			})
+			hasContact = f.mayHoldContact(r, inspected)
 			return !hasContact
 		})
 	}
-	// Any column that isn't about something else than opens and clicks makes a report a list.
+
+	switch {
+	case err != nil:
+		// A file that can't be read may be a list.
+		return contactList
+	case hasContact && f.isActivityReport():
+		return activityReport
+	case hasContact:
+		return contactList
+	case inspected == nil && f.isAmongOptOuts() && f.hasRows():
+		// The ids in a list of opt-outs needn't be addresses.
+		return contactList
+	}
+	return noContacts
+}
+
+// mayHoldContact reports whether a record has a contact, or can't be read. A note such as
+// "Printer: printer@example.org" in a file that failed its inspection is no contact.
+func (f *file) mayHoldContact(r textfile.Record, inspected error) bool {
+	if r.Err != nil {
+		return true
+	}
+
+	mayBeNote := inspected != nil && countFilled(r.Cells) == 1 && f.mayHoldNotes()
+	return slices.ContainsFunc(r.Cells, func(cell string) bool {
+		isNote := mayBeNote && remarkBeside(cell) != ""
+		return holdsContact(cell) && !isNote
+	})
+}
+
+// isActivityReport reports whether a table has opens or clicks, and neither its columns, its name
+// nor its folder may say anything about consent.
+func (f *file) isActivityReport() bool {
+	if f.format == NDJSON || !slices.ContainsFunc(f.header, isActivityColumn) {
+		return false
+	}
+
 	saysMore := func(name string) bool {
 		return !isActivityColumn(name) && !roleOfName(name).in(subjectRoles|1<<roleOther)
 	}
-	switch {
-	case err == nil && !hasContact && inspected == nil && f.isAmongOptOuts() && f.hasRows():
-		return contactList // its ids needn't be addresses
-	case err == nil && !hasContact:
-		return noContacts
-	case err != nil, f.format == NDJSON, !slices.ContainsFunc(f.header, isActivityColumn),
-		slices.ContainsFunc(f.header, saysMore),
-		statusOfTitle(f.name) != statusMissing, namesSubscribers(f.name), f.hasMeaningfulFolder():
-		return contactList
+	if slices.ContainsFunc(f.header, saysMore) {
+		return false
 	}
-	return activityReport
+	return statusOfTitle(f.name) == statusMissing && !namesSubscribers(f.name) &&
+		!f.hasMeaningfulFolder()
 }
 
 // mayHoldNotes reports whether a file may be a text about people, and no broken table.
@@ -258,15 +345,12 @@ func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	list := r.files[0]
 	for _, f := range r.unread {
 		look := func(l textfile.Line) bool {
-			text := l.Text
-			p, key := words().parse(text), questionKey{0, NotesColumn, answerKey(text)}
-			isSentence := len(p.words)+p.unknown > 1 && p.has(endedWord|notWord|noWord|limitWord)
-			isContact := (f.sheet == nil || !f.sheet.Hidden) && hasAddress(text)
-			if (p.has(denialWords) || isSentence || isContact) && found[key] == nil &&
-				len(found) < 100*maxWords {
+			key := questionKey{0, NotesColumn, answerKey(l.Text)}
+			isNew := found[key] == nil && len(found) < 100*maxWords
+			if isNew && f.mayBeOptOutNote(l.Text) {
 				found[key] = &waitingRows{at: len(list.header), Question: Question{File: list.list,
-					Column: NotesColumn, Value: questionValue(text), Rows: 1, Proposal: WantsNoMail,
-					Line: l.Number, Examples: []string{f.fullName()}}}
+					Column: NotesColumn, Value: questionValue(l.Text), Rows: 1,
+					Proposal: WantsNoMail, Line: l.Number, Examples: []string{f.fullName()}}}
 			}
 			return true
 		}
@@ -275,6 +359,16 @@ func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 		}
 	}
 	return nil
+}
+
+// mayBeOptOutNote reports whether a line of a skipped file has a word for an opt-out, a negative
+// sentence, or an address outside a hidden sheet.
+func (f *file) mayBeOptOutNote(text string) bool {
+	p := words().parse(text)
+	isNegativeSentence := len(p.words)+p.unknown > 1 && p.has(endedWord|notWord|noWord|limitWord)
+	isVisible := f.sheet == nil || !f.sheet.Hidden
+	isContact := isVisible && hasAddress(text)
+	return p.has(denialWords) || isNegativeSentence || isContact
 }
 
 // Notes returns the questions about texts in skipped files, unless their owner has answered that
@@ -306,8 +400,12 @@ var datePattern = regexp.MustCompile(`^\d{1,4}[./-]\d{1,2}[./-]\d{1,4}$`)
 // looksLikePrefixedPhone reports whether a cell is written like a phone number with a prefix.
 func looksLikePrefixedPhone(cell string) bool {
 	cell = strings.TrimSpace(cell)
-	if !hasPhoneDigits(cell) || !strings.ContainsRune("+0(", rune(cell[0])) ||
-		strings.ContainsAny(cell, ",'E\u00a0") || datePattern.MatchString(cell) {
+	if !hasPhoneDigits(cell) || !strings.ContainsRune("+0(", rune(cell[0])) {
+		return false
+	}
+
+	// Amounts, dates and decimal fractions may begin with the same characters.
+	if strings.ContainsAny(cell, ",'E\u00a0") || datePattern.MatchString(cell) {
 		return false
 	}
 	_, err := strconv.ParseFloat(cell, 64)

@@ -53,59 +53,99 @@ func (d *sheetDecoder) cut(to []byte, end string) ([]byte, error) {
 
 // next returns the next tag, with the text before it in d.text.
 func (d *sheetDecoder) next() (tag, error) {
-	if d.text = d.text[:0]; d.isEmpty {
-		d.isEmpty, d.last.isEnd = false, true
+	d.text = d.text[:0]
+	if d.isEmpty {
+		// An element such as <c/> is returned twice: as its start, and now as its end.
+		d.isEmpty = false
+		d.last.isEnd = true
 		return d.last, nil
 	}
+
 	for {
-		from := len(d.text)
-		var err error
-		if d.text, err = d.cut(d.text, "<"); err != nil {
+		if err := d.readText(); err != nil {
 			return tag{}, err
 		}
-		if bytes.IndexByte(d.text[from:], '&') >= 0 {
-			d.text = append(d.text[:from], html.UnescapeString(string(d.text[from:]))...)
-		}
-		markup, err := d.in.ReadSlice('>')
-		if err == nil {
-			markup = markup[:len(markup)-1]
-		}
-		for errors.Is(err, bufio.ErrBufferFull) || bytes.Count(markup, []byte(`"`))%2 != 0 { // > may be quoted
-			if markup = slices.Clone(markup); err == nil {
-				markup = append(markup, '>')
-			}
-			if markup, err = d.cut(markup, ">"); err != nil {
-				return tag{}, err
-			}
-		}
+		markup, err := d.readMarkup()
 		if err != nil {
 			return tag{}, err
 		}
 		d.last.attributes = markup
+
+		// Comments, declarations and instructions such as <?xml?> are skipped.
 		switch {
 		case bytes.HasPrefix(markup, []byte("![CDATA[")):
-			markup = append(markup, '>')
-			if !bytes.HasSuffix(markup, []byte("]]>")) {
-				if markup, err = d.cut(markup, "]]>"); err != nil {
-					return tag{}, err
-				}
-				markup = append(markup, "]]>"...)
-			}
-			d.text = append(d.text, markup[len("![CDATA["):len(markup)-len("]]>")]...)
+			err = d.readCDATA(markup)
 		case bytes.HasPrefix(markup, []byte("!--")) && !bytes.HasSuffix(markup, []byte("--")):
-			if _, err = d.cut(nil, "-->"); err != nil {
-				return tag{}, err
-			}
-		case len(markup) == 0 || markup[0] != '!' && markup[0] != '?':
-			markup, d.isEmpty = bytes.CutSuffix(markup, []byte("/"))
-			markup, d.last.isEnd = bytes.CutPrefix(markup, []byte("/"))
-			if end := bytes.IndexAny(markup, " \t\r\n"); end >= 0 {
-				markup = markup[:end]
-			}
-			d.last.name = markup[bytes.IndexByte(markup, ':')+1:]
+			// The comment contains a ">", and goes on.
+			_, err = d.cut(nil, "-->")
+		case len(markup) == 0 || (markup[0] != '!' && markup[0] != '?'):
+			d.parseTag(markup)
 			return d.last, nil
 		}
+		if err != nil {
+			return tag{}, err
+		}
 	}
+}
+
+// readText appends the text up to the next "<" to d.text, with its entities replaced.
+func (d *sheetDecoder) readText() (err error) {
+	from := len(d.text)
+	d.text, err = d.cut(d.text, "<")
+	if err != nil {
+		return err
+	}
+
+	if bytes.IndexByte(d.text[from:], '&') >= 0 {
+		d.text = append(d.text[:from], html.UnescapeString(string(d.text[from:]))...)
+	}
+	return nil
+}
+
+// readMarkup returns the bytes up to the next ">" outside quotes. They are valid until the next read.
+func (d *sheetDecoder) readMarkup() ([]byte, error) {
+	markup, err := d.in.ReadSlice('>')
+	if err == nil {
+		markup = markup[:len(markup)-1]
+	}
+
+	// The markup goes on if it has filled the buffer, or if the ">" was within quotes.
+	for errors.Is(err, bufio.ErrBufferFull) || bytes.Count(markup, []byte(`"`))%2 != 0 {
+		markup = slices.Clone(markup)
+		if err == nil {
+			markup = append(markup, '>')
+		}
+		markup, err = d.cut(markup, ">")
+		if err != nil {
+			return nil, err
+		}
+	}
+	return markup, err
+}
+
+// readCDATA appends a CDATA section to d.text. The markup is the section up to its first ">".
+func (d *sheetDecoder) readCDATA(markup []byte) (err error) {
+	markup = append(markup, '>')
+	if !bytes.HasSuffix(markup, []byte("]]>")) {
+		markup, err = d.cut(markup, "]]>")
+		if err != nil {
+			return err
+		}
+		markup = append(markup, "]]>"...)
+	}
+
+	d.text = append(d.text, markup[len("![CDATA["):len(markup)-len("]]>")]...)
+	return nil
+}
+
+// parseTag sets the name and the kind of the last tag from its markup.
+func (d *sheetDecoder) parseTag(markup []byte) {
+	markup, d.isEmpty = bytes.CutSuffix(markup, []byte("/"))
+	markup, d.last.isEnd = bytes.CutPrefix(markup, []byte("/"))
+	if end := bytes.IndexAny(markup, " \t\r\n"); end >= 0 {
+		markup = markup[:end]
+	}
+	d.last.name = markup[bytes.IndexByte(markup, ':')+1:]
 }
 
 // element returns the next element with a name, and false if the surrounding element ends first.
@@ -130,6 +170,7 @@ func (t *tag) attribute(name string) string {
 		if at < 0 {
 			return ""
 		}
+
 		key := bytes.TrimSpace(rest[:at])
 		value := bytes.TrimLeft(rest[at+1:], " \t\r\n")
 		end := 0
@@ -139,8 +180,11 @@ func (t *tag) attribute(name string) string {
 		if end == 0 {
 			return ""
 		}
-		if start := len(key) - len(name); start >= 0 && string(key[start:]) == name &&
-			(start == 0 || key[start-1] <= ' ') {
+
+		// The key of the first attribute may begin with the rest of the tag's name.
+		start := len(key) - len(name)
+		endsWithName := start >= 0 && string(key[start:]) == name
+		if endsWithName && (start == 0 || key[start-1] <= ' ') {
 			return html.UnescapeString(string(value[1:end]))
 		}
 		rest = value[end+1:]
@@ -153,6 +197,7 @@ func (d *sheetDecoder) content(name string) (text string, formula bool, err erro
 	var b strings.Builder
 	phonetic := false
 	d.struckOut = false
+
 	for {
 		t, err := d.next()
 		if err != nil {
@@ -162,13 +207,15 @@ func (d *sheetDecoder) content(name string) (text string, formula bool, err erro
 		case !t.isEnd:
 			formula = formula || inner == "f"
 			phonetic = phonetic || inner == "rPh"
-			d.struckOut = d.struckOut || inner == "strike" && isSet(t.attribute("val"))
+			d.struckOut = d.struckOut || (inner == "strike" && isSet(t.attribute("val")))
 		case inner == name:
 			return unescape(b.String()), formula, nil
 		case inner == "rPh":
 			phonetic = false
-		case (inner == "t" || inner == "v") && !phonetic && b.Len() <= textfile.RowBytes:
-			b.Write(d.text)
+		case inner == "t", inner == "v":
+			if !phonetic && b.Len() <= textfile.RowBytes {
+				b.Write(d.text)
+			}
 		}
 	}
 }

@@ -50,23 +50,9 @@ func (s *Sheet) Scan(in io.Reader) error {
 	for {
 		n, err := in.Read(buffer[kept:])
 		text := buffer[:kept+n]
-		s.hasRowMarks = s.hasRowMarks || bytes.Contains(text, []byte("strike")) ||
-			bytes.Contains(text, []byte("hidden="))
-		for id, format := range s.book.formats {
-			s.hasRowMarks = s.hasRowMarks || format.color != "" &&
-				bytes.Contains(text, fmt.Appendf(nil, ` s="%d"`, id))
-		}
-		if bytes.Contains(text, []byte("mergeCell")) {
-			for _, found := range mergedPattern.FindAllSubmatch(text, -1) {
-				first, _ := strconv.Atoi(string(found[2]))
-				last, _ := strconv.Atoi(string(found[4]))
-				cell := mergedCell{column: columnIndex(string(found[1])),
-					lastColumn: columnIndex(string(found[3])), lastRow: last}
-				if cell.column >= 0 {
-					s.merged[first] = append(s.merged[first], cell)
-				}
-			}
-		}
+		s.hasRowMarks = s.hasRowMarks || s.mayHaveMarks(text)
+		s.addMergedCells(text)
+
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -74,6 +60,36 @@ func (s *Sheet) Scan(in io.Reader) error {
 			return err
 		}
 		kept = copy(buffer, text[max(0, len(text)-longest):])
+	}
+}
+
+// mayHaveMarks reports whether a piece of the sheet's XML strikes out, hides or colours anything.
+func (s *Sheet) mayHaveMarks(text []byte) bool {
+	if bytes.Contains(text, []byte("strike")) || bytes.Contains(text, []byte("hidden=")) {
+		return true
+	}
+	for id, format := range s.book.formats {
+		if format.color != "" && bytes.Contains(text, fmt.Appendf(nil, ` s="%d"`, id)) {
+			return true
+		}
+	}
+	return false
+}
+
+// addMergedCells notes the merged cells that a piece of the sheet's XML names.
+func (s *Sheet) addMergedCells(text []byte) {
+	if !bytes.Contains(text, []byte("mergeCell")) {
+		return
+	}
+
+	for _, found := range mergedPattern.FindAllSubmatch(text, -1) {
+		first, _ := strconv.Atoi(string(found[2]))
+		last, _ := strconv.Atoi(string(found[4]))
+		cell := mergedCell{column: columnIndex(string(found[1])),
+			lastColumn: columnIndex(string(found[3])), lastRow: last}
+		if cell.column >= 0 {
+			s.merged[first] = append(s.merged[first], cell)
+		}
 	}
 }
 
@@ -98,8 +114,8 @@ func (s *Sheet) HasMarks() bool {
 // FindMarks determines which marks the rows below a header have. Colours mark no rows if all have
 // them, or every second one.
 func (s *Sheet) FindMarks(in io.Reader, header int) (found [len(MarkNames)]bool, err error) {
-	type use struct{ rows, even int }
-	total, colors := 0, map[string]use{}
+	total := 0
+	colors := map[string]colorUse{}
 	for rows := s.Rows(in, header+1); ; total++ {
 		row, err := rows.Next()
 		if errors.Is(err, io.EOF) {
@@ -108,21 +124,37 @@ func (s *Sheet) FindMarks(in io.Reader, header int) (found [len(MarkNames)]bool,
 		if err != nil {
 			return found, err
 		}
+
 		for i, mark := range row.Marks {
 			found[i] = found[i] || mark != ""
 		}
 		for _, color := range row.colors {
-			n := colors[color]
-			colors[color] = use{n.rows + 1, n.even + 1 - row.Line%2}
+			use := colors[color]
+			use.rows++
+			use.evenRows += 1 - row.Line%2
+			colors[color] = use
 		}
 	}
-	found[colored], s.usualColors = false, map[string]bool{}
-	for color, n := range colors {
-		isStriped := n.rows > 3 && 3*n.rows > total && (n.even == 0 || n.even == n.rows)
-		s.usualColors[color] = n.rows == total && total > 2 || isStriped
+
+	found[colored] = false
+	s.usualColors = map[string]bool{}
+	for color, use := range colors {
+		s.usualColors[color] = use.isDecoration(total)
 		found[colored] = found[colored] || !s.usualColors[color]
 	}
 	return found, nil
+}
+
+// colorUse counts the rows that have a colour.
+type colorUse struct{ rows, evenRows int }
+
+// isDecoration reports whether all rows have the colour, or every second row. A few rows may show
+// either pattern by chance.
+func (u colorUse) isDecoration(totalRows int) bool {
+	isEverywhere := u.rows == totalRows && totalRows > 2
+	isFrequent := u.rows > 3 && 3*u.rows > totalRows
+	alternates := u.evenRows == 0 || u.evenRows == u.rows
+	return isEverywhere || (isFrequent && alternates)
 }
 
 // Row is a row of a sheet.
@@ -176,28 +208,42 @@ func (r *Rows) Next() (Row, error) {
 		if !found {
 			return Row{}, io.EOF
 		}
-		r.line++
-		if number := start.attribute("r"); number != "" {
-			n, err := strconv.Atoi(number)
-			if err != nil || n < r.line {
-				return Row{}, damagedError(fmt.Errorf("row %q follows row %d", number, r.line-1))
-			}
-			r.line = n
+		if err := r.advanceLine(start.attribute("r")); err != nil {
+			return Row{}, damagedError(err)
 		}
-		isHidden := start.attribute("hidden")
+
+		// The tag is no longer valid once the cells are read.
+		hiddenValue := start.attribute("hidden")
 		row, err := r.readCells()
 		if err != nil {
 			return Row{}, damagedError(err)
 		}
-		if row.Marks[comments] = r.sheet.Comments[r.line]; isHidden != "" && isSet(isHidden) {
+		row.Marks[comments] = r.sheet.Comments[r.line]
+		if hiddenValue != "" && isSet(hiddenValue) {
 			row.Marks[hidden] = "hidden"
 		}
+
 		isBlank := row.Err == nil && strings.TrimSpace(strings.Join(row.Cells, "")) == ""
 		if r.line >= r.from && !isBlank {
 			r.fill(&row)
 			return row, nil
 		}
 	}
+}
+
+// advanceLine moves to the row with a number, or to the next row if the number is empty.
+func (r *Rows) advanceLine(number string) error {
+	r.line++
+	if number == "" {
+		return nil
+	}
+
+	n, err := strconv.Atoi(number)
+	if err != nil || n < r.line {
+		return fmt.Errorf("row %q follows row %d", number, r.line-1)
+	}
+	r.line = n
+	return nil
 }
 
 // fill gives a row the values of merged cells that began above it.
@@ -228,48 +274,68 @@ func (r *Rows) fill(row *Row) {
 func (r *Rows) readCells() (Row, error) {
 	row := Row{Line: r.line}
 	size := 0
-	for next := 0; ; next++ {
+	for column := 0; ; column++ {
 		start, found, err := r.decoder.element("c", "row")
 		if err != nil || !found {
 			return row, err
 		}
 		if ref := start.attribute("r"); ref != "" {
-			if next = columnIndex(ref); next < 0 {
+			column = columnIndex(ref)
+			if column < 0 {
 				return row, fmt.Errorf("there is no cell %q", ref)
 			}
 		}
-		var style numberFormat
-		formats := r.sheet.book.formats
-		if i, _ := strconv.Atoi(start.attribute("s")); i >= 0 && i < len(formats) {
-			style = formats[i] // the first one if the cell names none
-		}
+
+		style := r.styleOf(start.attribute("s"))
 		text, err := r.readCell(start.attribute("t"), style)
 		if err != nil && !errors.Is(err, errUncalculated) {
 			return row, err
 		}
-		if size += len(text); size > textfile.RowBytes {
+
+		// An unusable row is still read to its end, so that the next row can be read.
+		size += len(text)
+		if size > textfile.RowBytes {
 			err = textfile.ErrRowTooLong
 		}
-		if row.Err = cmp.Or(err, row.Err); row.Err != nil {
+		row.Err = cmp.Or(err, row.Err)
+		if row.Err != nil {
 			row.Cells = nil
-			continue
+		} else if text != "" {
+			r.addMarks(&row, style)
+			row.setCell(column, text)
 		}
-		if text == "" {
-			continue
-		}
-		if r.decoder.struckOut || style.struckOut {
-			row.Marks[struckOut] = "yes"
-		}
-		if color := style.color; color != "" && !slices.Contains(row.colors, color) {
-			if row.colors = append(row.colors, color); !r.sheet.usualColors[color] {
-				row.Marks[colored] = cmp.Or(row.Marks[colored], color)
-			}
-		}
-		for len(row.Cells) <= next {
-			row.Cells = append(row.Cells, "")
-		}
-		row.Cells[next] = text
 	}
+}
+
+// styleOf returns the style with an index. A cell that names none has the first style.
+func (r *Rows) styleOf(index string) numberFormat {
+	formats := r.sheet.book.formats
+	if i, _ := strconv.Atoi(index); i >= 0 && i < len(formats) {
+		return formats[i]
+	}
+	return numberFormat{}
+}
+
+// addMarks adds the marks of the cell that was just read to its row.
+func (r *Rows) addMarks(row *Row, style numberFormat) {
+	if r.decoder.struckOut || style.struckOut {
+		row.Marks[struckOut] = "yes"
+	}
+
+	if color := style.color; color != "" && !slices.Contains(row.colors, color) {
+		row.colors = append(row.colors, color)
+		if !r.sheet.usualColors[color] {
+			row.Marks[colored] = cmp.Or(row.Marks[colored], color)
+		}
+	}
+}
+
+// setCell sets a cell, and adds the empty cells before it.
+func (r *Row) setCell(column int, text string) {
+	for len(r.Cells) <= column {
+		r.Cells = append(r.Cells, "")
+	}
+	r.Cells[column] = text
 }
 
 // columnIndex returns the column index from a cell reference, such as 27 for AB5, or -1 if it is
@@ -303,6 +369,7 @@ func (r *Rows) readCell(kind string, style numberFormat) (string, error) {
 		}
 		return "", err
 	}
+
 	switch kind {
 	case "s":
 		n, err := strconv.Atoi(strings.TrimSpace(value))
