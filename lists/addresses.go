@@ -21,36 +21,48 @@ func findAddresses(cell string) []string {
 	if !isPrintableASCII(cell) {
 		cell = strings.Map(cleanRune, cell)
 	}
+
 	var found []string
-	seen, rest := map[string]bool{}, cell
-	for _, part := range strings.FieldsFunc(cell, func(r rune) bool {
-		return unicode.IsSpace(r) || strings.ContainsRune(`,;<>()[]"“”„«»|\`, r)
-	}) {
-		if !strings.Contains(part, "@") {
-			continue
-		}
-		// In "a@example.org/b@example.org" the slash is a separator. In a single address it is part
-		// of the name.
-		texts := []string{part}
-		if strings.Count(part, "@") > 1 {
-			texts = strings.FieldsFunc(part, func(r rune) bool { return r == '/' || r == '&' })
-		}
-		for _, text := range texts {
-			address := trimAddress(text)
-			_, rest, _ = strings.Cut(rest, address)
-			if !isValidAddress(address) || isTruncated(address, rest) {
-				if strings.Trim(address, "@") == "" || address[0] == '@' {
-					continue // "Anna @ Example", "@anna"
-				}
-				return nil
+	seen := map[string]bool{}
+	rest := cell
+	for _, text := range addressCandidates(cell) {
+		address := trimAddress(text)
+		_, rest, _ = strings.Cut(rest, address)
+		if !isValidAddress(address) || isTruncated(address, rest) {
+			// "Anna @ Example" and "@anna" aren't meant as addresses.
+			if strings.Trim(address, "@") == "" || address[0] == '@' {
+				continue
 			}
-			if folded := strings.ToLower(address); !seen[folded] {
-				seen[folded] = true
-				found = append(found, address)
-			}
+			return nil
+		}
+
+		if folded := strings.ToLower(address); !seen[folded] {
+			seen[folded] = true
+			found = append(found, address)
 		}
 	}
 	return found
+}
+
+// addressCandidates returns the parts of a cell that may be meant as addresses.
+func addressCandidates(cell string) []string {
+	isSeparator := func(r rune) bool {
+		return unicode.IsSpace(r) || strings.ContainsRune(`,;<>()[]"“”„«»|\`, r)
+	}
+	joinsAddresses := func(r rune) bool { return r == '/' || r == '&' }
+
+	// In "a@example.org/b@example.org" the slash is a separator. In a single address it is part of
+	// the name.
+	var candidates []string
+	for part := range strings.FieldsFuncSeq(cell, isSeparator) {
+		switch n := strings.Count(part, "@"); {
+		case n == 1:
+			candidates = append(candidates, part)
+		case n > 1:
+			candidates = append(candidates, strings.FieldsFunc(part, joinsAddresses)...)
+		}
+	}
+	return candidates
 }
 
 // trimAddress removes characters that can't start or end an address, and a label such as mailto: or
@@ -119,10 +131,11 @@ func isValidAddress(text string) bool {
 	if !isAddress(text) {
 		return false
 	}
+
 	_, host, _ := strings.Cut(text, "@")
-	odd := strings.IndexFunc(host,
-		func(r rune) bool { return !isHostLetter(r) && r != '.' && r != '-' && r != '_' })
-	return odd < 0 && host[0] != '.' && isQualified(host) && !strings.Contains(host, "..")
+	isOdd := func(r rune) bool { return !isHostLetter(r) && !strings.ContainsRune(".-_", r) }
+	hasEmptyLabel := host[0] == '.' || strings.Contains(host, "..")
+	return !strings.ContainsFunc(host, isOdd) && !hasEmptyLabel && isQualified(host)
 }
 
 // isQualified reports whether a host isn't a single label, as in a mistyped "anna@exampleorg".

@@ -101,33 +101,37 @@ func newTitle(cells []string) title {
 // that opt out of other channels.
 func (f *file) denialTitle() (text string, meaning status) {
 	channel := f.options.channel()
-	var others []string
-	defer func() {
-		if meaning == statusMissing {
-			text = strings.Join(others, "; ")
-		}
-	}()
-	if f.book != nil && len(f.book.Sheets) > 1 && !isPlainName(f.sheet.Name) &&
-		!deniesOthers(f.sheet.Name, channel) {
+	isOneOfSheets := f.book != nil && len(f.book.Sheets) > 1
+	if isOneOfSheets && !isPlainName(f.sheet.Name) && !deniesOthers(f.sheet.Name, channel) {
 		text, meaning = f.sheet.Name, statusOfGroup(f.sheet.Name)
 	}
+
+	var otherChannels []string
 	names := []title{{text: strings.TrimSuffix(f.name, path.Ext(f.name))}, {text: f.sheetName()}}
-	for _, other := range slices.Concat(names, f.titles, f.folderTitles()) {
-		if deniesOthers(other.text, channel) {
-			others = append(others, other.text)
+	for _, candidate := range slices.Concat(names, f.titles, f.folderTitles()) {
+		if deniesOthers(candidate.text, channel) {
+			otherChannels = append(otherChannels, candidate.text)
 			continue
 		}
-		found, p := statusOfTitle(other.text), words().parse(other.text)
-		if p.hasNothingBut(limitWord|untilWord|pastWord) || // "expire.csv"
-			other.explainsDashes() { // each dash is a question then
+
+		// "expire.csv" states no opt-out. If a title explains dashes, each dash is a question.
+		p := words().parse(candidate.text)
+		if p.hasNothingBut(limitWord|untilWord|pastWord) || candidate.explainsDashes() {
 			continue
 		}
-		if other.isPartial {
+
+		// The most restrictive title wins. A title about only some rows is at most a question.
+		found := statusOfTitle(candidate.text)
+		if candidate.isPartial {
 			found = min(found, statusUnknown)
 		}
 		if found > meaning {
-			text, meaning = other.text, found
+			text, meaning = candidate.text, found
 		}
+	}
+
+	if meaning == statusMissing {
+		text = strings.Join(otherChannels, "; ")
 	}
 	return text, meaning
 }
@@ -400,49 +404,60 @@ func (s *fileSet) checkUnpackedSize(archive *zip.Reader, packed int64) error {
 // addZIP adds the lists in a ZIP, or the sheets if the ZIP is a workbook.
 func (s *fileSet) addZIP(name string, in io.ReaderAt, size int64) error {
 	archive, err := zip.NewReader(in, size)
-	if err == nil {
-		err = s.checkUnpackedSize(archive, size)
-	}
 	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if err := s.checkUnpackedSize(archive, size); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if xlsx.IsWorkbook(archive) {
 		return s.addWorkbook(name, archive)
 	}
+
 	before := len(s.files)
 	for _, entry := range archive.File {
 		if !entry.Mode().IsRegular() || isHidden(entry.Name) {
 			continue
 		}
-		base := path.Base(entry.Name)
 		first := len(s.files)
-		switch {
-		case !s.isList(entry.Name):
-			if err := s.leaveOut(entry.Name); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
-			}
-		case entry.Flags&1 != 0 || (entry.Method != zip.Store && entry.Method != zip.Deflate):
-			return fmt.Errorf("%s: %s has a password or an unusual compression: unpack it, and "+
-				"name the folder", name, base)
-		case strings.HasPrefix(strings.ToLower(path.Ext(base)), ".xls"):
-			in, err := entry.Open()
-			if err != nil {
-				return fmt.Errorf("%s: %w", base, err)
-			}
-			if err := errors.Join(s.addZIPStream(base, in), in.Close()); err != nil {
-				return err
-			}
-		default:
-			s.files = append(s.files, &file{
-				name: base, size: int64(min(entry.UncompressedSize64, 1<<62)), //nolint:gosec // bounded
-				open: entry.Open,
-			})
+		if err := s.addZIPEntry(name, entry); err != nil {
+			return err
 		}
 		placeBelow(entry.Name, s.files[first:])
 	}
+
 	if len(s.files) == before {
 		return fmt.Errorf("%s is a ZIP without lists: %s", name, s.missingExtension())
 	}
+	return nil
+}
+
+// addZIPEntry adds a list from a ZIP, or the sheets of a workbook in it.
+func (s *fileSet) addZIPEntry(zipName string, entry *zip.File) error {
+	if !s.isList(entry.Name) {
+		if err := s.leaveOut(entry.Name); err != nil {
+			return fmt.Errorf("%s: %w", zipName, err)
+		}
+		return nil
+	}
+
+	base := path.Base(entry.Name)
+	isEncrypted := entry.Flags&1 != 0
+	if isEncrypted || (entry.Method != zip.Store && entry.Method != zip.Deflate) {
+		return fmt.Errorf("%s: %s has a password or an unusual compression: unpack it, and "+
+			"name the folder", zipName, base)
+	}
+
+	if strings.HasPrefix(strings.ToLower(path.Ext(base)), ".xls") {
+		in, err := entry.Open()
+		if err != nil {
+			return fmt.Errorf("%s: %w", base, err)
+		}
+		return errors.Join(s.addZIPStream(base, in), in.Close())
+	}
+
+	size := int64(min(entry.UncompressedSize64, 1<<62)) //nolint:gosec // bounded
+	s.files = append(s.files, &file{name: base, size: size, open: entry.Open})
 	return nil
 }
 

@@ -27,39 +27,58 @@ type eventRows struct {
 
 // next is like read, and looks up the blocking events of the people of the next rows meanwhile.
 func (e *eventRows) next() (Row, error) {
-	held := e.file.options.held
-	if e.documents == nil || held == nil {
+	if e.documents == nil || e.file.options.held == nil {
 		row, _, err := e.read()
 		return row, err
 	}
-	h := &e.held
-	for h.end == nil && len(h.rows) < heldRowsAhead {
-		row, document, err := e.read()
-		if err != nil {
-			h.end = err
-			break
-		}
-		next := heldRow{Row: row}
-		if row.Err == nil {
-			if h.subjects == nil || h.document != document {
-				h.document, h.subjects = document, map[string]*heldSubject{}
-			}
-			if next.subject = h.subjects[row.Subject]; next.subject == nil {
-				next.subject = &heldSubject{read: sync.OnceValues(
-					func() ([]*consentv1.RecordedEvent, error) { return held(row.Subject) })}
-				h.subjects[row.Subject] = next.subject
-				go next.subject.read() //nolint:errcheck // keepHeld gets the same results
-			}
-		}
-		h.rows = append(h.rows, next)
+
+	e.readAhead()
+	queue := &e.held
+	if len(queue.rows) == 0 {
+		return Row{}, queue.end
 	}
-	if len(h.rows) == 0 {
-		return Row{}, h.end
-	}
-	next := h.rows[0]
-	h.rows = h.rows[1:]
+
+	next := queue.rows[0]
+	queue.rows = queue.rows[1:]
 	err := next.keepHeld()
 	return next.Row, err
+}
+
+// readAhead fills the queue of rows, and starts the lookups of their people.
+func (e *eventRows) readAhead() {
+	queue := &e.held
+	for queue.end == nil && len(queue.rows) < heldRowsAhead {
+		row, document, err := e.read()
+		if err != nil {
+			queue.end = err
+			return
+		}
+
+		next := heldRow{Row: row}
+		if row.Err == nil {
+			// The rows of a person share one lookup within a document.
+			if queue.subjects == nil || queue.document != document {
+				queue.document = document
+				queue.subjects = map[string]*heldSubject{}
+			}
+			next.subject = e.startLookup(row.Subject)
+		}
+		queue.rows = append(queue.rows, next)
+	}
+}
+
+// startLookup returns the lookup of a person's blocking events, and starts it if it is new.
+func (e *eventRows) startLookup(id string) *heldSubject {
+	if subject := e.held.subjects[id]; subject != nil {
+		return subject
+	}
+
+	held := e.file.options.held
+	subject := &heldSubject{read: sync.OnceValues(
+		func() ([]*consentv1.RecordedEvent, error) { return held(id) })}
+	e.held.subjects[id] = subject
+	go subject.read() //nolint:errcheck // keepHeld gets the same results
+	return subject
 }
 
 // eventRows returns the events of the file.
@@ -319,39 +338,53 @@ func (r *objectReader) readValue(row *textfile.Record, in *json.Decoder, name st
 	if err != nil {
 		return err
 	}
+
 	switch token {
 	case json.Delim('{'):
-		for in.More() {
-			key, err := in.Token()
-			if err != nil {
-				return err
-			}
-			inner := strings.TrimLeft(name+" "+fmt.Sprint(key), " ")
-			if err := r.readValue(row, in, inner); err != nil {
-				return err
-			}
-		}
+		err = r.readMembers(row, in, name)
 	case json.Delim('['):
-		var words []string
-		for in.More() {
-			item, err := in.Token()
-			if _, isNested := item.(json.Delim); isNested {
-				err = fmt.Errorf("%s holds a list of objects, which may say anything: export the "+
-					"list as CSV", name)
-			}
-			if err != nil {
-				return err
-			}
-			words = append(words, scalarText(item))
-		}
-		if err := r.set(row, name, strings.Join(words, ", ")); err != nil {
-			return err
-		}
+		err = r.readItems(row, in, name)
 	default:
 		return r.set(row, name, scalarText(token))
 	}
+	if err != nil {
+		return err
+	}
+
 	_, err = in.Token() // the end of the object or array
 	return err
+}
+
+// readMembers reads each member of an object into a cell, whose name ends with the member's key.
+func (r *objectReader) readMembers(row *textfile.Record, in *json.Decoder, name string) error {
+	for in.More() {
+		key, err := in.Token()
+		if err != nil {
+			return err
+		}
+		inner := strings.TrimLeft(name+" "+fmt.Sprint(key), " ")
+		if err := r.readValue(row, in, inner); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readItems reads the items of an array into one cell.
+func (r *objectReader) readItems(row *textfile.Record, in *json.Decoder, name string) error {
+	var items []string
+	for in.More() {
+		item, err := in.Token()
+		if _, isNested := item.(json.Delim); isNested {
+			return fmt.Errorf("%s holds a list of objects, which may say anything: export the "+
+				"list as CSV", name)
+		}
+		if err != nil {
+			return err
+		}
+		items = append(items, scalarText(item))
+	}
+	return r.set(row, name, strings.Join(items, ", "))
 }
 
 func scalarText(value json.Token) string {

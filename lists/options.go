@@ -189,19 +189,41 @@ func (o *Options) normalize() error {
 	if _, err := ParseFormat(string(o.Format)); err != nil {
 		return err
 	}
+
 	o.DenialsOnly = o.DenialsOnly || o.IsBought()
 	var err error
 	if o.Encoding, err = textfile.ParseEncoding(o.Encoding); err != nil {
 		return err
 	}
-	if d := o.Delimiter; d != 0 &&
-		(d == '"' || d == '\r' || d == '\n' || d == utf8.RuneError || !utf8.ValidRune(d)) {
+
+	if err := o.checkValues(); err != nil {
+		return err
+	}
+	if o.Format == CSV {
+		return o.normalizeColumns()
+	}
+	return o.checkOtherFormat()
+}
+
+// isDelimiter reports whether a character can separate cells.
+func isDelimiter(c rune) bool {
+	switch c {
+	case '"', '\r', '\n', utf8.RuneError:
+		return false
+	}
+	return utf8.ValidRune(c)
+}
+
+// checkValues validates the options that are checked for all formats.
+func (o *Options) checkValues() error {
+	if d := o.Delimiter; d != 0 && !isDelimiter(d) {
 		return fmt.Errorf("delimiter %q can't separate cells", d)
 	}
 	if !o.At.IsZero() && !isRecordable(o.At) {
 		return fmt.Errorf("the time %s can't be recorded: choose one from 1970 to 2248",
 			o.At.Format(time.RFC3339))
 	}
+
 	if _, err := parseStatuses(o.Statuses); err != nil {
 		return err
 	}
@@ -210,9 +232,11 @@ func (o *Options) normalize() error {
 			return fmt.Errorf("column %s=%s: choose consent, denial or nothing", name, meaning)
 		}
 	}
+
 	if len(o.FurtherColumns) > 0 && (o.Format != CSV || !o.SubjectsOnly) {
 		return errors.New("further ids are read from CSV alone, and only without events")
 	}
+
 	for _, kind := range append(slices.Collect(maps.Values(o.ListRows)), o.AllRows) {
 		switch kind {
 		case 0, consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_WITHDRAWN,
@@ -223,9 +247,11 @@ func (o *Options) normalize() error {
 				"undeliverable or suppressed", kind)
 		}
 	}
-	if o.Format == CSV {
-		return o.normalizeColumns()
-	}
+	return nil
+}
+
+// checkOtherFormat rejects the options that don't suit a format other than CSV.
+func (o *Options) checkOtherFormat() error {
 	if len(o.Columns) > 0 {
 		return fmt.Errorf("fields are mapped for the format %s alone, and %s names its own", CSV,
 			o.Format)
@@ -268,6 +294,7 @@ func (o *Options) normalizeColumns() error {
 		if strings.TrimSpace(column) == "" {
 			return fmt.Errorf("field %s is mapped to no column", name)
 		}
+
 		group := fields[at].group
 		hasEvents = hasEvents || group == eventField || group == evidenceField
 		hasFacts = hasFacts || group == factField
@@ -275,14 +302,19 @@ func (o *Options) normalizeColumns() error {
 	if _, both := o.Columns["customer"]; both && o.Columns["relationship"] != "" {
 		return errors.New("map customer or relationship, not both: they say the same")
 	}
+
 	if subject := o.Columns["subject"]; subject != "" {
 		if o.Column != "" && o.Column != subject {
 			return fmt.Errorf("the id is mapped to both column %q and column %q: name one",
 				o.Column, subject)
 		}
-		o.Column, o.Columns = subject, maps.Clone(o.Columns)
+		o.Column = subject
+
+		// The map belongs to the caller.
+		o.Columns = maps.Clone(o.Columns)
 		delete(o.Columns, "subject")
 	}
+
 	switch {
 	case o.SubjectsOnly:
 	case o.Permission == "" && (hasEvents || !hasFacts):

@@ -47,6 +47,7 @@ func parsePhone(cell, country string) (string, error) {
 		return "", rowError(reasonUnusableSubject,
 			"country %s has no phone numbers: choose one as DE", quoteValue(country))
 	}
+
 	if text[0] == '+' {
 		return parseInternationalPhone(text)
 	}
@@ -59,6 +60,7 @@ func parsePhone(cell, country string) (string, error) {
 	if rest, found := strings.CutPrefix(text, "00"); found {
 		return parseInternationalPhone("+" + rest)
 	}
+
 	digits := phoneDigits(text)
 	if number, err := e164("+"+digits, "", isMobile); err == nil && len(digits) >= 11 {
 		return number, nil
@@ -112,27 +114,8 @@ func findPhones(cell, country string) (found []string, err error) {
 	if err != nil {
 		parts = phonesInText(cell)
 	}
-	err = nil
-	last := ""
-	for i := 0; i < len(parts); i++ {
-		ending := otherEnding.FindStringSubmatch(parts[i])
-		if ending != nil { // "030 2810001/02" may have an extension too, so each reading is used
-			parts = slices.Insert(parts, i+1, ending[1:]...)
-		}
-		for part := parts[i]; part != ""; {
-			number, rest, failed := cutPhone(part, country)
-			other := withEnding(last, strings.TrimSuffix(part, rest))
-			if failed != nil && ending == nil && other == "" {
-				err = cmp.Or(err, failed)
-			}
-			for _, reading := range []string{other, number} {
-				if reading != "" && !slices.Contains(found, reading) {
-					found = append(found, reading)
-				}
-			}
-			part, last = rest, cmp.Or(number, last)
-		}
-	}
+
+	found, err = readPhones(parts, country)
 	switch {
 	case len(found) == 0:
 		err = cmp.Or(err, errNoPhone)
@@ -140,6 +123,42 @@ func findPhones(cell, country string) (found []string, err error) {
 		err = errBesidePhone
 	}
 	return found, err
+}
+
+// readPhones returns the different numbers in the parts of a cell, and the first error.
+func readPhones(parts []string, country string) (found []string, err error) {
+	previous := ""
+	for i := 0; i < len(parts); i++ {
+		// "030 2810001/02" may be two numbers, or one with an extension, so each reading is used.
+		ending := otherEnding.FindStringSubmatch(parts[i])
+		if ending != nil {
+			parts = slices.Insert(parts, i+1, ending[1:]...)
+		}
+
+		for part := parts[i]; part != ""; {
+			number, rest, failed := cutPhone(part, country)
+
+			// The digits may also replace the end of the previous number.
+			variant := withEnding(previous, strings.TrimSuffix(part, rest))
+			if hasOtherReading := ending != nil || variant != ""; !hasOtherReading {
+				err = cmp.Or(err, failed)
+			}
+			found = appendNumber(found, variant)
+			found = appendNumber(found, number)
+
+			previous = cmp.Or(number, previous)
+			part = rest
+		}
+	}
+	return found, err
+}
+
+// appendNumber appends a number unless it is empty, or already among the numbers.
+func appendNumber(numbers []string, number string) []string {
+	if number == "" || slices.Contains(numbers, number) {
+		return numbers
+	}
+	return append(numbers, number)
 }
 
 // withEnding returns a phone number with other last digits, as in "030 2810001/02" and "030

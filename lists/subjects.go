@@ -59,10 +59,13 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 	if isPlainAddress(text) {
 		return []string{cell}, checkSubject(cell)
 	}
+
 	if strings.Contains(cell, "@") {
 		if hasControlSeparator(text) {
 			return []string{cell}, damagedID(cell, faultJoined)
 		}
+
+		// In a column that the caller named, "okta|anna@example.org" is an id as a whole.
 		found := findAddresses(cell)
 		if len(found) > 0 && (!s.columnGiven || !isOpaqueID(cell, found)) {
 			found = append(found, joinSplitAddress(cell)...)
@@ -70,10 +73,16 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 			return found, checkSubject(slices.MaxFunc(found, byLength))
 		}
 	}
+	return s.readWithoutAddress(cell)
+}
+
+// readWithoutAddress is read for a cell with phone numbers, or with an id of another kind.
+func (s *subjectReader) readWithoutAddress(cell string) ([]string, error) {
 	if err := checkSubject(cell); err != nil {
 		return []string{cell}, err
 	}
 
+	text := strings.TrimSpace(cell)
 	isHashed := s.isContact && isHash(text)
 	s.hasHashes = s.hasHashes || isHashed
 
@@ -88,6 +97,8 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 		if len(found) > 0 {
 			return found, err
 		}
+
+		// A column that the caller named may have ids such as C-1001 among its phone numbers.
 		isID := len(strings.Fields(cell)) == 1 && strings.ContainsFunc(cell, unicode.IsDigit) &&
 			!hasPhoneDigits(text)
 		if !s.columnGiven || !isID {
@@ -102,13 +113,18 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 func isOpaqueID(cell string, found []string) bool {
 	cell = strings.TrimSpace(strings.Map(cleanRune, cell))
 	before, after, isWhole := strings.Cut(cell, found[0])
-	if !isWhole || len(found) > 1 || strings.ContainsFunc(cell, unicode.IsSpace) ||
-		strings.ContainsAny(cell, "<(") {
+	mayHaveName := strings.ContainsFunc(cell, unicode.IsSpace) || strings.ContainsAny(cell, "<(")
+	if !isWhole || len(found) > 1 || mayHaveName {
 		return false
 	}
-	label := foldName(before)
-	return !slices.Contains([]string{"", "mailto", "smtp", "mail", "email"}, label) ||
-		label != "mailto" && foldName(after) != ""
+
+	switch foldName(before) {
+	case "mailto":
+		return false
+	case "", "smtp", "mail", "email":
+		return foldName(after) != ""
+	}
+	return true
 }
 
 // joinSplitAddress returns the address that results if the space in a cell is a typing error: the
@@ -214,6 +230,7 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 	if o.Column != "" {
 		return requireColumn(header, o.Column)
 	}
+
 	channel := o.channel()
 	if isPhoneChannel(channel) {
 		found, err := s.uniqueColumn(header, rolePhone)
@@ -224,33 +241,59 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 			return column(named[0]), nil
 		}
 	}
+
+	if own := s.toolAddressColumn(header); own != noColumn {
+		return own, nil
+	}
+	found, err := s.uniqueColumn(header, roleAddress)
+	if found != noColumn || err != nil {
+		return found, err
+	}
+
+	// A list for e-mail needs addresses. If its column has none, each row reports an error.
+	if channel == "email" && s.profile.rows > 0 {
+		if named := s.columnsWithRole(roleAddress); len(named) == 1 {
+			return column(named[0]), nil
+		}
+		return noColumn, optionError(OptionColumn, reasonNoSubject,
+			"no column holds e-mail addresses; there are %s", quoteNames(header))
+	}
+
+	found, err = findSubjectColumn(o, header)
+	if err != nil && isPhoneChannel(channel) {
+		if phone := s.solePhoneColumn(header); phone != noColumn {
+			return phone, nil
+		}
+	}
+	return found, err
+}
+
+// toolAddressColumn returns the column in which the tool itself writes the address, or noColumn.
+func (s *inferredSchema) toolAddressColumn(header []string) column {
 	own := indexesOf(header, s.tool.Address, foldName)
 	if s.tool.Name == "Mailchimp" {
 		// The audience determines the column's name. Merge fields with addresses come later.
 		named := s.columnsWithRole(roleAddress)
 		own = named[:min(1, len(named))]
 	}
-	if len(own) == 1 { // the column in which the tool itself writes the address
-		return column(own[0]), nil
+
+	if len(own) != 1 {
+		return noColumn
 	}
-	found, err := s.uniqueColumn(header, roleAddress)
-	if found != noColumn || err != nil {
-		return found, err
+	return column(own[0])
+}
+
+// solePhoneColumn returns the only column with phone numbers, or noColumn. Its name must be about
+// phones, or have no unknown word.
+func (s *inferredSchema) solePhoneColumn(header []string) column {
+	phones := s.phoneColumns(header)
+	if len(phones) != 1 {
+		return noColumn
 	}
-	if channel == "email" && s.profile.rows > 0 {
-		if named := s.columnsWithRole(roleAddress); len(named) == 1 {
-			return column(named[0]), nil // an error is reported for each of its rows
-		}
-		return noColumn, optionError(OptionColumn, reasonNoSubject,
-			"no column holds e-mail addresses; there are %s", quoteNames(header))
+	if c := &s.profile.columns[phones[0]]; c.isPhoneName || c.name.unknown == 0 {
+		return phones[0]
 	}
-	found, err = findSubjectColumn(o, header)
-	if phones := s.phoneColumns(header); err != nil && isPhoneChannel(channel) && len(phones) == 1 {
-		if c := &s.profile.columns[phones[0]]; c.isPhoneName || c.name.unknown == 0 {
-			return phones[0], nil
-		}
-	}
-	return found, err
+	return noColumn
 }
 
 // phoneColumns returns the columns with phone numbers of the person.
@@ -277,19 +320,15 @@ func (s *inferredSchema) columnsWithRole(role columnRole) (found []int) {
 // with addresses in most rows, unless the name identifies another person or the column repeats
 // earlier addresses.
 func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column, error) {
-	found, names := noColumn, []string(nil)
-	for i, c := range s.profile.columns {
-		n := c.addresses
-		if role == rolePhone {
-			n = c.phones
-		}
-		isOther := role == roleAddress && 2*n > s.profile.rows && !namesOtherPerson(header[i]) &&
-			!c.isMapped &&
-			(s.roles[i] <= rolePhone || s.roles[i] == roleConsent && n == c.filled)
-		if n > 0 && (s.roles[i] == role || isOther) && (c.repeated < n || role != roleAddress) {
-			found, names = column(i), append(names, header[i])
+	found := noColumn
+	var names []string
+	for i, name := range header {
+		if s.mayHoldSubjects(i, name, role) {
+			found = column(i)
+			names = append(names, name)
 		}
 	}
+
 	if len(names) <= 1 {
 		return found, nil
 	}
@@ -297,6 +336,25 @@ func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column,
 		reason: reasonSeveralSubjects, missing: OptionColumn, columns: names,
 		message: fmt.Sprintf("the columns %s could both hold the ids", quoteNames(names)),
 	}
+}
+
+// mayHoldSubjects reports whether a column is a candidate of uniqueColumn.
+func (s *inferredSchema) mayHoldSubjects(i int, name string, role columnRole) bool {
+	c := &s.profile.columns[i]
+	switch {
+	case role == rolePhone:
+		return s.roles[i] == rolePhone && c.phones > 0
+	case c.repeated >= c.addresses:
+		// The column has no addresses of its own.
+		return false
+	case s.roles[i] == roleAddress:
+		return true
+	case 2*c.addresses <= s.profile.rows, namesOtherPerson(name), c.isMapped:
+		return false
+	}
+
+	// A column that is named like a consent qualifies only if it has nothing but addresses.
+	return s.roles[i] <= rolePhone || (s.roles[i] == roleConsent && c.addresses == c.filled)
 }
 
 // namesOtherPerson reports whether a column's name identifies somebody other than the person.

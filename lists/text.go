@@ -40,34 +40,55 @@ func newLetters() letters {
 
 // add folds a text. A capital letter after a small one starts a word: HasOptedOut has three words.
 func (l letters) add(text string) letters {
-	isStart, small := true, false
+	isStart, afterSmall := true, false
 	for _, c := range text {
-		isUpper := c >= 'A' && c <= 'Z' || c >= 0x80 && unicode.IsUpper(c)
 		folded := foldLetter(c)
 		if folded <= combining && isSymbol(c) {
 			l.symbols++
 		}
+
 		switch folded {
 		case 0:
-			isStart, small = true, false
+			// Any character but a letter or a digit ends the word.
+			isStart, afterSmall = true, false
 			continue
 		case combining:
 			continue
 		}
-		isStart = isStart || small && isUpper ||
-			len(l.text) > 0 && isDigit(l.text[len(l.text)-1]) != isDigit(folded)
-		small = !isUpper && folded >= 'a'
+
+		isUpper := isCapital(c)
+		isStart = isStart || (afterSmall && isUpper) || l.changesKind(folded)
+		afterSmall = !isUpper && folded >= 'a'
+
+		// "ae" is a spelling of "ä", which is folded to "a".
 		if folded == 'e' && !isStart && strings.IndexByte("aou", l.text[len(l.text)-1]) >= 0 {
-			continue // ae is ä
+			continue
 		}
-		l.text, l.starts = append(l.text, folded), append(l.starts, isStart)
+
+		l.text = append(l.text, folded)
+		l.starts = append(l.starts, isStart)
 		isStart = false
 		if c == 'ß' {
-			l.text, l.starts = append(l.text, 's'), append(l.starts, false)
+			l.text = append(l.text, 's')
+			l.starts = append(l.starts, false)
 		}
 	}
+
 	l.starts = append(l.starts, true)
 	return l
+}
+
+// changesKind reports whether the next character is a digit after a letter, or the reverse.
+func (l letters) changesKind(next byte) bool {
+	return len(l.text) > 0 && isDigit(l.text[len(l.text)-1]) != isDigit(next)
+}
+
+// isCapital is unicode.IsUpper with a shortcut for ASCII.
+func isCapital(c rune) bool {
+	if c < 0x80 {
+		return c >= 'A' && c <= 'Z'
+	}
+	return unicode.IsUpper(c)
 }
 
 // next returns the start of the next word.

@@ -28,45 +28,66 @@ import (
 func ParseSubject(text, country string) (ids []string, err error) {
 	text = strings.TrimSpace(strings.Map(cleanRune, strings.Map(narrow, text)))
 	if typedAt.MatchString(text) {
-		found := findAddresses(text)
-		if slices.ContainsFunc(found, hasUnknownEnding) || len(found) == 0 {
-			repaired, isSure := repairAddresses(text)
-			meant := findAddresses(repaired)
-			isSure = isSure && !slices.ContainsFunc(meant, hasUnknownEnding)
-			switch {
-			case repaired == text || len(meant) == 0 || slices.Equal(meant, found):
-			case isSure:
-				text, found = repaired, meant
-			case len(found) == 0:
-				return append(meant, text), nil
-			default:
-				return append(meant, found...), nil
-			}
-		}
-		if len(found) == 0 || isOpaqueID(text, found) && !strings.ContainsAny(text, ",;") {
-			return []string{text}, nil
-		}
-		found = append(found, joinSplitAddress(text)...)
-		if name := nameWithComma.FindStringSubmatch(text); name != nil {
-			found = append(found, name[1]+"."+name[2])
-		}
-		// The text may have a number too, and an opt-out for one of them isn't recorded for the other.
-		beside := numberInText.FindString(wordWithAt.ReplaceAllString(text, " "))
-		number, err := parsePhone(strings.TrimLeft(beside, notDialled), country)
-		var failed *RowError
+		return parseTypedAddresses(text, country)
+	}
+
+	// An address may be encoded, as in bo%40example.com.
+	if found := consent.AddressesIn(text, true); len(found) > 0 {
+		return found, nil
+	}
+	return parseTypedNumber(text, country)
+}
+
+// parseTypedAddresses is ParseSubject for a text with an @, or with a spelling of it.
+func parseTypedAddresses(text, country string) (ids []string, err error) {
+	found := findAddresses(text)
+	if slices.ContainsFunc(found, hasUnknownEnding) || len(found) == 0 {
+		repaired, isSure := repairAddresses(text)
+		meant := findAddresses(repaired)
 		switch {
-		case err == nil:
-			return append(found, number), nil
-		case errors.As(err, &failed) && failed.Missing() == OptionCountry:
-			return found, err
+		case repaired == text || len(meant) == 0 || slices.Equal(meant, found):
+			// The repair has found nothing new.
+		case isSure && !slices.ContainsFunc(meant, hasUnknownEnding):
+			text, found = repaired, meant
+		case len(found) == 0:
+			return append(meant, text), nil
+		default:
+			return append(meant, found...), nil
 		}
-		return found, nil
 	}
-	if found := consent.AddressesIn(text, true); len(found) > 0 { // bo%40example.com
-		return found, nil
+
+	if len(found) == 0 || (isOpaqueID(text, found) && !strings.ContainsAny(text, ",;")) {
+		return []string{text}, nil
 	}
+
+	found = append(found, joinSplitAddress(text)...)
+	if name := nameWithComma.FindStringSubmatch(text); name != nil {
+		found = append(found, name[1]+"."+name[2])
+	}
+	return appendNumberBeside(found, text, country)
+}
+
+// appendNumberBeside appends the phone number that a text has beside its addresses, because an
+// opt-out for an address isn't recorded for the number. Only a missing country is an error.
+func appendNumberBeside(addresses []string, text, country string) ([]string, error) {
+	beside := numberInText.FindString(wordWithAt.ReplaceAllString(text, " "))
+	number, err := parsePhone(strings.TrimLeft(beside, notDialled), country)
+
+	var failed *RowError
+	switch {
+	case err == nil:
+		return append(addresses, number), nil
+	case errors.As(err, &failed) && failed.Missing() == OptionCountry:
+		return addresses, err
+	}
+	return addresses, nil
+}
+
+// parseTypedNumber is ParseSubject for a text without addresses: a phone number, an id, or both.
+func parseTypedNumber(text, country string) (ids []string, err error) {
 	dialled := cmp.Or(dialledNumber.FindString(text), numberInText.FindString(text))
 	dialled = strings.TrimLeft(dialled, notDialled)
+
 	number, err := parsePhone(cmp.Or(dialled, text), country)
 	switch {
 	case err == nil && dialled != "":
@@ -128,41 +149,70 @@ func repairAddresses(text string) (repaired string, isSure bool) {
 	parts := typedAt.Split(typedDot.ReplaceAllString(text, "."), -1)
 	repaired, isSure = parts[0], true
 	for i, part := range parts[1:] {
+		// The end of the text between two @ is the name of the next address.
 		next := ""
 		if i+2 < len(parts) {
 			next = nextName.FindString(part)
 			part = strings.TrimSuffix(part, next)
 		}
-		host := hostLabel.FindString(part)
-		part = part[len(host):]
-		for {
-			label := nextLabel.FindStringSubmatch(part)
-			if label == nil {
-				break
-			}
-			longer := host + "." + label[2]
-			if !hasUnknownEnding(host) {
-				// Only a part of the ending may follow, as in "example.co,uk".
-				ending, isKnown := publicsuffix.PublicSuffix(strings.ToLower(longer))
-				if !isKnown || !strings.Contains(ending, ".") || strings.Contains(label[1], " ") {
-					break
-				}
-			} else if hasUnknownEnding(longer) && strings.Trim(label[1], ".") != "" {
-				break
-			}
-			isSure = isSure && (!strings.ContainsAny(label[1], ",;") || !strings.Contains(label[1], " "))
-			host, part = longer, part[len(label[0]):]
-		}
-		for _, ending := range [...]string{"com", "org", "net", "info", "de", "at", "ch", "eu", "uk"} {
-			if name, found := strings.CutSuffix(host, ending); found && name != "" &&
-				!strings.Contains(host, ".") {
-				host, isSure = name+"."+ending, false // the dot is missing
-				break
-			}
-		}
-		repaired += "@" + host + part + next
+
+		host, rest, isHostSure := cutTypedHost(part)
+		dotted := addMissingDot(host)
+		isSure = isSure && isHostSure && dotted == host
+		repaired += "@" + dotted + rest + next
 	}
 	return repaired, isSure
+}
+
+// cutTypedHost cuts a host off a text, and replaces mistyped separators by dots. It isn't sure if a
+// separator such as ", " may end the address instead.
+func cutTypedHost(text string) (host, rest string, isSure bool) {
+	host = hostLabel.FindString(text)
+	rest = text[len(host):]
+	isSure = true
+	for {
+		match := nextLabel.FindStringSubmatch(rest)
+		if match == nil {
+			return host, rest, isSure
+		}
+		separator, label := match[1], match[2]
+		if !continuesHost(host, separator, label) {
+			return host, rest, isSure
+		}
+
+		if strings.ContainsAny(separator, ",;") && strings.Contains(separator, " ") {
+			isSure = false
+		}
+		host += "." + label
+		rest = rest[len(match[0]):]
+	}
+}
+
+// continuesHost reports whether a label behind a separator belongs to a host.
+func continuesHost(host, separator, label string) bool {
+	longer := host + "." + label
+	if hasUnknownEnding(host) {
+		// Anything but dots is only a mistyped dot if the label completes the host.
+		return !hasUnknownEnding(longer) || strings.Trim(separator, ".") == ""
+	}
+
+	// Only a part of the ending may follow a complete host, as in "example.co,uk".
+	ending, isKnown := publicsuffix.PublicSuffix(strings.ToLower(longer))
+	return isKnown && strings.Contains(ending, ".") && !strings.Contains(separator, " ")
+}
+
+// addMissingDot puts a dot before a common ending, if the host has no dot: "examplecom".
+func addMissingDot(host string) string {
+	if strings.Contains(host, ".") {
+		return host
+	}
+
+	for _, ending := range [...]string{"com", "org", "net", "info", "de", "at", "ch", "eu", "uk"} {
+		if name, found := strings.CutSuffix(host, ending); found && name != "" {
+			return name + "." + ending
+		}
+	}
+	return host
 }
 
 // hasUnknownEnding reports whether the domain of an address, or a domain, has no ending of the

@@ -88,6 +88,7 @@ func (p *parsedDate) candidates(now time.Time) *candidateDays {
 			}
 		}
 	}
+
 	a, b, c := p.parts[0], p.parts[1], p.parts[2]
 	switch {
 	case a.digits == 4:
@@ -99,30 +100,39 @@ func (p *parsedDate) candidates(now time.Time) *candidateDays {
 	default:
 		set(dayMonthYear, c, b, a)
 		set(monthDayYear, c, a, b)
+
 		// Some countries write 23-05-31, but only with hyphens.
 		if at, exists := p.day(a, b, c); exists && p.separator == '-' && c.digits == 2 {
 			days[2] = at
-			// Nobody has consented in 2031 yet, if the date may be another one.
-			past := days
-			for i, day := range past {
-				if day.After(now.AddDate(0, 0, 1)) {
-					past[i] = time.Time{}
-				}
-			}
-			if past.orders() != 0 {
-				days = past
-			}
+			days.preferPast(now)
 		}
 	}
 	return &days
 }
 
+// preferPast removes the days in the future, unless no day would be left. Nobody has consented in
+// 2031 yet, if the date may be another one.
+func (d *candidateDays) preferPast(now time.Time) {
+	past := *d
+	for i, day := range past {
+		if day.After(now.AddDate(0, 0, 1)) {
+			past[i] = time.Time{}
+		}
+	}
+
+	if past.orders() != 0 {
+		*d = past
+	}
+}
+
 // day returns the date of a year, month and day. It returns false if the day doesn't exist, or
 // doesn't match the weekday in the text.
 func (p *parsedDate) day(year, month, day datePart) (time.Time, bool) {
-	if day.digits > 2 || month.digits > 2 || year.digits != 2 && year.digits != 4 {
+	isYear := year.digits == 2 || year.digits == 4
+	if !isYear || day.digits > 2 || month.digits > 2 {
 		return time.Time{}, false
 	}
+
 	y := year.number
 	if year.digits == 2 {
 		y += 1900
@@ -130,6 +140,7 @@ func (p *parsedDate) day(year, month, day datePart) (time.Time, bool) {
 			y += 100
 		}
 	}
+
 	at := time.Date(y, time.Month(month.number), day.number, 0, 0, 0, 0, time.UTC)
 	exists := at.Year() == y && int(at.Month()) == month.number && at.Day() == day.number
 	return at, exists && (p.weekday == 0 || p.weekday%7 == int(at.Weekday()))
@@ -166,20 +177,23 @@ func nextDateField(text string) (field, rest string) {
 	if text == "" {
 		return "", ""
 	}
+
 	if opening := strings.IndexByte("([", text[0]); opening >= 0 {
 		if end := strings.IndexByte(text, ")]"[opening]); end > 0 {
 			return text[:end+1], text[end+1:]
 		}
 	}
+
 	inClock := false
 	for i := 0; i < len(text); i++ {
-		next := i+1 < len(text) && isDigit(text[i+1])
+		beforeDigit := i+1 < len(text) && isDigit(text[i+1])
+		betweenDigits := beforeDigit && i > 0 && isDigit(text[i-1])
 		switch c := text[i]; {
 		case c == ':':
 			inClock = true
-		case c == ' ', c == '[' && i > 0, c == ',' && (!inClock || !next):
+		case c == ' ', c == '[' && i > 0, c == ',' && (!inClock || !beforeDigit):
 			return text[:i], text[i:]
-		case (c == 'T' || c == 't') && i > 0 && isDigit(text[i-1]) && next:
+		case (c == 'T' || c == 't') && betweenDigits:
 			return text[:i], text[i+1:]
 		}
 	}
@@ -208,13 +222,12 @@ func (p *parsedDate) addField(field string) bool {
 		return p.zone != nil || p.addZone(strings.Trim(field, "()[]"))
 	case (c == '+' || c == '-') && len(field) > 1:
 		return p.precision > 0 && p.addZone(field)
-	case isDigit(c) &&
-		(strings.IndexByte(field, ':') > 0 ||
-			p.count == 3 && (p.compact || strings.ContainsAny(field, ".hH"))):
+	case isDigit(c) && p.isClock(field):
 		return p.addClock(field)
 	case isDigit(c):
 		return p.addParts(field)
 	}
+
 	word := normalizeWord(field)
 	if fillers[word] || p.addMeridiem(word) || p.addParts(field) {
 		return true
@@ -226,44 +239,70 @@ func (p *parsedDate) addField(field string) bool {
 	return p.addZone(field)
 }
 
+// isClock reports whether a field that begins with a digit is a time of day. Without a colon it is
+// only one behind a complete date, because 10.11 may be a part of the date.
+func (p *parsedDate) isClock(field string) bool {
+	if strings.IndexByte(field, ':') > 0 {
+		return true
+	}
+	return p.count == 3 && (p.compact || strings.ContainsAny(field, ".hH"))
+}
+
 // addParts adds numbers and the name of a month, with or without separators: 25/05/2023,
 // 25-May-2023, 25th, May, 25MAY2023. If the field contains anything else, p stays unchanged.
 func (p *parsedDate) addParts(field string) bool {
-	before := *p
+	// Eight digits are a whole date: 20230525.
 	if date, digits, rest := cutDigits(field); digits == 8 && rest == "" && p.count == 0 {
 		p.parts = [4]datePart{{number: date / 10000, digits: 4},
 			{number: date / 100 % 100, digits: 2}, {number: date % 100, digits: 2}}
-		p.count, p.compact = 3, true
+		p.count = 3
+		p.compact = true
 		return true
 	}
+
+	before := *p
 	for rest := field; rest != ""; {
 		var part datePart
-		if part.number, part.digits, rest = cutDigits(rest); part.digits == 0 {
-			end := strings.IndexAny(rest, "0123456789./-")
-			if end < 0 {
-				end = len(rest)
-			}
-			word := normalizeWord(rest[:end])
-			part.number, part.maybeTuesday = monthNumbers()[word], word == "mar"
-			rest = rest[end:]
-		} else {
-			rest = cutOrdinal(rest)
-		}
-		if part.number == 0 && part.digits == 0 || p.count == len(p.parts) {
+		part, rest = cutDatePart(rest)
+		isUnknown := part.number == 0 && part.digits == 0
+		if isUnknown || p.count == len(p.parts) {
 			*p = before
 			return false
 		}
 		p.parts[p.count] = part
 		p.count++
-		if rest != "" && strings.IndexByte("./-", rest[0]) >= 0 {
-			p.separator = cmp.Or(p.separator, rest[0])
-			if rest = rest[1:]; rest == "" && field[len(field)-1] != '.' {
-				*p = before
-				return false
-			}
+
+		if rest == "" || strings.IndexByte("./-", rest[0]) < 0 {
+			continue
+		}
+		p.separator = cmp.Or(p.separator, rest[0])
+		rest = rest[1:]
+
+		// The only separator that may end a field is a period, as in "25. Mai".
+		if rest == "" && field[len(field)-1] != '.' {
+			*p = before
+			return false
 		}
 	}
 	return true
+}
+
+// cutDatePart cuts a number or the name of a month off a text. Any other word has neither a number
+// nor digits.
+func cutDatePart(text string) (part datePart, rest string) {
+	part.number, part.digits, rest = cutDigits(text)
+	if part.digits > 0 {
+		return part, cutOrdinal(rest)
+	}
+
+	end := strings.IndexAny(rest, "0123456789./-")
+	if end < 0 {
+		end = len(rest)
+	}
+	word := normalizeWord(rest[:end])
+	part.number = monthNumbers()[word]
+	part.maybeTuesday = word == "mar"
+	return part, rest[end:]
 }
 
 // cutOrdinal removes the ordinal suffix of a day: 1st, 25th, 1er, 1º.
@@ -284,46 +323,73 @@ func (p *parsedDate) addClock(field string) bool {
 	if p.precision > 0 {
 		return false
 	}
-	hour, digits, rest := cutDigits(field)
-	var minute, second int
+
 	p.precision = time.Minute
+	clock, rest, ok := p.cutClock(field)
+	if !ok || !clock.isValid() {
+		return false
+	}
+	p.clock = time.Duration(clock.hour*3600+clock.minute*60+clock.second) * time.Second
+
+	if hasSeconds := p.precision < time.Minute; hasSeconds {
+		rest = p.addFraction(rest)
+	}
+	return rest == "" || (!isDigit(rest[0]) && p.addField(rest))
+}
+
+// clockTime is a time of day as it is written.
+type clockTime struct{ hour, minute, second int }
+
+// isValid reports whether the time exists. 24:00 is the end of the day.
+func (c clockTime) isValid() bool {
+	if c.hour == 24 {
+		return c.minute+c.second == 0
+	}
+	return c.hour < 24 && c.minute < 60 && c.second < 60
+}
+
+// cutClock cuts a time of day off a field. It raises the precision if the time has seconds.
+func (p *parsedDate) cutClock(field string) (clock clockTime, rest string, ok bool) {
+	number, digits, rest := cutDigits(field)
 	switch {
-	case p.compact && (digits == 4 || digits == 6):
-		if digits == 6 {
-			hour, second, p.precision = hour/100, hour%100, time.Millisecond
-		}
-		hour, minute = hour/100, hour%100
-	case digits == 1 || digits == 2:
-		if rest == "" || strings.IndexByte(":.hH", rest[0]) < 0 {
-			return false
-		}
-		between := rest[0]
-		if minute, digits, rest = cutDigits(rest[1:]); digits != 2 {
-			return false
-		}
-		if len(rest) > 1 && rest[0] == between && isDigit(rest[1]) {
-			if second, digits, rest = cutDigits(rest[1:]); digits != 2 {
-				return false
-			}
-			p.precision = time.Millisecond
-		}
-	default:
-		return false
+	case p.compact && digits == 4:
+		return clockTime{hour: number / 100, minute: number % 100}, rest, true
+	case p.compact && digits == 6:
+		p.precision = time.Millisecond
+		return clockTime{number / 10000, number / 100 % 100, number % 100}, rest, true
+	case digits != 1 && digits != 2, rest == "", strings.IndexByte(":.hH", rest[0]) < 0:
+		return clock, rest, false
 	}
-	if minute > 59 || second > 59 || hour > 24 || hour == 24 && minute+second > 0 {
-		return false
+
+	clock.hour = number
+	separator := rest[0]
+	clock.minute, digits, rest = cutDigits(rest[1:])
+	if digits != 2 {
+		return clock, rest, false
 	}
-	p.clock = time.Duration(hour*3600+minute*60+second) * time.Second
-	// Seconds may have a fraction.
-	if p.precision < time.Minute && len(rest) > 1 && strings.IndexByte(".,", rest[0]) >= 0 &&
-		isDigit(rest[1]) {
-		unit := time.Second
-		for rest = rest[1:]; rest != "" && isDigit(rest[0]); rest = rest[1:] {
-			unit /= 10
-			p.clock += time.Duration(rest[0]-'0') * unit
+
+	if len(rest) > 1 && rest[0] == separator && isDigit(rest[1]) {
+		clock.second, digits, rest = cutDigits(rest[1:])
+		if digits != 2 {
+			return clock, rest, false
 		}
+		p.precision = time.Millisecond
 	}
-	return rest == "" || !isDigit(rest[0]) && p.addField(rest)
+	return clock, rest, true
+}
+
+// addFraction adds the fraction of a second at the start of a text, if any, and returns the rest.
+func (p *parsedDate) addFraction(text string) (rest string) {
+	if len(text) < 2 || strings.IndexByte(".,", text[0]) < 0 || !isDigit(text[1]) {
+		return text
+	}
+
+	unit := time.Second
+	for rest = text[1:]; rest != "" && isDigit(rest[0]); rest = rest[1:] {
+		unit /= 10
+		p.clock += time.Duration(rest[0]-'0') * unit
+	}
+	return rest
 }
 
 // addMeridiem adds AM or PM, in any spelling, after a time of day. Before a time of day, "am" is a
@@ -462,15 +528,20 @@ func (p *parsedDate) addZone(text string) bool {
 			return false
 		}
 	}
+
 	hours, known := zoneOffsetHours[strings.ToLower(name)]
 	switch {
 	case name == "" && sign >= 0, known && hours == 0:
 	case known && sign < 0:
 		offset = hours * 3600
-	default: // an abbreviation that adds nothing
-		return p.zone != nil && len(name) >= 2 && len(name) <= 5 &&
+	default:
+		// An unknown abbreviation adds nothing, and is only accepted behind a zone.
+		isAbbreviation := len(name) >= 2 && len(name) <= 5 &&
 			strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
+		return p.zone != nil && isAbbreviation
 	}
+
+	// A second zone must agree with the first.
 	if p.zone != nil {
 		_, first := time.Time{}.In(p.zone).Zone()
 		return first == offset

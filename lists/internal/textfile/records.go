@@ -61,9 +61,11 @@ func (r *Records) Next() (Record, error) {
 	if first.TooLong {
 		return Record{Line: first.Number, Err: ErrRowTooLong}, nil
 	}
+
 	split := cellSplitter{delimiter: r.delimiter}
 	split.add(first.Text)
-	lines, size := []Line{first}, len(first.Text)
+	lines := []Line{first}
+	size := len(first.Text)
 	for split.state == quotedCell { // the row continues in the next line
 		more, err := r.lines.Next()
 		if errors.Is(err, io.EOF) {
@@ -72,11 +74,15 @@ func (r *Records) Next() (Record, error) {
 		if err != nil {
 			return Record{}, err
 		}
-		if lines, size = append(lines, more), size+len(more.Text); more.TooLong || size > RowBytes {
+
+		lines = append(lines, more)
+		size += len(more.Text)
+		if more.TooLong || size > RowBytes {
 			break
 		}
 		split.add(lines[len(lines)-2].End + more.Text)
 	}
+
 	if split.state == quotedCell || split.state == malformed {
 		r.lines.pending = slices.Concat(lines[1:], r.lines.pending) // to be read again
 		if split.state == malformed {
@@ -84,6 +90,7 @@ func (r *Records) Next() (Record, error) {
 		}
 		return Record{Line: first.Number, Err: ErrUnclosedQuote}, nil
 	}
+
 	split.finish()
 	return Record{Line: first.Number, Cells: split.cells, End: lines[len(lines)-1].End}, nil
 }
@@ -115,31 +122,46 @@ func (s *cellSplitter) add(text string) {
 		case cellStart:
 			s.state = unquotedCell
 			if text[0] == '"' {
-				s.state, text = quotedCell, text[1:]
+				s.state = quotedCell
+				text = text[1:]
 			}
 		case quotedCell:
-			before, rest, found := strings.Cut(text, `"`)
-			s.cell.WriteString(before)
-			if doubled, again := strings.CutPrefix(rest, `"`); again {
-				s.cell.WriteByte('"')
-				rest = doubled
-			} else if found {
-				s.state = afterQuote
-			}
-			text = rest
+			text = s.addQuoted(text)
 		default:
-			before, rest, found := strings.Cut(text, s.delimiter)
-			if s.state == afterQuote && before != "" {
-				s.state = malformed
-				return
-			}
-			s.cell.WriteString(before)
-			if found {
-				s.finish()
-			}
-			text = rest
+			text = s.addUnquoted(text)
 		}
 	}
+}
+
+// addQuoted adds the text up to the next quote, and returns the rest. A doubled quote stands for
+// one quote, and a single quote ends the cell's text.
+func (s *cellSplitter) addQuoted(text string) (rest string) {
+	before, rest, found := strings.Cut(text, `"`)
+	s.cell.WriteString(before)
+
+	rest, isDoubled := strings.CutPrefix(rest, `"`)
+	if isDoubled {
+		s.cell.WriteByte('"')
+	} else if found {
+		s.state = afterQuote
+	}
+	return rest
+}
+
+// addUnquoted adds the text up to the next delimiter, and returns the rest. No text may stand
+// between a closing quote and the delimiter.
+func (s *cellSplitter) addUnquoted(text string) (rest string) {
+	before, rest, found := strings.Cut(text, s.delimiter)
+	if s.state == afterQuote && before != "" {
+		s.state = malformed
+		return ""
+	}
+
+	s.cell.WriteString(before)
+	if found {
+		s.finish()
+	}
+	return rest
 }
 
 // finish ends a cell.

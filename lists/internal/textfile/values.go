@@ -146,18 +146,13 @@ func (d *Documents) Next() (name string, value json.RawMessage, line int, err er
 				return d.current, value, line, nil
 			}
 		case !d.inObject:
-			var token json.Token
-			if token, err = d.json.Token(); err == nil && token != json.Delim('{') {
-				err = errors.New("expected an object with a person's events")
-			}
-			d.inObject, d.current = err == nil, ""
+			err = d.openObject()
 		case !d.inArray && d.json.More():
 			err = d.member()
 		default:
-			if _, err = d.json.Token(); err == nil { // the end of the array or the object
-				d.inObject, d.inArray = d.inArray, false
-			}
+			err = d.closeInnermost()
 		}
+
 		if errors.Is(err, io.EOF) && !d.inObject {
 			return "", nil, 0, io.EOF
 		}
@@ -167,12 +162,43 @@ func (d *Documents) Next() (name string, value json.RawMessage, line int, err er
 	}
 }
 
+// openObject reads the start of the next object.
+func (d *Documents) openObject() error {
+	d.current = ""
+	token, err := d.json.Token()
+	if err != nil {
+		return err
+	}
+	if token != json.Delim('{') {
+		return errors.New("expected an object with a person's events")
+	}
+
+	d.inObject = true
+	return nil
+}
+
+// closeInnermost reads the end of the array, or else the end of the object.
+func (d *Documents) closeInnermost() error {
+	if _, err := d.json.Token(); err != nil {
+		return err
+	}
+
+	if d.inArray {
+		d.inArray = false
+	} else {
+		d.inObject = false
+	}
+	return nil
+}
+
 // member reads a member of an object, or the beginning of its array.
 func (d *Documents) member() error {
 	key, err := d.json.Token()
 	if err != nil {
 		return err
 	}
+
+	// Any other value is skipped token by token, up to its closing bracket.
 	depth := 0
 	for {
 		d.in.allow(d.json.InputOffset())
@@ -180,9 +206,11 @@ func (d *Documents) member() error {
 		if err != nil {
 			return err
 		}
+
 		switch token {
 		case json.Delim('['), json.Delim('{'):
-			if d.inArray = key == d.array && depth == 0; d.inArray {
+			d.inArray = key == d.array && depth == 0
+			if d.inArray {
 				return nil
 			}
 			depth++

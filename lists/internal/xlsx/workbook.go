@@ -158,27 +158,36 @@ func (w *Workbook) readSheets(part string, related []relationship) error {
 		return err
 	}
 	w.date1904 = book.Properties.From1904 == "1" || book.Properties.From1904 == "true"
-	for _, s := range book.Sheets {
+
+	for _, sheet := range book.Sheets {
 		for _, r := range related {
-			// The references are attributes r:id.
-			isReference := func(a xml.Attr) bool {
-				return a.Name.Local == "id" && a.Name.Space != "" && a.Value == r.ID
+			entry := w.part(r.Target)
+			if entry == nil || !r.isWorksheetOf(sheet.Attrs) {
+				continue
 			}
-			if entry := w.part(r.Target); entry != nil && strings.HasSuffix(r.Type, "/worksheet") &&
-				slices.ContainsFunc(s.Attrs, isReference) {
-				comments, err := w.comments(r.Target)
-				if err != nil {
-					return err
-				}
-				w.Sheets = append(w.Sheets, &Sheet{Name: s.Name, Part: entry, Comments: comments,
-					Hidden: s.State != "" && s.State != "visible", book: w})
+
+			comments, err := w.comments(r.Target)
+			if err != nil {
+				return err
 			}
+			w.Sheets = append(w.Sheets, &Sheet{Name: sheet.Name, Part: entry, Comments: comments,
+				Hidden: sheet.State != "" && sheet.State != "visible", book: w})
 		}
 	}
+
 	if len(w.Sheets) == 0 {
 		return errNoSheets
 	}
 	return nil
+}
+
+// isWorksheetOf reports whether the relationship leads to a worksheet, and the attribute r:id of a
+// sheet refers to it.
+func (r relationship) isWorksheetOf(sheet []xml.Attr) bool {
+	isReference := func(a xml.Attr) bool {
+		return a.Name.Local == "id" && a.Name.Space != "" && a.Value == r.ID
+	}
+	return strings.HasSuffix(r.Type, "/worksheet") && slices.ContainsFunc(sheet, isReference)
 }
 
 // comments returns the comments on a sheet by row. Newer programs write them twice, and the second
@@ -230,23 +239,8 @@ func (w *Workbook) readStyles(part string) error {
 			ID   int    `xml:"numFmtId,attr"`
 			Code string `xml:"formatCode,attr"`
 		} `xml:"numFmts>numFmt"`
-		Fonts []struct {
-			Strike *struct {
-				Value string `xml:"val,attr"`
-			} `xml:"strike"`
-			Color struct {
-				RGB string `xml:"rgb,attr"`
-			} `xml:"color"`
-		} `xml:"fonts>font"`
-		Fills []struct {
-			Pattern struct {
-				Type  string `xml:"patternType,attr"`
-				Color struct {
-					RGB   string `xml:"rgb,attr"`
-					Theme string `xml:"theme,attr"`
-				} `xml:"fgColor"`
-			} `xml:"patternFill"`
-		} `xml:"fills>fill"`
+		Fonts []fontStyle `xml:"fonts>font"`
+		Fills []fillStyle `xml:"fills>fill"`
 		Cells []struct {
 			Format int `xml:"numFmtId,attr"`
 			Font   int `xml:"fontId,attr"`
@@ -256,33 +250,70 @@ func (w *Workbook) readStyles(part string) error {
 	if err := w.unmarshal(part, &styles); err != nil {
 		return err
 	}
+
 	custom := map[int]numberFormat{}
 	for _, f := range styles.Formats {
 		custom[f.ID] = parseNumberFormat(f.Code)
 	}
+
 	for _, c := range styles.Cells {
 		format, found := custom[c.Format]
 		if !found {
 			format = builtInFormat(c.Format)
 		}
 		if c.Font >= 0 && c.Font < len(styles.Fonts) {
-			strike := styles.Fonts[c.Font].Strike
-			format.struckOut = strike != nil && isSet(strike.Value)
+			styles.Fonts[c.Font].applyTo(&format)
 			w.hasStruckOut = w.hasStruckOut || format.struckOut
-			format.color = colorName(styles.Fonts[c.Font].Color.RGB)
-			if slices.Contains([]string{"black", "blue", "purple"}, format.color) { // texts and links
-				format.color = ""
-			}
 		}
-		if c.Fill >= 0 && c.Fill < len(styles.Fills) && styles.Fills[c.Fill].Pattern.Type == "solid" {
-			fill := styles.Fills[c.Fill].Pattern.Color
-			if format.color = cmp.Or(colorName(fill.RGB), format.color); fill.Theme > "1" {
-				format.color = "coloured" // 0 and 1 are white and black
-			}
+		if c.Fill >= 0 && c.Fill < len(styles.Fills) {
+			styles.Fills[c.Fill].applyTo(&format)
 		}
 		w.formats = append(w.formats, format)
 	}
 	return nil
+}
+
+// fontStyle is a font in a workbook's styles.
+type fontStyle struct {
+	Strike *struct {
+		Value string `xml:"val,attr"`
+	} `xml:"strike"`
+	Color struct {
+		RGB string `xml:"rgb,attr"`
+	} `xml:"color"`
+}
+
+// applyTo sets the font's marks. The usual colours of texts and links are no mark.
+func (f fontStyle) applyTo(format *numberFormat) {
+	format.struckOut = f.Strike != nil && isSet(f.Strike.Value)
+	format.color = colorName(f.Color.RGB)
+	if slices.Contains([]string{"black", "blue", "purple"}, format.color) {
+		format.color = ""
+	}
+}
+
+// fillStyle is a background in a workbook's styles.
+type fillStyle struct {
+	Pattern struct {
+		Type  string `xml:"patternType,attr"`
+		Color struct {
+			RGB   string `xml:"rgb,attr"`
+			Theme string `xml:"theme,attr"`
+		} `xml:"fgColor"`
+	} `xml:"patternFill"`
+}
+
+// applyTo sets the colour of a solid background, which overrides the font's colour.
+func (f fillStyle) applyTo(format *numberFormat) {
+	if f.Pattern.Type != "solid" {
+		return
+	}
+	format.color = cmp.Or(colorName(f.Pattern.Color.RGB), format.color)
+
+	// The colours 0 and 1 of a theme are white and black.
+	if f.Pattern.Color.Theme > "1" {
+		format.color = "coloured"
+	}
 }
 
 // colors are the colours that people mark rows with.
