@@ -48,36 +48,46 @@ func (c *Context) Connect(ctx context.Context) (*Connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	dial := func(ctx context.Context, more ...grpc.DialOption) (*Connection, error) {
-		server, err := c.Dial(ctx, "", append(more, grpc.WithNoProxy(),
-			grpc.WithUserAgent("consentd-cli/"+c.Version.Version))...)
-		if err != nil {
-			return nil, err
-		}
-		_, err = healthpb.NewHealthClient(server.Conn()).Check(ctx, &healthpb.HealthCheckRequest{})
-		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
-			server.Close()
-			return nil, err
-		} else if len(servers) > 1 && c.mixed.Load() {
-			server.Close()
-			return nil, errMixed
-		}
-		return &Connection{
-			Client: server, Records: consentv1.NewRecordServiceClient(server.Conn()),
-			Policies: consentv1.NewPolicyServiceClient(server.Conn()),
-			Cluster:  consentv1.NewClusterServiceClient(server.Conn()),
-		}, nil
-	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
+
+	// The first attempt reaches only servers that are ready.
 	if len(servers) > 1 {
 		ready, stop := context.WithTimeout(ctx, min(c.Timeout/2, readyTimeout))
 		defer stop()
-		if server, err := dial(ready); err == nil || errors.Is(err, errMixed) {
+		if server, err := c.dialAndProbe(ready, servers); err == nil || errors.Is(err, errMixed) {
 			return server, err
 		}
 	}
-	return dial(ctx, grpc.WithDisableHealthCheck())
+	return c.dialAndProbe(ctx, servers, grpc.WithDisableHealthCheck())
+}
+
+// dialAndProbe returns a connection if a server answers a health check, whatever the answer is.
+func (c *Context) dialAndProbe(
+	ctx context.Context, servers []address.Address, more ...grpc.DialOption,
+) (*Connection, error) {
+	server, err := c.Dial(ctx, "", append(more, grpc.WithNoProxy(),
+		grpc.WithUserAgent("consentd-cli/"+c.Version.Version))...)
+	if err != nil {
+		return nil, err
+	}
+
+	_, err = healthpb.NewHealthClient(server.Conn()).Check(ctx, &healthpb.HealthCheckRequest{})
+	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
+		server.Close()
+		return nil, err
+	}
+	if len(servers) > 1 && c.mixed.Load() {
+		server.Close()
+		return nil, errMixed
+	}
+
+	return &Connection{
+		Client: server, Records: consentv1.NewRecordServiceClient(server.Conn()),
+		Policies: consentv1.NewPolicyServiceClient(server.Conn()),
+		Cluster:  consentv1.NewClusterServiceClient(server.Conn()),
+	}, nil
 }
 
 // Dial returns a client that acts for the caller with a token, or for the caller of --token-file.
@@ -184,8 +194,10 @@ type ClientCredentials struct {
 
 // usesTLS reports whether any of the servers is asked over TLS. Unix sockets need none.
 func (f *ClientCredentials) usesTLS(servers []address.Address) bool {
+	hasTLSFiles := f.files != client.TLSFiles{}
 	return slices.ContainsFunc(servers, func(a address.Address) bool {
-		return a.Socket == "" && (f.files != client.TLSFiles{} || f.Token != "" && !a.IsLocal())
+		tokenLeavesMachine := f.Token != "" && !a.IsLocal()
+		return a.Socket == "" && (hasTLSFiles || tokenLeavesMachine)
 	})
 }
 

@@ -130,33 +130,44 @@ func Main(newRoot func(*Context) *cobra.Command, v Version) int {
 	debug.SetTraceback("crash")
 	preventCoreDump()
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcErrors{}))
+
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	if onTerminal := hasTerminal(); !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
-		hangUps := make(chan os.Signal, 1)
-		signal.Notify(hangUps, syscall.SIGHUP)
-		go func() {
-			for range hangUps {
-				if onTerminal && !hasTerminal() {
-					cancel()
-				}
-			}
-		}()
-	}
+	cancelWhenTerminalCloses(cancel)
 	go func() {
 		<-signals
 		// Before cancel: once a shutdown is visible, a second signal ends the process.
 		signal.Stop(signals)
 		cancel()
 	}()
+
 	return Run(
 		ctx, newRoot, os.Args[1:],
 		Process{
 			Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Environ: os.Environ, Version: v,
 		},
 	)
+}
+
+// cancelWhenTerminalCloses calls cancel after a SIGHUP if the process has lost its terminal. It
+// does nothing if SIGHUP is ignored, as under nohup.
+func cancelWhenTerminalCloses(cancel context.CancelFunc) {
+	hadTerminal := hasTerminal()
+	if signal.Ignored(syscall.SIGHUP) {
+		return
+	}
+
+	hangUps := make(chan os.Signal, 1)
+	signal.Notify(hangUps, syscall.SIGHUP)
+	go func() {
+		for range hangUps {
+			if hadTerminal && !hasTerminal() {
+				cancel()
+			}
+		}
+	}()
 }
 
 // grpcErrors passes the errors that grpc-go logs on to slog.

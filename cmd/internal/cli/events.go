@@ -54,6 +54,7 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 	event := recorded.GetEvent()
 	var details Object
 	var words []string
+
 	switch event.GetKind() {
 	case consentv1.EventKind_EVENT_KIND_OBJECTED, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED:
 		objection := "both"
@@ -64,6 +65,7 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 	case consentv1.EventKind_EVENT_KIND_LINKED:
 		words = []string{"linked with " + CountOf(uint64(recorded.GetLinkedIds()), "other id")}
 	}
+
 	if at := event.GetGrantAt(); at != nil {
 		details = append(details, Member{"grant_at", TimeCell(at)})
 	}
@@ -78,6 +80,7 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 		details = append(details, Member{"of", OrDash(NamedEvent(r.GetRevision(), r.Position))},
 			Member{"reason", r.GetReason()}, Member{"author", r.GetAuthor()})
 	}
+
 	if at := recorded.GetRetractedAt(); at != nil {
 		details = append(details, Member{"retracted_at", TimeCell(at)},
 			Member{"retracted_by", recorded.GetRetractedBy()})
@@ -88,6 +91,7 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 	if until := recorded.GetRetainedUntil(); until != nil {
 		details = append(details, Member{"retained_until", TimeCell(until)})
 	}
+
 	for _, m := range details {
 		text := fmt.Sprint(m.Value)
 		if strings.ContainsAny(text, " \t\"") {

@@ -41,8 +41,12 @@ func (b *ByteSize) String() string {
 func (b *ByteSize) Set(text string) error {
 	for _, unit := range byteUnits {
 		digits, found := strings.CutSuffix(text, unit.name)
+		if !found {
+			continue
+		}
+
 		n, err := strconv.ParseInt(digits, 10, 64)
-		if found && err == nil && n > 0 && n <= math.MaxInt64/unit.bytes {
+		if err == nil && n > 0 && n <= math.MaxInt64/unit.bytes {
 			*b = ByteSize(n * unit.bytes)
 			return nil
 		}

@@ -97,25 +97,36 @@ func setHelp(root *cobra.Command) {
 				wrapParagraphs(strings.TrimSpace(text[end:]))
 			cmd.Example = ""
 		}
-		path := strings.Fields(cmd.CommandPath())
-		groups := FlagGroups[strings.TrimPrefix(path[min(1, len(path)-1)], "consentd-")]
-		sets := make([]pflag.FlagSet, len(groups)+1) // the first has the flags without a group
-		cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
-			i := slices.IndexFunc(groups, func(g FlagGroup) bool {
-				return slices.Contains(g.Flags, flag.Name)
-			})
-			sets[i+1].AddFlag(flag)
-		})
-		usages := "Flags:\n" + sets[0].FlagUsages()
-		for i, group := range groups {
-			if flags := sets[i+1].FlagUsages(); flags != "" {
-				usages += "\n" + group.title + ":\n" + flags
-			}
-		}
+
+		usages := groupedFlagUsages(cmd)
 		fmt.Fprintf(cmd.OutOrStdout(), "%s\n\n%s", strings.TrimSpace(text), strings.Replace(
 			cmd.UsageString(), "Flags:\n"+strings.TrimRight(cmd.LocalFlags().FlagUsages(), "\n"),
 			strings.TrimSpace(usages), 1))
 	})
+}
+
+// groupedFlagUsages returns the help for a command's own flags: first the flags without a group,
+// and then each group under its title.
+func groupedFlagUsages(cmd *cobra.Command) string {
+	path := strings.Fields(cmd.CommandPath())
+	groups := FlagGroups[strings.TrimPrefix(path[min(1, len(path)-1)], "consentd-")]
+
+	// The first set has the flags without a group.
+	sets := make([]pflag.FlagSet, len(groups)+1)
+	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		i := slices.IndexFunc(groups, func(g FlagGroup) bool {
+			return slices.Contains(g.Flags, flag.Name)
+		})
+		sets[i+1].AddFlag(flag)
+	})
+
+	usages := "Flags:\n" + sets[0].FlagUsages()
+	for i, group := range groups {
+		if flags := sets[i+1].FlagUsages(); flags != "" {
+			usages += "\n" + group.title + ":\n" + flags
+		}
+	}
+	return usages
 }
 
 // wrapParagraphs breaks lines anew, except in paragraphs with an indented line.

@@ -157,41 +157,54 @@ func (f *SignalFlags) Signals(c *Context, cmd *cobra.Command) (*consentv1.Signal
 	if f.tcString == "-" && f.gpp == "-" {
 		return nil, UsageErrorf("only one of --tc-string and --gpp can be read from standard input")
 	}
-	for _, text := range []struct {
-		flag  string
-		value *string
-	}{{"tc-string", &f.tcString}, {"gpp", &f.gpp}} {
-		if !cmd.Flags().Changed(text.flag) {
-			continue
-		}
-		if *text.value == "-" { // as editors and PowerShell write it
-			decoded := transform.NewReader(c.Stdin, unicode.BOMOverride(transform.Nop))
-			input, err := io.ReadAll(io.LimitReader(decoded, maxSignalBytes+1))
-			if err != nil {
-				return nil, fmt.Errorf("--%s: %w", text.flag, err)
-			}
-			if len(input) > maxSignalBytes {
-				return nil, fmt.Errorf("--%s: standard input is longer than 8 KiB: not a consent "+
-					"string", text.flag)
-			}
-			*text.value = string(input)
-		}
-		const quotes = "\"' \t\r\n\ufeff"
-		if *text.value = strings.Trim(*text.value, quotes); *text.value == "" {
-			// The caller believes that the person's answer is in it.
-			return nil, UsageErrorf("--%s: the string is empty: omit the flag if there is none",
-				text.flag)
-		}
+	if err := readConsentString(c, cmd, "tc-string", &f.tcString); err != nil {
+		return nil, err
+	}
+	if err := readConsentString(c, cmd, "gpp", &f.gpp); err != nil {
+		return nil, err
 	}
 	if len(f.gppSID) > 0 && f.gpp == "" {
 		return nil, UsageErrorf("--gpp-sid requires --gpp")
 	}
-	if f.tcString == "" && f.gpp == "" && !f.gpc && len(f.vendors) == 0 {
+
+	hasString := f.tcString != "" || f.gpp != ""
+	if !hasString && !f.gpc && len(f.vendors) == 0 {
 		return nil, nil //nolint:nilnil // no signals, which is no error
 	}
 	return &consentv1.Signals{
 		TcString: f.tcString, Gpp: f.gpp, GppSid: f.gppSID, Gpc: f.gpc, Vendors: f.vendors,
 	}, nil
+}
+
+// readConsentString replaces the value of a given flag with the bare consent string. It reads
+// standard input for "-", and removes quotes and spaces.
+func readConsentString(c *Context, cmd *cobra.Command, flag string, value *string) error {
+	if !cmd.Flags().Changed(flag) {
+		return nil
+	}
+
+	if *value == "-" {
+		// Editors and PowerShell write a byte order mark, which names the encoding.
+		decoded := transform.NewReader(c.Stdin, unicode.BOMOverride(transform.Nop))
+		input, err := io.ReadAll(io.LimitReader(decoded, maxSignalBytes+1))
+		if err != nil {
+			return fmt.Errorf("--%s: %w", flag, err)
+		}
+		if len(input) > maxSignalBytes {
+			return fmt.Errorf("--%s: standard input is longer than 8 KiB: not a consent string",
+				flag)
+		}
+		*value = string(input)
+	}
+
+	const quotes = "\"' \t\r\n\ufeff"
+	*value = strings.Trim(*value, quotes)
+
+	// An empty string is refused, because the caller believes that the person's answer is in it.
+	if *value == "" {
+		return UsageErrorf("--%s: the string is empty: omit the flag if there is none", flag)
+	}
+	return nil
 }
 
 const maxSignalBytes = 8 << 10 // the longest known strings have some 2 KiB

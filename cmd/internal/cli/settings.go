@@ -23,6 +23,7 @@ func (c *Context) Prepare(root *cobra.Command) {
 	root.SetIn(c.Stdin)
 	root.SetOut(c.Stdout)
 	root.SetErr(c.Stderr)
+
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		bad, found := errors.AsType[*pflag.InvalidValueError](err)
 		if !found {
@@ -31,15 +32,9 @@ func (c *Context) Prepare(root *cobra.Command) {
 		return UsageErrorf("--%s: %w", bad.GetFlag().Name,
 			valueError(bad.GetFlag(), bad.GetValue(), bad.Unwrap()))
 	})
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) (err error) {
-		cmd.Flags().VisitAll(func(flag *pflag.Flag) { // cobra's error would lack the help
-			if err == nil && !flag.Changed &&
-				len(flag.Annotations[cobra.BashCompOneRequiredFlag]) > 0 {
-				_, usage := pflag.UnquoteUsage(flag)
-				err = UsageErrorf("--%s is missing: %s", flag.Name, usage)
-			}
-		})
-		if err != nil {
+
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if err := checkRequiredFlags(cmd); err != nil {
 			return err
 		}
 		if err := applySettings(c, root, cmd); err != nil {
@@ -48,8 +43,22 @@ func (c *Context) Prepare(root *cobra.Command) {
 		warnOfMisspelt(c, root, cmd)
 		return nil
 	}
+
 	root.PersistentFlags().StringVar(&c.Config, "config", "", "YAML `FILE` with settings")
 	setHelp(root)
+}
+
+// checkRequiredFlags returns an error for the first required flag that is missing. Cobra's own
+// error would lack the flag's help.
+func checkRequiredFlags(cmd *cobra.Command) (err error) {
+	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+		isRequired := len(flag.Annotations[cobra.BashCompOneRequiredFlag]) > 0
+		if err == nil && isRequired && !flag.Changed {
+			_, usage := pflag.UnquoteUsage(flag)
+			err = UsageErrorf("--%s is missing: %s", flag.Name, usage)
+		}
+	})
+	return err
 }
 
 // applySettings sets each flag that wasn't given from the environment, else from the file. This
@@ -57,59 +66,94 @@ func (c *Context) Prepare(root *cobra.Command) {
 // call are excluded: `dry_run: true` in a file would silently disable every import.
 func applySettings(c *Context, root, cmd *cobra.Command) error {
 	known := SettingNames(root)
-	// Other variables are ignored: Kubernetes sets some for a service named consentd.
-	environment := map[string]string{}
-	for _, variable := range c.Environ() {
-		key, value, _ := strings.Cut(variable, "=")
-		name := strings.ToLower(strings.TrimPrefix(key, EnvironmentPrefix))
-		if slices.Contains(known, name) && key == EnvironmentPrefix+strings.ToUpper(name) {
-			environment[name] = value
-		}
-	}
+	environment := environmentSettings(c.Environ(), known)
+
 	if path := environment["config"]; path != "" && !cmd.Flags().Changed("config") {
 		c.Config = path
 	}
 	var fromFile map[string]any
 	if c.Config != "" {
-		text, err := os.ReadFile(c.Config)
-		if err == nil {
-			err = yaml.Unmarshal(text, &fromFile)
-		}
-		if err != nil {
-			return UsageErrorf("failed to read the settings in %s: %w", c.Config, err)
+		var err error
+		if fromFile, err = readSettings(c.Config, known); err != nil {
+			return err
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(fromFile)) { // an unknown one may be misspelt
-		if nested, _ := fromFile[key].(map[string]any); len(nested) > 0 {
+
+	for _, flag := range unsetSettings(cmd, known) {
+		name := settingName(flag.Name)
+		if value, found := environment[name]; found {
+			if err := setFlag(flag, value); err != nil {
+				return UsageErrorf("%s: %w", EnvironmentPrefix+strings.ToUpper(name), err)
+			}
+		} else if err := setFlag(flag, fromFile[name]); err != nil {
+			return UsageErrorf("%s: %s: %w", c.Config, name, err)
+		}
+	}
+
+	if c.Timeout <= 0 && cmd.Flag("timeout") != nil {
+		return UsageErrorf("--timeout %s must be greater than 0s", c.Timeout)
+	}
+	return nil
+}
+
+// environmentSettings returns the values of the known settings in the environment, by name. Other
+// variables are ignored: Kubernetes sets some for a service named consentd.
+func environmentSettings(variables, known []string) map[string]string {
+	settings := map[string]string{}
+	for _, variable := range variables {
+		key, value, _ := strings.Cut(variable, "=")
+		name := strings.ToLower(strings.TrimPrefix(key, EnvironmentPrefix))
+		if slices.Contains(known, name) && key == EnvironmentPrefix+strings.ToUpper(name) {
+			settings[name] = value
+		}
+	}
+	return settings
+}
+
+// readSettings returns the settings in a file. It refuses an unknown setting, which may be a
+// misspelt one.
+func readSettings(path string, known []string) (map[string]any, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, UsageErrorf("failed to read the settings in %s: %w", path, err)
+	}
+	var settings map[string]any
+	if err := yaml.Unmarshal(text, &settings); err != nil {
+		return nil, UsageErrorf("failed to read the settings in %s: %w", path, err)
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(settings)) {
+		// No setting is nested. The error names the first nested key, such as tls.cert.
+		if nested, _ := settings[key].(map[string]any); len(nested) > 0 {
 			key += "." + slices.Min(slices.Collect(maps.Keys(nested)))
 		}
 		if key == "config" || !slices.Contains(known, key) {
-			return UsageErrorf("%s: unknown setting %q: choose %s", c.Config, key,
+			return nil, UsageErrorf("%s: unknown setting %q: choose %s", path, key,
 				strings.Join(Without(known, []string{"config"}), ", "))
 		}
 	}
-	var faults error
-	dev := cmd.Flags().Lookup("dev") // the settings of serve are for other servers then
+	return settings, nil
+}
+
+// unsetSettings returns the flags of a command that weren't given, and that a setting may set.
+func unsetSettings(cmd *cobra.Command, known []string) []*pflag.Flag {
+	dev := cmd.Flags().Lookup("dev")
 	isDev := dev != nil && dev.Value.String() == "true"
+
+	var unset []*pflag.Flag
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
-		name := settingName(flag.Name)
-		_, single := flag.Annotations[OfOneCall]
-		single = single || isDev && cmd.LocalNonPersistentFlags().Lookup(flag.Name) != nil
-		if flag.Changed || faults != nil || single || !slices.Contains(known, name) {
+		if _, isOfOneCall := flag.Annotations[OfOneCall]; isOfOneCall {
 			return
 		}
-		if value, found := environment[name]; found {
-			if err := setFlag(flag, value); err != nil {
-				faults = UsageErrorf("%s: %w", EnvironmentPrefix+strings.ToUpper(name), err)
-			}
-		} else if err := setFlag(flag, fromFile[name]); err != nil {
-			faults = UsageErrorf("%s: %s: %w", c.Config, name, err)
+		// With --dev, the settings of serve are meant for other servers.
+		if isDev && cmd.LocalNonPersistentFlags().Lookup(flag.Name) != nil {
+			return
+		}
+		if !flag.Changed && slices.Contains(known, settingName(flag.Name)) {
+			unset = append(unset, flag)
 		}
 	})
-	if faults == nil && c.Timeout <= 0 && cmd.Flag("timeout") != nil {
-		return UsageErrorf("--timeout %s must be greater than 0s", c.Timeout)
-	}
-	return faults
+	return unset
 }
 
 // settingsOfOthers are the settings that only other commands than sidecar have. The program
@@ -147,6 +191,7 @@ func setFlag(flag *pflag.Flag, value any) error {
 	switch value := value.(type) {
 	case nil:
 		return nil
+
 	case []any:
 		list, ok := flag.Value.(pflag.SliceValue)
 		if !ok {
@@ -155,13 +200,16 @@ func setFlag(flag *pflag.Flag, value any) error {
 		if len(value) == 0 {
 			return errors.New("the list is empty: add a value, or remove the setting")
 		}
+
 		items := make([]string, 0, len(value))
 		for _, item := range value {
 			items = append(items, fmt.Sprint(item))
 		}
 		return list.Replace(items)
+
 	case map[string]any, map[any]any:
 		return fmt.Errorf("%v has nested settings, and must be a single value", value)
+
 	default:
 		text := fmt.Sprint(value)
 		if list, ok := flag.Value.(pflag.SliceValue); ok {
@@ -193,18 +241,12 @@ func warnOfMisspelt(c *Context, root, cmd *cobra.Command) {
 		if !ours || serviceVariable.MatchString(key) || serviceAddress.MatchString(variable) {
 			continue
 		}
-		name = strings.ToLower(name)
-		nearest := consent.Nearest(name, known)
-		for _, setting := range known {
-			const leastPart = 4
-			if nearest == "" && min(len(name), len(setting)) >= leastPart &&
-				(strings.HasPrefix(name, setting) || strings.HasPrefix(setting, name)) {
-				nearest = setting
-			}
-		}
+
+		nearest := nearestSetting(strings.ToLower(name), known)
 		if nearest == "" || key == EnvironmentPrefix+strings.ToUpper(nearest) {
 			continue
 		}
+
 		text := fmt.Sprintf(
 			"%s isn't a setting, and is ignored: did you mean %s%s?", key, EnvironmentPrefix,
 			strings.ToUpper(nearest),
@@ -215,6 +257,23 @@ func warnOfMisspelt(c *Context, root, cmd *cobra.Command) {
 			fmt.Fprintf(c.Stderr, "consentd: warning: %s\n", text)
 		}
 	}
+}
+
+// nearestSetting returns the setting that a name resembles, or "". A similar spelling comes first,
+// and then a setting that begins with the name, or with which the name begins.
+func nearestSetting(name string, known []string) string {
+	if nearest := consent.Nearest(name, known); nearest != "" {
+		return nearest
+	}
+
+	const shortestPrefix = 4
+	for _, setting := range known {
+		isPrefix := strings.HasPrefix(name, setting) || strings.HasPrefix(setting, name)
+		if isPrefix && min(len(name), len(setting)) >= shortestPrefix {
+			return setting
+		}
+	}
+	return ""
 }
 
 // valueError returns the message for an invalid value. Flags with a type of this package already

@@ -38,21 +38,16 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
+
 		var limit syscall.Rlimit
 		_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // fails only for unknown resources
 		kept := min(ownDescriptors, limit.Cur/2)
 		if l.forProbes {
 			kept /= 2
 		}
-		free := false
-		if socket, ok := conn.(syscall.Conn); ok {
-			if raw, err := socket.SyscallConn(); err == nil {
-				// The system assigns the lowest free descriptor, so all lower ones are in use.
-				_ = raw.Control(func(fd uintptr) { free = uint64(fd) < limit.Cur-kept })
-			}
-		}
+
 		switch {
-		case free:
+		case hasDescriptorBelow(conn, limit.Cur-kept):
 			return conn, nil
 		case err == nil:
 			_ = conn.Close() // it is refused
@@ -60,12 +55,29 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		default:
 			time.Sleep(100 * time.Millisecond)
 		}
+
 		if l.warnings.Allow("") {
 			l.log.Warn("refusing connections", "address", l.Addr().String(), "error", err,
 				"most_connections", busiestClients(int(min(limit.Cur, 1<<20))), "hint", "let these "+
 					"clients reuse connections, or raise the limit of open files (LimitNOFILE, ulimit)")
 		}
 	}
+}
+
+// hasDescriptorBelow reports whether a connection, which may be nil, has a descriptor below a
+// limit. The system assigns the lowest free descriptor, so all lower ones are in use.
+func hasDescriptorBelow(conn net.Conn, limit uint64) (isBelow bool) {
+	socket, ok := conn.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return false
+	}
+
+	_ = raw.Control(func(fd uintptr) { isBelow = uint64(fd) < limit })
+	return isBelow
 }
 
 // busiestClients returns the three addresses with the most connections.

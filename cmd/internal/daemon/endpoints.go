@@ -60,6 +60,7 @@ func (f *EndpointConfig) Add(cmd *cobra.Command) {
 		"listen address of the gRPC API: host:port (0: any) or unix:///path (mode 0660); repeatable")
 	flags.StringVar(&f.OpsListen, opsFlag, defaultOps,
 		"listen address of /metrics, /livez and /readyz")
+
 	flags.DurationVar(&f.DrainTimeout, "drain-timeout", 30*time.Second,
 		"time for calls in progress to finish after SIGTERM and --shutdown-delay")
 	flags.DurationVar(&f.ShutdownDelay, "shutdown-delay", 0,
@@ -68,21 +69,25 @@ func (f *EndpointConfig) Add(cmd *cobra.Command) {
 	flags.StringVar(&f.readyFile, "ready-file", "",
 		"`FILE` that is created when the server is ready, and removed at the end: JSON with "+
 			"listen, ops_listen, http_listen and pid")
+
 	flags.TextVar(&f.LogLevel, "log-level", slog.LevelInfo, "log level: debug, info, warn or error")
 	flags.BoolVar(&f.pprof, "pprof", false, "serve profiles at /debug/pprof/ of --ops-listen")
 	flags.IntVar(&f.maxInFlight, "max-in-flight", server.DefaultInFlight,
 		"maximum number of concurrent calls; more are refused with OVERLOADED, large batches first")
 	flags.BoolVar(&f.RequireTenant, "require-tenant", false,
 		"refuse calls without a tenant; set it on all servers (default: they use \"default\")")
+
 	flags.BoolVar(&f.AllowNetwork, AllowNetworkFlag, false,
 		"allow --listen addresses that other machines can reach without --callers: anybody who "+
 			"reaches them can read and change every record")
+
 	flags.StringVar(&f.HTTPListen, "http-listen", "",
 		"listen address of the HTTP/JSON API, such as 127.0.0.1:7436 or unix:///path (default: "+
 			"off)")
 	flags.StringSliceVar(&f.httpOrigins, "http-allow-origin", nil,
 		"`URL` of a site whose pages may call the HTTP API (CORS), such as "+
 			"https://shop.example; repeatable")
+
 	flags.StringVar(&f.Cert, "tls-cert", "",
 		"server certificate `FILE` with its intermediates; turns TLS on for callers on other "+
 			"machines")
@@ -91,6 +96,7 @@ func (f *EndpointConfig) Add(cmd *cobra.Command) {
 		"CA certificate `FILE` for client certificates of callers")
 	flags.StringVar(&f.Callers, "callers", "",
 		"`FILE` with callers and their roles (default: no authentication)")
+
 	f.tracing.add(cmd)
 }
 
@@ -109,6 +115,7 @@ func (f *EndpointConfig) Validate() error {
 				addr)
 		}
 	}
+
 	switch {
 	case f.maxInFlight < 1:
 		return cli.UsageErrorf("--max-in-flight %d must be at least 1", f.maxInFlight)
@@ -123,6 +130,7 @@ func (f *EndpointConfig) Validate() error {
 	case f.HTTPListen == "" && len(f.httpOrigins) > 0:
 		return cli.UsageErrorf("--http-allow-origin requires --http-listen")
 	}
+
 	if err := server.CheckOrigins(f.httpOrigins); err != nil {
 		return cli.UsageErrorf("--http-allow-origin: %w", err)
 	}

@@ -38,28 +38,34 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
+
 	most := cgroupMemory(root)
 	if most == 0 {
-		before := debug.SetMemoryLimit(cmp.Or(limit, -1)) // which changes nothing
+		// A limit of -1 changes nothing.
+		before := debug.SetMemoryLimit(cmp.Or(limit, -1))
 		return func() { debug.SetMemoryLimit(before) }
 	}
+
 	now := heapShare(most, limit, memoryOutsideHeap(root))
 	before := debug.SetMemoryLimit(now)
 	if now != limit {
 		log.Info("limited the Go heap to the cgroup's memory", "hint", "set GOMEMLIMIT for "+
 			"another limit", "limit_bytes", now, "cgroup_bytes", most)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	var adjusting sync.WaitGroup
 	adjusting.Go(func() {
 		for pause.For(ctx, heapLimitInterval) == nil {
 			next := heapShare(most, limit, memoryOutsideHeap(root))
-			if max(next-now, now-next) > most/100 { // SetMemoryLimit stops the world
+			// SetMemoryLimit stops the world, so a small difference isn't worth a call.
+			if max(next-now, now-next) > most/100 {
 				now = next
 				debug.SetMemoryLimit(now)
 			}
 		}
 	})
+
 	return func() {
 		stop()
 		adjusting.Wait()

@@ -55,35 +55,41 @@ func (c collectorFunc) Describe(descs chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collectorFunc) Collect(metrics chan<- prometheus.Metric) {
-	for _, m := range c() {
-		kind := prometheus.GaugeValue
-		if strings.HasSuffix(m.Name, "_total") {
-			kind = prometheus.CounterValue
+	for _, metric := range c() {
+		collect(metric, metrics)
+	}
+}
+
+// collect sends the samples of a metric: one for each label, and none if it has no value.
+func collect(m Metric, metrics chan<- prometheus.Metric) {
+	kind := prometheus.GaugeValue
+	if strings.HasSuffix(m.Name, "_total") {
+		kind = prometheus.CounterValue
+	}
+
+	switch value := m.Value.(type) {
+	case Histogram:
+		buckets := map[float64]uint64{}
+		for bound, count := range value.AtMost {
+			buckets[bound.Seconds()] = count
 		}
-		switch value := m.Value.(type) {
-		case Histogram:
-			buckets := map[float64]uint64{}
-			for bound, count := range value.AtMost {
-				buckets[bound.Seconds()] = count
-			}
-			metrics <- prometheus.MustNewConstHistogram(
-				describe(m), value.Count, value.Sum.Seconds(), buckets)
-		case callerTimes:
-			for caller, at := range value {
-				metrics <- prometheus.MustNewConstMetric(describe(m), kind, number(at), caller)
-			}
-		case map[string]bool:
-			for member, is := range value {
-				metrics <- prometheus.MustNewConstMetric(describe(m), kind, number(is), member)
-			}
-		case []string:
-			for _, topic := range value {
-				metrics <- prometheus.MustNewConstMetric(describe(m), kind, 1, topic)
-			}
-		default:
-			if n := number(value); !math.IsNaN(n) {
-				metrics <- prometheus.MustNewConstMetric(describe(m), kind, n)
-			}
+		metrics <- prometheus.MustNewConstHistogram(
+			describe(m), value.Count, value.Sum.Seconds(), buckets)
+	case callerTimes:
+		for caller, at := range value {
+			metrics <- prometheus.MustNewConstMetric(describe(m), kind, number(at), caller)
+		}
+	case map[string]bool:
+		for member, is := range value {
+			metrics <- prometheus.MustNewConstMetric(describe(m), kind, number(is), member)
+		}
+	case []string:
+		for _, topic := range value {
+			metrics <- prometheus.MustNewConstMetric(describe(m), kind, 1, topic)
+		}
+	default:
+		if n := number(value); !math.IsNaN(n) {
+			metrics <- prometheus.MustNewConstMetric(describe(m), kind, n)
 		}
 	}
 }
@@ -117,6 +123,7 @@ func (s Security) Metrics() []Metric {
 	var callersCurrent, filesCurrent any
 	var expires, upstreamExpires time.Time
 	callerExpiry := callerTimes{}
+
 	if s.Callers != nil {
 		callersCurrent = s.Callers.Err() == nil
 		for _, caller := range s.Callers.List().All() {
@@ -125,14 +132,17 @@ func (s Security) Metrics() []Metric {
 			}
 		}
 	}
+
 	if s.TLS != nil {
-		if expires = s.TLS.CertificateExpires(); !expires.IsZero() {
+		expires = s.TLS.CertificateExpires()
+		if !expires.IsZero() {
 			filesCurrent = s.TLS.Err() == nil
 		}
 	}
 	if s.Upstream != nil {
 		upstreamExpires = s.Upstream.Current().Expires()
 	}
+
 	return []Metric{
 		{"callers_file_current", "1 while the newest content of the callers file is in force, 0 " +
 			"while it can't be used.", callersCurrent},

@@ -42,6 +42,7 @@ func CheckReady(ctx context.Context, opsListen string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	network, target := "tcp", at.String()
 	if at.Socket != "" {
 		network, target = "unix", at.Socket
@@ -53,12 +54,15 @@ func CheckReady(ctx context.Context, opsListen string) error {
 		//nolint:gosec // it sends nothing, and its certificate may name the host alone
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
 	}}
-	for _, scheme := range []string{"http", "https"} { // to HTTP, a server with TLS answers 400
+
+	// A server with TLS answers a request over HTTP with 400.
+	for _, scheme := range []string{"http", "https"} {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://consentd/readyz", nil)
 		reply, err := asker.Do(r)
 		if err != nil {
 			return fmt.Errorf("no server answers at %s: %w", opsListen, errors.Unwrap(err))
 		}
+
 		text, _ := io.ReadAll(io.LimitReader(reply.Body, 4<<10)) // the status says enough
 		reply.Body.Close()                                       //nolint:errcheck // it was read
 		switch {

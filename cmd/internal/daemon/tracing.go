@@ -63,15 +63,34 @@ func (t *tracingConfig) validate() error {
 	if t.endpoint == "" {
 		return nil
 	}
-	u, err := url.Parse(t.endpoint)
-	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" ||
-		u.Port() == "" || *u != (url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}) ||
-		(u.Path != "" && u.Path != "/") {
-		// the URL isn't repeated, because it may contain a password
+
+	// The error doesn't repeat the URL, because it may contain a password.
+	if !isBareHTTPURL(t.endpoint) {
 		return cli.UsageErrorf("--trace-endpoint must be an OTLP/gRPC address without a path, " +
 			"such as http://HOST:4317, or https://HOST:4317 for TLS")
 	}
 	return nil
+}
+
+// isBareHTTPURL reports whether a text is http://HOST:PORT or https://HOST:PORT, with at most a
+// slash after it.
+func isBareHTTPURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil {
+		return false
+	}
+
+	switch {
+	case u.Scheme != "http" && u.Scheme != "https":
+		return false
+	case u.Hostname() == "" || u.Port() == "":
+		return false
+	case u.Path != "" && u.Path != "/":
+		return false
+	}
+
+	// The URL has no other part, such as a user, a query or a fragment.
+	return *u == url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
 }
 
 // tracing exports spans of calls. nil traces nothing.

@@ -52,12 +52,14 @@ gets the signal at the same time.`,
 			}); err != nil {
 				return err
 			}
+
 			if s.checkReady {
 				return daemon.CheckReady(cmd.Context(), s.endpoints.OpsListen)
 			}
 			return runSidecar(cmd.Context(), c, &s)
 		}),
 	}
+
 	s.add(cmd)
 	return cmd
 }
@@ -92,34 +94,32 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	if err := config.validate(); err != nil {
 		return err
 	}
+
 	s := &sidecar{Endpoints: daemon.NewEndpoints(c, &config.endpoints), config: config}
-	if config.cert != "" {
-		config.certificate, err = certs.Open(certs.Options{
-			Files: certs.Files{Cert: config.cert, Key: config.key}, Logger: s.Log, Now: time.Now,
-		})
-		if err != nil {
-			return cli.UsageErrorf("--upstream-tls-cert: %w", err)
-		}
-		config.certificate.Refresh()
-		s.Security.Upstream = config.certificate
+	if err := s.openCertificate(); err != nil {
+		return err
 	}
 	host, _ := os.Hostname() // without a name, traces say less
 	s.StartTracing(host)
+
 	conn, err := config.connect(c.Version, s.DialOptions()...)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	defer s.Close()
+
 	if err := s.Listen(ctx); err != nil {
 		return err
 	}
 	if err := s.Secure(nil); err != nil {
 		return err
 	}
+
 	cache := int64(config.cacheSize)
 	defer daemon.LimitHeap(os.DirFS("/"), cache+cache/4+memoryOverhead, s.Log)()
 	defer cli.SetMinHeap(cli.MinHeapGrowth)()
+
 	s.near, err = client.NewNearCache(client.NearOptions{
 		Conn: conn, MaxBytes: int64(config.cacheSize), MaxStaleness: config.maxStaleness,
 		Tenants: config.tenants, Logger: s.Log, Now: time.Now,
@@ -128,21 +128,17 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 		return err
 	}
 	defer s.near.Close()
-	s.Export(func() []daemon.Metric {
-		reached, _ := s.near.Reached()
-		view, err := s.near.View(context.Background(), consent.Consistency{})
-		if err != nil {
-			view = consent.View{}
-		}
-		return nearMetrics(s.near.Stats(), reached.Index, view)
-	})
+	s.Export(s.metrics)
+
 	replicas, _ := address.ParseList(strings.Join(config.upstream, ","))
-	go func() { // the others would hide a misspelt one
+	// The other replicas would hide a misspelt name.
+	go func() {
 		for _, err := range cli.UnknownHosts(ctx, replicas) {
 			s.Log.Warn("a replica of --upstream can't be found", "error", err, "hint",
 				"check the spelling, and the DNS")
 		}
 	}()
+
 	isPlaintext := config.ca == "" &&
 		slices.ContainsFunc(replicas, func(a address.Address) bool { return !a.IsLocal() })
 	services, err := s.NewServer(server.Options{
@@ -152,6 +148,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	if err != nil {
 		return err
 	}
+
 	// Unlike a replica's, the health service of gRPC doesn't fail during --shutdown-delay, because
 	// clients have no other sidecar.
 	ops := s.ServeOps(func() error {
@@ -161,26 +158,63 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 		return s.near.Ready()
 	})
 	defer ops.Close() //nolint:errcheck // the process ends
+
 	return s.run(ctx, services)
+}
+
+// openCertificate loads the certificate for the replicas, if the sidecar has one.
+func (s *sidecar) openCertificate() error {
+	config := s.config
+	if config.cert == "" {
+		return nil
+	}
+
+	var err error
+	config.certificate, err = certs.Open(certs.Options{
+		Files: certs.Files{Cert: config.cert, Key: config.key}, Logger: s.Log, Now: time.Now,
+	})
+	if err != nil {
+		return cli.UsageErrorf("--upstream-tls-cert: %w", err)
+	}
+
+	config.certificate.Refresh()
+	s.Security.Upstream = config.certificate
+	return nil
+}
+
+// metrics returns the current metrics of the cache.
+func (s *sidecar) metrics() []daemon.Metric {
+	reached, _ := s.near.Reached()
+	view, err := s.near.View(context.Background(), consent.Consistency{})
+	if err != nil {
+		view = consent.View{}
+	}
+	return nearMetrics(s.near.Stats(), reached.Index, view)
 }
 
 // run serves until a signal or a failure of the server.
 func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 	served := make(chan error, 1)
 	go func() { served <- services.Serve(s.Listeners...) }()
+
 	// Only now is an existing file certainly stale.
 	if err := s.RemoveReadyFile(); err != nil {
 		return errors.Join(err, s.Drain(services))
 	}
+
 	s.Log.Info("starting, waiting for a replica", "upstream", s.config.upstream)
 	poll := time.NewTicker(readyInterval)
 	defer poll.Stop()
 	refresh := time.NewTicker(certs.RefreshInterval)
 	defer refresh.Stop()
+
+	// After a signal, ctx is replaced by the context of --shutdown-delay.
 	cancel := func() {}
 	defer func() { cancel() }()
-	staleLog, announced := logs.NewStale(s.Log, "no replica proves fresh data, answering checks "+
-		"with STALE", time.Now), false
+
+	staleLog := logs.NewStale(s.Log, "no replica proves fresh data, answering checks with STALE",
+		time.Now)
+	announced := false
 	for {
 		why := s.near.Ready()
 		switch {
@@ -188,16 +222,11 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 			staleLog.Update(why, time.Now())
 		case why == nil:
 			announced = true
-			services.UpdateHealth()
-			if own, all := s.config.maxStaleness, s.near.ClusterBound(); own != 0 && own < all/2 {
-				s.Log.Warn("--max-staleness is low for this cluster, so some checks may fail "+
-					"with STALE", "hint", "raise it to at least half of the cluster's bound",
-					"max_staleness", own, "cluster_max_staleness", all)
-			}
-			if err := s.AnnounceReady(); err != nil {
+			if err := s.announce(services); err != nil {
 				return errors.Join(err, s.shutDown(services))
 			}
 		}
+
 		select {
 		case <-poll.C:
 		case <-refresh.C:
@@ -213,6 +242,22 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 			ctx, cancel = s.DelayStop()
 		}
 	}
+}
+
+// announce reports that the sidecar is ready. It warns of a staleness bound that is too low for the
+// cluster, whose own bound is known by now.
+func (s *sidecar) announce(services *server.Server) error {
+	services.UpdateHealth()
+
+	ownBound := s.config.maxStaleness
+	clusterBound := s.near.ClusterBound()
+	if ownBound != 0 && ownBound < clusterBound/2 {
+		s.Log.Warn("--max-staleness is low for this cluster, so some checks may fail "+
+			"with STALE", "hint", "raise it to at least half of the cluster's bound",
+			"max_staleness", ownBound, "cluster_max_staleness", clusterBound)
+	}
+
+	return s.AnnounceReady()
 }
 
 // shutDown drains and stops. Applications should end before their sidecar.
@@ -284,6 +329,7 @@ func (s *sidecarConfig) validate() error {
 	if err := s.endpoints.Validate(); err != nil {
 		return err
 	}
+
 	switch {
 	case len(s.upstream) == 0:
 		return cli.UsageErrorf("no replicas: set --upstream, such as n1:7433,n2:7433,n3:7433, or " +
@@ -307,6 +353,7 @@ func (s *sidecarConfig) validate() error {
 		return cli.UsageErrorf("--%s and --upstream-tls-ca can't be combined",
 			plaintextUpstreamFlag)
 	}
+
 	for _, addr := range s.upstream {
 		addr = strings.TrimPrefix(strings.TrimSpace(addr), "dns:///")
 		if slices.Contains(s.endpoints.Listen, addr) {
@@ -325,6 +372,7 @@ func (s *sidecarConfig) connect(v cli.Version, more ...grpc.DialOption) (*grpc.C
 		// Replicas are close, and a proxy must not see the subjects.
 		More: append(more, grpc.WithNoProxy()),
 	}
+
 	if s.ca != "" {
 		files := client.TLSFiles{CA: s.ca, Cert: s.cert, Key: s.key, ServerName: s.serverName}
 		secured, err := files.Config()
@@ -341,6 +389,7 @@ func (s *sidecarConfig) connect(v cli.Version, more ...grpc.DialOption) (*grpc.C
 		}
 		o.TLS = secured
 	}
+
 	conn, err := client.Connect(upstream, o)
 	switch {
 	case errors.Is(err, client.ErrTokenPlaintext):

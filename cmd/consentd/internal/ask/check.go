@@ -88,6 +88,7 @@ func NewCheckCommand(c *cli.Context) *cobra.Command {
 	var at timeline.Instant
 	var times timeline.TimeParser
 	out := &CheckOutput{Decisions: []decisionOutput{}}
+
 	cmd := &cobra.Command{
 		Use:   "check SUBJECT [PERMISSION ...]",
 		Short: "Check a person's permissions, with the reasons",
@@ -118,6 +119,7 @@ arguments. Treat every code but 0 as a denial.`,
 			if q.Signals, err = signals.Signals(c, cmd); err != nil {
 				return err
 			}
+
 			if !at.IsZero() {
 				past := times.Parse("--at ", at, timeline.StartTime)
 				if past.After(time.Now()) {
@@ -128,91 +130,66 @@ arguments. Treat every code but 0 as a denial.`,
 				times.Report(c)
 				q.At = timestamppb.New(past)
 			}
-			out.Subject, out.explain = args[0], out.explain || out.steps
+
+			out.Subject = args[0]
+			out.explain = out.explain || out.steps
 			return check(cmd.Context(), c, &q, args[1:], out)
 		}),
 	}
+
 	cmd.Flags().BoolVar(&out.explain, "explain", false,
 		"show the reason, with date, source and proof")
 	cmd.Flags().BoolVar(&out.steps, "steps", false,
 		"like --explain, and also show the events and each evaluated condition")
+
 	q.AddConsistency(cmd)
 	q.AddSubject(cmd)
 	cmd.Flags().StringArrayVar(&q.Also, "also", nil, fmt.Sprintf(
 		"another `ID` of the same person, whose opt-outs apply too; up to %d times",
 		answers.MaxFurtherIDs))
 	signals.Add(cmd)
+
 	cmd.Flags().Func("at", "show the answer at this past `time`, such as \"2026-03-15 10:00\"; a "+
 		"date means its start (default: now)", at.Set)
 	times.AddFlag(cmd.Flags(), "UTC")
 	return cmd
 }
 
+// check asks for a person's permissions, and prints the answers. Its error has the exit code.
 func check(
 	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *CheckOutput,
 ) error {
 	if len(permissions) == 0 && q.At == nil {
 		var err error
-		permissions, err = c.Permissions(cli.ExtraCall(ctx), 0)
-		if cli.IsDenied(err) {
-			text, _ := c.ErrorText(err)
-			return fmt.Errorf("name the permissions to check, because the policy can't be read: %s",
-				text)
-		}
-		if err != nil {
+		if permissions, err = allPermissions(ctx, c, out.Subject); err != nil {
 			return err
 		}
-		if slices.Contains(permissions, out.Subject) { // as after an empty variable in a script
-			return cli.UsageErrorf("%s is a permission, and the person's id is missing: write "+
-				"'consentd check ID %[1]s'", out.Subject)
-		}
 	}
-	ask := checkPermissions
-	if out.explain || q.At != nil {
-		ask = explain
-	}
-	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
-		if q.At != nil && len(permissions) == 0 { // the server knows those of then
-			return ask(ctx, c, server, q, nil, out)
-		}
-		for chunk := range slices.Chunk(permissions, answers.MaxPermissions) {
-			if err := ask(ctx, c, server, q, chunk, out); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	if err != nil {
+
+	if err := askServer(ctx, c, q, permissions, out); err != nil {
 		return err
 	}
-	for _, decision := range out.Decisions {
-		if decision.Error == nil || decision.Error.Reason != "UNKNOWN_PERMISSION" || q.At != nil {
-			continue
-		}
-		err := c.CheckDeclared(ctx, decision.Permission)
-		if errors.Is(err, client.ErrUnknownPermission) {
-			decision.Error.Message = err.Error() // with the permissions that there are
-		}
-	}
-	lacksEvent := func(d decisionOutput) bool {
-		reason := consent.Reason(d.details.GetAnswer().GetReason())
-		return reason.Events() != nil && reason != consent.ReasonNoConsent &&
-			len(d.details.GetDecidedBy()) == 0
-	}
-	if q.At != nil { // there are no later events for a caller who can't read the history
+
+	if q.At != nil {
+		// A caller who can't read the history gets the answers without the later events.
 		history, _, err := timeline.History(cli.ExtraCall(ctx), c, out.Subject,
 			cli.AtLeast(out.Revision), false)
 		if err == nil {
 			out.addLater(history, q.At.AsTime())
 		}
-	} else if out.explain && q.Signals == nil && slices.ContainsFunc(out.Decisions, lacksEvent) {
-		c.Messagef("consentd: the event behind an answer isn't known: the server is too old, " +
-			"the event was removed, or the id has more than 10,000 events")
+	} else {
+		out.describeUnknownPermissions(ctx, c)
+		if out.explain && q.Signals == nil && slices.ContainsFunc(out.Decisions, lacksEvent) {
+			c.Messagef("consentd: the event behind an answer isn't known: the server is too old, " +
+				"the event was removed, or the id has more than 10,000 events")
+		}
 	}
+
 	if err := c.Print(out, out.table); err != nil {
 		return err
 	}
-	if c.Format == cli.FormatTable && !out.explain { // an explanation names them itself
+	// An explanation names the ignored signals itself.
+	if c.Format == cli.FormatTable && !out.explain {
 		out.reportIgnored(c)
 	}
 	if c.Format == cli.FormatTable && q.At == nil {
@@ -220,6 +197,70 @@ func check(
 			out.age.AsDuration().Round(time.Millisecond))
 	}
 	return out.exitStatus(c)
+}
+
+// allPermissions returns the permissions of the current policy, for a check that names none.
+func allPermissions(ctx context.Context, c *cli.Context, subject string) ([]string, error) {
+	permissions, err := c.Permissions(cli.ExtraCall(ctx), 0)
+	if cli.IsDenied(err) {
+		text, _ := c.ErrorText(err)
+		return nil, fmt.Errorf(
+			"name the permissions to check, because the policy can't be read: %s", text)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	// An empty variable in a script moves the permission to the place of the id.
+	if slices.Contains(permissions, subject) {
+		return nil, cli.UsageErrorf("%s is a permission, and the person's id is missing: write "+
+			"'consentd check ID %[1]s'", subject)
+	}
+	return permissions, nil
+}
+
+// askServer adds the answers for the permissions to the output, in as many requests as they need.
+func askServer(
+	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *CheckOutput,
+) error {
+	ask := checkPermissions
+	if out.explain || q.At != nil {
+		ask = explain
+	}
+
+	return c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
+		// The server knows which permissions the policy had at a past time.
+		if q.At != nil && len(permissions) == 0 {
+			return ask(ctx, c, server, q, nil, out)
+		}
+
+		for chunk := range slices.Chunk(permissions, answers.MaxPermissions) {
+			if err := ask(ctx, c, server, q, chunk, out); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// describeUnknownPermissions gives each unknown permission a message that lists the known ones.
+func (out *CheckOutput) describeUnknownPermissions(ctx context.Context, c *cli.Context) {
+	for _, decision := range out.Decisions {
+		if decision.Error == nil || decision.Error.Reason != "UNKNOWN_PERMISSION" {
+			continue
+		}
+		err := c.CheckDeclared(ctx, decision.Permission)
+		if errors.Is(err, client.ErrUnknownPermission) {
+			decision.Error.Message = err.Error()
+		}
+	}
+}
+
+// lacksEvent reports whether an event must have caused an answer, and the server named none.
+func lacksEvent(d decisionOutput) bool {
+	reason := consent.Reason(d.details.GetAnswer().GetReason())
+	needsEvent := reason.Events() != nil && reason != consent.ReasonNoConsent
+	return needsEvent && len(d.details.GetDecidedBy()) == 0
 }
 
 // reportIgnored names the signals that had no effect on an answer.
@@ -310,7 +351,8 @@ func (out *CheckOutput) exitStatus(c *cli.Context) error {
 }
 
 func (out *CheckOutput) table(w io.Writer) {
-	if out.At != "" { // first, that the answers are past ones
+	// The first line says that the answers are past ones.
+	if out.At != "" {
 		fmt.Fprintf(w, "The answer of %s", out.At)
 		if out.PolicyVersion != 0 {
 			fmt.Fprintf(w, ", by policy version %d of that time and the rules of consentd %s",
@@ -318,12 +360,25 @@ func (out *CheckOutput) table(w io.Writer) {
 		}
 		fmt.Fprint(w, ":\n\n")
 	}
+
 	if out.explain {
 		for _, decision := range out.Decisions {
 			decision.printExplanation(w, out.steps, out.At != "")
 		}
 		return
 	}
+
+	out.printAnswers(w)
+	for i := range out.Decisions {
+		if d := &out.Decisions[i]; d.InHindsight != nil || len(d.later) > 0 {
+			fmt.Fprintf(w, "\n%s:\n", d.Permission)
+			d.printHindsight(w)
+		}
+	}
+}
+
+// printAnswers prints a header, and a row for each permission.
+func (out *CheckOutput) printAnswers(w io.Writer) {
 	fmt.Fprint(w, "PERMISSION\tDECISION\tREASON\tBASIS\tOBLIGATIONS\tNEXT CHANGE\tCACHE FOR")
 	hasVendors := slices.ContainsFunc(out.Decisions, func(d decisionOutput) bool {
 		return len(d.AllowedVendors) > 0
@@ -332,6 +387,7 @@ func (out *CheckOutput) table(w io.Writer) {
 		fmt.Fprint(w, "\tALLOWED VENDORS")
 	}
 	fmt.Fprintln(w)
+
 	for _, d := range out.Decisions {
 		if d.Error != nil {
 			fmt.Fprintf(w, "%s\t-\t%s\t-\t-\t-\t-\n", d.Permission, d.Error.Reason)
@@ -344,12 +400,6 @@ func (out *CheckOutput) table(w io.Writer) {
 			fmt.Fprintf(w, "\t%s", cli.OrDash(joinIDs(d.AllowedVendors)))
 		}
 		fmt.Fprintln(w)
-	}
-	for i := range out.Decisions {
-		if d := &out.Decisions[i]; d.InHindsight != nil || len(d.later) > 0 {
-			fmt.Fprintf(w, "\n%s:\n", d.Permission)
-			d.printHindsight(w)
-		}
 	}
 }
 

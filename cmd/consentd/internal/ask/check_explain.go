@@ -30,38 +30,48 @@ func explain(
 	if err != nil {
 		return err
 	}
+
 	out.add(reply.GetRevision(), reply.GetPolicyVersion(), reply.GetAge())
 	if reply.GetAt() != nil {
-		out.At, out.Release = cli.TimeCell(reply.GetAt()), reply.GetRelease()
+		out.At = cli.TimeCell(reply.GetAt())
+		out.Release = reply.GetRelease()
 	}
 	for _, explanation := range reply.GetExplanations() {
-		decision := newDecision(
-			explanation.GetPermission(), explanation.GetAnswer(), explanation.GetStatus(),
-		)
-		if out.explain { // and not only --at
-			decision.Steps = cli.MessageOutputs(explanation.GetSteps())
-			decision.Failed = cli.MessageOutputs(explanation.GetFailed())
-			decision.Events = cli.MessageOutputs(explanation.GetDecidedBy())
-			decision.DeniedBy = explanation.GetDeniedBy()
-			decision.DeniedByLinked = explanation.GetDeniedByLinked()
-		}
-		decision.details = explanation
-		for _, decided := range explanation.GetDecidedBy() {
-			if decided.GetPseudonym() != "" {
-				decision.byOthers = append(decision.byOthers, decided)
-			}
-		}
-		if answer := explanation.GetInHindsight(); answer != nil {
-			decision.InHindsight = &hindsightOutput{
-				Allowed:  answer.GetDecision() == consentv1.Decision_DECISION_ALLOW,
-				Decision: cli.DecisionName(answer.GetDecision()),
-				Reason:   cli.NameOf(answer.GetReason()), Basis: cli.NameOf(answer.GetBasis()),
-			}
-		}
-		decision.RecordedLater = cli.MessageOutputs(explanation.GetOtherEventsInHindsight())
-		out.Decisions = append(out.Decisions, decision)
+		out.Decisions = append(out.Decisions, newExplainedDecision(explanation, out.explain))
 	}
 	return nil
+}
+
+// newExplainedDecision returns the output for an explanation. Without withDetails, as for --at
+// alone, it leaves out the steps and the deciding events.
+func newExplainedDecision(explanation *consentv1.Explanation, withDetails bool) decisionOutput {
+	decision := newDecision(
+		explanation.GetPermission(), explanation.GetAnswer(), explanation.GetStatus(),
+	)
+	if withDetails {
+		decision.Steps = cli.MessageOutputs(explanation.GetSteps())
+		decision.Failed = cli.MessageOutputs(explanation.GetFailed())
+		decision.Events = cli.MessageOutputs(explanation.GetDecidedBy())
+		decision.DeniedBy = explanation.GetDeniedBy()
+		decision.DeniedByLinked = explanation.GetDeniedByLinked()
+	}
+
+	decision.details = explanation
+	for _, decided := range explanation.GetDecidedBy() {
+		if decided.GetPseudonym() != "" {
+			decision.byOthers = append(decision.byOthers, decided)
+		}
+	}
+
+	if answer := explanation.GetInHindsight(); answer != nil {
+		decision.InHindsight = &hindsightOutput{
+			Allowed:  answer.GetDecision() == consentv1.Decision_DECISION_ALLOW,
+			Decision: cli.DecisionName(answer.GetDecision()),
+			Reason:   cli.NameOf(answer.GetReason()), Basis: cli.NameOf(answer.GetBasis()),
+		}
+	}
+	decision.RecordedLater = cli.MessageOutputs(explanation.GetOtherEventsInHindsight())
+	return decision
 }
 
 // printExplanation prints why one permission is allowed or denied: first in one sentence.
@@ -70,18 +80,12 @@ func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 		fmt.Fprintf(w, "%s: no answer: %s\n\n", d.Permission, d.Error.Message)
 		return
 	}
+
 	text, source, advice := d.reason()
 	fmt.Fprintf(w, "%s %s: %s.\n", *d.Decision, d.Permission, d.withEvent(text))
 	d.printIDs(w)
-	for _, step := range d.details.GetSteps() { // what the signals say, and which are ignored
-		for _, fact := range step.GetFacts() {
-			name, quoted, _ := strings.Cut(fact, " = ")
-			if text, err := strconv.Unquote(quoted); err == nil && step.GetRow() == "signal" &&
-				(name == "signal" || name == "ignored") {
-				fmt.Fprintf(w, "  %s: %s\n", timeline.Capitalized(name), text)
-			}
-		}
-	}
+	d.printSignals(w)
+
 	fmt.Fprintf(w, "  Reason: %s%s\n", d.Reason, sourceSuffix(source))
 	if basis := cli.OrDash(d.Basis); basis != "-" && basis != d.Reason {
 		fmt.Fprintf(w, "  Basis: %s\n", basis)
@@ -89,6 +93,7 @@ func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 	if advice != "" && !isPast {
 		fmt.Fprintf(w, "  What to do: %s\n", advice)
 	}
+
 	if len(d.Obligations) > 0 {
 		fmt.Fprintf(w, "  Obligations: %s\n", strings.Join(d.Obligations, ", "))
 	}
@@ -99,6 +104,7 @@ func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 		fmt.Fprintf(w, "  May change at: %s\n", *d.NextChange)
 	}
 	d.printHindsight(w)
+
 	if from := d.details.GetAnswer().GetMayAskFrom(); from != nil {
 		when := "now"
 		if from.AsTime().After(time.Now()) {
@@ -106,20 +112,44 @@ func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 		}
 		fmt.Fprintf(w, "  You may ask for consent on your website, in your app or shop: %s\n", when)
 	}
+
 	if withSteps {
-		for _, decided := range d.details.GetDecidedBy() {
-			event := decided.GetEvent()
-			text := cli.NameOf(event.GetKind())
-			if scope := cli.EventScope(event); scope != "-" {
-				text += " " + scope
-			}
-			text += fmt.Sprintf(" at %s %s", cli.TimeCell(event.GetOccurredAt()),
-				cli.EventDetails(recordedEvent(decided)))
-			fmt.Fprintf(w, "  Event: %s\n", strings.TrimSpace(text))
-		}
+		d.printEvents(w)
 		d.printSteps(w)
 	}
 	fmt.Fprintln(w)
+}
+
+// printSignals prints what the signals of the request say, and which signals are ignored.
+func (d *decisionOutput) printSignals(w io.Writer) {
+	for _, step := range d.details.GetSteps() {
+		if step.GetRow() != "signal" {
+			continue
+		}
+		for _, fact := range step.GetFacts() {
+			name, quoted, _ := strings.Cut(fact, " = ")
+			if name != "signal" && name != "ignored" {
+				continue
+			}
+			if text, err := strconv.Unquote(quoted); err == nil {
+				fmt.Fprintf(w, "  %s: %s\n", timeline.Capitalized(name), text)
+			}
+		}
+	}
+}
+
+// printEvents prints the events that decided the answer.
+func (d *decisionOutput) printEvents(w io.Writer) {
+	for _, decided := range d.details.GetDecidedBy() {
+		event := decided.GetEvent()
+		text := cli.NameOf(event.GetKind())
+		if scope := cli.EventScope(event); scope != "-" {
+			text += " " + scope
+		}
+		text += fmt.Sprintf(" at %s %s", cli.TimeCell(event.GetOccurredAt()),
+			cli.EventDetails(recordedEvent(decided)))
+		fmt.Fprintf(w, "  Event: %s\n", strings.TrimSpace(text))
+	}
 }
 
 // printIDs prints the person's other ids with an opt-out: first the one that the sentence is about.
@@ -135,29 +165,40 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 			hint = " (to see which, name the person's ids with --also)"
 		}
 	}
+
 	further := slices.DeleteFunc(slices.Clone(d.DeniedBy), func(id string) bool {
 		return slices.Contains(ids, id)
 	})
-	if len(ids) == 0 { // by an older server
+
+	// An older server names no events of other ids.
+	if len(ids) == 0 {
 		ids, further = further, nil
 		if d.DeniedByLinked {
 			ids = append(ids, "another id of the person, linked with this one")
 		}
 	}
-	label := "Recorded under"
-	if len(d.byOthers) > 0 && d.decidingEvent() == nil { // the sentence is about something else
-		label = "An opt-out that also applies is recorded under"
-		if e := d.byOthers[0]; e.GetEvent().GetAttributes().GetCountry() != "" {
-			label = fmt.Sprintf("Recorded on %s (%s) under", e.GetEvent().GetOccurredAt().AsTime().Format(
-				"2 Jan 2006"), cli.EventDetails(recordedEvent(e)))
-		}
-	}
+
 	if len(ids) > 0 {
-		fmt.Fprintf(w, "  %s: %s%s\n", label, strings.Join(ids, ", "), hint)
+		fmt.Fprintf(w, "  %s: %s%s\n", d.idsLabel(), strings.Join(ids, ", "), hint)
 	}
 	if len(further) > 0 {
 		fmt.Fprintf(w, "  Also denied by: %s\n", strings.Join(further, ", "))
 	}
+}
+
+// idsLabel returns the words before the other ids of a person.
+func (d *decisionOutput) idsLabel() string {
+	if len(d.byOthers) == 0 || d.decidingEvent() != nil {
+		return "Recorded under"
+	}
+
+	// The explanation's sentence is about something else, so the label says what was recorded.
+	other := d.byOthers[0]
+	if event := other.GetEvent(); event.GetAttributes().GetCountry() != "" {
+		day := event.GetOccurredAt().AsTime().Format("2 Jan 2006")
+		return fmt.Sprintf("Recorded on %s (%s) under", day, cli.EventDetails(recordedEvent(other)))
+	}
+	return "An opt-out that also applies is recorded under"
 }
 
 // reason returns the answer's explanation, its legal source, and for a denial how to change it.
@@ -165,23 +206,35 @@ func (d *decisionOutput) reason() (text, source, advice string) {
 	decided := func(reason consentv1.Reason, basis consentv1.Basis) bool {
 		return cli.NameOf(reason) == d.Reason && cli.NameOf(basis) == d.Basis
 	}
+
 	for _, failed := range d.details.GetFailed() {
 		if !d.Allowed && decided(failed.GetReason(), failed.GetBasis()) {
-			text := cmp.Or(failed.GetSummary(), failed.GetDetail()) // older servers have no summary
-			for _, other := range d.details.GetFailed() {
-				if other.GetRow() == "country" && failed.GetReason() == consentv1.Reason_REASON_NO_CONSENT {
-					text += ", and " + other.GetSummary()
-				}
+			// Older servers have no summary.
+			text := cmp.Or(failed.GetSummary(), failed.GetDetail())
+			if failed.GetReason() == consentv1.Reason_REASON_NO_CONSENT {
+				text += d.countrySuffix()
 			}
 			return text, failed.GetSource(), failed.GetAdvice()
 		}
 	}
+
 	for _, step := range slices.Backward(d.details.GetSteps()) {
 		if step.GetMatched() && decided(step.GetReason(), step.GetBasis()) {
 			return step.GetCondition(), step.GetSource(), ""
 		}
 	}
 	return "the server gave no reason", "", ""
+}
+
+// countrySuffix returns the failed conditions about the person's country, to continue a sentence.
+func (d *decisionOutput) countrySuffix() string {
+	var text strings.Builder
+	for _, failed := range d.details.GetFailed() {
+		if failed.GetRow() == "country" {
+			text.WriteString(", and " + failed.GetSummary())
+		}
+	}
+	return text.String()
 }
 
 // withEvent adds date, source and proof of the event that decided to the sentence.

@@ -24,27 +24,51 @@ type hindsightOutput struct {
 // addLater adds to each answer the events that were recorded or retracted after a time, about that
 // time. Links apply whatever their time is, and so do the facts of people.LearnedLater.
 func (out *CheckOutput) addLater(history []*consentv1.RecordedEvent, at time.Time) {
-	isAfter := func(t *timestamppb.Timestamp) bool { return t.AsTime().After(at) }
 	learned := people.LearnedLater(history, at)
 	for _, recorded := range history {
-		retracted, event := recorded.GetRetractedAt(), recorded.GetEvent()
-		isLater := retracted != nil && isAfter(retracted)
-		if isAfter(recorded.GetStamp()) {
-			isLater = retracted == nil && (!isAfter(event.GetOccurredAt()) || isLink(event) ||
-				slices.Contains(learned, recorded))
+		if !changesHindsight(recorded, at, learned) {
+			continue
 		}
+
+		event := recorded.GetEvent()
 		covering := people.EventOf(event)
 		for i := range out.Decisions {
-			// A link concerns the answer if another id decided.
 			d := &out.Decisions[i]
-			isByOther := len(d.byOthers)+len(d.details.GetOtherEventsInHindsight()) > 0
-			if isLater && d.Error == nil && covering.Covers(d.Permission) &&
-				(isByOther || !isLink(event)) {
-				d.later = append(d.later, recorded)
-				d.RecordedLater = append(d.RecordedLater, cli.MessageOutput(recorded))
+			if d.Error != nil || !covering.Covers(d.Permission) {
+				continue
 			}
+
+			// A link concerns the answer only if another id decided.
+			isByOther := len(d.byOthers)+len(d.details.GetOtherEventsInHindsight()) > 0
+			if isLink(event) && !isByOther {
+				continue
+			}
+
+			d.later = append(d.later, recorded)
+			d.RecordedLater = append(d.RecordedLater, cli.MessageOutput(recorded))
 		}
 	}
+}
+
+// changesHindsight reports whether an event was recorded or retracted after a time, and so changes
+// what is known about that time. The learned events are the result of people.LearnedLater.
+func changesHindsight(
+	recorded *consentv1.RecordedEvent, at time.Time, learned []*consentv1.RecordedEvent,
+) bool {
+	isAfter := func(t *timestamppb.Timestamp) bool { return t.AsTime().After(at) }
+	retracted := recorded.GetRetractedAt()
+
+	switch {
+	case !isAfter(recorded.GetStamp()):
+		// The event was known then, so only a later retraction is new.
+		return retracted != nil && isAfter(retracted)
+	case retracted != nil:
+		// The event was unknown then, and doesn't apply today.
+		return false
+	}
+
+	event := recorded.GetEvent()
+	return !isAfter(event.GetOccurredAt()) || isLink(event) || slices.Contains(learned, recorded)
 }
 
 func isLink(e *consentv1.Event) bool {

@@ -26,6 +26,7 @@ func NewWatchCommand(c *cli.Context) *cobra.Command {
 	list := &watchList{cli: c, options: lists.Options{
 		Format: lists.CSV, SubjectsOnly: true, Unmarked: true, Stdin: c.Stdin,
 	}}
+
 	cmd := &cobra.Command{
 		Use: "watch PERMISSION", Short: "Print the answers for a list of people, and each change",
 		Long: `Print the answer for each id of a list, and then each change. An answer changes
@@ -38,49 +39,61 @@ an interruption, and once the command has ended.`,
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
 		Args: cli.ExactArgs(1, "name one permission, such as newsletter/email"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			if c.Format == cli.FormatYAML {
-				return cli.UsageErrorf("watch has no -o yaml: choose ndjson or table")
-			}
-			question, err := q.Question("")
-			if err != nil {
-				return err
-			}
-			if err := list.read(); err != nil {
-				return err
-			}
-			ctx := cmd.Context()
-			server, err := c.Connect(ctx)
-			if err != nil {
-				return err
-			}
-			defer server.Close()
-			near, err := client.NewNearCache(client.NearOptions{
-				Conn: server.Conn(), MaxBytes: watchCacheBytes, Tenants: []string{c.NamedTenant()},
-			})
-			if err != nil {
-				return err
-			}
-			defer near.Close()
-			w := &watcher{
-				server: server.Client, near: near, list: list, tenantName: c.Tenant(),
-				out: newWatchOutput(c), question: client.Segment{
-					Permission: args[0], SubjectType: question.SubjectType,
-					SimilarGoods: question.SimilarGoods, Buckets: true,
-				},
-			}
-			err = w.run(ctx, c.Timeout)
-			if ctx.Err() != nil { // a signal is the usual end
-				return nil
-			}
-			return c.DescribePermissionError(ctx, err, args[0])
+			return runWatch(cmd.Context(), c, &q, list, args[0])
 		}),
 	}
+
 	cmd.Flags().StringVar(&list.path, "ids", "", "list `FILE` of ids, one per line or in a CSV "+
 		"column, or - for standard input")
 	cmd.Flags().StringVar(&list.options.Column, "column", "", "CSV column with the ids")
 	cobra.CheckErr(cmd.MarkFlagRequired("ids"))
 	q.AddSubject(cmd)
 	return cmd
+}
+
+// runWatch prints the answers for a list, and each change, until the context ends.
+func runWatch(
+	ctx context.Context, c *cli.Context, q *cli.CheckFlags, list *watchList, permission string,
+) error {
+	if c.Format == cli.FormatYAML {
+		return cli.UsageErrorf("watch has no -o yaml: choose ndjson or table")
+	}
+	question, err := q.Question("")
+	if err != nil {
+		return err
+	}
+	if err := list.read(); err != nil {
+		return err
+	}
+
+	server, err := c.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+
+	near, err := client.NewNearCache(client.NearOptions{
+		Conn: server.Conn(), MaxBytes: watchCacheBytes, Tenants: []string{c.NamedTenant()},
+	})
+	if err != nil {
+		return err
+	}
+	defer near.Close()
+
+	w := &watcher{
+		server: server.Client, near: near, list: list, tenantName: c.Tenant(),
+		out: newWatchOutput(c), question: client.Segment{
+			Permission: permission, SubjectType: question.SubjectType,
+			SimilarGoods: question.SimilarGoods, Buckets: true,
+		},
+	}
+	err = w.run(ctx, c.Timeout)
+
+	// A signal is the usual end.
+	if ctx.Err() != nil {
+		return nil
+	}
+	return c.DescribePermissionError(ctx, err, permission)
 }
 
 // watchCacheBytes is the least size of a near cache. It holds no records here.
@@ -154,13 +167,15 @@ type watchList struct {
 
 // read reads the list. Each id is kept once, as it is written.
 func (l *watchList) read() error {
+	// The file's state is kept before the file is read, so that a later change is noticed.
 	if l.path != "-" {
 		file, err := os.Stat(l.path)
 		if err != nil {
 			return err
 		}
-		l.file = file // before it is read, so that a later change is noticed
+		l.file = file
 	}
+
 	list, err := lists.Open([]string{l.path}, l.options)
 	if err != nil {
 		return err
@@ -170,6 +185,7 @@ func (l *watchList) read() error {
 		l.cli.Messagef("consentd: opt-outs under the ids in %s are ignored: link the ids of each "+
 			"person with 'consentd record link'", strings.Join(columns, ", "))
 	}
+
 	var subjects []string
 	seen := map[string]struct{}{}
 	unusable := unusableRows{to: l.cli}
@@ -184,11 +200,13 @@ func (l *watchList) read() error {
 		if err != nil {
 			return err
 		}
+
 		row.Err = cmp.Or(row.Err, refusedID(row.Subject))
 		if row.Err != nil {
 			unusable.add(row.File, row.Line, row.Err)
 			continue
 		}
+
 		if _, repeated := seen[row.Subject]; !repeated {
 			subject := strings.Clone(row.Subject) // the row may share its memory with others
 			seen[subject] = struct{}{}
@@ -204,14 +222,21 @@ func (l *watchList) changed() bool {
 		return false
 	}
 	l.checked = time.Now()
+
 	now, err := os.Stat(l.path)
-	if err != nil || os.SameFile(now, l.file) && now.Size() == l.file.Size() &&
-		now.ModTime().Equal(l.file.ModTime()) {
+	if err != nil || isUnchangedFile(l.file, now) {
 		return false
 	}
+
 	if err := l.read(); err != nil {
 		l.cli.Messagef("consentd: kept the previous list: %s", err)
 		return false
 	}
 	return true
+}
+
+// isUnchangedFile reports whether a file was neither replaced nor written between two looks at it.
+func isUnchangedFile(before, now os.FileInfo) bool {
+	return os.SameFile(now, before) && now.Size() == before.Size() &&
+		now.ModTime().Equal(before.ModTime())
 }

@@ -89,7 +89,8 @@ func (w *watcher) begin(ctx context.Context) error {
 
 // follow prints all answers, and then changes until it returns an error.
 func (w *watcher) follow(ctx context.Context) error {
-	streams := func() uint64 { // changes with the change stream, and when a backup is restored
+	// The count grows with each new change stream, and when a backup is restored.
+	streams := func() uint64 {
 		stats := w.near.Stats()
 		return stats.Streams + stats.Resets
 	}
@@ -97,6 +98,7 @@ func (w *watcher) follow(ctx context.Context) error {
 	if err := w.begin(ctx); err != nil {
 		return err
 	}
+
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
 	for {
@@ -105,6 +107,7 @@ func (w *watcher) follow(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
 		if err := w.near.Ready(); err != nil {
 			return err
 		}
@@ -114,6 +117,7 @@ func (w *watcher) follow(ctx context.Context) error {
 		if w.list.changed() {
 			return errListChanged
 		}
+
 		if err := w.readChanged(ctx); err != nil {
 			return err
 		}
@@ -133,11 +137,14 @@ func (w *watcher) readChanged(ctx context.Context) error {
 		w.tenant = tenant
 		return w.readAll(ctx, view, causePolicy)
 	}
+
+	// Without buckets, any event may concern any id.
 	hasEvents := w.position != view.Revision.Index
 	if hasEvents && !w.hasBuckets && time.Since(w.readAllAt) >= watchRereadPause*w.readAllTook {
 		return w.readAll(ctx, view, causeEvent)
 	}
-	var changed, due []int
+
+	var changed []int
 	if hasEvents && w.hasBuckets {
 		for i := range w.buckets {
 			if w.lastChange(i) > w.position {
@@ -149,18 +156,26 @@ func (w *watcher) readChanged(ctx context.Context) error {
 	if err := w.read(ctx, view, changed, causeEvent); err != nil {
 		return err
 	}
-	now := view.Interval(time.Now()).Latest
+
+	return w.read(ctx, view, w.takeDue(view.Interval(time.Now()).Latest), causeTime)
+}
+
+// takeDue returns the ids of all groups in which time may have changed an answer. It clears the
+// times of these groups, which the new answers set again.
+func (w *watcher) takeDue(now consent.Time) []int {
+	var due []int
 	for group, next := range w.next {
 		if next == 0 || next > now {
 			continue
 		}
+
 		w.next[group] = 0
 		first := group * watchGroupSize
 		for i := first; i < min(first+watchGroupSize, len(w.reasons)); i++ {
 			due = append(due, i)
 		}
 	}
-	return w.read(ctx, view, due, causeTime)
+	return due
 }
 
 // lastChange returns the position of the last change that may concern a subject.
@@ -229,32 +244,47 @@ func (w *watcher) read(
 			}
 		}
 	}
+
 	answered := 0
 	for chunk, err := range w.server.CheckSegment(ctx, question, ids) {
 		if err != nil {
 			return err
 		}
-		for i := range chunk.Asked() {
-			subject, reason := subjects[answered+i], chunk.Reason(i)
-			next := &w.next[subject/watchGroupSize]
-			if chunk.NextChange != 0 && (*next == 0 || chunk.NextChange < *next) {
-				*next = chunk.NextChange
-			}
-			if chunk.Buckets == nil {
-				w.hasBuckets = false
-			} else {
-				w.buckets[subject] = chunk.Buckets[i]
-			}
-			if reason == w.reasons[subject] && cause != causeNone {
-				continue
-			}
-			w.reasons[subject] = reason
-			if err := w.out.answer(w.list.subjects[subject], reason, cause); err != nil {
-				return err
-			}
+		if err := w.applyChunk(&chunk, subjects[answered:], cause); err != nil {
+			return err
 		}
 		answered += len(chunk.Asked())
 		if err := w.out.flush(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyChunk keeps the answers of a chunk, and prints the new and the changed ones. The subjects
+// begin with the chunk's first id.
+func (w *watcher) applyChunk(chunk *client.Chunk, subjects []int, cause watchCause) error {
+	for i := range chunk.Asked() {
+		subject := subjects[i]
+
+		// A group is due at the earliest time at which one of its answers may change.
+		next := &w.next[subject/watchGroupSize]
+		if chunk.NextChange != 0 && (*next == 0 || chunk.NextChange < *next) {
+			*next = chunk.NextChange
+		}
+
+		if chunk.Buckets == nil {
+			w.hasBuckets = false
+		} else {
+			w.buckets[subject] = chunk.Buckets[i]
+		}
+
+		reason := chunk.Reason(i)
+		if reason == w.reasons[subject] && cause != causeNone {
+			continue
+		}
+		w.reasons[subject] = reason
+		if err := w.out.answer(w.list.subjects[subject], reason, cause); err != nil {
 			return err
 		}
 	}

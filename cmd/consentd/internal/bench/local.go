@@ -46,27 +46,18 @@ type localCluster struct {
 func startLocalCluster(
 	ctx context.Context, c *cli.Context, b *benchConfig,
 ) (_ *localCluster, err error) {
-	o := b.local
-	o.profiles = b.Profiles != ""
-	if o.replicas == 0 {
-		o.replicas = 1
+	config := b.local
+	config.profiles = b.Profiles != ""
+	if config.replicas == 0 {
+		config.replicas = 1
 		if b.Scenario == scenarioLeaderKill {
-			o.replicas = 3
+			config.replicas = 3
 		}
 	}
-	switch {
-	case b.Scenario == scenarioLeaderKill && o.replicas < 3:
-		return nil, cli.UsageErrorf("--replicas %d: leader-kill needs 3 or more, so that the "+
-			"others can elect a new leader", o.replicas)
-	case o.replicas < 1 || o.replicas > maxLocalProcesses:
-		return nil, cli.UsageErrorf("--replicas %d must be 1 to %d", o.replicas, maxLocalProcesses)
-	case o.sidecars < 0 || o.sidecars > maxLocalProcesses:
-		return nil, cli.UsageErrorf("--sidecars %d must be 0 to %d", o.sidecars, maxLocalProcesses)
-	case o.processors < 0:
-		return nil, cli.UsageErrorf("--server-processors %d must be at least 1", o.processors)
-	case o.maxInFlight < 0:
-		return nil, cli.UsageErrorf("--server-max-in-flight %d must be at least 1", o.maxInFlight)
+	if err := config.validate(b.Scenario); err != nil {
+		return nil, err
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -75,50 +66,93 @@ func startLocalCluster(
 	if err != nil {
 		return nil, err
 	}
-	all := &localCluster{cli: c, config: o, dir: dir, program: self}
+	local := &localCluster{cli: c, config: config, dir: dir, program: self}
 	defer func() {
 		if err != nil {
-			all.stop()
+			local.stop()
 		}
 	}()
-	n, key := o.replicas, filepath.Join(dir, "key")
+
+	if err := local.addProcesses(); err != nil {
+		return nil, err
+	}
+	if err := startProcesses(ctx, local.replicas); err != nil {
+		return nil, err
+	}
+	if err := startProcesses(ctx, local.sidecars); err != nil {
+		return nil, err
+	}
+	return local, nil
+}
+
+// validate returns an error for numbers that are out of range, or too small for the scenario.
+func (o localConfig) validate(scenario string) error {
+	switch {
+	case scenario == scenarioLeaderKill && o.replicas < 3:
+		return cli.UsageErrorf("--replicas %d: leader-kill needs 3 or more, so that the "+
+			"others can elect a new leader", o.replicas)
+	case o.replicas < 1 || o.replicas > maxLocalProcesses:
+		return cli.UsageErrorf("--replicas %d must be 1 to %d", o.replicas, maxLocalProcesses)
+	case o.sidecars < 0 || o.sidecars > maxLocalProcesses:
+		return cli.UsageErrorf("--sidecars %d must be 0 to %d", o.sidecars, maxLocalProcesses)
+	case o.processors < 0:
+		return cli.UsageErrorf("--server-processors %d must be at least 1", o.processors)
+	case o.maxInFlight < 0:
+		return cli.UsageErrorf("--server-max-in-flight %d must be at least 1", o.maxInFlight)
+	}
+	return nil
+}
+
+// addProcesses creates the pseudonym key, and the command line of each replica and sidecar.
+func (o *localCluster) addProcesses() error {
+	key := filepath.Join(o.dir, "key")
 	if err := cluster.NewKeyFile(key); err != nil {
-		return nil, err
+		return err
 	}
-	addresses, err := freeAddresses(2 * n)
+
+	count := o.config.replicas
+	addresses, err := freeAddresses(2 * count)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	api, peers := addresses[:n], addresses[n:]
+	api, peers := addresses[:count], addresses[count:]
+
 	var upstream []string
-	for i := range n {
+	for i := range count {
 		name := fmt.Sprintf("n%d", i+1)
-		p := all.newProcess(name, "serve", "--data-dir", filepath.Join(dir, name), "--node-id",
-			name, "--pseudonym-key-file", key)
-		if n > 1 {
-			p.Args = append(p.Args, "--listen", api[i], "--raft-listen", peers[i], "--join",
-				strings.Join(api, ","), "--bootstrap-expect", strconv.Itoa(n))
+		replica := o.newProcess(name, "serve", "--data-dir", filepath.Join(o.dir, name),
+			"--node-id", name, "--pseudonym-key-file", key)
+		if count > 1 {
+			replica.Args = append(replica.Args, "--listen", api[i], "--raft-listen", peers[i],
+				"--join", strings.Join(api, ","), "--bootstrap-expect", strconv.Itoa(count))
 		}
-		all.replicas = append(all.replicas, p)
-		upstream = append(upstream, all.socket(name))
+		o.replicas = append(o.replicas, replica)
+		upstream = append(upstream, o.socket(name))
 	}
-	for i := range o.sidecars {
-		all.sidecars = append(all.sidecars, all.newProcess(
-			fmt.Sprintf("s%d", i+1), "sidecar", "--upstream", strings.Join(upstream, ",")))
+
+	for i := range o.config.sidecars {
+		name := fmt.Sprintf("s%d", i+1)
+		sidecar := o.newProcess(name, "sidecar", "--upstream", strings.Join(upstream, ","))
+		o.sidecars = append(o.sidecars, sidecar)
 	}
-	for _, group := range [][]*processes.Process{all.replicas, all.sidecars} {
-		for _, p := range group {
-			if err := p.Start(); err != nil {
-				return nil, err
-			}
+	return nil
+}
+
+// startProcesses starts all processes before it waits for any, because a replica isn't ready
+// without the other replicas.
+func startProcesses(ctx context.Context, group []*processes.Process) error {
+	for _, process := range group {
+		if err := process.Start(); err != nil {
+			return err
 		}
-		for _, p := range group {
-			if err := p.WaitReady(ctx); err != nil {
-				return nil, err
-			}
+	}
+
+	for _, process := range group {
+		if err := process.WaitReady(ctx); err != nil {
+			return err
 		}
 	}
-	return all, nil
+	return nil
 }
 
 func (o *localCluster) socket(name string) string {

@@ -93,6 +93,7 @@ Operators have the role operate.`,
   consentd caller add crm --role check,record,read --certificate spiffe://shop.example/crm`,
 		Args: callerName,
 	}, f.add)
+
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.entry.Roles, "role", nil,
 		"roles of the caller: `ROLE,...` of "+strings.Join(callers.RoleNames(), ", ")+
@@ -126,29 +127,35 @@ changed callers file, rename it to the application's token file. Then run the co
   mv new.token shop-web.token                      # a second later, or once all servers have the file
   consentd caller rotate shop-web --revoke-old`,
 		Args: callerName,
-	}, func(name string) error {
-		if f.revokeOld {
-			return f.revoke(name)
-		}
-		token := callers.NewToken()
-		out, err := f.edit(name, func(text []byte, now time.Time, _ callerOutput) ([]byte, error) {
-			return callers.AddToken(text, name, token, now)
-		})
-		if err != nil {
-			return err
-		}
-		if old := out.Hashes[1:]; len(old) > 0 {
-			f.Messagef("consentd: %s has a new token, %s. The old one stays valid (%s): once the "+
-				"application has the new one, run 'consentd caller rotate %s --revoke-old'", name,
-				tokenNames(out.Hashes[:1]), tokenNames(old), name)
-		} else {
-			f.Messagef("consentd: %s has its first token, %s", name, tokenNames(out.Hashes))
-		}
-		return f.printToken(out, token)
-	})
+	}, f.rotate)
+
 	cmd.Flags().BoolVar(&f.revokeOld, "revoke-old", false,
 		"remove all tokens but the newest; do this when the application uses the new token")
 	return cmd
+}
+
+// rotate gives a caller a new token. With --revoke-old, it removes the older tokens instead.
+func (f *callerFlags) rotate(name string) error {
+	if f.revokeOld {
+		return f.revoke(name)
+	}
+
+	token := callers.NewToken()
+	out, err := f.edit(name, func(text []byte, now time.Time, _ callerOutput) ([]byte, error) {
+		return callers.AddToken(text, name, token, now)
+	})
+	if err != nil {
+		return err
+	}
+
+	if old := out.Hashes[1:]; len(old) > 0 {
+		f.Messagef("consentd: %s has a new token, %s. The old one stays valid (%s): once the "+
+			"application has the new one, run 'consentd caller rotate %s --revoke-old'", name,
+			tokenNames(out.Hashes[:1]), tokenNames(old), name)
+	} else {
+		f.Messagef("consentd: %s has its first token, %s", name, tokenNames(out.Hashes))
+	}
+	return f.printToken(out, token)
 }
 
 func callerName(_ *cobra.Command, args []string) error {
@@ -212,27 +219,19 @@ func (f *callerFlags) add(name string) error {
 		return cli.UsageErrorf("--expires %s is in the past: set a later day, or omit it",
 			f.entry.Expires)
 	}
-	var roles []string
-	for _, given := range f.entry.Roles {
-		single, isJob := jobs[given]
-		if !isJob {
-			single = []string{given}
-		}
-		for _, role := range single {
-			// A caller with some tenants can't observe, which is about the whole cluster.
-			isAllowed := !isJob || role != "observe" || f.entry.Tenants == nil
-			if isAllowed && !slices.Contains(roles, role) {
-				roles = append(roles, role)
-			}
-		}
-	}
-	f.entry.Name, f.entry.Roles = name, roles
+
+	roles := expandJobs(f.entry.Roles, f.entry.Tenants != nil)
+	f.entry.Name = name
+	f.entry.Roles = roles
 	if f.entry.Certificate == "" {
 		f.entry.Token = callers.NewToken()
 	}
+
+	// Adding the entry to an empty file tells a mistake in the flags from a fault in the real file.
 	if _, err := callers.Add(nil, f.entry, time.Now()); err != nil {
 		return cli.UsageErrorf("%w", err)
 	}
+
 	created := false
 	out, err := f.edit(name, func(text []byte, now time.Time, _ callerOutput) ([]byte, error) {
 		created = text == nil
@@ -241,6 +240,7 @@ func (f *callerFlags) add(name string) error {
 	if err != nil {
 		return err
 	}
+
 	if created {
 		f.Messagef("consentd: created %s: start every server with --callers and this file", f.file)
 	}
@@ -248,6 +248,7 @@ func (f *callerFlags) add(name string) error {
 		f.Messagef("consentd: added %s, which authenticates with its certificate", name)
 		return f.Print(out, func(io.Writer) {})
 	}
+
 	use := "write it to a file that only the application can read, and pass that file with " +
 		"--token-file"
 	if slices.Contains(roles, "read") {
@@ -255,6 +256,26 @@ func (f *callerFlags) add(name string) error {
 	}
 	f.Messagef("consentd: added %s. This is its token, which can't be shown again: %s", name, use)
 	return f.printToken(out, f.entry.Token)
+}
+
+// expandJobs returns the roles for the values of --role, which may be jobs. Each role is kept once.
+func expandJobs(given []string, hasSomeTenants bool) []string {
+	var roles []string
+	for _, name := range given {
+		expanded, isJob := jobs[name]
+		if !isJob {
+			expanded = []string{name}
+		}
+
+		for _, role := range expanded {
+			// A caller with some tenants can't observe, which is about the whole cluster.
+			isLeftOut := isJob && role == "observe" && hasSomeTenants
+			if !isLeftOut && !slices.Contains(roles, role) {
+				roles = append(roles, role)
+			}
+		}
+	}
+	return roles
 }
 
 // printToken prints a token alone, so that it can be redirected to a file.
@@ -342,10 +363,12 @@ func (f *callerFlags) list(string) error {
 	if err != nil {
 		return f.fileError(err)
 	}
+
 	all := []callerOutput{}
 	for _, caller := range list.All() {
 		all = append(all, newCallerOutput(list, caller.Name))
 	}
+
 	return f.Print(cli.Object{{Name: "callers", Value: all}}, func(w io.Writer) {
 		fmt.Fprintln(w, "NAME\tROLES\tTENANTS\tTOKENS\tCERTIFICATE\tEXPIRES\tMAX CHECKS/S")
 		for _, o := range all {
@@ -357,6 +380,7 @@ func (f *callerFlags) list(string) error {
 			if o.Tenants != nil {
 				tenants = strings.Join(o.Tenants, ", ")
 			}
+
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", o.Name, strings.Join(o.Roles, ", "),
 				tenants, cli.OrDash(tokenNames(o.Hashes)), cli.OrDash(strings.Join(o.Certificates, ", ")),
 				expires, cli.ValueOrDash(o.MaxChecksPerSecond))

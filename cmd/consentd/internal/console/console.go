@@ -52,29 +52,14 @@ file, and may do what the token's roles allow. They reach it under the names in 
   consentd console --addr n1:7433 --listen 10.0.0.5:7440 --tls-cert console.pem --tls-key console.key`,
 		Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
-			var words []string // by which others reach the same servers
-			for _, name := range []string{
-				"addr", "server-name", "ca", "cert", "cert-key", "token-file",
-			} {
-				flag := cmd.Flag(name)
-				if !flag.Changed {
-					continue
-				}
-				value := flag.Value.String()
-				if name != "addr" && name != "server-name" { // the shell may be in another directory
-					if full, err := filepath.Abs(value); err == nil {
-						value = full
-					}
-				}
-				words = append(words, "--"+name, cli.Quoted(value))
-			}
-			f.options.CommandFlags = strings.Join(words, " ")
+			f.options.CommandFlags = connectionFlags(cmd)
 			if cmd.Flag("timeout").Changed {
 				f.options.AnswerTimeout = c.Timeout
 			}
 			return runConsole(cmd.Context(), c, f)
 		}),
 	}
+
 	flags := cmd.Flags()
 	flags.StringVar(&f.listen, "listen", "127.0.0.1:0",
 		"listen `address` of the pages; port 0 chooses a free one")
@@ -85,7 +70,8 @@ file, and may do what the token's roles allow. They reach it under the names in 
 	flags.Func("country", "country of phone numbers without a country `code`, such as DE (default: "+
 		"the pages ask)", func(code string) error {
 		code = strings.ToUpper(strings.TrimSpace(code))
-		if f.options.Country = code; lists.CallingCode(code) == "" {
+		f.options.Country = code
+		if lists.CallingCode(code) == "" {
 			return fmt.Errorf("%q is not a country code: use two letters, such as DE", code)
 		}
 		return nil
@@ -94,11 +80,88 @@ file, and may do what the token's roles allow. They reach it under the names in 
 	return cmd
 }
 
+// connectionFlags returns the given flags by which other commands reach the same servers.
+func connectionFlags(cmd *cobra.Command) string {
+	var words []string
+	for _, name := range []string{"addr", "server-name", "ca", "cert", "cert-key", "token-file"} {
+		flag := cmd.Flag(name)
+		if !flag.Changed {
+			continue
+		}
+
+		// Paths become absolute, because the user's shell may be in another directory.
+		value := flag.Value.String()
+		if isPath := name != "addr" && name != "server-name"; isPath {
+			if full, err := filepath.Abs(value); err == nil {
+				value = full
+			}
+		}
+		words = append(words, "--"+name, cli.Quoted(value))
+	}
+	return strings.Join(words, " ")
+}
+
 // runConsole serves the pages until the context ends.
 func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
+	if err := f.validate(); err != nil {
+		return err
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", f.listen)
+	if err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	defer listener.Close() //nolint:errcheck // the server may have closed it
+
+	options := f.options
+	options.Tenant = c.NamedTenant()
+	options.Zone = f.zone.Location
+	options.Logger = c.NewLogger(slog.LevelInfo)
+
+	// Without TLS, the console acts for one caller on this machine. With TLS, each user signs in.
+	if f.cert == "" {
+		options.Hosts = []string{listener.Addr().String()}
+		if options.Client, err = c.Dial(ctx, ""); err != nil {
+			return err
+		}
+		defer options.Client.Close()
+		options.Announce = func(link string) {
+			c.Messagef("consentd: that link worked once. For another browser, or after the "+
+				"session has ended: %s", link)
+		}
+	} else {
+		if c.Credentials.Token != "" {
+			return cli.UsageErrorf("--token-file and --tls-cert can't be combined: each user " +
+				"signs in with their own token")
+		}
+		if listener, options.Hosts, err = f.secure(listener, options.Logger); err != nil {
+			return cli.UsageErrorf("--tls-cert: %w", err)
+		}
+		options.SignIn = func(ctx context.Context, token string) (*client.Client, error) {
+			return c.Dial(ctx, token)
+		}
+	}
+
+	pages, err := console.New(options)
+	if err != nil {
+		return err
+	}
+	defer pages.Close()
+	if options.SignIn != nil {
+		if err := requireCallers(ctx, pages, options.Logger); err != nil {
+			return err
+		}
+	}
+
+	return f.servePages(ctx, c, pages, listener)
+}
+
+// validate checks that the flags for TLS are complete, and that only this machine can reach a
+// console without TLS.
+func (f *consoleFlags) validate() error {
 	if (f.cert == "") != (f.key == "") {
 		return cli.UsageErrorf("--tls-cert and --tls-key must be set together")
 	}
+
 	at, err := net.ResolveTCPAddr("tcp", f.listen)
 	if err != nil {
 		return cli.UsageErrorf("--listen: %w", err)
@@ -107,54 +170,34 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 		return cli.UsageErrorf("other machines can reach %s: set --tls-cert and --tls-key, or "+
 			"listen on 127.0.0.1", f.listen)
 	}
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", f.listen)
+	return nil
+}
+
+// requireCallers returns an error if the server is known to have no callers file.
+func requireCallers(ctx context.Context, pages *console.Console, log *slog.Logger) error {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+
+	err := pages.CheckCallers(ctx)
+	if errors.Is(err, console.ErrNoCallers) {
+		return cli.UsageErrorf("--tls-cert lets other machines in: %w", err)
+	}
+
+	// The console may start regardless, because nobody can sign in before a server answers.
 	if err != nil {
-		return fmt.Errorf("--listen: %w", err)
+		log.Warn("no server answers yet", "error", err)
 	}
-	defer listener.Close() //nolint:errcheck // the server may have closed it
-	o := f.options
-	o.Tenant, o.Zone, o.Logger = c.NamedTenant(), f.zone.Location, c.NewLogger(slog.LevelInfo)
-	if f.cert == "" {
-		o.Hosts = []string{listener.Addr().String()}
-		if o.Client, err = c.Dial(ctx, ""); err != nil {
-			return err
-		}
-		defer o.Client.Close()
-		o.Announce = func(link string) {
-			c.Messagef("consentd: that link worked once. For another browser, or after the session has "+
-				"ended: %s", link)
-		}
-	} else {
-		if c.Credentials.Token != "" {
-			return cli.UsageErrorf("--token-file and --tls-cert can't be combined: each user " +
-				"signs in with their own token")
-		}
-		if listener, o.Hosts, err = f.secure(listener, o.Logger); err != nil {
-			return cli.UsageErrorf("--tls-cert: %w", err)
-		}
-		o.SignIn = func(ctx context.Context, token string) (*client.Client, error) {
-			return c.Dial(ctx, token)
-		}
-	}
-	pages, err := console.New(o)
-	if err != nil {
-		return err
-	}
-	defer pages.Close()
-	if o.SignIn != nil {
-		asking, cancel := context.WithTimeout(ctx, 3*time.Second)
-		err := pages.CheckCallers(asking)
-		cancel()
-		if errors.Is(err, console.ErrNoCallers) {
-			return cli.UsageErrorf("--tls-cert lets other machines in: %w", err)
-		}
-		if err != nil { // nobody can sign in before there is an answer
-			o.Logger.Warn("no server answers yet", "error", err)
-		}
-	}
-	s := &http.Server{Handler: pages, ReadHeaderTimeout: 10 * time.Second}
+	return nil
+}
+
+// servePages serves the console until the context ends. On a terminal, it opens a browser.
+func (f *consoleFlags) servePages(
+	ctx context.Context, c *cli.Context, pages *console.Console, listener net.Listener,
+) error {
+	server := &http.Server{Handler: pages, ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
-	go func() { served <- s.Serve(listener) }()
+	go func() { served <- server.Serve(listener) }()
+
 	c.Messagef("consentd: the console is at %s until Ctrl-C", pages.Link())
 	if c.OnTerminal() && !f.noBrowser {
 		remove, err := openBrowser(ctx, pages.Link())
@@ -163,15 +206,17 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 		}
 		defer remove()
 	}
+
 	select {
 	case err := <-served:
 		return err
 	case <-ctx.Done():
 	}
+
 	const grace = 5 * time.Second
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace)
 	defer cancel()
-	return s.Shutdown(stopping)
+	return server.Shutdown(stopping)
 }
 
 // secure returns the listener with TLS, and the hosts in its certificate. The certificate may be

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -71,48 +72,62 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	if len(args) != 1 || args[0] != "-" {
 		return cli.UsageErrorf("--follow reads standard input alone: write 'consentd import - --follow'")
 	}
-	var other string
-	cmd.Flags().Visit(func(flag *pflag.Flag) {
-		switch isGlobal := cmd.InheritedFlags().Lookup(flag.Name) != nil; {
-		case isGlobal, slices.Contains([]string{"follow", "strict", "notice-version"}, flag.Name),
-			flag.Name == "format" && f.format == string(lists.NDJSON):
-		default:
-			other = flag.Name
-		}
-	})
-	if other != "" {
-		return cli.UsageErrorf("--follow reads events as JSON, one a line: leave out --%s", other)
+	if flag := flagUnfitForFollow(cmd, f); flag != "" {
+		return cli.UsageErrorf("--follow reads events as JSON, one a line: leave out --%s", flag)
 	}
+
+	// A signal doesn't end the reader: the follower decides when to stop.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(cmd.Context()))
 	defer cancel()
 	lines := make(chan streamLine, maxStreamBatch)
 	go readStream(ctx, c.Stdin, lists.Options{
 		Format: lists.NDJSON, NoticeVersion: f.options.NoticeVersion,
 	}, lines)
-	s := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{}}
+
+	stream := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{}}
 	defer func() {
-		if s.server != nil {
-			s.server.Close()
+		if stream.server != nil {
+			stream.server.Close()
 		}
 	}()
-	err := s.run(cmd.Context(), lines)
+	err := stream.run(cmd.Context(), lines)
+
 	undo := ""
-	if s.number != 0 {
-		undo = fmt.Sprintf(" (to undo it: consentd import --undo %d)", s.number)
+	if stream.number != 0 {
+		undo = fmt.Sprintf(" (to undo it: consentd import --undo %d)", stream.number)
 	}
-	c.Messagef("consentd: %s recorded, %d left out%s", cli.CountOf(s.recorded, "event"), s.leftOut, undo)
+	c.Messagef("consentd: %s recorded, %d left out%s", cli.CountOf(stream.recorded, "event"),
+		stream.leftOut, undo)
+
 	switch {
 	case err != nil:
 		return err
-	case s.recorded == 0 && s.leftOut > 0:
+	case stream.recorded == 0 && stream.leftOut > 0:
 		return errors.New("no event could be used")
-	case s.lostOptOuts > 0:
+	case stream.lostOptOuts > 0:
 		return fmt.Errorf("%s may reach nobody, the first in %s: correct the ids, and send these "+
-			"events again", cli.CountOf(s.lostOptOuts, "opt-out"), s.firstLost)
-	case s.isWrong:
+			"events again", cli.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
+	case stream.isWrong:
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	return nil
+}
+
+// flagUnfitForFollow returns a given flag that --follow can't use, or "" if there is none.
+func flagUnfitForFollow(cmd *cobra.Command, f *importFlags) string {
+	usable := []string{"follow", "strict", "notice-version"}
+	if f.format == string(lists.NDJSON) {
+		usable = append(usable, "format")
+	}
+
+	var unfit string
+	cmd.Flags().Visit(func(flag *pflag.Flag) {
+		isGlobal := cmd.InheritedFlags().Lookup(flag.Name) != nil
+		if !isGlobal && !slices.Contains(usable, flag.Name) {
+			unfit = flag.Name
+		}
+	})
+	return unfit
 }
 
 // run records lines until the stream or the context ends, or a line may be an unreadable opt-out.
@@ -120,38 +135,49 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 	for lines != nil || len(f.open) > 0 {
 		from := len(f.open)
 		lines = f.receive(ctx, lines)
+
+		// Usually only the new lines are sent. The kept lines are sent again when their retry is
+		// due, and in the last round.
 		isLast := ctx.Err() != nil || slices.ContainsFunc(f.open, streamLine.isUnreadable)
 		if isLast || !time.Now().Before(f.retryAt) {
-			from, f.retryAt = 0, time.Time{}
+			from = 0
+			f.retryAt = time.Time{}
 		}
+
 		if err := f.record(ctx, from); err != nil {
 			return err
 		}
 		if err := f.printPositions(); err != nil {
 			return err
 		}
+
 		if at := slices.IndexFunc(f.open, streamLine.isUnreadable); at >= 0 {
-			line := &f.open[at]
-			if errors.Is(line.err, errSourceFailed) {
-				return fmt.Errorf("%w. Start again %s", line.err, f.resumeText())
-			}
-			if uncovered := (*cli.ExitError)(nil); errors.As(line.err, &uncovered) {
-				return fmt.Errorf("%s: %w. Correct the name, or apply a policy that has it, and "+
-					"start again %s", line.name(), line.err, f.resumeText())
-			}
-			return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nCorrect it and start "+
-				"again %s. Or record it with 'consentd record', and start after it", line.name(),
-				line.err, f.resumeText())
-		}
-		if isLast && len(f.open) > 0 {
-			return fmt.Errorf("interrupted before %s was recorded (%s): start again %s",
-				f.open[0].name(), f.hindrance, f.resumeText())
+			return f.unreadableError(&f.open[at])
 		}
 		if isLast {
-			return nil
+			break
 		}
 	}
+
+	if len(f.open) > 0 {
+		return fmt.Errorf("interrupted before %s was recorded (%s): start again %s",
+			f.open[0].name(), f.hindrance, f.resumeText())
+	}
 	return nil
+}
+
+// unreadableError says why the stream stops at a line, and how to go on.
+func (f *follower) unreadableError(line *streamLine) error {
+	if errors.Is(line.err, errSourceFailed) {
+		return fmt.Errorf("%w. Start again %s", line.err, f.resumeText())
+	}
+	if _, isUncovered := errors.AsType[*cli.ExitError](line.err); isUncovered {
+		return fmt.Errorf("%s: %w. Correct the name, or apply a policy that has it, and "+
+			"start again %s", line.name(), line.err, f.resumeText())
+	}
+	return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nCorrect it and start "+
+		"again %s. Or record it with 'consentd record', and start after it", line.name(),
+		line.err, f.resumeText())
 }
 
 // receive waits for a line, and adds all that are there. It returns nil in place of a closed
@@ -238,15 +264,11 @@ func (f *follower) reportWaiting(err error) {
 func (f *follower) write(
 	ctx context.Context, lines []streamLine, selected func(*consentv1.Event) bool,
 ) error {
-	var sent []*streamLine
-	for i := range lines {
-		if event := lines[i].event; event != nil && lines[i].err == nil && selected(event) {
-			sent = append(sent, &lines[i])
-		}
-	}
+	sent := selectLines(lines, selected)
 	if len(sent) == 0 {
 		return nil
 	}
+
 	ctx = context.WithoutCancel(ctx)
 	if f.server == nil {
 		server, err := f.cli.Connect(ctx)
@@ -259,40 +281,66 @@ func (f *follower) write(
 	if err != nil {
 		return err
 	}
-	rows := func(yield func(*consentv1.ImportRow, error) bool) {
-		for _, line := range sent {
+
+	options := client.ImportOptions{Number: f.number, Live: true, Interrupted: f.reportWaiting}
+	unanswered := sent
+	for reply, err := range f.server.Import(ctx, importRows(sent), options) {
+		if err != nil {
+			// If all lines have their results, each refused line has its own error already.
+			if len(unanswered) == 0 {
+				return nil
+			}
+			return err
+		}
+
+		f.number = cmp.Or(reply.GetNumber(), f.number)
+		f.noteEpoch(reply.GetRevision())
+
+		results := reply.GetResults()
+		for i, result := range results {
+			f.settle(unanswered[i], result)
+		}
+		f.noteUncovered(reply.GetUncovered(), unanswered[:len(results)])
+		unanswered = unanswered[len(results):]
+	}
+	return nil
+}
+
+// selectLines returns the lines with a usable event that is selected.
+func selectLines(lines []streamLine, selected func(*consentv1.Event) bool) []*streamLine {
+	var found []*streamLine
+	for i := range lines {
+		if line := &lines[i]; line.event != nil && line.err == nil && selected(line.event) {
+			found = append(found, line)
+		}
+	}
+	return found
+}
+
+// importRows yields a row of an import for each line.
+func importRows(lines []*streamLine) iter.Seq2[*consentv1.ImportRow, error] {
+	return func(yield func(*consentv1.ImportRow, error) bool) {
+		for _, line := range lines {
 			row := &consentv1.ImportRow{Row: line.number, Events: []*consentv1.Event{line.event}}
 			if !yield(row, nil) {
 				return
 			}
 		}
 	}
-	answered := 0
-	for reply, err := range f.server.Import(ctx, rows, client.ImportOptions{
-		Number: f.number, Live: true, Interrupted: f.reportWaiting,
-	}) {
-		if err != nil && answered == len(sent) { // each line has its own error
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		f.number = cmp.Or(reply.GetNumber(), f.number)
-		if at, err := consent.ParseRevision(reply.GetRevision()); err == nil && at.Index > 0 {
-			if f.epoch != 0 && at.Epoch != f.epoch {
-				f.cli.Messagef("consentd: a backup was restored, and consents since then are missing: send " +
-					"the stream again from a position before the backup")
-			}
-			f.epoch = at.Epoch
-		}
-		results := reply.GetResults()
-		for i, result := range results {
-			f.settle(sent[answered+i], result)
-		}
-		f.noteUncovered(reply.GetUncovered(), sent[answered:answered+len(results)])
-		answered += len(results)
+}
+
+// noteEpoch keeps the epoch of a reply's revision, and warns if a restore has changed it.
+func (f *follower) noteEpoch(revision string) {
+	at, err := consent.ParseRevision(revision)
+	if err != nil || at.Index == 0 {
+		return
 	}
-	return nil
+
+	if f.epoch != 0 && at.Epoch != f.epoch {
+		f.cli.Messagef("consentd: a backup was restored, and consents since then are missing: " +
+			"send the stream again from a position before the backup")
+	}
+	f.epoch = at.Epoch
 }
 
 // inOwnCluster returns a context whose streams are refused by all clusters but the first one. The
@@ -319,17 +367,25 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		line.settled = true
 		return
 	}
-	err, pause := status.FromProto(refused).Err(), streamRetry
+
+	err := status.FromProto(refused).Err()
+	pause := streamRetry
 	switch cli.ReasonOf(refused) {
-	case "FUTURE_TIME": // the source's clock is ahead, or the server's is behind
+	case "FUTURE_TIME":
+		// The source's clock is ahead, or the server's is behind. The wait is reported only if the
+		// event's time is well past by this machine's clock.
 		lead := time.Until(line.event.GetOccurredAt().AsTime())
-		if pause = max(lead, minStreamRetry); lead > -streamRetry {
+		pause = max(lead, minStreamRetry)
+		if lead > -streamRetry {
 			err = nil
 		}
-	case "STORAGE_FULL", "RESTORING", "UNKNOWN_TENANT": // the last until it has a policy
-	case "IMPORT_UNDONE": // what arrives from now on belongs to a new import
+	case "STORAGE_FULL", "RESTORING", "UNKNOWN_TENANT":
+		// The line waits. A tenant is unknown until it has a policy.
+	case "IMPORT_UNDONE":
+		// The lines from now on belong to a new import.
 		f.number = 0
 	default:
+		// A retry wouldn't help. A consent is left out, and any other event stops the stream.
 		if onlyAllows(line.event) {
 			f.leaveOut(line, cli.StatusText(refused))
 		} else {
@@ -337,6 +393,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		}
 		return
 	}
+
 	if at := time.Now().Add(pause); at.After(f.retryAt) {
 		f.retryAt = at
 	}

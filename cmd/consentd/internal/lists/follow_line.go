@@ -108,46 +108,62 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 	if start, err := object.Token(); err != nil || start != json.Delim('{') {
 		return "", nil, errors.New("it is not a JSON object")
 	}
+
 	seen := map[any]bool{}
 	for object.More() {
 		key, err := object.Token()
 		if err != nil {
 			return position, nil, err
 		}
-		if len(seen) == 0 && key != "position" && key != "event" && key != "error" {
+
+		// The first key tells an event from an object with a position.
+		isEnvelopeKey := key == "position" || key == "event" || key == "error"
+		if len(seen) == 0 && !isEnvelopeKey {
 			return "", text, nil
 		}
+
 		var value json.RawMessage
 		if err := object.Decode(&value); err != nil {
 			return position, nil, fmt.Errorf("its %s is not JSON: %w", key, err)
 		}
-		switch {
-		case seen[key]:
+		if seen[key] {
 			return position, nil, fmt.Errorf("it has more than one %s", key)
-		case key == "position":
+		}
+		seen[key] = true
+
+		switch key {
+		case "position":
 			if position, err = positionText(value); err != nil {
 				return "", nil, err
 			}
-		case key == "event":
+		case "event":
 			event = value
-		case key == "error":
+		case "error":
 			return position, nil, fmt.Errorf("%w: %s", errSourceFailed, bytes.Trim(value, `"`))
 		default:
 			return position, nil, fmt.Errorf(`it has %q beside the position: write `+
 				`{"position": "…", "event": {…}}`, key)
 		}
-		seen[key] = true
 	}
-	if _, err := object.Token(); err != nil {
-		return position, nil, errors.New("it is cut off")
-	}
-	if _, err := object.Token(); !errors.Is(err, io.EOF) {
-		return position, nil, errors.New("it has text behind the object")
+
+	if err := checkObjectEnd(object); err != nil {
+		return position, nil, err
 	}
 	if len(seen) == 0 {
 		return "", nil, errors.New("it is empty")
 	}
 	return position, event, nil
+}
+
+// checkObjectEnd reads the closing brace of an object, which must be the end of the input.
+func checkObjectEnd(object *json.Decoder) error {
+	if _, err := object.Token(); err != nil {
+		return errors.New("it is cut off")
+	}
+	if _, err := object.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("it has text behind the object")
+	}
+	return nil
 }
 
 // positionText returns a text as it is, and any other value as JSON.

@@ -67,12 +67,14 @@ opt-out with a name that no policy has: it is recorded, and the exit code is 4.
 			if f.follow {
 				return followEvents(cmd, c, &f, args)
 			}
+
 			if err := requireFiles(cmd, args); err != nil {
 				return err
 			}
 			return importLists(cmd.Context(), c, &f, args)
 		}),
 	}
+
 	flags := cmd.Flags()
 	flags.StringVar(&f.format, "format", "",
 		"auto, mailchimp, csv or ndjson (default: auto; csv with --map)")
@@ -83,6 +85,7 @@ opt-out with a name that no policy has: it is recorded, and the exit code is 4.
 		"separator of a CSV file: a character, or tab (default: detected)")
 	flags.StringVar(&f.options.Encoding, "encoding", "",
 		"utf-8, windows-1252 or utf-16 (default: detected)")
+
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would be recorded, and record nothing")
 	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if no policy has a name in "+
 		"an event; always on for blocking events")
@@ -106,24 +109,36 @@ func (f *importFlags) setOptions(stdin io.Reader) error {
 	if err != nil {
 		return err
 	}
-	o := &f.options
-	o.Stdin, o.Unmarked, o.Format = stdin, true, lists.Auto
+
+	options := &f.options
+	options.Stdin = stdin
+	options.Unmarked = true
+
+	options.Format = lists.Auto
 	if len(f.columns) > 0 {
-		o.Format, o.Columns = lists.CSV, map[string]string{}
+		options.Format = lists.CSV
+		options.Columns = map[string]string{}
 	}
 	if f.format != "" {
-		if o.Format, err = lists.ParseFormat(f.format); err != nil {
+		if options.Format, err = lists.ParseFormat(f.format); err != nil {
 			return cli.UsageErrorf("--%w", err)
 		}
 	}
+
 	switch delimiter, size := utf8.DecodeRuneInString(f.delimiter); {
 	case f.delimiter == "tab" || f.delimiter == `\t`:
-		o.Delimiter = '\t'
+		options.Delimiter = '\t'
 	case size != len(f.delimiter):
 		return cli.UsageErrorf("--delimiter %q is more than one character", f.delimiter)
 	case size > 0:
-		o.Delimiter = delimiter
+		options.Delimiter = delimiter
 	}
+
+	return f.mapColumns()
+}
+
+// mapColumns adds the values of --map to the options.
+func (f *importFlags) mapColumns() error {
 	for _, mapping := range f.columns {
 		field, column, ok := strings.Cut(mapping, "=")
 		if !ok || column == "" {
@@ -133,10 +148,10 @@ func (f *importFlags) setOptions(stdin io.Reader) error {
 			return cli.UsageErrorf("--map %q: unknown field %s: choose %s", mapping, field,
 				strings.Join(lists.Fields(), ", "))
 		}
-		if _, twice := o.Columns[field]; twice {
+		if _, twice := f.options.Columns[field]; twice {
 			return cli.UsageErrorf("--map %q: the field is mapped already", mapping)
 		}
-		o.Columns[field] = column
+		f.options.Columns[field] = column
 	}
 	return nil
 }
@@ -203,14 +218,18 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 	if f.dryRun {
 		return cli.UsageErrorf("--undo and --dry-run can't be combined")
 	}
+
+	// The list is opened as the import opened it. That comes before the undo, so that a wrong file
+	// name changes nothing.
 	var list *lists.Reader
-	if len(paths) > 0 { // opened as the import did, and before the undo, which finds a wrong name
+	if len(paths) > 0 {
 		if err := f.setOptions(c.Stdin); err != nil {
 			return err
 		}
 		if err := f.loadAnswers(paths); err != nil {
 			return err
 		}
+
 		spooled, remove, err := c.SpoolStdin(paths)
 		if err != nil {
 			return err
@@ -221,11 +240,13 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 		}
 		defer list.Close() //nolint:errcheck // it was only read
 	}
+
 	server, err := c.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer server.Close()
+
 	progress := c.NewProgress()
 	progress.Wait("undoing the import")
 	undone, err := server.UndoImport(ctx, number, func(u client.UndoneImport) {
@@ -235,6 +256,7 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 	if err != nil && undone.Subjects == 0 {
 		return err
 	}
+
 	out := undoOutput{
 		Number: number, Complete: err == nil, Subjects: undone.Subjects,
 		NowAllowed: undone.NowAllowed, NowDenied: undone.NowDenied,
@@ -259,14 +281,17 @@ func (out *undoOutput) table(w io.Writer) {
 	}
 	fmt.Fprintf(w, "%s changed: %d now ALLOW, %d now DENY\n",
 		cli.CountOf(out.NowAllowed+out.NowDenied, "answer"), out.NowAllowed, out.NowDenied)
+
 	if len(out.Later) == 0 {
 		return
 	}
+
 	rows := ""
 	if out.Later[0].Subject == "" {
 		rows = ", in these rows of the list (numbered without headers)"
 	}
 	fmt.Fprintf(w, "later events still apply to %s%s:\n", cli.CountOf(len(out.Later), "id"), rows)
+
 	for i, row := range out.Later {
 		if i == maxListed {
 			fmt.Fprintf(w, "  and %d more, which -o json names\n", len(out.Later)-i)

@@ -53,6 +53,7 @@ func withList(
 	if err := f.loadAnswers(paths); err != nil {
 		return err
 	}
+
 	if rereads {
 		spooled, remove, err := c.SpoolStdin(paths)
 		if err != nil {
@@ -61,50 +62,27 @@ func withList(
 		defer remove()
 		paths = spooled
 	}
+
 	server, err := c.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer server.Close()
-	hasPolicy := true
-	if f.options.Permission != "" {
-		// A caller that may not read the policy is told by the answers to the list.
-		err := c.CheckDeclared(cli.ExtraCall(ctx), f.options.Permission)
-		switch {
-		case status.Code(err) == codes.NotFound && !errors.Is(err, client.ErrUnknownPermission):
-			hasPolicy = false
-		case err != nil && !cli.IsDenied(err):
-			return err
-		}
-		if policy, err := c.Policy(cli.ExtraCall(ctx), 0); err == nil {
-			// Without it, an opt-out applies to the channels that are named after their kinds.
-			f.options.Policy, _ = consent.ParsePolicy([]byte(policy.GetDocument()))
-		}
+
+	hasPolicy, err := f.loadPolicy(ctx, c)
+	if err != nil {
+		return err
 	}
-	reading := c.NewProgress()
-	reading.Wait("reading the list")
-	list, err := lists.Open(paths, f.options)
-	reading.Clear()
-	if cli.IsTerminal(c.Stdin) && c.OnTerminal() && f.options.Format == lists.Auto {
-		s := &listScreens{cli: c, in: bufio.NewReader(c.Stdin), flags: f, paths: paths}
-		list, err = s.ask(ctx, list, err)
-	}
+
+	list, err := f.openList(ctx, c, paths)
 	if err != nil {
 		return withMissingFlag(err)
 	}
 	defer list.Close() //nolint:errcheck // it was only read
-	if !hasPolicy {    // a list of blocking events is recorded even so, if it can be previewed
-		denies, allows := false, false
-		_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
-			for _, event := range row.Events {
-				denies, allows = true, allows || !timeline.IsDenial(event)
-			}
-			return !allows
-		})
-		if err != nil || !denies || allows {
-			return cmp.Or(err, fmt.Errorf("tenant %q has no policy: add one with 'consentd policy apply "+
-				"FILE', or name another tenant with --tenant. If you are about to restore a backup, do "+
-				"that first: until then, import only lists without consents", c.Tenant()))
+
+	if !hasPolicy {
+		if err := requireOnlyBlockingEvents(list, c.Tenant()); err != nil {
+			return err
 		}
 	}
 	if len(list.Questions()) > 0 {
@@ -115,6 +93,69 @@ func withList(
 	err = use(server.Client, list, paths)
 	c.ReportHashes(list.HashedColumns())
 	return err
+}
+
+// loadPolicy checks that the tenant's policy has the list's permission, and adds the policy to the
+// options. It returns false only if the tenant is known to have no policy.
+func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy bool, err error) {
+	if f.options.Permission == "" {
+		return true, nil
+	}
+
+	hasPolicy = true
+	switch err := c.CheckDeclared(cli.ExtraCall(ctx), f.options.Permission); {
+	case status.Code(err) == codes.NotFound && !errors.Is(err, client.ErrUnknownPermission):
+		hasPolicy = false
+	case err != nil && !cli.IsDenied(err):
+		// A caller that may not read the policy goes on, and is told by the answers to the list.
+		return false, err
+	}
+
+	// Without the policy, an opt-out applies to the channels that are named after their kinds.
+	if policy, err := c.Policy(cli.ExtraCall(ctx), 0); err == nil {
+		f.options.Policy, _ = consent.ParsePolicy([]byte(policy.GetDocument()))
+	}
+	return hasPolicy, nil
+}
+
+// openList opens a list. On a terminal, it asks what the list means.
+func (f *listFlags) openList(
+	ctx context.Context, c *cli.Context, paths []string,
+) (*lists.Reader, error) {
+	reading := c.NewProgress()
+	reading.Wait("reading the list")
+	list, err := lists.Open(paths, f.options)
+	reading.Clear()
+
+	if cli.IsTerminal(c.Stdin) && c.OnTerminal() && f.options.Format == lists.Auto {
+		screens := &listScreens{cli: c, in: bufio.NewReader(c.Stdin), flags: f, paths: paths}
+		return screens.ask(ctx, list, err)
+	}
+	return list, err
+}
+
+// requireOnlyBlockingEvents returns an error unless a list has events, and all of them are blocking
+// events. Only such a list is recorded for a tenant without a policy. A list that can be read only
+// once has no preview, and is refused.
+func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
+	var hasEvents, mayAllow bool
+	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
+		for _, event := range row.Events {
+			hasEvents = true
+			mayAllow = mayAllow || !timeline.IsDenial(event)
+		}
+		return !mayAllow
+	})
+	if err != nil {
+		return err
+	}
+
+	if !hasEvents || mayAllow {
+		return fmt.Errorf("tenant %q has no policy: add one with 'consentd policy apply FILE', "+
+			"or name another tenant with --tenant. If you are about to restore a backup, do "+
+			"that first: until then, import only lists without consents", tenant)
+	}
+	return nil
 }
 
 // warnIgnoredAllRows names the first files to which --all-rows doesn't apply.
@@ -218,6 +259,8 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	default:
 		message = "add " + missingFlags[why.Missing()]
 	}
+
+	// Rows have the same question if they lack the same flag, or else have the same message.
 	for i := range *q {
 		known := &(*q)[i]
 		if known.option == why.Missing() && (known.option != "" || known.Message == message) {
@@ -225,6 +268,7 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 			return known.Rows
 		}
 	}
+
 	if _, err := os.Stat(answersPath); err != nil && why.Missing() == lists.OptionAnswers {
 		message = "add --answers FILE, in a folder that can be written: the file will ask what " +
 			"some values mean"

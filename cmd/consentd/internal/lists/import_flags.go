@@ -29,6 +29,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&o.Permission, "permission", "", "permission that the list is about, such "+
 		"as newsletter/email")
 	flags.StringVar(&o.Column, "column", "", "column with the ids of the people (default: detected)")
+
 	flags.Uint32Var(&o.NoticeVersion, "notice-version", 0,
 		"version of the notice that was shown, for rows without one")
 	flags.Func("at", "`time` of consents that have none in the list; without it, they are skipped",
@@ -37,6 +38,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	flags.Func("all-rows", "`kind` of event for everybody on a list that has only "+
 		"addresses: "+allRowsNames+". 'NAME=withdrawn' is for one file or sheet; may be repeated",
 		func(text string) error { return setAllRows(o, text) })
+
 	flags.BoolVar(&o.NewConsents, "new-consents", false, "consents without a time were given at "+
 		"the time of --at, and override earlier opt-outs")
 	flags.Func("method", "`method` by which the consents were obtained, where the list doesn't say: "+
@@ -47,6 +49,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 		"without one")
 	flags.StringVar(&o.Proof, "proof", "", "reference of the proof, such as forms/2024, for rows "+
 		"without one")
+
 	flags.Func("date-order",
 		"`order` of day and month in dates such as 05/06/2024: dmy (5 June) or mdy (6 May) "+
 			"(default: detected if the list shows it)", func(name string) (err error) {
@@ -63,6 +66,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	})
 	flags.BoolVar(&o.Confirmed, "confirmed", false, "everybody who consented also confirmed the "+
 		"address, because the mailing tool requires it")
+
 	flags.StringVar(&f.answers, "answers", "", "`FILE` with your answers about values that aren't "+
 		"understood (default: "+answersName+" in the folder of the list)")
 	flags.Func("status", "meaning of a word in a status column, as `word=meaning`: "+

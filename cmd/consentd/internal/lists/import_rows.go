@@ -82,7 +82,9 @@ var errRestored = errors.New("a backup was restored during the import, so some c
 
 // run prints the interpretation of the files, imports the rows and prints the summary.
 func (i *importRun) run(ctx context.Context, server *client.Client) error {
-	out, dryRun := &i.out, i.flags.dryRun
+	out := &i.out
+	dryRun := i.flags.dryRun
+
 	if err := showFiles(i.cli, out.Lists, i.list, !dryRun); err != nil {
 		return err
 	}
@@ -92,36 +94,24 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	if err := i.reportStrangers(ctx, server); err != nil {
 		return err
 	}
+
 	summary, failed := importer.Import(ctx, server, i.list, importer.Options{
 		Tenant: i.cli.NamedTenant(), ValidateOnly: dryRun, Interrupted: func(error) {
 			i.progress.Messagef("consentd: the connection broke: going on from row %d", out.Rows+1)
 		},
 	}, i.add)
-	out.Counts, out.Contents = summary.Counts, summary.Contents
-	out.Uncovered, out.isRestored = summary.Uncovered, summary.IsRestored
+	out.Counts = summary.Counts
+	out.Contents = summary.Contents
+	out.Uncovered = summary.Uncovered
+	out.isRestored = summary.IsRestored
 	i.progress.Clear()
-	isWrong := false // a name that no policy has fails the import
-	for _, n := range out.Uncovered {
-		isWrong = isWrong || n.IsDenied || i.flags.strict
-		if n.Kind == uncoveredTenant {
-			i.cli.Messagef("consentd: %s", cli.NoPolicyText(n.Name))
-			continue
-		}
-		i.cli.Messagef("consentd: %s: correct the name, and import the list again (%s, first at "+
-			"%s:%d)", cli.UncoveredText(n.Kind, n.Name, n.IsDenied), cli.CountOf(n.Rows, "row"),
-			n.File, n.Line)
-	}
+
+	i.reportUncovered()
 	if failed != nil {
-		if out.Rows > 0 && !dryRun {
-			i.cli.Messagef("consentd: %d rows were processed (%d written) before the import "+
-				"failed: run it again. Nothing is recorded twice", out.Rows, out.Written)
-		}
-		if out.Number != 0 {
-			i.cli.Messagef("consentd: to undo what was written, run the command again with "+
-				"--undo %d", out.Number)
-		}
+		i.reportFailure()
 		return failed
 	}
+
 	if out.WithoutSaleDay > 0 {
 		i.cli.Messagef("consentd: %s without a known day of the last sale: a policy with customer_for "+
 			"denies marketing to them as existing customers until you map last_sale",
@@ -132,6 +122,43 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	if err := i.cli.Print(out, i.table); err != nil {
 		return err
 	}
+	return i.exitError()
+}
+
+// reportUncovered reports each name in the events that no policy has.
+func (i *importRun) reportUncovered() {
+	for _, name := range i.out.Uncovered {
+		if name.Kind == uncoveredTenant {
+			i.cli.Messagef("consentd: %s", cli.NoPolicyText(name.Name))
+			continue
+		}
+		i.cli.Messagef("consentd: %s: correct the name, and import the list again (%s, first at "+
+			"%s:%d)", cli.UncoveredText(name.Kind, name.Name, name.IsDenied),
+			cli.CountOf(name.Rows, "row"), name.File, name.Line)
+	}
+}
+
+// reportFailure says how far a failed import came, and how to repeat or undo it.
+func (i *importRun) reportFailure() {
+	out := &i.out
+	if out.Rows > 0 && !i.flags.dryRun {
+		i.cli.Messagef("consentd: %d rows were processed (%d written) before the import "+
+			"failed: run it again. Nothing is recorded twice", out.Rows, out.Written)
+	}
+	if out.Number != 0 {
+		i.cli.Messagef("consentd: to undo what was written, run the command again with "+
+			"--undo %d", out.Number)
+	}
+}
+
+// exitError returns the error of an import that reached the end of the list, or nil if the user has
+// nothing left to do.
+func (i *importRun) exitError() error {
+	out := &i.out
+
+	// A name that no policy has fails the import if it is in a blocking event, or with --strict.
+	failsImport := func(name importer.UncoveredName) bool { return name.IsDenied || i.flags.strict }
+
 	switch {
 	case out.isRestored:
 		return errors.Join(errRestored, out.lostOptOuts(), out.Questions.err())
@@ -141,7 +168,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 		return errors.New("no row could be used")
 	case out.LostOptOuts > 0:
 		return out.lostOptOuts()
-	case isWrong:
+	case slices.ContainsFunc(out.Uncovered, failsImport):
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	return nil
@@ -156,11 +183,14 @@ func (i *importRun) nameSubscribers(ctx context.Context, server *client.Client) 
 	if canRewind, err := i.list.Rewind(); !canRewind {
 		return err
 	}
+
+	// The server compares the answers before and after each row, and records nothing.
 	var unknown error
 	for row, err := i.list.Next(); err == nil; row, err = i.list.Next() {
 		if len(row.Events) == 0 {
 			continue
 		}
+
 		reply, err := server.Write(cli.ExtraCall(ctx), &consentv1.WriteEventsRequest{
 			Tenant: i.cli.NamedTenant(), Events: row.Events, ValidateOnly: true, Compare: true,
 		})
@@ -170,20 +200,29 @@ func (i *importRun) nameSubscribers(ctx context.Context, server *client.Client) 
 		if err != nil && !errors.Is(err, client.ErrInvalid) {
 			break
 		}
-		for _, s := range reply.GetComparison().GetSubjects() {
-			if !s.GetIsNew() && slices.ContainsFunc(s.GetAnswers(), func(a *consentv1.ComparedAnswer) bool {
-				return a.GetWidestBefore().GetAllowed() && !a.GetWidestAfter().GetAllowed()
-			}) {
+
+		for _, person := range reply.GetComparison().GetSubjects() {
+			if losesPermission(person) {
+				id := cmp.Or(person.GetSubject(), "under an id linked to "+row.Subject)
 				i.cli.Messagef("%s:%d: blocks your own subscriber %s", row.File, row.Line,
-					cli.OneLine(cmp.Or(s.GetSubject(), "under an id linked to "+row.Subject)))
+					cli.OneLine(id))
 			}
 		}
 	}
+
 	if unknown != nil {
 		i.cli.Messagef("consentd: can't name all your own subscribers whom the list blocks: %v", unknown)
 	}
 	_, err := i.list.Rewind()
 	return err
+}
+
+// losesPermission reports whether a write takes a permission away from a person with a record.
+func losesPermission(person *consentv1.ComparedSubject) bool {
+	becomesDenied := func(answer *consentv1.ComparedAnswer) bool {
+		return answer.GetWidestBefore().GetAllowed() && !answer.GetWidestAfter().GetAllowed()
+	}
+	return !person.GetIsNew() && slices.ContainsFunc(person.GetAnswers(), becomesDenied)
 }
 
 // warnNewProof warns if an earlier import recorded the same consents with another proof. It reads
@@ -216,11 +255,23 @@ func (i *importRun) warnNewProof(ctx context.Context, server *client.Client) {
 	}
 }
 
+// table prints the summary of an import.
 func (i *importRun) table(w io.Writer) {
-	out, would := &i.out, ""
+	would := ""
 	if i.flags.dryRun {
 		would = "would be "
 	}
+
+	i.printTotals(w, would)
+	i.printUndoAdvice(w)
+	i.printRecorded(w, would)
+	i.printShortfalls(w)
+	i.printProofAdvice(w)
+}
+
+// printTotals prints the numbers of rows by their results.
+func (i *importRun) printTotals(w io.Writer, would string) {
+	out := &i.out
 	fmt.Fprintf(w, "%s: %s%d written, %d unchanged, %d superseded, %d rejected",
 		cli.CountOf(out.Rows, "row"), would, out.Written, out.Unchanged, out.Superseded,
 		out.Rejected)
@@ -231,8 +282,14 @@ func (i *importRun) table(w io.Writer) {
 		fmt.Fprintf(w, ", at revision %s", out.Revision)
 	}
 	fmt.Fprintln(w)
+}
+
+// printUndoAdvice says how to undo the import, or why it can't be undone.
+func (i *importRun) printUndoAdvice(w io.Writer) {
+	out := &i.out
 	switch {
-	case i.flags.dryRun || out.Revision == "": // nothing was written
+	case i.flags.dryRun || out.Revision == "":
+		// Nothing was written.
 	case out.Number == 0:
 		fmt.Fprintln(w, "import without a number: it can't be undone, because a replica is of an "+
 			"older version, its disk is nearly full, or a backup is being restored")
@@ -244,11 +301,18 @@ func (i *importRun) table(w io.Writer) {
 				"'audit --format auto' instead of 'import'")
 		}
 	}
-	// The events are those of all usable rows, so this holds only if all were written.
-	if counts := eventCounts(out.Events).text(); counts != "" && out.Written > 0 && !out.isRestored &&
-		out.Unchanged+out.Superseded == 0 {
+}
+
+// printRecorded prints the kinds of events that were recorded, and their channels.
+func (i *importRun) printRecorded(w io.Writer, would string) {
+	out := &i.out
+
+	// The counts include the events of all usable rows, so they hold only if all were written.
+	allWritten := out.Written > 0 && !out.isRestored && out.Unchanged+out.Superseded == 0
+	if counts := eventCounts(out.Events).text(); counts != "" && allWritten {
 		fmt.Fprintf(w, "%srecorded: %s\n", would, counts)
 	}
+
 	if len(out.OtherChannels) > 0 {
 		fmt.Fprintf(w, "%srecorded for other channels: %s\n", would,
 			otherChannelsText(out.OtherChannels))
@@ -257,12 +321,18 @@ func (i *importRun) table(w io.Writer) {
 		fmt.Fprintf(w, "the policy has no permission for %s: its opt-outs apply as soon as "+
 			"there is one\n", strings.Join(out.UnknownChannels, ", "))
 	}
+}
+
+// printShortfalls prints the rows that had less effect than the user may expect.
+func (i *importRun) printShortfalls(w io.Writer) {
+	out := &i.out
 	if i.flags.options.IsBought() {
 		fmt.Fprintln(w, boughtText(&i.flags.options, i.ignored))
 		fmt.Fprintln(w, "if you imported it as your own before, undo that with --undo")
 	} else if i.withoutEvent > 0 {
 		fmt.Fprintf(w, "people with neither a consent nor an opt-out in the list: %d\n", i.withoutEvent)
 	}
+
 	if out.MissedPhones > 0 {
 		fmt.Fprintf(w, "%s with an opt-out that isn't recorded for the phone number: %v\n",
 			cli.CountOf(out.MissedPhones, "row"), withMissingFlag(out.missedPhone))
@@ -271,6 +341,7 @@ func (i *importRun) table(w io.Writer) {
 		fmt.Fprintf(w, "consents without a date: %d. They override no opt-out "+
 			"(--new-consents, if all were given on the day of --at)\n", out.Undated)
 	}
+
 	if out.Rejected > 0 {
 		fmt.Fprintln(w, "rejected:")
 		cli.PrintCounts(w, out.ByReason)
@@ -278,16 +349,25 @@ func (i *importRun) table(w io.Writer) {
 	if out.ByReason[leftOut] > 0 {
 		fmt.Fprintln(w, "earlier events of people who are left out still apply")
 	}
-	var proof []string // that is missing
+}
+
+// printProofAdvice names the missing proofs of a list's consents. For a file of events, it warns of
+// addresses from a sale.
+func (i *importRun) printProofAdvice(w io.Writer) {
+	out := &i.out
+	var missingProof []string
 	for n, flag := range proofFlags {
 		if i.proofGaps.missing[n] > 0 {
-			proof = append(proof, flag.usage)
+			missingProof = append(missingProof, flag.usage)
 		}
 	}
-	switch hasLists := len(out.Lists) > 0; { // events have their own evidence
-	case hasLists && len(proof) > 0:
+
+	// Events have their own evidence, so the flags for a proof are only of use for lists.
+	switch hasLists := len(out.Lists) > 0; {
+	case hasLists && len(missingProof) > 0:
 		fmt.Fprintf(w, "consents without a full proof: %d. If you know more of the whole list, "+
-			"import it again with it, as\n  %s\n", i.proofGaps.consents, strings.Join(proof, " "))
+			"import it again with it, as\n  %s\n", i.proofGaps.consents,
+			strings.Join(missingProof, " "))
 	case !hasLists && out.FromSale > 0:
 		fmt.Fprintf(w, "addresses from a sale: %d. Only the company that sold something may write to "+
 			"them without a consent. If this is another one, record address_from_sale=false\n",
@@ -307,15 +387,18 @@ func boughtText(o *lists.Options, ignored int) string {
 		cli.CountOf(ignored, "row"))
 }
 
-// add reports a row that can't be used, or only in part.
-func (i *importRun) add(s *importer.Summary, row *importer.Row) {
-	if s.Number != i.out.Number && i.out.Number != 0 {
+// add counts a row, and reports it if it can't be used, or only in part.
+func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
+	if summary.Number != i.out.Number && i.out.Number != 0 {
 		i.progress.Messagef("consentd: a backup was restored meanwhile: the rows before have "+
 			"the import's number %d", i.out.Number)
 	}
-	i.out.Counts = s.Counts
-	i.ignored += min(1, len(row.Ignored))
-	i.progress.Show(uint64(s.Rows), s.Done, s.Total) //nolint:gosec // a count
+	i.out.Counts = summary.Counts
+	i.progress.Show(uint64(summary.Rows), summary.Done, summary.Total) //nolint:gosec // a count
+
+	if len(row.Ignored) > 0 {
+		i.ignored++
+	}
 	if row.MissedPhone != nil {
 		i.out.MissedPhones++
 		i.out.missedPhone = cmp.Or(i.out.missedPhone, row.MissedPhone)
@@ -323,42 +406,32 @@ func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 	if row.LostOptOut && i.out.firstLost == "" {
 		i.out.firstLost = fmt.Sprintf("%s:%d", row.File, row.Line)
 	}
+
+	if row.Err != nil || row.Refused != nil {
+		i.addRejected(summary, row)
+	} else {
+		i.addUsable(summary, row)
+	}
+}
+
+// addRejected reports a row that the reader can't use, or that the server has refused.
+func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 	reject := rejectOutput{File: row.File, Line: row.Line, Reason: row.Reason()}
+
 	var shown bool
-	switch {
-	case row.Err != nil:
+	if row.Err != nil {
 		reject.Message = row.Err.Error()
 		shown = reject.Reason != leftOut && i.addQuestion(row.Row, row.Err)
-	case row.Refused != nil:
+	} else {
 		_, details := cli.StatusDetails(status.FromProto(row.Refused))
 		reject.Message = row.Refused.GetMessage() + details
-		// these reject all consents alike
-		shown = !slices.Contains([]string{"STORAGE_FULL", "RESTORING", "IMPORT_UNDONE"},
-			reject.Reason) || s.ByReason[reject.Reason] <= maxShownRows
-	default:
-		i.proofGaps.add(row.Events)
-		if len(row.Events) == 0 {
-			i.withoutEvent++
-		}
-		if slices.ContainsFunc(row.Events, func(e *consentv1.Event) bool {
-			return e.GetUndated() && e.GetAttributes().GetAddressFromSale() && e.Attributes.LastSale == nil
-		}) {
-			i.out.WithoutSaleDay++
-		}
-		if row.LeftOut == nil {
-			return
-		}
-		// Without a question no action is needed, since the opt-outs are recorded.
-		shown = !i.failOnQuestions || s.Partial <= maxShownRows
-		if reason := rowReason(row.LeftOut); reason == unknownStatus ||
-			row.Undecided && reason != leftOut {
-			shown = i.addQuestion(row.Row, row.LeftOut)
-		}
-		if shown {
-			i.progress.Messagef("%s", partialText(row.Row))
-		}
-		return
+
+		// These reasons reject all consents alike, so the first few rows say enough.
+		rejectsAll := slices.Contains([]string{"STORAGE_FULL", "RESTORING", "IMPORT_UNDONE"},
+			reject.Reason)
+		shown = !rejectsAll || summary.ByReason[reject.Reason] <= maxShownRows
 	}
+
 	if shown {
 		i.progress.Messagef("%s:%d: rejected: %s (%s)", row.File, row.Line, reject.Message,
 			reject.Reason)
@@ -366,6 +439,36 @@ func (i *importRun) add(s *importer.Summary, row *importer.Row) {
 	if len(i.out.Rejects) < maxListed {
 		i.out.Rejects = append(i.out.Rejects, reject)
 	}
+}
+
+// addUsable counts what a usable row lacks, and reports the row if it was used only in part.
+func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
+	i.proofGaps.add(row.Events)
+	if len(row.Events) == 0 {
+		i.withoutEvent++
+	}
+	if slices.ContainsFunc(row.Events, lacksSaleDay) {
+		i.out.WithoutSaleDay++
+	}
+	if row.LeftOut == nil {
+		return
+	}
+
+	// Without a question no action is needed, since the opt-outs are recorded.
+	shown := !i.failOnQuestions || summary.Partial <= maxShownRows
+	reason := rowReason(row.LeftOut)
+	if hasQuestion := reason == unknownStatus || (row.Undecided && reason != leftOut); hasQuestion {
+		shown = i.addQuestion(row.Row, row.LeftOut)
+	}
+	if shown {
+		i.progress.Messagef("%s", partialText(row.Row))
+	}
+}
+
+// lacksSaleDay reports whether an event says that an address comes from a sale, but not when.
+func lacksSaleDay(event *consentv1.Event) bool {
+	attributes := event.GetAttributes()
+	return event.GetUndated() && attributes.GetAddressFromSale() && attributes.LastSale == nil
 }
 
 // rowReason returns the reason why the reader can't use a row.

@@ -38,42 +38,57 @@ var errUnanswered = errors.New("some questions have no answer, so nothing was re
 func (s *listScreens) ask(
 	ctx context.Context, list *lists.Reader, err error,
 ) (*lists.Reader, error) {
-	var why *lists.RowError
-	if o := &s.flags.options; (err == nil || errors.As(err, &why)) && o.Method == 0 &&
-		!o.DenialsOnly && !s.flags.proofAsked {
+	if s.lacksOrigin(err) {
 		list, err = s.askForOrigin(ctx, list)
 	}
-	if errors.As(err, &why) && len(why.Columns()) > 1 {
-		if err = s.askForContacts(ctx, why.Columns()); err == nil {
-			list, err = lists.Open(s.paths, s.flags.options)
+
+	if why, ok := errors.AsType[*lists.RowError](err); ok && len(why.Columns()) > 1 {
+		if err := s.askForContacts(ctx, why.Columns()); err != nil {
+			return nil, err
 		}
+		list, err = lists.Open(s.paths, s.flags.options)
 	}
 	if err != nil {
 		return nil, err
 	}
-	for err == nil && len(list.Choices()) > 0 { // answers can lead to further questions
-		for rest := list.SharedChoices(); len(rest) > 0 && err == nil; {
-			n := 1
-			for n < len(rest) && rest[n].File == rest[0].File {
-				n++
-			}
-			err, rest = s.askAboutFile(ctx, list, rest[:n]), rest[n:]
+
+	// Answers can lead to further questions.
+	for len(list.Choices()) > 0 {
+		if err := s.askAboutFiles(ctx, list); err != nil {
+			return nil, errors.Join(err, list.Close())
 		}
-		if err == nil {
-			list, err = s.reopen(list)
+		if list, err = s.reopen(list); err != nil {
+			return nil, err
 		}
 	}
-	if o := &s.flags.options; err == nil && !o.DenialsOnly && !o.IsBought() && !s.flags.proofAsked {
-		s.flags.proofAsked = true
-		var given bool
-		if given, err = s.askForProof(ctx, list); given && err == nil {
-			return s.reopen(list)
-		}
+
+	// The proof matters only if the consents of the list are used.
+	options := &s.flags.options
+	if options.DenialsOnly || options.IsBought() || s.flags.proofAsked {
+		return list, nil
 	}
-	if err != nil && list != nil {
-		err = errors.Join(err, list.Close())
+	s.flags.proofAsked = true
+	given, err := s.askForProof(ctx, list)
+	if err != nil {
+		return nil, errors.Join(err, list.Close())
 	}
-	return list, err
+	if given {
+		return s.reopen(list)
+	}
+	return list, nil
+}
+
+// lacksOrigin reports whether the user has to say where the list comes from. It takes the error of
+// opening the list.
+func (s *listScreens) lacksOrigin(openErr error) bool {
+	// A RowError may go away with the answers. Any other error ends the command.
+	_, isRowError := errors.AsType[*lists.RowError](openErr)
+	if openErr != nil && !isRowError {
+		return false
+	}
+
+	options := &s.flags.options
+	return options.Method == 0 && !options.DenialsOnly && !s.flags.proofAsked
 }
 
 func (s *listScreens) reopen(list *lists.Reader) (*lists.Reader, error) {
@@ -139,14 +154,11 @@ func parseNumbers(text string, most int) (found []int, err error) {
 	if text == "rest" {
 		return nil, nil
 	}
-	for part := range strings.FieldsFuncSeq(text, func(c rune) bool { return c == ' ' || c == ',' }) {
-		from, to, isRange := strings.Cut(part, "-")
-		first, err := strconv.Atoi(from)
-		last := first
-		if isRange && err == nil {
-			last, err = strconv.Atoi(to)
-		}
-		if err != nil || first < 1 || last > most || first > last {
+
+	isSeparator := func(c rune) bool { return c == ' ' || c == ',' }
+	for part := range strings.FieldsFuncSeq(text, isSeparator) {
+		first, last, ok := parseRange(part)
+		if !ok || first < 1 || last > most {
 			return nil, fmt.Errorf("%q is no number from 1 to %d", part, most)
 		}
 		for n := first; n <= last; n++ {
@@ -154,6 +166,21 @@ func parseNumbers(text string, most int) (found []int, err error) {
 		}
 	}
 	return found, nil
+}
+
+// parseRange reads an ascending range such as "3-5", or a single number.
+func parseRange(text string) (first, last int, ok bool) {
+	from, to, isRange := strings.Cut(text, "-")
+	first, err := strconv.Atoi(from)
+	if err != nil {
+		return 0, 0, false
+	}
+	if !isRange {
+		return first, first, true
+	}
+
+	last, err = strconv.Atoi(to)
+	return first, last, err == nil && first <= last
 }
 
 // askForContacts asks which columns the list is about. Several belong to different people, and are
@@ -168,30 +195,44 @@ func (s *listScreens) askForContacts(ctx context.Context, names []string) error 
 		s.cli.Messagef("If they belong to different people, type all numbers, such as 1 2: then " +
 			"each column is\nread on its own.")
 	}
+
 	for {
 		typed, err := s.readLine(ctx, "Number (Enter for 1): ")
 		if err != nil {
 			return err
 		}
+
 		chosen, err := parseNumbers(cmp.Or(typed, "1"), len(names))
-		if err != nil || len(chosen) == 0 || len(chosen) > 1 && !s.flags.readsSeveral {
+		isTooMany := len(chosen) > 1 && !s.flags.readsSeveral
+		if err != nil || len(chosen) == 0 || isTooMany {
 			s.cli.Messagef("type a number from 1 to %d", len(names))
 			continue
 		}
-		o := &s.flags.options
-		o.Column = names[chosen[0]]
-		if len(chosen) > 1 && o.ColumnMeanings == nil {
-			o.ColumnMeanings = map[string]string{}
-		}
-		for i, at := range chosen {
-			if len(chosen) > 1 {
-				o.ColumnMeanings[names[at]] = "nothing"
-			}
-			if i > 0 {
-				s.flags.otherContacts = append(s.flags.otherContacts, names[at])
-			}
-		}
+
+		s.chooseContacts(names, chosen)
 		return nil
+	}
+}
+
+// chooseContacts makes the first chosen column the one to read now, and keeps the other columns for
+// later.
+func (s *listScreens) chooseContacts(names []string, chosen []int) {
+	options := &s.flags.options
+	options.Column = names[chosen[0]]
+	if len(chosen) == 1 {
+		return
+	}
+
+	// The columns belong to different people, so no column may count as another's further address.
+	if options.ColumnMeanings == nil {
+		options.ColumnMeanings = map[string]string{}
+	}
+	for _, at := range chosen {
+		options.ColumnMeanings[names[at]] = "nothing"
+	}
+
+	for _, at := range chosen[1:] {
+		s.flags.otherContacts = append(s.flags.otherContacts, names[at])
 	}
 }
 
@@ -233,55 +274,33 @@ func (l *meaningLine) text(permission string) string {
 	}[l.meaning], "says nothing")
 }
 
-func newLine(c *lists.Choice) meaningLine {
+// newColumnLine returns the line of a column with its texts, each with the proposed meaning.
+func newColumnLine(choice *lists.Choice) meaningLine {
 	column := meaningLine{
-		name: cli.OneLine(c.Column), readAs: c.ReadAs, meaning: c.Proposal,
-		isDenial: c.Proposal == lists.WantsNoMail,
+		name: cli.OneLine(choice.Column), readAs: choice.ReadAs, meaning: choice.Proposal,
+		isDenial: choice.Proposal == lists.WantsNoMail,
 	}
-	column.isSet = column.isDenial || c.ReadAs != "" || c.Proposal == "" // rest skips opt-outs
-	for _, one := range c.Texts() {
-		q := one.Questions[0]
-		text := meaningLine{name: fmt.Sprintf("%s (%d)", cli.OneLine(q.Value), q.Rows),
-			namesOther: q.Proposal == lists.DeniesOther, isRest: q.Value == lists.OtherTexts,
-			meaning: one.Proposal, isSet: q.Proposal != "" || q.IsNo() || c.ReadAs != ""}
-		switch {
-		case c.ReadAs != "":
-			text.meaning = lists.AsRead
-		case q.IsNo() && column.isDenial && !c.HasRemarks:
-			text.meaning = lists.SaysNothing
-		case q.IsNo():
-			text.meaning = lists.WantsNoMail
-		case q.Value == lists.OtherTexts:
-			text.meaning = lists.LeftOut
-		}
-		if len(q.Examples) > 0 {
-			text.values = cli.OneLine(q.Examples[0])
-		}
-		column.texts = append(column.texts, text)
-		column.hasNo = column.hasNo || len(c.Questions) > 1 && !c.HasRemarks && q.IsNo()
-		const widest = 60
-		switch more := len(c.Questions) - len(column.texts) + 1; {
-		case column.isLong:
-		case column.values != "" && len(column.values)+len(text.name) > widest:
-			column.values, column.isLong = fmt.Sprintf("%s, %d more", column.values, more), true
-		default:
-			column.values = strings.TrimPrefix(column.values+", "+text.name, ", ")
+	// A column of opt-outs counts as set, so that the word "rest" skips it.
+	column.isSet = column.isDenial || choice.ReadAs != "" || choice.Proposal == ""
+
+	canBeYesOrNo := len(choice.Questions) > 1 && !choice.HasRemarks
+	for _, single := range choice.Texts() {
+		column.addText(newTextLine(choice, &single), len(choice.Questions))
+		if canBeYesOrNo && single.Questions[0].IsNo() {
+			column.hasNo = true
 		}
 	}
+
 	switch {
-	case c.HasRemarks && len(column.texts) > 1:
+	case choice.HasRemarks && len(column.texts) > 1:
 		column.meaning = eachText
-	case c.HasRemarks:
-		text := column.texts[0]
-		column.meaning, column.isSet, column.isRest = text.meaning, text.isSet, text.isRest
-		column.namesOther = text.namesOther
-		if text.values != "" {
-			column.values = strings.TrimSuffix(text.name, ")") + ", " + text.values + ")"
-		}
-	case c.ReadAs == "" && column.isLong: // the next screen shows the other values
+	case choice.HasRemarks:
+		column.adoptOnlyText()
+	case choice.ReadAs == "" && column.isLong:
+		// The next screen shows the values that don't fit into this line.
 		for i := range column.texts {
-			if text := &column.texts[i]; !text.isSet && c.Proposal != "" {
-				text.meaning = c.Proposal
+			if text := &column.texts[i]; !text.isSet && choice.Proposal != "" {
+				text.meaning = choice.Proposal
 			}
 		}
 		column.meaning = eachText
@@ -289,38 +308,166 @@ func newLine(c *lists.Choice) meaningLine {
 	return column
 }
 
+// newTextLine returns the line of a single text of a column, with the proposed meaning.
+func newTextLine(column, single *lists.Choice) meaningLine {
+	question := single.Questions[0]
+	text := meaningLine{
+		name:       fmt.Sprintf("%s (%d)", cli.OneLine(question.Value), question.Rows),
+		meaning:    single.Proposal,
+		isSet:      question.Proposal != "" || question.IsNo() || column.ReadAs != "",
+		isRest:     question.Value == lists.OtherTexts,
+		namesOther: question.Proposal == lists.DeniesOther,
+	}
+	if len(question.Examples) > 0 {
+		text.values = cli.OneLine(question.Examples[0])
+	}
+
+	switch {
+	case column.ReadAs != "":
+		text.meaning = lists.AsRead
+	case question.IsNo() && column.Proposal == lists.WantsNoMail && !column.HasRemarks:
+		// Anna has "no" in a column of opt-outs. She hasn't opted out, and hasn't consented either.
+		text.meaning = lists.SaysNothing
+	case question.IsNo():
+		text.meaning = lists.WantsNoMail
+	case text.isRest:
+		text.meaning = lists.LeftOut
+	}
+	return text
+}
+
+// addText adds one of a column's total texts, and names it in values as long as there is room.
+func (l *meaningLine) addText(text meaningLine, total int) {
+	const widest = 60
+
+	remaining := total - len(l.texts)
+	l.texts = append(l.texts, text)
+
+	switch {
+	case l.isLong:
+		// The values end with the number of remaining texts already.
+	case l.values != "" && len(l.values)+len(text.name) > widest:
+		l.values = fmt.Sprintf("%s, %d more", l.values, remaining)
+		l.isLong = true
+	default:
+		l.values = strings.TrimPrefix(l.values+", "+text.name, ", ")
+	}
+}
+
+// adoptOnlyText makes a column with a single remark stand for that remark, which then needs no
+// screen of its own.
+func (l *meaningLine) adoptOnlyText() {
+	text := l.texts[0]
+	l.meaning = text.meaning
+	l.isSet = text.isSet
+	l.isRest = text.isRest
+	l.namesOther = text.namesOther
+
+	if text.values != "" {
+		l.values = strings.TrimSuffix(text.name, ")") + ", " + text.values + ")"
+	}
+}
+
+// meaningOfWord has the words that the user may type for a line.
+var meaningOfWord = map[string]lists.Answer{
+	"yes":       lists.WantsMail,
+	"confirmed": lists.ConfirmedMail,
+	"no":        lists.WantsNoMail,
+	"reversed":  lists.WantsNoMail,
+	"nothing":   lists.SaysNothing,
+	"other":     lists.DeniesOther,
+	"out":       lists.LeftOut,
+	"texts":     eachText,
+	"read":      lists.AsRead,
+}
+
 // set gives a line the meaning that the user typed. If a column has texts that the screen doesn't
 // show, the next one shows them with that meaning.
 func (l *meaningLine) set(word string) error {
-	meaning, known := map[string]lists.Answer{"yes": lists.WantsMail, "confirmed": lists.ConfirmedMail,
-		"no": lists.WantsNoMail, "reversed": lists.WantsNoMail, "nothing": lists.SaysNothing,
-		"other": lists.DeniesOther,
-		"out":   lists.LeftOut, "texts": eachText, "read": lists.AsRead}[word]
-	isWhole := meaning == lists.SaysNothing || meaning == lists.LeftOut || meaning == eachText
+	if err := l.checkWord(word); err != nil {
+		return err
+	}
+
+	// In a column with yes and no, the word "no" is about the people who said no. Anna, who said
+	// yes, doesn't opt out by it.
+	sparesYes := word == "no" && l.hasNo && !l.isDenial
+	hasTextScreen := l.readAs == "" && (l.isLong || l.meaning == eachText)
+
+	meaning := meaningOfWord[word]
 	switch {
-	case !known, word == "read" && l.readAs == "", word == "other" && !l.namesOther,
-		word == "reversed" && !l.hasNo,
-		word == "texts" && len(l.texts) == 0:
-		return fmt.Errorf("%q is not a meaning of %s", word, l.name)
-	case l.readAs != "" && !isWhole && word != "read":
-		return fmt.Errorf("%s was read as %s: type nothing, out, or texts to change what single "+
-			"values mean", l.name, l.readAs)
-	case l.isRest && word != "no" && word != "out":
-		return errors.New("other texts, which aren't shown, can only be no or out")
-	case word == "no" && l.hasNo && !l.isDenial && !l.isLong:
-		meaning = "" // and who said yes isn't concerned
-	case l.readAs == "" && meaning != eachText && (l.isLong || l.meaning == eachText):
-		if word == "no" && l.hasNo && !l.isDenial {
+	case sparesYes && !l.isLong:
+		meaning = ""
+	case hasTextScreen && meaning != eachText:
+		if sparesYes {
 			word = "nothing"
 		}
-		for i := range l.texts {
-			if text := &l.texts[i]; !text.isSet && text.set(word) == nil {
-				text.isSet = false
-			}
-		}
+		l.proposeForTexts(word)
 		meaning = eachText
 	}
-	l.meaning, l.isSet = meaning, true
+
+	l.meaning = meaning
+	l.isSet = true
+	return nil
+}
+
+// checkWord returns an error if the line can't have the meaning that the user typed.
+func (l *meaningLine) checkWord(word string) error {
+	if !l.offers(word) {
+		return fmt.Errorf("%q is not a meaning of %s", word, l.name)
+	}
+	if l.readAs != "" && !slices.Contains([]string{"nothing", "out", "texts", "read"}, word) {
+		return fmt.Errorf("%s was read as %s: type nothing, out, or texts to change what single "+
+			"values mean", l.name, l.readAs)
+	}
+	if l.isRest && word != "no" && word != "out" {
+		return errors.New("other texts, which aren't shown, can only be no or out")
+	}
+	return nil
+}
+
+// offers reports whether a word is known, and the line has what the word refers to.
+func (l *meaningLine) offers(word string) bool {
+	switch word {
+	case "read":
+		return l.readAs != ""
+	case "other":
+		return l.namesOther
+	case "reversed":
+		return l.hasNo
+	case "texts":
+		return len(l.texts) > 0
+	}
+	_, isKnown := meaningOfWord[word]
+	return isKnown
+}
+
+// proposeForTexts gives a meaning to each text of a column that isn't set and can have it. The
+// texts stay unset, so that a later word can change them.
+func (l *meaningLine) proposeForTexts(word string) {
+	for i := range l.texts {
+		text := &l.texts[i]
+		if text.isSet {
+			continue
+		}
+		if err := text.set(word); err == nil {
+			text.isSet = false
+		}
+	}
+}
+
+// askAboutFiles asks about the open choices of a list, one file after the other.
+func (s *listScreens) askAboutFiles(ctx context.Context, list *lists.Reader) error {
+	for rest := list.SharedChoices(); len(rest) > 0; {
+		end := 1
+		for end < len(rest) && rest[end].File == rest[0].File {
+			end++
+		}
+
+		if err := s.askAboutFile(ctx, list, rest[:end]); err != nil {
+			return err
+		}
+		rest = rest[end:]
+	}
 	return nil
 }
 
@@ -328,57 +475,91 @@ func (l *meaningLine) set(word string) error {
 func (s *listScreens) askAboutFile(
 	ctx context.Context, list *lists.Reader, choices []lists.Choice,
 ) error {
-	const (
-		fewTexts = 12  // on the screen of the columns
-		longest  = 100 // texts on a screen of their own
-	)
-	var shown []lists.Choice
-	var columns []meaningLine
-	for _, c := range choices {
-		each := []lists.Choice{c}
-		if c.HasRemarks && len(c.Questions) <= fewTexts {
-			each = c.Texts()
-		}
-		for i := range each {
-			shown, columns = append(shown, each[i]), append(columns, newLine(&each[i]))
-		}
+	shown := splitFewRemarks(choices)
+	columns := make([]meaningLine, len(shown))
+	for i := range shown {
+		columns[i] = newColumnLine(&shown[i])
 	}
+
+	title := cli.OneLine(choices[0].File)
+	if same := len(choices[0].Files); same > 0 {
+		title += fmt.Sprintf(" and %d more with the same columns", same)
+	}
+	title += ": what do these columns say?"
+
+	// The user may go back from the texts to the columns.
 	for isDone := false; !isDone; {
-		title := cli.OneLine(choices[0].File)
-		if same := len(choices[0].Files); same > 0 {
-			title += fmt.Sprintf(" and %d more with the same columns", same)
-		}
-		title += ": what do these columns say?"
 		_, err := s.askForMeanings(ctx, title, columns, true)
-		isDone = err == nil
-		for i := range columns {
-			title := columns[i].name + ": what do these texts say?"
-			for screen := range slices.Chunk(columns[i].texts, longest) {
-				if isDone && columns[i].meaning == eachText {
-					isDone, err = s.askForMeanings(ctx, title, screen, false)
-				}
-			}
-		}
 		if err != nil {
 			return err
 		}
+		if isDone, err = s.askAboutTexts(ctx, columns); err != nil {
+			return err
+		}
 	}
-	for i, c := range shown {
-		if columns[i].meaning != eachText {
-			s.flags.options.Answers.Choose(list, c, columns[i].meaning)
-			continue
-		}
-		if c.ReadAs != "" {
-			s.flags.options.Answers.Choose(list, c, lists.AsRead)
-		}
-		for j, q := range c.Questions {
-			if meaning := columns[i].texts[j].meaning; meaning != lists.AsRead {
-				s.flags.options.Answers.Set(list, q, meaning)
-			}
-		}
+
+	for i := range shown {
+		s.keepAnswer(list, &shown[i], &columns[i])
 	}
 	saveAnswers(s.cli, s.flags, list)
 	return nil
+}
+
+// splitFewRemarks returns the choices for the screen of the columns. A column with few remarks is
+// replaced by a choice for each remark.
+func splitFewRemarks(choices []lists.Choice) []lists.Choice {
+	const fewTexts = 12
+
+	var shown []lists.Choice
+	for _, choice := range choices {
+		if choice.HasRemarks && len(choice.Questions) <= fewTexts {
+			shown = append(shown, choice.Texts()...)
+		} else {
+			shown = append(shown, choice)
+		}
+	}
+	return shown
+}
+
+// askAboutTexts shows the texts of each column whose meaning is eachText. It returns false if the
+// user wants to go back to the columns.
+func (s *listScreens) askAboutTexts(
+	ctx context.Context, columns []meaningLine,
+) (isDone bool, err error) {
+	const textsPerScreen = 100
+
+	for i := range columns {
+		column := &columns[i]
+		if column.meaning != eachText {
+			continue
+		}
+
+		title := column.name + ": what do these texts say?"
+		for screen := range slices.Chunk(column.texts, textsPerScreen) {
+			if isDone, err = s.askForMeanings(ctx, title, screen, false); !isDone {
+				return false, err
+			}
+		}
+	}
+	return true, err
+}
+
+// keepAnswer adds the meaning of a column, or of each of its texts, to the answers.
+func (s *listScreens) keepAnswer(list *lists.Reader, choice *lists.Choice, column *meaningLine) {
+	options := &s.flags.options
+	if column.meaning != eachText {
+		options.Answers.Choose(list, *choice, column.meaning)
+		return
+	}
+
+	if choice.ReadAs != "" {
+		options.Answers.Choose(list, *choice, lists.AsRead)
+	}
+	for i, question := range choice.Questions {
+		if meaning := column.texts[i].meaning; meaning != lists.AsRead {
+			options.Answers.Set(list, question, meaning)
+		}
+	}
 }
 
 // typedMeaning matches a part of the answer to a screen, such as "2 3-5 no".
@@ -389,133 +570,228 @@ var typedMeaning = regexp.MustCompile(`^(rest|[0-9][0-9 ,-]*)\s*([a-z]+)[\s,;]*`
 func (s *listScreens) askForMeanings(
 	ctx context.Context, title string, lines []meaningLine, isColumns bool,
 ) (isDone bool, err error) {
+	prompt := meaningsPrompt(lines, isColumns)
+	isUnanswered := func(l meaningLine) bool { return l.meaning == lists.Unanswered }
+
+	for {
+		if err := s.showLines(title, lines); err != nil {
+			return false, err
+		}
+
+		typed, err := s.readLine(ctx, prompt)
+		if err != nil {
+			return typed == "", err
+		}
+		typed = strings.ToLower(typed)
+
+		switch {
+		case typed == "" && slices.ContainsFunc(lines, isUnanswered):
+			s.cli.Messagef("a line with ? has no meaning yet: type its number and one")
+		case typed == "":
+			return true, nil
+		case typed == "back" && !isColumns:
+			return false, nil
+		default:
+			if err := setMeanings(lines, typed); err != nil {
+				s.cli.Messagef("%v", err)
+			}
+		}
+	}
+}
+
+// meaningsPrompt returns the prompt of a screen, with the words that its lines offer.
+func meaningsPrompt(lines []meaningLine, isColumns bool) string {
 	prompt := "Press Enter if this is right. Else type numbers and a meaning, such as 2 no or " +
 		"1 3-5 nothing.\nInstead of numbers: rest, for all that you haven't set." +
 		"\nMeanings: yes, confirmed, no, nothing, out (leave these people out)"
 	if slices.ContainsFunc(lines, func(l meaningLine) bool { return l.namesOther }) {
 		prompt += ",\nother (no, but only to what the text names, such as calls)"
 	}
-	if isColumns {
-		prompt += ", texts (ask about each text)"
-		if slices.ContainsFunc(lines, func(l meaningLine) bool { return l.hasNo && l.readAs == "" }) {
-			prompt += ",\nreversed (who said yes wants none)"
-		}
-		prompt += "\n> "
-	} else {
-		prompt += ".\nTo go back to the columns: back\n> "
+	if !isColumns {
+		return prompt + ".\nTo go back to the columns: back\n> "
 	}
-	for {
-		var table strings.Builder
-		if err := cli.Tabulate(&table, func(w io.Writer) {
-			for i := range lines {
-				fmt.Fprintf(w, "%3d  %s\t%s\t%s\n", i+1, lines[i].name, lines[i].values,
-					lines[i].text(s.flags.options.Permission))
-			}
-		}); err != nil {
-			return false, err
+
+	prompt += ", texts (ask about each text)"
+	if slices.ContainsFunc(lines, func(l meaningLine) bool { return l.hasNo && l.readAs == "" }) {
+		prompt += ",\nreversed (who said yes wants none)"
+	}
+	return prompt + "\n> "
+}
+
+// showLines prints the lines of a screen with their numbers and meanings.
+func (s *listScreens) showLines(title string, lines []meaningLine) error {
+	var table strings.Builder
+	err := cli.Tabulate(&table, func(w io.Writer) {
+		for i := range lines {
+			fmt.Fprintf(w, "%3d  %s\t%s\t%s\n", i+1, lines[i].name, lines[i].values,
+				lines[i].text(s.flags.options.Permission))
 		}
-		s.cli.Messagef("\n%s\n%s", title, strings.TrimSuffix(table.String(), "\n"))
-		typed, err := s.readLine(ctx, prompt)
-		typed = strings.ToLower(typed)
-		if err == nil && typed == "" && slices.ContainsFunc(lines,
-			func(l meaningLine) bool { return l.meaning == lists.Unanswered }) {
-			s.cli.Messagef("a line with ? has no meaning yet: type its number and one")
-			continue
+	})
+	if err != nil {
+		return err
+	}
+
+	s.cli.Messagef("\n%s\n%s", title, strings.TrimSuffix(table.String(), "\n"))
+	return nil
+}
+
+// setMeanings applies an answer such as "2 no, 3-5 nothing". It stops after the first part with an
+// error.
+func setMeanings(lines []meaningLine, typed string) error {
+	for typed != "" {
+		match := typedMeaning.FindStringSubmatch(typed)
+		if len(match) == 0 {
+			return fmt.Errorf("%q isn't understood: type numbers and a meaning, such as 2 no",
+				typed)
 		}
-		if err != nil || typed == "" || !isColumns && typed == "back" {
-			return typed == "", err
+
+		part, numbers, word := match[0], match[1], match[2]
+		if err := setChosenLines(lines, numbers, word); err != nil {
+			return err
 		}
-		for typed != "" {
-			part := typedMeaning.FindStringSubmatch(typed)
-			if len(part) == 0 {
-				s.cli.Messagef("%q isn't understood: type numbers and a meaning, such as 2 no",
-					typed)
-				break
-			}
-			chosen, err := parseNumbers(part[1], len(lines))
-			for i := range lines {
-				if isRest := part[1] == "rest" && !lines[i].isSet; isRest || slices.Contains(chosen, i) {
-					err = cmp.Or(err, lines[i].set(part[2]))
-					lines[i].isSet = lines[i].isSet && !isRest // another rest can change it
-				}
-			}
-			if err != nil {
-				s.cli.Messagef("%v", err)
-				break
-			}
-			typed = typed[len(part[0]):]
+		typed = typed[len(part):]
+	}
+	return nil
+}
+
+// setChosenLines gives a meaning to the lines with some numbers, or for "rest" to all lines that
+// aren't set. It tries each line, and returns the first error.
+func setChosenLines(lines []meaningLine, numbers, word string) error {
+	chosen, err := parseNumbers(numbers, len(lines))
+	if err != nil {
+		return err
+	}
+
+	for i := range lines {
+		line := &lines[i]
+		switch {
+		case numbers == "rest" && !line.isSet:
+			// The line stays unset, so that another "rest" can change it.
+			err = cmp.Or(err, line.set(word))
+			line.isSet = false
+		case slices.Contains(chosen, i):
+			err = cmp.Or(err, line.set(word))
 		}
 	}
+	return err
 }
 
 // askForProof asks for the time and the proof of the consents, if the list and the flags lack them.
 // It reports whether the user gave any.
 func (s *listScreens) askForProof(ctx context.Context, list *lists.Reader) (given bool, err error) {
-	undated, gaps := 0, proofGaps{}
-	if _, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
-		var why *lists.RowError
-		if errors.As(row.Err, &why) && why.Missing() == lists.OptionAt {
+	var undated int
+	var gaps proofGaps
+	_, err = preview(list, maxPreviewRows, func(row lists.Row) bool {
+		why, ok := errors.AsType[*lists.RowError](row.Err)
+		if ok && why.Missing() == lists.OptionAt {
 			undated++
 		}
 		gaps.add(row.Events)
 		return true
-	}); err != nil {
+	})
+	if err != nil {
 		return false, err
 	}
-	f, o := s.flags, &s.flags.options
-	isMissing := func(flag int, isGiven bool) bool {
-		return !isGiven && (undated > 0 || gaps.missing[flag] > 0)
+
+	for _, question := range proofQuestions(s.flags, undated, &gaps) {
+		if !question.isMissing {
+			continue
+		}
+
+		isAnswered, err := s.askProofQuestion(ctx, question)
+		if err != nil {
+			return given, err
+		}
+		if isAnswered {
+			given = true
+			continue
+		}
+
+		// Consents without a date can't be used. If no other consent lacks a proof, the remaining
+		// questions are pointless.
+		if undated > 0 && s.flags.at.IsZero() && gaps.consents == 0 {
+			return false, nil
+		}
 	}
-	textOf := func(to *string) func(string) error {
+	return given, s.flags.setTimes()
+}
+
+// proofQuestion asks for the time of the consents, or for a part of their proof.
+type proofQuestion struct {
+	isMissing bool
+	text      string
+	set       func(typed string) error
+}
+
+// proofQuestions returns the questions about a list with some undated consents and gaps in their
+// proofs. The answers go to the flags.
+func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion {
+	options := &f.options
+
+	// The index is that of proofFlags. The gaps don't include undated consents, because their rows
+	// were rejected.
+	isNeeded := func(index int) bool { return undated > 0 || gaps.missing[index] > 0 }
+
+	setTime := func(text string) error {
+		at, err := lists.ParseTime(text, time.UTC)
+		if err == nil && at.Earliest.After(time.Now()) {
+			return fmt.Errorf("%s is in the future", text)
+		}
+		return f.at.Set(text)
+	}
+	setText := func(to *string) func(string) error {
 		return func(text string) error {
 			*to = text
 			return nil
 		}
 	}
-	for _, ask := range []struct {
-		isMissing bool
-		question  string
-		set       func(string) error
-	}{
-		{undated > 0 && f.at.IsZero(), cli.CountOf(undated, "consent") + " without a date. By " +
-			"which day had they all agreed, such as 2024-05-25?", func(text string) error {
-			at, err := lists.ParseTime(text, time.UTC)
-			if err == nil && at.Earliest.After(time.Now()) {
-				return fmt.Errorf("%s is in the future", text)
-			}
-			return f.at.Set(text)
-		}},
-		{isMissing(0, o.Method != 0), "How did people agree, such as web_form or paper?",
-			(*cli.Method)(&o.Method).Set},
-		{isMissing(1, o.Source != ""), "Where, such as checkout?", textOf(&o.Source)},
-		{isMissing(2, o.Proof != ""), "Which reference has the proof, such as forms/2024?",
-			textOf(&o.Proof)},
-		{isMissing(3, o.NoticeVersion != 0),
-			"Which version of the privacy notice did they see, such as 3?", func(text string) error {
-				version, err := strconv.ParseUint(text, 10, 32)
-				if o.NoticeVersion = uint32(version); err != nil {
-					return fmt.Errorf("%q is not a version: type a number, such as 3", text)
-				}
-				return nil
-			}},
-	} {
-		for ask.isMissing {
-			typed, err := s.readLine(ctx, ask.question+" (Enter: nobody knows) ")
-			if err != nil {
-				return given, err
-			}
-			if typed == "" && undated > 0 && f.at.IsZero() && gaps.consents == 0 {
-				return false, nil // no consent can be used
-			}
-			if typed == "" {
-				break
-			}
-			if err := ask.set(typed); err != nil {
-				s.cli.Messagef("%v", err)
-				continue
-			}
-			given, ask.isMissing = true, false
+	setNoticeVersion := func(text string) error {
+		version, err := strconv.ParseUint(text, 10, 32)
+		options.NoticeVersion = uint32(version)
+		if err != nil {
+			return fmt.Errorf("%q is not a version: type a number, such as 3", text)
 		}
+		return nil
 	}
-	return given, f.setTimes()
+
+	return []proofQuestion{{
+		isMissing: undated > 0 && f.at.IsZero(),
+		text: cli.CountOf(undated, "consent") + " without a date. By which day had they all " +
+			"agreed, such as 2024-05-25?",
+		set: setTime,
+	}, {
+		isMissing: options.Method == 0 && isNeeded(0),
+		text:      "How did people agree, such as web_form or paper?",
+		set:       (*cli.Method)(&options.Method).Set,
+	}, {
+		isMissing: options.Source == "" && isNeeded(1),
+		text:      "Where, such as checkout?",
+		set:       setText(&options.Source),
+	}, {
+		isMissing: options.Proof == "" && isNeeded(2),
+		text:      "Which reference has the proof, such as forms/2024?",
+		set:       setText(&options.Proof),
+	}, {
+		isMissing: options.NoticeVersion == 0 && isNeeded(3),
+		text:      "Which version of the privacy notice did they see, such as 3?",
+		set:       setNoticeVersion,
+	}}
+}
+
+// askProofQuestion asks until it gets a valid answer. It returns false if nobody knows one.
+func (s *listScreens) askProofQuestion(
+	ctx context.Context, question proofQuestion,
+) (isAnswered bool, err error) {
+	for {
+		typed, err := s.readLine(ctx, question.text+" (Enter: nobody knows) ")
+		if err != nil || typed == "" {
+			return false, err
+		}
+
+		if err := question.set(typed); err != nil {
+			s.cli.Messagef("%v", err)
+			continue
+		}
+		return true, nil
+	}
 }

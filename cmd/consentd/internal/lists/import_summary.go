@@ -56,6 +56,7 @@ func fileOutputs(list *lists.Reader) []fileOutput {
 		if len(file.Columns) == 0 {
 			continue
 		}
+
 		out := fileOutput{
 			File: file.File, Format: file.Format, Unused: slices.Concat([]string{}, file.Unused),
 			Timezone: file.Zone, DateOrder: file.DateOrder.String(), MinutesOnly: file.MinutesOnly,
@@ -64,28 +65,34 @@ func fileOutputs(list *lists.Reader) []fileOutput {
 		for _, column := range file.Columns {
 			out.Columns = append(out.Columns, columnOutput{column.Column, column.Meaning})
 		}
-		for _, row := range file.Examples {
-			example := exampleOutput{Line: row.Line, Subject: row.Subject, Events: []exampleEvent{}}
-			for _, event := range row.Events {
-				isRepeated := !row.IsCounted(event) && row.OtherChannel(event) == ""
-				if isRepeated || slices.Contains(row.OtherIDs, event.GetSubject()) {
-					continue
-				}
-				one := exampleEvent{Kind: cli.NameOf(event.GetKind())}
-				one.Channel = row.OtherChannel(event)
-				if !event.GetUndated() {
-					one.At = cli.TimeText(event.GetOccurredAt().AsTime())
-				}
-				example.Events = append(example.Events, one)
-			}
-			if err := cmp.Or(row.Err, row.LeftOut); err != nil {
-				example.Message = err.Error()
-			}
-			out.Examples = append(out.Examples, example)
+		for i := range file.Examples {
+			out.Examples = append(out.Examples, newExampleOutput(&file.Examples[i]))
 		}
 		all = append(all, out)
 	}
 	return all
+}
+
+// newExampleOutput describes a row with the events for its own id.
+func newExampleOutput(row *lists.Row) exampleOutput {
+	example := exampleOutput{Line: row.Line, Subject: row.Subject, Events: []exampleEvent{}}
+	for _, event := range row.Events {
+		isRepeated := !row.IsCounted(event) && row.OtherChannel(event) == ""
+		if isRepeated || slices.Contains(row.OtherIDs, event.GetSubject()) {
+			continue
+		}
+
+		shown := exampleEvent{Kind: cli.NameOf(event.GetKind()), Channel: row.OtherChannel(event)}
+		if !event.GetUndated() {
+			shown.At = cli.TimeText(event.GetOccurredAt().AsTime())
+		}
+		example.Events = append(example.Events, shown)
+	}
+
+	if err := cmp.Or(row.Err, row.LeftOut); err != nil {
+		example.Message = err.Error()
+	}
+	return example
 }
 
 // showFiles prints the interpretation of each file, and the numbers of events if counted is set.
@@ -93,30 +100,15 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 	if c.Format != cli.FormatTable || len(files) == 0 {
 		return nil
 	}
-	counts := "" // also for a list that can only be read once
+
+	var counts string
 	if counted {
-		events, others := eventCounts{}, map[string]int{}
-		ended, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
-			for _, event := range row.Events {
-				if row.IsCounted(event) {
-					events[cli.NameOf(event.GetKind())]++
-				}
-			}
-			for _, channel := range row.OtherChannels {
-				others[channel]++
-			}
-			return true
-		})
-		switch text := strings.Trim(events.text()+", "+otherChannelsText(others), ", "); {
-		case err != nil:
+		var err error
+		if counts, err = previewCounts(list); err != nil {
 			return err
-		case text == "":
-		case ended:
-			counts = "the list says: " + text
-		default:
-			counts = fmt.Sprintf("the first %d rows say: %s", maxPreviewRows, text)
 		}
 	}
+
 	return c.Print(nil, func(w io.Writer) {
 		for i := range files[:min(maxShownFiles, len(files))] {
 			files[i].table(w)
@@ -132,6 +124,36 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 		}
 		fmt.Fprintln(w)
 	})
+}
+
+// previewCounts returns a line with the numbers of events in the first rows of a list. The line is
+// empty if these rows have no events, or if the list can be read only once.
+func previewCounts(list *lists.Reader) (string, error) {
+	events := eventCounts{}
+	otherChannels := map[string]int{}
+	ended, err := preview(list, maxPreviewRows, func(row lists.Row) bool {
+		for _, event := range row.Events {
+			if row.IsCounted(event) {
+				events[cli.NameOf(event.GetKind())]++
+			}
+		}
+		for _, channel := range row.OtherChannels {
+			otherChannels[channel]++
+		}
+		return true
+	})
+	if err != nil {
+		return "", err
+	}
+
+	text := strings.Trim(events.text()+", "+otherChannelsText(otherChannels), ", ")
+	switch {
+	case text == "":
+		return "", nil
+	case ended:
+		return "the list says: " + text, nil
+	}
+	return fmt.Sprintf("the first %d rows say: %s", maxPreviewRows, text), nil
 }
 
 const (
@@ -150,6 +172,22 @@ func (l *fileOutput) table(w io.Writer) {
 		what = ""
 	}
 	fmt.Fprintf(w, "%s%s\n", cli.OneLine(l.File), what)
+
+	l.printColumns(w)
+	l.printTimes(w)
+
+	for i, example := range l.Examples {
+		title := ""
+		if i == 0 {
+			title = "for example"
+		}
+		fmt.Fprintf(w, "  %s\t%s: %s\n", title, cli.OneLine(example.Subject),
+			example.text(l.Timezone))
+	}
+}
+
+// printColumns prints a line for each meaning with its columns, and a line with the unused columns.
+func (l *fileOutput) printColumns(w io.Writer) {
 	byMeaning := map[string][]string{}
 	for _, column := range l.Columns {
 		byMeaning[column.Meaning] = append(byMeaning[column.Meaning], column.Column)
@@ -160,6 +198,7 @@ func (l *fileOutput) table(w io.Writer) {
 				cli.OneLine(strings.Join(names, ", ")))
 		}
 	}
+
 	if len(l.Unused) > 0 {
 		names := strings.Join(l.Unused[:min(maxShownUnused, len(l.Unused))], ", ")
 		if more := len(l.Unused) - maxShownUnused; more > 0 {
@@ -167,16 +206,23 @@ func (l *fileOutput) table(w io.Writer) {
 		}
 		fmt.Fprintf(w, "  not used\t%s\n", cli.OneLine(names))
 	}
+}
+
+// printTimes says how the dates and times of the file are read.
+func (l *fileOutput) printTimes(w io.Writer) {
 	switch l.DateOrder {
 	case lists.DayFirst.String():
 		fmt.Fprint(w, "  dates\tthe day comes first: 05/06/2024 is 5 June\n")
 	case lists.MonthFirst.String():
 		fmt.Fprint(w, "  dates\tthe month comes first: 05/06/2024 is 6 May\n")
 	}
-	if l.MinutesOnly && len(byMeaning["opt-out"]) == 0 {
+
+	isOptOut := func(column columnOutput) bool { return column.Meaning == "opt-out" }
+	if l.MinutesOnly && !slices.ContainsFunc(l.Columns, isOptOut) {
 		fmt.Fprint(w, "  times\twithout seconds: a confirmation within a minute is ignored, so "+
 			"export the list again\n")
 	}
+
 	hasDatedConsents := slices.ContainsFunc(l.Examples, func(example exampleOutput) bool {
 		return slices.ContainsFunc(example.Events, func(e exampleEvent) bool {
 			return e.At != "" && e.Kind == cli.NameOf(consentv1.EventKind_EVENT_KIND_GRANTED)
@@ -187,14 +233,6 @@ func (l *fileOutput) table(w io.Writer) {
 		fmt.Fprintf(w, "  time zone\t%s\n", l.Timezone)
 	case hasDatedConsents && l.LacksZone: // another zone would make a difference
 		fmt.Fprint(w, "  time zone\tnot known: say it, as --timezone Europe/Berlin\n")
-	}
-	for i, example := range l.Examples {
-		title := ""
-		if i == 0 {
-			title = "for example"
-		}
-		fmt.Fprintf(w, "  %s\t%s: %s\n", title, cli.OneLine(example.Subject),
-			example.text(l.Timezone))
 	}
 }
 

@@ -81,10 +81,12 @@ type flipOutput struct {
 	Refused    int64   `json:"refused"` // how many of them have any denial
 }
 
+// applyPolicy sends a policy file to the server, and prints what the policy changes.
 func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path string) error {
 	if !f.dryRun && (f.Business || f.SimilarGoods) {
 		return cli.UsageErrorf("--business and --similar-goods require --dry-run")
 	}
+
 	document, err := c.ReadPolicy(path)
 	if err != nil {
 		return err
@@ -93,30 +95,62 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	if err != nil {
 		return err
 	}
-	var reply *consentv1.PutPolicyResponse
-	id, err := uuid.NewV7()
+
+	reply, err := putPolicy(ctx, c, f, document)
 	if err != nil {
 		return err
 	}
+
+	out := newApplyOutput(reply, f.dryRun)
+	out.Warnings = cli.FaultOutputs(policy.Warnings)
+	for _, warning := range out.Warnings {
+		c.Messagef("warning: %s", warning.Format(path))
+	}
+	out.warnOfEffects(c, reply)
+
+	// Added and removed permissions matter even if nobody has a record.
+	if out.Changed {
+		after := reply.GetPolicy().GetPermissions()
+		if err := out.comparePermissions(ctx, c, after, f.dryRun); err != nil {
+			return err
+		}
+	}
+
+	if f.reason != "" && !f.dryRun {
+		if stored, err := c.Policy(ctx, out.Version); err == nil && stored.GetReason() != f.reason {
+			c.Messagef("warning: --reason wasn't stored: that needs a changed policy, and all " +
+				"replicas upgraded")
+		}
+	}
+	return c.Print(out, out.table)
+}
+
+// putPolicy sends a policy with retries, because the server may just have started.
+func putPolicy(
+	ctx context.Context, c *cli.Context, f *policyFlags, document []byte,
+) (*consentv1.PutPolicyResponse, error) {
+	id, err := uuid.NewV7()
+	if err != nil {
+		return nil, err
+	}
+
+	var reply *consentv1.PutPolicyResponse
 	err = c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
 		request := &consentv1.PutPolicyRequest{
 			Tenant: c.NamedTenant(), Document: string(document), Etag: f.etag,
 			RequestId: id.String(), ValidateOnly: f.dryRun, SubjectType: f.SubjectType(),
 			SimilarGoods: f.SimilarGoods, Reason: f.reason,
 		}
-		return server.Retry(ctx, func(ctx context.Context) (err error) { // it may just have started
+		return server.Retry(ctx, func(ctx context.Context) (err error) {
 			reply, err = server.Policies.PutPolicy(ctx, request)
 			return err
 		})
 	})
-	if err != nil {
-		return err
-	}
-	out := newApplyOutput(reply, f.dryRun)
-	out.Warnings = cli.FaultOutputs(policy.Warnings)
-	for _, warning := range out.Warnings {
-		c.Messagef("warning: %s", warning.Format(path))
-	}
+	return reply, err
+}
+
+// warnOfEffects warns of the effects on people that the policy's author may not expect.
+func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicyResponse) {
 	switch {
 	case out.Changed && out.Opened == nil:
 		c.Messagef("warning: the people who become allowed weren't counted: the server is too " +
@@ -128,39 +162,44 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 		}
 		c.Messagef("warning: %s", text)
 	}
+
 	if n := reply.GetWithoutSaleDay(); n > 0 {
 		c.Messagef("warning: %s without a known day of the last sale: customer_for denies marketing to "+
 			"them as existing customers until you record last_sale=DATE", comparison.People{Number: n})
 	}
+
 	for _, r := range out.Retitled {
 		c.Messagef("warning: %s has a new title, but the same notice: what %s agreed to under "+
 			"the old title stays allowed. If the purpose has changed, raise notice.current and "+
 			"notice.min_material", r.Permission, comparison.People{Number: r.People}.String())
 	}
-	if out.Changed { // permissions matter even if no subject is recorded
-		var before []string
-		if out.Version > 1 {
-			before, err = c.Permissions(ctx, out.Version-1)
-		}
-		if err != nil && f.dryRun { // else the policy holds anyway
+}
+
+// comparePermissions compares the new policy's permissions with the previous version's. A dry run
+// gets the differences in its output. A real run warns of the removed permissions.
+func (out *applyOutput) comparePermissions(
+	ctx context.Context, c *cli.Context, after []string, dryRun bool,
+) error {
+	var before []string
+	if out.Version > 1 {
+		var err error
+		before, err = c.Permissions(ctx, out.Version-1)
+
+		// After a real run the policy applies anyway, so the command doesn't fail.
+		if err != nil && dryRun {
 			return err
 		}
-		after := reply.GetPolicy().GetPermissions()
-		removed := cli.Without(before, after)
-		if f.dryRun {
-			out.Added, out.Removed = cli.Without(after, before), removed
-		} else if len(removed) > 0 {
-			c.Messagef("removed permissions, which can't be checked any more: %s",
-				strings.Join(removed, ", "))
-		}
 	}
-	if f.reason != "" && !f.dryRun {
-		if stored, err := c.Policy(ctx, out.Version); err == nil && stored.GetReason() != f.reason {
-			c.Messagef("warning: --reason wasn't stored: that needs a changed policy, and all " +
-				"replicas upgraded")
-		}
+
+	removed := cli.Without(before, after)
+	if dryRun {
+		out.Added = cli.Without(after, before)
+		out.Removed = removed
+	} else if len(removed) > 0 {
+		c.Messagef("removed permissions, which can't be checked any more: %s",
+			strings.Join(removed, ", "))
 	}
-	return c.Print(out, out.table)
+	return nil
 }
 
 func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput {
@@ -207,6 +246,7 @@ func (out *applyOutput) table(w io.Writer) {
 		fmt.Fprintf(w, "policy version %d of tenant %s applies from now on (etag %s, revision %s)\n",
 			out.Version, out.Tenant, out.ETag, out.Revision)
 	}
+
 	if len(out.Added) > 0 {
 		fmt.Fprintf(w, "new permissions: %s\n", strings.Join(out.Added, ", "))
 	}
@@ -214,6 +254,7 @@ func (out *applyOutput) table(w io.Writer) {
 		fmt.Fprintf(w,
 			"removed permissions, which could no longer be checked: %s\n", strings.Join(out.Removed, ", "))
 	}
+
 	subjects := cli.CountOf(out.Subjects, "id")
 	if len(out.Flips) == 0 {
 		if out.DryRun {

@@ -41,40 +41,52 @@ func newPolicyValidateCommand(c *cli.Context) *cobra.Command {
 		Example: "  consentd policy validate policy.yaml",
 		Args:    cli.ExactArgs(1, "name one file, or - for standard input"),
 		RunE: c.WrapRun(func(_ *cobra.Command, args []string) error {
-			path := args[0]
-			document, err := c.ReadPolicy(path)
-			if err != nil {
-				return err
-			}
-			out := validateOutput{File: path, Permissions: []string{}, Faults: []cli.FaultOutput{}}
-			policy, err := consent.ParsePolicy(document)
-			out.Valid = err == nil
-			if invalid, found := errors.AsType[*consent.PolicyError](err); found {
-				out.Faults, policy = cli.FaultOutputs(invalid.Faults), new(consent.Policy)
-			} else if err != nil {
-				return err
-			}
-			out.Warnings = cli.FaultOutputs(slices.Concat(policy.Warnings, policy.Undecided))
-			for _, permission := range policy.Permissions {
-				out.Permissions = append(out.Permissions, permission.Name)
-			}
-			err = c.Print(out, func(w io.Writer) {
-				if out.Valid {
-					fmt.Fprintf(w, "%s is valid: %s\n", path, strings.Join(out.Permissions, ", "))
-				}
-				for _, fault := range out.Faults {
-					fmt.Fprintln(w, fault.Format(path))
-				}
-				for _, warning := range out.Warnings {
-					warning.Message = "warning: " + warning.Message
-					fmt.Fprintln(w, warning.Format(path))
-				}
-			})
-			if err == nil && !out.Valid {
-				return cli.SilentExit(cli.ExitFailed)
-			}
-			return err
+			return validatePolicy(c, args[0])
 		}),
+	}
+}
+
+// validatePolicy prints the faults and warnings of a policy file. A fault fails the command.
+func validatePolicy(c *cli.Context, path string) error {
+	document, err := c.ReadPolicy(path)
+	if err != nil {
+		return err
+	}
+
+	out := validateOutput{File: path, Permissions: []string{}, Faults: []cli.FaultOutput{}}
+	policy, err := consent.ParsePolicy(document)
+	out.Valid = err == nil
+	if invalid, found := errors.AsType[*consent.PolicyError](err); found {
+		out.Faults = cli.FaultOutputs(invalid.Faults)
+		policy = new(consent.Policy)
+	} else if err != nil {
+		return err
+	}
+
+	out.Warnings = cli.FaultOutputs(slices.Concat(policy.Warnings, policy.Undecided))
+	for _, permission := range policy.Permissions {
+		out.Permissions = append(out.Permissions, permission.Name)
+	}
+
+	if err := c.Print(out, out.table); err != nil {
+		return err
+	}
+	if !out.Valid {
+		return cli.SilentExit(cli.ExitFailed)
+	}
+	return nil
+}
+
+func (out *validateOutput) table(w io.Writer) {
+	if out.Valid {
+		fmt.Fprintf(w, "%s is valid: %s\n", out.File, strings.Join(out.Permissions, ", "))
+	}
+	for _, fault := range out.Faults {
+		fmt.Fprintln(w, fault.Format(out.File))
+	}
+	for _, warning := range out.Warnings {
+		warning.Message = "warning: " + warning.Message
+		fmt.Fprintln(w, warning.Format(out.File))
 	}
 }
 
@@ -180,6 +192,7 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 	if err != nil {
 		return err
 	}
+
 	out := removalOutput{
 		Tenant: tenant, Denials: contents.GetDenials(), Evidence: contents.GetEvidence(),
 	}
@@ -197,6 +210,7 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 	if err := c.Confirm("Erase them?", yes); err != nil {
 		return err
 	}
+
 	if out.Subjects, err = c.EraseTenant(ctx, tenant); err != nil {
 		return err
 	}

@@ -56,12 +56,14 @@ that was checked against the law. Have a lawyer check the lines that you need.`,
 			default:
 				document, err = presets.ReadFile("presets/" + preset + ".yaml")
 			}
+
 			if err != nil || c.Format == cli.FormatTable {
 				return c.Write(document, err)
 			}
 			return c.Print(cli.Object{{Name: "document", Value: string(document)}}, nil)
 		}),
 	}
+
 	cmd.Flags().StringSliceVar(&countries, "country", nil,
 		"countries of your customers, such as `DE,AT`")
 	cmd.Flags().StringVar(&fallback, "default", "",
@@ -118,13 +120,13 @@ func (c templateChannel) Has(basis string) bool {
 }
 
 func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
-	laws, data := countryLaws(), templateData{}
+	laws := countryLaws()
+	var data templateData
 	for _, name := range countries {
 		law, found := laws[cli.CountryCode(strings.TrimSpace(name))]
 		if !found {
-			return nil, cli.UsageErrorf("--country %q: there is no template for this country: choose from "+
-				"%s", name,
-				strings.Join(slices.Sorted(maps.Keys(laws)), ", "))
+			return nil, cli.UsageErrorf("--country %q: there is no template for this country: "+
+				"choose from %s", name, strings.Join(slices.Sorted(maps.Keys(laws)), ", "))
 		}
 		if !slices.Contains(data.Countries, law) {
 			data.Countries = append(data.Countries, law)
@@ -133,7 +135,9 @@ func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
 	if len(data.Countries) == 0 {
 		return nil, cli.UsageErrorf("--country is empty: write codes such as DE,AT")
 	}
-	if data.Default = cli.CountryCode(fallback); data.Default == "" && len(data.Countries) == 1 {
+
+	data.Default = cli.CountryCode(fallback)
+	if data.Default == "" && len(data.Countries) == 1 {
 		data.Default = data.Countries[0].Code
 	}
 	isDefault := func(law countryLaw) bool { return law.Code == data.Default }
@@ -141,26 +145,37 @@ func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
 		return nil, cli.UsageErrorf("--default %s isn't among the countries: add it to --country",
 			fallback)
 	}
+
+	if err := data.addChannels(); err != nil {
+		return nil, err
+	}
+	return data.render()
+}
+
+// addChannels adds a channel of each kind, with the bases that the laws of the countries allow.
+func (d *templateData) addChannels() error {
 	for _, kind := range []consent.Kind{consent.KindEmail, consent.KindSMS, consent.KindPhone,
 		consent.KindPost} {
-		data.Channels = append(data.Channels, templateChannel{Kind: kind.String()})
+		d.Channels = append(d.Channels, templateChannel{Kind: kind.String()})
 	}
+
 	// On consent alone, the policy is valid, and shows which other bases the countries allow.
-	document, err := data.render()
+	document, err := d.render()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	policy, err := consent.ParsePolicy(document)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	for i := range data.Channels {
-		channel := &data.Channels[i]
+
+	for i := range d.Channels {
+		channel := &d.Channels[i]
 		for _, line := range policy.Permission("newsletter/" + channel.Kind).MarketingLaw {
 			channel.bases |= line.Consumers | line.Businesses
 		}
 	}
-	return data.render()
+	return nil
 }
 
 func (d *templateData) render() ([]byte, error) {

@@ -62,9 +62,11 @@ Flags override environment variables (CONSENTD_ADDR for --addr), which override 
 			return cmd.Help()
 		}),
 	}
+
 	root.SetVersionTemplate(c.Version.Line())
 	c.Prepare(root)
 	c.AddFlags(root.PersistentFlags())
+
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command
@@ -91,6 +93,7 @@ Flags override environment variables (CONSENTD_ADDR for --addr), which override 
 			root.AddCommand(command)
 		}
 	}
+
 	root.AddCommand(&cobra.Command{
 		Use: "version", Short: "Print the version", Example: "  consentd version -o json",
 		Args: cobra.NoArgs,

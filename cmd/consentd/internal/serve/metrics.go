@@ -11,6 +11,7 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 	if s.FreeBytes >= 0 {
 		freeBytes = s.FreeBytes
 	}
+
 	return []daemon.Metric{
 		{"raft_leader", "Whether this replica is the leader (1 for yes, 0 for no).", s.Leads},
 		{"raft_leader_known", "Whether this replica knows the leader (1 for yes, 0 for no).",
@@ -23,6 +24,7 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 			"before the first.", s.LastContact},
 		{"clock_offset_seconds", "Minimum difference in seconds between this replica's clock and " +
 			"those of most replicas. Positive if it is ahead.", s.ClockOffset},
+
 		{"members", "Number of replicas in the cluster.", s.Members},
 		{"voters", "Number of replicas that vote.", s.Voters},
 		{"member_stopped", "Whether a member has stopped by itself and told the reason, which " +
@@ -35,6 +37,7 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 			"fail already, -1 if this replica isn't the leader.", s.FailuresTolerated},
 		{"state_differences_total", "Total number of comparisons that found different records on " +
 			"another replica.", s.StateDifferences},
+
 		{"raft_term", "Current Raft term.", s.Term},
 		{"raft_last_index", "Index of the newest entry in the Raft log.", s.Last},
 		{"raft_commit_index", "Index of the newest committed Raft entry.", s.Commit},
@@ -47,6 +50,7 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 			s.Waiting},
 		{"peer_certificate_expiry_timestamp_seconds", "Unix time in seconds at which the " +
 			"certificate for other replicas expires. Absent without TLS.", s.CertificateExpires},
+
 		{"applied_index", "Index of the newest applied Raft entry.", s.Applied},
 		{"snapshot_index", "Index of the newest Raft entry in the last snapshot.", s.Covered},
 		{"fresh", "Whether the data is fresh enough to answer checks (1 for yes, 0 for no).",
@@ -57,6 +61,7 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 			"written (1 for yes, 0 for no).", s.StorageFull},
 		{"restore_percent", "How much of the restore of a backup is done in percent, or -1 if none " +
 			"is running. Until it has ended, only blocking events are written.", s.RestorePercent},
+
 		{"tenants", "Number of tenants.", s.Tenants},
 		{"subjects", "Number of ids with a record.", s.Subjects},
 		{"records_bytes", "Memory used by records and their index in bytes.", s.RecordBytes},
@@ -64,6 +69,7 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 		{"disk_free_bytes", "Free disk space in bytes. Absent if consentd doesn't monitor it.",
 			freeBytes},
 		{"raft_log_bytes", "Size of the Raft log on disk in bytes.", s.LogBytes},
+
 		{"raft_log_sync_seconds", "Duration of syncs of the Raft log to disk in seconds.",
 			daemon.Histogram(s.LogSyncs)},
 		{"snapshot_stream_seconds", "Duration of creating a snapshot for another replica in " +

@@ -145,22 +145,23 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 		return false, err
 	}
 	r.Export(func() []daemon.Metric { return nodeMetrics(node.Stats()) })
-	began, poll := time.Now(), time.NewTicker(startPollInterval)
+
+	began := time.Now()
+	poll := time.NewTicker(startPollInterval)
 	defer poll.Stop()
 	reminder := time.NewTicker(reminderInterval)
 	defer reminder.Stop()
+
 	for ctx.Err() == nil {
-		err := node.Ready()
+		err := r.tryStart(ctx, node)
 		if err == nil {
-			err = r.applyPolicy(ctx, node)
+			return true, nil
 		}
-		isTransient := slices.ContainsFunc([]error{
-			consent.ErrNotReady, consent.ErrStale, consent.ErrNotWritten, consent.ErrOverloaded,
-			consent.ErrOutcomeUnknown, consent.ErrNoLeader,
-		}, func(transient error) bool { return errors.Is(err, transient) })
-		if err == nil || !isTransient && ctx.Err() == nil {
-			return err == nil, err
+		// An error after a signal is no failure: the loop ends.
+		if !isTransient(err) && ctx.Err() == nil {
+			return false, err
 		}
+
 		select {
 		case err := <-node.Failed():
 			return false, fmt.Errorf("%w: %w", errNodeFailed, err)
@@ -176,6 +177,22 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 		}
 	}
 	return false, nil
+}
+
+// tryStart applies the policy if the node is ready, and else returns why the node isn't.
+func (r *replica) tryStart(ctx context.Context, node *cluster.Node) error {
+	if err := node.Ready(); err != nil {
+		return err
+	}
+	return r.applyPolicy(ctx, node)
+}
+
+// isTransient reports whether an error of a starting replica may go away by itself.
+func isTransient(err error) bool {
+	return slices.ContainsFunc([]error{
+		consent.ErrNotReady, consent.ErrStale, consent.ErrNotWritten, consent.ErrOverloaded,
+		consent.ErrOutcomeUnknown, consent.ErrNoLeader,
+	}, func(transient error) bool { return errors.Is(err, transient) })
 }
 
 // runNode waits until the node has found its cluster, and returns false after a signal.

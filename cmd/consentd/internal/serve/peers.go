@@ -65,6 +65,7 @@ func (p *peersConfig) validate() error {
 		return cli.UsageErrorf("--node-id %q must have 1 to 64 letters, digits, dots, hyphens and "+
 			"underscores", p.nodeID)
 	}
+
 	if p.standalone() {
 		for _, flag := range []struct {
 			name  string
@@ -82,7 +83,9 @@ func (p *peersConfig) validate() error {
 	} else if err := p.checkAddresses(); err != nil {
 		return err
 	}
+
 	hasTLS := p.tls != cluster.TLSFiles{}
+	hasAllTLSFiles := p.tls.Cert != "" && p.tls.Key != "" && p.tls.CA != ""
 	switch {
 	case p.bootstrapExpect < 0:
 		return cli.UsageErrorf("--bootstrap-expect %d must be the number of initial replicas, "+
@@ -93,7 +96,7 @@ func (p *peersConfig) validate() error {
 	case len(p.join) > 0 && len(p.join) < p.bootstrapExpect-1 && !p.learner:
 		return cli.UsageErrorf("--bootstrap-expect %d requires the addresses of all replicas in "+
 			"--join, and there are %d", p.bootstrapExpect, len(p.join))
-	case hasTLS && (p.tls.Cert == "" || p.tls.Key == "" || p.tls.CA == ""):
+	case hasTLS && !hasAllTLSFiles:
 		return cli.UsageErrorf("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be set " +
 			"together")
 	case hasTLS && p.plaintext:
@@ -107,16 +110,23 @@ func (p *peersConfig) checkAddresses() error {
 	if err != nil {
 		return cli.UsageErrorf("--raft-listen %q is not a listen address: use HOST:PORT", p.listen)
 	}
+
 	if p.advertise == "" && isUnspecified(host) {
 		return cli.UsageErrorf("other replicas can't reach --raft-listen %s: set --advertise "+
 			"HOST:PORT", p.listen)
 	}
-	if host, port, err := splitHostPort(p.advertise); p.advertise != "" &&
-		(err != nil || port == 0 || isUnspecified(host)) {
+	if p.advertise != "" && !isDialable(p.advertise) {
 		return cli.UsageErrorf("other replicas can't reach --advertise %q: use the HOST:PORT at "+
 			"which they reach --raft-listen", p.advertise)
 	}
+
 	return cli.CheckAddresses("a replica to join", p.join)
+}
+
+// isDialable reports whether an address names a certain host and a certain port.
+func isDialable(address string) bool {
+	host, port, err := splitHostPort(address)
+	return err == nil && port != 0 && !isUnspecified(host)
 }
 
 // splitHostPort requires a numeric port.

@@ -52,26 +52,35 @@ type fileDecision struct {
 func (f *policyFile) applyIfDue(ctx context.Context) error {
 	newest, err := f.node.Policy(ctx, f.tenant, 0)
 	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, consent.ErrUnknownVersion) {
-		newest, err = consent.PolicyVersion{ETag: consent.ETagNone}, nil // there is none
+		// The tenant has no policy yet.
+		newest, err = consent.PolicyVersion{ETag: consent.ETagNone}, nil
 	}
 	if err != nil {
 		return err
 	}
+
 	if newest.Version > 0 && bytes.Equal(newest.Document, f.document) {
 		f.log.Info("policy file is in effect already", f.logAttrs(newest)...)
 		f.note(newest)
 		return nil
 	}
-	v, err := f.decide(ctx, newest)
+
+	decision, err := f.decide(ctx, newest)
 	if err != nil {
 		return err
 	}
-	if !v.apply {
-		f.log.Log(ctx, v.level, "kept the tenant's newer policy, ignoring the policy file",
-			append(f.logAttrs(newest), "reason", v.why, "hint", f.command())...)
+	if !decision.apply {
+		f.log.Log(ctx, decision.level, "kept the tenant's newer policy, ignoring the policy file",
+			append(f.logAttrs(newest), "reason", decision.why, "hint", f.command())...)
 		f.note(newest)
 		return nil
 	}
+
+	return f.apply(ctx, newest, decision.why)
+}
+
+// apply replaces the newest policy with the file, and saves a note of it. The log gets the reason.
+func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, reason string) error {
 	id, err := f.node.NewRequestID()
 	if err != nil {
 		return err
@@ -90,11 +99,13 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("the policy %s can't be applied: %w", f.path, err)
 	}
+
 	// The leader has applied the policy. This replica must too, before it reports itself ready.
 	if _, err := f.node.View(ctx, consent.Consistency{AtLeast: applied.Revision}); err != nil {
 		return fmt.Errorf("the policy %s isn't here yet: %w", f.path, err)
 	}
-	f.log.Info("applied the policy file", append(f.logAttrs(applied), "reason", v.why)...)
+
+	f.log.Info("applied the policy file", append(f.logAttrs(applied), "reason", reason)...)
 	f.note(applied)
 	return nil
 }
@@ -106,6 +117,7 @@ func (f *policyFile) decide(
 	if newest.Version == 0 {
 		return fileDecision{apply: true, why: "the tenant had no policy"}, nil
 	}
+
 	note, found, err := f.node.PolicyNote(f.tenant)
 	switch {
 	case err != nil:
@@ -119,6 +131,8 @@ func (f *policyFile) decide(
 		return fileDecision{level: slog.LevelInfo, why: "it hasn't changed since this replica's " +
 			"last start"}, nil
 	}
+
+	// The file has changed. But if it was applied since the note, a later policy has replaced it.
 	for version := newest.Version - 1; version > note.Version; version-- {
 		earlier, err := f.node.Policy(ctx, f.tenant, version)
 		if err != nil {

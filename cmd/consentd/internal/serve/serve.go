@@ -56,6 +56,7 @@ exits. A second signal exits at once. Acknowledged writes are never lost. Behind
 			if err := s.setDev(cmd); err != nil {
 				return err
 			}
+
 			if s.peers.bootstrapExpect == 0 && cmd.Flags().Changed("bootstrap-expect") {
 				return cli.UsageErrorf("--bootstrap-expect must be at least 1. Omit it to join " +
 					"an existing cluster")
@@ -67,9 +68,11 @@ exits. A second signal exits at once. Acknowledged writes are never lost. Behind
 			if s.endpoints.RequireTenant && s.policy != "" && c.NamedTenant() == "" {
 				return cli.UsageErrorf("--policy with --require-tenant requires --tenant NAME")
 			}
+
 			return serve(cmd.Context(), c, &s)
 		}),
 	}
+
 	s.add(cmd)
 	return cmd
 }
@@ -89,6 +92,7 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	if err := s.validate(); err != nil {
 		return err
 	}
+
 	r := &replica{
 		Endpoints: daemon.NewEndpoints(c, &s.endpoints), cli: c, config: s, served: make(chan error, 2),
 	}
@@ -96,10 +100,12 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
+
 	defer daemon.LimitHeap(os.DirFS("/"), 0, r.Log)()
 	defer cli.SetMinHeap(cli.MinHeapGrowth)()
 	ops := r.ServeOps(r.ready)
 	defer ops.Close() //nolint:errcheck // the process ends
+
 	node, err := cluster.New(r.nodeOptions())
 	if err != nil {
 		return errors.Join(err, r.peering.close())
@@ -110,11 +116,13 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	if err != nil {
 		return errors.Join(err, node.Close(), r.peering.close())
 	}
+
 	go func() { r.served <- services.Serve(r.Listeners...) }()
 	err = r.run(ctx, node, services)
 	if errors.Is(err, errNodeFailed) {
 		return err // closing a failed node may hang
 	}
+
 	// The order matters: other replicas are served as long as the node works, and the ready file is
 	// removed before the node closes, because the next process may write its own after that.
 	err = errors.Join(err, r.peering.stop(), r.RemoveReadyFile(),
@@ -156,6 +164,7 @@ func (r *replica) prepare(ctx context.Context) (err error) {
 			r.Log.Warn("probable mistake in the policy", "warning", warning.Format(r.config.policy))
 		}
 	}
+
 	if err := r.Listen(ctx); err != nil {
 		return err
 	}
@@ -166,7 +175,9 @@ func (r *replica) prepare(ctx context.Context) (err error) {
 	if err := r.Secure(r.peering.certificates()); err != nil {
 		return errors.Join(err, r.peering.close())
 	}
-	if !r.config.peers.standalone() && r.config.peers.tls.Cert == "" && r.Security.Callers != nil {
+
+	hasPlaintextPeers := !r.config.peers.standalone() && r.config.peers.tls.Cert == ""
+	if hasPlaintextPeers && r.Security.Callers != nil {
 		r.Log.Warn("replicas aren't authenticated: any process on this machine can read every "+
 			"record", "hint", "set --peer-tls-cert, --peer-tls-key and --peer-tls-ca")
 	}
@@ -195,6 +206,7 @@ func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.
 	if err := r.RemoveReadyFile(); err != nil {
 		return errors.Join(err, r.Drain(services))
 	}
+
 	ready, err := r.start(ctx, node)
 	if err != nil {
 		return errors.Join(err, r.Drain(services))
@@ -202,15 +214,19 @@ func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.
 	if !ready {
 		return r.shutDown(node, services)
 	}
+
 	r.clients.ready.Store(true)
 	services.UpdateHealth()
 	if err := errors.Join(r.AnnounceReady(), r.printDev()); err != nil {
 		return errors.Join(err, r.shutDown(node, services))
 	}
+
 	if err := r.waitForStop(ctx, node); err != nil {
 		return err
 	}
-	if r.config.endpoints.ShutdownDelay > 0 { // load balancers send calls until they notice
+
+	// Load balancers send calls until they notice that the replica is stopping.
+	if r.config.endpoints.ShutdownDelay > 0 {
 		ctx, cancel := r.DelayStop()
 		defer cancel()
 		services.UpdateHealth()
@@ -258,12 +274,14 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 		"addresses, has free ports, and keeps its data in memory until it ends")
 	// No file or variable may set it, because a replica would lose its data.
 	cobra.CheckErr(flags.SetAnnotation("dev", cli.OfOneCall, []string{}))
+
 	flags.StringVar(&s.dataDir, "data-dir", "", "data directory `DIR`; created if missing")
 	flags.StringVar(&s.policy, "policy", "",
 		"policy `FILE` of --tenant; applied if the tenant has no policy, or if the file has "+
 			"changed since the last start")
 	flags.StringVar(&s.keyFile, "pseudonym-key-file", "",
 		"pseudonym key `FILE` (default: pseudonym.key in --data-dir)")
+
 	flags.DurationVar(&s.maxStaleness, "max-staleness", 0,
 		"staleness bound: maximum time until a withdrawal takes effect on every replica "+
 			"(default: the cluster's, which is also the maximum; 2s for a new one)")
@@ -275,8 +293,10 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 	flags.DurationVar(&s.electionTimeout, "election-timeout", 250*time.Millisecond,
 		"time without a heartbeat until a new leader is elected; the same on all replicas, "+
 			"at least two round trips between them, and at most a quarter of the staleness bound")
+
 	s.endpoints.Add(cmd)
 	s.peers.add(cmd)
+
 	flags.StringVar(&s.backups.Dir, "backup-to", "",
 		"existing `DIR` for scheduled backups, which the leader makes (default: none)")
 	flags.DurationVar(&s.backups.Every, "backup-every", defaultBackupInterval,
@@ -293,6 +313,7 @@ func (s *serveConfig) validate() error {
 	if err := s.endpoints.Validate(); err != nil {
 		return err
 	}
+
 	switch b := &s.backups; {
 	case b.Dir == "" && (b.Every != defaultBackupInterval || b.Keep != defaultBackupsKept):
 		return cli.UsageErrorf("--backup-every and --backup-keep require --backup-to DIR")
@@ -301,7 +322,7 @@ func (s *serveConfig) validate() error {
 	case b.Keep < 1:
 		return cli.UsageErrorf("--backup-keep %d must be at least 1", b.Keep)
 	case s.maxStaleness != 0 && (s.maxStaleness < time.Second || s.maxStaleness > time.Hour):
-		// the minimum leaves time for an election
+		// The minimum leaves time for an election.
 		return cli.UsageErrorf("--max-staleness %s must be between 1s and 1h", s.maxStaleness)
 	case s.maxConnectionAge != 0 && s.maxConnectionAge < minConnectionAge:
 		return cli.UsageErrorf("--max-connection-age %s must be at least %s, or 0 for no limit",
@@ -317,6 +338,7 @@ func (s *serveConfig) validate() error {
 			"each other at --listen with --peer-tls-cert, --peer-tls-key and --peer-tls-ca",
 			plaintextPeersFlag)
 	}
+
 	return s.peers.validate()
 }
 
