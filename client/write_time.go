@@ -95,7 +95,7 @@ func dateConsents(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	for i, event := range r.GetEvents() {
 		blocking, othersAllow := blockingAttributes(event.GetAttributes())
 		callerChoseTime := event.GetOccurredAt() != nil || event.GetUndated()
-		mayAllow := othersAllow && ruleOf(event).Opens()
+		mayAllow := othersAllow && ruleOf(event).MayAllow()
 		if callerChoseTime || !mayAllow {
 			continue
 		}

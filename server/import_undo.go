@@ -116,7 +116,7 @@ func countUndoneAnswers(
 	reply *consentv1.UndoImportResponse, subject consent.UndoneSubject, policy *consent.Policy,
 	now consent.Time,
 ) {
-	if subject.Before.HasFactsOf(subject.After) {
+	if subject.Before.EqualFacts(subject.After) {
 		return
 	}
 

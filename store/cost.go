@@ -220,7 +220,7 @@ func (s *Store) dryRun(c Command, load Load, now consent.Time) error {
 // connect other ids with these.
 func (txn *entryTxn) writeLongHistories(w WriteCommand, load Load) {
 	for i := range w.Events {
-		if w.Events[i].Event.Opens() && txn.state.known.isFull(w.Events[i].Key) {
+		if w.Events[i].Event.MayAllow() && txn.state.known.isFull(w.Events[i].Key) {
 			txn.fail(consent.ErrLongHistory)
 		}
 	}

@@ -145,7 +145,7 @@ func (txn *entryTxn) loadEvent(s *pendingSubject, key, value []byte) error {
 
 	// An event with recordings is in no run, because an undo has to find it.
 	canRepeat := isReadable && header.recordings == nil && txn.minSummarized != unlimited
-	isEqual := canRepeat && consent.SaysAgain(encoded, run.first)
+	isEqual := canRepeat && consent.IsEncodedRepeat(encoded, run.first)
 	if isEqual && !s.arrivedBeforeRun(key) && !txn.isRetracted(s, key, encoded) {
 		run.leftOut = run.leftOut || len(run.key) > 0
 		run.key = append(run.key[:0], key...)
@@ -291,7 +291,7 @@ func (txn *entryTxn) loadLeftOut(
 
 	// A copy applies from the time of its original, which may be erased.
 	times := []consent.Time{event.OccurredAt}
-	for _, submission := range event.EachForm() {
+	for _, submission := range event.SplitByPermission() {
 		times = append(times, foldCtx.Erased(&submission))
 		for i := range s.history {
 			if submission.IsRepeatOf(s.history[i].event) {

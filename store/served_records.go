@@ -12,7 +12,7 @@ import (
 func (txn *entryTxn) mergeLinkedRecords() {
 	// An id that passes to another person has other link periods.
 	for key, s := range txn.subjects {
-		if s.record.GivenUpAt() != s.before.GivenUpAt() {
+		if s.record.ReassignedAt() != s.before.ReassignedAt() {
 			txn.regroupFrom([]Key{key})
 		}
 	}
@@ -69,7 +69,7 @@ func (txn *entryTxn) mergedRecord(
 	var others []consent.Record
 	for _, other := range txn.sharingLinks(key, s) {
 		// A link that ended before the id passed to another person belongs to the former owner.
-		if other.until <= s.record.GivenUpAt() {
+		if other.until <= s.record.ReassignedAt() {
 			continue
 		}
 
@@ -82,7 +82,7 @@ func (txn *entryTxn) mergedRecord(
 	}
 
 	served := slices.Clone(s.record).LinkedWith(others, tenant)
-	if served.HasFactsOf(s.before) {
+	if served.EqualFacts(s.before) {
 		served.SetIndex(s.before.Index())
 	} else {
 		served.SetIndex(txn.index)
@@ -96,7 +96,7 @@ func (txn *entryTxn) sharingLinks(key Key, s *pendingSubject) []link {
 		return s.links.others
 	}
 
-	givenUpAt := func(other Key) consent.Time { return txn.subject(other).record.GivenUpAt() }
+	givenUpAt := func(other Key) consent.Time { return txn.subject(other).record.ReassignedAt() }
 	return txn.linkSets(map[Key][]consent.LinkPeriod{}).withGivenUp(key, s.links.others, givenUpAt)
 }
 
@@ -172,7 +172,7 @@ func (s *pendingSubject) changesTimes() bool {
 	hasNewHashes := len(s.erased) > 0 && s.erasedChanges == 0 // a step of an erasure brings no news
 	return hasNewHashes || slices.ContainsFunc(s.changes, func(c eventChange) bool {
 		event := c.event.event
-		isOfFormerOwner := event.OccurredAt <= s.record.GivenUpAt()
+		isOfFormerOwner := event.OccurredAt <= s.record.ReassignedAt()
 		return event.Live || event.Kind == consent.Retracted || isOfFormerOwner ||
 			slices.Contains(sharedLiftings, event.Kind)
 	})
@@ -190,7 +190,7 @@ func (s *pendingSubject) changesShared(until consent.Time, from int) bool {
 // was linked with until a time.
 func (s *pendingSubject) keepsShared(until consent.Time) bool {
 	return !s.changesShared(until, 0) && len(s.erased) == 0 && !s.hasNewRules() &&
-		s.record.GivenUpAt() == s.before.GivenUpAt()
+		s.record.ReassignedAt() == s.before.ReassignedAt()
 }
 
 // sharedWithFormerLink returns the blocking events that an id shares with the ids that it was

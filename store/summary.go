@@ -12,7 +12,7 @@ import (
 
 // A record lacks the evidence of earlier events, so folding one more event may need the subject's
 // whole history. For the long histories that were read lately, memory has a summary: see
-// consent.Said. Summaries belong to one replica. Another replica may read the history instead, and
+// consent.SummaryEntry. Summaries belong to one replica. Another replica may read the history instead, and
 // comes to the same state.
 
 const (
@@ -48,7 +48,7 @@ type historyLength struct {
 
 // knownHistory is the summary of one history.
 type knownHistory struct {
-	entries map[Key]consent.Said // the key is the hash of a consent.SaidKey
+	entries map[Key]consent.SummaryEntry // the key is the hash of a consent.SummaryKey
 	links   []storedEvent        // the events that may change links
 	changed uint64               // the index of the newest log entry that changed the summary
 }
@@ -58,12 +58,12 @@ type knownHistory struct {
 type pendingSummary struct {
 	summary           *knownHistory                    // nil if the subject has none
 	summaryLinks      []storedEvent                    // summary.links before the transaction
-	newEntries        map[Key]consent.Said             // the entries that the transaction changed
+	newEntries        map[Key]consent.SummaryEntry             // the entries that the transaction changed
 	summarizedChanges int                              // the number of changes that they reflect
 	eventsByTime      map[consent.Time][]consent.Event // the events that folds have asked for
 }
 
-func (p Pseudonymizer) hashSummaryKey(k *consent.SaidKey) Key {
+func (p Pseudonymizer) hashSummaryKey(k *consent.SummaryKey) Key {
 	var buf [usualIDBytes]byte
 	text := append(append(buf[:0], byte(k.Kind), byte(k.Method)), k.Content[:]...)
 	text = appendBytes(appendBytes(text, []byte(k.Source)), []byte(k.Reference))
@@ -100,7 +100,7 @@ func (txn *entryTxn) foldWithSummary(
 		return foldOutcome{}
 	}
 	if s.newEntries == nil {
-		s.newEntries = map[Key]consent.Said{}
+		s.newEntries = map[Key]consent.SummaryEntry{}
 		s.eventsByTime = map[consent.Time][]consent.Event{}
 	}
 
@@ -119,7 +119,7 @@ func (txn *entryTxn) foldWithSummary(
 		}
 		return s.eventsByTime[at]
 	}
-	record, effect, originalAt, ok := consent.FoldKnown(
+	record, effect, originalAt, ok := consent.FoldWithSummary(
 		s.record, *event, foldCtx, entries, eventsAt)
 	if !ok {
 		return foldOutcome{}
@@ -147,10 +147,10 @@ func (txn *entryTxn) foldWithSummary(
 
 // entriesOf returns the summary entries under an event's keys, each from the first map that has it.
 func (p Pseudonymizer) entriesOf(
-	event *consent.Event, sources ...map[Key]consent.Said,
-) map[consent.SaidKey]consent.Said {
-	entries := map[consent.SaidKey]consent.Said{}
-	for _, key := range event.SaidKeys() {
+	event *consent.Event, sources ...map[Key]consent.SummaryEntry,
+) map[consent.SummaryKey]consent.SummaryEntry {
+	entries := map[consent.SummaryKey]consent.SummaryEntry{}
+	for _, key := range event.SummaryKeys() {
 		hash := p.hashSummaryKey(&key)
 		for _, source := range sources {
 			if entry, found := source[hash]; found {
@@ -163,7 +163,7 @@ func (p Pseudonymizer) entriesOf(
 }
 
 // putEntries stores summary entries under the hashes of their keys.
-func (p Pseudonymizer) putEntries(to map[Key]consent.Said, from map[consent.SaidKey]consent.Said) {
+func (p Pseudonymizer) putEntries(to map[Key]consent.SummaryEntry, from map[consent.SummaryKey]consent.SummaryEntry) {
 	for key, entry := range from {
 		to[p.hashSummaryKey(&key)] = entry
 	}
@@ -187,11 +187,11 @@ func (txn *entryTxn) summarizeLoaded(s *pendingSubject, foldCtx consent.FoldCont
 	}
 
 	// The records differ after an erasure, for example, until the rest is folded.
-	entries, record := consent.KnownOf(txn.plainEvents(s.history), foldCtx)
-	if !record.IsFoldOf(s.record) {
+	entries, record := consent.Summarize(txn.plainEvents(s.history), foldCtx)
+	if !record.EqualExceptRevision(s.record) {
 		return
 	}
-	s.setSummary(&knownHistory{entries: map[Key]consent.Said{}, links: linksAmong(s.history, nil)})
+	s.setSummary(&knownHistory{entries: map[Key]consent.SummaryEntry{}, links: linksAmong(s.history, nil)})
 	txn.state.pseudonyms.putEntries(s.summary.entries, entries)
 }
 

@@ -24,7 +24,7 @@ type summaryBuilder struct {
 // first, because they follow the events that they take back.
 func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 	b := &summaryBuilder{
-		knownHistory: knownHistory{entries: map[Key]consent.Said{}},
+		knownHistory: knownHistory{entries: map[Key]consent.SummaryEntry{}},
 		key:          key,
 		next:         subjectPrefix(nil, key),
 		retracted:    map[consent.EventID]bool{},
@@ -76,7 +76,7 @@ func (txn *entryTxn) loadOrSummarize(
 	}
 
 	ok, _ := builder.read(txn, s, foldCtx, unlimited)
-	if ok && builder.record.IsFoldOf(s.record) {
+	if ok && builder.record.EqualExceptRevision(s.record) {
 		s.setSummary(&builder.knownHistory)
 	}
 }
@@ -146,7 +146,7 @@ func (b *summaryBuilder) add(
 		}
 		return txn.plainEvents(txn.eventsAt(b.key, changes, at))
 	}
-	record, _, originalAt, ok := consent.FoldKnown(b.record, *event, foldCtx, entries, eventsAt)
+	record, _, originalAt, ok := consent.FoldWithSummary(b.record, *event, foldCtx, entries, eventsAt)
 	b.record = record
 	b.newest = append(b.newest, *event)
 	pseudonyms.putEntries(b.entries, entries)
@@ -257,7 +257,7 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 		return true, nil
 	}
 
-	if ok && builder.record.IsFoldOf(subject.record) {
+	if ok && builder.record.EqualExceptRevision(subject.record) {
 		subject.setSummary(&builder.knownHistory)
 		st.known.publish(s.applied.get(), txn.subjects)
 	}
