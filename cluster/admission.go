@@ -24,7 +24,7 @@ type admission struct {
 
 const (
 	// admittedEvents is the size of each semaphore.
-	admittedEvents = store.LongHistory
+	admittedEvents = store.MaxUntestedEvents
 
 	// admissionWait is how long a command waits for its turn before it is sent again.
 	admissionWait = time.Second
@@ -63,7 +63,7 @@ func (p permit) release() {
 func (p *writePath) admit(
 	ctx context.Context, command store.Command, until time.Time,
 ) (admitted store.Command, release func(), err error) {
-	cost, err := p.store.LoadOf(&command)
+	cost, err := p.store.EstimateCost(&command)
 	if err != nil {
 		return command, nil, notWritten(err)
 	}
@@ -106,7 +106,7 @@ func (p *writePath) admit(
 // admitLong waits for a command's turn at long histories, and sets held.long. It returns the write
 // to propose, which is nil if the command is an undo.
 func (p *writePath) admitLong(
-	ctx context.Context, command store.Command, cost store.Load, until time.Time, held *permit,
+	ctx context.Context, command store.Command, cost store.Cost, until time.Time, held *permit,
 ) (write *store.WriteCommand, err error) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
@@ -116,19 +116,19 @@ func (p *writePath) admitLong(
 	now := consent.TimeOf(p.clockMonitor.Time())
 	switch {
 	case hasTurn && cost.ReadsLong:
-		return p.store.Limit(command, cost, now)
+		return p.store.FitToBudget(command, cost, now)
 	case hasTurn:
 		return command.Write, nil
 	case maySkipQueue(command.Write, cost, now):
 		// Without their dates, blocking events follow all other events, and need no history.
-		return command.Write.FromArrival(cost), nil
+		return command.Write.WithArrivalTimes(cost), nil
 	default:
 		return nil, err
 	}
 }
 
 // longWeight returns how much of admission.long a command needs.
-func longWeight(cost store.Load) int {
+func longWeight(cost store.Cost) int {
 	switch {
 	case cost.ReadsLong:
 		return admittedEvents
@@ -141,7 +141,7 @@ func longWeight(cost store.Load) int {
 
 // maySkipQueue reports whether a write that didn't get its turn at long histories is proposed all
 // the same. An opt-out mustn't wait without end behind other calls. write may be nil.
-func maySkipQueue(write *store.WriteCommand, cost store.Load, now consent.Time) bool {
+func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) bool {
 	switch {
 	case !onlyBlocks(write):
 		return false

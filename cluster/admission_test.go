@@ -49,7 +49,7 @@ func TestLongHistoriesTakeTurns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, leader, follower := newestCluster(t)
-		writeUses(t, leader, "bot", store.LongHistory, 0)
+		writeUses(t, leader, "bot", store.MaxUntestedEvents, 0)
 		var writers sync.WaitGroup
 		indexes := make([]uint64, 6)
 		for i := range indexes {
@@ -76,7 +76,7 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, leader, follower := newestCluster(t)
-		writeUses(t, leader, "bot", store.LongHistory, 0)
+		writeUses(t, leader, "bot", store.MaxUntestedEvents, 0)
 		mustWrite(t, leader, grant(t, "anna"))
 		if !leader.writePath.admission.long.TryAcquire(admittedEvents) {
 			t.Fatal("a write that is applied still has its turn")
@@ -117,7 +117,7 @@ func TestUndoOfLongHistories(t *testing.T) {
 		for i := range 3 {
 			writeUses(t, follower, fmt.Sprint("reader ", i), 4000, number)
 		}
-		writeUses(t, follower, "bot", 2*store.LongHistory, number)
+		writeUses(t, follower, "bot", 2*store.MaxUntestedEvents, number)
 		began := time.Now()
 		for page, more := "", true; more; more = page != "" {
 			page, _, err = follower.UndoImport(t.Context(), "shop", number, page, 100,
@@ -144,7 +144,7 @@ func TestErasureOfLongHistory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, leader, follower := newestCluster(t)
-		writeUses(t, leader, "bot", store.LongHistory, 0)
+		writeUses(t, leader, "bot", store.MaxUntestedEvents, 0)
 		erasure := withdrawal(t, "bot")
 		erasure.Events[0].Event.Kind = consent.Erased
 		mustWrite(t, leader, erasure)

@@ -71,7 +71,7 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 		defer close(written)
 
 		text := fmt.Sprintf("entry %d", index)
-		if id := f.store.Reading(); id != nil {
+		if id := f.store.LastHistoryRead(); id != nil {
 			text += fmt.Sprintf(", for which it read the history of the pseudonym %s", id)
 		}
 		_ = f.dir.write(slowEntryFile, text)

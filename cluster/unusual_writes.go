@@ -14,7 +14,7 @@ import (
 
 const (
 	// manyEvents is a number of events that no person causes in a day.
-	manyEvents = store.LongHistory
+	manyEvents = store.MaxUntestedEvents
 	// countedSubjects limits the memory for counting. With that many subjects, the subjects with
 	// less than fewEvents are forgotten.
 	countedSubjects = 1 << 16

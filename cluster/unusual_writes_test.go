@@ -21,7 +21,7 @@ func TestRepeatedEvents(t *testing.T) {
 			wantWarning(t, leader)
 			w := grant(t, "anna")
 			w.Events[0].Event = consent.Event{Kind: consent.Withdrawn}
-			w.Events = slices.Repeat(w.Events, store.LongHistory/10)
+			w.Events = slices.Repeat(w.Events, store.MaxUntestedEvents/10)
 			if _, err := leader.Write(consent.WithCaller(t.Context(), "shop-web"), w); err != nil {
 				t.Fatal(err)
 			}

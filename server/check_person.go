@@ -15,11 +15,11 @@ type person struct {
 	buffers [1 + answers.MaxFurtherIDs]consent.Buffer
 }
 
-func (c *core) getPerson() *person {
+func (c *sharedState) getPerson() *person {
 	return c.persons.Get().(*person) //nolint:errcheck // the pool holds nothing else
 }
 
-func (c *core) putPerson(p *person) {
+func (c *sharedState) putPerson(p *person) {
 	p.Person = answers.Person{}
 	c.persons.Put(p)
 }
@@ -27,7 +27,7 @@ func (c *core) putPerson(p *person) {
 // readPerson reads the records of a subject and its further ids, all of one state. It returns a
 // view that is as new as the given view or newer, and its tenant. On a sidecar the records are
 // exactly of that view.
-func (c *core) readPerson(
+func (c *sharedState) readPerson(
 	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
 	further []string, p *person, mode blockingMode,
 ) (consent.View, *consent.Tenant, error) {
@@ -68,7 +68,7 @@ func (c *core) readPerson(
 //
 // The records are read one by one, so a write may come in between. They are of one state if none
 // has changed after the view. Otherwise they are read again, after a view with that change.
-func (c *core) readReplica(
+func (c *sharedState) readReplica(
 	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode blockingMode,
 ) (err error) {
 	for {
@@ -105,7 +105,7 @@ func (c *core) readReplica(
 
 // heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
 // record isn't cached, or the tenant has changed, it returns errWouldBlock.
-func (c *core) heldRecords(
+func (c *sharedState) heldRecords(
 	t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
 	exact, cached := answers.HeldAll(c.cache, t, ids, records)
@@ -119,7 +119,7 @@ func (c *core) heldRecords(
 // answers.LookAll calls it in other goroutines.
 type recoveringCache struct {
 	CacheState
-	core *core
+	core *sharedState
 }
 
 func (c *recoveringCache) Look(

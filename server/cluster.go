@@ -23,7 +23,7 @@ const (
 // clusterService implements ClusterService, for operators.
 type clusterService struct {
 	consentv1.UnimplementedClusterServiceServer
-	*core
+	*sharedState
 }
 
 func (s *clusterService) GetClusterStatus(

@@ -68,7 +68,7 @@ func (s *clusterService) Restore(stream restoreStream) error {
 	}
 	defer held.release()
 
-	backup := &chunkReader{core: s.core, stream: stream}
+	backup := &chunkReader{sharedState: s.sharedState, stream: stream}
 	first, err := backup.receive()
 	if errors.Is(err, io.EOF) {
 		return rpcerror.Invalid("chunk", "missing: send the backup")
@@ -104,7 +104,7 @@ func (s *clusterService) restoreBackup(
 // chunkReader reads the backup from the stream. It returns io.EOF only after the caller has closed
 // its side.
 type chunkReader struct {
-	*core
+	*sharedState
 	stream restoreStream
 	rest   []byte // the unread part of the last message
 	err    error  // the first error other than io.EOF

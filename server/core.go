@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// core is the state that all services share.
-type core struct {
+// sharedState is the state that all services share.
+type sharedState struct {
 	Options
 
 	// batchState is the State if it reads several records at once, and otherwise nil.
@@ -54,11 +54,11 @@ type core struct {
 	streams sync.WaitGroup
 }
 
-func newCore(o Options) *core {
+func newCore(o Options) *sharedState {
 	batchState, _ := o.State.(BatchState)
 	draining, endStreams := context.WithCancel(context.Background())
 
-	c := &core{
+	c := &sharedState{
 		Options:      o,
 		instance:     rand.Text(),
 		batchState:   batchState,
@@ -82,7 +82,7 @@ func newCore(o Options) *core {
 
 // clusterTime returns the time for validating events and request ids. It is the local clock's,
 // unless that is outside the interval of the cluster's clocks.
-func (c *core) clusterTime(view consent.View) consent.Time {
+func (c *sharedState) clusterTime(view consent.View) consent.Time {
 	now := c.Now()
 	return view.Interval(now).Clamp(consent.TimeOf(now))
 }
@@ -95,7 +95,7 @@ type revisionToken struct {
 
 // token returns the text of a revision. The last text is cached, because most calls between two
 // writes have the same revision.
-func (c *core) token(r consent.Revision) string {
+func (c *sharedState) token(r consent.Revision) string {
 	if t := c.lastToken.Load(); t != nil && t.revision == r {
 		return t.text
 	}
@@ -108,12 +108,12 @@ func (c *core) token(r consent.Revision) string {
 // untilDrained runs a stream's handler until it returns or the server drains. A handler may be
 // blocked in Recv then. gRPC ends the stream, and with it the Recv, once this function has
 // returned; Drain waits for the handler.
-func (c *core) untilDrained(handle func() error) error {
+func (c *sharedState) untilDrained(handle func() error) error {
 	return c.whileAllowed(new(callerStream), handle)
 }
 
 // whileAllowed is untilDrained for a stream whose caller may lose the right to it meanwhile.
-func (c *core) whileAllowed(stream *callerStream, handle func() error) error {
+func (c *sharedState) whileAllowed(stream *callerStream, handle func() error) error {
 	done := make(chan error, 1)
 	c.streams.Go(func() { done <- handle() })
 
@@ -140,13 +140,13 @@ func (c *core) whileAllowed(stream *callerStream, handle func() error) error {
 
 // recoverErr runs f, and turns a panic into an error. Goroutines that a handler starts need it,
 // because the recovery interceptor doesn't cover them.
-func (c *core) recoverErr(ctx context.Context, f func() error) (err error) {
+func (c *sharedState) recoverErr(ctx context.Context, f func() error) (err error) {
 	defer c.recoverTo(ctx, &err)
 	return f()
 }
 
 // recoverTo turns a panic of the function that defers it into that function's error.
-func (c *core) recoverTo(ctx context.Context, err *error) {
+func (c *sharedState) recoverTo(ctx context.Context, err *error) {
 	if value := recover(); value != nil {
 		*err = c.handlePanic(ctx, value)
 	}
@@ -161,7 +161,7 @@ func ignoreEOF(err error) error {
 }
 
 // ownRecord returns the records of a linked subject as LinkedRecords does.
-func (c *core) ownRecord(
+func (c *sharedState) ownRecord(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (own, served consent.Record, err error) {
 	linked, ok := c.Records.(LinkedRecords)

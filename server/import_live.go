@@ -45,7 +45,7 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 // compared with them. A blocking event that may override an earlier row of its person begins new
 // steps, so that it finds that row recorded.
 func (s *importSession) stepsOf(
-	ctx context.Context, t *target, rows []importRow,
+	ctx context.Context, t *writeTenant, rows []importRow,
 ) (steps [][]importRow, err error) {
 	if err := t.loadNewest(ctx); err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (s *importSession) stepsOf(
 // mayOverrideRow reports whether a blocking event follows a row of the same person that has a later
 // date. Anna consents and then unsubscribes, but the clock of the second system is slow.
 func (s *importSession) mayOverrideRow(
-	ctx context.Context, t *target, sent *consent.SubjectEvent, earlierRows []importRow,
+	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent, earlierRows []importRow,
 	buf *consent.Buffer,
 ) (bool, error) {
 	var datedLater []string
@@ -119,7 +119,7 @@ func (s *importSession) writeSteps(
 // correctClockSkew lets an opt-out override a recorded consent that is dated up to five minutes
 // later, and rejects a consent that is dated less than ten seconds after a recorded opt-out.
 // A stream may lag, so the events may be of any age.
-func (s *importSession) correctClockSkew(ctx context.Context, t *target, rows []importRow) error {
+func (s *importSession) correctClockSkew(ctx context.Context, t *writeTenant, rows []importRow) error {
 	if err := t.loadNewest(ctx); err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (s *importSession) correctClockSkew(ctx context.Context, t *target, rows []
 // personOf returns the record of an event's subject, and the records of all ids that the event
 // applies to. A linked id has its Subject only if it is among the named ids.
 func (s *importSession) personOf(
-	ctx context.Context, t *target, sent *consent.SubjectEvent, named []string, buf *consent.Buffer,
+	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent, named []string, buf *consent.Buffer,
 ) (consent.Record, []consent.RecordChange, error) {
 	record, err := s.State.Record(ctx, t.tenant, sent.Subject, buf)
 	if err != nil {

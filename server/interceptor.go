@@ -27,7 +27,7 @@ import (
 // unaryInterceptor combines the metrics, admission and panic recovery of unary calls.
 // grpc.ChainUnaryInterceptor would allocate a closure for each of them on every call. This
 // interceptor allocates one closure in all.
-func (c *core) unaryInterceptor(metrics *callMetrics) grpc.UnaryServerInterceptor {
+func (c *sharedState) unaryInterceptor(metrics *callMetrics) grpc.UnaryServerInterceptor {
 	reported := interceptors.UnaryServerInterceptor(metrics)
 	recovered := recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(c.handlePanic))
 
@@ -55,7 +55,7 @@ func (c *core) unaryInterceptor(metrics *callMetrics) grpc.UnaryServerIntercepto
 
 // runUnary runs a call's handler, if the caller may use it and the server has capacity. recovered
 // turns a panic of the handler into an error.
-func (c *core) runUnary(
+func (c *sharedState) runUnary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 	recovered grpc.UnaryServerInterceptor,
 ) (any, error) {
@@ -85,7 +85,7 @@ func (c *core) runUnary(
 
 // admit acquires capacity for a call. It refuses requests that are too large, or that the caller
 // may not send.
-func (c *core) admit(
+func (c *sharedState) admit(
 	ctx context.Context, method string, caller *callers.Caller, request any,
 ) (reservation, error) {
 	var load *callerLoad
@@ -133,7 +133,7 @@ func (c *core) admit(
 
 // streamInterceptor combines the metrics, authorization and panic recovery of streams. Their
 // handlers acquire capacity themselves, for each message.
-func (c *core) streamInterceptor(metrics *callMetrics) grpc.StreamServerInterceptor {
+func (c *sharedState) streamInterceptor(metrics *callMetrics) grpc.StreamServerInterceptor {
 	reported := interceptors.StreamServerInterceptor(metrics)
 	recovered := recovery.StreamServerInterceptor(
 		recovery.WithRecoveryHandlerContext(c.handlePanic))
@@ -155,7 +155,7 @@ func (c *core) streamInterceptor(metrics *callMetrics) grpc.StreamServerIntercep
 }
 
 // runStream runs a stream's handler for a caller that may use it.
-func (c *core) runStream(
+func (c *sharedState) runStream(
 	stream grpc.ServerStream, method string, handle func(grpc.ServerStream) error,
 ) error {
 	ctx := stream.Context()
@@ -190,7 +190,7 @@ func (c *core) runStream(
 }
 
 // checkSameCluster refuses a stream that a client began in one cluster, and continues in another.
-func (c *core) checkSameCluster(ctx context.Context) error {
+func (c *sharedState) checkSameCluster(ctx context.Context) error {
 	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
 	if want == "" || c.ClusterID == nil {
 		return nil
@@ -207,12 +207,12 @@ func (c *core) checkSameCluster(ctx context.Context) error {
 }
 
 // callError returns the error that ends a failed call. Its status fits into the reply's headers.
-func (c *core) callError(ctx context.Context, method string, err error) error {
+func (c *sharedState) callError(ctx context.Context, method string, err error) error {
 	return rpcerror.FitHeaders(c.toStatus(ctx, method, err)).Err()
 }
 
 // toStatus returns the status for an error, and logs unexpected errors.
-func (c *core) toStatus(ctx context.Context, method string, err error) *status.Status {
+func (c *sharedState) toStatus(ctx context.Context, method string, err error) *status.Status {
 	result := rpcerror.Status(err)
 
 	// A bare "not ready" or "stale" gets its cause, if the server knows the cause.
@@ -232,7 +232,7 @@ func (c *core) toStatus(ctx context.Context, method string, err error) *status.S
 }
 
 // logInternalError logs an error that ends as INTERNAL.
-func (c *core) logInternalError(ctx context.Context, method string, err error) {
+func (c *sharedState) logInternalError(ctx context.Context, method string, err error) {
 	// A status without a reason comes from the gRPC library, as for an undecodable message. The
 	// statuses of replicas have a reason.
 	var withStatus interface{ GRPCStatus() *status.Status }
@@ -247,13 +247,13 @@ func (c *core) logInternalError(ctx context.Context, method string, err error) {
 }
 
 // itemStatus returns the status of a question or row that fails while its call goes on.
-func (c *core) itemStatus(ctx context.Context, err error) *statuspb.Status {
+func (c *sharedState) itemStatus(ctx context.Context, err error) *statuspb.Status {
 	return c.toStatus(ctx, "item", err).Proto()
 }
 
 // handlePanic logs a panic with its stack, and returns the error for the caller. The process
 // continues, because a call has no shared state that a panic could leave inconsistent.
-func (c *core) handlePanic(ctx context.Context, value any) error {
+func (c *sharedState) handlePanic(ctx context.Context, value any) error {
 	logPanic(ctx, c.Logger, "call panicked", value)
 	return apierrors.ErrInternal
 }

@@ -541,7 +541,7 @@ func TestRequireTenantOfNearCaches(t *testing.T) {
 // TestRequireTenantOfEveryRequest finds the tenant in each request of the API, including methods
 // that are added later.
 func TestRequireTenantOfEveryRequest(t *testing.T) {
-	c := &core{Options: Options{RequireTenant: true}}
+	c := &sharedState{Options: Options{RequireTenant: true}}
 	found := 0
 	each := func(method protoreflect.MethodDescriptor) {
 		of, err := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())

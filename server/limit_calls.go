@@ -188,7 +188,7 @@ func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
 }
 
 // callerLoad returns the load of the caller in a stream's or batch's context, or nil.
-func (c *core) callerLoad(ctx context.Context) *callerLoad {
+func (c *sharedState) callerLoad(ctx context.Context) *callerLoad {
 	caller, _ := ctx.Value(callerKey{}).(*callers.Caller)
 	if caller == nil {
 		return nil

@@ -111,7 +111,7 @@ func TestCheckRate(t *testing.T) {
 		time.Sleep(time.Minute)
 		began = time.Now()
 		job := callerStream{
-			core: &core{Options: Options{Now: time.Now}}, ctx: t.Context(), load: load,
+			core: &sharedState{Options: Options{Now: time.Now}}, ctx: t.Context(), load: load,
 			method: consentv1.PermissionService_CheckSegment_FullMethodName,
 		}
 		for range 10 {

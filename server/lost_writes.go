@@ -17,7 +17,7 @@ type lossReporter interface {
 }
 
 // lostWrites returns the state's LostWrites, if it has that method.
-func (c *core) lostWrites() error {
+func (c *sharedState) lostWrites() error {
 	if state, reports := c.State.(lossReporter); reports {
 		return state.LostWrites()
 	}
@@ -25,7 +25,7 @@ func (c *core) lostWrites() error {
 }
 
 // lossStatus returns the status of a STALE that is due to lost writes, or nil.
-func (c *core) lossStatus() *status.Status {
+func (c *sharedState) lossStatus() *status.Status {
 	loss := c.lostWrites()
 	switch {
 	case loss == nil:
@@ -40,7 +40,7 @@ func (c *core) lossStatus() *status.Status {
 
 // migrationStatus returns the status of a STALE that is due to an upgrade, or nil. Views aren't
 // fresh then either, but that ends by itself.
-func (c *core) migrationStatus() *status.Status {
+func (c *sharedState) migrationStatus() *status.Status {
 	state, reports := c.State.(interface{ Migrating() error })
 	if !reports {
 		return nil
@@ -54,7 +54,7 @@ func (c *core) migrationStatus() *status.Status {
 // despiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It
 // is for reads that decide nothing. Commands read records and histories after an opt-out, and
 // operators need them to find what is missing.
-func (c *core) despiteLoss(view consent.View) consent.View {
+func (c *sharedState) despiteLoss(view consent.View) consent.View {
 	if view.Bound == 0 {
 		view.Bound = c.everywhereWithin()
 	}

@@ -33,13 +33,13 @@ var proxiedServices = []*grpc.ServiceDesc{
 
 // proxiedMethod proxies the calls of one method.
 type proxiedMethod struct {
-	*core
+	*sharedState
 	rpcmethod.Method
 	desc *grpc.StreamDesc
 }
 
 // proxiedService returns a service description with proxied methods.
-func (c *core) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error) {
+func (c *sharedState) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error) {
 	name := protoreflect.FullName(like.ServiceName)
 	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
 	if err != nil {
@@ -54,7 +54,7 @@ func (c *core) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error)
 			return nil, err
 		}
 
-		proxy := &proxiedMethod{core: c, Method: method}
+		proxy := &proxiedMethod{sharedState: c, Method: method}
 		proxy.desc = &grpc.StreamDesc{
 			StreamName:    string(methods.Get(i).Name()),
 			Handler:       proxy.handleStream,
@@ -120,7 +120,7 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 
 // waitForWrite waits until the local state includes a write, for an eighth of the bound at most. A
 // caller then usually reads its own writes, as on the replica. Only at_least guarantees it.
-func (c *core) waitForWrite(ctx context.Context, reply proto.Message) {
+func (c *sharedState) waitForWrite(ctx context.Context, reply proto.Message) {
 	var written string
 	switch reply := reply.(type) {
 	case interface{ GetRevision() string }:
@@ -140,7 +140,7 @@ func (c *core) waitForWrite(ctx context.Context, reply proto.Message) {
 
 // viewSoon returns the local view once it includes a revision. It waits for an eighth of the bound,
 // and at most half of the time until the caller's deadline.
-func (c *core) viewSoon(ctx context.Context, revision consent.Revision) (consent.View, error) {
+func (c *sharedState) viewSoon(ctx context.Context, revision consent.Revision) (consent.View, error) {
 	view, err := c.view(ctx, consent.Consistency{})
 	if err != nil {
 		return view, err
@@ -280,7 +280,7 @@ var ownChecks = map[string]bool{
 }
 
 // withCredentials returns the context for a call to a replica.
-func (c *core) withCredentials(ctx context.Context, method string) (context.Context, error) {
+func (c *sharedState) withCredentials(ctx context.Context, method string) (context.Context, error) {
 	if ownChecks[method] {
 		return ctx, nil
 	}

@@ -57,7 +57,7 @@ func newSidecar(t *testing.T, isCached func(string) bool) *sidecar {
 		t.Fatal(err)
 	}
 	o.setDefaults()
-	p.service = &permissionService{core: newCore(o)}
+	p.service = &permissionService{sharedState: newCore(o)}
 	return p
 }
 
@@ -284,7 +284,7 @@ func TestWaitForWrite(t *testing.T) {
 		p := newSidecar(t, nothingCached)
 		p.memory.bound = 2 * time.Second
 		slow := &slowState{State: p.memory, takes: 100 * time.Millisecond}
-		c := p.service.core
+		c := p.service.sharedState
 		c.State = slow
 		at := func(index uint64) string {
 			return consent.Revision{Epoch: memoryEpoch, Index: index}.String()

@@ -40,7 +40,7 @@ type hasAge interface {
 
 // proxyRead sends a request to a replica, and fills in the reply. The reply is at least as new as
 // the local state.
-func (c *core) proxyRead(
+func (c *sharedState) proxyRead(
 	ctx context.Context, method string, r readRequest, reply proto.Message,
 ) error {
 	consistency, err := consistencyOf(r.GetConsistency())
@@ -57,7 +57,7 @@ func (c *core) proxyRead(
 }
 
 // proxyReadAt is proxyRead with a view that meets the request's consistency.
-func (c *core) proxyReadAt(
+func (c *sharedState) proxyReadAt(
 	ctx context.Context, view consent.View, method string, r readRequest, reply proto.Message,
 ) error {
 	namesRevision := r.GetConsistency().GetAtLeast() != ""
@@ -70,7 +70,7 @@ func (c *core) proxyReadAt(
 
 // proxyFresh calls a replica, and adjusts the reply to the local clock and bound. namesRevision
 // reports whether the caller has asked for a minimum revision.
-func (c *core) proxyFresh(
+func (c *sharedState) proxyFresh(
 	ctx context.Context, view consent.View, namesRevision bool, reply proto.Message,
 	call func(context.Context) error,
 ) error {
@@ -121,7 +121,7 @@ func proxiedReadError(ctx context.Context, err error, namesRevision bool) error 
 // later answer from the cache could be older than this reply. If the changes don't arrive within
 // the rest of the bound, the reply is STALE. The local state is stale by then too, because any new
 // proof of freshness arrives after the changes.
-func (c *core) waitForRevision(ctx context.Context, reply proto.Message, left time.Duration) error {
+func (c *sharedState) waitForRevision(ctx context.Context, reply proto.Message, left time.Duration) error {
 	versioned, ok := reply.(interface{ GetRevision() string })
 	if !ok {
 		return nil
@@ -167,7 +167,7 @@ func setAtLeast(r readRequest, revision string) {
 
 // adjustAge replaces a reply's age by its age here and now, and adjusts its answers to that age.
 // For a reply older than the bound, it returns consent.ErrStale.
-func (c *core) adjustAge(reply proto.Message, bound time.Duration, began time.Time) error {
+func (c *sharedState) adjustAge(reply proto.Message, bound time.Duration, began time.Time) error {
 	aged, ok := reply.(hasAge)
 	if !ok {
 		return nil
@@ -224,7 +224,7 @@ func adjustProxiedAnswers(reply proto.Message, bound, elapsed, left time.Duratio
 }
 
 // invokeUpstream makes a unary call to a replica, with the right credentials.
-func (c *core) invokeUpstream(
+func (c *sharedState) invokeUpstream(
 	ctx context.Context, method string, request, reply proto.Message,
 ) error {
 	ctx, err := c.withCredentials(ctx, method)
@@ -288,7 +288,7 @@ func (s *segment) proxyChunk(
 
 // exchangeChunk opens a stream to a replica, sends the first message of a segment and one chunk,
 // and fills in the reply.
-func (c *core) exchangeChunk(
+func (c *sharedState) exchangeChunk(
 	ctx context.Context, first, chunk *consentv1.CheckSegmentRequest,
 	reply *consentv1.CheckSegmentResponse, upstream *peer.Peer,
 ) error {

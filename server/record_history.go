@@ -66,7 +66,7 @@ func (s *recordService) ListEvents(
 }
 
 // eachEvent calls visit for every event of a subject, starting with the given page.
-func (c *core) eachEvent(
+func (c *sharedState) eachEvent(
 	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	visit func(*consent.RecordedEvent),
 ) error {
@@ -95,7 +95,7 @@ func (c *core) eachEvent(
 }
 
 // eventsToFold returns a subject's whole history, in the form that a fold takes.
-func (c *core) eventsToFold(
+func (c *sharedState) eventsToFold(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (events []consent.Event, err error) {
 	err = c.eachEvent(ctx, t, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
@@ -104,9 +104,9 @@ func (c *core) eventsToFold(
 	return events, err
 }
 
-// references connects the events of a page with their retractions, which may be on other
+// pageRetractions connects the events of a page with their retractions, which may be on other
 // pages. Both maps are nil for a subject without retractions.
-type references struct {
+type pageRetractions struct {
 	// retractionOf has the effective retraction of each retracted event.
 	retractionOf map[consent.EventID]*consent.Event
 	// named has the events that the retractions on the page name, or nil if such an event is gone.
@@ -115,20 +115,20 @@ type references struct {
 
 // retractionsOf returns the references for the events of a page. Few subjects have
 // retractions, so the whole history is read only for a page with a retraction.
-func (c *core) retractionsOf(
+func (c *sharedState) retractionsOf(
 	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	events []consent.RecordedEvent,
-) (references, error) {
+) (pageRetractions, error) {
 	var history []consent.Event
 	onlyRetractions := consent.HistoryPage{Kind: consent.Retracted}
 	err := c.eachEvent(ctx, t, subject, onlyRetractions, func(e *consent.RecordedEvent) {
 		history = append(history, e.Event)
 	})
 	if err != nil || len(history) == 0 {
-		return references{}, err
+		return pageRetractions{}, err
 	}
 
-	found := references{
+	found := pageRetractions{
 		retractionOf: map[consent.EventID]*consent.Event{},
 		named:        map[consent.EventID]*consent.RecordedEvent{},
 	}
@@ -161,7 +161,7 @@ func (c *core) retractionsOf(
 
 // addTo completes the message of an event: a retracted event gets the time and author of its
 // retraction, and a retraction gets the revision and position of its event.
-func (r *references) addTo(message *consentv1.RecordedEvent, e *consent.Event, epoch uint64) {
+func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Event, epoch uint64) {
 	if len(r.retractionOf) == 0 && len(r.named) == 0 {
 		return // this saves the hash in ID
 	}
@@ -178,7 +178,7 @@ func (r *references) addTo(message *consentv1.RecordedEvent, e *consent.Event, e
 }
 
 // protoRecordedEvent returns an event of the page as a message.
-func (r *references) protoRecordedEvent(
+func (r *pageRetractions) protoRecordedEvent(
 	e *consent.RecordedEvent, epoch uint64,
 ) *consentv1.RecordedEvent {
 	message := &consentv1.RecordedEvent{

@@ -20,7 +20,7 @@ func (s *recordService) RecordSignal(
 	if err := s.checkWaitFor(ctx, r); err != nil {
 		return nil, err
 	}
-	target, err := s.newestTarget(ctx, r.GetTenant())
+	target, err := s.newestWriteTenant(ctx, r.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -92,10 +92,10 @@ func recordedSignals(
 	return list
 }
 
-// newestTarget returns a tenant in a state with all acknowledged writes. The events of a signal
+// newestWriteTenant returns a tenant in a state with all acknowledged writes. The events of a signal
 // depend on the policy and on the history, so neither may lag.
-func (c *core) newestTarget(ctx context.Context, tenant string) (*target, error) {
-	target, err := c.targetOf(ctx, tenant)
+func (c *sharedState) newestWriteTenant(ctx context.Context, tenant string) (*writeTenant, error) {
+	target, err := c.writeTenantOf(ctx, tenant)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ type watchStream = grpc.BidiStreamingServer[consentv1.WatchRequest, consentv1.Wa
 // watchService implements WatchService, which keeps near caches up to date.
 type watchService struct {
 	consentv1.UnimplementedWatchServiceServer
-	*core
+	*sharedState
 }
 
 // Watch sends changes until the near cache disconnects or is disconnected. One goroutine sends and

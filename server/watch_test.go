@@ -50,7 +50,7 @@ func (s *memoryStream) Recv() (*consentv1.WatchRequest, error) {
 func newWatchService(memory *memoryBackend) *watchService {
 	o := Options{State: memory, Policies: memory, Watching: memory}
 	o.setDefaults()
-	return &watchService{core: newCore(o)}
+	return &watchService{sharedState: newCore(o)}
 }
 
 // metricValue returns the value of a gauge or a counter.

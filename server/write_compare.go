@@ -26,7 +26,7 @@ func withSpareTime(ctx context.Context) (context.Context, context.CancelFunc) {
 // compare returns the answers before and after a write that isn't executed yet. It returns nil
 // instead of an error, because a comparison must never prevent the write.
 func (s *recordService) compare(
-	ctx context.Context, target *target, write consent.Write, r *consentv1.WriteEventsRequest,
+	ctx context.Context, target *writeTenant, write consent.Write, r *consentv1.WriteEventsRequest,
 ) *consentv1.Comparison {
 	ctx, cancel := withSpareTime(ctx)
 	defer cancel()

@@ -32,7 +32,7 @@ func unclearConfirmations(events []consent.SubjectEvent) (indexes []uint32) {
 // somebody enters her address again. Her old confirmation must not confirm that form.
 //
 // The local state may lag, and let such a confirmation pass. The fold ignores it then.
-func (t *target) checkConfirmations(ctx context.Context, events []consent.SubjectEvent) error {
+func (t *writeTenant) checkConfirmations(ctx context.Context, events []consent.SubjectEvent) error {
 	buf := new(consent.Buffer)
 	var bad rpcerror.InvalidError
 	for i := range events {

@@ -17,7 +17,7 @@ const maxReported = 100
 
 // laterConsents returns the consents that override opt-outs of the write. Anna unsubscribed in May
 // and consented again in June. If the May event arrives in July, it changes nothing.
-func (c *core) laterConsents(
+func (c *sharedState) laterConsents(
 	ctx context.Context, events []consent.SubjectEvent, stamp consent.Time,
 	tenantAfter tenantAfterWrite,
 ) (list []*consentv1.LaterConsent) {
@@ -63,7 +63,7 @@ type firstDenial struct {
 
 // firstDenials returns the blocking events whose subjects may be unknown. A subject isn't unknown
 // once an earlier event of the write has named it. The function has to be called before the write.
-func (t *target) firstDenials(
+func (t *writeTenant) firstDenials(
 	ctx context.Context, events []consent.SubjectEvent,
 ) (list []firstDenial) {
 	isBlocking := func(e consent.SubjectEvent) bool { return e.Event.IsDenial() }
@@ -91,7 +91,7 @@ func (t *target) firstDenials(
 
 // lastChange returns the Raft index at which a subject's record last changed in the local state. It
 // returns 0 if there is no record, or if the record can't be read.
-func (t *target) lastChange(ctx context.Context, subject string, buf *consent.Buffer) uint64 {
+func (t *writeTenant) lastChange(ctx context.Context, subject string, buf *consent.Buffer) uint64 {
 	if t.tenant == nil {
 		return 0
 	}
@@ -104,7 +104,7 @@ func (t *target) lastChange(ctx context.Context, subject string, buf *consent.Bu
 
 // unknownSubjects returns the indexes of the blocking events whose subjects had no events before
 // the write, which has the Raft index writeIndex.
-func (c *core) unknownSubjects(
+func (c *sharedState) unknownSubjects(
 	ctx context.Context, denials []firstDenial, writeIndex uint64, tenantAfter tenantAfterWrite,
 ) (list []uint32) {
 	for _, denial := range denials {
@@ -128,7 +128,7 @@ func (c *core) unknownSubjects(
 
 // lacksEventsBefore reports whether a subject's history certainly has no event before a Raft index.
 // It returns false if the history can't be read.
-func (c *core) lacksEventsBefore(
+func (c *sharedState) lacksEventsBefore(
 	ctx context.Context, tenant *consent.Tenant, subject string, index uint64,
 ) bool {
 	found := false

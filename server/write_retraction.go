@@ -12,7 +12,7 @@ import (
 // resolveRetractions finds the event that each retraction of a write names. Callers name an event
 // by revision and position. A restore changes both, so the history stores the event's ID. The error
 // lists all violations.
-func (c *core) resolveRetractions(
+func (c *sharedState) resolveRetractions(
 	ctx context.Context, tenant string, list []*consentv1.Event, events []consent.SubjectEvent,
 ) error {
 	var bad rpcerror.InvalidError
@@ -31,7 +31,7 @@ func (c *core) resolveRetractions(
 
 // resolveRetraction sets the ID of the retracted event in a retraction. Events of other kinds stay
 // unchanged.
-func (c *core) resolveRetraction(
+func (c *sharedState) resolveRetraction(
 	ctx context.Context, tenant, subject string, named *consentv1.Retraction, event *consent.Event,
 ) error {
 	if event.Kind != consent.Retracted {
@@ -65,7 +65,7 @@ func (c *core) resolveRetraction(
 
 // eventsOfRevision returns the events of a subject that were recorded at a revision. It waits until
 // the local state has that revision.
-func (c *core) eventsOfRevision(
+func (c *sharedState) eventsOfRevision(
 	ctx context.Context, tenant, subject string, revision consent.Revision,
 ) ([]consent.RecordedEvent, error) {
 	view, err := c.view(ctx, consent.Consistency{AtLeast: revision})

@@ -9,25 +9,25 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 )
 
-// target is the tenant of a write in the local state. That state may lag a little behind, which is
+// writeTenant is the tenant of a write in the local state. That state may lag a little behind, which is
 // sufficient to validate most permissions, and the state machine validates again. If a name is
 // unknown locally, the newest state is loaded once.
-type target struct {
-	core   *core
+type writeTenant struct {
+	core   *sharedState
 	name   string
 	tenant *consent.Tenant // nil if the tenant is unknown
 	newest bool            // the state had all acknowledged writes when it was loaded
 	now    consent.Time    // the time of the cluster's clocks when the state was loaded
 }
 
-// targetOf returns the tenant of a write.
-func (c *core) targetOf(ctx context.Context, tenant string) (*target, error) {
+// writeTenantOf returns the tenant of a write.
+func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeTenant, error) {
 	name, err := tenantName(tenant)
 	if err != nil {
 		return nil, err
 	}
 
-	t := &target{core: c, name: name}
+	t := &writeTenant{core: c, name: name}
 	if err := t.load(ctx, consent.Consistency{}); err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (c *core) targetOf(ctx context.Context, tenant string) (*target, error) {
 }
 
 // load takes the tenant from a state that meets the consistency.
-func (t *target) load(ctx context.Context, c consent.Consistency) error {
+func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
 	view, err := t.core.view(ctx, c)
 	if err != nil {
 		return err
@@ -57,14 +57,14 @@ func (t *target) load(ctx context.Context, c consent.Consistency) error {
 }
 
 // loadNewest waits until the local state has all acknowledged writes, and takes the tenant from it.
-func (t *target) loadNewest(ctx context.Context) error {
+func (t *writeTenant) loadNewest(ctx context.Context) error {
 	return t.load(ctx, consent.Consistency{Full: true})
 }
 
 // convertFor converts a part of a request for the tenant of a write. After an unknown permission it
 // repeats the conversion with the newest state, whose policy may declare the permission.
 func convertFor[Q, A any](
-	ctx context.Context, t *target, part Q,
+	ctx context.Context, t *writeTenant, part Q,
 	convert func(Q, *consent.Tenant, consent.Time) (A, error),
 ) (A, error) {
 	converted, err := convert(part, t.tenant, t.now)
@@ -83,9 +83,9 @@ func convertFor[Q, A any](
 // an unknown tenant.
 type tenantAfterWrite func() *consent.Tenant
 
-// tenantSoon returns the tenantAfterWrite of a revision. Only its first call waits, so a reply that
+// afterWrite returns the tenantAfterWrite of a revision. Only its first call waits, so a reply that
 // needs no tenant doesn't wait at all.
-func (t *target) tenantSoon(ctx context.Context, written consent.Revision) tenantAfterWrite {
+func (t *writeTenant) afterWrite(ctx context.Context, written consent.Revision) tenantAfterWrite {
 	return sync.OnceValue(func() *consent.Tenant {
 		view, err := t.core.viewSoon(ctx, written)
 		if err != nil {

@@ -55,7 +55,7 @@ func waitsEverywhere(r awaitedWrite) bool {
 
 // checkWaitFor refuses a write before it is executed if the caller's deadline is too short for its
 // acknowledgement.
-func (c *core) checkWaitFor(ctx context.Context, r awaitedWrite) error {
+func (c *sharedState) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 	if _, known := consentv1.WaitFor_name[int32(r.GetWaitFor())]; !known {
 		return rpcerror.Invalid("wait_for",
 			"unknown value %d: use COMMITTED or EVERYWHERE", r.GetWaitFor())
@@ -78,7 +78,7 @@ func (c *core) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 // decision rests on a proof of freshness older than the bound, and every proof begun after the
 // commit includes the write. So this needs no list of the processes. It takes the bound of the
 // cluster, because the local bound may be lower than that of another process.
-func (c *core) propagationTime() (time.Duration, error) {
+func (c *sharedState) propagationTime() (time.Duration, error) {
 	bound := c.everywhereWithin()
 	if bound <= 0 {
 		return 0, consent.ErrNotReady
@@ -89,7 +89,7 @@ func (c *core) propagationTime() (time.Duration, error) {
 // everywhereWithin returns the staleness bound that applies to a write: the cluster's, or the
 // former bound for a while after it was lowered. It returns 0 while the bound is unknown. A sidecar
 // gets it from replicas.
-func (c *core) everywhereWithin() time.Duration {
+func (c *sharedState) everywhereWithin() time.Duration {
 	source := any(c.Records)
 	if c.Records == nil {
 		source = c.State
@@ -107,7 +107,7 @@ func (c *core) everywhereWithin() time.Duration {
 // acknowledge returns once a successful write is in effect everywhere, or with the context's error.
 // It runs after the call has released its capacity and was counted, so the wait is neither load nor
 // latency. Drain waits for it.
-func (c *core) acknowledge(ctx context.Context, reply any) error {
+func (c *sharedState) acknowledge(ctx context.Context, reply any) error {
 	if signal, ok := reply.(*consentv1.RecordSignalResponse); ok && len(signal.GetRecorded()) == 0 {
 		return nil // nothing was written
 	}
@@ -138,7 +138,7 @@ func (c *core) acknowledge(ctx context.Context, reply any) error {
 //
 // The bound may have been raised just before the write. A replica knows that once it has applied
 // the write, and a sidecar from a proof that was requested after the write.
-func (c *core) propagationTimeAfter(
+func (c *sharedState) propagationTimeAfter(
 	ctx context.Context, revision consent.Revision,
 ) (time.Duration, error) {
 	isSidecar := c.Records == nil
@@ -152,7 +152,7 @@ func (c *core) propagationTimeAfter(
 }
 
 // recordRevision stores the time at which the local state has reached its revision.
-func (c *core) recordRevision() {
+func (c *sharedState) recordRevision() {
 	view, err := c.State.View(context.Background(), consent.Consistency{})
 	if err != nil || view.Head == nil {
 		return

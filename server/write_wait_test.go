@@ -17,7 +17,7 @@ import (
 
 // writeCall executes writes with the interceptor, but without a connection.
 type writeCall struct {
-	core   *core
+	core   *sharedState
 	memory *memoryBackend
 	call   grpc.UnaryServerInterceptor
 	// written is called after a write, and before it is acknowledged.
@@ -43,7 +43,7 @@ func newWriteCall(t *testing.T, bound time.Duration) *writeCall {
 func (w *writeCall) write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (time.Duration, error) {
-	service, begun := &recordService{core: w.core}, time.Now()
+	service, begun := &recordService{sharedState: w.core}, time.Now()
 	info := &grpc.UnaryServerInfo{FullMethod: consentv1.RecordService_WriteEvents_FullMethodName}
 	_, err := w.call(ctx, r, info, func(ctx context.Context, r any) (any, error) {
 		defer w.written()

@@ -13,8 +13,8 @@ import (
 // doesn't predict it. It makes a dry run of the command beside the log, and adds up the cost.
 
 const (
-	// LongHistory is the number of events that a command may read of one id without a dry run.
-	LongHistory = 10_000
+	// MaxUntestedEvents is the number of events that a command may read of one id without a dry run.
+	MaxUntestedEvents = 10_000
 	// maxLateHistory is the length beyond which no late event is folded into a history.
 	maxLateHistory = 100_000
 	// removalReads is the time of removing an event, as a multiple of the time of reading it.
@@ -46,19 +46,19 @@ func (b *costBudget) add(cost int) { b.spent += cost }
 
 func (b *costBudget) isExceeded() bool { return b.isLimited && b.spent > maxCost }
 
-// ErrStudying is returned by Limit while a history is still being read in the background.
-var ErrStudying = errors.New("the long history of an id in this call is still being read")
+// ErrSummaryPending is returned by Limit while a history is still being read in the background.
+var ErrSummaryPending = errors.New("the long history of an id in this call is still being read")
 
-// Load is an estimate of the histories that a command reads.
-type Load struct {
+// Cost is an estimate of the histories that a command reads.
+type Cost struct {
 	Events    int          // the events that it reads of the ids that aren't in Long
 	Long      map[Key]bool // ids with long histories; true if the command may read them
 	ReadsLong bool         // the command may read a long history, so it needs Store.Limit
 }
 
-// LoadOf estimates what a write or an undo reads. Other commands read no history.
-func (s *Store) LoadOf(c *Command) (Load, error) {
-	load := Load{Long: map[Key]bool{}}
+// EstimateCost estimates what a write or an undo reads. Other commands read no history.
+func (s *Store) EstimateCost(c *Command) (Cost, error) {
+	load := Cost{Long: map[Key]bool{}}
 	reads := map[Key]int{} // how often each history may be read
 	if c.Import != nil {
 		for _, key := range c.Import.Subjects {
@@ -73,7 +73,7 @@ func (s *Store) LoadOf(c *Command) (Load, error) {
 		for key, times := range reads {
 			// Each read may add an event, which the next read has to read too.
 			length := s.lengthWithLinks(st, key)
-			if times*(length+times) > LongHistory {
+			if times*(length+times) > MaxUntestedEvents {
 				load.Long[key] = true
 				load.ReadsLong = true
 			} else {
@@ -89,10 +89,10 @@ func (s *Store) LoadOf(c *Command) (Load, error) {
 // long histories in long, as not read.
 func (s *Store) countReads(w *WriteCommand, reads map[Key]int, long map[Key]bool) {
 	var buf Buffer
-	histories := &s.state.Load().known
+	histories := &s.state.Load().histories
 	for i := range w.Events {
 		key, event := w.Events[i].Key, &w.Events[i].Event
-		isLong := histories.length(key) >= LongHistory
+		isLong := histories.length(key) >= MaxUntestedEvents
 		if isLong {
 			long[key] = false
 		}
@@ -136,12 +136,12 @@ func (c *Command) IsDivisible() bool {
 	return c.Write != nil && c.Write.Import && len(c.Write.Events) > consent.MaxRowEvents
 }
 
-// Limit makes sure that a command reads and writes a bounded number of events of long histories,
+// FitToBudget makes sure that a command reads and writes a bounded number of events of long histories,
 // if no other command changes these before it. It returns the command's write. If need be, blocking
 // events of those ids apply from their arrival on. If that isn't enough, it returns
-// consent.ErrLongHistory or ErrStudying. A write of nothing but blocking events is refused only if
+// consent.ErrLongHistory or ErrSummaryPending. A write of nothing but blocking events is refused only if
 // it is an import, which is sent again.
-func (s *Store) Limit(c Command, load Load, now consent.Time) (*WriteCommand, error) {
+func (s *Store) FitToBudget(c Command, load Cost, now consent.Time) (*WriteCommand, error) {
 	err := s.dryRun(c, load, now)
 	switch {
 	case err == nil:
@@ -149,22 +149,22 @@ func (s *Store) Limit(c Command, load Load, now consent.Time) (*WriteCommand, er
 	case !c.Write.HasDenials(), c.IsDivisible():
 		// No date can be dropped, or the halves may fit with their dates.
 		return c.Write, err
-	case c.Write.Import && errors.Is(err, ErrStudying):
+	case c.Write.Import && errors.Is(err, ErrSummaryPending):
 		// A list mostly repeats old opt-outs, which would look new without their dates.
 		return c.Write, err
 	}
 
-	c.Write = c.Write.FromArrival(load)
+	c.Write = c.Write.WithArrivalTimes(load)
 	if c.Write.OnlyDenies() {
 		return c.Write, nil
 	}
 	return c.Write, s.dryRun(c, load, now)
 }
 
-// FromArrival returns a write whose blocking events for ids with long histories need no history,
+// WithArrivalTimes returns a write whose blocking events for ids with long histories need no history,
 // and deny no less. They lose their dates, and so follow all other events. An invalid consent
 // becomes an invalidation, and an erasure that another one follows becomes a suppression.
-func (w *WriteCommand) FromArrival(load Load) *WriteCommand {
+func (w *WriteCommand) WithArrivalTimes(load Cost) *WriteCommand {
 	limited := *w
 	limited.Events = slices.Clone(w.Events)
 
@@ -193,7 +193,7 @@ func (w *WriteCommand) FromArrival(load Load) *WriteCommand {
 
 // dryRun runs the part of a command that concerns long histories, without changing anything. It
 // returns consent.ErrLongHistory if that exceeds the budget.
-func (s *Store) dryRun(c Command, load Load, now consent.Time) error {
+func (s *Store) dryRun(c Command, load Cost, now consent.Time) error {
 	txn, _, err := s.beginPreview(now)
 	if err != nil {
 		return err
@@ -218,9 +218,9 @@ func (s *Store) dryRun(c Command, load Load, now consent.Time) error {
 
 // writeLongHistories writes the events that may read long histories, and the links, which may
 // connect other ids with these.
-func (txn *entryTxn) writeLongHistories(w WriteCommand, load Load) {
+func (txn *entryTxn) writeLongHistories(w WriteCommand, load Cost) {
 	for i := range w.Events {
-		if w.Events[i].Event.MayAllow() && txn.state.known.isFull(w.Events[i].Key) {
+		if w.Events[i].Event.MayAllow() && txn.state.histories.isFull(w.Events[i].Key) {
 			txn.fail(consent.ErrLongHistory)
 		}
 	}
@@ -232,17 +232,17 @@ func (txn *entryTxn) writeLongHistories(w WriteCommand, load Load) {
 	_, _ = txn.write(&w) // the state machine will report the same refusal
 }
 
-// lengthOf returns the number of a subject's events, or at least LongHistory if there are more.
+// lengthOf returns the number of a subject's events, or at least MaxUntestedEvents if there are more.
 func (st *state) lengthOf(key Key) int {
-	if cached := st.known.length(key); cached >= countedFrom {
+	if cached := st.histories.length(key); cached >= countedFrom {
 		return cached
 	}
 
 	// The reader's error is ignored, because the state machine reports a fault of the ledger.
 	events := eventReader{reader: st.ledger.db}
-	length := events.countEvents(key, LongHistory)
+	length := events.countEvents(key, MaxUntestedEvents)
 	if length >= countedFrom {
-		st.known.setLength(key, historyLength{events: length})
+		st.histories.setLength(key, historyLength{events: length})
 	}
 	return length
 }

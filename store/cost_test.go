@@ -64,9 +64,9 @@ func newLongID(tb testing.TB, o Options, kind string, events int, number uint64)
 // limit returns a command as the leader would propose it.
 func (l *longID) limit(c Command) (Command, error) {
 	c.Rules = consent.NewestRules
-	load, err := l.store.LoadOf(&c)
+	load, err := l.store.EstimateCost(&c)
 	if err == nil && load.ReadsLong {
-		c.Write, err = l.store.Limit(c, load, l.stamp+second)
+		c.Write, err = l.store.FitToBudget(c, load, l.stamp+second)
 	}
 	return c, err
 }
@@ -156,18 +156,18 @@ func TestLimit(t *testing.T) {
 func TestLimitWhileStudying(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "withdrawals in turns", maxCost/costSummarized+1, 0)
-	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrStudying) {
-		t.Errorf("a consent: %v, want %v", err, ErrStudying)
+	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrSummaryPending) {
+		t.Errorf("a consent: %v, want %v", err, ErrSummaryPending)
 	}
 	if _, err := l.limit(longCommands["late withdrawal"](l)); err != nil {
 		t.Errorf("an opt-out: %v", err)
 	}
 	nightly := l.command(nthKey(1), l.last)
 	nightly.Write.Import = true
-	if _, err := l.limit(nightly); !errors.Is(err, ErrStudying) {
-		t.Errorf("an old opt-out in a list: %v, want %v", err, ErrStudying)
+	if _, err := l.limit(nightly); !errors.Is(err, ErrSummaryPending) {
+		t.Errorf("an old opt-out in a list: %v, want %v", err, ErrSummaryPending)
 	}
-	if err := l.store.Study(t.Context()); err != nil {
+	if err := l.store.BuildSummaries(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	l.mustLimit(longCommands["consent"](l))
@@ -186,9 +186,9 @@ func TestDenialsFromArrival(t *testing.T) {
 	} {
 		l := newLongID(t, Options{erasedAtOnce: 10}, "uses", countedFrom, 0)
 		c := l.command(nthKey(1), denial, event(consent.Refused, 0, "games"), denial, denial)
-		c.Write = c.Write.FromArrival(Load{Long: map[Key]bool{nthKey(1): true}})
+		c.Write = c.Write.WithArrivalTimes(Cost{Long: map[Key]bool{nthKey(1): true}})
 		l.apply(c)
-		if l.store.reading.Load() != nil || l.consent("newsletter/email").State == consent.StateGiven {
+		if l.store.lastHistoryRead.Load() != nil || l.consent("newsletter/email").State == consent.StateGiven {
 			t.Errorf("%+v reads the history, or doesn't end the consent", denial)
 		}
 	}
@@ -213,7 +213,7 @@ func TestDenialsOfOneCall(t *testing.T) {
 func TestTrialEndsAnywhere(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
-		s, err := Open(Options{Logger: discardLogger, longHistory: 1})
+		s, err := Open(Options{Logger: discardLogger, minSummarized: 1})
 		if err != nil {
 			rt.Fatal(err)
 		}
@@ -264,7 +264,7 @@ func TestLimitOfManyEvents(t *testing.T) {
 	if _, err := l.limit(c); !errors.Is(err, consent.ErrLongHistory) {
 		t.Errorf("an import that can be divided loses its dates: %v", err)
 	}
-	load, err := l.store.LoadOf(new(longCommands["undo"](l)))
+	load, err := l.store.EstimateCost(new(longCommands["undo"](l)))
 	if err != nil || load.Events != removalReads*1001 || len(load.Long) > 0 {
 		t.Errorf("the load of an undo is %+v, %v", load, err)
 	}
@@ -273,13 +273,13 @@ func TestLimitOfManyEvents(t *testing.T) {
 // TestFormerLinkIsReadOnce: the writes of an id don't read the history of its former link again.
 func TestFormerLinkIsReadOnce(t *testing.T) {
 	t.Parallel()
-	l := newLongID(t, Options{}, "uses", 2*longHistory, 0)
+	l := newLongID(t, Options{}, "uses", 2*minSummarized, 0)
 	l.apply(longCommands["link"](l))
 	l.apply(l.command(nthKey(1), event(consent.Unlinked, 0)))
 	for i := range 3 {
 		l.apply(l.command(nthKey(1), event(consent.Withdrawn, 0)))
 		l.apply(l.command(nthKey(2), event(consent.Withdrawn, 0)))
-		if read := l.store.reading.Load(); i > 0 && read != nil {
+		if read := l.store.lastHistoryRead.Load(); i > 0 && read != nil {
 			t.Errorf("write %d reads the history of %x", i, *read)
 		}
 	}
@@ -303,7 +303,7 @@ func BenchmarkLargestEntry(b *testing.B) {
 				largest, report := time.Duration(0), ""
 				for _, name := range slices.Sorted(maps.Keys(longCommands)) {
 					l.stamp, l.log = stamp, log
-					err := errors.Join(l.store.Restore(bytes.NewReader(before)), l.store.Study(b.Context()))
+					err := errors.Join(l.store.Restore(bytes.NewReader(before)), l.store.BuildSummaries(b.Context()))
 					if err != nil {
 						b.Fatal(err)
 					}
@@ -339,12 +339,12 @@ func (l *longID) slowestEntry(c Command) (slowest time.Duration) {
 func TestUseFoldsNoHistory(t *testing.T) {
 	t.Parallel()
 	for reference, want := range map[string]bool{"another mail": false, "form-1": true} {
-		l := newLongID(t, Options{}, "uses", 2*longHistory, 0)
-		l.store.state.Load().known.forget(nthKey(1))
+		l := newLongID(t, Options{}, "uses", 2*minSummarized, 0)
+		l.store.state.Load().histories.forget(nthKey(1))
 		use := event(consent.Used, 0, "newsletter/email")
 		use.Evidence.Reference = reference
 		l.apply(l.command(nthKey(1), use))
-		if isLoaded := l.store.reading.Load() != nil; isLoaded != want {
+		if isLoaded := l.store.lastHistoryRead.Load() != nil; isLoaded != want {
 			t.Errorf("a use of %s loads the history: %t", reference, isLoaded)
 		}
 	}

@@ -10,12 +10,12 @@ import (
 // TestLengthAfterSteps: a history that has lost more events than were counted is counted anew.
 func TestLengthAfterSteps(t *testing.T) {
 	t.Parallel()
-	l := newLongID(t, Options{}, "uses", LongHistory+2000, 0)
+	l := newLongID(t, Options{}, "uses", MaxUntestedEvents+2000, 0)
 	if err := l.store.Restore(bytes.NewReader(snapshotOf(t, l.store))); err != nil { // as a start
 		t.Fatal(err)
 	}
 	l.slowestEntry(l.mustLimit(longCommands["erasure"](l)))
-	load, err := l.store.LoadOf(new(longCommands["consent"](l)))
+	load, err := l.store.EstimateCost(new(longCommands["consent"](l)))
 	if left := len(history(t, l.store, nthKey(1))); err != nil || load.Events != left {
 		t.Errorf("%d events are left, and the load is %+v, %v", left, load, err)
 	}
@@ -31,7 +31,7 @@ func TestStepsBesideFormerLink(t *testing.T) {
 	steps := 0
 	for ; l.store.NextDue() <= l.stamp; steps++ {
 		l.apply()
-		if read := l.store.reading.Load(); read != nil && *read == nthKey(1) {
+		if read := l.store.lastHistoryRead.Load(); read != nil && *read == nthKey(1) {
 			t.Fatalf("step %d reads the whole history", steps)
 		}
 	}

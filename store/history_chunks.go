@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// historyReader hands out the ledger's histories, in chunks that take little memory.
-type historyReader struct {
+// chunkReader hands out the ledger's histories, in chunks that take little memory.
+type chunkReader struct {
 	from pebble.Reader
 	long int // the number of events from which on a history has several chunks
 	// handle gets each event once, in history[first:end]. The events around that range are the
@@ -22,7 +22,7 @@ type historyReader struct {
 }
 
 // add takes the next event of the ledger, unless the event is only retained as evidence.
-func (r *historyReader) add(key, value []byte) error {
+func (r *chunkReader) add(key, value []byte) error {
 	event, err := decodeEventValue(key, value)
 	if err != nil || event.retainedUntil != 0 {
 		return err
@@ -40,13 +40,13 @@ func (r *historyReader) add(key, value []byte) error {
 }
 
 // endsChunkBefore reports whether the chunk is full. Events of one time stay in one chunk.
-func (r *historyReader) endsChunkBefore(next consent.Time) bool {
+func (r *chunkReader) endsChunkBefore(next consent.Time) bool {
 	n := len(r.events)
 	return n >= r.long+len(r.deciding) && r.events[n-1].at < next
 }
 
 // flushPart hands out a chunk that isn't the last of its history.
-func (r *historyReader) flushPart() (err error) {
+func (r *chunkReader) flushPart() (err error) {
 	if r.deciding == nil {
 		if r.deciding, err = decidingEvents(r.from, r.subject); err != nil {
 			return err
@@ -56,7 +56,7 @@ func (r *historyReader) flushPart() (err error) {
 }
 
 // flush hands out the current chunk, between the deciding events before and after it.
-func (r *historyReader) flush() error {
+func (r *chunkReader) flush() error {
 	n := len(r.events)
 	if n == 0 {
 		return nil

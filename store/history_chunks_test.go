@@ -23,7 +23,7 @@ func TestHistoryInPieces(t *testing.T) {
 	f.write(nthKey(1), retractionOf(0, mistake))
 	f.write(nthKey(2), granted(0, "newsletter/email"))
 	seen, pieces := map[consent.EventID]int{}, map[Key]int{}
-	r := historyReader{from: f.store.state.Load().ledger.db, long: long}
+	r := chunkReader{from: f.store.state.Load().ledger.db, long: long}
 	r.handle = func(subject Key, history []storedEvent, first, end int) error {
 		pieces[subject]++
 		for _, h := range history[first:end] {

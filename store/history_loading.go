@@ -51,7 +51,7 @@ func (txn *entryTxn) loadToFold(key Key, s *pendingSubject, isLate bool) error {
 // order, that is faster than one after the other.
 func (txn *entryTxn) loadTogether(limit int, subjects ...Key) {
 	if !txn.preview && len(subjects) > 0 {
-		txn.store.reading.Store(&subjects[0])
+		txn.store.lastHistoryRead.Store(&subjects[0])
 	}
 
 	txn.fail(scanSubjects(txn.reader, subjects, func(i int, key, value []byte) error {

@@ -18,8 +18,8 @@ func TestFoldedWithoutHistory(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{
-			Logger: discardLogger, longHistory: 1,
-			erasedAtOnce: rapid.SampledFrom([]int{1, 10, LongHistory}).Draw(rt, "erased at once"),
+			Logger: discardLogger, minSummarized: 1,
+			erasedAtOnce: rapid.SampledFrom([]int{1, 10, MaxUntestedEvents}).Draw(rt, "erased at once"),
 		})
 		if err != nil {
 			rt.Fatal(err)

@@ -94,7 +94,7 @@ func (txn *entryTxn) earlierStatements(
 		}
 	}
 
-	left := LongHistory
+	left := MaxUntestedEvents
 	txn.fail(scanEvents(txn.reader, subjectPrefix(nil, key), func(position, value []byte) error {
 		left--
 		if left == 0 {

@@ -121,7 +121,7 @@ func wrongAllows() []wrongAllow {
 func TestRefoldCorrectsAnswers(t *testing.T) {
 	t.Parallel()
 	for _, c := range wrongAllows() {
-		lengths := []int{0, 5 * longHistory}
+		lengths := []int{0, 5 * minSummarized}
 		if c.permission == "bills" && !testing.Short() { // one case is enough: it takes a second
 			lengths = append(lengths, maxLateHistory)
 		}

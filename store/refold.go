@@ -63,7 +63,7 @@ func (txn *entryTxn) refoldLong(key Key, s *pendingSubject, foldCtx consent.Fold
 	ok, _ := builder.read(txn, s, foldCtx, unlimited)
 	if ok {
 		s.record = builder.record
-		s.setSummary(&builder.knownHistory)
+		s.setSummary(&builder.historySummary)
 	}
 	return ok
 }

@@ -66,8 +66,8 @@ func (txn *entryTxn) replaceRepetition(
 	}
 
 	// In a very long history, the search would take too long.
-	isShort := s.loaded && s.run.read < LongHistory
-	if !isShort && txn.countEvents(key, LongHistory) == LongHistory {
+	isShort := s.loaded && s.run.read < MaxUntestedEvents
+	if !isShort && txn.countEvents(key, MaxUntestedEvents) == MaxUntestedEvents {
 		return
 	}
 

@@ -150,7 +150,7 @@ type replicaSet struct {
 func newReplicaSet(t *testing.T, rt *rapid.T) *replicaSet {
 	t.Helper()
 	open := func(long int) *Store {
-		s, err := Open(Options{Logger: discardLogger, Changes: fewChanges, longHistory: long})
+		s, err := Open(Options{Logger: discardLogger, Changes: fewChanges, minSummarized: long})
 		if err != nil {
 			rt.Fatal(err)
 		}

@@ -198,7 +198,7 @@ func (s *pendingSubject) keepsShared(until consent.Time) bool {
 // those ids needs it.
 func (txn *entryTxn) sharedWithFormerLink(former link, tenant *consent.Tenant) consent.Record {
 	s := txn.subject(former.key)
-	shared := txn.state.known.sharedUntil(former.key, former.until)
+	shared := txn.state.histories.sharedUntil(former.key, former.until)
 	isUnchanged := s.keepsShared(former.until)
 	if shared != nil && isUnchanged {
 		return shared
@@ -216,7 +216,7 @@ func (txn *entryTxn) sharedWithFormerLink(former link, tenant *consent.Tenant) c
 	history := txn.plainEvents(then.history)
 	shared = s.record.FoldShared(history, former.until, txn.foldContext(former.key, s, tenant))
 	if !txn.preview && then.run.read >= txn.minSummarized && isUnchanged {
-		txn.state.known.setSharedUntil(former.key, former.until, shared)
+		txn.state.histories.setSharedUntil(former.key, former.until, shared)
 	}
 	return shared
 }

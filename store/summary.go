@@ -16,8 +16,8 @@ import (
 // comes to the same state.
 
 const (
-	// longHistory is the number of events from which on a history gets a summary.
-	longHistory = 64
+	// minSummarized is the number of events from which on a history gets a summary.
+	minSummarized = 64
 	// unlimited is a length that no history has. It can be multiplied without an overflow.
 	unlimited = math.MaxInt >> 8
 	// maxSummaryEntries limits all summaries together. An entry takes some 100 bytes.
@@ -28,9 +28,9 @@ const (
 
 // historyCache has what one replica remembers of long histories, so that it needn't read them.
 type historyCache struct {
-	mu   sync.RWMutex // previews read while entries are applied
-	of   map[Key]*knownHistory
-	size int // the number of entries in all summaries
+	mu        sync.RWMutex // previews read while entries are applied
+	summaries map[Key]*historySummary
+	size      int // the number of entries in all summaries
 
 	shared  map[Key]map[consent.Time]consent.Record // see entryTxn.sharedWithFormerLink
 	lengths map[Key]historyLength                   // histories with countedFrom events or more
@@ -46,19 +46,19 @@ type historyLength struct {
 	isAttempted bool // the background has tried to summarize the history as it is
 }
 
-// knownHistory is the summary of one history.
-type knownHistory struct {
+// historySummary is the summary of one history.
+type historySummary struct {
 	entries map[Key]consent.SummaryEntry // the key is the hash of a consent.SummaryKey
-	links   []storedEvent        // the events that may change links
-	changed uint64               // the index of the newest log entry that changed the summary
+	links   []storedEvent                // the events that may change links
+	changed uint64                       // the index of the newest log entry that changed the summary
 }
 
 // pendingSummary is a subject's summary during a transaction. Previews read the cached summary
 // meanwhile, so the transaction keeps its changes apart until they are published.
 type pendingSummary struct {
-	summary           *knownHistory                    // nil if the subject has none
+	summary           *historySummary                  // nil if the subject has none
 	summaryLinks      []storedEvent                    // summary.links before the transaction
-	newEntries        map[Key]consent.SummaryEntry             // the entries that the transaction changed
+	newEntries        map[Key]consent.SummaryEntry     // the entries that the transaction changed
 	summarizedChanges int                              // the number of changes that they reflect
 	eventsByTime      map[consent.Time][]consent.Event // the events that folds have asked for
 }
@@ -71,11 +71,11 @@ func (p Pseudonymizer) hashSummaryKey(k *consent.SummaryKey) Key {
 }
 
 // summaryBefore returns a subject's summary before a log entry, or nil if the cache has none.
-func (c *historyCache) summaryBefore(index uint64, key Key) (_ *knownHistory, links []storedEvent) {
+func (c *historyCache) summaryBefore(index uint64, key Key) (_ *historySummary, links []storedEvent) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 
-	if summary := c.of[key]; summary != nil && summary.changed < index {
+	if summary := c.summaries[key]; summary != nil && summary.changed < index {
 		return summary, summary.links
 	}
 	return nil, nil
@@ -105,10 +105,10 @@ func (txn *entryTxn) foldWithSummary(
 	}
 
 	// A log entry may have changed the summary since a preview began.
-	txn.state.known.mu.RLock()
+	txn.state.histories.mu.RLock()
 	isTooNew := s.summary.changed >= txn.index
 	entries := txn.state.pseudonyms.entriesOf(event, s.newEntries, s.summary.entries)
-	txn.state.known.mu.RUnlock()
+	txn.state.histories.mu.RUnlock()
 	if isTooNew {
 		return foldOutcome{}
 	}
@@ -178,7 +178,7 @@ func (txn *entryTxn) summarizeLoaded(s *pendingSubject, foldCtx consent.FoldCont
 	case len(s.erased) > 0:
 		// Erased evidence changes what earlier events mean.
 		return
-	case len(s.history) > LongHistory/4:
+	case len(s.history) > MaxUntestedEvents/4:
 		// Thousands of events are left to a summaryBuilder, so the entry doesn't fold them twice.
 		return
 	case s.hasLateRepeatable():
@@ -191,7 +191,7 @@ func (txn *entryTxn) summarizeLoaded(s *pendingSubject, foldCtx consent.FoldCont
 	if !record.EqualExceptRevision(s.record) {
 		return
 	}
-	s.setSummary(&knownHistory{entries: map[Key]consent.SummaryEntry{}, links: linksAmong(s.history, nil)})
+	s.setSummary(&historySummary{entries: map[Key]consent.SummaryEntry{}, links: linksAmong(s.history, nil)})
 	txn.state.pseudonyms.putEntries(s.summary.entries, entries)
 }
 
@@ -210,7 +210,7 @@ func (s *pendingSubject) hasLateRepeatable() bool {
 }
 
 // setSummary gives the subject a summary that reflects all changes so far.
-func (s *pendingSubject) setSummary(summary *knownHistory) {
+func (s *pendingSubject) setSummary(summary *historySummary) {
 	s.pendingSummary = pendingSummary{
 		summary: summary, summaryLinks: summary.links, summarizedChanges: len(s.changes),
 	}
@@ -234,7 +234,7 @@ func (c *historyCache) publish(index uint64, subjects map[Key]*pendingSubject) {
 		maps.Copy(s.summary.entries, s.newEntries)
 		s.summary.links = linksAmong(s.summaryLinks, s.changes)
 		s.summary.changed = index
-		c.of[key] = s.summary
+		c.summaries[key] = s.summary
 		c.size += len(s.summary.entries)
 	}
 	c.evict(index)
@@ -243,11 +243,11 @@ func (c *historyCache) publish(index uint64, subjects map[Key]*pendingSubject) {
 // evict drops arbitrary summaries until the rest fit, except those of the entry at an index. The
 // summaries of very long histories are the last resort, because they take long to build again.
 func (c *historyCache) evict(index uint64) {
-	for key, summary := range c.of {
+	for key, summary := range c.summaries {
 		if c.size <= maxSummaryEntries {
 			break
 		}
-		isCheap := c.lengths[key].events < LongHistory
+		isCheap := c.lengths[key].events < MaxUntestedEvents
 		if summary.changed != index && (isCheap || c.size > 4*maxSummaryEntries) {
 			c.forget(key)
 		}
@@ -258,7 +258,7 @@ func (c *historyCache) evict(index uint64) {
 func (c *historyCache) isFull(subject Key) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	summary := c.of[subject]
+	summary := c.summaries[subject]
 	return summary != nil && len(summary.entries) >= maxSummaryEntries
 }
 
@@ -279,7 +279,7 @@ func (c *historyCache) updateLength(index uint64, key Key, s *pendingSubject) {
 	if changesPast && c.building != nil && c.building.key == key {
 		c.building = nil
 	}
-	if changesPast || c.of[key] != nil {
+	if changesPast || c.summaries[key] != nil {
 		length.isAttempted = false
 	}
 
@@ -311,7 +311,7 @@ func (c *historyCache) length(key Key) int {
 	return c.lengths[key].events
 }
 
-// setLength never lowers a length, because counting stops at LongHistory events.
+// setLength never lowers a length, because counting stops at MaxUntestedEvents events.
 func (c *historyCache) setLength(key Key, length historyLength) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -325,7 +325,7 @@ func (c *historyCache) pendingSummaries() (subjects []Key) {
 	defer c.mu.RUnlock()
 
 	for key, length := range c.lengths {
-		if length.events >= LongHistory && !length.isAttempted && c.of[key] == nil {
+		if length.events >= MaxUntestedEvents && !length.isAttempted && c.summaries[key] == nil {
 			subjects = append(subjects, key)
 		}
 	}
@@ -334,9 +334,9 @@ func (c *historyCache) pendingSummaries() (subjects []Key) {
 
 // forget drops a subject's summary. The caller holds the lock.
 func (c *historyCache) forget(key Key) {
-	if summary := c.of[key]; summary != nil {
+	if summary := c.summaries[key]; summary != nil {
 		c.size -= len(summary.entries)
-		delete(c.of, key)
+		delete(c.summaries, key)
 	}
 }
 

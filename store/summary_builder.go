@@ -12,7 +12,7 @@ import (
 
 // summaryBuilder summarizes a history event by event, so that a long history takes little memory.
 type summaryBuilder struct {
-	knownHistory
+	historySummary
 	key       Key
 	record    consent.Record  // the fold of the events so far
 	newest    []consent.Event // the events at the record's newest time
@@ -24,10 +24,10 @@ type summaryBuilder struct {
 // first, because they follow the events that they take back.
 func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 	b := &summaryBuilder{
-		knownHistory: knownHistory{entries: map[Key]consent.SummaryEntry{}},
-		key:          key,
-		next:         subjectPrefix(nil, key),
-		retracted:    map[consent.EventID]bool{},
+		historySummary: historySummary{entries: map[Key]consent.SummaryEntry{}},
+		key:            key,
+		next:           subjectPrefix(nil, key),
+		retracted:      map[consent.EventID]bool{},
 	}
 
 	retractions := events.plainEvents(events.eventsOfKind(key, isRetraction))
@@ -53,11 +53,11 @@ func (txn *entryTxn) loadOrSummarize(
 	}
 
 	// A dry run that is too expensive now may fit once the background has built the summary.
-	cache := &txn.state.known
+	cache := &txn.state.histories
 	defer func() {
 		isTooLong := errors.Is(txn.err, consent.ErrLongHistory)
 		if isTooLong && slices.Contains(cache.pendingSummaries(), key) {
-			txn.err = ErrStudying
+			txn.err = ErrSummaryPending
 		}
 	}()
 
@@ -77,7 +77,7 @@ func (txn *entryTxn) loadOrSummarize(
 
 	ok, _ := builder.read(txn, s, foldCtx, unlimited)
 	if ok && builder.record.EqualExceptRevision(s.record) {
-		s.setSummary(&builder.knownHistory)
+		s.setSummary(&builder.historySummary)
 	}
 }
 
@@ -153,12 +153,12 @@ func (b *summaryBuilder) add(
 	return ok && originalAt == 0
 }
 
-// Study summarizes long histories beside checks and writes, so that no event has to wait for that.
+// BuildSummaries summarizes long histories beside checks and writes, so that no event has to wait for that.
 // The first call reads the whole ledger to find them, and may compact it. Later calls summarize the
 // histories that have grown or changed since.
-func (s *Store) Study(ctx context.Context) error {
+func (s *Store) BuildSummaries(ctx context.Context) error {
 	return s.withState(func(st *state) error {
-		if st.known.isScanned {
+		if st.histories.isScanned {
 			return s.buildPendingSummaries(ctx, st)
 		}
 
@@ -171,7 +171,7 @@ func (s *Store) Study(ctx context.Context) error {
 		}
 
 		err := s.findLongHistories(ctx, st)
-		st.known.isScanned = err == nil
+		st.histories.isScanned = err == nil
 		return cmp.Or(err, s.buildPendingSummaries(ctx, st))
 	})
 }
@@ -187,8 +187,8 @@ func (s *Store) findLongHistories(ctx context.Context, st *state) error {
 			length = 0
 		}
 		length++
-		if length == LongHistory {
-			st.known.setLength(subject, historyLength{events: length})
+		if length == MaxUntestedEvents {
+			st.histories.setLength(subject, historyLength{events: length})
 		}
 
 		// A write may be waiting for a summary, so building doesn't wait for the end of the scan.
@@ -203,10 +203,10 @@ func (s *Store) findLongHistories(ctx context.Context, st *state) error {
 
 // buildPendingSummaries summarizes the long histories that were found so far.
 func (s *Store) buildPendingSummaries(ctx context.Context, st *state) (err error) {
-	for _, key := range st.known.takeSampled() {
+	for _, key := range st.histories.takeSampled() {
 		st.lengthOf(key) // it caches the length
 	}
-	for _, key := range st.known.pendingSummaries() {
+	for _, key := range st.histories.pendingSummaries() {
 		err = cmp.Or(err, s.buildSummary(ctx, st, key))
 	}
 	return err
@@ -234,8 +234,8 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	defer s.applying.Unlock()
 
 	if isFirst {
-		st.known.building = builder
-	} else if st.known.building != builder {
+		st.histories.building = builder
+	} else if st.histories.building != builder {
 		// An entry has taken the builder over, or has changed the subject's past.
 		return false, nil
 	}
@@ -258,10 +258,10 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	}
 
 	if ok && builder.record.EqualExceptRevision(subject.record) {
-		subject.setSummary(&builder.knownHistory)
-		st.known.publish(s.applied.get(), txn.subjects)
+		subject.setSummary(&builder.historySummary)
+		st.histories.publish(s.applied.get(), txn.subjects)
 	}
-	st.known.building = nil
-	st.known.setLength(key, historyLength{isAttempted: true})
+	st.histories.building = nil
+	st.histories.setLength(key, historyLength{isAttempted: true})
 	return false, txn.err
 }

@@ -24,10 +24,10 @@ func TestStudyGrown(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 0, 0)
 	for i := 0; ; i++ {
-		if err := l.store.Study(t.Context()); err != nil || i == 30 {
+		if err := l.store.BuildSummaries(t.Context()); err != nil || i == 30 {
 			t.Fatalf("%d events are still unknown: %v", 999*i, err)
 		}
-		if l.store.state.Load().known.of[nthKey(1)] != nil {
+		if l.store.state.Load().histories.summaries[nthKey(1)] != nil {
 			break
 		}
 		batch := make([]consent.Event, 999)
@@ -51,15 +51,15 @@ func TestStudy(t *testing.T) {
 		e.Evidence.Reference = fmt.Sprint("form-", at)
 		return e
 	}
-	for range LongHistory / 500 {
+	for range MaxUntestedEvents / 500 {
 		events := make([]consent.Event, 500)
 		for i := range events {
 			events[i] = next(i)
 		}
 		f.apply(f.command(nthKey(1), events...))
 	}
-	f.store.state.Load().known.forget(nthKey(1))
-	if err := f.store.Study(t.Context()); err != nil || f.store.state.Load().known.of[nthKey(1)] == nil {
+	f.store.state.Load().histories.forget(nthKey(1))
+	if err := f.store.BuildSummaries(t.Context()); err != nil || f.store.state.Load().histories.summaries[nthKey(1)] == nil {
 		t.Errorf("a long history isn't known after a start: %v", err)
 	}
 	for _, c := range []struct {
@@ -74,7 +74,7 @@ func TestStudy(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			st := f.store.state.Load()
-			st.known.forget(nthKey(1))
+			st.histories.forget(nthKey(1))
 			pieces := 0
 			ctx := pieceContext{t.Context(), func() {
 				if pieces++; pieces == 2 && c.between != nil {
@@ -84,7 +84,7 @@ func TestStudy(t *testing.T) {
 			if err := f.store.buildSummary(ctx, st, nthKey(1)); err != nil || (pieces > 3) != c.goesOn {
 				t.Fatalf("%d pieces: %v", pieces, err)
 			}
-			if isKnown := st.known.of[nthKey(1)] != nil; isKnown != c.isKnown {
+			if isKnown := st.histories.summaries[nthKey(1)] != nil; isKnown != c.isKnown {
 				t.Errorf("known: %t, want %t", isKnown, c.isKnown)
 			}
 			f.apply(f.command(nthKey(1), next(0)))

@@ -73,7 +73,7 @@ func TestSummaryIsNotEnough(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := openStore(t, Options{Changes: fewChanges, longHistory: 1})
+			s := openStore(t, Options{Changes: fewChanges, minSummarized: 1})
 			f := newFeeder(t, s)
 			f.mustPutPolicy([]byte(restoredPolicies[0]), "")
 

@@ -58,7 +58,7 @@ func (s *Store) TenantStats(ctx context.Context, tenant string) (stats TenantSta
 func (s *Store) countTenant(
 	ctx context.Context, st *state, tenant *consent.Tenant, stats *TenantStats,
 ) error {
-	histories := historyReader{from: st.ledger.db, long: longHistory}
+	histories := chunkReader{from: st.ledger.db, long: minSummarized}
 	histories.handle = func(_ Key, events []storedEvent, first, end int) error {
 		stats.addKeptByErasure(events, first, end, tenant.Policy, st.head.Load().Stamp)
 		return ctx.Err()
