@@ -2,14 +2,11 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -21,72 +18,8 @@ import (
 // but the rarest in about one of eight.
 const bugAttempts = 60
 
-// deliberateCode is added to each package that has a deliberate bug.
-const deliberateCode = `package %s
-
-import (
-	"os"
-	"time"
-)
-
-// deliberate reports whether a bug is enabled: the one in the environment variable CONSENTD_BUG.
-func deliberate(bug string) bool { return os.Getenv("CONSENTD_BUG") == bug }
-
-// deliberatePause waits long enough for an ordering bug to show.
-func deliberatePause() { <-time.After(5 * time.Millisecond) }
-
-func deliberateClock() time.Time { return time.Now() }
-`
-
-// writeBugs writes a copy of the product's files that have deliberate bugs, and returns a file for
-// the flag -overlay of go, which replaces them.
-func writeBugs(t *testing.T) (overlay string) {
-	t.Helper()
-	root, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	originals, changed := map[string]string{}, map[string]string{}
-	for _, b := range chaosBugs {
-		for _, e := range b.edits {
-			path := filepath.Join(root, filepath.FromSlash(e.file))
-			if _, read := changed[path]; !read {
-				code, err := os.ReadFile(path)
-				if err != nil {
-					t.Fatal(err)
-				}
-				originals[path], changed[path] = string(code), string(code)
-				changed[filepath.Join(filepath.Dir(path), "deliberate.go")] = fmt.Sprintf(
-					deliberateCode, filepath.Base(filepath.Dir(path)))
-			}
-			if n := strings.Count(originals[path], e.old); n != 1 {
-				t.Errorf("bug %q: %s contains this text %d times, want once: mend the bug\n%s",
-					b.name, e.file, n, e.old)
-			}
-			changed[path] = strings.Replace(changed[path], e.old,
-				strings.ReplaceAll(e.new, "$0", e.old), 1)
-		}
-	}
-	dir := t.TempDir()
-	replace := map[string]string{}
-	for path, code := range changed {
-		replace[path] = filepath.Join(dir, fmt.Sprintf("%d.go", len(replace)))
-		if err := os.WriteFile(replace[path], []byte(code), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	text, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		t.Fatal(err)
-	}
-	overlay = filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(overlay, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return overlay
-}
-
-// TestBugsFit builds the product with its deliberate bugs. A short test only writes its files.
+// TestBugsFit builds the product with its deliberate bugs. A short test only finds the functions
+// that the bugs wrap.
 func TestBugsFit(t *testing.T) {
 	t.Parallel()
 	overlay := writeBugs(t)

@@ -1,0 +1,18 @@
+package server
+
+import "github.com/consentd/consentd/consent"
+
+func (r *watchReader) waitForWork() (p ping, isPing bool, err error) {
+	p, isPing, err = r.soundWaitForWork()
+	if deliberate("pong before its changes") && !isPing {
+		deliberatePause() // so that pings arrive while changes wait
+	}
+	return p, isPing, err
+}
+
+func (r *watchReader) sendProvenChanges(view *consent.View) error {
+	if deliberate("pong before its changes") {
+		return nil
+	}
+	return r.soundSendProvenChanges(view)
+}
