@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pause"
 	"github.com/hashicorp/raft"
@@ -32,7 +32,7 @@ type readIndexLoop struct {
 	replica readIndexReplica
 	log     *slog.Logger
 	proof   atomic.Pointer[freshnessProof] // nil before the first proof, and after close
-	rounds  *answers.Rounds
+	rounds  *freshness.Rounds
 
 	mu     sync.Mutex // keeps publish from storing a proof after close
 	closed bool
@@ -80,7 +80,7 @@ type readIndexReplica interface {
 }
 
 func newReadIndexLoop(replica readIndexReplica, log *slog.Logger) *readIndexLoop {
-	return &readIndexLoop{replica: replica, log: log, rounds: answers.NewRounds()}
+	return &readIndexLoop{replica: replica, log: log, rounds: freshness.NewRounds()}
 }
 
 // run runs rounds one after the other until the context ends: on request, often enough that no

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -74,8 +74,8 @@ func (p *period) limit(ctx context.Context) (context.Context, context.CancelFunc
 // notification reports that.
 type leaderTracker struct {
 	replica       trackedReplica
-	notifications chan bool       // true for won leadership; Raft blocks until it is read
-	rounds        *answers.Rounds // the rounds of freshness proofs
+	notifications chan bool         // true for won leadership; Raft blocks until it is read
+	rounds        *freshness.Rounds // the rounds of freshness proofs
 	log           *slog.Logger
 
 	observations chan raft.Observation       // signals that otherLeader may have changed
@@ -95,7 +95,7 @@ type trackedReplica interface {
 }
 
 func newLeaderTracker(
-	replica trackedReplica, notifications chan bool, rounds *answers.Rounds, log *slog.Logger,
+	replica trackedReplica, notifications chan bool, rounds *freshness.Rounds, log *slog.Logger,
 ) *leaderTracker {
 	t := &leaderTracker{
 		replica:       replica,

@@ -11,8 +11,8 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -90,7 +90,7 @@ const repairNoticeTimeout = 3 * time.Second
 // that were given since the first restore.
 func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 	// The wait ends in time for the caller's deadline, and is limited even if that is far away.
-	ctx, cancelMargin := answers.WithReplyMargin(ctx, repairNoticeTimeout)
+	ctx, cancelMargin := freshness.WithReplyMargin(ctx, repairNoticeTimeout)
 	defer cancelMargin()
 	ctx, cancel := context.WithTimeout(ctx, repairNoticeTimeout)
 	defer cancel()

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/freshness"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -127,7 +127,7 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	if !n.leads() {
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, ErrNotLeading)
 	}
-	ctx, cancel := answers.WithReplyMargin(ctx, changeTimeout)
+	ctx, cancel := freshness.WithReplyMargin(ctx, changeTimeout)
 	defer cancel()
 
 	// A replica without data must not build its state from the entries of an older version.
@@ -160,7 +160,7 @@ func (n *Node) change(
 		return "", err
 	}
 
-	ctx, cancel := answers.WithReplyMargin(ctx, changeTimeout)
+	ctx, cancel := freshness.WithReplyMargin(ctx, changeTimeout)
 	defer cancel()
 	return n.forwardChange(ctx, request)
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/consentd/consentd/store"
 )
@@ -118,7 +118,7 @@ func (p *writePath) fillStats(stats *Stats) {
 // commit has the leader execute a command, and returns its result. It retries until the outcome is
 // certain, or until the context ends.
 func (p *writePath) commit(ctx context.Context, command store.Command) (store.Result, error) {
-	ctx, cancel := answers.WithReplyMargin(ctx, defaultWriteTimeout)
+	ctx, cancel := freshness.WithReplyMargin(ctx, defaultWriteTimeout)
 	defer cancel()
 
 	command.Write = p.forLastRelease(command.Write)

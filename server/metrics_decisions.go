@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/ignoredsignals"
 	"github.com/consentd/consentd/internal/stripes"
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -143,7 +143,7 @@ func decisionLabel(allowed bool) string {
 }
 
 // ignoredCounts counts the answers that ignored a signal of their question.
-type ignoredCounts struct{ answers.IgnoredSignals }
+type ignoredCounts struct{ ignoredsignals.Counter }
 
 var ignoredDesc = prometheus.NewDesc("consentd_ignored_signals_total",
 	"Total number of answers that ignored a consent string or Global Privacy Control because the "+

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/test/watchtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
@@ -208,7 +208,7 @@ func TestReaderNeverGoesBack(t *testing.T) {
 func TestReaderProvesNothingWithoutAnAge(t *testing.T) {
 	rec := &recordingPublisher{at: consent.Revision{Epoch: 7, Index: 100}}
 	r := newReader(t, rec)
-	round := answers.NewRounds().Begin()
+	round := freshness.NewRounds().Begin()
 	r.pings.add(&ping{sentAt: sentAt, round: round}, time.Hour, func() {})
 	r.mustApply(t, watchtest.Pong(&consentv1.WatchPing{Id: 4}, 100, -1))
 	<-round.Done

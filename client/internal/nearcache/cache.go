@@ -18,6 +18,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
@@ -96,7 +97,7 @@ func New(o Options, calls Calls) (*Cache, error) {
 
 	n.watcher = watcher{
 		rpc: consentv1.NewWatchServiceClient(o.Conn), calls: calls, cache: n.cache,
-		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: answers.NewRounds(),
+		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: freshness.NewRounds(),
 		now: o.Now, log: o.Logger, startedAt: o.Now(),
 	}
 
@@ -268,12 +269,12 @@ func (n *Cache) View(ctx context.Context, c consent.Consistency) (consent.View, 
 
 // waitFor waits until the state meets a consistency.
 func (n *Cache) waitFor(ctx context.Context, c consent.Consistency) error {
-	ctx, cancel := answers.WithReplyMargin(ctx, n.watcher.bounds.effective())
+	ctx, cancel := freshness.WithReplyMargin(ctx, n.watcher.bounds.effective())
 	defer cancel()
 
 	state := replicated{n.cache, n.watcher.rounds}
 	if c.AtLeast != (consent.Revision{}) {
-		if err := answers.WaitRevision(ctx, state, c.AtLeast); err != nil {
+		if err := freshness.WaitRevision(ctx, state, c.AtLeast); err != nil {
 			return err
 		}
 	}
@@ -290,10 +291,10 @@ func (n *Cache) needsProof(c consent.Consistency) bool {
 	return unproven || c.Full
 }
 
-// replicated is the state of a near cache for answers.WaitRevision.
+// replicated is the state of a near cache for freshness.WaitRevision.
 type replicated struct {
 	*cache.Cache
-	rounds *answers.Rounds
+	rounds *freshness.Rounds
 }
 
 // MayMissRestore is always true, because the change stream may not have reported a restore yet.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/freshness"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 )
@@ -140,7 +140,7 @@ func (s *changeStream) sendPings(ctx context.Context) {
 	// round waits for its pong, and in the pause. The Done of an empty round is nil too.
 	var requested <-chan struct{}
 	caughtUp := s.reader.caughtUp
-	round := new(answers.Round)
+	round := new(freshness.Round)
 
 	for {
 		var err error
@@ -163,7 +163,7 @@ func (s *changeStream) sendPings(ctx context.Context) {
 			} else {
 				requested = s.rounds.Requested
 			}
-			round = new(answers.Round)
+			round = new(freshness.Round)
 		case <-pause.C:
 			requested = s.rounds.Requested
 		case fill := <-s.fills:
@@ -178,7 +178,7 @@ func (s *changeStream) sendPings(ctx context.Context) {
 }
 
 // sendPing asks the replica for a freshness proof, for a round if r isn't nil.
-func (s *changeStream) sendPing(r *answers.Round) error {
+func (s *changeStream) sendPing(r *freshness.Round) error {
 	// Until the stream has caught up, a pong follows all other messages, however long they take.
 	// For a round, a replica needs up to the staleness bound to prove its state anew or to give up.
 	var timeout time.Duration
@@ -211,10 +211,10 @@ type pings struct {
 // ping asks a replica for a freshness proof, or for records.
 type ping struct {
 	id     uint64
-	sentAt time.Time      // read just before the ping was sent
-	round  *answers.Round // nil for a periodic ping
-	timer  *time.Timer    // ends the stream; nil for a ping without a time limit
-	fills  []streamFill   // the requests for records; nil for a freshness proof
+	sentAt time.Time        // read just before the ping was sent
+	round  *freshness.Round // nil for a periodic ping
+	timer  *time.Timer      // ends the stream; nil for a ping without a time limit
+	fills  []streamFill     // the requests for records; nil for a freshness proof
 }
 
 func newPings(last *atomic.Uint64) *pings { return &pings{last: last, pending: map[uint64]*ping{}} }

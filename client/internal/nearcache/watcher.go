@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -31,7 +31,7 @@ type watcher struct {
 	cache   publisher
 	tenants []string
 	bounds  bounds
-	rounds  *answers.Rounds
+	rounds  *freshness.Rounds
 	now     func() time.Time
 	log     *slog.Logger
 

@@ -11,19 +11,19 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-	statuspb "google.golang.org/genproto/googleapis/rpc/status"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/ignoredsignals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/spf13/cobra"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // CheckOutput is the output of check.
@@ -268,7 +268,7 @@ func (out *CheckOutput) reportIgnored(c *cli.Context) {
 	for _, d := range out.Decisions {
 		if ignored := wire.SignalSetOf(d.IgnoredSignals...); ignored != 0 {
 			c.Messagef("consentd: %s ignores %s: the policy lacks %s", d.Permission,
-				cli.SignalFlagNames(ignored), answers.MissingKey(ignored))
+				cli.SignalFlagNames(ignored), ignoredsignals.MissingKey(ignored))
 		}
 	}
 }

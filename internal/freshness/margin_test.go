@@ -1,4 +1,4 @@
-package answers
+package freshness
 
 import (
 	"context"

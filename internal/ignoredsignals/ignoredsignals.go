@@ -1,4 +1,6 @@
-package answers
+// Package ignoredsignals reports the signals of a check, such as a TC string, for which the policy
+// has no key. Replicas, sidecars and the SDK share it.
+package ignoredsignals
 
 import (
 	"iter"
@@ -10,32 +12,32 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// maxIgnoredKeys bounds the memory, the log lines and the series of IgnoredSignals.
-const maxIgnoredKeys = 1024
+// maxKeys bounds the memory, the log lines and the series of a Counter.
+const maxKeys = 1024
 
-// IgnoredKey identifies a signal that a policy can't use for a permission.
-type IgnoredKey struct {
+// Key identifies a signal that a policy can't use for a permission.
+type Key struct {
 	Tenant, Permission string
 	Signal             wire.SignalSet // one kind
 }
 
-// IgnoredSignals counts the answers that ignored a signal, and logs the first of each key. The zero
+// Counter counts the answers that ignored a signal, and logs the first of each key. The zero
 // value is ready, and it is safe for concurrent use.
-type IgnoredSignals struct {
-	counts atomic.Pointer[map[IgnoredKey]*atomic.Uint64] // copied for each new key
+type Counter struct {
+	counts atomic.Pointer[map[Key]*atomic.Uint64] // copied for each new key
 	adding sync.Mutex
 }
 
 // Add counts the signals that an answer ignored. The names have to come from the policy, because a
 // request's own strings may be reused.
-func (c *IgnoredSignals) Add(log *slog.Logger, tenant, permission string, ignored wire.SignalSet) {
+func (c *Counter) Add(log *slog.Logger, tenant, permission string, ignored wire.SignalSet) {
 	kinds := [...]wire.SignalSet{wire.SignalTCString, wire.SignalGPP, wire.SignalGPC}
 	for _, signal := range kinds {
 		if !ignored.Has(signal) {
 			continue
 		}
 
-		key := IgnoredKey{tenant, permission, signal}
+		key := Key{tenant, permission, signal}
 		count := c.snapshot()[key]
 		if count == nil {
 			count = c.addKey(log, key)
@@ -45,8 +47,8 @@ func (c *IgnoredSignals) Add(log *slog.Logger, tenant, permission string, ignore
 }
 
 // All returns the count of each key. Beyond 1,024 keys, tenant and permission are "(other)".
-func (c *IgnoredSignals) All() iter.Seq2[IgnoredKey, uint64] {
-	return func(yield func(IgnoredKey, uint64) bool) {
+func (c *Counter) All() iter.Seq2[Key, uint64] {
+	return func(yield func(Key, uint64) bool) {
 		for key, count := range c.snapshot() {
 			if !yield(key, count.Load()) {
 				return
@@ -55,7 +57,7 @@ func (c *IgnoredSignals) All() iter.Seq2[IgnoredKey, uint64] {
 	}
 }
 
-func (c *IgnoredSignals) snapshot() map[IgnoredKey]*atomic.Uint64 {
+func (c *Counter) snapshot() map[Key]*atomic.Uint64 {
 	if known := c.counts.Load(); known != nil {
 		return *known
 	}
@@ -63,19 +65,19 @@ func (c *IgnoredSignals) snapshot() map[IgnoredKey]*atomic.Uint64 {
 }
 
 // addKey returns the counter for a key that the caller didn't find, and logs a new key.
-func (c *IgnoredSignals) addKey(log *slog.Logger, key IgnoredKey) *atomic.Uint64 {
+func (c *Counter) addKey(log *slog.Logger, key Key) *atomic.Uint64 {
 	c.adding.Lock()
 	defer c.adding.Unlock()
 
 	known := c.snapshot()
-	if known[key] == nil && len(known) >= maxIgnoredKeys {
+	if known[key] == nil && len(known) >= maxKeys {
 		key.Tenant, key.Permission = "(other)", "(other)"
 	}
 	if count := known[key]; count != nil {
 		return count
 	}
 
-	grown := make(map[IgnoredKey]*atomic.Uint64, len(known)+1)
+	grown := make(map[Key]*atomic.Uint64, len(known)+1)
 	maps.Copy(grown, known)
 	grown[key] = new(atomic.Uint64)
 	c.counts.Store(&grown)
