@@ -9,10 +9,11 @@ import (
 
 // Agreement says whether a replica has the state that the others have after the same log.
 //
-// It may not if outdated rules were involved. Each replica has applied another part of the log with
-// its old version, and the rules also decide which times the events get. Folding again doesn't
-// remove that difference. Every such state is right, and has all acknowledged writes. So one
-// replica sends its state through the log as a restore, which settles all of them at one index.
+// The states may differ after an upgrade from outdated rules. Each replica has applied a different
+// part of the log with its old version, and the rules also decide which times the events get.
+// Folding again doesn't remove that difference. Every such state is right, and has all acknowledged
+// writes. So one replica sends its state through the log as a restore, and all replicas continue
+// from that state at one index.
 type Agreement uint8
 
 // The degrees of agreement, from best to worst.
@@ -28,72 +29,90 @@ const (
 // agreementKey returns the ledger's key for an agreement other than Settled. In the ledger, the
 // agreement changes together with the state, and travels with a snapshot.
 //
-// The key looks like an event of the import 0, which doesn't exist. So the last release treats it
-// rightly without knowing it: it accepts the key in a backup, and drops it in a restore.
+// The key looks like an event of the import 0, which doesn't exist. So the last release treats the
+// key rightly without knowing it: that release accepts it in a backup, and drops it in a restore.
 func agreementKey() []byte { return importedKey(0, make([]byte, eventKeyBytes)) }
 
+// readAgreement returns the agreement in a ledger. A ledger without the key is Settled.
 func readAgreement(from pebble.Reader) (Agreement, error) {
 	value, err := get(from, agreementKey())
 	if err != nil || value == nil {
 		return Settled, err
 	}
-	if len(value) != 1 || Agreement(value[0]) > Migrated {
+
+	isValid := len(value) == 1 && Agreement(value[0]) <= Migrated
+	if !isValid {
 		return Settled, fmt.Errorf("%w: the agreement %x", ErrLedger, value)
 	}
 	return Agreement(value[0]), nil
 }
 
-func writeAgreement(to pebble.Writer, a Agreement) error {
-	if a == Settled {
+// writeAgreement stores an agreement without a sync. Settled is stored as the absence of the key,
+// so a settled state equals a state that never deviated.
+func writeAgreement(to pebble.Writer, agreement Agreement) error {
+	if agreement == Settled {
 		return to.Delete(agreementKey(), pebble.NoSync)
 	}
-	return to.Set(agreementKey(), []byte{byte(a)}, pebble.NoSync)
+	return to.Set(agreementKey(), []byte{byte(agreement)}, pebble.NoSync)
 }
 
 // Agreement returns whether other replicas may have another state. It takes no lock.
 func (s *Store) Agreement() Agreement { return s.state.Load().settings.Load().agreement }
 
-// SetAgreement durably sets the agreement. The caller knows what the store can't: which release has
-// left the state, or that there is no other replica. It returns ErrRestoring during a restore.
-func (s *Store) SetAgreement(a Agreement) error {
+// SetAgreement durably sets the agreement. It is for a caller that knows more than the store: which
+// release has left the state, or that there is no other replica. It returns ErrRestoring during a
+// restore.
+func (s *Store) SetAgreement(agreement Agreement) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 
 	return s.withState(func(st *state) error {
+		// The next start would open the frozen ledger, which lacks the change.
 		if st.pendingRestore != nil {
 			return ErrRestoring
 		}
-		if err := cmp.Or(writeAgreement(st.ledger.db, a), st.ledger.sync()); err != nil {
+
+		writeErr := writeAgreement(st.ledger.db, agreement)
+		syncErr := st.ledger.sync()
+		if err := cmp.Or(writeErr, syncErr); err != nil {
 			return fmt.Errorf("writing to the ledger: %w", err)
 		}
 
-		st.agreement = a
+		st.agreement = agreement
 		st.publishSettings(st.settings.Load().learners)
 		return nil
 	})
 }
 
-// deviate records that other replicas may not make the transaction's changes.
+// deviate records that other replicas may get another result from the transaction's commands.
 func (txn *entryTxn) deviate() {
 	txn.agreement = max(txn.agreement, Deviating)
-	if r := txn.state.pendingRestore; r != nil {
-		r.settles = false // the restored state gets the command too
+
+	// A write during a restore is repeated on the restored state, which may then differ too.
+	if restore := txn.state.pendingRestore; restore != nil {
+		restore.settles = false
 	}
 }
 
-// ReplacedSnapshot returns the state at the first step of a pending restore, before the stream is
-// complete. If this state is the stream, the restore loses no write. It returns ErrRestoreEnded if
-// no restore of the epoch is pending.
+// ReplacedSnapshot returns the state as it was at the first step of a pending restore. A restore
+// that sends this snapshot as its stream loses no write. ReplacedSnapshot must be called before the
+// stream is complete. It returns ErrRestoreEnded if no restore of the epoch is pending.
 //
-// Snapshot won't do: if one restore directly follows another, it lacks the opt-outs that were
-// written during the first.
+// The result of Snapshot won't do: if one restore directly follows another, that result lacks the
+// opt-outs that were written during the first restore.
 func (s *Store) ReplacedSnapshot(epoch uint64) (*Snapshot, error) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 
-	r := s.state.Load().pendingRestore
-	if r == nil || r.epoch != epoch || !r.replaced.snapshot.share() {
+	restore := s.state.Load().pendingRestore
+	if restore == nil || restore.epoch != epoch {
 		return nil, ErrRestoreEnded
 	}
-	return r.replaced.snapshot, nil
+
+	// The restore closes the snapshot once it has built the new state, or has failed to.
+	snapshot := restore.replaced.snapshot
+	if !snapshot.share() {
+		return nil, ErrRestoreEnded
+	}
+	return snapshot, nil
 }

@@ -80,12 +80,12 @@ func hashWords(key Key, words []uint64) uint64 {
 	}
 
 	const factor = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
-	h := key[0] ^ uint64(len(words))
+	hash := key[0] ^ uint64(len(words))
 	for _, word := range words {
-		high, low := bits.Mul64(h^word, factor)
-		h = high ^ low
+		high, low := bits.Mul64(hash^word, factor)
+		hash = high ^ low
 	}
-	high, low := bits.Mul64(h^key[1], factor)
+	high, low := bits.Mul64(hash^key[1], factor)
 	return high ^ low
 }
 

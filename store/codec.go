@@ -13,7 +13,7 @@ import (
 )
 
 // Log entries, commands and ledger values consist of the fields below. Integers are little-endian,
-// unless they are varints. A text is preceded by its length.
+// unless they are varints. A text is any sequence of bytes, and is preceded by its length.
 
 var (
 	errTruncated = errors.New("it ends too soon")
@@ -25,6 +25,7 @@ func appendBytes(dst, text []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(text))), text...)
 }
 
+// appendBool appends one byte: 1 for true, and 0 for false.
 func appendBool(dst []byte, b bool) []byte {
 	if b {
 		return append(dst, 1)
@@ -32,12 +33,19 @@ func appendBool(dst []byte, b bool) []byte {
 	return append(dst, 0)
 }
 
+// appendTime appends a time in eight bytes.
 func appendTime(dst []byte, t consent.Time) []byte {
 	return binary.LittleEndian.AppendUint64(dst, uint64(t))
 }
 
-// fieldReader reads fields from the front of an encoded text. After the first missing field, all
-// further ones are zero, and err is set. A length that exceeds the text allocates nothing.
+// appendMilliseconds appends a duration as its whole milliseconds, in eight bytes.
+func appendMilliseconds(dst []byte, d time.Duration) []byte {
+	return binary.LittleEndian.AppendUint64(dst, uint64(d.Milliseconds()))
+}
+
+// fieldReader reads fields from the front of an encoded text. After the first missing or invalid
+// field, err is set, and all further fields are zero. So a decoder reads all its fields, and checks
+// err once. A damaged length can't exhaust the memory, because the reader copies nothing.
 type fieldReader struct {
 	rest []byte
 	err  error
@@ -62,7 +70,8 @@ func (r *fieldReader) fail(err error) {
 	r.rest = nil
 }
 
-// valueError returns the error for a ledger value that the reader has failed to read, or nil.
+// valueError returns ErrLedger if the reader has failed to read a ledger value, and otherwise nil.
+// item names the value in the message, before its key.
 func (r *fieldReader) valueError(item string, key []byte) error {
 	if r.err == nil {
 		return nil
@@ -78,9 +87,10 @@ func (r *fieldReader) byte() byte {
 	return 0
 }
 
+// uvarint reads a number as binary.AppendUvarint writes it.
 func (r *fieldReader) uvarint() uint64 {
 	n, size := binary.Uvarint(r.rest)
-	if size <= 0 {
+	if size <= 0 { // the number is cut off, or has more than 64 bits
 		r.fail(errTruncated)
 		return 0
 	}
@@ -91,13 +101,15 @@ func (r *fieldReader) uvarint() uint64 {
 
 // varint reads a signed number as binary.AppendVarint writes it.
 func (r *fieldReader) varint() int64 {
-	n := r.uvarint()
-	return int64(n>>1) ^ -int64(n&1) // the lowest bit is the sign
+	// The lowest bit is the sign. A negative number has its other bits inverted.
+	zigzag := r.uvarint()
+	return int64(zigzag>>1) ^ -int64(zigzag&1)
 }
 
 // bytes reads a text that is preceded by its length.
 func (r *fieldReader) bytes() []byte { return r.take(r.uvarint()) }
 
+// uint64 reads a number of eight bytes.
 func (r *fieldReader) uint64() uint64 {
 	if text := r.take(8); text != nil {
 		return binary.LittleEndian.Uint64(text)
@@ -111,6 +123,7 @@ func (r *fieldReader) milliseconds() time.Duration {
 	return time.Duration(min(r.uint64(), uint64(longest))) * time.Millisecond
 }
 
+// bool reads the result of appendBool. Any other byte fails the reader.
 func (r *fieldReader) bool() bool {
 	b := r.byte()
 	if b > 1 {
@@ -125,8 +138,10 @@ func (r *fieldReader) array() (a [16]byte) {
 	return a
 }
 
+// time reads the result of appendTime.
 func (r *fieldReader) time() consent.Time { return consent.Time(r.uint64()) }
 
+// key reads a pseudonym.
 func (r *fieldReader) key() Key {
 	if text := r.take(keyBytes); text != nil {
 		return decodeKey(text)

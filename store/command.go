@@ -31,6 +31,7 @@ type Command struct {
 // Needs returns the oldest rules that apply the command as intended. Replicas of all versions then
 // apply it alike. It returns a *consent.PolicyError for a policy that no rules accept.
 func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
+	// Each case has the rules that introduced its kind of command, or the parts that it uses.
 	switch {
 	case c.Policy != nil:
 		needs, err := known.ForPolicy(c.Policy.Document)
@@ -47,6 +48,7 @@ func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
 	case c.Bound != nil:
 		return max(c.Rules, consent.FifthRules), nil
 	default:
+		// The first release knows all other kinds.
 		return c.Rules, nil
 	}
 }
@@ -63,8 +65,8 @@ type WriteCommand struct {
 	ImportNumber uint64
 	Rows         []uint64
 
-	// Caller is the name that the events' history gives for the writer. The outcome doesn't depend
-	// on it. It is encoded only with rules that the first release doesn't know.
+	// Caller is the name that the history shows as the writer of the events. The outcome doesn't
+	// depend on it. It is encoded only with rules that the first release doesn't know.
 	Caller string
 }
 
@@ -95,16 +97,14 @@ func (w *WriteCommand) row(position int) uint64 {
 // OnlyDenies reports whether the write has events, and all of them are blocking events. Such a
 // write is accepted when other writes aren't: on a nearly full disk, and during a restore.
 func (w *WriteCommand) OnlyDenies() bool {
-	return len(w.Events) > 0 && !slices.ContainsFunc(w.Events, func(e KeyedEvent) bool {
-		return !e.Event.IsDenial()
-	})
+	isOtherEvent := func(keyed KeyedEvent) bool { return !keyed.Event.IsDenial() }
+	return len(w.Events) > 0 && !slices.ContainsFunc(w.Events, isOtherEvent)
 }
 
 // HasDenials reports whether any event is a blocking event. w may be nil.
 func (w *WriteCommand) HasDenials() bool {
-	return w != nil && slices.ContainsFunc(w.Events, func(e KeyedEvent) bool {
-		return e.Event.IsDenial()
-	})
+	isBlocking := func(keyed KeyedEvent) bool { return keyed.Event.IsDenial() }
+	return w != nil && slices.ContainsFunc(w.Events, isBlocking)
 }
 
 // KeyedEvent is an event and the pseudonym of its subject.
@@ -149,11 +149,12 @@ type MemberCommand struct {
 	Removed      bool // the member was removed, and its setting with it
 }
 
-// BoundCommand changes the cluster's staleness bound. With a Bound of 0, it ends the time in which
-// a write takes effect only after the former bound.
+// BoundCommand changes the cluster's staleness bound. After the bound is lowered, some processes
+// may still answer within the former bound. A second command, with a Bound of 0, says that none
+// does any more.
 type BoundCommand struct {
 	Bound     time.Duration // the new bound, in whole milliseconds
-	LoweredAt uint64        // the log index since which the former bound has passed
+	LoweredAt uint64        // in the second command, the log index of the first
 }
 
 // A command is encoded as its kind and its fields in order. Integers are little-endian; lengths and
@@ -210,7 +211,12 @@ func EncodeCommand(c Command) []byte {
 			dst = appendImportHeader(dst, c.Write)
 		}
 	}
+	return appendKindAndFields(dst, &c)
+}
 
+// appendKindAndFields appends the part of a command that follows its wrapper. It panics if none of
+// the command's pointers is set.
+func appendKindAndFields(dst []byte, c *Command) []byte {
 	switch {
 	case c.Write != nil && c.Write.Import:
 		return appendWrite(append(dst, kindImport), c.Write)
@@ -219,56 +225,74 @@ func EncodeCommand(c Command) []byte {
 	case c.Refold != nil:
 		return appendKeys(append(dst, kindRefold), c.Refold.Subjects)
 	case c.Import != nil:
-		dst = append(dst, kindUndo)
-		dst = binary.AppendUvarint(dst, c.Import.Number)
-		dst = appendBytes(dst, []byte(c.Import.Tenant))
-		return appendKeys(dst, c.Import.Subjects)
+		return appendImportCommand(append(dst, kindUndo), c.Import)
 	case c.Bound != nil:
-		dst = append(dst, kindBound)
-		dst = binary.LittleEndian.AppendUint64(dst, uint64(c.Bound.Bound.Milliseconds()))
-		return binary.LittleEndian.AppendUint64(dst, c.Bound.LoweredAt)
+		return appendBoundCommand(append(dst, kindBound), c.Bound)
 	case c.Policy != nil:
 		if len(c.Policy.Note) > 0 {
 			dst = appendBytes(append(dst, kindNoted), c.Policy.Note)
 		}
-		dst = append(dst, kindPolicy)
-		dst = append(dst, c.Policy.RequestID[:]...)
-		dst = appendBytes(dst, []byte(c.Policy.Tenant))
-		dst = appendBytes(dst, []byte(c.Policy.ETag))
-		return append(dst, c.Policy.Document...)
+		return appendPolicyCommand(append(dst, kindPolicy), c.Policy)
 	case c.TermStart != nil:
-		dst = append(dst, kindTermStart)
-		dst = binary.LittleEndian.AppendUint64(dst, c.TermStart.Term)
-		dst = binary.LittleEndian.AppendUint64(dst, c.TermStart.Epoch)
-		dst = binary.LittleEndian.AppendUint64(dst, uint64(c.TermStart.Bound.Milliseconds()))
-		return append(dst, c.TermStart.CheckValue[:]...)
+		return appendTermStart(append(dst, kindTermStart), c.TermStart)
 	case c.Member != nil:
-		dst = append(dst, kindMember)
-		dst = appendBool(dst, c.Member.StaysLearner)
-		dst = appendBool(dst, c.Member.Removed)
-		return append(dst, c.Member.ID...)
+		return appendMemberCommand(append(dst, kindMember), c.Member)
 	case c.Restore != nil:
 		return appendRestore(append(dst, kindRestore), c.Restore, c.Rules)
 	}
 	panic("store: a command without content")
 }
 
+// In the functions below, the last field has no length or count: it ends with the command.
+
+func appendImportCommand(dst []byte, c *ImportCommand) []byte {
+	dst = binary.AppendUvarint(dst, c.Number)
+	dst = appendBytes(dst, []byte(c.Tenant))
+	return appendKeys(dst, c.Subjects)
+}
+
+func appendBoundCommand(dst []byte, c *BoundCommand) []byte {
+	dst = appendMilliseconds(dst, c.Bound)
+	return binary.LittleEndian.AppendUint64(dst, c.LoweredAt)
+}
+
+func appendPolicyCommand(dst []byte, c *PolicyCommand) []byte {
+	dst = append(dst, c.RequestID[:]...)
+	dst = appendBytes(dst, []byte(c.Tenant))
+	dst = appendBytes(dst, []byte(c.ETag))
+	return append(dst, c.Document...)
+}
+
+func appendTermStart(dst []byte, start *TermStart) []byte {
+	dst = binary.LittleEndian.AppendUint64(dst, start.Term)
+	dst = binary.LittleEndian.AppendUint64(dst, start.Epoch)
+	dst = appendMilliseconds(dst, start.Bound)
+	return append(dst, start.CheckValue[:]...)
+}
+
+func appendMemberCommand(dst []byte, c *MemberCommand) []byte {
+	dst = appendBool(dst, c.StaysLearner)
+	dst = appendBool(dst, c.Removed)
+	return append(dst, c.ID...)
+}
+
 // appendImportHeader appends the number of an import and the rows of its events. Each row is
 // encoded as its difference from the row before, which mostly takes one byte.
-func appendImportHeader(dst []byte, w *WriteCommand) []byte {
-	rows := make([]byte, 0, 2*len(w.Events))
+func appendImportHeader(dst []byte, write *WriteCommand) []byte {
+	rows := make([]byte, 0, 2*len(write.Events))
 	previous := uint64(0)
-	for i := range w.Events {
-		row := w.row(i)
+	for i := range write.Events {
+		row := write.row(i)
 		rows = binary.AppendVarint(rows, int64(row-previous)) //nolint:gosec // it wraps back
 		previous = row
 	}
 
 	dst = append(dst, kindNumbered)
-	dst = binary.AppendUvarint(dst, w.ImportNumber)
+	dst = binary.AppendUvarint(dst, write.ImportNumber)
 	return appendBytes(dst, rows)
 }
 
+// appendKeys appends pseudonyms without a count, so they have to be the last field.
 func appendKeys(dst []byte, keys []Key) []byte {
 	for _, key := range keys {
 		dst = appendKey(dst, key)
@@ -276,7 +300,7 @@ func appendKeys(dst []byte, keys []Key) []byte {
 	return dst
 }
 
-// WithRules returns an encoded command with rules and a writer's version in place of its own.
+// WithRules replaces the rules and the writer's version of an encoded command.
 func WithRules(text []byte, rules consent.Rules, writer string) []byte {
 	return WithCaller(text, "", rules, writer)
 }
@@ -287,7 +311,7 @@ func WithCaller(text []byte, caller string, rules consent.Rules, writer string) 
 	const maxHeaders = 2 + 3*binary.MaxVarintLen32
 	wrapped := make([]byte, 0, maxHeaders+len(writer)+len(caller)+len(text))
 
-	// An existing wrapper is skipped.
+	// An existing wrapper is skipped, because the new wrapper replaces it.
 	reader := fieldReader{rest: text}
 	if text[0] == kindVersioned {
 		reader.byte()    // the kind
@@ -309,27 +333,30 @@ func appendHeaders(dst []byte, rules consent.Rules, writer, caller string) []byt
 	return dst
 }
 
-func appendWrite(dst []byte, w *WriteCommand) []byte {
-	dst = append(dst, w.RequestID[:]...)
-	dst = appendBytes(dst, []byte(w.Tenant))
+// appendWrite appends the fields of a write. Its events follow each other up to the end.
+func appendWrite(dst []byte, write *WriteCommand) []byte {
+	dst = append(dst, write.RequestID[:]...)
+	dst = appendBytes(dst, []byte(write.Tenant))
 
+	// An event is encoded into a buffer first, because its length precedes it.
 	var buf [256]byte // mostly enough to avoid an allocation
-	event := buf[:0]
-	for i := range w.Events {
-		dst = appendKey(dst, w.Events[i].Key)
-		event = consent.AppendEvent(event[:0], w.Events[i].Event)
-		dst = appendBytes(dst, event)
+	encoded := buf[:0]
+	for i := range write.Events {
+		dst = appendKey(dst, write.Events[i].Key)
+		encoded = consent.AppendEvent(encoded[:0], write.Events[i].Event)
+		dst = appendBytes(dst, encoded)
 	}
 	return dst
 }
 
-// The options of a restore, as bits of one byte. Older versions know only the first.
+// The options of a restore are bits of one byte. Older rules know fewer: see knownRestoreOptions.
 const (
 	restoreReplaces     = 1
 	restoreKeepsDenials = 2
 	restoreHasSize      = 4
 )
 
+// appendRestore appends the fields of a step of a restore.
 func appendRestore(dst []byte, c *RestoreCommand, rules consent.Rules) []byte {
 	options := byte(0)
 	if c.Replace {
@@ -386,52 +413,53 @@ type commandHeaders struct {
 	rows         []byte // the encoded rows of the import's events
 }
 
-// decodeCommand returns a command, or an error if it needs newer rules than known. A kind is known
-// only in a command whose rules have it, so that all versions accept the same commands.
+// decodeCommand returns a command, or an error if it needs newer rules than known. A kind is
+// accepted only in a command whose rules have that kind, so all versions accept the same commands.
 func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	reader := fieldReader{rest: text}
 	var headers commandHeaders
 	headers.read(&reader, known)
 	kind, rules := headers.kind, headers.rules
 
-	c := decodedCommand{Command: Command{Rules: rules, Writer: headers.writer}}
+	command := decodedCommand{Command: Command{Rules: rules, Writer: headers.writer}}
 	switch {
 	case reader.err != nil:
-		return c, reader.err
+		return command, reader.err
 	case kind == kindWrite, kind == kindImport && rules >= consent.SecondRules:
-		c.Write, c.payload = decodeWrite(&reader, &headers)
+		command.Write, command.payload = decodeWrite(&reader, &headers)
 	case kind == kindPolicy:
-		c.Policy, c.payload = decodePolicyCommand(&reader, &headers)
+		command.Policy, command.payload = decodePolicyCommand(&reader, &headers)
 	case kind == kindTermStart:
-		c.TermStart = &TermStart{
+		// The fields of a literal are read in the order in which they are written here.
+		command.TermStart = &TermStart{
 			Term:       reader.uint64(),
 			Epoch:      reader.uint64(),
 			Bound:      reader.milliseconds(),
 			CheckValue: reader.array(),
 		}
 	case kind == kindMember:
-		c.Member = &MemberCommand{StaysLearner: reader.bool(), Removed: reader.bool()}
-		c.Member.ID = string(reader.takeRest())
+		command.Member = &MemberCommand{StaysLearner: reader.bool(), Removed: reader.bool()}
+		command.Member.ID = string(reader.takeRest())
 	case kind == kindRestore:
-		c.Restore = decodeRestore(&reader, rules)
+		command.Restore = decodeRestore(&reader, rules)
 	case kind == kindRefold && rules >= consent.SecondRules:
-		c.Refold = &RefoldCommand{Subjects: reader.remainingKeys()}
+		command.Refold = &RefoldCommand{Subjects: reader.remainingKeys()}
 	case kind == kindUndo && rules >= consent.FourthRules:
-		c.Import = &ImportCommand{
+		command.Import = &ImportCommand{
 			Number:   reader.uvarint(),
 			Tenant:   string(reader.bytes()),
 			Subjects: reader.remainingKeys(),
 		}
 	case kind == kindBound && rules >= consent.FifthRules:
-		c.Bound = &BoundCommand{Bound: reader.milliseconds(), LoweredAt: reader.uint64()}
+		command.Bound = &BoundCommand{Bound: reader.milliseconds(), LoweredAt: reader.uint64()}
 	default:
-		return c, fmt.Errorf("kind %d is unknown: upgrade", kind)
+		return command, fmt.Errorf("kind %d is unknown: upgrade", kind)
 	}
 
 	if reader.err == nil && len(reader.rest) > 0 {
-		return c, fmt.Errorf("%d bytes are left over", len(reader.rest))
+		return command, fmt.Errorf("%d bytes are left over", len(reader.rest))
 	}
-	return c, reader.err
+	return command, reader.err
 }
 
 // read reads the headers of a command, and its kind. A header that the command's rules don't have
@@ -444,32 +472,48 @@ func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
 	}
 	h.kind = reader.byte()
 
+	// The optional headers have a fixed order. Each is followed by the next kind.
 	if h.kind == kindNamed && h.rules >= consent.SecondRules {
-		h.caller = string(reader.bytes())
-		h.kind = reader.byte()
-		if reader.err == nil && !mayNameCaller(h.kind, h.rules) {
-			reader.fail(fmt.Errorf("it names a caller, and is of kind %d, which writes no event",
-				h.kind))
-		}
+		h.readCaller(reader)
 	}
-
 	if h.kind == kindNoted && h.rules >= consent.SixthRules {
-		h.note = reader.bytes()
-		h.kind = reader.byte()
-		if reader.err == nil && h.kind != kindPolicy {
-			reader.fail(fmt.Errorf("it has a note, and is of kind %d, which puts no policy",
-				h.kind))
-		}
+		h.readNote(reader)
 	}
-
 	if h.kind == kindNumbered && h.rules >= consent.FourthRules {
-		h.importNumber = reader.uvarint()
-		h.rows = reader.bytes()
-		h.kind = reader.byte()
-		if reader.err == nil && (h.kind != kindImport || h.importNumber == 0) {
-			reader.fail(fmt.Errorf("it is part of the import %d, and is of kind %d",
-				h.importNumber, h.kind))
-		}
+		h.readImport(reader)
+	}
+}
+
+// readCaller reads the name of a caller, and the next kind, which must be able to have a caller.
+func (h *commandHeaders) readCaller(reader *fieldReader) {
+	h.caller = string(reader.bytes())
+	h.kind = reader.byte()
+	if reader.err == nil && !mayNameCaller(h.kind, h.rules) {
+		reader.fail(fmt.Errorf("it names a caller, and is of kind %d, which writes no event",
+			h.kind))
+	}
+}
+
+// readNote reads a note, and the next kind, which must be a policy.
+func (h *commandHeaders) readNote(reader *fieldReader) {
+	h.note = reader.bytes()
+	h.kind = reader.byte()
+	if reader.err == nil && h.kind != kindPolicy {
+		reader.fail(fmt.Errorf("it has a note, and is of kind %d, which puts no policy", h.kind))
+	}
+}
+
+// readImport reads the number and the rows of an import, and the next kind, which must be the write
+// of an import. No import has the number 0.
+func (h *commandHeaders) readImport(reader *fieldReader) {
+	h.importNumber = reader.uvarint()
+	h.rows = reader.bytes()
+	h.kind = reader.byte()
+
+	isValid := h.kind == kindImport && h.importNumber != 0
+	if reader.err == nil && !isValid {
+		reader.fail(fmt.Errorf("it is part of the import %d, and is of kind %d",
+			h.importNumber, h.kind))
 	}
 }
 
@@ -488,6 +532,7 @@ func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
 	case number > uint64(known):
 		reader.fail(&newerVersionError{fmt.Sprintf("a command by rules %d", number), h.writer})
 	case h.rules == consent.FirstRules:
+		// A command by the first rules is encoded without a wrapper.
 		reader.fail(errors.New("it is wrapped, and names no rules"))
 	}
 }
@@ -506,7 +551,7 @@ func mayNameCaller(kind byte, rules consent.Rules) bool {
 
 // decodeWrite decodes a write after its kind. The payload is everything after the request id.
 func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, payloadHash) {
-	w := &WriteCommand{
+	write := &WriteCommand{
 		RequestID:    consent.RequestID(reader.array()),
 		Import:       headers.kind == kindImport,
 		ImportNumber: headers.importNumber,
@@ -514,24 +559,25 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 	}
 	payload := hashPayload(reader.rest)
 
-	w.Tenant = string(reader.bytes())
+	write.Tenant = string(reader.bytes())
 	for len(reader.rest) > 0 && reader.err == nil {
 		keyed := KeyedEvent{Key: reader.key()}
 		text := reader.bytes()
 		if reader.err == nil {
 			keyed.Event, reader.err = consent.DecodeEvent(text)
 		}
-		w.Events = append(w.Events, keyed)
+		write.Events = append(write.Events, keyed)
 	}
 
-	if w.ImportNumber != 0 {
+	// Only an import that can be undone has rows.
+	if write.ImportNumber != 0 {
 		var match bool
-		w.Rows, match = decodeRows(headers.rows, len(w.Events))
+		write.Rows, match = decodeRows(headers.rows, len(write.Events))
 		if reader.err == nil && !match {
 			reader.fail(errors.New("its rows don't match its events"))
 		}
 	}
-	return w, payload
+	return write, payload
 }
 
 // decodeRows decodes the rows of an import's events, and reports whether the text has exactly count
@@ -552,41 +598,43 @@ func decodeRows(text []byte, count int) (rows []uint64, match bool) {
 func decodePolicyCommand(
 	reader *fieldReader, headers *commandHeaders,
 ) (*PolicyCommand, payloadHash) {
-	c := &PolicyCommand{
+	command := &PolicyCommand{
 		RequestID: consent.RequestID(reader.array()),
 		Caller:    headers.caller,
 		Note:      headers.note,
 	}
 	payload := hashPayload(reader.rest)
 
-	c.Tenant = string(reader.bytes())
-	c.ETag = string(reader.bytes())
-	c.Document = reader.takeRest()
-	return c, payload
+	command.Tenant = string(reader.bytes())
+	command.ETag = string(reader.bytes())
+	command.Document = reader.takeRest()
+	return command, payload
 }
 
 // decodeRestore decodes a step of a restore after its kind.
 func decodeRestore(reader *fieldReader, rules consent.Rules) *RestoreCommand {
 	step := RestoreStep(reader.byte())
 	options := reader.byte()
+
+	// A replica that ignored an unknown option would build another state than the others.
 	if step >= restoreSteps || options&^knownRestoreOptions(rules) != 0 {
 		reader.fail(fmt.Errorf("step %d of a restore with options %d is unknown: upgrade",
 			step, options))
 	}
 
-	c := &RestoreCommand{
+	command := &RestoreCommand{
 		Step:        step,
 		Replace:     options&restoreReplaces != 0,
 		KeepDenials: options&restoreKeepsDenials != 0,
 		Epoch:       reader.uint64(),
 		Offset:      reader.uint64(),
 	}
-	copy(c.Sum[:], reader.take(uint64(len(c.Sum))))
+	copy(command.Sum[:], reader.take(uint64(len(command.Sum))))
 	if options&restoreHasSize != 0 {
-		c.Size = reader.uint64()
+		command.Size = reader.uint64()
 	}
-	c.Piece = reader.takeRest()
-	return c
+	command.Piece = reader.takeRest()
+	return command
 }
 
 // knownRestoreOptions returns the bits of the options that a restore may have by some rules.

@@ -13,7 +13,7 @@ import (
 // doesn't predict it. It makes a dry run of the command beside the log, and adds up the cost.
 
 const (
-	// MaxUntestedEvents is the number of events that a command may read of one id without a dry run.
+	// MaxUntestedEvents is how many events of one id a command may read without a dry run.
 	MaxUntestedEvents = 10_000
 	// maxLateHistory is the length beyond which no late event is folded into a history.
 	maxLateHistory = 100_000
@@ -46,27 +46,27 @@ func (b *costBudget) add(cost int) { b.spent += cost }
 
 func (b *costBudget) isExceeded() bool { return b.isLimited && b.spent > maxCost }
 
-// ErrSummaryPending is returned by Limit while a history is still being read in the background.
+// ErrSummaryPending is returned by FitToBudget while the background still summarizes a history.
 var ErrSummaryPending = errors.New("the long history of an id in this call is still being read")
 
 // Cost is an estimate of the histories that a command reads.
 type Cost struct {
 	Events    int          // the events that it reads of the ids that aren't in Long
 	Long      map[Key]bool // ids with long histories; true if the command may read them
-	ReadsLong bool         // the command may read a long history, so it needs Store.Limit
+	ReadsLong bool         // the command may read a long history, so it needs Store.FitToBudget
 }
 
 // EstimateCost estimates what a write or an undo reads. Other commands read no history.
-func (s *Store) EstimateCost(c *Command) (Cost, error) {
-	load := Cost{Long: map[Key]bool{}}
+func (s *Store) EstimateCost(command *Command) (Cost, error) {
+	cost := Cost{Long: map[Key]bool{}}
 	reads := map[Key]int{} // how often each history may be read
-	if c.Import != nil {
-		for _, key := range c.Import.Subjects {
+	if command.Import != nil {
+		for _, key := range command.Import.Subjects {
 			reads[key] = removalReads
 		}
 	}
-	if c.Write != nil {
-		s.countReads(c.Write, reads, load.Long)
+	if command.Write != nil {
+		s.countReads(command.Write, reads, cost.Long)
 	}
 
 	err := s.withState(func(st *state) error {
@@ -74,24 +74,24 @@ func (s *Store) EstimateCost(c *Command) (Cost, error) {
 			// Each read may add an event, which the next read has to read too.
 			length := s.lengthWithLinks(st, key)
 			if times*(length+times) > MaxUntestedEvents {
-				load.Long[key] = true
-				load.ReadsLong = true
+				cost.Long[key] = true
+				cost.ReadsLong = true
 			} else {
-				load.Events += times * length
+				cost.Events += times * length
 			}
 		}
 		return nil
 	})
-	return load, err
+	return cost, err
 }
 
 // countReads adds to reads how often a write may read each history. It also enters the ids with
 // long histories in long, as not read.
-func (s *Store) countReads(w *WriteCommand, reads map[Key]int, long map[Key]bool) {
+func (s *Store) countReads(write *WriteCommand, reads map[Key]int, long map[Key]bool) {
 	var buf Buffer
 	histories := &s.state.Load().histories
-	for i := range w.Events {
-		key, event := w.Events[i].Key, &w.Events[i].Event
+	for i := range write.Events {
+		key, event := write.Events[i].Key, &write.Events[i].Event
 		isLong := histories.length(key) >= MaxUntestedEvents
 		if isLong {
 			long[key] = false
@@ -99,10 +99,11 @@ func (s *Store) countReads(w *WriteCommand, reads map[Key]int, long map[Key]bool
 
 		switch record := s.Record(key, &buf); {
 		case event.Kind == consent.Erased:
+			// An erasure removes the events of the history.
 			reads[key] += removalReads
 		case event.OccurredAt == 0 && !event.Undated && event.Kind.IsDenial():
 			// A blocking event without a time follows all other events, and needs none of them.
-		case isLong, record.HasLinks(), len(w.Events) > 1, event.Kind.ChangesLinks():
+		case isLong, record.HasLinks(), len(write.Events) > 1, event.Kind.ChangesLinks():
 			// The record alone doesn't show whether such an event reads a history.
 			reads[key]++
 		case event.DependsOnHistory(record):
@@ -121,7 +122,7 @@ func (s *Store) lengthWithLinks(st *state, key Key) (length int) {
 
 	for _, id := range append(links.others, link{key: key}) {
 		if len(s.Record(id.key, &buf)) > 0 {
-			length += st.lengthOf(id.key)
+			length += st.lengthOf(id.key) // an id without a record has no events to count
 		}
 	}
 	return length
@@ -130,57 +131,66 @@ func (s *Store) lengthWithLinks(st *state, key Key) (length int) {
 // IsDivisible reports whether the sender of a command sends it again in halves after
 // consent.ErrLongHistory.
 func (c *Command) IsDivisible() bool {
+	// An undo can be divided by subjects, and an import by rows. Other writes are all or nothing.
 	if c.Import != nil && len(c.Import.Subjects) > 1 {
 		return true
 	}
 	return c.Write != nil && c.Write.Import && len(c.Write.Events) > consent.MaxRowEvents
 }
 
-// FitToBudget makes sure that a command reads and writes a bounded number of events of long histories,
-// if no other command changes these before it. It returns the command's write. If need be, blocking
-// events of those ids apply from their arrival on. If that isn't enough, it returns
-// consent.ErrLongHistory or ErrSummaryPending. A write of nothing but blocking events is refused only if
-// it is an import, which is sent again.
-func (s *Store) FitToBudget(c Command, load Cost, now consent.Time) (*WriteCommand, error) {
-	err := s.dryRun(c, load, now)
+// FitToBudget makes sure that a command reads and writes a bounded number of events of long
+// histories, provided that no other command changes these histories first. It returns the command's
+// write. If need be, the blocking events of those ids apply from their arrival on. If that isn't
+// enough, it returns consent.ErrLongHistory or ErrSummaryPending. A write of nothing but blocking
+// events is refused only if it is an import, which is sent again.
+func (s *Store) FitToBudget(command Command, cost Cost, now consent.Time) (*WriteCommand, error) {
+	err := s.dryRun(command, cost, now)
 	switch {
 	case err == nil:
-		return c.Write, nil
-	case !c.Write.HasDenials(), c.IsDivisible():
-		// No date can be dropped, or the halves may fit with their dates.
-		return c.Write, err
-	case c.Write.Import && errors.Is(err, ErrSummaryPending):
+		return command.Write, nil
+	case !command.Write.HasDenials():
+		// Only blocking events may lose their dates, so nothing makes the command cheaper.
+		return command.Write, err
+	case command.IsDivisible():
+		// The halves may fit with their dates.
+		return command.Write, err
+	case command.Write.Import && errors.Is(err, ErrSummaryPending):
 		// A list mostly repeats old opt-outs, which would look new without their dates.
-		return c.Write, err
+		return command.Write, err
 	}
 
-	c.Write = c.Write.WithArrivalTimes(load)
-	if c.Write.OnlyDenies() {
-		return c.Write, nil
+	// Blocking events alone are never refused. Any other event of the write may still be too much.
+	command.Write = command.Write.WithArrivalTimes(cost)
+	if command.Write.OnlyDenies() {
+		return command.Write, nil
 	}
-	return c.Write, s.dryRun(c, load, now)
+	return command.Write, s.dryRun(command, cost, now)
 }
 
-// WithArrivalTimes returns a write whose blocking events for ids with long histories need no history,
-// and deny no less. They lose their dates, and so follow all other events. An invalid consent
-// becomes an invalidation, and an erasure that another one follows becomes a suppression.
-func (w *WriteCommand) WithArrivalTimes(load Cost) *WriteCommand {
+// WithArrivalTimes returns a copy of the write whose blocking events for ids with long histories
+// need no history, and deny no less. They lose their dates, and so follow all other events. An
+// invalid consent becomes an invalidation. Of an id's erasures, all but the last become
+// suppressions.
+func (w *WriteCommand) WithArrivalTimes(cost Cost) *WriteCommand {
 	limited := *w
 	limited.Events = slices.Clone(w.Events)
 
+	// The loop runs backwards, so it meets the last erasure of an id first.
 	erasedLater := map[Key]bool{}
 	for i := len(limited.Events) - 1; i >= 0; i-- {
 		key, event := limited.Events[i].Key, &limited.Events[i].Event
-		if !load.Long[key] || !event.IsDenial() {
+		if !cost.Long[key] || !event.IsDenial() {
 			continue
 		}
 
 		switch {
 		case event.Kind == consent.Granted:
+			// A consent is a blocking event only if it is invalid. It would read the history.
 			*event = consent.Event{
 				Kind: consent.Invalidated, Scope: event.Scope, Evidence: event.Evidence,
 			}
 		case event.Kind == consent.Erased && erasedLater[key]:
+			// Each erasure would read the history, and the last erasure removes no less.
 			event.Kind = consent.Suppressed
 		case event.Kind == consent.Erased:
 			erasedLater[key] = true
@@ -193,46 +203,50 @@ func (w *WriteCommand) WithArrivalTimes(load Cost) *WriteCommand {
 
 // dryRun runs the part of a command that concerns long histories, without changing anything. It
 // returns consent.ErrLongHistory if that exceeds the budget.
-func (s *Store) dryRun(c Command, load Cost, now consent.Time) error {
-	txn, _, err := s.beginPreview(now)
+func (s *Store) dryRun(command Command, cost Cost, now consent.Time) error {
+	txn, err := s.beginDryRun(now, command.Rules)
 	if err != nil {
 		return err
 	}
 	defer txn.endPreview()
-	txn.budget.isLimited = true
-	txn.rules = c.Rules
 
-	if c.Import != nil {
-		txn.applyImport(c.Import)
+	// Only an undo and a write read histories.
+	if command.Import != nil {
+		txn.applyImport(command.Import)
 	} else {
-		txn.writeLongHistories(*c.Write, load)
+		txn.writeLongHistories(*command.Write, cost)
 	}
 
-	// A commit would cost this too.
+	// A commit would also compute the served records, and write each change.
 	txn.mergeLinkedRecords()
 	for _, subject := range txn.subjects {
-		_ = txn.charge(costChanged * len(subject.changes))
+		_ = txn.charge(costChanged * len(subject.changes)) // the transaction keeps the error
 	}
 	return txn.err
 }
 
-// writeLongHistories writes the events that may read long histories, and the links, which may
-// connect other ids with these.
-func (txn *entryTxn) writeLongHistories(w WriteCommand, load Cost) {
-	for i := range w.Events {
-		if w.Events[i].Event.MayAllow() && txn.state.histories.isFull(w.Events[i].Key) {
+// writeLongHistories runs a part of a write in a dry run: the events that may read long histories,
+// and the links, which may connect other ids with those histories.
+func (txn *entryTxn) writeLongHistories(write WriteCommand, cost Cost) {
+	// A summary that fills the whole cache must not grow by further events that allow something.
+	for i := range write.Events {
+		keyed := &write.Events[i]
+		if keyed.Event.MayAllow() && txn.state.histories.isFull(keyed.Key) {
 			txn.fail(consent.ErrLongHistory)
 		}
 	}
 
-	w.Events = slices.DeleteFunc(slices.Clone(w.Events), func(keyed KeyedEvent) bool {
-		return !load.Long[keyed.Key] && keyed.Event.Kind != consent.Linked
-	})
-	txn.collectRetractions(&w)
-	_, _ = txn.write(&w) // the state machine will report the same refusal
+	isCheap := func(keyed KeyedEvent) bool {
+		return !cost.Long[keyed.Key] && keyed.Event.Kind != consent.Linked
+	}
+	write.Events = slices.DeleteFunc(slices.Clone(write.Events), isCheap)
+	txn.collectRetractions(&write)
+	_, _ = txn.write(&write) // the state machine will report the same refusal
 }
 
-// lengthOf returns the number of a subject's events, or at least MaxUntestedEvents if there are more.
+// lengthOf returns the number of a subject's events. For a longer history than MaxUntestedEvents,
+// it returns that number or more. Only the lengths of long histories are cached, because a short
+// history is quick to count.
 func (st *state) lengthOf(key Key) int {
 	if cached := st.histories.length(key); cached >= countedFrom {
 		return cached
@@ -254,6 +268,7 @@ func foldCost(history []storedEvent) int {
 		event := history[i].event
 		perName := costFolded
 		if event.Kind == consent.Retracted {
+			// The first retraction has all events hashed, and further retractions add nothing.
 			hashing = costHashed * len(history)
 		} else if event.Kind != consent.Used && !event.IsDenial() {
 			perName = costConsent
@@ -261,7 +276,7 @@ func foldCost(history []storedEvent) int {
 
 		scope := &event.Scope
 		names := len(scope.Permissions) + len(scope.Purposes) + len(scope.Channels)
-		folding += perName * cmp.Or(names, 1)
+		folding += perName * cmp.Or(names, 1) // an empty scope costs as much as one name
 	}
 	return folding + hashing
 }

@@ -92,7 +92,8 @@ func (r *eventReader) countEvents(key Key, limit int) (count int) {
 	return count
 }
 
-// plainEvents returns events without their metadata. They are valid until the next call.
+// plainEvents returns the events of a history as the fold takes them. The result is valid until the
+// next call.
 func (r *eventReader) plainEvents(history []storedEvent) []consent.Event {
 	// The additional place is for the event that is folded next.
 	r.eventBuf = slices.Grow(r.eventBuf[:0], len(history)+1)

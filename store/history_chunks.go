@@ -28,6 +28,7 @@ func (r *chunkReader) add(key, value []byte) error {
 		return err
 	}
 
+	// A chunk ends with its subject's history, or when it is full.
 	if subject := decodeKey(key[1:]); subject != r.subject {
 		err = r.flush()
 		r.subject = subject
@@ -39,13 +40,15 @@ func (r *chunkReader) add(key, value []byte) error {
 	return err
 }
 
-// endsChunkBefore reports whether the chunk is full. Events of one time stay in one chunk.
+// endsChunkBefore reports whether the chunk is full. Events of one time stay in one chunk. A chunk
+// is longer than the deciding events, which are handed out again with each chunk.
 func (r *chunkReader) endsChunkBefore(next consent.Time) bool {
 	n := len(r.events)
 	return n >= r.long+len(r.deciding) && r.events[n-1].at < next
 }
 
-// flushPart hands out a chunk that isn't the last of its history.
+// flushPart hands out a chunk that isn't the last of its history. The first such chunk reads the
+// deciding events. A history of one chunk needs none, because the chunk has them all.
 func (r *chunkReader) flushPart() (err error) {
 	if r.deciding == nil {
 		if r.deciding, err = decidingEvents(r.from, r.subject); err != nil {
@@ -62,6 +65,7 @@ func (r *chunkReader) flush() error {
 		return nil
 	}
 
+	// The deciding events within the chunk are left out, because the chunk has them already.
 	oldest, newest := r.events[0].eventPosition, r.events[n-1].eventPosition
 	before, _ := slices.BinarySearchFunc(r.deciding, oldest, storedEvent.compare)
 	after, isInChunk := slices.BinarySearchFunc(r.deciding, newest, storedEvent.compare)
@@ -115,8 +119,8 @@ func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 		})
 	}
 
+	// An event may have been added twice, such as the last use of two permissions.
 	slices.SortFunc(deciding, func(a, b storedEvent) int { return a.compare(b.eventPosition) })
-	return slices.CompactFunc(deciding, func(a, b storedEvent) bool {
-		return a.eventPosition == b.eventPosition
-	}), events.err
+	isSame := func(a, b storedEvent) bool { return a.eventPosition == b.eventPosition }
+	return slices.CompactFunc(deciding, isSame), events.err
 }

@@ -27,69 +27,78 @@ type duplicateRun struct {
 }
 
 // loadHistory reads the subject's history from the ledger, unless it is loaded already.
-func (txn *entryTxn) loadHistory(key Key, s *pendingSubject) {
-	if !s.loaded {
+func (txn *entryTxn) loadHistory(key Key, subject *pendingSubject) {
+	if !subject.loaded {
 		txn.loadTogether(unlimited, key)
 	}
 }
 
 // loadToFold loads a history that is folded next, perhaps with a late event. It returns the
 // transaction's error.
-func (txn *entryTxn) loadToFold(key Key, s *pendingSubject, isLate bool) error {
-	txn.loadHistory(key, s)
-	if isLate && s.run.read > maxLateHistory {
-		txn.budget.add(maxCost) // so a dry run fails
+func (txn *entryTxn) loadToFold(key Key, subject *pendingSubject, isLate bool) error {
+	txn.loadHistory(key, subject)
+
+	// A late event in such a history makes a dry run fail. An entry has no limit, and goes on.
+	if isLate && subject.run.read > maxLateHistory {
+		txn.budget.add(maxCost)
 	}
 
-	for i := range s.history {
-		s.markStamped(&s.history[i])
+	for i := range subject.history {
+		subject.markStamped(&subject.history[i])
 	}
-	return txn.charge(foldCost(s.history))
+	return txn.charge(foldCost(subject.history))
 }
 
 // loadTogether loads the histories of subjects, unless they have limit events or more. In key
-// order, that is faster than one after the other.
+// order, that is faster than one after the other. The transaction must have the subjects already.
 func (txn *entryTxn) loadTogether(limit int, subjects ...Key) {
 	if !txn.preview && len(subjects) > 0 {
 		txn.store.lastHistoryRead.Store(&subjects[0])
 	}
 
 	txn.fail(scanSubjects(txn.reader, subjects, func(i int, key, value []byte) error {
-		s := txn.subjects[subjects[i]]
-		if len(s.history) == limit {
+		subject := txn.subjects[subjects[i]]
+		lengthBefore := len(subject.history)
+		if lengthBefore == limit {
 			return errStop
 		}
 
-		loaded := len(s.history)
-		s.run.read++
-		err := txn.loadEvent(s, key, value)
-		return cmp.Or(err, txn.charge(costScanned+costLoaded*(len(s.history)-loaded)))
+		subject.run.read++
+		err := txn.loadEvent(subject, key, value)
+
+		// An event within a run is only scanned. The end of a run loads two events.
+		loaded := len(subject.history) - lengthBefore
+		return cmp.Or(err, txn.charge(costScanned+costLoaded*loaded))
 	}))
 
 	for _, key := range subjects {
-		s := txn.subjects[key]
-		if len(s.history) == limit {
-			s.history = nil
-			s.run = duplicateRun{}
+		subject := txn.subjects[key]
+
+		// A history that has reached the limit may be incomplete, so it is dropped.
+		if len(subject.history) == limit {
+			subject.history = nil
+			subject.run = duplicateRun{}
 			continue
 		}
 
-		txn.fail(s.endRun())
-		s.history = withChanges(s.history, s.changes)
-		s.loaded = true
+		txn.fail(subject.endRun())
+		subject.history = withChanges(subject.history, subject.changes)
+		subject.loaded = true
 	}
 }
 
 // loadShort reads the short histories that the events of a write need.
-func (txn *entryTxn) loadShort(w *WriteCommand) {
+func (txn *entryTxn) loadShort(write *WriteCommand) {
 	var subjects []Key
-	for i := range w.Events {
+	for i := range write.Events {
 		txn.loop.Pace()
-		key, event := w.Events[i].Key, &w.Events[i].Event
-		s := txn.subject(key)
+		key, event := write.Events[i].Key, &write.Events[i].Event
+		subject := txn.subject(key)
+
+		// A blocking event without a time follows all other events, and needs none of them.
 		followsAll := event.OccurredAt == 0 && event.IsDenial()
-		isUnread := !s.loaded && s.summary == nil && len(s.record) > 0
-		if isUnread && !followsAll && event.DependsOnHistory(s.record) {
+		isUnread := !subject.loaded && subject.summary == nil && len(subject.record) > 0
+		if isUnread && !followsAll && event.DependsOnHistory(subject.record) {
 			subjects = append(subjects, key)
 		}
 	}
@@ -106,47 +115,61 @@ func (txn *entryTxn) loadShort(w *WriteCommand) {
 // have hashes of erased evidence.
 func (txn *entryTxn) loadAhead(subjects []Key) {
 	for _, key := range subjects {
-		txn.subject(key)
+		txn.subject(key) // adds the subject to the transaction
 	}
 	txn.loadTogether(txn.minSummarized, subjects...)
+	txn.findEvidence(subjects)
+}
 
-	// One iterator finds out for all subjects what hasEvidence would.
-	bounds := pebble.IterOptions{
-		LowerBound: []byte{prefixEvidence}, UpperBound: []byte{prefixEvidence + 1},
-	}
-	txn.fail(iterate(txn.reader, &bounds, func(iter *pebble.Iterator) bool {
+// findEvidence notes for each subject whether the ledger has hashes of its erased evidence. It uses
+// one iterator for all subjects, where hasEvidence would open one for each.
+func (txn *entryTxn) findEvidence(subjects []Key) {
+	seekEach := func(iter *pebble.Iterator) bool {
 		for _, key := range subjects {
-			s := txn.subjects[key]
+			// A subject without a record has nothing erased.
+			subject := txn.subjects[key]
 			prefix := appendKey([]byte{prefixEvidence}, key)
-			s.evidenceFound = len(s.before) > 0 && iter.SeekGE(prefix) &&
+			subject.evidenceFound = len(subject.before) > 0 && iter.SeekGE(prefix) &&
 				bytes.HasPrefix(iter.Key(), prefix)
-			s.evidenceRead = iter.Error() == nil
-			if !s.evidenceRead {
+
+			subject.evidenceRead = iter.Error() == nil
+			if !subject.evidenceRead {
 				break // the next position would forget the error
 			}
 		}
-		return false
-	}, nil))
+		return false // iterate visits nothing, and only reports the iterator's error
+	}
+
+	bounds := pebble.IterOptions{
+		LowerBound: []byte{prefixEvidence}, UpperBound: []byte{prefixEvidence + 1},
+	}
+	txn.fail(iterate(txn.reader, &bounds, seekEach, nil))
 }
 
 // loadEvent adds the next event of the ledger to a history, or holds it back as the newest of a
 // run. An unreadable event passes all tests, so that decoding it reports the error.
-func (txn *entryTxn) loadEvent(s *pendingSubject, key, value []byte) error {
+func (txn *entryTxn) loadEvent(subject *pendingSubject, key, value []byte) error {
 	fields, stored, header := readEventHeader(value)
 	isReadable := fields.err == nil
 	encoded := fields.rest
-	run := &s.run
+	run := &subject.run
+
+	// Retained evidence is no longer folded.
 	if isReadable && stored.retainedUntil != 0 {
 		return nil
 	}
+
+	// A history that is loaded for a former link needs few of the events after that link.
 	if isReadable && run.until != 0 && isUnshared(key, encoded, run.until) {
 		return nil
 	}
 
-	// An event with recordings is in no run, because an undo has to find it.
+	// An event with recordings is in no run, because an undo has to find it. With unlimited, the
+	// transaction wants every event.
 	canRepeat := isReadable && header.recordings == nil && txn.minSummarized != unlimited
 	isEqual := canRepeat && consent.IsEncodedRepeat(encoded, run.first)
-	if isEqual && !s.arrivedBeforeRun(key) && !txn.isRetracted(s, key, encoded) {
+	if isEqual && !subject.arrivedBeforeRun(key) && !txn.isRetracted(subject, key, encoded) {
+		// The event replaces the one that was held back so far, if there is one.
 		run.leftOut = run.leftOut || len(run.key) > 0
 		run.key = append(run.key[:0], key...)
 		run.value = append(run.value[:0], value...)
@@ -154,29 +177,33 @@ func (txn *entryTxn) loadEvent(s *pendingSubject, key, value []byte) error {
 	}
 
 	// The event ends the run, and may begin the next one.
-	if err := s.endRun(); err != nil {
+	if err := subject.endRun(); err != nil {
 		return err
 	}
 	run.first = run.first[:0]
 	if canRepeat {
 		run.first = append(run.first, encoded...)
 	}
-	return s.add(key, value)
+	return subject.add(key, value)
 }
 
-// arrivedBeforeRun reports whether an event has arrived before the first of the current run. It may
-// then be the only event of the run that a lifting knew of.
+// arrivedBeforeRun reports whether the event with a key arrived before the first event of the
+// current run. It may then be the only event of the run that a lifting knew of.
 func (s *pendingSubject) arrivedBeforeRun(key []byte) bool {
-	const timeBytes = 8
 	index := binary.BigEndian.Uint64(key[subjectPrefixBytes+timeBytes:])
-	return index < s.history[len(s.history)-1].index
+	return index < s.firstOfRun().index
 }
 
-// isUnshared reports whether an encoded event is of a frequent kind, and too late for the ids that
-// were linked until a time.
+// firstOfRun returns the first event of the current run. It is the last loaded event, because the
+// run's other events are held back.
+func (s *pendingSubject) firstOfRun() *storedEvent { return &s.history[len(s.history)-1] }
+
+// isUnshared reports whether an encoded event can be left out of a history that is loaded for the
+// ids that were linked until a time. That only saves work, so only the frequent kinds are left out.
+// consent.Record.FoldShared decides on the rest.
 func isUnshared(key, encoded []byte, until consent.Time) bool {
 	kind := consent.EventKindOf(encoded)
-	at := consent.Time(binary.BigEndian.Uint64(key[subjectPrefixBytes:]))
+	at := eventTime(key)
 	isFrequent := kind.IsDenial() || kind == consent.Used || kind == consent.Granted
 	switch {
 	case at <= until, !isFrequent:
@@ -190,38 +217,42 @@ func isUnshared(key, encoded []byte, until consent.Time) bool {
 	return err == nil && event.SentAt() > until
 }
 
-// isRetracted reports whether a retraction names the next event of the current run, or its first.
-func (txn *entryTxn) isRetracted(s *pendingSubject, key, encoded []byte) bool {
-	if s.run.retracted == nil {
-		s.run.retracted = map[consent.EventID]bool{}
-		for _, h := range txn.eventsOfKind(decodeKey(key[1:]), isRetraction) {
-			s.run.retracted[h.event.Retraction.Of] = true
+// isRetracted reports whether a retraction names an encoded event, or the first event of the
+// current run. The retraction may be in the ledger or in the entry.
+func (txn *entryTxn) isRetracted(subject *pendingSubject, key, encoded []byte) bool {
+	// The ledger's retractions are read at the first repeated event, because most histories have
+	// no run.
+	run := &subject.run
+	if run.retracted == nil {
+		run.retracted = map[consent.EventID]bool{}
+		for _, stored := range txn.eventsOfKind(decodeKey(key[1:]), isRetraction) {
+			run.retracted[stored.event.Retraction.Of] = true
 		}
 	}
-	if len(s.run.retracted)+len(txn.retracts) == 0 {
+
+	// Without retractions, no event has to be decoded and hashed.
+	if len(run.retracted) == 0 && len(txn.retracts) == 0 {
 		return false
 	}
 
 	event, err := consent.DecodeEvent(encoded)
 	txn.fail(cmp.Or(err, txn.charge(costLoaded+costHashed)))
 
-	both := []consent.EventID{event.ID(), s.history[len(s.history)-1].event.ID()}
-	return slices.ContainsFunc(both, func(id consent.EventID) bool {
-		return s.run.retracted[id] || txn.retracts[id]
-	})
+	isNamed := func(id consent.EventID) bool { return run.retracted[id] || txn.retracts[id] }
+	return isNamed(event.ID()) || isNamed(subject.firstOfRun().event.ID())
 }
 
 func isRetraction(kind consent.EventKind) bool { return kind == consent.Retracted }
 
 // collectRetractions notes the events that a write retracts. It has to run before any history is
-// loaded, so that no run leaves out an event that is needed. w may be nil.
-func (txn *entryTxn) collectRetractions(w *WriteCommand) {
-	if w == nil {
+// loaded, so that no run leaves out an event that is needed. write may be nil.
+func (txn *entryTxn) collectRetractions(write *WriteCommand) {
+	if write == nil {
 		return
 	}
 
-	for i := range w.Events {
-		if event := &w.Events[i].Event; event.Kind == consent.Retracted {
+	for i := range write.Events {
+		if event := &write.Events[i].Event; event.Kind == consent.Retracted {
 			if txn.retracts == nil {
 				txn.retracts = map[consent.EventID]bool{}
 			}
@@ -230,7 +261,7 @@ func (txn *entryTxn) collectRetractions(w *WriteCommand) {
 	}
 }
 
-// endRun loads the newest event of the current run.
+// endRun loads the newest event of the current run, if one was held back.
 func (s *pendingSubject) endRun() error {
 	if len(s.run.key) == 0 {
 		return nil
@@ -239,6 +270,7 @@ func (s *pendingSubject) endRun() error {
 	return s.add(s.run.key, s.run.value)
 }
 
+// add decodes an event of the ledger, and appends it to the history.
 func (s *pendingSubject) add(key, value []byte) error {
 	event, err := decodeEventValue(key, value)
 	if err == nil {
@@ -247,12 +279,14 @@ func (s *pendingSubject) add(key, value []byte) error {
 	return err
 }
 
-// withChanges returns events of the ledger with the changes of an entry. New events follow.
+// withChanges returns events of the ledger with the changes of an entry. A changed event keeps its
+// place, and new events follow the others. The result reuses the array of events.
 func withChanges(events []storedEvent, changes []eventChange) []storedEvent {
 	if len(changes) == 0 {
 		return events
 	}
 
+	// An entry may change an event several times, and its last change applies.
 	newest := map[eventPosition]*eventChange{}
 	for i := range changes {
 		newest[changes[i].event.eventPosition] = &changes[i]
@@ -261,31 +295,33 @@ func withChanges(events []storedEvent, changes []eventChange) []storedEvent {
 	changed := events[:0]
 	// add appends the newest version of a changed event, once, unless it no longer applies.
 	add := func(at eventPosition) (isChanged bool) {
-		c := newest[at]
-		if c != nil && !c.removed && c.event.retainedUntil == 0 {
-			changed = append(changed, c.event)
+		change := newest[at]
+		if change != nil && !change.removed && change.event.retainedUntil == 0 {
+			changed = append(changed, change.event)
 		}
 		delete(newest, at)
-		return c != nil
+		return change != nil
 	}
 
-	for _, h := range events {
-		if !add(h.eventPosition) {
-			changed = append(changed, h)
+	for _, stored := range events {
+		if !add(stored.eventPosition) {
+			changed = append(changed, stored)
 		}
 	}
+
+	// The changes that are left are about events that the first loop hasn't met.
 	for i := range changes {
 		add(changes[i].event.eventPosition)
 	}
 	return changed
 }
 
-// loadLeftOut loads the left-out events at each time from which a new event may apply. They can be
-// the same event, or leave it without an effect.
+// loadLeftOut completes a history whose runs have left out events. It loads all events at each time
+// from which a new event may apply. One of them may be the same event, or leave it without effect.
 func (txn *entryTxn) loadLeftOut(
-	key Key, s *pendingSubject, event *consent.Event, foldCtx consent.FoldContext,
+	key Key, subject *pendingSubject, event *consent.Event, foldCtx consent.FoldContext,
 ) {
-	if !s.run.leftOut {
+	if !subject.run.leftOut {
 		return
 	}
 
@@ -293,17 +329,17 @@ func (txn *entryTxn) loadLeftOut(
 	times := []consent.Time{event.OccurredAt}
 	for _, submission := range event.SplitByPermission() {
 		times = append(times, foldCtx.Erased(&submission))
-		for i := range s.history {
-			if submission.IsRepeatOf(s.history[i].event) {
-				times = append(times, s.history[i].at)
+		for i := range subject.history {
+			if submission.IsRepeatOf(subject.history[i].event) {
+				times = append(times, subject.history[i].at)
 			}
 		}
 	}
 
 	slices.Sort(times)
 	for _, at := range slices.Compact(times) {
-		for _, stored := range txn.eventsAt(key, s.changes, at) {
-			s.insertIfMissing(stored)
+		for _, stored := range txn.eventsAt(key, subject.changes, at) {
+			subject.insertIfMissing(stored)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"encoding/binary"
-	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -89,35 +88,6 @@ func describeImport(from pebble.Reader, listed *consent.ListedImport, maxSubject
 		}
 		return nil
 	})
-}
-
-// PreviewUndo returns how an undo at a time would change the served records of some subjects, and
-// of the ids that are linked with them. It writes nothing.
-func (s *Store) PreviewUndo(
-	c ImportCommand, stamp consent.Time,
-) (map[Key]consent.RecordChange, error) {
-	txn, _, err := s.beginPreview(stamp)
-	if err != nil {
-		return nil, err
-	}
-	defer txn.endPreview()
-
-	// The import may have opt-outs under a linked id, which the subject shares.
-	subjects := map[Key]bool{}
-	for _, key := range c.Subjects {
-		subjects[key] = true
-		if links := txn.subject(key).links; links != nil {
-			for _, other := range links.others {
-				subjects[other.key] = true
-			}
-		}
-	}
-	c.Subjects = slices.Collect(maps.Keys(subjects))
-
-	if refused := txn.applyImport(&c).Err; refused != nil {
-		return nil, refused
-	}
-	return txn.previewedRecords(), txn.err
 }
 
 // ImportedSubject is a subject with events of an import.

@@ -39,14 +39,14 @@ type TenantContents struct {
 // restore all of it: it verifies every checksum, and reads every record, event, policy and name as
 // a restore would. ErrSnapshot means that the stream is at fault. Inspect needs little memory, and
 // no disk.
-func Inspect(r io.Reader) (Contents, error) {
+func Inspect(stream io.Reader) (Contents, error) {
 	inspector, err := newInspector(consent.KnownRules())
 	if err != nil {
 		return Contents{}, err
 	}
 	defer inspector.ledger.release()
 
-	err = readSnapshot(r, func(key, value []byte) error {
+	err = readSnapshot(stream, func(key, value []byte) error {
 		return snapshotError(inspector.add(key, value))
 	})
 	if err != nil {
@@ -140,6 +140,7 @@ func (i *inspector) require(rules consent.Rules) {
 	i.contents.Rules = max(i.contents.Rules, rules)
 }
 
+// addEvent verifies an event, and counts it.
 func (i *inspector) addEvent(key, value []byte) error {
 	i.contents.Events++
 	stored, err := decodeEventValue(key, value)
@@ -150,6 +151,8 @@ func (i *inspector) addEvent(key, value []byte) error {
 	return nil
 }
 
+// addRecord verifies a served record, and counts it. It notes the record's tenant and whether it
+// has links, so that finish can verify that the stream has both.
 func (i *inspector) addRecord(key, value []byte) (err error) {
 	i.contents.Subjects++
 	if i.words, err = decodeRecordValue(i.words, key, value); err != nil {

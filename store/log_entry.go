@@ -44,8 +44,9 @@ func EncodeEntry(stamp consent.Time, commands []Command) []byte {
 
 // EntryOf is EncodeEntry for commands encoded by EncodeCommand.
 func EntryOf(stamp consent.Time, commands [][]byte) []byte {
-	var header [1 + timeBytes]byte
-	return sealEntry(appendTime(append(header[:0], plainFormat), stamp), commands)
+	var space [1 + timeBytes]byte
+	header := appendTime(append(space[:0], plainFormat), stamp)
+	return sealEntry(header, commands)
 }
 
 // EncodeClockedEntry returns an entry of format 3. writer is the version of the running program.
@@ -64,6 +65,7 @@ func ClockedEntryOf(times EntryTimes, writer string, commands [][]byte) []byte {
 	return sealEntry(header, commands)
 }
 
+// encodeAll returns the encoding of each command.
 func encodeAll(commands []Command) [][]byte {
 	encoded := make([][]byte, len(commands))
 	for i := range commands {
@@ -99,8 +101,10 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 	if len(entry) < minEntryBytes {
 		return decodedEntry{}, fmt.Errorf("%w: it has only %d bytes", ErrEntry, len(entry))
 	}
+
 	body := entry[:len(entry)-checksumBytes]
-	if crc32.Checksum(body, castagnoli) != binary.LittleEndian.Uint32(entry[len(body):]) {
+	checksum := binary.LittleEndian.Uint32(entry[len(body):])
+	if crc32.Checksum(body, castagnoli) != checksum {
 		return decodedEntry{}, fmt.Errorf("%w: its checksum doesn't match its %d bytes", ErrEntry,
 			len(entry))
 	}

@@ -27,14 +27,19 @@ type meta struct {
 }
 
 // formerBound is the staleness bound before it was lowered, as long as a process may still answer
-// within it. The zero formerBound stands for none.
+// within it. It is zero at all other times.
 type formerBound struct {
 	bound     time.Duration
-	loweredAt uint64 // log index
+	loweredAt uint64 // the log index of the command that lowered the bound
 }
 
-// loweredFormat is the first byte of metadata with a formerBound, which follows it. The first
-// releases can't read it: see Command.Needs.
+// The value of the metadata has one of two forms:
+//
+//	valueFormat | applied | epoch | term | stamp | horizon | bound | check value | ended epochs
+//	loweredFormat | former bound | lowered at | applied | and so on
+//
+// Numbers have eight bytes. The check value has 16 bytes, and may be missing. The first releases
+// can't read loweredFormat: see Command.Needs.
 const loweredFormat = valueFormat + 1
 
 // decodeMeta returns the zero meta for a nil value, as a new ledger has it.
@@ -43,48 +48,63 @@ func decodeMeta(value []byte) (meta, error) {
 		return meta{}, nil
 	}
 
-	var former formerBound
+	var m meta
+	var reader fieldReader
 	if value[0] == loweredFormat {
-		in := fieldReader{rest: value[1:]}
-		former = formerBound{in.milliseconds(), in.uint64()}
-		value = append([]byte{valueFormat}, in.rest...)
+		reader = fieldReader{rest: value[1:]}
+		m.formerBound.bound = reader.milliseconds()
+		m.formerBound.loweredAt = reader.uint64()
+	} else {
+		reader = readValue(value)
 	}
 
-	in := readValue(value)
-	m := meta{
-		formerBound: former,
-		applied:     in.uint64(), epoch: in.uint64(), term: in.uint64(),
-		stamp: consent.Time(in.uint64()), horizon: in.uint64(),
-		bound: in.milliseconds(),
-	}
-
-	// A check value and the ended epochs are multiples of 8 bytes. Without a check value, a zero
-	// byte precedes the epochs.
-	m.hasKeyCheck = len(in.rest) > 0 && len(in.rest)%8 == 0
-	if m.hasKeyCheck {
-		m.keyCheck = in.array()
-	} else if len(in.rest) > 0 && in.byte() != 0 {
-		in.fail(errors.New("it has neither a check value nor none"))
-	}
-	for in.err == nil && len(in.rest) > 0 {
-		m.endedEpochs = append(m.endedEpochs, in.uint64())
-	}
-	return m, in.valueError("the metadata under", []byte{prefixMeta})
+	m.applied = reader.uint64()
+	m.epoch = reader.uint64()
+	m.term = reader.uint64()
+	m.stamp = reader.time()
+	m.horizon = reader.uint64()
+	m.bound = reader.milliseconds()
+	m.readKeyCheckAndEpochs(&reader)
+	return m, reader.valueError("the metadata under", []byte{prefixMeta})
 }
 
-func (m *meta) encode() []byte {
-	value := append(make([]byte, 0, 64), valueFormat)
-	if f := m.formerBound; f != (formerBound{}) {
-		value[0] = loweredFormat
-		value = binary.LittleEndian.AppendUint64(value, uint64(f.bound.Milliseconds()))
-		value = binary.LittleEndian.AppendUint64(value, f.loweredAt)
+// readKeyCheckAndEpochs reads the optional fields at the end of the metadata. Their length shows
+// whether there is a check value: it and the epochs are multiples of eight bytes, and a zero byte
+// takes the place of a missing check value.
+func (m *meta) readKeyCheckAndEpochs(reader *fieldReader) {
+	if len(reader.rest) == 0 {
+		return
 	}
 
-	for _, n := range [...]uint64{
-		m.applied, m.epoch, m.term, uint64(m.stamp), m.horizon, uint64(m.bound.Milliseconds()),
-	} {
-		value = binary.LittleEndian.AppendUint64(value, n)
+	m.hasKeyCheck = len(reader.rest)%8 == 0
+	if m.hasKeyCheck {
+		m.keyCheck = reader.array()
+	} else if separator := reader.byte(); separator != 0 {
+		reader.fail(errors.New("it has neither a check value nor none"))
 	}
+
+	for reader.err == nil && len(reader.rest) > 0 {
+		m.endedEpochs = append(m.endedEpochs, reader.uint64())
+	}
+}
+
+// encode returns the ledger's value for the metadata.
+func (m *meta) encode() []byte {
+	value := make([]byte, 0, 64)
+	if m.formerBound == (formerBound{}) {
+		value = append(value, valueFormat)
+	} else {
+		value = append(value, loweredFormat)
+		value = appendMilliseconds(value, m.formerBound.bound)
+		value = binary.LittleEndian.AppendUint64(value, m.formerBound.loweredAt)
+	}
+
+	value = binary.LittleEndian.AppendUint64(value, m.applied)
+	value = binary.LittleEndian.AppendUint64(value, m.epoch)
+	value = binary.LittleEndian.AppendUint64(value, m.term)
+	value = appendTime(value, m.stamp)
+	value = binary.LittleEndian.AppendUint64(value, m.horizon)
+	value = appendMilliseconds(value, m.bound)
 
 	if m.hasKeyCheck {
 		value = append(value, m.keyCheck[:]...)
@@ -97,6 +117,12 @@ func (m *meta) encode() []byte {
 	return value
 }
 
+// writeMeta writes the metadata in memory to the ledger. The ledger's copy may be behind, because
+// Advance raises the applied index only in memory.
+func (st *state) writeMeta(durability *pebble.WriteOptions) error {
+	return st.ledger.db.Set([]byte{prefixMeta}, st.meta.encode(), durability)
+}
+
 // maxEndedEpochs is the number of ended epochs that are remembered. A late step of a restore
 // arrives within its sender's timeout of half a minute. In that time few restores can end, because
 // each needs its file's transfer and one round of the log for each step.
@@ -104,6 +130,7 @@ const maxEndedEpochs = 16
 
 // addEndedEpoch records an epoch that was replaced or aborted, and must never begin again.
 func (m *meta) addEndedEpoch(epoch uint64) {
+	// A state has the epoch 0 before its first term, and no restore can begin that epoch.
 	if epoch == 0 || m.hasEnded(epoch) {
 		return
 	}
@@ -147,10 +174,13 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 	}
 
 	st.meta.addEndedEpoch(st.meta.epoch)
-	st.meta.applied, st.meta.epoch = index, epoch
-	if err := st.ledger.db.Set([]byte{prefixMeta}, st.meta.encode(), pebble.Sync); err != nil {
+	st.meta.epoch = epoch
+	st.meta.applied = index
+	if err := st.writeMeta(pebble.Sync); err != nil {
 		return err
 	}
+
+	// After the aborted restore, the next start has to open this ledger, and not the frozen copy.
 	if s.frozen != nil {
 		return s.thaw(st)
 	}
@@ -166,14 +196,18 @@ type settings struct {
 	agreement Agreement
 }
 
-// publishSettings publishes the state's settings if they have changed.
-func (st *state) publishSettings(l learners) {
-	now := &settings{
-		keyCheck: st.meta.keyCheck, keyed: st.meta.hasKeyCheck, learners: l, nextDue: st.nextDue,
+// publishSettings publishes the state's settings if they have changed. The learners are passed,
+// because only the settings hold them.
+func (st *state) publishSettings(learners learners) {
+	next := &settings{
+		keyCheck:  st.meta.keyCheck,
+		keyed:     st.meta.hasKeyCheck,
+		learners:  learners,
+		nextDue:   st.nextDue,
 		agreement: st.agreement,
 	}
-	if old := st.settings.Load(); old == nil || !old.equal(now) {
-		st.settings.Store(now)
+	if old := st.settings.Load(); old == nil || !old.equal(next) {
+		st.settings.Store(next)
 	}
 }
 
@@ -186,9 +220,11 @@ func (s *settings) equal(other *settings) bool {
 // Bound returns the cluster's staleness bound, or 0 before the first term start. It takes no lock.
 func (s *Store) Bound() time.Duration { return s.Head().MaxStaleness }
 
-// withBounds adds the staleness bounds to a head.
+// withBounds adds the staleness bounds to a head. While a former bound is in force, a write may
+// take that long to reach every process.
 func (m *meta) withBounds(head consent.Head) *consent.Head {
-	head.MaxStaleness, head.EverywhereWithin = m.bound, max(m.bound, m.formerBound.bound)
+	head.MaxStaleness = m.bound
+	head.EverywhereWithin = max(m.bound, m.formerBound.bound)
 	return &head
 }
 
@@ -200,7 +236,7 @@ func (s *Store) LoweredBound() uint64 {
 	return s.state.Load().meta.formerBound.loweredAt
 }
 
-// applyBound changes the staleness bound, or ends the time of the former one.
+// applyBound changes the staleness bound, or drops the former bound: see BoundCommand.
 func (txn *entryTxn) applyBound(c *BoundCommand) Result {
 	m := &txn.meta
 	switch {
@@ -223,8 +259,8 @@ func (txn *entryTxn) applyBound(c *BoundCommand) Result {
 // KeyCheck returns the check value of the cluster's pseudonym key, and whether it is set. The first
 // term start sets it. KeyCheck takes no lock.
 func (s *Store) KeyCheck() ([16]byte, bool) {
-	now := s.state.Load().settings.Load()
-	return now.keyCheck, now.keyed
+	current := s.state.Load().settings.Load()
+	return current.keyCheck, current.keyed
 }
 
 // NextDue returns the time at which the next retained evidence is due. The first entry with that
@@ -252,36 +288,40 @@ func (s *Store) Learners() []string {
 
 // applyMember records whether a member stays a learner.
 func (txn *entryTxn) applyMember(c *MemberCommand) Result {
-	_, before := txn.learners[c.ID]
-	stays := c.StaysLearner && !c.Removed
+	_, isListed := txn.learners[c.ID]
+	staysLearner := c.StaysLearner && !c.Removed
 
+	// The map is copied before a change, because readers use it without a lock.
 	switch {
-	case c.ID == "" || len(c.ID) > maxMemberID:
+	case !isValidMemberID(c.ID):
 		return Result{Err: ErrMemberID}
-	case stays && !before && len(txn.learners) >= maxLearners:
-		return Result{Err: ErrTooManyMembers}
-	case stays != before:
-		txn.learners = maps.Clone(txn.learners)
-		if stays {
-			txn.learners[c.ID] = struct{}{}
-			txn.set(learnerKey(nil, c.ID), nil)
-		} else {
-			delete(txn.learners, c.ID)
-			txn.fail(txn.batch.Delete(learnerKey(nil, c.ID), nil))
+	case staysLearner && !isListed:
+		if len(txn.learners) >= maxLearners {
+			return Result{Err: ErrTooManyMembers}
 		}
+		txn.learners = maps.Clone(txn.learners)
+		txn.learners[c.ID] = struct{}{}
+		txn.set(learnerKey(nil, c.ID), nil)
+	case !staysLearner && isListed:
+		txn.learners = maps.Clone(txn.learners)
+		delete(txn.learners, c.ID)
+		txn.fail(txn.batch.Delete(learnerKey(nil, c.ID), nil))
 	}
 	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
+func isValidMemberID(id string) bool { return id != "" && len(id) <= maxMemberID }
+
+// readLearners returns the learners in a ledger. Each has a key with its id, and no value.
 func readLearners(from pebble.Reader) (learners, error) {
-	known := learners{}
+	found := learners{}
 	err := scanPrefix(from, []byte{prefixLearner}, func(key, _ []byte) error {
 		id := string(key[1:])
-		if id == "" || len(id) > maxMemberID {
+		if !isValidMemberID(id) {
 			return fmt.Errorf("%w: the member %q", ErrLedger, id)
 		}
-		known[id] = struct{}{}
+		found[id] = struct{}{}
 		return nil
 	})
-	return known, err
+	return found, err
 }

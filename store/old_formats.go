@@ -6,15 +6,16 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// This file has all that the store knows about the meaning of commands and events of outdated
-// rules: those before consent.OldestRules. They are found in the part of an old log that wasn't
+// Rules before consent.OldestRules are outdated. This file has all that the store knows about the
+// meaning of their commands and events. Such commands come from the part of an old log that wasn't
 // applied yet. The last release also writes by the first rules while it doesn't know the version of
 // a member.
 //
 // Such a command is applied by the oldest rules that this version has. But it was acknowledged long
 // ago, so each of its events is recorded, and keeps its EventID: a retraction may name it.
 
-// isOutdated reports whether an older version applies the command with another result.
+// isOutdated reports whether an older version applies the command with another result. The rules
+// make a difference only for commands that fold events.
 func (c *Command) isOutdated() bool {
 	changesRecords := c.Write != nil || c.Import != nil || c.Restore != nil || c.Refold != nil
 	return changesRecords && c.Rules < consent.OldestRules
@@ -22,88 +23,106 @@ func (c *Command) isOutdated() bool {
 
 // IsOutdatedEntry reports whether a store that applies a log entry becomes Deviating.
 func IsOutdatedEntry(entry []byte) bool {
-	d, _ := decodeEntry(entry, consent.NewestRules) // an invalid entry has no commands
-	return slices.ContainsFunc(d.commands, func(c decodedCommand) bool { return c.isOutdated() })
+	// An invalid entry is decoded without commands, and Apply reports its error.
+	decoded, _ := decodeEntry(entry, consent.NewestRules)
+	return slices.ContainsFunc(decoded.commands, func(command decodedCommand) bool {
+		return command.isOutdated()
+	})
 }
 
 // isOutdated reports whether the current command names outdated rules.
 func (txn *entryTxn) isOutdated() bool { return txn.rules < consent.OldestRules }
 
-// completeEvent adds to a new event what the rules of its command leave unsaid.
-func (txn *entryTxn) completeEvent(k *KeyedEvent) {
-	event := &k.Event
+// completeEvent sets the fields of a new event that follow from the rules of its command. A history
+// doesn't store those rules, so the event itself has to show its meaning to a later fold.
+func (txn *entryTxn) completeEvent(keyed *KeyedEvent) {
+	event := &keyed.Event
 	if event.Kind == consent.Unlinked && len(event.Linked) == 0 {
-		event.Linked = txn.idsOfUnlinked(k.Key)
+		event.Linked = txn.idsOfUnlinked(keyed.Key)
 	}
 	if lacksStampedMark(event, txn.rules, txn.now) {
 		event.Stamped = true
 	}
 }
 
-// idsOfUnlinked returns the ids in a new Unlinked. Their number says which release's meaning the
-// event has: see consent.Record.LinkPeriods.
+// idsOfUnlinked returns the ids in a new Unlinked event: its own id up to twice. The count says
+// which release's meaning the event has: see consent.Record.LinkPeriods.
 func (txn *entryTxn) idsOfUnlinked(key Key) []Key {
 	isKeptByRestore := txn.restoredAt != 0
 	switch {
 	case txn.rules < consent.FifthRules:
+		// The links also end for the other ids in them.
 		return nil
 	case txn.rules == consent.FifthRules, isKeptByRestore:
+		// The id leaves its group, and shares nothing any more.
 		return []Key{key}
 	default:
+		// The id leaves its group, which still shares the earlier blocking events.
 		return []Key{key, key}
 	}
 }
 
-// recordsCopies reports whether the current command records an event that is sent again. The first
-// two releases recognized only equal times, and repeated lists.
+// recordsCopies reports whether the current command records an event that only repeats an earlier
+// event. The first two releases recognized a repeat only by its equal time, or in a repeated list.
 func (txn *entryTxn) recordsCopies() bool { return txn.rules < consent.ThirdRules }
 
-// foldOldCopy folds an event that only repeats an earlier one if its command recordsCopies, and
-// reports whether it did.
+// foldOldCopy gets an event that today's rules drop. It folds the event anyway if the release that
+// wrote the command would have recorded it, and reports whether it did.
 func (txn *entryTxn) foldOldCopy(
-	key Key, s *pendingSubject, event *consent.Event, foldCtx consent.FoldContext,
+	key Key, subject *pendingSubject, event *consent.Event, foldCtx consent.FoldContext,
 ) bool {
-	if !txn.recordsCopies() || event.OccurredAt <= s.record.ErasedAt() {
+	if !txn.recordsCopies() {
+		return false
+	}
+	if isErased := event.OccurredAt <= subject.record.ErasedAt(); isErased {
 		return false
 	}
 
-	txn.loadHistory(key, s)
+	txn.loadHistory(key, subject)
+	if hasExactCopy(subject.history, event) || event.IsDenial() {
+		return false
+	}
+
+	subject.refold(append(txn.plainEvents(subject.history), *event), foldCtx)
+	return true
+}
+
+// hasExactCopy reports whether the first two releases would have found an event in a history.
+func hasExactCopy(history []storedEvent, event *consent.Event) bool {
 	id := event.ID()
-	isRecorded := slices.ContainsFunc(s.history, func(h storedEvent) bool {
+	return slices.ContainsFunc(history, func(stored storedEvent) bool {
 		// An undated event has the time of its list, so the same row in a later list equals it.
-		earlier := *h.event
+		earlier := *stored.event
 		if earlier.Undated && event.Undated {
 			earlier.OccurredAt = event.OccurredAt
 		}
 		return earlier.ID() == id
 	})
-	if isRecorded || event.IsDenial() {
-		return false
-	}
-
-	s.refold(append(txn.plainEvents(s.history), *event), foldCtx)
-	return true
 }
 
 // longestDelivery is the time in milliseconds from a click to its arrival, with retries.
 const longestDelivery = 10 * 1000
 
-// lacksStampedMark reports whether an event is a consent or a sale without a time of its own, which
-// the first two releases didn't mark. Such an event has the time of its arrival, or the time of the
-// click shortly before.
+// lacksStampedMark reports whether an event is a consent or a sale without a time of its own, from
+// one of the first two releases. These releases didn't set consent.Event.Stamped. Such an event is
+// recognized by its time, which is that of its arrival, or of the click shortly before.
 func lacksStampedMark(event *consent.Event, writtenBy consent.Rules, arrival consent.Time) bool {
 	if writtenBy >= consent.ThirdRules {
 		return false
 	}
+
 	isConsent := event.Kind == consent.Granted && !event.IsDenial()
 	isSale := event.Attributes.AddressFromSale != nil
-	return (isConsent || isSale) && event.OccurredAt+longestDelivery >= arrival
+	isDatedOnArrival := event.OccurredAt+longestDelivery >= arrival
+	return (isConsent || isSale) && isDatedOnArrival
 }
 
-// markStamped adds a missing mark to an event in the subject's history.
-func (s *pendingSubject) markStamped(h *storedEvent) {
-	if lacksStampedMark(h.event, s.record.FoldedBy(), h.stamp) {
-		h.event.Stamped = true
-		s.changes = append(s.changes, eventChange{event: *h})
+// markStamped sets Stamped on an event of the subject's history if an old release left it out. The
+// change goes to the ledger, because the record names newer rules after the fold, and nothing shows
+// then that the event is from such a release.
+func (s *pendingSubject) markStamped(stored *storedEvent) {
+	if lacksStampedMark(stored.event, s.record.FoldedBy(), stored.stamp) {
+		stored.event.Stamped = true
+		s.changes = append(s.changes, eventChange{event: *stored})
 	}
 }

@@ -5,9 +5,10 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// A release that corrects the fold has the rules of the release before it too. Once all replicas
-// know the new rules, the leader has all records folded again through the log. A record that gets
-// an event earlier is folded again at that time.
+// A release that corrects the fold also keeps the rules of the release before it, because replicas
+// of both run together during an upgrade. Once all replicas know the new rules, the leader proposes
+// commands that fold all records again. A record that gets a new event before its command arrives
+// is folded again with that event.
 
 // RefoldCommand folds the histories of some subjects again, because older rules folded them in
 // another way: see consent.Record.NeedsRefold.
@@ -15,62 +16,80 @@ type RefoldCommand struct {
 	Subjects []Key
 }
 
-// rulesOf returns the rules by which the entry folds a subject's events. A record never returns to
-// older rules.
-func (txn *entryTxn) rulesOf(s *pendingSubject) consent.Rules {
-	return max(consent.OldestRules, min(txn.rules, consent.NewestRules), s.record.FoldedBy())
+// rulesOf returns the rules by which the current command folds a subject's events.
+func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
+	// A command may name rules that the fold doesn't have. It then gets the nearest rules.
+	ofCommand := max(consent.OldestRules, min(txn.rules, consent.NewestRules))
+
+	// A record never returns to older rules.
+	return max(ofCommand, subject.record.FoldedBy())
 }
 
-func (txn *entryTxn) applyRefold(c *RefoldCommand) Result {
+// applyRefold folds the records of a command again. It skips records that no longer need that, so a
+// repeated command does no harm, and needs no request id.
+func (txn *entryTxn) applyRefold(command *RefoldCommand) Result {
 	tenants := txn.tenantsByNumber()
-	for _, key := range c.Subjects {
+	for _, key := range command.Subjects {
 		txn.refoldOlder(key, tenants)
 	}
 	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
-// refoldOlder folds a subject's history again if its record needs that, and reports whether it did.
+// refoldOlder folds a subject's history again if older rules folded its record, and reports whether
+// it did.
 func (txn *entryTxn) refoldOlder(key Key, tenants map[uint32]*consent.Tenant) bool {
-	s := txn.subject(key)
-	t, found := tenants[s.record.Tenant()]
-	if !found || !s.record.NeedsRefold(txn.rulesOf(s)) {
+	// A subject without a record has no tenant.
+	subject := txn.subject(key)
+	tenant, hasTenant := tenants[subject.record.Tenant()]
+	if !hasTenant || !subject.record.NeedsRefold(txn.rulesOf(subject)) {
 		return false
 	}
 
-	foldCtx := txn.foldContext(key, s, t)
-	if txn.refoldLong(key, s, foldCtx) {
+	foldCtx := txn.foldContext(key, subject, tenant)
+	if txn.refoldLong(key, subject, foldCtx) {
 		return true
 	}
-	if txn.loadToFold(key, s, false) != nil {
+
+	// Any other history is folded as a whole. The transaction keeps an error of the loading.
+	const isLate = false
+	if txn.loadToFold(key, subject, isLate) != nil {
 		return false
 	}
-	s.refold(txn.plainEvents(s.history), foldCtx)
+	subject.refold(txn.plainEvents(subject.history), foldCtx)
 	return true
 }
 
 // refoldLong folds a history one event after the other, if all events together would take much
-// memory. It reports whether it did.
-func (txn *entryTxn) refoldLong(key Key, s *pendingSubject, foldCtx consent.FoldContext) bool {
-	if s.loaded || txn.hasEvidence(key, s) {
-		return false
-	}
-	txn.loadTogether(maxLateHistory, key)
-	if s.loaded {
+// memory. It reports whether it did. Otherwise the caller has to fold the history as a whole.
+func (txn *entryTxn) refoldLong(
+	key Key, subject *pendingSubject, foldCtx consent.FoldContext,
+) bool {
+	// A loaded history takes its memory already. Erased evidence changes what earlier events mean,
+	// so such a history can't be folded one event after the other.
+	if subject.loaded || txn.hasEvidence(key, subject) {
 		return false
 	}
 
-	builder := newSummaryBuilder(&txn.eventReader, key)
-	ok, _ := builder.read(txn, s, foldCtx, unlimited)
-	if ok {
-		s.record = builder.record
-		s.setSummary(&builder.historySummary)
+	// The loading succeeds only if the history is short enough.
+	txn.loadTogether(maxLateHistory, key)
+	if subject.loaded {
+		return false
 	}
-	return ok
+
+	// A summaryBuilder folds a record along with its summary.
+	builder := newSummaryBuilder(&txn.eventReader, key)
+	if ok, _ := builder.read(txn, subject, foldCtx, unlimited); !ok {
+		return false
+	}
+	subject.record = builder.record
+	subject.setSummary(&builder.historySummary)
+	return true
 }
 
-// trackRules records whether there are records folded by older rules.
-func (st *state) trackRules(r consent.Record) {
-	if !st.mayNeedRefold.Load() && r.NeedsRefold(consent.NewestRules) {
+// trackRules sets mayNeedRefold if older rules folded a record. The flag is read first, because the
+// workers of a start would contend for its cache line if each record wrote it.
+func (st *state) trackRules(record consent.Record) {
+	if !st.mayNeedRefold.Load() && record.NeedsRefold(consent.NewestRules) {
 		st.mayNeedRefold.Store(true)
 	}
 }
@@ -85,19 +104,23 @@ func (s *Store) MayNeedRefold() bool { return s.state.Load().mayNeedRefold.Load(
 func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *Key, err error) {
 	err = s.withState(func(st *state) error {
 		subjects, next, err = subjectsToRefold(st.ledger.db, consent.NewestRules, after, limit)
-		if err == nil {
-			st.mayNeedRefold.Store(next != nil || len(subjects) > 0)
+		if err != nil {
+			return err
 		}
-		return err
+
+		// The earlier pages are folded again by now, so an empty last page shows that none is left.
+		st.mayNeedRefold.Store(next != nil || len(subjects) > 0)
+		return nil
 	})
 	return subjects, next, err
 }
 
+// subjectsToRefold is SubjectsToRefold for the records that were folded by rules before some rules.
 func subjectsToRefold(
-	from pebble.Reader, by consent.Rules, after *Key, limit int,
+	from pebble.Reader, rules consent.Rules, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {
-	next, err = scanRecords(from, after, func(key Key, r consent.Record) bool {
-		if r.NeedsRefold(by) {
+	next, err = scanRecords(from, after, func(key Key, record consent.Record) (more bool) {
+		if record.NeedsRefold(rules) {
 			subjects = append(subjects, key)
 		}
 		return len(subjects) < limit

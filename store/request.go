@@ -29,6 +29,7 @@ func requestTime(id consent.RequestID) consent.Time {
 	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
 }
 
+// requestSecond returns the Unix second in a request id, which decides when the id expires.
 func requestSecond(id consent.RequestID) uint64 { return uint64(requestTime(id)) / second }
 
 // requestSet holds the ids of executed requests that haven't expired. Their outcomes are in the
@@ -53,11 +54,11 @@ func (r *requestSet) has(id consent.RequestID) bool {
 }
 
 func (r *requestSet) add(id consent.RequestID) {
-	at := requestSecond(id)
-	if r.bySecond[at] == nil {
-		r.bySecond[at] = map[consent.RequestID]struct{}{}
+	created := requestSecond(id)
+	if r.bySecond[created] == nil {
+		r.bySecond[created] = map[consent.RequestID]struct{}{}
 	}
-	r.bySecond[at][id] = struct{}{}
+	r.bySecond[created][id] = struct{}{}
 	r.count++
 }
 
@@ -84,8 +85,9 @@ func (r *requestSet) evictOldest(limit int, horizon uint64) uint64 {
 	return horizon
 }
 
-// horizonAt returns the newest second with all its ids outside the window at a time.
+// horizonAt returns the newest second whose request ids have all expired at a time.
 func horizonAt(stamp consent.Time) uint64 {
+	// The subtraction below would wrap around for such an early time.
 	if stamp < requestWindow+second {
 		return 0
 	}
@@ -120,6 +122,8 @@ type outcome struct {
 	changed bool  // the policy command created that version
 }
 
+// appendOutcome appends the ledger's value for an outcome. The version shows what follows it: the
+// flag of a policy command, or one byte for each effect of a write.
 func appendOutcome(dst []byte, o *outcome) []byte {
 	dst = append(append(dst, valueFormat), o.payload[:]...)
 	dst = binary.AppendUvarint(dst, o.index)
@@ -135,20 +139,22 @@ func appendOutcome(dst []byte, o *outcome) []byte {
 	return dst
 }
 
+// decodeOutcome decodes the result of appendOutcome, or returns ErrLedger.
 func decodeOutcome(key, value []byte) (outcome, error) {
-	in := readValue(value)
-	o := outcome{
-		payload: payloadHash(in.array()), index: in.uvarint(), stamp: consent.Time(in.uvarint()),
-		version: int64(in.uvarint()),
-	}
+	reader := readValue(value)
+	var decoded outcome
+	decoded.payload = payloadHash(reader.array())
+	decoded.index = reader.uvarint()
+	decoded.stamp = consent.Time(reader.uvarint())
+	decoded.version = int64(reader.uvarint())
 
-	if o.version != 0 {
-		o.changed = in.bool()
+	if isOfPolicy := decoded.version != 0; isOfPolicy {
+		decoded.changed = reader.bool()
 	}
-	for _, effect := range in.rest {
-		o.effects = append(o.effects, consent.Effect(effect))
+	for _, effect := range reader.rest {
+		decoded.effects = append(decoded.effects, consent.Effect(effect))
 	}
-	return o, in.valueError("the outcome of request", key)
+	return decoded, reader.valueError("the outcome of request", key)
 }
 
 // firstOutcome returns the outcome of the earlier command with the same request id, and whether
@@ -160,8 +166,10 @@ func (txn *entryTxn) firstOutcome(
 	case !id.HasTime():
 		return first, false, ErrRequestID
 	case requestTime(id) > txn.now+requestWindow:
+		// The id would have to be remembered until its own time has passed.
 		return first, false, consent.ErrRequestFuture
 	case requestSecond(id) <= txn.meta.horizon:
+		// The request may have been executed, and forgotten since.
 		return first, false, consent.ErrRequestExpired
 	}
 
@@ -184,6 +192,7 @@ func (txn *entryTxn) findOutcome(id consent.RequestID) (_ outcome, found bool) {
 	txn.keyBuf = requestKey(txn.keyBuf[:0], id)
 	value, err := get(txn.reader, txn.keyBuf)
 	if err != nil {
+		// The request was executed, so it must not run again. The error ends the entry.
 		txn.fail(err)
 		return outcome{}, true
 	}
@@ -192,6 +201,7 @@ func (txn *entryTxn) findOutcome(id consent.RequestID) (_ outcome, found bool) {
 	return stored, true
 }
 
+// executedRequest is a request that the current entry has executed, with its outcome.
 type executedRequest struct {
 	id consent.RequestID
 	outcome
@@ -199,7 +209,8 @@ type executedRequest struct {
 
 // recordOutcome adds a command's outcome, and returns it with the entry's index and time.
 func (txn *entryTxn) recordOutcome(id consent.RequestID, o outcome) outcome {
-	o.index, o.stamp = txn.index, txn.now
+	o.index = txn.index
+	o.stamp = txn.now
 	txn.outcomeAt[id] = len(txn.outcomes)
 	txn.outcomes = append(txn.outcomes, executedRequest{id, o})
 	return o
@@ -231,14 +242,19 @@ func (txn *entryTxn) writeOutcomes() {
 	txn.meta.horizon = requests.evictOldest(maxRequests, txn.meta.horizon)
 
 	// The ranges are few and don't overlap, because Pebble splits overlapping range tombstones.
-	from := horizonBefore / purgeInterval * purgeInterval
-	to := txn.meta.horizon / purgeInterval * purgeInterval
+	from, to := purgedUntil(horizonBefore), purgedUntil(txn.meta.horizon)
 	if from < to {
 		txn.fail(txn.batch.DeleteRange(firstRequestKey(from), firstRequestKey(to), nil))
 	}
 }
 
+// purgedUntil returns the second before which the ledger has no outcomes at a horizon: the horizon
+// rounded down to a whole purgeInterval.
+func purgedUntil(horizon uint64) uint64 { return horizon / purgeInterval * purgeInterval }
+
 // firstRequestKey returns the smallest key of a request with an id of the given second or later.
+// The first 48 bits of an id are its time in milliseconds.
 func firstRequestKey(at uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{prefixRequest}, at*second<<16)
+	milliseconds := at * second
+	return binary.BigEndian.AppendUint64([]byte{prefixRequest}, milliseconds<<16)
 }

@@ -11,8 +11,8 @@ import (
 // entry: each subject's own record with the blocking events of its links.
 func (txn *entryTxn) mergeLinkedRecords() {
 	// An id that passes to another person has other link periods.
-	for key, s := range txn.subjects {
-		if s.record.ReassignedAt() != s.before.ReassignedAt() {
+	for key, subject := range txn.subjects {
+		if subject.record.ReassignedAt() != subject.before.ReassignedAt() {
 			txn.regroupFrom([]Key{key})
 		}
 	}
@@ -20,39 +20,45 @@ func (txn *entryTxn) mergeLinkedRecords() {
 
 	// Both loops run over a copy, because they add subjects to the transaction.
 	var tenants map[uint32]*consent.Tenant // most entries have no linked subject, and need none
-	for _, s := range slices.Collect(maps.Values(txn.subjects)) {
-		if s.links == nil {
+	for _, subject := range slices.Collect(maps.Values(txn.subjects)) {
+		if subject.links == nil {
 			continue
 		}
 		if tenants == nil {
 			tenants = txn.tenantsByNumber()
 		}
-		txn.markStale(s, tenants[s.record.Tenant()])
+		txn.markStale(subject, tenants[subject.record.Tenant()])
 	}
 
 	for _, key := range slices.Collect(maps.Keys(txn.subjects)) {
-		if s := txn.subjects[key]; s.links != nil && s.links.stale {
-			s.links.served = txn.mergedRecord(key, s, tenants[s.record.Tenant()])
+		if subject := txn.subjects[key]; subject.links != nil && subject.links.stale {
+			subject.links.served = txn.mergedRecord(key, subject, tenants[subject.record.Tenant()])
 		}
 	}
 }
 
 // markStale marks the served records that a linked subject's changes may affect.
-func (txn *entryTxn) markStale(s *pendingSubject, tenant *consent.Tenant) {
-	ownBefore := s.links.stored.own
-	s.links.stale = s.links.stale || !slices.Equal(s.record, ownBefore)
-	blocksDifferently := s.links.stale && !s.record.HasSameDenials(ownBefore, tenant)
-	isRedated := !s.isOfLastRelease() && (s.hasNewRules() || s.changesTimes())
+func (txn *entryTxn) markStale(subject *pendingSubject, tenant *consent.Tenant) {
+	// The subject's served record includes its own record.
+	links := subject.links
+	ownBefore := links.stored.own
+	links.stale = links.stale || !slices.Equal(subject.record, ownBefore)
 
-	for _, other := range s.links.others {
+	blocksDifferently := links.stale && !subject.record.HasSameDenials(ownBefore, tenant)
+	isRedated := !subject.isOfLastRelease() && (subject.hasNewRules() || subject.changesTimes())
+
+	for _, other := range links.others {
 		var isAffected bool
 		switch {
 		case isRedated:
+			// The record doesn't show which times the other id sees, so any link may be affected.
 			isAffected = true
 		case other.until == consent.MaxTime:
+			// A current link gets the blocking events of the record.
 			isAffected = blocksDifferently
 		default:
-			isAffected = s.changesShared(other.until, s.erasedChanges)
+			// A former link gets them from the history. The steps of an erasure are no news to it.
+			isAffected = subject.changesShared(other.until, subject.erasedChanges)
 		}
 		if isAffected {
 			txn.subject(other.key).links.stale = true
@@ -63,27 +69,30 @@ func (txn *entryTxn) markStale(s *pendingSubject, tenant *consent.Tenant) {
 // mergedRecord returns the served record of a linked subject. It has the entry's index if its facts
 // have changed.
 func (txn *entryTxn) mergedRecord(
-	key Key, s *pendingSubject, tenant *consent.Tenant,
+	key Key, subject *pendingSubject, tenant *consent.Tenant,
 ) consent.Record {
 	own := link{key, consent.MaxTime}
 	var others []consent.Record
-	for _, other := range txn.sharingLinks(key, s) {
+	for _, other := range txn.sharingLinks(key, subject) {
 		// A link that ended before the id passed to another person belongs to the former owner.
-		if other.until <= s.record.ReassignedAt() {
+		if other.until <= subject.record.ReassignedAt() {
 			continue
 		}
 
+		// A current link shares its whole record, and a former link only its earlier events.
 		shared := txn.subject(other.key).record
 		if other.until != consent.MaxTime {
 			shared = txn.sharedWithFormerLink(other, tenant)
 		}
+
+		// An opt-out from a slow clock may really follow a consent under this id.
 		others = append(others, shared.WithSlowClock(
-			txn.sharedEvents(other), s.record, txn.sharedEvents(own), tenant.Names))
+			txn.sharedEvents(other), subject.record, txn.sharedEvents(own), tenant.Names))
 	}
 
-	served := slices.Clone(s.record).LinkedWith(others, tenant)
-	if served.EqualFacts(s.before) {
-		served.SetIndex(s.before.Index())
+	served := slices.Clone(subject.record).LinkedWith(others, tenant)
+	if served.EqualFacts(subject.before) {
+		served.SetIndex(subject.before.Index())
 	} else {
 		served.SetIndex(txn.index)
 	}
@@ -91,27 +100,31 @@ func (txn *entryTxn) mergedRecord(
 }
 
 // sharingLinks returns the links by which a subject gets blocking events.
-func (txn *entryTxn) sharingLinks(key Key, s *pendingSubject) []link {
-	if s.isOfLastRelease() {
-		return s.links.others
+func (txn *entryTxn) sharingLinks(key Key, subject *pendingSubject) []link {
+	// The rules of the last release know only the stored links.
+	if subject.isOfLastRelease() {
+		return subject.links.others
 	}
 
 	givenUpAt := func(other Key) consent.Time { return txn.subject(other).record.ReassignedAt() }
-	return txn.linkSets(map[Key][]consent.LinkPeriod{}).withGivenUp(key, s.links.others, givenUpAt)
+	periodsOf := txn.linkSets(map[Key][]consent.LinkPeriod{})
+	return periodsOf.withGivenUp(key, subject.links.others, givenUpAt)
 }
 
 // withGivenUp adds a subject's earlier links with ids that were given up, and linked again. The
 // record of such an id begins anew, but the opt-outs from before still apply to its former owner.
 func (s linkSets) withGivenUp(key Key, links []link, givenUpAt func(Key) consent.Time) []link {
-	all := slices.Clip(links)
+	all := slices.Clip(links) // so that appending doesn't change the caller's array
 	for _, current := range links {
 		givenUp := givenUpAt(current.key)
 		if givenUp == 0 {
 			continue
 		}
 
+		// The id may have been in the subject's group in any period of the subject's links.
 		for number, period := range s(key) {
 			for _, other := range s.group(member{key, number}) {
+				// A link ends as soon as either side ends its period.
 				former := link{other.key, min(period.Until, s(other.key)[other.period].Until)}
 				endedBefore := former.until != 0 && former.until <= givenUp
 				if other.key == current.key && endedBefore && !slices.Contains(all, former) {
@@ -124,38 +137,39 @@ func (s linkSets) withGivenUp(key Key, links []link, givenUpAt func(Key) consent
 }
 
 // sharedEvents returns a reader of the events that an id shares by a link.
-func (txn *entryTxn) sharedEvents(l link) consent.EventsBetween {
+func (txn *entryTxn) sharedEvents(sharing link) consent.EventsBetween {
 	return func(from, until consent.Time) []consent.Event {
 		var events []storedEvent
-		first := eventKey(nil, l.key, eventPosition{at: max(from, 0)})
-		txn.eachEvent(first, nil, func(h storedEvent) error {
-			if h.at > until {
+		first := eventKey(nil, sharing.key, eventPosition{at: max(from, 0)})
+		txn.eachEvent(first, nil, func(stored storedEvent) error {
+			if stored.at > until {
 				return errStop
 			}
-			events = append(events, h)
+			events = append(events, stored)
 			return nil
 		})
 
-		s := txn.subject(l.key)
-		events = withChanges(events, s.changes)
+		subject := txn.subject(sharing.key)
+		events = withChanges(events, subject.changes)
 
 		// An opt-out that may have a slow clock may be retracted. The link events show that.
-		if slices.ContainsFunc(events, func(h storedEvent) bool { return h.event.Live }) {
-			events = append(events, txn.linkHistory(l.key)...)
+		mayHaveSlowClock := func(stored storedEvent) bool { return stored.event.Live }
+		if slices.ContainsFunc(events, mayHaveSlowClock) {
+			events = append(events, txn.linkHistory(sharing.key)...)
 		}
-		return sharedBetween(txn.plainEvents(events), l)(from, until)
+		return sharedBetween(txn.plainEvents(events), sharing)(from, until)
 	}
 }
 
 // sharedBetween returns a reader of the events in a history that its id shares by a link.
-func sharedBetween(history []consent.Event, l link) consent.EventsBetween {
+func sharedBetween(history []consent.Event, sharing link) consent.EventsBetween {
 	return func(from, until consent.Time) (events []consent.Event) {
 		retractedBy := consent.Retractions(history) // nil without retractions
 		for i := range history {
 			event := &history[i]
 			isBetween := from <= event.OccurredAt && event.OccurredAt <= until
 			isRetracted := i < len(retractedBy) && retractedBy[i] >= 0
-			if isBetween && event.SentAt() <= l.until && !isRetracted {
+			if isBetween && event.SentAt() <= sharing.until && !isRetracted {
 				events = append(events, *event)
 			}
 		}
@@ -169,53 +183,76 @@ func (s *pendingSubject) hasNewRules() bool { return s.record.FoldedBy() != s.be
 // changesTimes reports whether the entry may change the times that the subject's events have for
 // other ids, whether or not its record shows that.
 func (s *pendingSubject) changesTimes() bool {
-	hasNewHashes := len(s.erased) > 0 && s.erasedChanges == 0 // a step of an erasure brings no news
-	return hasNewHashes || slices.ContainsFunc(s.changes, func(c eventChange) bool {
-		event := c.event.event
-		isOfFormerOwner := event.OccurredAt <= s.record.ReassignedAt()
-		return event.Live || event.Kind == consent.Retracted || isOfFormerOwner ||
-			slices.Contains(sharedLiftings, event.Kind)
+	// The hashes of erased evidence date later copies. A step of an erasure brings no news.
+	if hasNewHashes := len(s.erased) > 0 && s.erasedChanges == 0; hasNewHashes {
+		return true
+	}
+
+	return slices.ContainsFunc(s.changes, func(change eventChange) bool {
+		switch event := change.event.event; {
+		case event.Live:
+			// An opt-out from a slow clock may get the time of another id's consent.
+			return true
+		case event.Kind == consent.Retracted:
+			// A retraction may take back any of the other events here.
+			return true
+		case event.OccurredAt <= s.record.ReassignedAt():
+			// The record has begun anew, and doesn't show the events of the id's former owner.
+			return true
+		default:
+			// A lifting may date its copies under the other ids: see dateSharedLiftings.
+			return slices.Contains(sharedLiftings, event.Kind)
+		}
 	})
 }
 
 // changesShared reports whether the entry's changes from an index on concern events that the
 // subject shares with ids that it was linked with until a time.
 func (s *pendingSubject) changesShared(until consent.Time, from int) bool {
-	return slices.ContainsFunc(s.changes[from:], func(c eventChange) bool {
-		return c.removed || s.record.SharesUntil(until, c.event.event)
+	return slices.ContainsFunc(s.changes[from:], func(change eventChange) bool {
+		return change.removed || s.record.SharesUntil(until, change.event.event)
 	})
 }
 
-// keepsShared reports whether the entry leaves unchanged what the subject shares with ids that it
-// was linked with until a time.
+// keepsShared reports whether the subject still shares the same blocking events after the entry
+// with the ids that it was linked with until a time.
 func (s *pendingSubject) keepsShared(until consent.Time) bool {
-	return !s.changesShared(until, 0) && len(s.erased) == 0 && !s.hasNewRules() &&
-		s.record.ReassignedAt() == s.before.ReassignedAt()
+	if s.changesShared(until, 0) {
+		return false
+	}
+
+	// The same events may be folded differently with new hashes, new rules or a new owner.
+	hasSameOwner := s.record.ReassignedAt() == s.before.ReassignedAt()
+	return len(s.erased) == 0 && !s.hasNewRules() && hasSameOwner
 }
 
 // sharedWithFormerLink returns the blocking events that an id shares with the ids that it was
 // linked with until a time. The cache keeps the result for long histories, because each write under
 // those ids needs it.
 func (txn *entryTxn) sharedWithFormerLink(former link, tenant *consent.Tenant) consent.Record {
-	s := txn.subject(former.key)
+	subject := txn.subject(former.key)
 	shared := txn.state.histories.sharedUntil(former.key, former.until)
-	isUnchanged := s.keepsShared(former.until)
+	isUnchanged := subject.keepsShared(former.until)
 	if shared != nil && isUnchanged {
 		return shared
 	}
 
 	// A stand-in loads the history without the later events, so the subject's own stays complete.
-	then := &pendingSubject{changes: s.changes, run: duplicateRun{until: former.until}}
-	txn.subjects[former.key] = then
-	txn.loadHistory(former.key, then)
-	txn.subjects[former.key] = s
-	if txn.charge(foldCost(then.history)) != nil {
+	standIn := &pendingSubject{changes: subject.changes, run: duplicateRun{until: former.until}}
+	txn.subjects[former.key] = standIn
+	txn.loadHistory(former.key, standIn)
+	txn.subjects[former.key] = subject
+	if txn.charge(foldCost(standIn.history)) != nil {
 		return nil
 	}
 
-	history := txn.plainEvents(then.history)
-	shared = s.record.FoldShared(history, former.until, txn.foldContext(former.key, s, tenant))
-	if !txn.preview && then.run.read >= txn.minSummarized && isUnchanged {
+	history := txn.plainEvents(standIn.history)
+	foldCtx := txn.foldContext(former.key, subject, tenant)
+	shared = subject.record.FoldShared(history, former.until, foldCtx)
+
+	// The cache has only committed results. A preview's snapshot may be older than the cache.
+	isLong := standIn.run.read >= txn.minSummarized
+	if isLong && isUnchanged && !txn.preview {
 		txn.state.histories.setSharedUntil(former.key, former.until, shared)
 	}
 	return shared

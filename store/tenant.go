@@ -28,15 +28,15 @@ func (txn *entryTxn) putTenant(tenant consent.Tenant) {
 
 // tenantWithNames returns the tenant of a write, with a number for each name in the write's events.
 // It adds a new or changed tenant to the transaction.
-func (txn *entryTxn) tenantWithNames(w *WriteCommand) (consent.Tenant, error) {
-	tenant := txn.tenant(w.Tenant)
+func (txn *entryTxn) tenantWithNames(write *WriteCommand) (consent.Tenant, error) {
+	tenant := txn.tenant(write.Tenant)
 	if tenant.Number > consent.MaxTenant {
 		return consent.Tenant{}, ErrTooManyTenants
 	}
 
 	namesBefore := tenant.Names
-	for i := range w.Events {
-		event := &w.Events[i].Event
+	for i := range write.Events {
+		event := &write.Events[i].Event
 		names, err := tenant.Names.AddScope(event.Scope)
 		switch {
 		case err == nil:
@@ -95,6 +95,7 @@ func (txn *entryTxn) writeTenants() {
 	for name, tenant := range txn.tenants {
 		storedNames := 0
 		if old, found := txn.tenantsBefore[name]; found {
+			// Names are only ever added, so the ledger has all names up to this number.
 			storedNames = old.Names.Len()
 		} else {
 			key := binary.BigEndian.AppendUint32([]byte{prefixTenant}, tenant.Number)

@@ -31,6 +31,8 @@ func (t *TenantStats) addKeptByErasure(
 	for i := range events {
 		history[i] = *events[i].event
 	}
+
+	// An erasure at the latest time reaches every event.
 	erasure := consent.Event{Kind: consent.Erased, OccurredAt: consent.MaxTime}
 	effects := consent.ErasureEffects(history, erasure, policy)
 

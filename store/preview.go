@@ -1,0 +1,134 @@
+package store
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// A preview runs a command with the code that applies it, and never commits. It tells a caller what
+// the command would do. A dry run is a preview with a limited budget. It tells the leader whether
+// the command would take too long: see cost.go. These are all the differences:
+//
+//	                       entry           preview        dry run
+//	begun by               beginTxn        beginPreview   beginDryRun
+//	holds Store.applying   yes             only to begin  only to begin
+//	reads events from      the ledger      a snapshot     a snapshot
+//	reads records from     memory          a snapshot     a snapshot
+//	has a batch            yes             no             no
+//	rules                  the command's   the newest     the command's
+//	fails beyond maxCost   no              no             yes
+//
+// Entries are applied while a preview runs. So the code that tests entryTxn.preview does so for one
+// of two reasons. Memory may be newer than the preview's snapshot. Or a preview must not change
+// what entries rely on: the background's summaryBuilder, the cached records of former links, and
+// Store.LastHistoryRead.
+
+// Preview returns the result that a write would have at a time by the cluster's clock, without
+// writing it. The request id is ignored. It evaluates the state as of the start of the call, and
+// entries can be applied meanwhile.
+func (s *Store) Preview(write WriteCommand, stamp consent.Time) (Result, error) {
+	txn, head, err := s.beginPreview(stamp)
+	if err != nil {
+		return Result{}, err
+	}
+	defer txn.endPreview()
+
+	// Writing sets the times of the events, which belong to the caller.
+	write.Events = slices.Clone(write.Events)
+	txn.collectRetractions(&write)
+	effects, refused := txn.write(&write)
+	if txn.err != nil || refused != nil {
+		return Result{Err: refused}, txn.err
+	}
+
+	records := txn.previewedRecords()
+	result := Result{Revision: head.Revision, Stamp: txn.now, Effects: effects, Records: records}
+	return result, txn.err
+}
+
+// PreviewUndo returns how an undo at a time would change the served records of some subjects, and
+// of the ids that are linked with them. It writes nothing.
+func (s *Store) PreviewUndo(
+	command ImportCommand, stamp consent.Time,
+) (map[Key]consent.RecordChange, error) {
+	txn, _, err := s.beginPreview(stamp)
+	if err != nil {
+		return nil, err
+	}
+	defer txn.endPreview()
+
+	// The import may have opt-outs under a linked id, which the subject shares.
+	subjects := map[Key]bool{}
+	for _, key := range command.Subjects {
+		subjects[key] = true
+		if links := txn.subject(key).links; links != nil {
+			for _, other := range links.others {
+				subjects[other.key] = true
+			}
+		}
+	}
+	command.Subjects = slices.Collect(maps.Keys(subjects))
+
+	if refused := txn.applyImport(&command).Err; refused != nil {
+		return nil, refused
+	}
+	return txn.previewedRecords(), txn.err
+}
+
+// previewedRecords returns the served records that a preview has changed or looked at.
+func (txn *entryTxn) previewedRecords() map[Key]consent.RecordChange {
+	txn.mergeLinkedRecords()
+
+	records := make(map[Key]consent.RecordChange, len(txn.subjects))
+	for key, subject := range txn.subjects {
+		records[key] = consent.RecordChange{Before: subject.before, After: subject.served()}
+	}
+	return records
+}
+
+// beginPreview returns a transaction that is never committed, and the head before it. The
+// transaction reads a snapshot of the ledger, so it needs no lock. The caller must call endPreview.
+func (s *Store) beginPreview(now consent.Time) (*entryTxn, *consent.Head, error) {
+	// The lock makes the snapshot, the metadata and the head belong to the same index.
+	s.applying.Lock()
+	defer s.applying.Unlock()
+
+	st, err := s.acquire()
+	if err != nil {
+		return nil, nil, err
+	}
+
+	// The preview takes the place of the next entry. Its stamp has to follow the newest stamp, and
+	// only an entry with the cluster's clock can have a stamp that differs from its time.
+	times := EntryTimes{Stamp: max(now, st.meta.stamp+1), Now: now, DueBy: now}
+	clocked := times.Stamp != times.Now
+	txn := newEntryTxn(st, s.applied.get()+1, times, clocked, 1)
+	txn.store = s
+	txn.minSummarized = s.options.minSummarized
+
+	txn.preview = true
+	txn.reader = st.ledger.db.NewSnapshot()
+	txn.rules = consent.NewestRules
+	return txn, st.head.Load(), nil
+}
+
+// beginDryRun returns a preview by some rules, which fails with consent.ErrLongHistory once it has
+// cost more than maxCost. The caller must call endPreview.
+func (s *Store) beginDryRun(now consent.Time, rules consent.Rules) (*entryTxn, error) {
+	txn, _, err := s.beginPreview(now)
+	if err != nil {
+		return nil, err
+	}
+
+	txn.rules = rules
+	txn.budget.isLimited = true
+	return txn, nil
+}
+
+// endPreview releases the snapshot and the ledger of a preview or a dry run.
+func (txn *entryTxn) endPreview() {
+	_ = txn.reader.Close() // closing a snapshot never fails
+	txn.state.ledger.release()
+}
