@@ -116,9 +116,9 @@ var longCommands = map[string]func(l *longID) Command{
 	},
 }
 
-// TestLimit: up to maxLateHistory events, a late event keeps its date. Beyond, an opt-out applies
+// TestFitToBudget: up to maxLateHistory events, a late event keeps its date. Beyond, an opt-out applies
 // from its arrival on, and other late events are refused. Events that need no history go on.
-func TestLimit(t *testing.T) {
+func TestFitToBudget(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "equal withdrawals", maxLateHistory-1, 0)
 	check := func(name string, want error, keepsDates bool) {
@@ -151,9 +151,9 @@ func TestLimit(t *testing.T) {
 	}
 }
 
-// TestLimitWhileStudying: a consent waits until the background has learned the history. An opt-out
+// TestFitWhileSummarizing: a consent waits until the background has summarized the history. An opt-out
 // doesn't.
-func TestLimitWhileStudying(t *testing.T) {
+func TestFitWhileSummarizing(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "withdrawals in turns", maxCost/costSummarized+1, 0)
 	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrSummaryPending) {
@@ -209,8 +209,8 @@ func TestDenialsOfOneCall(t *testing.T) {
 	}
 }
 
-// TestTrialEndsAnywhere ends trials after any amount of work. None may panic or change anything.
-func TestTrialEndsAnywhere(t *testing.T) {
+// TestDryRunEndsAnywhere ends dry runs at any cost. None may panic or change anything.
+func TestDryRunEndsAnywhere(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{Logger: discardLogger, minSummarized: 1})
@@ -243,8 +243,8 @@ func TestTrialEndsAnywhere(t *testing.T) {
 	})
 }
 
-// TestLimitOfManyEvents: the events of a call count together, also if the history is short.
-func TestLimitOfManyEvents(t *testing.T) {
+// TestFitManyEvents: the events of a call count together, also if the history is short.
+func TestFitManyEvents(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "consents", 1000, 1)
 	late := make([]consent.Event, 500)

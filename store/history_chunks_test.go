@@ -6,9 +6,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestHistoryInPieces reads a long history. Each event comes once, and with every piece come the
+// TestHistoryInChunks reads a long history. Each event comes once, and with every chunk come the
 // events that decide on others.
-func TestHistoryInPieces(t *testing.T) {
+func TestHistoryInChunks(t *testing.T) {
 	const events, long = 1000, 20
 	f := newFeeder(t, openStore(t, Options{}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")

@@ -6,8 +6,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestOpensNothing writes events, of which the last must not turn a denial into a permission.
-func TestOpensNothing(t *testing.T) {
+// TestAllowsNothing writes events, of which the last must not allow what was denied.
+func TestAllowsNothing(t *testing.T) {
 	t.Parallel()
 	const post, other = "catalogue/post", "offers/post"
 	yes, no, austria := true, false, "AT"

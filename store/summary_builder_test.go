@@ -8,19 +8,19 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// pieceContext calls a function before each piece of a study.
-type pieceContext struct {
+// stepContext calls a function before each step of building a summary.
+type stepContext struct {
 	context.Context //nolint:containedctx // it is one
 	before          func()
 }
 
-func (c pieceContext) Err() error {
+func (c stepContext) Err() error {
 	c.before()
 	return c.Context.Err()
 }
 
-// TestStudyGrown learns a history that has grown without any event that needed it.
-func TestStudyGrown(t *testing.T) {
+// TestSummaryOfGrownHistory summarizes a history that has grown without any event that needed it.
+func TestSummaryOfGrownHistory(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 0, 0)
 	for i := 0; ; i++ {
@@ -38,8 +38,8 @@ func TestStudyGrown(t *testing.T) {
 	}
 }
 
-// TestStudy learns a long history after a start, while further events arrive.
-func TestStudy(t *testing.T) {
+// TestBuildSummaries summarizes a long history after a start, while further events arrive.
+func TestBuildSummaries(t *testing.T) {
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir()}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 	next := func(i int) consent.Event {
@@ -76,7 +76,7 @@ func TestStudy(t *testing.T) {
 			st := f.store.state.Load()
 			st.histories.forget(nthKey(1))
 			pieces := 0
-			ctx := pieceContext{t.Context(), func() {
+			ctx := stepContext{t.Context(), func() {
 				if pieces++; pieces == 2 && c.between != nil {
 					f.apply(f.command(nthKey(1), *c.between))
 				}
