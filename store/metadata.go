@@ -42,7 +42,8 @@ type formerBound struct {
 // can't read loweredFormat: see Command.Needs.
 const loweredFormat = valueFormat + 1
 
-// decodeMeta returns the zero meta for a nil value, as a new ledger has it.
+// decodeMeta decodes the result of meta.encode, or returns ErrLedger. It returns the zero meta for
+// a nil value, because a new ledger has no metadata. An empty value is damaged.
 func decodeMeta(value []byte) (meta, error) {
 	if value == nil {
 		return meta{}, nil
@@ -50,7 +51,7 @@ func decodeMeta(value []byte) (meta, error) {
 
 	var m meta
 	var reader fieldReader
-	if value[0] == loweredFormat {
+	if len(value) > 0 && value[0] == loweredFormat {
 		reader = fieldReader{rest: value[1:]}
 		m.formerBound.bound = reader.milliseconds()
 		m.formerBound.loweredAt = reader.uint64()
