@@ -65,33 +65,34 @@ func (c *Consent) VendorBasis(v *Vendor, purpose int) Basis {
 	if c.hasDisclosed && !c.disclosed.has(v.ID) {
 		return Undisclosed
 	}
-	var basis Basis
+
+	var registered Basis
 	switch {
 	case v.Consent.Has(purpose):
-		basis = ByConsent
+		registered = ByConsent
 	case v.Interest.Has(purpose):
-		basis = ByInterest
+		registered = ByInterest
 	default:
 		return Unregistered
 	}
-	rules, restricted := c.restrictions.of(purpose, v.ID), false
-	switch {
-	case rules&NotAllowed != 0, rules == NeedsConsent|NeedsInterest:
-		restricted = true
-	case rules == NeedsConsent && basis == ByInterest, rules == NeedsInterest && basis == ByConsent:
-		if restricted = !v.Flexible.Has(purpose) || purpose == 1; !restricted {
-			basis = ByConsent + ByInterest - basis
-		}
-	}
+
+	// Purpose 1, storing data on the device, always needs consent, so it is never flexible.
+	isFlexible := v.Flexible.Has(purpose) && purpose != 1
+	basis, restricted := c.restrictions.of(purpose, v.ID).applyTo(registered, isFlexible)
 	if basis == ByInterest && consentOnly.Has(purpose) {
 		return Restricted
 	}
-	agreed, agreedToVendor := c.PurposeConsent(purpose), c.vendorConsents.has(v.ID)
+
+	agreedToPurpose := c.PurposeConsent(purpose)
+	agreedToVendor := c.vendorConsents.has(v.ID)
 	if basis == ByInterest {
-		agreed, agreedToVendor = c.PurposeInterest(purpose), c.vendorInterests.has(v.ID)
+		agreedToPurpose = c.PurposeInterest(purpose)
+		agreedToVendor = c.vendorInterests.has(v.ID)
 	}
+
+	// The person's answers come first: Restricted says that the person agreed.
 	switch {
-	case !agreed:
+	case !agreedToPurpose:
 		return Refused
 	case !agreedToVendor:
 		return VendorRefused
@@ -100,6 +101,28 @@ func (c *Consent) VendorBasis(v *Vendor, purpose int) Basis {
 	default:
 		return basis
 	}
+}
+
+// applyTo returns the basis that a vendor has to use under the publisher's rules, and whether the
+// rules forbid the purpose. A vendor changes to the demanded basis only for a flexible purpose.
+func (r Restriction) applyTo(registered Basis, isFlexible bool) (basis Basis, restricted bool) {
+	demanded := registered
+	switch r {
+	case 0:
+		// The publisher has no rule.
+	case NeedsConsent:
+		demanded = ByConsent
+	case NeedsInterest:
+		demanded = ByInterest
+	default:
+		// The publisher forbids the purpose, or has two rules that exclude each other.
+		return registered, true
+	}
+
+	if demanded != registered && !isFlexible {
+		return registered, true
+	}
+	return demanded, false
 }
 
 // PublisherBasis returns the basis on which the publisher itself may pursue a purpose: the consent

@@ -50,58 +50,45 @@ func ParseCanada(text string) (c Canada, err error) {
 	if err != nil {
 		return c, err
 	}
+
 	in := cursor{segment: core}
 	if in.take(charBits) != canadaFirst {
 		return c, ErrSection
 	}
-	// Older dialogs write ranges of vendors as in a TC string. Only one of the two fits.
+
+	// Older dialogs write ranges of vendors as in a TC string. Only one of the two forms fits.
 	for _, isFibonacci := range [...]bool{true, false} {
 		c = Canada{core: core}
-		in = cursor{segment: core}
-		in.skip(canadaVendorsAt)
-		fits := in.takeCanadaVendors(&c.vendorsExpress, isFibonacci)
-		fits = in.takeCanadaVendors(&c.vendorsImplied, isFibonacci) && fits
-		c.restrictions = restrictions{
-			in: core, isCanada: true, isFibonacci: isFibonacci, n: in.take(countBits),
-		}
-		c.restrictions.at = in.at
-		for i := 0; i < c.restrictions.n && !in.short; i++ {
-			in.skip(purposeBits + restrictionBits)
-			fits = in.takeCanadaVendors(new(vendorSet), isFibonacci) && fits
-		}
-		if fits && !in.short {
+		if c.readVendors(isFibonacci) {
 			return c, nil
 		}
 	}
 	return Canada{}, ErrTruncated
 }
 
-// takeCanadaVendors reads a set of vendors, and reports whether its ranges end with its last id.
-func (c *cursor) takeCanadaVendors(set *vendorSet, isFibonacci bool) bool {
-	*set = vendorSet{
-		in: c.segment, last: c.take(idBits), isRange: c.take(1) == 1, isFibonacci: isFibonacci,
+// readVendors reads the sets of vendors and the restrictions, with ranges in one of the two forms.
+// It reports whether that form fits the text.
+func (c *Canada) readVendors(isFibonacci bool) (fits bool) {
+	in := cursor{segment: c.core}
+	in.skip(canadaVendorsAt)
+	if !in.takeVendorSet(&c.vendorsExpress, isFibonacci) {
+		return false
 	}
-	if !set.isRange {
-		set.at = c.at
-		c.skip(set.last)
-		return true
+	if !in.takeVendorSet(&c.vendorsImplied, isFibonacci) {
+		return false
 	}
-	last := 0
-	if isFibonacci {
-		ranges := c.takeIDRanges()
-		set.at, set.ranges = c.at, ranges.left
-		for ranges.next() {
-			last = ranges.last
+
+	count := in.take(countBits)
+	c.restrictions = restrictions{
+		in: c.core, at: in.at, n: count, isCanada: true, isFibonacci: isFibonacci,
+	}
+	for i := 0; i < count && !in.short; i++ {
+		in.skip(purposeBits + restrictionBits)
+		if !in.takeVendorSet(new(vendorSet), isFibonacci) {
+			return false
 		}
-		*c = ranges.in
-		return last == set.last
 	}
-	set.ranges = c.take(countBits)
-	set.at = c.at
-	for i := 0; i < set.ranges && !c.short; i++ {
-		_, last = c.takeRange()
-	}
-	return last == set.last
+	return !in.short
 }
 
 // Express reports whether the person agreed to a purpose.
@@ -114,7 +101,13 @@ func (c Canada) Implied(purpose int) bool { return c.core.listed(impliedAt, purp
 // publisher's restrictions.
 func (c *Canada) Allows(vendor, purpose int) bool {
 	rules := c.restrictions.of(purpose, vendor)
-	return rules&NotAllowed == 0 &&
-		(rules&NeedsInterest == 0 && c.Express(purpose) && c.vendorsExpress.has(vendor) ||
-			rules&NeedsConsent == 0 && c.Implied(purpose) && c.vendorsImplied.has(vendor))
+	if rules&NotAllowed != 0 {
+		return false
+	}
+
+	byExpress := rules&NeedsInterest == 0 && c.Express(purpose) && c.vendorsExpress.has(vendor)
+	if byExpress {
+		return true
+	}
+	return rules&NeedsConsent == 0 && c.Implied(purpose) && c.vendorsImplied.has(vendor)
 }

@@ -75,17 +75,21 @@ func Parse(text string) (c Consent, err error) {
 	case !strings.HasPrefix(text, "C"):
 		return c, ErrVersion
 	}
+
 	core, rest, more := strings.Cut(text, ".")
 	if c.core, err = newSegment(core); err != nil {
 		return Consent{}, err
 	}
+
 	in := cursor{segment: c.core}
 	in.skip(vendorConsentsAt)
-	c.vendorConsents, c.vendorInterests = in.takeVendors(), in.takeVendors()
+	c.vendorConsents = in.takeVendors()
+	c.vendorInterests = in.takeVendors()
 	c.restrictions = in.takeRestrictions()
 	if in.short {
 		return Consent{}, ErrTruncated
 	}
+
 	for more {
 		var part string
 		part, rest, more = strings.Cut(rest, ".")
@@ -96,23 +100,29 @@ func Parse(text string) (c Consent, err error) {
 	return c, nil
 }
 
+// parseSegment reads a segment behind the core. A segment that is used may occur only once.
 func (c *Consent) parseSegment(text string) error {
 	part, err := newSegment(text)
 	if err != nil {
 		return err
 	}
+
 	in := cursor{segment: part}
 	switch in.take(segmentTypeBits) {
 	case typeDisclosed:
 		if c.hasDisclosed {
 			return ErrSegment
 		}
-		c.disclosed, c.hasDisclosed = in.takeVendors(), true
+		c.disclosed = in.takeVendors()
+		c.hasDisclosed = true
 	case typeAllowed:
+		// No answer depends on this segment.
 	case typePublisher:
 		if c.publisher != "" {
 			return ErrSegment
 		}
+
+		// Each purpose has two bits: consent and legitimate interest.
 		in.skip(2 * purposeCount)
 		c.customPurposes = in.take(purposeBits)
 		in.skip(2 * c.customPurposes)
@@ -120,6 +130,7 @@ func (c *Consent) parseSegment(text string) error {
 	default:
 		return ErrSegment
 	}
+
 	if in.short {
 		return ErrTruncated
 	}

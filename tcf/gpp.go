@@ -49,25 +49,31 @@ func ParseGPP(text string) (g GPP, err error) {
 	case !strings.HasPrefix(text, gppPrefix):
 		return g, ErrGPPVersion
 	}
+
 	header, sections, more := strings.Cut(text, sectionSeparator)
 	if g.header, err = newSegment(header); err != nil {
 		return GPP{}, err
 	}
 	g.sections = sections
-	there := 0
+
+	present := 0
 	if more {
-		there = 1 + strings.Count(sections, sectionSeparator)
+		present = 1 + strings.Count(sections, sectionSeparator)
 	}
-	ranges, listed := g.ranges(), 0
+
+	listed := 0
+	ranges := g.ranges()
 	for ranges.next() {
-		if listed += ranges.last - ranges.first + 1; listed > there {
+		listed += ranges.last - ranges.first + 1
+		if listed > present {
 			return GPP{}, ErrHeader
 		}
 	}
+
 	if ranges.in.short {
 		return GPP{}, ErrTruncated
 	}
-	if listed != there {
+	if listed != present {
 		return GPP{}, ErrHeader
 	}
 	return g, nil
@@ -127,14 +133,18 @@ func (c *cursor) takeIDRanges() idRanges {
 	return idRanges{in: *c, left: count}
 }
 
+// next moves to the next range, and reports whether there is one. Each id is written as its
+// distance from the id before it.
 func (r *idRanges) next() bool {
 	if r.left == 0 || r.in.short {
 		return false
 	}
+
 	r.left--
 	isGroup := r.in.take(1) == 1
 	r.first = r.last + r.in.takeFibonacci()
-	if r.last = r.first; isGroup {
+	r.last = r.first
+	if isGroup {
 		r.last += r.in.takeFibonacci()
 	}
 	return !r.in.short
@@ -143,21 +153,27 @@ func (r *idRanges) next() bool {
 // maxPlaces limits a number in Fibonacci code, far above all ids.
 const maxPlaces = 24
 
-// takeFibonacci reads a number in Fibonacci code: the values 1, 2, 3, 5, 8 and so on of the places
-// with a 1, up to two of them in a row, of which the second only ends the number.
+// takeFibonacci reads a number in Fibonacci code. The places have the values 1, 2, 3, 5, 8 and so
+// on, and the number is the sum of the places with a 1. A second 1 in a row ends the number, and
+// adds nothing.
 func (c *cursor) takeFibonacci() (number int) {
-	value, next, before := 1, 2, 0
+	value, next := 1, 2
+	previousBit := 0
 	for range maxPlaces {
 		bit := c.take(1)
 		if c.short {
 			return 0
 		}
-		if bit == 1 && before == 1 {
+		if bit == 1 && previousBit == 1 {
 			return number
 		}
+
 		number += bit * value
-		value, next, before = next, value+next, bit
+		value, next = next, value+next
+		previousBit = bit
 	}
+
+	// A number with more places is treated like a truncated one.
 	c.short = true
 	return 0
 }

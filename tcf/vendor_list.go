@@ -96,6 +96,7 @@ func (s *vendorSet) among(ids []uint32) (found Positions) {
 		}
 		return found
 	}
+
 	var first, last, end int
 	in := cursor{segment: s.in, at: s.at}
 	fibonacci := idRanges{in: in, left: s.ranges}
@@ -106,6 +107,7 @@ func (s *vendorSet) among(ids []uint32) (found Positions) {
 		} else {
 			first, last = in.takeRange()
 		}
+
 		begin := seek(ids, end, first)
 		end = seek(ids, begin, last+1)
 		found.add(begin, end)
@@ -186,7 +188,8 @@ func (c *Consent) Vendors(ids []uint32) VendorList {
 	}
 	if c.hasDisclosed {
 		shown := c.disclosed.among(ids)
-		l.consents, l.interests = l.consents.And(shown), l.interests.And(shown)
+		l.consents = l.consents.And(shown)
+		l.interests = l.interests.And(shown)
 	}
 	return l
 }
@@ -230,7 +233,9 @@ func StrictestVendor(id int) [2]Vendor {
 // purposes.
 func (c *Canada) AllowedVendors(ids []uint32, purposes Purposes) Positions {
 	allowed := FirstPositions(len(ids))
-	express, implied := c.vendorsExpress.among(ids), c.vendorsImplied.among(ids)
+	express := c.vendorsExpress.among(ids)
+	implied := c.vendorsImplied.among(ids)
+
 	for purpose := range purposes.All {
 		var either Positions
 		rules := c.restrictions.among(purpose, ids)

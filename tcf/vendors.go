@@ -16,32 +16,70 @@ const (
 	countBits = 12
 )
 
-// takeVendors reads a set of vendors.
+// takeVendors reads a set of vendors of a TC string. Its ranges needn't end with its last id.
 func (c *cursor) takeVendors() vendorSet {
 	var set vendorSet
-	c.takeCanadaVendors(&set, false) // the same format, but ranges needn't end with the last id
+	c.takeVendorSet(&set, false)
 	return set
 }
 
-// takeRange reads a range of ids. A range of one id has no last one.
+// takeVendorSet reads a set of vendors, and reports whether its ranges end with its last id.
+func (c *cursor) takeVendorSet(set *vendorSet, isFibonacci bool) bool {
+	*set = vendorSet{in: c.segment, isFibonacci: isFibonacci}
+	set.last = c.take(idBits)
+	set.isRange = c.take(1) == 1
+	if !set.isRange {
+		set.at = c.at
+		c.skip(set.last)
+		return true
+	}
+
+	last := 0
+	if isFibonacci {
+		ranges := c.takeIDRanges()
+		set.at = c.at
+		set.ranges = ranges.left
+		for ranges.next() {
+			last = ranges.last
+		}
+		*c = ranges.in
+		return last == set.last
+	}
+
+	set.ranges = c.take(countBits)
+	set.at = c.at
+	for i := 0; i < set.ranges && !c.short; i++ {
+		_, last = c.takeRange()
+	}
+	return last == set.last
+}
+
+// takeRange reads a range of ids: a bit that says whether it is a group of ids, the first id, and
+// only for a group the last id.
 func (c *cursor) takeRange() (first, last int) {
-	const groupBits, idMask = 1 + 2*idBits, 1<<idBits - 1
-	if c.at+groupBits <= c.size() { // all at once
+	const (
+		groupBits = 1 + 2*idBits
+		idMask    = 1<<idBits - 1
+	)
+
+	// One read takes all three fields, unless the segment ends too soon for a group.
+	if c.at+groupBits <= c.size() {
 		bits := int(c.read(c.at, groupBits)) //nolint:gosec // 33 bits
 		first, last = bits>>idBits&idMask, bits&idMask
-		if bits>>(2*idBits) == 1 {
+		if isGroup := bits>>(2*idBits) == 1; isGroup {
 			c.at += groupBits
 			return first, last
 		}
 		c.at += groupBits - idBits
 		return first, first
 	}
+
 	isGroup := c.take(1) == 1
 	first = c.take(idBits)
-	if last = first; isGroup {
-		last = c.take(idBits)
+	if !isGroup {
+		return first, first
 	}
-	return first, last
+	return first, c.take(idBits)
 }
 
 func (c *cursor) skipRanges(n int) {
@@ -50,20 +88,26 @@ func (c *cursor) skipRanges(n int) {
 	}
 }
 
+// has reports whether the set contains a vendor. No vendor has the id 0, even if a range names it.
 func (s *vendorSet) has(id int) bool {
 	if !s.isRange {
 		return s.in.listed(s.at, s.last, id)
 	}
+
 	in := cursor{segment: s.in, at: s.at}
 	if !s.isFibonacci {
 		found := false
 		for range s.ranges {
 			first, last := in.takeRange()
-			found = found || first <= id && id <= last
+			if first <= id && id <= last {
+				found = true
+			}
 		}
 		return id >= 1 && found
 	}
-	for ranges := (idRanges{in: in, left: s.ranges}); ranges.next(); {
+
+	ranges := idRanges{in: in, left: s.ranges}
+	for ranges.next() {
 		if ranges.first <= id && id <= ranges.last {
 			return true
 		}
@@ -102,14 +146,16 @@ func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors v
 	for range r.n {
 		isAbout := c.take(purposeBits) == purpose
 		kind := Restriction(1) << c.take(restrictionBits)
+
 		var vendors vendorSet
 		if r.isCanada {
-			c.takeCanadaVendors(&vendors, r.isFibonacci)
+			c.takeVendorSet(&vendors, r.isFibonacci)
 		} else {
 			vendors = vendorSet{in: c.segment, isRange: true, ranges: c.take(countBits)}
 			vendors.at = c.at
 			c.skipRanges(vendors.ranges)
 		}
+
 		if isAbout {
 			yield(kind, vendors)
 		}

@@ -106,7 +106,8 @@ func (q *Question) read(text string) error {
 // setWhole completes a question by the message from which it was read, which may have unknown
 // fields.
 func (q *Question) setWhole(m *consentv1.CheckRequest, size int) {
-	if q.size = size; HasUnknown(m) {
+	q.size = size
+	if HasUnknown(m) {
 		q.Whole = m
 	}
 }
@@ -116,6 +117,7 @@ func (q *Question) readFast(text string, names *[]string) bool {
 	r := fieldReader{left: text}
 	first := len(*names)
 	q.size = len(text)
+
 	for r.more() {
 		switch r.tag() {
 		case 1<<3 | bytesType:
@@ -138,6 +140,8 @@ func (q *Question) readFast(text string, names *[]string) bool {
 			r.slow = true
 		}
 	}
+
+	// The capacity is limited, so that an append can't overwrite the next question's permissions.
 	q.Permissions = (*names)[first:len(*names):len(*names)]
 	return !r.slow
 }
@@ -230,6 +234,7 @@ func ToMillis(bound time.Duration) uint32 {
 // FromMillis converts the staleness bound of a reply.
 func FromMillis(bound uint32) time.Duration { return time.Duration(bound) * time.Millisecond }
 
+// append encodes the result: its permission, and either a status or the answer.
 func (r *Result) append(b []byte) ([]byte, error) {
 	b = appendString(b, 1, r.Permission)
 	switch {
@@ -238,10 +243,12 @@ func (r *Result) append(b []byte) ([]byte, error) {
 	case !r.Answered:
 		return b, nil
 	}
+
 	b, at := beginMessage(b, 2)
 	b = appendVarint(b, 1, uint64(r.Decision)) //nolint:gosec // as in protobuf
 	b = appendVarint(b, 2, uint64(r.Reason))   //nolint:gosec // likewise
 	b = appendVarint(b, 3, uint64(r.Basis))    //nolint:gosec // likewise
+
 	if r.Obligations != 0 {
 		var list int
 		b, list = beginMessage(b, 4)
@@ -252,15 +259,19 @@ func (r *Result) append(b []byte) ([]byte, error) {
 		}
 		b = endMessage(b, list)
 	}
+
 	if !r.NextChange.IsZero() {
 		b = appendTime(b, 5, r.NextChange)
 	}
 	if r.CacheFor != 0 {
 		b = appendDuration(b, 6, r.CacheFor)
 	}
+
+	// The field "allowed" repeats the decision.
 	if r.Decision == consentv1.Decision_DECISION_ALLOW {
-		b = append(b, 7<<3|varintType, 1) // allowed
+		b = append(b, 7<<3|varintType, 1)
 	}
+
 	if rare := r.Rare; rare != nil {
 		b = appendPacked(b, 8, rare.AllowedVendors)
 		if !rare.MayAskFrom.IsZero() {
@@ -270,11 +281,13 @@ func (r *Result) append(b []byte) ([]byte, error) {
 	for _, name := range r.IgnoredSignals.names() {
 		b = appendRepeatedString(b, 10, name)
 	}
+
 	return endMessage(b, at), nil
 }
 
 func appendTime(b []byte, field byte, t time.Time) []byte {
-	return appendTimestamp(b, field, t.Unix(), int32(t.Nanosecond())) //nolint:gosec // below a billion
+	nanos := int32(t.Nanosecond()) //nolint:gosec // below a billion
+	return appendTimestamp(b, field, t.Unix(), nanos)
 }
 
 func (r *Reply) read(text string) error {
@@ -322,62 +335,69 @@ func (r *fieldReader) meta(tag byte, revision *string, policyVersion *int64, age
 // result decodes a result, and appends it to a list.
 func (r *fieldReader) result(results *[]Result) {
 	*results = append(*results, Result{})
-	one, p := &(*results)[len(*results)-1], fieldReader{left: r.lengthDelimited()}
-	for p.more() {
-		switch p.tag() {
+	result := &(*results)[len(*results)-1]
+
+	// An answer and a status exclude each other. The generated code settles which one applies.
+	fields := fieldReader{left: r.lengthDelimited()}
+	for fields.more() {
+		switch fields.tag() {
 		case 1<<3 | bytesType:
-			one.Permission = p.utf8()
+			result.Permission = fields.utf8()
 		case 2<<3 | bytesType:
-			p.require(!one.Answered && one.Status == nil)
-			one.Answered = true
-			one.readAnswer(&p)
+			fields.require(!result.Answered && result.Status == nil)
+			result.Answered = true
+			result.readAnswer(&fields)
 		case 3<<3 | bytesType:
-			p.require(!one.Answered)
-			one.Status = nested[statuspb.Status](&p)
+			fields.require(!result.Answered)
+			result.Status = nested[statuspb.Status](&fields)
 		default:
-			p.slow = true
+			fields.slow = true
 		}
 	}
-	r.require(!p.slow)
+
+	r.require(!fields.slow)
 }
 
+// readAnswer decodes the answer in the current field of a result.
 func (r *Result) readAnswer(from *fieldReader) {
-	p := fieldReader{left: from.lengthDelimited()}
-	for p.more() {
-		switch p.tag() {
+	fields := fieldReader{left: from.lengthDelimited()}
+	for fields.more() {
+		switch fields.tag() {
 		case 1<<3 | varintType:
-			r.Decision = consentv1.Decision(p.varint()) //nolint:gosec // as in protobuf
+			r.Decision = consentv1.Decision(fields.varint()) //nolint:gosec // as in protobuf
 		case 2<<3 | varintType:
-			r.Reason = consentv1.Reason(p.varint()) //nolint:gosec // likewise
+			r.Reason = consentv1.Reason(fields.varint()) //nolint:gosec // likewise
 		case 3<<3 | varintType:
-			r.Basis = consentv1.Basis(p.varint()) //nolint:gosec // likewise
+			r.Basis = consentv1.Basis(fields.varint()) //nolint:gosec // likewise
 		case 4<<3 | bytesType:
-			list := fieldReader{left: p.lengthDelimited()}
+			list := fieldReader{left: fields.lengthDelimited()}
 			for list.more() {
 				o := consentv1.Obligation(list.varint()) //nolint:gosec // likewise
 				r.Obligations = r.Obligations.with(o)
 			}
-			p.require(!list.slow)
+			fields.require(!list.slow)
 		case 5<<3 | bytesType:
-			r.NextChange = p.time()
+			r.NextChange = fields.time()
 		case 6<<3 | bytesType:
-			r.CacheFor = p.duration()
+			r.CacheFor = fields.duration()
 		case 7<<3 | varintType:
-			p.varint() // allowed: the decision is used, because older servers send nothing else
+			// The field "allowed" is skipped, because older servers send only the decision.
+			fields.varint()
 		case 8<<3 | bytesType:
-			p.once()
-			if vendors := packedVarints[uint32](&p, nil); len(vendors) > 0 {
+			fields.once()
+			if vendors := packedVarints[uint32](&fields, nil); len(vendors) > 0 {
 				r.SetRare().AllowedVendors = vendors
 			}
 		case 9<<3 | bytesType:
-			r.SetRare().MayAskFrom = p.time()
+			r.SetRare().MayAskFrom = fields.time()
 		case 10<<3 | bytesType:
-			r.IgnoredSignals |= SignalSetOf(p.utf8())
+			r.IgnoredSignals |= SignalSetOf(fields.utf8())
 		default:
-			p.slow = true
+			fields.slow = true
 		}
 	}
-	from.require(!p.slow)
+
+	from.require(!fields.slow)
 }
 
 func (r *fieldReader) time() time.Time {

@@ -129,7 +129,8 @@ func (r *fieldReader) more() bool { return len(r.left) > 0 && !r.slow }
 // tag returns the next field's number times eight, plus its wire type.
 func (r *fieldReader) tag() byte {
 	tag := r.left[0]
-	r.left, r.field = r.left[1:], tag>>3
+	r.left = r.left[1:]
+	r.field = tag >> 3
 	return tag
 }
 

@@ -50,24 +50,27 @@ func (s *Signals) Message() *consentv1.Signals {
 // signals decodes the field of a question.
 func (r *fieldReader) signals() *Signals {
 	r.once()
-	s, p := new(Signals), fieldReader{left: r.lengthDelimited()}
-	for p.more() {
-		switch p.tag() {
+	s := new(Signals)
+
+	fields := fieldReader{left: r.lengthDelimited()}
+	for fields.more() {
+		switch fields.tag() {
 		case 1<<3 | bytesType:
-			s.TCString = p.utf8()
+			s.TCString = fields.utf8()
 		case 2<<3 | bytesType:
-			s.GPP = p.utf8()
+			s.GPP = fields.utf8()
 		case 3<<3 | bytesType:
-			s.GPPSID = packedVarints(&p, s.GPPSID)
+			s.GPPSID = packedVarints(&fields, s.GPPSID)
 		case 4<<3 | varintType:
-			s.GPC = p.varint() != 0
+			s.GPC = fields.varint() != 0
 		case 5<<3 | bytesType:
-			s.Vendors = packedVarints(&p, s.Vendors)
+			s.Vendors = packedVarints(&fields, s.Vendors)
 		default:
-			p.slow = true
+			fields.slow = true
 		}
 	}
-	r.require(!p.slow)
+
+	r.require(!fields.slow)
 	return s
 }
 
@@ -128,7 +131,9 @@ type Considered struct {
 func ConsideredAll(alsoKnownAs int, s *Signals) Considered {
 	c := Considered{AlsoKnownAs: uint32(alsoKnownAs)} //nolint:gosec // a length
 	if s != nil {
-		c.TCString, c.GPP, c.GPC = s.TCString != "", s.GPP != "", s.GPC
+		c.TCString = s.TCString != ""
+		c.GPP = s.GPP != ""
+		c.GPC = s.GPC
 		c.Vendors = uint32(len(s.Vendors)) //nolint:gosec // a length
 	}
 	return c
@@ -162,7 +167,8 @@ func (c Considered) Ignored(alsoKnownAs []string, s *Signals) (parts []string) {
 // ConsideredOf returns the value of a generated message.
 func ConsideredOf(m *consentv1.Considered) Considered {
 	return Considered{
-		AlsoKnownAs: m.GetAlsoKnownAs(), TCString: m.GetTcString(), GPP: m.GetGpp(), GPC: m.GetGpc(),
+		AlsoKnownAs: m.GetAlsoKnownAs(),
+		TCString:    m.GetTcString(), GPP: m.GetGpp(), GPC: m.GetGpc(),
 		Vendors: m.GetVendors(),
 	}
 }
