@@ -77,28 +77,32 @@ func newBatchCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 		for range size {
 			question.Questions = append(question.Questions, &consentv1.CheckQuestion{})
 		}
+
 		var reply wire.BatchReply
 		return func(ctx context.Context, i uint64) outcome {
 			for k := range size {
 				question.Questions[k].Subject = l.data.subject(l.keys.pick(i*size + k))
 			}
+
 			if err := conn.Invoke(ctx, method, question, &reply); err != nil {
 				return outcome{err: err}
 			}
 			if uint64(len(reply.Items)) != size {
 				return outcome{err: errNoAnswer}
 			}
+
 			all := outcome{units: size, checked: size}
 			for k := range size {
 				item := &reply.Items[k]
 				if item.Status != nil {
 					return outcome{err: status.ErrorProto(item.Status)}
 				}
-				one := l.verify(item.Results, l.keys.pick(i*size+k))
-				if one.err != nil {
-					return one
+
+				verified := l.verify(item.Results, l.keys.pick(i*size+k))
+				if verified.err != nil {
+					return verified
 				}
-				all.wrong += one.wrong
+				all.wrong += verified.wrong
 			}
 			return all
 		}
@@ -114,7 +118,9 @@ func mix(n uint64, nthKind string, nth callerFunc, restKind string, rest callerF
 			kind, ask = nthKind, nth
 		}
 		o := ask(ctx, i)
-		o.kind, o.units = kind, min(o.units, 1)
+
+		o.kind = kind
+		o.units = min(o.units, 1)
 		return o
 	}
 }
@@ -124,50 +130,73 @@ func newCheckAndBatchCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	return mix(2, "check", newCheckCaller(l, conn), "batch", newBatchCaller(100)(l, conn))
 }
 
-// newSegmentCaller makes CheckSegment calls of the given size, with packed subjects and at most
-// 10,000 in a chunk.
+// segmentChunk is the number of subjects in a message of a segment.
+const segmentChunk = 10_000
+
+// newSegmentCaller makes CheckSegment calls of the given size, with packed subjects in chunks.
 func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
-	const chunk = 10_000
 	return func(l *load, conn *grpc.ClientConn) callerFunc {
 		client := consentv1.NewPermissionServiceClient(conn)
 		list := &consentv1.SubjectList{}
+
 		return func(ctx context.Context, i uint64) (all outcome) {
 			stream, err := client.CheckSegment(ctx)
 			if err != nil {
 				return outcome{err: err}
 			}
+
 			segment := &consentv1.CheckSegmentRequest_Segment{Segment: &consentv1.Segment{
 				Tenant: l.o.Tenant, Permission: permission,
 				Form: consentv1.SegmentForm_SEGMENT_FORM_BITS,
 			}}
 			// A failed Send ends the stream, and Recv returns the reason.
 			_ = stream.Send(&consentv1.CheckSegmentRequest{Message: segment})
-			for from := i * size; from < (i+1)*size; from += chunk {
-				list.Packed, list.Lengths = list.GetPacked()[:0], list.GetLengths()[:0]
-				for k := range uint64(chunk) {
-					before := len(list.GetPacked())
-					list.Packed = appendSubject(list.GetPacked(), l.keys.pick(from+k))
-					length := uint32(len(list.GetPacked()) - before) //nolint:gosec // an ID is short
-					list.Lengths = append(list.GetLengths(), length)
-				}
+
+			for from := i * size; from < (i+1)*size; from += segmentChunk {
+				l.packChunk(list, from)
 				subjects := &consentv1.CheckSegmentRequest_Subjects{Subjects: list}
 				_ = stream.Send(&consentv1.CheckSegmentRequest{Message: subjects})
+
 				reply, err := stream.Recv()
-				if err == nil && (len(reply.GetAnswers()) != chunk/8 || len(reply.GetUnusable()) > 0) {
-					err = errNoAnswer
-				}
-				if all.err = err; err != nil {
+				if err != nil {
+					all.err = err
 					break
 				}
-				all.units, all.checked = all.units+chunk, all.checked+chunk
-				for k := range uint64(chunk) {
-					allowed := reply.GetAnswers()[k/8]>>(k%8)&1 == 1
-					if allowed != l.data.allows(l.keys.pick(from+k)) {
-						all.wrong++
-					}
+				if len(reply.GetAnswers()) != segmentChunk/8 || len(reply.GetUnusable()) > 0 {
+					all.err = errNoAnswer
+					break
 				}
+
+				all.units += segmentChunk
+				all.checked += segmentChunk
+				all.wrong += l.countWrongBits(reply.GetAnswers(), from)
 			}
 			return all
 		}
 	}
+}
+
+// packChunk fills a list with the subjects of the chunk that begins at a position. It reuses the
+// list's memory.
+func (l *load) packChunk(list *consentv1.SubjectList, from uint64) {
+	list.Packed = list.GetPacked()[:0]
+	list.Lengths = list.GetLengths()[:0]
+
+	for k := range uint64(segmentChunk) {
+		before := len(list.GetPacked())
+		list.Packed = appendSubject(list.GetPacked(), l.keys.pick(from+k))
+		length := uint32(len(list.GetPacked()) - before) //nolint:gosec // an ID is short
+		list.Lengths = append(list.GetLengths(), length)
+	}
+}
+
+// countWrongBits returns how many answers to a chunk, a bit each, contradict the data set.
+func (l *load) countWrongBits(answers []byte, from uint64) (wrong uint64) {
+	for k := range uint64(segmentChunk) {
+		allowed := answers[k/8]>>(k%8)&1 == 1
+		if allowed != l.data.allows(l.keys.pick(from+k)) {
+			wrong++
+		}
+	}
+	return wrong
 }

@@ -116,10 +116,12 @@ type keyPicker struct {
 func newKeyPicker(o *Options) keyPicker {
 	d := keyPicker{n: uint64(o.Subjects), seed: mix64(o.Seed + 1)} //nolint:gosec // validated
 	if o.Skew > 0 {
-		zeta, half := 0.0, math.Pow(0.5, o.Skew)
+		zeta := 0.0
 		for rank := range d.n {
 			zeta += math.Pow(float64(rank+1), -o.Skew)
 		}
+
+		half := math.Pow(0.5, o.Skew)
 		d.zipf = &zipf{
 			n: float64(d.n), zeta: zeta, half: half, alpha: 1 / (1 - o.Skew),
 			eta: (1 - math.Pow(2/float64(d.n), 1-o.Skew)) / (1 - (1+half)/zeta),

@@ -25,18 +25,23 @@ const (
 
 // search finds the highest rate that meets thresholds.
 type search struct {
-	slo     []Threshold
-	full    Options                                         // of the run at the rate that was found
-	trial   Options                                         // of the others
-	measure func(context.Context, Options) (*Report, error) // Run, except in tests
-	peak    float64                                         // requests/s of a closed loop
-	// The server pauses where an empty handler doesn't, so its pauses count.
+	slo []Threshold
+
+	full  Options // Options of the run at the rate that was found.
+	trial Options // Options of the short runs that look for the rate.
+
+	// measure is Run, except in tests.
+	measure func(context.Context, Options) (*Report, error)
+
+	// withPauses is set if the server pauses where an empty handler doesn't, so its pauses count.
 	withPauses bool
-	met        float64 // highest rate of a trial that met the thresholds
-	beside     float64 // highest rate relative to that of an empty handler; 0 if unknown
-	trials     int     // number of trials so far
-	last       *Report // of the last measurement of the server
-	notes      []string
+
+	peak   float64 // Requests/s of a closed loop.
+	met    float64 // Highest rate of a trial that met the thresholds.
+	beside float64 // Highest rate relative to that of an empty handler, or 0 if unknown.
+	trials int     // Number of trials so far.
+	last   *Report // Report of the last measurement of the server.
+	notes  []string
 }
 
 // FindMax finds the highest rate of an open loop that meets the thresholds, in about two minutes.
@@ -52,81 +57,93 @@ type search struct {
 // thresholds, or a trial would have too few requests to judge them, "max-rate" is 0 and a note says
 // why: the server, or the generator's machine.
 func FindMax(ctx context.Context, o Options, slo []Threshold) (*Report, error) {
-	s, err := findScenario(o.Scenario)
+	scenario, err := findScenario(o.Scenario)
 	switch {
 	case err != nil:
 		return nil, err
 	case o.Closed || len(slo) == 0:
 		return nil, fmt.Errorf("%w: the highest rate is that of an open loop which meets a "+
 			"threshold", ErrOptions)
-	case s.runPhases != nil:
-		return nil, fmt.Errorf("%w: %s finds its rates by itself", ErrOptions, s.Name)
+	case scenario.runPhases != nil:
+		return nil, fmt.Errorf("%w: %s finds its rates by itself", ErrOptions, scenario.Name)
 	}
-	f := newSearch(o, s, slo)
-	rate, err := f.run(ctx)
-	if f.last == nil || err != nil && ctx.Err() == nil {
+
+	s := newSearch(o, scenario, slo)
+	rate, err := s.run(ctx)
+	interrupted := ctx.Err() != nil
+	failed := err != nil && !interrupted
+	if failed || s.last == nil {
 		return nil, err
 	}
-	f.last.Interrupted = ctx.Err() != nil
-	run := &f.last.Runs[len(f.last.Runs)-1]
-	run.Extra = append(
-		run.Extra, newFigure(figureMaxRate, rate, "requests/s"),
-		newFigure(figurePeak, f.peak, "requests/s"),
-	)
-	if rate > 0 && f.beside > 0 {
-		run.Extra = append(run.Extra, newFigure(figureBeside, f.beside, "x"))
+
+	s.last.Interrupted = interrupted
+	s.completeReport(rate)
+	return s.last, nil
+}
+
+// completeReport adds the figures and notes of the search to the report of its last measurement.
+// If no rate was found, all thresholds are missed, whatever that measurement says.
+func (s *search) completeReport(rate float64) {
+	run := &s.last.Runs[len(s.last.Runs)-1]
+	run.Extra = append(run.Extra,
+		newFigure(figureMaxRate, rate, "requests/s"),
+		newFigure(figurePeak, s.peak, "requests/s"))
+	if rate > 0 && s.beside > 0 {
+		run.Extra = append(run.Extra, newFigure(figureBeside, s.beside, "x"))
 	}
-	run.Notes = append(run.Notes, f.notes...)
+	run.Notes = append(run.Notes, s.notes...)
+
 	if rate == 0 {
-		f.last.Verdicts = nil
-		for _, t := range slo {
-			f.last.Verdicts = append(f.last.Verdicts, Verdict{
+		s.last.Verdicts = nil
+		for _, t := range s.slo {
+			s.last.Verdicts = append(s.last.Verdicts, Verdict{
 				Threshold: t.String(), Why: "no rate met it",
 			})
 		}
 	}
-	return f.last, nil
 }
 
-func newSearch(o Options, s *Scenario, slo []Threshold) *search {
-	start := o.Rate
-	o.setDefaults(s)
+func newSearch(o Options, scenario *Scenario, slo []Threshold) *search {
+	start := o.Rate // Without the default, 0 lets the search choose the first rate.
+	o.setDefaults(scenario)
 	o.slo = slo
-	f := &search{slo: slo, full: o, trial: o, measure: Run}
-	t := &f.trial
-	t.Rate, t.Duration = start, min(o.Duration, maxTrial)
-	t.Warmup, t.Repeats, t.Profiles = min(o.Warmup, t.Duration/10), 1, ""
-	f.full.Warmup = t.Warmup // the trials have warmed the server up
-	t.Observe = func(m Moment, left time.Duration) {
-		trials := time.Duration(max(0, usualTrials-f.trials)) * (t.Warmup + t.Duration)
+	s := &search{slo: slo, full: o, trial: o, measure: Run}
+
+	trial := &s.trial
+	trial.Rate = start
+	trial.Duration = min(o.Duration, maxTrial)
+	trial.Warmup = min(o.Warmup, trial.Duration/10)
+	trial.Repeats = 1
+	trial.Profiles = ""
+
+	// The trials warm the server up for the full run.
+	s.full.Warmup = trial.Warmup
+
+	// The time that is left includes the expected trials and the full run.
+	trial.Observe = func(m Moment, left time.Duration) {
+		trials := time.Duration(max(0, usualTrials-s.trials)) * (trial.Warmup + trial.Duration)
 		if o.Empty != "" {
 			trials *= 2
 		}
-		o.Observe(m, left+trials+s.duration(&o))
+		o.Observe(m, left+trials+scenario.duration(&o))
 	}
-	return f
+	return s
 }
 
 // run returns the highest rate at which a measurement met the thresholds, or 0.
 func (s *search) run(ctx context.Context) (rate float64, err error) {
-	closed := s.trial
-	closed.Closed, closed.Rate, closed.Callers, closed.slo = true, 0, 64, nil
-	if s.last, err = s.measure(ctx, closed); err != nil {
+	if err := s.measurePeak(ctx); err != nil || s.peak == 0 {
 		return 0, err
 	}
-	s.peak = s.last.Runs[0].Rate
-	s.trial.Message("%s requests/s at most, whatever their latency",
-		report.FormatNumber(math.Round(s.peak)))
-	if s.peak == 0 {
-		return 0, nil
-	}
-	if rate = s.trial.Rate; rate == 0 {
+
+	rate = s.trial.Rate
+	if rate == 0 {
 		rate = s.peak / 4
 	}
+
+	// A second round follows only if the first one shows that the server's pauses count.
 	for {
-		if rate, err = s.find(ctx, rate); err == nil && rate > 0 && ctx.Err() == nil {
-			rate, err = s.confirm(ctx, rate)
-		}
+		rate, err = s.findAndConfirm(ctx, rate)
 		switch {
 		case err != nil || ctx.Err() != nil:
 			return s.met, err
@@ -135,60 +152,116 @@ func (s *search) run(ctx context.Context) (rate float64, err error) {
 		case s.withPauses:
 			return rate, nil
 		}
-		if err = s.explainPauses(ctx, rate); err != nil || !s.withPauses {
+
+		if err := s.explainPauses(ctx, rate); err != nil || !s.withPauses {
 			return rate, err
 		}
 	}
 }
 
+// measurePeak measures the rate of a closed loop, whatever its latency.
+func (s *search) measurePeak(ctx context.Context) (err error) {
+	closed := s.trial
+	closed.Closed = true
+	closed.Rate = 0
+	closed.Callers = 64
+	closed.slo = nil
+	if s.last, err = s.measure(ctx, closed); err != nil {
+		return err
+	}
+
+	s.peak = s.last.Runs[0].Rate
+	s.trial.Message("%s requests/s at most, whatever their latency",
+		report.FormatNumber(math.Round(s.peak)))
+	return nil
+}
+
+// findAndConfirm returns the highest rate that meets the thresholds in trials and in a full run.
+func (s *search) findAndConfirm(ctx context.Context, start float64) (float64, error) {
+	rate, err := s.find(ctx, start)
+	if err != nil || rate == 0 || ctx.Err() != nil {
+		return rate, err
+	}
+	return s.confirm(ctx, rate)
+}
+
 // find returns the highest rate that meets the thresholds in trials. Each trial of the server is
 // followed by one of the empty handler, which has its own highest rate.
 func (s *search) find(ctx context.Context, start float64) (float64, error) {
-	server, empty := newRateEstimate(start), newRateEstimate(start)
+	s.met = 0
+	s.beside = 0
+	server := newRateEstimate(start)
+	empty := newRateEstimate(start)
 	var ratios []float64
-	for s.met, s.beside = 0, 0; len(server.reached) < lastSteps; {
-		tried := server.next
-		for _, t := range s.slo { // a trial needs enough requests to judge them
-			if needed := float64(t.MinRequests()); tried*s.full.Duration.Seconds() < needed {
-				s.notes = append(s.notes, fmt.Sprintf(
-					"the search stopped at %s requests/s: %s needs %s requests, more than %s have",
-					report.FormatNumber(tried), t.Figure, report.FormatNumber(needed), s.full.Duration,
-				))
-				return s.met, nil
-			}
+
+	for len(server.reached) < lastSteps {
+		if note := s.whyTooLow(server.next); note != "" {
+			s.notes = append(s.notes, note)
+			return s.met, nil
 		}
-		r, err := s.measure(ctx, s.trialAt(tried))
-		if err != nil {
+
+		room, err := s.tryServer(ctx, server.next)
+		if err != nil || ctx.Err() != nil {
 			return s.met, err
 		}
-		s.last, s.trials = r, s.trials+1
-		room := s.room(r)
-		if ctx.Err() != nil {
-			return s.met, err
-		}
-		result := "not met"
-		if room > 1 {
-			s.met, result = max(s.met, tried), "met"
-		}
-		s.trial.Message("%s requests/s: p99 %s: %s", report.FormatNumber(math.Round(tried)),
-			report.FormatMicros(s.latency(&r.Runs[0]).P99), result)
 		server.add(room)
 		if s.full.Empty == "" {
 			continue
 		}
-		r, err = runEmpty(ctx, s.trialAt(empty.next), s.measure)
+
+		ofEmpty, err := runEmpty(ctx, s.trialAt(empty.next), s.measure)
 		if err != nil || ctx.Err() != nil {
 			return s.met, err
 		}
-		empty.add(s.room(r))
-		if min(len(server.reached), len(empty.reached)) > 0 {
+		empty.add(s.room(ofEmpty))
+		if len(server.reached) > 0 && len(empty.reached) > 0 {
 			ratios = append(ratios, server.next/empty.next)
 		}
 	}
+
 	if len(ratios) >= lastSteps/4 {
 		s.beside = medianOf(ratios)
 	}
 	return medianOf(server.reached), nil
+}
+
+// whyTooLow returns a note if even a full run at a rate has too few requests to judge a threshold.
+// Otherwise it returns "".
+func (s *search) whyTooLow(rate float64) string {
+	for _, t := range s.slo {
+		needed := float64(t.MinRequests())
+		if rate*s.full.Duration.Seconds() < needed {
+			return fmt.Sprintf(
+				"the search stopped at %s requests/s: %s needs %s requests, more than %s have",
+				report.FormatNumber(rate), t.Figure, report.FormatNumber(needed), s.full.Duration,
+			)
+		}
+	}
+	return ""
+}
+
+// tryServer runs a trial of the server, and returns its room. An interrupted trial meets nothing.
+func (s *search) tryServer(ctx context.Context, rate float64) (room float64, err error) {
+	r, err := s.measure(ctx, s.trialAt(rate))
+	if err != nil {
+		return 0, err
+	}
+
+	s.last = r
+	s.trials++
+	room = s.room(r)
+	if ctx.Err() != nil {
+		return 0, nil
+	}
+
+	result := "not met"
+	if room > 1 {
+		result = "met"
+		s.met = max(s.met, rate)
+	}
+	s.trial.Message("%s requests/s: p99 %s: %s", report.FormatNumber(math.Round(rate)),
+		report.FormatMicros(s.latency(&r.Runs[0]).P99), result)
+	return room, nil
 }
 
 // trialAt returns the options of a trial, which is longer at a low rate.
@@ -205,12 +278,15 @@ func (s *search) trialAt(rate float64) Options {
 // room judges a trial. It returns by which factor its percentiles could be higher: more than 1 if
 // the trial met the thresholds. If other figures decide, it is 0 or infinite.
 func (s *search) room(r *Report) float64 {
-	met, room := s.judge(r), math.Inf(1)
+	met := s.judge(r)
+
+	room := math.Inf(1)
 	for i, t := range s.slo {
 		if _, found := t.Percentile(); found && r.Verdicts[i].Got > 0 {
 			room = min(room, t.Value/r.Verdicts[i].Got)
 		}
 	}
+
 	switch {
 	case met == (room > 1):
 		return room
@@ -231,7 +307,9 @@ func (s *search) confirm(ctx context.Context, found float64) (float64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if s.last = r; s.judge(r) {
+
+		s.last = r
+		if s.judge(r) {
 			return o.Rate, nil
 		}
 		if r.Interrupted {

@@ -18,6 +18,7 @@ func (r *run) monitor(ctx context.Context) {
 		r.ended = time.Now()
 		return
 	}
+
 	r.lastRead = r.began.Add(r.o.Warmup)
 	if r.windowBegan.IsZero() {
 		r.windowBegan = r.lastRead
@@ -26,6 +27,7 @@ func (r *run) monitor(ctx context.Context) {
 	if r.o.Profiles != "" {
 		r.profileDone = r.profile(ctx, r.o.Profiles, r.o.Duration)
 	}
+
 	between := min(time.Second, max(r.o.Duration/20, 50*time.Millisecond))
 	every := time.NewTicker(between)
 	defer every.Stop()
@@ -46,14 +48,19 @@ func (r *run) monitor(ctx context.Context) {
 
 // collect reports the outcomes since the last call as a Moment.
 func (r *run) collect() {
-	w, now := r.drain(), time.Now()
+	w := r.drain()
+	now := time.Now()
 	m := Moment{
 		At:   (now.Sub(r.began) - r.o.Warmup).Seconds(),
 		Rate: float64(w.counters.answered) / now.Sub(r.lastRead).Seconds(),
 		P50:  micros(w.latency, 50), P99: micros(w.latency, 99),
 		Errors: w.counters.errors + w.counters.dropped,
 	}
-	r.series, r.lastRead = append(r.series, m), now
+
+	r.series = append(r.series, m)
+	r.lastRead = now
+
+	// The series counts from this run's warm-up, and the observer from the first run's.
 	m.At = now.Sub(r.windowBegan).Seconds()
 	r.load.o.Observe(m, max(0, r.endsAt.Sub(now)))
 }
@@ -73,39 +80,36 @@ func (r *run) drain() *window {
 func (r *run) result(figures []Figure) (*Result, error) {
 	r.drain()
 	ran := min(max(r.ended.Sub(r.began)-r.o.Warmup, 0), r.o.Duration).Seconds()
-	t := &r.total.counters
+	total := &r.total.counters
 	result := &Result{
-		Seconds: ran, Unit: r.scenario.Unit, Requests: t.requests, Late: t.late,
-		Dropped: t.dropped, Errors: t.errors, ErrorsBy: t.errorKinds, Wrong: t.wrong,
-		Checked: t.checked, Series: r.series, Extra: append(figures, r.total.kindFigures()...),
-		Client: newUsage(r.after.generator-r.before.generator, t.answeredUnits),
+		Seconds: ran, Unit: r.scenario.Unit, Requests: total.requests, Late: total.late,
+		Dropped: total.dropped, Errors: total.errors, ErrorsBy: total.errorKinds,
+		Wrong: total.wrong, Checked: total.checked,
+		Series: r.series,
+		Extra:  append(figures, r.total.kindFigures()...),
+		Client: newUsage(r.after.generator-r.before.generator, total.answeredUnits),
 	}
+
 	if !r.o.Closed {
 		result.Offered = 1e9 / r.schedule.interval
 	}
 	if ran > 0 {
-		result.Rate, result.Units = float64(t.answered)/ran, float64(t.answeredUnits)/ran
+		result.Rate = float64(total.answered) / ran
+		result.Units = float64(total.answeredUnits) / ran
 		result.Client.Share = result.Client.CPUSeconds / ran / float64(runtime.GOMAXPROCS(0))
 	}
 	if used := r.after.servers - r.before.servers; !math.IsNaN(used) {
-		server := newUsage(used, t.answeredUnits)
+		server := newUsage(used, total.answeredUnits)
 		result.Server = &server
 	}
+
 	if err := result.SetLatencies(r.total.latency); err != nil {
 		return nil, err
 	}
-	result.Latency.Max = max(result.Latency.Max, float64(t.longest)/float64(time.Microsecond))
-	if len(r.o.slo) > 0 {
-		i := newIntervals(r.total.samples, r.o.Duration)
-		result.Usual = i.usual(result.Latency)
-		result.Extra = append(result.Extra, newFigure(figureLeftOut, 100*i.missing(r.o.slo), "%"))
-	}
-	if r.o.usual || r.o.BesideEmpty { // of the checks alone
-		checks := slices.DeleteFunc(r.total.samples, func(s sample) bool {
-			return s.kind != "" && s.kind != "check"
-		})
-		result.Usual = newIntervals(checks, r.o.Duration).usual(result.Latency)
-	}
+	longest := float64(total.longest) / float64(time.Microsecond)
+	result.Latency.Max = max(result.Latency.Max, longest)
+	r.addUsualLatency(result)
+
 	r.addNotes(result)
 	if r.profileDone != nil {
 		if err := <-r.profileDone; err != nil {
@@ -113,6 +117,24 @@ func (r *run) result(figures []Figure) (*Result, error) {
 		}
 	}
 	return result, nil
+}
+
+// addUsualLatency adds the latency without short pauses, if the options ask for it.
+func (r *run) addUsualLatency(result *Result) {
+	if len(r.o.slo) > 0 {
+		intervals := newIntervals(r.total.samples, r.o.Duration)
+		result.Usual = intervals.usual(result.Latency)
+		leftOut := newFigure(figureLeftOut, 100*intervals.missing(r.o.slo), "%")
+		result.Extra = append(result.Extra, leftOut)
+	}
+
+	// The empty handler answers only checks, so other requests are left out of the comparison.
+	if r.o.usual || r.o.BesideEmpty {
+		checks := slices.DeleteFunc(r.total.samples, func(s sample) bool {
+			return s.kind != "" && s.kind != "check"
+		})
+		result.Usual = newIntervals(checks, r.o.Duration).usual(result.Latency)
+	}
 }
 
 const (
@@ -130,10 +152,10 @@ func reachedRate(r *Result) bool {
 
 // addNotes adds remarks on the validity of the result.
 func (r *run) addNotes(result *Result) {
-	t := &r.total.counters
 	say := func(text string, args ...any) {
 		result.Notes = append(result.Notes, fmt.Sprintf(text, args...))
 	}
+
 	if result.Wrong > 0 {
 		say("%d of %d answers are wrong: ignore the other figures", result.Wrong, result.Checked)
 	}
@@ -141,6 +163,7 @@ func (r *run) addNotes(result *Result) {
 		say("no request was due within the run")
 		return
 	}
+
 	if !reachedRate(result) {
 		say("only %.1f %% of the rate was reached", 100*result.Rate/result.Offered)
 	}
@@ -148,22 +171,37 @@ func (r *run) addNotes(result *Result) {
 		say("requests never sent: %d. %d were in flight and %d queued, or the run ended",
 			result.Dropped, r.o.Callers, cap(r.queue))
 	}
-	if held := t.late - t.generatorLate; float64(held) > maxLateShare*float64(result.Requests) {
+	held := float64(r.total.counters.late - r.total.counters.generatorLate)
+	if held > maxLateShare*float64(result.Requests) {
 		say("%.1f %% of the requests were sent late, because %d others were in flight",
-			100*float64(held)/float64(result.Requests), r.o.Callers)
+			100*held/float64(result.Requests), r.o.Callers)
 	}
+
+	if note := r.noteOnGenerator(result); note != "" {
+		result.Notes = append(result.Notes, note)
+	}
+}
+
+// noteOnGenerator says how the generator itself has limited the result, or returns "".
+func (r *run) noteOnGenerator(result *Result) string {
 	lag := micros(r.total.lag, 99)
-	switch late := float64(t.generatorLate) / float64(result.Requests); {
+	late := float64(r.total.counters.generatorLate) / float64(result.Requests)
+	wasOftenLate := late > maxLateShare && result.Dropped == 0
+
+	switch {
 	case result.Client.Share > maxCPUShare:
-		say("the generator was the bottleneck: it used %.0f %% of its processors",
+		return fmt.Sprintf("the generator was the bottleneck: it used %.0f %% of its processors",
 			100*result.Client.Share)
-	case late > maxLateShare && result.Dropped == 0 && r.o.local():
-		say("%.1f %% of the requests were sent late (p99 %s), because the generator shares the "+
-			"processors with the server", 100*late, report.FormatMicros(lag))
-	case late > maxLateShare && result.Dropped == 0:
-		say("the generator was the bottleneck: %.1f %% of the requests were sent late (p99 %s)",
-			100*late, report.FormatMicros(lag))
+	case wasOftenLate && r.o.local():
+		return fmt.Sprintf("%.1f %% of the requests were sent late (p99 %s), because the "+
+			"generator shares the processors with the server", 100*late, report.FormatMicros(lag))
+	case wasOftenLate:
+		return fmt.Sprintf("the generator was the bottleneck: %.1f %% of the requests were sent "+
+			"late (p99 %s)", 100*late, report.FormatMicros(lag))
 	case !r.o.Closed && lag > maxLagShare*result.Latency.P99:
-		say("up to %s of the p99 passed before the request was sent", report.FormatMicros(lag))
+		return fmt.Sprintf("up to %s of the p99 passed before the request was sent",
+			report.FormatMicros(lag))
+	default:
+		return ""
 	}
 }

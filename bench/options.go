@@ -20,12 +20,12 @@ type Options struct {
 	Target   string // in the form that client.Connect takes
 	Called   string // name of the target in reports. Empty: Target
 	Conn     client.ConnOptions
-	// Address of a server by ServeEmpty on the generator's machine. FindMax compares the server with
-	// it, to tell its pauses from those of the machine. Empty: none
+	// Address of a server by ServeEmpty on the generator's machine. FindMax compares the server
+	// with it, to tell its pauses from those of the machine. Empty: none.
 	Empty string
-	// Each run is followed by one of the server at Empty. The figures usual-p50 and usual-p99 are the
-	// server's latency of checks without the machine's pauses, empty-p50 and empty-p99 that of the
-	// handler, and added-p99 is the difference.
+	// Each run is followed by one of the server at Empty. The figures usual-p50 and usual-p99 are
+	// the server's latency of checks without the machine's pauses, empty-p50 and empty-p99 that of
+	// the handler, and added-p99 is the difference.
 	BesideEmpty bool
 	// "bench" if empty. Run gives it a policy of its own, and writes to it
 	Tenant  string
@@ -132,6 +132,8 @@ func (o *Options) validate() error {
 	invalid := func(format string, args ...any) error {
 		return fmt.Errorf("%w: "+format, append([]any{ErrOptions}, args...)...)
 	}
+
+	// The negated conditions refuse NaN too.
 	switch {
 	case !o.Closed && !(o.Rate > 0 && o.Rate <= 1e8):
 		return invalid("a rate of %v requests/s", o.Rate)
@@ -187,17 +189,22 @@ func (o *Options) settings() Settings {
 	if o.Scenario == scenarioSDK {
 		s.Client = report.ClientSDK
 	}
+
 	switch {
 	case o.Conn.TLS != nil:
 		s.Transport = "tls"
 	case strings.HasPrefix(o.Target, "unix:"):
 		s.Transport = "unix"
 	}
+
 	switch {
 	case o.Closed:
-		s.Loop, s.Rate, s.Arrivals = "closed", 0, ""
+		s.Loop = "closed"
+		s.Rate = 0
+		s.Arrivals = ""
 	case o.Scenario == scenarioOverload:
-		s.Rate = 0 // the measured peak determines it
+		// The measured peak determines the rate.
+		s.Rate = 0
 	}
 	return s
 }

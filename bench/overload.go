@@ -22,77 +22,114 @@ const overloadError = "ResourceExhausted OVERLOADED"
 // much. The result is that of the phase with 10 times the peak.
 func measureOverload(ctx context.Context, l *load) (*Result, error) {
 	part := l.o.Duration / overloadParts
-	run := func(rate float64, d, warmup time.Duration) (*Result, error) {
-		o := *l.o
-		o.Rate, o.Duration, o.Warmup = rate, d, warmup
-		if o.Closed = rate == 0; o.Closed {
-			o.Callers = peakCallers
-		} else {
-			o.Callers = max(o.Callers, overCallers)
-		}
-		return l.run(ctx, o, peakCallers)
-	}
-	peak, err := run(0, part, l.o.Warmup)
+	peak, err := l.runPhase(ctx, 0, part, l.o.Warmup)
 	if err != nil || peak.Rate == 0 {
 		return peak, err
 	}
 	l.o.Message("at most %.0f checks/s", peak.Rate)
-	calm, err := run(calmShare*peak.Rate, part, 0)
+
+	// The overload is compared with a calm load, and the recovery with half of the peak.
+	calm, err := l.runPhase(ctx, calmShare*peak.Rate, part, 0)
 	if err != nil {
 		return nil, err
 	}
-	half, err := run(peak.Rate/2, part, 0)
+	half, err := l.runPhase(ctx, peak.Rate/2, part, 0)
 	if err != nil {
 		return nil, err
 	}
-	calmCheck, calmBatch := extraFigure(calm, "check-p99"), extraFigure(calm, "batch-p99")
 	figures := []Figure{
 		newFigure("peak-rate", peak.Rate, "requests/s"),
-		newFigure("calm-check-p99", calmCheck, "µs"), newFigure("calm-batch-p99", calmBatch, "µs"),
+		newFigure("calm-check-p99", extraFigure(calm, "check-p99"), "µs"),
+		newFigure("calm-batch-p99", extraFigure(calm, "batch-p99"), "µs"),
 	}
-	var last *Result
+
+	var overloaded *Result
 	for _, times := range []float64{2, 10} {
-		if last, err = run(times*peak.Rate, part, 0); err != nil {
+		if overloaded, err = l.runPhase(ctx, times*peak.Rate, part, 0); err != nil {
 			return nil, err
 		}
-		add := func(name string, of, to float64, unit string) {
-			name = fmt.Sprintf("%.0fx-%s", times, name)
-			figures = append(figures, newFigure(name, ratio(of, to), unit))
-		}
-		refused := func(kind string) float64 {
-			return float64(last.ErrorsBy[kind+": "+overloadError])
-		}
-		due := float64(last.Requests)
-		add("goodput", last.Rate, peak.Rate, "of the peak")
-		add("check-p99", extraFigure(last, "check-p99"), calmCheck, "of the calm p99")
-		add("batch-p99", extraFigure(last, "batch-p99"), calmBatch, "of the calm p99")
-		add("refused-checks", refused("check"), due/2, "of the checks")
-		add("refused-batches", refused("batch"), due/2, "of the batches")
-		add("unsent", float64(last.Dropped), due, "of the requests")
+		figures = append(figures, overloadFigures(times, overloaded, peak, calm)...)
 	}
-	after, err := run(peak.Rate/2, recoveryDuration(l.o), 0)
+
+	after, err := l.runPhase(ctx, peak.Rate/2, recoveryDuration(l.o), 0)
 	if err != nil {
 		return nil, err
 	}
-	normalAfter := 0.0 // seconds; the end of the series if the p99 never stayed normal
+	figures = append(figures, newFigure("normal-after", secondsToRecover(after, half), "s"))
+
+	overloaded.Extra = append(figures, overloaded.Extra...)
+	overloaded.Notes = overloadNotes(overloaded)
+	return overloaded, nil
+}
+
+// runPhase runs one phase of an overload test. The rate 0 stands for a closed loop.
+func (l *load) runPhase(
+	ctx context.Context, rate float64, duration, warmup time.Duration,
+) (*Result, error) {
+	o := *l.o
+	o.Rate = rate
+	o.Duration = duration
+	o.Warmup = warmup
+	o.Closed = rate == 0
+	if o.Closed {
+		o.Callers = peakCallers
+	} else {
+		o.Callers = max(o.Callers, overCallers)
+	}
+	return l.run(ctx, o, peakCallers)
+}
+
+// overloadFigures returns the figures of a phase that offered a multiple of the peak.
+func overloadFigures(times float64, overloaded, peak, calm *Result) []Figure {
+	share := func(name string, part, whole float64, unit string) Figure {
+		return newFigure(fmt.Sprintf("%.0fx-%s", times, name), ratio(part, whole), unit)
+	}
+	besideCalm := func(name string) Figure {
+		p99 := extraFigure(overloaded, name)
+		return share(name, p99, extraFigure(calm, name), "of the calm p99")
+	}
+	refused := func(kind string) float64 {
+		return float64(overloaded.ErrorsBy[kind+": "+overloadError])
+	}
+
+	// Half of the requests are checks, and half are batches.
+	due := float64(overloaded.Requests)
+	return []Figure{
+		share("goodput", overloaded.Rate, peak.Rate, "of the peak"),
+		besideCalm("check-p99"),
+		besideCalm("batch-p99"),
+		share("refused-checks", refused("check"), due/2, "of the checks"),
+		share("refused-batches", refused("batch"), due/2, "of the batches"),
+		share("unsent", float64(overloaded.Dropped), due, "of the requests"),
+	}
+}
+
+// secondsToRecover returns the time of the last moment after the overload that had errors, or a
+// p99 well above that of the same load before. It is the end of the series if the p99 never stayed
+// normal.
+func secondsToRecover(after, before *Result) (seconds float64) {
 	for _, m := range after.Series {
-		if m.P99 > recoveredFactor*half.Latency.P99 || m.Errors > 0 {
-			normalAfter = m.At
+		if m.P99 > recoveredFactor*before.Latency.P99 || m.Errors > 0 {
+			seconds = m.At
 		}
 	}
-	figures = append(figures, newFigure("normal-after", normalAfter, "s"))
-	last.Extra = append(figures, last.Extra...)
-	last.Notes = nil // missing the rate is expected here
-	if sent := 10 * (1 - ratio(float64(last.Dropped), float64(last.Requests))); sent < 5 {
-		last.Notes = append(last.Notes, fmt.Sprintf("of 10 times the peak, %.1f times were sent: "+
+	return seconds
+}
+
+// overloadNotes returns the notes of the phase with 10 times the peak. They replace the usual
+// notes, because this phase is expected to miss its rate.
+func overloadNotes(r *Result) (notes []string) {
+	timesSent := 10 * (1 - ratio(float64(r.Dropped), float64(r.Requests)))
+	if timesSent < 5 {
+		notes = append(notes, fmt.Sprintf("of 10 times the peak, %.1f times were sent: "+
 			"the connections were full with what the server hadn't "+
-			"answered, so the rest waited with the callers, as it would with clients", sent))
+			"answered, so the rest waited with the callers, as it would with clients", timesSent))
 	}
-	if last.Wrong > 0 {
-		last.Notes = append(last.Notes, fmt.Sprintf("%d of %d answers are wrong: nothing else "+
-			"here counts", last.Wrong, last.Checked))
+	if r.Wrong > 0 {
+		notes = append(notes, fmt.Sprintf("%d of %d answers are wrong: nothing else "+
+			"here counts", r.Wrong, r.Checked))
 	}
-	return last, nil
+	return notes
 }
 
 // recoveryDuration returns the duration of the last phase. The server may take seconds to recover.

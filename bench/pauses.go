@@ -32,9 +32,19 @@ func runEmpty(
 	if o.Scenario != scenarioSDK {
 		o.Scenario = "check"
 	}
-	o.Target, o.Called, o.Conn = o.Empty, "an empty handler", client.ConnOptions{Plaintext: true}
-	o.Allowed, o.Repeats, o.Profiles, o.Ops, o.Reach, o.Cluster = 1, 1, "", nil, nil, nil
+	o.Target = o.Empty
+	o.Called = "an empty handler"
+	o.Conn = client.ConnOptions{Plaintext: true}
+	o.Allowed = 1 // The empty handler allows everybody.
+	o.Repeats = 1
+
+	// These options are about the real server.
+	o.Profiles = ""
+	o.Ops = nil
+	o.Reach = nil
+	o.Cluster = nil
 	o.BesideEmpty = false
+
 	return measure(ctx, o)
 }
 
@@ -42,8 +52,8 @@ func runEmpty(
 const maxMachineFactor = 2
 
 // DueToMachine reports whether a server misses thresholds on percentiles because of the generator's
-// machine. An empty handler there misses them too, and the server's p99 is at most twice as high. So
-// is its median, if that misses them.
+// machine. An empty handler there misses them too, and the server's p99 is at most twice as high.
+// So is its median, if that misses them.
 func DueToMachine(slo []Threshold, server, empty Latency) bool {
 	meets := func(l Latency) bool {
 		return (&Report{Runs: []Result{{Rate: 1, Latency: l}}}).Judge(slo)
@@ -76,17 +86,22 @@ func (s *search) explainMiss(ctx context.Context) error {
 	if s.full.Empty == "" || s.trials == 0 {
 		return nil
 	}
-	rate, run := s.last.Settings.Rate, &s.last.Runs[0]
+
+	rate := s.last.Settings.Rate
+	run := &s.last.Runs[0]
 	r, err := runEmpty(ctx, s.trialAt(rate), s.measure)
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
-	server, empty := s.latency(run), s.latency(&r.Runs[0])
+
+	server := s.latency(run)
+	empty := s.latency(&r.Runs[0])
+	answeredAll := reachedRate(run) && run.Errors+run.Dropped == 0
 	reason := "the server"
-	if reachedRate(run) && run.Errors+run.Dropped == 0 &&
-		DueToMachine(percentiles(s.slo), server, empty) {
+	if answeredAll && DueToMachine(percentiles(s.slo), server, empty) {
 		reason = "this machine"
 	}
+
 	s.notes = append(s.notes, fmt.Sprintf("no rate met the objective, because of %s: at %s "+
 		"requests/s, the p99 of the server is %s, and that of an empty gRPC handler on this "+
 		"machine %s", reason, report.FormatNumber(math.Round(rate)),
@@ -100,6 +115,7 @@ func (s *search) explainPauses(ctx context.Context, rate float64) error {
 	if (&Report{Runs: s.last.Runs}).Judge(percentiles(s.slo)) {
 		return nil
 	}
+
 	run := &s.last.Runs[0]
 	leftOut := extraFigure(run, figureLeftOut)
 	text := fmt.Sprintf("pauses are left out, %.0f %% of the time. With them, the p99 is %s",
@@ -108,17 +124,21 @@ func (s *search) explainPauses(ctx context.Context, rate float64) error {
 		s.notes = append(s.notes, text)
 		return nil
 	}
+
 	o := s.trial
 	o.Rate = rate
 	r, err := runEmpty(ctx, o, s.measure)
 	if err != nil {
 		return err
 	}
+
 	p99 := report.FormatMicros(r.Runs[0].Latency.P99)
-	if extraFigure(&r.Runs[0], figureLeftOut) >= leftOut/2 {
+	machinePausesToo := extraFigure(&r.Runs[0], figureLeftOut) >= leftOut/2
+	if machinePausesToo {
 		s.notes = append(s.notes, text+", and that of an empty gRPC handler on this machine "+p99)
 		return nil
 	}
+
 	s.withPauses = true
 	s.notes = append(s.notes, fmt.Sprintf("pauses count, because they are the server's: an empty "+
 		"gRPC handler on this machine has a p99 of %s at %s requests/s", p99,

@@ -124,6 +124,7 @@ func (r *recorder) count(change func(*counters)) {
 func (r *recorder) drainTo(to *window) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if to.keepSamples {
 		to.samples = append(to.samples, r.samples...)
 	}
@@ -137,8 +138,10 @@ func (r *recorder) drainTo(to *window) {
 			_ = to.ofKind(t.kind).RecordValue(int64(t.latency))
 		}
 	}
+
 	to.counters.add(r.counters)
-	r.samples, r.counters = r.samples[:0], counters{}
+	r.samples = r.samples[:0]
+	r.counters = counters{}
 }
 
 // window aggregates the outcomes of all callers over an interval.

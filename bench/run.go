@@ -32,59 +32,74 @@ import (
 // returns ErrOptions, or the error that prevented the measurement. Errors that the server returns
 // to the load are counted in the report.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	s, err := findScenario(o.Scenario)
+	scenario, err := findScenario(o.Scenario)
 	if err != nil {
 		return nil, err
 	}
-	o.setDefaults(s)
-	if err := errors.Join(o.validate(), o.validateTarget(s)); err != nil {
+	o.setDefaults(scenario)
+	if err := errors.Join(o.validate(), o.validateTarget(scenario)); err != nil {
 		return nil, err
 	}
+
 	report := &Report{
 		Schema: Schema, Began: time.Now(), Settings: o.settings(), Environment: environmentOf(&o),
 	}
-	l, err := newLoad(ctx, &o, s)
+	l, err := newLoad(ctx, &o, scenario)
 	if err != nil {
 		return nil, err
 	}
 	defer l.close()
 	report.Environment.ServerInfo = l.serverInfo(ctx)
-	turn := s.duration(&o)
+
+	turn := scenario.duration(&o)
 	if o.BesideEmpty {
 		turn *= 2
 	}
 	for done := range o.Repeats {
 		l.endsAt = time.Now().Add(time.Duration(o.Repeats-done) * turn)
-		var result *Result
-		if s.runPhases != nil {
-			result, err = s.runPhases(ctx, l)
-		} else {
-			result, err = l.run(ctx, o, o.Callers)
-		}
+		result, err := l.measure(ctx)
 		if err != nil {
 			return nil, err
 		}
 		if o.BesideEmpty && ctx.Err() == nil {
-			beside := o
-			beside.Observe, beside.usual = nil, true
-			r, err := RunEmpty(ctx, beside)
-			if err != nil && ctx.Err() == nil {
+			if err := compareWithEmpty(ctx, o, result); err != nil && ctx.Err() == nil {
 				return nil, err
 			}
-			if err == nil {
-				checks, empty := result.Usual, r.Runs[0].Usual
-				result.Extra = append(result.Extra,
-					newFigure("usual-p50", checks.P50, "µs"), newFigure("usual-p99", checks.P99, "µs"),
-					newFigure("empty-p50", empty.P50, "µs"), newFigure("empty-p99", empty.P99, "µs"),
-					newFigure("added-p99", checks.P99-empty.P99, "µs"))
-			}
 		}
+
 		report.Runs = append(report.Runs, *result)
-		if report.Interrupted = ctx.Err() != nil; report.Interrupted {
+		report.Interrupted = ctx.Err() != nil
+		if report.Interrupted {
 			break
 		}
 	}
 	return report, nil
+}
+
+// measure runs the scenario once.
+func (l *load) measure(ctx context.Context) (*Result, error) {
+	if l.scenario.runPhases != nil {
+		return l.scenario.runPhases(ctx, l)
+	}
+	return l.run(ctx, *l.o, l.o.Callers)
+}
+
+// compareWithEmpty measures the empty handler, and adds both latencies to the server's result.
+func compareWithEmpty(ctx context.Context, o Options, result *Result) error {
+	o.Observe = nil
+	o.usual = true
+	ofEmpty, err := RunEmpty(ctx, o)
+	if err != nil {
+		return err
+	}
+
+	checks := result.Usual
+	empty := ofEmpty.Runs[0].Usual
+	result.Extra = append(result.Extra,
+		newFigure("usual-p50", checks.P50, "µs"), newFigure("usual-p99", checks.P99, "µs"),
+		newFigure("empty-p50", empty.P50, "µs"), newFigure("empty-p99", empty.P99, "µs"),
+		newFigure("added-p99", checks.P99-empty.P99, "µs"))
+	return nil
 }
 
 // run is a run of the load, or a phase of one.
@@ -114,19 +129,24 @@ func (l *load) run(ctx context.Context, o Options, maxWaiting int) (*Result, err
 		load: l, o: &o, schedule: newSchedule(&o), queue: make(chan uint64, maxWaiting),
 		total: newWindow(),
 	}
+
 	var callers []callerFunc
 	for range o.Callers {
 		callers = append(callers, l.scenario.newCaller(l, l.conn()))
 		r.recorders = append(r.recorders, new(recorder))
 	}
+	// The last recorder belongs to pace, which counts the requests that it drops.
 	r.recorders = append(r.recorders, new(recorder))
+
 	ctx, stop := context.WithTimeout(ctx, o.Warmup+o.Duration)
 	defer stop()
 	r.began = time.Now()
+
 	var all sync.WaitGroup
 	for i, caller := range callers {
 		all.Go(func() { r.call(caller, r.recorders[i]) })
 	}
+
 	var figures []Figure
 	var others errgroup.Group
 	others.Go(func() error { r.monitor(ctx); return nil })
@@ -136,6 +156,7 @@ func (l *load) run(ctx context.Context, o Options, maxWaiting int) (*Result, err
 		}
 		return err
 	})
+
 	if o.Closed {
 		<-ctx.Done()
 		r.stopped.Store(true)
@@ -143,6 +164,7 @@ func (l *load) run(ctx context.Context, o Options, maxWaiting int) (*Result, err
 		r.pace(ctx)
 		close(r.queue)
 	}
+
 	err := others.Wait()
 	all.Wait()
 	if err != nil {

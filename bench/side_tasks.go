@@ -32,8 +32,10 @@ func measureWithdrawals(ctx context.Context, l *load, within time.Duration) ([]F
 		return nil, err
 	}
 	defer asked.close()
-	took, end := newHistogram(), time.Now().Add(within)
+
+	took := newHistogram()
 	longest := time.Duration(0)
+	end := time.Now().Add(within)
 	for time.Now().Before(end) && ctx.Err() == nil {
 		one, err := l.withdraw(context.WithoutCancel(ctx), asked)
 		if err != nil {
@@ -42,6 +44,7 @@ func measureWithdrawals(ctx context.Context, l *load, within time.Duration) ([]F
 		_ = took.RecordValue(int64(one / tick)) // 0 if no ALLOW came after the acknowledgement
 		longest = max(longest, one)
 	}
+
 	return []Figure{
 		newFigure("last-allow-p50", micros(took, 50), "µs"),
 		newFigure("last-allow-p99", micros(took, 99), "µs"),
@@ -55,7 +58,9 @@ func measureWithdrawals(ctx context.Context, l *load, within time.Duration) ([]F
 func (l *load) withdraw(ctx context.Context, asked connections) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
-	subject, records := l.newSubject(), consentv1.NewRecordServiceClient(l.conns[0])
+
+	subject := l.newSubject()
+	records := consentv1.NewRecordServiceClient(l.conns[0])
 	write := func(events ...*consentv1.Event) error {
 		return l.retry(ctx, func(ctx context.Context) error {
 			_, err := records.WriteEvents(
@@ -64,25 +69,30 @@ func (l *load) withdraw(ctx context.Context, asked connections) (time.Duration, 
 			return err
 		})
 	}
+
 	if err := write(confirmed(subject, time.Now().Add(-time.Hour))...); err != nil {
 		return 0, err
 	}
-	watchers := make([]*poller, len(asked))
+
+	pollers := make([]*poller, len(asked))
+	isAllowed := func(allowed, _ bool) bool { return allowed }
 	for i, conn := range asked {
-		watchers[i] = &poller{
+		pollers[i] = &poller{
 			l.o.Tenant, subject, conn.Target(), consentv1.NewPermissionServiceClient(conn),
 		}
-		if err := watchers[i].poll(ctx, "ALLOW after a confirmation", func(allowed, _ bool) bool {
-			return allowed
-		}); err != nil {
+		if err := pollers[i].poll(ctx, "ALLOW after a confirmation", isAllowed); err != nil {
 			return 0, err
 		}
 	}
-	last, failed := make([]time.Time, len(asked)), make([]error, len(asked))
+
+	// The pollers start before the withdrawal, so that they see the last ALLOW.
+	last := make([]time.Time, len(asked))
+	failed := make([]error, len(asked))
 	var all sync.WaitGroup
-	for i, w := range watchers {
-		all.Go(func() { last[i], failed[i] = w.lastAllow(ctx) })
+	for i, p := range pollers {
+		all.Go(func() { last[i], failed[i] = p.lastAllow(ctx) })
 	}
+
 	err := write(withdrawn(subject, time.Now()))
 	acknowledged := time.Now()
 	all.Wait()
@@ -106,12 +116,15 @@ func (p *poller) poll(
 	question := &consentv1.CheckRequest{
 		Tenant: p.tenant, Subject: p.subject, Permissions: []string{permission},
 	}
+
 	for {
 		reply, err := p.permissions.Check(ctx, question)
 		if isDone(isAllow(reply), err == nil) {
 			return nil
 		}
-		if err != nil && !isTransient(err) || pause.For(ctx, pollInterval) != nil {
+
+		isFinal := err != nil && !isTransient(err)
+		if isFinal || pause.For(ctx, pollInterval) != nil {
 			return fmt.Errorf("%s doesn't answer %s, within %s: %w", p.address, expected,
 				propagationTimeout, cmp.Or(err, ctx.Err()))
 		}
@@ -124,7 +137,8 @@ func (p *poller) lastAllow(ctx context.Context) (last time.Time, err error) {
 	err = p.poll(ctx, "DENY after a withdrawal", func(allowed, answered bool) bool {
 		switch {
 		case allowed:
-			last, denied = time.Now(), 0
+			last = time.Now()
+			denied = 0
 		case answered:
 			denied++
 		}
@@ -142,6 +156,7 @@ func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, e
 	if pause.For(ctx, within/3) != nil {
 		return nil, nil
 	}
+
 	name, used, err := l.o.Cluster.KillLeader()
 	if err != nil {
 		return nil, fmt.Errorf("killing the leader: %w", err)
@@ -149,23 +164,38 @@ func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, e
 	killed := time.Now()
 	l.killedCPU.Add(int64(used))
 	l.o.Message("killed %s, which led", name)
-	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoveryTimeout)
-	defer cancel()
-	write := newWriteCaller(l, l.conns[0])
-	for written := false; !written; {
-		one, stop := context.WithTimeout(end, 200*time.Millisecond)
-		err := write(one, 0).err
-		stop()
-		if written = err == nil; !written && pause.For(end, 5*time.Millisecond) != nil {
-			return nil, fmt.Errorf("no write succeeded within %s of the leader's end: %w",
-				recoveryTimeout, err)
-		}
+
+	if err := l.waitForWrite(ctx); err != nil {
+		return nil, err
 	}
+
 	took := time.Since(killed)
 	l.o.Message("a write succeeded %s after that", took.Round(time.Millisecond))
+
 	if err := l.o.Cluster.Restart(name); err != nil {
 		return nil, fmt.Errorf("starting %s again: %w", name, err)
 	}
 	micros := float64(took) / float64(time.Microsecond)
 	return []Figure{newFigure("first-write", micros, "µs")}, nil
+}
+
+// waitForWrite tries to write until a write succeeds. The end of the run doesn't stop it.
+func (l *load) waitForWrite(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoveryTimeout)
+	defer cancel()
+
+	write := newWriteCaller(l, l.conns[0])
+	for {
+		attempt, stop := context.WithTimeout(ctx, 200*time.Millisecond)
+		err := write(attempt, 0).err
+		stop()
+		if err == nil {
+			return nil
+		}
+
+		if pause.For(ctx, 5*time.Millisecond) != nil {
+			return fmt.Errorf("no write succeeded within %s of the leader's end: %w",
+				recoveryTimeout, err)
+		}
+	}
 }

@@ -58,46 +58,54 @@ func opsURL(address string) string {
 // The end of the window, a deadline of the context, doesn't stop the profiles; an interruption
 // does.
 func (l *load) profile(ctx context.Context, folder string, over time.Duration) chan error {
-	done := make(chan error, 1)
 	name := l.scenario.Name
 	if n := l.profileCount.Add(1); n > 1 {
 		name += fmt.Sprintf("-%d", n)
 	}
+
 	within, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	interrupted := context.AfterFunc(ctx, func() {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			cancel()
 		}
 	})
+
+	done := make(chan error, 1)
 	go func() {
 		defer cancel()
 		defer interrupted()
+
 		var all errgroup.Group
 		for i, address := range l.o.Ops {
-			all.Go(func() error {
-				path := filepath.Join(folder, fmt.Sprintf("%s-server%d", name, i+1))
-				pprof, seconds := opsURL(address)+"/debug/pprof/", max(1, int(over.Seconds()))
-				for _, profile := range []struct{ page, file string }{
-					{fmt.Sprintf("profile?seconds=%d", seconds), ".cpu.pprof"},
-					{"heap", ".heap.pprof"},
-				} {
-					text, err := fetch(within, over+10*time.Second, pprof+profile.page)
-					if err == nil {
-						err = os.MkdirAll(folder, 0o750)
-					}
-					if err == nil {
-						err = os.WriteFile(path+profile.file, text, 0o644)
-					}
-					if err != nil {
-						return err
-					}
-				}
-				return nil
-			})
+			path := filepath.Join(folder, fmt.Sprintf("%s-server%d", name, i+1))
+			all.Go(func() error { return saveProfiles(within, address, folder, path, over) })
 		}
 		done <- all.Wait()
 	}()
 	return done
+}
+
+// saveProfiles fetches both profiles of one server, into files in a folder that begin with path.
+func saveProfiles(ctx context.Context, address, folder, path string, over time.Duration) error {
+	pprof := opsURL(address) + "/debug/pprof/"
+	seconds := max(1, int(over.Seconds()))
+
+	for _, profile := range []struct{ page, file string }{
+		{fmt.Sprintf("profile?seconds=%d", seconds), ".cpu.pprof"},
+		{"heap", ".heap.pprof"},
+	} {
+		text, err := fetch(ctx, over+10*time.Second, pprof+profile.page)
+		if err != nil {
+			return err
+		}
+		if err := os.MkdirAll(folder, 0o750); err != nil {
+			return err
+		}
+		if err := os.WriteFile(path+profile.file, text, 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // fetch returns a page of a server's ops address.

@@ -50,18 +50,21 @@ func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 		if err != nil {
 			return outcome{err: err}
 		}
-		rows, at := make([]*consentv1.ImportRow, rowsOfRequest), time.Now().Add(-time.Hour)
+
+		rows := make([]*consentv1.ImportRow, rowsOfRequest)
+		at := time.Now().Add(-time.Hour)
 		for i := range rows {
 			rows[i] = &consentv1.ImportRow{
 				Row:    uint64(i) + 1, //nolint:gosec // from 0
 				Events: []*consentv1.Event{granted(l.newSubject(), at)},
 			}
 		}
+
 		applied, err := in.send(rows)
-		if err == nil {
-			err = in.finish()
-		}
 		if err != nil {
+			return outcome{err: err}
+		}
+		if err := in.finish(); err != nil {
 			return outcome{err: err}
 		}
 		return outcome{units: rowsOfRequest, checked: rowsOfRequest, wrong: rowsOfRequest - applied}

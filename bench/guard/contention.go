@@ -35,6 +35,8 @@ func guardContention(ctx context.Context, w io.Writer, s *side) ([]contention, e
 		fmt.Fprintln(w, "bench-guard: contention isn't measured: that takes several processors")
 		return nil, nil
 	}
+
+	// Each turn measures only the benchmarks that are still beyond their limit.
 	var (
 		outcomes []outcome
 		rows     []contention
@@ -50,13 +52,16 @@ func guardContention(ctx context.Context, w io.Writer, s *side) ([]contention, e
 		if rows, err = judgeContention(outcomes, processors); err != nil {
 			return nil, err
 		}
+
 		high, names = nil, nil
 		for _, c := range rows {
 			if c.isTooHigh() {
-				high, names = append(high, c), append(names, c.name)
+				high = append(high, c)
+				names = append(names, c.name)
 			}
 		}
 	}
+
 	showContention(w, rows, processors)
 	return high, nil
 }

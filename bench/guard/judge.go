@@ -42,13 +42,15 @@ func judge(here, before []outcome, comparisons []comparison) ([]row, error) {
 	baselines := map[string]comparison{}
 	isBaseline := map[string]bool{}
 	for _, c := range comparisons {
-		baselines[c.name], isBaseline[c.baseline] = c, true
+		baselines[c.name] = c
+		isBaseline[c.baseline] = true
 		for _, name := range []string{c.name, c.baseline} {
 			if len(having(here, name)) == 0 {
 				return nil, missingError(name)
 			}
 		}
 	}
+
 	var rows []row
 	for _, name := range slices.Sorted(maps.Keys(here[0])) {
 		if isBaseline[name] {
@@ -68,13 +70,17 @@ func missingError(name string) error {
 		"bench/guard/suites.go", name)
 }
 
+// judgeOne compares one benchmark with the earlier commit, or with its limit if that lacks it.
 func judgeOne(here, before []outcome, c comparison) row {
-	here, before = having(here, c.name), having(before, c.name)
+	here = having(here, c.name)
+	before = having(before, c.name)
 	if c.baseline != "" {
 		before = having(before, c.baseline)
 	}
+
 	allocs, bytes, isFractional := aboveBaseline(here, c)
-	ratios, missing := ratiosOf(here, c), math.NaN()
+	ratios := ratiosOf(here, c)
+	missing := math.NaN()
 	r := row{
 		name: c.name, allocs: allocs, bytes: bytes, ratio: median(ratios), verdict: verdictFine,
 		allocsBefore: missing, bytesBefore: missing, ratioBefore: missing, times: missing,
@@ -86,34 +92,55 @@ func judgeOne(here, before []outcome, c comparison) row {
 		}
 		return r
 	}
+
 	var wasFractional bool
 	r.allocsBefore, r.bytesBefore, wasFractional = aboveBaseline(before, c)
 	ratiosBefore := ratiosOf(before, c)
 	r.ratioBefore = median(ratiosBefore)
+	r.times = medianQuotient(ratios, ratiosBefore)
+
+	// A rounded number of allocations can't be compared with a fractional one.
+	areComparable := isFractional == wasFractional
+	allocsRoom := 0.0
+	if isFractional {
+		allocsRoom = allocsTolerance
+	}
+
+	switch {
+	case areComparable && r.allocs > r.allocsBefore+allocsRoom:
+		r.verdict = verdictMore
+	case r.bytes > r.bytesBefore+bytesTolerance+bytesRoom(before, c.name):
+		r.verdict = verdictBytes
+	case r.times > ratioFactor && isSlowerAtBest(here, before, c):
+		r.verdict = verdictSlow
+	}
+	return r
+}
+
+// medianQuotient returns the median of the quotients of the ratios, turn by turn.
+func medianQuotient(ratios, ratiosBefore []float64) float64 {
 	var quotients []float64
 	for i := range min(len(ratios), len(ratiosBefore)) {
 		quotients = append(quotients, ratios[i]/ratiosBefore[i])
 	}
-	r.times = median(quotients)
-	allocsRoom, bytesRoom := 0.0, bytesFactor-1
-	if isFractional || wasFractional {
-		allocsRoom = allocsTolerance
-	}
-	ownAllocs, ownBytes, _ := allocations(before, c.name)
-	if ownAllocs == 1 {
+	return median(quotients)
+}
+
+// bytesRoom returns by how many bytes an operation may grow, in proportion to its earlier bytes.
+func bytesRoom(before []outcome, name string) float64 {
+	allocs, bytes, _ := allocations(before, name)
+	if allocs == 1 {
 		// One byte more may bring an allocation to the next size. Among several, that hardly shows.
-		bytesRoom = sizeStep - 1
+		return (sizeStep - 1) * bytes
 	}
-	switch {
-	case r.allocs > r.allocsBefore+allocsRoom && isFractional == wasFractional:
-		r.verdict = verdictMore
-	case r.bytes > r.bytesBefore+bytesTolerance+bytesRoom*ownBytes:
-		r.verdict = verdictBytes
-	case r.times > ratioFactor && fastestRatio(here, c)/fastestRatio(before, c) > ratioFactor &&
-		fastestRatio(here, c) > c.limit/2:
-		r.verdict = verdictSlow
-	}
-	return r
+	return (bytesFactor - 1) * bytes
+}
+
+// isSlowerAtBest reports whether the fastest turn is too slow as well, beside the fastest earlier
+// one. A ratio within half of its limit is never too slow.
+func isSlowerAtBest(here, before []outcome, c comparison) bool {
+	fastest := fastestRatio(here, c)
+	return fastest/fastestRatio(before, c) > ratioFactor && fastest > c.limit/2
 }
 
 // aboveBaseline returns the least allocations of a benchmark beyond those of its baseline.
@@ -121,7 +148,8 @@ func aboveBaseline(of []outcome, c comparison) (allocs, bytes float64, isFractio
 	allocs, bytes, isFractional = allocations(of, c.name)
 	if c.baseline != "" {
 		baseAllocs, baseBytes, _ := allocations(of, c.baseline)
-		allocs, bytes = allocs-baseAllocs, bytes-baseBytes
+		allocs -= baseAllocs
+		bytes -= baseBytes
 	}
 	return allocs, bytes, isFractional
 }
@@ -129,8 +157,9 @@ func aboveBaseline(of []outcome, c comparison) (allocs, bytes float64, isFractio
 // allocations returns the least allocations and bytes for each operation. They are fractional where
 // the benchmark reports them itself, because package testing rounds.
 func allocations(of []outcome, name string) (allocs, bytes float64, isFractional bool) {
+	_, isFractional = of[0][name]["allocs/check"]
 	operation := "op"
-	if _, isFractional = of[0][name]["allocs/check"]; isFractional {
+	if isFractional {
 		operation = "check"
 	}
 	return smallest(of, name, "allocs/"+operation), smallest(of, name, "B/"+operation), isFractional

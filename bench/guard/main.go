@@ -100,28 +100,21 @@ func guardSpeed(
 	if len(earlier) == 0 {
 		earlier = []*side{{name: "no earlier commit: only the limits of the ratios count"}}
 	}
+
 	tables := make([][]row, len(earlier))
-	var worse []string // by the last round
-	for layout, suites := 0, speedSuites; layout < rounds && len(suites) > 0; layout++ {
-		for _, s := range sides {
-			if layout == 0 {
-				break // already linked
-			}
-			if err := s.link(ctx, suites, layout); err != nil {
+	var worse []string // The benchmarks that were worse in the last round.
+	suites := speedSuites
+	for layout := 0; layout < rounds && len(suites) > 0; layout++ {
+		// The sides are already linked for the first round.
+		if layout > 0 {
+			if err := linkAll(ctx, sides, suites, layout); err != nil {
 				return 0, err
 			}
 		}
-		for turn := range turns {
-			for i := range sides {
-				s := sides[(i+turn)%len(sides)]
-				o, err := s.run(ctx, suites, 2)
-				if err != nil {
-					return 0, err
-				}
-				s.outcomes = append(s.outcomes, o)
-			}
-			fmt.Fprintf(w, "bench-guard: turn %d of %d\n", turn+1, turns)
+		if err := runInTurns(ctx, w, sides, suites, turns); err != nil {
+			return 0, err
 		}
+
 		worse = nil
 		for i, s := range earlier {
 			if tables[i], err = judge(here.outcomes, s.outcomes, comparisons); err != nil {
@@ -135,9 +128,37 @@ func guardSpeed(
 		}
 		suites = suitesOf(worse)
 	}
+
 	for i, s := range earlier {
 		fmt.Fprintf(w, "\nbeside %s\n", s.name)
 		show(w, tables[i])
 	}
 	return len(worse), nil
+}
+
+// linkAll links the suites of each side with a layout.
+func linkAll(ctx context.Context, sides []*side, suites []suite, layout int) error {
+	for _, s := range sides {
+		if err := s.link(ctx, suites, layout); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// runInTurns runs the suites of each side once a turn, and adds to the side's outcomes. Each turn
+// begins with another side.
+func runInTurns(ctx context.Context, w io.Writer, sides []*side, suites []suite, turns int) error {
+	for turn := range turns {
+		for i := range sides {
+			s := sides[(i+turn)%len(sides)]
+			o, err := s.run(ctx, suites, 2)
+			if err != nil {
+				return err
+			}
+			s.outcomes = append(s.outcomes, o)
+		}
+		fmt.Fprintf(w, "bench-guard: turn %d of %d\n", turn+1, turns)
+	}
+	return nil
 }

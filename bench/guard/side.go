@@ -48,6 +48,10 @@ func (s *side) link(ctx context.Context, suites []suite, layout int) error {
 func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) []*side {
 	var sides []*side
 	var commits []string
+	skip := func(name string, err error) {
+		fmt.Fprintf(w, "bench-guard: not compared with %s: %v\n", name, err)
+	}
+
 	for _, earlier := range []struct {
 		name   string
 		commit func() (string, error)
@@ -56,26 +60,42 @@ func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) []*
 		{"the last release,", func() (string, error) { return resolve(ctx, released.Last) }},
 	} {
 		commit, err := earlier.commit()
-		if err == nil && slices.Contains(commits, commit) {
-			continue
-		}
-		s := &side{
-			name:     fmt.Sprintf("%s %.12s", earlier.name, commit),
-			binaries: filepath.Join(scratch, "binaries-"+commit),
-		}
-		if err == nil { // unlike a worktree, the sources leave no trace in the repository
-			s.tree, err = released.Sources(ctx, commit, scratch)
-		}
-		if err == nil {
-			err = s.link(ctx, speedSuites, 0)
-		}
 		if err != nil {
-			fmt.Fprintf(w, "bench-guard: not compared with %s: %v\n", earlier.name, err)
+			skip(earlier.name, err)
 			continue
 		}
-		sides, commits = append(sides, s), append(commits, commit)
+		if slices.Contains(commits, commit) {
+			continue
+		}
+
+		s, err := buildCommit(ctx, earlier.name, commit, scratch)
+		if err != nil {
+			skip(earlier.name, err)
+			continue
+		}
+		sides = append(sides, s)
+		commits = append(commits, commit)
 	}
 	return sides
+}
+
+// buildCommit builds the test binaries of a commit from a copy of its sources. Unlike a worktree,
+// the copy leaves no trace in the repository.
+func buildCommit(ctx context.Context, name, commit, scratch string) (*side, error) {
+	tree, err := released.Sources(ctx, commit, scratch)
+	if err != nil {
+		return nil, err
+	}
+
+	s := &side{
+		name:     fmt.Sprintf("%s %.12s", name, commit),
+		tree:     tree,
+		binaries: filepath.Join(scratch, "binaries-"+commit),
+	}
+	if err := s.link(ctx, speedSuites, 0); err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 // baseCommit returns the commit to compare with: the given one, or the merge base of HEAD and main.
@@ -118,15 +138,16 @@ func (s *side) run(ctx context.Context, suites []suite, processors int) (outcome
 		if !exists(binary) {
 			continue
 		}
+
 		printed, err := output(ctx, filepath.Join(s.tree, suite.pkg),
 			"env", "GOGC=off", "GOMEMLIMIT=2GiB", binary, "-test.run=^$", "-test.short",
 			"-test.benchmem", "-test.timeout=5m", "-test.cpu="+strconv.Itoa(processors),
 			"-test.bench="+suite.pattern, "-test.benchtime="+suite.times,
 			"-test.count="+suite.count)
-		if err == nil {
-			err = o.add(suite.pkg, printed)
-		}
 		if err != nil {
+			return nil, err
+		}
+		if err := o.add(suite.pkg, printed); err != nil {
 			return nil, err
 		}
 	}
@@ -144,18 +165,22 @@ func (o outcome) add(pkg, printed string) error {
 		if len(words) < 4 || !strings.HasPrefix(words[0], "Benchmark") {
 			continue
 		}
+
 		name := strings.TrimPrefix(processors.ReplaceAllString(words[0], ""), "Benchmark")
 		name = path.Base(pkg) + "." + name
 		if o[name] == nil {
 			o[name] = map[string]float64{}
 		}
+
+		// The name and the number of iterations are followed by pairs of a value and its unit.
 		for i := 2; i+1 < len(words); i += 2 {
 			value, err := strconv.ParseFloat(words[i], 64)
 			if err != nil {
 				return fmt.Errorf("%s: %q is no result of a benchmark: %w", pkg, words, err)
 			}
-			if before, known := o[name][words[i+1]]; !known || value < before {
-				o[name][words[i+1]] = value
+			unit := words[i+1]
+			if before, known := o[name][unit]; !known || value < before {
+				o[name][unit] = value
 			}
 		}
 	}

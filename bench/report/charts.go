@@ -61,27 +61,13 @@ func (r *Report) percentileChart() plot {
 	var curves []curve
 	rarest := 100.0
 	for n, run := range r.Runs {
-		c := curve{name: runName(n), style: lineStyle(n)}
-		add := func(percentile, value float64) {
-			if percentile < 100 && value > 0 {
-				c.points = append(c.points, point{100 / (100 - percentile), value})
-				rarest = max(rarest, 100/(100-percentile))
-			}
+		points := run.percentilePoints()
+		for _, p := range points {
+			rarest = max(rarest, p.x)
 		}
-		if run.histogram == nil {
-			l := run.Latency
-			for _, p := range [][2]float64{
-				{50, l.P50}, {90, l.P90}, {99, l.P99}, {99.9, l.P999}, {99.99, l.P9999},
-			} {
-				add(p[0], p[1])
-			}
-		} else {
-			for _, b := range run.histogram.CumulativeDistributionWithTicks(ticksPerHalfLife) {
-				add(b.Quantile, inMicroseconds(b.ValueAt))
-			}
-		}
-		curves = append(curves, c)
+		curves = append(curves, curve{name: runName(n), style: lineStyle(n), points: points})
 	}
+
 	x := scale{from: 1, to: rarest, position: math.Log10, text: func(v float64) string {
 		return strconv.FormatFloat(math.Round(1e7*(100-100/v))/1e7, 'f', -1, 64) + " %"
 	}}
@@ -90,13 +76,39 @@ func (r *Report) percentileChart() plot {
 			x.ticks = append(x.ticks, v)
 		}
 	}
+
 	p := plot{ID: "by-percentile", Title: "Latency by percentile", XLabel: "percentile"}
 	return r.draw(p, "Latency up to each percentile", "p99", x, logScale(bounds(curves)), curves)
 }
 
+// percentilePoints returns a run's points in the percentile chart. A run without a histogram has
+// only the percentiles of its summary.
+func (r Result) percentilePoints() (points []point) {
+	add := func(percentile, latency float64) {
+		if percentile < 100 && latency > 0 {
+			points = append(points, point{100 / (100 - percentile), latency})
+		}
+	}
+
+	if r.histogram == nil {
+		add(50, r.Latency.P50)
+		add(90, r.Latency.P90)
+		add(99, r.Latency.P99)
+		add(99.9, r.Latency.P999)
+		add(99.99, r.Latency.P9999)
+		return points
+	}
+
+	for _, b := range r.histogram.CumulativeDistributionWithTicks(ticksPerHalfLife) {
+		add(b.Quantile, inMicroseconds(b.ValueAt))
+	}
+	return points
+}
+
 // momentCharts plot latencies and rate over time, if a run has a series.
 func (r *Report) momentCharts() []plot {
-	longest, hasSeries := 0.0, false
+	longest := 0.0
+	hasSeries := false
 	for _, run := range r.Runs {
 		for _, m := range run.Series {
 			hasSeries = true
@@ -108,48 +120,61 @@ func (r *Report) momentCharts() []plot {
 	if !hasSeries {
 		return nil
 	}
+
 	longest = cmp.Or(longest, 1)
 	x := linearScale(longest, maxXTicks)
 	x.to = max(longest, x.ticks[len(x.ticks)-2])
 	x.ticks = slices.DeleteFunc(x.ticks, func(tick float64) bool { return tick > x.to })
 
-	var plots []plot
-	for _, c := range []struct {
-		figure string
-		of     func(Moment) float64
-	}{
-		{"p99", func(m Moment) float64 { return m.P99 }},
-		{"p50", func(m Moment) float64 { return m.P50 }},
-		{"rate", func(m Moment) float64 { return m.Rate }},
-	} {
-		var curves []curve
-		for n, run := range r.Runs {
-			one := curve{name: runName(n), style: lineStyle(n)}
-			for _, m := range downsample(run.Series, maxPoints) {
-				one.points = append(one.points, point{m.At, c.of(m)})
-			}
-			curves = append(curves, one)
-		}
-		smallest, largest := bounds(curves)
-		y, title := logScale(smallest, largest), c.figure+" over time"
-		desc := title
-		if c.figure == "rate" {
-			title = "Rate over time"
-			desc = "Requests that were answered without an error in a second"
-			if offered := r.Settings.Rate; offered > 0 && r.Settings.Loop != "closed" {
-				title, largest = title+"; dotted: what was asked for", max(largest, offered)
-				asked := curve{"asked for", "asked", []point{{0, offered}, {longest, offered}}}
-				curves = slices.Insert(curves, 0, asked)
-			}
-			y = linearScale(largest, maxYTicks)
-		}
-		p := plot{
-			ID: c.figure + "-over-time", Title: title,
-			XLabel: "seconds from the end of the warm-up",
-		}
-		plots = append(plots, r.draw(p, desc, c.figure, x, y, curves))
+	return []plot{
+		r.latencyOverTime("p99", x, func(m Moment) float64 { return m.P99 }),
+		r.latencyOverTime("p50", x, func(m Moment) float64 { return m.P50 }),
+		r.rateOverTime(x, longest),
 	}
-	return plots
+}
+
+// latencyOverTime plots one percentile of each moment.
+func (r *Report) latencyOverTime(figure string, x scale, valueOf func(Moment) float64) plot {
+	curves := r.momentCurves(valueOf)
+	title := figure + " over time"
+	return r.draw(plotOverTime(figure, title), title, figure, x, logScale(bounds(curves)), curves)
+}
+
+// rateOverTime plots the rate of each moment, and the offered rate of an open loop.
+func (r *Report) rateOverTime(x scale, seconds float64) plot {
+	curves := r.momentCurves(func(m Moment) float64 { return m.Rate })
+	_, largest := bounds(curves)
+	title := "Rate over time"
+
+	if offered := r.Settings.Rate; offered > 0 && r.Settings.Loop != "closed" {
+		title += "; dotted: what was asked for"
+		largest = max(largest, offered)
+		asked := curve{"asked for", "asked", []point{{0, offered}, {seconds, offered}}}
+		curves = slices.Insert(curves, 0, asked)
+	}
+
+	const description = "Requests that were answered without an error in a second"
+	y := linearScale(largest, maxYTicks)
+	return r.draw(plotOverTime("rate", title), description, "rate", x, y, curves)
+}
+
+// plotOverTime returns the empty plot of a figure over time.
+func plotOverTime(figure, title string) plot {
+	return plot{
+		ID: figure + "-over-time", Title: title, XLabel: "seconds from the end of the warm-up",
+	}
+}
+
+// momentCurves returns a curve for each run, with one value of its moments.
+func (r *Report) momentCurves(valueOf func(Moment) float64) (curves []curve) {
+	for n, run := range r.Runs {
+		c := curve{name: runName(n), style: lineStyle(n)}
+		for _, m := range downsample(run.Series, maxPoints) {
+			c.points = append(c.points, point{m.At, valueOf(m)})
+		}
+		curves = append(curves, c)
+	}
+	return curves
 }
 
 func runName(n int) string { return "run " + strconv.Itoa(n+1) }
@@ -180,8 +205,7 @@ func downsample(series []Moment, limit int) []Moment {
 // trailingZeros matches those of 1.50 ms, which a tick beside 2 ms doesn't need.
 var trailingZeros = regexp.MustCompile(`(\.\d*[1-9])0+\b`)
 
-// with adds the curves and the ticks of both axes, in coordinates of the chart. A value that can't
-// be plotted, such as the latency of an interval without answers, interrupts the line.
+// with adds the curves and the ticks of both axes, in coordinates of the chart.
 func (p plot) with(x, y scale, curves []curve) plot {
 	for _, v := range x.ticks {
 		p.XTicks = append(p.XTicks, plotTick{
@@ -193,27 +217,38 @@ func (p plot) with(x, y scale, curves []curve) plot {
 			y.coordinate(v, plotBottom, plotTop), trailingZeros.ReplaceAllString(y.text(v), "$1"),
 		})
 	}
+
 	for _, c := range curves {
-		var path strings.Builder
-		pen := "M"
-		for _, d := range c.points {
-			left := x.coordinate(d.x, plotLeft, plotRight)
-			top := y.coordinate(d.y, plotBottom, plotTop)
-			if max(d.x, d.y) > maxShown || math.IsNaN(left+top) || math.IsInf(left+top, 0) {
-				pen = "M"
-				continue
-			}
-			fmt.Fprintf(&path, "%s%g %g", pen, left, top)
-			if pen == "M" {
-				path.WriteString("h0") // makes a single point visible
-			}
-			pen = "L"
-		}
-		if path.Len() > 0 {
-			p.Lines = append(p.Lines, plotLine{c.name, c.style, path.String()})
+		if path := c.path(x, y); path != "" {
+			p.Lines = append(p.Lines, plotLine{c.name, c.style, path})
 		}
 	}
 	return p
+}
+
+// path returns the curve as an SVG path. A value that can't be plotted, such as the latency of an
+// interval without answers, interrupts the line.
+func (c curve) path(x, y scale) string {
+	const move, line = "M", "L"
+
+	var path strings.Builder
+	command := move
+	for _, p := range c.points {
+		left := x.coordinate(p.x, plotLeft, plotRight)
+		top := y.coordinate(p.y, plotBottom, plotTop)
+		if max(p.x, p.y) > maxShown || math.IsNaN(left+top) || math.IsInf(left+top, 0) {
+			command = move
+			continue
+		}
+
+		fmt.Fprintf(&path, "%s%g %g", command, left, top)
+		if command == move {
+			// A line of no length makes a single point visible.
+			path.WriteString("h0")
+		}
+		command = line
+	}
+	return path.String()
 }
 
 // draw adds the curves to a plot, and a text alternative about a figure.
@@ -268,44 +303,55 @@ func linearScale(largest float64, tickLimit int) scale {
 // logScale returns an axis for latencies that covers both values, which have to be positive, with
 // as many round ticks as fit.
 func logScale(smallest, largest float64) scale {
-	s := scale{text: FormatMicros, position: math.Log10}
-	for _, steps := range [][]float64{ // of each power of ten, the densest first
+	// The ticks repeat in each power of ten. The densest steps that fit are used.
+	var ticks []float64
+	for _, steps := range [][]float64{
 		{1, 1.2, 1.5, 2, 2.5, 3, 4, 5, 6, 8}, {1, 1.5, 2, 3, 5, 7}, {1, 2, 5}, {1},
 	} {
-		s.ticks = nil
-		power := math.Pow(10, math.Floor(math.Log10(smallest)))
-		for i := 0; len(s.ticks) < 2 || s.ticks[len(s.ticks)-1] < largest; i++ {
-			v := steps[i%len(steps)] * power * math.Pow(10, float64(i/len(steps)))
-			if v <= smallest {
-				s.ticks = nil
-			}
-			s.ticks = append(s.ticks, v)
-		}
-		if len(s.ticks) <= maxYTicks {
+		ticks = logTicks(smallest, largest, steps)
+		if len(ticks) <= maxYTicks {
 			break
 		}
 	}
-	s.from, s.to = s.ticks[0], s.ticks[len(s.ticks)-1]
-	every, all := (len(s.ticks)+maxYTicks-1)/maxYTicks, s.ticks
-	s.ticks = nil
-	for n := 0; n < len(all); n += every {
-		s.ticks = append(s.ticks, all[n])
+
+	// If even the powers of ten are too many, some of them are skipped.
+	s := scale{from: ticks[0], to: ticks[len(ticks)-1], text: FormatMicros, position: math.Log10}
+	every := (len(ticks) + maxYTicks - 1) / maxYTicks
+	for n := 0; n < len(ticks); n += every {
+		s.ticks = append(s.ticks, ticks[n])
 	}
 	return s
 }
 
+// logTicks returns at least two ticks, at the steps of each power of ten. They begin with the last
+// one that isn't above smallest, and end with the first one that isn't below largest.
+func logTicks(smallest, largest float64, steps []float64) (ticks []float64) {
+	power := math.Pow(10, math.Floor(math.Log10(smallest)))
+	for i := 0; len(ticks) < 2 || ticks[len(ticks)-1] < largest; i++ {
+		tick := steps[i%len(steps)] * power * math.Pow(10, float64(i/len(steps)))
+		if tick <= smallest {
+			ticks = nil
+		}
+		ticks = append(ticks, tick)
+	}
+	return ticks
+}
+
 // bounds returns the smallest and the largest positive value of the curves, or 1 and 1 without any.
 func bounds(curves []curve) (smallest, largest float64) {
-	smallest, largest = math.Inf(1), 0
+	smallest = math.Inf(1)
 	for _, c := range curves {
 		for _, d := range c.points {
 			if d.y > 0 && d.y <= maxShown {
-				smallest, largest = min(smallest, d.y), max(largest, d.y)
+				smallest = min(smallest, d.y)
+				largest = max(largest, d.y)
 			}
 		}
 	}
 	if largest == 0 {
 		return 1, 1
 	}
-	return max(smallest, 1e-3), max(largest, 1e-3) // a nanosecond; smaller values count as zero
+
+	// The axis begins at a nanosecond at the least.
+	return max(smallest, 1e-3), max(largest, 1e-3)
 }

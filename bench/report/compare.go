@@ -86,42 +86,29 @@ func parseRegress(text string) (Regress, error) {
 // median got worse by more than its limit and, where both reports have at least three runs, lies
 // outside the range of the old runs: variation that the old runs showed too is no regression. With
 // fewer runs the limit alone decides. Rates and goodput are better when higher, all other figures
-// when lower. A figure with a limit that is missing in the new report has regressed. So has a latency
-// if more of the new requests failed or were never sent than it leaves out.
+// when lower. A figure with a limit that is missing in the new report has regressed. So has a
+// latency if more of the new requests failed or were never sent than it leaves out.
 //
 // Compare returns ErrIncomparable if scenario, client, loop, rate or data set differ, or if a
 // figure with a limit is missing in the old report. Other differences, such as another machine,
 // become warnings.
 func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
-	a, b := before.Settings, after.Settings
-	load := []difference{
-		{"scenario", a.Scenario, b.Scenario},
-		{"client", a.Client, b.Client},
-		{"loop", a.Loop, b.Loop},
-		{"rate", a.Rate, b.Rate},
-		{"arrivals", a.Arrivals, b.Arrivals},
-		{"subjects", a.Subjects, b.Subjects},
-		{"skew", a.Skew, b.Skew},
-		{"share of those allowed", a.Allowed, b.Allowed},
-	}
-	if a.Loop == "closed" {
-		load = append(load, difference{"callers", a.Callers, b.Callers})
-	}
-	if all := differing(load); len(all) > 0 {
+	if all := loadDifferences(before.Settings, after.Settings); len(all) > 0 {
 		return nil, fmt.Errorf("%w: they differ in %s: measure again with the same settings and "+
 			"version of consentd bench", ErrIncomparable, strings.Join(all, ", "))
 	}
 	if len(before.Runs) == 0 || len(after.Runs) == 0 {
 		return nil, fmt.Errorf("%w: one has no run: measure again", ErrIncomparable)
 	}
+
 	c := &Comparison{
 		Schema: ComparisonSchema, Old: before.title(), New: after.title(),
 		Warnings: comparisonWarnings(before, after), Changes: []Change{},
 	}
 	for _, name := range slices.Concat(Figures(), after.extraNames()) {
-		was, unit, found := before.Spread(name)
-		is, in, foundToo := after.Spread(name)
-		if !found || !foundToo || unit != in {
+		was, unit, wasMeasured := before.Spread(name)
+		is, newUnit, isMeasured := after.Spread(name)
+		if !wasMeasured || !isMeasured || unit != newUnit {
 			continue
 		}
 		change := Change{Figure: name, Unit: unit, Old: was, New: is}
@@ -130,12 +117,33 @@ func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 		}
 		c.Changes = append(c.Changes, change)
 	}
+
 	for _, limit := range limits {
 		if err := c.applyLimit(limit, before, after); err != nil {
 			return nil, err
 		}
 	}
 	return c, nil
+}
+
+// loadDifferences lists the settings in which two loads differ.
+func loadDifferences(before, after Settings) []string {
+	load := []difference{
+		{"scenario", before.Scenario, after.Scenario},
+		{"client", before.Client, after.Client},
+		{"loop", before.Loop, after.Loop},
+		{"rate", before.Rate, after.Rate},
+		{"arrivals", before.Arrivals, after.Arrivals},
+		{"subjects", before.Subjects, after.Subjects},
+		{"skew", before.Skew, after.Skew},
+		{"share of those allowed", before.Allowed, after.Allowed},
+	}
+
+	// In a closed loop, the number of callers determines the load.
+	if before.Loop == "closed" {
+		load = append(load, difference{"callers", before.Callers, after.Callers})
+	}
+	return differing(load)
 }
 
 // title returns the version that was measured, and when.
@@ -161,34 +169,47 @@ func (c *Comparison) applyLimit(limit Regress, before, after *Report) error {
 		})
 		return nil
 	}
-	change := &c.Changes[at]
-	was, is := change.Old, change.New
-	worse, isInOldRange := is.Median-was.Median, is.Median <= was.Max
-	if strings.HasSuffix(change.Unit, "/s") || strings.HasSuffix(change.Figure, "goodput") {
-		worse, isInOldRange = -worse, is.Median >= was.Min // higher is better
-	}
-	change.Limit = &limit.Limit
-	var failed []float64 // in percent, by run
+
+	var failed []float64
 	for _, run := range after.Runs {
 		failed = append(failed, run.failedPercent())
 	}
-	share := spreadOf(failed).Median
+	c.Changes[at].judge(limit, spreadOf(failed).Median)
+	return nil
+}
+
+// judge decides whether a figure that both reports have has regressed. failedPercent is the share
+// of the new requests that failed or were never sent.
+func (c *Change) judge(limit Regress, failedPercent float64) {
+	c.Limit = &limit.Limit
+
+	was, is := c.Old, c.New
+	worseBy := is.Median - was.Median
+	isInOldRange := is.Median <= was.Max
+	isHigherBetter := strings.HasSuffix(c.Unit, "/s") ||
+		strings.HasSuffix(c.Figure, "goodput")
+	if isHigherBetter {
+		worseBy = -worseBy
+		isInOldRange = is.Median >= was.Min
+	}
+
 	switch {
-	case share > (Threshold{Figure: limit.Figure}).toleratedPercent():
-		change.Regressed, change.Unanswered = true, share
-		change.Why = fmt.Sprintf("%.3g %% of the requests failed or were never sent, and count as "+
-			"slower than any limit", share)
-	case worse <= limit.Limit*math.Abs(was.Median):
+	case failedPercent > (Threshold{Figure: limit.Figure}).toleratedPercent():
+		c.Regressed = true
+		c.Unanswered = failedPercent
+		c.Why = fmt.Sprintf("%.3g %% of the requests failed or were never sent, and count as "+
+			"slower than any limit", failedPercent)
+	case worseBy <= limit.Limit*math.Abs(was.Median):
+		// The limit holds.
 	case min(was.Runs, is.Runs) < minRuns:
-		change.Regressed = true
-		change.Why = fmt.Sprintf("judged by the limit alone, as one run says nothing of how far "+
+		c.Regressed = true
+		c.Why = fmt.Sprintf("judged by the limit alone, as one run says nothing of how far "+
 			"they differ by themselves: measure with --repeats %d", minRuns)
 	case isInOldRange:
-		change.Why = "within the spread of the old runs"
+		c.Why = "within the spread of the old runs"
 	default:
-		change.Regressed = true
+		c.Regressed = true
 	}
-	return nil
 }
 
 // Regressed reports whether any figure got worse by more than its limit.
@@ -204,6 +225,7 @@ func (c *Comparison) Summary() string {
 		if change.Limit != nil {
 			limits++
 		}
+
 		switch figure := sanitize(change.Figure); {
 		case !change.Regressed:
 		case change.New.Runs == 0, change.Unanswered > 0:
@@ -215,6 +237,7 @@ func (c *Comparison) Summary() string {
 				joinNonEmpty(", ", change.relativeText(), "limit "+shareText(*change.Limit))))
 		}
 	}
+
 	switch {
 	case len(worse) > 0:
 		return "FAIL: regressed: " + strings.Join(worse, "; ")
@@ -239,32 +262,44 @@ func (c *Comparison) WriteTable(w io.Writer) error {
 	lines = append(lines, tabulated(func(w io.Writer) {
 		fmt.Fprintln(w, "FIGURE\tOLD\tSPREAD\tNEW\tSPREAD\tCHANGE\tLIMIT\t")
 		for _, change := range c.Changes {
-			after, spread, limit, verdict := "-", "", "", ""
-			if change.New.Runs > 0 {
-				after = quantityText(change.New.Median, change.Unit)
-				spread = spreadText(change.New, change.Unit)
-			}
-			if change.Limit != nil {
-				limit, verdict = shareText(*change.Limit), "fine"
-			}
-			if change.Regressed {
-				verdict = "REGRESSED"
-			}
-			fmt.Fprintln(w, strings.Join([]string{
-				sanitize(change.Figure), quantityText(change.Old.Median, change.Unit),
-				spreadText(change.Old, change.Unit), after, spread, change.relativeText(), limit,
-				joinNonEmpty(": ", verdict, change.Why),
-			}, "\t"))
+			fmt.Fprintln(w, strings.Join(change.cells(), "\t"))
 		}
 	})...)
+
 	if len(c.Warnings) > 0 {
 		lines = append(lines, "")
 	}
 	for _, warning := range c.Warnings {
 		lines = append(lines, "Warning: "+sanitize(warning))
 	}
+
 	_, err := io.WriteString(w, strings.Join(append(lines, "", c.Summary(), ""), "\n"))
 	return err
+}
+
+// cells returns the change's row in the table.
+func (c *Change) cells() []string {
+	after := "-"
+	var spread string
+	if c.New.Runs > 0 {
+		after = quantityText(c.New.Median, c.Unit)
+		spread = spreadText(c.New, c.Unit)
+	}
+
+	var limit, verdict string
+	if c.Limit != nil {
+		limit = shareText(*c.Limit)
+		verdict = "fine"
+	}
+	if c.Regressed {
+		verdict = "REGRESSED"
+	}
+
+	return []string{
+		sanitize(c.Figure), quantityText(c.Old.Median, c.Unit),
+		spreadText(c.Old, c.Unit), after, spread, c.relativeText(), limit,
+		joinNonEmpty(": ", verdict, c.Why),
+	}
 }
 
 // WriteJSON writes the comparison as JSON.
@@ -296,45 +331,56 @@ func differing(of []difference) []string {
 
 // comparisonWarnings lists why figures of the same load may differ, other than by the server.
 func comparisonWarnings(before, after *Report) []string {
-	a, b := before.Environment, after.Environment
-	s, t := before.Settings, after.Settings
-	environment := []difference{
-		{"processor", a.Processor, b.Processor},
-		{"number of processors", a.Processors, b.Processors},
-		{"size of memory in GiB", math.Round(a.MemoryGiB), math.Round(b.MemoryGiB)},
-		{"kernel", a.Kernel, b.Kernel},
-		{"toolchain", a.Toolchain, b.Toolchain},
-		{"set of limits", a.Limits, b.Limits},
-		{"place of the generator: beside the server", a.SameHost, b.SameHost},
-		{"target", s.Target, t.Target},
-		{"transport", s.Transport, t.Transport},
-		{"number of connections", max(1, s.Connections), max(1, t.Connections)},
-		{"duration in seconds", s.Seconds, t.Seconds},
-		{"warm-up in seconds", s.Warmup, t.Warmup},
-		{"seed", s.Seed, t.Seed},
+	var warnings []string
+	for _, text := range slices.Concat(
+		environmentDifferences(before.Environment, after.Environment),
+		methodDifferences(before.Settings, after.Settings),
+	) {
+		warnings = append(warnings, "another "+text)
 	}
-	if s.Loop != "closed" {
-		environment = append(
-			environment, difference{"limit of requests on their way", s.Callers, t.Callers},
-		)
+	return slices.Concat(warnings, before.flaws("old"), after.flaws("new"))
+}
+
+// environmentDifferences lists how the machines of two reports differ.
+func environmentDifferences(before, after Environment) []string {
+	return differing([]difference{
+		{"processor", before.Processor, after.Processor},
+		{"number of processors", before.Processors, after.Processors},
+		{"size of memory in GiB", math.Round(before.MemoryGiB), math.Round(after.MemoryGiB)},
+		{"kernel", before.Kernel, after.Kernel},
+		{"toolchain", before.Toolchain, after.Toolchain},
+		{"set of limits", before.Limits, after.Limits},
+		{"place of the generator: beside the server", before.SameHost, after.SameHost},
+	})
+}
+
+// methodDifferences lists the settings in which two measurements of the same load differ.
+func methodDifferences(before, after Settings) []string {
+	method := []difference{
+		{"target", before.Target, after.Target},
+		{"transport", before.Transport, after.Transport},
+		{"number of connections", max(1, before.Connections), max(1, after.Connections)},
+		{"duration in seconds", before.Seconds, after.Seconds},
+		{"warm-up in seconds", before.Warmup, after.Warmup},
+		{"seed", before.Seed, after.Seed},
 	}
-	var all []string
-	for _, text := range differing(environment) {
-		all = append(all, "another "+text)
+	if before.Loop != "closed" {
+		inFlight := difference{"limit of requests on their way", before.Callers, after.Callers}
+		method = append(method, inFlight)
 	}
-	for _, side := range []struct {
-		name string
-		*Report
-	}{{"old", before}, {"new", after}} {
-		if side.Interrupted {
-			all = append(all, fmt.Sprintf("the %s report was interrupted", side.name))
+	return differing(method)
+}
+
+// flaws lists why the figures of the old or the new report are unreliable.
+func (r *Report) flaws(name string) (flaws []string) {
+	if r.Interrupted {
+		flaws = append(flaws, fmt.Sprintf("the %s report was interrupted", name))
+	}
+	for n, run := range r.Runs {
+		if run.Wrong > 0 {
+			flaws = append(flaws, fmt.Sprintf("run %d of the %s report has wrong answers: its "+
+				"figures are worth nothing", n+1, name))
 		}
-		for n, run := range side.Runs {
-			if run.Wrong > 0 {
-				all = append(all, fmt.Sprintf("run %d of the %s report has wrong answers: its "+
-					"figures are worth nothing", n+1, side.name))
-			}
-		}
 	}
-	return all
+	return flaws
 }

@@ -27,13 +27,20 @@ type standardFigure struct {
 
 // standardFigures returns the figures of a run.
 func (r Result) standardFigures() []standardFigure {
-	l, ran, asked, answered := r.Latency, r.Seconds > 0, r.Requests > 0, r.Rate > 0
+	l := r.Latency
+	ran := r.Seconds > 0
+	asked := r.Requests > 0
+	answered := r.Rate > 0
 	compared := r.Checked > 0 || r.Wrong > 0
-	hasLatency := answered || l.P50 > 0 // a request was answered, be it after the window
+
+	// A request that was answered after the window has a latency, but adds nothing to the rate.
+	hasLatency := answered || l.P50 > 0
+
 	var server Usage
 	if r.Server != nil {
 		server = *r.Server
 	}
+
 	return []standardFigure{
 		{"rate", "requests answered", "/s", r.Rate, ran},
 		{"units", "", "/s", r.Units, ran},
@@ -78,10 +85,12 @@ func (r Result) measured(name string) (value float64, unit string, found bool) {
 	if f, found := r.standardFigure(name); found {
 		return f.value, f.unit, f.isMeasured
 	}
+
 	at := slices.IndexFunc(r.Extra, func(f Figure) bool { return f.Name == name })
 	if at < 0 {
 		return 0, "", false
 	}
+
 	value, unit = r.Extra[at].Value, r.Extra[at].Unit
 	micros := map[string]float64{ // Unicode has two characters that look like µ
 		"ns": 1e-3, "us": 1, "μs": 1, unitMicros: 1, "ms": 1e3, "s": 1e6,
@@ -118,12 +127,15 @@ type Spread struct {
 func (r *Report) Spread(figure string) (s Spread, unit string, found bool) {
 	var values []float64
 	for _, run := range r.Runs {
-		value, in, found := run.measured(figure)
-		if !found || len(values) > 0 && in != unit {
-			return Spread{}, in, false
+		value, unitOfRun, found := run.measured(figure)
+		hasOtherUnit := len(values) > 0 && unitOfRun != unit
+		if !found || hasOtherUnit {
+			return Spread{}, unitOfRun, false
 		}
-		values, unit = append(values, value), in
+		values = append(values, value)
+		unit = unitOfRun
 	}
+
 	if len(values) == 0 {
 		return Spread{}, "", false
 	}
@@ -246,9 +258,10 @@ func ifSet[T comparable](format string, value T) string {
 
 func joinNonEmpty(between string, all ...string) string {
 	var nonEmpty []string
-	for _, one := range all {
-		if one = strings.TrimSpace(sanitize(one)); one != "" {
-			nonEmpty = append(nonEmpty, one)
+	for _, text := range all {
+		text = strings.TrimSpace(sanitize(text))
+		if text != "" {
+			nonEmpty = append(nonEmpty, text)
 		}
 	}
 	return strings.Join(nonEmpty, between)

@@ -71,10 +71,12 @@ func (r *Report) csvRow(number int, run Result) []csvCell {
 		}
 		return ""
 	}
+
 	var extra []string
 	for _, f := range run.Extra {
 		extra = append(extra, strings.TrimSpace(f.Name+"="+cellNumber(f.Value)+" "+f.Unit))
 	}
+
 	return []csvCell{
 		{"began", r.Began.UTC().Format(time.RFC3339)},
 		{"version", e.Version}, {"commit", e.Commit}, {"processor", e.Processor},
@@ -139,52 +141,70 @@ var platformPattern = regexp.MustCompile(`\b([a-z0-9]+)/([a-z0-9]+)$`)
 // (golang.org/design/14313-benchmark-format) for benchstat. The header has only Go's own keys,
 // because benchstat doesn't compare results with different headers.
 func writeGobench(w io.Writer, r *Report) error {
-	e, s := r.Environment, r.Settings
+	var text bytes.Buffer
+	env := r.Environment
 	goos, goarch := runtime.GOOS, runtime.GOARCH
-	if parts := platformPattern.FindStringSubmatch(e.Toolchain); parts != nil {
+	if parts := platformPattern.FindStringSubmatch(env.Toolchain); parts != nil {
 		goos, goarch = parts[1], parts[2]
 	}
-	var text bytes.Buffer
 	fmt.Fprintf(
 		&text, "goos: %s\ngoarch: %s\npkg: github.com/consentd/consentd/bench\n", goos, goarch,
 	)
-	if cpu := joinNonEmpty(" ", e.Processor); cpu != "" {
+	if cpu := joinNonEmpty(" ", env.Processor); cpu != "" {
 		fmt.Fprintf(&text, "cpu: %s\n", cpu)
 	}
-	name := "BenchmarkConsentd/" + oneWord(s.Scenario) + "/" + oneWord(s.Loop)
-	if s.Client != "" { // benchstat compares equal names
-		name += "/client=" + oneWord(s.Client)
-	}
-	if e.Processors > 1 {
-		name += fmt.Sprintf("-%d", e.Processors)
-	}
+
+	name := r.gobenchName()
 	for _, run := range r.Runs {
-		metrics := ""
-		add := func(value float64, unit string) {
-			metrics += "\t" + cellNumber(value) + " " + oneWord(unit)
-		}
-		for _, m := range []struct{ figure, unit string }{ // as in this project's Go benchmarks
-			{"p50", "p50-µs"}, {"p90", "p90-µs"}, {"p99", "p99-µs"}, {"p99.9", "p99.9-µs"},
-			{"max", "max-µs"}, {"rate", "requests/s"}, {"units", run.Unit + "/s"},
-		} {
-			repeatsRate := m.figure == "units" && (run.Unit == "" || run.Unit == "requests")
-			if value, _, found := run.measured(m.figure); found && !repeatsRate {
-				add(value, m.unit)
-			}
-		}
-		if good := run.Rate * run.Seconds; run.Server != nil && good > 0 {
-			// An operation is a request here, whatever its number of units.
-			add(math.Round(run.Server.CPUSeconds/good*1e9)/1e3, "server-cpu-µs/op")
-		}
-		for _, f := range run.Extra {
-			add(f.Value, f.Name+"-"+f.Unit)
-		}
-		if metrics != "" {
+		if metrics := run.gobenchMetrics(); metrics != "" {
 			fmt.Fprintf(&text, "%s\t%8d%s\n", name, run.Requests, metrics)
 		}
 	}
+
 	_, err := w.Write(text.Bytes())
 	return err
+}
+
+// gobenchName returns the name of the benchmark. It includes the client, because benchstat compares
+// all results with equal names.
+func (r *Report) gobenchName() string {
+	s := r.Settings
+	name := "BenchmarkConsentd/" + oneWord(s.Scenario) + "/" + oneWord(s.Loop)
+	if s.Client != "" {
+		name += "/client=" + oneWord(s.Client)
+	}
+	if r.Environment.Processors > 1 {
+		name += fmt.Sprintf("-%d", r.Environment.Processors)
+	}
+	return name
+}
+
+// gobenchMetrics returns the run's figures, each after a tab, in the units of this project's Go
+// benchmarks.
+func (r Result) gobenchMetrics() (metrics string) {
+	add := func(value float64, unit string) {
+		metrics += "\t" + cellNumber(value) + " " + oneWord(unit)
+	}
+
+	for _, m := range []struct{ figure, unit string }{
+		{"p50", "p50-µs"}, {"p90", "p90-µs"}, {"p99", "p99-µs"}, {"p99.9", "p99.9-µs"},
+		{"max", "max-µs"}, {"rate", "requests/s"}, {"units", r.Unit + "/s"},
+	} {
+		repeatsRate := m.figure == "units" && (r.Unit == "" || r.Unit == "requests")
+		if value, _, found := r.measured(m.figure); found && !repeatsRate {
+			add(value, m.unit)
+		}
+	}
+
+	// An operation is a request here, whatever its number of units.
+	if answered := r.Rate * r.Seconds; r.Server != nil && answered > 0 {
+		add(math.Round(r.Server.CPUSeconds/answered*1e9)/1e3, "server-cpu-µs/op")
+	}
+
+	for _, f := range r.Extra {
+		add(f.Value, f.Name+"-"+f.Unit)
+	}
+	return metrics
 }
 
 // oneWord replaces characters that would split a field of the line.
@@ -227,35 +247,17 @@ func ReadReport(from io.Reader) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the report: %w", err)
 	}
-	var head struct {
-		Schema string `json:"schema"`
+	if err := checkSchema(text); err != nil {
+		return nil, err
 	}
-	if err := json.Unmarshal(text, &head); err != nil {
-		return nil, fmt.Errorf(
-			"this isn't a report of consentd bench (%w): write one with -o json", err,
-		)
-	}
-	// Reports of the same major version of the schema can be read.
-	name, ours, _ := strings.Cut(Schema, "/")
-	number, found := strings.CutPrefix(head.Schema, name+"/")
-	major, _, _ := strings.Cut(number, ".")
-	got, err := strconv.ParseUint(major, 10, 32)
-	switch want, _ := strconv.ParseUint(ours, 10, 32); {
-	case !found || err != nil:
-		return nil, fmt.Errorf("%w: its schema is %q and not %s: write one with consentd bench -o "+
-			"json", ErrSchema, head.Schema, Schema)
-	case got > want:
-		return nil, fmt.Errorf("%w: %q is of a newer consentd, this one reads %s: use the newer "+
-			"one", ErrSchema, head.Schema, Schema)
-	case got < want:
-		return nil, fmt.Errorf("%w: %q is of an older consentd, this one reads %s: measure again, "+
-			"or use the older one", ErrSchema, head.Schema, Schema)
-	}
+
 	r := new(Report)
 	if err := json.Unmarshal(text, r); err != nil {
 		return nil, fmt.Errorf("a field of the report can't be read: %w", err)
 	}
+
 	r.Settings.setReleasedClient()
+
 	for n := range r.Runs {
 		run := &r.Runs[n]
 		if run.Encoded == "" {
@@ -269,6 +271,36 @@ func ReadReport(from io.Reader) (*Report, error) {
 	return r, nil
 }
 
+// checkSchema returns an error unless a text is a report with the same major version of the schema.
+func checkSchema(text []byte) error {
+	var head struct {
+		Schema string `json:"schema"`
+	}
+	if err := json.Unmarshal(text, &head); err != nil {
+		return fmt.Errorf("this isn't a report of consentd bench (%w): write one with -o json", err)
+	}
+
+	name, ours, _ := strings.Cut(Schema, "/")
+	want, _ := strconv.ParseUint(ours, 10, 32)
+	version, hasName := strings.CutPrefix(head.Schema, name+"/")
+	major, _, _ := strings.Cut(version, ".")
+	got, err := strconv.ParseUint(major, 10, 32)
+
+	switch {
+	case !hasName || err != nil:
+		return fmt.Errorf("%w: its schema is %q and not %s: write one with consentd bench -o json",
+			ErrSchema, head.Schema, Schema)
+	case got > want:
+		return fmt.Errorf("%w: %q is of a newer consentd, this one reads %s: use the newer one",
+			ErrSchema, head.Schema, Schema)
+	case got < want:
+		return fmt.Errorf("%w: %q is of an older consentd, this one reads %s: measure again, "+
+			"or use the older one", ErrSchema, head.Schema, Schema)
+	default:
+		return nil
+	}
+}
+
 // perMicro is the number of histogram units, each 100 ns, in a microsecond.
 const perMicro = 10
 
@@ -279,7 +311,10 @@ func (r *Result) SetLatencies(h *hdrhistogram.Histogram) error {
 	if err != nil {
 		return fmt.Errorf("encoding the latencies: %w", err)
 	}
-	r.histogram, r.Encoded, r.Latency = h, string(encoded), latencyOf(h)
+
+	r.histogram = h
+	r.Encoded = string(encoded)
+	r.Latency = latencyOf(h)
 	return nil
 }
 
@@ -308,11 +343,13 @@ func writeHgrm(w io.Writer, r *Report) error {
 	if len(r.Runs) == 0 || slices.ContainsFunc(r.Runs, lacksOne) {
 		return errors.New("the report has no histogram of its latencies: measure again")
 	}
+
 	first := r.Runs[0].histogram
 	h := hdrhistogram.New(1, first.HighestTrackableValue(), int(first.SignificantFigures()))
 	for _, run := range r.Runs {
 		h.Merge(run.histogram)
 	}
+
 	var text bytes.Buffer
 	fmt.Fprintf(
 		&text, "%12s %14s %10s %14s\n\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)",
@@ -325,6 +362,7 @@ func writeHgrm(w io.Writer, r *Report) error {
 		}
 		text.WriteByte('\n')
 	}
+
 	if len(r.Runs) > 1 {
 		fmt.Fprintf(&text, "#[%d runs together: -o json has each of them]\n", len(r.Runs))
 	}

@@ -74,17 +74,21 @@ func (p *Progress) Clear() {
 }
 
 func (p *Progress) line(m Moment, left time.Duration) string {
-	phase, errors := "warming up", ""
+	phase := "warming up"
+	errors := ""
 	if m.At > 0 {
-		phase, errors = secondsText(float64(int64(m.At+0.5))), "no errors"
+		phase = secondsText(float64(int64(m.At + 0.5)))
+		errors = "no errors"
 		if p.errors > 0 {
 			errors = FormatNumber(float64(p.errors)) + " " + plural("error", int(p.errors))
 		}
 	}
+
 	latency := ""
 	if m.Rate > 0 {
 		latency = fmt.Sprintf("p50 %s, p99 %s", FormatMicros(m.P50), FormatMicros(m.P99))
 	}
+
 	rest := secondsText(left.Round(time.Second).Seconds()) + " left"
 	return phase + ": " + joinNonEmpty(", ", quantityText(m.Rate, "/s"), latency, errors, rest)
 }

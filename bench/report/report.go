@@ -80,8 +80,8 @@ type Result struct {
 	Wrong    uint64            `json:"wrong"`               // answers that differ from the data set
 	Checked  uint64            `json:"checked"`             // answers compared with the data set
 	Latency  Latency           `json:"latency"`
-	// Latency without short pauses, of a search for the highest rate; nil otherwise. Each percentile
-	// is the median of those of short intervals.
+	// Latency without short pauses, of a search for the highest rate; nil otherwise. Each
+	// percentile is the median of those of short intervals.
 	Usual  *Latency `json:"usual_latency,omitempty"`
 	Server *Usage   `json:"server,omitempty"` // nil if unknown
 	Client Usage    `json:"generator"`

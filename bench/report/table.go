@@ -15,65 +15,102 @@ import (
 // WriteTable writes a report as a text table: settings, environment, figures, errors, notes and
 // verdicts. Several runs are summarized by median, minimum and maximum.
 func WriteTable(w io.Writer, r *Report) error {
-	s, e := r.Settings, r.Environment
 	var lines []string
-	addPart := func(part ...string) {
+	for _, part := range [][]string{
+		r.settingsLines(),
+		r.environmentLines(),
+		r.figureLines(),
+		r.errorLines(),
+		r.noteLines(),
+		r.verdictLines(),
+	} {
+		// An empty line ends each part that has any lines.
 		part = slices.DeleteFunc(part, func(line string) bool { return line == "" })
 		if len(part) > 0 {
-			lines = append(append(lines, part...), "")
+			lines = append(lines, part...)
+			lines = append(lines, "")
 		}
 	}
-	addPart(
+
+	_, err := io.WriteString(w, strings.Join(lines, "\n"))
+	return err
+}
+
+func (r *Report) settingsLines() []string {
+	s := r.Settings
+	return []string{
 		joinNonEmpty(", ", s.Scenario+": "+s.loadText(), s.durationText()),
 		joinNonEmpty(", ", "of "+s.Target+" ("+s.Transport+")", s.datasetText()),
 		ifSet("client: %s", sanitize(s.clientText())),
-	)
-	addPart(
+	}
+}
+
+func (r *Report) environmentLines() []string {
+	e := r.Environment
+	return []string{
 		joinNonEmpty(", ", "consentd "+e.program(), e.Toolchain, began(r)),
 		joinNonEmpty(", ", e.Processor, e.processors(), e.memory(), e.Kernel),
 		joinNonEmpty(
 			"; ", ifSet("load before: %s", e.Load), ifSet("limits: %s", e.Limits), e.placeText(),
 		),
 		ifSet("server: %s", sanitize(e.ServerInfo)),
-	)
-	if rows := r.shownFigures(); len(rows) == 0 {
-		addPart("No run was finished: there is nothing to show.")
-	} else {
-		addPart(tabulated(func(w io.Writer) {
-			if len(r.Runs) > 1 {
-				fmt.Fprintf(w, "FIGURE\tMEDIAN\tMIN\tMAX\tSPREAD\n")
-			}
-			for _, row := range rows {
-				fmt.Fprintf(w, "%s\t%s", row.Label, quantityText(row.Spread.Median, row.Unit))
-				if len(r.Runs) > 1 {
-					fmt.Fprintf(w, "\t%s\t%s\t%s", quantityText(row.Spread.Min, row.Unit),
-						quantityText(row.Spread.Max, row.Unit), spreadText(row.Spread, row.Unit))
-				}
-				fmt.Fprintln(w)
-			}
-		})...)
 	}
-	if rows := r.errorRows(); len(rows) > 0 {
-		addPart(append([]string{"Errors of all runs:"}, tabulated(func(w io.Writer) {
-			for _, row := range rows {
-				fmt.Fprintf(w, "  %s\t%s\n", row[0], row[1])
+}
+
+func (r *Report) figureLines() []string {
+	rows := r.shownFigures()
+	if len(rows) == 0 {
+		return []string{"No run was finished: there is nothing to show."}
+	}
+
+	hasSpread := len(r.Runs) > 1
+	return tabulated(func(w io.Writer) {
+		if hasSpread {
+			fmt.Fprintf(w, "FIGURE\tMEDIAN\tMIN\tMAX\tSPREAD\n")
+		}
+		for _, row := range rows {
+			fmt.Fprintf(w, "%s\t%s", row.Label, quantityText(row.Spread.Median, row.Unit))
+			if hasSpread {
+				fmt.Fprintf(w, "\t%s\t%s\t%s", quantityText(row.Spread.Min, row.Unit),
+					quantityText(row.Spread.Max, row.Unit), spreadText(row.Spread, row.Unit))
 			}
-		})...)...)
+			fmt.Fprintln(w)
+		}
+	})
+}
+
+func (r *Report) errorLines() []string {
+	rows := r.errorRows()
+	if len(rows) == 0 {
+		return nil
 	}
-	notes := r.notes()
-	for i := range notes {
-		notes[i] = "Note: " + notes[i]
+
+	table := tabulated(func(w io.Writer) {
+		for _, row := range rows {
+			fmt.Fprintf(w, "  %s\t%s\n", row[0], row[1])
+		}
+	})
+	return append([]string{"Errors of all runs:"}, table...)
+}
+
+func (r *Report) noteLines() (lines []string) {
+	for _, note := range r.notes() {
+		lines = append(lines, "Note: "+note)
 	}
-	addPart(notes...)
-	if len(r.Verdicts) > 0 {
-		addPart(append(tabulated(func(w io.Writer) {
-			for _, v := range r.Verdicts {
-				fmt.Fprintf(w, "%s\t%s\t%s\n", v.statusText(), sanitize(v.Threshold), v.gotText())
-			}
-		}), r.verdictSummary())...)
+	return lines
+}
+
+func (r *Report) verdictLines() []string {
+	if len(r.Verdicts) == 0 {
+		return nil
 	}
-	_, err := io.WriteString(w, strings.Join(lines, "\n"))
-	return err
+
+	table := tabulated(func(w io.Writer) {
+		for _, v := range r.Verdicts {
+			fmt.Fprintf(w, "%s\t%s\t%s\n", v.statusText(), sanitize(v.Threshold), v.gotText())
+		}
+	})
+	return append(table, r.verdictSummary())
 }
 
 // loadText describes how requests are made.
@@ -155,20 +192,21 @@ func (r *Report) shownFigures() []shownFigure {
 	if len(r.Runs) == 0 {
 		return nil
 	}
+
 	var rows []shownFigure
 	add := func(name, label string) {
 		if s, unit, found := r.Spread(name); found {
 			rows = append(rows, shownFigure{name, label, unit, s})
 		}
 	}
+
 	units := sanitize(r.Runs[0].Unit)
 	oneUnit := strings.TrimSuffix(units, "s")
+	differsFromRate := func(run Result) bool { return run.Units != run.Rate }
 	for _, f := range (Result{}).standardFigures() {
 		switch {
 		case f.name == "units":
-			if units != "" && slices.ContainsFunc(r.Runs, func(run Result) bool {
-				return run.Units != run.Rate
-			}) {
+			if units != "" && slices.ContainsFunc(r.Runs, differsFromRate) {
 				add(f.name, units)
 			}
 		case oneUnit != "" && strings.HasSuffix(f.name, "cpu"):
@@ -181,6 +219,7 @@ func (r *Report) shownFigures() []shownFigure {
 			add(f.name, f.label)
 		}
 	}
+
 	for _, name := range r.extraNames() {
 		add(name, sanitize(name))
 	}
@@ -228,10 +267,12 @@ func (r *Report) notes() (all []string) {
 			runs[note] = append(runs[note], strconv.Itoa(n+1))
 		}
 	}
+
 	if r.Interrupted {
 		all = append(all, fmt.Sprintf("It was interrupted: %d of %d runs are here, the last may "+
 			"be short.", len(r.Runs), max(r.Settings.Repeats, len(r.Runs))))
 	}
+
 	for _, note := range order {
 		of := ""
 		if len(runs[note]) < len(r.Runs) {
@@ -260,14 +301,18 @@ func (v Verdict) gotText() string {
 }
 
 func (r *Report) verdictSummary() string {
-	all, missed := len(r.Verdicts), 0
+	all := len(r.Verdicts)
+	missed := 0
 	for _, v := range r.Verdicts {
 		if !v.Met {
 			missed++
 		}
 	}
-	found, _, _ := r.Spread("max-rate") // of a search for the highest rate
+
+	// Only the report of a search has a highest rate.
+	found, _, _ := r.Spread("max-rate")
 	maxRate := math.Round(found.Median)
+
 	switch {
 	case r.Interrupted:
 		return "It was interrupted, so this is no verdict."

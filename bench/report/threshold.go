@@ -59,18 +59,26 @@ func parseThreshold(text string) (Threshold, error) {
 		return Threshold{}, fmt.Errorf("%q isn't a threshold: say FIGURE, one of < <= > >= =, "+
 			"and a value, as in p99<1ms or errors=0", text)
 	}
+
 	t := Threshold{Figure: parts[1], Compare: parts[2], text: text}
-	err := checkFigure(t.Figure)
-	if err == nil {
-		t.Value, t.Unit, err = parseValue(parts[3], t.Figure)
-	}
-	if err == nil && t.Compare == "=" && t.Unit == unitMicros {
-		err = errors.New("no time is exactly met: say < in place of =")
-	}
-	if err != nil {
+	if err := t.setValue(parts[3]); err != nil {
 		return Threshold{}, fmt.Errorf("threshold %q: %w", text, err)
 	}
 	return t, nil
+}
+
+// setValue parses the threshold's value, and checks that it suits the figure and the comparison.
+func (t *Threshold) setValue(text string) (err error) {
+	if err := checkFigure(t.Figure); err != nil {
+		return err
+	}
+	if t.Value, t.Unit, err = parseValue(text, t.Figure); err != nil {
+		return err
+	}
+	if t.Compare == "=" && t.Unit == unitMicros {
+		return errors.New("no time is exactly met: say < in place of =")
+	}
+	return nil
 }
 
 // checkFigure rejects misspelt names before anything is measured.
@@ -84,8 +92,10 @@ func checkFigure(name string) error {
 
 // parseValue parses a value in a form that the figure accepts. Times become microseconds.
 func parseValue(text, figure string) (value float64, unit string, err error) {
-	var forms []string
+	// The unit of a scenario's own figure isn't known yet, so it accepts each form.
 	f, isStandard := (Result{}).standardFigure(figure)
+	var forms []string
+
 	if !isStandard || f.unit == unitMicros {
 		took, err := time.ParseDuration(text)
 		if err == nil && took >= 0 && strings.Trim(text, "+-") != "0" {
@@ -93,12 +103,14 @@ func parseValue(text, figure string) (value float64, unit string, err error) {
 		}
 		forms = append(forms, "a time with its unit, as 1ms or 200us")
 	}
+
 	if !isStandard || f.unit != unitMicros {
 		if value, valid := parseNumber(text); valid {
 			return value, "", nil
 		}
 		forms = append(forms, "a number, as 0 or 9900 or 1e6")
 	}
+
 	if !isStandard || f.unit == unitRequests {
 		digits, found := strings.CutSuffix(text, "%")
 		if value, valid := parseNumber(digits); found && valid {
@@ -106,6 +118,7 @@ func parseValue(text, figure string) (value float64, unit string, err error) {
 		}
 		forms = append(forms, "a percentage, as 1%")
 	}
+
 	return 0, "", fmt.Errorf("%q isn't a value for it: say %s", text, strings.Join(forms, ", or "))
 }
 
@@ -121,35 +134,50 @@ func parseNumber(text string) (value float64, valid bool) {
 func (r *Report) Judge(thresholds []Threshold) bool {
 	r.Verdicts = nil
 	for _, t := range thresholds {
-		v := Verdict{Threshold: t.String()}
-		var values []float64
-		for _, run := range r.Runs {
-			value, err := t.valueOf(run)
-			if err != nil {
-				v.Why = err.Error()
-				break
-			}
-			values = append(values, value)
-		}
-		switch {
-		case v.Why != "":
-		case len(values) == 0:
-			v.Why = "no run was finished"
-		case !t.isCount():
-			v.Got = spreadOf(values).Median
-		case strings.HasPrefix(t.Compare, "<"):
-			v.Got = slices.Max(values)
-		case strings.HasPrefix(t.Compare, ">"):
-			v.Got = slices.Min(values)
-		default:
-			v.Got = slices.MaxFunc(values, func(a, b float64) int {
-				return cmp.Compare(math.Abs(a-t.Value), math.Abs(b-t.Value))
-			})
-		}
-		v.Met = v.Why == "" && t.IsMetBy(v.Got)
-		r.Verdicts = append(r.Verdicts, v)
+		r.Verdicts = append(r.Verdicts, t.judge(r.Runs))
 	}
 	return r.Met()
+}
+
+// judge returns the threshold's verdict on the runs of a report.
+func (t Threshold) judge(runs []Result) Verdict {
+	verdict := Verdict{Threshold: t.String()}
+	if len(runs) == 0 {
+		verdict.Why = "no run was finished"
+		return verdict
+	}
+
+	var values []float64
+	for _, run := range runs {
+		value, err := t.valueOf(run)
+		if err != nil {
+			verdict.Why = err.Error()
+			return verdict
+		}
+		values = append(values, value)
+	}
+
+	if t.isCount() {
+		verdict.Got = t.worstOf(values)
+	} else {
+		verdict.Got = spreadOf(values).Median
+	}
+	verdict.Met = t.IsMetBy(verdict.Got)
+	return verdict
+}
+
+// worstOf returns the value that is most likely to miss the threshold.
+func (t Threshold) worstOf(values []float64) float64 {
+	switch {
+	case strings.HasPrefix(t.Compare, "<"):
+		return slices.Max(values)
+	case strings.HasPrefix(t.Compare, ">"):
+		return slices.Min(values)
+	default:
+		return slices.MaxFunc(values, func(a, b float64) int {
+			return cmp.Compare(math.Abs(a-t.Value), math.Abs(b-t.Value))
+		})
+	}
 }
 
 // valueOf returns the figure of a run in the threshold's unit.

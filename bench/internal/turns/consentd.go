@@ -36,6 +36,7 @@ func StartConsentd(b *testing.B, p *People) Consentd {
 	c := Consentd{
 		People: p, Socket: "unix://" + filepath.Join(dir, "s"), Address: testnet.FreeAddress(b),
 	}
+
 	binary := filepath.Join(dir, "consentd")
 	out, err := exec.CommandContext(
 		b.Context(), "go", "-C", "../..", "build", "-buildvcs=false", "-o", binary,
@@ -44,6 +45,7 @@ func StartConsentd(b *testing.B, p *People) Consentd {
 	if err != nil {
 		b.Fatalf("consentd can't be built: %v\n%s", err, out)
 	}
+
 	server := processes.NewConsentd(
 		dir, "consentd", binary, "serve", "--data-dir", filepath.Join(dir, "data"),
 		"--listen", c.Socket, "--listen", c.Address, "--ops-listen", "127.0.0.1:0",
@@ -58,19 +60,30 @@ func StartConsentd(b *testing.B, p *People) Consentd {
 	}
 	c.PID = server.PID()
 
-	// Confirmed consents for the allowed subjects. A million of them take some ten seconds.
+	c.writeConsents(b)
+	return c
+}
+
+// writeConsents writes a confirmed consent for each allowed subject. A million of them take some
+// ten seconds.
+func (c Consentd) writeConsents(b *testing.B) {
+	b.Helper()
 	conn, err := grpc.NewClient(c.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer conn.Close() //nolint:errcheck // all writes were confirmed
+
 	ctx, cancel := context.WithTimeout(b.Context(), 5*time.Minute)
 	defer cancel()
-	at, scope := time.Now().Add(-time.Hour), &consentv1.Scope{Permissions: []string{Permission}}
+
+	const peoplePerRequest = 500
+	at := time.Now().Add(-time.Hour)
+	scope := &consentv1.Scope{Permissions: []string{Permission}}
 	records := consentv1.NewRecordServiceClient(conn)
-	for from := 0; from < len(c.People.IDs); from += 500 {
+	for from := 0; from < len(c.People.IDs); from += peoplePerRequest {
 		request := &consentv1.WriteEventsRequest{}
-		for n := from; n < min(from+500, len(c.People.IDs)); n++ {
+		for n := from; n < min(from+peoplePerRequest, len(c.People.IDs)); n++ {
 			if !Allowed(n) {
 				continue
 			}
@@ -86,11 +99,11 @@ func StartConsentd(b *testing.B, p *People) Consentd {
 				OccurredAt: timestamppb.New(at.Add(time.Minute)), Scope: scope,
 			})
 		}
+
 		if _, err := records.WriteEvents(ctx, request); err != nil {
 			b.Fatal(err)
 		}
 	}
-	return c
 }
 
 // SDK checks through the Go SDK. All callers share a stream.
@@ -137,9 +150,10 @@ func (c Checks) Unary() Side {
 		reply, err := c.Check(ctx, &consentv1.CheckRequest{
 			Subject: c.People.IDs[subjects[0]], Permissions: []string{Permission},
 		})
-		if err == nil {
-			allowed[0], err = allows(reply.GetResults())
+		if err != nil {
+			return err
 		}
+		allowed[0], err = allows(reply.GetResults())
 		return err
 	}}
 }

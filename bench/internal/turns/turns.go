@@ -34,24 +34,31 @@ func (p *People) Rate(b *testing.B, callers int, s Side, took []*hdrhistogram.Hi
 	var answers atomic.Int64
 	var over atomic.Bool
 	var all sync.WaitGroup
+
 	began := time.Now()
 	for caller := range callers {
 		all.Go(func() {
 			// The subjects are in an order unrelated to their memory addresses.
 			next := caller * len(p.Order) / callers
-			about, allowed := make([]int, s.AtOnce), make([]bool, s.AtOnce)
+			about := make([]int, s.AtOnce)
+			allowed := make([]bool, s.AtOnce)
+
+			// Each caller makes at least one call, even if the turn is over before it starts.
 			for isFirst := true; isFirst || !over.Load(); isFirst = false {
 				for i := range about {
 					about[i] = p.Order[next%len(p.Order)]
 					next++
 				}
+
 				began := time.Now()
 				err := s.Ask(caller, about, allowed)
 				_ = took[caller].RecordValue(int64(time.Since(began)))
-				if err == nil {
-					err = Verify(about, allowed)
-				}
 				if err != nil {
+					b.Error(err)
+					return
+				}
+
+				if err := Verify(about, allowed); err != nil {
 					b.Error(err)
 					return
 				}
@@ -59,6 +66,7 @@ func (p *People) Rate(b *testing.B, callers int, s Side, took []*hdrhistogram.Hi
 			}
 		})
 	}
+
 	end := time.AfterFunc(Length, func() { over.Store(true) })
 	defer end.Stop()
 	all.Wait()
