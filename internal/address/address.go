@@ -13,8 +13,8 @@ import (
 )
 
 // ErrInvalid is returned for an invalid address.
-var ErrInvalid = errors.New("use host:port, unix:///path, dns:///host:port for all addresses of a " +
-	"name, or several of them with commas between")
+var ErrInvalid = errors.New("use host:port, unix:///path, dns:///host:port for all addresses of " +
+	"a name, or several of them with commas between")
 
 const (
 	unixScheme = "unix:"

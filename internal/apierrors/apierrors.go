@@ -172,8 +172,8 @@ var (
 // declare it, because any other text may be a subject's id.
 func UnknownPermission(name string) error {
 	if consent.ValidPermission(name) != nil {
-		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and its "+
-			"name is invalid: use a name such as newsletter/email or crm_storage")
+		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and "+
+			"its name is invalid: use a name such as newsletter/email or crm_storage")
 	}
 	return WithText(ErrUnknownPermission, fmt.Sprintf("the policy doesn't declare %q: correct the "+
 		"name, or add it to the policy", name))

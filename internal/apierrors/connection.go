@@ -3,8 +3,8 @@ package apierrors
 import "strings"
 
 // WrongPort is the cause if something else answers than consentd's API.
-const WrongPort = "this isn't consentd's API, or it requires TLS: use a --listen address, not one " +
-	"of --raft-listen or --ops-listen, and TLS at both ends or at none"
+const WrongPort = "this isn't consentd's API, or it requires TLS: use a --listen address, not " +
+	"one of --raft-listen or --ops-listen, and TLS at both ends or at none"
 
 // ConnectionCause returns why a server couldn't be reached, without gRPC's own text around it. It
 // returns other messages unchanged.
@@ -13,22 +13,29 @@ func ConnectionCause(message string) string {
 		return "no replica is ready"
 	}
 	if _, cause, found := strings.Cut(message, "health check failure: "); found {
-		parts := strings.Split(cause, " desc = ") // the last one is the server's own text
+		// The last part is the server's own text.
+		parts := strings.Split(cause, " desc = ")
 		return parts[len(parts)-1]
 	}
+
+	// Without an error of HTTP/2, the server has refused the certificate, or is silent.
 	_, cause, found := strings.Cut(message, "error reading server preface: ")
-	if found && strings.Contains(cause, "http2: ") { // or else it refused the certificate, or is silent
+	if found && strings.Contains(cause, "http2: ") {
 		return WrongPort
 	}
+
 	if _, dialing, isDial := strings.Cut(message, "Error while dialing: "); isDial {
 		cause = strings.TrimPrefix(strings.TrimPrefix(dialing, "dial tcp: "), "dial tcp ")
 	}
-	if cause = strings.TrimRight(cause, `"`); cause == "" {
+	cause = strings.TrimRight(cause, `"`)
+	if cause == "" {
 		return message
 	}
+
 	if address, isRefused := strings.CutSuffix(cause, ": connect: connection refused"); isRefused {
 		return "connection refused by " + address
 	}
+
 	// gRPC closes a connection on which the server stays silent.
 	if ends, isClosed := strings.CutSuffix(cause, ": use of closed network connection"); isClosed {
 		return "no answer from " + ends[strings.LastIndex(ends, ">")+1:]

@@ -55,11 +55,14 @@ func Open(o Options) (*Store, error) {
 		expiredLimiter: logs.NewLimiter(expiredLogInterval, o.Now),
 		reloadLimiter:  logs.NewLimiter(reloadWarnInterval, o.Now),
 	}
+
 	var err error
 	s.reader.Run(o.Logger, o.Files.Cert, func() {
-		if s.contents, err = o.Files.read(); err == nil {
-			s.current, err = load(&o, s.contents)
+		s.contents, err = o.Files.read()
+		if err != nil {
+			return
 		}
+		s.current, err = load(&o, s.contents)
 	})
 	return s, err
 }
@@ -106,27 +109,39 @@ func (s *Store) Refresh() {
 
 // reload keeps the old set until the new files are consistent: they can't be replaced all at once.
 func (s *Store) reload() {
-	var fresh *Set // nil if the files haven't changed
-	var err error
-	known, newest := s.contents, contents{}
-	if !s.reader.Run(s.o.Logger, s.o.Files.Cert, func() {
-		if newest, err = s.o.Files.read(); err == nil && newest != known {
-			fresh, err = load(&s.o, newest)
+	var (
+		known  = s.contents
+		newest contents
+		fresh  *Set // It stays nil if the files haven't changed.
+		err    error
+	)
+	finished := s.reader.Run(s.o.Logger, s.o.Files.Cert, func() {
+		newest, err = s.o.Files.read()
+		if err != nil || newest == known {
+			return
 		}
-	}) {
+		fresh, err = load(&s.o, newest)
+	})
+	if !finished {
 		return
 	}
+
 	if fresh != nil && s.check != nil {
 		err = s.check(fresh)
 	}
-	if s.err = err; err != nil {
+	s.err = err
+	if err != nil {
 		if s.reloadLimiter.Allow(err.Error()) {
 			s.o.Logger.Warn("failed to load a changed certificate, keeping the previous one",
 				"hint", "correct the files; no restart needed", "file", s.o.Files.Cert,
 				"error", err)
 		}
-	} else if fresh != nil {
-		s.current, s.contents = fresh, newest
+		return
+	}
+
+	if fresh != nil {
+		s.current = fresh
+		s.contents = newest
 		s.o.Logger.Info("reloaded a certificate", "file", s.o.Files.Cert, "expires",
 			fresh.Expires())
 	}

@@ -77,25 +77,32 @@ type comparedPermission struct {
 // names in the records of its time, and may be nil.
 func New(from, to *consent.Policy) *Comparison {
 	c := &Comparison{Flips: map[Flip]People{}, Retitled: map[string]int64{}}
-	for second, policy := range [...]*consent.Policy{from, to} {
-		if policy == nil {
-			continue
+	if from != nil {
+		for i := range from.Permissions {
+			c.addPair(from.Permissions[i].Name, from, to)
 		}
-		for i := range policy.Permissions {
-			name := policy.Permissions[i].Name
-			p := comparedPermission{name: name, from: from.Permission(name), to: to.Permission(name)}
-			if second > 0 && p.from != nil {
-				continue // it is among those of the first policy
+	}
+
+	// Only the permissions that the first policy lacks are still missing.
+	if to != nil {
+		for i := range to.Permissions {
+			if name := to.Permissions[i].Name; from.Permission(name) == nil {
+				c.addPair(name, from, to)
 			}
-			if p.from != nil && p.to != nil {
-				p.isSame = reflect.DeepEqual(p.from, p.to)
-				p.retitled = !reflect.DeepEqual(p.from.Titles, p.to.Titles) &&
-					p.from.NoticeCurrent == p.to.NoticeCurrent
-			}
-			c.pairs = append(c.pairs, p)
 		}
 	}
 	return c
+}
+
+// addPair adds a permission that at least one of the policies has.
+func (c *Comparison) addPair(name string, from, to *consent.Policy) {
+	p := comparedPermission{name: name, from: from.Permission(name), to: to.Permission(name)}
+	if p.from != nil && p.to != nil {
+		p.isSame = reflect.DeepEqual(p.from, p.to)
+		p.retitled = !reflect.DeepEqual(p.from.Titles, p.to.Titles) &&
+			p.from.NoticeCurrent == p.to.NoticeCurrent
+	}
+	c.pairs = append(c.pairs, p)
 }
 
 // Add compares the answers to a person's record before and after the change, which may be the same.
@@ -105,28 +112,34 @@ func (c *Comparison) Add(
 	before, after consent.Record, q consent.Question, now consent.Time,
 ) (opened string) {
 	c.Compared++
-	isSame, saidNo := before.EqualFacts(after), before.HasOptOut() || after.HasOptOut()
+	isSameRecord := before.EqualFacts(after)
+	hasOptOut := before.HasOptOut() || after.HasOptOut()
+
 	for i := range c.pairs {
 		p := &c.pairs[i]
-		if p.isSame && isSame {
+		if p.isSame && isSameRecord {
 			continue
 		}
-		f, to := p.decide(before, after, q, now)
-		if p.retitled && f.From.Allows() && to.Basis == consent.BasisConsent && to.Allowed {
+
+		flip, answer := p.decide(before, after, q, now)
+		restsOnConsent := answer.Allowed && answer.Basis == consent.BasisConsent
+		if p.retitled && flip.From.Allows() && restsOnConsent {
 			c.Retitled[p.name]++
 		}
-		if f.From.Allows() == f.To.Allows() {
-			f, _ = p.decide(before, after, MostPermissive(), now)
+
+		if flip.From.Allows() == flip.To.Allows() {
+			flip, _ = p.decide(before, after, MostPermissive(), now)
 		}
-		if f.From.Allows() != f.To.Allows() {
-			c.Flips[f] = c.Flips[f].with(saidNo)
-			if opened == "" && f.To.Allows() {
-				opened = f.Permission
+		if flip.From.Allows() != flip.To.Allows() {
+			c.Flips[flip] = c.Flips[flip].with(hasOptOut)
+			if opened == "" && flip.To.Allows() {
+				opened = flip.Permission
 			}
 		}
 	}
+
 	if opened != "" {
-		c.Opened = c.Opened.with(saidNo)
+		c.Opened = c.Opened.with(hasOptOut)
 	}
 	return opened
 }

@@ -43,17 +43,30 @@ func In(country [2]byte, day time.Time) time.Time {
 	if at == len(zones) || zones[at:at+2] != string(country[:]) {
 		return day
 	}
+
 	digit := func(i int) int { return int(zones[at+i] - '0') }
 	offset := time.Duration(600*digit(3)+60*digit(4)+10*digit(5)+digit(6)) * time.Minute
 	if zones[at+2] == '-' {
 		offset = -offset
 	}
-	// Summer time begins and ends on the last Sunday of a month with 31 days, after midnight.
-	sunday := day.Day() - int(day.Weekday())
-	isAfterChange := sunday > 31-7 && sunday != day.Day()
-	if month := day.Month(); zones[at+7] == '*' && (month > time.March && month < time.October ||
-		month == time.March && isAfterChange || month == time.October && !isAfterChange) {
+	if zones[at+7] == '*' && beginsInSummerTime(day) {
 		offset += time.Hour
 	}
 	return day.Add(-offset)
+}
+
+// beginsInSummerTime reports whether the European Union has summer time at the start of a day.
+// The clocks change on the last Sunday of March and of October, after midnight.
+func beginsInSummerTime(day time.Time) bool {
+	sunday := day.Day() - int(day.Weekday())
+	isAfterChange := sunday > 31-7 && sunday != day.Day()
+
+	switch month := day.Month(); month {
+	case time.March:
+		return isAfterChange
+	case time.October:
+		return !isAfterChange
+	default:
+		return month > time.March && month < time.October
+	}
 }

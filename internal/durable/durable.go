@@ -42,6 +42,8 @@ func WriteFile(fs vfs.FS, dir, name string, contents []byte) error {
 func MakeDir(disk vfs.FS, path string, mode os.FileMode) error {
 	_, err := disk.Stat(path)
 	existed := err == nil
+
+	// A name is stored in its parent, so the parent of each new directory needs a sync.
 	parents := []string{disk.PathDir(path)}
 	for dir := parents[0]; !existed && disk.PathDir(dir) != dir; dir = disk.PathDir(dir) {
 		if _, err := disk.Stat(dir); err == nil {
@@ -49,16 +51,19 @@ func MakeDir(disk vfs.FS, path string, mode os.FileMode) error {
 		}
 		parents = append(parents, disk.PathDir(dir))
 	}
+
 	if err := disk.MkdirAll(path, mode); err != nil {
 		return err
 	}
+
 	for _, parent := range parents {
 		// An operator may have created the data directory in one that this process may not open, or
 		// that the file system can't sync.
 		err := SyncDir(disk, parent)
 		cannotSync := errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) ||
 			errors.Is(err, syscall.EINVAL)
-		if err != nil && (!existed || !cannotSync) {
+		isExcused := existed && cannotSync
+		if err != nil && !isExcused {
 			return err
 		}
 	}

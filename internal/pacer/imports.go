@@ -107,8 +107,8 @@ func (p *Pacer) ImportLoop(events int) Loop {
 	return p.Loop()
 }
 
-// Rest is Pace for a compaction, whose work is in a goroutine that can't yield. Whenever imports are
-// throttled, it sleeps for a multiple of the time since the last rest.
+// Rest is Pace for a compaction, whose work is in a goroutine that can't yield. Whenever imports
+// are throttled, it sleeps for a multiple of the time since the last rest.
 func (l *Loop) Rest() {
 	p := l.pacer
 	if p == nil {

@@ -168,8 +168,9 @@ func (p *Pacer) Begin(ctx context.Context) (Loop, error) {
 	return Loop{pacer: p, hasSlot: true, stepBegan: now, turnBegan: now}, nil
 }
 
-// BeginUnlessBusy is Begin for a call that isn't admitted yet. If many jobs wait, or the context ends,
-// it returns a loop without a slot: an overloaded server has to refuse calls, not to queue them.
+// BeginUnlessBusy is Begin for a call that isn't admitted yet. If many jobs wait, or the context
+// ends, it returns a loop without a slot: an overloaded server has to refuse calls, not to queue
+// them.
 func (p *Pacer) BeginUnlessBusy(ctx context.Context) Loop {
 	if p.waiting.Load() >= int64(shortQueue*p.processors) {
 		return p.Loop()

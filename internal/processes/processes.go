@@ -57,17 +57,24 @@ func (p *Process) Start() error {
 	}
 	defer log.Close() //nolint:errcheck // the process has its own descriptor
 	_ = os.Remove(p.readyFile)
+
 	cmd := exec.Command(p.Program, p.Args...) //nolint:noctx // Stop ends it
-	ended := make(chan struct{})
 	output := cmp.Or(p.Output, log)
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = output, output, attributes()
-	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(setting string) bool {
+	cmd.Stdout, cmd.Stderr = output, output
+	cmd.SysProcAttr = attributes()
+
+	// The process inherits no settings of consentd from the environment.
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(setting string) bool {
 		return strings.HasPrefix(setting, "CONSENTD_")
-	}), p.Env...)
+	})
+	cmd.Env = append(cmd.Env, p.Env...)
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("starting %s: %w", p.Name, err)
 	}
-	p.cmd, p.ended = cmd, ended
+
+	ended := make(chan struct{})
+	p.cmd = cmd
+	p.ended = ended
 	go func() {
 		defer close(ended)
 		_ = cmd.Wait() // always returns an error for a killed process

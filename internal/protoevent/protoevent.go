@@ -15,17 +15,23 @@ import (
 
 // Event converts a message to an event, without subject, retraction and links.
 func Event(e *consentv1.Event) consent.Event {
-	s, evidence, terms := e.GetScope(), e.GetEvidence(), e.GetTerms()
+	scope := e.GetScope()
+	evidence := e.GetEvidence()
+	terms := e.GetTerms()
 	event := consent.Event{
 		Kind:       consent.EventKind(e.GetKind()),
 		OccurredAt: Time(e.GetOccurredAt()),
 		Scope: consent.Scope{
-			Permissions: s.GetPermissions(), Purposes: s.GetPurposes(), Channels: s.GetChannels(),
+			Permissions: scope.GetPermissions(),
+			Purposes:    scope.GetPurposes(),
+			Channels:    scope.GetChannels(),
 		},
 		Evidence: consent.Evidence{
-			NoticeVersion: evidence.GetNoticeVersion(), NoticeHash: string(evidence.GetNoticeHash()),
-			Method: consent.Method(evidence.GetMethod()), Source: evidence.GetSource(),
-			Reference: evidence.GetReference(),
+			NoticeVersion: evidence.GetNoticeVersion(),
+			NoticeHash:    string(evidence.GetNoticeHash()),
+			Method:        consent.Method(evidence.GetMethod()),
+			Source:        evidence.GetSource(),
+			Reference:     evidence.GetReference(),
 		},
 		Terms: consent.Terms{
 			Explicit: terms.GetExplicit(), OverridesRestriction: terms.GetOverridesRestriction(),
@@ -38,16 +44,19 @@ func Event(e *consentv1.Event) consent.Event {
 		SaleDayAssumed: e.GetSaleDayAssumed(),
 		Dormant:        e.GetDormant(),
 	}
+
 	a := e.GetAttributes()
 	if a == nil {
 		return event
 	}
+
 	event.Attributes = consent.Attributes{
 		BirthDate: Date(a.BirthDate), LastSale: Date(a.LastSale),
 		GuardianAuthorised: a.GuardianAuthorised, AddressFromSale: a.AddressFromSale,
 		OptOutNoticeGiven: a.OptOutNoticeGiven, ContractActive: a.ContractActive,
 		Business: a.Business, Relationship: consent.Relationship(a.GetRelationship()),
 	}
+
 	if country := a.GetCountry(); a.Country != nil {
 		if country == Cleared {
 			country = ""
@@ -153,6 +162,7 @@ func Attributes(a *consent.Attributes) *consentv1.Attributes {
 	if *a == (consent.Attributes{}) {
 		return nil
 	}
+
 	attributes := &consentv1.Attributes{
 		GuardianAuthorised: a.GuardianAuthorised,
 		Relationship:       consentv1.Relationship(a.Relationship),
@@ -160,8 +170,9 @@ func Attributes(a *consent.Attributes) *consentv1.Attributes {
 		OptOutNoticeGiven:  a.OptOutNoticeGiven,
 		ContractActive:     a.ContractActive,
 		Business:           a.Business,
+		BirthDate:          DateText(a.BirthDate),
+		LastSale:           DateText(a.LastSale),
 	}
-	attributes.BirthDate, attributes.LastSale = DateText(a.BirthDate), DateText(a.LastSale)
 	if a.Country != nil {
 		text := cmp.Or(*a.Country, Cleared)
 		attributes.Country = &text

@@ -133,31 +133,16 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding 
 
 // readPurpose returns what the TC string says about one purpose, whatever its age.
 func (s *tcString) readPurpose(r *consent.TCF, purpose int) finding {
-	refused, invalid := consent.Signal{Kind: consent.SignalRefused},
-		consent.Signal{Kind: consent.SignalInvalid}
+	refused := consent.Signal{Kind: consent.SignalRefused}
+	invalid := consent.Signal{Kind: consent.SignalInvalid}
 	if purpose == deviceAccess && s.OneTreatment() {
 		return finding{signal: refused, cause: notAsked}
 	}
 	if r.Publisher && !s.HasPublisher() {
 		return finding{signal: invalid, cause: noPublisher}
 	}
-	var basis tcf.Basis
-	if r.Publisher {
-		basis = s.PublisherBasis(purpose)
-		if basis == tcf.ByInterest && tcf.Purposes(r.Consent).Has(purpose) {
-			basis = tcf.Refused
-		}
-	} else {
-		vendor := tcf.Vendor{
-			ID: r.Vendor, Consent: tcf.Purposes(r.Consent), Interest: tcf.Purposes(r.Interest),
-			Flexible: tcf.Purposes(r.Flexible),
-		}
-		basis = s.VendorBasis(&vendor, purpose)
-		if basis == tcf.Undisclosed && vendor.Consent.Has(purpose) && !s.PurposeConsent(purpose) {
-			basis = tcf.Refused // whether or not the vendor was shown
-		}
-	}
-	switch basis {
+
+	switch basis := s.basisFor(r, purpose); basis {
 	case tcf.ByConsent:
 		return finding{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
 	case tcf.ByInterest:
@@ -167,6 +152,31 @@ func (s *tcString) readPurpose(r *consent.TCF, purpose int) finding {
 	default:
 		return finding{signal: refused, cause: notAllowed, purpose: purpose, basis: basis}
 	}
+}
+
+// basisFor returns the basis on which the publisher or vendor may pursue a purpose, or why not.
+func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
+	isByConsent := tcf.Purposes(r.Consent).Has(purpose)
+	if r.Publisher {
+		// A legitimate interest doesn't replace the consent that the policy demands.
+		basis := s.PublisherBasis(purpose)
+		if basis == tcf.ByInterest && isByConsent {
+			return tcf.Refused
+		}
+		return basis
+	}
+
+	vendor := tcf.Vendor{
+		ID: r.Vendor, Consent: tcf.Purposes(r.Consent), Interest: tcf.Purposes(r.Interest),
+		Flexible: tcf.Purposes(r.Flexible),
+	}
+	basis := s.VendorBasis(&vendor, purpose)
+
+	// A refusal of the purpose applies whether or not the vendor was shown.
+	if basis == tcf.Undisclosed && isByConsent && !s.PurposeConsent(purpose) {
+		return tcf.Refused
+	}
+	return basis
 }
 
 // limit applies the age and the validity of the TC string to an answer without an opt-out.
@@ -202,20 +212,7 @@ func (f *finding) words(r *consent.TCF) string {
 	case byInterest:
 		return "the consent string has no objection, but no consent either"
 	case notAllowed:
-		switch f.basis {
-		case tcf.VendorRefused:
-			return fmt.Sprintf("the person agreed to purpose %d, and not to vendor %d", f.purpose,
-				r.Vendor)
-		case tcf.Restricted:
-			return fmt.Sprintf("the publisher doesn't allow vendor %d purpose %d", r.Vendor,
-				f.purpose)
-		case tcf.Undisclosed:
-			return fmt.Sprintf("vendor %d wasn't shown to the person", r.Vendor)
-		case tcf.Unregistered:
-			return fmt.Sprintf("vendor %d isn't registered for purpose %d", r.Vendor, f.purpose)
-		default:
-			return fmt.Sprintf("the person refused purpose %d, or wasn't asked", f.purpose)
-		}
+		return f.whyNotAllowed(r.Vendor)
 	case notAsked:
 		return "purpose 1, access to the device, wasn't asked"
 	case noPublisher:
@@ -231,11 +228,29 @@ func (f *finding) words(r *consent.TCF) string {
 		}
 		return fmt.Sprintf("section %d of the GPP string has an opt-out", f.section)
 	case notAnswered:
-		return fmt.Sprintf("no consent string that applies here has an answer for vendor %d", r.Vendor)
+		return fmt.Sprintf("no consent string that applies here has an answer for vendor %d",
+			r.Vendor)
 	case onlyByConsent:
 		return fmt.Sprintf("vendor %d may only use purpose %d with consent, but may be "+
 			"registered for it with legitimate interest", r.Vendor, f.purpose)
 	default:
 		return ""
+	}
+}
+
+// whyNotAllowed returns in words why a TC string doesn't allow the finding's purpose.
+func (f *finding) whyNotAllowed(vendor int) string {
+	switch f.basis {
+	case tcf.VendorRefused:
+		return fmt.Sprintf("the person agreed to purpose %d, and not to vendor %d", f.purpose,
+			vendor)
+	case tcf.Restricted:
+		return fmt.Sprintf("the publisher doesn't allow vendor %d purpose %d", vendor, f.purpose)
+	case tcf.Undisclosed:
+		return fmt.Sprintf("vendor %d wasn't shown to the person", vendor)
+	case tcf.Unregistered:
+		return fmt.Sprintf("vendor %d isn't registered for purpose %d", vendor, f.purpose)
+	default:
+		return fmt.Sprintf("the person refused purpose %d, or wasn't asked", f.purpose)
 	}
 }

@@ -42,8 +42,9 @@ func (a *Answers) ignoresTCString(p *consent.Policy, permission *consent.Permiss
 	if !a.tc.given || permission.TCF != 0 {
 		return false
 	}
-	device, sibling := a.findInTCStrings(&p.TCF, permission, anyTime),
-		a.findRefusedSibling(p, permission)
+
+	device := a.findInTCStrings(&p.TCF, permission, anyTime)
+	sibling := a.findRefusedSibling(p, permission)
 	return !device.denies() && !sibling.denies()
 }
 

@@ -69,7 +69,8 @@ func EvidenceOf(s *wire.Signals) (Evidence, error) {
 func DecodeTC(s *wire.Signals) Answers {
 	strings := wire.Signals{TCString: s.TCString}
 	if counting, _ := inForce(s.GPPSID); counting.has(tcf.SectionEU) {
-		strings.GPP, strings.GPPSID = s.GPP, []int32{int32(tcf.SectionEU)}
+		strings.GPP = s.GPP
+		strings.GPPSID = []int32{int32(tcf.SectionEU)}
 	}
 	return Decode(&strings)
 }

@@ -35,8 +35,11 @@ func inForce(gppSID []int32) (counting, named sections) {
 		if id > 0 {
 			named |= sectionsOf(tcf.Section(id))
 		}
-		isUnknown = isUnknown || id != notApplicable && (id <= 0 || withoutAnswers.has(tcf.Section(id)))
+		if id != notApplicable && (id <= 0 || withoutAnswers.has(tcf.Section(id))) {
+			isUnknown = true
+		}
 	}
+
 	if isUnknown {
 		return ^sections(0), named
 	}
@@ -93,6 +96,7 @@ func Decode(s *wire.Signals) (a Answers) {
 	return a
 }
 
+// readStrings reads the TC string, and the sections of the GPP string that are in force.
 func (a *Answers) readStrings(r *wire.Signals) {
 	a.gpc = r.GPC
 	a.tcField = wire.SignalGPP
@@ -100,39 +104,62 @@ func (a *Answers) readStrings(r *wire.Signals) {
 		a.tcField = wire.SignalTCString
 		a.tc.parse(r.TCString)
 	}
-	inForce, missing := inForce(r.GPPSID)
-	if inForce == 0 {
+
+	counting, missing := inForce(r.GPPSID)
+	if counting == 0 {
 		return
 	}
+
 	var gpp tcf.GPP
 	if r.GPP == "" {
+		// A request without a GPP string isn't expected to have the section for the EU.
 		missing &^= sectionsOf(tcf.SectionEU)
-	} else if gpp, a.gppErr = tcf.ParseGPP(r.GPP); a.gppErr != nil {
-		return
-	}
-	for id, text := range gpp.Sections {
-		missing &^= sectionsOf(id)
-		switch {
-		case !inForce.has(id):
-		case id == tcf.SectionEU && r.TCString == "":
-			a.tc.parse(text)
-		case id == tcf.SectionEU && r.TCString != text:
-			a.inGPP.parse(text)
-		case id == tcf.SectionCanada:
-			var err error
-			if a.canada, err = tcf.ParseCanada(text); err != nil {
-				a.addOptOut(id, err)
-			}
-			a.hasCanada = err == nil
-		case id >= tcf.SectionUSPrivacy: // the others have no answers
-			a.readUSSection(id, text)
+	} else {
+		gpp, a.gppErr = tcf.ParseGPP(r.GPP)
+		if a.gppErr != nil {
+			return
 		}
 	}
+
+	for id, text := range gpp.Sections {
+		missing &^= sectionsOf(id)
+		if counting.has(id) {
+			a.readSection(id, text, r.TCString)
+		}
+	}
+	a.addMissing(missing)
+}
+
+// readSection reads a section of the GPP string. ownTCString is the request's separate TC string.
+// Sections without a case have no answers of a person.
+func (a *Answers) readSection(id tcf.Section, text, ownTCString string) {
+	switch {
+	case id == tcf.SectionEU && ownTCString == "":
+		a.tc.parse(text)
+	case id == tcf.SectionEU && ownTCString != text:
+		a.inGPP.parse(text)
+	case id == tcf.SectionCanada:
+		var err error
+		if a.canada, err = tcf.ParseCanada(text); err != nil {
+			a.addOptOut(id, err)
+		}
+		a.hasCanada = err == nil
+	case id >= tcf.SectionUSPrivacy:
+		a.readUSSection(id, text)
+	}
+}
+
+// addMissing treats the sections that the request names, and that its GPP string lacks, as
+// unreadable: they may have held an opt-out. A separate TC string replaces the section for the EU.
+func (a *Answers) addMissing(missing sections) {
 	if missing.has(tcf.SectionEU) && !a.tc.given {
 		a.tc = tcString{given: true, err: errMissingEU}
 	}
-	if missing &^= withoutAnswers | sectionsOf(tcf.SectionEU); missing != 0 {
-		a.addOptOut(tcf.Section(bits.TrailingZeros64(uint64(missing))), errMissing)
+
+	missing &^= withoutAnswers | sectionsOf(tcf.SectionEU)
+	if missing != 0 {
+		first := tcf.Section(bits.TrailingZeros64(uint64(missing)))
+		a.addOptOut(first, errMissing)
 	}
 }
 
@@ -173,7 +200,8 @@ func (s *tcString) parse(text string) {
 
 func (a *Answers) addOptOut(id tcf.Section, err error) {
 	if a.optOut == 0 {
-		a.optOut, a.optOutErr = id, err
+		a.optOut = id
+		a.optOutErr = err
 	}
 }
 

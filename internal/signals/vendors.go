@@ -147,7 +147,9 @@ func (a *Answers) vendorGroups(
 	if a.hasOneAnswerForAll(permission) {
 		*own = vendorGroup{vendors: tcf.FirstPositions(len(ids)), about: p.TCF, isOwn: true}
 		own.finding = a.find(&p.TCF, permission, now)
-		if !own.finding.denies() { // "do not sell" is about bidders, whatever keys the policy has
+
+		// "Do not sell" is about bidders, whatever keys the policy has.
+		if !own.finding.denies() {
 			own.finding = a.findCommonObjection(permission)
 		}
 		return groups
@@ -155,9 +157,11 @@ func (a *Answers) vendorGroups(
 
 	// Many dialogs ask only for vendors, and leave out the publisher's own purposes. So a publisher
 	// stops the others only if the person has refused it.
-	own.finding, own.about = a.findOwn(p, permission, now), p.TCF
+	own.finding = a.findOwn(p, permission, now)
+	own.about = p.TCF
 	own.isOwn = p.TCF.Vendor != 0 || own.finding.signal.Kind == consent.SignalRefused
-	if at, found := slices.BinarySearch(ids, uint32(p.TCF.Vendor)); found { //nolint:gosec // 16 bits
+	ownID := uint32(p.TCF.Vendor) //nolint:gosec // 16 bits
+	if at, found := slices.BinarySearch(ids, ownID); found {
 		own.vendors.Add(at)
 	}
 
@@ -182,13 +186,15 @@ func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 func (a *Answers) findOthers(
 	permission *consent.Permission, now time.Time,
 ) (f finding, allowed tcf.Positions) {
-	if permission.TCF == 0 || a.gppErr != nil || a.tc.err != nil || a.inGPP.err != nil ||
-		a.findCommonObjection(permission).cause != noCause {
+	isUnreadable := a.gppErr != nil || a.tc.err != nil || a.inGPP.err != nil
+	if permission.TCF == 0 || isUnreadable || a.findCommonObjection(permission).cause != noCause {
 		return finding{}, tcf.Positions{}
 	}
+
 	purposes := tcf.Purposes(permission.TCF)
 	allowed = tcf.FirstPositions(len(a.vendors.ids))
 	agrees := finding{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
+
 	if a.tc.given {
 		f = a.tc.limit(agrees, now)
 		allowed = a.tc.allowedVendors(&a.vendors.tc, purposes)
@@ -202,10 +208,17 @@ func (a *Answers) findOthers(
 	if a.hasCanada {
 		allowed = allowed.And(a.canada.AllowedVendors(a.vendors.ids, purposes&^notInCanada))
 	}
-	if f.denies() || f.signal.Kind == consent.SignalNone && !a.agreesInCanada(now) {
+
+	if f.denies() || a.lacksConsent(&f, now) {
 		return f, tcf.Positions{}
 	}
 	return f, allowed
+}
+
+// lacksConsent reports whether neither a finding nor the section for Canada has an answer that
+// could allow another vendor.
+func (a *Answers) lacksConsent(f *finding, now time.Time) bool {
+	return f.signal.Kind == consent.SignalNone && !a.agreesInCanada(now)
 }
 
 // agreesInCanada reports whether a consent in the section for Canada is valid.
@@ -228,6 +241,7 @@ func (a *Answers) findOther(
 	if permission.TCF == 0 {
 		return unanswered
 	}
+
 	for i, v := range tcf.StrictestVendor(id) {
 		r := consent.TCF{
 			Vendor: id, Consent: uint32(v.Consent), Interest: uint32(v.Interest),
@@ -237,11 +251,14 @@ func (a *Answers) findOther(
 		if i > 0 && f.cause == notAllowed && !answer.denies() {
 			f.cause = onlyByConsent
 		}
-		if i == 0 || f.denies() && f.rank() > answer.rank() {
+
+		isStricter := f.denies() && f.rank() > answer.rank()
+		if i == 0 || isStricter {
 			answer = f
 		}
 	}
-	if answer.signal.Kind == consent.SignalNone && !a.agreesInCanada(now) {
+
+	if a.lacksConsent(&answer, now) {
 		if answer.cause == invalid {
 			answer.signal = unanswered.signal
 			return answer

@@ -11,7 +11,10 @@ func Nearest(name string, names []string) string {
 	if len(name) > maxBytes {
 		return ""
 	}
-	nearest, least := "", min((len(name)+2)/3, 3)+1
+
+	maxDistance := min((len(name)+2)/3, 3)
+	least := maxDistance + 1
+	nearest := ""
 	for _, other := range names {
 		if d := distance(name, other); d < least {
 			nearest, least = other, d

@@ -94,6 +94,8 @@ func (s *search) message(m protoreflect.Message, object part, path string, depth
 	case first != '{':
 		return &Fault{where, "it must be an object in { }"}
 	}
+
+	// The values of an object are its keys and their values, in turn.
 	seen := map[string]bool{}
 	var quotedKey part
 	for i, member := range object.values() {
@@ -101,50 +103,72 @@ func (s *search) message(m protoreflect.Message, object part, path string, depth
 			quotedKey = member
 			continue
 		}
-		var key string
-		_ = json.Unmarshal(quotedKey.text, &key) // the syntax is right
-		value := member.text
 
+		var key string
+		_ = json.Unmarshal(quotedKey.text, &key) // The syntax is right.
 		fields := m.Descriptor().Fields()
 		field := cmp.Or(fields.ByJSONName(key), fields.ByTextName(key))
 		if field == nil {
-			var names []string
-			for i := range fields.Len() {
-				names = append(names, string(fields.Get(i).Name()))
-			}
-			remedy := "choose among " + strings.Join(names, ", ")
-			if nearest := consent.Nearest(key, names); nearest != "" {
-				remedy = fmt.Sprintf("write %q", nearest)
-			} else if len(names) == 0 {
-				remedy = "send {}"
-			}
 			position := s.at(quotedKey.offset)
+			remedy := remedyForUnknown(key, fields)
 			return &Fault{where, position + " has a field that doesn't exist: " + remedy}
 		}
-		group := string(field.Name())
-		fieldPath := strings.TrimPrefix(path+"."+group, ".")
-		if one := field.ContainingOneof(); one != nil && !one.IsSynthetic() {
-			group = "oneof " + string(one.Name())
+		if isNull(member.text) {
+			continue
 		}
-		if seen[group] && !isNull(value) {
+
+		fieldPath := strings.TrimPrefix(path+"."+string(field.Name()), ".")
+		group := exclusiveGroup(field)
+		if seen[group] {
 			return &Fault{fieldPath, "it is given twice, or beside another field that excludes it"}
 		}
-		seen[group] = seen[group] || !isNull(value)
-		var fault *Fault
-		switch {
-		case isNull(value):
-		case field.IsList():
-			fault = s.list(m, field, member, fieldPath, depth)
-		case isNested(field):
-			fault = s.message(m.NewField(field).Message(), member, fieldPath, depth+1)
-		case !fits(m, field, value) && !s.lengthen(field, member):
-			fault = &Fault{fieldPath, expected(field)}
-		}
-		if fault != nil {
+		seen[group] = true
+
+		if fault := s.fieldValue(m, field, member, fieldPath, depth); fault != nil {
 			return fault
 		}
 	}
 	return nil
+}
+
+// fieldValue finds the first fault in the value of a field, which isn't null.
+func (s *search) fieldValue(
+	m protoreflect.Message, field protoreflect.FieldDescriptor, value part, path string, depth int,
+) *Fault {
+	switch {
+	case field.IsList():
+		return s.list(m, field, value, path, depth)
+	case isNested(field):
+		return s.message(m.NewField(field).Message(), value, path, depth+1)
+	case !fits(m, field, value.text) && !s.lengthen(field, value):
+		return &Fault{path, expected(field)}
+	default:
+		return nil
+	}
+}
+
+// exclusiveGroup returns a name that a field shares with the fields that exclude it.
+func exclusiveGroup(field protoreflect.FieldDescriptor) string {
+	if oneof := field.ContainingOneof(); oneof != nil && !oneof.IsSynthetic() {
+		return "oneof " + string(oneof.Name())
+	}
+	return string(field.Name())
+}
+
+// remedyForUnknown says what to write instead of a key that names no field.
+func remedyForUnknown(key string, fields protoreflect.FieldDescriptors) string {
+	var names []string
+	for i := range fields.Len() {
+		names = append(names, string(fields.Get(i).Name()))
+	}
+
+	if len(names) == 0 {
+		return "send {}"
+	}
+	if nearest := consent.Nearest(key, names); nearest != "" {
+		return fmt.Sprintf("write %q", nearest)
+	}
+	return "choose among " + strings.Join(names, ", ")
 }
 
 func isNull(value []byte) bool { return string(value) == "null" }
@@ -216,14 +240,7 @@ func expected(field protoreflect.FieldDescriptor) string {
 	case protoreflect.BytesKind:
 		return "it must be a text in base64"
 	case protoreflect.EnumKind:
-		values := field.Enum().Values()
-		names := make([]string, 0, values.Len())
-		for i := range values.Len() {
-			if values.Get(i).Number() != 0 {
-				names = append(names, strings.TrimPrefix(string(values.Get(i).Name()), enumPrefix(field)))
-			}
-		}
-		return "it must be one of " + strings.Join(names, ", ")
+		return "it must be one of " + strings.Join(shortEnumNames(field), ", ")
 	case protoreflect.MessageKind:
 		switch field.Message().Name() {
 		case "Timestamp":
@@ -237,4 +254,16 @@ func expected(field protoreflect.FieldDescriptor) string {
 		return "it must be a whole number from 0"
 	}
 	return "its value has the wrong type"
+}
+
+// shortEnumNames returns the names of an enum's values without their prefix. It leaves out the zero
+// value.
+func shortEnumNames(field protoreflect.FieldDescriptor) (names []string) {
+	values := field.Enum().Values()
+	for i := range values.Len() {
+		if value := values.Get(i); value.Number() != 0 {
+			names = append(names, strings.TrimPrefix(string(value.Name()), enumPrefix(field)))
+		}
+	}
+	return names
 }

@@ -40,7 +40,8 @@ func valueSize(text []byte) int {
 		return bytes.IndexAny(text, " \t\r\n,]}")
 	}
 
-	depth, isQuoted := 0, false
+	depth := 0
+	isQuoted := false
 	for i := 0; ; i++ {
 		switch c := text[i]; {
 		case c == '"':
@@ -48,6 +49,7 @@ func valueSize(text []byte) int {
 		case c == '\\':
 			i++
 		case isQuoted:
+			// Brackets in a text open and close nothing.
 		case c == '[' || c == '{':
 			depth++
 		case c == ']' || c == '}':

@@ -80,11 +80,13 @@ func mayBeChanged(id string) bool {
 	if n < 2 {
 		return false
 	}
+
 	first, last := id[0], id[n-1]
 	if !isVisibleASCII(first) || !isVisibleASCII(last) {
 		return true
 	}
-	if !isDigit(last) || !isDigit(first) && first != '-' {
+	startsLikeNumber := isDigit(first) || first == '-'
+	if !isDigit(last) || !startsLikeNumber {
 		return false
 	}
 
@@ -115,7 +117,8 @@ func readFloat(text string) (whole string, isExact bool) {
 	if isScientific {
 		whole, isExact = readScientific(mantissa, exponent)
 	} else {
-		whole, isExact = readDecimal(number), true
+		whole = readDecimal(number)
+		isExact = true
 	}
 	if whole == "" {
 		return "", false

@@ -36,7 +36,8 @@ type Target struct {
 
 // Resolve follows the symbolic links of a path, also one whose target doesn't exist yet.
 func Resolve(path string) (Target, error) {
-	// The kernel follows the links first, because it refuses loops, and links of other users in /tmp.
+	// The kernel follows the links first, because it refuses loops, and links of other users in
+	// /tmp.
 	info, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Target{}, err
@@ -170,10 +171,10 @@ func (f *File) Commit() error {
 		return err
 	}
 
-	if err == nil {
-		err = os.Rename(f.Name(), f.target.Path)
-	}
 	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	if err := os.Rename(f.Name(), f.target.Path); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	return nil

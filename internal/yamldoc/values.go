@@ -144,8 +144,11 @@ func (f *Faults) Object(n Node, known Keys) bool {
 		if read, found := known[key.Value]; found {
 			return read(key, value)
 		}
-		names, meant := slices.Sorted(maps.Keys(known)), ""
-		if len(*f) < MaxFaults { // the others aren't reported, and comparing names takes time
+
+		// Further faults aren't reported, and comparing names takes time.
+		names := slices.Sorted(maps.Keys(known))
+		meant := ""
+		if len(*f) < MaxFaults {
 			meant = spelling.Hint(key.Value, names)
 		}
 		f.Add(key, "the key %s isn't known here%s: use one of %s", Quote(key.Value), meant,
@@ -164,18 +167,10 @@ func (f *Faults) Mapping(n Node, read func(key, value Node) bool) bool {
 		f.Add(n, "expected a mapping, found %s: write indented lines of key: value", n.Describe())
 		return false
 	}
+
+	// Each pair is read even after a fault, so that all faults are reported at once.
 	for _, pair := range pairs {
-		path := n.Path
-		if pair.Key.Kind == yaml.ScalarNode {
-			name := pair.Key.Value
-			if !plainKey.MatchString(name) {
-				name = Quote(name)
-			}
-			if path != "" {
-				name = path + "." + name
-			}
-			path = name
-		}
+		path := pathOfKey(n.Path, pair.Key)
 		key := Node{pair.Key, path}
 		if pair.Mistake != "" {
 			f.Add(key, "%s", pair.Mistake)
@@ -185,6 +180,23 @@ func (f *Faults) Mapping(n Node, read func(key, value Node) bool) bool {
 		ok = read(key, Node{pair.Value, path}) && ok
 	}
 	return ok
+}
+
+// pathOfKey returns the path of a key in a mapping. A key that isn't a scalar has no name, and gets
+// the mapping's path.
+func pathOfKey(mapping string, key *yaml.Node) string {
+	if key.Kind != yaml.ScalarNode {
+		return mapping
+	}
+
+	name := key.Value
+	if !plainKey.MatchString(name) {
+		name = Quote(name)
+	}
+	if mapping == "" {
+		return name
+	}
+	return mapping + "." + name
 }
 
 // NotEmpty reports whether a list has items.
@@ -201,7 +213,9 @@ func (f *Faults) List(n Node, read func(item Node) bool) bool {
 		f.Add(n, "expected a list, found %s: write it as [one, two]", n.Describe())
 		return false
 	}
-	ok, seen := f.NotEmpty(n), map[string]bool{}
+
+	ok := f.NotEmpty(n)
+	seen := map[string]bool{}
 	for _, item := range n.Items() {
 		text, isText := f.Text(item)
 		if isText && seen[text] {

@@ -29,6 +29,7 @@ func Read(text []byte) (root *yaml.Node, fault *Fault) {
 			root, fault = nil, syntaxFault(text, fmt.Sprint(cause))
 		}
 	}()
+
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for {
 		var document yaml.Node
@@ -62,6 +63,7 @@ func syntaxFault(text []byte, cause string) *Fault {
 	if fault := CheckUTF8(text); fault != nil {
 		return fault
 	}
+
 	line := 1
 	if rest, found := strings.CutPrefix(cause, "line "); found {
 		number, reason, _ := strings.Cut(rest, ": ")
@@ -69,13 +71,16 @@ func syntaxFault(text []byte, cause string) *Fault {
 			if zeroBased.MatchString(reason) {
 				n++
 			}
-			line, cause = min(max(n, 1), LineOf(text, len(text))), reason
+			line = min(max(n, 1), LineOf(text, len(text)))
+			cause = reason
 		}
 	}
+
 	if before := tabIndent.Find(text); before != nil {
-		// the library may report the line before or after that of the tab
+		// The library may report the line before or after that of the tab.
 		if tab := LineOf(text, len(before)); tab >= line-1 && tab <= line+1 {
-			line, cause = tab, "a tab indents this line: use spaces"
+			line = tab
+			cause = "a tab indents this line: use spaces"
 		}
 	}
 	return &Fault{line, 1, "", "this isn't YAML, here or nearby: " + cause}
@@ -95,7 +100,8 @@ func CheckUTF8(text []byte) *Fault {
 
 // LineOf returns the line of an offset, by YAML's definition of line breaks.
 func LineOf(text []byte, offset int) int {
-	before, line := text[:offset], 1
+	before := text[:offset]
+	line := 1
 	for _, end := range []string{"\n", "\r", "\u0085", "\u2028", "\u2029"} {
 		line += bytes.Count(before, []byte(end))
 	}

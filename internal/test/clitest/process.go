@@ -75,9 +75,13 @@ func (p Program) Command(t *testing.T, args ...string) *exec.Cmd {
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	// The program consentd-sidecar may take the place of the command.
 	if small := os.Getenv("RUN_AS_SIDECAR"); small != "" && slices.Index(args, "sidecar") == 0 {
-		path, args = small, args[1:] // the program consentd-sidecar takes the command's place
+		path = small
+		args = args[1:]
 	}
+
 	cmd := exec.Command(path, args...)
 	cmd.Env = append(os.Environ(), runAsConsentd+"=1", "GOCOVERDIR="+Dir)
 	return cmd
@@ -167,7 +171,8 @@ func (p Program) Sidecar(t *testing.T, upstream string, more ...string) *ServerP
 func (p *ServerProcess) WaitReady(t *testing.T) {
 	t.Helper()
 	ready := p.Log.WaitReady(t)
-	p.Addrs, p.Ops = ready.Listen, ready.OpsListen
+	p.Addrs = ready.Listen
+	p.Ops = ready.OpsListen
 }
 
 // Kill ends the process like a crash.

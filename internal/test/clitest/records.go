@@ -97,7 +97,8 @@ func EventLines(name string, n int) string {
 	var text strings.Builder
 	for i := range n {
 		fmt.Fprintf(&text,
-			`{"subject": "%s-%d", "kind": "EVENT_KIND_GRANTED", "occurred_at": "2024-01-01T00:00:00Z", `+
+			`{"subject": "%s-%d", "kind": "EVENT_KIND_GRANTED", `+
+				`"occurred_at": "2024-01-01T00:00:00Z", `+
 				`"scope": {"permissions": ["newsletter/email"]}}`+"\n", name, i)
 	}
 	return text.String()

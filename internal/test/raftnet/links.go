@@ -82,6 +82,7 @@ func (n *Net) carry(from, to string, deliver func()) {
 		if cut || delay > 0 || held != nil {
 			n.Affected.Add(1)
 		}
+
 		switch {
 		case cut:
 			return
@@ -98,7 +99,9 @@ func (n *Net) carry(from, to string, deliver func()) {
 				return
 			}
 		}
-		if cut, _, _ = l.state(); !cut || held != nil {
+
+		isCutNow, _, _ := l.state()
+		if !isCutNow || held != nil {
 			deliver()
 		}
 	})

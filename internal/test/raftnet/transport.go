@@ -86,12 +86,14 @@ func call[T any](
 func (t *Transport) Handle(command any, reader io.Reader, timeout time.Duration) (any, error) {
 	answers := make(chan raft.RPCResponse, 1)
 	rpc := raft.RPC{Command: command, Reader: reader, RespChan: answers}
+
 	t.mu.Lock()
 	heartbeat := t.heartbeat
 	t.mu.Unlock()
+
 	late := time.After(timeout)
-	if request, is := command.(*raft.AppendEntriesRequest); is && heartbeat != nil &&
-		isHeartbeat(request) {
+	request, isAppend := command.(*raft.AppendEntriesRequest)
+	if isAppend && heartbeat != nil && isHeartbeat(request) {
 		heartbeat(rpc)
 	} else {
 		select {
@@ -102,9 +104,11 @@ func (t *Transport) Handle(command any, reader io.Reader, timeout time.Duration)
 			return nil, ErrRefused
 		}
 	}
+
 	select {
 	case answer := <-answers:
-		if t.open.Err() != nil { // everything that the replica has stored since its crash is lost
+		// Everything that the replica has stored since its crash is lost.
+		if t.open.Err() != nil {
 			return nil, ErrRefused
 		}
 		return answer.Response, answer.Error

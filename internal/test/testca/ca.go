@@ -94,8 +94,10 @@ func (c *CA) sign(
 	if err != nil {
 		tb.Fatal(err)
 	}
-	parent, by := cmp.Or(c.Certificate, template), cmp.Or(c.key, key)
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, by)
+
+	parent := cmp.Or(c.Certificate, template)
+	signer := cmp.Or(c.key, key)
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
 	if err != nil {
 		tb.Fatal(err)
 	}

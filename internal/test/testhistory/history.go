@@ -38,7 +38,8 @@ func (h *History) Newest() *State { return &h.States[len(h.States)-1] }
 func (h *History) Add(indexes uint64, changed ...int) *State {
 	next := *h.Newest()
 	next.At.Index += indexes
-	next.AckedAt, next.Changed = time.Now(), changed
+	next.AckedAt = time.Now()
+	next.Changed = changed
 	next.lastChange = slices.Clone(next.lastChange)
 	for _, subject := range changed {
 		next.lastChange[subject] = next.At.Index

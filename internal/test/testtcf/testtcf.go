@@ -63,8 +63,8 @@ func (c Choice) String() string {
 
 	segments := []string{
 		encode(header + tenths + tenths + dialog + textsAndPolicy + scopeNoFeatures +
-			bitsOf(c.Purposes, purposeBits) + bitsOf(c.Interests, purposeBits) + notAsked + germany +
-			vendorBits(c.Vendors) + vendorBits(c.Vendors) + noRestrictions),
+			bitsOf(c.Purposes, purposeBits) + bitsOf(c.Interests, purposeBits) + notAsked +
+			germany + vendorBits(c.Vendors) + vendorBits(c.Vendors) + noRestrictions),
 		encode("001" + vendorBits(c.Disclosed)),
 	}
 	if c.PublisherPurposes != nil {

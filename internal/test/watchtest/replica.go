@@ -73,12 +73,14 @@ func (f *Replica) Watch(
 	if err != nil {
 		return err
 	}
+
 	s := &Stream{
 		Start: first.GetStart(), Pings: make(chan *consentv1.WatchPing, 1000),
 		Fills: make(chan *consentv1.WatchFills, 1000),
 		Out:   make(chan *consentv1.WatchResponse, 1000),
 		Over:  make(chan error, 1), Gone: make(chan struct{}),
 	}
+
 	go func() {
 		defer close(s.Gone)
 		for {
@@ -93,6 +95,7 @@ func (f *Replica) Watch(
 			}
 		}
 	}()
+
 	f.Opened <- s
 	for {
 		select {

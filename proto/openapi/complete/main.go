@@ -111,33 +111,44 @@ func merge(into, from *yaml.Node) {
 // line.
 func describeReplies(paths *yaml.Node) error {
 	streams := streamingMethods()
+
+	// The content of a mapping is its keys and their values, in turn.
 	for i := 1; i < len(paths.Content); i += 2 {
 		for j := 1; j < len(paths.Content[i].Content); j += 2 {
 			operation := paths.Content[i].Content[j]
 			failed := field(operation, "responses", "default", "description")
 			failed.SetString("An error, with its reason in the details.")
+
 			id := field(operation, "operationId").Value
-			m, streaming := streams[id]
+			method, streaming := streams[id]
 			if !streaming {
 				continue
 			}
 			delete(streams, id)
-			if m.IsStreamingClient() {
-				rename(field(operation, "requestBody", "content"))
-			}
-			if m.IsStreamingServer() {
-				reply := field(operation, "responses", "200", "content")
-				rename(reply)
-				if err := wrapLine(field(reply, linesType, "schema")); err != nil {
-					return err
-				}
+			if err := describeStream(operation, method); err != nil {
+				return err
 			}
 		}
 	}
+
 	if len(streams) > 0 {
 		return fmt.Errorf("%d streams have no path", len(streams))
 	}
 	return nil
+}
+
+// describeStream declares the streaming sides of an operation as a message a line.
+func describeStream(operation *yaml.Node, method protoreflect.MethodDescriptor) error {
+	if method.IsStreamingClient() {
+		rename(field(operation, "requestBody", "content"))
+	}
+	if !method.IsStreamingServer() {
+		return nil
+	}
+
+	reply := field(operation, "responses", "200", "content")
+	rename(reply)
+	return wrapLine(field(reply, linesType, "schema"))
 }
 
 func rename(content *yaml.Node) { content.Content[0].Value = linesType }

@@ -89,7 +89,8 @@ func httpStatus(err error) int {
 		return known.HTTP
 	}
 
-	// A newer replica behind a sidecar may send an unknown reason. An error with its code stands in.
+	// A newer replica behind a sidecar may send an unknown reason. An error with the same code
+	// stands in.
 	for i := range apierrors.Table {
 		if known := &apierrors.Table[i]; codes.Code(known.Code) == s.Code() {
 			return known.HTTP
@@ -112,8 +113,9 @@ func withKnownDetails(s *status.Status) *status.Status {
 // refuseGRPC sets the headers of a gRPC reply. A client can't read JSON, and would report that
 // instead of the cause. By its code, a client with several addresses prefers the others.
 func refuseGRPC(header http.Header) {
-	reply := rpcerror.NewStatus(consentv1.ErrorReason_UNIMPLEMENTED, "this address has the HTTP API, not "+
-		"gRPC: use the one of --listen, not of --http-listen").Proto()
+	const text = "this address has the HTTP API, not gRPC: use the one of --listen, not of " +
+		"--http-listen"
+	reply := rpcerror.NewStatus(consentv1.ErrorReason_UNIMPLEMENTED, text).Proto()
 	reply.Code = int32(codes.FailedPrecondition)
 
 	header.Set("Content-Type", "application/grpc")

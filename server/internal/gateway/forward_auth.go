@@ -88,8 +88,8 @@ func readForwardAuth(query string) (*forwardAuth, error) {
 		isRepeated := name != "permission" && len(given) > 1
 		switch {
 		case !slices.Contains([]string{"tenant", "permission", "cookie", "enforce"}, name):
-			return nil, rpcerror.Invalid("URL", "unknown parameter: use permission, cookie, tenant, enforce, "+
-				"and path as the last one")
+			return nil, rpcerror.Invalid("URL", "unknown parameter: use permission, cookie, "+
+				"tenant, enforce, and path as the last one")
 		case isRepeated || slices.Contains(given, ""):
 			return nil, rpcerror.Invalid(name, "must be in the URL once, with a value")
 		case name == "enforce" && !asked.enforce:
@@ -98,7 +98,8 @@ func readForwardAuth(query string) (*forwardAuth, error) {
 	}
 
 	if n := len(asked.permissions); n == 0 || n > answers.MaxPermissions {
-		return nil, rpcerror.Invalid("permissions", "send 1 to %d, not %d", answers.MaxPermissions, n)
+		return nil, rpcerror.Invalid("permissions", "send 1 to %d, not %d",
+			answers.MaxPermissions, n)
 	}
 	return asked, nil
 }

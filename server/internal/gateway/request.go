@@ -129,8 +129,8 @@ func (g *Gateway) isPrivate(r *http.Request) bool {
 	return ok && g.identity.IsLocal(from.Addr)
 }
 
-// readQuery returns the message of a GET request as JSON, from the parameters in the URL. It returns
-// nil for other requests, and refuses parameters that would be ignored.
+// readQuery returns the message of a GET request as JSON, from the parameters in the URL. It
+// returns nil for other requests, and refuses parameters that would be ignored.
 func readQuery(r *http.Request, input protoreflect.MessageType) ([]byte, error) {
 	if r.Method != http.MethodGet {
 		if r.URL.RawQuery != "" {

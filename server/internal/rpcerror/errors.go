@@ -46,7 +46,8 @@ type publicError struct{ error }
 func (e *publicError) Unwrap() error { return e.error }
 
 // Public marks an error whose message can't contain a subject's id, such as an error about the
-// cluster. Callers get that message unchanged if the error has a reason. Public returns nil for nil.
+// cluster. Callers get that message unchanged if the error has a reason. Public returns nil for
+// nil.
 func Public(err error) error {
 	if err == nil {
 		return nil

@@ -27,8 +27,9 @@ func Of(descriptor protoreflect.MethodDescriptor) (Method, error) {
 		return Method{}, err
 	}
 
+	service := string(descriptor.Parent().FullName())
 	return Method{
-		Name:          "/" + string(descriptor.Parent().FullName()) + "/" + string(descriptor.Name()),
+		Name:          "/" + service + "/" + string(descriptor.Name()),
 		Input:         input,
 		Output:        output,
 		ClientStreams: descriptor.IsStreamingClient(),

@@ -218,7 +218,8 @@ func stateOf(snapshot []byte, keys []store.Key) (oldState, error) {
 func writeGob(name string, value any) error {
 	var file bytes.Buffer
 	compressor := gzip.NewWriter(&file)
-	if err := errors.Join(gob.NewEncoder(compressor).Encode(value), compressor.Close()); err != nil {
+	err := gob.NewEncoder(compressor).Encode(value)
+	if err := errors.Join(err, compressor.Close()); err != nil {
 		return err
 	}
 	return os.WriteFile(name, file.Bytes(), 0o600)
