@@ -175,7 +175,9 @@ func (c *caller) write(context.Context) {
 
 		switch {
 		case err == nil:
-			o.Outcome, o.Revision, o.Stamp = Done, reply.Revision, reply.Stamp
+			o.Outcome = Done
+			o.Revision = reply.Revision
+			o.Stamp = reply.Stamp
 		case !errors.Is(err, ErrNotDone):
 			o.Outcome = Unknown
 		}

@@ -126,8 +126,11 @@ func (p *Proxy) serve(conn net.Conn) {
 // readPreface reads exactly the preface of a connection.
 func readPreface(conn net.Conn) (preface []byte, from, to string, err error) {
 	var read bytes.Buffer
-	if err = conn.SetReadDeadline(time.Now().Add(prefaceWait)); err == nil {
-		from, to, err = peernet.ReadEnds(io.TeeReader(conn, &read))
+	err = conn.SetReadDeadline(time.Now().Add(prefaceWait))
+	if err != nil {
+		return nil, "", "", err
 	}
+
+	from, to, err = peernet.ReadEnds(io.TeeReader(conn, &read))
 	return read.Bytes(), from, to, errors.Join(err, conn.SetReadDeadline(time.Time{}))
 }

@@ -59,12 +59,14 @@ func (s *adserver) auction(
 	for i, allowed := range d.allowed {
 		groups[allowed] = append(groups[allowed], s.bidders[i])
 	}
+
 	response = openrtb2.BidResponse{ID: r.ID, Cur: "USD"}
 	var kept [len(groups)][]string
 	for allowed, bidders := range groups {
 		if len(bidders) == 0 {
 			continue
 		}
+
 		var stripped *openrtb2.BidRequest
 		stripped, kept[allowed] = strip(r, uses(allowed))
 		text, err := json.Marshal(stripped)
@@ -73,12 +75,13 @@ func (s *adserver) auction(
 		}
 		response.SeatBid = append(response.SeatBid, s.send(text, bidders)...)
 	}
+
 	if r.Test == 1 {
-		e := Explanation{d.reasons[0], d.reasons[1], map[string][]string{}}
+		explanation := Explanation{d.reasons[0], d.reasons[1], map[string][]string{}}
 		for i, allowed := range d.allowed {
-			e.Kept[s.bidders[i].Name] = kept[allowed]
+			explanation.Kept[s.bidders[i].Name] = kept[allowed]
 		}
-		response.Ext, err = json.Marshal(e)
+		response.Ext, err = json.Marshal(explanation)
 	}
 	return response, err
 }
@@ -118,13 +121,17 @@ func bid(request []byte, to []bidder) []openrtb2.SeatBid {
 	if err := json.Unmarshal(request, &r); err != nil {
 		return nil
 	}
-	chosen, kind := anyAd, "contextual"
+
+	chosen := anyAd
+	kind := "contextual"
 	if found, ok := adFor(r.User.Keywords); ok {
-		chosen, kind = found, "personalized"
+		chosen = found
+		kind = "personalized"
 		chosen.price *= personalFactor
 	} else if found, ok := adFor(r.Site.Keywords); ok {
 		chosen = found
 	}
+
 	return []openrtb2.SeatBid{{Seat: to[0].Name, Bid: []openrtb2.Bid{{
 		ID: r.ID + "-1", ImpID: r.Imp[0].ID, CrID: kind, Price: chosen.price,
 		AdM: "<p>" + chosen.text + "</p>",

@@ -56,6 +56,7 @@ func check(
 	case len(ids) > maxIDs:
 		return deny(bidders, reasonTooManyIDs)
 	}
+
 	d := decision{allowed: make([]uses, len(bidders))}
 	for i := range d.allowed {
 		d.allowed[i] = personalize | measure
@@ -66,6 +67,7 @@ func check(
 	for _, choice := range r.choices {
 		choice.Vendors = vendors
 		q := client.Question{Subject: ids[0], Signals: &choice}
+
 		// An opt-out under any of the ids applies, so those that one question can't take go into
 		// the next.
 		for others := ids[1:]; ; {
@@ -76,11 +78,14 @@ func check(
 				return deny(bidders, reasonNoAnswer)
 			}
 			d.add(results, bidders)
-			if others = others[n:]; len(others) == 0 {
+
+			others = others[n:]
+			if len(others) == 0 {
 				break
 			}
 		}
 	}
+
 	if r.sharesLocation(now) {
 		for i, allowed := range d.allowed {
 			if allowed&personalize != 0 {
@@ -102,6 +107,7 @@ func (d *decision) add(results []client.Result, bidders []bidder) {
 			d.reasons[i] = r.Reason.String()
 		}
 	}
+
 	for b := range bidders {
 		var allowed uses
 		for i := range results {

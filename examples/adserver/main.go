@@ -39,10 +39,12 @@ func run(ctx context.Context, args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
+
 	bidders, err := readBidders(*file)
 	if err != nil {
 		return err
 	}
+
 	// An exchange waits for 100 ms and more, so a slow answer of consentd doesn't cost the bid.
 	const patience = 50 * time.Millisecond
 	consentd, err := client.Dial(ctx, *addr, client.WithNearCache(*cache),
@@ -54,20 +56,28 @@ func run(ctx context.Context, args []string) error {
 	if err := tryCheck(ctx, consentd, bidders); err != nil {
 		slog.Warn("consentd can't decide: until it can, all ads are contextual", "why", err)
 	}
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", *listen)
+
+	return serve(ctx, *listen, newHandler(&adserver{consentd, bidders, bid, time.Now}))
+}
+
+// serve answers requests until the context ends. Requests in progress are finished.
+func serve(ctx context.Context, address string, handler http.Handler) error {
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}
 	fmt.Printf("listening on http://%s\n", listener.Addr())
-	handler := newHandler(&adserver{consentd, bidders, bid, time.Now})
+
 	server := http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
+
 	select {
 	case err := <-failed:
 		return err
-	case <-ctx.Done(): // the requests that run are finished
+	case <-ctx.Done():
 	}
+
 	//nolint:contextcheck // the old context has ended
 	end, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

@@ -55,7 +55,8 @@ var personalData = []personalField{
 	{"device.macsha1", kindIDs, personalize, nil},
 	{"device.macmd5", kindIDs, personalize, nil},
 
-	{"user.customdata", kindCookies, personalize, nil}, // the bidders' data in the exchange's cookie
+	// This field has the bidders' data in the exchange's cookie.
+	{"user.customdata", kindCookies, personalize, nil},
 
 	{"user.yob", kindProfile, personalize, nil},
 	{"user.gender", kindProfile, personalize, nil},
@@ -127,7 +128,9 @@ func onlySignals(ext string) string {
 	if err := json.Unmarshal([]byte(ext), &signals); err != nil {
 		return ""
 	}
-	const longest = len(`"false"`) // a flag, and no text about somebody
+
+	// A longer value is no flag, and may be a text about somebody.
+	const longest = len(`"false"`)
 	for _, flag := range []*json.RawMessage{
 		&signals.ATTS, &signals.GDPR, &signals.GPC, &signals.Minors,
 	} {
@@ -135,6 +138,7 @@ func onlySignals(ext string) string {
 			*flag = nil
 		}
 	}
+
 	text, err := json.Marshal(signals)
 	if err != nil || string(text) == "{}" {
 		return ""
@@ -160,6 +164,7 @@ func nodesOf(t reflect.Type, path string) (nodes []node) {
 	if t.Kind() != reflect.Struct {
 		return nil
 	}
+
 	for i := range t.NumField() {
 		name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
 		n := node{index: i, data: personalFieldAt(path + name)}

@@ -22,8 +22,8 @@ const maxRequestBytes = 256 << 10
 // request is a bid request of OpenRTB 2.6, and what the person said about personal data.
 type request struct {
 	*openrtb2.BidRequest
-	// What the person chose, as the request's fields and its extensions have it. The strictest counts
-	// where they differ.
+	// The person's choices, as the request's fields and its extensions have them. The strictest
+	// applies where they differ.
 	choices     []client.Signals
 	isForMinors bool
 }
@@ -39,6 +39,7 @@ func readRequest(body io.Reader) (r request, err error) {
 		return r, fmt.Errorf("the bid request has more than %d bytes: send fewer impressions",
 			maxRequestBytes)
 	}
+
 	r.BidRequest = new(openrtb2.BidRequest)
 	if err := json.Unmarshal(text, r.BidRequest); err != nil {
 		return r, fmt.Errorf("the bid request isn't OpenRTB: %w", err)
@@ -46,11 +47,19 @@ func readRequest(body io.Reader) (r request, err error) {
 	if r.ID == "" || len(r.Imp) == 0 {
 		return r, errors.New("the bid request has no id or no imp: both are required")
 	}
+
 	r.User = cmp.Or(r.User, new(openrtb2.User))
 	r.Device = cmp.Or(r.Device, new(openrtb2.Device))
 	r.Regs = cmp.Or(r.Regs, new(openrtb2.Regs))
 	r.Source = cmp.Or(r.Source, new(openrtb2.Source))
-	// OpenRTB 2.5 had these fields in extensions.
+
+	err = r.readExtensions()
+	return r, err
+}
+
+// readExtensions reads the person's choices, and moves the fields that OpenRTB 2.5 had in
+// extensions to their places in 2.6.
+func (r *request) readExtensions() error {
 	var user struct {
 		Consent string         `json:"consent"`
 		EIDs    []openrtb2.EID `json:"eids"`
@@ -69,14 +78,16 @@ func readRequest(body io.Reader) (r request, err error) {
 	var source struct {
 		SChain *openrtb2.SupplyChain `json:"schain"`
 	}
-	err = errors.Join(
+
+	err := errors.Join(
 		readExtension("user", r.User.Ext, &user), readExtension("regs", r.Regs.Ext, &regs),
 		readExtension("device", r.Device.Ext, &device),
 		readExtension("source", r.Source.Ext, &source),
 	)
 	if err != nil {
-		return r, err
+		return err
 	}
+
 	objects := isSet(regs.GPC) || deniesTracking(device.ATTS) ||
 		isFlagSet(r.Device.DNT) || isFlagSet(r.Device.Lmt) ||
 		optsOut(r.Regs.USPrivacy) || optsOut(regs.USPrivacy)
@@ -94,7 +105,7 @@ func readRequest(body io.Reader) (r request, err error) {
 	}
 	r.isForMinors = isSet(regs.Minors)
 	r.Source.SChain = cmp.Or(r.Source.SChain, source.SChain)
-	return r, nil
+	return nil
 }
 
 func readExtension(of string, text json.RawMessage, to any) error {
@@ -129,11 +140,13 @@ func newSignals(consent, gpp string, gppSID []int8, objects bool) client.Signals
 func mergeChoices(a, b client.Signals) []client.Signals {
 	a.TCString, b.TCString = cmp.Or(a.TCString, b.TCString), cmp.Or(b.TCString, a.TCString)
 	a.GPP, b.GPP = cmp.Or(a.GPP, b.GPP), cmp.Or(b.GPP, a.GPP)
+
 	if a.GPP == b.GPP && len(a.GPPSID) == 0 {
 		a.GPPSID = b.GPPSID
 	} else if a.GPP == b.GPP && len(b.GPPSID) == 0 {
 		b.GPPSID = a.GPPSID
 	}
+
 	if a.TCString == b.TCString && a.GPP == b.GPP && slices.Equal(a.GPPSID, b.GPPSID) {
 		return []client.Signals{a}
 	}
@@ -170,7 +183,8 @@ func optsOut(usPrivacy string) bool {
 // isChild reports whether the person may be under 18. Bidders get no profile of minors (Regulation
 // (EU) 2022/2065, Article 28).
 func (r *request) isChild(now time.Time) bool {
-	return r.Regs.COPPA != 0 || r.isForMinors || r.User.Yob != 0 && int64(now.Year())-r.User.Yob <= 18
+	mayBeUnder18 := r.User.Yob != 0 && int64(now.Year())-r.User.Yob <= 18
+	return r.Regs.COPPA != 0 || r.isForMinors || mayBeUnder18
 }
 
 // ids returns the ids of the person, the most lasting one first: that of the person on all devices,
@@ -183,6 +197,7 @@ func (r *request) ids() (all []string) {
 			all = append(all, id)
 		}
 	}
+
 	addEIDs := func(ofPersons bool) {
 		for _, e := range r.User.EIDs {
 			for _, u := range e.UIDs {
@@ -192,6 +207,7 @@ func (r *request) ids() (all []string) {
 			}
 		}
 	}
+
 	addEIDs(true)
 	add(r.Device.IFA)
 	add(r.User.ID)

@@ -33,7 +33,8 @@ type options struct {
 	near                              int64
 }
 
-func run(args []string, out io.Writer) error {
+// parseOptions reads the command line. It returns flag.ErrHelp if help was asked for.
+func parseOptions(args []string) (options, error) {
 	flags := flag.NewFlagSet("latency", flag.ContinueOnError)
 	var o options
 	flags.StringVar(&o.addr, "addr", "127.0.0.1:7433",
@@ -48,14 +49,24 @@ func run(args []string, out io.Writer) error {
 		"ask by a call for each check, instead of by the stream that all callers share")
 	flags.Int64Var(&o.near, "near-cache", 0,
 		"answer from this process's own memory, of which so many bytes are used: 16777216 or more")
-	switch err := flags.Parse(args); {
+	if err := flags.Parse(args); err != nil {
+		return o, err
+	}
+
+	if o.checks < 1 || o.callers < 1 {
+		return o, fmt.Errorf("%d checks by %d callers: both must be at least 1", o.checks,
+			o.callers)
+	}
+	return o, nil
+}
+
+func run(args []string, out io.Writer) error {
+	o, err := parseOptions(args)
+	switch {
 	case errors.Is(err, flag.ErrHelp):
 		return nil
 	case err != nil:
 		return err
-	}
-	if o.checks < 1 || o.callers < 1 {
-		return fmt.Errorf("%d checks by %d callers: both must be at least 1", o.checks, o.callers)
 	}
 
 	opts := []client.Option{client.WithTenant(o.tenant)}
@@ -70,19 +81,25 @@ func run(args []string, out io.Writer) error {
 		return err
 	}
 	defer c.Close()
-	if _, err := fmt.Fprintf(out, "%s for %s allowed: %t\n", o.permission, o.subject,
-		c.Allowed(context.Background(), o.subject, o.permission)); err != nil {
+
+	allowed := c.Allowed(context.Background(), o.subject, o.permission)
+	_, err = fmt.Fprintf(out, "%s for %s allowed: %t\n", o.permission, o.subject, allowed)
+	if err != nil {
 		return err
 	}
-	if _, err := ask(c, o, (o.checks+9)/10); err != nil { // to warm up
+
+	// A tenth of the checks warm the connection up, and aren't measured.
+	if _, err := ask(c, o, (o.checks+9)/10); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	took, err := ask(c, o, o.checks)
 	if err != nil {
 		return err
 	}
 	elapsed := time.Since(began)
+
 	slices.Sort(took)
 	at := func(perMille int) time.Duration { return took[(len(took)*perMille-1)/1000].Round(step) }
 	_, err = fmt.Fprintf(out,

@@ -42,7 +42,8 @@ func pageFor(visitor string, allowed decision) page {
 		Reasons: allowed.reasons,
 	}
 	if allowed.products {
-		p.Title, p.Products = "recommended for you", profileOf(visitor).products
+		p.Title = "recommended for you"
+		p.Products = profileOf(visitor).products
 	}
 	if allowed.ad {
 		p.Ad = ad{"personalized", profileOf(visitor).ad}

@@ -65,7 +65,8 @@ func reasonOf(r client.Result) string {
 func newHandler(c consentd) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-		visitor, began := visitorOf(r), time.Now()
+		visitor := visitorOf(r)
+		began := time.Now()
 		allowed := check(r.Context(), c, visitor)
 		took := float64(time.Since(began)) / float64(time.Millisecond)
 		w.Header().Set("Server-Timing", "consentd;dur="+strconv.FormatFloat(took, 'f', 4, 64))
@@ -105,7 +106,9 @@ func saveAnswer(w http.ResponseWriter, r *http.Request, c consentd) {
 		event.Kind = consentv1.EventKind_EVENT_KIND_GRANTED
 		event.Evidence = &consentv1.Evidence{
 			NoticeVersion: noticeVersion, Method: consentv1.Method_METHOD_WEB_FORM,
-			Source: "privacy page", Reference: "forms/" + rand.Text(), // a real shop stores the form
+			Source: "privacy page",
+			// A real shop stores the form under this reference.
+			Reference: "forms/" + rand.Text(),
 		}
 	case answer == "no":
 		event.Kind = consentv1.EventKind_EVENT_KIND_REFUSED
@@ -113,6 +116,7 @@ func saveAnswer(w http.ResponseWriter, r *http.Request, c consentd) {
 		http.Error(w, "answer yes or no", http.StatusBadRequest)
 		return
 	}
+
 	// An opt-out must not be lost, so it gets more time than a check, and outlives a closed
 	// browser.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeTimeout)

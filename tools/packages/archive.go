@@ -68,13 +68,17 @@ func writeTar(w io.Writer, entries []entry, at time.Time) error {
 			Name: e.name, Mode: int64(e.mode), ModTime: at, Typeflag: tar.TypeReg,
 			Uid: e.owner, Gid: e.owner,
 		}
+
+		// An entry without a source is a folder.
 		var content []byte
 		var err error
 		if e.source == "" {
-			header.Typeflag, header.Name = tar.TypeDir, e.name+"/"
+			header.Typeflag = tar.TypeDir
+			header.Name = e.name + "/"
 		} else if content, err = os.ReadFile(e.source); err != nil {
 			return err
 		}
+
 		header.Size = int64(len(content))
 		if err := archive.WriteHeader(header); err != nil {
 			return err
@@ -84,6 +88,20 @@ func writeTar(w io.Writer, entries []entry, at time.Time) error {
 		}
 	}
 	return archive.Close()
+}
+
+// filesBelow returns an entry for each file at or below a path in a folder.
+func filesBelow(folder, root string) (entries []entry, err error) {
+	err = fs.WalkDir(os.DirFS(folder), root, func(name string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+
+		source := filepath.Join(folder, name)
+		entries = append(entries, entry{name: name, source: source, mode: 0o644})
+		return nil
+	})
+	return entries, err
 }
 
 func (r *release) writeZip(name string, entries []entry) error {

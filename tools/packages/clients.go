@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -20,17 +21,29 @@ var manifestVersion = regexp.MustCompile(`(?m)^\s*"?version"?\s*[:=]\s*"([^"]+)"
 // writeClients packs the clients for other languages as pip, npm and Composer install them. The
 // tools of these languages aren't needed.
 func (r *release) writeClients() error {
+	if err := r.writePythonClient(); err != nil {
+		return err
+	}
+	if err := r.writeJavaScriptClient(); err != nil {
+		return err
+	}
+	return r.writePHPClient()
+}
+
+func (r *release) writePythonClient() error {
 	python, version, err := r.clientFiles("python", "pyproject.toml", "consentd")
 	if err != nil {
 		return err
 	}
+
 	wheel := "consentd-" + version
 	if python, err = r.wheelEntries(python, wheel+".dist-info", version); err != nil {
 		return err
 	}
-	if err := r.writeZip(wheel+"-py3-none-any.whl", python); err != nil {
-		return err
-	}
+	return r.writeZip(wheel+"-py3-none-any.whl", python)
+}
+
+func (r *release) writeJavaScriptClient() error {
 	text, err := os.ReadFile(filepath.Join(r.root, "clients", "javascript", "package.json"))
 	if err != nil {
 		return err
@@ -39,17 +52,20 @@ func (r *release) writeClients() error {
 	if err := json.Unmarshal(text, &manifest); err != nil {
 		return err
 	}
+
 	javascript, version, err := r.clientFiles("javascript", "package.json",
 		append(manifest.Files, "package.json", "README.md", "LICENSE")...)
 	if err != nil {
 		return err
 	}
+
 	for i := range javascript {
 		javascript[i].name = path.Join("package", javascript[i].name)
 	}
-	if err := r.writeTarGz("consentd-"+version+".tgz", javascript); err != nil {
-		return err
-	}
+	return r.writeTarGz("consentd-"+version+".tgz", javascript)
+}
+
+func (r *release) writePHPClient() error {
 	php, version, err := r.clientFiles("php", "composer.json", "composer.json", "README.md",
 		"LICENSE", "src")
 	if err != nil {
@@ -73,24 +89,23 @@ func (r *release) clientFiles(
 	if found == nil {
 		return nil, "", fmt.Errorf("%s/%s has no version", folder, manifest)
 	}
+
 	for _, pattern := range patterns {
 		matches, err := fs.Glob(files, pattern)
 		if err != nil {
 			return nil, "", err
 		}
 		for _, match := range matches {
-			if err := fs.WalkDir(files, match, func(name string, d fs.DirEntry, err error) error {
-				if err == nil && !d.IsDir() && !strings.HasSuffix(name, ".pyc") {
-					source := filepath.Join(folder, name)
-					entries = append(entries, entry{name: name, source: source, mode: 0o644})
-				}
-				return err
-			}); err != nil {
+			below, err := filesBelow(folder, match)
+			if err != nil {
 				return nil, "", err
 			}
+			entries = append(entries, below...)
 		}
 	}
-	return entries, string(found[1]), nil
+
+	isCompiled := func(e entry) bool { return strings.HasSuffix(e.name, ".pyc") }
+	return slices.DeleteFunc(entries, isCompiled), string(found[1]), nil
 }
 
 // wheelEntries adds the metadata of a wheel to the files of a package. See
@@ -100,11 +115,13 @@ func (r *release) wheelEntries(entries []entry, info, version string) ([]entry, 
 	if err != nil {
 		return nil, err
 	}
+
 	add := func(name, text string) error {
 		source := filepath.Join(r.scratch, "wheel-"+name)
 		entries = append(entries, entry{name: path.Join(info, name), source: source, mode: 0o644})
 		return os.WriteFile(source, []byte(text), 0o600)
 	}
+
 	entries = append(entries, entry{
 		name: path.Join(info, "LICENSE"), source: filepath.Join(r.root, "LICENSE"), mode: 0o644,
 	})
@@ -117,6 +134,8 @@ func (r *release) wheelEntries(entries []entry, info, version string) ([]entry, 
 	); err != nil {
 		return nil, err
 	}
+
+	// The file RECORD has the hash and size of each other file.
 	var record strings.Builder
 	for _, e := range entries {
 		content, err := os.ReadFile(e.source)
@@ -128,5 +147,6 @@ func (r *release) wheelEntries(entries []entry, info, version string) ([]entry, 
 			base64.RawURLEncoding.EncodeToString(sum[:]), len(content))
 	}
 	fmt.Fprintf(&record, "%s/RECORD,,\n", info)
-	return entries, add("RECORD", record.String())
+	err = add("RECORD", record.String())
+	return entries, err
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -28,6 +27,7 @@ func (r *release) writeImage(targets []platform, program string) error {
 	if len(targets) == 0 {
 		return nil
 	}
+
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, target := range targets {
 		image, err := r.image(target, program)
@@ -41,6 +41,7 @@ func (r *release) writeImage(targets []platform, program string) error {
 			},
 		})
 	}
+
 	folder := filepath.Join(r.scratch, "image_"+program)
 	files, err := layout.Write(folder, empty.Index)
 	if err != nil {
@@ -51,14 +52,9 @@ func (r *release) writeImage(targets []platform, program string) error {
 	})); err != nil {
 		return err
 	}
-	var entries []entry
-	if err := fs.WalkDir(os.DirFS(folder), ".", func(name string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() {
-			source := filepath.Join(folder, name)
-			entries = append(entries, entry{name: name, source: source, mode: 0o644})
-		}
-		return err
-	}); err != nil {
+
+	entries, err := filesBelow(folder, ".")
+	if err != nil {
 		return err
 	}
 	return r.writeFile(program+"_"+r.plainVersion()+"_image.tar", func(w io.Writer) error {
@@ -66,6 +62,7 @@ func (r *release) writeImage(targets []platform, program string) error {
 	})
 }
 
+// image returns the image of a program for one architecture, with a single layer.
 func (r *release) image(target platform, program string) (v1.Image, error) {
 	path := filepath.Join(r.scratch, "layer_"+program+target.arch+".tar")
 	file, err := os.Create(path)
@@ -79,6 +76,7 @@ func (r *release) image(target platform, program string) (v1.Image, error) {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, err
 	}
+
 	layer, err := tarball.LayerFromFile(path, tarball.WithMediaType(types.OCILayer))
 	if err != nil {
 		return nil, err
@@ -89,20 +87,31 @@ func (r *release) image(target platform, program string) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	config, err := image.ConfigFile()
 	if err != nil {
 		return nil, err
 	}
-	var check *v1.HealthConfig // consentd may run anything
+	config = config.DeepCopy()
+	config.OS = target.os
+	config.Architecture = target.arch
+	config.Created = v1.Time{Time: r.time}
+	config.Config = r.containerConfig(program)
+	return mutate.ConfigFile(image, config)
+}
+
+// containerConfig returns the settings with which a container runs a program.
+func (r *release) containerConfig(program string) v1.Config {
+	// consentd may run any command, so only the sidecar has a health check.
+	var check *v1.HealthConfig
 	if program != "consentd" {
 		check = &v1.HealthConfig{
 			Test: []string{"CMD", program, "--check-ready"}, Interval: 10 * time.Second,
 			Timeout: 10 * time.Second, StartPeriod: time.Minute,
 		}
 	}
-	config = config.DeepCopy()
-	config.OS, config.Architecture, config.Created = target.os, target.arch, v1.Time{Time: r.time}
-	config.Config = v1.Config{
+
+	return v1.Config{
 		User: fmt.Sprintf("%d:%[1]d", imageUser), Env: []string{"PATH=/usr/bin"},
 		Entrypoint: []string{program}, WorkingDir: "/var/lib/consentd",
 		Healthcheck: check,
@@ -114,5 +123,4 @@ func (r *release) image(target platform, program string) (v1.Image, error) {
 			"org.opencontainers.image.licenses": "Apache-2.0",
 		},
 	}
-	return mutate.ConfigFile(image, config)
 }

@@ -22,6 +22,7 @@ func (r *release) writePackage(target platform, program, format string) error {
 	if err != nil {
 		return err
 	}
+
 	info := nfpm.WithDefaults(&nfpm.Info{
 		Name: program, Arch: target.arch, Platform: target.os,
 		Version: r.packageVersion(), VersionSchema: "none", Release: "1",
@@ -37,7 +38,9 @@ func (r *release) writePackage(target platform, program, format string) error {
 		info.Description = "sidecar of consentd\nAnswers an application's checks from memory. " +
 			"The package consentd has the sidecar, too."
 	}
-	info.Depends = []string{"passwd"} // useradd
+
+	// The script that runs after the installation needs useradd.
+	info.Depends = []string{"passwd"}
 	if format == "rpm" {
 		info.Depends = []string{"shadow-utils"}
 	}
@@ -47,6 +50,7 @@ func (r *release) writePackage(target platform, program, format string) error {
 		PreRemove:   script("prerm.sh"),
 		PostRemove:  script("postrm.sh"),
 	}
+
 	return r.writeFile(packager.ConventionalFileName(info), func(w io.Writer) error {
 		return packager.Package(info, w)
 	})
@@ -61,22 +65,26 @@ func (r *release) contentsOf(target platform, program, format string) (contents 
 			FileInfo: &files.ContentFileInfo{Mode: mode, MTime: r.time},
 		})
 	}
-	add(r.binary(target, program), "/usr/bin/"+program, files.TypeFile, 0o755)
-	add("", "/etc/consentd", files.TypeDir, 0o755)
 	service := func(folder, unit, settings string) {
 		add(filepath.Join(folder, unit), "/usr/lib/systemd/system/"+unit, files.TypeFile, 0o644)
 		add(filepath.Join(folder, settings), "/etc/consentd/"+settings,
 			files.TypeConfigNoReplace, 0o644)
 	}
-	deploy, docs := filepath.Join(r.root, "deploy", "systemd"), "/usr/share/doc/"+program+"/"
+	deploy := filepath.Join(r.root, "deploy", "systemd")
+	docs := "/usr/share/doc/" + program + "/"
+
+	add(r.binary(target, program), "/usr/bin/"+program, files.TypeFile, 0o755)
+	add("", "/etc/consentd", files.TypeDir, 0o755)
 	add(filepath.Join(r.root, "LICENSE"), docs+"copyright", files.TypeFile, 0o644)
 	if program == "consentd-sidecar" {
 		service(deploy, "consentd-sidecar.service", "sidecar.yaml")
 		return contents
 	}
+
 	service(deploy, "consentd.service", "consentd.yaml")
 	service(deploy, "consentd-console.service", "console.yaml")
 	service(r.scratch, "consentd-sidecar.service", "sidecar.yaml")
+
 	zsh := "/usr/share/zsh/vendor-completions/"
 	if format == "rpm" {
 		zsh = "/usr/share/zsh/site-functions/"
@@ -87,6 +95,7 @@ func (r *release) contentsOf(target platform, program, format string) (contents 
 	} {
 		add(filepath.Join(r.scratch, completions[i].file), destination, files.TypeFile, 0o644)
 	}
+
 	add(filepath.Join(r.scratch, manual+".gz"), "/usr/share/man/man1/"+manual+".gz",
 		files.TypeFile, 0o644)
 	for _, name := range r.documents {

@@ -63,6 +63,7 @@ func run(ctx context.Context, args []string) (err error) {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
+
 	if r.version == "" || r.commit == "" || *seconds <= 0 {
 		return errors.New("-version, -commit and -time are needed: make packages sets them")
 	}
@@ -74,6 +75,7 @@ func run(ctx context.Context, args []string) (err error) {
 		}
 		r.targets = append(r.targets, platform{system, arch})
 	}
+
 	if r.scratch, err = os.MkdirTemp("", "consentd-packages-"); err != nil {
 		return err
 	}
@@ -89,33 +91,21 @@ func (r *release) build(ctx context.Context) error {
 	if err := os.MkdirAll(r.out, 0o755); err != nil {
 		return err
 	}
+
 	if err := errors.Join(r.findDocuments(), r.writeSidecarFiles()); err != nil {
 		return err
 	}
 	if err := r.describe(ctx); err != nil {
 		return err
 	}
+
 	var images []platform
 	for _, target := range r.targets {
-		if err := r.compile(ctx, target, "consentd"); err != nil {
+		if err := r.buildTarget(ctx, target); err != nil {
 			return err
 		}
-		if err := r.writeArchive(target); err != nil {
-			return err
-		}
-		if target.os != "linux" {
-			continue
-		}
-		images = append(images, target)
-		if err := r.compile(ctx, target, "consentd-sidecar"); err != nil {
-			return err
-		}
-		for _, program := range programs {
-			for _, format := range []string{"deb", "rpm"} {
-				if err := r.writePackage(target, program, format); err != nil {
-					return fmt.Errorf("%s of %s for %s: %w", format, program, target, err)
-				}
-			}
+		if target.os == "linux" {
+			images = append(images, target)
 		}
 	}
 	for _, program := range programs {
@@ -123,6 +113,7 @@ func (r *release) build(ctx context.Context) error {
 			return fmt.Errorf("image of %s: %w", program, err)
 		}
 	}
+
 	if err := r.writeChart(); err != nil {
 		return fmt.Errorf("chart: %w", err)
 	}
@@ -133,6 +124,31 @@ func (r *release) build(ctx context.Context) error {
 		return fmt.Errorf("bill of materials: %w", err)
 	}
 	return r.writeChecksums()
+}
+
+// buildTarget writes the archive of a platform, and for Linux the packages of both programs.
+func (r *release) buildTarget(ctx context.Context, target platform) error {
+	if err := r.compile(ctx, target, "consentd"); err != nil {
+		return err
+	}
+	if err := r.writeArchive(target); err != nil {
+		return err
+	}
+	if target.os != "linux" {
+		return nil
+	}
+
+	if err := r.compile(ctx, target, "consentd-sidecar"); err != nil {
+		return err
+	}
+	for _, program := range programs {
+		for _, format := range []string{"deb", "rpm"} {
+			if err := r.writePackage(target, program, format); err != nil {
+				return fmt.Errorf("%s of %s for %s: %w", format, program, target, err)
+			}
+		}
+	}
+	return nil
 }
 
 // programs have packages and an image each. Archives have only the first.

@@ -45,42 +45,33 @@ func (r *release) compile(ctx context.Context, target platform, program string) 
 // describe writes the completions and the manual, which the program prints itself.
 func (r *release) describe(ctx context.Context) error {
 	here := platform{runtime.GOOS, runtime.GOARCH}
-	path := r.binary(here, "consentd")
 	if err := r.compile(ctx, here, "consentd"); err != nil {
 		return err
 	}
 	ask := func(args ...string) ([]byte, error) {
-		cmd := exec.CommandContext(ctx, path, args...)
-		cmd.Env = []string{} // settings of this machine
-		var stderr bytes.Buffer
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err == nil && len(out) == 0 {
-			err = errors.New("no output")
-		}
-		if err != nil {
-			return nil, fmt.Errorf("consentd %s: %w %s", strings.Join(args, " "), err, &stderr)
-		}
-		return out, nil
+		return outputOf(ctx, r.binary(here, "consentd"), args)
 	}
+
 	for _, completion := range completions {
 		script, err := ask("completion", completion.shell)
 		if err != nil {
 			return err
 		}
-		if err := os.WriteFile(
-			filepath.Join(r.scratch, completion.file), script, 0o644,
-		); err != nil {
+		file := filepath.Join(r.scratch, completion.file)
+		if err := os.WriteFile(file, script, 0o644); err != nil {
 			return err
 		}
 	}
+
 	var page bytes.Buffer
 	fmt.Fprintf(&page, ".TH CONSENTD 1 %s \"consentd %s\"\n.SH NAME\nconsentd \\- "+
 		"a consent service and its command line\n", r.time.Format("2006-01-02"), r.plainVersion())
 	if err := writeManual(&page, ask); err != nil {
 		return err
 	}
-	var small bytes.Buffer // without a name or time in it
+
+	// The compressed page has no name or time in it.
+	var small bytes.Buffer
 	compressed := gzip.NewWriter(&small)
 	_, err := compressed.Write(page.Bytes())
 	return errors.Join(
@@ -88,6 +79,24 @@ func (r *release) describe(ctx context.Context) error {
 		os.WriteFile(filepath.Join(r.scratch, manual), page.Bytes(), 0o644),
 		os.WriteFile(filepath.Join(r.scratch, manual+".gz"), small.Bytes(), 0o644),
 	)
+}
+
+// outputOf runs consentd without the settings of this machine. Empty output is an error.
+func outputOf(ctx context.Context, program string, args []string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = []string{}
+	cmd.Stderr = &stderr
+
+	out, err := cmd.Output()
+	switch command := strings.Join(args, " "); {
+	case err != nil:
+		return nil, fmt.Errorf("consentd %s: %w %s", command, err, &stderr)
+	case len(out) == 0:
+		return nil, fmt.Errorf("consentd %s: no output %s", command, &stderr)
+	default:
+		return out, nil
+	}
 }
 
 var (

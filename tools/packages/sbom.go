@@ -35,6 +35,7 @@ func (r *release) writeBillOfMaterials() error {
 		if err != nil {
 			return err
 		}
+
 		standard := newComponent("library", "stdlib", strings.TrimPrefix(info.GoVersion, "go"))
 		libraries[standard.Ref] = standard
 		for _, module := range info.Deps {
@@ -43,6 +44,7 @@ func (r *release) writeBillOfMaterials() error {
 			libraries[library.Ref] = library
 		}
 	}
+
 	type metadata struct {
 		Timestamp string    `json:"timestamp"`
 		Component component `json:"component"`
@@ -61,6 +63,7 @@ func (r *release) writeBillOfMaterials() error {
 	for _, ref := range slices.Sorted(maps.Keys(libraries)) {
 		document.Components = append(document.Components, libraries[ref])
 	}
+
 	name := "consentd_" + r.plainVersion() + ".cdx.json"
 	return r.writeFile(name, func(w io.Writer) error {
 		encoder := json.NewEncoder(w)

@@ -52,21 +52,15 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+
 	views := make([]view, o.requests) // of pages, by random people
 	for i := range views {
 		p := &people[random.IntN(len(people))]
 		views[i] = view{p, p.request(random, i)}
 	}
 
-	list := make([]map[string]any, bidderCount)
-	for i := range list {
-		list[i] = map[string]any{"name": fmt.Sprintf("Bidder %d", i+1)}
-		if i < withIDs { // the last one has no id in the Global Vendor List
-			list[i]["vendor"] = (i + 1) * vendorsPerBidder
-		}
-	}
 	bidders := filepath.Join(servers.Dir, "bidders.json")
-	if err := os.WriteFile(bidders, toJSON(list), 0o600); err != nil {
+	if err := os.WriteFile(bidders, biddersFile(), 0o600); err != nil {
 		return err
 	}
 	adserver, err := servers.StartHTTP(replica.Running, o.adserver, "--addr", addr,
@@ -75,4 +69,16 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		return err
 	}
 	return show(adserver.Running, adserver.URL, views, out)
+}
+
+// biddersFile returns the file with the bidders. The last one has no id in the Global Vendor List.
+func biddersFile() []byte {
+	list := make([]map[string]any, bidderCount)
+	for i := range list {
+		list[i] = map[string]any{"name": fmt.Sprintf("Bidder %d", i+1)}
+		if i < withIDs {
+			list[i]["vendor"] = (i + 1) * vendorsPerBidder
+		}
+	}
+	return toJSON(list)
 }

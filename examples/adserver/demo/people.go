@@ -32,8 +32,8 @@ type answer struct {
 	gpc     bool
 	// record returns what was recorded before the request. Nil for nothing.
 	record func(p *person) []*consentv1.Event
-	// How many bidders may have ids and profiles, and how many the full IP address. The demo fails if
-	// others get them.
+	// How many bidders may have ids and profiles, and how many the full IP address. The demo fails
+	// if others get them.
 	personalized, measured int
 }
 
@@ -47,7 +47,8 @@ var (
 		vendors: all, disclosed: all,
 	}
 	withoutLocation = choice{
-		purposes: everything.purposes, interests: everything.interests, vendors: all, disclosed: all,
+		purposes: everything.purposes, interests: everything.interests,
+		vendors: all, disclosed: all,
 	}
 	measurementOnly = choice{
 		purposes: []int{1, 7}, interests: []int{7}, vendors: all, disclosed: all,
@@ -234,6 +235,7 @@ func (p *person) request(random *rand.Rand, number int) []byte {
 		},
 		Regs: new(openrtb2.Regs),
 	}
+
 	regs := map[string]any{}
 	if p.answer.gpc {
 		regs["gpc"] = "1"
@@ -242,7 +244,8 @@ func (p *person) request(random *rand.Rand, number int) []byte {
 		regs["gdpr"] = 1
 		r.User.Ext = toJSON(map[string]string{"consent": p.answer.consent})
 	} else {
-		r.Regs.GDPR, r.User.Consent = new(int8(1)), p.answer.consent
+		r.Regs.GDPR = new(int8(1))
+		r.User.Consent = p.answer.consent
 	}
 	r.Regs.Ext = toJSON(regs)
 	return toJSON(r)

@@ -29,19 +29,32 @@ func show(ctx context.Context, server string, views []view, out io.Writer) error
 			first = append(first, results[i].Check)
 		}
 	}
+
 	printKept(views, results, out)
-	for i, v := range views { // bidders may have got only what each person allows
-		r, a := &results[i], v.person.answer
-		ids, addresses := r.biddersWith("ids"), r.biddersWith("IP address")
-		if r.Personalization == noAnswer && ids == 0 && addresses == 0 {
-			continue
-		}
-		if ids != a.personalized || addresses != a.measured {
-			return fmt.Errorf("%q: %d bidders got ids and %d IP addresses, because of %s and %s",
-				a.words, ids, addresses, r.Personalization, r.Measurement)
-		}
+	if err := verifyKept(views, results); err != nil {
+		return err
 	}
 	return compare(ctx, server, views, first, out)
+}
+
+// verifyKept returns an error unless the bidders got exactly the data that each person allows.
+// Without an answer of consentd, it is right that they got nothing.
+func verifyKept(views []view, results []reply) error {
+	for i, v := range views {
+		got := &results[i]
+		ids := got.biddersWith("ids")
+		addresses := got.biddersWith("IP address")
+		if got.Personalization == noAnswer && ids == 0 && addresses == 0 {
+			continue
+		}
+
+		said := v.person.answer
+		if ids != said.personalized || addresses != said.measured {
+			return fmt.Errorf("%q: %d bidders got ids and %d IP addresses, because of %s and %s",
+				said.words, ids, addresses, got.Personalization, got.Measurement)
+		}
+	}
+	return nil
 }
 
 // columns are kinds of personal data in the answers of the ad server.
@@ -58,9 +71,12 @@ func printKept(views []view, results []reply, out io.Writer) {
 		fmt.Fprintf(out, "%*s", columnWidth(kind), kind)
 	}
 	fmt.Fprintf(out, "  %-*s  %s\n", reasonWidth, "why ids, profile", "why IP address")
+
 	for i := range answers {
-		a, requests, kept := &answers[i], 0, make([]int, len(columns))
-		var personalization, measurement []string // the reasons
+		a := &answers[i]
+		requests := 0
+		kept := make([]int, len(columns))
+		var personalization, measurement []string // The reasons of consentd's answers.
 		for i, v := range views {
 			if v.person.answer != a {
 				continue
@@ -72,6 +88,7 @@ func printKept(views []view, results []reply, out io.Writer) {
 				kept[k] = max(kept[k], results[i].biddersWith(kind))
 			}
 		}
+
 		fmt.Fprintf(out, "%-42s%8d", a.words, requests)
 		for k, n := range kept {
 			fmt.Fprintf(out, "%*d", columnWidth(columns[k]), n)
@@ -79,6 +96,7 @@ func printKept(views []view, results []reply, out io.Writer) {
 		fmt.Fprintf(out, "  %-*s  %s\n", reasonWidth, strings.Join(personalization, ", "),
 			strings.Join(measurement, ", "))
 	}
+
 	fmt.Fprint(out, notes)
 }
 
@@ -109,9 +127,11 @@ const noAnswer = "NO_ANSWER"
 func compare(
 	ctx context.Context, server string, views []view, first demo.Times, out io.Writer,
 ) error {
-	paths := [...]string{"/openrtb2/contextual", "/openrtb2/auction"}
+	const unchecked, checked = 0, 1
+	paths := [...]string{unchecked: "/openrtb2/contextual", checked: "/openrtb2/auction"}
 	var times [len(paths)]demo.Times
 	var checks demo.Times
+
 	for i := range 3 * len(views) {
 		v := views[i%len(views)]
 		live := bytes.Replace(v.body, []byte(`"test":1,`), nil, 1) // without an explanation
@@ -122,21 +142,23 @@ func compare(
 				return err
 			}
 			times[path] = append(times[path], r.Whole)
-			if path == 1 {
+			if path == checked {
 				checks = append(checks, r.Check)
 			}
 		}
 	}
+
 	fmt.Fprintf(out, "%-52s%12s%18s\n", "How long it takes, in milliseconds", "half within",
 		"99 of 100 within")
 	row := func(words string, percentile func(percent int) time.Duration) {
 		fmt.Fprintf(out, "%-52s%12s%18s\n", words, demo.Milliseconds(percentile(50)),
 			demo.Milliseconds(percentile(99)))
 	}
-	row("an answer without checks", times[0].Percentile)
-	row("an answer with checks", times[1].Percentile)
+
+	row("an answer without checks", times[unchecked].Percentile)
+	row("an answer with checks", times[checked].Percentile)
 	row("what the checks add", func(percent int) time.Duration {
-		return times[1].Percentile(percent) - times[0].Percentile(percent)
+		return times[checked].Percentile(percent) - times[unchecked].Percentile(percent)
 	})
 	row("the check alone, from a cache in the ad server", checks.Percentile)
 	row("the first check of each person", first.Percentile)

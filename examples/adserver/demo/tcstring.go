@@ -22,12 +22,17 @@ type choice struct {
 // String returns the TC string of version 2.3.
 func (c choice) String() string {
 	const (
-		version, consentPlatform, platformVersion, screen = 2, 300, 2, 1
-		vendorList, policyVersion                         = 7, 4
-		disclosedVendors                                  = 1
+		version          = 2
+		consentPlatform  = 300
+		platformVersion  = 2
+		screen           = 1
+		vendorList       = 7
+		policyVersion    = 4
+		disclosedVendors = 1
 	)
 	tenths := int(c.at.Truncate(24*time.Hour).UnixMilli() / 100) // a string has the day only
-	var core, disclosed bits
+
+	var core bits
 	core.number(version, 6)
 	core.number(tenths, 36) // created
 	core.number(tenths, 36) // updated
@@ -39,6 +44,7 @@ func (c choice) String() string {
 	core.number(policyVersion, 6)
 	core.number(1, 1) // for this service only, as all strings have to be
 	core.number(0, 1) // standard texts
+
 	core.set(c.features, 12)
 	core.set(c.purposes, 24)
 	core.set(c.interests, 24)
@@ -47,8 +53,11 @@ func (c choice) String() string {
 	core.vendors(c.vendors)
 	core.vendors(c.vendors)
 	core.number(0, 12) // restrictions of the publisher
+
+	var disclosed bits
 	disclosed.number(disclosedVendors, 3)
 	disclosed.vendors(c.disclosed)
+
 	return core.String() + "." + disclosed.String()
 }
 

@@ -60,6 +60,7 @@ withdrawal elsewhere, at the replica:`)
 	if err := s.show(ctx, "ben", "WITHDRAWN"); err != nil {
 		return err
 	}
+
 	if late <= 0 {
 		s.say("  Once the withdrawal was acknowledged, no personalized page came.")
 		return nil
@@ -132,6 +133,7 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 	if err := before.verify(visitor, agreed); err != nil {
 		return 0, err
 	}
+
 	type written struct {
 		at  time.Time
 		err error
@@ -143,12 +145,16 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 		}}})
 		done <- written{time.Now(), err}
 	}()
-	last, acknowledged := before.received(), time.Time{}
+
+	// Pages are loaded until the acknowledgement has come, and enough in a row aren't personalized.
+	last := before.received()
+	var acknowledged time.Time
 	for others := 0; others < contextualPages || acknowledged.IsZero(); others++ {
 		p, err := s.shop.get(ctx, "/", visitor)
 		if err != nil {
 			return 0, err
 		}
+
 		select {
 		case w := <-done:
 			if w.err != nil {
@@ -157,6 +163,7 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 			acknowledged = w.at
 		default:
 		}
+
 		if !p.isPersonal() {
 			continue
 		}
@@ -164,7 +171,8 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 			return 0, fmt.Errorf("%s got a personalized page more than %v after the withdrawal",
 				visitor, stalenessBound)
 		}
-		last, others = p.received(), 0
+		last = p.received()
+		others = 0
 	}
 	return last.Sub(acknowledged), nil
 }
@@ -178,6 +186,29 @@ type latencies struct {
 	unanswered   int        // checks that took longer than the shop waits
 }
 
+// loadPage loads a page for a visitor, records its times, and verifies it.
+func (l *latencies) loadPage(ctx context.Context, visitor string, isFirst bool) error {
+	p, err := l.shop.get(ctx, l.path, visitor)
+	if err != nil {
+		return err
+	}
+
+	if isFirst {
+		l.first = append(l.first, p.Check)
+	} else {
+		l.whole = append(l.whole, p.Whole)
+		l.check = append(l.check, p.Check)
+	}
+
+	// A check may get no answer in time. Then the page has to be one for everybody.
+	expected := l.reason
+	if p.reason() == noAnswer && expected != "" {
+		l.unanswered++
+		expected = noAnswer
+	}
+	return p.verify(visitor, expected)
+}
+
 // measure prints how long pages take with and without a check, and how soon a withdrawal counts.
 // The kinds of pages take turns, so that the machine's load is the same for all.
 func (s *story) measure(
@@ -186,31 +217,21 @@ func (s *story) measure(
 	if _, err := cachingShop.answered(ctx, "dora", agreed); err != nil {
 		return err
 	}
+
 	plain := &latencies{shop: s.shop, path: "/bestsellers"}
 	sidecar := &latencies{shop: s.shop, path: "/", reason: agreed}
 	near := &latencies{shop: cachingShop, path: "/", reason: agreed}
-	for round, began := 0, time.Now(); round < 2 || time.Since(began) < o.duration; round++ {
+	began := time.Now()
+	for round := 0; round < 2 || time.Since(began) < o.duration; round++ {
 		for _, visitor := range visitors {
 			for _, l := range []*latencies{plain, sidecar, near} {
-				p, err := l.shop.get(ctx, l.path, visitor)
-				if err != nil {
-					return err
-				}
-				if round == 0 {
-					l.first = append(l.first, p.Check)
-				} else {
-					l.whole, l.check = append(l.whole, p.Whole), append(l.check, p.Check)
-				}
-				expected := l.reason
-				if p.reason() == noAnswer && expected != "" {
-					l.unanswered, expected = l.unanswered+1, noAnswer
-				}
-				if err := p.verify(visitor, expected); err != nil {
+				if err := l.loadPage(ctx, visitor, round == 0); err != nil {
 					return err
 				}
 			}
 		}
 	}
+
 	var effect demo.Times
 	for _, visitor := range visitors[:min(o.withdrawals, len(visitors))] {
 		late, err := s.withdraw(ctx, visitor)
