@@ -428,7 +428,8 @@ func repairHint(err error) (fault, advice string) {
 	case isAny(err, syscall.EROFS):
 		return "the disk is read-only",
 			"it may be failing, so first back up its data with 'consentd cluster backup FILE " +
-				"--data-dir DIR', which needs no writable disk. Then repair or replace it"
+				"--data-dir DIR --pseudonym-key-file KEY', which needs no writable disk. Then " +
+				"repair or replace it"
 	case isAny(err, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
 		return "the data directory is damaged", repairAdvice
 	default:

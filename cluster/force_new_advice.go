@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -44,16 +45,16 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 		return compareLogs(a.report, b.report)
 	})
 
-	dir := "--data-dir DIR"
+	flags := "--data-dir DIR --pseudonym-key-file FILE"
 	if survivor.ID == n.dir.nodeID {
-		dir = n.dataDirFlag()
+		flags = n.offlineFlags()
 	}
 
 	const newest = "has the newest log of the voters that answer, but no majority without"
 	steps := fmt.Sprintf("stop the service of %s, run 'consentd cluster force-new %s' on its "+
 		"machine, and start it again. Then replace the other replicas: run their commands, if the "+
 		"status has any, and start them with empty data directories, never with the old ones",
-		survivor.ID, dir)
+		survivor.ID, flags)
 
 	switch {
 	case len(answering)+len(silent) < majority:
@@ -72,6 +73,27 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 		// There is a leader, so it reaches the voters that this replica doesn't.
 		return forceNewAdvice{}
 	}
+}
+
+// offlineFlags returns the flags of commands that read the data of a stopped replica. The key file
+// is left out if it is the default.
+func offlineFlags(dataDir, keyPath string) string {
+	flags := "--data-dir " + absolutePath(dataDir)
+	if keyPath == "" || keyPath == filepath.Join(dataDir, keyFile) {
+		return flags
+	}
+	return flags + " --pseudonym-key-file " + absolutePath(keyPath)
+}
+
+// offlineFlags returns the flags of commands that read this replica's data while it is stopped.
+func (n *Node) offlineFlags() string {
+	return offlineFlags(n.options.DataDir, n.options.PseudonymKeyFile)
+}
+
+// absolutePath returns a path that works in any directory, or path itself if that is unknown.
+func absolutePath(path string) string {
+	absolute, _ := filepath.Abs(path) // empty after an error
+	return cmp.Or(absolute, path)
 }
 
 // compareLogs compares how new the logs of two replicas are, as an election does.

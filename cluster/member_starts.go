@@ -229,10 +229,10 @@ func (n *Node) announceStartTo(ctx context.Context, m member, start []byte) erro
 func (n *Node) cloneError(refusal error) error {
 	_, why, _ := strings.Cut(refusal.Error(), consent.ErrUnknownMember.Error()+": ")
 	return fmt.Errorf("%w: %s. For a test server, run 'consentd cluster backup FILE "+
-		"--data-dir %s', start with an empty data directory and without --join and "+
+		"%s', start with an empty data directory and without --join and "+
 		"--bootstrap-expect, and restore FILE. If this is the original, stop the other "+
 		"one, run 'consentd cluster remove %s', and start with an empty data directory",
-		ErrRemoved, why, n.dir.path, n.dir.nodeID)
+		ErrRemoved, why, n.offlineFlags(), n.dir.nodeID)
 }
 
 // noteStart remembers the start of another member, if the calling process answers at the address

@@ -166,9 +166,7 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 		}
 
 		c.stop("n1")
-		if _, _, err := ForceNewCluster(OfflineOptions{
-			DataDir: "data", FS: c.replicas["n1"].fs,
-		}, confirmAlways); err != nil {
+		if _, _, err := ForceNewCluster(c.offline("n1"), confirmAlways); err != nil {
 			t.Fatal(err)
 		}
 		c.start("n1")

@@ -26,10 +26,19 @@ import (
 type OfflineOptions struct {
 	// DataDir is the data directory of the replica.
 	DataDir string
+	// PseudonymKeyFile is the file with the cluster's key, with the default of
+	// Options.PseudonymKeyFile. Applying the log needs the key.
+	PseudonymKeyFile string
 	// Logger receives messages. Without it they are discarded.
 	Logger *slog.Logger
 	// FS is the file system of DataDir. The default is the operating system's.
 	FS vfs.FS
+}
+
+func (o OfflineOptions) withDefaults() OfflineOptions {
+	o.FS = cmp.Or(o.FS, vfs.Default)
+	o.PseudonymKeyFile = cmp.Or(o.PseudonymKeyFile, filepath.Join(o.DataDir, keyFile))
+	return o
 }
 
 // LastState describes the data of a stopped replica. It contains everything that its cluster
@@ -52,13 +61,16 @@ type LastState struct {
 
 // BackUpStopped writes a backup of a stopped replica's data. It leaves the directory unchanged,
 // except for a temporary copy in it. If the disk is read-only, the copy is in os.TempDir. It
-// returns ErrDataDir if the data can't be read.
+// returns ErrDataDir if the data can't be read, and ErrPseudonymKey without the cluster's key.
 //
 // The backup contains all entries of the log, as if the cluster continued from this replica. The
 // replica can't know whether the last ones were acknowledged: a majority may have them, and the
 // leader may have answered its callers. Omitting an entry could lose a withdrawal. An additional
 // entry is only a write whose caller received no error.
 func BackUpStopped(ctx context.Context, o OfflineOptions, w io.Writer) (_ LastState, err error) {
+	// The default key file is in the replica's directory, also if a copy takes its place.
+	o = o.withDefaults()
+
 	replica, err := openStopped(o)
 	if errors.Is(err, syscall.EROFS) {
 		o.DataDir, err = copyReadOnly(o)
@@ -112,12 +124,11 @@ func copyReadOnly(o OfflineOptions) (string, error) {
 			os.RemoveAll(dir))
 	}
 
-	disk := cmp.Or(o.FS, vfs.Default)
-	err = vfs.Copy(disk, filepath.Join(from, formatFile), filepath.Join(dir, formatFile))
+	err = vfs.Copy(o.FS, filepath.Join(from, formatFile), filepath.Join(dir, formatFile))
 	if err != nil {
 		return "", giveUp(err)
 	}
-	if err := copyDatabases(disk, from, dir, os.Symlink); err != nil {
+	if err := copyDatabases(o.FS, from, dir, os.Symlink); err != nil {
 		return "", giveUp(err)
 	}
 	return dir, nil
@@ -127,13 +138,14 @@ func copyReadOnly(o OfflineOptions) (string, error) {
 type stoppedReplica struct {
 	*Node             // opened on the copy, without Raft
 	original *dataDir // the replica's own directory, locked
+	keyPath  string
 	state    LastState
 	self     raft.Server // its entry in the cluster's configuration
 }
 
 // openStopped copies a replica's databases, and applies the whole log to the copy.
 func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
-	o.FS = cmp.Or(o.FS, vfs.Default)
+	o = o.withDefaults()
 	if err := checkIsDataDir(o.FS, o.DataDir); err != nil {
 		return nil, err
 	}
@@ -142,7 +154,9 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 		return nil, err
 	}
 
-	replica := &stoppedReplica{Node: newOfflineNode(original, o.Logger), original: original}
+	replica := &stoppedReplica{
+		Node: newOfflineNode(original, o.Logger), original: original, keyPath: o.PseudonymKeyFile,
+	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, replica.close())
@@ -152,12 +166,19 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 		return nil, fmt.Errorf("%w: %s has no data, because %s was never in a cluster", ErrDataDir,
 			o.DataDir, original.nodeID)
 	}
+	if err := replica.readKey(); err != nil {
+		return nil, err
+	}
 
 	copyDir := replica.options.DataDir
 	if err := copyDatabases(original.fs, o.DataDir, copyDir, original.fs.Link); err != nil {
 		return nil, dataDirError(err)
 	}
-	if err := replica.loadCopy(); err != nil {
+	err = replica.loadCopy()
+	if errors.Is(err, ErrPseudonymKey) {
+		return nil, err
+	}
+	if err != nil {
 		return nil, fmt.Errorf("the copy of its databases in %s: %w", copyDir, dataDirError(err))
 	}
 	return replica, nil
@@ -207,11 +228,13 @@ func newOfflineNode(original *dataDir, log *slog.Logger) *Node {
 
 // loadCopy opens the copied databases, applies the whole log, and describes the result.
 func (r *stoppedReplica) loadCopy() error {
-	r.pseudonyms = readOwnKey(r.original)
 	if err := r.openDatabases(); err != nil {
 		return err
 	}
 	if err := r.checkDatabases(); err != nil {
+		return err
+	}
+	if err := r.checkKey(); err != nil {
 		return err
 	}
 	if err := r.replay(); err != nil {
@@ -223,15 +246,32 @@ func (r *stoppedReplica) loadCopy() error {
 	return nil
 }
 
-// readOwnKey returns the pseudonym key in a data directory. If the key is kept elsewhere, it
-// returns the zero key, with which the store migrates nothing.
-func readOwnKey(dir *dataDir) store.Pseudonymizer {
-	text, _ := dir.read(keyFile)
-	key, err := parseKey(dir.join(keyFile), text)
+// keyAdvice ends the errors about the key of a stopped replica.
+const keyAdvice = "set --pseudonym-key-file to the key file that the replica runs with"
+
+// readKey reads the pseudonym key. The key is always on the operating system's file system.
+func (r *stoppedReplica) readKey() error {
+	text, err := os.ReadFile(r.keyPath)
 	if err != nil {
-		return store.Pseudonymizer{}
+		return fmt.Errorf("%w: %w: %s", ErrPseudonymKey, err, keyAdvice)
 	}
-	return store.NewPseudonymizer(key)
+	key, err := parseKey(r.keyPath, string(text))
+	if err != nil {
+		return fmt.Errorf("%w: %s isn't a key file: %s", ErrPseudonymKey, r.keyPath, keyAdvice)
+	}
+
+	r.pseudonyms = store.NewPseudonymizer(key)
+	return nil
+}
+
+// checkKey returns ErrPseudonymKey if the state has the check value of another key. An erased form
+// is recognized by a hash with the key. With another key, its next copy would allow again.
+func (r *stoppedReplica) checkKey() error {
+	if check, isSet := r.store.KeyCheck(); isSet && check != r.pseudonyms.CheckValue() {
+		return fmt.Errorf("%w: %s isn't the key of this cluster: %s", ErrPseudonymKey, r.keyPath,
+			keyAdvice)
+	}
+	return nil
 }
 
 // replay applies all entries of the log, and sets the position of the last entry in r.state.
@@ -243,8 +283,12 @@ func (r *stoppedReplica) replay() error {
 	machine := &fsm{store: r.store, failStop: r.failStop}
 	return r.logs.Verify(newest.Meta.Index+1, func(entry *raft.Log) error {
 		r.state.Index, r.state.Term = entry.Index, entry.Term
-		err, _ := machine.Apply(entry).(error) // any other result means success
-		return err
+		if err, hasFailed := machine.Apply(entry).(error); hasFailed {
+			return err
+		}
+
+		// After an early crash, only the log has the check value. It precedes the first write.
+		return r.checkKey()
 	})
 }
 
@@ -290,9 +334,9 @@ func (r *stoppedReplica) close() error {
 // is meant for the last copy of a cluster that has lost its majority for ever. It returns the
 // previous state and the id of the new cluster. Afterwards the replica starts as usual.
 //
-// ForceNewCluster calls confirm before it changes anything, and returns its error. A crash at any
-// time leaves the directory of the old cluster, or a directory that the next start turns into the
-// new cluster's.
+// ForceNewCluster calls confirm before it changes anything, and returns its error. Without the
+// cluster's key, it returns ErrPseudonymKey before that. A crash at any time leaves the directory
+// of the old cluster, or a directory that the next start turns into the new cluster's.
 //
 // The new cluster keeps the pseudonym key, the request ids and the learner preferences. It gets a
 // new epoch, because the lost replicas may have issued revisions that would now refer to other
@@ -345,8 +389,8 @@ func (r *stoppedReplica) checkIsVoter() error {
 		return nil
 	}
 	return fmt.Errorf("%w: %s %s: use the data directory of a voter. If there is "+
-		"none, run 'consentd cluster backup FILE --data-dir %s', and restore the backup into "+
-		"a new cluster", ErrDataDir, r.state.NodeID, unfit, r.original.path)
+		"none, run 'consentd cluster backup FILE %s', and restore the backup into a new cluster",
+		ErrDataDir, r.state.NodeID, unfit, offlineFlags(r.original.path, r.keyPath))
 }
 
 // resetLog replaces the log of the copy by a snapshot of the whole state and a single entry, which

@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"path/filepath"
 	"slices"
 	"sort"
 	"strings"
@@ -83,7 +81,7 @@ func (n *Node) replaceError(cause error, commands ...string) *stopError {
 // Its commands restore the replica's data into the cluster.
 func (n *Node) lostError(cause error) *stopError {
 	return n.lastCopyError(cause,
-		"consentd cluster backup lost.backup "+n.dataDirFlag(),
+		"consentd cluster backup lost.backup "+n.offlineFlags(),
 		n.command("restore lost.backup --replace"))
 }
 
@@ -93,7 +91,7 @@ func (n *Node) lostError(cause error) *stopError {
 func (n *Node) differsError(cause error) *stopError {
 	return n.lastCopyError(cause,
 		n.command("backup now.backup"),
-		"consentd cluster backup other.backup "+n.dataDirFlag(),
+		"consentd cluster backup other.backup "+n.offlineFlags(),
 		n.command("restore other.backup --replace"),
 		n.command("restore now.backup --replace"))
 }
@@ -191,12 +189,6 @@ func (n *Node) isOwnAPIAddress(address string) bool {
 	return slices.ContainsFunc(n.options.Listen, func(listen string) bool {
 		return strings.HasSuffix(listen, ":"+port)
 	})
-}
-
-// dataDirFlag returns the flag of commands that read this replica's data while it is stopped.
-func (n *Node) dataDirFlag() string {
-	dir, _ := filepath.Abs(n.options.DataDir) // empty after an error
-	return "--data-dir " + cmp.Or(dir, n.options.DataDir)
 }
 
 // announceStop tells the other members why this replica stops, within stopNoticeTimeout or

@@ -304,6 +304,7 @@ func (r *repair) run(on, asked *clitest.Member, commands ...string) {
 	r.t.Helper()
 	script := strings.NewReplacer(
 		"/var/lib/consentd", on.Data, "n2.example.net:7433", asked.Addr, "force-new", "force-new --yes",
+		"/etc/consentd/pseudonym.key", r.Key,
 	).Replace("set -ex\n" + strings.Join(commands, "\n"))
 	if out, err := runScript(r.t, r.Dir, script, "CONSENTD_ADDR="+asked.Addr); err != nil {
 		r.t.Fatalf("%v\n%s", err, out)

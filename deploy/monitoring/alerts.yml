@@ -28,7 +28,8 @@ groups:
           runbook: >-
             Keep the disk of {{ $labels.member }}. 'consentd cluster status' has the reason, and the commands with your
             addresses. For an old copy of a disk, they are 'systemctl stop consentd', 'consentd cluster backup lost.backup
-            --data-dir /var/lib/consentd', 'consentd cluster restore lost.backup --replace --addr ADDR' and 'consentd cluster
+            --data-dir /var/lib/consentd --pseudonym-key-file /etc/consentd/pseudonym.key',
+            'consentd cluster restore lost.backup --replace --addr ADDR' and 'consentd cluster
             remove {{ $labels.member }} --addr ADDR' on the machine of {{ $labels.member }}, with the address of another
             replica. Until then, the cluster answers no check. After different records it goes on, and people who
             opted out may be contacted.

@@ -161,12 +161,14 @@ func TestCloneIsRefused(t *testing.T) {
 	n3.Start(t)
 
 	// The advice for a test server.
-	advice := "backup FILE --data-dir " + clone.Data
+	advice := "backup FILE --data-dir " + clone.Data + " --pseudonym-key-file " + c.Key
 	if !strings.Contains(clone.Log.Text.String(), advice) {
 		t.Errorf("the log lacks %q:\n%s", advice, clone.Log.Text.String())
 	}
 	backup := filepath.Join(c.Dir, "test.backup")
-	if got := clitest.Run(t, "cluster", "backup", backup, "--data-dir", clone.Data); got.Code != 0 {
+	got := clitest.Run(t, "cluster", "backup", backup, "--data-dir", clone.Data,
+		"--pseudonym-key-file", c.Key)
+	if got.Code != 0 {
 		t.Errorf("the backup of the clone: %+v", got)
 	}
 }

@@ -12,11 +12,25 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
-// offlineOptions returns the options for the directory of a stopped replica. Errors that can't be
-// returned, such as a disk that fills up under the database, are logged before the process ends.
-func offlineOptions(c *cli.Context, dataDir string) cluster.OfflineOptions {
+// offlineFlags select a stopped replica.
+type offlineFlags struct {
+	dataDir string
+	keyFile string
+}
+
+func (f *offlineFlags) add(cmd *cobra.Command, dataDirUsage string) {
+	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", dataDirUsage)
+	cmd.Flags().StringVar(&f.keyFile, "pseudonym-key-file", "",
+		"pseudonym key `FILE` of the stopped replica (default: pseudonym.key in --data-dir)")
+}
+
+// options returns the options for the stopped replica. Errors that can't be returned, such as a
+// disk that fills up under the database, are logged before the process ends.
+func (f *offlineFlags) options(c *cli.Context) cluster.OfflineOptions {
 	handler := slog.NewTextHandler(c.Stderr, &slog.HandlerOptions{Level: slog.LevelError})
-	return cluster.OfflineOptions{DataDir: dataDir, Logger: slog.New(handler)}
+	return cluster.OfflineOptions{
+		DataDir: f.dataDir, PseudonymKeyFile: f.keyFile, Logger: slog.New(handler),
+	}
 }
 
 // lastStateText describes the last index of a stopped replica, and the replicas with later writes.
@@ -40,7 +54,7 @@ func lastStateText(s *cluster.LastState) string {
 }
 
 func newClusterForceNewCommand(c *cli.Context) *cobra.Command {
-	var dataDir string
+	var stopped offlineFlags
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "force-new --data-dir DIR",
@@ -50,10 +64,10 @@ good. The command shows which writes may be missing, and asks for confirmation.
 
 Afterwards, start this replica as usual, and all others with empty data directories. Replicas of the old
 cluster must not run any more. Revisions of the old cluster are refused.`,
-		Example: `  consentd cluster backup last.backup --data-dir /var/lib/consentd
-  consentd cluster force-new --data-dir /var/lib/consentd`,
+		Example: `  consentd cluster backup last.backup --data-dir /var/lib/consentd --pseudonym-key-file /etc/consentd/pseudonym.key
+  consentd cluster force-new --data-dir /var/lib/consentd --pseudonym-key-file /etc/consentd/pseudonym.key`,
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 || dataDir == "" {
+			if len(args) > 0 || stopped.dataDir == "" {
 				return cli.UsageErrorf("no data directory: set --data-dir to the directory of " +
 					"the stopped replica")
 			}
@@ -70,7 +84,7 @@ cluster must not run any more. Revisions of the old cluster are refused.`,
 				}
 				return c.Confirm(question, yes)
 			}
-			was, clusterID, err := cluster.ForceNewCluster(offlineOptions(c, dataDir), confirm)
+			was, clusterID, err := cluster.ForceNewCluster(stopped.options(c), confirm)
 			if err != nil {
 				return err
 			}
@@ -86,7 +100,7 @@ cluster must not run any more. Revisions of the old cluster are refused.`,
 			})
 		}),
 	}
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data directory `DIR` of the stopped replica")
+	stopped.add(cmd, "data directory `DIR` of the stopped replica")
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
 	return cmd
 }

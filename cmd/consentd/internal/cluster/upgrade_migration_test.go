@@ -250,7 +250,7 @@ func TestLeaderWritesByTheFirstRules(t *testing.T) {
 }
 
 // TestOfflineCommandsOnOutdatedData backs up a killed replica of the first release, and makes a new
-// cluster of it. Neither command knows a key outside of the directory.
+// cluster of it.
 func TestOfflineCommandsOnOutdatedData(t *testing.T) {
 	t.Parallel()
 	for name, flags := range map[string][]string{
@@ -272,7 +272,8 @@ func TestOfflineCommandsOnOutdatedData(t *testing.T) {
 
 			backup := filepath.Join(t.TempDir(), "backup")
 			for _, args := range [][]string{{"backup", backup}, {"force-new", "--yes"}} {
-				got := clitest.Run(t, "cluster", args[0], args[1], "--data-dir", m.Data)
+				command := []string{"cluster", args[0], args[1], "--data-dir", m.Data}
+				got := clitest.Run(t, append(command, flags...)...)
 				if got.Code != cli.ExitDone {
 					t.Fatalf("%s: %+v", args[0], got)
 				}
