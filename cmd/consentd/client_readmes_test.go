@@ -103,10 +103,10 @@ func TestPythonReadme(t *testing.T) {
 	}
 }
 
-// TestTestingPage runs the program of docs/testing.md.
-func TestTestingPage(t *testing.T) {
+// TestServerForTests runs the program that docs/sdk.md has for tests in other languages.
+func TestServerForTests(t *testing.T) {
 	t.Parallel()
-	runPage(t, "testing.md", "## In other languages", "\nAlso test", "", "http://127.0.0.1:")
+	runPage(t, "sdk.md", "**In other languages**", "\nAlso test", "", "http://127.0.0.1:")
 }
 
 func TestJavaScriptReadme(t *testing.T) {

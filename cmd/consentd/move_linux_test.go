@@ -216,15 +216,14 @@ func TestMoveShop(t *testing.T) {
 	})
 }
 
-// start starts a replica with the page's policy, writes the page's files, and returns the replica's
+// start starts a replica with the page's policy, copies the recipes, and returns the replica's
 // data directory.
 func (s *movingShop) start() (data string) {
 	s.t.Helper()
 	lookRuntime(s.t, "jq")
 	data = s.t.TempDir()
 	s.replica = clitest.Plain.ReplicaAt(s.t, "unix://"+filepath.Join(s.folder, "s.sock"), data)
-	s.run("consentd policy template --for newsletter > policy.yaml\nconsentd policy apply policy.yaml\n" +
-		pageBlocks(s.t, "docs/streams.md", "> events.jq")[0])
+	s.run(installRecipes(s.t))
 	return data
 }
 
@@ -295,7 +294,7 @@ func (s *movingShop) move() {
 }
 
 // TestUnreadableMessages sends the recipes of docs/streams.md messages that jq can't take for a
-// change of a customer. Each may be a "no", and ends the command before its position.
+// change of a customer. Each may be an opt-out, and ends the command before its position.
 func TestUnreadableMessages(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "jq")
@@ -306,9 +305,7 @@ func TestUnreadableMessages(t *testing.T) {
 		t.Helper()
 		return runScript(t, folder, "set -o pipefail\n"+script, "CONSENTD_ADDR="+addr)
 	}
-	if out, err := run("set -e\nconsentd policy template --for newsletter > policy.yaml\n" +
-		"consentd policy apply policy.yaml\n" +
-		pageBlocks(t, "docs/streams.md", "> events.jq")[0]); err != nil {
+	if out, err := run("set -e\n" + installRecipes(t)); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	const no = `{"email":"anna@example.com","newsletter":false}`

@@ -20,7 +20,7 @@ func pageBlocks(t *testing.T, page, word string) (blocks []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	block := regexp.MustCompile("(?m)(?:^    .*\n)+|^```(?:bash|sql)\n(?s:.*?\n)```\n")
+	block := regexp.MustCompile("(?m)(?:^    .*\n)+|^```bash\n(?s:.*?\n)```\n")
 	for _, found := range block.FindAllString(string(text), -1) {
 		if strings.Contains(found, word) {
 			blocks = append(blocks, regexp.MustCompile("(?m)^(?:    |```.*\n)").ReplaceAllString(found, ""))
@@ -30,6 +30,16 @@ func pageBlocks(t *testing.T, page, word string) (blocks []string) {
 		t.Fatalf("%s has no commands with %s", page, word)
 	}
 	return blocks
+}
+
+// checkout returns the top folder of the source code.
+func checkout(t *testing.T) string {
+	t.Helper()
+	folder, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return folder
 }
 
 // runScript runs a script with consentd in a folder.
@@ -60,7 +70,13 @@ func TestCertificatesOfPages(t *testing.T) {
 		"docs/security.md": "openssl verify -x509_strict -CAfile callers-ca.pem crm.pem",
 	} {
 		folder := t.TempDir()
-		for _, block := range pageBlocks(t, page, "openssl") {
+		blocks := pageBlocks(t, page, "openssl")
+		if page == "deploy/README.md" {
+			// The certificates have to stay valid with the CA that an upgrade makes anew.
+			blocks = append(blocks, pageBlocks(t, "docs/upgrading.md", "openssl")...)
+		}
+
+		for _, block := range blocks {
 			commands := regexp.MustCompile(`(?m)^(consentd|kubectl|mkdir -m).*\n`).
 				ReplaceAllString(block, "")
 			out, err := runScript(t, folder, "set -e\n"+commands+verify, "ns=privacy")
@@ -86,6 +102,7 @@ func TestCommandsOfOperators(t *testing.T) {
 		{"docs/sidecar.md", "consentd check", "NO_CONSENT"},
 		{"docs/sidecar.md", "curl", `"allowed":false`},
 		{"docs/operating.md", "curl", "log-level=DEBUG pprof=true"},
+		{"docs/operating.md", "records_bytes", "consentd_ledger_bytes"},
 		{"docs/backup.md", "cluster inspect", "consentd-2026-11-24.backup"},
 		{"docs/cluster.md", "cluster set", "30s"},
 	} {
@@ -94,6 +111,38 @@ func TestCommandsOfOperators(t *testing.T) {
 		out, err := runScript(t, folder, script, "CONSENTD_ADDR="+replica.Addr)
 		if err != nil || !strings.Contains(out, c.want) {
 			t.Errorf("%s: %v, and %q is expected from\n%s\n%s", c.page, err, c.want, script, out)
+		}
+	}
+}
+
+// TestMeasuringByThePage runs the commands of docs/performance.md with little load, at a replica
+// that admits only the page's caller.
+func TestMeasuringByThePage(t *testing.T) {
+	t.Parallel()
+	const page = "docs/performance.md"
+	folder := clitest.ShortDir(t)
+	if out, err := runScript(t, folder, pageBlocks(t, page, "caller add")[0]); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
+		"--callers", filepath.Join(folder, "callers.yaml"))
+
+	const brief = " --subjects 100 --duration 100ms"
+	local := strings.NewReplacer("10.0.0.1:7433", replica.Addr+" --token-file bench.token",
+		"verdict", "verdict --subjects 100 --rate 2000 --duration 1s", // a p99 needs 1,000 checks
+		"--rate", brief+" --rate", "--closed", "--closed"+brief)
+	script := local.Replace(strings.Join(pageBlocks(t, page, "consentd bench"), ""))
+	commands := strings.Split(strings.TrimSpace(script), "\n")
+
+	// A busy machine changes the verdict and the exit codes, so only the output is tested.
+	wants := []string{"PASS|FAIL|UNDECIDED", "p99", "p99", `(?i)erased|removed`}
+	if len(commands) != len(wants) {
+		t.Fatalf("%s has %d commands, want %d: %q", page, len(commands), len(wants), commands)
+	}
+	for i, command := range commands {
+		out, err := runScript(t, folder, command)
+		if !regexp.MustCompile(wants[i]).MatchString(out) {
+			t.Errorf("%s: %v, and %q is missing in\n%s", command, err, wants[i], out)
 		}
 	}
 }
@@ -156,7 +205,7 @@ func TestMoveToNewKey(t *testing.T) {
 	if err := os.WriteFile(list, []byte(people), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	move := strings.ReplaceAll(pageBlocks(t, "docs/moving.md", "everybody.csv")[0], "NEW:7433",
+	move := strings.ReplaceAll(pageBlocks(t, "docs/comparing.md", "everybody.csv")[0], "NEW:7433",
 		fresh.Addr)
 	for _, withdrawn := range []string{"anna@example.com", "bert@example.com"} {
 		clitest.Must(t, old.Addr, "record", "withdraw", withdrawn, "newsletter/email")

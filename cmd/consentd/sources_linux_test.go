@@ -28,6 +28,13 @@ type changeLog interface {
 	last(t *testing.T) []string
 }
 
+// installRecipes returns the commands that copy the recipes, and apply their policy.
+func installRecipes(t *testing.T) string {
+	t.Helper()
+	return "CONSENTD='" + checkout(t) + "'\n" +
+		pageBlocks(t, "docs/streams.md", "examples/streams/*")[0]
+}
+
 func message(t *testing.T, email string, subscribed bool, at time.Time) []byte {
 	t.Helper()
 	text, err := json.Marshal(map[string]any{"email": email, "newsletter": subscribed, "at": at})
@@ -45,7 +52,7 @@ type fileLog struct {
 
 func (*fileLog) recipe(t *testing.T) string {
 	t.Helper()
-	return pageBlocks(t, "docs/streams.md", "events.ndjson")[0]
+	return "exec " + pageBlocks(t, "docs/streams.md", "./file.sh")[0]
 }
 
 func (l *fileLog) write(t *testing.T, email string, subscribed bool, at time.Time) {
@@ -104,8 +111,8 @@ func (l *kafkaLog) stop() {
 
 func (l *kafkaLog) recipe(t *testing.T) string {
 	t.Helper()
-	return strings.NewReplacer("127.0.0.1:9092", l.addr, "sleep 10", "sleep 0.5").
-		Replace(pageBlocks(t, "docs/streams.md", "kcat")[0])
+	recipe := pageBlocks(t, "docs/streams.md", "./kafka.sh")[0]
+	return "exec env POLL_SECONDS=0.5 " + strings.ReplaceAll(recipe, "127.0.0.1:9092", l.addr)
 }
 
 func (l *kafkaLog) write(t *testing.T, email string, subscribed bool, at time.Time) {
@@ -183,8 +190,16 @@ func startDatabase(t *testing.T, folder string, customers map[string]subscriptio
 	for email, row := range customers {
 		table += fmt.Sprintf("INSERT INTO customers VALUES ('%s', %t);\n", email, row.subscribed)
 	}
-	l.sql(t, table+pageBlocks(t, "docs/streams.md", "CREATE TABLE newsletter_log")[0])
+	l.sql(t, table)
+	l.createTriggers(t)
 	return l
+}
+
+// createTriggers runs the page's command, which expects its file in the same folder.
+func (l *databaseLog) createTriggers(t *testing.T) {
+	t.Helper()
+	l.run(t, "cp '"+checkout(t)+"/examples/streams/postgres.sql' .\n"+
+		pageBlocks(t, "docs/streams.md", "-f postgres.sql")[0])
 }
 
 func (l *databaseLog) stop() {
@@ -213,8 +228,8 @@ func (l *databaseLog) sql(t *testing.T, statements string) (output string) {
 
 func (l *databaseLog) recipe(t *testing.T) string {
 	t.Helper()
-	recipe := pageBlocks(t, "docs/streams.md", "psql")[0]
-	return l.settings() + strings.ReplaceAll(recipe, "sleep 1", "sleep 0.1")
+	recipe := pageBlocks(t, "docs/streams.md", "./postgres.sh")[0]
+	return l.settings() + "exec env POLL_SECONDS=0.1 " + recipe
 }
 
 // write changes a customer, and replaces the time that the trigger has logged.

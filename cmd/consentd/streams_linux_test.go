@@ -186,8 +186,8 @@ func TestDatabaseRecipe(t *testing.T) {
 	}
 	s.kill()
 	change(`DROP TABLE customers, newsletter_log; DROP FUNCTION log_newsletter;
-		CREATE TABLE customers (email text, newsletter boolean) PARTITION BY LIST (email);` +
-		pageBlocks(t, "docs/streams.md", "CREATE TABLE newsletter_log")[0])
+		CREATE TABLE customers (email text, newsletter boolean) PARTITION BY LIST (email);`)
+	database.createTriggers(t)
 	s.follow()
 	s.awaitFailure("without partitions")
 	change("ALTER ROLE shop SET role = app")

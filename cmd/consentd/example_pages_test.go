@@ -1,0 +1,127 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
+)
+
+// TestShopReadme runs the imports of examples/shop/README.md. Package lists tests its tables.
+func TestShopReadme(t *testing.T) {
+	t.Parallel()
+	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
+	folder := t.TempDir()
+	if err := os.CopyFS(folder, os.DirFS("../../examples/shop")); err != nil {
+		t.Fatal(err)
+	}
+
+	// An import exits with 1 if an unusable row may have an opt-out, and the lists have such rows.
+	script := "trap '[ $? = 1 ] || exit' ERR\n" +
+		strings.Join(pageBlocks(t, "examples/shop/README.md", "consentd "), "") +
+		"consentd check helga.stein@example.org newsletter/phone\n" +
+		"consentd check gerd.pfeiffer@example.org newsletter/email --similar-goods\n"
+	out, err := runScript(t, folder, script, "CONSENTD_ADDR="+replica.Addr)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	wantInOrder(t, out, "kunden.csv", "fair-2017.csv", "calls.ndjson", "ALLOW", "EXISTING_CUSTOMER")
+}
+
+// TestRecommenderReadme tries the shop by hand, as examples/recommender/README.md does.
+func TestRecommenderReadme(t *testing.T) {
+	t.Parallel()
+	lookRuntime(t, "curl")
+	const page = "examples/recommender/README.md"
+	folder, replica, shop := t.TempDir(), testnet.FreeAddress(t), testnet.FreeAddress(t)
+
+	// The shop is built first, because the end of go run wouldn't end its program.
+	script := "trap 'kill $(jobs -p); wait' EXIT\nset -e\n" +
+		"go build -C '" + checkout(t) + "' -o \"$PWD/shop\" ./examples/recommender\n" +
+		strings.ReplaceAll(pageBlocks(t, page, "go run")[0], "\n", " &\n") +
+		"until curl -s -b visitor=ben " + shop + " | grep -q NO_CONSENT; do\n" +
+		"kill -0 %1; kill -0 %2; sleep 0.1; done\n" +
+		pageBlocks(t, page, "curl")[0]
+	script = strings.NewReplacer(
+		"bin/consentd", "consentd", "go run ./examples/recommender", "./shop",
+		"examples/shop/", checkout(t)+"/examples/shop/",
+		"127.0.0.1:7433", replica, "127.0.0.1:8080", shop,
+		// A page waits 50 ms for consentd, which a busy machine may exceed.
+		"curl -b visitor=anna 127.0.0.1:8080  ", "page  ",
+	).Replace(script)
+	const patientPage = "page() { for _ in {1..100}; do " +
+		"curl -s -b visitor=anna %s | grep CONSENT && return; done; }"
+
+	out, err := runScript(t, folder, fmt.Sprintf(patientPage, shop)+"\n"+script)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	wantInOrder(t, out, "bestsellers", `"NO_CONSENT"`, "recommended for you", `"CONSENT"`)
+}
+
+// TestClientsReadme records the consent of examples/clients/README.md, with which its programs
+// begin. TestJavaClient and TestNodeClient run these.
+func TestClientsReadme(t *testing.T) {
+	t.Parallel()
+	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
+	grant := pageBlocks(t, "examples/clients/README.md", "record grant")[0]
+
+	out, err := runScript(t, t.TempDir(), "set -e\n"+strings.TrimPrefix(grant, "bin/")+
+		"consentd check anna@example.com recommendations/web", "CONSENTD_ADDR="+replica.Addr)
+	if err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// TestDemoScripts runs the scripts of make demo-lists and make demo-cluster, which fail at an
+// unexpected answer.
+func TestDemoScripts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("without -short, this starts five replicas, and makes 10,000 checks")
+	}
+	t.Parallel()
+	for _, demo := range []string{"shop", "cluster"} {
+		t.Run(demo, func(t *testing.T) {
+			t.Parallel()
+			path := filepath.Join(checkout(t), "examples", demo, "demo.sh")
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			// Tests can't reserve a range of ports, so the script gets a list of free addresses.
+			script := "free=("
+			for range 15 {
+				script += testnet.FreeAddress(t) + " "
+			}
+			script += ")\n" + regexp.MustCompile(`127\.0\.0\.1:\$\(\(port \+ (.*)\)\)`).
+				ReplaceAllString(string(text), "$${free[$1]}")
+
+			program := clitest.Plain.Command(t)
+			shell := exec.CommandContext(t.Context(), "bash", "-c", script, path)
+			shell.Env = append(slices.Clip(program.Env), "CONSENTD="+program.Path)
+			if out, err := shell.CombinedOutput(); err != nil {
+				t.Errorf("%v\n%s", err, out)
+			}
+		})
+	}
+}
+
+// wantInOrder fails unless an output has some texts, in this order.
+func wantInOrder(t *testing.T, output string, wants ...string) {
+	t.Helper()
+	rest := output
+	for _, want := range wants {
+		var found bool
+		if _, rest, found = strings.Cut(rest, want); !found {
+			t.Fatalf("%q is missing in\n%s", want, output)
+		}
+	}
+}

@@ -1,0 +1,27 @@
+# Translates a shop's messages into the lines of `consentd import - --follow`. Adapt it to yours.
+#
+# Input:  {position: string | number, event: Message | string}; a string is the message as JSON
+# Message: {email: string, newsletter: boolean, at: string, undated?: boolean}
+# Output: {event: Event} for each event, and then {position}
+
+# event returns the line for one event of a message. kind is a string, such as "GRANTED".
+def event(kind): {
+  event: {
+    subject: .event.email,
+    kind: kind,
+    occurred_at: .event.at,
+    undated: (kind == "GRANTED" and .event.undated == true),
+    scope: {permissions: ["newsletter/email"]},
+    evidence: {
+      notice_version: 1, method: "WEB_FORM", source: "shop", reference: "events/\(.position)"
+    }
+  }
+};
+
+{position, event: (.event | fromjson? // .)} |
+
+# An unreadable message may be an opt-out. It is passed on as it is, so that the import stops.
+if (.event | type) != "object" then .
+elif .event.newsletter == true then event("GRANTED"), event("CONFIRMED"), {position}
+else event("WITHDRAWN"), {position}
+end
