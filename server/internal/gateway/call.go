@@ -128,14 +128,15 @@ func (c *call) openBody(r *http.Request) error {
 
 // callUnary calls a method with one request and one reply, which may be of package wire.
 func (g *Gateway) callUnary(
-	ctx context.Context, method string, decode func(any) error,
+	parent context.Context, method string, decode func(any) error,
 ) (reply any, err error) {
 	if !g.calls.TryRLock() {
 		return nil, rpcerror.ErrDraining
 	}
 	defer g.calls.RUnlock()
 
-	ctx, reportEnd := g.reportBegin(ctx, method)
+	// The context is a new variable. A closure would allocate for one that is assigned twice.
+	ctx, reportEnd := g.reportBegin(parent, method)
 	defer func() { reportEnd(err) }()
 
 	reply, err = g.services.CallUnary(ctx, method, func(request any) error {
