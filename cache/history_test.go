@@ -18,6 +18,7 @@ import (
 type historyReplica struct {
 	mu      sync.Mutex
 	history *testhistory.History
+	random  *rand.Rand    // chooses the state of a fill
 	lookups chan struct{} // one for each lookup of a reader
 }
 
@@ -42,7 +43,7 @@ func (r *historyReplica) fill(_ context.Context, w FillRequest) (FillResult, err
 	}
 	// The replica may be anywhere from the wanted revision to the newest.
 	i, _ := r.history.Find(w.AtLeast)
-	state := &r.history.States[i+rand.IntN(len(r.history.States)-i)]
+	state := &r.history.States[i+r.random.IntN(len(r.history.States)-i)]
 	var subject int
 	_, _ = fmt.Sscanf(w.Subject, "subject-%d", &subject)
 	record := make(consent.Record, historyWords)
@@ -58,8 +59,10 @@ func TestAnswersAreExactInRandomHistories(t *testing.T) {
 
 func testHistory(t *testing.T, eager bool) {
 	t.Helper()
+	seed := testcrash.Seed(t)
 	r := &historyReplica{
 		history: testhistory.New(consent.Revision{Epoch: 1, Index: 1}, historySubjects),
+		random:  rand.New(rand.NewPCG(seed, 1)),
 		lookups: make(chan struct{}, lookupsPerChange),
 	}
 	c := open(t, Options{Fill: r.fill, MaxBytes: historyBytes})
@@ -67,10 +70,11 @@ func testHistory(t *testing.T, eager bool) {
 	reset(c, r.history.Newest())
 	done := make(chan struct{})
 	var readers sync.WaitGroup
-	for range 4 {
+	for reader := range uint64(4) {
+		random := rand.New(rand.NewPCG(seed, 2+reader))
 		readers.Go(func() {
 			for {
-				r.verifyLookup(t, c)
+				r.verifyLookup(t, c, random)
 				select {
 				case <-done:
 					return
@@ -79,7 +83,7 @@ func testHistory(t *testing.T, eager bool) {
 			}
 		})
 	}
-	random := rand.New(rand.NewPCG(testcrash.Seed(t), 0))
+	random := rand.New(rand.NewPCG(seed, 0))
 	for range 200 {
 		r.publish(c, random)
 	}
@@ -122,13 +126,13 @@ func (r *historyReplica) publish(c *Cache, random *rand.Rand) {
 	}
 }
 
-func (r *historyReplica) verifyLookup(t *testing.T, c *Cache) {
+func (r *historyReplica) verifyLookup(t *testing.T, c *Cache, random *rand.Rand) {
 	t.Helper()
 	v := c.View()
 	if v.Head == nil {
 		return // between a reset to another epoch and its proof
 	}
-	subject := int(rand.ExpFloat64()*100) % historySubjects
+	subject := int(random.ExpFloat64()*100) % historySubjects
 	v, record, err := c.Get(t.Context(), v.Tenants["shop"], historySubject(subject))
 	if err != nil {
 		if !errors.Is(err, consent.ErrNotReady) {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/pacer"
-	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -143,24 +142,52 @@ func TestChecksThrottleOnlyImports(t *testing.T) {
 	r := newRig(t)
 	p := r.server.core.pacer
 
-	// The pacer forgets a check soon, so a slow machine may need several attempts.
-	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
-	testwait.For(t, "an import beside checks to rest", func() bool {
-		if _, err := r.permissions.Check(background(t), check); err != nil {
-			t.Fatal(err)
-		}
-		rows := importRows(1, 1000, subjectGrant)
-		if _, err := importAll(t, r, importStart(&consentv1.Import{}), rows); err != nil {
-			t.Fatal(err)
-		}
-		return p.Rested() > 0
-	})
+	// The pacer forgets a check 100 ms after it has reserved a slot for checks. A slow machine needs
+	// longer to begin an import. While all slots are taken, that time doesn't begin.
+	defer takeAllSlots(t, p)()
+	r.check(t, anna, "crm_storage")
 
-	p.NoteCheck()
+	const rowCount = 200
+	start := importStart(&consentv1.Import{})
+	rows := importRows(1, rowCount, subjectGrant)
+	if _, err := importAll(t, r, start, rows); err != nil {
+		t.Fatal(err)
+	}
+	var sizes []int
+	r.memory.locked(func() { sizes = slices.Clone(r.memory.writes) })
+	if len(sizes) < 2 || slices.Max(sizes) > p.WriteSize(rowCount) {
+		t.Errorf("an import beside checks wrote %d events at a time", sizes)
+	}
+
+	// Another import is writing. An import waits for it, and an opt-out doesn't.
 	endWrite, err := p.BeginWrite(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer endWrite()
+
+	soon, cancel := context.WithTimeout(background(t), 200*time.Millisecond)
+	defer cancel()
+	if err := importRow(soon, r); status.Code(err) != codes.DeadlineExceeded {
+		t.Errorf("an import beside another import: %v", err)
+	}
 	r.write(t, withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents()...)
+}
+
+// importRow imports one row, and returns the error that ends the stream.
+func importRow(ctx context.Context, r *rig) error {
+	stream, err := r.records.ImportEvents(ctx)
+	if err != nil {
+		return err
+	}
+
+	// Recv returns the cause of a failure to send.
+	_ = stream.Send(importStart(&consentv1.Import{}))
+	_ = stream.Send(importRows(1, 1, subjectGrant))
+	_ = stream.CloseSend()
+	for {
+		if _, err := stream.Recv(); err != nil {
+			return err
+		}
+	}
 }

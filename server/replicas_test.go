@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
@@ -518,6 +519,7 @@ const watchedSubjects = 20
 // writeOn writes at the replicas in turn until stop is closed.
 func writeOn(t *testing.T, replicas []*replica, all *writeLog, stop chan struct{}) {
 	t.Helper()
+	random := rand.New(rand.NewPCG(testcrash.Seed(t), 0))
 	for n := 0; ; n++ {
 		select {
 		case <-stop:
@@ -531,8 +533,8 @@ func writeOn(t *testing.T, replicas []*replica, all *writeLog, stop chan struct{
 		}
 		var events []*consentv1.Event
 		var subjects []string
-		for range 1 + rand.IntN(3) {
-			subject := fmt.Sprint("watched-", rand.IntN(watchedSubjects))
+		for range 1 + random.IntN(3) {
+			subject := fmt.Sprint("watched-", random.IntN(watchedSubjects))
 			events = append(events, event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 			subjects = append(subjects, subject)
 		}
