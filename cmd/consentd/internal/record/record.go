@@ -121,7 +121,10 @@ func NewCommand(c *cli.Context) *cobra.Command {
 		commands = append(commands, newCommand(c, v))
 	}
 	commands = append(commands, newRetractCommand(c), newSignalCommand(c))
-	return cli.NewGroup("record", "Record consents, withdrawals and other events", commands...)
+
+	record := cli.NewGroup("record", "Record consents, withdrawals and other events", commands...)
+	groupForHelp(record)
+	return record
 }
 
 func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
