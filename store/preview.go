@@ -20,7 +20,7 @@ import (
 //	rules                  the command's   the newest     the command's
 //	fails beyond maxCost   no              no             yes
 //
-// Entries are applied while a preview runs. So the code that tests entryTxn.preview does so for one
+// Entries are applied while a preview runs. So the code that tests entryTxn.isPreview does so for one
 // of two reasons. Memory may be newer than the preview's snapshot. Or a preview must not change
 // what entries rely on: the background's summaryBuilder, the cached records of former links, and
 // Store.LastHistoryRead.
@@ -108,7 +108,7 @@ func (s *Store) beginPreview(now consent.Time) (*entryTxn, *consent.Head, error)
 	txn.store = s
 	txn.minSummarized = s.options.minSummarized
 
-	txn.preview = true
+	txn.isPreview = true
 	txn.reader = st.ledger.db.NewSnapshot()
 	txn.rules = consent.NewestRules
 	return txn, st.head.Load(), nil

@@ -252,7 +252,7 @@ func (txn *entryTxn) sharedWithFormerLink(former link, tenant *consent.Tenant) c
 
 	// The cache has only committed results. A preview's snapshot may be older than the cache.
 	isLong := standIn.run.read >= txn.minSummarized
-	if isLong && isUnchanged && !txn.preview {
+	if isLong && isUnchanged && !txn.isPreview {
 		txn.state.histories.setSharedUntil(former.key, former.until, shared)
 	}
 	return shared

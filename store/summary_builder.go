@@ -68,7 +68,7 @@ func (txn *entryTxn) loadOrSummarize(
 
 	// An entry takes over what the background has read. A preview lacks the lock for that.
 	var builder *summaryBuilder
-	if !txn.preview && cache.building != nil && cache.building.key == key {
+	if !txn.isPreview && cache.building != nil && cache.building.key == key {
 		builder = cache.building
 		cache.building = nil
 	} else {
