@@ -226,7 +226,7 @@ var generalRules = [ruleCount]rule{
 		holds:  func(e *evaluation, _ Basis) bool { return e.isUndeliverable() },
 
 		condition: "messages to this address bounce",
-		source:    "no opt-out: a new delivery lifts it, and a click in a mail",
+		source:    "the recorded bounce",
 		denial:    "messages to this address bounced",
 		remedy:    RemedyLift,
 		advice: "Record a successful delivery or a corrected address. Don't test the address " +

@@ -12,7 +12,7 @@ import (
 // explain both.
 type rule struct {
 	reason Reason
-	number string // its row in docs/decisions.md
+	number string // its label in the API: the field row
 	// bases are the bases for which the rule is evaluated. Rules without any belong to signals.
 	bases basisSet
 	// ends says that only existing_customer is tried after the rule has denied.

@@ -38,7 +38,7 @@ func fault(field, format string, args ...any) error {
 // blocking event for its time: see Clamped.
 func ValidateEvent(e Event) error {
 	if e.Kind < Granted || int(e.Kind) >= len(kinds) {
-		return fault("kind", "unknown event kind %d: use one from docs/events.md", e.Kind)
+		return fault("kind", "unknown event kind %d: see docs/event-reference.md", e.Kind)
 	}
 	if !e.IsDenial() {
 		if err := checkTime("occurred_at", e.OccurredAt); err != nil {

@@ -28,7 +28,7 @@ var descriptions = map[string][]string{
 	"bench":    {"bench/DESIGN.md"},
 	"cmd":      {"cmd/DESIGN.md", "cmd/consentd/DESIGN.md"},
 	"deploy":   {"deploy/README.md"},
-	"docs":     {"README.md"},
+	"docs":     {"docs/README.md"},
 	"examples": {"examples/README.md"},
 	"internal": {"internal/DESIGN.md"},
 	"tools":    {"tools/README.md"},

@@ -113,7 +113,8 @@ interface Client
     ): \Generator;
 
     /**
-     * Records an event of docs/events.md. An opt-out without permissions applies to everything.
+     * Records an event of docs/event-reference.md. An opt-out without permissions applies to
+     * everything.
      * $onError gets a warning if a consent has no effect.
      *
      * @param string|int $subject

@@ -28,7 +28,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// EventKind is a closed list. docs/events.md describes the effect of each kind.
+// EventKind is a closed list. docs/event-reference.md describes the effect of each kind.
 type EventKind int32
 
 const (
@@ -878,10 +878,12 @@ type Event struct {
 	// For linked: 1 to 7 other ids of the same person. The history doesn't return them, because
 	// consentd doesn't store ids.
 	Linked []string `protobuf:"bytes,12,rep,name=linked,proto3" json:"linked,omitempty"`
-	// The event had no time, and occurred_at is the time at which it was sent, or at which the server
-	// got it. So it may be an earlier event that was sent again, and doesn't override an opt-out that
-	// came after the first one with the same evidence. A retry with the same request_id needs the
-	// same time. An event from the history keeps this when it is written to another tenant.
+	// The time in occurred_at was read from a clock when the event was sent or received, so the event
+	// may be an old one that is sent again. If it repeats a recorded event, it applies from the time of
+	// the first, and doesn't override an opt-out that came in between. Set it when you send the current
+	// time with a consent; the server sets it on an event that comes without a time.
+	//
+	// An event from the history keeps this when it is written to another tenant.
 	Stamped bool `protobuf:"varint,13,opt,name=stamped,proto3" json:"stamped,omitempty"`
 	// For used, in the history: the permissions whose consent was dormant at that time. The use
 	// doesn't make it valid again.
