@@ -168,14 +168,14 @@ func TestChecksThrottleOnlyImports(t *testing.T) {
 
 	soon, cancel := context.WithTimeout(background(t), 200*time.Millisecond)
 	defer cancel()
-	if err := importRow(soon, r); status.Code(err) != codes.DeadlineExceeded {
+	if err := importOneRow(soon, r); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("an import beside another import: %v", err)
 	}
 	r.write(t, withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents()...)
 }
 
-// importRow imports one row, and returns the error that ends the stream.
-func importRow(ctx context.Context, r *rig) error {
+// importOneRow imports one row, and returns the error that ends the stream.
+func importOneRow(ctx context.Context, r *rig) error {
 	stream, err := r.records.ImportEvents(ctx)
 	if err != nil {
 		return err
