@@ -16,22 +16,55 @@ import (
 
 // pageBlock matches the commands of a page, which are indented, and its programs with their names.
 var pageBlock = regexp.MustCompile(
-	"(?m)^(?:(?:    .*\n)+|.*(?i:save this as) `([a-z.]+)`(?s:.*?)```(?:go|python)\n(?s:(.*?\n))```\n)")
+	"(?m)^(?:(?:    .*\n)+|.*(?i:save this as) `([a-z.]+)`(?s:.*?)```python\n(?s:(.*?\n))```\n)")
 
-// TestReadme runs the first check and the first consent of README.md.
+// TestReadme runs the commands of README.md that ask for a request and check an audience.
 func TestReadme(t *testing.T) {
 	t.Parallel()
-	runPage(t, "../README.md", "\nStart a server", "\nNext, ",
-		"consentd check anna@example.com newsletter/email\n",
-		"DENY", "NO_CONSENT", "APPLIED", "ALLOW CONSENT", "ALLOW")
+	runPage(t, "../README.md", "\nStart a server", "\n## Measure it", "",
+		"DENY", "NO_CONSENT", "APPLIED", "ALLOW CONSENT", `"allowed":true`,
+		"anna@example.com\n", "2 ids: 1 allowed, 1 denied")
 }
 
-// TestQuickstart runs docs/quickstart.md.
+// TestReadmeMeasures runs the README's benchmark for a moment. Any verdict will do, because other
+// tests keep the machine busy.
+func TestReadmeMeasures(t *testing.T) {
+	t.Parallel()
+	command := pageBlocks(t, "README.md", "consentd bench")[0]
+	command = strings.TrimPrefix(strings.TrimSpace(command), "bin/")
+
+	out, err := runScript(t, clitest.ShortDir(t), command+" --duration 3s --subjects 100")
+	if !regexp.MustCompile(`\b(PASS|FAIL|UNDECIDED)\b`).MatchString(out) {
+		t.Errorf("%s has no verdict: %v\n%s", command, err, out)
+	}
+}
+
+// TestQuickstart runs docs/quickstart.md, and both programs once more after the withdrawal.
 func TestQuickstart(t *testing.T) {
 	t.Parallel()
-	runPage(t, "quickstart.md", "\n## 1. ", "\n## 4. ", "go run .\npython3 shop.py\n",
+	again := pageBlocks(t, "docs/quickstart.md", "examples/quickstart")[0] + "python3 shop.py\n"
+	runPage(t, "quickstart.md", "\n## 1. ", "\n## 4. ", again,
 		"DENY", "NO_CONSENT", "APPLIED", `"allowed":true`, "personalized ad", "personalized ad",
 		"WITHDRAWN", "contextual ad", "contextual ad")
+}
+
+// TestQuickstartQuotesItsProgram checks that the page's lines of Go are those that the tests run.
+func TestQuickstartQuotesItsProgram(t *testing.T) {
+	page, err := os.ReadFile("../../docs/quickstart.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	program, err := os.ReadFile("../../examples/quickstart/main.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_, quote, _ := strings.Cut(string(page), "```go\n")
+	quote, _, found := strings.Cut(quote, "```")
+	unindented := strings.ReplaceAll(string(program), "\n\t", "\n")
+	if !found || !strings.Contains(unindented, quote) {
+		t.Errorf("examples/quickstart/main.go lacks the lines of the page:\n%s", quote)
+	}
 }
 
 // TestComparing runs docs/comparing.md.
@@ -62,11 +95,13 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	if !begins || !ends {
 		t.Fatalf("the page lacks %q or %q", from, until)
 	}
+
+	// The reader starts this server in a terminal of its own.
+	page = regexp.MustCompile(`(?m)^    \S*consentd serve --dev .*`).ReplaceAllString(page,
+		"$0 >log 2>&1 &\n    until grep -qs 'is ready' log; do kill -0 $$! || exit; sleep 0.1; done")
+
 	replica := testnet.FreeAddress(t)
 	page = strings.NewReplacer(
-		"serve --dev --listen 127.0.0.1:7433",
-		"serve --dev --listen "+replica+" >log 2>&1 &\n"+
-			"    until grep -q 'is ready' log; do kill -0 $! || exit; sleep 0.1; done",
 		"bin/", "",
 		"127.0.0.1:7433", replica, "127.0.0.1:7436", testnet.FreeAddress(t),
 		"127.0.0.1:7444", testnet.FreeAddress(t),
@@ -84,26 +119,20 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	script := "trap 'kill $(jobs -p); wait' EXIT\nPATH=$PWD:$PATH\n" +
 		"python3() { " + python + " \"$@\"; }\n"
 	for _, block := range pageBlock.FindAllStringSubmatch(page, -1) {
-		switch {
-		case strings.HasSuffix(block[1], ".go"):
-			writeProgram(t, folder, block[1], block[2])
-		case block[1] != "":
-			checkPythonTypes(t, writeProgram(t, folder, block[1], block[2]))
-			script += "python3 " + block[1] + "\n"
-		case strings.Contains(block[0], "go run ."):
-			script += "go run .\n"
-		default:
+		if name, program := block[1], block[2]; name != "" {
+			checkPythonTypes(t, writeProgram(t, folder, name, program))
+			script += "python3 " + name + "\n"
+		} else {
 			script += regexp.MustCompile("(?m)^    ").ReplaceAllString(block[0], "")
 		}
 	}
-	script = strings.ReplaceAll(script+last, "go run .",
-		"(cd '"+module+"' && go run '"+folder+"/main.go')")
 
-	shell := exec.CommandContext(t.Context(), "bash", "-c", script)
+	shell := exec.CommandContext(t.Context(), "bash", "-c", script+last)
 	shell.Dir = folder
 	shell.Env = append(
 		slices.Clip(cmd.Env), "CONSENTD_ADDR="+replica, "CONSENTD_LISTEN="+replica,
 		"CONSENTD_OPS_LISTEN=127.0.0.1:0", "PYTHONPATH="+module+"/clients/python",
+		"CONSENTD="+module,
 	)
 	shell.WaitDelay = time.Minute // for output, if the servers go on
 	out, err := shell.CombinedOutput()

@@ -2,15 +2,14 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
 )
 
 const userPagesPolicy = `
@@ -20,51 +19,31 @@ purposes:
   recommendations: {bases: [consent, legitimate_interest], assessment: a, notice_at_collection: true}
 `
 
+// pageCommand matches a command of a page, with its further lines.
+var pageCommand = regexp.MustCompile(`(?m)^    (consentd|curl|printf|cat) .*(\n        .*)*`)
+
 // TestUserPages runs the commands of the pages whose examples need nothing but a server. No command
-// may fail, and the output has to contain the given texts, in this order.
+// may fail. A line of its output has to end with the comment behind it, and the output of the whole
+// page has to contain the given texts, in this order.
 func TestUserPages(t *testing.T) {
 	t.Parallel()
-	examples := strings.NewReplacer(
-		// watch runs until it is stopped.
-		"-o ndjson", "-o ndjson >lines & until grep -qs current lines; do kill -0 $! || exit; "+
-			"sleep 0.05; done; kill $!; wait $!; cat lines",
-		"REVISION/POSITION", `"$(consentd record withdraw anna@example.com statistics -o json | `+
-			`sed -n 's/.*"revision": "\(.*\)".*/\1/p')"`,
-		`"2026-03-15 09:00"`, `"$STARTED"`, // the past begins with the policy
-	)
 	for page, wants := range map[string][]string{
-		"cli.md":    {`"allowed": false`, `"cache_for"`, `"type":"answer"`, `"type":"current"`},
-		"policy.md": {"marketing_without_consent", "PKE"},
-		"events.md": {"ALLOW", "DENY WITHDRAWN", "DENY WITHDRAWN", "ALLOW"},
+		"cli.md":             {`"allowed": false`, `"cache_for"`, `"type":"answer"`, `"type":"current"`},
+		"policy.md":          {"marketing_without_consent", "PKE"},
+		"events.md":          {"ALLOW CONSENT", "DENY ERASED", "EFFECT_APPLIED"},
+		"event-reference.md": {"APPLIED", "APPLIED"},
+		"audiences.md":       {"2 ids: 1 allowed, 1 denied"},
 		"decisions.md": {
 			"NO_CONSENT", "LEGITIMATE_INTEREST", "DENY PENDING", "ALLOW CONSENT", "DENY WITHDRAWN",
 		},
 		"ids.md":      {"APPLIED", "NO_CONSENT"},
-		"requests.md": {"DENY newsletter/email", "customer-1001"},
+		"requests.md": {"DENY WITHDRAWN", "DENY newsletter/email", "customer-1001"},
 	} {
 		t.Run(page, func(t *testing.T) {
 			t.Parallel()
-			text, err := os.ReadFile("../../docs/" + page)
-			if err != nil {
-				t.Fatal(err)
-			}
-			addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", userPagesPolicy))
-			program, folder := clitest.Plain.Command(t), t.TempDir()
-			if err := os.Symlink(program.Path, filepath.Join(folder, "consentd")); err != nil {
-				t.Fatal(err)
-			}
-			// Exit code 3 is a denial.
-			script := "PATH=$PWD:$PATH\necho anna@example.com >subscribers.txt\n" +
-				"trap '[ $? = 3 ] || exit 1' ERR\n" + examples.Replace(strings.Join(
-				regexp.MustCompile("(?m)^    consentd .*\n").FindAllString(string(text), -1), ""))
-			shell := exec.CommandContext(t.Context(), "bash", "-c", script+"true\n")
-			shell.Dir, shell.Env = folder, append(slices.Clip(program.Env), "CONSENTD_ADDR="+addr,
-				"STARTED="+time.Now().Format(time.RFC3339Nano))
-			out, err := shell.CombinedOutput()
-			if err != nil {
-				t.Fatalf("%v:\n%s", err, out)
-			}
-			rest := string(out)
+			out := runUserPage(t, page)
+
+			rest := out
 			for _, want := range wants {
 				var found bool
 				if _, rest, found = strings.Cut(rest, want); !found {
@@ -72,5 +51,76 @@ func TestUserPages(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// runUserPage runs the commands of a page at a new server, and returns their output.
+func runUserPage(t *testing.T, page string) (output string) {
+	t.Helper()
+	text, err := os.ReadFile("../../docs/" + page)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	policy := userPagesPolicy
+	if page == "audiences.md" {
+		policy = "purposes: {recommendations: {bases: [consent]}}"
+	}
+	api, folder := testnet.FreeAddress(t), t.TempDir()
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", policy),
+		"--http-listen", api)
+	writeProgram(t, folder, "subscribers.txt", "anna@example.com\n")
+
+	examples := strings.NewReplacer(
+		"127.0.0.1:7436", api,
+		// watch runs until it is stopped.
+		"-o ndjson", "-o ndjson >lines & until grep -qs current lines; do kill -0 $! || exit; "+
+			"sleep 0.05; done; kill $!; wait $!; cat lines",
+		"REVISION/POSITION", `"$(consentd record withdraw anna@example.com statistics -o json | `+
+			`sed -n 's/.*"revision": "\(.*\)".*/\1/p')"`,
+		// The past begins with the policy.
+		`"2026-03-15 09:00"`, time.Now().Format(time.RFC3339Nano),
+	)
+	for _, line := range pageCommand.FindAllString(string(text), -1) {
+		command, want, _ := strings.Cut(examples.Replace(line), " # ")
+
+		// Exit code 3 is a denial.
+		out, err := runScript(t, folder, "trap '[ $? = 3 ] || exit 1' ERR\n"+command+"\ntrue",
+			"CONSENTD_ADDR="+addr)
+		if err != nil {
+			t.Fatalf("%s: %v:\n%s", command, err, out)
+		}
+
+		// The answer after an event is at the end of its line, and the answer before it isn't.
+		isJSON := strings.Contains(command, "curl ") && strings.Contains(out, want)
+		if want != "" && !isJSON && !strings.Contains(out, want+"\n") {
+			t.Errorf("%s: no line ends with %q in\n%s", command, want, out)
+		}
+		output += out
+	}
+	return output
+}
+
+// TestShopPageCommands starts the shop as docs/shop.md says, and sends the page's event.
+func TestShopPageCommands(t *testing.T) {
+	t.Parallel()
+	python := lookRuntime(t, "/usr/bin/python3")
+	lookRuntime(t, "openssl")
+	checkout, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	script := "set -e\ntrap 'kill $(jobs -p); wait' EXIT\n" +
+		pageBlocks(t, "docs/shop.md", "consentd serve")[0] +
+		"curl -sSf --retry 60 --retry-delay 1 --retry-all-errors $CONSENTD_URL/healthz $SHOP_URL\n" +
+		pageBlocks(t, "docs/shop.md", "curl")[0]
+	script = strings.NewReplacer("python3", python, "127.0.0.1:7436", testnet.FreeAddress(t),
+		"127.0.0.1:8000", testnet.FreeAddress(t)).Replace(script)
+
+	out, err := runScript(t, t.TempDir(), script, "CONSENTD="+checkout,
+		"CONSENTD_LISTEN=127.0.0.1:0", "CONSENTD_OPS_LISTEN=127.0.0.1:0")
+	if err != nil || !strings.Contains(out, "<form") || !strings.Contains(out, "EFFECT_APPLIED") {
+		t.Errorf("want the sign-up form and an applied event, got %v:\n%s", err, out)
 	}
 }
