@@ -154,7 +154,7 @@ const recoveryTimeout = time.Minute
 // succeeds. The scenario's own load continues meanwhile.
 func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, error) {
 	if pause.For(ctx, within/3) != nil {
-		return nil, nil
+		return nil, nil //nolint:nilerr // the run ended early, so there is nothing to measure
 	}
 
 	name, used, err := l.o.Cluster.KillLeader()

@@ -58,7 +58,9 @@ func openDiskSpace(dir *dataDir, floor int64, log *slog.Logger) (*diskSpace, err
 
 	_, err := d.fs.Stat(d.ballastPath())
 	d.hasBallast = err == nil
-	return d, d.check()
+
+	err = d.check()
+	return d, err
 }
 
 // check compares the free space with the limits, and adjusts the ballast to it.

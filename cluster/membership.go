@@ -66,7 +66,7 @@ func newMembership(
 func (n *Node) staysLearner(id string) bool { return n.store.StaysLearner(id) }
 
 func (n *Node) setMember(ctx context.Context, m store.MemberCommand) error {
-	_, err := n.proposeLocal(ctx, store.Command{Member: &m})
+	err := n.proposeLocal(ctx, store.Command{Member: &m})
 	return err
 }
 

@@ -128,7 +128,7 @@ func (txn *entryTxn) foldWithSummary(
 	// The event is a duplicate. If an import recorded the original, its undo must now keep it.
 	if originalAt != 0 {
 		candidates := txn.eventsAt(key, s.changes, originalAt)
-		original := foldCtx.Recorded(txn.plainEvents(candidates), *event)
+		original := foldCtx.IndexOfDuplicate(txn.plainEvents(candidates), *event)
 		if txn.err == nil {
 			recordings := txn.recordings(f.write, f.position)
 			s.summarizedChanges += txn.recordAgain(s, &candidates[original], recordings...)

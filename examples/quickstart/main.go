@@ -18,7 +18,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer c.Close() //nolint:errcheck // the process ends
+	defer c.Close()
 
 	fmt.Println(chooseAd(context.Background(), c, "visitor-1"))
 }
