@@ -66,8 +66,7 @@ func newMembership(
 func (n *Node) staysLearner(id string) bool { return n.store.StaysLearner(id) }
 
 func (n *Node) setMember(ctx context.Context, m store.MemberCommand) error {
-	err := n.proposeLocal(ctx, store.Command{Member: &m})
-	return err
+	return n.proposeLocal(ctx, store.Command{Member: &m})
 }
 
 // errTransferred is returned by change when this replica has transferred its leadership, so that

@@ -135,7 +135,6 @@ func (g *Gateway) callUnary(
 	}
 	defer g.calls.RUnlock()
 
-	// The context is a new variable. A closure would allocate for one that is assigned twice.
 	ctx, reportEnd := g.reportBegin(parent, method)
 	defer func() { reportEnd(err) }()
 
@@ -157,14 +156,14 @@ func (g *Gateway) callUnary(
 // messages. It returns the handler's context, and a function that reports the end of the call.
 func (g *Gateway) reportBegin(
 	ctx context.Context, method string,
-) (tagged context.Context, reportEnd func(error)) {
+) (_ context.Context, reportEnd func(error)) {
 	if g.stats == nil {
 		return ctx, func(error) {}
 	}
 
 	md, _ := metadata.FromIncomingContext(ctx)
 	from, _ := peer.FromContext(ctx)
-	tagged = g.stats.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: method})
+	tagged := g.stats.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: method})
 	g.stats.HandleRPC(tagged, &stats.InHeader{
 		FullMethod: method, Header: md, RemoteAddr: from.Addr, LocalAddr: from.LocalAddr,
 	})
