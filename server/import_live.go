@@ -119,7 +119,9 @@ func (s *importSession) writeSteps(
 // correctClockSkew lets an opt-out override a recorded consent that is dated up to five minutes
 // later, and rejects a consent that is dated less than ten seconds after a recorded opt-out.
 // A stream may lag, so the events may be of any age.
-func (s *importSession) correctClockSkew(ctx context.Context, t *writeTenant, rows []importRow) error {
+func (s *importSession) correctClockSkew(
+	ctx context.Context, t *writeTenant, rows []importRow,
+) error {
 	if err := t.loadNewest(ctx); err != nil {
 		return err
 	}

@@ -25,7 +25,9 @@ func pacerOf(state State) *pacer.Pacer {
 // newestView returns the newest view for a job that has waited for its slot. It returns the old
 // view if the tenant or the epoch has changed, or after an error. The job then fails only if the
 // old view is stale.
-func (c *sharedState) newestView(ctx context.Context, old consent.View, t *consent.Tenant) consent.View {
+func (c *sharedState) newestView(
+	ctx context.Context, old consent.View, t *consent.Tenant,
+) consent.View {
 	newest, err := c.view(ctx, consent.Consistency{})
 	if err != nil || newest.Revision.Epoch != old.Revision.Epoch || newest.Tenants[t.Name] != t {
 		return old

@@ -269,8 +269,10 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 
 	bound := m.GetBound().AsDuration()
 	age := proofAge(m)
-	isInvalidProof := age != nil && (age.CheckValid() != nil || age.AsDuration() < 0 || bound == 0)
-	if bound < 0 || isInvalidProof {
+	hasProof := age != nil
+	hasInvalidAge := hasProof && (age.CheckValid() != nil || age.AsDuration() < 0)
+	lacksBound := hasProof && bound == 0 // a proof is valid for as long as its bound
+	if bound < 0 || hasInvalidAge || lacksBound {
 		return fmt.Errorf("%w: pong with age %s and bound %s", errSequence, age.AsDuration(), bound)
 	}
 	return nil

@@ -188,10 +188,12 @@ func nextDateField(text string) (field, rest string) {
 	for i := 0; i < len(text); i++ {
 		beforeDigit := i+1 < len(text) && isDigit(text[i+1])
 		betweenDigits := beforeDigit && i > 0 && isDigit(text[i-1])
+		mayBeDecimalComma := inClock && beforeDigit // as in 10:11:12,5
+
 		switch c := text[i]; {
 		case c == ':':
 			inClock = true
-		case c == ' ', c == '[' && i > 0, c == ',' && (!inClock || !beforeDigit):
+		case c == ' ', c == '[' && i > 0, c == ',' && !mayBeDecimalComma:
 			return text[:i], text[i:]
 		case (c == 'T' || c == 't') && betweenDigits:
 			return text[:i], text[i+1:]

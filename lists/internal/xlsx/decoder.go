@@ -102,7 +102,8 @@ func (d *sheetDecoder) readText() (err error) {
 	return nil
 }
 
-// readMarkup returns the bytes up to the next ">" outside quotes. They are valid until the next read.
+// readMarkup returns the bytes up to the next ">" outside quotes. They are valid until the next
+// read.
 func (d *sheetDecoder) readMarkup() ([]byte, error) {
 	markup, err := d.in.ReadSlice('>')
 	if err == nil {

@@ -879,9 +879,9 @@ type Event struct {
 	// consentd doesn't store ids.
 	Linked []string `protobuf:"bytes,12,rep,name=linked,proto3" json:"linked,omitempty"`
 	// The time in occurred_at was read from a clock when the event was sent or received, so the event
-	// may be an old one that is sent again. If it repeats a recorded event, it applies from the time of
-	// the first, and doesn't override an opt-out that came in between. Set it when you send the current
-	// time with a consent; the server sets it on an event that comes without a time.
+	// may be an old one that is sent again. If it repeats a recorded event, it applies from the time
+	// of the first, and doesn't override an opt-out that came in between. Set it when you send the
+	// current time with a consent; the server sets it on an event that comes without a time.
 	//
 	// An event from the history keeps this when it is written to another tenant.
 	Stamped bool `protobuf:"varint,13,opt,name=stamped,proto3" json:"stamped,omitempty"`
