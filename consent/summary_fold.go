@@ -134,6 +134,11 @@ func (e *Event) foldsAfter(sameTime []Event) bool {
 		if other.rank() > e.rank() || other.isGuardianRefusal() {
 			return false
 		}
+
+		// An invalidation is also folded before an unlink of its time: see givenUpAtOnce.
+		if e.Kind == Invalidated && other.Kind == Unlinked {
+			return false
+		}
 		if changesCopies && other.Evidence.Reference == e.Evidence.Reference {
 			return false
 		}

@@ -37,14 +37,22 @@ func (v *view) readLinks() {
 			changes = append(changes, s)
 		}
 	}
-	slices.SortStableFunc(changes, func(a, b *step) int { return cmp.Compare(a.at, b.at) })
 
+	// At the same instant, a link applies last.
+	slices.SortStableFunc(changes, func(a, b *step) int {
+		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(b.verb, a.verb))
+	})
+
+	var hasLink [maxIDs]bool
 	current := persons{0, 1, 2}
 	v.everLinked = current
 	for _, s := range changes {
 		switch {
 		case s.is("link") && v.applies(s):
 			current.join(s.ids)
+			for _, id := range s.ids {
+				hasLink[id] = true
+			}
 			v.everLinked.join(s.ids)
 		case s.is("link") && v.restore != nil: // the backup may bring it back
 			v.everLinked.join(s.ids)
@@ -52,9 +60,10 @@ func (v *view) readLinks() {
 			v.noteLinked(current, s.at)
 			current[s.id] = maxIDs + s.index
 			v.lastUnlink = s.at
-			if v.givesUp(s) {
+			if hasLink[s.id] && v.leavesOptOutsBehind(s) {
 				v.givenUpAt[s.id] = s.at
 			}
+			hasLink[s.id] = false
 		}
 	}
 	v.noteLinked(current, consent.MaxTime)
@@ -70,15 +79,33 @@ func (l *links) noteLinked(p persons, until consent.Time) {
 	}
 }
 
-// givesUp reports whether an unlink comes "directly after" an invalidation of everything: within
-// minutes, and as the next event of its id. The id then has a new owner.
-func (v *view) givesUp(unlink *step) bool {
-	for _, s := range slices.Backward(v.story[:unlink.index]) {
-		if s.id == unlink.id && v.applies(s) {
-			return s.is("invalidate") && s.has(everything) && unlink.at-s.at <= clockSkew
-		}
-	}
-	return false
+// givesUp reports whether an unlink is the second of the commands for an id that is given up:
+// "invalidate NUMBER --all, and within five minutes unlink NUMBER".
+func givesUp(invalidation, unlink *step) bool {
+	delay := unlink.at - invalidation.at
+	return invalidation.is("invalidate") && invalidation.has(everything) && unlink.is("unlink") &&
+		invalidation.id == unlink.id && 0 <= delay && delay <= clockSkew
+}
+
+// leavesOptOutsBehind reports whether an unlink gives an id up, and the person has said nothing
+// under it since the invalidation. The id then begins anew.
+func (v *view) leavesOptOutsBehind(unlink *step) bool {
+	return v.some(func(invalidation *step) bool {
+		isNew := invalidation.at > v.givenUpAt[unlink.id]
+		return isNew && givesUp(invalidation, unlink) && !v.some(func(s *step) bool {
+			isOfPerson := s.is("grant", "use") || s.isBlocking && !s.is("invalidate", "bounce")
+			isBetween := invalidation.at < v.since(s) && s.at < unlink.at
+			return isOfPerson && s.id == unlink.id && isBetween
+		})
+	})
+}
+
+// isOfFormerOwner reports whether a sale or a contract is from before its id was given up.
+func (v *view) isOfFormerOwner(fact *step) bool {
+	return v.some(func(unlink *step) bool {
+		return unlink.id == fact.id && unlink.at >= v.since(fact) &&
+			v.some(func(invalidation *step) bool { return givesUp(invalidation, unlink) })
+	})
 }
 
 // nameFurtherID gives the ids a and b each other's opt-outs, as a check with --also does.

@@ -141,7 +141,11 @@ func (v *view) mayHaveBasis(q question) bool {
 	}
 
 	return v.some(func(fact *step) bool {
-		return fact.is(q.basis) && fact.id == q.id && !v.some(func(s *step) bool {
+		if !fact.is(q.basis) || fact.id != q.id || v.isOfFormerOwner(fact) {
+			return false
+		}
+
+		return !v.some(func(s *step) bool {
 			ends := s.is("erase") || s.is("cancel") && fact.is("contract") && !v.mayBeErased(s)
 			return ends && s.id == q.id && v.endsConsentsUntil(s) >= v.since(fact)
 		})

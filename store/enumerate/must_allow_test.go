@@ -77,7 +77,7 @@ func (v *view) hasUnblockedBasis(q question) bool {
 // hasBasis reports whether the sale or the contract that a basis needs is recorded, and not over.
 func (v *view) hasBasis(q question) bool {
 	return q.basis == always || v.some(func(fact *step) bool {
-		if !fact.is(q.basis) || fact.id != q.id || !v.isCertain(fact) {
+		if !fact.is(q.basis) || fact.id != q.id || !v.isCertain(fact) || v.isOfFormerOwner(fact) {
 			return false
 		}
 

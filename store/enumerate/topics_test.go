@@ -176,6 +176,15 @@ var topics = []topicSpec{
 	{"newowner", 5, "consent interest seconds", `
 		link a b, withdraw a, withdraw b, invalidate b all, grant b, unlink b`},
 
+	// The sale and the contract of a number that is given up.
+	{"nextowner", 5, "customer contract seconds", `
+		link a b, sale a, contract a, withdraw a offers, invalidate a all, unlink a, nightly#`},
+
+	// A number that is given up at one instant.
+	{"handover", 4, "consent customer interest summaries", `
+		link a b dated, sale a dated, sale a at#, object a dated, invalidate a all dated,
+		invalidate a all at#, unlink a dated, unlink a at#, retract#`},
+
 	// A permission that is renamed, removed, and declared again.
 	{"policies", 4, "consent customer either interest renamed", `
 		policy, policy lacking, grant a, grant a oldname, sale a, withdraw a,
@@ -218,7 +227,7 @@ var topics = []topicSpec{
 	// Events without a time that share a write.
 	{"onewrite", 4, "consent doi customer either interest instant", `
 		grant a, confirm a form#, sale a, withdraw a, object b, lift a, erase a, unsuppress a,
-		link a b`},
+		link a b, invalidate a all, unlink a`},
 
 	// A replica that restarts between two events.
 	{"restarts", 4, "consent interest", `

@@ -1,0 +1,37 @@
+package consent
+
+import "testing"
+
+// TestStoredUnlinkAllowsNothingNew folds unlinks of the last release by both rules. An upgrade must
+// neither bring back a sale or a contract, nor take an opt-out off the id.
+func TestStoredUnlinkAllowsNothingNew(t *testing.T) {
+	w := newFixture(t, `
+format: 1
+purposes:
+  news: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
+  bill: {direct_marketing: false, bases: [contract], necessary_for_contract: true}
+  tips: {direct_marketing: false, bases: [legitimate_interest], assessment: a, notice_at_collection: true}
+`)
+	facts := customer
+	facts.ContractActive = new(true)
+	objection := globalEvent(onDay(3), Objected)
+	objection.Scope.Purposes = []string{"tips"}
+
+	for _, delay := range []Time{0, 1000, maxReassignmentDelay, 2 * maxReassignmentDelay, dayLength} {
+		history := []Event{
+			globalEvent(onDay(1), Linked), attributesOn(2, facts), objection,
+			globalEvent(onDay(4), Invalidated), globalEvent(onDay(4)+delay, Unlinked),
+		}
+		lastRelease := w.c
+		lastRelease.Rules = SixthRules
+		before, after := FoldHistory(history, lastRelease), FoldHistory(history, w.c)
+
+		for _, name := range []string{"news/email", "bill", "tips"} {
+			p := w.permission(t, name)
+			wasDenied := !Decide(p, before, similar, onDay(10)).Allowed
+			if (wasDenied || name != "tips") && Decide(p, after, similar, onDay(10)).Allowed {
+				t.Errorf("%s is allowed after an unlink %d ms after the invalidation", name, delay)
+			}
+		}
+	}
+}
