@@ -8,6 +8,8 @@ import "slices"
 //
 // "In between" is by time and by arrival. Anna's cancellation of Monday may arrive on Friday. The
 // "has a contract" of the nights since was sent without knowing of it, and stays a repetition.
+//
+// fold_liftings.go has the rules for liftings.
 
 // isBareLifting reports whether the event lifts a blocking event, and has no reference.
 func (e *Event) isBareLifting() bool {
@@ -22,13 +24,17 @@ func (e *Event) mayRestate() bool {
 	return e.lacksTime() && (e.Kind == AttributesSet || e.isBareLifting())
 }
 
-// restatement says which statements of its source an event repeats. The first two fields are for a
-// lifting, and the other fields for facts.
+// restatement says which statements of its source an event repeats. The first group of fields is
+// for a lifting, and the second for facts.
 type restatement struct {
 	// origin is the first of the liftings that the source has repeated since.
 	origin origin
-	// last is the index of the event that said the same last, or -1.
+	// last is the index of the source's last word about the same thing if that is a lifting, or -1.
 	last int
+	// isContradicted is set if that last word is a blocking event for all that the lifting names.
+	isContradicted bool
+	// renewals are the parts of a repeated lifting that its source has blocked since the origin.
+	renewals []renewal
 
 	// repeated has the fields that repeat the source's last value.
 	repeated factFields
@@ -110,52 +116,6 @@ func (s *sources) addLifting(index int) {
 		s.found[index] = s.restatedLifting(index)
 	}
 	s.liftings[e.Evidence.Source] = append(s.liftings[e.Evidence.Source], index)
-}
-
-// restatedLifting finds the origin of a lifting without time and reference.
-func (s *sources) restatedLifting(index int) *restatement {
-	lifting := &s.events[index]
-	statement := lifting.statement()
-	last := s.lastAbout(lifting)
-
-	// The lifting repeats its source's last word, which may be a repeat itself.
-	if last >= 0 && s.events[last].Kind == lifting.Kind {
-		first := s.own(last)
-		if chain := s.found[last]; chain != nil {
-			first.at = chain.origin.at
-			first.retractedAt = max(first.retractedAt, chain.origin.retractedAt)
-		}
-
-		// A lifting with another scope may be the correction of a retracted lifting.
-		if s.events[last].statement().Evidence != statement.Evidence {
-			first.retractedAt = 0
-		}
-		return &restatement{origin: first, last: last}
-	}
-
-	// It may still repeat a lifting that is gone, unless the source has said the opposite since.
-	removed := s.removed(&statement)
-	isContradicted := last >= 0 && s.events[last].OccurredAt >= removed.at
-	if removed.at == 0 || removed.at > lifting.OccurredAt || isContradicted {
-		return &restatement{origin: s.own(index), last: -1}
-	}
-	return &restatement{origin: removed, last: -1}
-}
-
-// lastAbout returns the index of the source's last lifting or blocking event that is about the same
-// thing as a lifting, or -1.
-func (s *sources) lastAbout(lifting *Event) int {
-	kinds := lifting.RestatedKinds()
-	for _, i := range slices.Backward(s.liftings[lifting.Evidence.Source]) {
-		previous := &s.events[i]
-
-		// A blocking event that arrived after the lifting doesn't make the lifting new.
-		cameLate := previous.Kind != lifting.Kind && previous.Recorded.isLaterThan(lifting.Recorded)
-		if slices.Contains(kinds, previous.Kind) && !cameLate && lifting.Restates(previous) {
-			return i
-		}
-	}
-	return -1
 }
 
 // addFacts finds out which facts of an event are repeats, and notes the event as its source's last

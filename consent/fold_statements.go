@@ -79,8 +79,7 @@ func (e *Event) statement() Event {
 		return e.keyed(e.Kind, [2]int64{int64(e.GrantAt), int64(proof.Method)}, e.FormPermission(),
 			proof.Source, proof.NoticeHash)
 	case e.isBareLifting():
-		return e.keyed(e.Kind, [2]int64{int64(e.Objection), int64(proof.Method)}, e.Scope.text(),
-			proof.Source)
+		return e.keyed(e.Kind, [2]int64{int64(e.Objection)}, e.Scope.text(), proof.Source)
 	default:
 		return *e
 	}

@@ -77,9 +77,9 @@ type refForm struct{ at, from, until Time }
 // of its own counts at the time of the first of the same form.
 func refSteps(p *Permission, history []Event) []refStep {
 	var steps []refStep
-	for _, e := range history {
+	for i, e := range history {
 		first := e
-		first.OccurredAt = min(refProofTime(p, e, history), refLiftingTime(e, history))
+		first.OccurredAt = min(refProofTime(p, e, history), refLiftingTime(i, history))
 		mayRepeat := e.Kind == Granted && !refIsDenial(e) || e.Evidence.Reference != "" &&
 			slices.Contains([]EventKind{Confirmed, ObjectionLifted, Unsuppressed, Unrestricted,
 				Deliverable, GroundsRecorded}, e.Kind)
@@ -108,6 +108,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 			}
 		}
 		steps = append(steps, refStep{first, e.OccurredAt, false})
+		steps = append(steps, refRenewals(i, history)...)
 		if first.OccurredAt < e.OccurredAt && e.Evidence.Reference == "" &&
 			(e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0) {
 			steps = append(steps, refStep{e, e.OccurredAt, true})

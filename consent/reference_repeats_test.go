@@ -1,6 +1,7 @@
 package consent
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 )
@@ -26,28 +27,66 @@ func refProofTime(p *Permission, e Event, history []Event) Time {
 	return at
 }
 
-// refLiftingTime returns the time from which a lifting without a reference applies. It repeats the
-// last word of its source about the same, if that is a lifting too.
-func refLiftingTime(e Event, history []Event) Time {
+// refLiftingWords returns what the source of a lifting without time and reference has said about it
+// before, the newest first, back to the first event that is about all of it.
+func refLiftingWords(index int, history []Event) (words []int) {
+	e := history[index]
 	if e.Kind == AttributesSet || e.Evidence.Reference != "" || !e.lacksTime() {
-		return e.OccurredAt
+		return nil
 	}
 
-	var last Event
-	for _, said := range history {
-		isAboutSame := slices.Contains(restatedKinds[e.Kind], said.Kind) && e.Restates(&said)
-		if !isAboutSame || said.Evidence.Source != e.Evidence.Source || said.OccurredAt >= e.OccurredAt {
+	order := inOrder(history)
+	for _, i := range slices.Backward(order[:slices.Index(order, index)]) {
+		said := history[i]
+		isBare := said.Kind != e.Kind || said.Evidence.Reference == ""
+		if !isBare || said.Evidence.Source != e.Evidence.Source || !e.overlaps(&said) {
 			continue
 		}
-		if said.OccurredAt > last.OccurredAt || said.OccurredAt == last.OccurredAt && refIsDenial(said) {
-			last = said
+		if words = append(words, i); said.includes(&e) {
+			break
 		}
 	}
+	return words
+}
 
-	if last.Kind != e.Kind {
-		return e.OccurredAt
+// refLiftingTime returns the time from which all of a lifting without a reference applies.
+func refLiftingTime(index int, history []Event) Time {
+	at := history[index].OccurredAt
+	for _, i := range refLiftingWords(index, history) {
+		if history[i].Kind == history[index].Kind {
+			at = min(at, refLiftingTime(i, history))
+		}
 	}
-	return refLiftingTime(last, history)
+	return at
+}
+
+// refRenewals returns a lifting for each part of a repeated lifting that its source has blocked since.
+func refRenewals(index int, history []Event) (steps []refStep) {
+	e, words := history[index], refLiftingWords(index, history)
+	since := refLiftingTime(index, history)
+
+	for n, i := range words {
+		blocking := history[i]
+		if blocking.Kind == e.Kind || blocking.OccurredAt < since || since == e.OccurredAt {
+			continue
+		}
+
+		part := e
+		for _, later := range words[:n] {
+			if history[later].Kind == e.Kind && history[later].overlaps(&blocking) {
+				part.OccurredAt = history[later].OccurredAt
+			}
+		}
+		if e.Kind == ObjectionLifted {
+			part.Objection = cmp.Or(blocking.Objection, e.Objection)
+		}
+
+		var isNamed bool
+		if part.Scope, isNamed = commonScope(&e, &blocking); isNamed {
+			steps = append(steps, refStep{part, e.OccurredAt, false})
+		}
+	}
+	return steps
 }
 
 // refFact is one field of Attributes, as a source has sent it.

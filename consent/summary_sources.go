@@ -160,11 +160,8 @@ func (c *FoldContext) restatementFromSummary(
 	}
 
 	// The lifting is new if the source's last word was the opposite. If that word was about
-	// something else, an earlier event decides.
-	isContradicted := slices.ContainsFunc(events, func(last Event) bool {
-		return slices.Contains(event.RestatedKinds(), last.Kind) && event.Restates(&last)
-	})
-	return nil, 0, isContradicted
+	// something else, or about a part, an earlier event decides.
+	return nil, 0, found.isContradicted
 }
 
 // lastWords returns the events of an event's source at the times under some keys. They aren't

@@ -84,6 +84,7 @@ func (s *step) importCommand(e *consent.Event) string {
 
 var methodNames = map[consent.Method]string{
 	consent.MethodWebForm:   "web_form",
+	consent.MethodPhone:     "phone",
 	consent.MethodBanner:    "banner",
 	consent.MethodPreTicked: "pre_ticked",
 }

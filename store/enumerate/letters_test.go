@@ -87,6 +87,9 @@ func bornIn(year uint16) consent.Attributes {
 // its date (nightly#), or without its date under another id (copy#).
 func (l *letter) isRepeat() bool { return l.is("again", "nightly", "copy") }
 
+// isLifting reports whether a letter takes a blocking event back for all ids of the person.
+func (l *letter) isLifting() bool { return l.is("lift", "unsuppress", "unrestrict") }
+
 // isOperation reports whether a letter concerns the whole store. undo# undoes the import of a step,
 // and restore# returns to a backup from just before a step.
 func (l *letter) isOperation() bool {
@@ -107,6 +110,8 @@ const (
 	noReference
 	imported // it is a row of an import of its own
 	tcString // it is an event that the server makes of a consent string
+	synced   // an opt-out comes from the system that sends the liftings
+	byPhone  // its method
 
 	everything // its scope
 	news       // news/email, for a verb that has no scope otherwise
@@ -132,6 +137,7 @@ const (
 var words = map[string]word{
 	"dated": dated, "before": before, "at": sameAt, "after": after, "lag": lag,
 	"form": sameForm, "noref": noReference, "import": imported, "string": tcString,
+	"synced": synced, "phone": byPhone,
 	"all": everything, "news": news, "offers": offers, "oldname": oldName, "lacking": lacking,
 	"marketing": toMarketing, "profiling": toProfiling,
 	"noproof": noProof, "hash": noticeHash, "oldnotice": oldNotice, "preticked": preTicked,
@@ -170,7 +176,9 @@ func parseLetter(text, permission string) (*letter, error) {
 
 	// Opt-outs come from another system than consents, and mostly without a reference.
 	if l.onlyRestricts {
-		l.event.Evidence.Source = "desk"
+		if !l.has(synced) {
+			l.event.Evidence.Source = "desk"
+		}
 		if !l.is("grant") && !l.has(sameForm|imported|tcString) {
 			l.words |= noReference
 		}
@@ -244,6 +252,8 @@ func (l *letter) evidence() consent.Evidence {
 		e.Method = consent.MethodPreTicked
 	case l.has(tcString):
 		e.Method = consent.MethodBanner
+	case l.has(byPhone):
+		e.Method = consent.MethodPhone
 	}
 
 	if l.has(noticeHash) {

@@ -221,6 +221,7 @@ func (v *view) mayBeLifted(q question, blocking *step, verb string) bool {
 		// A further id brings only the opt-outs that still apply to it.
 		isInCheck := s.id == q.id || v.hasFurtherID && s.id <= 1 && blocking.id > 1
 		hasFittingID := s.id == blocking.id || isInCheck || s.is("guardian")
-		return s.is(verb) && hasFittingID && v.since(s) > at
+		isInScope := !s.has(offers) || blocking.has(offers)
+		return s.is(verb) && hasFittingID && isInScope && v.since(s) > at
 	})
 }

@@ -138,9 +138,21 @@ func (v *view) hasLostItsStart(grant *step) bool {
 // isLifted reports whether a step is taken back beyond doubt: later, and under its own id.
 func (v *view) isLifted(blocking *step, verb string) bool {
 	return v.some(func(s *step) bool {
-		return s.is(verb) && s.id == blocking.id && !blocking.mayFollow(s) &&
-			v.isCertain(s) && !v.mayBeErased(s)
+		return s.is(verb) && s.id == blocking.id && !blocking.mayFollow(s) && !s.has(offers) &&
+			(v.isCertain(s) || v.takesOwnOptOutBack(s, blocking)) && !v.mayBeErased(s)
 	})
+}
+
+// takesOwnOptOutBack reports whether a lifting is new because its source has sent the opt-out, even
+// if the lifting has no reference.
+func (v *view) takesOwnOptOutBack(lifting, optOut *step) bool {
+	isCorrected := v.ever(func(s *step) bool { return s.is("retract", "undo", "restore") })
+
+	// A lifting in between may be the one that this lifting repeats.
+	isFirst := !v.story[:lifting.index].ever(func(s *step) bool {
+		return s.verb == lifting.verb && s.index > optOut.index
+	})
+	return optOut.has(synced) && lifting.form == 0 && isFirst && !isCorrected
 }
 
 // isCertain reports whether a step that allows is new, and no correction can have removed it.

@@ -181,6 +181,8 @@ func (v *view) isRecognizable(repeat *step) bool {
 	switch {
 	case repeat.is("confirm") && repeat.form == 0:
 		return false
+	case repeat.form == 0 && v.isBlockedBetween(v.story[repeat.target], repeat):
+		return false
 	case repeat.isUndatedRow() && repeat.onlyRestricts: // it dates the same row of later imports
 		return false
 	}

@@ -172,6 +172,11 @@ var topics = []topicSpec{
 		object a before#, suppress a before#, restrict a before#, bounce a before#,
 		erase a before#, nightly#`},
 
+	// Liftings without a reference in other words, beside opt-outs of their own source.
+	{"synced", 5, "interest", `
+		lift a noref, lift a noref all, lift a noref offers, lift a noref phone, object a,
+		object a synced, withdraw a offers synced`},
+
 	// A phone number that is given up.
 	{"newowner", 5, "consent interest seconds", `
 		link a b, withdraw a, withdraw b, invalidate b all, grant b, unlink b`},

@@ -117,6 +117,8 @@ func (v *view) saysTheSame(s, other *step) bool {
 	switch {
 	case s.form != other.form || s.verb != other.verb:
 		return false
+	case s.form == 0 && s.isLifting():
+		return s.id == other.id && !other.has(offers) && !v.isBlockedBetween(other, s)
 	case s.form == 0:
 		return s.letter == other.letter && s.id == other.id
 	case s.is("sale", "contract"): // each id has its own
@@ -124,6 +126,14 @@ func (v *view) saysTheSame(s, other *step) bool {
 	default:
 		return v.shares(s.id, other.id, other.at)
 	}
+}
+
+// isBlockedBetween reports whether the source of two liftings has sent an opt-out from news/email
+// between them. The second lifting is then new.
+func (v *view) isBlockedBetween(first, second *step) bool {
+	return v.story[:second.index].ever(func(s *step) bool {
+		return s.has(synced) && !s.has(offers) && s.at >= first.at
+	})
 }
 
 // endsConsentsUntil returns the time of the latest consent that an opt-out ends.

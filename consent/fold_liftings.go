@@ -1,0 +1,193 @@
+package consent
+
+import "slices"
+
+// A lifting without time and reference is new only for what its source has blocked since it last
+// sent that lifting. Each night the CRM sends "no objection to anything". Anna objects to profiling
+// at the desk, and leaves the newsletter in the CRM. The next night's lifting is then new for the
+// newsletter, and old for the profiling.
+
+// renewal is a part of a repeated lifting that applies from a later time than the rest.
+type renewal struct {
+	at        Time
+	scope     Scope
+	objection ObjectionKind
+}
+
+// restatedLifting finds the origin of a lifting without time and reference.
+func (s *sources) restatedLifting(index int) *restatement {
+	lifting := &s.events[index]
+	statement := lifting.statement()
+	said := s.saidAbout(lifting)
+	found := &restatement{origin: s.own(index), last: -1}
+
+	if len(said) > 0 {
+		last := &s.events[said[0]]
+		if last.Kind == lifting.Kind {
+			found.last = said[0]
+		}
+		found.isContradicted = last.Kind != lifting.Kind && last.includes(lifting)
+	}
+
+	// The lifting repeats the earlier liftings, which may be repeats themselves.
+	isRepeat := false
+	for _, i := range said {
+		if s.events[i].Kind != lifting.Kind {
+			continue
+		}
+		first := s.originOfLifting(i)
+
+		// A lifting with another scope may be the correction of a retracted lifting.
+		if s.events[i].statement().Evidence != statement.Evidence {
+			first.retractedAt = 0
+		}
+		found.origin = origin{at: min(found.origin.at, first.at), retractedAt: first.retractedAt}
+		isRepeat = true
+	}
+
+	// It may also repeat a lifting that is gone, unless the history has a later word about all of it.
+	removed := s.removed(&statement)
+	if removed.at != 0 && removed.at <= found.origin.at && !s.isSettledSince(lifting, said, removed.at) {
+		found.origin = removed
+		isRepeat = true
+	}
+
+	if isRepeat {
+		found.renewals = s.renewals(lifting, said, found.origin.at)
+	}
+	return found
+}
+
+// saidAbout returns the indexes of the source's liftings and blocking events that are about the
+// same thing as a lifting, the newest first. The list ends with the first that includes all of it.
+func (s *sources) saidAbout(lifting *Event) (said []int) {
+	for _, i := range slices.Backward(s.liftings[lifting.Evidence.Source]) {
+		previous := &s.events[i]
+
+		// A blocking event that arrived after the lifting doesn't make the lifting new.
+		cameLate := previous.Kind != lifting.Kind && previous.Recorded.isLaterThan(lifting.Recorded)
+		if cameLate || !lifting.overlaps(previous) {
+			continue
+		}
+
+		said = append(said, i)
+		if previous.includes(lifting) {
+			break
+		}
+	}
+	return said
+}
+
+// originOfLifting returns the origin of a lifting that the sources have noted.
+func (s *sources) originOfLifting(index int) origin {
+	first := s.own(index)
+	if chain := s.found[index]; chain != nil {
+		first.at = chain.origin.at
+		first.retractedAt = max(first.retractedAt, chain.origin.retractedAt)
+	}
+	return first
+}
+
+// isSettledSince reports whether the result of saidAbout decides the origin of a lifting, whatever
+// was said at a time. It does if it ends with a later blocking event for the whole lifting, or with
+// a lifting that has looked for its own origin.
+func (s *sources) isSettledSince(lifting *Event, said []int, at Time) bool {
+	if len(said) == 0 {
+		return false
+	}
+
+	oldest := &s.events[said[len(said)-1]]
+	return oldest.includes(lifting) && (oldest.Kind == lifting.Kind || oldest.OccurredAt >= at)
+}
+
+// renewals returns the parts of a lifting that its source has blocked since a time, given the
+// result of saidAbout. Each part applies from the first lifting after its blocking event.
+func (s *sources) renewals(lifting *Event, said []int, since Time) (renewals []renewal) {
+	var laterLiftings []*Event
+	for _, i := range said {
+		event := &s.events[i]
+		if event.Kind == lifting.Kind {
+			laterLiftings = append(laterLiftings, event)
+			continue
+		}
+		if event.OccurredAt < since {
+			break
+		}
+
+		part := renewal{at: lifting.OccurredAt, objection: lifting.Objection}
+		for _, later := range laterLiftings {
+			if later.overlaps(event) {
+				part.at = later.OccurredAt
+			}
+		}
+		if lifting.Kind == ObjectionLifted && event.Objection != ObjectionUnclear {
+			part.objection = event.Objection
+		}
+
+		var isNamed bool
+		if part.scope, isNamed = commonScope(lifting, event); isNamed {
+			renewals = append(renewals, part)
+		}
+	}
+	return renewals
+}
+
+// overlaps reports whether a lifting and another lifting or blocking event are about the same
+// thing, at least in part. The method makes no difference.
+func (e *Event) overlaps(other *Event) bool {
+	if !slices.Contains(e.RestatedKinds(), other.Kind) || !e.sharesName(other) {
+		return false
+	}
+	if other.Kind != e.Kind {
+		return objectionsMatch(other.Objection, e.Objection)
+	}
+
+	// An unclear lifting lifts each kind of objection.
+	isUnclear := e.Objection == ObjectionUnclear || other.Objection == ObjectionUnclear
+	return isUnclear || e.Objection == other.Objection
+}
+
+// includes reports whether an event that overlaps a lifting is about all that the lifting names.
+func (e *Event) includes(lifting *Event) bool {
+	isOtherKind := lifting.Kind == ObjectionLifted && e.Objection != ObjectionUnclear &&
+		e.Objection != lifting.Objection
+
+	switch {
+	case isOtherKind:
+		return false
+	case lifting.Scope.IsEmpty():
+		return e.Scope.IsEmpty()
+	default:
+		covered := lifting.Scope.coveredBy(e)
+		return covered.text() == lifting.Scope.text()
+	}
+}
+
+// commonScope returns the names that both events are about, and whether there are any. A purpose in
+// one event and a channel in the other have no common name.
+func commonScope(a, b *Event) (common Scope, isNamed bool) {
+	if a.Scope.IsEmpty() && b.Scope.IsEmpty() {
+		return common, true
+	}
+
+	ofA, ofB := a.Scope.coveredBy(b), b.Scope.coveredBy(a)
+	common = Scope{
+		Permissions: slices.Concat(ofA.Permissions, ofB.Permissions),
+		Purposes:    slices.Concat(ofA.Purposes, ofB.Purposes),
+		Channels:    slices.Concat(ofA.Channels, ofB.Channels),
+	}
+	return common, !common.IsEmpty()
+}
+
+// coveredBy returns the names of the scope that an event is about as a whole.
+func (s *Scope) coveredBy(event *Event) Scope {
+	filter := func(names []string, prefix string) []string {
+		isUncovered := func(name string) bool { return !event.Covers(prefix + name) }
+		return slices.DeleteFunc(slices.Clone(names), isUncovered)
+	}
+	return Scope{
+		Permissions: filter(s.Permissions, ""),
+		Purposes:    filter(s.Purposes, ""),
+		Channels:    filter(s.Channels, "/"),
+	}
+}
