@@ -197,7 +197,7 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 			ReasonLegitimateInterest, []Event{objected}},
 		{"another channel beside it", interest, "channels: {web: , site: }", "tips/site",
 			ReasonLegitimateInterest, []Event{objected}},
-		{"a consent to the channel that stays", both, site, "tips/site", ReasonConsent,
+		{"a consent under the channel's new name", both, site, "tips/site", ReasonWithdrawn,
 			[]Event{grantOn(1, "tips/site"), withdrawn}},
 	}
 	for _, tt := range tests {

@@ -16,6 +16,10 @@ import (
 //     permission with a channel, these channels have to be of the same kind.
 //
 // A channel that no version of the policy has declared belongs to every kind.
+//
+// A former permission was renamed if a version has declared it, and none beside its successor. Only
+// then do its opt-outs end a proven consent to the successor. Two channels that have existed side by
+// side are two things, of which a person may want one.
 
 // WithNames returns the policy with its lists SameAddress and Former updated to a tenant's names.
 // known are the names to which the policy was bound or updated before. If the new names make no
@@ -49,6 +53,8 @@ type nameLists struct {
 	sameAddress map[Kind][]ScopeID
 	// former has the lists by the number of the permission.
 	former map[NameID][]ScopeID
+	// successors has the new names of each renamed permission, and its former channel.
+	successors map[NameID][]ScopeID
 }
 
 func newNameLists(p *Policy, n *Names) *nameLists {
@@ -59,6 +65,7 @@ func newNameLists(p *Policy, n *Names) *nameLists {
 		byPurpose:    map[NameID][]*Permission{},
 		sameAddress:  map[Kind][]ScopeID{},
 		former:       map[NameID][]ScopeID{},
+		successors:   map[NameID][]ScopeID{},
 	}
 	for i := range p.Permissions {
 		permission := &p.Permissions[i]
@@ -87,10 +94,17 @@ func (l *nameLists) addToFormer(id NameID) (added bool) {
 	}
 
 	for _, current := range l.byPurpose[name.purpose] {
-		if current.ChannelID == 0 || l.mayBeOfKind(name.channel, current.Kind) {
-			l.former[current.ID] = append(l.former[current.ID],
-				ScopeID{id, name.purpose}, ScopeID{name.channel, name.channel})
-			added = true
+		if current.ChannelID != 0 && !l.mayBeOfKind(name.channel, current.Kind) {
+			continue
+		}
+		channel := ScopeID{name.channel, name.channel}
+		l.former[current.ID] = append(l.former[current.ID], ScopeID{id, name.purpose}, channel)
+		added = true
+
+		together := l.policy.declaredTogether
+		wasDeclared := together[[2]string{name.text, name.text}]
+		if wasDeclared && !together[[2]string{name.text, current.Name}] {
+			l.successors[id] = append(l.successors[id], ScopeID{current.ID, name.purpose}, channel)
 		}
 	}
 	return added
@@ -126,9 +140,10 @@ func (l *nameLists) addToSameAddress(id NameID) (added bool) {
 }
 
 // result returns all lists, in the form of Policy.SameAddress. A channel and a permission never
-// have the same number, so one map holds both kinds of lists.
+// have the same number, so one map holds all kinds of lists.
 func (l *nameLists) result() map[NameID][]ScopeID {
 	lists := maps.Clone(l.former)
+	maps.Copy(lists, l.successors)
 	for i := range l.policy.Permissions {
 		permission := &l.policy.Permissions[i]
 		lists[permission.ChannelID] = l.sameAddress[permission.Kind]
@@ -154,7 +169,32 @@ func (p *Policy) Replacing(older *Policy) *Policy {
 	for name, kinds := range p.formerKinds {
 		successor.formerKinds[name] |= kinds
 	}
+
+	successor.declaredTogether = older.pairsOfPermissions()
+	maps.Copy(successor.declaredTogether, p.declaredTogether)
 	return &successor
+}
+
+// pairsOfPermissions returns the pairs of one purpose's permissions that this version or an earlier
+// one has declared together. Each permission is also paired with itself.
+func (p *Policy) pairsOfPermissions() map[[2]string]bool {
+	byPurpose := map[string][]string{}
+	for i := range p.Permissions {
+		name := p.Permissions[i].Name
+		purpose, _ := SplitPermission(name)
+		byPurpose[purpose] = append(byPurpose[purpose], name)
+	}
+
+	pairs := map[[2]string]bool{}
+	maps.Copy(pairs, p.declaredTogether)
+	for _, names := range byPurpose {
+		for _, a := range names {
+			for _, b := range names {
+				pairs[[2]string{a, b}] = true
+			}
+		}
+	}
+	return pairs
 }
 
 // channelKinds returns the set of 1 << Kind that each channel has or had.
@@ -172,9 +212,10 @@ func (p *Policy) channelKinds() map[string]uint16 {
 
 // SameAddress returns the lists of other names of all permissions, for another process. The lists
 // SameAddress are under the number of their channel, and the lists Former under the number of their
-// permission.
+// permission. The number of a renamed permission has its successors, and its former channel.
 func (p *Policy) SameAddress() map[NameID][]ScopeID {
 	lists := map[NameID][]ScopeID{}
+	maps.Copy(lists, p.successors)
 	for i := range p.Permissions {
 		permission := &p.Permissions[i]
 		if len(permission.SameAddress) > 0 {
@@ -192,15 +233,38 @@ func (p *Policy) SameAddress() map[NameID][]ScopeID {
 func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	updated := *p
 	updated.Permissions = slices.Clone(p.Permissions)
+	updated.successors = map[NameID][]ScopeID{}
 	for i := range updated.Permissions {
 		permission := &updated.Permissions[i]
 		if permission.needsSameAddress() {
 			permission.SameAddress = lists[permission.ChannelID]
 		}
 		permission.Former = lists[permission.ID]
+		updated.findRenamed(permission, lists)
 		permission.prepare()
 	}
 	return &updated
+}
+
+// findRenamed sets a permission's list Renamed, given its list Former and the result of SameAddress.
+func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID) {
+	isChannel := func(s ScopeID) bool { return s.ID == s.PurposeID }
+
+	var renamed []ScopeID
+	for _, former := range permission.Former {
+		successors := lists[former.ID]
+		if _, isSuccessor := findScope(successors, permission.ID); isSuccessor && !isChannel(former) {
+			p.successors[former.ID] = successors
+			renamed = append(renamed, former)
+			renamed = append(renamed, successors...)
+		}
+	}
+
+	isOther := func(s ScopeID) bool { return !slices.Contains(renamed, s) }
+	permission.Renamed = nil
+	if renamed != nil {
+		permission.Renamed = slices.DeleteFunc(slices.Clone(permission.Former), isOther)
+	}
 }
 
 // needsSameAddress reports whether the permission may advertise to an address without consent. A

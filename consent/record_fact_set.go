@@ -78,24 +78,37 @@ func (s *factSet) readSubject(r Record, p *Permission) {
 // under those names. Anna unsubscribes from newsletter/mail, which is then renamed to
 // newsletter/email. Her opt-out still applies.
 func (s *factSet) readFormer(r Record, p *Permission) {
-	// Both channels may have existed side by side. So an opt-out of the other channel doesn't end a
-	// proven consent to this channel.
-	if p.ChannelID != 0 && p.HasBasis(BasisConsent) {
-		first, end := r.grantsOf(p.ID)
-		for i := first; i < end; i++ {
-			if r.grant(i).proven() {
-				return
-			}
-		}
+	// An opt-out of a channel that has existed beside this one doesn't end a proven consent.
+	names := p.Former
+	provenAt := r.firstProven(p.ID)
+	if provenAt != 0 && p.ChannelID != 0 && p.HasBasis(BasisConsent) {
+		names = p.Renamed
 	}
 
 	for _, word := range r.facts() {
 		kind, id, at := factOf(word)
-		i, isFormer := findScope(p.Former, id)
-		if isFormer && kind.isOptOut() && Time(at) >= r.lastLifted(MarkKind(kind), p.Former[i]) {
+		i, isFormer := findScope(names, id)
+		if !isFormer || !kind.isOptOut() {
+			continue
+		}
+
+		// No lifting brings back a consent that was withdrawn or refused.
+		endsConsent := provenAt != 0 && provenAt <= Time(at) && p.HasBasis(BasisConsent) &&
+			(kind == factKind(MarkWithdrawn) || kind == factKind(MarkRefused))
+		if endsConsent || Time(at) >= r.lastLifted(MarkKind(kind), names[i]) {
 			s[kind] = max(s[kind], at)
 		}
 	}
+}
+
+// firstProven returns the time of the first proven consent to a permission, or zero.
+func (r Record) firstProven(permission NameID) Time {
+	for i, end := r.grantsOf(permission); i < end; i++ {
+		if g := r.grant(i); g.proven() {
+			return g.at
+		}
+	}
+	return 0
 }
 
 // covers reports whether a fact of the kind under a name applies to a permission. Zero stands for

@@ -1,0 +1,47 @@
+package consent
+
+import "testing"
+
+// TestOptOutOfOldNameEndsConsent checks which opt-outs of a removed channel end a consent to the
+// channel that is left.
+func TestOptOutOfOldNameEndsConsent(t *testing.T) {
+	const head = "channels: {site: web}\npurposes:\n  tips: {bases: [consent], channels: "
+	const old, both, renamed = head + "{web: }}", head + "{web: , site: }}", head + "{site: }}"
+
+	consent := grantOn(2, "tips/site")
+	withdrawn := eventOn(Withdrawn, 3, "tips/web")
+	ofChannel := Event{Kind: Withdrawn, OccurredAt: onDay(3), Scope: Scope{Channels: []string{"web"}}}
+
+	for name, tt := range map[string]struct {
+		versions []string
+		history  []Event
+		isEnded  bool
+	}{
+		"renamed":           {[]string{old, renamed}, []Event{withdrawn}, true},
+		"a version since":   {[]string{old, renamed, renamed}, []Event{withdrawn}, true},
+		"the whole channel": {[]string{old, renamed}, []Event{ofChannel}, true},
+		"lifted":            {[]string{old, renamed}, []Event{withdrawn, eventOn(ObjectionLifted, 4, "tips/web")}, true},
+		"a new consent":     {[]string{old, renamed}, []Event{withdrawn, grantOn(4, "tips/site")}, false},
+		"an older opt-out":  {[]string{old, renamed}, []Event{eventOn(Withdrawn, 1, "tips/web")}, false},
+		"side by side":      {[]string{old, both, renamed}, []Event{withdrawn}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var policy *Policy
+			var names *Names
+			for i, text := range tt.versions {
+				var err error
+				if policy, names, err = parsed(t, text).Replacing(policy).Bind(int64(i+1), names); err != nil {
+					t.Fatal(err)
+				}
+			}
+			r := FoldHistory(append([]Event{consent}, tt.history...), FoldContext{Names: names})
+
+			// A sidecar gets only the lists.
+			for _, p := range []*Policy{policy, policy.WithSameAddress(policy.SameAddress())} {
+				if d := Decide(p.Permission("tips/site"), r, Question{}, onDay(9)); d.Allowed == tt.isEnded {
+					t.Errorf("got %v", d.Reason)
+				}
+			}
+		})
+	}
+}
