@@ -67,6 +67,9 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 	case kind == factEnded, kind == factAuthorised:
 		// The earlier time is the stricter one. A guardian's refusal is the lowest value.
 		value = min(known, value)
+	case kind == factSubject && id >= liftingFacts && id < residenceFacts:
+		// These are first times. A later time would make a copy look newer than an opt-out.
+		value = min(known, value)
 	default:
 		value = max(known, value)
 	}
@@ -97,8 +100,7 @@ func (f *foldState) mergeGrants(id NameID, records ...Record) {
 
 	list = f.prune(list, id)
 	for len(list) > maxGrants {
-		i := weakestGrant(list)
-		list = slices.Delete(list, i, i+1)
+		list = f.evictWeakest(list, id)
 	}
 
 	// A proven consent answers a request: see hasAnswered.
