@@ -52,6 +52,12 @@ func (s *sources) restatedLifting(index int) *restatement {
 		isRepeat = true
 	}
 
+	// Another id of the person may have had it earlier: see fold_person.go.
+	if shared := s.c.sharedTime(lifting, sharedOrigin); shared < found.origin.at {
+		found.origin.at = shared
+		isRepeat = true
+	}
+
 	if isRepeat {
 		found.renewals = s.renewals(lifting, said, found.origin.at)
 	}
@@ -120,6 +126,7 @@ func (s *sources) renewals(lifting *Event, said []int, since Time) (renewals []r
 				part.at = later.OccurredAt
 			}
 		}
+		part.at = min(part.at, s.c.sharedTime(lifting, sharedRenewal))
 		if lifting.Kind == ObjectionLifted && event.Objection != ObjectionUnclear {
 			part.objection = event.Objection
 		}

@@ -236,11 +236,8 @@ func (e *Event) hidesCorrector(field factField) bool {
 	return e.Evidence.Source == "" && (field == fieldBirthDate || field == fieldCountry)
 }
 
-// CanBeReplaced reports whether ReplacedBy may return the event. It never returns a guardian's
-// refusal, which is news each time, like an opt-out.
-func (e *Event) CanBeReplaced() bool {
-	return e.Kind == Linked || (e.Verbatim && !e.isGuardianRefusal())
-}
+// CanBeReplaced reports whether ReplacedBy may return the event.
+func (e *Event) CanBeReplaced() bool { return e.Kind == Linked || e.Verbatim }
 
 // InterruptingKinds returns the kinds of the events that ReplacedBy needs for this event.
 func (e *Event) InterruptingKinds() []EventKind {

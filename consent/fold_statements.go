@@ -19,7 +19,8 @@ import (
 //	lifting without one            kind, scope and source
 //	fact                           field, value, source, and the reference if there is one
 //
-// A source can change its mind about the last two: see fold_sources.go.
+// A source can change its mind about the last two: see fold_sources.go. The first statement may be
+// under another id of the person: see fold_person.go.
 //
 // The first statement may be gone, after an erasure, an undo or a restore. The store then keeps
 // keyed hashes of its key and its flags, with its time: see Traces and FoldContext.Erased.
@@ -242,9 +243,29 @@ func (s *statements) own(index int) origin {
 	return own
 }
 
-// originOf returns the origin of one permission's part of an event that mayRepeat another. The
-// origin is in the history, or among the events that are gone.
+// originOf returns the origin of one permission's part of an event that mayRepeat another.
 func (s *statements) originOf(part *Event) origin {
+	first := s.firstWithKeyOf(part)
+	if part.Kind != EvidenceAdded || part.GrantAt != 0 {
+		return first
+	}
+
+	// A proof of "the latest consent" is about the consent that had its reference first. Anna's form
+	// of January proves nothing about a consent of March.
+	for _, proven := range part.RepeatableParts() {
+		if submitted := s.firstWithKeyOf(&proven); submitted.at < first.at {
+			first.at = submitted.at
+			first.retractedAt = max(first.retractedAt, submitted.retractedAt)
+		}
+	}
+
+	first.at = min(first.at, s.c.sharedTime(part, sharedOrigin))
+	return first
+}
+
+// firstWithKeyOf returns the first statement with the key of a part. It is in the history, or among
+// the events that are gone.
+func (s *statements) firstWithKeyOf(part *Event) origin {
 	statement := part.statement()
 	index := s.first[statement.evidenceKey()]
 	first := &s.events[index]

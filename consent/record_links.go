@@ -46,6 +46,7 @@ func (e *Event) keepsPastShared() bool { return len(e.Linked) > 1 }
 // current links come first. Then come the links that each Unlinked has ended, the newest first.
 func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 	periods := []LinkPeriod{{Until: MaxTime}}
+	history = withReplacedLinks(history)
 	retractedBy := Retractions(history)
 
 	for _, i := range inOrder(history) {

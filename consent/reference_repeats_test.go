@@ -23,6 +23,12 @@ func refProofTime(p *Permission, e Event, history []Event) Time {
 		if other.Kind == EvidenceAdded && isSame && isOfSameGrant {
 			at = min(at, other.OccurredAt)
 		}
+
+		hasItsReference := a.Reference != "" && a.Reference == b.Reference &&
+			(other.Kind == Granted || other.Kind == EvidenceAdded)
+		if e.GrantAt == 0 && hasItsReference && slices.Contains(other.Scope.Permissions, p.Name) {
+			at = min(at, other.OccurredAt)
+		}
 	}
 	return at
 }

@@ -287,6 +287,9 @@ func (c *FoldContext) hasErased(event *Event) bool {
 	if mayRestate && slices.ContainsFunc(event.Traces(Removal{}), isErased) {
 		return true
 	}
+	if mayRestate && event.Kind == EvidenceAdded && slices.ContainsFunc(event.RepeatableParts(), isErased) {
+		return true
+	}
 
 	// A record knows a submission by a short hash, which an erased submission may share.
 	hash := event.FormHash()

@@ -128,7 +128,11 @@ func (c *FoldContext) restatementFromSummary(
 	keys := event.sourceKeys()
 	switch {
 	case isProof:
-		// A repeated proof applies at the time of its original, which needs the history.
+		// A repeated proof applies at the time of its original, which needs the history. That original
+		// may be the consent with its reference.
+		if event.GrantAt == 0 {
+			keys = append(keys, event.namedKeys()...)
+		}
 		isKnown := func(key SummaryKey) bool { return summary[key].Flags != 0 }
 		return nil, 0, !slices.ContainsFunc(keys, isKnown)
 	case event.Kind == AttributesSet:

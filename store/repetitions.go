@@ -85,11 +85,47 @@ func (txn *entryTxn) replaceRepetition(
 		isAsLasting := (previous.importedBy() == 0) == (added.importedBy() == 0)
 		// Past answers need a copy that was recorded before the event with the first time.
 		hasDecidedPast := previous.stamp < first.stamp
-		if isAsLasting && !hasDecidedPast {
-			txn.removeCopy(s, previous, first)
+		if !isAsLasting || hasDecidedPast {
+			continue
+		}
+		if txn.isNeededRefusal(s, history, run[i-1], run[i], foldCtx) {
 			return
 		}
+
+		if added.event.Kind == consent.Linked {
+			added.event.Replaces = previous.at
+		}
+		txn.removeCopy(s, previous, first)
+		return
 	}
+}
+
+// isNeededRefusal reports whether the copy at an index of a history is a guardian's refusal whose
+// own time matters, given the index of the copy before it.
+func (txn *entryTxn) isNeededRefusal(
+	s *pendingSubject, history []storedEvent, before, index int, foldCtx consent.FoldContext,
+) bool {
+	refusal := history[index]
+	if answer := refusal.event.Attributes.GuardianAuthorised; answer == nil || *answer {
+		return false
+	}
+
+	// The record may have its time, as of the last refusal before the child came of age.
+	with := consent.FoldHistory(txn.plainEvents(history), foldCtx)
+	others := slices.Delete(slices.Clone(history), index, index+1)
+	if !with.EqualFacts(consent.FoldHistory(txn.plainEvents(others), foldCtx)) {
+		return true
+	}
+
+	// It may have ended an authorisation under another id.
+	isEnded := func(h storedEvent) bool {
+		answer := h.event.Attributes.GuardianAuthorised
+		return answer != nil && *answer && history[before].at <= h.at && h.at <= refusal.at
+	}
+	return s.links != nil && slices.ContainsFunc(s.links.others, func(l link) bool {
+		facts := txn.historyOf(l.key, txn.subject(l.key), consent.AttributesSet)
+		return slices.ContainsFunc(facts, isEnded)
+	})
 }
 
 // removeCopy removes an event that says nothing more than the first one and the newest. The record
@@ -111,16 +147,23 @@ var sharedLiftings = []consent.EventKind{
 	consent.ObjectionLifted, consent.Unsuppressed, consent.Unrestricted, consent.GroundsRecorded,
 }
 
-// dateSharedLiftings gives liftings without a time the first time of their reference under any id
-// of the person. Anna takes an objection back, and objects again. A CRM then copies the old lifting
-// to her customer number, which may be linked only later.
+// dateSharedLiftings gives liftings and proofs without a time their first time under any id of the
+// person. Anna takes an objection back, and objects again. A CRM then copies the old lifting to her
+// customer number, which may be linked only later.
 func (txn *entryTxn) dateSharedLiftings() {
-	var concerned map[Key]bool
+	// The second loop adds subjects to the transaction.
+	var linked []Key
 	for key, s := range txn.subjects {
-		if s.links == nil {
-			continue
+		if s.links != nil {
+			linked = append(linked, key)
 		}
-		mayChangeDates := s.links.stale || s.hasNewRules() || s.hasNewLifting()
+	}
+
+	var concerned map[Key]bool
+	for _, key := range linked {
+		s := txn.subjects[key]
+		mayChangeDates := s.links.stale || s.hasNewRules() || s.hasNewLifting() ||
+			(!s.isOfLastRelease() && txn.changesSharedTimes(s))
 		if !mayChangeDates {
 			continue
 		}
@@ -139,7 +182,13 @@ func (txn *entryTxn) dateSharedLiftings() {
 
 	for _, key := range slices.SortedFunc(maps.Keys(concerned), compareKeys) {
 		s := txn.subject(key)
-		if !s.record.HasLiftings() || s.isOfLastRelease() || !txn.findEarlierLiftings(key, s) {
+		if s.isOfLastRelease() {
+			continue
+		}
+
+		hasEarlierReference := s.record.HasLiftings() && txn.findEarlierLiftings(key, s)
+		hasOtherTimes := txn.updateSharedTimes(key, s)
+		if !hasEarlierReference && !hasOtherTimes {
 			continue
 		}
 		if txn.loadToFold(key, s, false) == nil {

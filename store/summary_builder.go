@@ -134,6 +134,11 @@ func (b *summaryBuilder) add(
 	pseudonyms := txn.state.pseudonyms
 	entries := pseudonyms.entriesOf(event, b.entries)
 	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
+		// Only the history shows whether the link that this one has replaced applies.
+		if event.Replaces != 0 {
+			return false
+		}
+
 		b.record = consent.FoldRetracted(b.record, *event, foldCtx, entries)
 		b.newest = append(b.newest, *event)
 		pseudonyms.putEntries(b.entries, entries)

@@ -1,0 +1,49 @@
+package consent
+
+import "slices"
+
+// A history keeps the first and the newest of the links that each login sends. The newest stands
+// for the copy that it has replaced, too: see Event.Replaces. Anna's ids are linked in January,
+// March and June. The link of June is retracted, and an unlink of February arrives late. The ids
+// are still linked since March.
+
+// replacedLink returns the link that a retracted link has replaced, and whether it applies. The
+// history no longer shows it, so nobody can retract it. It goes with the last of the earlier links.
+func replacedLink(history []Event, retractedBy []int, index int) (replaced Event, applies bool) {
+	link := &history[index]
+	if link.Replaces == 0 || !isRetractedAt(retractedBy, index) {
+		return replaced, false
+	}
+
+	replaced = *link
+	replaced.OccurredAt = link.Replaces
+	replaced.Replaces = 0
+	for i := range history {
+		isEarlierCopy := history[i].Kind == Linked && history[i].OccurredAt <= replaced.OccurredAt &&
+			history[i].isCopyOf(link)
+		if isEarlierCopy && isEffective(history, retractedBy, i) {
+			return replaced, true
+		}
+	}
+	return replaced, false
+}
+
+// withReplacedLinks returns a history with each replacedLink that applies at its end.
+func withReplacedLinks(history []Event) []Event {
+	var retractedBy []int
+	all := slices.Clip(history)
+	for i := range history {
+		if history[i].Replaces == 0 {
+			continue
+		}
+		if retractedBy == nil {
+			if retractedBy = Retractions(history); retractedBy == nil {
+				break
+			}
+		}
+		if replaced, applies := replacedLink(history, retractedBy, i); applies {
+			all = append(all, replaced)
+		}
+	}
+	return all
+}

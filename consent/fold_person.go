@@ -1,0 +1,109 @@
+package consent
+
+import "slices"
+
+// A system may send a statement under several ids of a person. Each night the CRM sends "no
+// objection" under Anna's address. She objects at the desk, and the CRM then begins to send the same
+// under her customer number. That is no news, although the number's own history can't show it.
+//
+// So the rule of fold_statements.go is also applied to the histories of all ids together. Where that
+// gives an event an earlier time, the store keeps the time under a key of the event, and the fold
+// of the id finds it by FoldContext.Erased. Such a time isn't final: it is computed again if a link
+// is taken back, or an opt-out arrives late.
+
+// SharedTime is the time that an event has by the histories of all ids of the person.
+type SharedTime struct {
+	// Key is the event under which FoldContext.Erased has to return At. It has the event's own time.
+	Key Event
+	At  Time
+}
+
+// sharedPart says which of an event's times a key stands for.
+type sharedPart int64
+
+const (
+	// sharedOrigin is the time from which all of the event applies.
+	sharedOrigin sharedPart = iota
+	// sharedRenewal is the latest time from which any part of a lifting applies.
+	sharedRenewal
+)
+
+// HasSharedTime reports whether other ids of the person may give the event an earlier time. That
+// is the case for a lifting without a reference, and for a proof of "the latest consent".
+func (e *Event) HasSharedTime() bool {
+	// A bounce concerns one id, and so does its end.
+	isLifting := e.isBareLifting() && e.Kind != Deliverable
+	isProof := e.Kind == EvidenceAdded && e.GrantAt == 0
+	return e.lacksTime() && (isLifting || isProof)
+}
+
+// DecidesSharedTimes reports whether SharedTimes needs the events of the kind.
+func (k EventKind) DecidesSharedTimes() bool {
+	return k.IsDenial() || k.rule().endsDenial || k == GroundsRecorded || k == Retracted ||
+		k == Granted || k == EvidenceAdded
+}
+
+// sharedKey returns the key of one of the event's shared times. The event has to be a result of
+// SplitByPermission.
+func (e *Event) sharedKey(part sharedPart) Event {
+	numbers := [2]int64{int64(e.OccurredAt), int64(part)}
+	return e.keyed(Linked, numbers, e.Kind.rule().name, e.statement().Evidence.Reference)
+}
+
+// sharedTime returns one of the event's shared times, or its own time if it has none.
+func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
+	if c.Erased == nil || !event.HasSharedTime() {
+		return event.OccurredAt
+	}
+	return earlier(event.OccurredAt, c.Erased(new(event.sharedKey(part))))
+}
+
+// SharedTimes returns the times of an id's events that HasSharedTime, given the events of the
+// person's other ids. erased is FoldContext.Erased for all ids together.
+func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedTime) {
+	// The former results must not decide the new ones.
+	c := FoldContext{Erased: func(key *Event) Time {
+		if key.Kind == Linked {
+			return 0
+		}
+		return erased(key)
+	}}
+	s := c.statementsOf(slices.Concat(own, others))
+	restated := s.restatements()
+
+	for i := range own {
+		event := &own[i]
+		switch {
+		case !event.HasSharedTime():
+		case event.Kind == EvidenceAdded:
+			for _, proof := range event.SplitByPermission() {
+				times = append(times, SharedTime{proof.sharedKey(sharedOrigin), s.timeOfProof(&proof)})
+			}
+		default:
+			first := restated[i].origin.at
+			latest := first
+			for _, part := range restated[i].renewals {
+				latest = max(latest, part.at)
+			}
+			times = append(times,
+				SharedTime{event.sharedKey(sharedOrigin), first},
+				SharedTime{event.sharedKey(sharedRenewal), latest})
+		}
+	}
+	return times
+}
+
+// timeOfProof returns the shared time of a proof. One form may be the proof for several ids, whose
+// consents are recorded one after the other. So the proof is old only if an opt-out came in between.
+func (s *statements) timeOfProof(proof *Event) Time {
+	first := s.originOf(proof).at
+	for i := range s.events {
+		event := &s.events[i]
+		isBetween := first <= event.OccurredAt && event.OccurredAt <= proof.OccurredAt
+		isOptOut := event.Kind.rule().by == bySubject && event.Covers(proof.FormPermission())
+		if isBetween && isOptOut && isEffective(s.events, s.retractedBy, i) {
+			return first
+		}
+	}
+	return proof.OccurredAt
+}

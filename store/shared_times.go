@@ -1,0 +1,91 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// A lifting or a proof may repeat what another id of the person got before. consent/fold_person.go
+// has the rule. This file decides when it is applied, and keeps its results.
+
+// changesSharedTimes reports whether the entry's changes of a linked subject may give an event in
+// its group another time.
+func (txn *entryTxn) changesSharedTimes(s *pendingSubject) bool {
+	return slices.ContainsFunc(s.changes[s.erasedChanges:], func(c eventChange) bool {
+		event := c.event.event
+		switch {
+		case !event.Kind.DecidesSharedTimes():
+			return false
+		case event.Kind != consent.Granted && !event.IsDenial(), c.removed:
+			return true
+		}
+
+		// A consent or a blocking event matters only to later events.
+		isLate := func(id *pendingSubject) bool { return event.OccurredAt <= id.before.Newest() }
+		return isLate(s) || slices.ContainsFunc(txn.others(s), isLate)
+	})
+}
+
+// updateSharedTimes computes the shared times of a linked subject's events, and reports whether any
+// has changed.
+func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bool) {
+	if !txn.mayHaveSharedTimes(key, s) {
+		return false
+	}
+	own := txn.eventsForSharedTimes(key)
+	if !slices.ContainsFunc(own, func(e consent.Event) bool { return e.HasSharedTime() }) {
+		return false
+	}
+
+	ids := []Key{key}
+	var others []consent.Event
+	for _, l := range s.links.others {
+		// A link that ended before the id passed to another person belongs to the former owner.
+		if l.until <= s.record.ReassignedAt() {
+			continue
+		}
+
+		ids = append(ids, l.key)
+		for _, event := range txn.eventsForSharedTimes(l.key) {
+			if txn.subject(l.key).record.SharesUntil(l.until, &event) {
+				others = append(others, event)
+			}
+		}
+	}
+
+	erasedUnderAny := func(event *consent.Event) (first consent.Time) {
+		for _, id := range ids {
+			first = earliest(first, txn.erasedAt(id, txn.subject(id))(event))
+		}
+		return first
+	}
+	for _, shared := range consent.SharedTimes(own, others, erasedUnderAny) {
+		known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
+		if shared.At != known {
+			s.keepEvidence(txn.state.pseudonyms.hashForm(key, &shared.Key), shared.At, txn.recordedAt())
+			isChanged = true
+		}
+	}
+	return isChanged
+}
+
+// mayHaveSharedTimes reports whether the records leave open that an event of a subject has a shared
+// time. Most people have neither liftings nor opt-outs, and their histories needn't be read.
+func (txn *entryTxn) mayHaveSharedTimes(key Key, s *pendingSubject) bool {
+	hasOptOut := func(l link) bool { return txn.subject(l.key).record.HasOptOut() }
+	return s.record.HasLiftings() || s.record.HasOptOut() || s.before.HasOptOut() ||
+		slices.ContainsFunc(s.links.others, hasOptOut) || txn.hasEvidence(key, s)
+}
+
+// eventsForSharedTimes returns the events of a subject that consent.SharedTimes needs. It reads the
+// ledger, because a loaded history may lack repeated blocking events, and only on some replicas.
+func (txn *entryTxn) eventsForSharedTimes(key Key) (events []consent.Event) {
+	stored := txn.eventsOfKind(key, consent.EventKind.DecidesSharedTimes)
+	for _, h := range withChanges(stored, txn.subject(key).changes) {
+		if h.event.Kind.DecidesSharedTimes() {
+			events = append(events, h.recorded().ToFold())
+		}
+	}
+	return events
+}
