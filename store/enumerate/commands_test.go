@@ -108,7 +108,7 @@ func (s *step) recordCommand(e *consent.Event) string {
 	}
 
 	add(e.Kind == consent.AttributesSet, factVerbs[s.verb].arguments)
-	add(s.is("sale"), "last_sale="+s.firstAt.Std().UTC().Format(time.DateOnly))
+	add(e.Attributes.LastSale != nil, "last_sale="+s.saleDay().Std().UTC().Format(time.DateOnly))
 	add(e.Objection == consent.ObjectionMarketing, "--marketing")
 	add(e.Objection == consent.ObjectionProfiling, "objection=profiling")
 	add(e.Terms.ValidFrom != 0, "valid_from="+timeText(e.Terms.ValidFrom))
@@ -120,7 +120,7 @@ func (s *step) recordCommand(e *consent.Event) string {
 	add(proof.NoticeHash != "", fmt.Sprintf("notice_hash=%x", proof.NoticeHash))
 	add(proof.NoticeVersion != 0, fmt.Sprint("--notice-version ", proof.NoticeVersion))
 	add(proof.Method != 0, "--method "+methodNames[proof.Method])
-	add(!s.is("never"), "--source "+proof.Source)
+	add(!s.is("never") && proof.Source != "", "--source "+proof.Source)
 	add(!s.is("never") && proof.Reference != "", "--proof "+proof.Reference)
 
 	add(e.Stamped, " # sent by a package, with stamped: true")

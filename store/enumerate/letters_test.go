@@ -112,6 +112,7 @@ const (
 	tcString // it is an event that the server makes of a consent string
 	synced   // an opt-out comes from the system that sends the liftings
 	byPhone  // its method
+	login    // a retraction is of a link that was sent again
 
 	everything // its scope
 	news       // news/email, for a verb that has no scope otherwise
@@ -131,13 +132,16 @@ const (
 	ends      // at that same time
 	ended     // a minute after it was given
 
+	assumed // a sale has no day, and the caller takes it for today's
+	longAgo // a sale was in 2016
+
 	ownDates = starts | ends | ended
 )
 
 var words = map[string]word{
 	"dated": dated, "before": before, "at": sameAt, "after": after, "lag": lag,
 	"form": sameForm, "noref": noReference, "import": imported, "string": tcString,
-	"synced": synced, "phone": byPhone,
+	"synced": synced, "phone": byPhone, "login": login, "assumed": assumed, "old": longAgo,
 	"all": everything, "news": news, "offers": offers, "oldname": oldName, "lacking": lacking,
 	"marketing": toMarketing, "profiling": toProfiling,
 	"noproof": noProof, "hash": noticeHash, "oldnotice": oldNotice, "preticked": preTicked,
@@ -246,6 +250,8 @@ func (l *letter) evidence() consent.Evidence {
 	}
 
 	switch {
+	case l.has(assumed):
+		e.Source = ""
 	case l.has(noProof):
 		e.Method = consent.MethodUnknown
 	case l.has(preTicked):

@@ -42,7 +42,21 @@ func (v *view) isValidConsent(q question, grant *step) bool {
 
 func (v *view) isProven(grant *step) bool {
 	hasOwnProof := !grant.has(noProof) && (grant.form != 0 || grant.has(noticeHash))
-	return hasOwnProof || v.some(func(s *step) bool { return s.is("evidence") && s.id == grant.id })
+	return hasOwnProof || v.some(func(s *step) bool {
+		return s.is("evidence") && s.id == grant.id && !v.isOfEarlierConsent(s, grant)
+	})
+}
+
+// isOfEarlierConsent reports whether a proof was known before an opt-out that a consent follows. "A
+// proof that is sent again proves only the consent that it proved first."
+func (v *view) isOfEarlierConsent(proof, grant *step) bool {
+	return !proof.hasTime && proof.form != grant.form && v.some(func(first *step) bool {
+		isSame := first.form == proof.form && v.shares(proof.id, first.id, first.at)
+		return isSame && v.some(func(s *step) bool {
+			isBetween := first.at <= s.at && s.at < grant.at
+			return s.is("withdraw", "erase") && isBetween && v.shares(grant.id, s.id, s.at)
+		})
+	})
 }
 
 // isConfirmed reports whether a confirmation follows a consent, and names no other form.
@@ -88,8 +102,7 @@ func (v *view) endsForm(q question, s, grant *step) bool {
 
 // endsConsent reports whether a step is an opt-out that is stronger than a consent.
 func (v *view) endsConsent(q question, s, grant *step) bool {
-	// An opt-out from a removed channel doesn't end "a proven consent to another channel".
-	if s.has(offers|oldName) || !v.reaches(q, s) {
+	if s.has(offers) || !v.reaches(q, s) {
 		return false
 	}
 
@@ -144,12 +157,23 @@ func (v *view) mayHaveBasis(q question) bool {
 		if !fact.is(q.basis) || fact.id != q.id || v.isOfFormerOwner(fact) {
 			return false
 		}
+		if q.recentSale && !v.isRecent(fact) {
+			return false
+		}
 
 		return !v.some(func(s *step) bool {
 			ends := s.is("erase") || s.is("cancel") && fact.is("contract") && !v.mayBeErased(s)
 			return ends && s.id == q.id && v.endsConsentsUntil(s) >= v.since(fact)
 		})
 	})
+}
+
+// isRecent reports whether the day of a sale is that of the last step. Only "for a person's first
+// sale" is a day assumed, so no repetition renews it, and "any last_sale replaces that day".
+func (v *view) isRecent(sale *step) bool {
+	isFirst := !v.some(func(s *step) bool { return s != sale && s.is("sale") && s.id == sale.id })
+	isOfLastStep := sale.saleDay() == v.story[len(v.story)-1].arrived
+	return isOfLastStep && (isFirst || !sale.has(assumed))
 }
 
 // countryDemandsConsent reports whether Poland is the last country of any id of the person. The

@@ -15,7 +15,9 @@ func (v *view) isCompleteConsent(q question, grant *step) bool {
 	switch {
 	case !grant.isConsent() || grant.id != q.id || !grant.isNew():
 		return false
-	case grant.has(ownDates|noProof|oldNotice) || grant.hasExpired(q):
+	case grant.has(ownDates|oldNotice) || grant.hasExpired(q):
+		return false
+	case grant.has(noProof) && !v.isProvenLater(grant):
 		return false
 	case !q.doubleOptIn || grant.has(confirmed):
 		return true
@@ -26,6 +28,20 @@ func (v *view) isCompleteConsent(q question, grant *step) bool {
 	})
 }
 
+// isProvenLater reports whether the next step is a proof of a consent. The proof is new, or nobody has
+// opted out since another id got it.
+func (v *view) isProvenLater(grant *step) bool {
+	isCorrected := v.ever(func(s *step) bool { return s.is("retract", "undo", "restore") })
+	return !isCorrected && v.some(func(proof *step) bool {
+		isNext := proof.is("evidence") && proof.id == grant.id && proof.index == grant.index+1
+		isFirstHere := !v.story[:proof.index].ever(func(s *step) bool {
+			return s != grant && s.id == proof.id && s.form == proof.form
+		})
+		isUndisputed := !v.ever(func(s *step) bool { return s.isBlocking })
+		return isNext && (proof.isNew() || isFirstHere && isUndisputed)
+	})
+}
+
 // mayApply reports whether a step may affect a question. What an erasure has deleted stays deleted,
 // and a restore may drop a retraction.
 func (v *view) mayApply(q question, s *step) bool {
@@ -33,8 +49,19 @@ func (v *view) mayApply(q question, s *step) bool {
 	outlivesUndo := v.isUndone(s) && !v.isRetracted(s) && v.ever(func(r *step) bool {
 		return r.is("retract") && r.target == s.index
 	})
-	mayRemain := v.applies(s) || outlivesUndo || s.is("erase") || v.restore != nil || s.written.isRepeat()
+	mayBeNew := s.written.isRepeat() && !v.isRetractedRow(s)
+	mayRemain := v.applies(s) || outlivesUndo || s.is("erase") || v.restore != nil || mayBeNew
 	return mayRemain && v.mayShare(q.id, s.id, s.at)
+}
+
+// isRetractedRow reports whether a second list has an opt-out that was retracted in the first list.
+// "The same event stays retracted if it arrives again, as from another import".
+func (v *view) isRetractedRow(repeat *step) bool {
+	first := v.story[repeat.target]
+	isRetractedInTime := v.ever(func(r *step) bool {
+		return r.is("retract") && r.target == first.index && !v.story[:r.index].isUndone(first)
+	})
+	return repeat.isUndatedRow() && first.isUndatedRow() && isRetractedInTime && v.isRetracted(first)
 }
 
 // mayEnd reports whether a step may be a reason to deny in spite of a consent.
@@ -77,7 +104,10 @@ func (v *view) hasUnblockedBasis(q question) bool {
 // hasBasis reports whether the sale or the contract that a basis needs is recorded, and not over.
 func (v *view) hasBasis(q question) bool {
 	return q.basis == always || v.some(func(fact *step) bool {
-		if !fact.is(q.basis) || fact.id != q.id || !v.isCertain(fact) || v.isOfFormerOwner(fact) {
+		if !fact.is(q.basis) || fact.id != q.id || v.isOfFormerOwner(fact) {
+			return false
+		}
+		if !v.isCertain(fact) && !v.isFirstOfSync(fact) || q.recentSale && !v.isRecent(fact) {
 			return false
 		}
 
@@ -86,6 +116,15 @@ func (v *view) hasBasis(q question) bool {
 			return ends && v.mayApply(q, s) && s.mayFollow(fact)
 		})
 	})
+}
+
+// isFirstOfSync reports whether a fact without a reference is new, because nothing like it was sent
+// before. After an erasure, nobody can tell.
+func (v *view) isFirstOfSync(fact *step) bool {
+	isFirst := !v.story[:fact.index].ever(func(s *step) bool {
+		return s.id == fact.id && (s.verb == fact.verb || s.is("erase"))
+	})
+	return fact.form == 0 && isFirst && v.restore == nil
 }
 
 // mayRuleOutBasis reports whether a step may be a reason to deny the basis beside consent. It

@@ -16,6 +16,7 @@ type policy struct {
 	doubleOptIn   bool
 	once          bool
 	strict        bool // consents expire, and need the current notice
+	recentSale    bool // only a sale of the last step makes a customer
 	byCountry     bool // customers in Poland need a consent
 	onlyConsumers bool // and so do businesses everywhere
 }
@@ -42,6 +43,10 @@ var policies = []*policy{
 	{
 		name: "customer", keys: ads + "bases: [consent, existing_customer]",
 		listsConsent: true, marketing: true, basis: bySale,
+	},
+	{
+		name: "recent", keys: ads + "bases: [consent, existing_customer], customer_for: 16d",
+		listsConsent: true, marketing: true, basis: bySale, recentSale: true,
 	},
 	{
 		name: "doi-customer", keys: ads + "bases: [consent, existing_customer], double_opt_in: true",

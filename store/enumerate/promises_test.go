@@ -45,7 +45,8 @@ var promises = []*promise{
 	{
 		name: "harmless",
 		sentence: "A blocking event, a repetition, a link, a use, a request or a restore allows " +
-			"nothing, at once or later. The exception is an erasure that removes a child's age.",
+			"nothing, at once or later. The exceptions are an erasure that removes a child's age, " +
+			"and an opt-out that its own source lifts afterwards.",
 		// Anna once took an objection back. The CRM repeats that after her next objection.
 		example: "interest: lift a; object a; nightly#1 => DENY",
 		brokenBy: func(t *trial) (broken questionSet) {
@@ -159,21 +160,26 @@ func (v *view) isHarmless(s *step, q question) bool {
 		return false
 	case s.is("link") && v.some(isSameLink): // the other link takes its place, at another time
 		return false
+	case s.has(synced) && !s.has(offers) && v.story[s.index:].ever((*step).isLifting):
+		return false // the lifting is new, because its source has sent the opt-out
 	case s.written.is("again", "nightly"): // a lost event can be recorded again
 		return !hasLostEvents && v.restore == nil && v.isRecognizable(s)
+	case s.written.is("copy"):
+		return !hasLostEvents && v.restore == nil && v.isRecognizable(s) && v.addsNothing(s)
 	case s.is("restore"):
 		// Somebody whose consent a restore drops "looks like somebody who was never asked".
-		return !hasLostEvents && !q.answerDecides() && !v.ever(v.isRetractedRowSinceBackup)
+		return !hasLostEvents && !q.answerDecides()
 	default:
 		return s.written.onlyRestricts
 	}
 }
 
-// isRetractedRowSinceBackup reports whether a restore has dropped a retracted opt-out that two lists
-// have. Without the restore, an undo of the first list would bring it back.
-func (v *view) isRetractedRowSinceBackup(s *step) bool {
-	isRepeated := v.ever(func(r *step) bool { return r.written.isRepeat() && r.target == s.index })
-	return s.isBlocking && v.isSinceBackup(s) && v.isRetracted(s) && v.isUndone(s) && isRepeated
+// addsNothing reports whether a copy under another id says nothing that this id lacks. A consent, a
+// proof or a fact is the id's own. A lifting isn't, if no opt-out is older than the original.
+func (v *view) addsNothing(copied *step) bool {
+	original := v.story[copied.target]
+	isOlder := func(s *step) bool { return s.isBlocking && s.at <= original.at }
+	return copied.isLifting() && v.areLinked(copied.id, original.id) && !v.ever(isOlder)
 }
 
 // isRecognizable reports whether the store can tell a repetition from a new event.
@@ -211,7 +217,8 @@ func (v *view) isFullCorrection(s *step) bool {
 
 	// Erased events are gone, and what was sent twice is one event.
 	isSentTwice := !mistake.onlyRestricts && v.ever(func(other *step) bool {
-		return other != mistake && other.verb == mistake.verb && other.form == mistake.form
+		isItsProof := other.is("evidence") && other.form != 0
+		return other != mistake && (other.verb == mistake.verb || isItsProof) && other.form == mistake.form
 	})
 	hasTwin := s.is("retract") && v.ever(func(other *step) bool { return isTwin(mistake, other) })
 	return !mistake.is("erase") && !isSentTwice && !hasTwin

@@ -96,6 +96,8 @@ func (told story) admits(s *step) bool {
 	switch {
 	case s.is("undo"):
 		return target.written.has(imported) && !told.isUndone(target)
+	case s.has(login):
+		return target.is("link") && told[:s.target].ever(func(e *step) bool { return e.is("link") })
 	case s.is("retract"):
 		return !target.is("link", "never")
 	case s.has(sameForm):
@@ -181,6 +183,14 @@ func (s *step) isUndatedRow() bool { return s.written.has(imported) && !s.hasTim
 // isNew reports whether a step has a reference of its own, and a time that can be trusted.
 func (s *step) isNew() bool {
 	return s.form == s.index+1 && (s.hasTime || !s.has(imported|tcString))
+}
+
+// saleDay returns the last_sale of a sale.
+func (s *step) saleDay() consent.Time {
+	if s.has(longAgo) {
+		return beginning - 9*365*day
+	}
+	return s.firstAt
 }
 
 // isInDates reports whether a question lies within the dates that the person set for a consent.

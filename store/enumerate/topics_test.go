@@ -173,9 +173,41 @@ var topics = []topicSpec{
 		erase a before#, nightly#`},
 
 	// Liftings without a reference in other words, beside opt-outs of their own source.
-	{"synced", 5, "interest", `
+	{"synced", 4, "interest", `
 		lift a noref, lift a noref all, lift a noref offers, lift a noref phone, object a,
 		object a synced, withdraw a offers synced`},
+
+	// Liftings without a reference that a sync sends to both ids.
+	{"bothids", 4, "interest past", `
+		link a b, lift a noref, unsuppress a noref, unrestrict a noref, object a,
+		object a synced, suppress a, restrict a, copy# b`},
+
+	// The same, beside an opt-out of their own source.
+	{"resynced", 5, "interest", `
+		link a b, lift a noref, lift b noref, object a, object b synced`},
+
+	// Proofs that arrive after their consent, or again.
+	{"proofs", 4, "consent summaries", `
+		grant a, grant a dated noproof, evidence a, evidence a form#, withdraw a, erase a,
+		nightly#, retract#`},
+
+	// A proof that is sent again under another id.
+	{"reproved", 5, "consent", `
+		link a b, evidence a, withdraw a, grant b dated noproof, copy# b`},
+
+	// A link at each login, of which the history keeps two.
+	{"logins", 6, "interest", `
+		link a b, withdraw b, unlink a before#, retract# login`},
+
+	// The day of a sale, stated or assumed.
+	{"saledays", 4, "recent customer summaries", `
+		sale a, sale a noref, sale a noref old, sale a noref assumed, erase a, unsuppress a,
+		nightly#`},
+
+	// Sales and contracts as a sync sends them, without a reference.
+	{"syncs", 4, "customer contract past", `
+		sale a noref, sale a noref assumed, contract a noref, cancel a, erase a, unsuppress a,
+		nightly#, retract#`},
 
 	// A phone number that is given up.
 	{"newowner", 5, "consent interest seconds", `

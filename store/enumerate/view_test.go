@@ -118,7 +118,10 @@ func (v *view) saysTheSame(s, other *step) bool {
 	case s.form != other.form || s.verb != other.verb:
 		return false
 	case s.form == 0 && s.isLifting():
-		return s.id == other.id && !other.has(offers) && !v.isBlockedBetween(other, s)
+		isOfPerson := s.id == other.id || v.shares(s.id, other.id, other.at)
+		return isOfPerson && !other.has(offers) && !v.isBlockedBetween(other, s)
+	case s.form == 0 && s.is("sale") && !s.has(assumed) && s.saleDay() != other.saleDay():
+		return false
 	case s.form == 0:
 		return s.letter == other.letter && s.id == other.id
 	case s.is("sale", "contract"): // each id has its own

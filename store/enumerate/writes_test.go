@@ -20,8 +20,10 @@ func (s *step) events() []consent.Event {
 	switch {
 	case s.has(ended):
 		e.Terms.ExpiresAt = s.firstAt + 60*second
+	case s.has(assumed):
+		e.SaleDayAssumed = true
 	case s.is("sale"):
-		y, m, d := s.firstAt.Std().UTC().Date()
+		y, m, d := s.saleDay().Std().UTC().Date()
 		e.Attributes.LastSale = &consent.Date{Year: uint16(y), Month: uint8(m), Day: uint8(d)}
 	case s.is("grant") && s.has(tcString):
 		s.setDatesOfString(&e)
