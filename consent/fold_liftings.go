@@ -45,9 +45,11 @@ func (s *sources) restatedLifting(index int) *restatement {
 		isRepeat = true
 	}
 
-	// It may also repeat a lifting that is gone, unless the history has a later word about all of it.
+	// It may also repeat a lifting that is gone, unless the history has a later word about all of
+	// it.
 	removed := s.removed(&statement)
-	if removed.at != 0 && removed.at <= found.origin.at && !s.isSettledSince(lifting, said, removed.at) {
+	isEarlier := removed.at != 0 && removed.at <= found.origin.at
+	if isEarlier && !s.isSettledSince(lifting, said, removed.at) {
 		found.origin = removed
 		isRepeat = true
 	}

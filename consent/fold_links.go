@@ -19,8 +19,8 @@ func replacedLink(history []Event, retractedBy []int, index int) (replaced Event
 	replaced.OccurredAt = link.Replaces
 	replaced.Replaces = 0
 	for i := range history {
-		isEarlierCopy := history[i].Kind == Linked && history[i].OccurredAt <= replaced.OccurredAt &&
-			history[i].isCopyOf(link)
+		isEarlierCopy := history[i].Kind == Linked && history[i].isCopyOf(link) &&
+			history[i].OccurredAt <= replaced.OccurredAt
 		if isEarlierCopy && isEffective(history, retractedBy, i) {
 			return replaced, true
 		}

@@ -3,17 +3,18 @@ package consent
 import "slices"
 
 // A system may send a statement under several ids of a person. Each night the CRM sends "no
-// objection" under Anna's address. She objects at the desk, and the CRM then begins to send the same
-// under her customer number. That is no news, although the number's own history can't show it.
+// objection" under Anna's address. She objects at the desk, and the CRM then begins to send the
+// same under her customer number. That is no news, although the number's own history can't show it.
 //
-// So the rule of fold_statements.go is also applied to the histories of all ids together. Where that
-// gives an event an earlier time, the store keeps the time under a key of the event, and the fold
-// of the id finds it by FoldContext.Erased. Such a time isn't final: it is computed again if a link
-// is taken back, or an opt-out arrives late.
+// So the rule of fold_statements.go is also applied to the histories of all ids together. Where
+// that gives an event an earlier time, the store keeps the time under a key of the event, and the
+// fold of the id finds it by FoldContext.Erased. Such a time isn't final: it is computed again if a
+// link is taken back, or an opt-out arrives late.
 
 // SharedTime is the time that an event has by the histories of all ids of the person.
 type SharedTime struct {
-	// Key is the event under which FoldContext.Erased has to return At. It has the event's own time.
+	// Key is the event under which FoldContext.Erased has to return At. It has the event's own
+	// time.
 	Key Event
 	At  Time
 }
@@ -77,7 +78,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 		case !event.HasSharedTime():
 		case event.Kind == EvidenceAdded:
 			for _, proof := range event.SplitByPermission() {
-				times = append(times, SharedTime{proof.sharedKey(sharedOrigin), s.timeOfProof(&proof)})
+				key := proof.sharedKey(sharedOrigin)
+				times = append(times, SharedTime{key, s.timeOfProof(&proof)})
 			}
 		default:
 			first := restated[i].origin.at
@@ -94,7 +96,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 }
 
 // timeOfProof returns the shared time of a proof. One form may be the proof for several ids, whose
-// consents are recorded one after the other. So the proof is old only if an opt-out came in between.
+// consents are recorded one after the other. So the proof is old only if an opt-out came in
+// between.
 func (s *statements) timeOfProof(proof *Event) Time {
 	first := s.originOf(proof).at
 	for i := range s.events {

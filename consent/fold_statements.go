@@ -70,8 +70,8 @@ func (s *Scope) text() string {
 }
 
 // statement returns an event whose evidenceKey is the key of this event's statement. The event has
-// to be a result of SplitByPermission. A consent, a confirmation and a lifting with a reference are their
-// own keys.
+// to be a result of SplitByPermission. A consent, a confirmation and a lifting with a reference are
+// their own keys.
 func (e *Event) statement() Event {
 	switch proof := &e.Evidence; {
 	case e.Kind == EvidenceAdded && proof.Reference != "":
@@ -250,8 +250,8 @@ func (s *statements) originOf(part *Event) origin {
 		return first
 	}
 
-	// A proof of "the latest consent" is about the consent that had its reference first. Anna's form
-	// of January proves nothing about a consent of March.
+	// A proof of "the latest consent" is about the consent that had its reference first. Anna's
+	// form of January proves nothing about a consent of March.
 	for _, proven := range part.RepeatableParts() {
 		if submitted := s.firstWithKeyOf(&proven); submitted.at < first.at {
 			first.at = submitted.at

@@ -18,7 +18,8 @@ type moment struct {
 	permission string
 	// termsOnly is set if only the start and end dates of a repeated consent apply at this moment.
 	termsOnly bool
-	// renewal is the only part of a lifting that the moment is about. It is nil for the whole event.
+	// renewal is the only part of a lifting that the moment is about. It is nil for the whole
+	// event.
 	renewal *renewal
 
 	// restated says which facts of their source the event repeats. It is nil unless the event has
@@ -46,7 +47,8 @@ func (s *statements) timeline() []moment {
 			// The event is a lifting without time and reference.
 			moments = append(moments, moment{event: i, origin: restated.origin})
 			for _, part := range restated.renewals {
-				moments = append(moments, moment{event: i, origin: origin{at: part.at}, renewal: &part})
+				renewed := moment{event: i, origin: origin{at: part.at}, renewal: &part}
+				moments = append(moments, renewed)
 			}
 		}
 	}

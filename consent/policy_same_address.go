@@ -18,8 +18,8 @@ import (
 // A channel that no version of the policy has declared belongs to every kind.
 //
 // A former permission was renamed if a version has declared it, and none beside its successor. Only
-// then do its opt-outs end a proven consent to the successor. Two channels that have existed side by
-// side are two things, of which a person may want one.
+// then do its opt-outs end a proven consent to the successor. Two channels that have existed side
+// by side are two things, of which a person may want one.
 
 // WithNames returns the policy with its lists SameAddress and Former updated to a tenant's names.
 // known are the names to which the policy was bound or updated before. If the new names make no
@@ -246,14 +246,16 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	return &updated
 }
 
-// findRenamed sets a permission's list Renamed, given its list Former and the result of SameAddress.
+// findRenamed sets a permission's list Renamed, given its list Former and the result of
+// SameAddress.
 func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID) {
 	isChannel := func(s ScopeID) bool { return s.ID == s.PurposeID }
 
 	var renamed []ScopeID
 	for _, former := range permission.Former {
 		successors := lists[former.ID]
-		if _, isSuccessor := findScope(successors, permission.ID); isSuccessor && !isChannel(former) {
+		_, isSuccessor := findScope(successors, permission.ID)
+		if isSuccessor && !isChannel(former) {
 			p.successors[former.ID] = successors
 			renamed = append(renamed, former)
 			renamed = append(renamed, successors...)

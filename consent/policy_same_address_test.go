@@ -10,7 +10,11 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 
 	consent := grantOn(2, "tips/site")
 	withdrawn := eventOn(Withdrawn, 3, "tips/web")
-	ofChannel := Event{Kind: Withdrawn, OccurredAt: onDay(3), Scope: Scope{Channels: []string{"web"}}}
+	ofChannel := withdrawn
+	ofChannel.Scope = Scope{Channels: []string{"web"}}
+	older := eventOn(Withdrawn, 1, "tips/web")
+	lifted := eventOn(ObjectionLifted, 4, "tips/web")
+	again := grantOn(4, "tips/site")
 
 	for name, tt := range map[string]struct {
 		versions []string
@@ -20,9 +24,9 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 		"renamed":           {[]string{old, renamed}, []Event{withdrawn}, true},
 		"a version since":   {[]string{old, renamed, renamed}, []Event{withdrawn}, true},
 		"the whole channel": {[]string{old, renamed}, []Event{ofChannel}, true},
-		"lifted":            {[]string{old, renamed}, []Event{withdrawn, eventOn(ObjectionLifted, 4, "tips/web")}, true},
-		"a new consent":     {[]string{old, renamed}, []Event{withdrawn, grantOn(4, "tips/site")}, false},
-		"an older opt-out":  {[]string{old, renamed}, []Event{eventOn(Withdrawn, 1, "tips/web")}, false},
+		"lifted":            {[]string{old, renamed}, []Event{withdrawn, lifted}, true},
+		"a new consent":     {[]string{old, renamed}, []Event{withdrawn, again}, false},
+		"an older opt-out":  {[]string{old, renamed}, []Event{older}, false},
 		"side by side":      {[]string{old, both, renamed}, []Event{withdrawn}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -30,7 +34,8 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 			var names *Names
 			for i, text := range tt.versions {
 				var err error
-				if policy, names, err = parsed(t, text).Replacing(policy).Bind(int64(i+1), names); err != nil {
+				policy, names, err = parsed(t, text).Replacing(policy).Bind(int64(i+1), names)
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -38,7 +43,8 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 
 			// A sidecar gets only the lists.
 			for _, p := range []*Policy{policy, policy.WithSameAddress(policy.SameAddress())} {
-				if d := Decide(p.Permission("tips/site"), r, Question{}, onDay(9)); d.Allowed == tt.isEnded {
+				d := Decide(p.Permission("tips/site"), r, Question{}, onDay(9))
+				if d.Allowed == tt.isEnded {
 					t.Errorf("got %v", d.Reason)
 				}
 			}

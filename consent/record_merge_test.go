@@ -8,8 +8,11 @@ import (
 // formOn returns a proven consent with the reference of a numbered form.
 func formOn(day Time, form int) Event {
 	return Event{
-		Kind: Granted, OccurredAt: genStart + day*genDay, Scope: Scope{Permissions: []string{email}},
-		Evidence: Evidence{Method: MethodWebForm, Source: "shop", Reference: fmt.Sprint("forms/", form)},
+		Kind: Granted, OccurredAt: genStart + day*genDay,
+		Scope: Scope{Permissions: []string{email}},
+		Evidence: Evidence{
+			Method: MethodWebForm, Source: "shop", Reference: fmt.Sprint("forms/", form),
+		},
 	}
 }
 

@@ -66,7 +66,8 @@ func refLiftingTime(index int, history []Event) Time {
 	return at
 }
 
-// refRenewals returns a lifting for each part of a repeated lifting that its source has blocked since.
+// refRenewals returns a lifting for each part of a repeated lifting that its source has blocked
+// since.
 func refRenewals(index int, history []Event) (steps []refStep) {
 	e, words := history[index], refLiftingWords(index, history)
 	since := refLiftingTime(index, history)
@@ -164,8 +165,8 @@ func (f *refFacts) isLimitedBy(fact refFact) bool {
 	}
 }
 
-// isOutdated reports whether a fact is an earlier sale, or may repeat an erased fact against a newer
-// value.
+// isOutdated reports whether a fact is an earlier sale, or may repeat an erased fact against a
+// newer value.
 func (f *refFacts) isOutdated(fact refFact, isHeard bool) bool {
 	if day, _ := fact.value.(Date); fact.field == "LastSale" {
 		return day != Date{} && !f.saleUndated && refBirthday(day, 0)+genDay <= f.lastSale

@@ -287,7 +287,8 @@ func (c *FoldContext) hasErased(event *Event) bool {
 	if mayRestate && slices.ContainsFunc(event.Traces(Removal{}), isErased) {
 		return true
 	}
-	if mayRestate && event.Kind == EvidenceAdded && slices.ContainsFunc(event.RepeatableParts(), isErased) {
+	isProof := mayRestate && event.Kind == EvidenceAdded
+	if isProof && slices.ContainsFunc(event.RepeatableParts(), isErased) {
 		return true
 	}
 

@@ -128,8 +128,8 @@ func (c *FoldContext) restatementFromSummary(
 	keys := event.sourceKeys()
 	switch {
 	case isProof:
-		// A repeated proof applies at the time of its original, which needs the history. That original
-		// may be the consent with its reference.
+		// A repeated proof applies at the time of its original, which needs the history. That
+		// original may be the consent with its reference.
 		if event.GrantAt == 0 {
 			keys = append(keys, event.namedKeys()...)
 		}

@@ -10,11 +10,14 @@ import (
 func TestNightlyRefusalOfGuardian(t *testing.T) {
 	t.Parallel()
 	ben, other := nthKey(1), nthKey(2)
-	refusal := factsFrom("crm", 0, consent.Attributes{GuardianAuthorised: new(false), Country: new("DE")})
+	refusal := factsFrom("crm", 0, consent.Attributes{
+		GuardianAuthorised: new(false), Country: new("DE"),
+	})
 	authorisation := factsFrom("desk", 0, consent.Attributes{GuardianAuthorised: new(true)})
 
 	// Ben comes of age five days after firstStamp.
-	born := factsFrom("desk", 0, consent.Attributes{BirthDate: &consent.Date{Year: 2009, Month: 1, Day: 20}})
+	birthDate := consent.Date{Year: 2009, Month: 1, Day: 20}
+	born := factsFrom("desk", 0, consent.Attributes{BirthDate: &birthDate})
 	link := consent.Event{Kind: consent.Linked, Linked: []Key{ben, other}}
 	slices.SortFunc(link.Linked, compareKeys)
 
@@ -22,9 +25,11 @@ func TestNightlyRefusalOfGuardian(t *testing.T) {
 		onThirdDay []KeyedEvent
 		refusals   int
 	}{
-		"the first and the newest":       {nil, 2},
-		"the last one for a child":       {[]KeyedEvent{{ben, born}}, 3},
-		"the first after an authorising": {[]KeyedEvent{{ben, link}, {other, link}, {other, authorisation}}, 3},
+		"the first and the newest": {nil, 2},
+		"the last one for a child": {[]KeyedEvent{{ben, born}}, 3},
+		"the first after an authorisation": {
+			[]KeyedEvent{{ben, link}, {other, link}, {other, authorisation}}, 3,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

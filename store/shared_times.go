@@ -63,7 +63,8 @@ func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bo
 	for _, shared := range consent.SharedTimes(own, others, erasedUnderAny) {
 		known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
 		if shared.At != known {
-			s.keepEvidence(txn.state.pseudonyms.hashForm(key, &shared.Key), shared.At, txn.recordedAt())
+			hash := txn.state.pseudonyms.hashForm(key, &shared.Key)
+			s.keepEvidence(hash, shared.At, txn.recordedAt())
 			isChanged = true
 		}
 	}

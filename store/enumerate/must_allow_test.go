@@ -28,8 +28,8 @@ func (v *view) isCompleteConsent(q question, grant *step) bool {
 	})
 }
 
-// isProvenLater reports whether the next step is a proof of a consent. The proof is new, or nobody has
-// opted out since another id got it.
+// isProvenLater reports whether the next step is a proof of a consent. The proof is new, or nobody
+// has opted out since another id got it.
 func (v *view) isProvenLater(grant *step) bool {
 	isCorrected := v.ever(func(s *step) bool { return s.is("retract", "undo", "restore") })
 	return !isCorrected && v.some(func(proof *step) bool {
@@ -45,7 +45,8 @@ func (v *view) isProvenLater(grant *step) bool {
 // mayApply reports whether a step may affect a question. What an erasure has deleted stays deleted,
 // and a restore may drop a retraction.
 func (v *view) mayApply(q question, s *step) bool {
-	// "A retracted opt-out stays in the history" after an undo, and its retraction can be retracted.
+	// "A retracted opt-out stays in the history" after an undo, and its retraction can be
+	// retracted.
 	outlivesUndo := v.isUndone(s) && !v.isRetracted(s) && v.ever(func(r *step) bool {
 		return r.is("retract") && r.target == s.index
 	})
@@ -61,7 +62,8 @@ func (v *view) isRetractedRow(repeat *step) bool {
 	isRetractedInTime := v.ever(func(r *step) bool {
 		return r.is("retract") && r.target == first.index && !v.story[:r.index].isUndone(first)
 	})
-	return repeat.isUndatedRow() && first.isUndatedRow() && isRetractedInTime && v.isRetracted(first)
+	areRows := repeat.isUndatedRow() && first.isUndatedRow()
+	return areRows && isRetractedInTime && v.isRetracted(first)
 }
 
 // mayEnd reports whether a step may be a reason to deny in spite of a consent.

@@ -45,8 +45,8 @@ var promises = []*promise{
 	{
 		name: "harmless",
 		sentence: "A blocking event, a repetition, a link, a use, a request or a restore allows " +
-			"nothing, at once or later. The exceptions are an erasure that removes a child's age, " +
-			"and an opt-out that its own source lifts afterwards.",
+			"nothing, at once or later. The exceptions are an erasure that removes a child's " +
+			"age, and an opt-out that its own source lifts afterwards.",
 		// Anna once took an objection back. The CRM repeats that after her next objection.
 		example: "interest: lift a; object a; nightly#1 => DENY",
 		brokenBy: func(t *trial) (broken questionSet) {
@@ -218,7 +218,8 @@ func (v *view) isFullCorrection(s *step) bool {
 	// Erased events are gone, and what was sent twice is one event.
 	isSentTwice := !mistake.onlyRestricts && v.ever(func(other *step) bool {
 		isItsProof := other.is("evidence") && other.form != 0
-		return other != mistake && (other.verb == mistake.verb || isItsProof) && other.form == mistake.form
+		isAlike := other.verb == mistake.verb || isItsProof
+		return other != mistake && isAlike && other.form == mistake.form
 	})
 	hasTwin := s.is("retract") && v.ever(func(other *step) bool { return isTwin(mistake, other) })
 	return !mistake.is("erase") && !isSentTwice && !hasTwin
