@@ -30,10 +30,10 @@ func (txn *entryTxn) changesSharedTimes(s *pendingSubject) bool {
 // updateSharedTimes computes the shared times of a linked subject's events, and reports whether any
 // has changed.
 func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bool) {
-	if !txn.mayHaveSharedTimes(key, s) {
+	if !txn.mayHaveSharedTimes(key, s) || txn.isTooLongToShare(key) {
 		return false
 	}
-	own := txn.eventsForSharedTimes(key)
+	own := txn.eventsInLedger(key, consent.EventKind.DecidesSharedTimes)
 	if !slices.ContainsFunc(own, func(e consent.Event) bool { return e.HasSharedTime() }) {
 		return false
 	}
@@ -47,7 +47,7 @@ func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bo
 		}
 
 		ids = append(ids, l.key)
-		for _, event := range txn.eventsForSharedTimes(l.key) {
+		for _, event := range txn.eventsOfOtherID(l.key) {
 			if txn.subject(l.key).record.SharesUntil(l.until, &event) {
 				others = append(others, event)
 			}
@@ -79,12 +79,34 @@ func (txn *entryTxn) mayHaveSharedTimes(key Key, s *pendingSubject) bool {
 		slices.ContainsFunc(s.links.others, hasOptOut) || txn.hasEvidence(key, s)
 }
 
-// eventsForSharedTimes returns the events of a subject that consent.SharedTimes needs. It reads the
+// isTooLongToShare reports whether a history is too long to be read at each link.
+func (txn *entryTxn) isTooLongToShare(key Key) bool {
+	return txn.countEvents(key, MaxUntestedEvents) == MaxUntestedEvents
+}
+
+// eventsOfOtherID returns the events by which a linked id dates the events of others. A very long
+// history gives only its liftings. Without its blocking events, fewer liftings are new.
+func (txn *entryTxn) eventsOfOtherID(key Key) []consent.Event {
+	switch {
+	case !txn.isTooLongToShare(key):
+		return txn.eventsInLedger(key, consent.EventKind.DecidesSharedTimes)
+	case txn.subject(key).record.HasLiftings():
+		isLifting := func(kind consent.EventKind) bool {
+			return slices.Contains(sharedLiftings, kind)
+		}
+		return txn.eventsInLedger(key, isLifting)
+	default:
+		return nil
+	}
+}
+
+// eventsInLedger returns a subject's events of some kinds, with those of the entry. It reads the
 // ledger, because a loaded history may lack repeated blocking events, and only on some replicas.
-func (txn *entryTxn) eventsForSharedTimes(key Key) (events []consent.Event) {
-	stored := txn.eventsOfKind(key, consent.EventKind.DecidesSharedTimes)
-	for _, h := range withChanges(stored, txn.subject(key).changes) {
-		if h.event.Kind.DecidesSharedTimes() {
+func (txn *entryTxn) eventsInLedger(
+	key Key, isWanted func(consent.EventKind) bool,
+) (events []consent.Event) {
+	for _, h := range withChanges(txn.eventsOfKind(key, isWanted), txn.subject(key).changes) {
+		if isWanted(h.event.Kind) {
 			events = append(events, h.recorded().ToFold())
 		}
 	}
