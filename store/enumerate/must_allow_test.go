@@ -38,7 +38,12 @@ func (v *view) isProvenLater(grant *step) bool {
 			return s != grant && s.id == proof.id && s.form == proof.form
 		})
 		isUndisputed := !v.ever(func(s *step) bool { return s.isBlocking })
-		return isNext && (proof.isNew() || isFirstHere && isUndisputed)
+
+		// A proof is about the latest consent, which may arrive late.
+		isOfOther := v.some(func(s *step) bool {
+			return s != grant && s.is("grant") && grant.at <= s.at && s.at <= proof.at
+		})
+		return isNext && !isOfOther && (proof.isNew() || isFirstHere && isUndisputed)
 	})
 }
 
