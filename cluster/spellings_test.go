@@ -234,3 +234,48 @@ func TestOldReadersReceiveChanges(t *testing.T) {
 		}
 	}
 }
+
+// TestAllReadsMergeChangedIDsAlike has an opt-out under 16, and then an undated copy of the consent
+// under 16.0. Explanations and past answers have to deny, as checks do.
+func TestAllReadsMergeChangedIDsAlike(t *testing.T) {
+	t.Parallel()
+	n := openNode(t, memoryOptions(t, vfs.NewMem()))
+	form := grant(t, "16")
+	mustWrite(t, n, form)
+
+	optOut := grant(t, "16")
+	optOut.Events[0].Event.Kind = consent.Withdrawn
+	optOut.Events[0].Event.Evidence = consent.Evidence{}
+	mustWrite(t, n, optOut)
+
+	copied := grant(t, "16.0")
+	copied.Events[0].Event = form.Events[0].Event
+	mustWrite(t, n, copied)
+
+	tenant := n.store.Head().Tenants["shop"]
+	p := &consent.Permission{ID: tenant.Names.ID(consent.PermissionName, "newsletter/email")}
+	p.PurposeID, p.ChannelID = tenant.Names.Parts(p.ID)
+
+	checked, err := n.Record(t.Context(), tenant, "16.0", new(consent.Buffer))
+	if err != nil {
+		t.Fatal(err)
+	}
+	own, served, err := n.OwnRecord(t.Context(), tenant, "16.0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	past, err := n.PastRecord(t.Context(), tenant, "16.0", consent.MaxTime)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, record := range map[string]consent.Record{
+		"checked": checked, "own": own, "served": served,
+		"past own": past.Then.IDs[0].Own, "past served": past.Then.Served,
+		"own in hindsight": past.Today.IDs[0].Own, "served in hindsight": past.Today.Served,
+	} {
+		if got := record.Consent(p).State; got != consent.StateWithdrawn {
+			t.Errorf("the %s record has the state %v, want a withdrawal", name, got)
+		}
+	}
+}
