@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
@@ -90,11 +91,14 @@ func keysOf(subjects []store.ImportedSubject) []store.Key {
 
 // UndoImport takes back what an import recorded of a page of up to limit subjects, and calls visit
 // for each of them. It returns the token of the next page, or "" after the last page. An undo that
-// broke off can begin again.
+// broke off can begin again. The limit must be at least 1.
 func (n *Node) UndoImport(
 	ctx context.Context, tenant string, number uint64, page string, limit int,
 	visit func(consent.UndoneSubject),
 ) (next string, revision consent.Revision, err error) {
+	if limit < 1 {
+		return "", revision, fmt.Errorf("invalid limit %d: a page needs at least 1 subject", limit)
+	}
 	after, err := parsePageToken(page)
 	if err != nil {
 		return "", revision, err
