@@ -1,10 +1,16 @@
 package record
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -97,6 +103,41 @@ func TestAnswersOfEveryVerb(t *testing.T) {
 		}
 		if isAbout {
 			t.Errorf("%s: no answer for newsletter/phone in %+v", v.name, out.Answers)
+		}
+	}
+}
+
+// pausedChecks is a server that answers no check.
+type pausedChecks struct {
+	consentv1.UnimplementedPermissionServiceServer
+	reason string
+}
+
+func (p pausedChecks) Explain(
+	context.Context, *consentv1.ExplainRequest,
+) (*consentv1.ExplainResponse, error) {
+	refusal, err := status.New(codes.Unavailable, "the replicas were upgraded").
+		WithDetails(&errdetails.ErrorInfo{Reason: p.reason})
+	if err != nil {
+		return nil, err
+	}
+	return nil, refusal.Err()
+}
+
+// TestWriteWhileChecksPause expects the server's cause for the missing answers, and no guess.
+func TestWriteWhileChecksPause(t *testing.T) {
+	t.Parallel()
+	for _, reason := range []string{"STALE", "NOT_READY"} {
+		addr := clitest.StartFake(t, func(s *grpc.Server) {
+			consentv1.RegisterRecordServiceServer(s, &fakeRecords{})
+			consentv1.RegisterPermissionServiceServer(s, pausedChecks{reason: reason})
+		})
+
+		got := clitest.Ask(t, addr, "record", "withdraw", "anna", "p")
+		want := "the event is written, but the answers can't be shown, because checks fail now: " +
+			"the replicas were upgraded (" + reason + ")"
+		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, want) {
+			t.Errorf("%s: %+v", reason, got)
 		}
 	}
 }

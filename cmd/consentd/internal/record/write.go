@@ -131,7 +131,7 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	reportOpened(c, w)
 	out.Answers, out.Changes = w.compare(out.Uncovered)
 	if w.reply.GetComparison() == nil && c.Format == cli.FormatTable {
-		reportNoAnswers(c, w)
+		reportNoAnswers(ctx, c, w)
 	}
 	if w.flags.all && w.events[0].GetKind() == consentv1.EventKind_EVENT_KIND_WITHDRAWN {
 		warnBroadWithdrawal(ctx, c, out.Changes, w.flags.dryRun)
@@ -159,7 +159,7 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 
 // reportNoAnswers prints why there are no answers. The message says first that the event is
 // written, because errors are read as failures.
-func reportNoAnswers(c *cli.Context, w *recordWrite) {
+func reportNoAnswers(ctx context.Context, c *cli.Context, w *recordWrite) {
 	prefix := "the event is written, but the answers"
 	if w.flags.dryRun {
 		prefix = "the answers"
@@ -175,8 +175,33 @@ func reportNoAnswers(c *cli.Context, w *recordWrite) {
 			return
 		}
 	}
+
+	if cause := whyChecksFail(ctx, c, w.events[0].GetSubject()); cause != "" {
+		c.Messagef("consentd: %s can't be shown, because checks fail now: %s", prefix, cause)
+		return
+	}
 	c.Messagef("consentd: %s can't be shown: the caller's roles don't allow it, or the server is "+
 		"too old or too busy", prefix)
+}
+
+// maxDiagnosis is the time that a command spends on finding out why a write has no answers.
+const maxDiagnosis = time.Second
+
+// whyChecksFail returns the server's message if it answers no check now, as after a migration or a
+// loss of writes. It returns an empty string otherwise.
+func whyChecksFail(ctx context.Context, c *cli.Context, subject string) string {
+	check := func(ctx context.Context, server *cli.Connection) error {
+		// Explain needs no permission, unlike Check. The SDK would retry until the deadline.
+		_, err := consentv1.NewPermissionServiceClient(server.Conn()).Explain(ctx,
+			&consentv1.ExplainRequest{Tenant: c.NamedTenant(), Subject: subject, OmitSteps: true})
+		return err
+	}
+	refusal := status.Convert(c.CallWithin(cli.ExtraCall(ctx), maxDiagnosis, check))
+
+	if reason, _ := cli.StatusDetails(refusal); reason != "STALE" && reason != "NOT_READY" {
+		return ""
+	}
+	return cli.StatusText(refusal.Proto())
 }
 
 // callWrite writes within --timeout. If the server refuses the deadline as too short for
