@@ -8,6 +8,7 @@ import (
 
 // A cluster that knows that it has lost acknowledged writes has no fresh views, so every decision
 // fails with STALE. This file gives those errors their reason, and lets the rest of the API go on.
+// The pause of checks after a migration works in the same way, but ends by itself.
 
 // lossReporter is a State that knows whether its cluster has lost acknowledged writes. A replica's
 // node and a near cache implement it.
@@ -38,17 +39,29 @@ func (c *sharedState) lossStatus() *status.Status {
 	}
 }
 
-// migrationStatus returns the status of a STALE that is due to an upgrade, or nil. Views aren't
-// fresh then either, but that ends by itself.
-func (c *sharedState) migrationStatus() *status.Status {
-	state, reports := c.State.(interface{ Migrating() error })
-	if !reports {
-		return nil
-	}
-	if err := state.Migrating(); err != nil {
-		return rpcerror.Status(err)
+// migrationReporter is a State that knows whether the replicas may have different records after an
+// upgrade. A replica's node and a near cache implement it.
+type migrationReporter interface {
+	// Migrating returns a consent.ErrStale with the cause, or nil if checks don't pause for that.
+	Migrating() error
+}
+
+// migrating returns the state's Migrating, if it has that method.
+func (c *sharedState) migrating() error {
+	if state, reports := c.State.(migrationReporter); reports {
+		return state.Migrating()
 	}
 	return nil
+}
+
+// migrationStatus returns the status of a STALE that is due to an upgrade, or nil. A server that is
+// cut off has another cause, and may have missed the end of the migration.
+func (c *sharedState) migrationStatus() *status.Status {
+	cause := c.migrating()
+	if cause == nil || c.Ready() != nil {
+		return nil
+	}
+	return rpcerror.Status(rpcerror.Public(cause))
 }
 
 // despiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It

@@ -410,7 +410,13 @@ func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age 
 		return
 	}
 
-	// A view without a bound was loaded before the loss ended.
+	// The same holds during a migration.
+	if cause := r.service.migrating(); cause != nil {
+		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
+		return
+	}
+
+	// A view without a bound was proven before the loss or the migration ended.
 	if view.Bound > 0 {
 		pong.Age = durationpb.New(age)
 	}

@@ -35,7 +35,7 @@ func (s *recordService) compare(
 		return nil
 	}
 	if view, err := s.view(ctx, consent.Consistency{}); err != nil || view.Bound == 0 {
-		return nil // with a bound of 0, writes are lost, so the answers are unknown
+		return nil // with a bound of 0, checks fail, so the answers are unknown
 	}
 
 	further, spellings, ok := comparedIDs(r, target.tenant)

@@ -254,6 +254,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 		})
 	}
 	r.noteLoss(m.GetLostWrites())
+	r.noteMigration(m.GetMigration())
 
 	// A pong without a usable proof fails only its round. The stream goes on.
 	ping.finish(r.prove(m, ping))
@@ -278,11 +279,14 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	return nil
 }
 
-// proofAge returns the age of the proof in a pong, or nil if it has none. While the cluster has
-// lost writes, the age is part of the message about the loss.
+// proofAge returns the age of the proof in a pong, or nil if it has none. While the cluster
+// answers no check, the age is part of the message about the cause.
 func proofAge(m *consentv1.WatchPong) *durationpb.Duration {
 	if lost := m.GetLostWrites(); lost != nil {
 		return lost.GetAge()
+	}
+	if migration := m.GetMigration(); migration != nil {
+		return migration.GetAge()
 	}
 	return m.GetAge()
 }
@@ -306,7 +310,7 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 
 	r.provenAt = asOf
 	validFor := r.bounds.effective()
-	if m.GetLostWrites() != nil {
+	if m.GetLostWrites() != nil || m.GetMigration() != nil {
 		validFor = 0 // the state still serves to prepare opt-outs, but no decision
 	}
 	r.cache.Prove(asOf, validFor)
@@ -321,4 +325,14 @@ func (r *reader) noteLoss(lost *consentv1.WatchLostWrites) {
 	}
 	loss := apierrors.WithText(consent.ErrLostWrites, lost.GetError())
 	r.bounds.loss.Store(&loss)
+}
+
+// noteMigration keeps the error for checks while the replicas migrate. migration is nil otherwise.
+func (r *reader) noteMigration(migration *consentv1.WatchMigration) {
+	if migration == nil {
+		r.bounds.migration.Store(nil)
+		return
+	}
+	cause := apierrors.WithText(consent.ErrStale, migration.GetError())
+	r.bounds.migration.Store(&cause)
 }

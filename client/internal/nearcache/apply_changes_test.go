@@ -519,3 +519,29 @@ func TestReaderStopsDecisionsAfterALoss(t *testing.T) {
 		t.Errorf("after the repair, the loss is %v, and the bound %s", r.bounds.loss.Load(), rec.bound)
 	}
 }
+
+// TestReaderStopsDecisionsDuringAMigration expects the same, but an error that is worth a retry.
+func TestReaderStopsDecisionsDuringAMigration(t *testing.T) {
+	rec := &recordingPublisher{at: consent.Revision{Epoch: 7, Index: 100}}
+	r := newReader(t, rec)
+	paused := pongOf(1, 100, 0, time.Second)
+	paused.GetPong().Age = nil
+	paused.GetPong().Migration = &consentv1.WatchMigration{Error: "wait", Age: durationpb.New(0)}
+
+	r.mustApply(t, paused)
+	if rec.asOf.IsZero() || rec.bound != 0 {
+		t.Errorf("proven as of %v for %s, want a proof with a bound of zero", rec.asOf, rec.bound)
+	}
+	if r.bounds.loss.Load() != nil {
+		t.Error("the migration is taken for a loss of writes")
+	}
+	cause := r.bounds.migration.Load()
+	if cause == nil || !errors.Is(*cause, consent.ErrStale) || (*cause).Error() != "wait" {
+		t.Errorf("the cause is %v", cause)
+	}
+
+	r.mustApply(t, pongOf(2, 100, 0, time.Second))
+	if cause := r.bounds.migration.Load(); cause != nil || rec.bound != time.Second {
+		t.Errorf("after the migration, the cause is %v, and the bound %s", cause, rec.bound)
+	}
+}

@@ -178,12 +178,12 @@ func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch
 // subjects.
 func (n *Cache) LastChange(bucket uint32) uint64 { return n.cache.LastChange(bucket) }
 
-// Ready returns nil while the cache is proven fresh, or else the reason. LostWrites doesn't end the
-// readiness, so that opt-outs still reach a sidecar.
+// Ready returns nil while the cache is proven fresh, or else the reason. LostWrites and Migrating
+// don't end the readiness, so that opt-outs still reach a sidecar.
 func (n *Cache) Ready() error {
 	v := n.cache.View()
 	failure := n.watcher.failure.Load()
-	v.Bound = cmp.Or(v.Bound, n.watcher.bounds.effective()) // the view's bound is 0 after a loss
+	v.Bound = cmp.Or(v.Bound, n.watcher.bounds.effective()) // it is 0 while checks pause
 	age, fresh := v.Age(n.watcher.now())
 
 	switch {
@@ -206,6 +206,15 @@ func (n *Cache) Ready() error {
 func (n *Cache) LostWrites() error {
 	if loss := n.watcher.bounds.loss.Load(); loss != nil {
 		return *loss
+	}
+	return nil
+}
+
+// Migrating returns nil, unless the replicas may have different records after an upgrade from an
+// older release. Then it returns a consent.ErrStale, and no View is fresh. That ends by itself.
+func (n *Cache) Migrating() error {
+	if cause := n.watcher.bounds.migration.Load(); cause != nil {
+		return *cause
 	}
 	return nil
 }

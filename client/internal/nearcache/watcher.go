@@ -140,6 +140,8 @@ type bounds struct {
 	everywhere atomic.Int64
 	// loss is why no proof allows decisions, while the cluster has lost writes; otherwise nil.
 	loss atomic.Pointer[error]
+	// migration is the same, while the replicas may have different records after an upgrade.
+	migration atomic.Pointer[error]
 }
 
 // clusterBound returns the cluster's bound, 0 while it is unknown.

@@ -121,7 +121,7 @@ func TestMigratedReplicaTakesOptOuts(t *testing.T) {
 	startAllAs(t, c.Members[2:3], clitest.Plain)
 	addrs := map[string]string{
 		"replica":     migrated.Addr,
-		"sidecar":     clitest.Plain.StartSidecar(t, migrated.Addr).Addr,
+		"sidecar":     clitest.Plain.Sidecar(t, migrated.Addr).Addr,
 		"old-sidecar": clitest.FirstRelease.StartSidecar(t, migrated.Addr).Addr,
 	}
 	for name, addr := range addrs {
@@ -133,19 +133,37 @@ func TestMigratedReplicaTakesOptOuts(t *testing.T) {
 
 		got := clitest.Ask(t, addr, "check", "anna", "newsletter/email")
 		refusal := "STALE"
-		if addr != migrated.Addr {
-			refusal = "NOT_READY" // the sidecar has never had fresh data
+		if name == "old-sidecar" {
+			refusal = "NOT_READY" // it has never had fresh data
 		}
 		if !strings.Contains(got.Stdout+got.Stderr, refusal) {
 			t.Errorf("a check at the %s: %+v", name, got)
 		}
 	}
+	wantPauseExplained(t, addrs["replica"])
+	wantPauseExplained(t, addrs["sidecar"])
 
 	startAllAs(t, c.Members[3:], clitest.Plain)
 	epoch := epochOf(t, migrated.Addr)
 	for name, addr := range addrs {
 		wantEpoch(t, addr, epoch)
 		clitest.CheckWithdrawn(t, addr, []string{"anna", name})
+	}
+}
+
+// wantPauseExplained expects that a server takes an opt-out that has to be in effect everywhere, and
+// that it says why it has no answers.
+func wantPauseExplained(t *testing.T, addr string) {
+	t.Helper()
+	const cause = "the replicas were upgraded from an older release"
+
+	got := clitest.Ask(t, addr, "record", "withdraw", "bert", "newsletter/email", "--everywhere")
+	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, cause) {
+		t.Errorf("an opt-out at %s: %+v", addr, got)
+	}
+	got = clitest.Ask(t, addr, "check", "anna", "newsletter/email")
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stdout+got.Stderr, cause) {
+		t.Errorf("a check at %s: %+v", addr, got)
 	}
 }
 

@@ -1,0 +1,59 @@
+package server
+
+import (
+	"context"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/status"
+)
+
+const migrationText = "the replicas were upgraded"
+
+// migratingState is the state of a replica that answers no check after an upgrade.
+type migratingState struct{ State }
+
+func (s migratingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+	view, err := s.State.View(ctx, c)
+	view.Bound = 0
+	return view, err
+}
+
+func (migratingState) Migrating() error {
+	return apierrors.WithText(consent.ErrStale, migrationText)
+}
+
+func whileMigrating(o *Options) { o.State = migratingState{o.State} }
+
+func TestCheckNamesMigration(t *testing.T) {
+	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
+	_, err := newRig(t, whileMigrating).permissions.Check(background(t), check)
+	if errorReason(err) != "STALE" || status.Convert(err).Message() != migrationText {
+		t.Errorf("a check: %v", err)
+	}
+
+	// A server that is cut off doesn't know whether the migration goes on.
+	cutOff := func(o *Options) { o.Ready = func() error { return consent.ErrStale } }
+	_, err = newRig(t, whileMigrating, cutOff).permissions.Check(background(t), check)
+	if errorReason(err) != "STALE" || status.Convert(err).Message() == migrationText {
+		t.Errorf("a check at a server that is cut off: %v", err)
+	}
+}
+
+// TestPongDuringMigration expects a proof only in the field that released near caches don't read.
+func TestPongDuringMigration(t *testing.T) {
+	w := newRig(t, whileMigrating).watchFrom(t, &consentv1.WatchStart{})
+	w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
+	w.caughtUp(t)
+
+	w.send(t, &consentv1.WatchRequest{
+		Message: &consentv1.WatchRequest_Ping{Ping: &consentv1.WatchPing{Id: 1}},
+	})
+	pong := w.pong(t, 1)
+	migration := pong.GetMigration()
+	if pong.GetAge() != nil || migration.GetAge() == nil || migration.GetError() != migrationText {
+		t.Errorf("the pong is %v", pong)
+	}
+}
