@@ -21,6 +21,13 @@ type PastRecords interface {
 	) (consent.PastRecord, error)
 }
 
+// pastQuestion has what the questions of a call about a past time share.
+type pastQuestion struct {
+	records        PastRecords
+	at             consent.Time
+	byNewestPolicy bool // the tenant had no policy yet
+}
+
 // explainPast is Explain for a question about a past time.
 func (s *permissionService) explainPast(
 	ctx context.Context, r *consentv1.ExplainRequest,
@@ -47,6 +54,7 @@ func (s *permissionService) explainPast(
 	}
 
 	then, tenantErr := records.PastTenant(ctx, tenant.Name, at)
+	past := pastQuestion{records: records, at: at}
 	switch {
 	case errors.Is(tenantErr, consent.ErrPastUnknown):
 		// Each permission gets this error as its status. Today's policy gives their names.
@@ -55,9 +63,10 @@ func (s *permissionService) explainPast(
 		return nil, tenantErr
 	case then.Policy == nil && r.GetOrNewestPolicy():
 		then = tenant
+		past.byNewestPolicy = true
 	case then.Policy == nil:
 		return nil, rpcerror.Invalid("at", "it is before the tenant's first policy: "+
-			"'consentd policy list' shows when that was applied")
+			"set or_newest_policy to have the newest policy decide")
 	}
 
 	read := func(
@@ -66,7 +75,7 @@ func (s *permissionService) explainPast(
 		if tenantErr != nil {
 			return tenantErr
 		}
-		return readPast(ctx, records, q, at, x)
+		return s.readPast(ctx, past, q, x)
 	}
 	reply, _, err := s.explainAll(ctx, r, view, then, read)
 	if err != nil {
@@ -78,6 +87,7 @@ func (s *permissionService) explainPast(
 	}
 	reply.At = r.GetAt()
 	reply.Release = s.Release
+	reply.ByNewestPolicy = past.byNewestPolicy
 	if tenantErr == nil {
 		reply.PolicyVersion = policyVersion(then)
 	}
@@ -107,9 +117,8 @@ func (s *permissionService) pastTimeOf(
 
 // readPast reads the records of a past time into an explainer. It also gives the explainer its
 // hindsight: the records of that time by what is recorded today.
-func readPast(
-	ctx context.Context, from PastRecords, r *consentv1.ExplainRequest, at consent.Time,
-	x *explainer,
+func (s *permissionService) readPast(
+	ctx context.Context, question pastQuestion, r *consentv1.ExplainRequest, x *explainer,
 ) error {
 	p := x.person
 	field, fault := p.SetIDs(x.tenant.KeepsCase(), r.GetSubject(), r.GetAlsoKnownAs())
@@ -120,19 +129,29 @@ func readPast(
 	var then, today [1 + answers.MaxFurtherIDs]consent.PersonRecord
 	var hindsight [1 + answers.MaxFurtherIDs]consent.Record
 	for i, id := range p.IDs[:p.N] {
-		past, err := from.PastRecord(ctx, x.tenant, id, at)
+		past, err := question.records.PastRecord(ctx, x.tenant, id, question.at)
 		if err != nil {
 			return err
 		}
+
+		// A shop moves to consentd in June, and imports Anna's consent of March. No check was
+		// answered in April and nothing was recorded then, so the only answer is in hindsight.
+		if question.byNewestPolicy {
+			past.Then = past.Today
+		}
 		then[i], today[i] = past.Then, past.Today
 		p.Records[i], hindsight[i] = past.Then.Served, past.Today.Served
+	}
+
+	if err := s.readLinkedIDs(ctx, r, question.at, hindsight[1:p.N], x); err != nil {
+		return err
 	}
 
 	x.record = p.Record(x.tenant)
 	if p.Records[0].HasLinks() {
 		x.unlinked = answers.Join(x.tenant, then[0].IDs[0].Own, p.Records[1:p.N]...)
 	}
-	x.moment.Times = consent.Instant(at)
+	x.moment.Times = consent.Instant(question.at)
 
 	x.hindsight = &explainer{
 		person:    p,

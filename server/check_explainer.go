@@ -30,6 +30,10 @@ type explainer struct {
 	// question about the present.
 	hindsight *explainer
 
+	// readLinkedIDs sets these fields, if the question asks about linked ids.
+	withLinked bool
+	linked     []linkedID
+
 	// setEvents sets these fields, in which decidedBy looks for the events behind an answer.
 	own     consent.Record // the record of the subject alone
 	history []personEvent  // the subject's events, without retracted events
@@ -59,6 +63,7 @@ func (x *explainer) explain(name string) *consentv1.Explanation {
 		consent.MayAskFrom(permission, x.record, explained.Decision, x.moment.Times.Latest))
 
 	x.addCauses(explanation, permission, question, explained.Decision)
+	explanation.AllowedLinked = x.allowedLinked(permission)
 	if x.hindsight != nil {
 		x.addHindsight(explanation, name)
 	}

@@ -1,0 +1,81 @@
+package server
+
+import (
+	"context"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// Linked ids share their opt-outs, but not their consents. Anna agrees to personalized ads under
+// her customer number, and asks about her data under her address. The answer for the address is
+// DENY, although she is being profiled. So Explain can also answer for the ids of her links.
+
+// GroupRecords is a Records that finds the records of linked ids. A replica's node is one.
+type GroupRecords interface {
+	// LinkedRecords returns the records that checks read for the ids that a subject is linked with.
+	// The time is consent.MaxTime for the present. The records of a past time are in hindsight.
+	LinkedRecords(
+		ctx context.Context, t *consent.Tenant, subject string, at consent.Time,
+	) (map[consent.Pseudonym]consent.Record, error)
+}
+
+// linkedID is an id that the subject of a question is linked with.
+type linkedID struct {
+	pseudonym consent.Pseudonym
+	record    consent.Record // with the blocking events of the question's further ids
+}
+
+// readLinkedIDs gives an explainer the linked ids of its subject, if the question asks for them.
+// The time is as for LinkedRecords, and further has the records of the further ids at that time.
+func (s *permissionService) readLinkedIDs(
+	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, further []consent.Record,
+	x *explainer,
+) error {
+	groups, ok := s.Records.(GroupRecords)
+	if !ok || !r.GetWithLinkedIds() {
+		return nil
+	}
+	if len(r.GetSuppose()) > 0 {
+		return rpcerror.Invalid("suppose", "it can't be combined with with_linked_ids: "+
+			"WriteEvents with validate_only and compare says what events change for linked ids")
+	}
+
+	records, err := groups.LinkedRecords(ctx, x.tenant, x.person.IDs[0], at)
+	if err != nil {
+		return err
+	}
+	for pseudonym, record := range records {
+		x.linked = append(x.linked, linkedID{pseudonym, answers.Join(x.tenant, record, further...)})
+	}
+	slices.SortFunc(x.linked, func(a, b linkedID) int {
+		return slices.Compare(a.pseudonym[:], b.pseudonym[:])
+	})
+
+	x.withLinked = true
+	return nil
+}
+
+// allowedLinked returns the answers of the linked ids under which a permission is allowed.
+func (x *explainer) allowedLinked(p *consent.Permission) (allowed []*consentv1.LinkedAnswer) {
+	for _, id := range x.linked {
+		other := *x
+		other.record = id.record
+
+		question, vendors := other.questionFor(p)
+		decision := consent.DecideWithin(p, id.record, question, x.moment.Times)
+		if vendors != nil {
+			decision = vendors.Decision
+		}
+
+		if decision.Allowed {
+			allowed = append(allowed, &consentv1.LinkedAnswer{
+				Pseudonym: id.pseudonym.String(), Answer: withoutOutlook(protoAnswer(decision)),
+			})
+		}
+	}
+	return allowed
+}

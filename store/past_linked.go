@@ -1,0 +1,58 @@
+package store
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+)
+
+// LinkedRecords returns the served records of the ids that a subject is linked with, all of one
+// state. Ids that have left the group aren't among them. It reads the disk, and has the errors of
+// OwnRecord.
+func (s *Store) LinkedRecords(
+	t *consent.Tenant, key Key,
+) (records map[Key]consent.Record, err error) {
+	records = map[Key]consent.Record{}
+	err = s.withSnapshot(t, func(_ *state, pinned *pebble.Snapshot) error {
+		_, served, err := readRecords(pinned, key)
+		if err != nil || !served.HasLinks() {
+			return err
+		}
+		links, err := readLinks(pinned, key)
+		if err != nil {
+			return err
+		}
+
+		for _, other := range (&linkState{others: links.others}).group() {
+			if _, records[other], err = readRecords(pinned, other); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return records, err
+}
+
+// PastLinkedRecords is LinkedRecords for a past time, in hindsight: see consent.PastRecord. The
+// tenant is the result of PastTenant for that time.
+func (s *Store) PastLinkedRecords(
+	t *consent.Tenant, key Key, at consent.Time,
+) (records map[Key]consent.Record, err error) {
+	records = map[Key]consent.Record{}
+	err = s.withSnapshot(t, func(st *state, pinned *pebble.Snapshot) error {
+		today := pastReader{
+			from: pinned, tenant: t, at: at, hindsight: true, pseudonyms: st.pseudonyms,
+			subjects: map[Key]*pastSubject{},
+		}
+		links := linkState{others: today.linkSets().linksOf(key)}
+
+		for _, other := range links.group() {
+			person, err := today.person(other)
+			if err != nil {
+				return err
+			}
+			records[other] = person.Served
+		}
+		return today.err
+	})
+	return records, err
+}
