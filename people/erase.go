@@ -1,6 +1,7 @@
 package people
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -8,8 +9,10 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/daystart"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -76,101 +79,142 @@ func (t *Tenant) Erase(
 	return reply, receipts, nil
 }
 
+// holding is what a tenant holds under an id, before or after an erasure.
+type holding struct {
+	events []*consentv1.RecordedEvent // with the proofs that an erasure kept
+	facts  *consentv1.Attributes      // of the record
+}
+
+// receipts returns a receipt for each erasure of a write, given what was held before it.
 func (t *Tenant) receipts(
 	ctx context.Context, r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
-	before [][]*consentv1.RecordedEvent,
+	before []holding,
 ) ([]Receipt, error) {
 	p, err := t.policyOf(ctx, 0)
 	if err != nil && !isWithoutPolicy(err) {
 		return nil, err
 	}
-	var after [][]*consentv1.RecordedEvent
-	isErasedInSteps := func(events []*consentv1.RecordedEvent) bool { return len(events) >= 10_000 }
+
+	// The server removes a long history in steps, some of which follow its reply.
+	isErasedInSteps := func(h holding) bool { return len(h.events) >= 10_000 }
+	var after []holding
 	if r.GetValidateOnly() || slices.ContainsFunc(before, isErasedInSteps) {
-		after = expectedHoldings(r, reply, before, p.Policy)
+		for i, erasure := range r.GetEvents() {
+			after = append(after, before[i].expectedAfter(erasure, reply.GetStamp(), p.Policy))
+		}
 	} else if after, err = t.holdings(ctx, r, AtLeast(reply.GetRevision())); err != nil {
 		return nil, err
 	}
+
+	histories := make([][]*consentv1.RecordedEvent, len(after))
+	for i := range after {
+		histories[i] = after[i].events
+	}
+
 	now := reply.GetStamp().AsTime()
 	receipts := make([]Receipt, len(before))
-	for i, erased := range r.GetEvents() {
-		receipt := Receipt{
-			Subject: erased.GetSubject(), Erased: map[string]int{}, Kept: []Kept{},
-			LinkedIDs: otherIDs(after, linksOf(after[i])),
-			AgeErased: hasMinorsAge(before[i], now) && !hasMinorsAge(after[i], now),
+	for i, erasure := range r.GetEvents() {
+		receipts[i] = Receipt{
+			Subject: erasure.GetSubject(), Erased: map[string]int{}, Kept: []Kept{},
+			LinkedIDs: otherIDs(histories, linksOf(histories[i])),
+			AgeErased: isChild(before[i].facts, now) && !isChild(after[i].facts, now),
 		}
-		for _, e := range before[i] {
-			receipt.Erased[kindName(e)]++
-		}
-		for _, e := range after[i] {
-			receipt.Erased[kindName(e)]--
-			receipt.keep(e, p.Policy)
-		}
-		maps.DeleteFunc(receipt.Erased, func(_ string, n int) bool {
-			return n <= 0 // the erasure itself is new
-		})
-		receipts[i] = receipt
+		receipts[i].countEvents(before[i].events, after[i].events, p.Policy)
 	}
 	return receipts, nil
 }
 
-// hasMinorsAge reports whether the last birth date in a history is that of somebody under 18.
-func hasMinorsAge(history []*consentv1.RecordedEvent, now time.Time) bool {
-	const adultAge = 18
-	for _, e := range slices.Backward(history) {
-		born := EventOf(e.GetEvent()).Attributes.BirthDate
-		if born != nil && e.GetRetractedAt() == nil {
-			year, month, day := int(born.Year)+adultAge, time.Month(born.Month), int(born.Day)
-			return now.Before(time.Date(year, month, day, 0, 0, 0, 0, time.UTC))
-		}
+// countEvents adds the events that an erasure has removed from a history, and those that stay.
+func (r *Receipt) countEvents(before, after []*consentv1.RecordedEvent, p *consent.Policy) {
+	for _, e := range before {
+		r.Erased[kindName(e)]++
 	}
-	return false
+	for _, e := range after {
+		r.Erased[kindName(e)]--
+		r.keep(e, p)
+	}
+
+	// The erasure itself is new, so its number is negative.
+	maps.DeleteFunc(r.Erased, func(_ string, n int) bool { return n <= 0 })
 }
 
-// holdings returns the history of each subject of a request.
+// isChild reports whether the facts of a record have the birth date of somebody under 18. The last
+// date of the history may be another one: a CRM that repeats its date corrects nothing.
+func isChild(facts *consentv1.Attributes, now time.Time) bool {
+	born, err := time.Parse(time.DateOnly, facts.GetBirthDate())
+	if err != nil {
+		return false // the record has no birth date
+	}
+
+	// As in checks, a birthday begins at midnight in the person's country.
+	const adultAge = 18
+	var country [2]byte
+	copy(country[:], facts.GetCountry())
+	return now.Before(daystart.In(country, born.AddDate(adultAge, 0, 0)))
+}
+
+// holdings returns what is held under each subject of a request.
 func (t *Tenant) holdings(
 	ctx context.Context, r *consentv1.WriteEventsRequest, required *consentv1.Consistency,
-) (all [][]*consentv1.RecordedEvent, err error) {
-	for _, e := range r.GetEvents() {
-		events, _, err := t.Events(ctx, e.GetSubject(), required, true)
+) (all []holding, err error) {
+	hasBirthDate := func(e *consentv1.RecordedEvent) bool {
+		return e.GetEvent().GetAttributes().GetBirthDate() != ""
+	}
+
+	for _, erasure := range r.GetEvents() {
+		events, revision, err := t.Events(ctx, erasure.GetSubject(), required, true)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, events)
+
+		// A receipt needs the record only for the age, so most people are spared that call.
+		var record *consentv1.SubjectRecord
+		if slices.ContainsFunc(events, hasBirthDate) {
+			if record, err = t.Record(ctx, erasure.GetSubject(), AtLeast(revision)); err != nil {
+				return nil, err
+			}
+		}
+		all = append(all, holding{events: events, facts: record.GetAttributes()})
 	}
 	return all, nil
 }
 
-// expectedHoldings returns what erasures would leave of each history.
-func expectedHoldings(
-	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
-	before [][]*consentv1.RecordedEvent, p *consent.Policy,
-) (after [][]*consentv1.RecordedEvent) {
-	for i, e := range r.GetEvents() {
-		erasure := proto.CloneOf(e)
-		if erasure.GetOccurredAt() == nil {
-			erasure.OccurredAt = reply.GetStamp()
+// expectedAfter returns what an erasure would leave of a holding, if it is written at a time.
+func (h holding) expectedAfter(
+	erasure *consentv1.Event, stamp *timestamppb.Timestamp, p *consent.Policy,
+) (left holding) {
+	erasure = proto.CloneOf(erasure)
+	erasure.OccurredAt = cmp.Or(erasure.GetOccurredAt(), stamp)
+
+	// The proofs that an earlier erasure kept are no part of the history, and stay as they are.
+	var history []consent.Event
+	var recorded []*consentv1.RecordedEvent
+	for _, e := range h.events {
+		if e.GetRetainedUntil() != nil {
+			left.events = append(left.events, e)
+			continue
 		}
-		var history []consent.Event
-		var counts, left []*consentv1.RecordedEvent
-		for _, e := range before[i] {
-			if e.GetRetainedUntil() != nil {
-				left = append(left, e)
-				continue
-			}
-			history, counts = append(history, EventOf(e.GetEvent())), append(counts, e)
-		}
-		for i, effect := range consent.ErasureEffects(history, EventOf(erasure), p) {
-			isProof := effect.RetainedUntil > consent.TimeOf(reply.GetStamp().AsTime()) // else it is due
-			if effect.Folded || effect.Answer != nil || isProof {
-				kept := proto.CloneOf(counts[i])
-				kept.RetainedUntil = protoevent.Timestamp(effect.RetainedUntil)
-				left = append(left, kept)
-			}
-		}
-		after = append(after, append(left, &consentv1.RecordedEvent{Event: erasure}))
+		history = append(history, EventOf(e.GetEvent()))
+		recorded = append(recorded, e)
 	}
-	return after
+
+	for i, effect := range consent.ErasureEffects(history, EventOf(erasure), p) {
+		isProof := effect.RetainedUntil > timeOf(stamp) // a proof whose time is over goes at once
+		if effect.Folded || effect.Answer != nil || isProof {
+			kept := proto.CloneOf(recorded[i])
+			kept.RetainedUntil = protoevent.Timestamp(effect.RetainedUntil)
+			left.events = append(left.events, kept)
+		}
+
+		// The record keeps its birth date if an event with that date goes on applying.
+		born := recorded[i].GetEvent().GetAttributes().GetBirthDate()
+		if effect.Folded && recorded[i].GetRetractedAt() == nil && born == h.facts.GetBirthDate() {
+			left.facts = h.facts
+		}
+	}
+
+	left.events = append(left.events, &consentv1.RecordedEvent{Event: erasure})
+	return left
 }
 
 // keep counts an event that stays, with its reason.
