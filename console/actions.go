@@ -460,7 +460,7 @@ func (r *request) erasure() ([]*consentv1.Event, error) {
 	if !slices.ContainsFunc(append(ids, again), func(id string) bool {
 		return strings.EqualFold(strings.TrimSpace(id), strings.TrimSpace(r.who.ID))
 	}) {
-		return nil, &mistakeError{"That is another address", "Das ist eine andere Adresse"}
+		return nil, &mistakeError{"That is another id", "Das ist eine andere Kennung"}
 	}
 	return list(r.said(consentv1.EventKind_EVENT_KIND_ERASED))
 }

@@ -189,7 +189,7 @@ func TestWhatPeopleSay(t *testing.T) {
 				{Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{newAnna}},
 			},
 			action: "withdraw", fields: url.Values{"scope": {"offers/email"}},
-			preview: []string{"Under another address of this person"},
+			preview: []string{"Under another id of this person"},
 			anna:    "newsletter/phone newsletter/post offers/post",
 			newAnna: "newsletter/phone newsletter/post offers/post",
 		},

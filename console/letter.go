@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -24,6 +25,9 @@ type letterData struct {
 	Unknown string     // further ids of which nothing is recorded
 	Sent    url.Values // the fields of the form
 }
+
+// NewLetter returns the fields of a letter's form that nobody has filled in yet.
+func (f frame) NewLetter() url.Values { return url.Values{"language": {f.Lang}} }
 
 // showLetter offers the proof of each consent, and the letter with everything.
 func showLetter(r *request) error {
@@ -113,10 +117,11 @@ func sendConfirmation(r *request) error {
 	})
 }
 
-// sendLetter sends a letter in the language and to the addressee of the form.
+// sendLetter sends a letter in the language and to the addressee of the form. The default language
+// is that of the console's pages.
 func (r *request) sendLetter(kind string, write func(io.Writer, people.Letter) error) error {
 	l := people.Letter{
-		Language: r.PostFormValue("language"), Zone: r.console.o.Zone,
+		Language: cmp.Or(r.PostFormValue("language"), r.tag()), Zone: r.console.o.Zone,
 		Addressee: strings.TrimSpace(r.PostFormValue("addressee")),
 	}
 	if !slices.Contains(people.Languages(), l.Language) {

@@ -130,7 +130,8 @@ func TestLetter(t *testing.T) {
 	b := open(t, c)
 	path := b.find(anna).path + "/letter"
 	b.get(path, http.StatusOK).mustHave(t, "used after an opt-out: 1.", "The policy doesn&#39;t fully say")
-	b.post(path, http.StatusBadRequest, nil).mustHave(t, "Choose the language")
+	b.post(path, http.StatusBadRequest, url.Values{"language": {"fr"}}).
+		mustHave(t, "Choose the language")
 	b.post(path, http.StatusBadRequest, url.Values{"language": {"de"}, "also": {"customer 1001"}}).
 		mustHave(t, "Did you mean customer-1001 or customer 1001?")
 	b.post(path, http.StatusBadRequest, url.Values{"language": {"de"}, "also": {"0171 1234567"}}).
@@ -143,6 +144,45 @@ func TestLetter(t *testing.T) {
 	letter.mustHave(t, "Was wir über Sie gespeichert haben", anna, "customer-1001", "bitte ergänzen",
 		"Sie hatten sich am ")
 	letter.mustBeNamed(t, "copy.html")
+}
+
+// TestLanguageOfLetters: every form of a letter begins with the language of the pages.
+func TestLanguageOfLetters(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	write(t, c, grant(testDay, "newsletter/email"))
+	b := open(t, c)
+	path := b.find(anna).path
+
+	for _, language := range []string{"en", "de"} {
+		b.post("/settings", http.StatusOK, url.Values{"language": {language}})
+		for _, form := range []string{"/letter", "/allowed/newsletter:email/now"} {
+			b.get(path+form, http.StatusOK).mustHave(t, `value="`+language+`" required checked>`)
+			b.post(path+form, http.StatusOK, nil).mustHave(t, `<html lang="`+language+`">`)
+		}
+	}
+}
+
+// TestAllowedUnderAnotherID opens the address of somebody who agreed under her customer number.
+func TestAllowedUnderAnotherID(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	agreed := grant(10*testDay, "newsletter/post")
+	agreed.Subject = "customer-1001"
+	write(t, c, agreed, &consentv1.Event{
+		Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{agreed.Subject},
+	})
+	b := open(t, c)
+	path := b.find(anna).path
+
+	yesterday := time.Now().Add(-testDay).Format(time.DateOnly)
+	for _, page := range []string{path, path + "/past?at=" + yesterday} {
+		b.get(page, http.StatusOK).mustHave(t, "Allowed under another id",
+			"Allowed: 0 of 2 permissions. Under other ids of the person: 1 more.")
+	}
+	b.get(path+"/allowed/newsletter:post/now", http.StatusOK).mustHave(t, "Not under this id",
+		"Under another id of the person: Allowed.")
+	b.get(path+"/letter", http.StatusOK).mustHave(t, "Under another id: Gave consent")
 }
 
 // TestPastBeforeErasure asks about a time whose entries are gone.

@@ -205,7 +205,7 @@ func TestErasureOfNumber(t *testing.T) {
 	path := b.find(annaTel).path + "/record/erase"
 	fields := b.get(path, http.StatusOK).fields()
 	fields.Set("again", "+49 171 1234568")
-	b.post(path, http.StatusBadRequest, fields).mustHave(t, "That is another address")
+	b.post(path, http.StatusBadRequest, fields).mustHave(t, "That is another id")
 	fields.Set("again", "+49 171 1234567")
 	b.post(path, http.StatusOK, fields).mustHave(t, "The person is erased")
 }
@@ -231,7 +231,7 @@ func TestErasureOfOldProof(t *testing.T) {
 	}
 }
 
-// TestErasureUnderLinkedIDs names the answers that change under another address of the person.
+// TestErasureUnderLinkedIDs names the answers that change under another id of the person.
 func TestErasureUnderLinkedIDs(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -242,7 +242,7 @@ func TestErasureUnderLinkedIDs(t *testing.T) {
 	b := open(t, c)
 	path := b.find(anna).path + "/record/erase"
 	form := b.get(path, http.StatusOK)
-	form.mustHave(t, "Under "+anna, "Newsletter by post", "Under another address of this person",
+	form.mustHave(t, "Under "+anna, "Newsletter by post", "Under another id of this person",
 		"Newsletter by e-mail")
 }
 
@@ -263,10 +263,10 @@ func TestChangesUnderLinkedIDs(t *testing.T) {
 	path := b.find(anna).path + "/record/withdraw"
 	everything := url.Values{"scope": {"*"}}
 	b.post(path, http.StatusOK, everything).mustHave(t,
-		"Under another address of this person</h3>", "Under one more address of this person</h3>")
+		"Under another id of this person</h3>", "Under one more id of this person</h3>")
 	link("K-4471")
 	both := b.post(path, http.StatusOK, everything)
-	both.mustHave(t, "Under 2 other addresses of this person</h3>")
+	both.mustHave(t, "Under 2 other ids of this person</h3>")
 	if n := strings.Count(both.text, "<h3"); n != 2 {
 		t.Errorf("%d lists of changes, want one for each kind:\n%s", n, both.text)
 	}

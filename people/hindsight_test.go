@@ -341,7 +341,7 @@ func TestChildAsCustomer(t *testing.T) {
 	}
 }
 
-// TestConfirmationClaimsOnlyAnswers: the policy knows neither all uses, nor those of linked ids.
+// TestConfirmationClaimsOnlyAnswers: the policy doesn't know all uses, and linked ids have theirs.
 func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
 	link, other := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1), proven(0, news)
@@ -349,8 +349,14 @@ func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 	contract := described(anna, &consentv1.Attributes{ContractActive: new(true)})
 	tenant.write(t, other, link, contract)
 	for language, want := range map[string][]string{
-		"en": {"“Newsletter” by e-mail</th><td class=\"no\">No", "your other addresses", "a contract or a law"},
-		"de": {"„Newsletter“ per E-Mail</th><td class=\"no\">Nein", "Ihre anderen Adressen", "Vertrag oder"},
+		"en": {
+			`“Newsletter” by e-mail</th><td class="yes">Yes`, "This applies under another address",
+			"your other addresses", "a contract or a law",
+		},
+		"de": {
+			`„Newsletter“ per E-Mail</th><td class="yes">Ja`, "Das gilt unter einer anderen Adresse",
+			"Ihre anderen Adressen", "Vertrag oder",
+		},
 	} {
 		var letter strings.Builder
 		err := tenant.read(t, anna).Confirmation(&letter, Letter{Language: language},

@@ -315,7 +315,8 @@ func (t *Tenant) judgeUse(
 	if v == nil || !v.Allowed && !isOfMinor(v.Reason) || j.subject.Record.GetLinkedAt() == nil {
 		return v, nil
 	}
-	answers, err := t.answersAt(ctx, j, at, permission)
+	answers, err := t.answersAt(ctx, j, at,
+		&consentv1.ExplainRequest{Permissions: []string{permission}})
 	if err != nil { // the server has no past answer after an erasure, or for a long history
 		return v, ctx.Err()
 	}
@@ -342,63 +343,76 @@ func (t *Tenant) AnswersInHindsight(
 		return nil, 0, err
 	}
 	policy, _ := j.versionAt(when)
-	if answers, err = t.answersAt(ctx, j, when); errors.Is(err, consent.ErrPastUnknown) {
+	question := &consentv1.ExplainRequest{WithLinkedIds: true}
+	for _, further := range f.Subjects[1:] {
+		question.AlsoKnownAs = append(question.AlsoKnownAs, further.ID)
+	}
+	if answers, err = t.answersAt(ctx, j, when, question); errors.Is(err, consent.ErrPastUnknown) {
 		err = nil
 	}
 	return answers, policy.GetVersion(), err
 }
 
-// answersAt returns the answers for some permissions of the policy at a past time, or else for all.
-// It returns consent.ErrPastUnknown. The server answers, except for an id without links before the
-// first policy, because older servers refuse such a time.
+// answersAt returns the server's answers to a question about the judge's subject at a past time.
+// It completes the question, and returns consent.ErrPastUnknown.
 func (t *Tenant) answersAt(
-	ctx context.Context, j *judge, at consent.Time, permissions ...string,
-) (answers []Answer, err error) {
-	version, isLater := j.versionAt(at)
-	if isLater && j.subject.Record.GetLinkedAt() == nil {
-		if permissions == nil {
-			permissions = permissionNames(j.bound[version.GetVersion()])
-		}
-		for _, name := range permissions {
-			usual, most := j.decide(name, at, consent.Question{}), j.decide(name, at, widest)
-			if usual == nil {
-				return nil, consent.ErrPastUnknown
-			}
-			answers = append(answers, Answer{
-				Permission: name, Usual: usual.answer(), Widest: most.answer(),
-			})
-		}
-	} else {
-		asked := at
-		if before(j.events, at-1) == before(j.events, at) && timeOf(version.GetPutAt()) != at {
-			asked-- // a use at that time would renew a dormant consent, or end one
-		}
-		r := &consentv1.ExplainRequest{
-			Subject: j.subject.ID, Permissions: permissions, At: timestamppb.New(asked.Std()),
-			Consistency: t.Consistency, OrNewestPolicy: isLater,
-		}
-		answers, _, err = t.Answers(ctx, r)
-		if err == nil && j.subject.Record.GetLinkedAt() != nil && slices.ContainsFunc(answers,
-			func(a Answer) bool { return !isAllowed(a.today().best()) }) {
-			err = t.readLinkedFacts(ctx, j, r)
-		}
-		if isLater && errors.Is(err, client.ErrInvalid) {
-			err = consent.ErrPastUnknown
+	ctx context.Context, j *judge, at consent.Time, question *consentv1.ExplainRequest,
+) ([]Answer, error) {
+	_, isLater := j.versionAt(at)
+	question.Subject = j.subject.ID
+	question.At = timestamppb.New(j.timeToAsk(at).Std())
+	question.Consistency = t.Consistency
+	question.OrNewestPolicy = isLater
+
+	answers, _, err := t.Answers(ctx, question)
+	if isLater && errors.Is(err, client.ErrInvalid) {
+		return nil, consent.ErrPastUnknown // the server is too old for a time before its policy
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	isDenied := func(a Answer) bool { return !isAllowed(a.today().best()) }
+	if j.subject.Record.GetLinkedAt() != nil && slices.ContainsFunc(answers, isDenied) {
+		if err := t.readLinkedFacts(ctx, j, question); err != nil {
+			return nil, err
 		}
 	}
-	for i, a := range answers {
-		if isLater { // no check was answered then
-			a = a.today()
+
+	for i := range answers {
+		if isLater {
+			// No check was answered then. An older server has the answer only as a hindsight.
+			answers[i] = answers[i].today()
+			answers[i].ByLaterRules = true
 		}
-		today := consent.Reason(a.today().Widest.GetReason())
-		if v := j.verdict(a.Permission, at, widest); v != nil && isOfMinor(v.Reason) &&
-			v.explanation.Decision.Reason == today {
-			a.Unclear, a.byAge = v.Unclear, !isOfMinor(today)
-		}
-		a.ByLaterRules = isLater
-		answers[i] = a
+		j.markAge(&answers[i], at)
 	}
-	return answers, err
+	return answers, nil
+}
+
+// timeToAsk returns the time to ask the server about. At the time of a use it is a millisecond
+// earlier, because that use would renew a dormant consent, or end a consent for one use. The time
+// stays if that millisecond would also lose another event, or the policy.
+func (j *judge) timeToAsk(at consent.Time) consent.Time {
+	hasEventAt := func(events []consent.Event) bool {
+		return before(events, at-1) != before(events, at)
+	}
+	version, _ := j.versionAt(at)
+	if hasEventAt(j.uses) && !hasEventAt(j.events) && timeOf(version.GetPutAt()) != at {
+		return at - 1
+	}
+	return at
+}
+
+// markAge notes in a past answer that the age denies, and whether that is unclear. The judge's
+// verdict is used only if it rests on the server's reason.
+func (j *judge) markAge(answer *Answer, at consent.Time) {
+	reason := consent.Reason(answer.today().Widest.GetReason())
+	verdict := j.verdict(answer.Permission, at, widest)
+	if verdict != nil && isOfMinor(verdict.Reason) && verdict.explanation.Decision.Reason == reason {
+		answer.Unclear = verdict.Unclear
+		answer.byAge = !isOfMinor(reason)
+	}
 }
 
 // readLinkedFacts gives the judge the dates of birth and countries under linked ids that decide a
@@ -446,17 +460,6 @@ func LearnedLater(
 		learned = append(learned, events[i])
 	}
 	return learned
-}
-
-func (v *Verdict) answer() *consentv1.Answer {
-	a := &consentv1.Answer{
-		Allowed: v.Allowed, Decision: consentv1.Decision_DECISION_DENY,
-		Reason: consentv1.Reason(v.Reason), //nolint:gosec // there are few
-	}
-	if v.Allowed {
-		a.Decision = consentv1.Decision_DECISION_ALLOW
-	}
-	return a
 }
 
 // Versions returns all versions of the policy without their documents, newest first.

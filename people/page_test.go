@@ -68,12 +68,15 @@ func pageFile(t *testing.T) *File {
 	}
 	denied := &consentv1.Answer{Reason: consentv1.Reason_REASON_WITHDRAWN}
 	consented := allowed(consentv1.Reason_REASON_CONSENT)
+	obliged := allowed(consentv1.Reason_REASON_LEGAL_OBLIGATION)
+	answer := func(permission string, usual, widest *consentv1.Answer) Answer {
+		return Answer{Permission: permission, Usual: usual, Widest: widest, KnowsLinked: true}
+	}
 	subject.Answers = []Answer{
-		{phone, consented, consented, nil, nil, false, false, false},
-		{email, denied, allowed(consentv1.Reason_REASON_EXISTING_CUSTOMER), nil, nil, false, false, false},
-		{"newsletter/post", denied, denied, nil, nil, false, false, false},
-		{"crm_storage", allowed(consentv1.Reason_REASON_LEGAL_OBLIGATION),
-			allowed(consentv1.Reason_REASON_LEGAL_OBLIGATION), nil, nil, false, false, false},
+		answer(phone, consented, consented),
+		answer(email, denied, allowed(consentv1.Reason_REASON_EXISTING_CUSTOMER)),
+		answer("newsletter/post", denied, denied),
+		answer("crm_storage", obliged, obliged),
 	}
 	zone, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {

@@ -33,6 +33,9 @@ type Ruling struct {
 	Unknown bool
 	Unclear bool // see Verdict
 
+	// Elsewhere is the answer under a linked id, if that allows more.
+	Elsewhere *Answer
+
 	// Then is what a check answered at the past time, if that was different: because something was
 	// recorded later, or retracted since.
 	Then *consentv1.Answer
@@ -48,6 +51,7 @@ type Ruling struct {
 	newest    *consent.Policy            // for the sender of a letter, and the texts of notices
 	lastSale  *consent.Date              // at that time; it may follow from the day of another fact
 	elsewhere []*consentv1.RecordedEvent // see judge
+	mayDiffer bool                       // linked ids may allow more, and the server can't say
 }
 
 // Ruling returns the ruling on a permission at a time. The zero time is now.
@@ -84,9 +88,12 @@ func (t *Tenant) Ruling(ctx context.Context, id, permission string, at time.Time
 	if r.IsNow {
 		answers, _, err = t.Answers(ctx, &consentv1.ExplainRequest{
 			Subject: id, Permissions: []string{permission}, Consistency: t.Consistency,
+			WithLinkedIds: true,
 		})
 	} else {
-		answers, err = t.answersAt(ctx, j, when, permission)
+		answers, err = t.answersAt(ctx, j, when, &consentv1.ExplainRequest{
+			Permissions: []string{permission}, WithLinkedIds: true,
+		})
 	}
 	if r.Unknown = errors.Is(err, consent.ErrPastUnknown); r.Unknown {
 		return r, nil
@@ -98,6 +105,8 @@ func (t *Tenant) Ruling(ctx context.Context, id, permission string, at time.Time
 	r.Allowed, r.Reason = isAllowed(today.Usual), today.reason()
 	r.Partly, r.Source = !r.Allowed && isAllowed(today.Widest), r.Reason.Source()
 	r.Unclear, r.elsewhere = today.Unclear, j.elsewhere
+	r.Elsewhere = today.Elsewhere()
+	r.mayDiffer = !r.Allowed && !today.KnowsLinked && s.Record.GetLinkedAt() != nil
 	if then.GetReason() != today.best().GetReason() {
 		r.Then = then
 	}

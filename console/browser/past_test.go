@@ -72,6 +72,36 @@ func TestWasThatAllowed(t *testing.T) {
 	})
 }
 
+// TestProfiledUnderAnotherID opens the address of somebody who agreed to ads under her customer
+// number, writes to her without choosing a language, and begins to stop everything.
+func TestProfiledUnderAnotherID(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	agreed := weekly(0)[0]
+	agreed.Scope = &consentv1.Scope{Permissions: []string{"ad_personalization/web"}}
+	s.record("customer-1001", agreed, &consentv1.Event{
+		Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{reader},
+	})
+	b := s.officer()
+
+	path := b.find(reader)
+	b.inspect("person-linked")
+	b.mustSay("Allowed under another id", "Under other ids of the person: 1 more.")
+
+	b.open(path + "/allowed/ad_personalization:web/2020-03-15")
+	b.inspect("ruling-linked")
+	b.mustSay("Not under this id", "Under another id of the person: Allowed.",
+		"today's applies (version 1)")
+
+	b.open(path + "/record/object")
+	b.click("main .first")
+	b.mustSay("What will be recorded", "Under another id of this person")
+
+	b.open(path + "/letter")
+	b.do(chromedp.Navigate("file://" + b.download("main .first")))
+	b.mustSay("What we hold on you", "This applies under another address or number of yours.")
+}
+
 // TestLetter writes a letter to somebody with two ids, without a script and by keyboard alone.
 func TestLetter(t *testing.T) {
 	withShop(t, func(b *tab, s *shop) {
@@ -83,8 +113,10 @@ func TestLetter(t *testing.T) {
 		b.inspect("letter")
 		b.reach("#also")
 		b.do(chromedp.KeyEvent("customer-1001\rcustomer-1002"))
-		b.reach("#language-de")
-		b.do(chromedp.KeyEvent(" "))
+
+		// The focus goes to the language of the page, which is chosen.
+		b.reach("#language-" + say("en", "de"))
+		b.do(chromedp.KeyEvent(say(kb.ArrowUp, " ")))
 		b.reach("main .first")
 		b.follow(chromedp.KeyEvent(kb.Enter))
 		b.inspect("letter-unknown")
