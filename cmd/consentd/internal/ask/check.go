@@ -32,9 +32,11 @@ type CheckOutput struct {
 	Revision      string `json:"revision"`
 	PolicyVersion int64  `json:"policy_version"`
 	// At and Release are those of a past answer.
-	At        string           `json:"at,omitempty"`
-	Release   string           `json:"release,omitempty"`
-	Decisions []decisionOutput `json:"decisions"`
+	At      string `json:"at,omitempty"`
+	Release string `json:"release,omitempty"`
+	// ByNewestPolicy is set for a time before the tenant's first policy.
+	ByNewestPolicy bool             `json:"by_newest_policy,omitempty"`
+	Decisions      []decisionOutput `json:"decisions"`
 
 	age *durationpb.Duration
 	// --explain tells what decided, and --steps also all events and conditions.
@@ -102,7 +104,8 @@ purposes with tcf or gpc in the policy. A string that refuses access to the devi
 with terminal_equipment. With several --vendor, the answer is ALLOW only if all vendors are allowed.
 
 With --at, you get the answer that a check gave at that time. Events that were recorded later about
-that time are listed separately.
+that time are listed separately. Before the tenant's first policy, the newest policy decides by
+everything that is recorded today about that time.
 
 The exit code is 0 if every answer is ALLOW, 3 if any is DENY, 1 after an error, and 2 for invalid
 arguments. Treat every code but 0 as a denial.`,
@@ -351,14 +354,8 @@ func (out *CheckOutput) exitStatus(c *cli.Context) error {
 }
 
 func (out *CheckOutput) table(w io.Writer) {
-	// The first line says that the answers are past ones.
 	if out.At != "" {
-		fmt.Fprintf(w, "The answer of %s", out.At)
-		if out.PolicyVersion != 0 {
-			fmt.Fprintf(w, ", by policy version %d of that time and the rules of consentd %s",
-				out.PolicyVersion, out.Release)
-		}
-		fmt.Fprint(w, ":\n\n")
+		fmt.Fprintf(w, "%s:\n\n", out.pastHeading())
 	}
 
 	if out.explain {

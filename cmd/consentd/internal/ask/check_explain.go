@@ -22,7 +22,7 @@ func explain(
 	ctx context.Context, c *cli.Context, server *cli.Connection, q *cli.CheckFlags,
 	permissions []string, out *CheckOutput,
 ) error {
-	reply, err := server.Explain(ctx, &consentv1.ExplainRequest{
+	reply, err := explainByAnyPolicy(ctx, server, &consentv1.ExplainRequest{
 		Tenant: c.NamedTenant(), Subject: out.Subject, Permissions: permissions,
 		SubjectType: q.SubjectType(), SimilarGoods: q.SimilarGoods, Consistency: q.Consistency(),
 		AlsoKnownAs: q.Also, Signals: q.Signals, At: q.At,
@@ -35,6 +35,7 @@ func explain(
 	if reply.GetAt() != nil {
 		out.At = cli.TimeCell(reply.GetAt())
 		out.Release = reply.GetRelease()
+		out.ByNewestPolicy = reply.GetByNewestPolicy()
 	}
 	for _, explanation := range reply.GetExplanations() {
 		out.Decisions = append(out.Decisions, newExplainedDecision(explanation, out.explain))

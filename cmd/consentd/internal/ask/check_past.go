@@ -1,6 +1,8 @@
 package ask
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -9,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -19,6 +22,52 @@ type hindsightOutput struct {
 	Decision string `json:"decision"`
 	Reason   string `json:"reason"`
 	Basis    string `json:"basis"`
+}
+
+// explainByAnyPolicy is Explain, where the newest policy decides about a time before the first.
+func explainByAnyPolicy(
+	ctx context.Context, server *cli.Connection, request *consentv1.ExplainRequest,
+) (*consentv1.ExplainResponse, error) {
+	// An older server doesn't say when the newest policy decided. Its refusal of a question without
+	// or_newest_policy does.
+	reply, err := server.Explain(ctx, request)
+	if request.GetAt() == nil || !errors.Is(err, client.ErrInvalid) {
+		return reply, err
+	}
+
+	request.OrNewestPolicy = true
+	reply, err = server.Explain(ctx, request)
+	if err != nil || reply.GetByNewestPolicy() {
+		return reply, err
+	}
+
+	// An older server has the answer in in_hindsight. Its steps are about another answer, from the
+	// time when nothing was recorded.
+	reply.ByNewestPolicy = true
+	for i, explanation := range reply.GetExplanations() {
+		if answer := explanation.GetInHindsight(); answer != nil {
+			reply.Explanations[i] = &consentv1.Explanation{
+				Permission: explanation.GetPermission(), Answer: answer,
+				DecidedBy: explanation.GetOtherEventsInHindsight(),
+			}
+		}
+	}
+	return reply, nil
+}
+
+// pastHeading says that the answers are past ones, and by which policy they were judged.
+func (out *CheckOutput) pastHeading() string {
+	switch {
+	case out.ByNewestPolicy:
+		return fmt.Sprintf("There was no policy yet at %s.\nThe answer by everything that is "+
+			"recorded today, today's policy version %d and the rules of consentd %s",
+			out.At, out.PolicyVersion, out.Release)
+	case out.PolicyVersion == 0: // a restore has removed what was known then
+		return "The answer of " + out.At
+	default:
+		return fmt.Sprintf("The answer of %s, by policy version %d of that time and the rules of "+
+			"consentd %s", out.At, out.PolicyVersion, out.Release)
+	}
 }
 
 // addLater adds to each answer the events that were recorded or retracted after a time, about that

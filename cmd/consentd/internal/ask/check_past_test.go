@@ -1,11 +1,13 @@
 package ask
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -73,7 +75,6 @@ func TestCheckAtTimes(t *testing.T) {
 		"--at soon":       "soon",
 		"--at 2026-03-15 --timezone Europe/Berlin": "--at 2026-03-15 is read as " +
 			"2026-03-15T00:00:00+01:00",
-		"--at 2026-03-15T10:00:00Z": "before the tenant's first policy",
 	} {
 		args := append([]string{"check", "bea@example.com"}, strings.Fields(flags)...)
 		got := clitest.Ask(t, addr, args...)
@@ -81,6 +82,63 @@ func TestCheckAtTimes(t *testing.T) {
 			t.Errorf("%s: %+v, want %q", flags, got, want)
 		}
 	}
+}
+
+// TestCheckAtBeforeFirstPolicy asks about a consent that a shop had before it moved to consentd.
+// The last release answers in another form, which has to be read the same way.
+func TestCheckAtBeforeFirstPolicy(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	clitest.Must(t, addr, append([]string{
+		"record", "grant", "bea@example.com", "recommendations/web", "--at", "2020-01-10T09:00:00Z",
+	}, clitest.ProofArgs...)...)
+	older := clitest.StartFake(t, func(s *grpc.Server) {
+		consentv1.RegisterPermissionServiceServer(s, fakeBeforePolicy{t: t})
+	})
+
+	for _, addr := range []string{addr, older} {
+		for at, want := range map[string]int{
+			"2020-03-15T11:00:00Z": cli.ExitDone, "2020-01-09T11:00:00Z": cli.ExitDenied,
+		} {
+			got := clitest.Ask(t, addr, "check", "bea@example.com", "recommendations/web", "--at", at)
+			if got.Code != want || strings.Contains(got.Stdout, "In hindsight") ||
+				!strings.Contains(got.Stdout, "There was no policy yet at "+at) ||
+				!strings.Contains(got.Stdout, "today's policy version 1 ") {
+				t.Errorf("%s at %s: %+v", addr, at, got)
+			}
+		}
+	}
+}
+
+// fakeBeforePolicy answers as the last release does about a consent of 10 January 2020.
+type fakeBeforePolicy struct {
+	consentv1.UnimplementedPermissionServiceServer
+	t *testing.T
+}
+
+func (f fakeBeforePolicy) Explain(
+	_ context.Context, r *consentv1.ExplainRequest,
+) (*consentv1.ExplainResponse, error) {
+	if !r.GetOrNewestPolicy() {
+		return nil, clitest.StatusError(f.t, codes.InvalidArgument, "INVALID_ARGUMENT",
+			"at: it is before the tenant's first policy")
+	}
+
+	explanation := &consentv1.Explanation{
+		Permission: r.GetPermissions()[0],
+		Answer: &consentv1.Answer{
+			Decision: consentv1.Decision_DECISION_DENY, Reason: consentv1.Reason_REASON_NO_CONSENT,
+		},
+	}
+	if r.GetAt().AsTime().After(time.Date(2020, 1, 10, 9, 0, 0, 0, time.UTC)) {
+		explanation.InHindsight = &consentv1.Answer{
+			Allowed: true, Decision: consentv1.Decision_DECISION_ALLOW,
+			Reason: consentv1.Reason_REASON_CONSENT,
+		}
+	}
+	return &consentv1.ExplainResponse{
+		At: r.GetAt(), PolicyVersion: 1, Explanations: []*consentv1.Explanation{explanation},
+	}, nil
 }
 
 // TestCheckAtOldServer: a server of an earlier version answers for now.

@@ -12,6 +12,39 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
+// TestShowLinked shows an id whose person has consented under another id, and then withdraws.
+func TestShowLinked(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+	clitest.Must(t, addr, "record", "link", "1001", "anna@example.com")
+	type shown struct {
+		Pseudonym string
+		Linked    []linkedOutput `json:"allowed_linked"`
+	}
+	show := func(id string) shown {
+		return clitest.Decode[shown](t,
+			clitest.Must(t, addr, "subject", "show", id, "--fully-consistent", "-o", "json"))
+	}
+
+	calls := linkedOutput{
+		Permission: "newsletter/phone", Reason: "CONSENT",
+		Pseudonym: show("anna@example.com").Pseudonym,
+	}
+	if got := show("1001"); !slices.Contains(got.Linked, calls) {
+		t.Errorf("%+v lacks %+v", got, calls)
+	}
+	_, table, _ := strings.Cut(clitest.Must(t, addr, "subject", "show", "1001"),
+		"Allowed under linked ids:")
+	if !strings.Contains(table, calls.Permission) {
+		t.Errorf("the table is %q", table)
+	}
+
+	clitest.Must(t, addr, "record", "withdraw", "1001", calls.Permission)
+	if got := show("1001"); slices.Contains(got.Linked, calls) {
+		t.Errorf("after the withdrawal: %+v", got)
+	}
+}
+
 // TestLink links a customer with an address. One of them has an objection. Then the link is taken
 // back.
 func TestLink(t *testing.T) {

@@ -24,34 +24,56 @@ func newSubjectShowCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	cmd := &cobra.Command{
 		Use: "show SUBJECT", Short: "Show the current record of an id",
+		Long: `Show the current record of an id. If the id is linked with others, also show their
+opt-outs, and what is allowed under them.`,
 		Example: "  consentd subject show anna@example.com", Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			var reply *consentv1.GetRecordResponse
-			err := c.Call(cmd.Context(), func(
-				ctx context.Context, server *cli.Connection,
-			) (err error) {
-				reply, err = server.Records.GetRecord(ctx, &consentv1.GetRecordRequest{
-					Tenant: c.NamedTenant(), Subject: args[0], Consistency: q.Consistency(),
-				})
-				return err
-			})
-			if err != nil {
-				return err
-			}
-			out := cli.Object{
-				{Name: "subject", Value: args[0]}, {Name: "pseudonym", Value: reply.GetPseudonym()},
-				{Name: "revision", Value: reply.GetRevision()}, {Name: "record"},
-			}
-			if reply.GetRecord() == nil {
-				c.Messagef("consentd: nothing is recorded for this id")
-				return c.Print(out, func(io.Writer) {})
-			}
-			out[len(out)-1].Value = cli.MessageOutput(reply.GetRecord())
-			return c.Print(out, func(w io.Writer) { printRecord(w, reply) })
+			return showSubject(cmd.Context(), c, args[0], q.Consistency())
 		}),
 	}
 	q.AddConsistency(cmd)
 	return cmd
+}
+
+// showSubject prints the record of an id, and what its linked ids allow.
+func showSubject(
+	ctx context.Context, c *cli.Context, id string, required *consentv1.Consistency,
+) error {
+	var reply *consentv1.GetRecordResponse
+	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) (err error) {
+		reply, err = server.Records.GetRecord(ctx, &consentv1.GetRecordRequest{
+			Tenant: c.NamedTenant(), Subject: id, Consistency: required,
+		})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	out := cli.Object{
+		{Name: "subject", Value: id}, {Name: "pseudonym", Value: reply.GetPseudonym()},
+		{Name: "revision", Value: reply.GetRevision()}, {Name: "record"},
+	}
+	if reply.GetRecord() == nil {
+		c.Messagef("consentd: nothing is recorded for this id")
+		return c.Print(out, func(io.Writer) {})
+	}
+	out[len(out)-1].Value = cli.MessageOutput(reply.GetRecord())
+
+	var linked []linkedOutput
+	if reply.GetRecord().GetLinkedAt() != nil {
+		// The record is printed in any case: it can also be read while checks get no answer.
+		if linked, err = allowedLinked(ctx, c, id, reply.GetRevision()); err != nil {
+			text, _ := c.ErrorText(err)
+			c.Messagef("consentd: what is allowed under the linked ids isn't known: %s", text)
+		}
+		out = append(out, cli.Object{{Name: "allowed_linked", Value: linked}}...)
+	}
+
+	return c.Print(out, func(w io.Writer) {
+		printRecord(w, reply)
+		printLinked(w, linked)
+	})
 }
 
 func oneSubject(cmd *cobra.Command, args []string) error {
