@@ -85,6 +85,9 @@ type blockingParts struct {
 // dateConsents gives the time of the request id to each event without a time that can allow
 // something. Servers refuse such events with an id of another version than 7. It splits the
 // blocking attributes off, and adds them to the request if they fit.
+//
+// The events are marked as stamped: their time was read from a clock when they were sent, so each
+// may be an old event that is sent again.
 func dateConsents(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	id, err := uuid.Parse(r.GetRequestId())
 	if err != nil || id.Version() != 7 {

@@ -315,6 +315,8 @@ final class Consentd implements Client
             return [$event];
         }
         $text = gmdate('Y-m-d\TH:i:s', intdiv($at, 1000)) . sprintf('.%03dZ', $at % 1000);
+        // The time is marked as stamped: it was read from a clock when the event was sent, so the
+        // event may be an old one that is sent again.
         $time = ['occurred_at' => $text, 'stamped' => true];
         $known = array_filter($event['attributes'] ?? [], fn (mixed $value) => $value !== null);
         $no = array_filter($known, fn (mixed $value) => in_array($value, self::NOES, true));
