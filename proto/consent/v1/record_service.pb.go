@@ -504,8 +504,11 @@ type ComparedAnswer struct {
 	Before     *Answer                `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
 	After      *Answer                `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
 	// The answers to the question with the most allowed ones: about a business, and similar goods.
-	WidestBefore  *Answer `protobuf:"bytes,4,opt,name=widest_before,json=widestBefore,proto3" json:"widest_before,omitempty"`
-	WidestAfter   *Answer `protobuf:"bytes,5,opt,name=widest_after,json=widestAfter,proto3" json:"widest_after,omitempty"`
+	WidestBefore *Answer `protobuf:"bytes,4,opt,name=widest_before,json=widestBefore,proto3" json:"widest_before,omitempty"`
+	WidestAfter  *Answer `protobuf:"bytes,5,opt,name=widest_after,json=widestAfter,proto3" json:"widest_after,omitempty"`
+	// Before the write, the person had opted out of this permission, and hadn't agreed to it again.
+	// It is set only if the write allows the permission. Older servers never set it.
+	HadOptedOut   *bool `protobuf:"varint,6,opt,name=had_opted_out,json=hadOptedOut,proto3,oneof" json:"had_opted_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -573,6 +576,13 @@ func (x *ComparedAnswer) GetWidestAfter() *Answer {
 		return x.WidestAfter
 	}
 	return nil
+}
+
+func (x *ComparedAnswer) GetHadOptedOut() bool {
+	if x != nil && x.HadOptedOut != nil {
+		return *x.HadOptedOut
+	}
+	return false
 }
 
 // LaterConsent is a consent that was given after an opt-out of the same permission.
@@ -2871,7 +2881,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\asubject\x18\x01 \x01(\tB\x03\xe0A\x03R\asubject\x12\x1a\n" +
 	"\x06is_new\x18\x02 \x01(\bB\x03\xe0A\x03R\x05isNew\x12\x1b\n" +
 	"\x06linked\x18\x03 \x01(\bB\x03\xe0A\x03R\x06linked\x129\n" +
-	"\aanswers\x18\x04 \x03(\v2\x1a.consent.v1.ComparedAnswerB\x03\xe0A\x03R\aanswers\"\x8f\x02\n" +
+	"\aanswers\x18\x04 \x03(\v2\x1a.consent.v1.ComparedAnswerB\x03\xe0A\x03R\aanswers\"\xcf\x02\n" +
 	"\x0eComparedAnswer\x12#\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
@@ -2879,7 +2889,9 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x06before\x18\x02 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\x06before\x12-\n" +
 	"\x05after\x18\x03 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\x05after\x12<\n" +
 	"\rwidest_before\x18\x04 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\fwidestBefore\x12:\n" +
-	"\fwidest_after\x18\x05 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\vwidestAfter\"\x8a\x01\n" +
+	"\fwidest_after\x18\x05 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\vwidestAfter\x12,\n" +
+	"\rhad_opted_out\x18\x06 \x01(\bB\x03\xe0A\x03H\x00R\vhadOptedOut\x88\x01\x01B\x10\n" +
+	"\x0e_had_opted_out\"\x8a\x01\n" +
 	"\fLaterConsent\x12\x19\n" +
 	"\x05event\x18\x01 \x01(\rB\x03\xe0A\x03R\x05event\x12#\n" +
 	"\n" +
@@ -3274,6 +3286,7 @@ func file_consent_v1_record_service_proto_init() {
 	file_consent_v1_event_proto_init()
 	file_consent_v1_permission_service_proto_init()
 	file_consent_v1_policy_service_proto_init()
+	file_consent_v1_record_service_proto_msgTypes[4].OneofWrappers = []any{}
 	file_consent_v1_record_service_proto_msgTypes[15].OneofWrappers = []any{
 		(*ImportEventsRequest_Import)(nil),
 		(*ImportEventsRequest_Rows)(nil),
