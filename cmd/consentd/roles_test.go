@@ -104,7 +104,13 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"check", "check anna newsletter/pigeon", cli.ExitFailed, "UNKNOWN_PERMISSION"},
 		{"check", "check anna", cli.ExitFailed, "name the permissions to check"},
 		{"check", "check anna newsletter/email --explain", cli.ExitFailed,
-			"this call requires read (PERMISSION_DENIED): an operator can add"},
+			"this call requires read. The role check allows a check without --explain, --steps " +
+				"and --at (PERMISSION_DENIED): an operator can add"},
+		{"read", "check anna newsletter/email", cli.ExitFailed,
+			"this call requires check. The role read allows the same answer with its " +
+				"explanation: 'consentd check --explain', or the call Explain"},
+		{"read", "check anna", cli.ExitFailed, "'consentd check --explain'"},
+		{"operate", "check anna newsletter/email", cli.ExitFailed, "this call requires check ("},
 		{"check", "segment newsletter/email --in " + list + " --column email -o json", cli.ExitDone,
 			""},
 		{"read", "check anna newsletter/email --explain -o json", cli.ExitDenied, ""},
