@@ -135,6 +135,8 @@ type table struct {
 
 	// These sets have the rules that allow, the rules with ends, and the rules with isOptOut.
 	allowing, ending, optOuts ruleSet
+	// asking has the denials whose remedy is to ask for consent, or to use another channel.
+	asking ruleSet
 }
 
 // newTable joins the two parts of the table, and indexes their rules.
@@ -180,6 +182,9 @@ func (t *table) index(id ruleID) {
 	}
 	if rule.isOptOut {
 		t.optOuts |= bit
+	}
+	if rule.remedy == RemedyUseAnotherChannel {
+		t.asking |= bit
 	}
 }
 

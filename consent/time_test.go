@@ -22,7 +22,7 @@ func TestIntervalAllowsWhatEveryInstantAllows(t *testing.T) {
 			if d.NextChange != 0 && d.NextChange <= now.Latest {
 				t.Fatalf("the next change at %v isn't later than %v", d.NextChange, now.Latest)
 			}
-			allowed, reason, basis := decisionOf(ExplainWithin(s.p, r, s.q, now).Steps)
+			allowed, reason, basis := decisionOf(ExplainWithin(s.p, r, s.q, now))
 			if allowed != d.Allowed || reason != d.Reason || basis != d.Basis {
 				t.Fatalf("%+v within %v, and the steps say %v for %v", d, now, reason, basis)
 			}

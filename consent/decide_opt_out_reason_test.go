@@ -1,0 +1,91 @@
+package consent
+
+import "testing"
+
+const lostBasisPolicy = addressHead + `
+purposes:
+  news: {direct_marketing: true, bases: [consent], channels: {email: , post: }}
+  offers: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
+  flyers:
+    direct_marketing: true
+    bases: [consent, legitimate_interest]
+    assessment: a
+    notice_at_collection: true
+    channels: {post: }
+  deals:
+    direct_marketing: true
+    bases: [consent, existing_customer]
+    expires_after: 5d
+    channels: {email: }
+`
+
+// TestReasonNamesOptOut checks that no reason suggests asking a person who would be allowed on
+// another basis, had they not opted out.
+func TestReasonNamesOptOut(t *testing.T) {
+	bought := attributesOn(1, customer)
+	left := eventOn(Withdrawn, 2, "news/email")
+	tests := []struct {
+		name, permission string
+		question         Question
+		history          []Event
+		reason           Reason
+		basis            Basis
+	}{
+		{"left another newsletter", "offers/email", similar, []Event{bought, left},
+			ReasonWithdrawn, BasisExistingCustomer},
+		{"refused another newsletter", "offers/email", similar,
+			[]Event{bought, eventOn(Refused, 2, "news/email")},
+			ReasonRefused, BasisExistingCustomer},
+		{"objected to another newsletter", "offers/email", similar,
+			[]Event{bought, objectionOn(2, ObjectionMarketing, "news/email")},
+			ReasonObjected, BasisExistingCustomer},
+		{"a legitimate interest", "flyers/post", Question{},
+			[]Event{eventOn(Withdrawn, 2, "news/post")},
+			ReasonWithdrawn, BasisLegitimateInterest},
+		{"an open request", "offers/email", similar,
+			[]Event{bought, left, eventOn(Requested, 3, "offers/email")},
+			ReasonWithdrawn, BasisExistingCustomer},
+		{"an invalid consent", "offers/email", similar,
+			[]Event{bought, left, grantOn(3, "offers/email", preTicked)},
+			ReasonWithdrawn, BasisExistingCustomer},
+		{"an expired consent after a suppression", "deals/email", similar,
+			[]Event{bought, eventOn(Suppressed, 2), grantOn(3, "deals/email")},
+			ReasonSuppressed, BasisExistingCustomer},
+
+		// In these cases, the opt-out has taken no basis away.
+		{"no customer", "offers/email", similar, []Event{left}, ReasonNoConsent, BasisConsent},
+		{"other goods", "offers/email", Question{}, []Event{bought, left},
+			ReasonNoConsent, BasisConsent},
+
+		// The person may be asked, because they agreed again after the opt-out.
+		{"an expired consent after a withdrawal", "deals/email", similar,
+			[]Event{bought, eventOn(Withdrawn, 2, "deals/email"), grantOn(3, "deals/email")},
+			ReasonExpired, BasisConsent},
+
+		// These reasons don't suggest asking.
+		{"left this newsletter", "offers/email", similar,
+			[]Event{bought, eventOn(Withdrawn, 2, "offers/email")}, ReasonWithdrawn, BasisConsent},
+		{"a consent that begins later", "offers/email", similar,
+			[]Event{bought, left, grantOn(3, "offers/email", startingAt(onDay(40)))},
+			ReasonNotYetValid, BasisConsent},
+	}
+
+	w := newFixture(t, lostBasisPolicy)
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			p := w.permission(t, tt.permission)
+			record := FoldHistory(tt.history, w.c)
+
+			got := Decide(p, record, tt.question, onDay(30))
+			if got.Allowed || got.Reason != tt.reason || got.Basis != tt.basis {
+				t.Errorf("got %+v, want %v for %v", got, tt.reason, tt.basis)
+			}
+			checkSteps(t, got, Explain(p, record, tt.question, onDay(30)))
+
+			decide := func() { Decide(p, record, tt.question, onDay(30)) }
+			if n := testing.AllocsPerRun(10, decide); n != 0 {
+				t.Errorf("Decide allocates %v times", n)
+			}
+		})
+	}
+}
