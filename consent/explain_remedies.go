@@ -72,6 +72,19 @@ func (eval *evaluation) isOptedOut() bool {
 	return false
 }
 
+// HasOptedOutOf reports whether the person opted out of a permission, and gave no proven and
+// confirmed consent to it since. It includes an erasure, and an opt-out of other advertising that
+// rules out a basis of the permission.
+//
+// The reason of a decision doesn't always tell. Anna unsubscribes, and somebody enters her address
+// again. The reason is then UNCONFIRMED.
+func (r Record) HasOptedOutOf(p *Permission, now Time) bool {
+	eval := newEvaluation(p, r, Question{}, Instant(now))
+	latest := max(eval.facts.latestDenial(p), eval.facts.mark(MarkWithdrawn),
+		eval.facts.at(factErased))
+	return (latest != 0 && !eval.hasLaterConsent(latest)) || eval.refusesOtherMarketing()
+}
+
 // refusesOtherMarketing reports whether the person opted out of other advertising at this address.
 func (eval *evaluation) refusesOtherMarketing() bool {
 	return eval.refusesAddress(MarkWithdrawn) || eval.refusesAddress(MarkRefused) ||

@@ -18,6 +18,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/lists/importer"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -57,8 +58,8 @@ type listCheck struct {
 	result  *listResult    // of the last run that wasn't stopped
 	err     error          // of the same run
 
-	recorded []*recordedList         // by this check, oldest first
-	changes  map[string]*listChanges // of an import, by its part, until something is recorded
+	recorded []*recordedList              // by this check, oldest first
+	changes  map[string]*importer.Changes // of an import, by its part, until something is recorded
 }
 
 // upload is a list with what is known about it.

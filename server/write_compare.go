@@ -139,11 +139,21 @@ func comparedAnswers(
 			WidestAfter:  protoAnswer(consent.Decide(p, change.After, widest, now)),
 		}
 
-		changes := answer.Before.GetAllowed() != answer.After.GetAllowed() ||
-			answer.WidestBefore.GetAllowed() != answer.WidestAfter.GetAllowed()
-		if change.Subject != "" || changes {
+		gains := allowsOnlySecond(answer.Before, answer.After) ||
+			allowsOnlySecond(answer.WidestBefore, answer.WidestAfter)
+		loses := allowsOnlySecond(answer.After, answer.Before) ||
+			allowsOnlySecond(answer.WidestAfter, answer.WidestBefore)
+		if gains {
+			answer.HadOptedOut = new(change.Before.HasOptedOutOf(p, now))
+		}
+		if change.Subject != "" || gains || loses {
 			list = append(list, answer)
 		}
 	}
 	return list
+}
+
+// allowsOnlySecond reports whether the first answer denies, and the second allows.
+func allowsOnlySecond(first, second *consentv1.Answer) bool {
+	return !first.GetAllowed() && second.GetAllowed()
 }

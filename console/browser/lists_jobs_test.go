@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -298,4 +299,28 @@ func TestJobsOfPolicy(t *testing.T) {
 	b.mustSay(append(says, "The numbers don't change later")...)
 	b.mustHaveFacts("by post: no longer allowed", "2")
 	b.inspect("policy-compare")
+}
+
+// TestImportOverridesOptOut previews a list with three consents of July. One is Anna's, who left in
+// May.
+func TestImportOverridesOptOut(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.record(anna, &consentv1.Event{
+		Kind:       consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		Scope:      &consentv1.Scope{Permissions: []string{"newsletter/email"}},
+		OccurredAt: timestamppb.New(time.Date(2026, time.May, 10, 9, 0, 0, 0, time.UTC)),
+	})
+
+	list := "Email;Subscribed at;Confirmed at;Method;Source;Proof;Notice version\n"
+	for _, person := range []string{anna, "bert@example.org", "kim@example.org"} {
+		list += person + ";2026-07-01T10:00:00Z;2026-07-01T10:05:00Z;web_form;shop;forms/july;3\n"
+	}
+
+	b := s.officer()
+	b.checkFiles("July.csv", list)
+	b.proceed(`[href$="/import"]`)
+	b.mustHaveFacts("by e-mail: become allowed", "3", "of them had opted out", "1")
+	b.mustSay("The list overrides these opt-outs")
+	b.inspect("list-overrides-opt-out")
 }

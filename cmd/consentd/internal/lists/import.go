@@ -86,7 +86,8 @@ opt-out with a name that no policy has: it is recorded, and the exit code is 4.
 	flags.StringVar(&f.options.Encoding, "encoding", "",
 		"utf-8, windows-1252 or utf-16 (default: detected)")
 
-	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would be recorded, and record nothing")
+	flags.BoolVar(&f.dryRun, "dry-run", false,
+		"show what would be recorded and which answers would change, and record nothing")
 	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if no policy has a name in "+
 		"an event; always on for blocking events")
 	flags.BoolVar(&f.follow, "follow", false, "record events as they arrive on standard input, and "+

@@ -34,6 +34,8 @@ type ImportOutput struct {
 	importer.Contents
 
 	Questions questions `json:"questions,omitempty"`
+	// Changes are the answers that would change. Only a dry run has them.
+	Changes *importer.Changes `json:"changes,omitempty"`
 
 	// MissedPhones is the number of rows whose opt-out lacks a readable phone number.
 	MissedPhones int   `json:"missed_phones,omitempty"`
@@ -119,6 +121,9 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	}
 	out.Questions.addNotes(i.list, i.flags.answers)
 	i.warnNewProof(ctx, server)
+	if dryRun {
+		out.Changes = i.compareAnswers(ctx, server)
+	}
 	if err := i.cli.Print(out, i.table); err != nil {
 		return err
 	}
@@ -265,6 +270,7 @@ func (i *importRun) table(w io.Writer) {
 	i.printTotals(w, would)
 	i.printUndoAdvice(w)
 	i.printRecorded(w, would)
+	printChanges(w, i.out.Changes)
 	i.printShortfalls(w)
 	i.printProofAdvice(w)
 }

@@ -1,0 +1,64 @@
+package lists
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/lists/importer"
+)
+
+// compareAnswers finds the answers that the import would change. It reads the list once more, after
+// the dry run. A failure only makes the result incomplete.
+func (i *importRun) compareAnswers(ctx context.Context, server *client.Client) *importer.Changes {
+	i.progress.Wait("comparing the answers")
+	defer i.progress.Clear()
+
+	options := importer.Options{Tenant: i.cli.NamedTenant()}
+	changes, _ := importer.Compare(cli.ExtraCall(ctx), server, i.list, options, func(*lists.Row) {})
+	return changes
+}
+
+// printChanges prints how many people a dry run would allow or deny, for each permission.
+func printChanges(w io.Writer, changes *importer.Changes) {
+	if changes == nil {
+		return
+	}
+
+	for _, change := range changes.Permissions {
+		if change.Allowed > 0 {
+			fmt.Fprintf(w, "%s: %s would become allowed%s\n", change.Permission,
+				comparison.People{Number: int64(change.Allowed)}, optedOutText(change))
+		}
+		if change.Denied > 0 {
+			fmt.Fprintf(w, "%s: %s would no longer be allowed\n", change.Permission,
+				comparison.People{Number: int64(change.Denied)})
+		}
+	}
+
+	switch {
+	case changes.Incomplete:
+		fmt.Fprintln(w, "not all changed answers are known: that needs the role check or read, "+
+			"a list in a file, and rows that the server accepts")
+	case len(changes.Permissions) == 0:
+		fmt.Fprintln(w, "no answer would change")
+	}
+}
+
+// optedOutText says how many of the allowed people had opted out, to continue a line.
+func optedOutText(change importer.Change) string {
+	switch {
+	case change.OptedOut == nil:
+		return "; the server is too old to tell who had opted out"
+	case *change.OptedOut == 0:
+		return ""
+	case change.Allowed == 1:
+		return ", who had opted out"
+	default:
+		return fmt.Sprintf("; %d of them had opted out", *change.OptedOut)
+	}
+}

@@ -1,0 +1,236 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/people"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// maxComparedEvents is the number of events at which Compare asks the server.
+const maxComparedEvents = 500
+
+// Changes are the answers that an import would change.
+type Changes struct {
+	Permissions []Change `json:"permissions"` // by name
+	// Incomplete is set if some answers aren't known, so there may be more changes.
+	Incomplete bool `json:"incomplete"`
+	// Blocked are the ids that lose a permission, sorted. "" stands for ids that are only linked
+	// with ids of the list.
+	Blocked []string `json:"-"`
+}
+
+// Change has the numbers of people whose answer for a permission would change.
+type Change struct {
+	Permission string `json:"permission"`
+	Allowed    int    `json:"allowed"`
+	// OptedOut is the number of the allowed people who had opted out. It is nil if the server is too
+	// old to tell.
+	OptedOut *int `json:"opted_out"`
+	Denied   int  `json:"denied"`
+}
+
+// Compare asks the server which answers an import of a list would change, and records nothing. The
+// list must be one that can be rewound. visit is called for each row. After an error, Compare
+// returns the changes until then.
+//
+// It needs the role check or read, beside the roles for the import.
+func Compare(
+	ctx context.Context, server *client.Client, list *lists.Reader, o Options,
+	visit func(*lists.Row),
+) (*Changes, error) {
+	c := &comparison{
+		server: server, options: o,
+		seen: idSet{}, personOf: map[string]string{}, changed: map[string]*changedPeople{},
+	}
+	err := c.run(ctx, list, visit)
+	c.incomplete = c.incomplete || err != nil
+	return c.result(), err
+}
+
+// comparison is a running call of Compare.
+type comparison struct {
+	server  *client.Client
+	options Options
+	seen    idSet // the people of the rows so far
+
+	// events are the events of the next call. personOf has the person of each id in them.
+	events   []*consentv1.Event
+	personOf map[string]string
+
+	changed    map[string]*changedPeople // by permission
+	blocked    []string
+	incomplete bool
+}
+
+// changedPeople are the people whose answer for one permission changes.
+type changedPeople struct {
+	allowed, optedOut, denied idSet
+	lacksOptOuts              bool // a server didn't say who had opted out
+}
+
+func (c *comparison) run(ctx context.Context, list *lists.Reader, visit func(*lists.Row)) error {
+	groups, err := list.GroupBySubject()
+	if err != nil {
+		return err
+	}
+
+	// The import rejects the same consents of other tenants.
+	tenant := people.Tenant{Client: c.server, Name: c.options.Tenant}
+	list.KeepDenials(tenant.HeldDenials(ctx))
+
+	for {
+		row, err := list.Next()
+		if errors.Is(err, io.EOF) {
+			return c.ask(ctx)
+		}
+		if err != nil {
+			return err
+		}
+
+		if len(c.events)+len(row.Events) > maxComparedEvents {
+			if err := c.ask(ctx); err != nil {
+				return err
+			}
+		}
+		c.add(row.Subject, c.joinedEvents(groups, row))
+		visit(&row)
+	}
+}
+
+// joinedEvents returns the events to compare for a row. Anna consents in one row, and opts out in a
+// later row. Both have to be in the same call, so her first row gets the events of all her rows.
+func (c *comparison) joinedEvents(groups *lists.SubjectGroups, row lists.Row) []*consentv1.Event {
+	ofPerson, err := groups.Events(row)
+	if err != nil {
+		return row.Events
+	}
+
+	var events []*consentv1.Event
+	if isFirstRow := c.seen.add(row.Subject); isFirstRow {
+		events = slices.Clone(ofPerson)
+	}
+
+	// A row may also have events for further ids, such as a phone number.
+	for _, event := range row.Events {
+		if event.GetSubject() != row.Subject {
+			events = append(events, event)
+		}
+	}
+	return events
+}
+
+// add adds a person's events to the next call. An id that checks refuse is left out, because the
+// server would compare nothing in such a call.
+func (c *comparison) add(person string, events []*consentv1.Event) {
+	for _, event := range events {
+		_, fault := consent.CheckableSubject(event.GetSubject(), false)
+		isImported := !c.options.RefusalsOnly || IsRefusal(event)
+		if fault == "" && isImported {
+			c.events = append(c.events, event)
+			c.personOf[event.GetSubject()] = person
+		}
+	}
+}
+
+// ask has the server compare the answers before and after the collected events.
+func (c *comparison) ask(ctx context.Context) error {
+	if len(c.events) == 0 {
+		return nil
+	}
+
+	reply, err := c.server.Write(ctx, &consentv1.WriteEventsRequest{
+		Tenant: c.options.Tenant, Events: c.events, ValidateOnly: true, Compare: true,
+	})
+	if err != nil && !errors.Is(err, client.ErrInvalid) {
+		return err
+	}
+	c.incomplete = c.incomplete || reply.GetComparison() == nil
+
+	for i, subject := range reply.GetComparison().GetSubjects() {
+		// The server doesn't know the names of linked ids.
+		person := cmp.Or(c.personOf[subject.GetSubject()], fmt.Sprint("linked ", i))
+		for _, answer := range subject.GetAnswers() {
+			c.count(person, subject.GetSubject(), answer)
+		}
+	}
+
+	c.events = nil
+	clear(c.personOf)
+	return nil
+}
+
+// count notes a person if the decision for one of their ids changes.
+func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) {
+	before, after := answer.GetBefore().GetAllowed(), answer.GetAfter().GetAllowed()
+	if before == after {
+		// A customer may still gain or lose mails about similar goods.
+		before, after = answer.GetWidestBefore().GetAllowed(), answer.GetWidestAfter().GetAllowed()
+	}
+	if before == after {
+		return
+	}
+
+	changed := c.changed[answer.GetPermission()]
+	if changed == nil {
+		changed = &changedPeople{allowed: idSet{}, optedOut: idSet{}, denied: idSet{}}
+		c.changed[answer.GetPermission()] = changed
+	}
+
+	if !after {
+		changed.denied.add(person)
+		c.blocked = append(c.blocked, id)
+		return
+	}
+
+	changed.allowed.add(person)
+	changed.lacksOptOuts = changed.lacksOptOuts || answer.HadOptedOut == nil
+	if answer.GetHadOptedOut() {
+		changed.optedOut.add(person)
+	}
+}
+
+func (c *comparison) result() *Changes {
+	slices.Sort(c.blocked)
+	changes := &Changes{
+		Permissions: []Change{}, Incomplete: c.incomplete, Blocked: slices.Compact(c.blocked),
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(c.changed)) {
+		changed := c.changed[name]
+		change := Change{Permission: name, Allowed: len(changed.allowed), Denied: len(changed.denied)}
+		if !changed.lacksOptOuts {
+			change.OptedOut = new(len(changed.optedOut))
+		}
+		changes.Permissions = append(changes.Permissions, change)
+	}
+	return changes
+}
+
+// idSet has the hashes of ids. The spellings of an id have the same hash.
+type idSet map[uint64]struct{}
+
+var idSeed = maphash.MakeSeed()
+
+// add adds an id, and reports whether it is new.
+func (s idSet) add(id string) bool {
+	id = consent.RestoreSubject(id)
+	if normalized, isUsable := consent.NormalizeSubject(id, false); isUsable {
+		id = normalized
+	}
+
+	key := maphash.String(idSeed, id)
+	_, isKnown := s[key]
+	s[key] = struct{}{}
+	return !isKnown
+}
