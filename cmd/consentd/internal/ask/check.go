@@ -41,6 +41,8 @@ type CheckOutput struct {
 	age *durationpb.Duration
 	// --explain tells what decided, and --steps also all events and conditions.
 	explain, steps bool
+	// --wide adds the times of each answer, and the revision.
+	wide bool
 }
 
 // decisionOutput is the answer for one permission. Without one, decision is null and error set.
@@ -144,6 +146,8 @@ arguments. Treat every code but 0 as a denial.`,
 		"show the reason, with date, source and proof")
 	cmd.Flags().BoolVar(&out.steps, "steps", false,
 		"like --explain, and also show the events and each evaluated condition")
+	cmd.Flags().BoolVar(&out.wide, "wide", false,
+		"also show when each answer may change, how long it may be cached, and the revision")
 
 	q.AddConsistency(cmd)
 	q.AddSubject(cmd)
@@ -195,7 +199,8 @@ func check(
 	if c.Format == cli.FormatTable && !out.explain {
 		out.reportIgnored(c)
 	}
-	if c.Format == cli.FormatTable && q.At == nil {
+	wantsDetails := out.wide || out.explain
+	if c.Format == cli.FormatTable && q.At == nil && wantsDetails {
 		c.Messagef("policy version %d, revision %s, data %s old", out.PolicyVersion, out.Revision,
 			out.age.AsDuration().Round(time.Millisecond))
 	}
@@ -376,7 +381,10 @@ func (out *CheckOutput) table(w io.Writer) {
 
 // printAnswers prints a header, and a row for each permission.
 func (out *CheckOutput) printAnswers(w io.Writer) {
-	fmt.Fprint(w, "PERMISSION\tDECISION\tREASON\tBASIS\tOBLIGATIONS\tNEXT CHANGE\tCACHE FOR")
+	fmt.Fprint(w, "PERMISSION\tDECISION\tREASON\tBASIS\tOBLIGATIONS")
+	if out.wide {
+		fmt.Fprint(w, "\tNEXT CHANGE\tCACHE FOR")
+	}
 	hasVendors := slices.ContainsFunc(out.Decisions, func(d decisionOutput) bool {
 		return len(d.AllowedVendors) > 0
 	})
@@ -386,13 +394,16 @@ func (out *CheckOutput) printAnswers(w io.Writer) {
 	fmt.Fprintln(w)
 
 	for _, d := range out.Decisions {
+		decision, reason, cacheFor := cli.ValueOrDash(d.Decision), d.Reason, d.CacheFor
 		if d.Error != nil {
-			fmt.Fprintf(w, "%s\t-\t%s\t-\t-\t-\t-\n", d.Permission, d.Error.Reason)
-			continue
+			reason, cacheFor = d.Error.Reason, "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", d.Permission, *d.Decision, d.Reason,
-			cli.OrDash(d.Basis), cli.OrDash(strings.Join(d.Obligations, ", ")),
-			cli.ValueOrDash(d.NextChange), d.CacheFor)
+
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s", d.Permission, decision, reason,
+			cli.OrDash(d.Basis), cli.OrDash(strings.Join(d.Obligations, ", ")))
+		if out.wide {
+			fmt.Fprintf(w, "\t%s\t%s", cli.ValueOrDash(d.NextChange), cacheFor)
+		}
 		if hasVendors {
 			fmt.Fprintf(w, "\t%s", cli.OrDash(joinIDs(d.AllowedVendors)))
 		}
