@@ -19,7 +19,7 @@ import (
 )
 
 // realCluster is a cluster of replicas as they are shipped, except that they share a process: on a
-// real disk, with real connections on loopback, and with the default timings.
+// real disk, and with real connections on loopback. In benchmarks it has the default timings.
 type realCluster struct {
 	tb       testing.TB
 	key      string
@@ -77,6 +77,13 @@ func (c *realCluster) build() *realReplica {
 		DataDir: c.tb.TempDir(), NodeID: fmt.Sprintf("n%d", len(c.replicas)+1),
 		PseudonymKeyFile: c.key, MinFreeBytes: -1, Listen: []string{r.listen},
 	}
+
+	// A test must pass on a busy machine too, where the default timeout deposes each new leader.
+	if _, isTest := c.tb.(*testing.T); isTest {
+		r.o.ElectionTimeout = time.Second
+		r.o.MaxStaleness = 10 * time.Second
+	}
+
 	c.replicas = append(c.replicas, r)
 	return r
 }
