@@ -119,12 +119,12 @@ func (c *sharedState) heldRecords(
 // answers.LookAll calls it in other goroutines.
 type recoveringCache struct {
 	CacheState
-	core *sharedState
+	shared *sharedState
 }
 
 func (c *recoveringCache) Look(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (v consent.View, r consent.Record, err error) {
-	defer c.core.recoverTo(ctx, &err)
+	defer c.shared.recoverTo(ctx, &err)
 	return c.CacheState.Look(ctx, t, subject)
 }

@@ -237,7 +237,7 @@ func TestSegmentAllocations(t *testing.T) {
 	}
 	o := Options{State: fixedState{view}}
 	o.setDefaults()
-	s, err := newCore(o).newSegment(
+	s, err := newSharedState(o).newSegment(
 		&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
 			Segment: &consentv1.Segment{Permission: "recommendations/web"},
 		}})

@@ -79,7 +79,7 @@ func TestBackupRoundTrip(t *testing.T) {
 		t.Errorf("%d bytes were restored", len(*r.replica.restored.Load()))
 	}
 	testwait.For(t, "all places to be free", func() bool {
-		return r.server.core.admission.running.Load() == 0
+		return r.server.shared.admission.running.Load() == 0
 	})
 }
 
@@ -123,7 +123,7 @@ func TestInterruptedBackup(t *testing.T) {
 		stream := must[consentv1.ClusterService_BackUpClient](t)(r.cluster.BackUp(background(t),
 			&consentv1.BackUpRequest{}))
 		must[*consentv1.BackUpResponse](t)(stream.Recv())
-		r.server.core.endStreams()
+		r.server.shared.endStreams()
 		var err error
 		for err == nil {
 			_, err = stream.Recv()
@@ -140,9 +140,9 @@ func TestDrainEndsIncompleteRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	testwait.For(t, "the restore to begin", func() bool {
-		return r.server.core.admission.running.Load() > 0
+		return r.server.shared.admission.running.Load() > 0
 	})
-	r.server.core.endStreams()
+	r.server.shared.endStreams()
 	_, err := stream.CloseAndRecv()
 	wantError(t, err, codes.Unavailable, "NOT_READY")
 	if r.replica.restored.Load() != nil {
@@ -169,7 +169,7 @@ func TestDrainFinishesRestore(t *testing.T) {
 		defer cancel()
 		drained <- r.server.Drain(ctx)
 	}()
-	<-r.server.core.draining.Done()
+	<-r.server.shared.draining.Done()
 	close(release)
 	if err := errors.Join(<-done, <-drained); err != nil {
 		t.Error(err)
@@ -188,14 +188,14 @@ func TestRestoreCancelled(t *testing.T) {
 		t.Fatal(err)
 	}
 	testwait.For(t, "the restore to begin", func() bool {
-		return r.server.core.admission.running.Load() > 0
+		return r.server.shared.admission.running.Load() > 0
 	})
 	cancel()
 	if err := stream.RecvMsg(new(consentv1.RestoreResponse)); status.Code(err) != codes.Canceled {
 		t.Errorf("error %v", err)
 	}
 	testwait.For(t, "the restore to end", func() bool {
-		return r.server.core.admission.running.Load() == 0
+		return r.server.shared.admission.running.Load() == 0
 	})
 	if r.replica.restored.Load() != nil {
 		t.Error("half a backup was restored")

@@ -262,7 +262,7 @@ func TestStaleReportsReachedRevision(t *testing.T) {
 
 func TestStatusWhenOverloaded(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.MaxInFlight = 4 })
-	r.server.core.admission.running.Add(4)
+	r.server.shared.admission.running.Add(4)
 	if err := everyClusterCall(r, "", "", "")["GetClusterStatus"](background(t)); err != nil {
 		t.Error(err)
 	}
@@ -270,7 +270,7 @@ func TestStatusWhenOverloaded(t *testing.T) {
 		wantError(t, everyClusterCall(r, "b", "", "file")[name](background(t)),
 			codes.ResourceExhausted, "OVERLOADED")
 	}
-	r.server.core.admission.running.Add(-4)
+	r.server.shared.admission.running.Add(-4)
 }
 
 // TestDrainEndsJoin drains while a replica waits for a cluster.
@@ -285,6 +285,6 @@ func TestDrainEndsJoin(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- everyClusterCall(r, "", "localhost:1", "")["JoinCluster"](background(t)) }()
 	<-begun
-	r.server.core.endStreams()
+	r.server.shared.endStreams()
 	wantError(t, <-done, codes.Unavailable, "NOT_READY")
 }

@@ -154,9 +154,9 @@ func TestGrpcTimeout(t *testing.T) {
 // TestUnavailableOverHTTP: clients learn when to try again.
 func TestUnavailableOverHTTP(t *testing.T) {
 	r := newHTTPRig(t, func(o *Options) { o.MaxInFlight = 1 })
-	r.server.core.admission.running.Add(1)
+	r.server.shared.admission.running.Add(1)
 	reply, body := r.do(t, r.request(t, "POST", "/v1/check", question))
-	r.server.core.admission.running.Add(-1)
+	r.server.shared.admission.running.Add(-1)
 	wantHTTPError(t, reply, body, 429, codes.ResourceExhausted, "OVERLOADED")
 	if reply.Header.Get("Retry-After") != "1" {
 		t.Errorf("headers %v", reply.Header)

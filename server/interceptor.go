@@ -167,7 +167,7 @@ func (c *sharedState) runStream(
 		return err
 	}
 
-	checked := &callerStream{ServerStream: stream, core: c, ctx: ctx, method: method}
+	checked := &callerStream{ServerStream: stream, shared: c, ctx: ctx, method: method}
 	if caller != nil {
 		checked.caller = caller
 		checked.load = c.authorizer.loads.of(caller)

@@ -64,9 +64,9 @@ func TestCallersAreCountedWithoutCopies(t *testing.T) {
 // a "no" is written whatever runs.
 func TestBusyCallerCrowdsOutNobody(t *testing.T) {
 	r := newRig(t, withCallers(t), func(o *Options) { o.MaxInFlight = 8 })
-	core := r.server.core
+	shared := r.server.shared
 	busy := reservation{
-		&core.admission, core.authorizer.loads.of(&callers.Caller{Name: "check"}), -5,
+		&shared.admission, shared.authorizer.loads.of(&callers.Caller{Name: "check"}), -5,
 	}
 	busy.release()
 	defer func() { busy.weight = 5; busy.release() }()
@@ -77,8 +77,8 @@ func TestBusyCallerCrowdsOutNobody(t *testing.T) {
 	if !strings.Contains(r.metrics(t), `consentd_caller_overloads_total{caller="check"} 1`) {
 		t.Error("no metric names the caller")
 	}
-	core.admission.running.Add(3)
-	defer core.admission.running.Add(-3)
+	shared.admission.running.Add(3)
+	defer shared.admission.running.Add(-3)
 	write := func(kind consentv1.EventKind) error {
 		_, err := r.records.WriteEvents(as(background(t), "record"), &consentv1.WriteEventsRequest{
 			Events: []*consentv1.Event{event(anna, kind, "newsletter/email")},
@@ -111,7 +111,7 @@ func TestCheckRate(t *testing.T) {
 		time.Sleep(time.Minute)
 		began = time.Now()
 		job := callerStream{
-			core: &sharedState{Options: Options{Now: time.Now}}, ctx: t.Context(), load: load,
+			shared: &sharedState{Options: Options{Now: time.Now}}, ctx: t.Context(), load: load,
 			method: consentv1.PermissionService_CheckSegment_FullMethodName,
 		}
 		for range 10 {

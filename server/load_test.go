@@ -122,7 +122,7 @@ func TestRecentLoad(t *testing.T) {
 // TestStatusHasLoad calls as a known caller.
 func TestStatusHasLoad(t *testing.T) {
 	r := newRig(t, withCallers(t))
-	r.server.core.load.sample(time.Now())
+	r.server.shared.load.sample(time.Now())
 	if err := r.checkAs(as(background(t), "check")); err != nil {
 		t.Fatal(err)
 	}

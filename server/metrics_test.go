@@ -94,7 +94,7 @@ func TestDecisionsOfAllGoroutinesAreCounted(t *testing.T) {
 
 func TestSlowCallsAreLogged(t *testing.T) {
 	r := newRig(t)
-	m := newCallMetrics(r.server.core.Logger)
+	m := newCallMetrics(r.server.shared.Logger)
 	m.newMethod(interceptors.Unary, "x", "Fast").PostCall(nil, time.Millisecond)
 	m.newMethod(interceptors.Unary, "x", "Slow").PostCall(nil, time.Minute)
 	wantLog(t, r, "x/Slow")

@@ -22,7 +22,7 @@ import (
 // TestOnlyJobsWaitForSlots calls while all slots of the pacer are taken.
 func TestOnlyJobsWaitForSlots(t *testing.T) {
 	r := newRig(t)
-	defer takeAllSlots(t, r.server.core.pacer)()
+	defer takeAllSlots(t, r.server.shared.pacer)()
 	batchOf := func(ctx context.Context, questions int) error {
 		_, err := r.permissions.BatchCheck(ctx, &consentv1.BatchCheckRequest{
 			Permissions: []string{"crm_storage"},
@@ -140,7 +140,7 @@ func takeAllSlots(t *testing.T, p *pacer.Pacer) (release func()) {
 func TestChecksThrottleOnlyImports(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	r := newRig(t)
-	p := r.server.core.pacer
+	p := r.server.shared.pacer
 
 	// The pacer forgets a check 100 ms after it has reserved a slot for checks. A slow machine needs
 	// longer to begin an import. While all slots are taken, that time doesn't begin.

@@ -57,7 +57,7 @@ func newSidecar(t *testing.T, isCached func(string) bool) *sidecar {
 		t.Fatal(err)
 	}
 	o.setDefaults()
-	p.service = &permissionService{sharedState: newCore(o)}
+	p.service = &permissionService{sharedState: newSharedState(o)}
 	return p
 }
 
@@ -451,7 +451,7 @@ func (l *cuttingListener) cut() {
 // otherwise.
 func TestReadMethodsExist(t *testing.T) {
 	known := map[string]bool{}
-	c := newCore(Options{State: newMemory()})
+	c := newSharedState(Options{State: newMemory()})
 	for _, service := range append(proxiedServices, &consentv1.PermissionService_ServiceDesc) {
 		desc := must[*grpc.ServiceDesc](t)(c.proxiedService(service))
 		for _, m := range desc.Methods {

@@ -50,7 +50,7 @@ func (s *memoryStream) Recv() (*consentv1.WatchRequest, error) {
 func newWatchService(memory *memoryBackend) *watchService {
 	o := Options{State: memory, Policies: memory, Watching: memory}
 	o.setDefaults()
-	return &watchService{sharedState: newCore(o)}
+	return &watchService{sharedState: newSharedState(o)}
 }
 
 // metricValue returns the value of a gauge or a counter.
@@ -191,7 +191,7 @@ func TestWatchAcrossARestore(t *testing.T) {
 	}
 	for reason, want := range map[string]float64{"start": 1, "epoch": 1, "position_gone": 1} {
 		if got := metricValue(
-			t, r.server.core.watchMetrics.resets.WithLabelValues(reason),
+			t, r.server.shared.watchMetrics.resets.WithLabelValues(reason),
 		); got != want {
 			t.Errorf("%v resets for %s are counted", got, reason)
 		}
@@ -522,7 +522,7 @@ func TestWatchEndsWithTheServer(t *testing.T) {
 	w := r.watchFrom(t, &consentv1.WatchStart{})
 	w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 	w.caughtUp(t)
-	if readers := metricValue(t, r.server.core.watchMetrics.readers); readers != 1 {
+	if readers := metricValue(t, r.server.shared.watchMetrics.readers); readers != 1 {
 		t.Errorf("%v readers are counted", readers)
 	}
 	if err := r.server.Drain(background(t)); err != nil {
@@ -530,7 +530,7 @@ func TestWatchEndsWithTheServer(t *testing.T) {
 	}
 	_, err := w.stream.Recv()
 	wantError(t, err, codes.Unavailable, "NOT_READY")
-	if readers := metricValue(t, r.server.core.watchMetrics.readers); readers != 0 {
+	if readers := metricValue(t, r.server.shared.watchMetrics.readers); readers != 0 {
 		t.Errorf("%v readers are counted after the end", readers)
 	}
 }

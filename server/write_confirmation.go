@@ -46,7 +46,7 @@ func (t *writeTenant) checkConfirmations(ctx context.Context, events []consent.S
 				continue
 			}
 
-			record, err := t.core.State.Record(ctx, t.tenant, events[i].Subject, buf)
+			record, err := t.shared.State.Record(ctx, t.tenant, events[i].Subject, buf)
 			if err != nil {
 				return err
 			}

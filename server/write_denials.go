@@ -95,7 +95,7 @@ func (t *writeTenant) lastChange(ctx context.Context, subject string, buf *conse
 	if t.tenant == nil {
 		return 0
 	}
-	record, err := t.core.State.Record(ctx, t.tenant, subject, buf)
+	record, err := t.shared.State.Record(ctx, t.tenant, subject, buf)
 	if err != nil {
 		return 0
 	}

@@ -13,7 +13,7 @@ import (
 // sufficient to validate most permissions, and the state machine validates again. If a name is
 // unknown locally, the newest state is loaded once.
 type writeTenant struct {
-	core   *sharedState
+	shared *sharedState
 	name   string
 	tenant *consent.Tenant // nil if the tenant is unknown
 	newest bool            // the state had all acknowledged writes when it was loaded
@@ -27,7 +27,7 @@ func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeT
 		return nil, err
 	}
 
-	t := &writeTenant{core: c, name: name}
+	t := &writeTenant{shared: c, name: name}
 	if err := t.load(ctx, consent.Consistency{}); err != nil {
 		return nil, err
 	}
@@ -45,14 +45,14 @@ func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeT
 
 // load takes the tenant from a state that meets the consistency.
 func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
-	view, err := t.core.view(ctx, c)
+	view, err := t.shared.view(ctx, c)
 	if err != nil {
 		return err
 	}
 
 	t.tenant = view.Tenants[t.name]
 	t.newest = c.Full
-	t.now = t.core.clusterTime(view)
+	t.now = t.shared.clusterTime(view)
 	return nil
 }
 
@@ -87,7 +87,7 @@ type tenantAfterWrite func() *consent.Tenant
 // needs no tenant doesn't wait at all.
 func (t *writeTenant) afterWrite(ctx context.Context, written consent.Revision) tenantAfterWrite {
 	return sync.OnceValue(func() *consent.Tenant {
-		view, err := t.core.viewSoon(ctx, written)
+		view, err := t.shared.viewSoon(ctx, written)
 		if err != nil {
 			return t.tenant
 		}

@@ -17,7 +17,7 @@ import (
 
 // writeCall executes writes with the interceptor, but without a connection.
 type writeCall struct {
-	core   *sharedState
+	shared *sharedState
 	memory *memoryBackend
 	call   grpc.UnaryServerInterceptor
 	// written is called after a write, and before it is acknowledged.
@@ -31,7 +31,7 @@ func newWriteCall(t *testing.T, bound time.Duration) *writeCall {
 	memory.bound = bound
 	o := Options{State: memory, Records: memory}
 	o.setDefaults()
-	c := newCore(o)
+	c := newSharedState(o)
 	m := newCallMetrics(c.Logger)
 	m.resolve(map[string]grpc.ServiceInfo{
 		"consent.v1.RecordService": {Methods: []grpc.MethodInfo{{Name: "WriteEvents"}}},
@@ -43,7 +43,7 @@ func newWriteCall(t *testing.T, bound time.Duration) *writeCall {
 func (w *writeCall) write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (time.Duration, error) {
-	service, begun := &recordService{sharedState: w.core}, time.Now()
+	service, begun := &recordService{sharedState: w.shared}, time.Now()
 	info := &grpc.UnaryServerInfo{FullMethod: consentv1.RecordService_WriteEvents_FullMethodName}
 	_, err := w.call(ctx, r, info, func(ctx context.Context, r any) (any, error) {
 		defer w.written()
@@ -162,7 +162,7 @@ func TestWaitForRefuses(t *testing.T) {
 func TestWaitIsNoLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriteCall(t, 2*time.Second)
-		w.core.admission.capacity = 1
+		w.shared.admission.capacity = 1
 		var calls sync.WaitGroup
 		defer calls.Wait()
 		for range 10 {
@@ -175,8 +175,8 @@ func TestWaitIsNoLoad(t *testing.T) {
 			})
 			synctest.Wait()
 		}
-		if n := len(w.memory.writeSizes()); n != 10 || w.core.admission.running.Load() != 0 {
-			t.Errorf("%d were written, %d places are taken", n, w.core.admission.running.Load())
+		if n := len(w.memory.writeSizes()); n != 10 || w.shared.admission.running.Load() != 0 {
+			t.Errorf("%d were written, %d places are taken", n, w.shared.admission.running.Load())
 		}
 	})
 }
@@ -240,7 +240,7 @@ func TestRepeatWaitsForRemainder(t *testing.T) {
 				w := newWriteCall(t, bound)
 				request := withdrawal(consentv1.WaitFor_WAIT_FOR_COMMITTED)
 				request.RequestId = uuid.Must(uuid.NewV7()).String()
-				w.core.recordRevision()
+				w.shared.recordRevision()
 				time.Sleep(time.Second)
 				if _, err := w.write(t.Context(), request); err != nil {
 					t.Fatal(err)
@@ -249,13 +249,13 @@ func TestRepeatWaitsForRemainder(t *testing.T) {
 				for end := time.Now().Add(tt.passes); time.Now().Before(end); time.Sleep(
 					readyInterval,
 				) {
-					w.core.recordRevision()
+					w.shared.recordRevision()
 				}
 				request.WaitFor = consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 				if took, err := w.write(t.Context(), request); err != nil || took != tt.took {
 					t.Errorf("acknowledged after %s (%v), want %s", took, err, tt.took)
 				}
-				if n := len(w.core.revisionTimes.list); n > revisionTimeParts+2 {
+				if n := len(w.shared.revisionTimes.list); n > revisionTimeParts+2 {
 					t.Errorf("%d revisions are remembered", n)
 				}
 			})

@@ -54,7 +54,7 @@ type sharedState struct {
 	streams sync.WaitGroup
 }
 
-func newCore(o Options) *sharedState {
+func newSharedState(o Options) *sharedState {
 	batchState, _ := o.State.(BatchState)
 	draining, endStreams := context.WithCancel(context.Background())
 
