@@ -112,7 +112,9 @@ func (a *Answers) readStrings(r *wire.Signals) {
 
 	var gpp tcf.GPP
 	if r.GPP == "" {
-		// A request without a GPP string isn't expected to have the section for the EU.
+		// The answers for the EU may come in a separate TC string. If that is missing too, the
+		// request has no consent string, and the record decides as for a request without signals.
+		// Other sections have no such substitute, so they stay missing, and deny.
 		missing &^= sectionsOf(tcf.SectionEU)
 	} else {
 		gpp, a.gppErr = tcf.ParseGPP(r.GPP)
