@@ -186,9 +186,9 @@ func (h *health) failuresTolerated() int {
 	return max(0, countHealthy(voters)-quorumSize(len(voters)))
 }
 
-// whyNoSpace returns why no majority of the voters has disk space, or nil if a majority has. A voter
-// that doesn't answer stores nothing, and so is counted as without space. The leader's disk is
-// ignored: each write checks it.
+// whyNoSpace returns why no majority of the voters has disk space, or nil if a majority has. A
+// voter that doesn't answer stores nothing, and so is counted as without space. The leader's disk
+// is ignored: each write checks it.
 func (h *health) whyNoSpace() *string {
 	others := h.voters(h.leader)
 	withSpace := 1 // the leader

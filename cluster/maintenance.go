@@ -18,7 +18,7 @@ import (
 
 const (
 	retentionInterval = 5 * time.Second        // the time between two calls of removeDue
-	studyInterval     = 250 * time.Millisecond // the time between two rounds of summaries
+	summaryInterval   = 250 * time.Millisecond // the time between two rounds of summaries
 )
 
 // removeDue removes evidence after its retention period, and the erased events of long histories,

@@ -118,7 +118,8 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 
 	// Without a summary, the next event of an id would wait until its long history is read.
 	if !n.options.tuning.skipSummaries {
-		workers.tryEvery(studyInterval, "failed to read long histories ahead", n.store.BuildSummaries)
+		workers.tryEvery(summaryInterval, "failed to read long histories ahead",
+			n.store.BuildSummaries)
 	}
 
 	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {

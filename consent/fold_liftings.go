@@ -18,20 +18,20 @@ type renewal struct {
 func (s *sources) restatedLifting(index int) *restatement {
 	lifting := &s.events[index]
 	statement := lifting.statement()
-	said := s.saidAbout(lifting)
+	related := s.relatedTo(lifting)
 	found := &restatement{origin: s.own(index), last: -1}
 
-	if len(said) > 0 {
-		last := &s.events[said[0]]
+	if len(related) > 0 {
+		last := &s.events[related[0]]
 		if last.Kind == lifting.Kind {
-			found.last = said[0]
+			found.last = related[0]
 		}
 		found.isContradicted = last.Kind != lifting.Kind && last.includes(lifting)
 	}
 
 	// The lifting repeats the earlier liftings, which may be repeats themselves.
 	isRepeat := false
-	for _, i := range said {
+	for _, i := range related {
 		if s.events[i].Kind != lifting.Kind {
 			continue
 		}
@@ -49,7 +49,7 @@ func (s *sources) restatedLifting(index int) *restatement {
 	// it.
 	removed := s.removed(&statement)
 	isEarlier := removed.at != 0 && removed.at <= found.origin.at
-	if isEarlier && !s.isSettledSince(lifting, said, removed.at) {
+	if isEarlier && !s.isSettledSince(lifting, related, removed.at) {
 		found.origin = removed
 		isRepeat = true
 	}
@@ -61,14 +61,14 @@ func (s *sources) restatedLifting(index int) *restatement {
 	}
 
 	if isRepeat {
-		found.renewals = s.renewals(lifting, said, found.origin.at)
+		found.renewals = s.renewals(lifting, related, found.origin.at)
 	}
 	return found
 }
 
-// saidAbout returns the indexes of the source's liftings and blocking events that are about the
+// relatedTo returns the indexes of the source's liftings and blocking events that are about the
 // same thing as a lifting, the newest first. The list ends with the first that includes all of it.
-func (s *sources) saidAbout(lifting *Event) (said []int) {
+func (s *sources) relatedTo(lifting *Event) (related []int) {
 	for _, i := range slices.Backward(s.liftings[lifting.Evidence.Source]) {
 		previous := &s.events[i]
 
@@ -78,12 +78,12 @@ func (s *sources) saidAbout(lifting *Event) (said []int) {
 			continue
 		}
 
-		said = append(said, i)
+		related = append(related, i)
 		if previous.includes(lifting) {
 			break
 		}
 	}
-	return said
+	return related
 }
 
 // originOfLifting returns the origin of a lifting that the sources have noted.
@@ -96,23 +96,23 @@ func (s *sources) originOfLifting(index int) origin {
 	return first
 }
 
-// isSettledSince reports whether the result of saidAbout decides the origin of a lifting, whatever
+// isSettledSince reports whether the result of relatedTo decides the origin of a lifting, whatever
 // was said at a time. It does if it ends with a later blocking event for the whole lifting, or with
 // a lifting that has looked for its own origin.
-func (s *sources) isSettledSince(lifting *Event, said []int, at Time) bool {
-	if len(said) == 0 {
+func (s *sources) isSettledSince(lifting *Event, related []int, at Time) bool {
+	if len(related) == 0 {
 		return false
 	}
 
-	oldest := &s.events[said[len(said)-1]]
+	oldest := &s.events[related[len(related)-1]]
 	return oldest.includes(lifting) && (oldest.Kind == lifting.Kind || oldest.OccurredAt >= at)
 }
 
 // renewals returns the parts of a lifting that its source has blocked since a time, given the
-// result of saidAbout. Each part applies from the first lifting after its blocking event.
-func (s *sources) renewals(lifting *Event, said []int, since Time) (renewals []renewal) {
+// result of relatedTo. Each part applies from the first lifting after its blocking event.
+func (s *sources) renewals(lifting *Event, related []int, since Time) (renewals []renewal) {
 	var laterLiftings []*Event
-	for _, i := range said {
+	for _, i := range related {
 		event := &s.events[i]
 		if event.Kind == lifting.Kind {
 			laterLiftings = append(laterLiftings, event)

@@ -160,7 +160,8 @@ func (f *foldState) deniedAt(id NameID) Time {
 		f.unliftedObjection(MarkObjectedProcessing, MarkLiftedProcessing, id))
 }
 
-// unliftedObjection returns the time of an objection that applies to a permission, or zero if it was lifted.
+// unliftedObjection returns the time of an objection that applies to a permission, or zero if it
+// was lifted.
 func (f *foldState) unliftedObjection(objection, lifting MarkKind, id NameID) Time {
 	purpose, channel := f.c.Names.Parts(id)
 	objectedAt := f.record.mark(objection, id, purpose, channel)
@@ -212,7 +213,7 @@ func (f *foldState) dropCovered(name NameID, deniedAt Time) {
 //
 // The ends have to outlive the grants. Anna consents "until March", and withdraws in February. The
 // end that she set rules out other bases, also a basis that overriding grounds allow after an
-// opt-out. So does a start that is still to come: see Record.silence.
+// opt-out. So does a start that is still to come: see Record.endIfPaused.
 func (f *foldState) coveredEnds(name NameID, deniedAt Time, staying []int) map[NameID]Time {
 	var ends map[NameID]Time
 	for _, word := range f.record.facts() {
@@ -258,14 +259,16 @@ func (f *foldState) firstEnd(permission NameID, a, b Time) Time {
 	return max(a, b)
 }
 
-// endIfPaused returns the end that a permission's grant at a position gets if a blocking event comes
-// before its start, or zero. Anna consents "from June", and so has asked for endIfPaused until then.
-// An objection that was lifted after the grant has taken the start back.
+// endIfPaused returns the end that a permission's grant at a position gets if a blocking event
+// comes before its start, or zero. Anna consents "from June", and so has asked for a pause until
+// then. An objection that was lifted after the grant has taken the start back.
 func (r Record) endIfPaused(scope ScopeID, position int, deniedAt Time) Time {
 	first, _ := r.grantsOf(scope.ID)
 	start, _ := r.limits(scope.ID, position)
 	liftedAt := r.lastLifted(MarkWithdrawn, scope)
-	if start <= deniedAt || liftedAt > r.grant(first+position).at {
+
+	hadStarted := start <= deniedAt // also true without a start date
+	if hadStarted || liftedAt > r.grant(first+position).at {
 		return 0
 	}
 	return endOfPause(liftedAt)

@@ -247,10 +247,13 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 }
 
 // findRenamed sets a permission's list Renamed, given its list Former and the result of
-// SameAddress.
+// SameAddress. Renamed is the part of Former that the permission has replaced, as when a policy
+// renames the channel "mail" to "email". The rest of Former was only removed from the policy.
 func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID) {
 	isChannel := func(s ScopeID) bool { return s.ID == s.PurposeID }
 
+	// The list under a former permission has its successors, and its former channel. The list under
+	// a channel is a SameAddress list, which says nothing about a renaming.
 	var renamed []ScopeID
 	for _, former := range permission.Former {
 		successors := lists[former.ID]
@@ -262,6 +265,7 @@ func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID)
 		}
 	}
 
+	// Filtering Former keeps the list sorted, and without names that Former lacks.
 	isOther := func(s ScopeID) bool { return !slices.Contains(renamed, s) }
 	permission.Renamed = nil
 	if renamed != nil {

@@ -13,7 +13,9 @@ import (
 //
 // The original is the latest grant of the submission until then, and index is its index. If the
 // permission has no such grant, the time is the first time of the submission, and index is -1.
-func (r Record) findOriginal(permission NameID, hash referenceHash, arrived Time) (at Time, index int) {
+func (r Record) findOriginal(
+	permission NameID, hash referenceHash, arrived Time,
+) (at Time, index int) {
 	for i, end := r.grantsOf(permission); i < end; i++ {
 		if g := r.grant(i); g.at <= arrived && r.isOfSubmission(g, hash) {
 			at, index = g.at, i
@@ -58,8 +60,8 @@ func (r Record) isOfSubmission(g grant, hash referenceHash) bool {
 	return false
 }
 
-// originalIn returns the result of the other id's findOriginal for the grant at an index. The time is
-// zero unless the grant is the copy of an older submission.
+// originalIn returns the result of the other id's findOriginal for the grant at an index. The time
+// is zero unless the grant is the copy of an older submission.
 func (r Record) originalIn(other Record, i int) (at Time, index int) {
 	g := r.grant(i)
 	hash := r.referenceHashOf(g)

@@ -14,8 +14,8 @@ import (
 // grant has the hash in bits that are free anyway. Any other submission is a fact with the hash and
 // the time. The price: with equal hashes, a new consent without a date looks like a copy.
 
-// referenceHash is the hash of a submission's reference, or zero without a reference. Its highest bit
-// says whether the consent came without a time of its own.
+// referenceHash is the hash of a submission's reference, or zero without a reference. Its highest
+// bit says whether the consent came without a time of its own.
 type referenceHash uint16
 
 const (
@@ -26,11 +26,11 @@ const (
 	// hashMask masks the bits of the hash itself.
 	hashMask = hashLacksTime - 1
 
-	// submissionFacts is the first number under factSubject of the times of submissions. A referenceHash is
-	// added to it. The range ends at residenceFacts.
+	// submissionFacts is the first number under factSubject of the times of submissions. A
+	// referenceHash is added to it. The range ends at residenceFacts.
 	submissionFacts NameID = 1 << referenceHashBits
-	// maxSubmissions is the number of such times in a record. Beyond it, the oldest are forgotten: see
-	// findOriginal.
+	// maxSubmissions is the number of such times in a record. Beyond it, the oldest are forgotten:
+	// see findOriginal.
 	maxSubmissions = 64
 
 	// firstReplacedOptOut is the first time of an opt-out that was said again since. Like the times
@@ -101,8 +101,9 @@ func submissionOf(word uint64) (hash referenceHash, at Time) {
 	return referenceHash(id - submissionFacts), Time(value)
 }
 
-// referenceHashOf returns the hash of a grant's reference. A confirmation takes the place of the hash in the
-// grant. So the hash of a confirmed grant is among the facts, and is found by the grant's time.
+// referenceHashOf returns the hash of a grant's reference. A confirmation takes the place of the
+// hash in the grant. So the hash of a confirmed grant is among the facts, and is found by the
+// grant's time.
 func (r Record) referenceHashOf(g grant) (hash referenceHash) {
 	if g.confirmedAt == 0 {
 		return g.hash

@@ -47,7 +47,8 @@ const (
 	// SummarySeen means that an event had the key. For a submission, and under the empty key, that
 	// event was a consent.
 	SummarySeen SummaryFlags = 1 << iota
-	// SummaryUndated means that an undated event had the key, or that a submission has several times.
+	// SummaryUndated means that an undated event had the key, or that a submission has several
+	// times.
 	SummaryUndated
 	// SummaryRetracted means that the first event with the key was retracted. For a submission, a
 	// source and the whole history, it means that any event was.
@@ -61,8 +62,8 @@ const (
 	// SummaryLimited is for the empty key. The history has more than consents without start and end
 	// dates, uses and blocking events.
 	SummaryLimited
-	// SummarySeveral means under the empty key that the history has several consents. For a source, it
-	// means that the latest event may not be the source's last word.
+	// SummarySeveral means under the empty key that the history has several consents. For a source,
+	// it means that the latest event may not be the source's last word.
 	SummarySeveral
 )
 
@@ -123,7 +124,7 @@ func (e *Event) namedKeys() (keys []SummaryKey) {
 }
 
 // contentKey returns the key of the event's content, if an equal event with another time may be a
-// duplicate: see FoldContext.Recorded.
+// duplicate: see FoldContext.IndexOfDuplicate.
 func (e *Event) contentKey() (key SummaryKey, canRepeat bool) {
 	if !e.CanRepeat() && !e.matchesAtAnyTime() {
 		return key, false
@@ -246,8 +247,8 @@ func (e *Event) submissionFlags() SummaryFlags {
 	}
 }
 
-// EqualExceptRevision reports whether two records have the same words, apart from the word with the revision
-// and the tenant.
+// EqualExceptRevision reports whether two records have the same words, apart from the word with the
+// revision and the tenant.
 func (r Record) EqualExceptRevision(other Record) bool {
 	if len(r) != len(other) || len(r) < headerWords {
 		return false

@@ -7,14 +7,15 @@ import "slices"
 // reports that the summary isn't enough, and the caller reads the history. That is slow, but never
 // wrong.
 
-// FoldWithSummary folds an event onto a record like FoldLate. In the place of the history it takes a
-// summary with the entries under the event's SummaryKeys, and a function that returns the history's
-// events of one time. It adds the event to the summary.
+// FoldWithSummary folds an event onto a record like FoldLate. In the place of the history it takes
+// a summary with the entries under the event's SummaryKeys, and a function that returns the
+// history's events of one time. It adds the event to the summary.
 //
 // If the history has the event already, recorded is its time there. If the summary isn't enough,
 // FoldWithSummary returns false and changes nothing.
 func FoldWithSummary(
-	r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
+	r Record, event Event, c FoldContext,
+	summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
 ) (next Record, effect Effect, recorded Time, isEnough bool) {
 	if event.exceedsAnySummary(r) {
 		return r, 0, 0, false
@@ -93,9 +94,12 @@ func FoldWithSummary(
 	return next, effect, 0, true
 }
 
-// FoldRetracted is FoldWithSummary for a retraction, and for an event that is retracted. It doesn't apply
-// the event. It only updates the summary, and the few facts that a record keeps of such events.
-func FoldRetracted(r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry) Record {
+// FoldRetracted is FoldWithSummary for a retraction, and for an event that is retracted. It doesn't
+// apply the event. It only updates the summary, and the few facts that a record keeps of such
+// events.
+func FoldRetracted(
+	r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry,
+) Record {
 	f := newFoldState(r, event.room(), c)
 	f.keepSubmission(&event)
 	if event.Kind == Erased {
@@ -147,7 +151,7 @@ func (e *Event) foldsAfter(sameTime []Event) bool {
 }
 
 // duplicatesContent reports whether the event is a duplicate of an event with another time, given
-// the entry under its content key. The two cases are those of FoldContext.Recorded.
+// the entry under its content key. The two cases are those of FoldContext.IndexOfDuplicate.
 func (e *Event) duplicatesContent(entry SummaryEntry) bool {
 	if e.MayRepeat() && entry.has(SummarySeen) {
 		return true
@@ -173,7 +177,8 @@ const (
 // classifyRepeat says whether an event only sends known submissions again, given its namedKeys. An
 // event that is new for one permission and a repeat for another needs the history.
 func (c *FoldContext) classifyRepeat(
-	r Record, event *Event, named []SummaryKey, summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
+	r Record, event *Event, named []SummaryKey,
+	summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
 ) repeatClass {
 	var hasRepeat, hasNew bool
 	for _, key := range named {
@@ -208,7 +213,9 @@ func (c *FoldContext) classifyRepeat(
 
 // hasUnclearTarget reports whether only the history shows which grants an event about a submission
 // affects.
-func (c *FoldContext) hasUnclearTarget(r Record, event *Event, key *SummaryKey, entry SummaryEntry) bool {
+func (c *FoldContext) hasUnclearTarget(
+	r Record, event *Event, key *SummaryKey, entry SummaryEntry,
+) bool {
 	switch event.Kind {
 	case Granted:
 		// An earlier event refers to this consent, and takes effect only now.
@@ -278,7 +285,8 @@ func (r Record) hasInvalidation() bool { return len(r.factsOf(factKind(MarkInval
 // events, but the context does.
 func (c *FoldContext) hasErased(event *Event) bool {
 	isErased := func(statement Event) bool { return c.Erased(&statement) != 0 }
-	if c.Erased != nil && event.MayRepeat() && slices.ContainsFunc(event.SplitByPermission(), isErased) {
+	if c.Erased != nil && event.MayRepeat() &&
+		slices.ContainsFunc(event.SplitByPermission(), isErased) {
 		return true
 	}
 
@@ -323,9 +331,9 @@ func (f *foldState) loadFromSummary(named []SummaryKey, summary map[SummaryKey]S
 
 // foldBetween is FoldWithSummary for an event that isn't the last of its history. It folds a late
 // blocking event or use onto the record, if the order makes no difference.
-func foldBetween(r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry, sameTime []Event) (
-	next Record, effect Effect, recorded Time, isEnough bool,
-) {
+func foldBetween(
+	r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry, sameTime []Event,
+) (next Record, effect Effect, recorded Time, isEnough bool) {
 	// The event needs a time of its own. An erasure may remove it, and a retraction may name it.
 	hasRetraction := summary[SummaryKey{}].has(SummaryRetracted)
 	if event.lacksTime() || r.ErasedAt() != 0 || (hasRetraction && event.Kind != Used) {
@@ -390,18 +398,24 @@ func (c *FoldContext) orderMatters(
 	}
 }
 
-// orderOfUseMatters is orderMatters for a late use.
-func (c *FoldContext) orderOfUseMatters(r Record, use *Event, summary map[SummaryKey]SummaryEntry) bool {
+// orderOfUseMatters reports whether folding a late use last may give another result than folding it
+// at its time. A use is noted on the grants of its time, and the record has only today's grants.
+func (c *FoldContext) orderOfUseMatters(
+	r Record, use *Event, summary map[SummaryKey]SummaryEntry,
+) bool {
 	history := summary[SummaryKey{}]
 	hasSeveralGrants := func(permission string) bool {
 		first, end := r.grantsOf(c.Names.ID(PermissionName, permission))
 		return end-first > 1
 	}
-	isKnownSubmission := func(key SummaryKey) bool { return summary[key].has(SummarySeen | SummaryInvalid) }
+	isKnownSubmission := func(key SummaryKey) bool {
+		return summary[key].has(SummarySeen | SummaryInvalid)
+	}
 
 	switch {
 	case history.At >= use.OccurredAt && history.has(SummaryLimited):
-		// A use may come before later consents only in a plain history.
+		// An event about consents follows the use. Dates, confirmations and proofs decide which
+		// grants a record keeps, so the grants of the use's time may have been others.
 		return true
 	case slices.ContainsFunc(use.Scope.Permissions, hasSeveralGrants):
 		// A use is counted with the grant that was the latest at its time.

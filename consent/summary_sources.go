@@ -171,7 +171,8 @@ func (c *FoldContext) restatementFromSummary(
 // lastWords returns the events of an event's source at the times under some keys. They aren't
 // enough if one of them may be retracted or a repeat, or has arrived after the event.
 func lastWords(
-	event *Event, keys []SummaryKey, summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
+	event *Event, keys []SummaryKey,
+	summary map[SummaryKey]SummaryEntry, eventsAt func(Time) []Event,
 ) (events []Event, isEnough bool) {
 	var times []Time
 	for _, key := range keys {

@@ -160,7 +160,8 @@ func (s *importSession) correctClockSkew(
 // personOf returns the record of an event's subject, and the records of all ids that the event
 // applies to. A linked id has its Subject only if it is among the named ids.
 func (s *importSession) personOf(
-	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent, named []string, buf *consent.Buffer,
+	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent,
+	named []string, buf *consent.Buffer,
 ) (consent.Record, []consent.RecordChange, error) {
 	record, err := s.State.Record(ctx, t.tenant, sent.Subject, buf)
 	if err != nil {

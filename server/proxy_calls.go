@@ -140,7 +140,9 @@ func (c *sharedState) waitForWrite(ctx context.Context, reply proto.Message) {
 
 // viewSoon returns the local view once it includes a revision. It waits for an eighth of the bound,
 // and at most half of the time until the caller's deadline.
-func (c *sharedState) viewSoon(ctx context.Context, revision consent.Revision) (consent.View, error) {
+func (c *sharedState) viewSoon(
+	ctx context.Context, revision consent.Revision,
+) (consent.View, error) {
 	view, err := c.view(ctx, consent.Consistency{})
 	if err != nil {
 		return view, err

@@ -121,7 +121,9 @@ func proxiedReadError(ctx context.Context, err error, namesRevision bool) error 
 // later answer from the cache could be older than this reply. If the changes don't arrive within
 // the rest of the bound, the reply is STALE. The local state is stale by then too, because any new
 // proof of freshness arrives after the changes.
-func (c *sharedState) waitForRevision(ctx context.Context, reply proto.Message, left time.Duration) error {
+func (c *sharedState) waitForRevision(
+	ctx context.Context, reply proto.Message, left time.Duration,
+) error {
 	versioned, ok := reply.(interface{ GetRevision() string })
 	if !ok {
 		return nil

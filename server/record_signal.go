@@ -92,8 +92,8 @@ func recordedSignals(
 	return list
 }
 
-// newestWriteTenant returns a tenant in a state with all acknowledged writes. The events of a signal
-// depend on the policy and on the history, so neither may lag.
+// newestWriteTenant returns a tenant in a state with all acknowledged writes. The events of a
+// signal depend on the policy and on the history, so neither may lag.
 func (c *sharedState) newestWriteTenant(ctx context.Context, tenant string) (*writeTenant, error) {
 	target, err := c.writeTenantOf(ctx, tenant)
 	if err != nil {

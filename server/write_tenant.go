@@ -9,9 +9,9 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 )
 
-// writeTenant is the tenant of a write in the local state. That state may lag a little behind, which is
-// sufficient to validate most permissions, and the state machine validates again. If a name is
-// unknown locally, the newest state is loaded once.
+// writeTenant is the tenant of a write in the local state. That state may lag a little behind,
+// which is sufficient to validate most permissions, and the state machine validates again. If a
+// name is unknown locally, the newest state is loaded once.
 type writeTenant struct {
 	shared *sharedState
 	name   string

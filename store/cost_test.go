@@ -288,8 +288,9 @@ func TestFormerLinkIsReadOnce(t *testing.T) {
 	}
 }
 
-// BenchmarkLargestEntry applies each of longCommands to histories of each kind, as far as Limit
-// lets it. largest-ms is the time of the slowest entry, with the later steps of an erasure.
+// BenchmarkLargestEntry applies each of longCommands to histories of each kind, as far as
+// FitToBudget lets it. largest-ms is the time of the slowest entry, with the later steps of an
+// erasure.
 func BenchmarkLargestEntry(b *testing.B) {
 	sizes := []int{4_900, 9_900, 14_000, 34_000, 99_000, 400_000}
 	if testing.Short() {

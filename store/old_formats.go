@@ -74,10 +74,13 @@ func (txn *entryTxn) foldOldCopy(
 	if !txn.recordsCopies() {
 		return false
 	}
+	// The old releases dropped an event from before an erasure, too.
 	if isErased := event.OccurredAt <= subject.record.ErasedAt(); isErased {
 		return false
 	}
 
+	// Today's rules drop a blocking event only as an exact copy, as the old releases did. But
+	// hasExactCopy may miss its original, because a loaded history lacks the middle of long runs.
 	txn.loadHistory(key, subject)
 	if hasExactCopy(subject.history, event) || event.IsDenial() {
 		return false

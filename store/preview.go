@@ -20,8 +20,8 @@ import (
 //	rules                  the command's   the newest     the command's
 //	fails beyond maxCost   no              no             yes
 //
-// Entries are applied while a preview runs. So the code that tests entryTxn.isPreview does so for one
-// of two reasons. Memory may be newer than the preview's snapshot. Or a preview must not change
+// Entries are applied while a preview runs. So the code that tests entryTxn.isPreview does so for
+// one of two reasons. Memory may be newer than the preview's snapshot. Or a preview must not change
 // what entries rely on: the background's summaryBuilder, the cached records of former links, and
 // Store.LastHistoryRead.
 

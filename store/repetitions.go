@@ -60,8 +60,9 @@ func (txn *entryTxn) replaceRepetition(
 	key Key, s *pendingSubject, added *storedEvent, foldCtx consent.FoldContext,
 ) {
 	isKeptByRestore := txn.restoredAt != 0
+	isNewSubject := len(s.before) == 0
 	isLate := added.at < s.record.Newest() && added.event.Kind != consent.Linked
-	if !added.event.CanBeReplaced() || len(s.before) == 0 || isKeptByRestore || isLate {
+	if !added.event.CanBeReplaced() || isNewSubject || isKeptByRestore || isLate {
 		return
 	}
 

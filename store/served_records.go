@@ -152,7 +152,8 @@ func (txn *entryTxn) sharedEvents(sharing link) consent.EventsBetween {
 		subject := txn.subject(sharing.key)
 		events = withChanges(events, subject.changes)
 
-		// An opt-out that may have a slow clock may be retracted. The link events show that.
+		// An opt-out from a slow clock may have a retraction after until. The link events include
+		// all retractions, by which sharedBetween leaves such an opt-out out.
 		mayHaveSlowClock := func(stored storedEvent) bool { return stored.event.Live }
 		if slices.ContainsFunc(events, mayHaveSlowClock) {
 			events = append(events, txn.linkHistory(sharing.key)...)

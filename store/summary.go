@@ -12,8 +12,8 @@ import (
 
 // A record lacks the evidence of earlier events, so folding one more event may need the subject's
 // whole history. For the long histories that were read lately, memory has a summary: see
-// consent.SummaryEntry. Summaries belong to one replica. Another replica may read the history instead, and
-// comes to the same state.
+// consent.SummaryEntry. Summaries belong to one replica. Another replica may read the history
+// instead, and comes to the same state.
 
 const (
 	// minSummarized is the number of events from which on a history gets a summary.
@@ -37,7 +37,7 @@ type historyCache struct {
 	sampled []Key                                   // subjects that may have as many events
 
 	building  *summaryBuilder // the builder in the background; guarded by Store.applying
-	isScanned bool            // Store.Study has found all long histories
+	isScanned bool            // BuildSummaries has found all long histories
 }
 
 // historyLength is the length of a history, which is exact enough to tell a long one.
@@ -50,7 +50,7 @@ type historyLength struct {
 type historySummary struct {
 	entries map[Key]consent.SummaryEntry // the key is the hash of a consent.SummaryKey
 	links   []storedEvent                // the events that may change links
-	changed uint64                       // the index of the newest log entry that changed the summary
+	changed uint64                       // the index of the last entry that changed the summary
 }
 
 // pendingSummary is a subject's summary during a transaction. Previews read the cached summary
@@ -71,7 +71,9 @@ func (p Pseudonymizer) hashSummaryKey(k *consent.SummaryKey) Key {
 }
 
 // summaryBefore returns a subject's summary before a log entry, or nil if the cache has none.
-func (c *historyCache) summaryBefore(index uint64, key Key) (_ *historySummary, links []storedEvent) {
+func (c *historyCache) summaryBefore(
+	index uint64, key Key,
+) (_ *historySummary, links []storedEvent) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 
@@ -95,7 +97,8 @@ func (txn *entryTxn) foldWithSummary(
 	if !s.hasSummary() {
 		return foldOutcome{}
 	}
-	// Erased evidence changes what earlier events mean, except for uses.
+	// The event may repeat an event of which only a hash is left, and a summary doesn't know these
+	// hashes. A use is never such a repeat.
 	if event.Kind != consent.Used && txn.hasEvidence(key, s) {
 		return foldOutcome{}
 	}
@@ -113,6 +116,7 @@ func (txn *entryTxn) foldWithSummary(
 		return foldOutcome{}
 	}
 
+	// Many events of a call may ask for the same time, so the ledger is read once for each time.
 	eventsAt := func(at consent.Time) []consent.Event {
 		if _, found := s.eventsByTime[at]; !found {
 			s.eventsByTime[at] = slices.Clone(txn.plainEvents(txn.eventsAt(key, s.changes, at)))
@@ -129,6 +133,7 @@ func (txn *entryTxn) foldWithSummary(
 	if originalAt != 0 {
 		candidates := txn.eventsAt(key, s.changes, originalAt)
 		original := foldCtx.IndexOfDuplicate(txn.plainEvents(candidates), *event)
+		// After a failed read, the original may be missing among the candidates.
 		if txn.err == nil {
 			recordings := txn.recordings(f.write, f.position)
 			s.summarizedChanges += txn.recordAgain(s, &candidates[original], recordings...)
@@ -136,6 +141,7 @@ func (txn *entryTxn) foldWithSummary(
 		return foldOutcome{effect: effect, fromSummary: true}
 	}
 
+	// The event is new. The call's next events have to find it, though the ledger lacks it yet.
 	s.record = record
 	s.summarizedChanges++ // the caller adds the event to the changes
 	if events, found := s.eventsByTime[event.OccurredAt]; found {
@@ -163,7 +169,9 @@ func (p Pseudonymizer) entriesOf(
 }
 
 // putEntries stores summary entries under the hashes of their keys.
-func (p Pseudonymizer) putEntries(to map[Key]consent.SummaryEntry, from map[consent.SummaryKey]consent.SummaryEntry) {
+func (p Pseudonymizer) putEntries(
+	to map[Key]consent.SummaryEntry, from map[consent.SummaryKey]consent.SummaryEntry,
+) {
 	for key, entry := range from {
 		to[p.hashSummaryKey(&key)] = entry
 	}
@@ -191,7 +199,10 @@ func (txn *entryTxn) summarizeLoaded(s *pendingSubject, foldCtx consent.FoldCont
 	if !record.EqualExceptRevision(s.record) {
 		return
 	}
-	s.setSummary(&historySummary{entries: map[Key]consent.SummaryEntry{}, links: linksAmong(s.history, nil)})
+	s.setSummary(&historySummary{
+		entries: map[Key]consent.SummaryEntry{},
+		links:   linksAmong(s.history, nil),
+	})
 	txn.state.pseudonyms.putEntries(s.summary.entries, entries)
 }
 
@@ -319,7 +330,8 @@ func (c *historyCache) setLength(key Key, length historyLength) {
 	c.lengths[key] = length
 }
 
-// pendingSummaries returns the subjects whose histories Store.Study has yet to summarize.
+// pendingSummaries returns the subjects whose histories BuildSummaries has yet to summarize. A
+// history that it has failed to summarize is left out, because the next attempt would fail too.
 func (c *historyCache) pendingSummaries() (subjects []Key) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

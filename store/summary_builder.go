@@ -61,6 +61,7 @@ func (txn *entryTxn) loadOrSummarize(
 		}
 	}()
 
+	// A short history is loaded now. Erased events and hashes of evidence rule a summary out.
 	txn.loadTogether(4*txn.minSummarized, key)
 	if s.loaded || len(s.erased) > 0 || txn.hasEvidence(key, s) {
 		return
@@ -75,6 +76,7 @@ func (txn *entryTxn) loadOrSummarize(
 		builder = newSummaryBuilder(&txn.eventReader, key)
 	}
 
+	// The summary is used only if building it has led to the subject's record.
 	ok, _ := builder.read(txn, s, foldCtx, unlimited)
 	if ok && builder.record.EqualExceptRevision(s.record) {
 		s.setSummary(&builder.historySummary)
@@ -151,16 +153,17 @@ func (b *summaryBuilder) add(
 		}
 		return txn.plainEvents(txn.eventsAt(b.key, changes, at))
 	}
-	record, _, originalAt, ok := consent.FoldWithSummary(b.record, *event, foldCtx, entries, eventsAt)
+	record, _, originalAt, ok := consent.FoldWithSummary(
+		b.record, *event, foldCtx, entries, eventsAt)
 	b.record = record
 	b.newest = append(b.newest, *event)
 	pseudonyms.putEntries(b.entries, entries)
 	return ok && originalAt == 0
 }
 
-// BuildSummaries summarizes long histories beside checks and writes, so that no event has to wait for that.
-// The first call reads the whole ledger to find them, and may compact it. Later calls summarize the
-// histories that have grown or changed since.
+// BuildSummaries summarizes long histories beside checks and writes, so that no event has to wait
+// for that. The first call reads the whole ledger to find them, and may compact it. Later calls
+// summarize the histories that have grown or changed since.
 func (s *Store) BuildSummaries(ctx context.Context) error {
 	return s.withState(func(st *state) error {
 		if st.histories.isScanned {
