@@ -21,6 +21,8 @@ func (s *sources) restatedLifting(index int) *restatement {
 	related := s.relatedTo(lifting)
 	found := &restatement{origin: s.own(index), last: -1}
 
+	// The source's last word shows whether the lifting may be a mere duplicate of that word, or
+	// follows a blocking event for all that it names.
 	if len(related) > 0 {
 		last := &s.events[related[0]]
 		if last.Kind == lifting.Kind {
@@ -96,9 +98,10 @@ func (s *sources) originOfLifting(index int) origin {
 	return first
 }
 
-// isSettledSince reports whether the result of relatedTo decides the origin of a lifting, whatever
-// was said at a time. It does if it ends with a later blocking event for the whole lifting, or with
-// a lifting that has looked for its own origin.
+// isSettledSince reports whether the history alone decides the origin of a lifting, whether or not
+// a removed lifting was sent at a time. The oldest related event has to be about the whole lifting.
+// If it is a blocking event since that time, it has made the lifting new. If it is another lifting,
+// its origin applies.
 func (s *sources) isSettledSince(lifting *Event, related []int, at Time) bool {
 	if len(related) == 0 {
 		return false
@@ -119,16 +122,22 @@ func (s *sources) renewals(lifting *Event, related []int, since Time) (renewals 
 			continue
 		}
 		if event.OccurredAt < since {
+			// The lifting applies from its origin anyway, which is after this blocking event.
 			break
 		}
 
 		part := renewal{at: lifting.OccurredAt, objection: lifting.Objection}
+
+		// The list has the newest lifting first, so the last match is the first lifting after the
+		// blocking event. Another id of the person may have had that lifting earlier still.
 		for _, later := range laterLiftings {
 			if later.overlaps(event) {
 				part.at = later.OccurredAt
 			}
 		}
 		part.at = min(part.at, s.c.sharedTime(lifting, sharedRenewal))
+
+		// The lifting is new only for the kind of objection that the source has recorded.
 		if lifting.Kind == ObjectionLifted && event.Objection != ObjectionUnclear {
 			part.objection = event.Objection
 		}
@@ -158,6 +167,7 @@ func (e *Event) overlaps(other *Event) bool {
 
 // includes reports whether an event that overlaps a lifting is about all that the lifting names.
 func (e *Event) includes(lifting *Event) bool {
+	// An event about one kind of objection leaves out a part of a lifting of all kinds.
 	isOtherKind := lifting.Kind == ObjectionLifted && e.Objection != ObjectionUnclear &&
 		e.Objection != lifting.Objection
 
@@ -165,6 +175,7 @@ func (e *Event) includes(lifting *Event) bool {
 	case isOtherKind:
 		return false
 	case lifting.Scope.IsEmpty():
+		// The lifting is about everything, which no list of names includes.
 		return e.Scope.IsEmpty()
 	default:
 		covered := lifting.Scope.coveredBy(e)

@@ -8,7 +8,8 @@ import "slices"
 // are still linked since March.
 
 // replacedLink returns the link that a retracted link has replaced, and whether it applies. The
-// history no longer shows it, so nobody can retract it. It goes with the last of the earlier links.
+// history no longer shows the replaced link, so nobody can retract it by itself. Instead it applies
+// only while the history has an earlier copy that isn't retracted.
 func replacedLink(history []Event, retractedBy []int, index int) (replaced Event, applies bool) {
 	link := &history[index]
 	if link.Replaces == 0 || !isRetractedAt(retractedBy, index) {
@@ -28,7 +29,7 @@ func replacedLink(history []Event, retractedBy []int, index int) (replaced Event
 	return replaced, false
 }
 
-// withReplacedLinks returns a history with each replacedLink that applies at its end.
+// withReplacedLinks returns the history with the replaced links that apply again appended to it.
 func withReplacedLinks(history []Event) []Event {
 	var retractedBy []int
 	all := slices.Clip(history)
@@ -36,6 +37,9 @@ func withReplacedLinks(history []Event) []Event {
 		if history[i].Replaces == 0 {
 			continue
 		}
+
+		// Retractions are looked up only once a link has replaced another. Without any retraction,
+		// no replaced link applies again.
 		if retractedBy == nil {
 			if retractedBy = Retractions(history); retractedBy == nil {
 				break

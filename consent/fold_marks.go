@@ -66,6 +66,8 @@ func (f *foldState) mark(kind MarkKind, event *Event) {
 // on a web form, and later turns up on a bought list. Her first consent stays valid. So if the name
 // has older, proven consents under another reference, only the other consents are invalidated.
 func (f *foldState) markName(kind MarkKind, id NameID, event *Event) {
+	// The loop looks for one grant that survives. Without such a grant, the mark below ends all
+	// consents. Only the fold of a history knows the references that tell grants apart.
 	isInvalidSubmission := event.isSubmission() && f.submissions != nil
 	for i := 0; isInvalidSubmission && i < f.record.grantCount(); i++ {
 		g := f.record.grant(i)
@@ -227,7 +229,8 @@ func (f *foldState) coveredEnds(name NameID, deniedAt Time, staying []int) map[N
 		case kind.isTerm() && slices.Contains(staying, kind.grantPosition()):
 			continue
 		case isStart && f.isMerge:
-			// A merge keeps no starts here. Its result is replicated, so that needs newer Rules.
+			// A merge turns no start into an end here. All replicas have to merge alike, so
+			// changing that would need newer Rules.
 			continue
 		case isStart:
 			purpose, _ := f.c.Names.Parts(permission)

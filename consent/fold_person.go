@@ -38,7 +38,8 @@ func (e *Event) HasSharedTime() bool {
 	return e.lacksTime() && (isLifting || isProof)
 }
 
-// DecidesSharedTimes reports whether SharedTimes needs the events of the kind.
+// DecidesSharedTimes reports whether SharedTimes needs the events of the kind. It needs liftings
+// and proofs, the blocking events and consents that they are about, and retractions.
 func (k EventKind) DecidesSharedTimes() bool {
 	return k.IsDenial() || k.rule().endsDenial || k == GroundsRecorded || k == Retracted ||
 		k == Granted || k == EvidenceAdded
@@ -62,7 +63,8 @@ func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
 // SharedTimes returns the times of an id's events that HasSharedTime, given the events of the
 // person's other ids. erased is FoldContext.Erased for all ids together.
 func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedTime) {
-	// The former results must not decide the new ones.
+	// The shared times that are stored must not decide the new times. Their keys have the kind
+	// Linked: see sharedKey.
 	c := FoldContext{Erased: func(key *Event) Time {
 		if key.Kind == Linked {
 			return 0
@@ -82,6 +84,7 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 				times = append(times, SharedTime{key, s.timeOfProof(&proof)})
 			}
 		default:
+			// The event is a lifting. It gets the time of its origin, and of its latest renewal.
 			first := restated[i].origin.at
 			latest := first
 			for _, part := range restated[i].renewals {

@@ -13,10 +13,12 @@ import "slices"
 
 // isBareLifting reports whether the event lifts a blocking event, and has no reference.
 func (e *Event) isBareLifting() bool {
+	// RestatedKinds is empty for a lifting with a reference, and for an event that lifts nothing.
 	return e.Kind != AttributesSet && e.MayAllow() && len(e.RestatedKinds()) > 0
 }
 
-// isLiftable reports whether an event of the kind may be the opposite of a lifting.
+// isLiftable reports whether an event of the kind may be the opposite of a lifting. That is every
+// blocking event except an invalidation, which no event lifts.
 func (k EventKind) isLiftable() bool { return k.IsDenial() && k != Invalidated }
 
 // mayRestate reports whether the event may repeat an earlier statement of its source.
@@ -153,6 +155,9 @@ func (s *sources) restatedFacts(event *Event) (found *restatement, takenBack fac
 		if !isHeard {
 			found.unheard.add(field)
 		}
+
+		// A field without an origin is news. So is a field that an earlier release has taken for
+		// news: see mayOmit.
 		if first.at == 0 || !event.mayOmit(field) {
 			continue
 		}
@@ -160,10 +165,14 @@ func (s *sources) restatedFacts(event *Event) (found *restatement, takenBack fac
 		found.repeated.add(field)
 		switch {
 		case first.retractedAt > event.OccurredAt:
+			// The copy came before the retraction. The other fields decide below what it means.
 			takenBackLater.add(field)
 		case first.retractedAt != 0:
+			// The copy came after the retraction, and must not bring the fact back.
 			takenBack.add(field)
 		case isGone:
+			// No event in the history has the fact at its first time, so this event stands in for
+			// it: see appendFacts.
 			found.firstAt[field] = first.at
 		}
 	}
@@ -186,8 +195,9 @@ func (s *sources) originOfFact(event *Event, field factField) (first origin, isG
 		return s.own(last), false, true
 	}
 
-	// The field may still repeat an earlier statement that is gone. That statement doesn't apply if
-	// the source has named another value since, or if an erasure would have removed it anyway.
+	// The field may still repeat a statement that is gone. That statement is no origin if it is
+	// later than the event, if the source has named another value since, or if an erasure would
+	// have removed it anyway. Without such a statement, its time is zero and isErased is true.
 	removed := s.removed(new(event.factStatement(field, event.Evidence.Reference)))
 	isContradicted := last >= 0 && s.events[last].OccurredAt >= removed.at
 	isErased := removed.at <= s.erasedAt && removed.retractedAt == 0
@@ -236,10 +246,12 @@ func (e *Event) hidesCorrector(field factField) bool {
 	return e.Evidence.Source == "" && (field == fieldBirthDate || field == fieldCountry)
 }
 
-// CanBeReplaced reports whether ReplacedBy may return the event.
+// CanBeReplaced reports whether ReplacedBy may return the event: it is a link, or has facts without
+// a time that are stored as they were sent.
 func (e *Event) CanBeReplaced() bool { return e.Kind == Linked || e.Verbatim }
 
-// InterruptingKinds returns the kinds of the events that ReplacedBy needs for this event.
+// InterruptingKinds returns the kinds of the events that ReplacedBy needs for this event: its own
+// kind, and the kinds after which a further copy may mean something new.
 func (e *Event) InterruptingKinds() []EventKind {
 	if e.Kind == Linked {
 		return []EventKind{Linked, Unlinked, Invalidated, Retracted}

@@ -227,6 +227,7 @@ func isBetterOriginal(event, current *Event) bool {
 			return false
 		}
 		if event.OccurredAt == current.OccurredAt {
+			// Of two events of one instant, the consent with a time of its own is the original.
 			return isDatedConsent(event)
 		}
 	}
@@ -272,7 +273,7 @@ func (s *statements) firstWithKeyOf(part *Event) origin {
 	inHistory := s.own(index)
 
 	// A first copy with a time of its own applies from then, even if another id has an earlier
-	// copy.
+	// copy. An invalid consent is no such copy, nor is a proof that only names the submission.
 	if first.Kind == part.Kind && !first.IsDenial() && !first.lacksTime() {
 		return inHistory
 	}
@@ -280,6 +281,7 @@ func (s *statements) firstWithKeyOf(part *Event) origin {
 	removed := s.removed(&statement)
 	switch {
 	case removed.at == 0 || removed.at > inHistory.at:
+		// No copy is gone, or only a later copy.
 		return inHistory
 	case s.c.isLastRelease():
 		return originOfLastRelease(inHistory, removed)
@@ -300,8 +302,8 @@ func (s *statements) removed(statement *Event) (first origin) {
 		return first
 	}
 
-	// The flags are keys of their own: see Traces. The flag of a later undated copy has a later
-	// time.
+	// The flags are keys of their own: see Traces. The statement is undated only if its first copy
+	// was. A later undated copy leaves the flag too, but with its later time.
 	if statement.Kind == Granted {
 		first.isUndated = s.c.Erased(new(statement.flagged(undatedFlag))) == first.at
 	}

@@ -118,8 +118,9 @@ func sortMoments(moments []moment, events []Event) {
 		}
 	}
 
-	// Ranks are doubled to make a place for a guardian's refusal. It has to follow an authorisation
-	// that has its rank, which is the case beside another negative answer.
+	// A guardian's refusal has to follow an authorisation of the same instant. Both have the same
+	// rank if the authorisation's event also has a negative answer about something else. So ranks
+	// are doubled, and the refusal gets the place just after its rank.
 	rank := func(m moment) int {
 		event := &events[m.event]
 		switch {

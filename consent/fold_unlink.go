@@ -71,6 +71,7 @@ func (f *foldState) isReassignment(unlinkedAt Time) bool {
 
 	switch {
 	case !f.followsInvalidation(unlinkedAt), f.record.isUsedSinceInvalidation():
+		// The id wasn't given up, or somebody has gone on using it since the invalidation.
 		return false
 	case f.record.allInvalidatedAt() <= f.record.ReassignedAt():
 		// The invalidation has reassigned the id before, so the opt-outs are the next owner's.

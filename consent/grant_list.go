@@ -55,7 +55,8 @@ func (f *foldState) setGrants(id NameID, list []limitedGrant) {
 	}
 	f.addEffect(Applied)
 
-	// The hash of a reference leaves the grants when its grant is dropped or confirmed.
+	// A grant loses the hash of its reference when it is dropped or confirmed. The record then
+	// keeps the hash among the times of submissions, to date copies under other ids.
 	for _, old := range before {
 		hasSameHash := func(kept limitedGrant) bool { return kept.hash == old.hash }
 		if !slices.ContainsFunc(list, hasSameHash) {
@@ -79,6 +80,8 @@ func (f *foldState) setGrants(id NameID, list []limitedGrant) {
 		if i < len(list) {
 			g = list[i]
 		}
+
+		// The use of a single grant needs no note, because factLastUsed shows it.
 		if len(list) == 1 {
 			g.uses = 0
 		}
@@ -225,7 +228,8 @@ func weakestGrant(list []limitedGrant) int {
 		}
 	}
 
-	// These two grants go only in the place of a stronger grant.
+	// The two grants that the search has left out go only to save a stronger grant: the latest
+	// grant to save a proof, and the first grant if it is weaker than all that were searched.
 	switch {
 	case list[weakest].proven() && !list[latest].proven():
 		return latest
@@ -264,7 +268,8 @@ func (f *foldState) dropGrantsOf(id NameID, reason dropReason, drops func(limite
 	list := f.record.limitedGrants(space[:0], id)
 	kept := list[:0]
 
-	// The grants at these positions keep their own ends, which must not be recorded as ended.
+	// The grants at these positions keep their own ends, which must not be recorded as ended. A
+	// merge and the last release record them all the same, and replicas have to agree on that.
 	var staying []int
 	for position, g := range list {
 		if !drops(g) {
@@ -290,6 +295,8 @@ func (f *foldState) dropGrantsOf(id NameID, reason dropReason, drops func(limite
 
 	// The ends are read first, because setGrants removes the dates of the dropped grants.
 	ends := f.coveredEnds(id, f.record.Newest(), staying)
+
+	// The permission may have no grant left, and a valid record has factEvicted only beside grants.
 	f.drop(factEvicted, id)
 	f.dropUseOfOthers(id, kept)
 	f.setGrants(id, kept)
@@ -308,7 +315,7 @@ func (f *foldState) noteInvalid(g grant) {
 }
 
 // dropUseOfOthers removes the time of the last use if that use was of a dropped grant. A single
-// grant that is left would otherwise look used.
+// grant that is left would otherwise look used. With several grants, their notes show the uses.
 func (f *foldState) dropUseOfOthers(id NameID, left []limitedGrant) {
 	if len(left) != 1 || f.isMerge || f.c.isLastRelease() {
 		return

@@ -16,7 +16,9 @@ func (c *FoldContext) isLastRelease() bool { return c.Rules == SixthRules }
 // rules.
 func (r Record) isOfLastRelease() bool { return len(r) > 0 && r.FoldedBy() <= SixthRules }
 
-// saleTimeOfLastRelease is saleTime without the bit for an assumed day.
+// saleTimeOfLastRelease is saleTime without the bit for an assumed day. An odd time means that the
+// day is unknown, and an even time that it is known. No fact may be newer than its record, so the
+// result is never after the event.
 func saleTimeOfLastRelease(e *Event) Time {
 	if e.lacksTime() {
 		return (e.OccurredAt - 1) | saleDayUnknown
@@ -87,6 +89,7 @@ func limitsInLastRelease(value any, sent, recorded *Attributes) bool {
 		return !*value && value != sent.Business
 	case *Date:
 		if value != sent.BirthDate {
+			// The other date is the day of a sale, which is never taken for a limit.
 			return false
 		}
 

@@ -27,6 +27,8 @@ import (
 func (p *Policy) WithNames(known, n *Names) *Policy {
 	lists := newNameLists(p, n)
 
+	// The lists are built anew from all names. The policy has the known names in its lists already,
+	// so only a new name can make a difference.
 	differs := false
 	for number := 1; number <= n.Len(); number++ {
 		id := NameID(number)
@@ -101,6 +103,8 @@ func (l *nameLists) addToFormer(id NameID) (added bool) {
 		l.former[current.ID] = append(l.former[current.ID], ScopeID{id, name.purpose}, channel)
 		added = true
 
+		// The name was renamed if a version has declared it, but none beside the current name. A
+		// declared permission is paired with itself: see pairsOfPermissions.
 		together := l.policy.declaredTogether
 		wasDeclared := together[[2]string{name.text, name.text}]
 		if wasDeclared && !together[[2]string{name.text, current.Name}] {
