@@ -87,7 +87,8 @@ func newInspector(rules consent.RuleSet) (*inspector, error) {
 	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: rules}, nil
 }
 
-// add verifies one pair, and adds it to the contents.
+// add verifies one pair, and adds it to the contents. A type of key or a field that came with later
+// rules requires these rules, because older versions can't read it.
 func (i *inspector) add(key, value []byte) error {
 	switch key[0] {
 	case prefixEvent:

@@ -11,10 +11,12 @@ import (
 // cluster. The next release deletes it: see "Correct a rule" in CONTRIBUTING.md. Where the last
 // release only lacks a step, that step is skipped if isLastRelease.
 
+// isLastRelease reports whether the current command folds a subject by the last release's rules.
 func (txn *entryTxn) isLastRelease(s *pendingSubject) bool {
 	return txn.rulesOf(s) == consent.SixthRules
 }
 
+// isOfLastRelease reports whether no rules newer than the last release's have folded the record.
 func (s *pendingSubject) isOfLastRelease() bool { return s.record.FoldedBy() <= consent.SixthRules }
 
 func (k *denialKeeper) isLastRelease() bool { return k.rules == consent.SixthRules }
@@ -58,6 +60,9 @@ func (txn *entryTxn) linkAgain(w *WriteCommand, at int) {
 func (txn *entryTxn) onlyRepeats(key Key, event *consent.Event, names *consent.Names) bool {
 	s := txn.subject(key)
 	kinds := event.RestatedKinds()
+
+	// Each event of an outdated command is recorded: see old_formats.go. Some events can't be
+	// repeats, and a new subject has nothing to repeat.
 	if txn.isOutdated() || len(kinds) == 0 || len(s.record) == 0 {
 		return false
 	}
@@ -70,12 +75,14 @@ func (txn *entryTxn) onlyRepeats(key Key, event *consent.Event, names *consent.N
 		*event = event.WithoutRepeated(earlier, s.record, names)
 		return event.Attributes == (consent.Attributes{})
 	}
+
+	// A lifting is new unless the source's last word on the matter was such a lifting too.
 	if len(earlier) == 0 || earlier[0].Kind != event.Kind {
 		return false
 	}
 
 	// A repeated event that lifts an opt-out gets the time of its original. So it can't lift a
-	// newer opt-out.
+	// newer opt-out. In a very long history the original is unknown, and the event is dropped.
 	event.OccurredAt, event.Undated = earlier[0].OccurredAt, earlier[0].Undated
 	return isTooLong
 }
@@ -103,6 +110,8 @@ func (txn *entryTxn) earlierStatements(
 			earlier[0].Attributes.Country = nil
 			return errStop
 		}
+
+		// Other kinds of events aren't decoded, which is cheaper.
 		if isOfAnotherKind(value, kinds...) && isOfAnotherKind(value, consent.Retracted) {
 			return txn.charge(costScanned)
 		}

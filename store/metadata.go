@@ -250,6 +250,8 @@ func (txn *entryTxn) applyBound(c *BoundCommand) Result {
 		// Processes may answer within the highest earlier bound until they learn of a lower one.
 		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), txn.index}
 		m.bound = c.Bound
+
+		// A raised bound includes all earlier bounds, so there is no former bound to wait for.
 		if m.bound >= m.formerBound.bound {
 			m.formerBound = formerBound{}
 		}

@@ -54,7 +54,8 @@ func (txn *entryTxn) idsOfUnlinked(key Key) []Key {
 		// The links also end for the other ids in them.
 		return nil
 	case txn.rules == consent.FifthRules, isKeptByRestore:
-		// The id leaves its group, and shares nothing any more.
+		// The id leaves its group, and shares nothing any more. A restore gets here only with an
+		// unlink of an older release, which shared nothing either.
 		return []Key{key}
 	default:
 		// The id leaves its group, which still shares the earlier blocking events.

@@ -59,8 +59,9 @@ func (txn *entryTxn) historyOf(
 func (txn *entryTxn) replaceRepetition(
 	key Key, s *pendingSubject, added *storedEvent, foldCtx consent.FoldContext,
 ) {
-	isKeptByRestore := txn.restoredAt != 0
+	// A new subject has no copy in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
+	isKeptByRestore := txn.restoredAt != 0
 	isLate := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 	if !added.event.CanBeReplaced() || isNewSubject || isKeptByRestore || isLate {
 		return
@@ -82,9 +83,12 @@ func (txn *entryTxn) replaceRepetition(
 	for i := len(run) - 1; i > 0; i-- {
 		first, previous := &history[run[0]], &history[run[i]]
 
-		// An import may be undone, so an imported event and a lasting one don't replace each other.
+		// An import may be undone, so an imported event and a lasting event don't replace each
+		// other.
 		isAsLasting := (previous.importedBy() == 0) == (added.importedBy() == 0)
-		// Past answers need a copy that was recorded before the event with the first time.
+
+		// The first event may have arrived late. A copy that was recorded before it has decided the
+		// answers in between, so past answers need that copy.
 		hasDecidedPast := previous.stamp < first.stamp
 		if !isAsLasting || hasDecidedPast {
 			continue
@@ -93,6 +97,8 @@ func (txn *entryTxn) replaceRepetition(
 			return
 		}
 
+		// If the new link is retracted, the removed link has to apply again: see
+		// consent/fold_links.go.
 		if added.event.Kind == consent.Linked {
 			added.event.Replaces = previous.at
 		}
@@ -111,14 +117,16 @@ func (txn *entryTxn) isNeededRefusal(
 		return false
 	}
 
-	// The record may have its time, as of the last refusal before the child came of age.
+	// The refusal is needed if the record differs without it. For example, the record may have the
+	// time of the last refusal before the child came of age.
 	with := consent.FoldHistory(txn.plainEvents(history), foldCtx)
 	others := slices.Delete(slices.Clone(history), index, index+1)
 	if !with.EqualFacts(consent.FoldHistory(txn.plainEvents(others), foldCtx)) {
 		return true
 	}
 
-	// It may have ended an authorisation under another id.
+	// The guardian may have authorised under a linked id since the copy before. This refusal has
+	// then ended that authorisation.
 	isEnded := func(h storedEvent) bool {
 		answer := h.event.Attributes.GuardianAuthorised
 		return answer != nil && *answer && history[before].at <= h.at && h.at <= refusal.at
@@ -129,8 +137,8 @@ func (txn *entryTxn) isNeededRefusal(
 	})
 }
 
-// removeCopy removes an event that says nothing more than the first one and the newest. The record
-// and the summary stay as they are.
+// removeCopy removes a copy of an event that adds nothing to the first and the newest copy. The
+// record and the summary stay as they are.
 func (txn *entryTxn) removeCopy(s *pendingSubject, h, first *storedEvent) {
 	// The first event has to stay as long as the copy would, whichever imports are undone.
 	s.summarizedChanges += txn.recordAgain(s, first, h.recordings...)
@@ -152,7 +160,7 @@ var sharedLiftings = []consent.EventKind{
 // person. Anna takes an objection back, and objects again. A CRM then copies the old lifting to her
 // customer number, which may be linked only later.
 func (txn *entryTxn) dateSharedLiftings() {
-	// The second loop adds subjects to the transaction.
+	// The keys are collected first, because the second loop adds subjects to the transaction.
 	var linked []Key
 	for key, s := range txn.subjects {
 		if s.links != nil {
@@ -183,6 +191,8 @@ func (txn *entryTxn) dateSharedLiftings() {
 
 	for _, key := range slices.SortedFunc(maps.Keys(concerned), compareKeys) {
 		s := txn.subject(key)
+		// The last release doesn't date events by other ids, and its replicas must get the same
+		// record.
 		if s.isOfLastRelease() {
 			continue
 		}
@@ -192,6 +202,8 @@ func (txn *entryTxn) dateSharedLiftings() {
 		if !hasEarlierReference && !hasOtherTimes {
 			continue
 		}
+
+		// The new times reach the record only when its history is folded again.
 		if txn.loadToFold(key, s, false) == nil {
 			t := txn.tenantsByNumber()[s.record.Tenant()]
 			s.refold(txn.plainEvents(s.history), txn.foldContext(key, s, t))
@@ -206,8 +218,8 @@ func (s *pendingSubject) hasNewLifting() bool {
 	})
 }
 
-// findEarlierLiftings keeps the times at which other ids got the subject's liftings, if they are
-// earlier, and reports whether any is.
+// findEarlierLiftings looks for liftings of a subject that a linked id got earlier. It keeps the
+// earlier times with the subject's hashes, and reports whether it found any.
 func (txn *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier bool) {
 	copies := slices.DeleteFunc(txn.historyOf(key, s, sharedLiftings...), func(h storedEvent) bool {
 		return !h.event.MayRepeat()
@@ -226,6 +238,9 @@ func (txn *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier 
 
 		for _, h := range copies {
 			hash := txn.state.pseudonyms.hashForm(key, h.event)
+
+			// Either id may have only the hash of a lifting left. A time is kept only if it is
+			// earlier than every time that the subject knows.
 			first := earliest(firsts[hash], txn.erasedAt(l.key, other)(h.event))
 			if first != 0 && first < earliest(h.at, txn.erasedAt(key, s)(h.event)) {
 				s.keepEvidence(hash, first, txn.recordedAt())

@@ -98,8 +98,8 @@ func horizonAt(stamp consent.Time) uint64 {
 const horizonLag = 2
 
 // MayHaveForgotten reports whether a request may have been executed although its id isn't
-// remembered, judged by the newest stamp. For entries with the cluster's clock this errs if the
-// clock is slow now, and is right if an earlier clock was ahead.
+// remembered. It judges by the newest stamp, because a clock that was ahead may have expired ids
+// early. If the cluster's clock is slow instead, it may report true for a new request.
 func (s *Store) MayHaveForgotten(id consent.RequestID) bool {
 	if requestSecond(id) > horizonAt(s.Head().Stamp) {
 		return false
@@ -222,7 +222,8 @@ func (txn *entryTxn) writeOutcomes() {
 	requests := txn.state.requests
 	horizonBefore := txn.state.meta.horizon
 
-	// If the horizon goes back, the next start would find the ids that had expired again.
+	// The horizon goes back after a clock that was ahead. The outcomes of forgotten ids are removed
+	// then, or the next start would load these ids again.
 	if txn.meta.horizon < horizonBefore {
 		from, to := firstRequestKey(txn.meta.horizon+1), firstRequestKey(horizonBefore+1)
 		txn.fail(txn.batch.DeleteRange(from, to, nil))

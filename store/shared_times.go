@@ -18,10 +18,13 @@ func (txn *entryTxn) changesSharedTimes(s *pendingSubject) bool {
 		case !event.Kind.DecidesSharedTimes():
 			return false
 		case event.Kind != consent.Granted && !event.IsDenial(), c.removed:
+			// A lifting or a proof may need a shared time itself. A retraction or a removal may
+			// take away the event that gave another event its time.
 			return true
 		}
 
-		// A consent or a blocking event matters only to later events.
+		// A consent or a blocking event matters only to later events. So it changes nothing if it
+		// is the newest event of the whole group.
 		isLate := func(id *pendingSubject) bool { return event.OccurredAt <= id.before.Newest() }
 		return isLate(s) || slices.ContainsFunc(txn.others(s), isLate)
 	})
@@ -62,6 +65,8 @@ func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bo
 	}
 	for _, shared := range consent.SharedTimes(own, others, erasedUnderAny) {
 		known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
+
+		// The fold finds the time under the hash of its key. Only a changed time is written.
 		if shared.At != known {
 			hash := txn.state.pseudonyms.hashForm(key, &shared.Key)
 			s.keepEvidence(hash, shared.At, txn.recordedAt())
@@ -71,8 +76,8 @@ func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bo
 	return isChanged
 }
 
-// mayHaveSharedTimes reports whether the records leave open that an event of a subject has a shared
-// time. Most people have neither liftings nor opt-outs, and their histories needn't be read.
+// mayHaveSharedTimes reports whether an event of a subject may have a shared time, judged without
+// its history. Most people have neither liftings nor opt-outs, and their histories needn't be read.
 func (txn *entryTxn) mayHaveSharedTimes(key Key, s *pendingSubject) bool {
 	hasOptOut := func(l link) bool { return txn.subject(l.key).record.HasOptOut() }
 	return s.record.HasLiftings() || s.record.HasOptOut() || s.before.HasOptOut() ||
@@ -84,8 +89,9 @@ func (txn *entryTxn) isTooLongToShare(key Key) bool {
 	return txn.countEvents(key, MaxUntestedEvents) == MaxUntestedEvents
 }
 
-// eventsOfOtherID returns the events by which a linked id dates the events of others. A very long
-// history gives only its liftings. Without its blocking events, fewer liftings are new.
+// eventsOfOtherID returns the events by which a linked id dates the events of other ids. A very
+// long history gives only its liftings. That errs towards a denial: without its blocking events,
+// fewer liftings look new.
 func (txn *entryTxn) eventsOfOtherID(key Key) []consent.Event {
 	switch {
 	case !txn.isTooLongToShare(key):

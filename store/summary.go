@@ -77,13 +77,15 @@ func (c *historyCache) summaryBefore(
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 
+	// A preview can't use a summary that an entry has changed since the preview began.
 	if summary := c.summaries[key]; summary != nil && summary.changed < index {
 		return summary, summary.links
 	}
 	return nil, nil
 }
 
-// hasSummary reports whether the subject has a summary that reflects all changes so far.
+// hasSummary reports whether the subject has a summary that reflects all changes so far. No summary
+// reflects the hashes of erased evidence.
 func (s *pendingSubject) hasSummary() bool {
 	return s.summary != nil && s.summarizedChanges == len(s.changes) && len(s.erased) == 0
 }
@@ -181,7 +183,7 @@ func (p Pseudonymizer) putEntries(
 func (txn *entryTxn) summarizeLoaded(s *pendingSubject, foldCtx consent.FoldContext) {
 	switch {
 	case len(s.history) < txn.minSummarized && !s.run.leftOut:
-		// A short history is cheap to load again.
+		// A short history is cheap to load again. A history with runs left out only looks short.
 		return
 	case len(s.erased) > 0:
 		// Erased evidence changes what earlier events mean.
@@ -194,7 +196,8 @@ func (txn *entryTxn) summarizeLoaded(s *pendingSubject, foldCtx consent.FoldCont
 		return
 	}
 
-	// The records differ after an erasure, for example, until the rest is folded.
+	// The summary is used only if building it leads to the subject's record. The two differ, for
+	// example, during an erasure.
 	entries, record := consent.Summarize(txn.plainEvents(s.history), foldCtx)
 	if !record.EqualExceptRevision(s.record) {
 		return
@@ -290,16 +293,21 @@ func (c *historyCache) updateLength(index uint64, key Key, s *pendingSubject) {
 	if changesPast && c.building != nil && c.building.key == key {
 		c.building = nil
 	}
+
+	// The background may try again after a change of the past. It also has to if the history has a
+	// summary now, because publish may drop that summary.
 	if changesPast || c.summaries[key] != nil {
 		length.isAttempted = false
 	}
 
+	// Each change was counted as a new event, so the length is wrong after a removal.
 	if isCounted && !removes {
 		c.lengths[key] = length
 		return
 	}
 
-	// The background counts a sample of the other histories, so ordinary people cost nothing.
+	// The background counts a sample of the other histories, so ordinary people cost nothing. The
+	// chance grows with the length, and from countedFrom events on it is certain.
 	if length.events > rand.IntN(countedFrom) { //nolint:gosec // a sample
 		delete(c.lengths, key)
 		c.sampled = append(c.sampled, key)

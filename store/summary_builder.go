@@ -33,6 +33,7 @@ func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 	retractions := events.plainEvents(events.eventsOfKind(key, isRetraction))
 	retractedBy := consent.Retractions(retractions)
 	for i := range retractions {
+		// A retraction that was retracted itself takes nothing back.
 		if retractedBy[i] < 0 {
 			b.retracted[retractions[i].Retraction.Of] = true
 		}
@@ -119,6 +120,7 @@ func (b *summaryBuilder) read(
 func (b *summaryBuilder) add(
 	txn *entryTxn, changes []eventChange, event *consent.Event, foldCtx consent.FoldContext,
 ) bool {
+	// The builder can only go forwards in time, and by the rules with which it began.
 	wasRefolded := len(b.record) > 0 && b.record.FoldedBy() != foldCtx.Rules
 	if event.OccurredAt < b.record.Newest() || wasRefolded {
 		return false
@@ -135,8 +137,11 @@ func (b *summaryBuilder) add(
 
 	pseudonyms := txn.state.pseudonyms
 	entries := pseudonyms.entriesOf(event, b.entries)
+
+	// A retraction and the event that it takes back are folded without their effect.
 	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
-		// Only the history shows whether the link that this one has replaced applies.
+		// A retracted link may bring back the copy that it has replaced. Only the whole history
+		// shows whether it does: see consent/fold_links.go.
 		if event.Replaces != 0 {
 			return false
 		}
@@ -158,6 +163,9 @@ func (b *summaryBuilder) add(
 	b.record = record
 	b.newest = append(b.newest, *event)
 	pseudonyms.putEntries(b.entries, entries)
+
+	// FoldWithSummary drops a duplicate, but this event is in the history, so the summary would
+	// lack it.
 	return ok && originalAt == 0
 }
 
@@ -170,7 +178,8 @@ func (s *Store) BuildSummaries(ctx context.Context) error {
 			return s.buildPendingSummaries(ctx, st)
 		}
 
-		// Much of a ledger that is largely in level 0 is older versions, which slow down reading.
+		// Level 0 has many overwritten values, which slow down the scan. So the ledger is compacted
+		// first if more than a third of it is there.
 		metrics := st.ledger.db.Metrics()
 		if 3*metrics.Levels[0].TablesSize > metrics.Total().TablesSize {
 			if err := st.ledger.compact(ctx); err != nil {
@@ -254,6 +263,8 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	subject := txn.subject(key)
 	tenant := txn.tenantsByNumber()[subject.record.Tenant()]
 
+	// A subject may have got a summary from an entry meanwhile. Hashes of erased evidence and
+	// outdated rules allow no summary.
 	ok := false
 	needsSummary := tenant != nil && subject.summary == nil
 	hasKnownRules := subject.record.FoldedBy() >= consent.OldestRules
@@ -265,6 +276,8 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 		return true, nil
 	}
 
+	// The summary is used only if building it has led to the subject's record. Either way the
+	// attempt is noted, so that a failure isn't repeated for the same history.
 	if ok && builder.record.EqualExceptRevision(subject.record) {
 		subject.setSummary(&builder.historySummary)
 		st.histories.publish(s.applied.get(), txn.subjects)
