@@ -73,7 +73,7 @@ func (c *Context) dialAndProbe(
 		return nil, err
 	}
 
-	_, err = healthpb.NewHealthClient(server.Conn()).Check(ctx, &healthpb.HealthCheckRequest{})
+	err = checkHealth(ctx, server)
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 		server.Close()
 		return nil, err
@@ -88,6 +88,21 @@ func (c *Context) dialAndProbe(
 		Policies: consentv1.NewPolicyServiceClient(server.Conn()),
 		Cluster:  consentv1.NewClusterServiceClient(server.Conn()),
 	}, nil
+}
+
+// checkHealth sends a health check. The SDK closes a connection that is silent for half a second,
+// which a busy server may be. So the check is repeated on a new connection until the context ends.
+func checkHealth(ctx context.Context, server *client.Client) error {
+	health := healthpb.NewHealthClient(server.Conn())
+	for {
+		_, err := health.Check(ctx, &healthpb.HealthCheckRequest{})
+
+		wasSilent := status.Code(err) == codes.Unavailable &&
+			strings.Contains(err.Error(), "the replica doesn't answer")
+		if !wasSilent || ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 // Dial returns a client that acts for the caller with a token, or for the caller of --token-file.

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+)
+
+// stallingServer sends nothing more on its first connection once it has been asked for its health.
+type stallingServer struct {
+	healthpb.UnimplementedHealthServer
+	net.Listener
+
+	hasAccepted, isStalled atomic.Bool
+}
+
+func (s *stallingServer) Check(
+	context.Context, *healthpb.HealthCheckRequest,
+) (*healthpb.HealthCheckResponse, error) {
+	s.isStalled.Store(true)
+	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}, nil
+}
+
+func (s *stallingServer) Accept() (net.Conn, error) {
+	conn, err := s.Listener.Accept()
+	if err != nil || s.hasAccepted.Swap(true) {
+		return conn, err
+	}
+	return stallingConn{conn, &s.isStalled}, nil
+}
+
+type stallingConn struct {
+	net.Conn
+	isStalled *atomic.Bool
+}
+
+func (c stallingConn) Write(p []byte) (int, error) {
+	if c.isStalled.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+// TestConnectOutlastsStall expects that a busy server has all of --timeout to answer.
+func TestConnectOutlastsStall(t *testing.T) {
+	t.Parallel()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	stalling := &stallingServer{Listener: listener}
+	server := grpc.NewServer()
+	healthpb.RegisterHealthServer(server, stalling)
+	go server.Serve(stalling) //nolint:errcheck // it ends with Stop
+	defer server.Stop()
+
+	c := new(Context)
+	c.Addr = listener.Addr().String()
+	c.Timeout = time.Minute
+	conn, err := c.Connect(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
+}
