@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
@@ -511,7 +512,6 @@ func TestFollowClockBehind(t *testing.T) {
 		{"at once", [][]string{{yes, no}}, "WITHDRAWN"},
 		{"a minute behind", [][]string{batch(yes, behind)}, "WITHDRAWN"},
 		{"a linked id, a minute behind", [][]string{{link}, batch(yes, otherBehind)}, "WITHDRAWN"},
-		{"a later link, a minute behind", [][]string{batch(yes, otherBehind, link)}, "WITHDRAWN"},
 		{"between two consents", [][]string{batch(yes, behind, line("GRANTED", old-time.Minute))},
 			"CONSENT"},
 		{"far apart", [][]string{slices.Concat([]string{yes}, others, []string{no})}, "WITHDRAWN"},
@@ -554,6 +554,42 @@ func TestFollowClockBehind(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestLinkLaterInSameMessage sends a consent, an opt-out under another id that is dated a minute
+// before it, and then the link of the two ids. The server writes the links of a message first. The
+// test uses the SDK, because timing decides which lines --follow puts into one message.
+func TestLinkLaterInSameMessage(t *testing.T) {
+	t.Parallel()
+	const old = 48 * time.Hour
+	addr := clitest.StartServer(t)
+	sdk, err := client.Dial(t.Context(), addr, client.WithTimeout(clitest.Timeout))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sdk.Close()
+
+	var lines []*streamLine
+	for i, text := range []string{
+		eventLine("1", "GRANTED", old),
+		strings.Replace(eventLine("2", "WITHDRAWN", old+time.Minute), "anna@", "hanna@", 1),
+		fmt.Sprintf(`{"subject": %q, "kind": "LINKED", "linked": ["h%[1]s"], "occurred_at": %q}`,
+			clitest.Subject, time.Now().Add(-2*old).Format(time.RFC3339)),
+	} {
+		line := parseStreamLine([]byte(text), lists.Options{Format: lists.NDJSON, Now: time.Now()})
+		if line.err != nil {
+			t.Fatal(line.err)
+		}
+		line.number = uint64(i + 1)
+		lines = append(lines, &line)
+	}
+
+	for _, err := range sdk.Import(t.Context(), importRows(lines), client.ImportOptions{Live: true}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantAnswer(t, addr, "WITHDRAWN")
 }
 
 // TestFollowClockBehindOtherSource sends an opt-out that is dated before a consent from elsewhere,
