@@ -107,7 +107,7 @@ both are retracted, and opt-outs only apply to their own id. All other links of 
 			if flags.reason != "" || flags.author != "" {
 				return cli.UsageErrorf("--reason and --author require ids after SUBJECT")
 			}
-			event, err := flags.event(v, args)
+			event, err := flags.unlinkEvent(cmd.Context(), c, v, args[0])
 			if err != nil {
 				return err
 			}
