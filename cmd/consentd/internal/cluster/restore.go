@@ -231,27 +231,34 @@ const (
 // applied index of the replica shows its progress.
 func watchRestore(
 	ctx context.Context, c *cli.Context, server *cli.Connection, limit time.Duration,
-	p *cli.Progress, giveUp context.CancelCauseFunc,
+	progress *cli.Progress, giveUp context.CancelCauseFunc,
 ) {
-	applied, moved := uint64(0), time.Now()
-	printed := moved
+	var applied uint64
+	movedAt := time.Now()
+	printedAt := movedAt
 	for pause.For(ctx, restorePollInterval) == nil {
+		// A failed call leaves the reply nil, which is a poll without progress.
 		asking, cancel := context.WithTimeout(ctx, 5*restorePollInterval)
 		reply, _ := server.Cluster.GetClusterStatus(asking, &consentv1.GetClusterStatusRequest{})
 		cancel()
-		for _, m := range reply.GetMembers() {
-			if now := m.GetApplied(); m.GetId() == reply.GetNodeId() && now > applied {
-				applied, moved = now, time.Now()
+
+		for _, member := range reply.GetMembers() {
+			if member.GetId() == reply.GetNodeId() && member.GetApplied() > applied {
+				applied = member.GetApplied()
+				movedAt = time.Now()
 			}
 		}
+
 		if reply != nil && reply.RestorePercent != nil {
-			p.Renew(int64(reply.GetRestorePercent()), 100, func() string { return "restoring" })
-			if !c.OnTerminal() && time.Since(printed) >= restoreLineInterval {
-				printed = time.Now()
-				c.Messagef("restoring, %d %%", reply.GetRestorePercent())
+			percent := reply.GetRestorePercent()
+			progress.Renew(int64(percent), 100, func() string { return "restoring" })
+			if !c.OnTerminal() && time.Since(printedAt) >= restoreLineInterval {
+				printedAt = time.Now()
+				c.Messagef("restoring, %d %%", percent)
 			}
 		}
-		if time.Since(moved) > limit {
+
+		if time.Since(movedAt) > limit {
 			giveUp(fmt.Errorf("the restore has made no progress for %s, and whether it will still "+
 				"finish isn't known: look at 'consentd cluster status' and the replicas' logs, and "+
 				"restore again with --replace", limit))

@@ -211,25 +211,48 @@ func known[T any](isKnown bool, value T) *T {
 	return &value
 }
 
+// table prints the status for people to read.
 func (out *clusterOutput) table(w io.Writer) {
+	out.memberTable(w)
+	out.printWritability(w)
+	out.printProblems(w)
+	out.printFacts(w)
+
+	for _, difference := range out.differences {
+		fmt.Fprintln(w, difference)
+	}
+
+	out.loadTable(w)
+	out.expiryTable(w)
+}
+
+// memberTable prints a row for each member.
+func (out *clusterOutput) memberTable(w io.Writer) {
 	fmt.Fprintln(w, "ID\tROLE\tHEALTHY\tAPPLIED\tTRAILS BY\tLAST CONTACT\tMEMORY\tVERSION\tADDRESS"+
 		"\tLAST TERM\tLAST INDEX")
 	for _, m := range out.Members {
-		healthy, contact, memory := "no", "-", "-"
+		healthy := "no"
 		if m.Healthy {
 			healthy = "yes"
 		}
+		contact := "-"
 		if m.LastContactMS != nil {
 			contact = (time.Duration(*m.LastContactMS) * time.Millisecond).String()
 		}
+		memory := "-"
 		if m.MemoryBytes != nil {
 			memory = cli.BytesText(*m.MemoryBytes) + " of " + cli.BytesText(*m.MemoryLimitBytes)
 		}
+
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.ID, m.Role, healthy,
 			cli.ValueOrDash(m.Applied), cli.ValueOrDash(m.TrailsLeaderBy), contact, memory,
 			cli.OrDash(m.Version), m.Address, cli.ValueOrDash(m.LastTerm),
 			cli.ValueOrDash(m.LastIndex))
 	}
+}
+
+// printWritability prints who leads, and whether a restore holds up writes.
+func (out *clusterOutput) printWritability(w io.Writer) {
 	leads := "nobody leads: nothing can be written"
 	if out.Leader != "" {
 		spare := "no voter"
@@ -239,6 +262,7 @@ func (out *clusterOutput) table(w io.Writer) {
 		leads = fmt.Sprintf("%s leads in term %d; %s may fail", out.Leader, out.Term, spare)
 	}
 	fmt.Fprintf(w, "\ncluster %s: %s\n", out.ClusterID, leads)
+
 	if out.RestorePercent != nil {
 		written := "only blocking events are"
 		if out.rules < consent.FifthRules {
@@ -247,19 +271,30 @@ func (out *clusterOutput) table(w io.Writer) {
 		fmt.Fprintf(w, "a backup is being restored (%d %%): until it has ended, %s written\n",
 			*out.RestorePercent, written)
 	}
-	for _, m := range out.Members { // before the stopped ones, whose commands may need a leader
+}
+
+// printProblems prints why members aren't healthy, and the warnings. Stopped members come last,
+// because their commands may need a leader.
+func (out *clusterOutput) printProblems(w io.Writer) {
+	for _, m := range out.Members {
 		if m.Stopped == nil && m.Because != "" {
 			fmt.Fprintf(w, "%s %s\n", m.ID, m.Because)
 		}
 	}
+
 	for _, warning := range out.Warnings {
 		fmt.Fprintln(w, warning)
 	}
+
 	for _, m := range out.Members {
 		if m.Stopped != nil {
 			m.Stopped.text(w, m.ID, out.Leader != "")
 		}
 	}
+}
+
+// printFacts prints the staleness bound, and the times and the latency that the server has sent.
+func (out *clusterOutput) printFacts(w io.Writer) {
 	if out.MaxStaleness != nil {
 		fmt.Fprintf(
 			w, "%s refuses checks while its data is more than %s old\n", out.NodeID,
@@ -270,6 +305,7 @@ func (out *clusterOutput) table(w io.Writer) {
 		fmt.Fprintf(w, "the bound was lowered: for a while, writes may still take %s to take effect "+
 			"everywhere\n", *out.EverywhereWithin)
 	}
+
 	if out.LeadsSince != nil {
 		fmt.Fprintf(w, "%s has led since %s\n", out.Leader, *out.LeadsSince)
 	}
@@ -280,16 +316,16 @@ func (out *clusterOutput) table(w io.Writer) {
 		fmt.Fprintf(w, "%s has answered 99 %% of the checks of the last minute within %v ms\n",
 			out.NodeID, *out.CheckP99MS)
 	}
-	for _, difference := range out.differences {
-		fmt.Fprintln(w, difference)
-	}
+}
+
+// loadTable prints the requests per second of each caller.
+func (out *clusterOutput) loadTable(w io.Writer) {
 	if len(out.CallerLoads) > 0 {
 		fmt.Fprintf(w, "\nREQUESTS/S\tCALLER OF %s\n", out.NodeID)
 	}
 	for _, load := range out.CallerLoads {
 		fmt.Fprintf(w, "%.1f\t%s\n", load.RequestsPerSecond, load.Name)
 	}
-	out.expiryTable(w)
 }
 
 // expiryTable prints when certificates and callers expire, the next one first.
@@ -298,10 +334,12 @@ func (out *clusterOutput) expiryTable(w io.Writer) {
 	for i := range rows {
 		rows[i].Name = "caller " + rows[i].Name
 	}
+
 	for _, m := range out.Members {
 		own, peer := m.CertificateExpires, m.PeerCertificateExpires
-		if own != nil && peer != nil && *own == *peer {
-			rows, own, peer = append(rows, expiringOutput{"certificate of " + m.ID, *own}), nil, nil
+		if expireTogether := own != nil && peer != nil && *own == *peer; expireTogether {
+			rows = append(rows, expiringOutput{"certificate of " + m.ID, *own})
+			continue
 		}
 		if own != nil {
 			rows = append(rows, expiringOutput{"certificate of " + m.ID + " for callers", *own})
@@ -313,6 +351,7 @@ func (out *clusterOutput) expiryTable(w io.Writer) {
 	if len(rows) == 0 {
 		return
 	}
+
 	slices.SortStableFunc(rows, func(a, b expiringOutput) int {
 		return cmp.Compare(a.Expires, b.Expires)
 	})
@@ -380,12 +419,14 @@ func showStatus(ctx context.Context, c *cli.Context, wait time.Duration) error {
 	if err != nil {
 		return err
 	}
+
 	limited := *c
 	if wait > 0 { // a silent replica doesn't prolong the wait
 		limited.Timeout = min(c.Timeout, max(wait, minStatusTimeout))
 	}
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+
 	out, err := readClusterStatus(ctx, &limited, servers)
 	for wait > 0 && (err != nil || len(out.faults()) > 0) {
 		if pause.For(waiting, healthPollInterval) != nil {
@@ -402,6 +443,7 @@ func showStatus(ctx context.Context, c *cli.Context, wait time.Duration) error {
 			out, err = next, nextErr
 		}
 	}
+
 	if err != nil {
 		return err
 	}
@@ -414,56 +456,86 @@ func showStatus(ctx context.Context, c *cli.Context, wait time.Duration) error {
 func readClusterStatus(
 	ctx context.Context, c *cli.Context, servers []address.Address,
 ) (*clusterOutput, error) {
-	views := make([]viewOutput, len(servers))
-	var asked sync.WaitGroup
-	for i, server := range servers {
-		asked.Go(func() {
-			one := *c
-			one.Addr = server.String()
-			reply, err := cli.AskCluster(ctx, &one, consentv1.ClusterServiceClient.GetClusterStatus,
-				&consentv1.GetClusterStatusRequest{})
-			views[i] = viewOutput{
-				Addr: one.Addr, NodeID: reply.GetNodeId(), ClusterID: reply.GetClusterId(),
-				Leader: reply.GetLeader(), Term: reply.GetTerm(), reply: reply, err: err,
-			}
-			if err != nil {
-				text, _ := one.ErrorText(err)
-				views[i].Error, _, _ = strings.Cut(text, "\n") // the other lines are advice
-			}
-		})
+	views := askForViews(ctx, c, servers)
+	best, err := bestView(views)
+	if err != nil {
+		return nil, err
 	}
-	asked.Wait()
-	var best *viewOutput
-	faults := ""
-	for i := range views {
-		v := &views[i]
-		switch {
-		case v.err != nil:
-			faults += "\n  " + v.Error
-		case best == nil, v.Leader != "" && best.Leader == "",
-			(v.Leader == "") == (best.Leader == "") && v.Term > best.Term:
-			best = v
-		}
-	}
-	switch {
-	case best == nil && len(views) == 1:
-		return nil, views[0].err
-	case best == nil:
-		return nil, fmt.Errorf("none of %d addresses answers:%s", len(views), faults)
-	}
+
 	out := newClusterOutput(best.reply)
 	if len(views) > 1 {
 		out.Views = views
 	}
 	for i := range views {
-		if text := views[i].difference(best); text != "" {
+		view := &views[i]
+		if text := view.difference(best); text != "" {
 			out.differences = append(out.differences, text)
 		}
-		for _, warning := range views[i].reply.GetWarnings() { // best may not reach that replica
-			if views[i].ClusterID == best.ClusterID && !slices.Contains(out.Warnings, warning) {
+
+		// The best view lacks the warnings of a replica that it can't reach.
+		for _, warning := range view.reply.GetWarnings() {
+			if view.ClusterID == best.ClusterID && !slices.Contains(out.Warnings, warning) {
 				out.Warnings = append(out.Warnings, warning)
 			}
 		}
 	}
 	return &out, nil
+}
+
+// askForViews asks all servers at once, and returns their views in the same order.
+func askForViews(ctx context.Context, c *cli.Context, servers []address.Address) []viewOutput {
+	views := make([]viewOutput, len(servers))
+	var asked sync.WaitGroup
+	for i, server := range servers {
+		asked.Go(func() {
+			single := *c
+			single.Addr = server.String()
+			reply, err := cli.AskCluster(ctx, &single,
+				consentv1.ClusterServiceClient.GetClusterStatus,
+				&consentv1.GetClusterStatusRequest{})
+
+			views[i] = viewOutput{
+				Addr: single.Addr, NodeID: reply.GetNodeId(), ClusterID: reply.GetClusterId(),
+				Leader: reply.GetLeader(), Term: reply.GetTerm(), reply: reply, err: err,
+			}
+			if err != nil {
+				text, _ := single.ErrorText(err)
+				views[i].Error, _, _ = strings.Cut(text, "\n") // the other lines are advice
+			}
+		})
+	}
+	asked.Wait()
+	return views
+}
+
+// bestView returns the first view that no other view outranks, or an error if no server answered.
+func bestView(views []viewOutput) (*viewOutput, error) {
+	var best *viewOutput
+	faults := ""
+	for i := range views {
+		switch view := &views[i]; {
+		case view.err != nil:
+			faults += "\n  " + view.Error
+		case best == nil || view.outranks(best):
+			best = view
+		}
+	}
+
+	switch {
+	case best != nil:
+		return best, nil
+	case len(views) == 1:
+		return nil, views[0].err
+	default:
+		return nil, fmt.Errorf("none of %d addresses answers:%s", len(views), faults)
+	}
+}
+
+// outranks reports whether a view is more likely than another to be the majority's. A known leader
+// comes before the term, because a replica that is cut off may have a high term too.
+func (v *viewOutput) outranks(other *viewOutput) bool {
+	if hasLeader := v.Leader != ""; hasLeader != (other.Leader != "") {
+		return hasLeader
+	}
+	return v.Term > other.Term
 }
