@@ -183,13 +183,16 @@ func (f *follower) unreadableError(line *streamLine) error {
 // receive waits for a line, and adds all that are there. It returns nil in place of a closed
 // channel.
 func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan streamLine {
-	incoming, retry := lines, (<-chan time.Time)(nil)
+	// A full backlog stops the reading until a retry has settled some lines.
+	incoming := lines
 	if len(f.open) >= maxOpenLines {
 		incoming = nil
 	}
+	var retry <-chan time.Time
 	if len(f.open) > 0 {
 		retry = time.After(time.Until(f.retryAt))
 	}
+
 	select {
 	case line, more := <-incoming:
 		if !more {
@@ -199,6 +202,7 @@ func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan 
 	case <-retry:
 	case <-ctx.Done():
 	}
+
 	for range min(len(incoming), maxStreamBatch) {
 		f.add(<-incoming)
 	}
@@ -210,7 +214,8 @@ func (f *follower) add(line streamLine) {
 	if line.err != nil && onlyAllows(line.event) {
 		f.leaveOut(&line, fmt.Sprintf("%v (%s)", line.err, rowReason(line.err)))
 	}
-	line.settled = line.settled || line.event == nil && line.err == nil
+	isPositionAlone := line.event == nil && line.err == nil
+	line.settled = line.settled || isPositionAlone
 	f.open = append(f.open, line)
 }
 
@@ -218,7 +223,8 @@ func (f *follower) add(line streamLine) {
 // may follow.
 func (f *follower) leaveOut(line *streamLine, reason string) {
 	f.cli.Messagef("consentd: %s: rejected: %s", line.name(), reason)
-	line.settled, line.event = true, nil
+	line.settled = true
+	line.event = nil
 	f.leftOut++
 }
 
@@ -228,21 +234,35 @@ func (f *follower) record(ctx context.Context, from int) error {
 	if errors.Is(err, consent.ErrRestoring) { // blocking events are accepted nevertheless
 		err = cmp.Or(f.write(ctx, f.open, timeline.IsDenial), err)
 	}
-	switch code := status.Code(err); {
+
+	switch {
 	case err == nil:
 		if f.retryAt.IsZero() && f.hindrance != "" {
 			f.hindrance = ""
 			f.cli.Messagef("consentd: going on")
 		}
 		return nil
-	case code == codes.InvalidArgument, code == codes.NotFound, code == codes.PermissionDenied,
-		code == codes.Unauthenticated, code == codes.Unimplemented,
-		f.server == nil && code != codes.Unavailable && code != codes.DeadlineExceeded:
+	case f.isPermanent(err):
 		return err
 	}
+
 	f.retryAt = time.Now().Add(streamRetry)
 	f.reportWaiting(err)
 	return nil
+}
+
+// isPermanent reports whether a retry would get the same error.
+func (f *follower) isPermanent(err error) bool {
+	switch status.Code(err) {
+	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated,
+		codes.Unimplemented:
+		return true
+	case codes.Unavailable, codes.DeadlineExceeded:
+		return false
+	default:
+		// Before the first connection, the error is in the settings, such as a wrong --ca.
+		return f.server == nil
+	}
 }
 
 // reportWaiting reports each new reason why lines are kept.
@@ -406,17 +426,20 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 // keeps its position, because it changes no answer. Each name in a consent is reported once.
 func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*streamLine) {
 	for _, name := range names {
-		kind, key := name.GetKind(), name.GetKind()+name.GetName()
+		kind := name.GetKind()
+		key := kind + name.GetName()
 		for _, line := range sent {
 			switch isDenial := timeline.IsDenial(line.event); {
 			case !slices.Contains(name.GetRows(), line.number):
 			case isDenial:
-				line.settled, line.err = false, &cli.ExitError{
+				line.settled = false
+				line.err = &cli.ExitError{
 					Code: cli.ExitUncovered,
 					Err:  errors.New(cli.UncoveredText(kind, name.GetName(), isDenial)),
 				}
 			case !f.uncovered[key]:
-				f.uncovered[key], f.isWrong = true, f.isWrong || f.strict
+				f.uncovered[key] = true
+				f.isWrong = f.isWrong || f.strict
 				f.cli.Messagef("consentd: %s: %s: correct the name, and send the event again",
 					line.name(), cli.UncoveredText(kind, name.GetName(), isDenial))
 			}

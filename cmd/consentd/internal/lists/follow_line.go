@@ -58,20 +58,26 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 	defer close(lines)
 	scanner := bufio.NewScanner(in)
 	scanner.Buffer(nil, maxStreamLine)
-	for number, more, after := uint64(1), true, ""; more; number++ {
+	lastPosition := ""
+	for number, more := uint64(1), true; more; number++ {
+		more = scanner.Scan()
+
 		var line streamLine
-		switch more = scanner.Scan(); {
+		switch {
 		case more && len(bytes.TrimSpace(scanner.Bytes())) > 0:
 			o.Now = time.Now().Add(maxClockLead)
 			line = parseStreamLine(scanner.Bytes(), o)
-		case more || scanner.Err() == nil:
+		case more || scanner.Err() == nil: // a blank line, or the end
 			continue
 		case errors.Is(scanner.Err(), bufio.ErrTooLong):
 			line.err = fmt.Errorf("it has more than %d KiB", maxStreamLine>>10)
 		default:
 			line.err = scanner.Err()
 		}
-		line.number, line.after, after = number, after, cmp.Or(line.position, after)
+		line.number = number
+		line.after = lastPosition
+		lastPosition = cmp.Or(line.position, lastPosition)
+
 		select {
 		case lines <- line:
 		case <-ctx.Done():
@@ -84,12 +90,15 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	text = bytes.TrimPrefix(text, []byte("\ufeff")) // the byte order mark of the first line
 	var event []byte
-	if line.position, event, line.err = splitStreamLine(text); line.err != nil || event == nil {
+	line.position, event, line.err = splitStreamLine(text)
+	if line.err != nil || event == nil {
 		return line
 	}
-	if line.event, line.err = lists.ParseEvent(event, o); line.err != nil {
+	line.event, line.err = lists.ParseEvent(event, o)
+	if line.err != nil {
 		return line
 	}
+
 	// An import takes a blocking event without a time for a repeated one. This one is new: it applies
 	// from its arrival, because the server replaces a time in the future.
 	known := people.EventOf(line.event)
