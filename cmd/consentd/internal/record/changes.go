@@ -79,21 +79,54 @@ const fewAnswers = 5
 func (w *recordWrite) compare(
 	uncovered []uncoveredName,
 ) (held []answerOutput, changes []changeOutput) {
-	named := slices.DeleteFunc(slices.Clone(w.reply.GetComparison().GetSubjects()),
+	subjects := w.reply.GetComparison().GetSubjects()
+	named := slices.DeleteFunc(slices.Clone(subjects),
 		func(s *consentv1.ComparedSubject) bool { return s.GetSubject() == "" })
 	if len(named) == 0 || len(named[0].GetAnswers()) == 0 {
 		return nil, nil
 	}
+
 	var permissions []string
-	for _, a := range named[0].GetAnswers() {
-		permissions = append(permissions, a.GetPermission())
+	for _, compared := range named[0].GetAnswers() {
+		permissions = append(permissions, compared.GetPermission())
 	}
-	held, changes = []answerOutput{}, []changeOutput{}
+	areFew := len(named)*len(permissions) <= fewAnswers
+
 	// A confirmation also lists permissions of the policy, whose address it doesn't reach.
 	misspelt := slices.DeleteFunc(slices.Clone(uncovered), func(name uncoveredName) bool {
 		return slices.Contains(permissions, name.Name)
 	})
-	var likely []string
+	meant := likelyPermissions(misspelt, permissions)
+
+	held, changes = []answerOutput{}, []changeOutput{}
+	for _, person := range subjects {
+		subject := person.GetSubject()
+		if subject == "" {
+			break // reportOpened counts the ids that the command doesn't name
+		}
+		if len(named) == 1 {
+			subject = ""
+		}
+
+		for _, compared := range person.GetAnswers() {
+			out := newAnswerOutput(subject, compared)
+			out.isNamed = slices.Contains(meant, out.Permission) || w.names(out.Permission)
+			if answerText(out.before.widest) != answerText(out.after.widest) {
+				changes = append(changes, out.change())
+			}
+
+			hasChanged := out.before.text() != out.after.text()
+			mayBeMissed := len(misspelt) > 0 && out.after.mayAllow()
+			if areFew || out.isNamed || hasChanged || mayBeMissed {
+				held = append(held, out)
+			}
+		}
+	}
+	return held, changes
+}
+
+// likelyPermissions returns the permissions that misspelt names probably meant.
+func likelyPermissions(misspelt []uncoveredName, permissions []string) (likely []string) {
 	for _, name := range misspelt {
 		meant := name.likely(permissions)
 		for _, permission := range permissions {
@@ -102,46 +135,38 @@ func (w *recordWrite) compare(
 			}
 		}
 	}
-	for _, s := range w.reply.GetComparison().GetSubjects() {
-		subject := s.GetSubject()
-		if subject == "" {
-			break // reportOpened counts the ids that the command doesn't name
-		}
-		if len(named) == 1 {
-			subject = ""
-		}
-		for _, a := range s.GetAnswers() {
-			permission := a.GetPermission()
-			from := answer{a.GetBefore(), a.GetWidestBefore()}
-			to := answer{a.GetAfter(), a.GetWidestAfter()}
-			if answerText(from.widest) != answerText(to.widest) {
-				changes = append(changes, changeOutput{
-					Subject: subject, Permission: permission,
-					From:       cli.DecisionName(from.widest.GetDecision()),
-					FromReason: cli.NameOf(from.widest.GetReason()),
-					To:         cli.DecisionName(to.widest.GetDecision()),
-					ToReason:   cli.NameOf(to.widest.GetReason()),
-				})
-			}
-			purpose, channel, _ := strings.Cut(permission, "/")
-			isNamed := slices.Contains(likely, permission) ||
-				slices.ContainsFunc(w.events, func(e *consentv1.Event) bool {
-					return slices.Contains(e.GetScope().GetPermissions(), permission) ||
-						slices.Contains(e.GetScope().GetPurposes(), purpose) ||
-						slices.Contains(e.GetScope().GetChannels(), channel)
-				})
-			if len(named)*len(permissions) <= fewAnswers || isNamed || from.text() != to.text() ||
-				len(misspelt) > 0 && to.mayAllow() {
-				held = append(held, answerOutput{
-					Subject: subject, Permission: permission, Allowed: isAllowed(to.usual),
-					Decision: cli.DecisionName(to.usual.GetDecision()),
-					Reason:   cli.NameOf(to.usual.GetReason()), before: from, after: to,
-					isNamed: isNamed,
-				})
-			}
-		}
+	return likely
+}
+
+// names reports whether an event of the write names a permission, its purpose or its channel.
+func (w *recordWrite) names(permission string) bool {
+	purpose, channel, _ := strings.Cut(permission, "/")
+	return slices.ContainsFunc(w.events, func(event *consentv1.Event) bool {
+		scope := event.GetScope()
+		return slices.Contains(scope.GetPermissions(), permission) ||
+			slices.Contains(scope.GetPurposes(), purpose) ||
+			slices.Contains(scope.GetChannels(), channel)
+	})
+}
+
+func newAnswerOutput(subject string, compared *consentv1.ComparedAnswer) answerOutput {
+	after := compared.GetAfter()
+	return answerOutput{
+		Subject: subject, Permission: compared.GetPermission(), Allowed: isAllowed(after),
+		Decision: cli.DecisionName(after.GetDecision()), Reason: cli.NameOf(after.GetReason()),
+		before: answer{compared.GetBefore(), compared.GetWidestBefore()},
+		after:  answer{after, compared.GetWidestAfter()},
 	}
-	return held, changes
+}
+
+// change returns the answers with the most permissive parameters, before and after the event.
+func (o *answerOutput) change() changeOutput {
+	from, to := o.before.widest, o.after.widest
+	return changeOutput{
+		Subject: o.Subject, Permission: o.Permission,
+		From: cli.DecisionName(from.GetDecision()), FromReason: cli.NameOf(from.GetReason()),
+		To: cli.DecisionName(to.GetDecision()), ToReason: cli.NameOf(to.GetReason()),
+	}
 }
 
 // reportOpened names the permissions that a link or a fact opens or closes. Nobody named them, and
@@ -153,6 +178,7 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 	default:
 		return
 	}
+
 	var opened, closed []string
 	subjects := w.reply.GetComparison().GetSubjects()
 	for _, s := range subjects {
@@ -161,8 +187,10 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 			if len(subjects) > 1 {
 				name += " for " + cmp.Or(s.GetSubject(), "other linked ids")
 			}
+
 			was := answer{a.GetBefore(), a.GetWidestBefore()}.mayAllow()
-			switch is := (answer{a.GetAfter(), a.GetWidestAfter()}).mayAllow(); {
+			is := answer{a.GetAfter(), a.GetWidestAfter()}.mayAllow()
+			switch {
 			case is && !was:
 				opened = append(opened, name)
 			case was && !is:
@@ -170,6 +198,7 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 			}
 		}
 	}
+
 	opened, closed = slices.Compact(opened), slices.Compact(closed)
 	if len(closed) > 0 {
 		c.Messagef("consentd: no longer allowed: %s", joinNames(closed))
@@ -189,12 +218,15 @@ func warnBroadWithdrawal(ctx context.Context, c *cli.Context, changes []changeOu
 	if err != nil {
 		return
 	}
-	consents, ended := consentBased(policy), []string(nil)
+
+	consents := consentBased(policy)
+	var ended []string
 	for _, change := range changes {
 		if change.ends() && !slices.Contains(consents, change.Permission) {
 			ended = append(ended, fmt.Sprintf("%s (%s)", change.Permission, change.FromReason))
 		}
 	}
+
 	switch {
 	case len(ended) == 0:
 	case dryRun:
@@ -241,19 +273,13 @@ func printAnswers(w io.Writer, held []answerOutput) {
 		fmt.Fprintln(w, "no answer changed")
 		return
 	}
+
 	shown := slices.Clone(held)
 	if len(shown) > maxShown {
-		slices.SortStableFunc(shown, func(a, b answerOutput) int {
-			if a.isNamed != b.isNamed {
-				if a.isNamed {
-					return -1
-				}
-				return 1
-			}
-			return strings.Compare(a.before.text(), b.before.text())
-		})
+		slices.SortStableFunc(shown, byRelevance)
 		shown = shown[:maxShown]
 	}
+
 	heading := ""
 	if held[0].Subject != "" {
 		heading = "SUBJECT\t"
@@ -267,5 +293,17 @@ func printAnswers(w io.Writer, held []answerOutput) {
 	}
 	if more := len(held) - len(shown); more > 0 {
 		fmt.Fprintf(w, "and %d more, which -o json lists\n", more)
+	}
+}
+
+// byRelevance orders the answers that the event names first. Among equals, ALLOW sorts before DENY.
+func byRelevance(a, b answerOutput) int {
+	switch {
+	case a.isNamed == b.isNamed:
+		return strings.Compare(a.before.text(), b.before.text())
+	case a.isNamed:
+		return -1
+	default:
+		return 1
 	}
 }

@@ -29,41 +29,52 @@ again.
 The data of linked ids stays too: name each id of the person.`,
 		Example: v.example(), Args: cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, ids []string) error {
-			event, err := flags.event(v, ids[:1])
+			events, err := flags.erasures(v, ids)
 			if err != nil {
 				return err
-			}
-			for _, id := range ids[1:] {
-				switch key, value, isDetail := strings.Cut(id, "="); {
-				case isDetail:
-					if err := flags.setDetail(event, v, key, value); err != nil {
-						return err
-					}
-				case strings.Contains(id, "/") &&
-					consent.ValidPermission(strings.ToLower(id)) == nil:
-					return cli.UsageErrorf("record %s applies to the whole person: remove the "+
-						"permission %s, or name it first if it is an id", v.name, id)
-				case strings.TrimSpace(id) == "":
-					return cli.UsageErrorf("one of the ids is empty")
-				}
-			}
-			var events []*consentv1.Event
-			for i, id := range ids {
-				if !slices.Contains(ids[:i], id) {
-					erasure := proto.CloneOf(event)
-					erasure.Subject = id
-					events = append(events, erasure)
-				}
-			}
-			if len(events) > maxWriteEvents {
-				return cli.UsageErrorf("%d ids: name up to %d in a command", len(events),
-					maxWriteEvents)
 			}
 			return writeAll(cmd.Context(), c, flags, events...)
 		}),
 	}
 	flags.add(cmd, v)
 	return cmd
+}
+
+// erasures returns an erasure for each distinct id.
+func (f *recordFlags) erasures(v verb, ids []string) ([]*consentv1.Event, error) {
+	event, err := f.event(v, ids[:1])
+	if err != nil {
+		return nil, err
+	}
+
+	// Other verbs take details and permissions after the id, so a user may pass them here too.
+	for _, id := range ids[1:] {
+		switch key, value, isDetail := strings.Cut(id, "="); {
+		case isDetail:
+			if err := f.setDetail(event, v, key, value); err != nil {
+				return nil, err
+			}
+		case strings.Contains(id, "/") && consent.ValidPermission(strings.ToLower(id)) == nil:
+			return nil, cli.UsageErrorf("record %s applies to the whole person: remove the "+
+				"permission %s, or name it first if it is an id", v.name, id)
+		case strings.TrimSpace(id) == "":
+			return nil, cli.UsageErrorf("one of the ids is empty")
+		}
+	}
+
+	var events []*consentv1.Event
+	for i, id := range ids {
+		if !slices.Contains(ids[:i], id) {
+			erasure := proto.CloneOf(event)
+			erasure.Subject = id
+			events = append(events, erasure)
+		}
+	}
+	if len(events) > maxWriteEvents {
+		return nil, cli.UsageErrorf("%d ids: name up to %d in a command", len(events),
+			maxWriteEvents)
+	}
+	return events, nil
 }
 
 // erases reports whether the write is an erasure.

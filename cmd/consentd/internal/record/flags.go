@@ -53,12 +53,14 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	f.addWrite(flags)
 	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if the event names something "+
 		"that isn't in the policy; always on for blocking events")
+
 	if v.scope != permissionsOnly && v.scope != otherIDs {
 		flags.BoolVar(&f.all, "all", false, "apply to all permissions")
 	}
 	if v.scope == wholeSubject { // the flag changes nothing there
 		flags.Lookup("all").Hidden = true
 	}
+
 	switch v.kind {
 	case consentv1.EventKind_EVENT_KIND_WITHDRAWN:
 		flags.BoolVar(&f.consentsOnly, "consents-only", false, "withdraw all consents, but don't "+
@@ -83,8 +85,38 @@ func (f *recordFlags) addWrite(flags *pflag.FlagSet) {
 
 // event returns the event that the arguments and flags describe.
 func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
-	event := &consentv1.Event{Subject: args[0], Kind: v.kind}
-	if f.noticeVersion != 0 || f.method != 0 || f.source != "" || f.proof != "" {
+	event := f.newEvent(v, args[0])
+	if v.scope == otherIDs {
+		return event, f.setLinked(event, args[1:])
+	}
+
+	for _, arg := range args[1:] {
+		if err := f.addArgument(event, v, arg); err != nil {
+			return nil, err
+		}
+	}
+	if err := cmp.Or(f.setTime(event), f.checkScope(v, event)); err != nil {
+		return nil, err
+	}
+	if f.all && v.scope == anyScope {
+		event.Scope = &consentv1.Scope{Everything: true}
+	}
+
+	// A sale without any date is taken for today's, unless another system has sent it.
+	facts := event.GetAttributes()
+	isUndatedSale := facts.GetAddressFromSale() && facts.LastSale == nil && event.OccurredAt == nil
+	if isUndatedSale && f.source == "" {
+		event.SaleDayAssumed = true
+	}
+	return event, nil
+}
+
+// newEvent returns an event with the proof, the terms and the kind of objection from the flags.
+func (f *recordFlags) newEvent(v verb, subject string) *consentv1.Event {
+	event := &consentv1.Event{Subject: subject, Kind: v.kind}
+
+	hasEvidence := f.noticeVersion != 0 || f.method != 0 || f.source != "" || f.proof != ""
+	if hasEvidence {
 		event.Evidence = &consentv1.Evidence{
 			NoticeVersion: f.noticeVersion, Method: consentv1.Method(f.method), Source: f.source,
 			Reference: f.proof,
@@ -96,44 +128,37 @@ func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
 	if f.marketing {
 		event.Objection = consentv1.ObjectionKind_OBJECTION_KIND_MARKETING
 	}
-	if v.scope == otherIDs {
-		event.Linked = args[1:]
-		switch {
-		case len(event.GetLinked()) == 0:
-			return nil, cli.UsageErrorf("expected the other ids of the person, such as " +
-				"anna@example.com")
-		case slices.Contains(event.GetLinked(), event.GetSubject()):
-			return nil, cli.UsageErrorf("one of the other ids is the same as the first: remove it")
+	return event
+}
+
+// setLinked completes a link with the person's other ids and its time.
+func (f *recordFlags) setLinked(event *consentv1.Event, ids []string) error {
+	switch {
+	case len(ids) == 0:
+		return cli.UsageErrorf("expected the other ids of the person, such as anna@example.com")
+	case slices.Contains(ids, event.GetSubject()):
+		return cli.UsageErrorf("one of the other ids is the same as the first: remove it")
+	}
+
+	event.Linked = ids
+	return cmp.Or(cli.CheckFurtherIDs(ids), f.setTime(event))
+}
+
+// addArgument adds a detail such as country=DE to an event, or permissions separated by commas.
+func (f *recordFlags) addArgument(event *consentv1.Event, v verb, arg string) error {
+	if key, value, isDetail := strings.Cut(arg, "="); isDetail {
+		return f.setDetail(event, v, key, value)
+	}
+
+	for text := range strings.SplitSeq(strings.Trim(arg, ","), ",") {
+		name, err := permissionName(text)
+		if err != nil {
+			return err
 		}
-		return event, cmp.Or(cli.CheckFurtherIDs(event.GetLinked()), f.setTime(event))
+		event.Scope = cmp.Or(event.Scope, &consentv1.Scope{})
+		event.Scope.Permissions = append(event.Scope.Permissions, name)
 	}
-	for _, arg := range args[1:] {
-		if key, value, isDetail := strings.Cut(arg, "="); isDetail {
-			if err := f.setDetail(event, v, key, value); err != nil {
-				return nil, err
-			}
-			continue
-		}
-		for text := range strings.SplitSeq(strings.Trim(arg, ","), ",") {
-			name, err := permissionName(text)
-			if err != nil {
-				return nil, err
-			}
-			event.Scope = cmp.Or(event.Scope, &consentv1.Scope{})
-			event.Scope.Permissions = append(event.Scope.Permissions, name)
-		}
-	}
-	if err := cmp.Or(f.setTime(event), f.checkScope(v, event)); err != nil {
-		return nil, err
-	}
-	if f.all && v.scope == anyScope {
-		event.Scope = &consentv1.Scope{Everything: true}
-	}
-	if a := event.GetAttributes(); a.GetAddressFromSale() && a.LastSale == nil && f.source == "" &&
-		event.GetOccurredAt() == nil { // --at is now, unless another system sent it
-		event.SaleDayAssumed = true
-	}
-	return event, nil
+	return nil
 }
 
 // permissionName converts a permission to lower case, as in policies. It refuses invalid names,
@@ -161,6 +186,7 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 	if f.at.IsZero() {
 		return nil
 	}
+
 	facts := event.GetAttributes()
 	revokes := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()
 	rounding := timeline.EarliestTime
@@ -168,6 +194,7 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 		rounding = timeline.LatestTime
 	}
 	at := f.times.Parse("--at ", f.at, rounding)
+
 	const day = 24 * time.Hour
 	switch ahead := time.Until(at); {
 	case revokes && ahead > 0 && ahead <= day:
@@ -190,13 +217,14 @@ func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 	scoped := event.GetScope() != nil
 	setsFacts := v.kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET
 	if facts := event.GetAttributes(); facts != nil && scoped {
-		if facts.GuardianAuthorised != nil && proto.Equal(facts,
-			&consentv1.Attributes{GuardianAuthorised: facts.GuardianAuthorised}) {
+		guardianOnly := &consentv1.Attributes{GuardianAuthorised: facts.GuardianAuthorised}
+		if facts.GuardianAuthorised != nil && proto.Equal(facts, guardianOnly) {
 			return nil
 		}
 		return cli.UsageErrorf("only guardian_authorised can apply to single permissions: record " +
 			"other facts in a separate command, without permissions")
 	}
+
 	switch {
 	case v.scope == wholeSubject && scoped:
 		return cli.UsageErrorf("record %s applies to the whole person: remove the permissions, "+

@@ -37,45 +37,19 @@ func newRetractCommand(c *cli.Context) *cobra.Command {
 			"record it again.",
 		Example: "  consentd record retract anna@example.com AQAAAAAAAAAFAAAAAAAAAAc/0 " +
 			"--reason \"it was another Anna\"",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 2 {
-				return cli.UsageErrorf("name one id and one event: %s", eventNameHelp)
-			}
-			if err := cli.RequireSubject(cmd, args); err != nil {
-				return err
-			}
-			if len(args) < 2 {
-				return cli.UsageErrorf("name the event by %s", eventNameHelp)
-			}
-			return nil
-		},
+		Args: requireSubjectAndEvent,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			if strings.TrimSpace(flags.reason) == "" {
-				return cli.UsageErrorf(`--reason is missing: describe the mistake, such as ` +
-					`--reason "it was another Anna"`)
-			}
-			author, err := retractionAuthor(flags.author)
+			retraction, err := flags.retraction(args[1])
 			if err != nil {
 				return err
 			}
-			revision, position, positioned := strings.Cut(args[1], "/")
-			r := &consentv1.Retraction{Revision: revision, Reason: flags.reason, Author: author}
-			if !flags.eventAt.IsZero() {
-				at := flags.times.Parse("--event-at ", flags.eventAt, timeline.EarliestTime)
-				r.EventOccurredAt = timestamppb.New(at)
-			}
-			if positioned {
-				number, err := strconv.ParseUint(position, 10, 32)
-				if err != nil {
-					return cli.UsageErrorf("%q is not an event: use %s", args[1], eventNameHelp)
-				}
-				r.Position = new(uint32(number))
-			}
 			return writeAll(cmd.Context(), c, &flags.recordFlags, &consentv1.Event{
-				Subject: args[0], Kind: consentv1.EventKind_EVENT_KIND_RETRACTED, Retraction: r,
+				Subject: args[0], Kind: consentv1.EventKind_EVENT_KIND_RETRACTED,
+				Retraction: retraction,
 			})
 		}),
 	}
+
 	cmd.Flags().StringVar(&flags.reason, "reason", "",
 		"what was wrong with the event: no personal data")
 	cmd.Flags().StringVar(&flags.author, "author", "",
@@ -88,6 +62,47 @@ func newRetractCommand(c *cli.Context) *cobra.Command {
 }
 
 const eventNameHelp = "revision and position, as 'consentd subject history' lists them"
+
+// requireSubjectAndEvent checks the arguments of record retract.
+func requireSubjectAndEvent(cmd *cobra.Command, args []string) error {
+	if len(args) > 2 {
+		return cli.UsageErrorf("name one id and one event: %s", eventNameHelp)
+	}
+	if err := cli.RequireSubject(cmd, args); err != nil {
+		return err
+	}
+	if len(args) < 2 {
+		return cli.UsageErrorf("name the event by %s", eventNameHelp)
+	}
+	return nil
+}
+
+// retraction returns the retraction of the event that is named REVISION or REVISION/POSITION.
+func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, error) {
+	if strings.TrimSpace(f.reason) == "" {
+		return nil, cli.UsageErrorf(`--reason is missing: describe the mistake, such as ` +
+			`--reason "it was another Anna"`)
+	}
+	author, err := retractionAuthor(f.author)
+	if err != nil {
+		return nil, err
+	}
+
+	revision, position, hasPosition := strings.Cut(eventName, "/")
+	retraction := &consentv1.Retraction{Revision: revision, Reason: f.reason, Author: author}
+	if !f.eventAt.IsZero() {
+		at := f.times.Parse("--event-at ", f.eventAt, timeline.EarliestTime)
+		retraction.EventOccurredAt = timestamppb.New(at)
+	}
+	if hasPosition {
+		number, err := strconv.ParseUint(position, 10, 32)
+		if err != nil {
+			return nil, cli.UsageErrorf("%q is not an event: use %s", eventName, eventNameHelp)
+		}
+		retraction.Position = new(uint32(number))
+	}
+	return retraction, nil
+}
 
 func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &retractFlags{}
@@ -132,6 +147,7 @@ func unlinkIDs(
 				"as if they had never existed", flag)
 		}
 	}
+
 	if err := cli.CheckFurtherIDs(ids); err != nil {
 		return err
 	}
@@ -139,6 +155,7 @@ func unlinkIDs(
 	if err != nil {
 		return err
 	}
+
 	reason := f.reason
 	if strings.TrimSpace(reason) == "" {
 		reason = "the ids belong to different people"
@@ -147,6 +164,7 @@ func unlinkIDs(
 	if err != nil {
 		return err
 	}
+
 	f.unlinks = ids
 	var events []*consentv1.Event
 	for _, link := range links {
@@ -184,37 +202,17 @@ func linksBetween(
 	if err != nil {
 		return nil, err
 	}
-	named := map[string]map[string]bool{} // the ids of each link
-	for i, id := range ids {
-		others, err := effectiveLinks(ctx, c, id)
-		if err != nil {
-			return nil, err
-		}
-		found := false
-		for _, link := range links {
-			name := link.GetLink()
-			if !slices.ContainsFunc(others, func(other *consentv1.RecordedEvent) bool {
-				return other.GetLink() == name
-			}) {
-				continue
-			}
-			if found = true; named[name] == nil {
-				named[name] = map[string]bool{}
-			}
-			named[name][strings.ToLower(strings.TrimSpace(id))] = true
-		}
-		if !found {
-			return nil, fmt.Errorf("nothing was written, because no link names both SUBJECT and "+
-				"id %d of %d: they aren't linked, or only through another id. Name that id, or "+
-				"no id to unlink SUBJECT from all", i+1, len(ids))
-		}
+	namedIDs, err := idsByLink(ctx, c, links, ids)
+	if err != nil {
+		return nil, err
 	}
+
 	for _, link := range links {
-		n := len(named[link.GetLink()])
-		if n == 0 {
+		named := len(namedIDs[link.GetLink()])
+		if named == 0 {
 			continue
 		}
-		if all := int(link.GetLinkedIds()); n < all {
+		if all := int(link.GetLinkedIds()); named < all {
 			return nil, fmt.Errorf("nothing was written, because the link of %s names %s, and "+
 				"SUBJECT would be unlinked from all of them: name the others too and link the "+
 				"right ones again, or use 'consentd record retract SUBJECT %s'",
@@ -224,6 +222,38 @@ func linksBetween(
 		between = append(between, link)
 	}
 	return between, nil
+}
+
+// idsByLink returns, for the name of each link, the set of given ids that have the link in their
+// history too. It returns an error if an id has none of the links.
+func idsByLink(
+	ctx context.Context, c *cli.Context, links []*consentv1.RecordedEvent, ids []string,
+) (map[string]map[string]bool, error) {
+	byLink := map[string]map[string]bool{}
+	for _, link := range links {
+		byLink[link.GetLink()] = map[string]bool{}
+	}
+
+	for i, id := range ids {
+		ownLinks, err := effectiveLinks(ctx, c, id)
+		if err != nil {
+			return nil, err
+		}
+
+		isLinked := false
+		for _, link := range ownLinks {
+			if named, isShared := byLink[link.GetLink()]; isShared {
+				named[strings.ToLower(strings.TrimSpace(id))] = true // two spellings are one id
+				isLinked = true
+			}
+		}
+		if !isLinked {
+			return nil, fmt.Errorf("nothing was written, because no link names both SUBJECT and "+
+				"id %d of %d: they aren't linked, or only through another id. Name that id, or "+
+				"no id to unlink SUBJECT from all", i+1, len(ids))
+		}
+	}
+	return byLink, nil
 }
 
 // effectiveLinks returns the links in a subject's history that aren't retracted. A link that has

@@ -104,16 +104,20 @@ func recordSignal(
 	if err != nil {
 		return err
 	}
+
 	out := signalOutput{
 		Revision: reply.GetRevision(), Recorded: []recordedSignal{},
 		IgnoredSignals: reply.GetIgnoredSignals(),
 	}
+
 	held, settable, err := answersToSignal(ctx, c, request.GetSubject(), reply)
 	standing := reportStanding(c, request, reply, held, settable)
-	if err != nil && !f.dryRun && len(reply.GetRecorded()) > 0 && !cli.IsDenied(err) {
+	isWritten := !f.dryRun && len(reply.GetRecorded()) > 0
+	if err != nil && isWritten && !cli.IsDenied(err) {
 		text, _ := c.ErrorText(err)
 		c.Messagef("consentd: the event is written, but the answers can't be shown: %s", text)
 	}
+
 	var reported []string
 	for _, r := range reply.GetRecorded() {
 		recorded := recordedSignal{
@@ -125,6 +129,8 @@ func recordSignal(
 			recorded.Reason = cli.NameOf(now.GetReason())
 		}
 		out.Recorded = append(out.Recorded, recorded)
+
+		// Each explanation is printed once, and reportStanding has explained its permissions.
 		text := effectText(&consentv1.Event{Kind: r.GetKind()}, r.GetEffect())
 		if text != "" && !slices.Contains(reported, text) &&
 			!slices.Contains(standing, r.GetPermission()) {
@@ -132,6 +138,7 @@ func recordSignal(
 			c.Messagef("consentd: %s: %s", r.GetPermission(), text)
 		}
 	}
+
 	if ignored := wire.SignalSetOf(out.IgnoredSignals...); ignored != 0 {
 		c.Messagef("consentd: nothing was written for %s: send it alone to see why",
 			cli.SignalFlagNames(ignored))
@@ -144,17 +151,22 @@ func recordSignal(
 	if f.dryRun {
 		c.Messagef("consentd: nothing was written (--dry-run)")
 	}
-	return c.Print(out, func(table io.Writer) {
-		if len(out.Recorded) == 0 {
-			return
-		}
-		fmt.Fprint(table, "PERMISSION\tKIND\tEFFECT\tANSWER\n")
-		for _, r := range out.Recorded {
-			fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", r.Permission, r.Kind, r.Effect,
-				cli.OrDash(strings.TrimSpace(r.Decision+" "+r.Reason)))
-		}
-		fmt.Fprintf(table, "\nat revision %s\n", out.Revision)
-	})
+
+	return c.Print(out, out.table)
+}
+
+// table prints a row for each recorded answer, and nothing if there is none.
+func (out *signalOutput) table(w io.Writer) {
+	if len(out.Recorded) == 0 {
+		return
+	}
+
+	fmt.Fprint(w, "PERMISSION\tKIND\tEFFECT\tANSWER\n")
+	for _, r := range out.Recorded {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.Permission, r.Kind, r.Effect,
+			cli.OrDash(strings.TrimSpace(r.Decision+" "+r.Reason)))
+	}
+	fmt.Fprintf(w, "\nat revision %s\n", out.Revision)
 }
 
 // answersToSignal returns the answers that hold after a write: for the recorded permissions, and
@@ -163,42 +175,69 @@ func recordSignal(
 func answersToSignal(
 	ctx context.Context, c *cli.Context, subject string, reply *consentv1.RecordSignalResponse,
 ) (held map[string]*consentv1.Answer, settable []string, err error) {
-	held = map[string]*consentv1.Answer{}
-	var permissions []string
+	var recorded []string
 	for _, r := range reply.GetRecorded() {
-		permissions = append(permissions, r.GetPermission())
+		recorded = append(recorded, r.GetPermission())
 	}
-	get := func(ctx context.Context, server *cli.Connection) error {
-		newest, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
-			Tenant: c.NamedTenant(),
-		})
-		policy, fault := consent.ParsePolicy([]byte(newest.GetPolicy().GetDocument()))
-		for i := 0; err == nil && fault == nil && i < len(policy.Permissions); i++ {
-			if p := &policy.Permissions[i]; p.TCF != 0 {
-				settable = append(settable, p.Name)
-			}
-		}
-		permissions = append(cli.Without(settable, permissions), permissions...)
-		var questions []client.Question
-		for _, permission := range permissions {
-			questions = append(questions, client.Question{
-				Subject: subject, Permission: permission, Consistency: consent.Consistency{Full: true},
-			})
-		}
-		for part := range slices.Chunk(questions, answers.MaxQuestions) {
-			results, err := server.BatchCheck(ctx, part)
-			if err != nil {
-				return err
-			}
-			for i, r := range results {
-				if r.Err == nil {
-					held[part[i].Permission] = cli.AnswerMessage(&r.Answer)
-				}
-			}
-		}
+
+	held = map[string]*consentv1.Answer{}
+	ask := func(ctx context.Context, server *cli.Connection) error {
+		settable = settablePermissions(ctx, c, server)
+		permissions := append(cli.Without(settable, recorded), recorded...)
+		return addAnswers(ctx, server, subject, permissions, held)
+	}
+	err = c.CallWithin(cli.ExtraCall(ctx), c.Timeout/2, ask)
+	return held, settable, err
+}
+
+// settablePermissions returns the permissions that a consent string can allow, or nil if the policy
+// can't be read.
+func settablePermissions(
+	ctx context.Context, c *cli.Context, server *cli.Connection,
+) (settable []string) {
+	newest, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
+		Tenant: c.NamedTenant(),
+	})
+	if err != nil {
 		return nil
 	}
-	return held, settable, c.CallWithin(cli.ExtraCall(ctx), c.Timeout/2, get)
+	policy, err := consent.ParsePolicy([]byte(newest.GetPolicy().GetDocument()))
+	if err != nil {
+		return nil
+	}
+
+	for i := range policy.Permissions {
+		if permission := &policy.Permissions[i]; permission.TCF != 0 {
+			settable = append(settable, permission.Name)
+		}
+	}
+	return settable
+}
+
+// addAnswers checks a subject's permissions, and adds each answer to held.
+func addAnswers(
+	ctx context.Context, server *cli.Connection, subject string, permissions []string,
+	held map[string]*consentv1.Answer,
+) error {
+	var questions []client.Question
+	for _, permission := range permissions {
+		questions = append(questions, client.Question{
+			Subject: subject, Permission: permission, Consistency: consent.Consistency{Full: true},
+		})
+	}
+
+	for batch := range slices.Chunk(questions, answers.MaxQuestions) {
+		results, err := server.BatchCheck(ctx, batch)
+		if err != nil {
+			return err
+		}
+		for i, result := range results {
+			if result.Err == nil {
+				held[batch[i].Permission] = cli.AnswerMessage(&result.Answer)
+			}
+		}
+	}
+	return nil
 }
 
 // reportStanding names the permissions that stay denied although the string doesn't refuse them,

@@ -171,6 +171,7 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	}
 	defer list.Close() //nolint:errcheck // it was only read
 	c.ReportUnusedIDs(list.UnusedIDColumns())
+
 	server, err := c.Connect(ctx)
 	if err != nil {
 		return err
@@ -178,20 +179,27 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	defer server.Close()
 	tenant := timeline.PeopleOf(c, server)
 	tenant.Consistency = f.Consistency()
+
 	progress := c.NewProgress()
-	rows, exported, unknown, failed := f.skip, 0, 0, 0
-	for row, one := range people.ReadAll(ctx, tenant, exportRows(list, f.skip)) {
-		switch fault := cmp.Or(row.Err, one.Err); {
+	rows := f.skip
+	var exported, unknown, failed int
+	for row, document := range people.ReadAll(ctx, tenant, exportRows(list, f.skip)) {
+		fault := cmp.Or(row.Err, document.Err)
+		isFaultOfRow := row.Err != nil || errors.Is(fault, client.ErrInvalid)
+		switch {
 		case row.listErr != nil:
 			err = row.listErr
 		case fault == nil:
-			if _, err = c.Stdout.Write(one.Text); err != nil {
+			if _, err = c.Stdout.Write(document.Text); err != nil {
 				err = fmt.Errorf("standard output can't be written: %w: delete its last line if "+
 					"that is incomplete", err)
-			} else if exported++; one.IsEmpty {
+				break
+			}
+			exported++
+			if document.IsEmpty {
 				unknown++
 			}
-		case row.Err == nil && !errors.Is(fault, client.ErrInvalid):
+		case !isFaultOfRow:
 			err = fault
 		default:
 			text, _ := c.ErrorText(fault)
@@ -208,12 +216,15 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	if err == nil && ctx.Err() == nil { // the list isn't being read any more
 		c.ReportHashes(list.HashedColumns())
 	}
-	if err = cmp.Or(err, ctx.Err()); err != nil {
+
+	err = cmp.Or(err, ctx.Err())
+	if err != nil {
 		c.Messagef("consentd: the documents of %s were written, up to row %d of the list. To go "+
 			"on, add --skip %[2]d, and append the output to this one (>>)",
 			cli.CountOf(exported, "id"), rows)
 		return err
 	}
+
 	c.Messagef("consentd: the documents of %s were written", cli.CountOf(exported, "id"))
 	if unknown > 0 {
 		c.Messagef("consentd: nothing is recorded of %d of them: is it the right column, and the "+
@@ -237,15 +248,17 @@ func exportRows(list *lists.Reader, skip int) iter.Seq2[exportRow, []string] {
 	return func(yield func(exportRow, []string) bool) {
 		for n := 0; ; n++ {
 			row, err := list.Next()
+			if errors.Is(err, io.EOF) {
+				return
+			}
 			if err != nil {
-				if !errors.Is(err, io.EOF) {
-					yield(exportRow{listErr: err}, nil)
-				}
+				yield(exportRow{listErr: err}, nil)
 				return
 			}
 			if n < skip {
 				continue
 			}
+
 			read := exportRow{Row: row}
 			read.done, read.total = list.Progress()
 			var ids []string

@@ -28,6 +28,8 @@ purposes:
     channels: {email: }
   research:
     bases: [legitimate_interest]
+    assessment: LIA-1
+    notice_at_collection: true
 `))
 
 	shop.record("link anna@example.com 1001 --at 2026-01-10")

@@ -47,27 +47,21 @@ type recordWrite struct {
 func writeAll(
 	ctx context.Context, c *cli.Context, flags *recordFlags, events ...*consentv1.Event,
 ) error {
-	w, event := &recordWrite{events: events, flags: flags}, events[0]
 	id, err := flags.id()
 	if err != nil {
 		return err
 	}
-	flags.times.Report(c)
-	if at := event.GetOccurredAt(); at != nil && timeline.IsDenial(event) &&
-		flags.times.ZoneHint() == "" { // or else Report has said it
-		if text := timeline.ReplacementNote(at.AsTime()); text != "" {
-			c.Messagef("consentd: --at is %s%s", cli.TimeText(at.AsTime()), text)
-		}
-	}
-	country := event.GetAttributes().GetCountry()
-	if code := cli.CountryCode(country); !strings.EqualFold(code, country) {
-		c.Messagef("consentd: country=%s means %s, the code in ISO 3166-1", country, code)
-	}
+
+	event := events[0]
+	reportReadings(c, flags, event)
+
+	w := &recordWrite{events: events, flags: flags}
 	if flags.consentsOnly {
 		if w.events, err = withdrawConsents(ctx, c, event); err != nil {
 			return err
 		}
 	}
+
 	request := &consentv1.WriteEventsRequest{
 		Tenant: c.NamedTenant(), RequestId: id, Events: w.events, ValidateOnly: flags.dryRun,
 		Compare: true, Compared: flags.unlinks, WaitFor: flags.waitFor(),
@@ -75,14 +69,7 @@ func writeAll(
 	var preview *consentv1.WriteEventsResponse
 	err = callWrite(ctx, c, flags, func(ctx context.Context, server *cli.Connection) (err error) {
 		if preview == nil && flags.everywhere && !flags.dryRun {
-			// While a write waits to be in effect everywhere, the SDK may send it to another replica
-			// too. The reply to that request compares the answers with those after the first one.
-			ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), maxPreview)
-			defer cancel()
-			dry := proto.CloneOf(request)
-			dry.RequestId, dry.ValidateOnly = "", true
-			dry.WaitFor = consentv1.WaitFor_WAIT_FOR_UNSPECIFIED
-			preview, _ = server.Records.WriteEvents(ctx, dry) // the write reports an error
+			preview = previewWrite(ctx, server, request)
 		}
 		if w.erases() {
 			w.reply, w.receipts, err = timeline.PeopleOf(c, server).Erase(ctx, request)
@@ -94,11 +81,48 @@ func writeAll(
 	if err != nil {
 		return c.DescribePermissionError(ctx, err, event.GetScope().GetPermissions()...)
 	}
+
 	if preview.GetComparison() != nil {
 		w.reply.Comparison = preview.GetComparison()
 		w.reply.UnknownSubjects = preview.GetUnknownSubjects()
 	}
 	return reportWrite(ctx, c, w)
+}
+
+// reportReadings says where an event has another time or country than the user typed.
+func reportReadings(c *cli.Context, flags *recordFlags, event *consentv1.Event) {
+	flags.times.Report(c)
+
+	// Report has mentioned only a time without a zone.
+	isReported := flags.times.ZoneHint() != ""
+	if at := event.GetOccurredAt(); at != nil && timeline.IsDenial(event) && !isReported {
+		if text := timeline.ReplacementNote(at.AsTime()); text != "" {
+			c.Messagef("consentd: --at is %s%s", cli.TimeText(at.AsTime()), text)
+		}
+	}
+
+	country := event.GetAttributes().GetCountry()
+	if code := cli.CountryCode(country); !strings.EqualFold(code, country) {
+		c.Messagef("consentd: country=%s means %s, the code in ISO 3166-1", country, code)
+	}
+}
+
+// previewWrite returns the reply to a dry run, or nil if that fails.
+//
+// While a write waits to be in effect everywhere, the SDK may send it to another replica too. The
+// second request finds the event recorded, so its reply lacks the answers from before.
+func previewWrite(
+	ctx context.Context, server *cli.Connection, request *consentv1.WriteEventsRequest,
+) *consentv1.WriteEventsResponse {
+	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), maxPreview)
+	defer cancel()
+
+	dryRun := proto.CloneOf(request)
+	dryRun.RequestId = ""
+	dryRun.ValidateOnly = true
+	dryRun.WaitFor = consentv1.WaitFor_WAIT_FOR_UNSPECIFIED
+	preview, _ := server.Records.WriteEvents(ctx, dryRun) // the write reports an error
+	return preview
 }
 
 // maxPreview is the time by which a preview may delay a write.
@@ -108,17 +132,12 @@ const maxPreview = time.Second
 func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	out := Output{
 		Revision: w.reply.GetRevision(), Effects: cli.NamesOf(w.reply.GetEffects()),
-		Receipts: w.receipts,
-	}
-	for _, name := range w.reply.GetUncovered() {
-		// With --consents-only, the other names come from the record, not from the user.
-		if !w.flags.consentsOnly || name.GetKind() == kindTenant {
-			out.Uncovered = append(out.Uncovered, uncoveredName{name.GetKind(), name.GetName()})
-		}
+		Receipts: w.receipts, Uncovered: w.uncoveredNames(),
 	}
 	if opened := w.reply.GetComparison().GetOpened(); opened.GetPeople() > 0 {
 		out.Opened = cli.PeopleOutput(opened)
 	}
+
 	reportUnknown(c, w)
 	if len(w.reply.GetUnclearConfirmations()) > 0 {
 		c.Messagef("consentd: this may be an old confirmation, sent again: name the form that it " +
@@ -129,6 +148,7 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	denies := slices.ContainsFunc(w.events, timeline.IsDenial)
 	warnUncovered(ctx, c, out.Uncovered, denies)
 	reportOpened(c, w)
+
 	out.Answers, out.Changes = w.compare(out.Uncovered)
 	if w.reply.GetComparison() == nil && c.Format == cli.FormatTable {
 		reportNoAnswers(ctx, c, w)
@@ -142,19 +162,43 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	if w.flags.dryRun {
 		c.Messagef("consentd: nothing was written (--dry-run)")
 	}
+
 	err := c.Print(out, func(table io.Writer) {
 		effects := strings.Join(slices.Compact(slices.Clone(out.Effects)), ", ")
 		fmt.Fprintf(table, "%s at revision %s\n", effects, out.Revision)
 		printAnswers(table, out.Answers)
 		printReceipts(table, out.Receipts)
 	})
-	isUncovered := len(out.Uncovered) > 0 || // all that older servers return
-		!w.flags.consentsOnly &&
-			slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_UNCOVERED)
-	if err == nil && isUncovered && (denies || w.flags.strict) {
+	if err != nil {
+		return err
+	}
+
+	if w.isUncovered() && (denies || w.flags.strict) {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
-	return err
+	return nil
+}
+
+// uncoveredNames returns the names that the user has given, and that no policy has.
+func (w *recordWrite) uncoveredNames() (names []uncoveredName) {
+	for _, name := range w.reply.GetUncovered() {
+		// With --consents-only, the other names come from the record, not from the user.
+		if !w.flags.consentsOnly || name.GetKind() == kindTenant {
+			names = append(names, uncoveredName{name.GetKind(), name.GetName()})
+		}
+	}
+	return names
+}
+
+// isUncovered reports whether the user has given a name that no policy has.
+func (w *recordWrite) isUncovered() bool {
+	if len(w.uncoveredNames()) > 0 {
+		return true
+	}
+
+	// Older servers return only the effect.
+	return !w.flags.consentsOnly &&
+		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_UNCOVERED)
 }
 
 // reportNoAnswers prints why there are no answers. The message says first that the event is
@@ -213,6 +257,7 @@ func callWrite(
 ) error {
 	c.WriteTimeout = time.Nanosecond // the command reports a failure, so no write goes on after it
 	err := c.Call(ctx, write)
+
 	var takes time.Duration
 	for _, detail := range status.Convert(err).Details() {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok &&
@@ -223,6 +268,7 @@ func callWrite(
 	if takes > 0 {
 		err = c.CallWithin(ctx, c.Timeout+takes, write)
 	}
+
 	if failed, is := errors.AsType[*client.WriteError](err); is && failed.Unknown && !f.dryRun {
 		repeat := "with --request-id " + failed.RequestID
 		if f.consentsOnly { // the repeated events may name other permissions
@@ -271,6 +317,7 @@ func withdrawConsents(
 		names = append(names, consentBased(reply.GetPolicy())...)
 		return err
 	})
+
 	slices.Sort(names)
 	names = slices.Compact(names)
 	switch {
@@ -286,6 +333,7 @@ func withdrawConsents(
 		c.Messagef("consentd: one write can't name %d permissions, %s", len(names), everything)
 		return []*consentv1.Event{event}, nil
 	}
+
 	var events []*consentv1.Event
 	for chunk := range slices.Chunk(names, maxScopeNames) {
 		part := proto.CloneOf(event)
