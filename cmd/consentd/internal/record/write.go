@@ -228,8 +228,9 @@ func reportNoAnswers(ctx context.Context, c *cli.Context, w *recordWrite) {
 		"too old or too busy", prefix)
 }
 
-// maxDiagnosis is the time that a command spends on finding out why a write has no answers.
-const maxDiagnosis = time.Second
+// diagnosisTime returns the time that a command spends on finding out why a write has no answers.
+// It grows with --timeout, which users raise for a slow server.
+func diagnosisTime(c *cli.Context) time.Duration { return max(time.Second, c.Timeout/10) }
 
 // whyChecksFail returns the server's message if it answers no check now, as after a migration or a
 // loss of writes. It returns an empty string otherwise.
@@ -240,7 +241,7 @@ func whyChecksFail(ctx context.Context, c *cli.Context, subject string) string {
 			&consentv1.ExplainRequest{Tenant: c.NamedTenant(), Subject: subject, OmitSteps: true})
 		return err
 	}
-	refusal := status.Convert(c.CallWithin(cli.ExtraCall(ctx), maxDiagnosis, check))
+	refusal := status.Convert(c.CallWithin(cli.ExtraCall(ctx), diagnosisTime(c), check))
 
 	if reason, _ := cli.StatusDetails(refusal); reason != "STALE" && reason != "NOT_READY" {
 		return ""
