@@ -21,6 +21,8 @@ func (e *Event) SentAt() Time { return e.OccurredAt - e.MovedBy }
 // MayHaveSlowClock reports whether the event is an opt-out that may be later than a consent with a
 // later date, given the time of its arrival.
 func (e *Event) MayHaveSlowClock(arrival Time) bool {
+	// mayFollow tolerates the skew twice: from the opt-out's time to the consent, and from the
+	// consent to the arrival.
 	age := arrival - e.OccurredAt
 	isRecent := age > 0 && age <= 2*MaxClockSkew
 	return e.isOptOut() && !e.Undated && isRecent
@@ -37,6 +39,8 @@ func mayFollow(sent, arrival, consented Time) bool {
 // arrived earlier, because another system's clock is behind. It then gets the time of that consent,
 // and so ends it. The events of a list keep their dates: callers don't correct them.
 func (e Event) CorrectClockSkew(r Record, names *Names, now Time) Event {
+	// An undated opt-out has only the time of its list, which shows no slow clock. An opt-out
+	// without a valid time gets the time of its arrival anyway: see Clamped.
 	if !e.isOptOut() || e.Undated || e.OccurredAt < MinTime {
 		return e
 	}
@@ -65,6 +69,7 @@ type EventsBetween func(from, until Time) []Event
 func (r Record) WithSlowClock(
 	ownEvents EventsBetween, viewer Record, viewerEvents EventsBetween, names *Names,
 ) Record {
+	// The last release lacks this step, and its replicas have to serve the same record.
 	if viewer.isOfLastRelease() {
 		return r
 	}
@@ -78,6 +83,7 @@ func (r Record) WithSlowClock(
 
 		_, permission := names.Name(g.permission)
 		for _, optOut := range ownEvents(from, until) {
+			// An opt-out from a list isn't Live, and keeps its date.
 			isNear := optOut.Live && mayFollow(optOut.SentAt(), optOut.Recorded.At, g.at)
 			if !isNear || !optOut.Covers(permission) {
 				continue

@@ -62,7 +62,8 @@ func (p *Policy) inexpressiblePurposes(faults []Fault, reader Rules) map[string]
 	for i := range p.Permissions {
 		permission := &p.Permissions[i]
 
-		// A name may have a dot, so the fault of a purpose with a longer name may match too.
+		// A name may have a dot, so a fault of the purpose news.daily also matches the purpose
+		// news. That mistake only denies more.
 		path := "purposes." + permission.Purpose
 		isInPurpose := func(f Fault) bool {
 			return f.Path == path || strings.HasPrefix(f.Path, path+".")

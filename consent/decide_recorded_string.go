@@ -26,8 +26,9 @@ func (eval *evaluation) isOutweighedString() bool {
 		return true
 	}
 
-	// A consent without the time of the click is dated by the string's refusal before it. It
-	// overrides only refusals.
+	// A consent without the time of the click is dated just after the refusal that it overrides,
+	// and starts at the string's date. So its time is at most a millisecond after its start. The
+	// real answer may be older than any other opt-out, so it overrides only refusals.
 	lacksTimeOfClick := consent.Since <= consent.ValidFrom+1
 	return lacksTimeOfClick && eval.lastDenialBesideRefusals() != 0
 }

@@ -168,6 +168,7 @@ var generalRules = [ruleCount]rule{
 		needs:  withStop,
 		policy: func(p *Permission, _ Basis) bool { return p.RestrictionExemption == "" },
 		holds: func(e *evaluation, _ Basis) bool {
+			// A later consent isn't enough: the person has to give it in spite of the restriction.
 			at := e.facts.at(factRestricted)
 			isOverridden := e.isGiven() && e.consent.Since > at && e.consent.OverridesRestriction
 			return at != 0 && !e.overriddenByConsent(ruleRestricted, isOverridden)
@@ -351,6 +352,8 @@ var generalRules = [ruleCount]rule{
 		number: "8",
 		bases:  anyBasis,
 		policy: func(p *Permission, b Basis) bool {
+			// A ground in the policy exempts another basis for everybody. A consent has to be
+			// explicit, which only the record shows.
 			return p.SpecialCategory && (b == BasisConsent || p.Article9Ground[b] == "")
 		},
 		holds: func(e *evaluation, b Basis) bool { return b != BasisConsent || !e.isExplicit() },
@@ -455,6 +458,7 @@ var generalRules = [ruleCount]rule{
 				authorised = "any time"
 			}
 
+			// If several countries apply to the person, the highest age does.
 			age := 0
 			e.record.eachHome(e.consent.Since, func(country [2]byte) {
 				age = max(age, e.permission.ageOfConsent(country, e.consent.Since))
@@ -504,6 +508,7 @@ var generalRules = [ruleCount]rule{
 		remedy:    RemedyUseAnotherChannel,
 		advice:    askLater,
 		advise: func(e *evaluation, b Basis) (Remedy, string) {
+			// The country allows this basis for businesses, and the person may be one.
 			if !e.isBusiness() && e.marketingLine().Businesses>>b&1 != 0 {
 				return RemedyRecordFacts, recordBusiness
 			}

@@ -34,6 +34,8 @@ var basisRules = [ruleCount]rule{
 				return RemedyMendPolicy, "Remove this basis from the permission in the policy: " +
 					"it applies to email alone."
 			}
+
+			// The record has all facts, and only the question lacks similar_goods.
 			if len(e.missingCustomerConditions()) == 1 && !e.question.SimilarGoods {
 				return RemedyRecordSale, "If you advertise goods similar to those bought, check " +
 					"with similar_goods (--similar-goods)."
@@ -68,6 +70,8 @@ var basisRules = [ruleCount]rule{
 		number: "30",
 		bases:  onInterest | onPresumed,
 		policy: func(p *Permission, b Basis) bool {
+			// If the policy presumes no consent, a relationship wouldn't help. That case is left to
+			// ruleNoBasis.
 			return b != BasisPresumedConsent || p.presumesConsent()
 		},
 		holds: func(e *evaluation, b Basis) bool {
@@ -253,6 +257,8 @@ var basisRules = [ruleCount]rule{
 		ends:   true,
 		holds: func(e *evaluation, b Basis) bool {
 			if b != BasisConsent {
+				// Only the person's own end date denies other bases, and the policy's limits don't.
+				// A basis that fails anyway is denied for its own reason.
 				return e.termsRule(b) == ruleExpired && e.allowsApartFromTerms(b)
 			}
 			if !e.isGiven() {
@@ -484,6 +490,8 @@ var basisRules = [ruleCount]rule{
 		remedy:    RemedyMendPolicy,
 		advice:    "Add a basis to the permission in the policy, if there is one.",
 		advise: func(e *evaluation, b Basis) (Remedy, string) {
+			// The policy is complete, so rulePresumed has failed only because the person isn't
+			// known as a business.
 			if b == BasisPresumedConsent && e.permission.presumesConsent() {
 				return RemedyRecordFacts, recordBusiness
 			}

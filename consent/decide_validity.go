@@ -46,6 +46,8 @@ func (eval *evaluation) isUsedUp() bool {
 func (eval *evaluation) hasUnused() bool {
 	p, record := eval.permission, eval.record
 	first, end := record.grantsOf(p.ID)
+
+	// The caller has found a use. With a single consent, no older consent can have taken that use.
 	if end-first < 2 {
 		return false
 	}
@@ -138,6 +140,8 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 	if end == 0 {
 		return ruleNone
 	}
+
+	// The end of a pause is no real date, so it isn't compared with the clock: see endOfPause.
 	endedBeforeStart := end == endOfPause(eval.lastLifted(MarkWithdrawn))
 	if endedBeforeStart || eval.hasEnded(end) {
 		return ruleExpired
@@ -202,8 +206,9 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 
 // mayBeTermsOfInvalidConsent reports whether some dates may come from a later consent that was
 // found invalid. Such a consent is gone from the record, so nothing shows that the lifting is newer
-// than its dates. It has left factEnded behind: its end, or the result of silent for its start.
+// than its dates. It has left factEnded behind: its end, or endOfPause if it hadn't started yet.
 func (eval *evaluation) mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt Time) bool {
+	// An end before endOfPause is missing, or the lifting has taken it back.
 	endedAt := eval.facts.at(factEnded)
 	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
 		return false
@@ -237,7 +242,8 @@ func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 // endOfConsent returns the end that the person set for the consent, or zero.
 func (eval *evaluation) endOfConsent() Time {
 	// factEnded is the end of a consent that a blocking event has removed. A later lifting takes
-	// that end back. So does a proven consent: all that remain are later than the blocking event.
+	// that end back. So does any proven consent in the record, because the blocking event has
+	// removed the consents before it.
 	formerEnd := eval.facts.at(factEnded)
 	if formerEnd != 0 {
 		isLifted := eval.lastLifted(MarkWithdrawn) > formerEnd

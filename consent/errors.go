@@ -126,6 +126,8 @@ func (e *RequestTimeError) Error() string {
 	wasAhead := e.Stamp > e.Now+requestWindow/2
 	switch {
 	case isNear && wasAhead && !e.Agreed:
+		// Without a majority of the clocks, this replica's clock may just as well be slow. A slow
+		// clock makes an old id look new, although its outcome is forgotten.
 		return times + fmt.Sprintf(". The newest entry is stamped %s: either the clock is slow, "+
 			"or a clock was ahead then. So this write may have been executed before: set the "+
 			"clock if it is slow, or look at the record, then use a new id. If a replica runs "+

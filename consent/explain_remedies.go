@@ -55,6 +55,9 @@ func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
 
 // isOptedOut reports whether any opt-out forbids to ask the person for consent.
 func (eval *evaluation) isOptedOut() bool {
+	// The loop below misses these opt-outs: a refusal or an objection in the request, an opt-out
+	// that a later consent has overridden, an opt-out of a permission that may be marketing, and an
+	// opt-out of other advertising at this address.
 	signalDenial := &eval.table.rules[eval.question.Signal.denial()]
 	switch {
 	case signalDenial.remedy == RemedyDontContact,

@@ -112,8 +112,8 @@ func (a *Attributes) omit(fields factFields) {
 }
 
 // onlyAllows reports whether a field's value can't take a permission away. That is true of a
-// customer, and of "yes" in the fields before fieldBusiness. It is true of no country, because a
-// country's law may be stricter than another's. So may the law for businesses.
+// customer, and of "yes" in the fields before fieldBusiness. It is never true of a country or of a
+// business, because the law for them may be stricter.
 func (a *Attributes) onlyAllows(field factField) bool {
 	if field == fieldRelationship {
 		return a.Relationship == RelationshipCustomer
@@ -136,8 +136,8 @@ func (a *Attributes) limits(field factField, recorded *Attributes) bool {
 }
 
 // mayOmit reports whether the fold may take a field for a repeat. An event that isn't Verbatim is
-// from an earlier release, which has decided that on arrival. Its decision applies unless it may
-// allow too much.
+// from an earlier release, which has removed the repeats on arrival. The remaining fields are taken
+// for news, except for a value that only allows: a mistake about that value would allow too much.
 func (e *Event) mayOmit(field factField) bool {
 	return e.Verbatim || e.Attributes.onlyAllows(field)
 }
@@ -190,15 +190,20 @@ func (f *foldState) isOldFact(
 		// A fact that takes permissions away always applies.
 		return false
 	case restated.repeated.has(field):
+		// The source only repeats its last value.
 		return true
 	case !overwrites:
+		// The remaining cases protect another value in the record, and there is none.
 		return false
 	case restated.weak.has(field):
+		// The value was retracted later, so it may fill a gap, but replaces no other value.
 		return true
 	case !event.Verbatim:
 		// An earlier release has decided the remaining cases on arrival: see mayOmit.
 		return false
 	case restated.unheard.has(field) && f.mayBeErased(field):
+		// The source seems never to have sent the field, but an erasure may have removed that
+		// event.
 		return true
 	default:
 		return field == fieldLastSale && f.hasLaterSale(sent, recorded)
