@@ -125,6 +125,12 @@ func (s *factSet) attributes() attributes { return attributes(s[factAttributes])
 
 func (s *factSet) isTrue(of answer) bool { return s.attributes().isTrue(of) }
 
+// isSaleErased reports whether the person was erased, and has bought nothing since.
+func (s *factSet) isSaleErased() bool {
+	erasedAt := s.at(factErased)
+	return erasedAt != 0 && s.at(factLastSale) <= erasedAt
+}
+
 // needsGuardian reports whether a consent lacks a guardian's authorisation: the person was under
 // the age of consent when they gave it, or is an adult whose guardian refused. Art. 8 GDPR.
 func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
