@@ -39,6 +39,8 @@ func (r Record) findOriginal(
 	if at == 0 && len(submissions) >= maxSubmissions {
 		at = oldest
 	}
+
+	// A submission that this id got after the copy had arrived can't be its original.
 	if at > arrived {
 		return 0, -1
 	}

@@ -78,7 +78,8 @@ func (s *factSet) readSubject(r Record, p *Permission) {
 // under those names. Anna unsubscribes from newsletter/mail, which is then renamed to
 // newsletter/email. Her opt-out still applies.
 func (s *factSet) readFormer(r Record, p *Permission) {
-	// An opt-out of a channel that has existed beside this one doesn't end a proven consent.
+	// The opt-out of a former channel ends a proven consent only if that channel never existed
+	// beside this one. Otherwise dropping one of two apps would end the consents to the other.
 	names := p.Former
 	provenAt := r.firstProven(p.ID)
 	if provenAt != 0 && p.ChannelID != 0 && p.HasBasis(BasisConsent) {

@@ -158,6 +158,8 @@ func (m *denialMerger) borrowLiftings(own, other Record) {
 		return
 	}
 
+	// Only a lifting under a name can lift a withdrawal: see lastLifted. A full record borrows
+	// none, which can only deny.
 	for _, word := range other.facts() {
 		kind, id, at := factOf(word)
 		isScopedLifting := factEvents[kind] == ObjectionLifted && id != 0

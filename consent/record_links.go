@@ -62,6 +62,8 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 		case Unlinked:
 			// If the id has passed to another person, the former owner keeps their opt-outs.
 			isShared := event.keepsPastShared() || event.OccurredAt <= r.ReassignedAt()
+
+			// An unlink by the oldest rules ends the links for all ids, so no period is left.
 			if !isShared && len(event.Linked) == 0 {
 				current.Sets = nil
 				continue

@@ -235,12 +235,15 @@ func (r Record) withSubmissionsOf(other Record) Record {
 	}
 
 	f := newFoldState(r, maxSubmissions, r.ownContext())
+
+	// The records of the last release have no times of liftings.
 	if !f.c.isLastRelease() {
 		for _, word := range other.liftings() {
 			_, id, at := factOf(word)
 			f.rememberLifting(id&^liftingLacksTime, Time(at))
 		}
 	}
+
 	for i := range other.grantCount() {
 		g := other.grant(i)
 		f.rememberSubmission(other.referenceHashOf(g)&hashMask, g.at)

@@ -121,6 +121,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	case factAttributes:
 		return id == 0 && attributes(value).valid()
 	case factEvicted:
+		// A consent is only evicted in favour of other consents to its permission.
 		return first < end && isPast
 	case factEnded:
 		// The end may be in the future, and its consent is gone.

@@ -223,6 +223,8 @@ func (f *foldState) nextEntry(event *Event, key *SummaryKey, entry SummaryEntry)
 	}
 	entry.Flags |= event.submissionFlags()
 
+	// The entry takes the submission's time and dates from the fold. A fold without submissions
+	// hasn't changed them: see FoldWithSummary.
 	if entry.has(SummarySeen) && f.submissions != nil {
 		id := f.c.Names.ID(PermissionName, key.Permission)
 		folded := f.submissions[submissionKey{id, key.Reference, 0}]

@@ -80,6 +80,8 @@ func FoldWithSummary(
 		if repeats != repeatOnly {
 			partEffect = f.applyAt(&parts[i], now)
 		}
+
+		// The event is Applied if any of its parts is.
 		if effect != Applied {
 			effect = partEffect
 		}
@@ -87,7 +89,12 @@ func FoldWithSummary(
 	}
 
 	f.updateSummary(&event, keys, summary, false)
-	next, effect = f.finish(r, event.OccurredAt, effect, len(r) > 0 || needsHistory)
+
+	// If the facts stay the same, FoldLate keeps the index even of an empty record. Fold doesn't.
+	keepsIndex := len(r) > 0 || needsHistory
+	next, effect = f.finish(r, event.OccurredAt, effect, keepsIndex)
+
+	// As in FoldLate, an event is Superseded if some of its attributes were ignored as old.
 	if f.omitsFacts {
 		effect = Superseded
 	}
@@ -102,6 +109,8 @@ func FoldRetracted(
 ) Record {
 	f := newFoldState(r, event.room(), c)
 	f.keepSubmission(&event)
+
+	// The attributes that a retracted erasure had removed are still missing.
 	if event.Kind == Erased {
 		f.raise(factSubject, erasureRetracted, event.OccurredAt)
 	}
@@ -135,6 +144,8 @@ func (e *Event) foldsAfter(sameTime []Event) bool {
 
 	for i := range sameTime {
 		other := &sameTime[i]
+
+		// A guardian's refusal is folded after the other events of its rank: see sortMoments.
 		if other.rank() > e.rank() || other.isGuardianRefusal() {
 			return false
 		}
@@ -295,6 +306,8 @@ func (c *FoldContext) hasErased(event *Event) bool {
 	if mayRestate && slices.ContainsFunc(event.Traces(Removal{}), isErased) {
 		return true
 	}
+
+	// A proof stands for the consent with its reference, and that consent may be erased.
 	isProof := mayRestate && event.Kind == EvidenceAdded
 	if isProof && slices.ContainsFunc(event.RepeatableParts(), isErased) {
 		return true
@@ -334,7 +347,8 @@ func (f *foldState) loadFromSummary(named []SummaryKey, summary map[SummaryKey]S
 func foldBetween(
 	r Record, event Event, c FoldContext, summary map[SummaryKey]SummaryEntry, sameTime []Event,
 ) (next Record, effect Effect, recorded Time, isEnough bool) {
-	// The event needs a time of its own. An erasure may remove it, and a retraction may name it.
+	// The history is needed if the event has no time of its own, if an erasure may remove it, or if
+	// a retraction may name it.
 	hasRetraction := summary[SummaryKey{}].has(SummaryRetracted)
 	if event.lacksTime() || r.ErasedAt() != 0 || (hasRetraction && event.Kind != Used) {
 		return r, 0, 0, false

@@ -177,6 +177,8 @@ func lastWords(
 	var times []Time
 	for _, key := range keys {
 		entry := summary[key]
+
+		// The other flags of a source's entry are SummaryRetracted and SummarySeveral.
 		if entry.has(^SummarySeen) {
 			return nil, false
 		}

@@ -52,6 +52,7 @@ func (txn *entryTxn) loadToFold(key Key, subject *pendingSubject, isLate bool) e
 // loadTogether loads the histories of subjects, unless they have limit events or more. In key
 // order, that is faster than one after the other. The transaction must have the subjects already.
 func (txn *entryTxn) loadTogether(limit int, subjects ...Key) {
+	// LastHistoryRead names the cause of a slow entry. A preview is no entry.
 	if !txn.isPreview && len(subjects) > 0 {
 		txn.store.lastHistoryRead.Store(&subjects[0])
 	}
