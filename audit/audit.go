@@ -79,11 +79,13 @@ func (r *Row) Remedy() consentv1.Remedy { return r.decided().GetRemedy() }
 // deniedIn returns the first day of the month of the blocking event that denies. It is zero if that
 // event has no date, or if none decided, as with an expired consent.
 func deniedIn(x *consentv1.Explanation, zone *time.Location) (month time.Time) {
-	for _, by := range x.GetDecidedBy() { // oldest first
-		e := by.GetEvent()
-		if zone != nil && !e.GetUndated() && consent.EventKind(e.GetKind()).IsDenial() {
-			at := e.GetOccurredAt().AsTime().In(zone)
-			month = time.Date(at.Year(), at.Month(), 1, 12, 0, 0, 0, zone) // midnight may be skipped
+	// The events are sorted oldest first, so the newest blocking event with a date wins.
+	for _, decidedBy := range x.GetDecidedBy() {
+		event := decidedBy.GetEvent()
+		if zone != nil && !event.GetUndated() && consent.EventKind(event.GetKind()).IsDenial() {
+			at := event.GetOccurredAt().AsTime().In(zone)
+			// The hour is noon, because a change of the clocks may skip midnight.
+			month = time.Date(at.Year(), at.Month(), 1, 12, 0, 0, 0, zone)
 		}
 	}
 	return month
@@ -110,46 +112,60 @@ type chunk struct {
 // reader. Rows are read in one goroutine, decided in several, and visited in another.
 func (a *Auditor) Run(ctx context.Context, visit func(row *Row, done, total int64) error) error {
 	group, ctx := errgroup.WithContext(ctx)
-	decided := make(chan *chunk, chunks)
+	queue := make(chan *chunk, chunks)
 	group.Go(func() error {
-		defer close(decided)
-		asked, asking := errgroup.WithContext(ctx)
-		asked.SetLimit(chunks)
-		for asking.Err() == nil {
-			c, err := a.read()
-			if err != nil {
-				return errors.Join(err, asked.Wait())
-			}
-			if len(c.rows) == 0 {
-				break
-			}
-			select {
-			case decided <- c:
-			case <-asking.Done():
-			}
-			asked.Go(func() error {
-				defer close(c.ready)
-				return a.decide(asking, c.rows)
-			})
-		}
-		return asked.Wait()
+		defer close(queue)
+		return a.decideChunks(ctx, queue)
 	})
-	group.Go(func() error {
-		for c := range decided {
-			select {
-			case <-c.ready:
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-			for _, row := range c.rows {
-				if err := visit(row, c.done, c.total); err != nil {
-					return err
-				}
-			}
-		}
-		return nil
-	})
+	group.Go(func() error { return visitChunks(ctx, queue, visit) })
 	return group.Wait()
+}
+
+// decideChunks reads the list, and decides several chunks at a time. A chunk enters the queue
+// before it is decided, so that the queue keeps the order of the list.
+func (a *Auditor) decideChunks(ctx context.Context, queue chan<- *chunk) error {
+	deciders, ctx := errgroup.WithContext(ctx)
+	deciders.SetLimit(chunks)
+
+	for ctx.Err() == nil {
+		next, err := a.read()
+		if err != nil {
+			return errors.Join(err, deciders.Wait())
+		}
+		if len(next.rows) == 0 {
+			break
+		}
+
+		select {
+		case queue <- next:
+		case <-ctx.Done():
+		}
+		deciders.Go(func() error {
+			defer close(next.ready)
+			return a.decide(ctx, next.rows)
+		})
+	}
+	return deciders.Wait()
+}
+
+// visitChunks waits for the answers of each chunk in the queue, and visits its rows.
+func visitChunks(
+	ctx context.Context, queue <-chan *chunk, visit func(row *Row, done, total int64) error,
+) error {
+	for next := range queue {
+		select {
+		case <-next.ready:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+
+		for _, row := range next.rows {
+			if err := visit(row, next.done, next.total); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // read returns the next rows, or none at the end of the list.
@@ -163,8 +179,8 @@ func (a *Auditor) read() (*chunk, error) {
 		if err != nil {
 			return nil, err
 		}
-		row := &Row{Row: next}
-		row.Rejected = next.Err
+
+		row := &Row{Row: next, Rejected: next.Err}
 		if a.groups != nil {
 			row.events, row.Rejected = a.groups.Events(next)
 		}
@@ -176,6 +192,7 @@ func (a *Auditor) read() (*chunk, error) {
 		}
 		c.rows = append(c.rows, row)
 	}
+
 	c.done, c.total = a.list.Progress()
 	return c, nil
 }
@@ -221,6 +238,7 @@ func (s *Summary) Add(row *Row) {
 	default:
 		s.Denied++
 	}
+
 	name := row.Reason()
 	if s.ByReason == nil {
 		s.ByReason = map[string]int{}
@@ -228,6 +246,7 @@ func (s *Summary) Add(row *Row) {
 	if s.Reasons == nil {
 		s.Reasons = map[string]Reason{}
 	}
+
 	s.ByReason[name]++
 	if _, known := s.Reasons[name]; !known {
 		s.Reasons[name] = Reason{
@@ -250,7 +269,8 @@ func (s *Summary) MissingProof(o lists.Options) (missing []lists.Option) {
 	if o.DenialsOnly || o.SubjectsOnly || o.IsBought() {
 		return nil
 	}
-	for _, one := range []struct {
+
+	for _, proof := range []struct {
 		option  lists.Option
 		isGiven bool
 		reason  consentv1.Reason
@@ -260,8 +280,8 @@ func (s *Summary) MissingProof(o lists.Options) (missing []lists.Option) {
 		{lists.OptionConfirmed, o.Confirmed, consentv1.Reason_REASON_UNCONFIRMED},
 	} {
 		for _, seen := range s.Reasons {
-			if seen.Number == one.reason && !one.isGiven {
-				missing = append(missing, one.option)
+			if seen.Number == proof.reason && !proof.isGiven {
+				missing = append(missing, proof.option)
 			}
 		}
 	}

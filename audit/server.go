@@ -32,29 +32,34 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 			SimilarGoods: a.o.SimilarGoods,
 		}
 	}
+
 	// The audit can do without this call: a server doesn't report it if the caller may explain, and
 	// not check. Then all results have errors.
 	extra := metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	var checked []client.Result
-	if err := a.server.Retry(extra, func(ctx context.Context) (err error) {
+	err := a.server.Retry(extra, func(ctx context.Context) (err error) {
 		checked, err = a.server.BatchCheck(ctx, questions)
 		return err
-	}); err != nil && !errors.Is(err, client.ErrPermissionDenied) {
+	})
+	if err != nil && !errors.Is(err, client.ErrPermissionDenied) {
 		return err
 	}
-	var open []*Row
+
+	var unexplained []*Row
 	for i, row := range rows {
 		row.checked = checked[i]
 		if row.Rejected != nil {
 			continue
 		}
-		if row.Answer = a.known.find(row); row.Answer == nil {
-			open = append(open, row)
+		row.Answer = a.known.find(row)
+		if row.Answer == nil {
+			unexplained = append(unexplained, row)
 		}
 	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrency)
-	for rows := range slices.Chunk(open, explainedRows) {
+	for rows := range slices.Chunk(unexplained, explainedRows) {
 		group.Go(func() error { return a.explain(ctx, rows) })
 	}
 	return group.Wait()
@@ -66,10 +71,12 @@ func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 	if err != nil {
 		return err
 	}
+
 	for i, explanation := range explanations {
 		switch s := status.FromProto(explanation.GetStatus()); s.Code() {
 		case codes.OK:
-			rows[i].Answer, rows[i].month = explanation, deniedIn(explanation, a.o.DatesIn)
+			rows[i].Answer = explanation
+			rows[i].month = deniedIn(explanation, a.o.DatesIn)
 			a.known.add(rows[i])
 		case codes.InvalidArgument:
 			rows[i].Rejected = errors.New(s.Message())
@@ -77,6 +84,8 @@ func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 			return s.Err()
 		}
 	}
+
+	// The rows that the call hasn't explained get a call each.
 	for _, row := range rows[len(explanations):] {
 		if err := a.explain(ctx, []*Row{row}); err != nil {
 			return err
@@ -92,11 +101,14 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 	for _, row := range rows[1:] {
 		request.Also = append(request.Also, a.explainRequest(row))
 	}
+
 	var reply *consentv1.ExplainResponse
 	err := a.server.Retry(ctx, func(ctx context.Context) (err error) {
 		reply, err = a.server.Explain(ctx, request)
 		return err
 	})
+
+	// An invalid question rejects its row. Among several rows, single calls find out which it is.
 	if s, _ := status.FromError(err); s.Code() == codes.InvalidArgument && len(rows) == 1 {
 		return []*consentv1.Explanation{{Status: s.Proto()}}, nil
 	}
@@ -106,6 +118,7 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 	if err != nil {
 		return nil, err
 	}
+
 	replies := append([]*consentv1.ExplainResponse{reply}, reply.GetAlso()...)
 	explanations := make([]*consentv1.Explanation, len(replies))
 	for i, one := range replies {
@@ -119,9 +132,11 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 
 func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 	// The deciding events come with the steps, at several times the cost. Strangers have none.
-	isDated := a.o.DatesIn != nil && len(row.events) == 0 &&
-		row.checked.Reason != consent.ReasonNoConsent &&
-		slices.ContainsFunc(row.checked.Reason.Events(), consent.EventKind.IsDenial)
+	reason := row.checked.Reason
+	mayBeBlocked := reason != consent.ReasonNoConsent &&
+		slices.ContainsFunc(reason.Events(), consent.EventKind.IsDenial)
+	isDated := a.o.DatesIn != nil && len(row.events) == 0 && mayBeBlocked
+
 	return &consentv1.ExplainRequest{
 		Subject: row.Subject, Permissions: []string{a.o.Permission},
 		SimilarGoods: a.o.SimilarGoods, Suppose: row.supposed(), OmitSteps: !isDated,
@@ -176,11 +191,15 @@ func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 			e.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
 		return !isConsent || e.GetTerms() != nil
 	})
+
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	sample := k.samples[newAnswer(row.checked)]
 	allowsFirst := row.checked.Allowed && len(sample.GetFailed()) == 0
-	if allowsFirst && addsOnly || !k.detailed && len(row.events) == 0 {
+
+	// A check ignores the events of the list, and names no failed conditions.
+	isCheckEnough := !k.detailed && len(row.events) == 0
+	if (allowsFirst && addsOnly) || isCheckEnough {
 		return sample
 	}
 	return nil
@@ -190,11 +209,16 @@ func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 func (k *knownExplanations) add(row *Row) {
 	checked, answer := row.checked, row.Answer.GetAnswer()
 	isAllowed := answer.GetDecision() == consentv1.Decision_DECISION_ALLOW
-	if checked.Err != nil || isAllowed != checked.Allowed ||
-		answer.GetReason() != consentv1.Reason(checked.Reason) ||
-		len(row.events) > 0 && len(row.Answer.GetFailed()) > 0 {
+	isAsChecked := checked.Err == nil && isAllowed == checked.Allowed &&
+		answer.GetReason() == consentv1.Reason(checked.Reason)
+	if !isAsChecked {
 		return
 	}
+	// Failed conditions may come from this row's events, which other rows don't have.
+	if len(row.events) > 0 && len(row.Answer.GetFailed()) > 0 {
+		return
+	}
+
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	k.samples[newAnswer(checked)] = row.Answer

@@ -161,9 +161,9 @@ func (f frame) Said() []action {
 	})
 }
 
-// said returns an event of the person, with the time and the proof in the form. It returns one even
-// if the time can't be read.
-func (r *request) said(kind consentv1.EventKind) (*consentv1.Event, error) {
+// eventFromForm returns an event of the person, with the time and the proof in the form. It returns
+// an event even if the time can't be read.
+func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, error) {
 	e := &consentv1.Event{Subject: r.who.ID, Kind: kind, Evidence: &consentv1.Evidence{
 		Method:    consentv1.Method(consentv1.Method_value[r.PostFormValue("method")]),
 		Reference: strings.TrimSpace(r.PostFormValue("proof")),
@@ -240,7 +240,7 @@ func aboutScope(kind consentv1.EventKind) func(*request) ([]*consentv1.Event, er
 		if err != nil {
 			return nil, err
 		}
-		e, err := r.said(kind)
+		e, err := r.eventFromForm(kind)
 		e.Scope = scope
 		return list(e, err)
 	}
@@ -248,7 +248,7 @@ func aboutScope(kind consentv1.EventKind) func(*request) ([]*consentv1.Event, er
 
 // objection returns an objection to advertising or to profiling, or a withdrawal from everything.
 func (r *request) objection() ([]*consentv1.Event, error) {
-	e, err := r.said(consentv1.EventKind_EVENT_KIND_OBJECTED)
+	e, err := r.eventFromForm(consentv1.EventKind_EVENT_KIND_OBJECTED)
 	switch r.PostFormValue("kind") {
 	case "marketing":
 		e.Objection = consentv1.ObjectionKind_OBJECTION_KIND_MARKETING
@@ -339,7 +339,7 @@ func (r *request) child() (events []*consentv1.Event, err error) {
 		events = append(events, born)
 	}
 	if answer := r.PostFormValue("guardian"); answer != "" {
-		e, _ := r.said(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET) // its time was read above
+		e, _ := r.eventFromForm(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET) // its time was read above
 		e.Attributes = &consentv1.Attributes{GuardianAuthorised: new(answer == "yes")}
 		events = append(events, e)
 	}
@@ -357,7 +357,7 @@ var writtenAge = regexp.MustCompile(
 // described returns an event with attributes: the age or the date of birth, if the form has one.
 func (r *request) described() (*consentv1.Event, error) {
 	const oldest = 120
-	e, err := r.said(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
+	e, err := r.eventFromForm(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
 	e.Attributes = &consentv1.Attributes{}
 	text := strings.TrimSpace(r.PostFormValue("birth"))
 	if text == "" || err != nil {
@@ -389,9 +389,9 @@ func (r *request) pastDay(text string) *string {
 
 func (r *request) restriction() ([]*consentv1.Event, error) {
 	if r.PostFormValue("restriction") == "ends" {
-		return list(r.said(consentv1.EventKind_EVENT_KIND_UNRESTRICTED))
+		return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_UNRESTRICTED))
 	}
-	return list(r.said(consentv1.EventKind_EVENT_KIND_RESTRICTED))
+	return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_RESTRICTED))
 }
 
 // correction retracts an entry of the history.
@@ -449,7 +449,7 @@ func (r *request) bounce() ([]*consentv1.Event, error) {
 	if r.PostFormValue("bounce") == "ends" {
 		kind = consentv1.EventKind_EVENT_KIND_DELIVERABLE
 	}
-	e, err := r.said(kind)
+	e, err := r.eventFromForm(kind)
 	e.Scope = &consentv1.Scope{Channels: []string{channel}}
 	return list(e, err)
 }
@@ -462,5 +462,5 @@ func (r *request) erasure() ([]*consentv1.Event, error) {
 	}) {
 		return nil, &mistakeError{"That is another id", "Das ist eine andere Kennung"}
 	}
-	return list(r.said(consentv1.EventKind_EVENT_KIND_ERASED))
+	return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_ERASED))
 }

@@ -10,9 +10,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// hindrances are the reasons that the wish to get something again lifts, with the name of the lift.
-// A consent overrides most of them by itself, but not where the policy asks for none.
-var hindrances = map[consentv1.Reason]string{
+// liftableReasons are the reasons that the wish to get something again lifts, with the name of the
+// lift. A consent overrides most of them by itself, but not where the policy asks for none.
+var liftableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_OBJECTED_MARKETING: "objection",
 	consentv1.Reason_REASON_OBJECTED:           "objection",
 	consentv1.Reason_REASON_WITHDRAWN:          "objection",
@@ -23,29 +23,51 @@ var hindrances = map[consentv1.Reason]string{
 
 // consentAgain returns a new consent, and the events that lift what blocks it.
 func (r *request) consentAgain() ([]*consentv1.Event, error) {
+	given, err := r.consentFromForm()
+	if err != nil {
+		return nil, err
+	}
+
+	// The preview finds the lifts, and keeps them in the form that records.
+	if r.PostFormValue("lifts") == "" {
+		if err := r.findLifts(given); err != nil {
+			return nil, err
+		}
+		r.PostForm.Set("lifts", "found")
+	}
+	return r.withLifts(given), nil
+}
+
+// consentFromForm returns the consent in the form. It has to have its whole proof.
+func (r *request) consentFromForm() (*consentv1.Event, error) {
 	scope, err := r.scope()
 	if err != nil {
 		return nil, err
 	}
-	given, err := r.said(consentv1.EventKind_EVENT_KIND_GRANTED)
+	given, err := r.eventFromForm(consentv1.EventKind_EVENT_KIND_GRANTED)
 	if err != nil {
 		return nil, err
 	}
-	given.Scope, given.Evidence.Source = scope, strings.TrimSpace(r.PostFormValue("source"))
+	given.Scope = scope
+
+	evidence := given.Evidence
+	evidence.Source = strings.TrimSpace(r.PostFormValue("source"))
 	version, err := strconv.ParseUint(strings.TrimSpace(r.PostFormValue("notice")), 10, 32)
-	given.Evidence.NoticeVersion = uint32(version)
-	if err != nil || given.Evidence.Method == 0 || given.Evidence.Source == "" ||
-		given.Evidence.Reference == "" {
+	evidence.NoticeVersion = uint32(version)
+
+	hasProof := evidence.Method != 0 && evidence.Source != "" && evidence.Reference != ""
+	if err != nil || !hasProof {
 		return nil, &mistakeError{
 			"A consent needs its proof: fill in each field",
 			"Eine Einwilligung braucht ihren Nachweis: bitte alle Felder ausfüllen",
 		}
 	}
-	if r.PostFormValue("lifts") != "" { // the preview keeps them for the form that records
-		return r.withLifts(given), nil
-	}
-	// What blocks the consent goes into the form: the server says what would be denied if the
-	// consent were recorded and confirmed.
+	return given, nil
+}
+
+// findLifts adds a lift to the form for each reason that would deny a consent even after its
+// confirmation. An answer names only one reason, so dry runs follow until no new reason appears.
+func (r *request) findLifts(given *consentv1.Event) error {
 	confirmed := &consentv1.Event{
 		Subject: given.GetSubject(), Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
 		OccurredAt: given.GetOccurredAt(), Scope: given.GetScope(),
@@ -53,25 +75,26 @@ func (r *request) consentAgain() ([]*consentv1.Event, error) {
 			Method: consentv1.Method_METHOD_IN_PERSON, Reference: given.GetEvidence().GetReference(),
 		},
 	}
+
 	for isNew := true; isNew; {
 		isNew = false
 		reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
 			Events: append(r.withLifts(given), confirmed), ValidateOnly: true, Compare: true,
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
-		for _, a := range denied(reply, given) {
-			hindrance := hindrances[a.GetAfter().GetReason()]
-			lift := hindrance + " " + a.GetPermission()
-			if hindrance != "" && !slices.Contains(r.PostForm["lift"], lift) {
+
+		for _, answer := range denied(reply, given) {
+			name := liftableReasons[answer.GetAfter().GetReason()]
+			lift := name + " " + answer.GetPermission()
+			if name != "" && !slices.Contains(r.PostForm["lift"], lift) {
 				r.PostForm.Add("lift", lift)
 				isNew = true
 			}
 		}
 	}
-	r.PostForm.Set("lifts", "found")
-	return r.withLifts(given), nil
+	return nil
 }
 
 // withLifts returns a consent behind the events that lift what blocks it.
@@ -121,30 +144,38 @@ type missing struct {
 
 // findMissing returns what the consents among some events still lack.
 func findMissing(
-	words *people.Words, reply *consentv1.WriteEventsResponse, events []*consentv1.Event,
+	words *people.Renderer, reply *consentv1.WriteEventsResponse, events []*consentv1.Event,
 ) (list []missing) {
-	for _, e := range events {
-		isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
-		if !isGrant && e.GetKind() != consentv1.EventKind_EVENT_KIND_CONFIRMED {
+	for _, event := range events {
+		if !isConsent(event) && event.GetKind() != consentv1.EventKind_EVENT_KIND_CONFIRMED {
 			continue
 		}
-		for _, a := range denied(reply, e) {
-			m := missing{Permission: a.GetPermission(), Title: words.Permission(a.GetPermission())}
-			reason := a.GetAfter().GetReason()
-			p := words.Policy().Permission(a.GetPermission())
-			waits := reason == consentv1.Reason_REASON_UNCONFIRMED
-			if isGrant && p != nil && p.DoubleOptIn { // it overrides these once it is confirmed
-				waits = waits || hindrances[reason] != "" || reason == consentv1.Reason_REASON_SUPPRESSED
+
+		for _, answer := range denied(reply, event) {
+			name, after := answer.GetPermission(), answer.GetAfter()
+			lack := missing{Permission: name, Title: words.Permission(name)}
+			if !awaitsConfirmation(event, words.Policy().Permission(name), after.GetReason()) {
+				denial := people.Answer{Permission: name, Usual: after, Widest: after}
+				lack.Why = words.Answer(denial).Why
 			}
-			if !waits {
-				m.Why = words.Answer(people.Answer{
-					Permission: m.Permission, Usual: a.GetAfter(), Widest: a.GetAfter(),
-				}).Why
-			}
-			list = append(list, m)
+			list = append(list, lack)
 		}
 	}
 	return list
+}
+
+// awaitsConfirmation reports whether a confirmation would end the denial that follows an event.
+func awaitsConfirmation(
+	event *consentv1.Event, permission *consent.Permission, reason consentv1.Reason,
+) bool {
+	if reason == consentv1.Reason_REASON_UNCONFIRMED {
+		return true
+	}
+
+	// A consent with double opt-in overrides an earlier opt-out only once it is confirmed.
+	needsConfirmation := isConsent(event) && permission != nil && permission.DoubleOptIn
+	isOverridden := liftableReasons[reason] != "" || reason == consentv1.Reason_REASON_SUPPRESSED
+	return needsConfirmation && isOverridden
 }
 
 // wish is a permission that the person may want again.
@@ -154,14 +185,15 @@ type wish struct {
 }
 
 // wishes returns the permissions that are denied, and that a consent may allow.
-func (r *request) wishes(words *people.Words) (list []wish, err error) {
+func (r *request) wishes(words *people.Renderer) (list []wish, err error) {
 	answers, _, err := r.tenant().Answers(r.Context(), &consentv1.ExplainRequest{
 		Subject: r.who.ID, Consistency: current(),
 	})
 	for _, a := range answers {
-		p := words.Policy().Permission(a.Permission)
-		if a.Usual.GetAllowed() || hindrances[a.Usual.GetReason()] == "" &&
-			p != nil && !p.HasBasis(consent.BasisConsent) {
+		permission := words.Policy().Permission(a.Permission)
+		mayConsent := permission == nil || permission.HasBasis(consent.BasisConsent)
+		mayLift := liftableReasons[a.Usual.GetReason()] != ""
+		if a.Usual.GetAllowed() || (!mayConsent && !mayLift) {
 			continue
 		}
 		list = append(list, wish{words.Answer(a), slices.Contains(r.Form["scope"], a.Permission)})

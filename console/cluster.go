@@ -46,14 +46,18 @@ type replicaData struct {
 
 // showCluster shows the members as one replica sees them.
 func showCluster(r *request) error {
-	now, caller := time.Now(), r.session.client
+	now := time.Now()
+	caller := r.session.client
 	data := clusterData{
 		AsOf: now.In(r.console.o.Zone).Format(time.TimeOnly), Flags: r.console.o.CommandFlags,
 	}
+
 	status, err := clusterStatus(r.Context(), caller)
 	if isRefused(err) {
 		return err
 	}
+
+	// The plots are shown even if no replica answers.
 	if samples := r.console.history.record(status, now); len(samples) > 0 {
 		data.Load = &loadData{
 			Since: r.clock(samples[0].at), Until: r.clock(samples[len(samples)-1].at),
@@ -66,35 +70,56 @@ func showCluster(r *request) error {
 	if err != nil {
 		return r.render(http.StatusOK, "cluster", data)
 	}
+
 	r.console.history.poll(r.console.closed,
 		func(ctx context.Context) (*consentv1.GetClusterStatusResponse, error) {
 			return clusterStatus(ctx, caller)
 		})
+	r.describeMembers(&data, status, now)
+	return r.render(http.StatusOK, "cluster", data)
+}
+
+// describeMembers fills in the replicas, and lists those that need attention.
+func (r *request) describeMembers(
+	data *clusterData, status *consentv1.GetClusterStatusResponse, now time.Time,
+) {
 	data.GetClusterStatusResponse = status
-	data.Leads, data.Unreached = r.moment(status.GetLeadsSince()), true
-	for _, m := range status.GetMembers() {
-		end, peer := m.GetCertificateExpires(), m.GetPeerCertificateExpires()
-		if end == nil || peer != nil && peer.GetSeconds() < end.GetSeconds() {
-			end = peer
+	data.Leads = r.moment(status.GetLeadsSince())
+	data.Unreached = true
+
+	// The first check of a leader finds what was unhealthy before.
+	afterFirstCheck := status.GetLeadsSince().GetSeconds() + 3
+
+	for _, member := range status.GetMembers() {
+		expiry := firstExpiry(member)
+		replica := replicaData{
+			Member:        member,
+			Since:         r.moment(member.GetUnhealthySince()),
+			Certificate:   r.moment(expiry),
+			IsSinceBefore: member.GetUnhealthySince().GetSeconds() < afterFirstCheck,
 		}
-		described := replicaData{
-			Member: m, Since: r.moment(m.GetUnhealthySince()), Certificate: r.moment(end),
-			// The first check of a leader finds what was unhealthy before.
-			IsSinceBefore: m.GetUnhealthySince().GetSeconds() < status.GetLeadsSince().GetSeconds()+3,
-		}
-		data.Replicas = append(data.Replicas, described)
-		if m.GetRole() != consentv1.MemberRole_MEMBER_ROLE_LEARNER {
+		data.Replicas = append(data.Replicas, replica)
+
+		if member.GetRole() != consentv1.MemberRole_MEMBER_ROLE_LEARNER {
 			data.Voters++
 		}
-		if !m.GetHealthy() {
-			data.Failing = append(data.Failing, described)
-			data.Unreached = data.Unreached && !m.GetAnswered()
+		if !member.GetHealthy() {
+			data.Failing = append(data.Failing, replica)
+			data.Unreached = data.Unreached && !member.GetAnswered()
 		}
-		if end != nil && end.AsTime().Before(now.Add(expiryNotice)) {
-			data.Expiring = append(data.Expiring, described)
+		if expiry != nil && expiry.AsTime().Before(now.Add(expiryNotice)) {
+			data.Expiring = append(data.Expiring, replica)
 		}
 	}
-	return r.render(http.StatusOK, "cluster", data)
+}
+
+// firstExpiry returns when the first of a replica's two certificates expires, or nil without any.
+func firstExpiry(member *consentv1.Member) *timestamppb.Timestamp {
+	api, peer := member.GetCertificateExpires(), member.GetPeerCertificateExpires()
+	if api == nil || (peer != nil && peer.GetSeconds() < api.GetSeconds()) {
+		return peer
+	}
+	return api
 }
 
 // clusterStatus asks one replica after the other.

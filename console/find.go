@@ -182,9 +182,9 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 	return ids, err
 }
 
-// otherSpellings returns the ids that one may mean: K-4471 for 4471, k4471 and "customer k-4471".
+// otherSpellings returns the ids that a user may mean: K-4471 for 4471, k4471 and
+// "customer k-4471".
 func otherSpellings(id string) (list []string) {
-	const most = 24 // each is looked up
 	words := []string{id}
 	for _, word := range strings.Fields(id) {
 		if strings.ContainsAny(word, "0123456789") {
@@ -194,11 +194,15 @@ func otherSpellings(id string) (list []string) {
 	if number := words[len(words)-1]; strings.Trim(number, "0123456789") == "" {
 		words = append(words, "customer-"+number, "kunde-"+number, "K-"+number, "C-"+number)
 	}
+
+	// Each spelling is looked up, so their number is limited.
+	const most = 24
 	for _, word := range words {
 		parts := idPart.FindAllString(word, -1)
 		for _, form := range []string{word, strings.Join(parts, "-"), strings.Join(parts, "")} {
 			for _, spelt := range []string{form, strings.ToUpper(form), strings.ToLower(form)} {
-				if len(list) < most && spelt != "" && spelt != id && !slices.Contains(list, spelt) {
+				isNew := spelt != "" && spelt != id && !slices.Contains(list, spelt)
+				if isNew && len(list) < most {
 					list = append(list, spelt)
 				}
 			}

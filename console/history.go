@@ -49,7 +49,7 @@ const (
 )
 
 // describeEvent returns an entry of the history in words.
-func describeEvent(words *people.Words, e *consentv1.RecordedEvent) eventData {
+func describeEvent(words *people.Renderer, e *consentv1.RecordedEvent) eventData {
 	entry := eventData{
 		EventText: words.Event(e), IsUse: e.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_USED,
 	}
@@ -65,41 +65,57 @@ func (e eventData) Evidence() string { return strings.Trim(strings.TrimPrefix(e.
 // history returns the part of a person's history that the address names. Denied are the uses that
 // weren't allowed.
 func (r *request) history(
-	words *people.Words, events []*consentv1.RecordedEvent,
-	denied map[*consentv1.RecordedEvent]*people.Verdict,
-) (h historyData) {
-	chosen, counts := r.URL.Query().Get("show"), map[string]int{}
+	words *people.Renderer, events []*consentv1.RecordedEvent,
+	denied map[*consentv1.RecordedEvent]*people.PastDecision,
+) (data historyData) {
+	chosen := r.URL.Query().Get("show")
+	counts := map[string]int{}
 	var shown []eventData
-	for _, e := range slices.Backward(events) {
-		entry, kinds := describeEvent(words, e), []string{"", historyAnswers}
+	for _, event := range slices.Backward(events) {
+		entry := describeEvent(words, event)
+
+		// An entry is in several parts of the history. The part without a name has all entries.
+		parts := []string{""}
 		if entry.IsUse {
-			scope := e.GetEvent().GetScope()
-			kinds[1], entry.at = historyUses, e.GetEvent().GetOccurredAt().AsTime()
-			entry.what = strings.TrimSuffix(words.Event(&consentv1.RecordedEvent{
-				Event: &consentv1.Event{Kind: e.GetEvent().GetKind(), Scope: scope},
-			}).Text, ".")
-			for _, name := range scope.GetPermissions() {
-				entry.Asks = append(entry.Asks,
-					useLink{words.Permission(name), r.who.rulingPath(name, entry.at)})
-			}
+			r.describeUse(&entry, words, event.GetEvent())
+			parts = append(parts, historyUses)
+		} else {
+			parts = append(parts, historyAnswers)
 		}
-		if v := denied[e]; v != nil {
-			entry.Denied, entry.Unclear, kinds = words.Verdict(v), v.Unclear, append(kinds, historyDenied)
+		if decision := denied[event]; decision != nil {
+			entry.Denied = words.PastDecision(decision)
+			entry.Unclear = decision.Unclear
+			parts = append(parts, historyDenied)
 		}
-		for _, kind := range kinds {
-			counts[kind]++
+
+		for _, part := range parts {
+			counts[part]++
 		}
-		if slices.Contains(kinds, chosen) {
+		if slices.Contains(parts, chosen) {
 			shown = append(shown, entry)
 		}
 	}
-	h.Shown = groupUses(words, shown)
-	for _, name := range [...]string{"", historyAnswers, historyUses, historyDenied} {
-		if counts[historyUses] > 0 && counts[name] > 0 {
-			h.Choices = append(h.Choices, historyChoice{name, counts[name], name == chosen})
+	data.Shown = groupUses(words, shown)
+
+	// A history without uses has nothing to choose from.
+	for _, part := range [...]string{"", historyAnswers, historyUses, historyDenied} {
+		if counts[historyUses] > 0 && counts[part] > 0 {
+			data.Choices = append(data.Choices, historyChoice{part, counts[part], part == chosen})
 		}
 	}
-	return h
+	return data
+}
+
+// describeUse adds what the entry of a use is grouped by, and links to the answers of its time.
+func (r *request) describeUse(entry *eventData, words *people.Renderer, use *consentv1.Event) {
+	entry.at = use.GetOccurredAt().AsTime()
+	bare := &consentv1.Event{Kind: use.GetKind(), Scope: use.GetScope()}
+	entry.what = strings.TrimSuffix(words.Event(&consentv1.RecordedEvent{Event: bare}).Text, ".")
+
+	for _, name := range use.GetScope().GetPermissions() {
+		link := useLink{words.Permission(name), r.who.rulingPath(name, entry.at)}
+		entry.Asks = append(entry.Asks, link)
+	}
 }
 
 const (
@@ -109,45 +125,56 @@ const (
 )
 
 // groupUses makes one entry of the uses for the same purpose between two other events. Uses that
-// weren't allowed are never in a group with others, and theirs says so.
-func groupUses(words *people.Words, entries []eventData) (list []eventData) {
-	type group struct{ what, denied string }
-	groups := map[group]int{} // of the current run of uses: the index in list
-	for _, e := range entries {
-		if !e.IsUse || len(e.Details) > 0 {
-			clear(groups)
-			list = append(list, e)
-			continue
-		}
-		at, found := groups[group{e.what, e.Denied}]
-		if !found {
-			at = len(list)
-			groups[group{e.what, e.Denied}] = at
-			list = append(list, eventData{what: e.what, Denied: e.Denied, Unclear: e.Unclear})
-		}
-		list[at].Uses = append(list[at].Uses, e)
-	}
-	var all []eventData
-	for _, e := range list {
+// weren't allowed are never in a group with allowed uses, and their group says so.
+func groupUses(words *people.Renderer, entries []eventData) (list []eventData) {
+	for _, entry := range collectUses(entries) {
 		few := fewUses
-		if e.Denied != "" {
+		if entry.Denied != "" {
 			few = fewDenied
 		}
-		switch uses := e.Uses; {
+
+		switch uses := entry.Uses; {
 		case uses == nil:
-			all = append(all, e)
+			list = append(list, entry)
 		case len(uses) <= few:
-			all = append(all, uses...)
+			list = append(list, uses...)
 		default:
-			last := len(uses) - 1
-			e.At, e.Text = uses[0].At, words.Often(e.what, len(uses), uses[last].at, uses[0].at)
-			if e.Hidden = len(uses) - listedInUse; e.Hidden > 0 {
-				e.Uses = uses[:listedInUse]
+			newest, oldest := uses[0], uses[len(uses)-1]
+			entry.At = newest.At
+			entry.Text = words.Often(entry.what, len(uses), oldest.at, newest.at)
+			entry.Hidden = len(uses) - listedInUse
+			if entry.Hidden > 0 {
+				entry.Uses = uses[:listedInUse]
 			}
-			all = append(all, e)
+			list = append(list, entry)
 		}
 	}
-	return all
+	return list
+}
+
+// collectUses moves each use into the entry of its group, however small that is. A use with details
+// stays an entry of its own, and ends the groups like any other event.
+func collectUses(entries []eventData) (list []eventData) {
+	type group struct{ what, denied string }
+	indexOf := map[group]int{}
+	for _, entry := range entries {
+		if !entry.IsUse || len(entry.Details) > 0 {
+			clear(indexOf)
+			list = append(list, entry)
+			continue
+		}
+
+		key := group{entry.what, entry.Denied}
+		index, found := indexOf[key]
+		if !found {
+			index = len(list)
+			indexOf[key] = index
+			list = append(list,
+				eventData{what: entry.what, Denied: entry.Denied, Unclear: entry.Unclear})
+		}
+		list[index].Uses = append(list[index].Uses, entry)
+	}
+	return list
 }
 
 // rulingPath returns the path of the page about a permission at a time. The zero time is now.

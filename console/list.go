@@ -9,9 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -42,19 +44,26 @@ type listData struct {
 func (r *request) describeCheck(c *listCheck) listData {
 	words := r.words(0)
 	data := listData{
-		Path: c.path, Name: c.name, Permission: words.Permission(c.options.Permission),
-		ByPhone: c.isFor(consent.KindPhone, consent.KindAutocall), Form: c.form(r.language),
-		Recorded: r.recordedLists(c), listResult: c.result,
+		Path:       c.path,
+		Name:       c.name,
+		Permission: words.Permission(c.options.Permission),
+		ByPhone:    c.isFor(consent.KindPhone, consent.KindAutocall),
+		Form:       c.form(r.language),
+		Recorded:   r.recordedLists(c),
+		listResult: c.result,
 	}
 	for _, list := range c.lists {
 		data.IsBought = data.IsBought || c.optionsOf(list).IsBought()
 	}
+
 	if c.result != nil {
 		for _, list := range c.result.lists {
 			data.Read = append(data.Read, readList{listTitle(list.File, r.language), &list.Schema})
 		}
-		data.Refusals, data.Bounces = len(c.result.refusals), len(c.result.bounces)
-		data.Consents, data.At = len(c.result.consents), words.Time(c.result.at)
+		data.Refusals = len(c.result.refusals)
+		data.Bounces = len(c.result.bounces)
+		data.Consents = len(c.result.consents)
+		data.At = words.Time(c.result.at)
 	}
 	return data
 }
@@ -94,85 +103,139 @@ type readList struct {
 	*lists.Schema
 }
 
+// showList shows the result of a check, or why there is none.
 func showList(r *request, c listCheck, _ *listCheck) error {
 	if c.stop != nil {
 		return r.redirect(c.path + "/running")
 	}
-	if c.result == nil && c.err == nil { // an undo, or an import of an earlier session
+	// An undo has no check, and neither has an import of an earlier session.
+	if c.result == nil && c.err == nil {
 		return r.redirect(c.next)
 	}
-	data, result := r.describeCheck(&c), c.result
 	if c.err != nil {
-		data.Detail = c.err.Error()
-		for _, p := range fileProblems { // some causes have no words of their own
-			if strings.Contains(data.Detail, p.error) {
-				data.Problem = p.text[r.language]
-				break
-			}
-		}
-		unreadable, found := errors.AsType[*lists.FileError](c.err)
-		if found && unreadable.File != c.name {
-			data.File = listTitle(unreadable.File, r.language)
-		}
-		data.Unanswered = errors.As(c.err, new(*client.Error))
-		return r.render(http.StatusOK, "list-unread", data)
+		return r.showUnreadList(&c)
 	}
+
+	data := r.describeCheck(&c)
+	result := c.result
 	if result.rows != nil {
 		data.Download = result.rows.output.Extension()
 	}
+
+	// The page doesn't offer to record what is recorded already.
 	if c.holds(recordRefusals) {
 		data.Refusals, data.Bounces = 0, 0
 	}
 	if c.holds(recordAll) {
 		data.Consents = 0
 	}
-	words := r.words(0)
+
+	data.Reasons = r.describeReasons(result)
 	data.Sums = map[string]int{"amber": 0, "no": 0, "rest": result.Rejected + result.Duplicates}
-	for name, seen := range result.Reasons {
-		n := result.ByReason[name]
-		reason := listReason{
-			Class: "amber", Count: n, More: n > maxShownPeople, Why: reasonWords(words, seen.Number),
-			Remedy:     remedyOf(seen.Allowed, seen.Remedy)[r.language],
-			NeedsProof: seen.Remedy == consentv1.Remedy_REMEDY_ATTACH_PROOF,
-		}
-		switch {
-		case seen.Allowed:
-			reason.Class = "yes"
-		case seen.Remedy <= consentv1.Remedy_REMEDY_DONT_CONTACT: // or an unknown one
-			reason.Class = "no"
-		}
-		data.Sums[reason.Class] += n
-		for _, id := range result.people[name] {
-			reason.People = append(reason.People, person{id, "/people/" + r.session.seal(id)})
-		}
-		months := slices.SortedFunc(maps.Keys(seen.Months), time.Time.Compare)
-		for _, month := range slices.Backward(months) {
-			reason.Months = append(reason.Months, listMonth{words.Month(month), seen.Months[month]})
-			n -= seen.Months[month]
-		}
-		if n > 0 && reason.Months != nil {
-			reason.Months = append(reason.Months, listMonth{"", n})
-		}
-		data.Reasons = append(data.Reasons, reason)
+	for _, reason := range data.Reasons {
+		data.Sums[reason.Class] += reason.Count
 	}
-	slices.SortFunc(data.Reasons, func(a, b listReason) int {
-		return cmp.Or(slices.Index(listClasses, a.Class)-slices.Index(listClasses, b.Class),
-			b.Count-a.Count, strings.Compare(a.Why, b.Why))
-	})
-	x := 0.0
-	for _, class := range listClasses {
-		if width := 100 * float64(data.Sums[class]) / float64(max(1, result.Rows)); width > 0 {
-			data.Bar = append(data.Bar, barPart{class, x, width})
-			x += width
-		}
-	}
+	data.Bar = barOf(data.Sums, result.Rows)
+
 	for _, row := range result.rejected {
 		data.Rows = append(data.Rows, rejectedRow{
-			listTitle(row.File, r.language), row.Line, rowProblem(reasonOfRow(row.Rejected))[r.language],
-			row.Rejected.Error(),
+			File:   listTitle(row.File, r.language),
+			Line:   row.Line,
+			Reason: rowProblem(reasonOfRow(row.Rejected))[r.language],
+			Detail: row.Rejected.Error(),
 		})
 	}
 	return r.render(http.StatusOK, "list", data)
+}
+
+// showUnreadList says why a check has failed.
+func (r *request) showUnreadList(c *listCheck) error {
+	data := r.describeCheck(c)
+	data.Detail = c.err.Error()
+	data.Unanswered = errors.As(c.err, new(*client.Error))
+
+	// Some causes have no translation. The page then has only the detail.
+	for _, problem := range fileProblems {
+		if strings.Contains(data.Detail, problem.error) {
+			data.Problem = problem.text[r.language]
+			break
+		}
+	}
+
+	unreadable, found := errors.AsType[*lists.FileError](c.err)
+	if found && unreadable.File != c.name {
+		data.File = listTitle(unreadable.File, r.language)
+	}
+	return r.render(http.StatusOK, "list-unread", data)
+}
+
+// describeReasons returns the reasons of a result by class, and within a class by frequency.
+func (r *request) describeReasons(result *listResult) []listReason {
+	words := r.words(0)
+	var reasons []listReason
+	for name, seen := range result.Reasons {
+		count := result.ByReason[name]
+		reason := listReason{
+			Class:      classOfReason(seen),
+			Why:        reasonWords(words, seen.Number),
+			Remedy:     remedyOf(seen.Allowed, seen.Remedy)[r.language],
+			NeedsProof: seen.Remedy == consentv1.Remedy_REMEDY_ATTACH_PROOF,
+			Count:      count,
+			More:       count > maxShownPeople,
+			Months:     describeMonths(words, seen.Months, count),
+		}
+		for _, id := range result.people[name] {
+			reason.People = append(reason.People, person{id, "/people/" + r.session.seal(id)})
+		}
+		reasons = append(reasons, reason)
+	}
+
+	slices.SortFunc(reasons, func(a, b listReason) int {
+		byClass := slices.Index(listClasses, a.Class) - slices.Index(listClasses, b.Class)
+		return cmp.Or(byClass, b.Count-a.Count, strings.Compare(a.Why, b.Why))
+	})
+	return reasons
+}
+
+// classOfReason returns one of listClasses. A denial is amber if it has a remedy.
+func classOfReason(reason audit.Reason) string {
+	switch {
+	case reason.Allowed:
+		return "yes"
+	case reason.Remedy <= consentv1.Remedy_REMEDY_DONT_CONTACT:
+		// An unspecified remedy counts as none.
+		return "no"
+	}
+	return "amber"
+}
+
+// describeMonths returns the people with a reason by month, newest first, and then the rest of the
+// total, who have no date. It returns nil if nobody has a date.
+func describeMonths(words *people.Renderer, counts map[time.Time]int, total int) []listMonth {
+	var months []listMonth
+	undated := total
+	for _, month := range slices.Backward(slices.SortedFunc(maps.Keys(counts), time.Time.Compare)) {
+		months = append(months, listMonth{words.Month(month), counts[month]})
+		undated -= counts[month]
+	}
+
+	if undated > 0 && months != nil {
+		months = append(months, listMonth{"", undated})
+	}
+	return months
+}
+
+// barOf returns the parts of the bar, from the number of rows in each class.
+func barOf(sums map[string]int, rows int) []barPart {
+	var bar []barPart
+	x := 0.0
+	for _, class := range listClasses {
+		if width := 100 * float64(sums[class]) / float64(max(1, rows)); width > 0 {
+			bar = append(bar, barPart{class, x, width})
+			x += width
+		}
+	}
+	return bar
 }
 
 // listClasses are the classes of rows, in the order of the bar.

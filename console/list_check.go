@@ -69,10 +69,12 @@ func (u *upload) noteError(err error) {
 		return
 	}
 	u.addList(unreadable.List)
+
 	why, found := errors.AsType[*lists.RowError](err)
 	if u.columns[unreadable.List] != nil || !found || why.Missing() != lists.OptionColumn {
 		return
 	}
+
 	columns := why.Columns()
 	if len(columns) == 0 {
 		columns = unreadable.Columns
@@ -103,13 +105,19 @@ func isID(text string) bool {
 	if _, err := lists.ParseDate(text); err == nil {
 		return false
 	}
+
 	start, rest, isSplit := strings.Cut(text, " ")
 	if !strings.ContainsAny(text, "0123456789") {
 		return !isSplit && text == strings.ToLower(text) && len(text) > 1 // a user name
 	}
-	const longestPrefix = 2 // as in K 4711
-	_, err := lists.ParseSubject(text, "")
-	return err == nil && (!isSplit || len(start) <= longestPrefix && !strings.Contains(rest, " "))
+
+	if _, err := lists.ParseSubject(text, ""); err != nil {
+		return false
+	}
+
+	// An id has a space only after a short prefix, as in K 4711.
+	const longestPrefix = 2
+	return !isSplit || (len(start) <= longestPrefix && !strings.Contains(rest, " "))
 }
 
 // missedRefusals counts the rows with an opt-out that an import of the list would miss.
@@ -127,6 +135,7 @@ func (m *missedRefusals) add(row *lists.Row) {
 	if found && why.Reason() == "LOST_DENIAL" {
 		m.Lost++
 	}
+
 	open := row.Err
 	if row.Undecided { // else another opt-out of the row applies
 		open = row.LeftOut
@@ -134,6 +143,7 @@ func (m *missedRefusals) add(row *lists.Row) {
 	if missingIn(open) == lists.OptionAnswers {
 		m.Open++
 	}
+
 	switch {
 	case row.MissedPhone == nil:
 	case missingIn(row.MissedPhone) == lists.OptionCountry:
@@ -193,62 +203,108 @@ func (c *Console) check(ctx context.Context, l *listCheck) {
 }
 
 // decide decides each row of a list. Only this function changes the list until it returns.
-func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error) {
+func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, error) {
+	// The answered choices stay in the form, so that their answers can be corrected.
 	var choices []lists.Choice
-	for _, choice := range l.choices {
-		if l.given[answerField(choice)] != "" { // it can be corrected
+	for _, choice := range check.choices {
+		if check.isAnswered(choice) {
 			choices = append(choices, choice)
 		}
 	}
-	c.checks.update(func() { l.rows, l.done, l.list, l.choices, l.changes = 0, 0, nil, nil, nil })
-	list, err := lists.OpenFiles(ctx, l.files, l.options)
+	c.checks.update(func() {
+		check.rows, check.done = 0, 0
+		check.list, check.choices, check.changes = nil, nil, nil
+	})
+
+	list, err := lists.OpenFiles(ctx, check.files, check.options)
 	if err != nil {
-		c.checks.update(func() { l.noteError(err) })
+		c.checks.update(func() { check.noteError(err) })
 		return nil, err
 	}
 	defer list.Close() //nolint:errcheck // it is in memory
-	for _, choice := range list.Choices() {
-		each := []lists.Choice{choice}
-		if choice.HasRemarks {
-			each = choice.Texts()
+
+	choices = append(choices, check.openChoices(list)...)
+	result := newListResult(list)
+	c.checks.update(func() {
+		check.list = list
+		check.choices = choices
+		for _, checked := range result.lists {
+			check.addList(checked.List)
 		}
-		for _, choice := range each {
-			if l.given[answerField(choice)] == "" {
-				choices = append(choices, choice)
-			}
+	})
+
+	if err := c.decideRows(ctx, check, list, result); err != nil {
+		// No result is shown, because a part of the answers could lack an opt-out.
+		return nil, err
+	}
+
+	c.checks.update(func() { err = check.refuseColumn(result.lists) })
+	if err != nil {
+		return nil, err
+	}
+	return result, nil
+}
+
+func (u *upload) isAnswered(choice lists.Choice) bool { return u.given[answerField(choice)] != "" }
+
+// openChoices returns the choices of a list that have no answer. Each text of a column with remarks
+// is a choice of its own.
+func (u *upload) openChoices(list *lists.Reader) (open []lists.Choice) {
+	for _, choice := range list.Choices() {
+		if choice.HasRemarks {
+			open = append(open, choice.Texts()...)
+		} else {
+			open = append(open, choice)
 		}
 	}
+	return slices.DeleteFunc(open, u.isAnswered)
+}
+
+// newListResult returns the result of a list before its first row.
+func newListResult(list *lists.Reader) *listResult {
 	result := &listResult{
-		at: time.Now(), people: map[string][]string{}, Skipped: list.SkippedFiles(),
-		listPeople: newListPeople(), others: map[string]peopleSet{},
+		Skipped:    list.SkippedFiles(),
+		at:         time.Now(),
+		people:     map[string][]string{},
+		listPeople: newListPeople(),
+		others:     map[string]peopleSet{},
 	}
 	for _, schema := range list.Schemas() {
 		result.lists = append(result.lists,
 			&checkedList{Schema: schema, missing: map[lists.Option]bool{}})
 	}
+
+	// A list that can't be written back is checked all the same, and has no download.
 	if output, err := list.Output(); err == nil {
 		rows := &listRows{output: output, areMixed: len(result.lists) > 1, isASCII: true}
 		rows.packed, _ = gzip.NewWriterLevel(&rows.text, gzip.BestSpeed) // the level is valid
-		rows.encoding, result.rows = gob.NewEncoder(rows.packed), rows
+		rows.encoding = gob.NewEncoder(rows.packed)
+		result.rows = rows
 	}
-	c.checks.update(func() {
-		l.list, l.choices = list, choices
-		for _, checked := range result.lists {
-			l.addList(checked.List)
-		}
-	})
-	auditor, err := audit.New(l.owner.client.ForTenant(c.o.Tenant), list, audit.Options{
-		Permission: l.options.Permission, SimilarGoods: l.similarGoods,
-		RecordsOnly: l.options.SubjectsOnly, Detailed: true, DatesIn: c.o.Zone,
+	return result
+}
+
+// decideRows adds each row with its answer to the result, and notes the progress in the check.
+func (c *Console) decideRows(
+	ctx context.Context, check *listCheck, list *lists.Reader, result *listResult,
+) error {
+	auditor, err := audit.New(check.owner.client.ForTenant(c.o.Tenant), list, audit.Options{
+		Permission: check.options.Permission, SimilarGoods: check.similarGoods,
+		RecordsOnly: check.options.SubjectsOnly, Detailed: true, DatesIn: c.o.Zone,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
+
 	err = auditor.Run(ctx, func(row *audit.Row, done, total int64) error {
 		result.add(row)
 		if result.Rows%1000 == 0 && total > 0 {
-			c.checks.update(func() { l.rows, l.done = result.Rows, float64(done)/float64(total) })
+			c.checks.update(func() {
+				check.rows = result.Rows
+				check.done = float64(done) / float64(total)
+			})
 		}
+
 		if result.rows == nil {
 			return nil
 		}
@@ -257,14 +313,7 @@ func (c *Console) decide(ctx context.Context, l *listCheck) (*listResult, error)
 	if result.rows != nil {
 		err = errors.Join(err, result.rows.close())
 	}
-	if err != nil {
-		return nil, err // a part of the answers could lack an opt-out
-	}
-	c.checks.update(func() { err = l.refuseColumn(result.lists) })
-	if err != nil {
-		return nil, err
-	}
-	return result, nil
+	return err
 }
 
 // add counts a row, and keeps what the page shows of it.
@@ -273,6 +322,7 @@ func (r *listResult) add(row *audit.Row) {
 	r.addMissing(row)
 	r.Missed.add(&row.Row)
 	r.Ignored += min(1, len(row.Ignored))
+
 	if row.Err == nil {
 		r.listPeople.add(&row.Row)
 		for _, channel := range row.OtherChannels {
@@ -282,6 +332,7 @@ func (r *listResult) add(row *audit.Row) {
 			r.others[channel].add(row.Subject)
 		}
 	}
+
 	if row.Rejected != nil {
 		switch {
 		case missingIn(row.Rejected) != "":
@@ -299,6 +350,7 @@ func (r *listResult) add(row *audit.Row) {
 	if row.Duplicate {
 		return
 	}
+
 	r.People++
 	if reason := row.Reason(); len(r.people[reason]) < maxShownPeople {
 		r.people[reason] = append(r.people[reason], strings.Clone(row.Subject))
@@ -312,12 +364,14 @@ func (r *listResult) addMissing(row *audit.Row) {
 	if at < 0 {
 		return
 	}
+
 	missing := r.lists[at].missing
 	if missingIn(row.Err) == lists.OptionCountry || isID(row.Subject) {
 		r.lists[at].ids++
 	} else if row.Subject != "" {
 		r.lists[at].noIDs++
 	}
+
 	if option := missingIn(row.MissedPhone); option != "" {
 		missing[option] = true
 	}
@@ -325,8 +379,10 @@ func (r *listResult) addMissing(row *audit.Row) {
 	if option := missingIn(unused); option != "" && reasonOfRow(unused) != otherRow {
 		missing[option] = true
 	}
-	if _, isOpen := proofs[row.Answer.GetAnswer().GetReason()]; !isOpen || row.Rejected != nil ||
-		!slices.ContainsFunc(row.Events, isConsent) {
+
+	// A proof helps only if the row has a consent, and is denied for the lack of a proof.
+	_, lacksProof := proofs[row.Answer.GetAnswer().GetReason()]
+	if !lacksProof || row.Rejected != nil || !slices.ContainsFunc(row.Events, isConsent) {
 		return
 	}
 	for _, failed := range row.Answer.GetFailed() {

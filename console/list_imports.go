@@ -85,40 +85,53 @@ func undoImport(r *request) error {
 	if err != nil || number == 0 {
 		return errNotFound
 	}
-	imported, u := r.console.checks.recorded(number)
-	c := r.newListCheck()
-	c.name, c.undoes = u.name, number
-	var first string // the path of the session's undo that runs or has succeeded
-	r.console.checks.update(func() {
-		for _, own := range r.console.checks.of(r.session) {
-			if first == "" && own.undoes == number && (own.stop != nil || own.recorded[0].err == nil) {
-				first = own.path
-			}
-		}
-	})
-	if first != "" { // a double click, or Back
-		return r.redirect(first + "/running")
+
+	imported, upload := r.console.checks.recorded(number)
+	check := r.newListCheck()
+	check.name = upload.name
+	check.undoes = number
+
+	// A double click, or Back, sends the form again.
+	if path := r.pathOfUndo(number); path != "" {
+		return r.redirect(path + "/running")
 	}
-	ctx, err := r.console.checks.reserve(r.console.closed, c)
+	ctx, err := r.console.checks.reserve(r.console.closed, check)
 	if err != nil {
 		return err
 	}
+
 	undo := &recordedList{part: undoList, number: number, at: time.Now()}
 	server := r.session.client.ForTenant(r.console.o.Tenant)
-	return r.begin(c, undo, func() {
-		undo.undone, undo.err = server.UndoImport(ctx, number, func(so client.UndoneImport) {
+	return r.begin(check, undo, func() {
+		undo.undone, undo.err = server.UndoImport(ctx, number, func(soFar client.UndoneImport) {
 			imported.isUndone.Store(true)
-			r.console.checks.update(func() { c.rows = int(so.Subjects) }) //nolint:gosec // a count
+			subjects := int(soFar.Subjects) //nolint:gosec // a count
+			r.console.checks.update(func() { check.rows = subjects })
 		})
 		r.console.o.Logger.Info("undid an import", "number", number, "people", undo.undone.Subjects,
 			"error", undo.err)
+
+		// The server knows these people only by their rows. Without the list, they have no names.
 		var list *lists.Reader
-		if len(undo.undone.LaterRows) > 0 && u.files != nil {
-			if opened, err := u.open(ctx, imported.part); err == nil {
+		if len(undo.undone.LaterRows) > 0 && upload.files != nil {
+			if opened, err := upload.open(ctx, imported.part); err == nil {
 				defer opened.Close() //nolint:errcheck // it is in memory
 				list = opened
 			}
 		}
-		undo.later, _ = importer.LaterRows(list, undo.undone.LaterRows) // nameless ones have a row
+		undo.later, _ = importer.LaterRows(list, undo.undone.LaterRows)
 	})
+}
+
+// pathOfUndo returns the path of the session's undo of an import, if that runs or has succeeded.
+func (r *request) pathOfUndo(number uint64) (path string) {
+	r.console.checks.update(func() {
+		for _, own := range r.console.checks.of(r.session) {
+			if own.undoes == number && (own.stop != nil || own.recorded[0].err == nil) {
+				path = own.path
+				return
+			}
+		}
+	})
+	return path
 }

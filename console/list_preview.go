@@ -73,7 +73,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 }
 
 // deniedWays describes the opt-outs of other channels, given the people for each channel.
-func deniedWays(words *people.Words, byChannel map[string]peopleSet) (ways []deniedWay) {
+func deniedWays(words *people.Renderer, byChannel map[string]peopleSet) (ways []deniedWay) {
 	policy := words.Policy()
 	for _, channel := range slices.Sorted(maps.Keys(byChannel)) {
 		hasChannel := func(p consent.Permission) bool { return p.Channel == channel }
@@ -87,7 +87,7 @@ func deniedWays(words *people.Words, byChannel map[string]peopleSet) (ways []den
 }
 
 // setChanges sets the changed answers, in the order of the policy.
-func (data *recordData) setChanges(words *people.Words, changes *importer.Changes) {
+func (data *recordData) setChanges(words *people.Renderer, changes *importer.Changes) {
 	data.IsUnclear = changes.Incomplete
 	data.Blocked = changes.Blocked
 

@@ -56,7 +56,12 @@ func (c listChoice) IsDate() bool {
 
 // mayDeny reports whether a text may be an opt-out, unless an answer about it alone says otherwise.
 func mayDeny(c lists.Choice) bool {
-	return c.Proposal == lists.WantsNoMail || c.Proposal == lists.DeniesOther || c.Questions[0].IsNo()
+	return proposesOptOut(c) || c.Questions[0].IsNo()
+}
+
+// proposesOptOut reports whether the proposed meaning of a text is an opt-out.
+func proposesOptOut(c lists.Choice) bool {
+	return c.Proposal == lists.WantsNoMail || c.Proposal == lists.DeniesOther
 }
 
 // columnTexts asks for the meaning of a column's texts: of each possible opt-out, and of the rest.
@@ -70,19 +75,22 @@ type columnTexts struct {
 func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 	field := answerField(choice)
 	given := answers[field]
-	if given == "" && choice.HasRemarks &&
-		(choice.Proposal == lists.WantsNoMail || choice.Proposal == lists.DeniesOther) {
+	if given == "" && choice.HasRemarks && proposesOptOut(choice) {
 		given = string(choice.Proposal)
 	}
 	if choice.Column == lists.NotesColumn && given != string(lists.SaysNothing) {
 		given = "" // nobody knows the id of the person
 	}
+	if choice.ReadAs == "" && given == "" {
+		q.IsOpen = true
+	}
+
 	asked := listChoice{Choice: choice, Field: field, Given: given}
-	q.IsOpen = q.IsOpen || choice.ReadAs == "" && given == ""
 	if !choice.HasRemarks {
 		q.Choices = append(q.Choices, asked)
 		return
 	}
+
 	at := slices.IndexFunc(q.Texts, func(t columnTexts) bool { return t.Column == choice.Column })
 	if at < 0 {
 		at = len(q.Texts)
@@ -106,15 +114,20 @@ func (t *columnTexts) join() {
 	if !t.AreJoined() {
 		return
 	}
+
 	says := func(given string) func(listChoice) bool {
 		return func(c listChoice) bool { return c.Given == given }
 	}
-	if nothing := string(lists.SaysNothing); !slices.ContainsFunc(t.Others, says("")) &&
-		slices.ContainsFunc(t.Others, says(nothing)) {
+	nothing := string(lists.SaysNothing)
+	areAllAnswered := !slices.ContainsFunc(t.Others, says(""))
+	if areAllAnswered && slices.ContainsFunc(t.Others, says(nothing)) {
 		t.Given = nothing
 	}
+
+	// A text shows an answer of its own only if that differs from the joint answer.
 	for i := range t.Others {
-		if t.Others[i].IsOther = true; t.Others[i].Given == t.Given {
+		t.Others[i].IsOther = true
+		if t.Others[i].Given == t.Given {
 			t.Others[i].Given = ""
 		}
 	}
@@ -145,96 +158,150 @@ func (u *upload) optionsOf(list string) lists.Options {
 
 // form returns the form with what is missing, and after a result with what was given before.
 func (c *listCheck) form(language int) listForm {
-	f := listForm{Path: c.path, Held: c.files != nil}
-	_, channel, _ := strings.Cut(c.options.Permission, "/")
-	ask := func(list string) listQuestions {
-		q := listQuestions{
-			Field: c.fieldsOf(list), Options: c.optionsOf(list), Asks: map[string]bool{},
-			IsEmail: channel == "email", Columns: c.columns[list],
-			IsLike: c.isLikeFirst(list), IsBought: c.options.IsBought(),
-		}
-		if len(c.lists) > 1 || c.err != nil && len(c.files) > 1 {
-			q.Name = listTitle(list, language)
-		}
-		if !q.Options.At.IsZero() {
-			q.At = q.Options.At.Format(time.DateOnly)
-		}
-		q.Options.NoticeVersion = cmp.Or(q.Options.NoticeVersion, c.notice)
-		return q
-	}
+	form := listForm{Path: c.path, Held: c.files != nil}
 	if c.err != nil {
-		var why *lists.RowError
-		var unreadable *lists.FileError
-		var wrong *wrongColumnError
-		switch {
-		case errors.As(c.err, &wrong) && len(c.columns[wrong.list]) > 0:
-			q := ask(wrong.list)
-			q.WrongColumn = wrong.column
-			q.Asks[string(lists.OptionColumn)], q.IsOpen = true, true
-			f.Lists = []listQuestions{q}
-		case errors.As(c.err, &why) && why.Missing() != "" && errors.As(c.err, &unreadable):
-			q := ask(unreadable.List)
-			q.Asks[string(lists.OptionCountry)] = q.Options.Country == "" &&
-				c.isFor(consent.KindPhone, consent.KindAutocall, consent.KindSMS, consent.KindMessenger)
-			q.Asks[string(why.Missing())], q.IsOpen = true, true
-			f.Lists = []listQuestions{q}
-		}
-		return f
+		form.Lists = c.questionsAfterError(language)
+		return form
 	}
+
 	for _, checked := range c.result.lists {
-		q := ask(checked.List)
-		o, all := c.optionsOf(checked.List), &c.options
-		for option, isGiven := range map[lists.Option]bool{ // about this list, so it can be corrected
-			lists.OptionColumn: o.Column != "", lists.OptionAllRows: checked.IsPlain,
-			lists.OptionCountry: o.Country != all.Country, lists.OptionAt: !o.At.IsZero(),
-			lists.OptionDateOrder:     o.DateOrder != 0,
-			lists.OptionNoticeVersion: o.NoticeVersion != all.NoticeVersion,
-			lists.OptionMethod:        o.Method != all.Method, lists.OptionConfirmed: o.Confirmed,
-		} {
-			if isGiven || checked.missing[option] {
-				q.Asks[string(option)] = true
-			}
-		}
-		q.IsOpen = len(checked.missing) > 0 || checked.IsPlain && o.AllRows == 0 && !o.DenialsOnly
-		if !q.IsBought && (q.Asks["At"] || q.Asks["AllRows"]) { // in one round with the proof
-			q.Asks["At"], q.Asks["Method"], q.Asks["NoticeVersion"] = true, true, true
-			q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
-		}
-		for _, choice := range c.choices {
-			if choice.File == checked.List {
-				q.add(choice, c.given)
-			}
-		}
-		for i := range q.Texts {
-			q.Texts[i].join()
-		}
-		if len(q.Asks) > 0 || len(q.Choices) > 0 || len(q.Texts) > 0 {
-			f.Lists = append(f.Lists, q)
+		questions := c.questionsAfterResult(checked, language)
+		if len(questions.Asks) > 0 || len(questions.Choices) > 0 || len(questions.Texts) > 0 {
+			form.Lists = append(form.Lists, questions)
 		}
 	}
-	return f
+	return form
+}
+
+// newQuestions returns the part of the form about a list, which asks nothing yet.
+func (c *listCheck) newQuestions(list string, language int) listQuestions {
+	_, channel, _ := strings.Cut(c.options.Permission, "/")
+	q := listQuestions{
+		Field:    c.fieldsOf(list),
+		Options:  c.optionsOf(list),
+		Asks:     map[string]bool{},
+		Columns:  c.columns[list],
+		IsEmail:  channel == "email",
+		IsLike:   c.isLikeFirst(list),
+		IsBought: c.options.IsBought(),
+	}
+
+	// After an error, the lists of the other files may not be known yet.
+	mayHaveOthers := c.err != nil && len(c.files) > 1
+	if len(c.lists) > 1 || mayHaveOthers {
+		q.Name = listTitle(list, language)
+	}
+
+	if !q.Options.At.IsZero() {
+		q.At = q.Options.At.Format(time.DateOnly)
+	}
+	q.Options.NoticeVersion = cmp.Or(q.Options.NoticeVersion, c.notice)
+	return q
+}
+
+// questionsAfterError asks about the list that ended the check, if an answer can make it readable.
+func (c *listCheck) questionsAfterError(language int) []listQuestions {
+	wrong, isWrongColumn := errors.AsType[*wrongColumnError](c.err)
+	if isWrongColumn && len(c.columns[wrong.list]) > 0 {
+		q := c.newQuestions(wrong.list, language)
+		q.WrongColumn = wrong.column
+		q.Asks[string(lists.OptionColumn)] = true
+		q.IsOpen = true
+		return []listQuestions{q}
+	}
+
+	why, hasReason := errors.AsType[*lists.RowError](c.err)
+	unreadable, hasList := errors.AsType[*lists.FileError](c.err)
+	if !hasReason || !hasList || why.Missing() == "" {
+		return nil
+	}
+
+	// Phone numbers may need a country next, so the form asks for it in the same round.
+	q := c.newQuestions(unreadable.List, language)
+	q.Asks[string(lists.OptionCountry)] = q.Options.Country == "" &&
+		c.isFor(consent.KindPhone, consent.KindAutocall, consent.KindSMS, consent.KindMessenger)
+	q.Asks[string(why.Missing())] = true
+	q.IsOpen = true
+	return []listQuestions{q}
+}
+
+// questionsAfterResult asks for what a checked list lacks. It also asks again for what was said
+// about that list, so that a wrong answer can be corrected.
+func (c *listCheck) questionsAfterResult(checked *checkedList, language int) listQuestions {
+	q := c.newQuestions(checked.List, language)
+	own := c.optionsOf(checked.List)
+	for option, isGiven := range map[lists.Option]bool{
+		lists.OptionColumn:        own.Column != "",
+		lists.OptionAllRows:       checked.IsPlain,
+		lists.OptionCountry:       own.Country != c.options.Country,
+		lists.OptionAt:            !own.At.IsZero(),
+		lists.OptionDateOrder:     own.DateOrder != 0,
+		lists.OptionNoticeVersion: own.NoticeVersion != c.options.NoticeVersion,
+		lists.OptionMethod:        own.Method != c.options.Method,
+		lists.OptionConfirmed:     own.Confirmed,
+	} {
+		if isGiven || checked.missing[option] {
+			q.Asks[string(option)] = true
+		}
+	}
+
+	lacksMeaning := checked.IsPlain && own.AllRows == 0 && !own.DenialsOnly
+	q.IsOpen = len(checked.missing) > 0 || lacksMeaning
+
+	// The answer may make consents of the rows, so the form asks for their proof in the same round.
+	if !q.IsBought && (q.Asks["At"] || q.Asks["AllRows"]) {
+		q.Asks["At"], q.Asks["Method"], q.Asks["NoticeVersion"] = true, true, true
+		q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
+	}
+
+	for _, choice := range c.choices {
+		if choice.File == checked.List {
+			q.add(choice, c.given)
+		}
+	}
+	for i := range q.Texts {
+		q.Texts[i].join()
+	}
+	return q
 }
 
 // isLikeFirst reports whether a list is a further one with the columns of the first.
 func (c *listCheck) isLikeFirst(list string) bool {
-	return c.result != nil && slices.ContainsFunc(c.result.lists, func(l *checkedList) bool {
+	if c.result == nil {
+		return false
+	}
+
+	return slices.ContainsFunc(c.result.lists, func(other *checkedList) bool {
 		first := c.result.lists[0]
-		return l.List == list && l != first && l.IsPlain == first.IsPlain &&
-			slices.Equal(l.Columns, first.Columns) && slices.Equal(l.Unused, first.Unused)
+		if other.List != list || other == first {
+			return false
+		}
+		return other.IsPlain == first.IsPlain &&
+			slices.Equal(other.Columns, first.Columns) && slices.Equal(other.Unused, first.Unused)
 	})
 }
 
-// asksTheSame reports whether the answer to a choice is one to another, too. Titles may differ in
-// their numbers, as "Fair 2024" and "Fair 2025".
+// asksTheSame reports whether the answer to a choice also answers another choice. Titles may differ
+// in their numbers, as "Fair 2024" and "Fair 2025".
 func asksTheSame(answered, other *lists.Choice) bool {
+	isSameKind := answered.Column == other.Column && answered.ReadAs == other.ReadAs &&
+		answered.HasRemarks == other.HasRemarks
+	if !isSameKind {
+		return false
+	}
+
+	textOf := func(q lists.Question) string {
+		if other.Column == lists.TitleColumn {
+			return strings.Trim(q.Value, "0123456789 ")
+		}
+		return q.Value
+	}
 	isNew := func(q lists.Question) bool {
 		return !slices.ContainsFunc(answered.Questions, func(known lists.Question) bool {
-			return known.Value == q.Value || other.Column == lists.TitleColumn &&
-				strings.Trim(known.Value, "0123456789 ") == strings.Trim(q.Value, "0123456789 ")
+			return textOf(known) == textOf(q)
 		})
 	}
-	return answered.Column == other.Column && answered.ReadAs == other.ReadAs &&
-		answered.HasRemarks == other.HasRemarks && !slices.ContainsFunc(other.Questions, isNew)
+	return !slices.ContainsFunc(other.Questions, isNew)
 }
 
 // answerList checks a list again, with the answers of a form.
@@ -246,51 +313,86 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 	if err != nil {
 		return err
 	}
-	changed := c.upload
-	changed.options.Lists = map[string]lists.Options{}
-	answeredFor := func(list string) string { // the list whose fields have the answers
-		if r.PostForm.Has("same") && c.isLikeFirst(list) {
-			return c.result.lists[0].List
-		}
-		return list
-	}
-	for _, name := range c.lists {
-		own := c.optionsOf(name)
-		if err == nil {
-			err = r.setListOptions(&own, r.PostForm, c.fieldsOf(answeredFor(name)))
-		}
-		own.Method = cmp.Or(c.options.Method, own.Method) // a bought upload stays one
-		changed.options.Lists[name] = own
-	}
-	if err == nil && c.files == nil {
-		err = errListForgotten
-	}
+
+	changed, err := r.answeredUpload(c)
 	if err != nil {
 		r.console.checks.release(c, nil, nil)
 		return err
 	}
+
+	r.console.checks.update(func() {
+		c.upload = changed
+		c.next = c.path
+	})
+	go r.console.check(ctx, c)
+	return r.redirect(c.path + "/running")
+}
+
+// answeredUpload returns the upload of a reserved check, with the options and answers of a form.
+func (r *request) answeredUpload(c *listCheck) (upload, error) {
+	changed := c.upload
+	changed.options.Lists = map[string]lists.Options{}
+	for _, name := range c.lists {
+		own := c.optionsOf(name)
+		fields := c.fieldsOf(r.answeringList(c, name))
+		if err := r.setListOptions(&own, r.PostForm, fields); err != nil {
+			return upload{}, err
+		}
+
+		// No answer about one list changes that the upload was bought.
+		own.Method = cmp.Or(c.options.Method, own.Method)
+		changed.options.Lists[name] = own
+	}
+
+	if c.files == nil {
+		return upload{}, errListForgotten
+	}
+
 	changed.given = map[string]string{}
 	for _, choice := range c.choices {
-		field, asked, list := answerField(choice), choice, answeredFor(choice.File)
-		for i := 0; i < len(c.choices) && asked.File != list; i++ {
-			if c.choices[i].File == list && asksTheSame(&c.choices[i], &choice) {
-				asked = c.choices[i]
-			}
-		}
-		given := r.PostForm.Get(answerField(asked))
-		if given == "" && asked.HasRemarks && !mayDeny(asked) {
-			given = r.PostForm.Get(fieldOfOthers(asked))
-		}
-		if answer, err := lists.ParseAnswer(given); err == nil || given == "only-no" {
+		field := answerField(choice)
+		given := r.answerTo(c, choice)
+
+		answer, err := lists.ParseAnswer(given)
+		switch {
+		case err == nil || given == "only-no":
 			changed.options.Answers.Choose(c.list, choice, answer)
 			changed.given[field] = given
-		} else if c.given[field] != "" {
+		case c.given[field] != "":
+			// The user has taken an earlier answer back.
 			changed.options.Answers.Clear(c.list, choice)
 		}
 	}
-	r.console.checks.update(func() { c.upload, c.next = changed, c.path })
-	go r.console.check(ctx, c)
-	return r.redirect(c.path + "/running")
+	return changed, nil
+}
+
+// answeringList returns the list whose fields have the answers about a list. That is the first list
+// if the user has said that its answers apply to all lists with the same columns.
+func (r *request) answeringList(c *listCheck, list string) string {
+	if r.PostForm.Has("same") && c.isLikeFirst(list) {
+		return c.result.lists[0].List
+	}
+	return list
+}
+
+// answerTo returns the form's answer to a choice, or "".
+func (r *request) answerTo(c *listCheck, choice lists.Choice) string {
+	asked := choice
+	if list := r.answeringList(c, choice.File); list != choice.File {
+		same := slices.IndexFunc(c.choices, func(other lists.Choice) bool {
+			return other.File == list && asksTheSame(&other, &choice)
+		})
+		if same >= 0 {
+			asked = c.choices[same]
+		}
+	}
+
+	// The joint answer about a column's other texts never applies to a possible opt-out.
+	given := r.PostForm.Get(answerField(asked))
+	if given == "" && asked.HasRemarks && !mayDeny(asked) {
+		return r.PostForm.Get(fieldOfOthers(asked))
+	}
+	return given
 }
 
 // setListOptions sets what a form says about a list, in the fields whose names have this end. What
@@ -317,6 +419,7 @@ func (r *request) setListOptions(o *lists.Options, form url.Values, end string) 
 			set(strings.TrimSpace(form.Get(name + end)))
 		}
 	}
+
 	if at := form.Get("at" + end); at != "" {
 		read, err := r.parseTime(at)
 		if err != nil {

@@ -43,6 +43,7 @@ type recordedList struct {
 
 // recordList imports a checked list, or its opt-outs, once for each form.
 func recordList(r *request, now listCheck, c *listCheck) error {
+	// The form has the number of imports that its page knew of. Another number shows a repeat.
 	sent, err := strconv.Atoi(r.PostFormValue("sequence"))
 	switch {
 	case err != nil || now.stop != nil || sent != len(now.recorded):
@@ -52,40 +53,55 @@ func recordList(r *request, now listCheck, c *listCheck) error {
 	case now.files == nil:
 		return errListForgotten
 	}
+
 	ctx, err := r.console.checks.reserve(r.console.closed, c)
-	if errors.Is(err, errOwnListRuns) && r.console.checks.isRunning(c) { // since the same click
+	if errors.Is(err, errOwnListRuns) && r.console.checks.isRunning(c) {
+		// The other request of a double click has just begun the import.
 		return r.redirect(now.path + "/running")
 	}
 	if err != nil {
 		return err
 	}
-	if sent != len(c.recorded) { // the same form was faster
+	if sent != len(c.recorded) {
+		// The other request of a double click has already finished the import.
 		r.console.checks.release(c, nil, nil)
 		return r.redirect(now.path + "/running")
 	}
-	tenant, checks := r.console.o.Tenant, &r.console.checks
-	to := &recordedList{part: path.Base(r.URL.Path), at: time.Now(), listPeople: newListPeople()}
-	return r.begin(c, to, func() { // nobody else reads the import before it has ended
-		list, err := now.open(ctx, to.part)
-		if err != nil {
-			to.err = err
-			return
+
+	into := &recordedList{part: path.Base(r.URL.Path), at: time.Now(), listPeople: newListPeople()}
+	return r.begin(c, into, func() { r.console.importList(ctx, c, &now.upload, into) })
+}
+
+// importList imports an upload, and notes the progress in its check. The outcome needs no lock,
+// because nobody reads it before the import has ended.
+func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, into *recordedList) {
+	list, err := u.open(ctx, into.part)
+	if err != nil {
+		into.err = err
+		return
+	}
+	defer list.Close() //nolint:errcheck // it is in memory
+
+	visit := func(soFar *importer.Summary, row *importer.Row) {
+		if row.Reason() == "" {
+			into.add(&row.Row)
 		}
-		defer list.Close() //nolint:errcheck // it is in memory
-		summary, err := importer.Import(ctx, c.owner.client.ForTenant(tenant), list,
-			importer.Options{Tenant: tenant, RefusalsOnly: to.part == recordRefusals},
-			func(s *importer.Summary, row *importer.Row) {
-				if row.Reason() == "" {
-					to.add(&row.Row)
-				}
-				if s.Rows%1000 == 0 && s.Total > 0 {
-					checks.update(func() { c.rows, c.done = s.Rows, float64(s.Done)/float64(s.Total) })
-				}
+		if soFar.Rows%1000 == 0 && soFar.Total > 0 {
+			c.checks.update(func() {
+				check.rows = soFar.Rows
+				check.done = float64(soFar.Done) / float64(soFar.Total)
 			})
-		to.summary, to.number, to.err = *summary, summary.Number, err
-		r.console.o.Logger.Info("imported a list", "number", to.number, "rows", to.summary.Rows,
-			"written", to.summary.Written, "error", to.err)
-	})
+		}
+	}
+	server := check.owner.client.ForTenant(c.o.Tenant)
+	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: into.part == recordRefusals}
+	summary, err := importer.Import(ctx, server, list, options, visit)
+
+	into.summary = *summary
+	into.number = summary.Number
+	into.err = err
+	c.o.Logger.Info("imported a list", "number", into.number, "rows", into.summary.Rows,
+		"written", into.summary.Written, "error", into.err)
 }
 
 // begin starts a task that goes on without the session, and goes to the page with its progress.

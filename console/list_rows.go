@@ -47,16 +47,18 @@ func (l *listRows) add(row *audit.Row) error {
 	if l.areMixed {
 		stored.List = row.List
 	}
+
+	isBeyondASCII := func(c rune) bool { return c >= utf8.RuneSelf }
 	for _, cell := range stored.Cells {
-		l.isASCII = l.isASCII && strings.IndexFunc(cell, func(c rune) bool {
-			return c >= utf8.RuneSelf
-		}) < 0
+		l.isASCII = l.isASCII && !strings.ContainsFunc(cell, isBeyondASCII)
 	}
+
 	if row.Rejected != nil {
 		stored.Rejected = reasonOfRow(row.Rejected)
 		stored.IsOpen = missingIn(row.Rejected) != "" || stored.Rejected == leftOutRow
 	} else {
-		stored.IsAllowed, stored.Reason = row.IsAllowed(), row.Answer.GetAnswer().GetReason()
+		stored.IsAllowed = row.IsAllowed()
+		stored.Reason = row.Answer.GetAnswer().GetReason()
 		stored.Remedy = row.Remedy()
 	}
 	return l.encoding.Encode(stored)
@@ -69,7 +71,7 @@ func (l *listRows) close() error {
 }
 
 // write writes the first allowed row of each person, or all rows with their answers in words.
-func (l *listRows) write(w io.Writer, all bool, words *people.Words, language int) error {
+func (l *listRows) write(w io.Writer, all bool, words *people.Renderer, language int) error {
 	var added []string
 	if all {
 		added = addedColumns[language][:]
@@ -77,7 +79,10 @@ func (l *listRows) write(w io.Writer, all bool, words *people.Words, language in
 			added = append(added, [...]string{"list", "Liste"}[language])
 		}
 	}
-	out, err := l.output.NewWriter(w, l.isASCII && (!all || language == 0 && !l.areMixed), added...)
+
+	// German answers have umlauts, and the name of a list may have any character.
+	addsOnlyASCII := !all || (language == 0 && !l.areMixed)
+	out, err := l.output.NewWriter(w, l.isASCII && addsOnlyASCII, added...)
 	if err != nil {
 		return err
 	}
@@ -85,13 +90,18 @@ func (l *listRows) write(w io.Writer, all bool, words *people.Words, language in
 	if err != nil {
 		return err
 	}
-	for rows := gob.NewDecoder(text); ; {
+
+	rows := gob.NewDecoder(text)
+	for {
 		var row listRow
-		if err := rows.Decode(&row); errors.Is(err, io.EOF) {
+		err := rows.Decode(&row)
+		if errors.Is(err, io.EOF) {
 			return out.Close()
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
+
 		if all {
 			row.Cells = append(row.Cells, row.answer(words, language)...)
 			if l.areMixed {
@@ -107,8 +117,9 @@ func (l *listRows) write(w io.Writer, all bool, words *people.Words, language in
 }
 
 // answer returns the cells of addedColumns.
-func (r *listRow) answer(words *people.Words, language int) []string {
-	allowed, todo := phrase{"no", "nein"}, remedyOf(r.IsAllowed, r.Remedy)
+func (r *listRow) answer(words *people.Renderer, language int) []string {
+	allowed := phrase{"no", "nein"}
+	todo := remedyOf(r.IsAllowed, r.Remedy)
 	if r.Rejected != "" {
 		todo = phrase{"Correct the row, and check the list again.",
 			"Zeile berichtigen und die Liste neu prüfen."}
@@ -120,6 +131,7 @@ func (r *listRow) answer(words *people.Words, language int) []string {
 			allowed[language], rowProblem(r.Rejected)[language] + ".", todo[language], r.Rejected,
 		}
 	}
+
 	if r.IsAllowed {
 		allowed = phrase{"yes", "ja"}
 	}
@@ -134,7 +146,7 @@ func (r *listRow) answer(words *people.Words, language int) []string {
 }
 
 // reasonWords says why an answer is allowed or denied.
-func reasonWords(words *people.Words, reason consentv1.Reason) string {
+func reasonWords(words *people.Renderer, reason consentv1.Reason) string {
 	answer := &consentv1.Answer{Reason: reason}
 	return words.Answer(people.Answer{Usual: answer, Widest: answer}).Why
 }
@@ -142,15 +154,20 @@ func reasonWords(words *people.Words, reason consentv1.Reason) string {
 // downloadList sends the allowed rows, or all rows with their answers.
 func downloadList(r *request, c listCheck, _ *listCheck) error {
 	all := r.PathValue("file") == "all"
-	if c.result == nil || c.result.rows == nil || !all && r.PathValue("file") != "allowed" {
+	isKnownFile := all || r.PathValue("file") == "allowed"
+	if c.result == nil || c.result.rows == nil || !isKnownFile {
 		return errNotFound
 	}
+
 	// No other call would notice that the token was revoked after the check.
 	if _, err := callerOf(r.Context(), r.session.client); err != nil {
 		return err
 	}
-	rows, words := c.result.rows, r.words(0)
-	end, kind := rows.output.Extension(), "text/csv"
+
+	rows := c.result.rows
+	words := r.words(0)
+	end := rows.output.Extension()
+	kind := "text/csv"
 	if end == ".xlsx" {
 		kind = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 	}
@@ -158,6 +175,7 @@ func downloadList(r *request, c listCheck, _ *listCheck) error {
 	if err := r.download(name, kind, func(io.Writer) error { return nil }); err != nil {
 		return err
 	}
+
 	if err := rows.write(r.w, all, words, r.language); err != nil {
 		r.console.o.Logger.Debug("download ended early", "error", err)
 		panic(http.ErrAbortHandler) // a part of the list mustn't look complete

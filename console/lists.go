@@ -117,39 +117,60 @@ var (
 func (l *listChecks) reserve(parent context.Context, c *listCheck) (context.Context, error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
+
+	if err := l.makeRoom(c); err != nil {
+		return nil, err
+	}
+	if !slices.Contains(l.all, c) {
+		l.register(c)
+	}
+
+	c.expiry.Stop()
+	ctx, stop := context.WithCancel(parent)
+	c.stop = stop
+	c.task = ""
+	return ctx, nil
+}
+
+// makeRoom returns an error if a check can't run now. If too many uploads are in memory, the oldest
+// idle upload loses its files. The caller holds the mutex.
+func (l *listChecks) makeRoom(c *listCheck) error {
 	held := 0
 	for _, other := range l.all {
-		if other.stop != nil && other.owner.work == c.owner.work {
-			return nil, errOwnListRuns
+		isRunning := other.stop != nil
+		if isRunning && other.owner.work == c.owner.work {
+			return errOwnListRuns
 		}
-		if other != c && (other.stop != nil || other.files != nil) {
+		if other != c && (isRunning || other.files != nil) {
 			held++
 		}
 	}
-	if held >= maxUploads {
-		oldest := slices.IndexFunc(l.all, func(other *listCheck) bool {
-			return other != c && other.stop == nil && other.files != nil
-		})
-		if oldest < 0 {
-			return nil, errListsRun
-		}
-		l.all[oldest].files, l.all[oldest].list = nil, nil
+	if held < maxUploads {
+		return nil
 	}
-	if !slices.Contains(l.all, c) {
-		l.all = append(l.all, c)
-		c.unwatch = l.watch(c)
-		c.expiry = time.AfterFunc(keepResult, func() {
-			l.update(func() {
-				if c.stop == nil { // it may have been reserved since
-					l.remove(c)
-				}
-			})
-		})
+
+	oldest := slices.IndexFunc(l.all, func(other *listCheck) bool {
+		return other != c && other.stop == nil && other.files != nil
+	})
+	if oldest < 0 {
+		return errListsRun
 	}
-	c.expiry.Stop()
-	ctx, stop := context.WithCancel(parent)
-	c.stop, c.task = stop, ""
-	return ctx, nil
+	l.all[oldest].files, l.all[oldest].list = nil, nil
+	return nil
+}
+
+// register adds a new check, with the timer that forgets it. The caller holds the mutex.
+func (l *listChecks) register(c *listCheck) {
+	l.all = append(l.all, c)
+	c.unwatch = l.watch(c)
+	c.expiry = time.AfterFunc(keepResult, func() {
+		l.update(func() {
+			// The check may have been reserved again while the timer waited for the mutex.
+			if c.stop == nil {
+				l.remove(c)
+			}
+		})
+	})
 }
 
 // release ends what reserve has begun, and sets the outcome. A check without one is forgotten at
@@ -254,7 +275,7 @@ func aboutList(p func(r *request, now listCheck, c *listCheck) error) page {
 
 // listsData is the data of the page that takes a list.
 type listsData struct {
-	Words  *people.Words
+	Words  *people.Renderer
 	Checks []listLink // newest first
 	Wrong  string     // what is wrong with the form that was sent
 }
@@ -311,65 +332,102 @@ func uploadList(r *request) error {
 	return r.redirect(c.path + "/running")
 }
 
-// receiveList reads the form into memory. ParseMultipartForm would write the list to a disk.
-func (r *request) receiveList() (u upload, err error) {
-	parts, err := r.MultipartReader()
+// receiveList reads the form with a list, and returns the upload with its options.
+func (r *request) receiveList() (upload, error) {
+	form, files, err := r.readListForm()
 	if err != nil {
-		return u, errNoList
+		return upload{}, err
 	}
-	form, names := url.Values{}, []string(nil)
-	// One buffer of the final size never grows, which would take twice the memory.
-	size := max(0, min(r.ContentLength, maxUpload+1)) + bytes.MinRead
-	data := bytes.NewBuffer(make([]byte, 0, size))
-	for {
-		part, err := parts.NextPart()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return u, errListCut
-		}
-		if part.FormName() != "file" {
-			value, err := io.ReadAll(io.LimitReader(part, maxForm))
-			if err != nil {
-				return u, errListCut
-			}
-			form.Add(part.FormName(), string(value))
-			continue
-		}
-		start := data.Len()
-		if _, err = io.Copy(data, io.LimitReader(part, maxUpload+1-int64(start))); err != nil {
-			return u, errListCut
-		}
-		if data.Len() > maxUpload {
-			return u, errListTooLarge
-		}
-		if part.FileName() != "" {
-			u.files = append(u.files, lists.MemoryFile{Name: part.FileName(), Data: data.Bytes()[start:]})
-			names = append(names, part.FileName())
-		}
+	if len(files) == 0 {
+		return upload{}, errNoList
 	}
-	if len(u.files) == 0 {
-		return u, errNoList
-	}
-	u.fileName = strings.TrimSuffix(names[0], path.Ext(names[0]))
-	if u.name = strings.Join(names[:min(len(names), maxNames)], ", "); len(names) > maxNames {
-		u.name += " …"
+
+	u := upload{
+		files:        files,
+		name:         nameOfUpload(files),
+		fileName:     strings.TrimSuffix(files[0].Name, path.Ext(files[0].Name)),
+		similarGoods: form.Get("similar_goods") == "yes",
 	}
 	u.options = lists.Options{
 		Format: lists.Auto, Permission: form.Get("permission"), MaxUnpacked: maxUpload,
 		Answers: &lists.Answers{}, Undecided: true, Country: r.country(), Policy: r.words(0).Policy(),
 		IgnoreBought: true,
 	}
+
+	// A list whose origin the form doesn't say is treated as bought, so it proves no consent.
 	origin := form.Get("format")
-	if u.options.DenialsOnly = origin != "auto"; origin != "auto" && origin != "records" {
-		u.options.Method = consentv1.Method_METHOD_BOUGHT_LIST // also without an answer
+	u.options.DenialsOnly = origin != "auto"
+	if origin != "auto" && origin != "records" {
+		u.options.Method = consentv1.Method_METHOD_BOUGHT_LIST
 	}
-	u.similarGoods = form.Get("similar_goods") == "yes"
-	if err = r.setListOptions(&u.options, form, ""); len(u.files) > 1 {
-		u.notice, u.options.NoticeVersion = u.options.NoticeVersion, 0 // it may hold for one of them
+	err = r.setListOptions(&u.options, form, "")
+
+	// The version of the notice may be right for only one of several files. It becomes a proposal.
+	if len(files) > 1 {
+		u.notice = u.options.NoticeVersion
+		u.options.NoticeVersion = 0
 	}
 	return u, err
+}
+
+// readListForm reads fields and files into memory. ParseMultipartForm would write a list to a disk.
+func (r *request) readListForm() (form url.Values, files []lists.MemoryFile, err error) {
+	parts, err := r.MultipartReader()
+	if err != nil {
+		return nil, nil, errNoList
+	}
+
+	// One buffer of the final size never grows, which would take twice the memory.
+	size := max(0, min(r.ContentLength, maxUpload+1)) + bytes.MinRead
+	data := bytes.NewBuffer(make([]byte, 0, size))
+
+	form = url.Values{}
+	for {
+		part, err := parts.NextPart()
+		if errors.Is(err, io.EOF) {
+			return form, files, nil
+		}
+		if err != nil {
+			return nil, nil, errListCut
+		}
+
+		if part.FormName() != "file" {
+			value, err := io.ReadAll(io.LimitReader(part, maxForm))
+			if err != nil {
+				return nil, nil, errListCut
+			}
+			form.Add(part.FormName(), string(value))
+			continue
+		}
+
+		// One byte beyond the limit shows that the files are too large.
+		start := data.Len()
+		if _, err = io.Copy(data, io.LimitReader(part, maxUpload+1-int64(start))); err != nil {
+			return nil, nil, errListCut
+		}
+		if data.Len() > maxUpload {
+			return nil, nil, errListTooLarge
+		}
+
+		// A browser sends a part without a name if no file was chosen.
+		if name := part.FileName(); name != "" {
+			files = append(files, lists.MemoryFile{Name: name, Data: data.Bytes()[start:]})
+		}
+	}
+}
+
+// nameOfUpload joins the names of the first files.
+func nameOfUpload(files []lists.MemoryFile) string {
+	var names []string
+	for _, file := range files[:min(len(files), maxNames)] {
+		names = append(names, file.Name)
+	}
+
+	name := strings.Join(names, ", ")
+	if len(files) > maxNames {
+		name += " …"
+	}
+	return name
 }
 
 var (

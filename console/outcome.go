@@ -63,8 +63,10 @@ func (r *request) record(events []*consentv1.Event) error {
 	}
 	now := r.console.clock.now()
 	a := r.action()
-	if _, isSent := r.session.outcomes.Load(requestID); !isSent &&
-		r.PostFormValue("unknown") == "" && r.isUnknown(r.who.ID) {
+
+	// An id without a record may be a typo, so the form asks once more before its first write.
+	_, isSent := r.session.outcomes.Load(requestID)
+	if !isSent && r.PostFormValue("unknown") == "" && r.isUnknown(r.who.ID) {
 		mistake := r.say(phrase{
 			"Say whether this is the right person", "Bitte sagen, ob das die richtige Person ist",
 		})
@@ -73,23 +75,33 @@ func (r *request) record(events []*consentv1.Event) error {
 		}
 		return r.preview(http.StatusBadRequest, events, mistake)
 	}
+
 	next := &outcome{person: r.who, action: a, RequestID: requestID, Events: events, sent: now}
 	if first := r.firstSent(); !first.IsZero() {
-		next.sent, next.isAgain = first, true
+		next.sent = first
+		next.isAgain = true
 	}
 	kept, _ := r.session.outcomes.LoadOrStore(requestID, next)
 	o := kept.(*outcome) //nolint:errcheck // it holds nothing else
+
 	// The write goes on if the browser leaves, or has to be told that there is no answer yet.
 	select {
 	case <-o.begin(r):
 	case <-r.Context().Done():
 	}
+	return r.showAttempt(o)
+}
+
+// showAttempt answers a form by how far its write has come.
+func (r *request) showAttempt(o *outcome) error {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
-	isExpired := errors.Is(o.err, consent.ErrRequestExpired) // the form or its preview is shown again
+
+	// After its request id has expired, a form or its preview is shown again, with a new id.
+	isExpired := errors.Is(o.err, consent.ErrRequestExpired)
 	switch {
 	case o.Reply != nil:
-		return r.redirect(r.who.Path + "/recorded/" + requestID)
+		return r.redirect(r.who.Path + "/recorded/" + o.RequestID)
 	case isExpired && o.Name != actionErase:
 		r.PostForm.Set("late", "yes")
 		if o.inDoubt {
@@ -104,12 +116,15 @@ func (r *request) record(events []*consentv1.Event) error {
 			"Diese Seite war zu lange offen: bitte noch einmal klicken",
 		}))
 	}
+
+	// The form keeps the time of its first sending, because another session may send it again.
 	if !o.sent.IsZero() {
-		r.PostForm.Set("sent", o.sent.Format(time.RFC3339Nano)) // for another session
+		r.PostForm.Set("sent", o.sent.Format(time.RFC3339Nano))
 	}
 	if o.attempt != nil {
+		// The write goes on.
 		return &client.WriteError{
-			RequestID: requestID, Unknown: true, Err: errors.New("no answer yet"), // the write goes on
+			RequestID: o.RequestID, Unknown: true, Err: errors.New("no answer yet"),
 		}
 	}
 	return o.err
@@ -264,7 +279,7 @@ func showOutcome(r *request) error {
 	}
 	data := struct {
 		*outcome
-		Words   *people.Words
+		Words   *people.Renderer
 		Missing []missing
 		// Unconfirmed are the fields for the confirmation that is missing.
 		Unconfirmed template.URL

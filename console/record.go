@@ -24,7 +24,7 @@ import (
 type formData struct {
 	person
 	*action
-	Words        *people.Words
+	Words        *people.Renderer
 	Events       []eventData     // that can be corrected
 	Facts        []people.Fact   // that are recorded
 	Wishes       []wish          // of a person who wants something again
@@ -64,8 +64,8 @@ func (d formData) Marks(field string) template.HTMLAttr {
 
 // IsOpen reports whether there is something to choose in the form.
 func (d formData) IsOpen() bool {
-	return !slices.Contains(d.Fields, "entry") && !slices.Contains(d.Fields, "wanted") ||
-		len(d.Events)+len(d.Wishes) > 0
+	needsChoice := slices.Contains(d.Fields, "entry") || slices.Contains(d.Fields, "wanted")
+	return !needsChoice || len(d.Events)+len(d.Wishes) > 0
 }
 
 // channel is a choice of messages.
@@ -84,48 +84,76 @@ func (r *request) renderForm(status int, mistake string) error {
 		return errNotFound
 	}
 	data.Sent = r.Form
+
 	for _, field := range data.Fields {
-		var err error
-		switch field {
-		case "entry":
-			data.Events, err = r.correctable(data.Words)
-		case "wanted":
-			data.Wishes, err = r.wishes(data.Words)
-		case "consent":
-			if policy := data.Words.Policy(); policy != nil {
-				for i := range policy.Permissions {
-					data.Notice = max(data.Notice, policy.Permissions[i].NoticeCurrent)
-				}
-			}
-			var record *consentv1.SubjectRecord
-			record, err = r.recordOf(r.Context(), data.ID)
-			data.IsSuppressed = record.GetSuppressedAt() != nil
-		case "facts":
-			var file *people.File
-			if file, err = r.tenant().Read(r.Context(), data.ID); err == nil {
-				data.Facts = data.Words.FactsOf(&file.Subjects[0])
-			}
-		case "bounce": // the policy's channels; the one that reaches the person's id is chosen
-			own := kindsOf(r.who.ID)
-			if own == nil {
-				own = []consent.Kind{consent.KindPost}
-			}
-			chosen := cmp.Or(r.Form.Get("channel"), r.channels(own)[0])
-			for _, name := range r.channels([]consent.Kind{
-				consent.KindEmail, consent.KindPost, consent.KindPhone, consent.KindSMS,
-				consent.KindMessenger, consent.KindAutocall, consent.KindFax, consent.KindPush,
-			}) {
-				way := data.Words.Channel(name)
-				data.Channels = append(data.Channels, channel{name, way, name == chosen})
-			}
-		}
-		if err != nil {
+		if err := r.loadField(&data, field); err != nil {
 			return err
 		}
 	}
-	if data.Name != actionErase {
-		return r.render(status, "person-form", data)
+
+	if data.Name == actionErase {
+		return r.renderErasure(status, data)
 	}
+	return r.render(status, "person-form", data)
+}
+
+// loadField reads what a part of a form shows or offers.
+func (r *request) loadField(data *formData, field string) (err error) {
+	switch field {
+	case "entry":
+		data.Events, err = r.correctable(data.Words)
+	case "wanted":
+		data.Wishes, err = r.wishes(data.Words)
+	case "consent":
+		data.Notice = newestNotice(data.Words.Policy())
+		record, err := r.recordOf(r.Context(), data.ID)
+		if err != nil {
+			return err
+		}
+		data.IsSuppressed = record.GetSuppressedAt() != nil
+	case "facts":
+		file, err := r.tenant().Read(r.Context(), data.ID)
+		if err != nil {
+			return err
+		}
+		data.Facts = data.Words.FactsOf(&file.Subjects[0])
+	case "bounce":
+		data.Channels = r.bounceChannels(data.Words)
+	}
+	return err
+}
+
+// newestNotice returns the highest current version of a notice in a policy, or 0.
+func newestNotice(policy *consent.Policy) (version uint32) {
+	if policy == nil {
+		return 0
+	}
+	for i := range policy.Permissions {
+		version = max(version, policy.Permissions[i].NoticeCurrent)
+	}
+	return version
+}
+
+// bounceChannels returns the channels that a message may come back from. Unless the form has chosen
+// a channel, the one that reaches the person's id is chosen, and for other ids the post.
+func (r *request) bounceChannels(words *people.Renderer) (channels []channel) {
+	own := kindsOf(r.who.ID)
+	if own == nil {
+		own = []consent.Kind{consent.KindPost}
+	}
+	chosen := cmp.Or(r.Form.Get("channel"), r.channels(own)[0])
+
+	for _, name := range r.channels([]consent.Kind{
+		consent.KindEmail, consent.KindPost, consent.KindPhone, consent.KindSMS,
+		consent.KindMessenger, consent.KindAutocall, consent.KindFax, consent.KindPush,
+	}) {
+		channels = append(channels, channel{name, words.Channel(name), name == chosen})
+	}
+	return channels
+}
+
+// renderErasure shows the form of an erasure. A dry run says what it would remove and change.
+func (r *request) renderErasure(status int, data formData) error {
 	reply, receipt, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
 		ValidateOnly: true, Compare: true, Events: []*consentv1.Event{{
 			Subject: data.ID, Kind: consentv1.EventKind_EVENT_KIND_ERASED,
@@ -134,14 +162,16 @@ func (r *request) renderForm(status int, mistake string) error {
 	if err != nil {
 		return err
 	}
-	data.Receipt, data.IsUnclear = receipt, reply.GetComparison() == nil
+
+	data.Receipt = receipt
+	data.IsUnclear = reply.GetComparison() == nil
 	data.Changes = describeChanges(data.Words, reply.GetComparison())
 	data.IsUnknown = r.isUnknown(r.who.ID)
 	return r.render(status, "person-erase", data)
 }
 
 // correctable returns the events of the person that can be corrected, newest first.
-func (r *request) correctable(words *people.Words) (entries []eventData, err error) {
+func (r *request) correctable(words *people.Renderer) (entries []eventData, err error) {
 	events, _, err := r.tenant().Events(r.Context(), r.who.ID, current(), false)
 	for _, e := range slices.Backward(events) {
 		if entry := describeEvent(words, e); entry.Name != "" {
@@ -166,6 +196,7 @@ func submitForm(r *request) error {
 	if a == nil {
 		return errNotFound
 	}
+
 	events, err := a.events(r)
 	if mistake, found := errors.AsType[*mistakeError](err); found {
 		return r.renderForm(http.StatusBadRequest, mistake[r.language])
@@ -173,6 +204,7 @@ func submitForm(r *request) error {
 	if err != nil {
 		return err
 	}
+
 	if r.PostFormValue("confirmed") == "" && a.Name != actionErase {
 		return r.goToPreview()
 	}
@@ -217,20 +249,24 @@ func showForm(r *request) error {
 	if id == "" || !query.Has("preview") {
 		return r.renderForm(http.StatusOK, "")
 	}
+
 	if renewed := r.PostForm.Get("request_id"); renewed != id {
 		return r.redirect(r.URL.Path + "?preview=" + renewed)
 	}
+
 	kept, isSent := r.session.outcomes.Load(id)
 	parsed, err := uuid.Parse(id)
 	isExpired := err == nil && time.Since(time.Unix(parsed.Time().UnixTime())) > formLife
-	switch { // an outcome is there after Back
+	switch {
 	case r.outcome(id) != nil:
+		// The form is recorded, and the user has gone back to its preview.
 		return r.redirect(r.who.Path + "/recorded/" + id)
 	case isSent && kept.(*outcome).mayBeRecorded(): //nolint:errcheck // it holds nothing else
 		r.PostForm.Set("late", "doubt")
 	case !isSent && isExpired:
 		return r.goToPreview()
 	}
+
 	now := r.console.clock.now()
 	events, err := r.action().events(r)
 	if err == nil {
@@ -248,7 +284,7 @@ func showForm(r *request) error {
 type previewData struct {
 	person
 	*action
-	Words     *people.Words
+	Words     *people.Renderer
 	Events    []people.EventText             // that will be recorded, or corrected
 	Reply     *consentv1.WriteEventsResponse // to the dry run
 	Sent      url.Values                     // the form's fields, which the confirmation sends again
@@ -270,6 +306,7 @@ type changes struct {
 
 type change struct{ Before, After people.AnswerText }
 
+// preview shows what the events of a form will change, by a dry run.
 func (r *request) preview(status int, events []*consentv1.Event, mistake string) error {
 	events = datedDenials(events, r.firstSent())
 	reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
@@ -284,14 +321,10 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 	if err != nil {
 		return err
 	}
+
 	data := previewData{
 		person: r.who, action: r.action(), Words: r.words(0), Reply: reply, Sent: r.PostForm,
 		IsUnknown: r.isUnknown(r.who.ID), IsUnclear: reply.GetComparison() == nil, Mistake: mistake,
-	}
-	isBlocking := func(e *consentv1.Event) bool { // it only takes permissions away
-		a := e.GetAttributes()
-		return people.EventOf(e).IsDenial() || a != nil && a.GuardianAuthorised != nil &&
-			!a.GetGuardianAuthorised()
 	}
 	if data.IsUnclear && !slices.ContainsFunc(events, isBlocking) {
 		return &mistakeError{
@@ -299,6 +332,7 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 			"Das kann etwas erlauben, und das ist im Moment nicht bekannt: bitte später noch einmal.",
 		}
 	}
+
 	data.Events, data.NewID = describeWrite(data.Words, stamped(events, reply))
 	if data.Name == actionCorrect {
 		entries, err := r.correctable(data.Words)
@@ -311,9 +345,18 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 			}
 		}
 	}
+
 	data.Changes = describeChanges(data.Words, reply.GetComparison())
 	data.Missing = findMissing(data.Words, reply, events)
 	return r.render(status, "preview", data)
+}
+
+// isBlocking reports whether an event takes permissions away: it is a blocking event, or has a
+// guardian's refusal.
+func isBlocking(event *consentv1.Event) bool {
+	facts := event.GetAttributes()
+	isRefusal := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()
+	return people.EventOf(event).IsDenial() || isRefusal
 }
 
 // stamped returns the events of a write with the times that the server has given them.
@@ -328,7 +371,7 @@ func stamped(events []*consentv1.Event, reply *consentv1.WriteEventsResponse) []
 
 // describeWrite returns the events of a write in words, and the id that it links the person with.
 func describeWrite(
-	words *people.Words, events []*consentv1.Event,
+	words *people.Renderer, events []*consentv1.Event,
 ) (texts []people.EventText, linked string) {
 	for _, e := range events {
 		texts = append(texts, words.Event(&consentv1.RecordedEvent{Event: e}))
@@ -342,7 +385,7 @@ func describeWrite(
 // describeChanges returns the answers that change for each id of a person. Linked ids that the
 // request doesn't name are together if the same answers change. A new reason for the same answer is
 // no change.
-func describeChanges(words *people.Words, compared *consentv1.Comparison) (list []changes) {
+func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (list []changes) {
 	for _, s := range compared.GetSubjects() {
 		next := changes{ID: s.GetSubject(), IDs: 1}
 		for _, a := range s.GetAnswers() {
@@ -358,6 +401,7 @@ func describeChanges(words *people.Words, compared *consentv1.Comparison) (list 
 				next.Answers = append(next.Answers, c)
 			}
 		}
+
 		same := slices.IndexFunc(list, func(c changes) bool {
 			return c.ID == "" && next.ID == "" && slices.Equal(c.Answers, next.Answers)
 		})

@@ -102,7 +102,7 @@ func TestFactsLearnedLater(t *testing.T) {
 				if v := file.Subjects[0].Denied[e]; v != nil {
 					marked = v.Reason
 				}
-				ruling, err := tenant.Ruling(t.Context(), anna, news, at)
+				ruling, err := tenant.DecisionReport(t.Context(), anna, news, at)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -126,7 +126,7 @@ func TestFactsLearnedLater(t *testing.T) {
 // rulingPages returns the file for an authority and the letter to the person, about day 20.
 func (tenant testTenant) rulingPages(t *testing.T, language string) (file, letter string) {
 	t.Helper()
-	ruling, err := tenant.Ruling(t.Context(), anna, news, onDay(20).AsTime())
+	ruling, err := tenant.DecisionReport(t.Context(), anna, news, onDay(20).AsTime())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,13 +239,13 @@ func TestStatedAge(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			words, err := newWords("en", time.UTC, nil)
+			words, err := newRenderer("en", time.UTC, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
 			texts := []string{file, words.Answer(all[0]).Why}
 			for _, v := range held.Subjects[0].Denied {
-				texts = append(texts, words.Verdict(v))
+				texts = append(texts, words.PastDecision(v))
 			}
 			if tt.basis != link {
 				texts = append(texts, letter)
@@ -327,12 +327,12 @@ func TestChildAsCustomer(t *testing.T) {
 			t.Fatalf("the marks are %v", held.Subjects[0].Denied)
 		}
 		for _, v := range held.Subjects[0].Denied {
-			ruling, err := tenant.Ruling(t.Context(), anna, news, v.At)
+			ruling, err := tenant.DecisionReport(t.Context(), anna, news, v.At)
 			if err != nil {
 				t.Fatal(err)
 			}
-			words, _ := held.Words("en")
-			text := words.Ruling(ruling)
+			words, _ := held.Renderer("en")
+			text := words.DecisionReport(ruling)
 			if text.Answer != "No" || !strings.Contains(text.Why, "12 years old") ||
 				!strings.Contains(text.Source, "recital 38") || (ruling.Then != nil) != isLater {
 				t.Errorf("recorded later: %t: %+v", isLater, text)

@@ -20,9 +20,9 @@ type Letter struct {
 
 // write writes a template, with the data that body returns as .Body.
 func (l Letter) write(
-	to io.Writer, name string, p *consent.Policy, at time.Time, body func(*Words) any,
+	to io.Writer, name string, p *consent.Policy, at time.Time, body func(*Renderer) any,
 ) error {
-	w, err := newWords(l.Language, l.Zone, p)
+	w, err := newRenderer(l.Language, l.Zone, p)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (l Letter) write(
 func (f *File) Confirmation(
 	to io.Writer, l Letter, events []*consentv1.Event, receipt *Receipt,
 ) error {
-	return l.write(to, "confirmation", f.policy.Policy, f.ReadAt, func(w *Words) any {
+	return l.write(to, "confirmation", f.policy.Policy, f.ReadAt, func(w *Renderer) any {
 		var body struct {
 			Subject   string
 			Events    []EventText
@@ -101,36 +101,51 @@ var dataQuestions = []struct {
 	},
 }
 
-// dataTexts returns the policy's texts about the data. Purposes with the same text share a line.
-func (w *Words) dataTexts() (list []pageTexts) {
+// dataTexts returns the policy's texts about the data.
+func (w *Renderer) dataTexts() (list []pageTexts) {
 	for _, question := range dataQuestions {
-		var lines []textLine
-		var purposes [][]string // of each line
-		done := map[string]bool{}
-		for i := 0; w.policy != nil && i < len(w.policy.Permissions); i++ {
-			p := &w.policy.Permissions[i]
-			if done[p.Purpose] {
-				continue
-			}
-			done[p.Purpose] = true
-			text := question.of(p).In(w.tag)
-			at := slices.IndexFunc(lines, func(l textLine) bool { return l.Text == text })
-			if at < 0 {
-				at, lines, purposes = len(lines), append(lines, textLine{Text: text}), append(purposes, nil)
-			}
-			purposes[at] = append(purposes[at], w.purpose(p.Purpose))
-		}
-		for i := range lines {
-			if len(lines) > 1 {
-				lines[i].For = w.list(purposes[i])
-			}
-		}
-		if len(lines) == 0 { // no policy
+		lines := w.linesByPurpose(func(p *consent.Permission) string {
+			return question.of(p).In(w.tag)
+		})
+		if len(lines) == 0 {
+			// Without a policy, the question has one line without a text.
 			lines = []textLine{{}}
 		}
 		list = append(list, pageTexts{w.say(question.name), lines})
 	}
 	return list
+}
+
+// linesByPurpose returns the text of each purpose, which is that of its first permission. Purposes
+// with the same text share a line.
+func (w *Renderer) linesByPurpose(textOf func(*consent.Permission) string) (lines []textLine) {
+	if w.policy == nil {
+		return nil
+	}
+
+	purposes := map[string][]string{} // The key is the text.
+	isDone := map[string]bool{}
+	for i := range w.policy.Permissions {
+		permission := &w.policy.Permissions[i]
+		if isDone[permission.Purpose] {
+			continue
+		}
+		isDone[permission.Purpose] = true
+
+		text := textOf(permission)
+		if purposes[text] == nil {
+			lines = append(lines, textLine{Text: text})
+		}
+		purposes[text] = append(purposes[text], w.purpose(permission.Purpose))
+	}
+
+	// A single line is about all purposes, and needn't name them.
+	if len(lines) > 1 {
+		for i := range lines {
+			lines[i].For = w.list(purposes[lines[i].Text])
+		}
+	}
+	return lines
 }
 
 // LacksTexts reports whether the letter has places to fill in, for want of texts in the policy.
@@ -161,7 +176,7 @@ func (f *File) UsesAfterDenials() (n int) {
 
 // afterDenial says to a person that a use came after their opt-out or when they were too young, or
 // returns "".
-func (w *Words) afterDenial(v *Verdict) string {
+func (w *Renderer) afterDenial(v *PastDecision) string {
 	if v.Unclear {
 		return w.say(w.sentences(v.Reason, v.Permission, true).Person)
 	}

@@ -19,9 +19,15 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 	if err != nil {
 		return nil, err
 	}
+
+	// A check takes at most 64 permissions. With 500 ids, its reply has less than 4 MiB.
+	const maxPermissions, perCall = 64, 500
 	permissions := permissionNames(p.Policy)
-	permissions = permissions[:min(len(permissions), 64)] // as many as a check takes
-	const perCall = 500                                   // so that a reply has less than 4 MiB
+	permissions = permissions[:min(len(permissions), maxPermissions)]
+
+	hasSameReason := func(a, b *consentv1.CheckResult) bool {
+		return a.GetAnswer().GetReason() == b.GetAnswer().GetReason()
+	}
 	for ids := range slices.Chunk(typos(address), perCall) {
 		r := &consentv1.BatchCheckRequest{
 			Tenant: t.Name, Permissions: permissions, Consistency: t.Consistency,
@@ -35,12 +41,12 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 		if err != nil || len(reply.GetItems()) != len(r.GetQuestions()) {
 			return nil, err
 		}
+
+		// The address itself has no record, so its answers are those of a stranger.
 		stranger := reply.GetItems()[0].GetResults()
 		for i, item := range reply.GetItems()[1:] {
-			if item.GetStatus() == nil && !slices.EqualFunc(item.GetResults(), stranger,
-				func(a, b *consentv1.CheckResult) bool {
-					return a.GetAnswer().GetReason() == b.GetAnswer().GetReason()
-				}) {
+			isStranger := slices.EqualFunc(item.GetResults(), stranger, hasSameReason)
+			if item.GetStatus() == nil && !isStranger {
 				similar = append(similar, ids[i])
 			}
 		}
@@ -51,29 +57,50 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 // typos returns the texts from which one typo leads to a text: a letter too many, too few or
 // wrong, two swapped, or another ending. Digits stay, because another number is another name.
 func typos(text string) (meant []string) {
-	const letters = "abcdefghijklmnopqrstuvwxyz.-_"
-	const maxBytes = 128 // the number of typos grows with the length
-	isLetter := func(i int) bool { return i < len(text) && strings.IndexByte(letters, text[i]) >= 0 }
-	for i := 0; i <= len(text) && len(text) <= maxBytes; i++ {
-		if i < len(text) && !utf8.RuneStart(text[i]) {
-			continue
-		}
-		for _, letter := range letters {
-			meant = append(meant, text[:i]+string(letter)+text[i:])
-			if isLetter(i) {
-				meant = append(meant, text[:i]+string(letter)+text[i+1:])
-			}
-		}
-		if isLetter(i) {
-			meant = append(meant, text[:i]+text[i+1:])
-		}
-		if isLetter(i) && isLetter(i+1) {
-			meant = append(meant, text[:i]+text[i+1:i+2]+text[i:i+1]+text[i+2:])
+	// The number of typos grows with the length.
+	const maxBytes = 128
+	if len(text) <= maxBytes {
+		for i := range len(text) + 1 {
+			meant = append(meant, typosAt(text, i)...)
 		}
 	}
+
+	stem := text[:strings.LastIndexByte(text, '.')+1]
 	for _, ending := range [...]string{"com", "org", "net", "eu", "de", "at", "ch"} {
-		meant = append(meant, text[:strings.LastIndexByte(text, '.')+1]+ending)
+		meant = append(meant, stem+ending)
 	}
+
 	slices.Sort(meant)
 	return slices.DeleteFunc(slices.Compact(meant), func(one string) bool { return one == text })
+}
+
+// typosAt returns the texts that differ from a text by one typo at an offset, which may be its end.
+func typosAt(text string, i int) (meant []string) {
+	if i < len(text) && !utf8.RuneStart(text[i]) {
+		return nil
+	}
+
+	const letters = "abcdefghijklmnopqrstuvwxyz.-_"
+	isLetter := func(i int) bool {
+		return i < len(text) && strings.IndexByte(letters, text[i]) >= 0
+	}
+	head, tail := text[:i], text[i:]
+
+	// A letter is missing.
+	for _, letter := range letters {
+		meant = append(meant, head+string(letter)+tail)
+	}
+	if !isLetter(i) {
+		return meant
+	}
+
+	// The letter is wrong, is one too many, or is swapped with the next letter.
+	for _, letter := range letters {
+		meant = append(meant, head+string(letter)+tail[1:])
+	}
+	meant = append(meant, head+tail[1:])
+	if isLetter(i + 1) {
+		meant = append(meant, head+tail[1:2]+tail[:1]+tail[2:])
+	}
+	return meant
 }

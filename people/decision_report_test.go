@@ -134,16 +134,16 @@ func TestRuling(t *testing.T) {
 				}
 				tenant.write(t, e)
 			}
-			ruling, err := tenant.Ruling(t.Context(), anna, tt.permission, onDay(20).AsTime())
+			ruling, err := tenant.DecisionReport(t.Context(), anna, tt.permission, onDay(20).AsTime())
 			if err != nil {
 				t.Fatal(err)
 			}
 			for language, want := range map[string]string{"en": tt.want, "de": tt.german} {
-				words, err := tenant.Words(t.Context(), 0, language, time.UTC)
+				words, err := tenant.Renderer(t.Context(), 0, language, time.UTC)
 				if err != nil {
 					t.Fatal(err)
 				}
-				text := words.Ruling(ruling)
+				text := words.DecisionReport(ruling)
 				if got := text.Answer + ": " + text.Why; got != want {
 					t.Errorf("%s, want %s", got, want)
 				}
@@ -179,17 +179,17 @@ func TestRulingSincePolicy(t *testing.T) {
 	use.OccurredAt = nil
 	tenant.write(t, use)
 	used := tenant.read(t, anna).Subjects[0].Events[1].GetEvent().GetOccurredAt().AsTime()
-	ask := func(at time.Time) (*Ruling, *RulingText) {
+	ask := func(at time.Time) (*DecisionReport, *DecisionReportText) {
 		t.Helper()
-		ruling, err := tenant.Ruling(t.Context(), anna, news, at)
+		ruling, err := tenant.DecisionReport(t.Context(), anna, news, at)
 		if err != nil {
 			t.Fatal(err)
 		}
-		words, err := tenant.Words(t.Context(), 0, "en", time.UTC)
+		words, err := tenant.Renderer(t.Context(), 0, "en", time.UTC)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return ruling, words.Ruling(ruling)
+		return ruling, words.DecisionReport(ruling)
 	}
 	if now, text := ask(time.Time{}); !now.Allowed || text.Why != "consent was given on 1 March 2026" {
 		t.Errorf("now: %s", text.Why)
@@ -260,7 +260,7 @@ func TestRulingPage(t *testing.T) {
 	given := proven(0, news, "newsletter/phone")
 	given.Evidence.Source, given.Evidence.Reference = markup, markup
 	tenant.write(t, given, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 6, news))
-	ruling, err := tenant.Ruling(t.Context(), anna, news, onDay(20).AsTime())
+	ruling, err := tenant.DecisionReport(t.Context(), anna, news, onDay(20).AsTime())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,11 +15,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Ruling is the answer for one permission of one subject, now or at a past time, with its grounds.
-// It proves a consent to an authority (Art. 5(2), 7(1) GDPR).
-type Ruling struct {
+// DecisionReport is the answer for one permission of one id, now or at a past time, with its
+// grounds. It proves a consent to an authority (Art. 5(2), 7(1) GDPR).
+type DecisionReport struct {
 	Subject, Permission string
-	At                  time.Time // that the ruling is about
+	At                  time.Time // The report is about this time.
 	IsNow               bool
 
 	Allowed bool
@@ -31,7 +31,7 @@ type Ruling struct {
 	// Unknown is set if entries of that time have been removed since, or can't be read. Nothing was
 	// allowed then, as far as anybody can prove.
 	Unknown bool
-	Unclear bool // see Verdict
+	Unclear bool // see PastDecision
 
 	// Elsewhere is the answer under a linked id, if that allows more.
 	Elsewhere *Answer
@@ -50,80 +50,109 @@ type Ruling struct {
 	policy    *consent.Policy            // the rules of that version
 	newest    *consent.Policy            // for the sender of a letter, and the texts of notices
 	lastSale  *consent.Date              // at that time; it may follow from the day of another fact
-	elsewhere []*consentv1.RecordedEvent // see judge
+	elsewhere []*consentv1.RecordedEvent // see replayer
 	mayDiffer bool                       // linked ids may allow more, and the server can't say
 }
 
-// Ruling returns the ruling on a permission at a time. The zero time is now.
-func (t *Tenant) Ruling(ctx context.Context, id, permission string, at time.Time) (*Ruling, error) {
-	r := &Ruling{Subject: id, Permission: permission, At: at, IsNow: at.IsZero()}
-	if r.IsNow {
-		r.At = time.Now()
+// DecisionReport returns the report on a permission at a time. The zero time is now.
+func (t *Tenant) DecisionReport(
+	ctx context.Context, id, permission string, at time.Time,
+) (*DecisionReport, error) {
+	report := &DecisionReport{Subject: id, Permission: permission, At: at, IsNow: at.IsZero()}
+	if report.IsNow {
+		report.At = time.Now()
 	}
+	when := consent.TimeOf(report.At)
+
 	events, revision, err := t.Events(ctx, id, t.Consistency, true)
 	if err != nil {
 		return nil, err
 	}
-	s := Subject{ID: id, Events: events}
-	if s.Record, err = t.Record(ctx, id, AtLeast(revision)); err != nil {
-		return nil, err
-	}
-	j, err := t.newJudge(ctx, &s, s.linkedDenials())
+	record, err := t.Record(ctx, id, AtLeast(revision))
 	if err != nil {
 		return nil, err
 	}
-	when := consent.TimeOf(r.At)
-	if err := j.bind(ctx, t, when, consent.MaxTime); err != nil {
+	subject := &Subject{ID: id, Events: events, Record: record}
+	report.Events = aboutPermission(events, permission)
+
+	replay, err := t.newReplayer(ctx, subject, subject.linkedDenials())
+	if err != nil {
 		return nil, err
 	}
-	r.Policy, r.ByLaterRules = j.versionAt(when)
-	newest, _ := j.versionAt(consent.MaxTime)
-	r.policy, r.newest = j.bound[r.Policy.GetVersion()], j.bound[newest.GetVersion()]
-	r.Events = aboutPermission(events, permission)
-	if r.policy.Permission(permission) == nil {
-		r.Reason = consent.ReasonNoBasis
-		return r, nil
+	if err := replay.bind(ctx, t, when, consent.MaxTime); err != nil {
+		return nil, err
 	}
+
+	report.Policy, report.ByLaterRules = replay.versionAt(when)
+	newest, _ := replay.versionAt(consent.MaxTime)
+	report.policy = replay.bound[report.Policy.GetVersion()]
+	report.newest = replay.bound[newest.GetVersion()]
+	if report.policy.Permission(permission) == nil {
+		report.Reason = consent.ReasonNoBasis
+		return report, nil
+	}
+
 	var answers []Answer
-	if r.IsNow {
-		answers, _, err = t.Answers(ctx, &consentv1.ExplainRequest{
-			Subject: id, Permissions: []string{permission}, Consistency: t.Consistency,
-			WithLinkedIds: true,
-		})
-	} else {
-		answers, err = t.answersAt(ctx, j, when, &consentv1.ExplainRequest{
-			Permissions: []string{permission}, WithLinkedIds: true,
-		})
+	question := &consentv1.ExplainRequest{
+		Subject: id, Permissions: []string{permission}, Consistency: t.Consistency,
+		WithLinkedIds: true,
 	}
-	if r.Unknown = errors.Is(err, consent.ErrPastUnknown); r.Unknown {
-		return r, nil
+	if report.IsNow {
+		answers, _, err = t.Answers(ctx, question)
+	} else {
+		answers, err = t.answersAt(ctx, replay, when, question)
+	}
+	if errors.Is(err, consent.ErrPastUnknown) {
+		report.Unknown = true
+		return report, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	then, today := answers[0].best(), answers[0].today()
-	r.Allowed, r.Reason = isAllowed(today.Usual), today.reason()
-	r.Partly, r.Source = !r.Allowed && isAllowed(today.Widest), r.Reason.Source()
-	r.Unclear, r.elsewhere = today.Unclear, j.elsewhere
+
+	report.setAnswer(answers[0], record.GetLinkedAt() != nil)
+	report.setGrounds(replay, answers[0].today().byAge)
+	return report, nil
+}
+
+// setAnswer fills in the server's answer in hindsight, and what a check answered at that time.
+func (r *DecisionReport) setAnswer(answer Answer, isLinked bool) {
+	today := answer.today()
+	r.Allowed = isAllowed(today.Usual)
+	r.Partly = !r.Allowed && isAllowed(today.Widest)
+	r.Reason = today.reason()
+	r.Source = r.Reason.Source()
+	r.Unclear = today.Unclear
+
 	r.Elsewhere = today.Elsewhere()
-	r.mayDiffer = !r.Allowed && !today.KnowsLinked && s.Record.GetLinkedAt() != nil
-	if then.GetReason() != today.best().GetReason() {
+	r.mayDiffer = !r.Allowed && !today.KnowsLinked && isLinked
+
+	if then := answer.best(); then.GetReason() != today.best().GetReason() {
 		r.Then = then
 	}
+}
+
+// setGrounds adds the time of the event behind the answer, and the source of the rule that decided.
+// Both come from the replayer, and only if it arrives at the server's reason.
+func (r *DecisionReport) setGrounds(replay *replayer, byAge bool) {
+	r.elsewhere = replay.elsewhere
+
 	question := consent.Question{}
-	if r.Partly || today.byAge {
+	if r.Partly || byAge {
 		question = widest
 	}
-	// The verdict here has the time of the event behind the answer, and the source of its row.
-	if v := j.verdict(permission, when, question); v != nil && v.Reason == r.Reason {
-		r.Since, r.lastSale = v.Since, v.record.Expand(j.names).Attributes.LastSale
-		for _, step := range v.explanation.Steps {
-			if step.Matched && step.Reason == r.Reason {
-				r.Source = step.Source
-			}
+	decision := replay.decideWithAge(r.Permission, consent.TimeOf(r.At), question)
+	if decision == nil || decision.Reason != r.Reason {
+		return
+	}
+
+	r.Since = decision.Since
+	r.lastSale = decision.record.Expand(replay.names).Attributes.LastSale
+	for _, step := range decision.explanation.Steps {
+		if step.Matched && step.Reason == r.Reason {
+			r.Source = step.Source
 		}
 	}
-	return r, nil
 }
 
 // aboutPermission returns the events about a permission that aren't uses, with the corrected ones
@@ -140,6 +169,7 @@ func aboutPermission(
 		if !e.Covers(permission) {
 			continue
 		}
+
 		if len(e.Scope.Permissions) > 1 && slices.Contains(e.Scope.Permissions, permission) {
 			recorded = proto.CloneOf(recorded)
 			recorded.Event.Scope = &consentv1.Scope{Permissions: []string{permission}}
@@ -150,15 +180,17 @@ func aboutPermission(
 }
 
 // consentEvent returns the consent that decided, or that an opt-out ended; nil if there was none.
-func (r *Ruling) consentEvent() *consentv1.RecordedEvent {
+func (r *DecisionReport) consentEvent() *consentv1.RecordedEvent {
 	until := r.At
 	if isConsentReason(r.Reason) && !r.Since.IsZero() {
 		until = r.Since
 	}
+
 	for _, e := range slices.Backward(r.Events) {
 		event := EventOf(e.GetEvent())
-		if event.Kind == consent.Granted && !event.IsDenial() && e.GetRetractedAt() == nil &&
-			!e.GetEvent().GetOccurredAt().AsTime().After(until) {
+		isConsent := event.Kind == consent.Granted && !event.IsDenial()
+		isLater := e.GetEvent().GetOccurredAt().AsTime().After(until)
+		if isConsent && !isLater && e.GetRetractedAt() == nil {
 			return e
 		}
 	}
@@ -166,10 +198,14 @@ func (r *Ruling) consentEvent() *consentv1.RecordedEvent {
 }
 
 // denialEvent returns the opt-out that decided, or nil if it wasn't one under this id.
-func (r *Ruling) denialEvent() *consentv1.RecordedEvent {
+func (r *DecisionReport) denialEvent() *consentv1.RecordedEvent {
+	if r.Since.IsZero() {
+		return nil
+	}
+
 	for _, e := range r.Events {
-		if !r.Since.IsZero() && EventOf(e.GetEvent()).IsDenial() && e.GetRetractedAt() == nil &&
-			timeOf(e.GetEvent().GetOccurredAt()) == consent.TimeOf(r.Since) {
+		isAtThatTime := timeOf(e.GetEvent().GetOccurredAt()) == consent.TimeOf(r.Since)
+		if isAtThatTime && EventOf(e.GetEvent()).IsDenial() && e.GetRetractedAt() == nil {
 			return e
 		}
 	}
@@ -188,10 +224,11 @@ func isConsentReason(reason consent.Reason) bool {
 
 // facts returns the facts about the person that applied, and the event with the age. Any of them
 // may have ruled out a basis, whatever the reason is.
-func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEvent) {
+func (r *DecisionReport) facts() (all *consentv1.Attributes, born *consentv1.RecordedEvent) {
 	all = &consentv1.Attributes{}
 	learned := slices.Concat(LearnedLater(r.Events, r.At), r.elsewhere)
-	for _, e := range slices.Concat(counting(r.Events), r.elsewhere) {
+
+	for _, e := range slices.Concat(effectiveEvents(r.Events), r.elsewhere) {
 		a := e.GetEvent().GetAttributes()
 		switch {
 		case a == nil:
@@ -200,16 +237,19 @@ func (r *Ruling) facts() (all *consentv1.Attributes, born *consentv1.RecordedEve
 			proto.Merge(all, a)
 		case !slices.Contains(learned, e):
 			continue
-		default: // its other facts are of a later time
+		default:
+			// The event came later. Only some of its facts were already true at the time.
 			all.Country = cmp.Or(all.Country, a.Country)
 			if !a.GetGuardianAuthorised() {
 				all.GuardianAuthorised = cmp.Or(all.GuardianAuthorised, a.GuardianAuthorised)
 			}
 		}
+
 		if a.BirthDate != nil && a.GetBirthDate() != protoevent.Cleared {
 			all.BirthDate, born = a.BirthDate, e
 		}
 	}
+
 	all.LastSale = cmp.Or(protoevent.DateText(r.lastSale), all.LastSale)
 	return all, born
 }
@@ -218,22 +258,22 @@ func isOfMinor(reason consent.Reason) bool {
 	return reason == consent.ReasonMinorProtected || reason == consent.ReasonMinorNoGuardian
 }
 
-// HTML writes the ruling as a page for an authority, in one of Languages. It needs no other file,
+// HTML writes the report as a page for an authority, in one of Languages. It needs no other file,
 // and names who recorded each event.
-func (r *Ruling) HTML(w io.Writer, tag string, zone *time.Location) error {
+func (r *DecisionReport) HTML(w io.Writer, tag string, zone *time.Location) error {
 	return r.write(w, "ruling", Letter{Language: tag, Zone: zone})
 }
 
-// Letter writes the ruling as a letter to the person. It names no callers.
-func (r *Ruling) Letter(w io.Writer, l Letter) error { return r.write(w, "ruling-letter", l) }
+// Letter writes the report as a letter to the person. It names no callers.
+func (r *DecisionReport) Letter(w io.Writer, l Letter) error { return r.write(w, "ruling-letter", l) }
 
-func (r *Ruling) write(w io.Writer, name string, l Letter) error {
-	return l.write(w, name, r.newest, time.Now(), func(words *Words) any {
+func (r *DecisionReport) write(w io.Writer, name string, l Letter) error {
+	return l.write(w, name, r.newest, time.Now(), func(words *Renderer) any {
 		words.forStaff = name == "ruling"
 		return struct {
-			*RulingText
+			*DecisionReportText
 			Subject string
 			IsNow   bool
-		}{words.Ruling(r), r.Subject, r.IsNow}
+		}{words.DecisionReport(r), r.Subject, r.IsNow}
 	})
 }

@@ -1,0 +1,658 @@
+package people
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// PastDecision says whether a permission was given at a past time, by everything that is recorded
+// today about that time: with events that were entered late, and without retracted ones.
+type PastDecision struct {
+	Permission string
+	// Allowed is also set if it was allowed only to a business, or for similar goods.
+	Allowed bool
+	Reason  consent.Reason
+	At      time.Time // The decision is about this time.
+	// Since is the time of the consent or the opt-out that decided, or zero if no event did.
+	Since time.Time
+	// ByLaterRules is set if there was no policy yet, so that the newest one decided.
+	ByLaterRules bool
+	// Unclear is set if the person was too young by a stated age, but may have been old enough.
+	Unclear bool
+
+	// next is when time alone may change the decision, or 0 for never.
+	next        consent.Time
+	explanation consent.Explanation
+	record      consent.Record
+}
+
+// widest is the question to which a person's record allows the most.
+var widest = consent.Question{SubjectType: consent.Business, SimilarGoods: true}
+
+// replayer replays the history of one id to decide for past times. The history is read once for
+// all uses in it, because asking a server about thousands of uses would take too long.
+type replayer struct {
+	subject *Subject
+
+	// events are the effective events except uses, and the opt-outs of other ids. Like uses and
+	// linked, they are sorted by time.
+	events []consent.Event
+	uses   []consent.Event
+	// erased is the time of the last erasure. No answer up to that time is known.
+	erased consent.Time
+
+	names    *consent.Names
+	policies []*consentv1.Policy       // These are all versions, newest first.
+	bound    map[int64]*consent.Policy // The key is the version.
+
+	// elsewhere are the facts under linked ids that decided the last answers of the server. linked
+	// has the same facts, and a guardian's refusal that is recorded with a date of birth.
+	elsewhere []*consentv1.RecordedEvent
+	linked    []consent.Event
+}
+
+// newReplayer returns the replayer of an id. denials are the opt-outs of the person's other ids.
+func (t *Tenant) newReplayer(
+	ctx context.Context, subject *Subject, denials []*consentv1.Event,
+) (*replayer, error) {
+	policies, err := t.Versions(ctx)
+	if err != nil && !isWithoutPolicy(err) {
+		return nil, err
+	}
+	replay := &replayer{subject: subject, policies: policies, bound: map[int64]*consent.Policy{}}
+
+	for _, recorded := range effectiveEvents(subject.Events) {
+		event := EventOf(recorded.GetEvent())
+		event.Recorded.At = timeOf(recorded.GetStamp())
+		event.Recorded.Import = recorded.GetImportNumber()
+
+		switch event.Kind {
+		case consent.Linked, consent.Unlinked:
+			// The opt-outs that a link shares are among the denials.
+		case consent.Used:
+			replay.uses = append(replay.uses, event)
+		case consent.Erased:
+			replay.erased = max(replay.erased, event.OccurredAt)
+			replay.events = append(replay.events, event)
+		default:
+			replay.events = append(replay.events, event)
+		}
+	}
+	for _, denial := range denials {
+		replay.events = append(replay.events, EventOf(denial))
+	}
+
+	slices.SortStableFunc(replay.events, byTime)
+	slices.SortStableFunc(replay.uses, byTime)
+	return replay, nil
+}
+
+// versionAt returns the policy's version at a time, and before the first one the newest.
+func (r *replayer) versionAt(at consent.Time) (version *consentv1.Policy, isLater bool) {
+	for _, p := range r.policies {
+		if timeOf(p.GetPutAt()) <= at {
+			return p, false
+		}
+	}
+	if len(r.policies) == 0 {
+		return nil, false
+	}
+	return r.policies[0], true
+}
+
+// bind reads the policies of some times, and numbers their names and the names in the events.
+func (r *replayer) bind(ctx context.Context, t *Tenant, times ...consent.Time) error {
+	for _, at := range times {
+		version, _ := r.versionAt(at)
+		number := version.GetVersion()
+		if version == nil || r.bound[number] != nil {
+			continue
+		}
+
+		policy, err := t.cachedPolicy(ctx, version)
+		if err != nil {
+			return err
+		}
+		r.bound[number], r.names, err = policy.Bind(number, r.names)
+		if err != nil {
+			return err
+		}
+	}
+
+	// The policies that were bound first lack the names that were numbered after them.
+	r.names = foldContext(r.names, r.events).Names
+	for number, policy := range r.bound {
+		r.bound[number] = policy.WithNames(nil, r.names)
+	}
+	return nil
+}
+
+// cachedPolicy returns the rules of a version, and asks the server only the first time.
+func (t *Tenant) cachedPolicy(
+	ctx context.Context, version *consentv1.Policy,
+) (*consent.Policy, error) {
+	cached, _ := t.versionsRead.Load(version.GetEtag())
+	if policy, found := cached.(*consent.Policy); found {
+		return policy, nil
+	}
+
+	policy, err := t.ReadPolicy(ctx, version.GetVersion())
+	if err != nil {
+		return nil, err
+	}
+	t.versionsRead.Store(version.GetEtag(), policy)
+	return policy, nil
+}
+
+// decideWithAge is decide with a look at the age. The age is the reason of any denial that an adult
+// wouldn't have got, although a check names what the first basis lacks.
+func (r *replayer) decideWithAge(permission string, at consent.Time, q consent.Question) *PastDecision {
+	decision := r.decide(permission, at, q)
+	if decision == nil || decision.Allowed {
+		return decision
+	}
+	isAboutAge := func(failed consent.FailedCondition) bool { return isOfMinor(failed.Reason) }
+	if !slices.ContainsFunc(decision.explanation.Failed, isAboutAge) {
+		return decision
+	}
+
+	// These years make an adult of a person with any day of birth.
+	const adult = 19
+	if !isOfMinor(decision.Reason) && r.older(adult, false).decide(permission, at, q).Allowed {
+		decision.Reason = consent.ReasonMinorProtected
+		decision.Since = time.Time{}
+	}
+
+	// Anna has said that she is 15. She may be almost a year older than her stored date of birth.
+	decision.Unclear = isOfMinor(decision.Reason) &&
+		r.older(1, true).decide(permission, at, q).Allowed
+
+	// The older person's answer changes at other times, so no later use may reuse the decision.
+	decision.next = at
+	return decision
+}
+
+// older returns a replayer for the same person, born some years earlier: see bornEarlier.
+func (r *replayer) older(years int, onlyStated bool) *replayer {
+	older := *r
+	older.events = bornEarlier(r.events, years, onlyStated)
+	older.linked = bornEarlier(r.linked, years, onlyStated)
+
+	// A guardian's refusal under a linked id ends by the age that is recorded there. Its copy among
+	// the events has no such age, and would never end.
+	older.events = slices.DeleteFunc(older.events, r.isLinkedRefusal)
+	return &older
+}
+
+// isLinkedRefusal reports whether an event is the copy of a guardian's refusal under a linked id.
+func (r *replayer) isLinkedRefusal(event consent.Event) bool {
+	return isRefusal(event) && slices.ContainsFunc(r.linked, func(other consent.Event) bool {
+		return isRefusal(other) && other.OccurredAt == event.OccurredAt
+	})
+}
+
+// isRefusal reports whether an event has a guardian's refusal.
+func isRefusal(e consent.Event) bool {
+	return e.Attributes.GuardianAuthorised != nil && !*e.Attributes.GuardianAuthorised
+}
+
+// bornEarlier returns events whose dates of birth are a day less than some years earlier. For one
+// year, that is the earliest date that fits a stated age. With onlyStated, an exact date stays.
+func bornEarlier(events []consent.Event, years int, onlyStated bool) []consent.Event {
+	events = slices.Clone(events)
+	for i, event := range events {
+		born := event.Attributes.BirthDate
+		if born == nil || born.Year == 0 {
+			continue
+		}
+		if onlyStated && event.Evidence.Source != statedAge {
+			continue
+		}
+
+		year := int(born.Year) - years
+		day := time.Date(year, time.Month(born.Month), int(born.Day)+1, 0, 0, 0, 0, time.UTC)
+		events[i].Attributes.BirthDate = protoevent.Date(new(day.Format(time.DateOnly)))
+	}
+	return events
+}
+
+// historyAt returns the events of a history up to a time, and the facts that were learned later.
+func historyAt(events []consent.Event, at consent.Time) []consent.Event {
+	history := slices.Clone(events[:before(events, at)])
+	for _, learned := range consent.LearnedLater(events, at) {
+		history = append(history, learned)
+	}
+	return history
+}
+
+// decide decides a permission at a time, before any use at that time. It returns nil if the answer
+// can't be known.
+func (r *replayer) decide(permission string, at consent.Time, q consent.Question) *PastDecision {
+	version, isLater := r.versionAt(at)
+	rules := r.bound[version.GetVersion()].Permission(permission)
+	switch {
+	case version == nil:
+		// The tenant has no policy.
+		return nil
+	case rules == nil && isLater:
+		// A policy that came later says nothing about a permission that it lacks.
+		return nil
+	case r.erased != 0 && at <= r.erased:
+		// The erasure has removed events that may have allowed the use.
+		return nil
+	case rules == nil:
+		// No check allowed a permission that the policy of that time lacked.
+		return &PastDecision{Permission: permission, Reason: consent.ReasonNoBasis, At: at.Std()}
+	}
+
+	record := r.recordAt(permission, rules, at)
+	explanation := consent.Explain(rules, record, q, at)
+	decision := &PastDecision{
+		Permission:   permission,
+		Allowed:      explanation.Decision.Allowed,
+		Reason:       explanation.Decision.Reason,
+		At:           at.Std(),
+		ByLaterRules: isLater,
+		next:         explanation.Decision.NextChange,
+		explanation:  explanation,
+		record:       record,
+	}
+	if since := decidedAt(decision.Reason, rules, record); since > 0 {
+		decision.Since = since.Std()
+	}
+	return decision
+}
+
+// recordAt folds the record of a past time, with the earlier uses that matter for one permission.
+func (r *replayer) recordAt(
+	permission string, rules *consent.Permission, at consent.Time,
+) consent.Record {
+	history := historyAt(r.events, at)
+	for _, use := range slices.Backward(r.uses) {
+		if use.OccurredAt >= at || !use.Covers(permission) {
+			continue
+		}
+		history = append(history, use)
+
+		// The latest use is enough, unless a consent allows only one use, or was dormant then.
+		if !rules.Once && !slices.Contains(use.Dormant, permission) {
+			break
+		}
+	}
+
+	fold := foldContext(r.names, nil)
+	record := consent.FoldHistory(history, fold)
+	if facts := historyAt(r.linked, at); len(facts) > 0 {
+		tenant := &consent.Tenant{Number: fold.Tenant, Names: fold.Names}
+		record = record.WithDenialsOf(consent.FoldHistory(facts, fold), tenant)
+	}
+	return record
+}
+
+// before returns the number of events up to a time.
+func before(events []consent.Event, at consent.Time) int {
+	n, _ := slices.BinarySearchFunc(events, at+1, func(e consent.Event, at consent.Time) int {
+		return cmp.Compare(e.OccurredAt, at)
+	})
+	return n
+}
+
+// decidedAt returns the time of the consent or the opt-out behind a reason, or 0.
+func decidedAt(reason consent.Reason, p *consent.Permission, r consent.Record) consent.Time {
+	switch reason {
+	case consent.ReasonErased:
+		return r.ErasedAt()
+	case consent.ReasonSuppressed:
+		return r.SuppressedAt()
+	case consent.ReasonRestricted:
+		return r.RestrictedAt()
+	case consent.ReasonObjectedMarketing:
+		return max(r.Mark(consent.MarkObjectedMarketing, p), r.Mark(consent.MarkObjectedProfiling, p))
+	case consent.ReasonUndeliverable:
+		return r.Mark(consent.MarkUndeliverable, p)
+	case consent.ReasonWithdrawn:
+		return r.Mark(consent.MarkWithdrawn, p)
+	case consent.ReasonRefused:
+		return r.Mark(consent.MarkRefused, p)
+	case consent.ReasonObjected:
+		return r.Mark(consent.MarkObjectedProcessing, p)
+	case consent.ReasonConsent, consent.ReasonPending, consent.ReasonUnconfirmed,
+		consent.ReasonExpired, consent.ReasonDormant, consent.ReasonNoticeOutdated:
+		return r.Consent(p).Since
+	}
+	return 0
+}
+
+// deniedUses returns the uses that weren't allowed, each with the decision on its first denied
+// permission.
+func (t *Tenant) deniedUses(
+	ctx context.Context, subject *Subject, denials []*consentv1.Event,
+) (map[*consentv1.RecordedEvent]*PastDecision, error) {
+	uses, times := usesOf(subject)
+	if len(uses) == 0 {
+		return nil, nil
+	}
+
+	replay, err := t.newReplayer(ctx, subject, denials)
+	if err != nil {
+		return nil, err
+	}
+	if err := replay.bind(ctx, t, times...); err != nil {
+		return nil, err
+	}
+
+	latest := map[string]decidedUse{} // The key is the permission.
+	denied := map[*consentv1.RecordedEvent]*PastDecision{}
+	for i, use := range uses {
+		at := times[i]
+		version, _ := replay.versionAt(at)
+
+		for _, permission := range use.GetEvent().GetScope().GetPermissions() {
+			decision := replay.reuse(latest[permission], permission, at)
+			if decision == nil {
+				decision, err = t.decideUse(ctx, replay, permission, at)
+				if err != nil {
+					return nil, err
+				}
+			}
+			latest[permission] = decidedUse{
+				decision: decision, events: before(replay.events, at), version: version.GetVersion(),
+			}
+
+			if decision != nil && !decision.Allowed && denied[use] == nil {
+				denied[use] = decision
+			}
+		}
+	}
+	return denied, nil
+}
+
+// usesOf returns the effective uses of an id and their times, oldest first.
+func usesOf(subject *Subject) (uses []*consentv1.RecordedEvent, times []consent.Time) {
+	occurredAt := func(e *consentv1.RecordedEvent) consent.Time {
+		return timeOf(e.GetEvent().GetOccurredAt())
+	}
+	uses = slices.DeleteFunc(effectiveEvents(subject.Events), func(e *consentv1.RecordedEvent) bool {
+		return e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_USED
+	})
+	slices.SortStableFunc(uses, func(a, b *consentv1.RecordedEvent) int {
+		return cmp.Compare(occurredAt(a), occurredAt(b))
+	})
+
+	times = make([]consent.Time, len(uses))
+	for i, use := range uses {
+		times[i] = occurredAt(use)
+	}
+	return uses, times
+}
+
+// decidedUse is the decision on a use, with the number of events and the policy behind it.
+type decidedUse struct {
+	decision *PastDecision
+	events   int
+	version  int64
+}
+
+// reuse returns a copy of the decision on the last use for a later time, or nil if the answer may
+// have changed. That saves a fold for most mails of a weekly newsletter.
+func (r *replayer) reuse(last decidedUse, permission string, at consent.Time) *PastDecision {
+	version, isLater := r.versionAt(at)
+	rules := r.bound[version.GetVersion()].Permission(permission)
+	switch {
+	case rules == nil || last.decision == nil:
+		return nil
+	case last.events != before(r.events, at):
+		// An event lies between the two uses.
+		return nil
+	case last.version != version.GetVersion() || last.decision.ByLaterRules != isLater:
+		// Another policy has come into force, or the first one.
+		return nil
+	case last.decision.next != 0 && at >= last.decision.next:
+		// Time alone may have changed the answer, as when a consent expires.
+		return nil
+	case last.decision.Reason == consent.ReasonDormant || rules.Once:
+		// The last use itself may have renewed the consent, or used it up.
+		return nil
+	}
+
+	again := *last.decision
+	again.At = at.Std()
+	return &again
+}
+
+// decideUse returns the decision on a use. It asks the server about a linked id, because only the
+// server has the facts that are recorded under the other ids.
+func (t *Tenant) decideUse(
+	ctx context.Context, replay *replayer, permission string, at consent.Time,
+) (*PastDecision, error) {
+	decision := replay.decideWithAge(permission, at, widest)
+	if decision == nil || replay.subject.Record.GetLinkedAt() == nil {
+		return decision, nil
+	}
+	// Facts under a linked id may deny an allowed use, or settle an age. Other denials stay.
+	if !decision.Allowed && !isOfMinor(decision.Reason) {
+		return decision, nil
+	}
+
+	question := &consentv1.ExplainRequest{Permissions: []string{permission}}
+	answers, err := t.answersAt(ctx, replay, at, question)
+	if err != nil {
+		// The server has no past answer after an erasure, or for a long history.
+		return decision, ctx.Err()
+	}
+
+	// The replayer has the facts of linked ids now. If it still disagrees, the server is right.
+	decision = replay.decideWithAge(permission, at, widest)
+	if today := answers[0].today(); today.reason() != decision.Reason {
+		decision.Allowed = isAllowed(today.best())
+		decision.Reason = today.reason()
+		decision.Since = time.Time{}
+	}
+	decision.Unclear = answers[0].Unclear
+	return decision, nil
+}
+
+// AnswersInHindsight returns the answers for a past time, and the version of the policy behind
+// them. Before the first policy, the newest one decides by everything that is recorded today about
+// that time. There are no answers if entries of that time have been removed since.
+func (t *Tenant) AnswersInHindsight(
+	ctx context.Context, f *File, at time.Time,
+) (answers []Answer, version int64, err error) {
+	replay, err := t.newReplayer(ctx, &f.Subjects[0], f.otherDenials(0))
+	if err != nil || len(replay.policies) == 0 {
+		return nil, 0, err
+	}
+
+	when := consent.TimeOf(at)
+	if err := replay.bind(ctx, t, when); err != nil {
+		return nil, 0, err
+	}
+	policy, _ := replay.versionAt(when)
+
+	question := &consentv1.ExplainRequest{WithLinkedIds: true}
+	for _, further := range f.Subjects[1:] {
+		question.AlsoKnownAs = append(question.AlsoKnownAs, further.ID)
+	}
+	answers, err = t.answersAt(ctx, replay, when, question)
+	if errors.Is(err, consent.ErrPastUnknown) {
+		err = nil
+	}
+	return answers, policy.GetVersion(), err
+}
+
+// answersAt returns the server's answers to a question about the replayer's id at a past time. It
+// completes the question. It returns consent.ErrPastUnknown if the server can't know the answers.
+func (t *Tenant) answersAt(
+	ctx context.Context, replay *replayer, at consent.Time, question *consentv1.ExplainRequest,
+) ([]Answer, error) {
+	_, isLater := replay.versionAt(at)
+	question.Subject = replay.subject.ID
+	question.At = timestamppb.New(replay.timeToAsk(at).Std())
+	question.Consistency = t.Consistency
+	question.OrNewestPolicy = isLater
+
+	answers, _, err := t.Answers(ctx, question)
+	if isLater && errors.Is(err, client.ErrInvalid) {
+		return nil, consent.ErrPastUnknown // the server is too old for a time before its policy
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	isDenied := func(a Answer) bool { return !isAllowed(a.today().best()) }
+	if replay.subject.Record.GetLinkedAt() != nil && slices.ContainsFunc(answers, isDenied) {
+		if err := t.readLinkedFacts(ctx, replay, question); err != nil {
+			return nil, err
+		}
+	}
+
+	for i := range answers {
+		if isLater {
+			// No check was answered then. An older server has the answer only as a hindsight.
+			answers[i] = answers[i].today()
+			answers[i].ByLaterRules = true
+		}
+		replay.markAge(&answers[i], at)
+	}
+	return answers, nil
+}
+
+// timeToAsk returns the time to ask the server about. At the time of a use it is a millisecond
+// earlier, because that use would renew a dormant consent, or end a consent for one use. The time
+// stays if that millisecond would also lose another event, or the policy.
+func (r *replayer) timeToAsk(at consent.Time) consent.Time {
+	hasEventAt := func(events []consent.Event) bool {
+		return before(events, at-1) != before(events, at)
+	}
+	version, _ := r.versionAt(at)
+	if hasEventAt(r.uses) && !hasEventAt(r.events) && timeOf(version.GetPutAt()) != at {
+		return at - 1
+	}
+	return at
+}
+
+// markAge notes in a past answer that the age denies, and whether that is unclear. The replayer's
+// decision is used only if it rests on the server's reason.
+func (r *replayer) markAge(answer *Answer, at consent.Time) {
+	reason := consent.Reason(answer.today().Widest.GetReason())
+	decision := r.decideWithAge(answer.Permission, at, widest)
+
+	isByAge := decision != nil && isOfMinor(decision.Reason)
+	if isByAge && decision.explanation.Decision.Reason == reason {
+		answer.Unclear = decision.Unclear
+		answer.byAge = !isOfMinor(reason)
+	}
+}
+
+// readLinkedFacts gives the replayer the dates of birth and countries under linked ids that decide
+// a question, and a guardian's refusal beside such a date. No other call has them, because consentd
+// doesn't know these ids by name.
+func (t *Tenant) readLinkedFacts(
+	ctx context.Context, replay *replayer, question *consentv1.ExplainRequest,
+) error {
+	question.Tenant = t.Name
+	question.SimilarGoods = true
+	question.SubjectType = consentv1.SubjectType_SUBJECT_TYPE_BUSINESS
+	reply, err := t.explain(ctx, question)
+
+	replay.elsewhere, replay.linked = nil, nil
+	for _, explanation := range reply.GetExplanations() {
+		replay.addLinkedFacts(
+			slices.Concat(explanation.GetDecidedBy(), explanation.GetOtherEventsInHindsight()))
+	}
+	slices.SortStableFunc(replay.linked, byTime)
+	return err
+}
+
+// addLinkedFacts keeps the facts of linked ids among the events of one explanation.
+func (r *replayer) addLinkedFacts(events []*consentv1.PersonEvent) {
+	hasBirthDate := func(pseudonym string) bool {
+		return slices.ContainsFunc(events, func(e *consentv1.PersonEvent) bool {
+			return e.GetPseudonym() == pseudonym && e.GetEvent().GetAttributes().GetBirthDate() != ""
+		})
+	}
+
+	for _, personEvent := range events {
+		// Only the events of linked ids have a pseudonym.
+		pseudonym := personEvent.GetPseudonym()
+		if pseudonym == "" {
+			continue
+		}
+		event := personEvent.GetEvent()
+
+		if refusal := EventOf(event); isRefusal(refusal) && hasBirthDate(pseudonym) {
+			refusal.Attributes = consent.Attributes{GuardianAuthorised: new(false)}
+			r.linked = append(r.linked, refusal)
+		}
+
+		if all := event.GetAttributes(); all != nil {
+			event.Attributes = &consentv1.Attributes{BirthDate: all.BirthDate, Country: all.Country}
+			event.Scope = nil
+			recorded := &consentv1.RecordedEvent{Event: event, Stamp: personEvent.GetStamp()}
+			r.elsewhere = append(r.elsewhere, recorded)
+			r.linked = append(r.linked, EventOf(event))
+		}
+	}
+}
+
+func byTime(a, b consent.Event) int { return cmp.Compare(a.OccurredAt, b.OccurredAt) }
+
+// LearnedLater returns the events of a history that are dated after a time, and have facts that
+// were already true then: see consent.LearnedLater.
+func LearnedLater(
+	events []*consentv1.RecordedEvent, at time.Time,
+) (learned []*consentv1.RecordedEvent) {
+	events = effectiveEvents(events)
+	history := make([]consent.Event, len(events))
+	for i, e := range events {
+		history[i] = EventOf(e.GetEvent())
+	}
+
+	for i := range consent.LearnedLater(history, consent.TimeOf(at)) {
+		learned = append(learned, events[i])
+	}
+	return learned
+}
+
+// Versions returns all versions of the policy without their documents, newest first.
+func (t *Tenant) Versions(ctx context.Context) (all []*consentv1.Policy, err error) {
+	policies := consentv1.NewPolicyServiceClient(t.Client.Conn())
+	r := &consentv1.ListPoliciesRequest{Tenant: t.Name, PageSize: pageSize}
+
+	for more := true; more; more = r.GetPageToken() != "" {
+		reply, err := Ask(ctx, t.Client, policies.ListPolicies, r)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, reply.GetPolicies()...)
+		r.PageToken = reply.GetNextPageToken()
+	}
+	return all, nil
+}
+
+// ReadPolicy returns a version of the policy; 0 is the newest.
+func (t *Tenant) ReadPolicy(ctx context.Context, version int64) (*consent.Policy, error) {
+	reply, err := Ask(ctx, t.Client, consentv1.NewPolicyServiceClient(t.Client.Conn()).GetPolicy,
+		&consentv1.GetPolicyRequest{Tenant: t.Name, Version: version})
+	if err != nil {
+		return nil, err
+
+	}
+	parsed, err := consent.ParsePolicy([]byte(reply.GetPolicy().GetDocument()))
+	if err != nil {
+		return nil, fmt.Errorf("version %d of the policy needs a later release of consentd: %w",
+			version, err)
+	}
+	return parsed, nil
+}
