@@ -41,6 +41,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 			return false
 		}
 	}
+
 	isHistory := recorded.Event != nil
 	if isHistory {
 		text = json.RawMessage(recorded.Event)
@@ -50,6 +51,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		row.rejectEvent(text, jsonError(err))
 		return true
 	}
+
 	switch kind := event.GetKind(); {
 	case isHistory && (kind == consentv1.EventKind_EVENT_KIND_RETRACTED ||
 		kind == consentv1.EventKind_EVENT_KIND_UNLINKED):
@@ -61,15 +63,19 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		row.LostOptOut = true
 		return true
 	}
+
 	event.Subject = cmp.Or(event.GetSubject(), row.Subject)
 	row.Subject = event.GetSubject()
-	if row.Err = checkSubject(row.Subject); row.Err == nil {
+	row.Err = checkSubject(row.Subject)
+	if row.Err == nil {
 		row.Err = e.file.options.applyDefaults(event)
 	}
 	if row.Err != nil {
+		// An event without a kind may have been meant as an opt-out.
 		row.LostOptOut = event.GetKind() == 0 || isDenial(event)
 		return true
 	}
+
 	row.Events = []*consentv1.Event{event}
 	row.LeftOut = CheckOptOut(event)
 	row.LostOptOut = row.LeftOut != nil
@@ -177,6 +183,7 @@ func (r *heldRow) keepHeld() (err error) {
 	if s == nil {
 		return nil
 	}
+
 	event := r.Events[0]
 	if s.read != nil {
 		if s.denials, err = s.read(); err != nil {
@@ -184,27 +191,37 @@ func (r *heldRow) keepHeld() (err error) {
 		}
 		s.read = nil
 	}
+
+	// An interrupted import of the same document may have recorded this blocking event. It then
+	// mustn't keep out the document's other events, which follow the blocking events.
 	if isDenial(event) {
-		// An import of the same document was interrupted. Documents have their blocking events first.
-		s.denials = slices.DeleteFunc(s.denials, func(h *consentv1.RecordedEvent) bool {
-			held := h.GetEvent()
-			return h.GetImportNumber() != 0 && held.GetKind() == event.GetKind() &&
-				held.GetObjection() == event.GetObjection() &&
-				proto.Equal(held.GetScope(), event.GetScope()) &&
-				held.GetOccurredAt().AsTime().Equal(event.GetOccurredAt().AsTime())
+		s.denials = slices.DeleteFunc(s.denials, func(held *consentv1.RecordedEvent) bool {
+			return held.GetImportNumber() != 0 && isSameDenial(held.GetEvent(), event)
 		})
 	}
-	if !rulesOf(event).MayAllow() || !slices.ContainsFunc(s.denials, func(h *consentv1.RecordedEvent) bool {
-		return mayEnd(event, h.GetEvent().GetScope())
-	}) {
+
+	mayUndo := func(held *consentv1.RecordedEvent) bool {
+		return mayEnd(event, held.GetEvent().GetScope())
+	}
+	if !rulesOf(event).MayAllow() || !slices.ContainsFunc(s.denials, mayUndo) {
 		return nil
 	}
-	if event.Attributes = restrictingFacts(event.GetAttributes()); event.Attributes != nil {
+
+	// The facts that restrict are recorded all the same.
+	event.Attributes = restrictingFacts(event.GetAttributes())
+	if event.Attributes != nil {
 		r.LeftOut = errHeld
 	} else {
 		r.Err = errHeld
 	}
 	return nil
+}
+
+// isSameDenial reports whether two blocking events say the same, at the same time.
+func isSameDenial(a, b *consentv1.Event) bool {
+	isSameKind := a.GetKind() == b.GetKind() && a.GetObjection() == b.GetObjection()
+	isSameTime := a.GetOccurredAt().AsTime().Equal(b.GetOccurredAt().AsTime())
+	return isSameKind && isSameTime && proto.Equal(a.GetScope(), b.GetScope())
 }
 
 // mayEnd reports whether an event could undo a blocking event over a scope. One without

@@ -107,16 +107,7 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 		e.Evidence.NoticeVersion = uint32(version)
 		return nil
 	case "notice_hash":
-		for _, decode := range []func(string) ([]byte, error){
-			hex.DecodeString, base64.StdEncoding.DecodeString,
-		} {
-			if hash, err := decode(cell); err == nil && len(hash) == 32 {
-				e.Evidence.NoticeHash = hash
-				return nil
-			}
-		}
-		return rowError(reasonUnusableValue,
-			"a SHA-256 has 32 bytes: write it as 64 hexadecimal digits")
+		return setNoticeHash(e.Evidence, cell)
 	case "method":
 		method, err := parseEnum(cell, "METHOD_", consentv1.Method_value)
 		e.Evidence.Method = cmp.Or(consentv1.Method(method), e.Evidence.Method)
@@ -127,12 +118,17 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 		return setText(&e.Evidence.Reference, cell, maxReferenceBytes)
 	case "valid_from", "expires_at":
 		at, err := times.read(cell)
-		if err == nil && name == "valid_from" {
+		if err != nil {
+			return err
+		}
+
+		// A time may be a whole day. The consent gets the shortest term that fits.
+		if name == "valid_from" {
 			e.Terms.ValidFrom = at.last()
-		} else if err == nil {
+		} else {
 			e.Terms.ExpiresAt = at.first()
 		}
-		return err
+		return nil
 	case "relationship":
 		relationship, err := parseEnum(cell, "RELATIONSHIP_", consentv1.Relationship_value)
 		a.Relationship = consentv1.Relationship(relationship)
@@ -144,10 +140,31 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 		a.Country, err = parseAttribute(cell, parseCountry)
 		return err
 	}
+	return setFlag(e, name, cell)
+}
+
+// setNoticeHash reads a SHA-256 in hexadecimal digits or in base64.
+func setNoticeHash(evidence *consentv1.Evidence, cell string) error {
+	for _, decode := range []func(string) ([]byte, error){
+		hex.DecodeString, base64.StdEncoding.DecodeString,
+	} {
+		if hash, err := decode(cell); err == nil && len(hash) == 32 {
+			evidence.NoticeHash = hash
+			return nil
+		}
+	}
+	return rowError(reasonUnusableValue,
+		"a SHA-256 has 32 bytes: write it as 64 hexadecimal digits")
+}
+
+// setFlag reads a cell into a field that is yes or no.
+func setFlag(e *consentv1.Event, name, cell string) error {
 	yes, known := lookupBool(cell)
 	if !known {
 		return rowError(reasonUnusableValue, "%s is neither yes nor no", quoteValue(cell))
 	}
+
+	a := e.Attributes
 	switch name {
 	case "explicit":
 		e.Terms.Explicit = yes

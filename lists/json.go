@@ -251,8 +251,13 @@ func (f *file) inspectObjects() error {
 		if err != nil {
 			return err
 		}
-		err = each(objects.Next, func(textfile.Record) bool { return len(objects.header) <= maxObjectKeys })
-		if f.header = objects.header; len(f.header) > maxObjectKeys {
+
+		// The reader collects the keys in its header.
+		err = each(objects.Next, func(textfile.Record) bool {
+			return len(objects.header) <= maxObjectKeys
+		})
+		f.header = objects.header
+		if len(f.header) > maxObjectKeys {
 			return errNotEvents
 		}
 		if f.stream != nil {
@@ -263,12 +268,18 @@ func (f *file) inspectObjects() error {
 	if err != nil {
 		return err
 	}
-	if isWatched := !slices.ContainsFunc([]string{"type", "time", "subject", "allowed"},
-		func(name string) bool { return !slices.Contains(f.header, name) }); isWatched {
+
+	lacks := func(name string) bool { return !slices.Contains(f.header, name) }
+	isWatched := !slices.ContainsFunc([]string{"type", "time", "subject", "allowed"}, lacks)
+	if isWatched {
 		return errWatched
 	}
-	f.format, f.isObjects = f.options.Format, true
-	f.delimiter, f.lineEnd, f.startLine = ",", "\r\n", 1
+
+	f.format = f.options.Format
+	f.isObjects = true
+	f.delimiter = ","
+	f.lineEnd = "\r\n"
+	f.startLine = 1
 	if !slices.ContainsFunc(f.header, isSubjectName) && f.options.Column == "" {
 		return errNotEvents
 	}
@@ -305,6 +316,7 @@ func (r *objectReader) Next() (textfile.Record, error) {
 		r.started = true
 		return textfile.Record{Line: 1, Cells: r.header}, nil
 	}
+
 	text, line, err := r.values.Next()
 	if err != nil {
 		return textfile.Record{}, err
@@ -317,6 +329,7 @@ func (r *objectReader) Next() (textfile.Record, error) {
 	if text[0] != '{' {
 		return textfile.Record{}, errNotEvents
 	}
+
 	row.Cells = make([]string, len(r.header))
 	object := json.NewDecoder(bytes.NewReader(text))
 	object.UseNumber()

@@ -38,10 +38,12 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 		if err != nil {
 			return nil, err
 		}
-		if found[name] = c; c != noColumn {
+		found[name] = c
+		if c != noColumn {
 			s.profile.columns[c].hasTimes = true // even if no cell can be read
 		}
 	}
+
 	m := &mailchimpExport{options: o, file: f.name, optinTime: found["OPTIN_TIME"],
 		confirmIP: found["CONFIRM_IP"], hasStatusColumn: slices.Contains(s.roles, roleStatus)}
 	if c := found["LAST_CHANGED"]; c != noColumn {
@@ -53,9 +55,11 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 			m.others = append(m.others, column(i))
 		}
 	}
+
 	hasLeft, isCleaned := found["UNSUB_TIME"] != noColumn, found["CLEAN_TIME"] != noColumn
 	switch {
 	case hasLeft && isCleaned:
+		// The file has contacts of several kinds, so each row has to say its status.
 	case hasLeft:
 		m.status = statusUnsubscribed
 	case isCleaned:
@@ -84,17 +88,22 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 			state.addDenial(statusComplained, interval{})
 		}
 	}
+
 	switch {
 	case m.status.isDenial():
 		state.addDenial(m.status, interval{})
 	case m.status != statusMissing:
 		state.addStatus(m.status)
-	case state.status == statusMissing || !m.hasStatusColumn && !state.status.isDenial():
-		return errNoStatus // an unsubscribed contact without a time looks the same
+	case state.status == statusMissing, !m.hasStatusColumn && !state.status.isDenial():
+		// An unsubscribed contact without a time looks the same.
+		return errNoStatus
 	}
-	if state.isConfirmed = false; state.status == statusPending {
+
+	state.isConfirmed = false
+	if state.status == statusPending {
 		state.status = statusNone
 	}
+
 	switch {
 	case m.status == statusNone:
 		state.agreed = interval{}
@@ -106,10 +115,13 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	if !state.changed.start.After(state.agreed.start) {
 		state.changed = interval{} // the last change was the opt-in
 	}
+
 	for i := range state.denials {
 		d := &state.denials[i]
-		d.at, d.isCurrent = cmp.Or(d.at, state.deniedAt), false
+		d.at = cmp.Or(d.at, state.deniedAt)
+		d.isCurrent = false
 	}
+
 	if !state.agreed.isZero() {
 		return nil
 	}

@@ -49,10 +49,15 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	cells []string, err error) {
 	cell := l.subjects.cell(cells)
 	phones, _ := l.phonesOf(cells)
-	if len(phones) > 0 && isPhoneChannel(l.options.channel()) &&
-		!strings.ContainsFunc(cell, unicode.IsDigit) {
-		cell, err = "", errNoSubject // "see mobile"
+
+	// In a list for phones, a cell without a digit, such as "see mobile", counts as empty.
+	isForPhones := len(phones) > 0 && isPhoneChannel(l.options.channel())
+	if isForPhones && !strings.ContainsFunc(cell, unicode.IsDigit) {
+		cell = ""
+		err = errNoSubject
 	}
+
+	// An opt-out is lost if the cell stands for a person whom the import can't name.
 	isLost := l.subjects.hidesPerson(cell) &&
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
@@ -60,31 +65,41 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		err = rowError(reasonLostDenial,
 			"the row has an opt-out, and %w: correct it, and import it again", err)
 	}
+
 	if !l.subjects.keepsOptOut(b.subject, err) {
 		b.subject = ""
 	}
 	b.otherSubjects = nil
 	_ = l.addEvents(b, state, cells)   // only the opt-outs are used
 	row.Events = slices.Clip(b.events) // as in fillRow
-	if l.addOtherIDs(row, b, state.elsewhere, cells); isLost && isNational {
+	l.addOtherIDs(row, b, state.elsewhere, cells)
+	if isLost && isNational {
 		row.MissedPhone = err
 	}
 	row.Events = slices.DeleteFunc(row.Events,
 		func(e *consentv1.Event) bool { return e.GetSubject() == "" || !isDenial(e) })
+
 	if cell == "" && len(row.Events) == 0 {
 		// The row may have an opt-out for another number.
 		if doubt := state.doubt(); doubt != nil && len(phones) > 0 {
-			row.Subject, err = phones[0], doubt
+			row.Subject = phones[0]
+			err = doubt
 		} else if errors.Is(row.MissedPhone, errNoCountry) {
 			err = row.MissedPhone
 		}
 	}
-	if row.Err = err; len(row.Events) > 0 {
-		row.Subject = row.Events[0].GetSubject()
-		row.OtherIDs = slices.DeleteFunc(row.OtherIDs,
-			func(id string) bool { return id == row.Subject })
-		row.Err, row.LeftOut, row.Undecided = nil, err, true
+	if len(row.Events) == 0 {
+		row.Err = err
+		return
 	}
+
+	// The opt-outs are recorded under the first id that can be read, and the rest is left out.
+	row.Subject = row.Events[0].GetSubject()
+	row.OtherIDs = slices.DeleteFunc(row.OtherIDs,
+		func(id string) bool { return id == row.Subject })
+	row.Err = nil
+	row.LeftOut = err
+	row.Undecided = true
 }
 
 // hidesPerson reports whether an unusable cell stands for somebody whose opt-outs matter. Contacts

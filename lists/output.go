@@ -99,29 +99,32 @@ func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputW
 	if o.noHeader && len(added) == 0 {
 		header = nil
 	}
+
 	if o.isWorkbook {
 		return &OutputWriter{book: xlsx.NewWriter(w, header)}, nil
 	}
+
 	out := &OutputWriter{}
 	encoding := o.encoding
 	if len(added) > 0 {
 		encoding = textfile.UTF8
 	}
 	if encoded := newEncoder(w, encoding); encoded != nil {
-		w, out.end = encoded, encoded
+		w = encoded
+		out.end = encoded
 	} else if !isASCII {
 		if _, err := io.WriteString(w, textfile.BOM); err != nil {
 			return nil, err
 		}
 	}
+
 	out.text = &Writer{
 		out: bufio.NewWriterSize(w, textfile.SampleBytes), delimiter: o.delimiter, lineEnd: o.lineEnd,
 	}
-	var err error
-	if header != nil {
-		err = out.Write(header)
+	if header == nil {
+		return out, nil
 	}
-	return out, err
+	return out, out.Write(header)
 }
 
 // Write writes the cells of a row.

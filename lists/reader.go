@@ -290,7 +290,11 @@ func (r *Reader) closeRows() error {
 // completeRow sets the fields of a row that depend on the other rows and files.
 func (r *Reader) completeRow(row *Row, f *file) {
 	r.number++
-	row.File, row.List, row.Number = f.fullName(), f.list, r.number
+	row.File = f.fullName()
+	row.List = f.list
+	row.Number = r.number
+
+	// The cells move to their places in the joint header of all files.
 	if row.Fields != nil && len(r.files) > 1 {
 		cells := make([]string, len(r.header))
 		for i, at := range f.positions {
@@ -298,27 +302,36 @@ func (r *Reader) completeRow(row *Row, f *file) {
 		}
 		row.Fields = cells
 	}
-	if r.options.IgnoreBought && f.options.IsBought() {
-		row.LostOptOut = false // none of its opt-outs is meant to be recorded
+
+	// No opt-out of an ignored list is meant to be recorded, so none is lost.
+	isIgnored := r.options.IgnoreBought && f.options.IsBought()
+	if isIgnored {
+		row.LostOptOut = false
 	}
 	if row.Err != nil {
 		row.Events = nil
 		return
 	}
-	if o := f.options; o.DenialsOnly { // also in files of events, which have no layout
+
+	// The events are filtered here, because files of events have no layout that could do it.
+	if f.options.DenialsOnly {
 		row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
-			isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED // also an invalid one
-			return isConsent(e) || o.IsBought() && (isGrant || !isDenial(e))
+			// A bought list keeps only blocking events, and no invalid consent among them.
+			isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
+			return isConsent(e) || (f.options.IsBought() && (isGrant || !isDenial(e)))
 		})
 	}
-	if r.options.IgnoreBought && f.options.IsBought() {
-		row.Events, row.Ignored = nil, row.Events
+	if isIgnored {
+		row.Ignored = row.Events
+		row.Events = nil
 	}
+
 	if r.options.Unmarked {
 		return
 	}
 	key := maphash.String(r.seed, normalizeSubject(row.Subject))
-	if _, row.Duplicate = r.seen[key]; row.Duplicate {
+	_, row.Duplicate = r.seen[key]
+	if row.Duplicate {
 		r.duplicates++
 	}
 	r.seen[key] = struct{}{}

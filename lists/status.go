@@ -76,10 +76,14 @@ func (p *phrase) status() status {
 		}
 		return p.denial()
 	}
-	if len(p.words)+p.unknown > 1 && len(p.words) > 0 && p.words[0]&noWord != 0 &&
-		!p.has(subscribedWord) {
-		return statusUnsubscribed // "No, thanks"
+
+	// A text that begins with a no and goes on, as "No, thanks", is an opt-out.
+	beginsWithNo := len(p.words) > 0 && p.words[0]&noWord != 0
+	goesOn := len(p.words)+p.unknown > 1
+	if beginsWithNo && goesOn && !p.has(subscribedWord) {
+		return statusUnsubscribed
 	}
+
 	switch {
 	case p.unknown > 0, p.has(limitWord | pastWord | untilWord | otherWord),
 		p.has(yesWord) && p.has(noWord):

@@ -40,47 +40,57 @@ func (t *tableRows) next() (Row, error) {
 	}
 }
 
+// row reads a record of the table.
 func (t *tableRows) row(rec textfile.Record) Row {
 	row := Row{Line: rec.Line}
 	if rec.Err != nil {
 		row.Err = unreadableRow(rec.Err)
 		return row
 	}
-	width, cells := t.file.width(), rec.Cells
+
+	// Of a row with too many cells that can be joined, only the opt-outs are used.
+	width := t.file.width()
+	cells := rec.Cells
 	if joined := joinCells(cells, width); len(cells) > width && joined != nil {
 		row.Fields = t.file.completeCells(joined)
-		why := rowError(reasonUnreadableRow, "the row has %d cells, and the header %d", len(cells),
-			width)
-		if t.readDenials(&row, why); row.Err != nil {
-			row.Subject, row.Fields = "", nil
+		t.readDenials(&row, tooManyCells(len(cells), width))
+		if row.Err != nil {
+			row.Subject = ""
+			row.Fields = nil
 		}
 		return row
 	}
+
 	for len(cells) > width && cells[len(cells)-1] == "" {
 		cells = cells[:len(cells)-1] // spreadsheets add empty cells at the end
 	}
 	if beyond := len(cells) - t.file.ownColumns(); beyond > 0 {
 		t.file.beyond = max(t.file.beyond, beyond)
 		if t.file.options.SubjectsOnly {
-			row.Err = rowError(reasonUnreadableRow, "the row has %d cells, and the header %d", len(cells),
-				width)
+			row.Err = tooManyCells(len(cells), width)
 			return row
 		}
 		row.Err = rowError(reasonLostDenial, "the row has %d cells beside the table, which may be an "+
 			"opt-out: save the list as a file, and name that", beyond)
 		return row
 	}
+
 	cells = t.file.completeCells(cells)
 	row.Fields = cells
 	if !textfile.IsValid(strings.Join(cells, ""), t.file.encoding) {
 		t.readDenials(&row, errEncoding)
 		return row
 	}
+
 	t.readCells(&row, cells)
 	if row.Err == nil && slices.ContainsFunc(row.Events, isConsent) && t.hasRemark(&row) {
 		row.keepDenials(errBesideAddress)
 	}
 	return row
+}
+
+func tooManyCells(cells, width int) error {
+	return rowError(reasonUnreadableRow, "the row has %d cells, and the header %d", cells, width)
 }
 
 // leaverColumns returns the columns that are named after opt-outs, but not after their author.

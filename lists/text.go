@@ -222,19 +222,24 @@ func (t *wordTrie) parse(text string) phrase {
 	var p phrase
 	l := newLetters().add(text)
 	p.unknown = l.symbols
+
 	for at := 0; at < len(l.text); {
-		isNumberSign := len(l.text) > at+2 && l.text[at] == 'n' && l.text[at+1] == 'o' &&
-			l.starts[at] && isDigit(l.text[at+2]) // "List no. 5"
+		// The "no" of "List no. 5" is no answer.
+		beginsWithNo := len(l.text) > at+2 && l.text[at] == 'n' && l.text[at+1] == 'o'
+		isNumberSign := beginsWithNo && l.starts[at] && isDigit(l.text[at+2])
 		if isDigit(l.text[at]) || isNumberSign {
 			p.add(fillerWord)
 			at = l.next(at)
 			continue
 		}
+
 		known := len(p.words)
 		if end := t.match(&l, at, &p); end > 0 {
 			at = end
 			continue
 		}
+
+		// The word is unknown, but a word for an opt-out may be inside it.
 		p.words = p.words[:known]
 		p.unknown++
 		end := l.next(at)

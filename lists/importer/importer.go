@@ -183,6 +183,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 			yield(nil, err)
 			return
 		}
+
 		row.Fields = nil
 		number := numbers.next(&row)
 		if r.o.RefusalsOnly {
@@ -190,6 +191,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 				return !IsRefusal(e)
 			})
 		}
+
 		r.mutex.Lock()
 		r.uncounted = append(r.uncounted, row)
 		r.countUnsendable()
@@ -197,6 +199,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 			r.summary.Done, r.summary.Total = r.list.Progress()
 		}
 		r.mutex.Unlock()
+
 		if isSendable(row) && !yield(&consentv1.ImportRow{Row: number, Events: row.Events}, nil) {
 			return
 		}
@@ -242,6 +245,7 @@ func (r *run) countUnsendable() {
 	}
 }
 
+// count adds a row whose outcome is known to the summary, and visits it.
 func (r *run) count(row *Row) {
 	s := r.summary
 	s.Rows++
@@ -265,19 +269,28 @@ func (r *run) count(row *Row) {
 	default:
 		s.Unchanged++
 	}
+
 	if row.LeftOut != nil {
 		s.Partial++
 	}
 	for _, channel := range row.OtherChannels {
 		s.OtherChannels[channel]++
 	}
+	s.countEvents(row)
+	r.visit(s, row)
+}
+
+// countEvents counts the events of a row that wasn't rejected.
+func (s *Summary) countEvents(row *Row) {
 	isFromSale := false
 	for i, event := range row.Events {
-		if other := row.OtherChannel(event); other != "" && i < len(row.Effects) &&
-			row.Effects[i] == consentv1.Effect_EFFECT_UNCOVERED &&
-			!slices.Contains(s.UnknownChannels, other) {
+		// The row opts out of another channel, which the policy may lack.
+		other := row.OtherChannel(event)
+		isUncovered := i < len(row.Effects) && row.Effects[i] == consentv1.Effect_EFFECT_UNCOVERED
+		if other != "" && isUncovered && !slices.Contains(s.UnknownChannels, other) {
 			s.UnknownChannels = append(s.UnknownChannels, other)
 		}
+
 		if !row.IsCounted(event) {
 			continue
 		}
@@ -287,21 +300,32 @@ func (r *run) count(row *Row) {
 		}
 		isFromSale = isFromSale || event.GetAttributes().GetAddressFromSale()
 	}
+
 	if isFromSale {
 		s.FromSale++
 	}
-	r.visit(s, row)
 }
 
-func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row) {
-	if name.GetKind() == "channel" && slices.ContainsFunc(rows, func(row lists.Row) bool {
-		return slices.ContainsFunc(row.Events, func(e *consentv1.Event) bool {
-			return row.OtherChannel(e) != "" &&
-				slices.Contains(e.GetScope().GetChannels(), name.GetName())
-		})
-	}) {
-		return // the list doesn't name it: see Contents.UnknownChannels
+// isOtherChannel reports whether a row opts out of a channel beside the channel of its list.
+func isOtherChannel(rows []lists.Row, channel string) bool {
+	for _, row := range rows {
+		for _, event := range row.Events {
+			isNamed := slices.Contains(event.GetScope().GetChannels(), channel)
+			if isNamed && row.OtherChannel(event) != "" {
+				return true
+			}
+		}
 	}
+	return false
+}
+
+// countUncovered counts the rows with a name that the policy lacks, and notes the first of them.
+func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row) {
+	// The list doesn't spell the name of such a channel: see Contents.UnknownChannels.
+	if name.GetKind() == "channel" && isOtherChannel(rows, name.GetName()) {
+		return
+	}
+
 	at := slices.IndexFunc(s.Uncovered, func(o UncoveredName) bool {
 		return o.Kind == name.GetKind() && o.Name == name.GetName()
 	})
@@ -312,7 +336,9 @@ func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row
 		at = len(s.Uncovered)
 		s.Uncovered = append(s.Uncovered, UncoveredName{Kind: name.GetKind(), Name: name.GetName()})
 	}
-	counted, sent := &s.Uncovered[at], name.GetRows()
+
+	counted := &s.Uncovered[at]
+	sent := name.GetRows()
 	counted.Rows += len(sent)
 	for _, row := range rows {
 		if !slices.ContainsFunc(sent, func(n uint64) bool { return RowOf(n) == row.Number }) {
@@ -344,9 +370,11 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 	for i, number := range sent {
 		rows[i].Row = RowOf(number)
 	}
+
 	if list == nil {
 		return rows, nil
 	}
+
 	var numbers rowNumbers
 	named := slices.Clone(rows)
 	for i := 0; i < len(sent); {
@@ -357,10 +385,12 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 		if err != nil {
 			return rows, err
 		}
+
 		number := numbers.next(&row)
 		if row.Number < named[i].Row {
 			continue
 		}
+		// The number has a checksum of the ids so far, which differs for another list.
 		if number != sent[i] {
 			return rows, ErrOtherList
 		}

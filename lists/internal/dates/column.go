@@ -110,6 +110,7 @@ func (c *Column) Observe(text string) {
 		}
 		return
 	}
+
 	c.values++
 	written, ok := parse(text)
 	c.HasClock = c.HasClock || written.precision > 0
@@ -117,11 +118,19 @@ func (c *Column) Observe(text string) {
 		_, err := c.Read(text)
 		c.LacksZone = !errors.Is(err, ErrNoDate)
 	}
-	isName := func(part datePart) bool { return part.digits == 0 }
-	if !ok || written.parts[0].digits >= 4 ||
-		slices.ContainsFunc(written.parts[:written.count], isName) {
-		return // the order of the parts is clear
+	if ok {
+		c.observeOrder(written)
 	}
+}
+
+// observeOrder rules out the orders of day, month and year that a date can't have.
+func (c *Column) observeOrder(written parsedDate) {
+	// The order is clear if the year comes first, or if the month is a name.
+	isName := func(part datePart) bool { return part.digits == 0 }
+	if written.parts[0].digits >= 4 || slices.ContainsFunc(written.parts[:written.count], isName) {
+		return
+	}
+
 	orders := written.candidates(c.now).orders()
 	if orders == 0 {
 		return
@@ -266,6 +275,7 @@ func (c *Column) readNumber(n number) (Time, error) {
 	case c.isSerial(n):
 		return readSerial(n), nil
 	}
+
 	// Phone numbers have as many digits as Unix times, but mean a later year.
 	unit := unixUnits[len(n.whole)]
 	count, err := strconv.ParseInt(n.whole, 10, 64)
@@ -276,6 +286,8 @@ func (c *Column) readNumber(n number) (Time, error) {
 			return Time{Clock: at.Add(n.part(unit)), Precision: time.Millisecond, Zone: time.UTC}, nil
 		}
 	}
+
+	// The digits may be a date without separators, and a time after it.
 	const day = len("20060102")
 	if len(n.whole) < day || n.fraction != "" {
 		return Time{}, ErrNoTime

@@ -64,17 +64,23 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", false, err
 	}
+
 	content := strings.TrimLeft(strings.TrimPrefix(string(start), BOM), " \t\r\n")
 	for _, s := range signatures {
-		if strings.HasPrefix(content, s.start) || s.start[0] == '<' && len(content) >= len(s.start) &&
-			strings.EqualFold(content[:len(s.start)], s.start) {
+		// The tags of markup may be in any case.
+		isTag := s.start[0] == '<' && len(content) >= len(s.start) &&
+			strings.EqualFold(content[:len(s.start)], s.start)
+		if isTag || strings.HasPrefix(content, s.start) {
 			return "", false, s.err
 		}
 	}
+
 	marked := bomEncoding(start)
-	if encoding = cmp.Or(stated, marked); encoding != "" {
+	encoding = cmp.Or(stated, marked)
+	if encoding != "" {
 		return encoding, marked != "", nil
 	}
+
 	var zeros [2]int // in UTF-16, every other byte of ASCII letters is 0
 	for i, c := range start {
 		if c == 0 {
@@ -85,6 +91,7 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 		return "", false,
 			fmt.Errorf("%w: the text is in UTF-16 and lacks a byte order mark", ErrNoText)
 	}
+
 	encoding, err = guessEncoding(text)
 	return encoding, false, err
 }

@@ -105,21 +105,28 @@ func (l *Lines) Next() (Line, error) {
 		l.pending = l.pending[1:]
 		return line, nil
 	}
+
 	line := Line{Number: l.number + 1}
 	l.buffer = l.buffer[:0]
 	for {
+		// A line that is too long is read to its end, and isn't kept.
 		part, err := l.in.ReadSlice('\n')
-		if line.TooLong = line.TooLong || len(l.buffer)+len(part) > RowBytes; !line.TooLong {
+		line.TooLong = line.TooLong || len(l.buffer)+len(part) > RowBytes
+		if !line.TooLong {
 			l.buffer = append(l.buffer, part...)
 		}
 		if errors.Is(err, bufio.ErrBufferFull) {
 			continue
 		}
-		if err != nil && (!errors.Is(err, io.EOF) || len(l.buffer) == 0) {
+
+		// The last line may lack its line end.
+		isLast := errors.Is(err, io.EOF) && len(l.buffer) > 0
+		if err != nil && !isLast {
 			return Line{}, err
 		}
 		break
 	}
+
 	l.number++
 	if line.TooLong {
 		return line, nil

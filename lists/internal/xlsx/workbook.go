@@ -53,6 +53,7 @@ func Open(archive *zip.Reader) (*Workbook, error) {
 	for _, entry := range archive.File {
 		w.parts[strings.ToLower(strings.TrimPrefix(entry.Name, "/"))] = entry
 	}
+
 	related, err := w.relationships("")
 	if err != nil {
 		return nil, err
@@ -61,22 +62,29 @@ func Open(archive *zip.Reader) (*Workbook, error) {
 	if main == "" {
 		return nil, errNoSheets
 	}
-	// .xlsb stores its cells in a binary format
+	// An .xlsb file stores its cells in a binary format.
 	if !strings.HasSuffix(strings.ToLower(main), ".xml") {
 		return nil, errors.New("the workbook is in a binary format: save it as .xlsx or CSV")
 	}
+
 	if related, err = w.relationships(main); err != nil {
 		return nil, err
 	}
-	err = w.readSheets(main, related)
-	if styles := findRelated(related, "/styles"); err == nil && styles != "" {
-		err = w.readStyles(styles)
+	if err := w.readSheets(main, related); err != nil {
+		return w, err
 	}
+	if styles := findRelated(related, "/styles"); styles != "" {
+		if err := w.readStyles(styles); err != nil {
+			return w, err
+		}
+	}
+
 	// A workbook that contains only numbers may lack the shared texts.
-	if texts := w.part(findRelated(related, "/sharedStrings")); err == nil && texts != nil {
-		err = w.readSharedStrings(texts)
+	texts := w.part(findRelated(related, "/sharedStrings"))
+	if texts == nil {
+		return w, nil
 	}
-	return w, err
+	return w, w.readSharedStrings(texts)
 }
 
 // part returns the part with a name, or nil.
@@ -197,11 +205,13 @@ func (w *Workbook) comments(sheet string) (map[int]string, error) {
 	if w.part(folder+"_rels/"+name+".rels") == nil {
 		return nil, nil //nolint:nilnil // no comments, which is no error
 	}
+
 	related, err := w.relationships(sheet)
 	part := cmp.Or(findRelated(related, "/threadedComment"), findRelated(related, "/comments"))
 	if part == "" {
 		return nil, err
 	}
+
 	type comment struct {
 		Cell string `xml:"ref,attr"`
 		Text struct {
@@ -217,6 +227,7 @@ func (w *Workbook) comments(sheet string) (map[int]string, error) {
 	if err := w.unmarshal(part, &list); err != nil {
 		return nil, err
 	}
+
 	rows := map[int]string{}
 	for _, c := range append(list.Comments, list.Threaded...) {
 		row, err := strconv.Atoi(strings.TrimLeft(strings.ToUpper(c.Cell),
@@ -351,6 +362,7 @@ func (w *Workbook) readSharedStrings(entry *zip.File) error {
 			"the workbook holds %d MiB of text, and may hold %d: save the list as CSV",
 			entry.UncompressedSize64>>20, maxSharedStringsBytes>>20)
 	}
+
 	in, err := entry.Open()
 	if err != nil {
 		return err
@@ -362,16 +374,21 @@ func (w *Workbook) readSharedStrings(entry *zip.File) error {
 		if errors.Is(err, io.EOF) {
 			return in.Close()
 		}
-		if err == nil && found {
-			var text string
-			text, _, err = d.content("si")
-			if d.struckOut {
-				w.struckStrings[len(w.sharedStrings)], w.hasStruckOut = true, true
-			}
-			w.sharedStrings = append(w.sharedStrings, text)
-		}
 		if err != nil {
 			return errors.Join(damagedError(err), in.Close())
 		}
+		if !found {
+			continue
+		}
+
+		text, _, err := d.content("si")
+		if err != nil {
+			return errors.Join(damagedError(err), in.Close())
+		}
+		if d.struckOut {
+			w.struckStrings[len(w.sharedStrings)] = true
+			w.hasStruckOut = true
+		}
+		w.sharedStrings = append(w.sharedStrings, text)
 	}
 }
