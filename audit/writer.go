@@ -64,11 +64,13 @@ func (r *Row) cells() []string {
 	if r.Rejected != nil {
 		return []string{"REJECTED", "", "", "", "", "", r.Rejected.Error()}
 	}
+
 	answer := r.Answer.GetAnswer()
 	basis := ""
 	if answer.GetBasis() != consentv1.Basis_BASIS_UNSPECIFIED {
 		basis = strings.TrimPrefix(answer.GetBasis().String(), "BASIS_")
 	}
+
 	var obligations, failed, remedies, advice []string
 	for _, o := range answer.GetObligations() {
 		obligations = append(obligations, strings.TrimPrefix(o.String(), "OBLIGATION_"))
@@ -77,11 +79,14 @@ func (r *Row) cells() []string {
 		reason := strings.TrimPrefix(condition.GetReason().String(), "REASON_")
 		failed = append(failed, fmt.Sprintf("%s: %s", reason, condition.GetDetail()))
 		remedy := strings.TrimPrefix(condition.GetRemedy().String(), "REMEDY_")
-		remedies, advice = appendUnique(remedies, remedy), appendUnique(advice, condition.GetAdvice())
+		remedies = appendUnique(remedies, remedy)
+		advice = appendUnique(advice, condition.GetAdvice())
 	}
+
 	decision := "DENY"
 	if r.IsAllowed() {
-		decision, remedies, advice = "ALLOW", nil, nil
+		decision = "ALLOW"
+		remedies, advice = nil, nil
 	}
 	if r.Duplicate {
 		advice = append(advice, "duplicate of a row before")

@@ -164,35 +164,48 @@ func (f frame) Said() []action {
 // eventFromForm returns an event of the person, with the time and the proof in the form. It returns
 // an event even if the time can't be read.
 func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, error) {
-	e := &consentv1.Event{Subject: r.who.ID, Kind: kind, Evidence: &consentv1.Evidence{
+	event := &consentv1.Event{Subject: r.who.ID, Kind: kind, Evidence: &consentv1.Evidence{
 		Method:    consentv1.Method(consentv1.Method_value[r.PostFormValue("method")]),
 		Reference: strings.TrimSpace(r.PostFormValue("proof")),
 	}}
-	isDenial := people.EventOf(e).IsDenial()
+	isDenial := people.EventOf(event).IsDenial()
+
+	// A blocking event without a time gets the server's time. Any other event needs a time, or it
+	// could be taken for an older event that is sent again.
 	at := timeIn(r.PostForm)
 	if at == "" && isDenial {
-		return e, nil // it gets the server's time
+		return event, nil
 	}
 	if at == "" {
-		// Without a time, it could be taken for an older event that is sent again. The preview keeps
-		// the time for the form that records the event.
-		if at = r.PostFormValue("now"); at == "" {
-			at = time.Now().Format(time.RFC3339Nano)
-			r.PostForm.Set("now", at)
-		}
+		at = r.timeOfPreview()
 	}
-	read, err := r.parseTime(at)
-	if read.Start.After(time.Now().Add(clockError)) {
-		r.wrong, err = "at", errFuture
+
+	span, err := r.parseTime(at)
+	if span.Start.After(time.Now().Add(clockError)) {
+		r.wrong = "at"
+		err = errFuture
 	}
+
+	// Anna has opted out "on Monday". That is the end of Monday, so that her consent of the same
+	// day doesn't override it. If the day isn't over yet, the opt-out gets the server's time.
 	switch {
 	case !isDenial:
-		e.OccurredAt = timestamppb.New(read.Start)
-	case read.Latest.Before(time.Now()): // else it gets the server's time
-		// A consent of the same day or minute doesn't override it.
-		e.OccurredAt = timestamppb.New(read.Latest)
+		event.OccurredAt = timestamppb.New(span.Start)
+	case span.Latest.Before(time.Now()):
+		event.OccurredAt = timestamppb.New(span.Latest)
 	}
-	return e, err
+	return event, err
+}
+
+// timeOfPreview returns the time at which a form was first read. The form keeps that time, so that
+// the recorded event has the time that its preview has shown.
+func (r *request) timeOfPreview() string {
+	at := r.PostFormValue("now")
+	if at == "" {
+		at = time.Now().Format(time.RFC3339Nano)
+		r.PostForm.Set("now", at)
+	}
+	return at
 }
 
 var errFuture = &mistakeError{
@@ -255,7 +268,8 @@ func (r *request) objection() ([]*consentv1.Event, error) {
 	case "profiling":
 		e.Objection = consentv1.ObjectionKind_OBJECTION_KIND_PROFILING
 	case "all":
-		e.Kind, e.Scope = consentv1.EventKind_EVENT_KIND_WITHDRAWN, &consentv1.Scope{Everything: true}
+		e.Kind = consentv1.EventKind_EVENT_KIND_WITHDRAWN
+		e.Scope = &consentv1.Scope{Everything: true}
 	default:
 		return nil, &mistakeError{"Choose what it is about", "Bitte wählen, worum es geht"}
 	}
@@ -278,9 +292,11 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	if strings.EqualFold(ids[0], r.who.ID) {
 		return nil, r.mistake("address", "This is the old address", "Das ist die alte Adresse")
 	}
+
 	events := []*consentv1.Event{{
 		Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: ids,
 	}}
+
 	old := kindsOf(r.who.ID)
 	if slices.Contains(old, consent.KindPhone) {
 		// The number may soon be somebody else's.
@@ -339,7 +355,8 @@ func (r *request) child() (events []*consentv1.Event, err error) {
 		events = append(events, born)
 	}
 	if answer := r.PostFormValue("guardian"); answer != "" {
-		e, _ := r.eventFromForm(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET) // its time was read above
+		// The time was read above.
+		e, _ := r.eventFromForm(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
 		e.Attributes = &consentv1.Attributes{GuardianAuthorised: new(answer == "yes")}
 		events = append(events, e)
 	}

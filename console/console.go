@@ -167,12 +167,14 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		header.Set("X-Content-Type-Options", "nosniff")
 		header.Set("Cross-Origin-Opener-Policy", "same-origin")
 		header.Set("Cache-Control", "no-store")
+
 		if !slices.Contains(c.o.Hosts, r.Host) {
 			// Any name can be made to resolve to this address, and would count as the same origin.
 			http.Error(w, "This console has another address: open the one that it was started with.",
 				http.StatusMisdirectedRequest)
 			return
 		}
+
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 		if !isRead && r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
 			// CrossOriginProtection lets such requests pass: no browser of today sends them.
@@ -180,6 +182,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 				http.StatusForbidden)
 			return
 		}
+
 		size := int64(maxForm)
 		if r.Method == http.MethodPost && r.URL.Path == "/lists" {
 			size = 8 * maxUpload // what is above maxUpload is read and dropped

@@ -89,31 +89,22 @@ func findPerson(r *request) error {
 	if chosen := r.PostFormValue("exact"); chosen != "" {
 		return r.redirect(r.pathOf(chosen, typed))
 	}
+
+	// A calling code is the answer to the question which country a phone number is of.
 	country := r.country()
 	if code := r.PostFormValue("code"); code != "" {
-		if country = lists.CountryOfCode(code); !isPhone(typed, country) {
-			beside, _ := lists.ParseSubject(typed, "")
-			return r.render(http.StatusBadRequest, "find-country", findData{
-				Subject: typed, IDs: beside, Code: code, Mistake: r.say(phrase{
-					"This number doesn't exist with that code", "Diese Nummer gibt es mit dieser Vorwahl nicht",
-				}),
-			})
+		country = lists.CountryOfCode(code)
+		if !isPhone(typed, country) {
+			return r.refuseCallingCode(typed, code)
 		}
 		r.setCookie("country", country)
 	}
+
 	ids, err := r.subjectsIn(typed, country)
 	mistake, isMistake := errors.AsType[*mistakeError](err)
 	switch {
 	case missingIn(err) == lists.OptionCountry:
-		// Propose the first country with this number: of the browser's languages, or else the pages'.
-		data := findData{Subject: typed, IDs: ids}
-		tags, _, _ := language.ParseAcceptLanguage(r.Header.Get("Accept-Language"))
-		for _, tag := range append(tags, languages...) {
-			if region, _ := tag.Region(); isPhone(typed, region.String()) {
-				data.Code = lists.CallingCode(region.String())
-				break
-			}
-		}
+		data := findData{Subject: typed, IDs: ids, Code: r.proposeCallingCode(typed)}
 		return r.render(http.StatusOK, "find-country", data)
 	case isMistake:
 		return r.render(http.StatusBadRequest, "people", findData{
@@ -127,6 +118,28 @@ func findPerson(r *request) error {
 		return r.redirect("/people")
 	}
 	return r.redirect(r.pathOf(ids[0], typed))
+}
+
+// refuseCallingCode asks again for the country of a phone number.
+func (r *request) refuseCallingCode(typed, code string) error {
+	otherIDs, _ := lists.ParseSubject(typed, "")
+	mistake := r.say(phrase{
+		"This number doesn't exist with that code", "Diese Nummer gibt es mit dieser Vorwahl nicht",
+	})
+	return r.render(http.StatusBadRequest, "find-country",
+		findData{Subject: typed, IDs: otherIDs, Code: code, Mistake: mistake})
+}
+
+// proposeCallingCode returns the code of the first country in which a number exists, or "". It
+// tries the countries of the browser's languages, and then those of the console's languages.
+func (r *request) proposeCallingCode(number string) string {
+	tags, _, _ := language.ParseAcceptLanguage(r.Header.Get("Accept-Language"))
+	for _, tag := range append(tags, languages...) {
+		if region, _ := tag.Region(); isPhone(number, region.String()) {
+			return lists.CallingCode(region.String())
+		}
+	}
+	return ""
 }
 
 // parseID is lists.ParseSubject for ids that checks take. A number that lacks its country has the

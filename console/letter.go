@@ -44,12 +44,32 @@ func sendCopy(r *request) error {
 	if err := r.ParseForm(); err != nil {
 		return errLongForm
 	}
-	var also []string
-	var mistake phrase
-	for typed := range strings.Lines(r.PostFormValue("also")) {
-		if typed = strings.TrimSpace(typed); typed == "" {
+
+	also, mistake := r.furtherIDs()
+	data, err := r.readPerson(time.Time{}, also...)
+	if err != nil {
+		return err
+	}
+
+	form := letterData{data, r.say(mistake), strings.Join(data.File.Unknown(), ", "), r.PostForm}
+	if form.Mistake != "" {
+		return r.render(http.StatusBadRequest, "letter", form)
+	}
+	// Somebody else's id, or a misspelt one, has to be seen before the letter goes out.
+	if len(also) > 0 && form.Unknown != "" && r.PostFormValue("unknown") != form.Unknown {
+		return r.render(http.StatusOK, "letter", form)
+	}
+	return r.sendLetter("copy", data.File.Letter)
+}
+
+// furtherIDs returns the person's other ids in the form, one a line, and the last mistake in them.
+func (r *request) furtherIDs() (also []string, mistake phrase) {
+	for line := range strings.Lines(r.PostFormValue("also")) {
+		typed := strings.TrimSpace(line)
+		if typed == "" {
 			continue
 		}
+
 		found, err := r.subjectsIn(typed, r.country())
 		switch {
 		case err == nil && len(found) > 1:
@@ -68,24 +88,13 @@ func sendCopy(r *request) error {
 			also = append(also, found[0])
 		}
 	}
+
 	if len(also) > maxFurtherIDs {
-		also, mistake = nil, phrase{
+		return nil, phrase{
 			"A letter has room for seven further ids", "Ein Brief fasst sieben weitere Kennungen",
 		}
 	}
-	data, err := r.readPerson(time.Time{}, also...)
-	if err != nil {
-		return err
-	}
-	form := letterData{data, r.say(mistake), strings.Join(data.File.Unknown(), ", "), r.PostForm}
-	if form.Mistake != "" {
-		return r.render(http.StatusBadRequest, "letter", form)
-	}
-	// Somebody else's id, or a misspelt one, has to be seen before the letter goes out.
-	if len(also) > 0 && form.Unknown != "" && r.PostFormValue("unknown") != form.Unknown {
-		return r.render(http.StatusOK, "letter", form)
-	}
-	return r.sendLetter("copy", data.File.Letter)
+	return also, mistake
 }
 
 // sendRuling sends a ruling as a letter to the person, or as a page for an authority.

@@ -350,8 +350,8 @@ func (r *request) receiveList() (upload, error) {
 	}
 	u.options = lists.Options{
 		Format: lists.Auto, Permission: form.Get("permission"), MaxUnpacked: maxUpload,
-		Answers: &lists.Answers{}, Undecided: true, Country: r.country(), Policy: r.words(0).Policy(),
-		IgnoreBought: true,
+		Answers: &lists.Answers{}, Undecided: true, Country: r.country(),
+		Policy: r.words(0).Policy(), IgnoreBought: true,
 	}
 
 	// A list whose origin the form doesn't say is treated as bought, so it proves no consent.

@@ -134,6 +134,7 @@ func (r *request) showAttempt(o *outcome) error {
 func (o *outcome) begin(r *request) <-chan struct{} {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
+
 	if o.attempt != nil {
 		return o.attempt
 	}
@@ -142,6 +143,7 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 		close(ended)
 		return ended
 	}
+
 	o.attempt = ended
 	events := o.Events
 	if o.isAgain {
@@ -149,31 +151,42 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 	}
 	ctx := context.WithoutCancel(r.Context())
 	go func() {
-		write := func(events []*consentv1.Event) (
-			*consentv1.WriteEventsResponse, *people.Receipt, error,
-		) {
-			return r.write(ctx, &consentv1.WriteEventsRequest{
-				RequestId: o.RequestID, Events: events, Compare: true,
-				WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE,
-			})
+		reply, receipt, err := o.write(ctx, r, events)
+		if errors.Is(err, consent.ErrRequestReused) {
+			// The first attempt, whose opt-outs had no time, has written after all.
+			reply, receipt, err = o.write(ctx, r, o.Events)
 		}
-		reply, receipt, err := write(events)
-		if errors.Is(err, consent.ErrRequestReused) { // the first attempt has written them
-			reply, receipt, err = write(o.Events)
-		}
+
 		o.mutex.Lock()
 		defer o.mutex.Unlock()
+
+		// Once an attempt may have written, no later error may say that nothing was recorded.
 		if failed, found := errors.AsType[*client.WriteError](err); found {
 			o.inDoubt = o.inDoubt || failed.Unknown
 			failed.Unknown = o.inDoubt
 		}
-		o.err, o.isAgain, o.attempt = err, true, nil
+
+		o.err = err
+		o.isAgain = true
+		o.attempt = nil
 		if err == nil {
-			o.Reply, o.Receipt, o.Events = reply, receipt, stamped(events, reply)
+			o.Reply = reply
+			o.Receipt = receipt
+			o.Events = stamped(events, reply)
 		}
 		close(ended)
 	}()
 	return ended
+}
+
+// write writes events under the form's request id, and waits until they apply everywhere.
+func (o *outcome) write(
+	ctx context.Context, r *request, events []*consentv1.Event,
+) (*consentv1.WriteEventsResponse, *people.Receipt, error) {
+	return r.write(ctx, &consentv1.WriteEventsRequest{
+		RequestId: o.RequestID, Events: events, Compare: true,
+		WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE,
+	})
 }
 
 // mayBeRecorded reports whether an attempt is running, or may have written without a reply.
@@ -277,6 +290,7 @@ func showOutcome(r *request) error {
 	if o == nil {
 		return errNotFound
 	}
+
 	data := struct {
 		*outcome
 		Words   *people.Renderer
@@ -287,13 +301,18 @@ func showOutcome(r *request) error {
 		Entries     []people.EventText
 		Denied      int // number of uses that weren't allowed
 	}{outcome: o, Words: r.words(0)}
+
 	var linked string
-	if data.Entries, linked = describeWrite(data.Words, o.Events); linked != "" {
+	data.Entries, linked = describeWrite(data.Words, o.Events)
+	if linked != "" {
 		data.New = &person{linked, r.pathOf(linked, linked)}
 	}
-	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil { // it is recorded in any case
+
+	// A failed read is no error here, because the events are recorded in any case.
+	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil {
 		data.Denied = len(file.Subjects[0].Denied)
 	}
+
 	data.Missing = findMissing(data.Words, o.Reply, o.Events)
 	unconfirmed := url.Values{}
 	for _, m := range data.Missing {

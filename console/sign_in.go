@@ -137,39 +137,53 @@ func showSignIn(r *request) error {
 	return r.render(http.StatusOK, "sign-in", data)
 }
 
+// signIn begins a session for the token in a form. An address has only a few tries.
 func signIn(r *request) error {
 	if r.console.o.SignIn == nil {
 		return errNotFound
 	}
+
 	data := signInData{To: localPath(r.PostFormValue("to"))}
 	address, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
 	if !r.console.tries.begin(address) {
 		data.TooMany = true
 		return r.render(http.StatusTooManyRequests, "sign-in", data)
 	}
-	var c *client.Client
-	var caller *consentv1.GetCallerResponse
-	err := client.ErrUnauthenticated
-	if token := strings.TrimSpace(r.PostFormValue("token")); token != "" {
-		if err = r.console.CheckCallers(r.Context()); err == nil {
-			c, err = r.console.o.SignIn(r.Context(), token)
-		}
-	}
-	if err == nil {
-		if caller, err = callerOf(r.Context(), c); err != nil {
-			c.Close()
-		}
-	}
+
+	c, caller, err := r.authenticate(strings.TrimSpace(r.PostFormValue("token")))
 	if errors.Is(err, client.ErrUnauthenticated) {
 		data.Wrong = true
 		return r.render(http.StatusForbidden, "sign-in", data)
 	}
-	r.console.tries.forget(address) // no answer says nothing against the token
+
+	// The try isn't counted, because a server without an answer says nothing against the token.
+	r.console.tries.forget(address)
 	if err != nil {
 		return err
 	}
 	r.beginSession(c, true, caller)
 	return r.redirect(data.To)
+}
+
+// authenticate returns a client with a token, and the caller whom the server knows by that token.
+func (r *request) authenticate(token string) (*client.Client, *consentv1.GetCallerResponse, error) {
+	if token == "" {
+		return nil, nil, client.ErrUnauthenticated
+	}
+	if err := r.console.CheckCallers(r.Context()); err != nil {
+		return nil, nil, err
+	}
+
+	c, err := r.console.o.SignIn(r.Context(), token)
+	if err != nil {
+		return nil, nil, err
+	}
+	caller, err := callerOf(r.Context(), c)
+	if err != nil {
+		c.Close()
+		return nil, nil, err
+	}
+	return c, caller, nil
 }
 
 // ErrNoCallers is returned if people are to sign in, and the server accepts any token.

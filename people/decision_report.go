@@ -265,7 +265,9 @@ func (r *DecisionReport) HTML(w io.Writer, tag string, zone *time.Location) erro
 }
 
 // Letter writes the report as a letter to the person. It names no callers.
-func (r *DecisionReport) Letter(w io.Writer, l Letter) error { return r.write(w, "ruling-letter", l) }
+func (r *DecisionReport) Letter(w io.Writer, l Letter) error {
+	return r.write(w, "ruling-letter", l)
+}
 
 func (r *DecisionReport) write(w io.Writer, name string, l Letter) error {
 	return l.write(w, name, r.newest, time.Now(), func(words *Renderer) any {

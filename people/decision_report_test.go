@@ -134,7 +134,8 @@ func TestRuling(t *testing.T) {
 				}
 				tenant.write(t, e)
 			}
-			ruling, err := tenant.DecisionReport(t.Context(), anna, tt.permission, onDay(20).AsTime())
+			at := onDay(20).AsTime()
+			ruling, err := tenant.DecisionReport(t.Context(), anna, tt.permission, at)
 			if err != nil {
 				t.Fatal(err)
 			}

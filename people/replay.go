@@ -157,7 +157,9 @@ func (t *Tenant) cachedPolicy(
 
 // decideWithAge is decide with a look at the age. The age is the reason of any denial that an adult
 // wouldn't have got, although a check names what the first basis lacks.
-func (r *replayer) decideWithAge(permission string, at consent.Time, q consent.Question) *PastDecision {
+func (r *replayer) decideWithAge(
+	permission string, at consent.Time, q consent.Question,
+) *PastDecision {
 	decision := r.decide(permission, at, q)
 	if decision == nil || decision.Allowed {
 		return decision
@@ -318,7 +320,8 @@ func decidedAt(reason consent.Reason, p *consent.Permission, r consent.Record) c
 	case consent.ReasonRestricted:
 		return r.RestrictedAt()
 	case consent.ReasonObjectedMarketing:
-		return max(r.Mark(consent.MarkObjectedMarketing, p), r.Mark(consent.MarkObjectedProfiling, p))
+		return max(r.Mark(consent.MarkObjectedMarketing, p),
+			r.Mark(consent.MarkObjectedProfiling, p))
 	case consent.ReasonUndeliverable:
 		return r.Mark(consent.MarkUndeliverable, p)
 	case consent.ReasonWithdrawn:
@@ -367,7 +370,9 @@ func (t *Tenant) deniedUses(
 				}
 			}
 			latest[permission] = decidedUse{
-				decision: decision, events: before(replay.events, at), version: version.GetVersion(),
+				decision: decision,
+				events:   before(replay.events, at),
+				version:  version.GetVersion(),
 			}
 
 			if decision != nil && !decision.Allowed && denied[use] == nil {
@@ -383,7 +388,8 @@ func usesOf(subject *Subject) (uses []*consentv1.RecordedEvent, times []consent.
 	occurredAt := func(e *consentv1.RecordedEvent) consent.Time {
 		return timeOf(e.GetEvent().GetOccurredAt())
 	}
-	uses = slices.DeleteFunc(effectiveEvents(subject.Events), func(e *consentv1.RecordedEvent) bool {
+	events := effectiveEvents(subject.Events)
+	uses = slices.DeleteFunc(events, func(e *consentv1.RecordedEvent) bool {
 		return e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_USED
 	})
 	slices.SortStableFunc(uses, func(a, b *consentv1.RecordedEvent) int {
@@ -579,7 +585,8 @@ func (t *Tenant) readLinkedFacts(
 func (r *replayer) addLinkedFacts(events []*consentv1.PersonEvent) {
 	hasBirthDate := func(pseudonym string) bool {
 		return slices.ContainsFunc(events, func(e *consentv1.PersonEvent) bool {
-			return e.GetPseudonym() == pseudonym && e.GetEvent().GetAttributes().GetBirthDate() != ""
+			born := e.GetEvent().GetAttributes().GetBirthDate()
+			return e.GetPseudonym() == pseudonym && born != ""
 		})
 	}
 
