@@ -194,7 +194,8 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 // holds reports whether a part of the list is recorded as it was checked last, and isn't undone.
 func (c *listCheck) holds(part string) bool {
 	return slices.ContainsFunc(c.recorded, func(one *recordedList) bool {
-		return (one.part == part || one.part == recordAll) && !one.isUndone.Load() &&
-			one.err == nil && !one.at.Before(c.result.at)
+		includesPart := one.part == part || one.part == recordAll
+		isRecorded := includesPart && !one.isUndone.Load() && one.err == nil
+		return isRecorded && !one.at.Before(c.result.at)
 	})
 }

@@ -95,7 +95,10 @@ func (s *sessions) replace(earlier, by string) {
 	if before == nil || next == nil {
 		return
 	}
-	if !before.isOwn && !next.isOwn || next.name != "" && next.name == before.name {
+
+	areBothShared := !before.isOwn && !next.isOwn
+	isSameCaller := next.name != "" && next.name == before.name
+	if areBothShared || isSameCaller {
 		next.work = before.work
 	}
 }

@@ -87,8 +87,10 @@ func lookupBool(cell string) (value, ok bool) {
 	if strings.Contains(cell, "\xef") {
 		cell = norm.NFKC.String(cell) // letters of double width
 	}
-	if len(cell) > 1 && strings.ContainsRune("01", rune(cell[0])) && cell[1] != '0' &&
-		strings.Trim(cell[1:], ".,0e+") == "" {
+
+	// A spreadsheet may write 0 or 1 with decimals or an exponent, as 1.00.
+	beginsWithBit := len(cell) > 1 && strings.ContainsRune("01", rune(cell[0]))
+	if beginsWithBit && cell[1] != '0' && strings.Trim(cell[1:], ".,0e+") == "" {
 		cell = cell[:1]
 	}
 	value, ok = boolWords()[cell]

@@ -484,7 +484,7 @@ func (s *fileSet) addWorkbook(name string, archive *zip.Reader) error {
 	for _, sheet := range book.Sheets {
 		p := words().parse(sheet.Name)
 		isUsual := statusOfGroup(sheet.Name) == statusMissing || isPlainName(sheet.Name) ||
-			p.unknown == 0 && statusOfTitle(sheet.Name) == statusMissing
+			(p.unknown == 0 && statusOfTitle(sheet.Name) == statusMissing)
 		f := &file{
 			name: name, sheet: sheet, book: book, open: sheet.Part.Open,
 			size: int64(min(sheet.Part.UncompressedSize64, 1<<62)), //nolint:gosec // bounded

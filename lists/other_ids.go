@@ -28,10 +28,15 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	for _, address := range addresses {
 		b.copyDenials(row, address, isGeneral)
 	}
+
+	// The phone numbers are read only if an opt-out of the row applies to them.
+	deniesThisPhone := hasDenial && isPhoneChannel(l.options.channel())
+	deniesOtherPhone := slices.ContainsFunc(elsewhere, func(d channelDenial) bool {
+		return d.isPhone
+	})
+	deniesAll := isGeneral || slices.ContainsFunc(row.Events, coversEverything)
 	var phones []string
-	if isGeneral || hasDenial && isPhoneChannel(l.options.channel()) ||
-		slices.ContainsFunc(elsewhere, func(d channelDenial) bool { return d.isPhone }) ||
-		slices.ContainsFunc(row.Events, coversEverything) {
+	if deniesAll || deniesThisPhone || deniesOtherPhone {
 		phones, row.MissedPhone = l.phonesOf(cells)
 	}
 	phones = slices.DeleteFunc(phones, func(phone string) bool { return phone == b.subject })
@@ -150,8 +155,9 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 		var said consentState
 		l.consent.readCell(&said, column, cell)
 		p := words().parse(cell)
-		found = found || said.status.isDenial() && said.status != statusBounced &&
-			!column.words.has(channelWords) && !p.has(channelWords)
+		isOptOut := said.status.isDenial() && said.status != statusBounced
+		namesChannel := column.words.has(channelWords) || p.has(channelWords)
+		found = found || (isOptOut && !namesChannel)
 	}
 	return found
 }
@@ -168,8 +174,11 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	for _, event := range slices.Clone(row.Events) {
 		isOwn := isDenial(event) && event.GetSubject() == b.subject
 		isNarrow := event.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE ||
-			event.GetScope() != nil && !isGeneral
-		if !isOwn || isPhone && !isReached && isNarrow {
+			(event.GetScope() != nil && !isGeneral)
+
+		// A bounce of a mail, or an opt-out from a newsletter, says nothing about a phone.
+		missesPhone := isPhone && !isReached && isNarrow
+		if !isOwn || missesPhone {
 			continue
 		}
 		other := row.addCopy(id, event)

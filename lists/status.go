@@ -138,8 +138,9 @@ func (p *phrase) remark(channel string) remark {
 // widest returns the opt-out from a subscription, or of all marketing if the text names neither a
 // channel nor a subscription, as in "no advertising" and "deceased".
 func (p *phrase) widest() status {
-	if !p.has(channelWords|subscribedWord) &&
-		(p.has(objectedWord) || p.has(notWord|noWord) && p.has(marketingWord|contactWord)) {
+	refusesMarketing := p.has(notWord|noWord) && p.has(marketingWord|contactWord)
+	isNarrow := p.has(channelWords | subscribedWord)
+	if !isNarrow && (p.has(objectedWord) || refusesMarketing) {
 		return statusComplained
 	}
 	return statusUnsubscribed

@@ -131,9 +131,12 @@ func isOpaqueID(cell string, found []string) bool {
 // address in "anna vogt@example.org" may be annavogt@example.org.
 func joinSplitAddress(cell string) []string {
 	parts := strings.Fields(cell)
-	if len(parts) != 2 || strings.Contains(parts[0], "@") ||
-		strings.ToLower(parts[0]) != parts[0] ||
-		!isPlainAddress(parts[0]+parts[1]) {
+	if len(parts) != 2 {
+		return nil
+	}
+
+	mayBeginAddress := !strings.Contains(parts[0], "@") && strings.ToLower(parts[0]) == parts[0]
+	if !mayBeginAddress || !isPlainAddress(parts[0]+parts[1]) {
 		return nil
 	}
 	return []string{parts[0] + parts[1]}
@@ -162,7 +165,7 @@ func isPlainAddress(text string) bool {
 }
 
 func isAlphanumeric(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
+	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
 }
 
 // subjectLayout reads only the ids of a file, and their further ids.

@@ -95,14 +95,20 @@ func tooManyCells(cells, width int) error {
 
 // leaverColumns returns the columns that are named after opt-outs, but not after their author.
 func leaverColumns(header []string) []column {
+	isBy := func(word string) bool {
+		return slices.Contains([]string{"by", "von", "durch", "par", "por", "da", "door"}, word)
+	}
+
 	var found []column
 	for i, name := range header {
 		p := parseName(name)
-		isNo := p.has(notWord|noWord|endedWord) && p.isOnly(notWord|noWord|endedWord|reachWords|wishWord)
-		if (isNo || p.has(denialWords) && p.isOnly(denialWords|otherWord|channelWords)) &&
-			!slices.ContainsFunc(strings.Fields(strings.ToLower(name)), func(word string) bool {
-				return slices.Contains([]string{"by", "von", "durch", "par", "por", "da", "door"}, word)
-			}) {
+		const noWords = notWord | noWord | endedWord
+		isNo := p.has(noWords) && p.isOnly(noWords|reachWords|wishWord)
+		namesOptOut := p.has(denialWords) && p.isOnly(denialWords|otherWord|channelWords)
+
+		// A column such as "Unsubscribed by" says who has acted, and not who has left.
+		nameWords := strings.Fields(strings.ToLower(name))
+		if (isNo || namesOptOut) && !slices.ContainsFunc(nameWords, isBy) {
 			found = append(found, column(i))
 		}
 	}

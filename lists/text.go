@@ -196,7 +196,8 @@ var words = sync.OnceValue(func() *wordTrie {
 func (t *wordTrie) add(word string, means meaning) {
 	word, hasEnding := strings.CutSuffix(word, "*")
 	l := newLetters().add(word)
-	if len(l.text) == 0 || isDigit(l.text[0]) || len(l.text) == 1 && means != fillerWord {
+	isSingleLetter := len(l.text) == 1 && means != fillerWord
+	if len(l.text) == 0 || isDigit(l.text[0]) || isSingleLetter {
 		return // a mark, which only a whole cell can be
 	}
 	at, borders := uint16(0), uint32(0)
@@ -343,7 +344,9 @@ func (t *wordTrie) mayDeny(text string) bool {
 				break
 			}
 			means := t.nodes[node].means
-			if means&denialWords != 0 && i-at > 3 || means&partOfDenial != 0 && l.starts[at] {
+			isLongDenial := means&denialWords != 0 && i-at > 3
+			beginsDenial := means&partOfDenial != 0 && l.starts[at]
+			if isLongDenial || beginsDenial {
 				return true
 			}
 		}

@@ -100,9 +100,11 @@ func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 		return roleOther, true
 	}
 	role = roleOfName(name)
-	if p := parseName(name); t.Name != "" && !t.IsAddressBook && role == roleUnclear &&
-		!p.has(denialWords|endedWord|notWord|limitWord|wishWord|allowWord) &&
-		matchesName(toolColumns, folded) {
+	p := parseName(name)
+	isTool := t.Name != "" && !t.IsAddressBook
+	isNeutral := role == roleUnclear &&
+		!p.has(denialWords|endedWord|notWord|limitWord|wishWord|allowWord)
+	if isTool && isNeutral && matchesName(toolColumns, folded) {
 		return roleOther, false // the owner may have added it
 	}
 	return role, t.Name != "" && role == roleOther

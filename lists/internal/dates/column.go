@@ -235,9 +235,11 @@ func (n number) isZero() bool { return strings.Trim(n.whole+n.fraction, "0") == 
 func parseNumber(text string) (n number, ok bool) {
 	mantissa, exponent, isScientific := strings.Cut(strings.ToUpper(text), "E")
 	whole, fraction, isSplit := strings.Cut(strings.Replace(mantissa, ",", ".", 1), ".")
-	return number{whole, fraction, isScientific}, hasOnlyDigits(whole) &&
-		(!isSplit || hasOnlyDigits(fraction)) &&
-		(!isScientific || hasOnlyDigits(strings.TrimLeft(exponent, "+-")))
+
+	isFractionValid := !isSplit || hasOnlyDigits(fraction)
+	isExponentValid := !isScientific || hasOnlyDigits(strings.TrimLeft(exponent, "+-"))
+	ok = hasOnlyDigits(whole) && isFractionValid && isExponentValid
+	return number{whole, fraction, isScientific}, ok
 }
 
 func hasOnlyDigits(text string) bool {

@@ -130,7 +130,10 @@ func numberIn(text string) (value string, style int) {
 			continue
 		}
 		at, err := time.Parse(layout, text)
-		if err == nil && at.Year() > 1900 && (i == 0 || at.Unix()%day != 0) { // midnight would be a day
+
+		// A time at midnight stays a text, because its number would be read as a whole day.
+		isUnambiguous := i == 0 || at.Unix()%day != 0
+		if err == nil && at.Year() > 1900 && isUnambiguous {
 			const unixEpoch = 25569 // in the days of spreadsheets
 			return strconv.FormatFloat(unixEpoch+float64(at.Unix())/day, 'f', -1, 64), general + 1 + i
 		}
