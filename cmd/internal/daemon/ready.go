@@ -21,9 +21,9 @@ import (
 func NewReadyCommand(c *cli.Context) *cobra.Command {
 	opsListen := ""
 	cmd := &cobra.Command{
-		Use: "ready [ADDR]", Short: "Check whether a server can answer, for health checks of containers",
-		Long: `Ask the server with the address ADDR of --ops-listen whether it can answer checks. The exit code is 0 if it
-can, and else 1, with the reason. Without ADDR, it is the server with the same settings. The
+		Use: "ready [ADDR]", Short: "Check whether a server is ready, for health checks of containers",
+		Long: `Ask the server with the address ADDR of --ops-listen whether its data is fresh. The exit code is 0 if it
+is, and else 1, with the reason. Without ADDR, it is the server with the same settings. The
 health check of an image doesn't see the container's arguments: set CONSENTD_OPS_LISTEN or CONSENTD_CONFIG there.`,
 		Example: "  consentd ready 127.0.0.1:7434", Args: cobra.MaximumNArgs(1),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {

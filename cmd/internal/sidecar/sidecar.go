@@ -39,7 +39,7 @@ with STALE.
 
 SIGTERM or Ctrl-C shuts it down after the calls in progress. Set --shutdown-delay if the application
 gets the signal at the same time.`,
-		Example: `  consentd sidecar --upstream 127.0.0.1:7433 --listen unix:///run/consentd/consentd.sock --ops-listen 127.0.0.1:7444
+		Example: `  consentd sidecar --upstream 127.0.0.1:7433 --listen unix:///run/consentd-sidecar/consentd.sock --ops-listen 127.0.0.1:7444
   consentd sidecar --upstream n1:7433,n2:7433,n3:7433 --upstream-tls-ca ca.pem --cache-size 1GiB --max-staleness 1s`,
 		Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {

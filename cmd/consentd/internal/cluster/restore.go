@@ -32,8 +32,8 @@ only blocking events, which stay. The cluster needs the pseudonym key of the bac
 one with another key, changes nothing.
 
 With --replace, the cluster may contain data. Everything written since the backup is lost, except for what
-restricts: opt-outs, birth dates, countries, ended contracts and newer policies. People who are denied now
-stay denied. In rare cases the loss of a consent allows somebody something: the output names these people.
+restricts: opt-outs, birth dates, countries, ended contracts and newer policies. So opt-outs still
+apply. In rare cases the loss of a consent allows somebody something: the output names these people.
 Earlier revisions are refused.`,
 		Example: `  consentd cluster restore consentd-2026-01-10.backup
   consentd cluster restore consentd-2026-01-10.backup --replace`,

@@ -110,7 +110,8 @@ func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 		Use: "unlink SUBJECT [ID ...]", Short: v.short,
 		Long: `Without further ids, SUBJECT is no longer linked, for example because a phone number
 was given up. Opt-outs until now still apply to all ids that were linked, until they are lifted
-under the id that has them. The other ids stay linked with each other.
+under the id that has them. The other ids stay linked with each other. If the id passes to somebody
+else, first record 'invalidate --all': its opt-outs then stay only with the other ids.
 
 With further ids, you say that they never belonged to the same person as SUBJECT. Links that name
 both are retracted, and opt-outs only apply to their own id. All other links of SUBJECT stay.`,
@@ -285,9 +286,10 @@ func reportLinked(c *cli.Context, w *recordWrite) {
 	switch kind := w.events[0].GetKind(); {
 	case kind == consentv1.EventKind_EVENT_KIND_UNLINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
-		c.Messagef("consentd: opt-outs until now still apply to all ids that were linked. Later "+
-			"ones only apply to their own id. If the ids never belonged to one person, as with a "+
-			"shared address, %sretract the links: 'consentd record unlink SUBJECT ID'", takeBack)
+		c.Messagef("consentd: opt-outs until now still apply to all ids that were linked, "+
+			"except to one that was given up with 'invalidate --all'. Later ones only apply to "+
+			"their own id. If the ids never belonged to one person, as with a shared address, "+
+			"%sretract the links: 'consentd record unlink SUBJECT ID'", takeBack)
 	case !isLinked:
 	case kind == consentv1.EventKind_EVENT_KIND_LINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
