@@ -185,7 +185,7 @@ func (txn *entryTxn) loadEvent(subject *pendingSubject, key, value []byte) error
 	if canRepeat {
 		run.first = append(run.first, encoded...)
 	}
-	return subject.add(key, value)
+	return subject.appendToHistory(key, value)
 }
 
 // arrivedBeforeRun reports whether the event with a key arrived before the first event of the
@@ -268,16 +268,18 @@ func (s *pendingSubject) endRun() error {
 		return nil
 	}
 	defer func() { s.run.key = s.run.key[:0] }()
-	return s.add(s.run.key, s.run.value)
+	return s.appendToHistory(s.run.key, s.run.value)
 }
 
-// add decodes an event of the ledger, and appends it to the history.
-func (s *pendingSubject) add(key, value []byte) error {
+// appendToHistory decodes an event of the ledger, and appends it to the loaded history.
+func (s *pendingSubject) appendToHistory(key, value []byte) error {
 	event, err := decodeEventValue(key, value)
-	if err == nil {
-		s.history = append(s.history, event)
+	if err != nil {
+		return err
 	}
-	return err
+
+	s.history = append(s.history, event)
+	return nil
 }
 
 // withChanges returns events of the ledger with the changes of an entry. A changed event keeps its

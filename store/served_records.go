@@ -111,8 +111,9 @@ func (txn *entryTxn) sharingLinks(key Key, subject *pendingSubject) []link {
 	return periodsOf.withGivenUp(key, subject.links.others, givenUpAt)
 }
 
-// withGivenUp adds a subject's earlier links with ids that were given up, and linked again. The
-// record of such an id begins anew, but the opt-outs from before still apply to its former owner.
+// withGivenUp adds a subject's earlier links with ids that were given up, and linked again. Anna
+// opts out under her phone number, gives the number up, and later gets it back. The number's record
+// has begun anew, so only the earlier link still brings that opt-out to her other ids.
 func (s linkSets) withGivenUp(key Key, links []link, givenUpAt func(Key) consent.Time) []link {
 	all := slices.Clip(links) // so that appending doesn't change the caller's array
 	for _, current := range links {
@@ -121,19 +122,28 @@ func (s linkSets) withGivenUp(key Key, links []link, givenUpAt func(Key) consent
 			continue
 		}
 
-		// The id may have been in the subject's group in any period of the subject's links.
-		for number, period := range s(key) {
-			for _, other := range s.group(member{key, number}) {
-				// A link ends as soon as either side ends its period.
-				former := link{other.key, min(period.Until, s(other.key)[other.period].Until)}
-				endedBefore := former.until != 0 && former.until <= givenUp
-				if other.key == current.key && endedBefore && !slices.Contains(all, former) {
-					all = append(all, former)
-				}
+		for _, until := range s.linkEnds(key, current.key) {
+			earlier := link{current.key, until}
+			endedBefore := until != 0 && until <= givenUp
+			if endedBefore && !slices.Contains(all, earlier) {
+				all = append(all, earlier)
 			}
 		}
 	}
 	return all
+}
+
+// linkEnds returns the end of each period in which two ids were in one group. Such a period ends as
+// soon as either id leaves.
+func (s linkSets) linkEnds(key, other Key) (ends []consent.Time) {
+	for number, period := range s(key) {
+		for _, m := range s.group(member{key, number}) {
+			if m.key == other {
+				ends = append(ends, min(period.Until, s(other)[m.period].Until))
+			}
+		}
+	}
+	return ends
 }
 
 // sharedEvents returns a reader of the events that an id shares by a link.
