@@ -111,3 +111,28 @@ func originOfLastRelease(inHistory, removed origin) origin {
 	}
 	return inHistory
 }
+
+// consentOfLastRelease is Consent for WithDormant, whose result is stored. In the last release, an
+// opt-out of a former name ends no proven consent to a channel, and a lifting always takes it back.
+func (r Record) consentOfLastRelease(p *Permission) (c Consent) {
+	former := p.Former
+	if p.ChannelID != 0 && p.HasBasis(BasisConsent) && r.firstProven(p.ID) != 0 {
+		former = nil
+	}
+
+	var set factSet
+	facts := r.facts()
+	for _, word := range facts {
+		kind, id, at := factOf(word)
+		i, isFormer := findScope(former, id)
+		if isFormer && kind.isOptOut() && Time(at) >= r.lastLifted(MarkKind(kind), former[i]) {
+			set[kind] = max(set[kind], at)
+		}
+	}
+
+	withoutFormer := *p
+	withoutFormer.Former = nil
+	set.read(r, facts, &withoutFormer)
+	r.readConsent(&c, facts, p, &set)
+	return c
+}

@@ -43,3 +43,22 @@ func TestSameStateAsRelease(t *testing.T) {
 		}
 	}
 }
+
+// TestSameStoriesAsRelease is TestSameStateAsRelease for unlinks around an invalidation, and for
+// uses after a channel was renamed. The newest rules store both in another way.
+func TestSameStoriesAsRelease(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile(filepath.Join(*releasedHashes, "hashes-stories.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := strings.Split(strings.TrimSpace(string(text)), "\n")
+
+	got, err := randomlog.StoryHashes(consent.SixthRules)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("hashes (-released +got):\n%s", diff)
+	}
+}

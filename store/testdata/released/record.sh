@@ -3,6 +3,7 @@
 #
 #   hashes-empty.txt     seed, phase@index and the start of the StateHash, by the sixth rules
 #   hashes-upgraded.txt  the same for logs that begin with upgraded.gob.gz
+#   hashes-stories.txt   the same for stories that random logs rarely have
 #   upgraded.gob.gz      a snapshot of data by the first to fifth rules, after the refold
 #   rules-N.gob.gz       a log by older rules, with snapshots and answers: see old_logs_test.go
 #

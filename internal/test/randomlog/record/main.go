@@ -42,7 +42,16 @@ func record(seeds uint64) error {
 		writeGob("upgraded.gob.gz", upgraded),
 		recordHashes("hashes-empty.txt", seeds, nil),
 		recordHashes("hashes-upgraded.txt", seeds/4, upgraded),
+		recordStories("hashes-stories.txt"),
 	)
+}
+
+func recordStories(name string) error {
+	lines, err := randomlog.StoryHashes(consent.SixthRules)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return os.WriteFile(name, []byte(strings.Join(lines, "\n")+"\n"), 0o600)
 }
 
 // recordHashes writes a paragraph of hashes for each seed.
