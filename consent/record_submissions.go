@@ -181,7 +181,30 @@ func (f *foldState) keepSubmission(event *Event) {
 			return
 		}
 	}
+
+	// The submission may be an erased one, which the fold of a history adds only at its end. Both
+	// have to become one fact then.
+	if f.record.ErasedAt() != 0 && !f.c.isLastRelease() {
+		hash &= hashMask
+	}
 	f.rememberSubmission(hash, event.OccurredAt)
+}
+
+// reduceToErasedForms takes hashLacksTime off the times of submissions, because an ErasedForm lacks
+// that bit. So the record is the same before and after the erased events are removed. The bit
+// matters only to grants, and the record must have none.
+func (f *foldState) reduceToErasedForms() {
+	// The facts with that bit are sorted last.
+	for known := f.record.submissionTimes(); len(known) > 0; known = f.record.submissionTimes() {
+		last := known[len(known)-1]
+		hash, at := submissionOf(last)
+		if hash&hashLacksTime == 0 {
+			return
+		}
+
+		f.dropWord(last)
+		f.rememberSubmission(hash&hashMask, at)
+	}
 }
 
 // keepErasedSubmissions adds the erased submissions that the context knows.

@@ -1,0 +1,88 @@
+package store
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// checkLikeHistory compares a subject's record with the fold of its history.
+func (f *feeder) checkLikeHistory(key Key) {
+	f.tb.Helper()
+	want := f.foldAgain(key, f.foldedEvents(key))
+	if diff := cmp.Diff(factsOf(want), factsOf(f.record(key))); diff != "" {
+		f.tb.Errorf("the record (-history +stored):\n%s", diff)
+	}
+}
+
+// A replica with a summary folds the next event onto the record, and a replica without one folds
+// the history. So both have to agree, also after an erasure has removed events.
+func TestErasedRecordIsLikeHistory(t *testing.T) {
+	t.Parallel()
+	const email, post = "newsletter/email", "newsletter/post"
+	var (
+		original    = granted(firstStamp-2*hour, email)
+		objection   = event(consent.Objected, firstStamp-minute, post)
+		erasure     = event(consent.Erased, 0)
+		lateErasure = event(consent.Erased, firstStamp-hour)
+	)
+
+	withoutReference := granted(0, email)
+	withoutReference.Evidence.Reference = ""
+	ignored := granted(firstStamp, post)
+	ignored.Undated = true
+
+	for name, events := range map[string][]consent.Event{
+		"a form without a time":           {granted(0, email), erasure},
+		"a consent without a reference":   {withoutReference, erasure},
+		"a form with a later copy":        {original, granted(0, email), lateErasure},
+		"a form with an ignored copy":     {original, objection, ignored, lateErasure},
+		"a form that follows its erasure": {lateErasure, objection, ignored, original},
+	} {
+		for _, atOnce := range []int{1, MaxUntestedEvents} {
+			t.Run(fmt.Sprintf("%s, %d events at once", name, atOnce), func(t *testing.T) {
+				f := newFeeder(t, openStore(t, Options{Changes: fewChanges, erasedAtOnce: atOnce}))
+				f.mustPutPolicy(shopPolicy(t, 1), "")
+				for _, e := range events {
+					f.mustApply(f.command(nthKey(1), e))
+				}
+
+				// Each further entry makes one step of an erasure.
+				for range events {
+					f.mustApply(f.command(nthKey(2), event(consent.Objected, 0)))
+				}
+				f.checkLikeHistory(nthKey(1))
+			})
+		}
+	}
+}
+
+// Anna consents after a backup, and two restores of that backup lose her consent. Her opt-out and a
+// copy of the consent then arrive in one write. The copy is as old as the lost consent.
+func TestSecondRestoreKeepsForms(t *testing.T) {
+	t.Parallel()
+	const email = "newsletter/email"
+	anna := nthKey(1)
+
+	for restores := uint64(1); restores <= 3; restores++ {
+		t.Run(fmt.Sprintf("%d restores", restores), func(t *testing.T) {
+			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+			f.mustPutPolicy(shopPolicy(t, 1), "")
+			backup := snapshotOf(t, f.store)
+			f.mustApply(f.command(anna, granted(firstStamp-2*hour, email)))
+			for epoch := range restores {
+				f.replaceKeeping(t, epoch+1, backup)
+			}
+
+			optOut := event(consent.Withdrawn, firstStamp-hour, email)
+			f.mustApply(f.command(anna, optOut, granted(0, email)))
+			if state := f.consent(email).State; state != consent.StateWithdrawn {
+				t.Errorf("the consent is %v", state)
+			}
+			f.checkLikeHistory(anna)
+		})
+	}
+}
