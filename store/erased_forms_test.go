@@ -9,11 +9,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// checkLikeHistory compares a subject's record with the fold of its history.
+// checkLikeHistory compares a subject's own record with the fold of its history.
 func (f *feeder) checkLikeHistory(key Key) {
 	f.tb.Helper()
 	want := f.foldAgain(key, f.foldedEvents(key))
-	if diff := cmp.Diff(factsOf(want), factsOf(f.record(key))); diff != "" {
+	own, _, err := f.store.OwnRecord(f.store.Head().Tenants[testTenant], key)
+	if err != nil {
+		f.tb.Fatal(err)
+	}
+
+	if diff := cmp.Diff(factsOf(want), factsOf(own)); diff != "" {
 		f.tb.Errorf("the record (-history +stored):\n%s", diff)
 	}
 }
@@ -58,6 +63,22 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The copy of a form that was erased under another id has the time of that form, also once the copy
+// is erased too.
+func TestErasedCopyKeepsFirstTime(t *testing.T) {
+	t.Parallel()
+	const email = "newsletter/email"
+	customer, address := nthKey(1), nthKey(2)
+	f, write := newLinkFeeder(t)
+
+	write(KeyedEvent{customer, granted(firstStamp-hour, email)})
+	write(KeyedEvent{customer, event(consent.Erased, 0)})
+	write(linkEvents(0, customer, address)...)
+	write(KeyedEvent{address, granted(0, email)})
+	write(KeyedEvent{address, event(consent.Erased, 0)})
+	f.checkLikeHistory(address)
 }
 
 // Anna consents after a backup, and two restores of that backup lose her consent. Her opt-out and a
