@@ -50,6 +50,7 @@ func ValidateEvent(e Event) error {
 		checkGrantAt(&e), checkAttributes(&e), checkRetraction(&e))
 }
 
+// checkTime checks that a time fits in a record. Zero passes, because it means no time.
 func checkTime(field string, t Time) error {
 	if t != 0 && (t < MinTime || t > MaxTime) {
 		return fault(field, "%d ms since 1970 is out of range: use a time from 1970 to %d", t,
@@ -118,6 +119,9 @@ func checkNames(
 	return nil
 }
 
+// checkEvidence checks the evidence of any event. Evidence is optional, except for a proof, which
+// has nothing else to say. A consent by an invalid method is accepted, because it is folded as a
+// blocking event. A proof by such a method isn't folded that way, so it is refused.
 func checkEvidence(e *Event) error {
 	evidence := &e.Evidence
 	switch hashLength := len(evidence.NoticeHash); {
@@ -130,6 +134,7 @@ func checkEvidence(e *Event) error {
 		return fault("evidence.notice_hash", "%d bytes aren't a SHA-256 hash: send all %d bytes, "+
 			"or none", hashLength, hashBytes)
 	case evidence.Method > MethodBanner && !evidence.Method.isInvalid():
+		// The invalid methods are the only known methods after MethodBanner.
 		return fault("evidence.method", "unknown method %d: use one of the enum, or omit it",
 			evidence.Method)
 	}
@@ -153,6 +158,7 @@ func checkTerms(e *Event) error {
 
 	switch {
 	case terms.ExpiresAt != 0 && terms.ExpiresAt <= terms.ValidFrom:
+		// A consent that ends before it begins, or before it is given, would never be valid.
 		return fault("terms.expires_at", "%s isn't after valid_from, %s: use a later time",
 			terms.ExpiresAt, terms.ValidFrom)
 	case terms.ExpiresAt != 0 && terms.ExpiresAt <= e.OccurredAt:
@@ -178,11 +184,13 @@ func checkObjection(e *Event) error {
 func checkGrantAt(e *Event) error {
 	switch {
 	case e.GrantAt == 0:
+		// Zero means the latest consent in a proof, and is the only value for other kinds.
 		return nil
 	case e.Kind != EvidenceAdded:
 		return fault("grant_at", "%s can't have this field: omit it, or write evidence_added",
 			e.Kind)
 	case e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:
+		// An event without a time gets one later, so there is nothing to compare yet.
 		return fault("grant_at", "%s is after the evidence, %s: use the time of an earlier consent",
 			e.GrantAt, e.OccurredAt)
 	}
@@ -192,7 +200,7 @@ func checkGrantAt(e *Event) error {
 func checkAttributes(e *Event) error {
 	a := &e.Attributes
 
-	// The zero Date removes a date, and needs no check.
+	// The zero Date removes a date, and the empty text removes a country. Neither needs a check.
 	isSet := func(d *Date) bool { return d != nil && *d != (Date{}) }
 
 	switch isEmpty := *a == (Attributes{}); {

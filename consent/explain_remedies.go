@@ -31,6 +31,8 @@ func (r Remedy) String() string { return nameOf(remedyNames[:], int(r)) }
 
 // remedy returns the remedy of a failed condition, and the same in words.
 func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
+	// A rule may have a better remedy for a special case. RemedyNone means that this is no such
+	// case.
 	rule := &eval.table.rules[id]
 	remedy, advice := rule.remedy, rule.advice
 	if rule.advise != nil {
@@ -67,6 +69,8 @@ func (eval *evaluation) isOptedOut() bool {
 		return true
 	}
 
+	// The question would be for a consent, so the rules are evaluated for that basis, whichever
+	// basis has failed.
 	for id := range ruleCount {
 		if eval.table.optOuts.has(id) && eval.matches(id, BasisConsent) {
 			return true
@@ -82,6 +86,8 @@ func (eval *evaluation) isOptedOut() bool {
 // The reason of a decision doesn't always tell. Anna unsubscribes, and somebody enters her address
 // again. The reason is then UNCONFIRMED.
 func (r Record) HasOptedOutOf(p *Permission, now Time) bool {
+	// latestDenial leaves out an erasure, and a withdrawal if the permission rests on consent. Both
+	// are opt-outs, so they are added.
 	eval := newEvaluation(p, r, Question{}, Instant(now))
 	latest := max(eval.facts.latestDenial(p), eval.facts.mark(MarkWithdrawn),
 		eval.facts.at(factErased))
@@ -89,12 +95,15 @@ func (r Record) HasOptedOutOf(p *Permission, now Time) bool {
 }
 
 // refusesOtherMarketing reports whether the person opted out of other advertising at this address.
+// Only these four kinds of marks can refuse an address: see findAddressRefusals.
 func (eval *evaluation) refusesOtherMarketing() bool {
 	return eval.refusesAddress(MarkWithdrawn) || eval.refusesAddress(MarkRefused) ||
 		eval.refusesAddress(MarkObjectedProcessing) || eval.refusesAddress(MarkObjectedMarketing)
 }
 
-// adviseExplicitConsent returns the remedy for a consent that has to be explicit, and isn't.
+// adviseExplicitConsent returns the remedy for a consent that has to be explicit, and isn't. No
+// consent repairs another basis, so such a basis keeps the rule's own remedy, a change of the
+// policy.
 func adviseExplicitConsent(_ *evaluation, basis Basis) (Remedy, string) {
 	if basis != BasisConsent {
 		return RemedyNone, ""
@@ -104,7 +113,7 @@ func adviseExplicitConsent(_ *evaluation, basis Basis) (Remedy, string) {
 }
 
 // adviseErasedBirthDate returns the remedy for a person who is treated as a minor because of an
-// erasure.
+// erasure. With a recorded birth date, the rule's own remedy applies: wait until the person is 18.
 func adviseErasedBirthDate(eval *evaluation, _ Basis) (Remedy, string) {
 	if eval.record.BirthDate() != (Date{}) {
 		return RemedyNone, ""

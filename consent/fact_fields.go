@@ -206,6 +206,8 @@ func (f *foldState) isOldFact(
 		// event.
 		return true
 	default:
+		// The value is news from its source, and replaces the recorded value. Only for sales does
+		// the latest day apply, instead of the latest event.
 		return field == fieldLastSale && f.hasLaterSale(sent, recorded)
 	}
 }
@@ -229,7 +231,8 @@ func (f *foldState) mayBeErased(field factField) bool {
 }
 
 // hasLaterSale reports whether the record has a later sale, which applies whichever source spoke
-// last. A day that was only assumed gives way to a stated day.
+// last. A day that was only assumed gives way to a stated day. The zero Date has the lowest value,
+// but is no earlier sale: it asks to remove the day.
 func (f *foldState) hasLaterSale(sent, recorded *Attributes) bool {
 	isAssumed := Time(f.record.fact(factLastSale, 0))&saleDayBits == saleDayAssumed
 	isRemoval := *sent.LastSale == Date{}
