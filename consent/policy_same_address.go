@@ -15,11 +15,13 @@ import (
 //   - Former has the undeclared permissions of the same purpose, with their channels. For a
 //     permission with a channel, these channels have to be of the same kind.
 //
-// A channel that no version of the policy has declared belongs to every kind.
+// A channel that no version of the policy has declared belongs to every kind. Its kind is unknown,
+// and an opt-out of it must not get lost.
 //
 // A former permission was renamed if a version has declared it, and none beside its successor. Only
 // then do its opt-outs end a proven consent to the successor. Two channels that have existed side
-// by side are two things, of which a person may want one.
+// by side are two things, of which a person may want one. A permission without a channel is an
+// exception: it stands for its whole purpose, so the opt-outs of all former names end its consent.
 
 // WithNames returns the policy with its lists SameAddress and Former updated to a tenant's names.
 // known are the names to which the policy was bound or updated before. If the new names make no
@@ -89,13 +91,16 @@ func (l *nameLists) mayBeOfKind(channel NameID, kind Kind) bool {
 // addToFormer adds a name to the lists of the permissions that may have had it. It reports whether
 // there are any.
 func (l *nameLists) addToFormer(id NameID) (added bool) {
-	// A former name is a permission with a channel that the policy no longer declares.
+	// A former name is a permission with a channel that the policy no longer declares. An opt-out
+	// of a permission without a channel needs no list: its mark is over the whole purpose.
 	name := l.names.at(id)
 	if name.channel == 0 || l.policy.Permission(name.text) != nil {
 		return false
 	}
 
 	for _, current := range l.byPurpose[name.purpose] {
+		// An opt-out of letters says nothing about e-mail. A permission without a channel stands
+		// for its whole purpose, so it gets the former names of every kind.
 		if current.ChannelID != 0 && !l.mayBeOfKind(name.channel, current.Kind) {
 			continue
 		}
@@ -121,6 +126,8 @@ func (l *nameLists) addToSameAddress(id NameID) (added bool) {
 	var scopes []ScopeID
 	switch name := l.names.at(id); {
 	case name.channel != 0:
+		// Anna turns off her delivery notices. She hasn't refused advertising to her address. An
+		// undeclared permission may have been marketing, so it is listed.
 		if declared := l.policy.Permission(name.text); declared != nil && !declared.isMarketing() {
 			return false
 		}
@@ -201,7 +208,8 @@ func (p *Policy) pairsOfPermissions() map[[2]string]bool {
 	return pairs
 }
 
-// channelKinds returns the set of 1 << Kind that each channel has or had.
+// channelKinds returns the set of 1 << Kind that each channel has or had. The name of a standard
+// channel fixes its kind. Any other channel is known only if a permission uses or used it.
 func (p *Policy) channelKinds() map[string]uint16 {
 	kinds := map[string]uint16{}
 	maps.Copy(kinds, p.formerKinds)
@@ -241,6 +249,7 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	for i := range updated.Permissions {
 		permission := &updated.Permissions[i]
 		if permission.needsSameAddress() {
+			// The list is under the channel, which other permissions may use without needing it.
 			permission.SameAddress = lists[permission.ChannelID]
 		}
 		permission.Former = lists[permission.ID]
@@ -278,12 +287,14 @@ func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID)
 }
 
 // needsSameAddress reports whether the permission may advertise to an address without consent. A
-// consent is about one permission, so opt-outs of other names don't affect it.
+// permission without a channel has no address. A consent is about one permission, so opt-outs of
+// other marketing don't affect it.
 func (p *Permission) needsSameAddress() bool {
 	return p.isMarketing() && p.ChannelID != 0 && slices.ContainsFunc(p.Bases, advertises)
 }
 
-// isMarketing reports whether the permission is direct marketing, or may be.
+// isMarketing reports whether the permission is direct marketing, or may be. If the policy doesn't
+// say, the bases decide: order mails that rest only on a contract can't be marketing.
 func (p *Permission) isMarketing() bool {
 	return p.DirectMarketing || (p.MayBeMarketing && p.carriesMarketing())
 }

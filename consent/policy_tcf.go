@@ -124,6 +124,9 @@ func (p *policyParser) checkSignals(d *draft) {
 		p.Add(d.at("gpc"), "%s rests on %s too, to which people can't object: remove that basis, "+
 			"or write gpc: ignore", d.Name, unobjectable)
 	}
+
+	// The remaining checks are for permissions that use consent strings. A registration that
+	// couldn't be read has its own fault, and would cause false conflicts.
 	if d.TCF == 0 || p.tcfInvalid {
 		return
 	}
@@ -152,6 +155,8 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 		reasons = append(reasons, "it isn't clear whose answers to read from them: write tcf at "+
 			"the top, with vendor or publisher")
 	}
+
+	// A publisher registers no purposes, so it can't lack any.
 	if missing := d.TCF &^ (t.Consent | t.Interest); isVendor && missing != 0 {
 		reasons = append(reasons, "vendor "+strconv.Itoa(t.Vendor)+" isn't registered for "+
 			purposesText(missing)+": remove it, or complete tcf at the top")
@@ -198,7 +203,9 @@ func (d *draft) settingsAgainstStrings() (reasons []string) {
 			"a consent of its own: write tcf only at other channels")
 	}
 
-	// The answer to a dialog is neither confirmed nor explicit.
+	// The answer to a dialog is neither confirmed nor explicit. Only a consent has to be so.
+	// Without that basis, the string is read for legitimate interest, which checkBases has checked
+	// against these settings.
 	var key, demand string
 	switch {
 	case d.DoubleOptIn:

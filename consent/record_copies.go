@@ -74,6 +74,8 @@ func (r Record) originalIn(other Record, i int) (at Time, index int) {
 	}
 
 	at, index = other.findOriginal(g.permission, hash, g.at)
+
+	// If both ids got the submission at the same time, there is nothing to backdate.
 	if at == g.at {
 		return 0, index
 	}
@@ -166,7 +168,8 @@ func (m *denialMerger) backdateCopiesOf(id NameID, other Record) {
 		backdated := m.backdate(g, at, other, fromOriginal)
 
 		// The dates of the first consent may rule out other bases. So a copy that becomes the first
-		// takes the dates of all consents.
+		// takes the dates of all consents. A copy at position 0 was the first already, and replaces
+		// no other grant in that role.
 		passesCopies := limitOvertaken(copies, g, backdated.at)
 		passesRest := limitOvertaken(rest, g, backdated.at)
 		if i > 0 && passesCopies && passesRest {
@@ -194,6 +197,7 @@ func (m *denialMerger) backdateCopiesOf(id NameID, other Record) {
 func limitOvertaken(list []limitedGrant, copied limitedGrant, at Time) (overtakesAll bool) {
 	overtakesAll = true
 	for i := range list {
+		// At equal times the copy comes first: see backdateCopiesOf.
 		if list[i].at >= at {
 			list[i].limit(copied.validFrom, copied.expiresAt)
 		} else {
@@ -230,20 +234,25 @@ func (m *denialMerger) backdate(
 	purpose, channel := m.t.parts(id)
 	arrived := copied.at
 
-	// An invalid submission that left other consents in force has a mark without a time: see
-	// invalidate. So any submission that is no longer a grant may be the invalid one.
+	// Ids don't share invalidations, but the copy of an invalid consent is invalid too. An invalid
+	// submission that left other consents in force has a mark without a time: see invalidate. So
+	// any submission that is no longer a grant may be the invalid one.
 	invalidatedAt := other.mark(MarkInvalidated, id, purpose, channel)
 	isInvalid := at <= invalidatedAt || (invalidatedAt != 0 && len(fromOriginal) == 0)
 
 	// A lifted objection takes back the dates of earlier consents, but not dates that were sent
 	// after it. So a copy with dates stays after the lifting, unless an opt-out ends its original.
+	// The later time could then move the copy past that opt-out. The copy never gets a time after
+	// its arrival.
 	liftedAt := m.record.lastLifted(MarkWithdrawn, ScopeID{id, purpose})
 	hasDates := copied.validFrom != 0 || copied.expiresAt != 0
 	if hasDates && liftedAt > at && m.endedAt(id) < at {
 		at = min(arrived, liftedAt+1)
 	}
 
-	// A guardian's authorisation from before the copy arrived doesn't apply to it.
+	// A guardian's authorisation of all from before the copy arrived doesn't apply to it, because
+	// the guardian can't be shown to have known the copy. If the earlier time would bring the copy
+	// under that authorisation, the authorisation ends just before it, as in authoriseAll.
 	if until := Time(m.record.fact(factAuthorised, 0)); at <= until && until < arrived {
 		m.set(factAuthorised, 0, uint64(max(at-1, MinTime)))
 	}
@@ -272,6 +281,9 @@ func (m *denialMerger) backdate(
 func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 	original := &fromOriginal[0]
 	g.notice = min(g.notice, original.notice)
+
+	// An unconfirmed copy stays unconfirmed, because a further id must not turn DENY into ALLOW. If
+	// only the copy is confirmed, that confirmation is its own, and keeps its time.
 	if g.confirmedAt != 0 && original.confirmedAt != 0 {
 		g.confirmedAt = max(g.at, original.confirmedAt)
 	}

@@ -32,7 +32,8 @@ func (s *factSet) read(r Record, all []uint64, p *Permission) traits {
 		}
 	}
 
-	// Only few records have one of the times that readSubject reads.
+	// Only few records have one of the times that readSubject reads. guardianRefused has the lowest
+	// of their numbers.
 	if last >= factKey(factSubject, guardianRefused) {
 		s.readSubject(r, p)
 	}
@@ -61,13 +62,15 @@ func (s *factSet) search(r Record, p *Permission) {
 
 // readSubject reads the times under factSubject that decisions use.
 func (s *factSet) readSubject(r Record, p *Permission) {
-	// The erasure of another id of the person acts as a withdrawal from everything.
+	// The erasure of another id of the person acts as a withdrawal from everything. A permission
+	// that is exempt from erasure continues, as it would after an erasure of this id.
 	if at := uint64(r.subjectTime(otherErased)); at != 0 && !p.isExemptFromErasure() {
 		s[MarkWithdrawn] = max(s[MarkWithdrawn], at)
 	}
 
 	// Scanning may have left other values in these two entries. The entry of factSubject gets the
-	// time of a guardian's refusal, if that refusal is about all permissions or about this one.
+	// time of a guardian's refusal, if that refusal is about all permissions or about this one. The
+	// time alone doesn't show that, because it stays in the record after an authorisation.
 	s[factSubject], s[factUndated] = 0, 0
 	if s.attributes().isFalse(answerGuardian) || s.at(factAuthorised) == notAuthorised {
 		s[factSubject] = uint64(r.subjectTime(guardianRefused))
@@ -80,6 +83,13 @@ func (s *factSet) readSubject(r Record, p *Permission) {
 func (s *factSet) readFormer(r Record, p *Permission) {
 	// The opt-out of a former channel ends a proven consent only if that channel never existed
 	// beside this one. Otherwise dropping one of two apps would end the consents to the other.
+	// All former names apply in three cases:
+	//
+	//   - Without a proven consent, nothing shows that the person wants this channel.
+	//   - A permission without a channel stands for its whole purpose, so the opt-out of any former
+	//     channel ends its consent: withdrawing tips/web ends an older consent to tips.
+	//   - If the permission doesn't rest on consent, there is no consent to protect. The opt-out is
+	//     an objection to the other bases, which only a later consent overrides.
 	names := p.Former
 	provenAt := r.firstProven(p.ID)
 	if provenAt != 0 && p.ChannelID != 0 && p.HasBasis(BasisConsent) {
@@ -93,7 +103,10 @@ func (s *factSet) readFormer(r Record, p *Permission) {
 			continue
 		}
 
-		// No lifting brings back a consent that was withdrawn or refused.
+		// No lifting brings back a consent that was withdrawn or refused. Under the permission's
+		// own name, folding would have removed each consent up to that time, so the first proven
+		// consent is compared. An objection removes no consent, and other bases are allowed again
+		// after a lifting.
 		endsConsent := provenAt != 0 && provenAt <= Time(at) && p.HasBasis(BasisConsent) &&
 			(kind == factKind(MarkWithdrawn) || kind == factKind(MarkRefused))
 		if endsConsent || Time(at) >= r.lastLifted(MarkKind(kind), names[i]) {
@@ -145,13 +158,16 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 		// Without a birth date, a person is taken for an adult.
 		return false
 	case givenAt <= authorisedUntil:
+		// An authorisation applies to the consents up to its time, and not to later ones.
 		return false
 	case authorisedUntil == 0 && attrs.isTrue(answerGuardian):
 		// Under the first release's rules, an authorisation has no time. It applies to all.
 		return false
 	case born != (Date{}) && givenAt < r.consentsFrom(p, born, givenAt):
+		// The age at the time of the consent decides. Growing up doesn't make it valid.
 		return true
 	case refusedAt == 0:
+		// The person was old enough, and no guardian has refused.
 		return false
 	default:
 		// A refusal for a child ends with childhood. A refusal for an adult doesn't end, even if
@@ -161,14 +177,16 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 }
 
 // isAdult reports whether the person was of age at a time. A person without a birth date is taken
-// for an adult. For the zero time it returns false.
+// for an adult. Callers pass the time of a guardian's refusal, which is zero without one. For the
+// zero time it returns false.
 func (a attributes) isAdult(at Time) bool {
 	born := a.birthDate()
 	return at != 0 && (born == (Date{}) || at >= born.reaches(adultAge, [2]byte{}))
 }
 
 // refusal returns the state and the time of the latest withdrawal, refusal or invalidation. At
-// equal times the first of these wins.
+// equal times the first of these wins. Each of the three ends the consent, so that order only
+// chooses the reason.
 func (s *factSet) refusal() (state State, latest Time) {
 	if at := s.mark(MarkWithdrawn); at > latest {
 		state, latest = StateWithdrawn, at
