@@ -23,6 +23,9 @@ func (e *Event) SentAt() Time { return e.OccurredAt - e.MovedBy }
 func (e *Event) MayHaveSlowClock(arrival Time) bool {
 	// mayFollow tolerates the skew twice: from the opt-out's time to the consent, and from the
 	// consent to the arrival.
+	//
+	// An opt-out with the time of its arrival already ends all consents that arrived before it. An
+	// undated opt-out has only the time of its list, which shows no slow clock.
 	age := arrival - e.OccurredAt
 	isRecent := age > 0 && age <= 2*MaxClockSkew
 	return e.isOptOut() && !e.Undated && isRecent
@@ -76,6 +79,9 @@ func (r Record) WithSlowClock(
 
 	for i := range viewer.grantCount() {
 		g := viewer.grant(i)
+
+		// An opt-out from the consent's own time on ends the consent without a correction. The
+		// record's marks show whether reading the history can be of use.
 		from, until := g.at-MaxClockSkew, g.at-1
 		if !r.hasOptOutBetween(from, until) {
 			continue

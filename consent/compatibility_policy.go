@@ -183,6 +183,7 @@ func (p *Policy) denyAll() (document []byte, denied map[string]bool) {
 		}
 	}
 
+	// keep_case stays, because the reader needs it to find the record of an id.
 	root := map[string]any{"keep_case": p.KeepCase, "purposes": p.consentOnly(denied)}
 	if len(ownChannels) > 0 {
 		root["channels"] = ownChannels

@@ -63,6 +63,7 @@ func (d *BatchDecider) DecideWithin(r Record, now Interval) Decision {
 	}
 
 	// The consents of a class differ in their end, and no other time can change the decision.
+	// Without a NextChange, the consent has no end, or is denied for a reason that doesn't end.
 	if decision.NextChange != 0 {
 		decision.NextChange = consentEnd
 	}
@@ -79,10 +80,12 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 	switch {
 	case (p.EndsWithContract || p.ConfirmByReference || p.Once) && first < end:
 		// These settings read facts that decidingFacts leaves out: the end of the contract, unclear
-		// confirmations, and uses under other ids.
+		// confirmations, and uses under other ids. These facts only limit a consent, so they make
+		// no difference to a record without one.
 		return 0, 0, false
 	case p.MarketingLaw != nil && r.subjectTime(erasureRetracted) != 0:
-		// The erasure may have removed the country. decidingFacts leaves this time out, too.
+		// The erasure may have removed the country, and then the policy's rules for countries
+		// demand consent: see mayLackAttributes. decidingFacts leaves this time out, too.
 		return 0, 0, false
 	case d.question.Signal.Kind != SignalNone:
 		// The time of the signal is compared with times in the record.
@@ -100,7 +103,9 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 			_, isFormerName := findScope(p.Former, id)
 			return 0, 0, !kind.isMark() || (!isSameAddress && !isFormerName)
 		}
-		// Attributes differ in their values, such as the birth date.
+
+		// Attributes differ in their values, such as the birth date. The other facts are times, and
+		// a single time has nothing in the record to be compared with.
 		return factClass + int(kind), 0, kind != factAttributes
 
 	case len(facts) > 0 || end-first > 1:
@@ -113,6 +118,7 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 		consentEnd = consent.at + d.lifetime
 	}
 
+	// grantOverridesRestriction needs no bit, because a restriction would be a fact.
 	class = grantClass
 	if consent.flags&grantExplicit != 0 {
 		class += grantIsExplicit

@@ -18,7 +18,9 @@ func (eval *evaluation) isOutweighedString() bool {
 		return false
 	}
 
-	// No string overrides the objection of a browser.
+	// No string overrides the objection of a browser. It is recorded only for permissions that
+	// honour it, and always as both objections. So an objection of one kind alone isn't taken for a
+	// browser's.
 	browserObjects := eval.permission.HonoursGPC &&
 		eval.facts.unliftedObjection(MarkObjectedMarketing, MarkLiftedMarketing) != 0 &&
 		eval.facts.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling) != 0
@@ -50,6 +52,8 @@ func (eval *evaluation) skipStrings() {
 		}
 
 		consent.give(other)
+
+		// With a double opt-in, only the dates of confirmed consents limit a confirmed one.
 		onlyConfirmed := p.DoubleOptIn && other.confirmedAt != 0
 		consent.ValidFrom, consent.ExpiresAt = eval.facts.terms(i-first, onlyConfirmed)
 		return
@@ -89,6 +93,7 @@ const stringMonths = 13
 // A record holds no evidence. But a string's consent is recorded with the string's end, and begins
 // on the string's day. So it is the consent that ends 13 months after the day on which it begins.
 func (p *Permission) stringDate(givenAt, validFrom, expiresAt Time) Time {
+	// A string gives consent only to permissions with tcf, and that consent always has an end.
 	if p.TCF == 0 || expiresAt == 0 {
 		return 0
 	}

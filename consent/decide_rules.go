@@ -170,6 +170,8 @@ var generalRules = [ruleCount]rule{
 		holds: func(e *evaluation, _ Basis) bool {
 			// A later consent isn't enough: the person has to give it in spite of the restriction.
 			at := e.facts.at(factRestricted)
+
+			// The consent's proof and confirmation are left to the rules of the basis consent.
 			isOverridden := e.isGiven() && e.consent.Since > at && e.consent.OverridesRestriction
 			return at != 0 && !e.overriddenByConsent(ruleRestricted, isOverridden)
 		},

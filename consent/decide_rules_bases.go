@@ -92,6 +92,7 @@ var basisRules = [ruleCount]rule{
 		},
 	},
 
+	// The person has given no answer that another basis could override, so the next basis is tried.
 	ruleNoConsent: {
 		reason: ReasonNoConsent,
 		number: "15",
@@ -112,6 +113,9 @@ var basisRules = [ruleCount]rule{
 		facts:  func(e *evaluation, _ Basis) []string { return e.stateFacts() },
 	},
 
+	// A request tells the person that the choice is theirs. Going on without their consent, on
+	// another basis, would make the question a pretence (EDPB, Guidelines 05/2020, section 6). So
+	// this rule and most of the following rules rule out other bases.
 	ruleRequested: {
 		reason: ReasonPending,
 		number: "16",
@@ -127,6 +131,8 @@ var basisRules = [ruleCount]rule{
 		facts:     func(e *evaluation, _ Basis) []string { return e.stateFacts() },
 	},
 
+	// This rule and the next never decide, because ruleRefused and ruleWithdrawn match first. They
+	// give each state of a consent its rule.
 	ruleStateRefused: {
 		reason: ReasonRefused,
 		number: "17",
@@ -173,6 +179,8 @@ var basisRules = [ruleCount]rule{
 		facts:  func(e *evaluation, _ Basis) []string { return e.stateFacts() },
 	},
 
+	// The next basis is tried, so that an old list without proofs takes nothing away from somebody
+	// whom a legitimate interest allows. rulesOutOtherBases has the exceptions.
 	ruleUnproven: {
 		reason: ReasonUnproven,
 		number: "20",
@@ -250,6 +258,7 @@ var basisRules = [ruleCount]rule{
 		},
 	},
 
+	// This rule doesn't need withTerms, because the policy also ends consents without dates.
 	ruleExpired: {
 		reason: ReasonExpired,
 		number: "23",

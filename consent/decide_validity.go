@@ -159,8 +159,10 @@ func (eval *evaluation) allowsApartFromTerms(basis Basis) bool {
 // terms returns the start and the end of the consent at a position. The dates of each consent also
 // limit the consents before it.
 //
-// With a double opt-in, only a confirmed consent limits earlier consents. Folding has applied these
-// limits already, so later consents are ignored here.
+// With a double opt-in, a confirmed consent is limited only by other confirmed consents. Otherwise
+// anybody could shorten it by entering the address again. Folding has applied these limits already,
+// so later consents are ignored here. An unconfirmed consent is limited by all later consents, so
+// callers that need its dates pass false.
 func (s *factSet) terms(position int, doubleOptIn bool) (validFrom, expiresAt Time) {
 	for i := factKind(position); i < maxGrants; i++ {
 		validFrom = max(validFrom, s.at(factValidFrom+i))
@@ -189,7 +191,8 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 		return 0, 0
 	}
 
-	// A lifting takes back only the dates that were set before it.
+	// The dates are an opt-out, and are lifted as a withdrawal is. A lifting takes back only the
+	// dates that were set before it.
 	liftedAt := eval.lastLifted(MarkWithdrawn)
 	if eval.mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt) {
 		return validFrom, expiresAt
@@ -208,11 +211,15 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 // found invalid. Such a consent is gone from the record, so nothing shows that the lifting is newer
 // than its dates. It has left factEnded behind: its end, or endOfPause if it hadn't started yet.
 func (eval *evaluation) mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt Time) bool {
-	// An end before endOfPause is missing, or the lifting has taken it back.
+	// An end before endOfPause is missing, or the lifting has taken it back. Only an invalidation
+	// can remove a consent and leave older ones: see markName.
 	endedAt := eval.facts.at(factEnded)
 	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
 		return false
 	}
+
+	// The end may be the removed consent's if it equals factEnded. The start may be if factEnded
+	// stands for a pause.
 	return endedAt == expiresAt || (endedAt == endOfPause(liftedAt) && validFrom != 0)
 }
 
@@ -243,7 +250,8 @@ func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 func (eval *evaluation) endOfConsent() Time {
 	// factEnded is the end of a consent that a blocking event has removed. A later lifting takes
 	// that end back. So does any proven consent in the record, because the blocking event has
-	// removed the consents before it.
+	// removed the consents before it. Only an invalidation may leave older consents, and ownTerms
+	// returns their dates.
 	formerEnd := eval.facts.at(factEnded)
 	if formerEnd != 0 {
 		isLifted := eval.lastLifted(MarkWithdrawn) > formerEnd
