@@ -39,12 +39,17 @@ func isLifting(kind factKind, id NameID) bool {
 	if kind == factSubject {
 		return id == lastUnsuppressed || id == lastUnrestricted
 	}
+
+	// Overriding grounds act as a lifting, because they override earlier opt-outs: see
+	// evaluation.applies. The end of a bounce is left out, because a bounce concerns one id.
 	return factEvents[kind] == ObjectionLifted || factEvents[kind] == GroundsRecorded
 }
 
 // keepLifting makes sure that the record knows the reference of a lifting, even of a retracted one.
 func (f *foldState) keepLifting(event *Event) {
-	// A bounce concerns one id, and so does its end.
+	// A bounce concerns one id, and so does its end. Overriding grounds lack endsDenial, so their
+	// copies are dated only between linked ids. Without a reference, nothing in a record could
+	// identify a copy. The records of the last release have no times of liftings.
 	isShared := event.Kind.rule().endsDenial && event.Kind != Deliverable
 	if !isShared || event.Evidence.Reference == "" || f.c.isLastRelease() {
 		return
@@ -75,7 +80,8 @@ func (r Record) withLiftingsDatedBy(other Record) Record {
 	for _, word := range r.liftings() {
 		_, id, arrived := factOf(word)
 
-		// The original may have had a time of its own, or not.
+		// The original may have had a time of its own, or not. But only a lifting without such a
+		// time can be a copy: any other lifting applies from the time that it states.
 		first := earlier(other.subjectTime(id), other.subjectTime(id&^liftingLacksTime))
 		isCopy := id&liftingLacksTime != 0 && first != 0 && first < Time(arrived)
 		if !isCopy {
@@ -108,15 +114,20 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 			// The value is a start or an end, and doesn't say when the person set it.
 			return true
 		case Time(at) >= before:
+			// A lifting takes back only the opt-outs before it.
 			return false
 		case event == Withdrawn, event == Refused:
-			// An opt-out from everything is taken as open, whatever was lifted since.
+			// Only a lifting under a name lifts a withdrawal or a refusal: see lastLifted. So an
+			// opt-out from everything is taken as open, whatever was lifted since.
 			if id == 0 {
 				return true
 			}
 			purpose, _ := t.parts(id)
 			return r.lastLifted(MarkKind(kind), ScopeID{id, cmp.Or(purpose, id)}) <= Time(at)
 		default:
+			// An erasure is a withdrawal from everything for the person's other ids. The remaining
+			// blocking events don't matter: only liftings of objections are borrowed, and they lift
+			// no suppression, restriction, invalidation or bounce.
 			return event == Erased || (kind == factSubject && id == otherErased)
 		}
 	})
@@ -140,6 +151,7 @@ func (f *foldState) returnLiftings() {
 		return
 	}
 
+	// Only liftings of objections are ever borrowed: see borrowLiftings.
 	f.dropFacts(func(kind factKind, id NameID, at Time) bool {
 		mayBeBorrowed := factEvents[kind] == ObjectionLifted && at >= first
 		return mayBeBorrowed || (kind == factSubject && id == firstBorrowed)
@@ -150,8 +162,9 @@ func (f *foldState) returnLiftings() {
 // unsubscribes under her address, and takes that back. Her consents have ended under all ids, but
 // mail to existing customers is allowed again. own is this id's record before the merge.
 func (m *denialMerger) borrowLiftings(own, other Record) {
-	// Withdrawals and refusals are the first two kinds of fact. An erasure is a withdrawal here,
-	// too, and a borrowed lifting must not lift it.
+	// Withdrawals and refusals are the first two kinds of fact. Only they need a borrowed lifting,
+	// because sharedDenials leaves out a lifted objection. An erasure is a withdrawal here, too,
+	// and a borrowed lifting must not lift it. The last release borrows no liftings.
 	withdrawals := other.factsFrom(0, factKey(factKind(MarkInvalidated), 0))
 	isErased := other.ErasedAt() != 0 || other.subjectTime(otherErased) != 0
 	if len(withdrawals) == 0 || isErased || m.c.isLastRelease() {

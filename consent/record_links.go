@@ -60,7 +60,8 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 		case Linked:
 			current.Sets = append(current.Sets, event.Linked)
 		case Unlinked:
-			// If the id has passed to another person, the former owner keeps their opt-outs.
+			// If the id has passed to another person, the former owner keeps their opt-outs. The
+			// record has dropped them, so all periods up to the reassignment go on sharing them.
 			isShared := event.keepsPastShared() || event.OccurredAt <= r.ReassignedAt()
 
 			// An unlink by the oldest rules ends the links for all ids, so no period is left.
@@ -88,12 +89,16 @@ func (r Record) SharesUntil(until Time, event *Event) bool {
 		// The unlink that ends the period is left out. As a reassignment it would drop all facts.
 		return event.OccurredAt < until
 	case event.SentAt() <= until, event.Kind.ChangesLinks():
-		// Links and retractions apply whatever their time.
+		// An opt-out from a slow clock is shared by the time that it was sent with: see
+		// clock_skew.go. A retraction applies whatever its time, because it may take back a shared
+		// opt-out. A later link passes too, but adds no blocking event.
 		return true
 	}
 
 	// Anna objects, unlinks the address, and lifts the objection there. The lifting has to reach
-	// the ids that got the objection, unless the address belongs to somebody else by then.
+	// the ids that got the objection, unless the address belongs to somebody else by then. A
+	// guardian's authorisation lifts a guardian's refusal in the same way. The owner is the same if
+	// the period ended after the reassignment, or if the lifting came before it.
 	lifts := event.Kind.rule().endsDenial || event.Attributes.isGuardianAuthorisation()
 	isSameOwner := until > r.ReassignedAt() || event.OccurredAt < r.ReassignedAt()
 	return lifts && isSameOwner
@@ -111,8 +116,9 @@ func (r Record) FoldShared(history []Event, until Time, c FoldContext) Record {
 	f := newFoldState(FoldHistory(shared, c), 0, c)
 	f.erase(0)
 
-	// An invalidation concerns only its own id. Of the id's times after otherErased, only the times
-	// of submissions are shared, because they still date copies under other ids.
+	// An invalidation concerns only its own id. If it stayed, it would make the copies under other
+	// ids invalid: see backdate. The id's times after otherErased are no blocking events. Only the
+	// times of submissions among them are shared, because they still date copies under other ids.
 	f.dropFacts(func(kind factKind, id NameID, _ Time) bool {
 		isSubmission := id >= submissionFacts && id < residenceFacts
 		isOwnTime := kind == factSubject && id > otherErased && !isSubmission

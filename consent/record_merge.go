@@ -71,13 +71,15 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 		// These are first times. A later time would make a copy look newer than an opt-out.
 		value = min(known, value)
 	default:
+		// The other facts are mostly the latest time of a kind of event, as marks are.
 		value = max(known, value)
 	}
 	f.set(kind, id, value)
 }
 
-// mergeGrants keeps the grants of a permission that no blocking event in either record ends. A
-// grant without a time of its own may be older than any blocking event.
+// mergeGrants keeps the grants of a permission that no blocking event in either record ends. An
+// objection or a suppression removes no dated grant, because Decide compares their times. An
+// undated grant may be older than any blocking event, so they remove it too, as in addGrant.
 func (f *foldState) mergeGrants(id NameID, records ...Record) {
 	endedAt := max(f.refusedAt(id), f.record.ErasedAt())
 	isBlocked := f.deniedAt(id) != 0

@@ -63,6 +63,8 @@ func (r Record) eachCountry(at Time, visit func(country [2]byte)) {
 // visitResidences calls visit with the countries that apply at a time, and reports whether there
 // are any. A residence has no start, so the residences that end next apply.
 func visitResidences(words []uint64, at Time, visit func(country [2]byte)) (found bool) {
+	// A residence until MaxTime still applies, also if the caller asks for MaxTime to get today's
+	// countries.
 	nextEnd := MaxTime + 1
 	for _, word := range words {
 		if until := residenceEnd(word); until > at || until == MaxTime {
@@ -79,8 +81,8 @@ func visitResidences(words []uint64, at Time, visit func(country [2]byte)) (foun
 	return found
 }
 
-// hasMoved reports whether the person moved between two times. A consent may be valid in one
-// country alone.
+// hasMoved reports whether the person moved between two times, by the countries of this id. A
+// consent may be valid in one country alone.
 func (r Record) hasMoved(since, until Time) bool {
 	return slices.ContainsFunc(r.residenceWords(0), func(word uint64) bool {
 		movedAt := residenceEnd(word)
@@ -103,6 +105,8 @@ func uniteResidences(a, b []uint64) (united []uint64) {
 	for _, word := range slices.Concat(a, b) {
 		until := residenceEnd(word)
 		for _, list := range [...][]uint64{a, b} {
+			// A residence no longer applies at its end, so the lists are asked for the instant
+			// before.
 			visitResidences(list, until-1, func(country [2]byte) {
 				united = append(united, newResidence(until, country))
 			})
@@ -185,6 +189,8 @@ func countPeriods(list []uint64) (periods, secondStart int) {
 // cleared goes on applying until another is recorded, so that clearing it allows nothing.
 func (f *foldState) move(from, to [2]byte, at Time) {
 	words := slices.Clone(f.record.residenceWords(0))
+
+	// The country that is left has no end at first. The loop ends it if there is a new country.
 	if from != [2]byte{} && from != to {
 		words = append(words, newResidence(MaxTime, from))
 	}
@@ -222,7 +228,9 @@ func (r Record) eachHome(at Time, visit func(country [2]byte)) {
 	}
 
 	// The default applies to each id with a birth date and no country. A link to an id with a
-	// country must not lower that age. This id is such an id, unless its birth date is borrowed.
+	// country must not lower that age. This id is such an id, unless its birth date is borrowed. A
+	// borrowed date from an id without a country has bornAnywhere. If no id has a country, the
+	// default is the only age that there is.
 	defaultApplies := !hasAnyCountry || !r.isBornElsewhere() ||
 		r.fact(factSubject, bornElsewhere)&bornAnywhere != 0
 	if defaultApplies {

@@ -165,11 +165,15 @@ func (f *foldState) dropWord(word uint64) {
 // copied to another id.
 func (f *foldState) keepSubmission(event *Event) {
 	f.keepLifting(event)
+
+	// A proof stands for the consent with its reference, and may be the original of a copy: see
+	// RepeatableParts. A confirmation or a use only refers to a submission.
 	namesSubmission := event.Kind == Granted || event.Kind == EvidenceAdded
 	if !namesSubmission || event.Evidence.Reference == "" {
 		return
 	}
 
+	// A submission that the record knows, by a grant or by a fact, needs no further word.
 	hash := newReferenceHash(event)
 	for i := range f.record.grantCount() {
 		if f.record.grant(i).hash.isSameSubmission(hash) {
@@ -183,7 +187,8 @@ func (f *foldState) keepSubmission(event *Event) {
 	}
 
 	// The submission may be an erased one, which the fold of a history adds only at its end. Both
-	// have to become one fact then.
+	// have to become one fact then, and an ErasedForm lacks hashLacksTime. The last release keeps
+	// that bit, and its replicas have to get the same record.
 	if f.record.ErasedAt() != 0 && !f.c.isLastRelease() {
 		hash &= hashMask
 	}

@@ -13,6 +13,8 @@ var ErrUnknownFormat = errors.New("another version of consentd wrote it")
 // Validate returns an error if the words aren't a record, as after corruption. All methods can read
 // a record that passes.
 func (r Record) Validate() error {
+	// No version writes the format zero. It means a missing or damaged header, which is refused
+	// below.
 	if format := r.headerFormat(); format > newestFormat || (format != 0 && format < firstFormat) {
 		return fmt.Errorf("%w of format %d to %d, which this version reads, but of format %d: %w",
 			errRecord, firstFormat, newestFormat, format, ErrUnknownFormat)
@@ -117,6 +119,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	isPast := value <= uint64(r.Newest())
 	switch kind {
 	case factSuppressed, factRestricted, factErased, factLastSale:
+		// These facts are about the whole person, so they have no name.
 		return id == 0 && isPast
 	case factAttributes:
 		return id == 0 && attributes(value).valid()
@@ -148,6 +151,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 func validSubjectFact(id NameID, isPast bool) bool {
 	switch {
 	case id >= residenceFacts:
+		// The time isn't tested, because a residence that still applies ends at MaxTime.
 		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
 	case id >= liftingFacts:

@@ -30,6 +30,7 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 
 	switch {
 	case everything && e.Kind.scope() == scopePermissions && !e.IsDenial():
+		// An invalid consent is exempt, because it is a blocking event and must not be lost.
 		return fault(field, "%s applies to single permissions: set only scope.permissions", e.Kind)
 	case everything && hasNames && e.opensScope():
 		return fault(field, "everything is true, but the scope has names too: omit one of them")
@@ -55,7 +56,7 @@ func (e *Event) opensScope() bool {
 		// ValidateEvent refuses these kinds without a permission.
 		return false
 	case e.Kind == AttributesSet:
-		// Of the attributes, only a guardian's authorisation has a scope.
+		// Of the attributes, only a guardian's answer has a scope, and a refusal allows nothing.
 		authorised := e.Attributes.GuardianAuthorised
 		return authorised != nil && *authorised
 	default:
@@ -104,6 +105,8 @@ type LaterConsent struct {
 // LaterConsents returns the consents in the record that override an opt-out, because they were
 // given later. It returns the latest for each permission.
 func (r Record) LaterConsents(denial Event, n *Names) (later []LaterConsent) {
+	// An invalidation ends the consents up to its time, as an opt-out does. Being later isn't
+	// enough to override a restriction or a bounce, and an invalid consent withdraws nothing.
 	if !denial.isOptOut() && denial.Kind != Invalidated {
 		return nil
 	}

@@ -110,6 +110,8 @@ func (e *Event) namedKeys() (keys []SummaryKey) {
 	reference := e.Evidence.Reference
 	switch {
 	case e.Kind == Granted, e.isAboutConsent() && reference != "":
+		// A consent without a reference is known by its method and source: see evidenceKey. A
+		// confirmation, a proof or a use names a submission only by its reference.
 		for _, name := range e.Scope.Permissions {
 			key := SummaryKey{Kind: Granted, Reference: reference, Permission: name}
 			if reference == "" {
@@ -142,10 +144,16 @@ func (e *Event) isAboutConsent() bool {
 func (e *Event) dependsOnConsents() bool {
 	switch e.Kind {
 	case Used:
+		// A use that names a submission may be Superseded once that grant is gone, and then doesn't
+		// set factLastUsed. A use without a reference sets it whatever grants are left.
 		return e.Evidence.Reference != ""
 	case AttributesSet:
+		// A guardian's authorisation makes exceptions for some of the grants that it finds: see
+		// lateConsents. No other attribute is compared with the grants.
 		return e.Attributes.isGuardianAuthorisation()
 	default:
+		// A consent, a confirmation and a proof change the list of grants. A request has no effect
+		// after a proven consent: see hasAnswered.
 		return e.isAboutConsent() || e.Kind == Requested
 	}
 }
@@ -169,6 +177,9 @@ func (f *foldState) updateSummary(
 				entry.Flags = SummarySeen
 			}
 		default:
+			// A repeat is retracted if its original is, which is the first event with the key. The
+			// time and dates of a submission may come from any of its events, so each retraction
+			// matters there.
 			isFirst := !entry.has(SummarySeen)
 			entry = f.nextEntry(event, &key, entry)
 			if isRetracted && (isFirst || key.namesSubmission()) {
@@ -185,6 +196,8 @@ func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 		entry.Flags |= SummaryRetracted
 	}
 
+	// A late use can be folded onto the record after later consents only if the history has nothing
+	// but these plain events: see orderOfUseMatters.
 	isPlainKind := event.Kind == Granted || event.Kind == Used || event.IsDenial()
 	if event.Terms.isLimited() || !isPlainKind {
 		entry.Flags |= SummaryLimited
@@ -211,6 +224,9 @@ func (f *foldState) nextEntry(event *Event, key *SummaryKey, entry SummaryEntry)
 			entry.Flags |= SummaryUndated
 		}
 	}
+
+	// Only the entry of a submission has further flags and dates, because only a submission is
+	// confirmed, used or narrowed by later events.
 	if !key.namesSubmission() {
 		entry.Flags |= SummarySeen
 		return entry
@@ -239,8 +255,11 @@ func (e *Event) submissionFlags() SummaryFlags {
 	case e.Kind == Confirmed:
 		return SummaryConfirmed | SummaryNamed
 	case e.Kind != Granted:
+		// A proof or a use may come before its consent, so it doesn't set SummarySeen.
 		return SummaryNamed
 	case e.isUndated():
+		// An undated consent that is also invalid needs no SummaryInvalid. Either flag makes a copy
+		// read the history: see hasUnclearOriginal.
 		return SummarySeen | SummaryUndated
 	case e.IsDenial():
 		return SummarySeen | SummaryInvalid

@@ -71,6 +71,8 @@ func FoldWithSummary(
 	case needsHistory && c.mayRepeat(&event):
 		parts = event.SplitByPermission()
 	case !needsHistory && event.Kind != Granted:
+		// A consent keeps the map all the same, because updateSummary takes the time and the dates
+		// of its submission from there.
 		f.submissions = nil
 	}
 
@@ -203,6 +205,8 @@ func (c *FoldContext) classifyRepeat(
 		case hasUnclearOriginal(event, &key, entry):
 			return repeatUnknown
 		case event.Kind == Granted && entry.has(SummarySeen):
+			// Only a consent repeats a submission. Any other event that gets here is the first of
+			// its kind under the key, or hasUnclearOriginal would have been true.
 			if !isIdleCopy(r, event, entry.At, eventsAt) {
 				return repeatUnknown
 			}
@@ -223,7 +227,8 @@ func (c *FoldContext) classifyRepeat(
 }
 
 // hasUnclearTarget reports whether only the history shows which grants an event about a submission
-// affects.
+// affects. That is never so for a proof, which finds its grant by time and not by reference: see
+// addEvidence.
 func (c *FoldContext) hasUnclearTarget(
 	r Record, event *Event, key *SummaryKey, entry SummaryEntry,
 ) bool {
@@ -331,7 +336,8 @@ func (f *foldState) loadFromSummary(named []SummaryKey, summary map[SummaryKey]S
 		case key.Kind == AttributesSet:
 			f.references[key.Reference] = entry.Flags != 0
 		case key.namesSubmission() && entry.has(SummarySeen):
-			// An erasure clears the time and the dates of earlier submissions: see erase.
+			// An erasure clears the time and the dates of earlier submissions: see erase. A
+			// submission without a time was ignored, and may still have dates: see noteIgnored.
 			var known submission
 			if entry.At == 0 || entry.At > f.record.ErasedAt() {
 				known = submission{entry.At, entry.ValidFrom, entry.ExpiresAt}

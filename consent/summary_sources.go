@@ -30,8 +30,11 @@ func (e *Event) sourceKeys() (keys []SummaryKey) {
 			keys = append(keys, SummaryKey{Kind: ofSource, Reference: encoded})
 		}
 	case e.isBareLifting():
+		// A lifting with a reference is known by that reference instead: see namedKeys.
 		keys = []SummaryKey{{Kind: ofSource | e.Kind, Source: e.Evidence.Source}, anyKind}
 	case e.Kind == Unlinked:
+		// The key has no source, because an unlink by any source may follow a late invalidation:
+		// see dependentKeys.
 		keys = []SummaryKey{{Kind: ofSource | Unlinked}}
 	case e.Kind.isLiftable():
 		keys = []SummaryKey{anyKind}
@@ -128,14 +131,17 @@ func (c *FoldContext) restatementFromSummary(
 	keys := event.sourceKeys()
 	switch {
 	case isProof:
-		// A repeated proof applies at the time of its original, which needs the history. That
-		// original may be the consent with its reference.
+		// A repeated proof applies at the time of its original, which needs the history. For a
+		// proof of "the latest consent", that original may be the consent with its reference: see
+		// originOf.
 		if event.GrantAt == 0 {
 			keys = append(keys, event.namedKeys()...)
 		}
 		isKnown := func(key SummaryKey) bool { return summary[key].Flags != 0 }
 		return nil, 0, !slices.ContainsFunc(keys, isKnown)
 	case event.Kind == AttributesSet:
+		// Facts with a reference are compared only with the facts under that reference: see
+		// lastValue.
 		keys = event.factKeys(event.Evidence.Reference)
 	case summary[keys[0]].Flags == 0:
 		// The event is its source's first lifting of this kind.
@@ -146,6 +152,7 @@ func (c *FoldContext) restatementFromSummary(
 	}
 
 	// The source's last words act as a short history. It would lack an erasure that came since.
+	// Without any such words, the event is new whether or not there was an erasure.
 	events, isEnough := lastWords(event, keys, summary, eventsAt)
 	if !isEnough || (r.ErasedAt() != 0 && len(events) > 0) {
 		return nil, 0, false
