@@ -31,7 +31,8 @@ func (s *sources) restatedLifting(index int) *restatement {
 		found.isContradicted = last.Kind != lifting.Kind && last.includes(lifting)
 	}
 
-	// The lifting repeats the earlier liftings, which may be repeats themselves.
+	// The lifting repeats the earlier liftings, which may be repeats themselves. The oldest of them
+	// comes last, and decides whether the origin is retracted.
 	isRepeat := false
 	for _, i := range related {
 		if s.events[i].Kind != lifting.Kind {
@@ -62,6 +63,7 @@ func (s *sources) restatedLifting(index int) *restatement {
 		isRepeat = true
 	}
 
+	// A new lifting applies from its own time as a whole, so it needs no renewals.
 	if isRepeat {
 		found.renewals = s.renewals(lifting, related, found.origin.at)
 	}
@@ -74,7 +76,9 @@ func (s *sources) relatedTo(lifting *Event) (related []int) {
 	for _, i := range slices.Backward(s.liftings[lifting.Evidence.Source]) {
 		previous := &s.events[i]
 
-		// A blocking event that arrived after the lifting doesn't make the lifting new.
+		// A blocking event that arrived after the lifting doesn't make the lifting new. Its source
+		// sent the lifting without knowing of it. An earlier lifting is an origin whenever it has
+		// arrived.
 		cameLate := previous.Kind != lifting.Kind && previous.Recorded.isLaterThan(lifting.Recorded)
 		if cameLate || !lifting.overlaps(previous) {
 			continue
@@ -137,7 +141,9 @@ func (s *sources) renewals(lifting *Event, related []int, since Time) (renewals 
 		}
 		part.at = min(part.at, s.c.sharedTime(lifting, sharedRenewal))
 
-		// The lifting is new only for the kind of objection that the source has recorded.
+		// The lifting is new only for the kind of objection that the source has recorded. Other
+		// liftings have no such kind. A withdrawal, a refusal or an unclear objection is about all
+		// kinds, and narrows nothing.
 		if lifting.Kind == ObjectionLifted && event.Objection != ObjectionUnclear {
 			part.objection = event.Objection
 		}

@@ -25,8 +25,9 @@ func (k MarkKind) matchesObjection(objection ObjectionKind) bool {
 	case objection:
 		return true
 	default:
-		// An unclear objection, or its lifting, means all kinds. It needs no mark for profiling,
-		// which the objection to marketing includes.
+		// An unclear objection, or its lifting, means all kinds. The objection needs no mark for
+		// profiling, which the objection to marketing includes. The lifting does set
+		// MarkLiftedProfiling, so that it also ends an objection to profiling alone.
 		return objection == ObjectionUnclear && k != MarkObjectedProfiling
 	}
 }
@@ -50,6 +51,7 @@ func (f *foldState) mark(kind MarkKind, event *Event) {
 			}
 
 			// An opt-out from "newsletter" applies to all its channels. So does its lifting.
+			// Overriding grounds are neither, and apply only to the permission that they name.
 			if nameKind == PermissionName && (event.IsDenial() || event.CoversPurpose()) {
 				if purpose, channel := f.c.Names.Parts(id); channel == 0 {
 					id = purpose
@@ -68,6 +70,8 @@ func (f *foldState) mark(kind MarkKind, event *Event) {
 func (f *foldState) markName(kind MarkKind, id NameID, event *Event) {
 	// The loop looks for one grant that survives. Without such a grant, the mark below ends all
 	// consents. Only the fold of a history knows the references that tell grants apart.
+	//
+	// A consent only gets here if it is invalid. Without a reference, it may be any of the grants.
 	isInvalidSubmission := event.isSubmission() && f.submissions != nil
 	for i := 0; isInvalidSubmission && i < f.record.grantCount(); i++ {
 		g := f.record.grant(i)
@@ -88,7 +92,8 @@ func (f *foldState) markName(kind MarkKind, id NameID, event *Event) {
 }
 
 // survivesInvalidConsent reports whether a grant is certainly another consent than an invalid one:
-// it is older, proven, and has a reference that differs.
+// it is older, proven, and has a reference that differs. A grant without a proof or a reference may
+// be the invalid consent itself, as another system has recorded it.
 func (f *foldState) survivesInvalidConsent(g grant, invalid *Event) bool {
 	reference := invalid.Evidence.Reference
 	_, hasSameReference := f.submissions[submissionKey{g.permission, reference, g.at}]
@@ -100,7 +105,8 @@ func (f *foldState) survivesInvalidConsent(g grant, invalid *Event) bool {
 }
 
 // invalidate notes that a consent over a name is invalid, so that its denial still rules out other
-// bases. The mark gets the earliest time, so that it is older than the consents that remain.
+// bases. The mark gets the earliest time, so that it is older than the consents that remain. An
+// existing mark rules the bases out already, and must keep its later time.
 func (f *foldState) invalidate(name NameID) {
 	const kind = factKind(MarkInvalidated)
 	if f.record.fact(kind, name) == 0 {
@@ -131,6 +137,9 @@ func (f *foldState) raise(kind factKind, id NameID, at Time) {
 
 	f.set(kind, id, uint64(at))
 	f.addEffect(Applied)
+
+	// An objection, a suppression, a restriction and a bounce leave the grants. The policy decides
+	// which permissions they deny, and the consents apply again after a lifting.
 	if endsConsents := kind <= factKind(MarkInvalidated); endsConsents {
 		f.dropCovered(id, at)
 	}
@@ -140,7 +149,9 @@ func (f *foldState) raise(kind factKind, id NameID, at Time) {
 // the later time. Anna objects on Monday and on Friday. A consent without a date that arrived under
 // her other id on Wednesday has to be compared with Monday: see isDeniedBefore.
 //
-// A withdrawal or refusal needs no such note, because it removes all earlier consents anyway.
+// A withdrawal or refusal needs no such note, because it removes all earlier consents anyway. An
+// objection to profiling, a restriction or a bounce needs none either, because no undated consent
+// is ignored for it: see deniedAt.
 func (f *foldState) noteReplaced(kind factKind, id NameID, at Time) {
 	leavesConsents := kind == factSuppressed || kind == factKind(MarkObjectedMarketing) ||
 		kind == factKind(MarkObjectedProcessing)
@@ -156,6 +167,9 @@ func (f *foldState) noteReplaced(kind factKind, id NameID, at Time) {
 
 // deniedAt returns the time of the latest blocking event that an undated consent to a permission
 // must not override, or zero. Such a consent may be the older of the two.
+//
+// An objection to profiling is left to Decide: see addGrant. A bounce and a restriction are left
+// out, because a later consent doesn't end them just by being later.
 func (f *foldState) deniedAt(id NameID) Time {
 	return max(f.refusedAt(id), f.record.SuppressedAt(), f.record.ErasedAt(),
 		f.unliftedObjection(MarkObjectedMarketing, MarkLiftedMarketing, id),
@@ -163,7 +177,7 @@ func (f *foldState) deniedAt(id NameID) Time {
 }
 
 // unliftedObjection returns the time of an objection that applies to a permission, or zero if it
-// was lifted.
+// was lifted. At equal times the objection wins, as all blocking events do.
 func (f *foldState) unliftedObjection(objection, lifting MarkKind, id NameID) Time {
 	purpose, channel := f.c.Names.Parts(id)
 	objectedAt := f.record.mark(objection, id, purpose, channel)
@@ -203,6 +217,9 @@ func (f *foldState) dropCovered(name NameID, deniedAt Time) {
 			f.addGrants(-1)
 		}
 	}
+
+	// The last use stays, because it may have used up a consent under another id of the person: see
+	// isUsedUnder.
 	f.dropFacts(func(kind factKind, permission NameID, _ Time) bool {
 		return kind.perPermission() && kind != factLastUsed && f.covers(name, permission)
 	})
@@ -227,6 +244,7 @@ func (f *foldState) coveredEnds(name NameID, deniedAt Time, staying []int) map[N
 		case !kind.isTerm() && kind != factEnded:
 			continue
 		case kind.isTerm() && slices.Contains(staying, kind.grantPosition()):
+			// A grant that stays keeps its own dates.
 			continue
 		case isStart && f.isMerge:
 			// A merge turns no start into an end here. All replicas have to merge alike, so
@@ -253,6 +271,9 @@ func (k factKind) grantPosition() int { return int(k-factValidFrom) % maxGrants 
 
 // firstEnd returns the earlier of two ends of a permission's consents. If a lifting has taken that
 // end back, it returns the later end. Zero stands for none.
+//
+// A record has room for one end of a permission. An end that was taken back denies nothing, and
+// must not displace an end that still does.
 func (f *foldState) firstEnd(permission NameID, a, b Time) Time {
 	purpose, _ := f.c.Names.Parts(permission)
 	liftedAt := f.record.lastLifted(MarkWithdrawn, ScopeID{permission, purpose})

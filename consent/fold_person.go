@@ -31,6 +31,10 @@ const (
 
 // HasSharedTime reports whether other ids of the person may give the event an earlier time. That
 // is the case for a lifting without a reference, and for a proof of "the latest consent".
+//
+// A lifting or a consent with a reference is found under other ids by that reference: see
+// record_liftings.go and record_copies.go. A proof that names the time of its consent can't reach a
+// newer consent.
 func (e *Event) HasSharedTime() bool {
 	// A bounce concerns one id, and so does its end.
 	isLifting := e.isBareLifting() && e.Kind != Deliverable
@@ -100,7 +104,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 
 // timeOfProof returns the shared time of a proof. One form may be the proof for several ids, whose
 // consents are recorded one after the other. So the proof is old only if an opt-out came in
-// between.
+// between. Other blocking events don't make it old: an invalidation or a bounce concerns one id,
+// and a restriction ends no consent.
 func (s *statements) timeOfProof(proof *Event) Time {
 	first := s.originOf(proof).at
 	for i := range s.events {

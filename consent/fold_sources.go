@@ -14,6 +14,8 @@ import "slices"
 // isBareLifting reports whether the event lifts a blocking event, and has no reference.
 func (e *Event) isBareLifting() bool {
 	// RestatedKinds is empty for a lifting with a reference, and for an event that lifts nothing.
+	// Facts are the exception, so they are ruled out by their kind. Overriding grounds are treated
+	// as a lifting.
 	return e.Kind != AttributesSet && e.MayAllow() && len(e.RestatedKinds()) > 0
 }
 
@@ -89,6 +91,9 @@ func (s *statements) restatements() map[int]*restatement {
 		liftings:       map[string][]int{},
 		keepsGuardians: hasGuardianRefusal(s.events),
 	}
+
+	// Retracted facts and liftings are noted, so that their copies stay retracted. A retracted
+	// blocking event isn't, because a mistake must not make the next lifting new.
 	for _, i := range inOrder(s.events) {
 		switch e := &s.events[i]; {
 		case e.Kind == AttributesSet:
@@ -106,6 +111,8 @@ func (s *statements) restatements() map[int]*restatement {
 func (s *sources) addBlocking(index int) {
 	e := &s.events[index]
 	s.liftings[e.Evidence.Source] = append(s.liftings[e.Evidence.Source], index)
+
+	// An erasure removes the facts of all sources, not only of its own.
 	if e.Kind == Erased {
 		s.erasedAt = e.OccurredAt
 	}
@@ -197,7 +204,8 @@ func (s *sources) originOfFact(event *Event, field factField) (first origin, isG
 
 	// The field may still repeat a statement that is gone. That statement is no origin if it is
 	// later than the event, if the source has named another value since, or if an erasure would
-	// have removed it anyway. Without such a statement, its time is zero and isErased is true.
+	// have removed it anyway. Without such a statement, its time is zero and isErased is true. A
+	// retracted statement outlives an erasure, so that its copies stay retracted: see Traces.
 	removed := s.removed(new(event.factStatement(field, event.Evidence.Reference)))
 	isContradicted := last >= 0 && s.events[last].OccurredAt >= removed.at
 	isErased := removed.at <= s.erasedAt && removed.retractedAt == 0
@@ -212,6 +220,7 @@ func (s *sources) originOfFact(event *Event, field factField) (first origin, isG
 func (s *sources) lastValue(event *Event, field factField) int {
 	key := sourceKey{event.Evidence.Source, event.Evidence.Reference}
 	for _, stated := range slices.Backward(s.facts[key]) {
+		// A guardian's answer about other permissions is another fact.
 		previous := &s.events[stated.event]
 		if !stated.fields.has(field) ||
 			!slices.Equal(previous.Scope.Permissions, event.Scope.Permissions) {
@@ -226,6 +235,8 @@ func (s *sources) lastValue(event *Event, field factField) int {
 			// An erased fact leaves no trace, unless it was retracted: see Traces.
 			continue
 		case previous.Attributes.value(field) == event.Attributes.value(field):
+			// The same value is the origin even if it was retracted, so that its copy is retracted
+			// too.
 			return stated.event
 		case isRetracted,
 			previous.Recorded.isLaterThan(event.Recorded),
@@ -242,16 +253,24 @@ func (s *sources) lastValue(event *Event, field factField) int {
 
 // hidesCorrector reports whether another value of a field may be somebody else's correction.
 // Without a source, nobody knows who has corrected a birth date or a country.
+//
+// Support corrects Lena's birth date to a child's, and a nightly list sends the adult's date again.
+// If neither names a source, that would look like one source that changes its mind.
 func (e *Event) hidesCorrector(field factField) bool {
 	return e.Evidence.Source == "" && (field == fieldBirthDate || field == fieldCountry)
 }
 
 // CanBeReplaced reports whether ReplacedBy may return the event: it is a link, or has facts without
-// a time that are stored as they were sent.
+// a time that are stored as they were sent. Facts with a time of their own are news each time.
+// Facts that aren't Verbatim may lack fields that were sent.
 func (e *Event) CanBeReplaced() bool { return e.Kind == Linked || e.Verbatim }
 
 // InterruptingKinds returns the kinds of the events that ReplacedBy needs for this event: its own
 // kind, and the kinds after which a further copy may mean something new.
+//
+// A link is new after an unlink, and after an invalidation it may prevent a reassignment: see
+// isUntimedReassignment. Facts are new after an erasure. A retraction may have taken out the
+// earlier copy of either.
 func (e *Event) InterruptingKinds() []EventKind {
 	if e.Kind == Linked {
 		return []EventKind{Linked, Unlinked, Invalidated, Retracted}
@@ -275,7 +294,9 @@ func (c *FoldContext) ReplacedBy(events []Event) (run []int) {
 		event := &events[i]
 		fields := event.Attributes.fields()
 
-		// Any news ends the run, unless it is about other fields than the new event.
+		// Any news ends the run, unless it is about other fields than the new event. A link ends no
+		// run, because a link to other ids takes nothing from this link. Facts that aren't Verbatim
+		// can't be replaced: see CanBeReplaced.
 		repeatsAllFacts := event.Verbatim && restated[i] != nil && restated[i].repeated == fields
 		isRepeat := event.Kind == Linked || repeatsAllFacts
 		isAboutOtherFields := event.Kind == AttributesSet && fields&added.Attributes.fields() == 0
@@ -286,6 +307,8 @@ func (c *FoldContext) ReplacedBy(events []Event) (run []int) {
 		if i == addedIndex {
 			return run
 		}
+
+		// A retracted copy doesn't apply, so it can't stand for the other copies.
 		if event.isCopyOf(added) && isEffective(events, s.retractedBy, i) {
 			run = append(run, i)
 		}

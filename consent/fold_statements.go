@@ -31,7 +31,7 @@ import (
 // origin is the first statement with some key.
 type origin struct {
 	at Time
-	// isUndated is set if at is only the time of a list.
+	// isUndated is set if the origin is an undated consent, so that at is only the time of a list.
 	isUndated bool
 	// retractedAt is the time of the statement's retraction, or zero.
 	retractedAt Time
@@ -41,7 +41,8 @@ type origin struct {
 func (e *Event) lacksTime() bool { return e.Stamped || e.Undated }
 
 // mayRepeat reports whether an event may repeat an event with the same evidence. It adds proofs to
-// Event.MayRepeat, because the rules decide whether a proof can be a repeat.
+// Event.MayRepeat, because the rules decide whether a proof can be a repeat. The last release takes
+// each proof for a new one.
 func (c *FoldContext) mayRepeat(e *Event) bool {
 	if e.MayRepeat() {
 		return true
@@ -75,11 +76,15 @@ func (s *Scope) text() string {
 func (e *Event) statement() Event {
 	switch proof := &e.Evidence; {
 	case e.Kind == EvidenceAdded && proof.Reference != "":
+		// One document may prove several consents, so the time of the proven consent is part of the
+		// key.
 		return e.keyed(e.Kind, [2]int64{int64(e.GrantAt)}, e.FormPermission(), proof.Reference)
 	case e.Kind == EvidenceAdded:
+		// Without a reference, the other parts of the proof have to tell it from other proofs.
 		return e.keyed(e.Kind, [2]int64{int64(e.GrantAt), int64(proof.Method)}, e.FormPermission(),
 			proof.Source, proof.NoticeHash)
 	case e.isBareLifting():
+		// The method is left out, or a nightly lifting would look new with another method.
 		return e.keyed(e.Kind, [2]int64{int64(e.Objection)}, e.Scope.text(), proof.Source)
 	default:
 		return *e
@@ -113,6 +118,7 @@ type Removal struct {
 func (e *Event) Traces(why Removal) (traces []Event) {
 	switch {
 	case e.Kind == EvidenceAdded, e.isBareLifting():
+		// RepeatableParts lacks the keys of these statements: see statement.
 		for _, part := range e.SplitByPermission() {
 			traces = append(traces, part.statement())
 		}
@@ -121,6 +127,7 @@ func (e *Event) Traces(why Removal) (traces []Event) {
 	}
 
 	for _, statement := range slices.Concat(traces, e.RepeatableParts()) {
+		// Only a consent passes on to its copies that it is undated: see statements.own.
 		if e.Kind == Granted && e.isUndated() {
 			traces = append(traces, statement.flagged(undatedFlag))
 		}
@@ -217,6 +224,7 @@ func (s *statements) findFirsts() {
 // isBetterOriginal reports whether an event takes the place of the original that was found so far
 // for the same statement. That is usually the case if the event is earlier.
 func isBetterOriginal(event, current *Event) bool {
+	// An invalid consent adds no grant, so it isn't preferred as a dated consent is.
 	isDatedConsent := func(e *Event) bool {
 		return e.Kind == Granted && !e.IsDenial() && !e.MayRepeat()
 	}
@@ -228,6 +236,7 @@ func isBetterOriginal(event, current *Event) bool {
 		}
 		if event.OccurredAt == current.OccurredAt {
 			// Of two events of one instant, the consent with a time of its own is the original.
+			// Otherwise the order of the history would decide whether its copies are undated.
 			return isDatedConsent(event)
 		}
 	}
@@ -235,6 +244,9 @@ func isBetterOriginal(event, current *Event) bool {
 }
 
 // own returns the origin of an event that repeats nothing.
+//
+// Only a consent passes on to its copies that it is undated: see applyAt. An undated proof may be a
+// consent's origin, but doesn't make that consent undated.
 func (s *statements) own(index int) origin {
 	e := &s.events[index]
 	own := origin{at: e.OccurredAt, isUndated: e.Kind == Granted && e.isUndated()}
@@ -246,13 +258,16 @@ func (s *statements) own(index int) origin {
 
 // originOf returns the origin of one permission's part of an event that mayRepeat another.
 func (s *statements) originOf(part *Event) origin {
+	// Only a proof of "the latest consent" needs more than its own key. A proof that names the time
+	// of its consent can't reach a newer consent.
 	first := s.firstWithKeyOf(part)
 	if part.Kind != EvidenceAdded || part.GrantAt != 0 {
 		return first
 	}
 
 	// A proof of "the latest consent" is about the consent that had its reference first. Anna's
-	// form of January proves nothing about a consent of March.
+	// form of January proves nothing about a consent of March. If that form was retracted, its
+	// proof is retracted too.
 	for _, proven := range part.RepeatableParts() {
 		if submitted := s.firstWithKeyOf(&proven); submitted.at < first.at {
 			first.at = submitted.at
@@ -260,6 +275,7 @@ func (s *statements) originOf(part *Event) origin {
 		}
 	}
 
+	// Another id of the person may have had the proof earlier: see fold_person.go.
 	first.at = min(first.at, s.c.sharedTime(part, sharedOrigin))
 	return first
 }
@@ -303,7 +319,8 @@ func (s *statements) removed(statement *Event) (first origin) {
 	}
 
 	// The flags are keys of their own: see Traces. The statement is undated only if its first copy
-	// was. A later undated copy leaves the flag too, but with its later time.
+	// was. A later undated copy leaves the flag too, but with its later time. Only consents have
+	// that flag.
 	if statement.Kind == Granted {
 		first.isUndated = s.c.Erased(new(statement.flagged(undatedFlag))) == first.at
 	}

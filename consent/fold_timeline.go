@@ -108,7 +108,8 @@ func (s *statements) appendFacts(moments []moment, index int, restated *restatem
 // their own times, and other events keep their order.
 func sortMoments(moments []moment, events []Event) {
 	// All copies of a submission get the highest of their ranks. Otherwise a later copy without
-	// start and end dates would come before its original.
+	// start and end dates would come before its original. An invalid copy is left out, because the
+	// valid copies have to come before that blocking event.
 	submissionRanks := map[submissionKey]int{}
 	for _, m := range moments {
 		event := &events[m.event]

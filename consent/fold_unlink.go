@@ -35,7 +35,8 @@ func (f *foldState) unlink(event *Event) {
 	}
 
 	// The former group goes on sharing the earlier opt-outs if this unlink or an earlier unlink
-	// says so: see LinkPeriods.
+	// says so: see LinkPeriods. After a reassignment the group always shares them, because the
+	// former owner keeps their opt-outs. An id without a link has no group to share with.
 	f.drop(factSubject, lastLinked)
 	sharesPast := wasLinked && (isReassigned || event.keepsPastShared())
 	isStillShared := f.record.HasLinks() || sharesPast
@@ -86,15 +87,18 @@ func (f *foldState) isReassignment(unlinkedAt Time) bool {
 }
 
 // isUntimedReassignment reports whether an unlink reassigns the id by the rule for an unlink that
-// isn't Timed: it follows the invalidation after any time, but with no link in between.
+// isn't Timed: it follows the invalidation after any time, but with no link in between. The other
+// conditions have the same reasons as in isReassignment.
 func (f *foldState) isUntimedReassignment() bool {
 	r := f.record
 	return r.LinkedAt() != 0 && r.allInvalidatedAt() > max(r.LinkedAt(), r.ReassignedAt()) &&
 		!r.isUsedSinceInvalidation()
 }
 
-// isUsedSinceInvalidation reports whether the id has a consent, an opt-out or a use from after the
-// invalidation of all consents.
+// isUsedSinceInvalidation reports whether the id has a consent, an opt-out, a restriction or a use
+// from after the invalidation of all consents. Any grant is that new, because the invalidation has
+// removed the earlier grants. A bounce or a further invalidation doesn't show that a person has the
+// id.
 func (r Record) isUsedSinceInvalidation() bool {
 	invalidatedAt := r.allInvalidatedAt()
 	return r.grantCount() > 0 || slices.ContainsFunc(r.facts(), func(word uint64) bool {
@@ -104,7 +108,8 @@ func (r Record) isUsedSinceInvalidation() bool {
 }
 
 // dropBases removes the facts that support a basis other than consent: the relationship, the sale,
-// an active contract and overriding grounds. Facts that restrict stay, such as an age.
+// acting for a business, an active contract and overriding grounds. Facts that restrict stay, such
+// as an age or the end of a contract.
 func (f *foldState) dropBases() {
 	kept := f.record.attributes() &^ saleAnswers
 	if kept.isTrue(answerContract) {

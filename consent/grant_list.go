@@ -134,6 +134,8 @@ func limitEarlier(list []limitedGrant, beforeEviction bool) {
 // replaces reports whether a grant has everything that an earlier grant has, so that it allows
 // wherever the earlier grant does.
 func (g limitedGrant) replaces(old limitedGrant) bool {
+	// An undated grant overrides no objection to profiling, so it may allow less than a dated
+	// grant: see hasLaterConsentToProfiling.
 	lacksDate := g.undated && !old.undated
 	lacksFlag := old.flags&^g.flags != 0
 	if lacksDate || lacksFlag || g.notice < old.notice {
@@ -160,7 +162,8 @@ func (f *foldState) prune(list []limitedGrant, id NameID) []limitedGrant {
 				// A guardian has authorised only the earlier consent.
 				return false
 			case hasRoom && g.at != later.at:
-				// Each consent may be to a single use, so both stay while there is room.
+				// Each consent may be to a single use, so both stay while there is room. Grants of
+				// one instant are taken for one consent.
 				return false
 			default:
 				// After a move, the two consents were given under the laws of different countries.
@@ -180,7 +183,8 @@ func (f *foldState) prune(list []limitedGrant, id NameID) []limitedGrant {
 			kept[last].addUses(g)
 		}
 
-		// A grant that makes room still limits all earlier grants, also if they are confirmed.
+		// A grant that makes room still limits all earlier grants, also if they are confirmed. Its
+		// dates would otherwise be lost with it.
 		if !hasRoom {
 			limitAll(kept, g)
 		}
@@ -280,7 +284,8 @@ func (f *foldState) dropGrantsOf(id NameID, reason dropReason, drops func(limite
 			continue
 		}
 
-		// An invalid consent still limits the earlier consents.
+		// An invalid consent still limits the earlier consents. A denied consent needn't, because
+		// its mark denies the earlier consents too.
 		if reason == asInvalid {
 			limitAll(kept, g)
 			f.noteInvalid(g.grant)
@@ -317,6 +322,7 @@ func (f *foldState) noteInvalid(g grant) {
 // dropUseOfOthers removes the time of the last use if that use was of a dropped grant. A single
 // grant that is left would otherwise look used. With several grants, their notes show the uses.
 func (f *foldState) dropUseOfOthers(id NameID, left []limitedGrant) {
+	// A merge and the last release keep the time, and replicas have to agree on that.
 	if len(left) != 1 || f.isMerge || f.c.isLastRelease() {
 		return
 	}

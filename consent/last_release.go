@@ -23,6 +23,8 @@ func saleTimeOfLastRelease(e *Event) Time {
 	if e.lacksTime() {
 		return (e.OccurredAt - 1) | saleDayUnknown
 	}
+
+	// MinTime is odd, so the earliest time of a known day is the time after it.
 	return min(max(e.OccurredAt&^saleDayUnknown, MinTime+1), e.OccurredAt)
 }
 
@@ -40,7 +42,8 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 	recorded := r.Expand(names).Attributes
 	sent := e.Attributes
 
-	// The latest sale applies, whichever source spoke last.
+	// The latest sale applies, whichever source spoke last. The zero Date is no earlier sale, but
+	// removes the day.
 	statesSale := sent.LastSale != nil && *sent.LastSale != (Date{})
 	if statesSale && recorded.LastSale != nil &&
 		sent.LastSale.reaches(0, [2]byte{}) < recorded.LastSale.reaches(0, [2]byte{}) {
@@ -99,6 +102,7 @@ func limitsInLastRelease(value any, sent, recorded *Attributes) bool {
 	case Relationship:
 		return value != RelationshipCustomer
 	default:
+		// The remaining field is the country, whose law may allow more.
 		return false
 	}
 }
@@ -115,6 +119,9 @@ func originOfLastRelease(inHistory, removed origin) origin {
 // consentOfLastRelease is Consent for WithDormant, whose result is stored. In the last release, an
 // opt-out of a former name ends no proven consent to a channel, and a lifting always takes it back.
 func (r Record) consentOfLastRelease(p *Permission) (c Consent) {
+	// A permission without a channel stands for its whole purpose, so the opt-out of any former
+	// channel still applies to it. A proven consent also protects no permission that doesn't rest
+	// on consent: see readFormer.
 	former := p.Former
 	if p.ChannelID != 0 && p.HasBasis(BasisConsent) && r.firstProven(p.ID) != 0 {
 		former = nil
