@@ -175,6 +175,8 @@ func (c *changeLog) since(
 	case after.Epoch != now.Epoch:
 		return consent.Changes{}, consent.ErrEpoch
 	case after.Index < c.start:
+		// The log began after the position, at a start, a snapshot or forgetBefore. This case comes
+		// before ErrOverrun, for which the server cuts a subscriber off as too slow.
 		return consent.Changes{}, consent.ErrPositionGone
 	case after.Index < c.base:
 		return consent.Changes{}, consent.ErrOverrun
@@ -183,7 +185,8 @@ func (c *changeLog) since(
 		return consent.Changes{To: after}, nil
 	}
 
-	// The batch ends with the first entry that changes a tenant, or earlier if it is too long.
+	// The batch ends with the first entry that changes a tenant, because consent.Changes lists each
+	// tenant once, as of the batch's end. It ends earlier if it is too long.
 	to := now.Index
 	tenants := c.tenantsAfter(after.Index)
 	if len(tenants) > 0 {

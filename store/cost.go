@@ -25,7 +25,7 @@ const (
 const (
 	costScanned    = 1
 	costLoaded     = 3
-	costFolded     = 6  // folding a use or a blocking event, for each name in its scope
+	costFolded     = 6  // folding a use, retraction or blocking event, for each name in its scope
 	costConsent    = 20 // folding any other event, for each name in its scope
 	costHashed     = 8  // hashing an event, because retractions name events by their hashes
 	costSummarized = 25
@@ -103,8 +103,13 @@ func (s *Store) countReads(write *WriteCommand, reads map[Key]int, long map[Key]
 			reads[key] += removalReads
 		case event.OccurredAt == 0 && !event.Undated && event.Kind.IsDenial():
 			// A blocking event without a time follows all other events, and needs none of them.
+			// An undated event does, because an earlier list may have it. So does an invalid
+			// consent, which is why the kind is asked and not the event.
 		case isLong, record.HasLinks(), len(write.Events) > 1, event.Kind.ChangesLinks():
-			// The record alone doesn't show whether such an event reads a history.
+			// The record alone doesn't show whether such an event reads a history. For a long
+			// history, the dry run finds out. An event of a linked id may read the histories of its
+			// group, and so may a change of links. In a write of several events, an earlier event
+			// may change the record.
 			reads[key]++
 		case event.DependsOnHistory(record):
 			reads[key]++
@@ -131,7 +136,8 @@ func (s *Store) lengthWithLinks(st *state, key Key) (length int) {
 // IsDivisible reports whether the sender of a command sends it again in halves after
 // consent.ErrLongHistory.
 func (c *Command) IsDivisible() bool {
-	// An undo can be divided by subjects, and an import by rows. Other writes are all or nothing.
+	// An undo can be divided by subjects, and an import by rows. An import of up to MaxRowEvents
+	// events may be a single row, which is never split. Other writes are all or nothing.
 	if c.Import != nil && len(c.Import.Subjects) > 1 {
 		return true
 	}
@@ -229,6 +235,7 @@ func (s *Store) dryRun(command Command, cost Cost, now consent.Time) error {
 // and the links, which may connect other ids with those histories.
 func (txn *entryTxn) writeLongHistories(write WriteCommand, cost Cost) {
 	// A summary that fills the whole cache must not grow by further events that allow something.
+	// Other events pass, because their loss could allow too much.
 	for i := range write.Events {
 		keyed := &write.Events[i]
 		if keyed.Event.MayAllow() && txn.state.histories.isFull(keyed.Key) {
@@ -236,6 +243,8 @@ func (txn *entryTxn) writeLongHistories(write WriteCommand, cost Cost) {
 		}
 	}
 
+	// Only a link may reach a long history from an id that isn't in cost.Long. For any other event,
+	// lengthWithLinks has counted the ids that its subject shares with.
 	isCheap := func(keyed KeyedEvent) bool {
 		return !cost.Long[keyed.Key] && keyed.Event.Kind != consent.Linked
 	}

@@ -81,8 +81,14 @@ func (r *chunkReader) flush() error {
 	return r.handle(r.subject, history, before, before+n)
 }
 
-// decidingEvents returns the events of a subject that decide on other events: attributes, links,
-// retractions and what they retract, and the last use of each permission.
+// decidingEvents returns the events of a subject that decide whether a restore or an erasure keeps
+// other events: see consent.Survivors and consent.ErasureEffects.
+//
+//   - Attributes: a guardian's refusal keeps the authorisations, and a false answer keeps the true
+//     answer before it.
+//   - Links and unlinks: a restore keeps an unlink only after a link that the backup lacks.
+//   - Retractions and what they retract: a restore judges each of them by the other.
+//   - The last use of each permission: a proof is retained for a time after that use.
 func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 	events := eventReader{reader: from}
 	first := subjectPrefix(nil, subject)

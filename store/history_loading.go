@@ -96,8 +96,11 @@ func (txn *entryTxn) loadShort(write *WriteCommand) {
 		key, event := write.Events[i].Key, &write.Events[i].Event
 		subject := txn.subject(key)
 
-		// A blocking event without a time follows all other events, and needs none of them.
+		// A blocking event without a time follows all other events, and mostly needs none of them.
+		// If it does, as an undated event may, the fold loads the history.
 		followsAll := event.OccurredAt == 0 && event.IsDenial()
+
+		// A summary mostly replaces the history, and a subject without a record has no events.
 		isUnread := !subject.loaded && subject.summary == nil && len(subject.record) > 0
 		if isUnread && !followsAll && event.DependsOnHistory(subject.record) {
 			subjects = append(subjects, key)
@@ -127,9 +130,10 @@ func (txn *entryTxn) loadAhead(subjects []Key) {
 func (txn *entryTxn) findEvidence(subjects []Key) {
 	seekEach := func(iter *pebble.Iterator) bool {
 		for _, key := range subjects {
-			// A subject without a record has nothing erased.
 			subject := txn.subjects[key]
 			prefix := appendKey([]byte{prefixEvidence}, key)
+
+			// A subject without a record isn't looked up, so the result equals that of hasEvidence.
 			subject.evidenceFound = len(subject.before) > 0 && iter.SeekGE(prefix) &&
 				bytes.HasPrefix(iter.Key(), prefix)
 
@@ -210,6 +214,7 @@ func isUnshared(key, encoded []byte, until consent.Time) bool {
 	case at <= until, !isFrequent:
 		return false
 	case at > until+consent.MaxClockSkew:
+		// No correction of a slow clock moves an event that far, so it needn't be decoded.
 		return true
 	}
 
