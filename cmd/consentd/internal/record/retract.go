@@ -123,7 +123,7 @@ both are retracted, and opt-outs only apply to their own id. All other links of 
 			if flags.reason != "" || flags.author != "" {
 				return cli.UsageErrorf("--reason and --author require ids after SUBJECT")
 			}
-			event, err := flags.unlinkEvent(cmd.Context(), c, v, args[0])
+			event, err := flags.event(v, args)
 			if err != nil {
 				return err
 			}
