@@ -67,9 +67,10 @@ func TestImportIntoAnyRecord(t *testing.T) {
 			to.load(t, document)
 			after := to.read(t, id(n, 0)).Subjects[0]
 			for i, a := range before.Answers {
-				if isHeld(a.Widest) && isAllowed(after.Answers[i].Widest) {
-					t.Fatalf("%s: %v is %v after %v and the import of\n%s", a.Permission, a.Widest,
-						after.Answers[i].Widest, here.written[n], document)
+				held, now := a.Widest, after.Answers[i].Widest
+				if isHeld(held) && isAllowed(now) && !isOtherBasis(held, now) {
+					t.Fatalf("%s: %v is %v after %v and the import of\n%s", a.Permission, held, now,
+						here.written[n], document)
 				}
 			}
 		}
@@ -85,6 +86,15 @@ func isHeld(a *consentv1.Answer) bool {
 		return true
 	}
 	return false
+}
+
+// isOtherBasis reports whether an opt-out has denied only a later basis, and a consent allows now.
+// Anna unsubscribes from the newsletter. That ends the legitimate interest in reminders by e-mail,
+// but not a consent to them.
+func isOtherBasis(held, now *consentv1.Answer) bool {
+	deniedBasis := consent.Basis(held.GetBasis())
+	isLaterBasis := deniedBasis != consent.BasisNone && deniedBasis != consent.BasisConsent
+	return isLaterBasis && consent.Basis(now.GetBasis()) == consent.BasisConsent
 }
 
 func (tenant testTenant) document(t fataler, id string) string {

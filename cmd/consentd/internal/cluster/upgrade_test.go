@@ -125,6 +125,9 @@ type steadyChecks struct {
 
 func dialSDK(t *testing.T, target string, options ...client.Option) *client.Client {
 	t.Helper()
+
+	// On a busy machine, a write may wait long for a leader.
+	options = append(options, client.WithWriteTimeout(clitest.Timeout))
 	c, err := client.Dial(t.Context(), target, options...)
 	if err != nil {
 		t.Fatal(err)

@@ -42,7 +42,8 @@ func TestSignalsOfLastRelease(t *testing.T) {
 	clitest.Must(t, addr, accepts("anna")...)
 	clitest.Must(t, addr, accepts("ben")...)
 	end := testtcf.Day(yesterday).AddDate(0, 13, 0).Format(time.RFC3339)
-	if out := clitest.Must(t, addr, "check", "anna", "ads"); !strings.Contains(out, end) {
+	out := clitest.Must(t, addr, "check", "anna", "ads", "--wide")
+	if !strings.Contains(out, end) {
 		t.Errorf("the string that was recorded again doesn't end at %s:\n%s", end, out)
 	}
 	if got := clitest.Ask(t, addr, "check", "ben", "ads"); got.Code != cli.ExitDenied {
