@@ -96,6 +96,10 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 
 	case len(facts) == 1 && first == end:
 		kind, id, _ := factOf(facts[0])
+		if kind == factSubject {
+			// The number of such a fact is no name, and the fact may deny: see otherErased.
+			return 0, 0, false
+		}
 		if !kind.covers(id, p) {
 			// A fact about another name makes no difference, unless it may be an opt-out of the
 			// same address or of a former name: see refusesAddress and readFormer.

@@ -96,3 +96,27 @@ func TestBatchDeciderKeepsCustomersApart(t *testing.T) {
 		}
 	}
 }
+
+// TestBatchDeciderSeesErasureOfOtherID decides an unknown subject, and then one whose only fact is
+// that a further id was erased. The suppression of that erasure has been lifted.
+func TestBatchDeciderSeesErasureOfOtherID(t *testing.T) {
+	w := newFixture(t, `
+format: 1
+purposes:
+  tips: {direct_marketing: true, bases: [legitimate_interest], assessment: a, notice_at_collection: true,
+    channels: {post: }}
+`)
+	p := w.permission(t, "tips/post")
+	further := FoldHistory(
+		[]Event{globalEvent(onDay(1), Erased), globalEvent(onDay(2), Unsuppressed)}, w.c)
+	erased := Record(nil).WithDenialsOf(further, &Tenant{Names: w.c.Names, Policy: w.policy})
+
+	var batch BatchDecider
+	batch.Reset(p, Question{})
+	if !batch.Decide(nil, onDay(3)).Allowed {
+		t.Fatal("an unknown subject is denied")
+	}
+	if got := batch.Decide(erased, onDay(3)); got.Allowed {
+		t.Errorf("the batch decides %+v, Decide %+v", got, Decide(p, erased, Question{}, onDay(3)))
+	}
+}
