@@ -66,6 +66,8 @@ func (txn *entryTxn) onlyRepeats(key Key, event *consent.Event, names *consent.N
 	if txn.isOutdated() || len(kinds) == 0 || len(s.record) == 0 {
 		return false
 	}
+
+	// Only an event without a date of its own gets a new time whenever it is sent again.
 	if hasOwnDate := event.OccurredAt != 0 && !event.Stamped && !event.Undated; hasOwnDate {
 		return false
 	}

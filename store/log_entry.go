@@ -129,6 +129,7 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 // readEntryHeader reads an entry up to its commands. It fails the reader if a version that knows
 // rules up to known can't read the entry's format.
 func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedEntry) {
+	// A version that doesn't know the second rules treats format 3 like any later format.
 	switch format := reader.byte(); {
 	case format == plainFormat:
 		stamp := reader.time()

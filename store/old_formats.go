@@ -37,6 +37,8 @@ func (txn *entryTxn) isOutdated() bool { return txn.rules < consent.OldestRules 
 // doesn't store those rules, so the event itself has to show its meaning to a later fold.
 func (txn *entryTxn) completeEvent(keyed *KeyedEvent) {
 	event := &keyed.Event
+
+	// An Unlinked that has ids already shows its meaning, and keeps it.
 	if event.Kind == consent.Unlinked && len(event.Linked) == 0 {
 		event.Linked = txn.idsOfUnlinked(keyed.Key)
 	}
@@ -115,6 +117,7 @@ func lacksStampedMark(event *consent.Event, writtenBy consent.Rules, arrival con
 		return false
 	}
 
+	// A consent by an invalid method is a blocking event, and no consent.
 	isConsent := event.Kind == consent.Granted && !event.IsDenial()
 	isSale := event.Attributes.AddressFromSale != nil
 	isDatedOnArrival := event.OccurredAt+longestDelivery >= arrival
