@@ -15,12 +15,16 @@ func (txn *entryTxn) keepStatements(
 	key Key, s *pendingSubject, event *consent.Event, why consent.Removal, recorded consent.Time,
 ) {
 	txn.keepSubmissionHashes(key, s, event, recorded)
+
+	// The last release keeps no further hashes, and its replicas must get the same state.
 	if txn.isLastRelease(s) {
 		return
 	}
 
 	for _, trace := range event.Traces(why) {
 		hash := txn.state.pseudonyms.hashForm(key, &trace)
+
+		// A repeat gets the time of the first statement, so a hash keeps its earliest time.
 		if first := txn.evidence(key, s, hash); first == 0 || first > trace.OccurredAt {
 			s.keepEvidence(hash, trace.OccurredAt, recorded)
 		}
@@ -61,6 +65,8 @@ func (txn *entryTxn) replaceRepetition(
 ) {
 	// A new subject has no copy in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
+
+	// An event that a restore writes again keeps the Replaces that it had, so it replaces nothing.
 	isKeptByRestore := txn.restoredAt != 0
 	isLate := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 	if !added.event.CanBeReplaced() || isNewSubject || isKeptByRestore || isLate {
@@ -171,6 +177,9 @@ func (txn *entryTxn) dateSharedLiftings() {
 	var concerned map[Key]bool
 	for _, key := range linked {
 		s := txn.subjects[key]
+
+		// Stale links may bring the events of other ids, and new rules may date the same events
+		// differently. Shared times are unknown to the last release.
 		mayChangeDates := s.links.stale || s.hasNewRules() || s.hasNewLifting() ||
 			(!s.isOfLastRelease() && txn.changesSharedTimes(s))
 		if !mayChangeDates {
@@ -221,6 +230,7 @@ func (s *pendingSubject) hasNewLifting() bool {
 // findEarlierLiftings looks for liftings of a subject that a linked id got earlier. It keeps the
 // earlier times with the subject's hashes, and reports whether it found any.
 func (txn *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier bool) {
+	// Only a lifting without a time of its own can take an earlier time.
 	copies := slices.DeleteFunc(txn.historyOf(key, s, sharedLiftings...), func(h storedEvent) bool {
 		return !h.event.MayRepeat()
 	})

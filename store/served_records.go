@@ -44,6 +44,8 @@ func (txn *entryTxn) markStale(subject *pendingSubject, tenant *consent.Tenant) 
 	ownBefore := links.stored.own
 	links.stale = links.stale || !slices.Equal(subject.record, ownBefore)
 
+	// Other ids get only the blocking events of the record, so a change of other facts leaves them
+	// as they are. The last release doesn't date events by other ids, so it redates nothing.
 	blocksDifferently := links.stale && !subject.record.HasSameDenials(ownBefore, tenant)
 	isRedated := !subject.isOfLastRelease() && (subject.hasNewRules() || subject.changesTimes())
 
@@ -124,6 +126,9 @@ func (s linkSets) withGivenUp(key Key, links []link, givenUpAt func(Key) consent
 
 		for _, until := range s.linkEnds(key, current.key) {
 			earlier := link{current.key, until}
+
+			// The record still has the blocking events since the id was given up. So only a period
+			// that had ended by then needs a link of its own.
 			endedBefore := until != 0 && until <= givenUp
 			if endedBefore && !slices.Contains(all, earlier) {
 				all = append(all, earlier)
@@ -262,6 +267,7 @@ func (txn *entryTxn) sharedWithFormerLink(former link, tenant *consent.Tenant) c
 	shared = subject.record.FoldShared(history, former.until, foldCtx)
 
 	// The cache has only committed results. A preview's snapshot may be older than the cache.
+	// A short history is cheap to fold again.
 	isLong := standIn.run.read >= txn.minSummarized
 	if isLong && isUnchanged && !txn.isPreview {
 		txn.state.histories.setSharedUntil(former.key, former.until, shared)

@@ -80,6 +80,10 @@ func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bo
 // its history. Most people have neither liftings nor opt-outs, and their histories needn't be read.
 func (txn *entryTxn) mayHaveSharedTimes(key Key, s *pendingSubject) bool {
 	hasOptOut := func(l link) bool { return txn.subject(l.key).record.HasOptOut() }
+
+	// The opt-out may be under any id of the person. The record before the entry is asked too,
+	// because the entry may have taken out the opt-out that gave an event its time. An erased event
+	// has left only hashes.
 	return s.record.HasLiftings() || s.record.HasOptOut() || s.before.HasOptOut() ||
 		slices.ContainsFunc(s.links.others, hasOptOut) || txn.hasEvidence(key, s)
 }

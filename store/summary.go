@@ -307,7 +307,8 @@ func (c *historyCache) updateLength(index uint64, key Key, s *pendingSubject) {
 	}
 
 	// The background counts a sample of the other histories, so ordinary people cost nothing. The
-	// chance grows with the length, and from countedFrom events on it is certain.
+	// chance grows with the known length, and from countedFrom events on it is certain. For a
+	// history that wasn't counted, only the changes of this entry are known.
 	if length.events > rand.IntN(countedFrom) { //nolint:gosec // a sample
 		delete(c.lengths, key)
 		c.sampled = append(c.sampled, key)
@@ -345,6 +346,7 @@ func (c *historyCache) pendingSummaries() (subjects []Key) {
 	defer c.mu.RUnlock()
 
 	for key, length := range c.lengths {
+		// A shorter history is left to the entry that needs it: see loadOrSummarize.
 		if length.events >= MaxUntestedEvents && !length.isAttempted && c.summaries[key] == nil {
 			subjects = append(subjects, key)
 		}
