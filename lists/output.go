@@ -124,7 +124,8 @@ func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputW
 	if header == nil {
 		return out, nil
 	}
-	return out, out.Write(header)
+	err := out.Write(header)
+	return out, err
 }
 
 // Write writes the cells of a row.

@@ -48,7 +48,7 @@ func (v *view) isProven(grant *step) bool {
 }
 
 // isOfEarlierConsent reports whether a proof was known before an opt-out that a consent follows. "A
-// proof that is sent again proves only the consent that it proved first."
+// proof that is sent again proves only the consent that it proved first".
 func (v *view) isOfEarlierConsent(proof, grant *step) bool {
 	return !proof.hasTime && proof.form != grant.form && v.some(func(first *step) bool {
 		isSame := first.form == proof.form && v.shares(proof.id, first.id, first.at)

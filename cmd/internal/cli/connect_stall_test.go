@@ -56,7 +56,7 @@ func TestConnectOutlastsStall(t *testing.T) {
 	stalling := &stallingServer{Listener: listener}
 	server := grpc.NewServer()
 	healthpb.RegisterHealthServer(server, stalling)
-	go server.Serve(stalling) //nolint:errcheck // it ends with Stop
+	go server.Serve(stalling) // it ends with Stop
 	defer server.Stop()
 
 	c := new(Context)

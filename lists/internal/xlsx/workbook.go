@@ -84,7 +84,8 @@ func Open(archive *zip.Reader) (*Workbook, error) {
 	if texts == nil {
 		return w, nil
 	}
-	return w, w.readSharedStrings(texts)
+	err = w.readSharedStrings(texts)
+	return w, err
 }
 
 // part returns the part with a name, or nil.
