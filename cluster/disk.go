@@ -71,7 +71,7 @@ func (d *diskSpace) check() error {
 
 	free, err := d.measure()
 	if errors.Is(err, vfs.ErrUnsupported) {
-		return nil
+		return nil // this file system can't report its free space, so no limit applies
 	}
 	if err != nil {
 		return err
