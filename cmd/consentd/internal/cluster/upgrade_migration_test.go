@@ -151,8 +151,8 @@ func TestMigratedReplicaTakesOptOuts(t *testing.T) {
 	}
 }
 
-// wantPauseExplained expects that a server takes an opt-out that has to be in effect everywhere, and
-// that it says why it has no answers.
+// wantPauseExplained expects that a server takes an opt-out that has to be in effect everywhere,
+// and that it says why it has no answers.
 func wantPauseExplained(t *testing.T, addr string) {
 	t.Helper()
 	const cause = "the replicas were upgraded from an older release"
