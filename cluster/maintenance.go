@@ -55,7 +55,8 @@ func (n *Node) proposeEmpty() error {
 const appliedInterval = time.Second
 
 // probeDisks has all disks store an entry without commands if this replica leads, unless the last
-// such entry still waits for a disk. It doesn't wait for the entry.
+// such entry still waits for a disk. It doesn't wait for the entry. A new entry renews each
+// member's time for a sync (slow_disk.go), and its checksum of the state (state_check.go).
 func (n *Node) probeDisks() {
 	if !n.leads() {
 		return
@@ -78,9 +79,11 @@ const (
 	refoldBatchSize = 64
 )
 
-// refold rebuilds the records that older rules folded, once every member knows the newest rules.
-// Only the leader does this. An error ends it: the next call, or the next leader, starts again.
+// refold rebuilds the records that older rules folded. It does nothing until every member knows the
+// newest rules, because an older member couldn't apply the command. Only the leader does this. An
+// error ends it: the next call, or the next leader, starts again.
 func (n *Node) refold(ctx context.Context) {
+	// The search scans all records, so it is skipped once the store knows that none is left.
 	if !n.leads() || !n.store.MayNeedRefold() || n.rules.allow(consent.NewestRules) != nil {
 		return
 	}

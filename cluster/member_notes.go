@@ -87,6 +87,8 @@ func (m *memberNotes) recordFacts(of Peer, report *peerv1.ReportResponse) (chang
 // After a crash, a member reports a lower index until it has applied its log again. The log still
 // has the entries, so the highest index stays. But another data directory begins anew.
 func (m *memberNotes) recordProgress(id string, report *peerv1.ReportResponse) {
+	// The last release reports no first start. Its directory may have been replaced unnoticed, so
+	// only its newest index is kept.
 	firstStart := report.GetFirstStart()
 	isSameDir := len(firstStart) > 0 && bytes.Equal(firstStart, m.reports[id].GetFirstStart())
 	if !isSameDir {
@@ -111,7 +113,8 @@ func (m *memberNotes) recordStops(id string, report *peerv1.ReportResponse) (cha
 		return changed
 	}
 
-	// A newer note without a stop replaces the old note, also on the other replicas.
+	// A newer note without a stop replaces the old note, also on the other replicas. Merged and
+	// Retired stay, because they are about restored data, and not about this stop.
 	return m.merge(&peerv1.StoppedMember{
 		NodeId:  id,
 		NotedUs: note.GetNotedUs() + 1,
@@ -124,6 +127,8 @@ func (m *memberNotes) recordStops(id string, report *peerv1.ReportResponse) (cha
 func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) bool {
 	switch stop := note.GetStop(); {
 	case stop == nil, !report.GetReady():
+		// There is no stop to end, or the member runs but has yet to prove that it follows the
+		// leader.
 		return false
 	case isLoss(stop):
 		// The member may run with yet another copy of its disk. That brings no write back.
@@ -132,6 +137,7 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 		// A replica with other entries than the leader may be ready until it receives the next one.
 		return report.GetApplied() > note.GetApplied()
 	default:
+		// Other reasons, such as a disk that hung, are gone once the member is ready.
 		return true
 	}
 }
@@ -199,7 +205,8 @@ func (m *memberNotes) merge(note *peerv1.StoppedMember) (changed bool) {
 		return true
 	}
 
-	// A stopped member may never have reported, so its rules are taken from the note.
+	// A stopped member may never have reported, so its rules are taken from the note. A note never
+	// lowers the rules, because it may be older than a report from after an upgrade.
 	facts := m.reported[id]
 	if rules := consent.Rules(note.GetRules()); rules > facts.rules {
 		facts.rules = rules
@@ -240,7 +247,8 @@ func (m *memberNotes) update(id string, change func(*peerv1.StoppedMember)) {
 	endLastCopyIfRestored(note)
 
 	// Data that was restored or given up may be started again, and repeat its notice. Its start is
-	// remembered, so that noteStop refuses the notice.
+	// remembered, so that noteStop refuses the notice. The notices of the last release have no
+	// start, and an empty start would match all of them.
 	lastCopyEnded := hadLastCopy && !note.GetStop().GetHasLastCopy()
 	if lastCopyEnded && len(note.GetStart()) > 0 {
 		note.Retired = append(note.Retired, note.GetStart())
@@ -256,6 +264,9 @@ func (m *memberNotes) update(id string, change func(*peerv1.StoppedMember)) {
 // that the member had applied. The member then only has to be replaced.
 func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	stop := note.GetStop()
+
+	// Merged is 0 before any restore, and Applied is 0 if it is unknown. Together they mustn't pass
+	// for a restore.
 	isRestored := note.GetMerged() > 0 && note.GetApplied() <= note.GetMerged()
 	if !stop.GetHasLastCopy() || !isRestored {
 		return
@@ -286,6 +297,8 @@ func (m *memberNotes) noteRestore(backup *BackupInfo) {
 	stoppedIn := cmp.Or(m.stopped[backup.NodeID].GetFormerClusterId(), m.dir.binding().clusterID)
 	m.mu.Unlock()
 
+	// A backup without a node id is from a running cluster, and so lacks the stopped member's
+	// writes. After force-new, the member's backup still names the former cluster.
 	if backup.NodeID != "" && backup.ClusterID == stoppedIn {
 		m.update(backup.NodeID, func(note *peerv1.StoppedMember) {
 			note.Merged = max(note.GetMerged(), backup.Index)
@@ -294,7 +307,8 @@ func (m *memberNotes) noteRestore(backup *BackupInfo) {
 }
 
 // forget empties the note about a former member. The empty note spreads like any other, and
-// replaces the old note on the other replicas.
+// replaces the old note on the other replicas. The retired starts stay in it, so that their notices
+// are still refused once a new member has the id.
 func (m *memberNotes) forget(id string) {
 	m.update(id, func(note *peerv1.StoppedMember) {
 		note.Stop = nil
@@ -358,7 +372,8 @@ func (m *memberNotes) peers(inLog []raft.Server) (peers []Peer) {
 	return peers
 }
 
-// rulesOf returns the newest rules that a member has reported, and whether it has.
+// rulesOf returns the newest rules that a member knows by its last report or stop notice, and
+// whether this replica has a note of them.
 func (m *memberNotes) rulesOf(id string) (consent.Rules, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -414,8 +429,7 @@ func (m *memberNotes) write(
 }
 
 // memberNotesFile holds the notes, as lines of the forms "id rules version address start" and
-// "stopped note", and a checksum. A note is a StoppedMember in base64. Released versions read the
-// first three fields, and skip the second form.
+// "stopped note", and a checksum. A note is a StoppedMember in base64.
 const memberNotesFile = "members.rules"
 
 const stoppedLine = "stopped "

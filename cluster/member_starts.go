@@ -113,8 +113,12 @@ func (n *Node) keepConfirming(ctx context.Context) {
 // remember this start. An error means that the data is a copy.
 func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	self, others := splitMembers(members, n.dir.nodeID)
+
+	// Every replica announces its start, because a learner may be a clone too. But only a voter
+	// goes on comparing afterwards: the others remember nothing of a learner, except perhaps the
+	// data of a removed voter with the same id.
 	if n.startProgress.confirmed.Load() && !isListedVoter(self) {
-		return nil // the others may still remember a removed voter with this id
+		return nil
 	}
 
 	// Only the reports are needed, so the leader and its silence don't matter.
@@ -145,6 +149,9 @@ func (n *Node) checkCopy(ctx context.Context, others *health) error {
 			accepting++
 		}
 	}
+
+	// A witness alone doesn't stop a replica that a majority has accepted. If the witness has
+	// applied writes that are lost, it finds that by itself: see raftfix.ErrCommittedLost.
 	if witness == "" || accepting >= quorumSize(len(others.voters())+1) {
 		return nil
 	}
@@ -156,6 +163,8 @@ func (n *Node) checkCopy(ctx context.Context, others *health) error {
 
 	why := fmt.Sprintf("%s remembers newer data of %s", witness, n.dir.nodeID)
 	if !n.startProgress.confirmed.Load() {
+		// No majority has accepted the copy yet, so it is only replaced, and no backup of it is
+		// asked for.
 		return n.refuseForGood(n.replaceError(fmt.Errorf("%w: %s", errOldCopy, why)))
 	}
 
@@ -204,6 +213,8 @@ func (n *Node) announceStart(
 		case err == nil:
 			remembering = append(remembering, others.members[i].ID)
 		case errors.Is(err, consent.ErrUnknownMember):
+			// Only this error says that the replica is a clone. After any other error, the next
+			// round asks again.
 			refusal = n.cloneError(err)
 		}
 	}
@@ -214,9 +225,11 @@ func (n *Node) announceStart(
 func (n *Node) announceStartTo(ctx context.Context, m member, start []byte) error {
 	switch {
 	case m.report == nil:
+		// checkCopy hasn't seen what this member remembers, and the new start would overwrite it.
 		return consent.ErrUnreached
 	case start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], start):
-		return nil // the member remembers it already
+		// The member remembers the start already. An empty start is a question, and is always sent.
+		return nil
 	}
 
 	return n.peers.ChangeMembership(ctx, m.Peer, &peerv1.ChangeMembershipRequest{
@@ -260,7 +273,9 @@ func (n *Node) noteStart(ctx context.Context, notice *peerv1.ChangeMembershipReq
 		return nil
 	}
 
-	// The known address comes first, because the original may run there, or be starting.
+	// The known address comes first, because the original may run there, or be starting. An
+	// original that is starting answers consent.ErrNotReady. Only without an original is a caller
+	// at another address taken for a member that has moved.
 	report, err := n.callBack(ctx, peerOf(listed))
 	originalIsDown := err != nil && !errors.Is(err, consent.ErrNotReady)
 	if moved && originalIsDown {
@@ -296,6 +311,8 @@ func (n *Node) callBack(ctx context.Context, peer Peer) (*peerv1.ReportResponse,
 	defer cancel()
 
 	report, err := n.peers.Report(ctx, peer)
+
+	// Only a failed connection is tried again, and only while there is time left.
 	if ctx.Err() != nil || !errors.Is(err, consent.ErrUnreached) {
 		return report, err
 	}

@@ -90,6 +90,8 @@ func (m *membership) change(ctx context.Context, request *peerv1.ChangeMembershi
 				return m.transferToBest(ctx, all)
 			}
 		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE:
+			// A former member may have left a note, which blocks checks if it is about lost writes.
+			// So it can be removed too.
 			if target != nil || m.notes.stopOf(id) != nil {
 				return m.remove(ctx, all, request)
 			}
@@ -120,6 +122,7 @@ func (m *membership) remove(
 ) error {
 	id := request.GetNodeId()
 	if !request.GetGoneForGood() {
+		// The removal forgets a last copy, so the operator has to say that its data is lost.
 		if err := m.notes.checkLastCopy(id); err != nil {
 			return err
 		}
@@ -198,6 +201,8 @@ func (m *membership) add(
 	if err := m.admit(existing, request); err != nil {
 		return err
 	}
+
+	// A repeated request, or a learner that returns empty at its address, changes nothing.
 	if existing != nil && existing.Address == address {
 		return nil
 	}
@@ -230,6 +235,8 @@ func (m *membership) admit(existing *member, request *peerv1.ChangeMembershipReq
 
 	hasNoData := !request.GetBound() // its data directory is new, or was emptied
 	if err := checkAdd(existing, request); err != nil {
+		// checkAdd refuses the id of a silent member only for an emptied voter. If the member
+		// answers, it hasn't stopped, and another replica has claimed its id.
 		if existing != nil && existing.report == nil && hasNoData {
 			m.noteEmptiedVoter(id)
 		}
@@ -271,6 +278,8 @@ func (m *membership) freeAddress(ctx context.Context, all *health, claimant Peer
 	}
 	holder := all.members[i].Peer
 
+	// A new replica can't be called before it is in the cluster, so nothing would show that the
+	// holder has left the address.
 	if all.find(claimant.ID) == nil || !m.node.answersAt(ctx, claimant) {
 		return refuse("%s is the address of %s: give each replica its own --advertise, or "+
 			"remove %s if this one takes its place", address, holder.ID, holder.ID)
@@ -292,7 +301,7 @@ func (m *membership) setAddress(ctx context.Context, description string, replica
 // this replica, releaseVoter transfers leadership first and returns errTransferred.
 func (m *membership) releaseVoter(ctx context.Context, all *health, target *member) error {
 	if !target.voter {
-		return nil
+		return nil // a learner belongs to no majority, and never leads
 	}
 	if err := checkVoters(all.voters(target.ID)); err != nil {
 		return err
@@ -338,7 +347,7 @@ func (m *membership) demote(ctx context.Context, all *health, target *member) er
 		return err
 	}
 	if !target.voter {
-		return nil
+		return nil // the preference alone keeps a learner from being promoted
 	}
 
 	demotion := m.raft.DemoteVoter(raft.ServerID(target.ID), 0, 0)

@@ -49,8 +49,9 @@ func (n *Node) remove(
 		return nil, err
 	}
 
-	// The reports of the others bring their notes. The leader checks for a last copy too, but a
-	// leader of a released version would remove the member.
+	// The reports of the other members bring their notes. The leader checks for a last copy too,
+	// but the caller has to be told which writes it gives up, and the leader's reply doesn't say
+	// that.
 	n.clusterHealth(ctx)
 	if err := n.notes.checkLastCopy(id); err != nil {
 		if !goneForGood {
@@ -63,6 +64,9 @@ func (n *Node) remove(
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE, NodeId: id,
 		GoneForGood: goneForGood,
 	})
+
+	// Only lost writes keep the members from answering checks, so only then is there an end to wait
+	// for.
 	if err == nil && isLoss(lost) {
 		n.waitRepairKnown(ctx, id)
 	}
@@ -103,6 +107,9 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string
 	if err != nil {
 		return "", err
 	}
+
+	// A transfer only starts an election, which another voter may win. Without an id, any new
+	// leader will do.
 	if id != "" && leader != id {
 		return leader, refuse("%s was elected instead of %s: try again", leader, id)
 	}

@@ -60,7 +60,8 @@ func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
 	began := n.now()
 	sources, needed := n.noteSources(epoch)
 
-	// Each call sends whether it has got the report of a voter.
+	// Each call sends whether it has got the report of a voter. A learner's notes are merged too,
+	// but a learner is no part of the majority that a proof rests on.
 	results := make(chan bool, len(sources))
 	for _, source := range sources {
 		go func() {

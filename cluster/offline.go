@@ -72,6 +72,8 @@ func BackUpStopped(ctx context.Context, o OfflineOptions, w io.Writer) (_ LastSt
 	o = o.withDefaults()
 
 	replica, err := openStopped(o)
+
+	// openStopped needs a lock and a copy inside the directory, which a read-only disk refuses.
 	if errors.Is(err, syscall.EROFS) {
 		o.DataDir, err = copyReadOnly(o)
 		if err != nil {
@@ -176,6 +178,7 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 	}
 	err = replica.loadCopy()
 	if errors.Is(err, ErrPseudonymKey) {
+		// The fault is in the key file, so the error mustn't blame the copy.
 		return nil, err
 	}
 	if err != nil {
@@ -187,6 +190,8 @@ func openStopped(o OfflineOptions) (_ *stoppedReplica, err error) {
 // checkIsDataDir returns ErrDataDir unless a replica has used a directory. openDataDir would create
 // a new data directory at a mistyped path.
 func checkIsDataDir(fs vfs.FS, path string) error {
+	// The databases count too, so that a replica that has lost its formatFile gets the error of
+	// openDataDir about that.
 	isOfReplica := func(name string) bool {
 		return name == formatFile || name == logDir || name == ledgerDir
 	}

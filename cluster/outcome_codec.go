@@ -184,6 +184,8 @@ func decodeOutcome(encoded []byte, command *store.Command) (store.Result, error)
 	case remoteErr != nil:
 		return store.Result{}, remoteErr
 	case isPolicy != (result.Policy != nil):
+		// A result has to be of its command's kind: PutPolicy relies on result.Policy. An error
+		// fits any command.
 		return store.Result{}, outcomeUnknown(errWrongOutcome)
 	}
 
@@ -239,6 +241,8 @@ func (r *outcomeReader) error() error {
 		}
 
 		known = append(known, err)
+
+		// consent.ErrLongHistory is a final refusal, although its code is among the reasons.
 		if code < firstReasonCode || errors.Is(err, consent.ErrLongHistory) {
 			isDecisive = true
 		}

@@ -93,9 +93,12 @@ func (n *Node) checkLogBounds(newest *snapshot.Info) error {
 	applied := n.store.Applied()
 	switch {
 	case last != 0 && first > newest.Meta.Index+1:
+		// An empty log has no gap. It is normal after a snapshot from another replica.
 		return fmt.Errorf("the Raft log in %s begins at %d, and the snapshot ends at %d",
 			n.dir.join(logDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
+		// The stream of a received snapshot may cover more than the snapshot's index, so the ledger
+		// may be at Covers without any entry in the log.
 		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
 			"entries after %d", applied, n.dir.join(logDir), last)
 	default:
@@ -113,6 +116,7 @@ func (n *Node) scanLog(newest *snapshot.Info) error {
 	from := min(newest.Meta.Index+1, max(last, 1))
 
 	return n.logs.Verify(from, func(entry *raft.Log) error {
+		// Up to its index, the snapshot has the newest configuration already.
 		if entry.Type != raft.LogConfiguration || entry.Index <= newest.Meta.Index {
 			return nil
 		}
@@ -152,8 +156,10 @@ func (n *Node) checkLog(newest *snapshot.Info) error {
 	var lost string
 	switch {
 	case term == 0:
+		// Every member has stored a term, so this log was created anew.
 		lost = "is gone"
 	case term < seenTerm:
+		// Raft stores a term before any entry or snapshot of that term.
 		lost = fmt.Sprintf("is an older one: it knows of term %d, and this replica was in term %d",
 			term, seenTerm)
 	case !newest.Streamed && last < newest.Meta.Index:
@@ -177,6 +183,9 @@ func (n *Node) checkLog(newest *snapshot.Info) error {
 func (n *Node) dropReplaced(newest *snapshot.Info) error {
 	end := newest.Meta
 	first, last := n.logs.Bounds()
+
+	// A local snapshot is made of this log, and so agrees with it. A log that begins after a
+	// received snapshot was written after the installation.
 	hasCoveredEntries := first != 0 && first <= end.Index
 	if !newest.Streamed || !hasCoveredEntries {
 		return nil

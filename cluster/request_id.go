@@ -68,7 +68,9 @@ func requestIDAt(id consent.RequestID, at consent.Time) consent.RequestID {
 	return derived
 }
 
-// safeToRepeat reports whether a write does no harm if it is executed again later.
+// safeToRepeat reports whether a write does no harm if it is executed again later. Only such a
+// write may get another request id. A write without events has no opt-out to save, and gets no
+// exception.
 func safeToRepeat(write *store.WriteCommand) bool {
 	harms := func(keyed store.KeyedEvent) bool { return !keyed.Event.IsSafeToRepeat() }
 	return len(write.Events) > 0 && !slices.ContainsFunc(write.Events, harms)
@@ -106,10 +108,14 @@ func (p *writePath) checkReplay(command *store.Command) error {
 		// The command is safe to repeat, or has no request id.
 		return nil
 	}
+
+	// With agreeing clocks, the state machine refuses an old id by itself. If the id can't have
+	// been forgotten, the state machine recognizes a repeat.
 	if p.clockMonitor.Agreed() || !p.store.MayHaveForgotten(id) {
 		return nil
 	}
 
+	// Only an id that was made within moments of the present time counts as a new request.
 	ahead := requestTime(id) - consent.TimeOf(p.clockMonitor.Time())
 	switch {
 	case ahead > maxRequestSkew:

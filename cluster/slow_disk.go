@@ -23,7 +23,7 @@ type slowDiskHandover struct {
 }
 
 // slowDiskChecks is how many consecutive checks have to find the leader's disk slow. The checks are
-// a second apart, and each has an entry stored. A disk is judged by the median of its last syncs,
+// a second apart, and each has an entry stored. A disk is rated by the median of its last syncs,
 // which is low again after three fast syncs. So a short hiccup doesn't change the leader.
 const slowDiskChecks = 4
 
@@ -85,7 +85,8 @@ const (
 func (n *Node) checkLeaderDisk(ctx context.Context) {
 	epoch := n.leader.current.Load()
 
-	// A follower whose disk hangs can't store what its leader sends.
+	// A follower whose disk hangs can't store what its leader sends. Its callers are sent away only
+	// while another replica leads, because only then is there a better replica to ask.
 	isStalled := epoch.isRemote() && n.logSyncHangs()
 	n.stallCanceller.set(!isStalled)
 
@@ -98,6 +99,7 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 		}
 	}
 
+	// Only a leader's hanging disk holds up all writes.
 	if epoch.local == nil || !n.logSyncHangs() {
 		return
 	}
@@ -166,6 +168,7 @@ func (h *health) slowDisk(m *member) string {
 	case faster != nil:
 		return fmt.Sprintf("%s, and %s %s", slow, faster.ID, faster.logSync().Round(precision))
 	case m.logSync() >= verySlowSync:
+		// No other disk is much faster, but this disk is slow by any measure.
 		return slow
 	default:
 		return ""

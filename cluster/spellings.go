@@ -47,6 +47,8 @@ func mergeSpelling(
 	bothExist := len(record) > 0 && len(other) > 0
 	if bothExist && subjectid.RestoredForm(subject) != "" {
 		// A consent that is sent again under 16.0 mustn't undo an opt-out under 16, or the reverse.
+		// Only a changed id needs this: the spellings of the first release get no new consents, and
+		// checks refuse an id with text around its address.
 		record, other = record.WithDenialsOf(other, tenant), other.WithDenialsOf(record, tenant)
 	}
 	return record.Merge(other, tenant.Names)
@@ -131,7 +133,9 @@ func (n *Node) copyToSpellings(
 		return
 	}
 
-	// The events that outlive an erasure are the blocking events and the events that revoke them.
+	// The events that outlive an erasure are the blocking events, the events that revoke them, and
+	// the changes of links. Only the first release has created records under these spellings, so a
+	// spelling without a record needs no copy.
 	if event.OutlivesErasure() {
 		n.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), event)
 	}
@@ -146,6 +150,9 @@ func (n *Node) copyToOriginalID(
 ) {
 	key := n.pseudonyms.Of(write.Tenant, original)
 
+	// An invalid consent, as from a pre-ticked box, is a blocking event, and is always copied. So
+	// is a consent with a date of its own, which the record can order before or after the opt-out.
+	// A stamped date is only the time of sending.
 	isConsent := event.Kind == consent.Granted && !event.IsDenial()
 	lacksOwnDate := event.OccurredAt == 0 || event.Stamped
 	if isConsent && lacksOwnDate && copies == copyNewConsents {
@@ -190,6 +197,8 @@ func (n *Node) copyRestrictingPart(
 // record, or false if there is none. The result stays the same once the record has it, because a
 // repeated request must have the same events.
 func restrictingPart(event consent.Event, record consent.Record) (consent.Event, bool) {
+	// Only attributes can both allow and restrict. Any other event is copied whole if it is a
+	// blocking event, and else not at all.
 	if event.Kind != consent.AttributesSet {
 		return event, event.IsDenial()
 	}
@@ -251,9 +260,12 @@ func relationshipRestricts(stated, known consent.Relationship) bool {
 		// A customer may get the most.
 		return false
 	case known == consent.RelationshipCustomer:
+		// Any other relationship takes away what only a customer may get.
 		return true
 	default:
-		// The record may have got the relationship from the first attempt of this request.
+		// Neither is a customer, and a policy may list either relationship for a permission. So a
+		// change isn't copied. An equal relationship is, because the record may have got it from
+		// the first attempt of this request.
 		return stated == known
 	}
 }

@@ -72,6 +72,8 @@ func (n *Node) memberStatus(cluster *health, m *member, advice forceNewAdvice) *
 		cluster.slowDisk(m),
 		n.clockMonitor.ProblemOf(m.ID),
 	}
+
+	// The members that run lack the lost writes. A silent member may have them.
 	if m.report != nil && n.LostWrites() != nil {
 		flaws = append(flaws, "lacks acknowledged writes")
 	}

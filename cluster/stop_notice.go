@@ -151,6 +151,8 @@ func (n *Node) checkLastCopy() error {
 		return n.replaceError(fmt.Errorf("%w%s", errOldCopy, why))
 	}
 
+	// The remaining texts are from stopWithLastCopy, which stops a replica for lost writes or for
+	// different records.
 	cause := fmt.Errorf("%w: %s", ErrDataDir, reason)
 	var stop *stopError
 	if strings.HasPrefix(reason, raftfix.ErrCommittedLost.Error()) {
@@ -194,6 +196,8 @@ func (n *Node) isOwnAPIAddress(address string) bool {
 // announceStop tells the other members why this replica stops, within stopNoticeTimeout or
 // lossNoticeTimeout. It reads no disk, because that may hang.
 func (n *Node) announceStop(err error) {
+	// The directory is nil if New has failed to open it. A replica that isn't a member yet has
+	// acknowledged nothing that the others could miss.
 	isMember := n.dir != nil && n.dir.binding().state == stateMember
 	if !isMember {
 		return
@@ -228,8 +232,10 @@ func (n *Node) stopNote(err error) *peerv1.StoppedMember {
 	case hasCommands:
 		note = stop.note
 	case errors.Is(err, errDamaged):
+		// A damaged directory doesn't recover, so the replica has to be replaced.
 		note = n.replaceError(err).note
 	default:
+		// Other faults, such as a full or hanging disk, may be gone at the next start.
 		note = &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
 	}
 
@@ -281,6 +287,9 @@ func (n *Node) noteStop(notice *peerv1.StoppedMember) error {
 	id := notice.GetNodeId()
 	stop := notice.GetStop()
 	listed, _ := splitMembers(n.servers(), id)
+
+	// A notice without a stop would erase the known note. A replica that isn't a member mustn't
+	// stop the checks of this cluster.
 	if stop == nil || listed.ID == "" {
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
@@ -297,7 +306,8 @@ func (n *Node) noteStop(notice *peerv1.StoppedMember) error {
 		return nil
 	}
 
-	// The operator needs to know since when writes are missing. This replica's log may show that.
+	// The operator needs to know since when writes are missing. This replica's log may show that. A
+	// replica with different records has usually set the time itself.
 	if stop.GetHasLastCopy() && stop.GetMissingSince() == nil {
 		stop = proto.CloneOf(stop)
 		stop.MissingSince = n.lastCommonTime(notice)
@@ -330,6 +340,7 @@ func (n *Node) lastCommonTime(stopped *peerv1.StoppedMember) *timestamppb.Timest
 			return true
 		}
 
+		// An entry without a time leaves the result unknown, unless a newer common entry follows.
 		common = nil
 		if err == nil && !entry.AppendedAt.IsZero() {
 			common = timestamppb.New(entry.AppendedAt)

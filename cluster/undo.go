@@ -38,6 +38,9 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 
 	// The number of an import is the stamp of the entry that begins it.
 	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{Tenant: tenant}})
+
+	// The import goes on without a number, because its list may have opt-outs, which must not get
+	// lost.
 	if isAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
 		return 0, nil
 	}
@@ -76,6 +79,7 @@ func (n *Node) PreviewUndo(
 		}
 
 		for key, change := range records {
+			// A record with the same facts afterwards answers all checks as before.
 			if !visited[key] && !change.Before.EqualFacts(change.After) {
 				visited[key] = true
 				visit(change)
@@ -122,7 +126,8 @@ func (n *Node) UndoImport(
 		visit(undone[i])
 	}
 
-	// The commands ran in parallel, so any of them may be the newest.
+	// The commands ran in parallel, so any of them may be the newest. Another epoch comes from a
+	// restore since the page began.
 	for _, committed := range revisions {
 		if committed.Epoch != revision.Epoch || committed.Index > revision.Index {
 			revision = committed
@@ -241,6 +246,8 @@ func (u importUndo) undoAndDescribe(
 func (u importUndo) commit(ctx context.Context, subjects []store.Key) (consent.Revision, error) {
 	command := &store.ImportCommand{Tenant: u.tenant, Number: u.number, Subjects: subjects}
 	result, err := u.node.commit(ctx, store.Command{Import: command})
+
+	// A command without subjects can't be split, and ends the recursion.
 	if errors.Is(err, consent.ErrLongHistory) && len(subjects) > 0 {
 		return u.commitInHalves(ctx, subjects)
 	}

@@ -119,6 +119,7 @@ func (p *writePath) limitNames(
 		limited.Events[i].Event.Scope = consent.Scope{}
 	}
 
+	// Only a write that adds a name, or would have, points to the caller that uses the names up.
 	hasNewNames := names != known || limited != write
 	if names.Len() >= manyNames && hasNewNames {
 		p.warnOfNames(ctx, write.Tenant, names.Len())

@@ -69,6 +69,7 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 	workers.run(n.freshness.run)
 	workers.run(n.clockMonitor.Run)
 
+	// Without a peer port, the replica has no address to register, and no cluster to join.
 	if n.options.Wire != nil {
 		keeper := addressKeeper{node: n, waitLog: waitLogger{log: n.log}, startedAt: time.Now()}
 		workers.every(n.options.tuning.registerInterval, keeper.check)
@@ -123,6 +124,8 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	}
 
 	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {
+		// The entry gives all members a checksum to compare. A cluster of one has nobody to compare
+		// with, and is spared the write.
 		if len(n.servers()) > 1 {
 			n.probeDisks()
 		}

@@ -190,7 +190,8 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 		// A wrong clock stays wrong until somebody sets it.
 		return false
 	default:
-		// "Not written" may end by itself, or with another leader. All other errors are final.
+		// "Not written" may end by itself, or with another leader. All other errors are final, such
+		// as a refusal of the state machine, or an overload that a retry would add to.
 		return errors.Is(err, consent.ErrNotWritten)
 	}
 }
@@ -224,6 +225,7 @@ func (p *writePath) withRestoreProgress(refusal error, accepted string) error {
 
 	cause := fmt.Sprintf("a backup is being restored (%d %%)", percent)
 	if p.store.Agreement() != store.Settled {
+		// Replicas settle by a restore too (settle_state.go), which no operator has asked for.
 		cause = "a replica is sending its records to the others after an upgrade"
 	}
 	return apierrors.WithText(refusal,

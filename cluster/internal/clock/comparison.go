@@ -128,6 +128,8 @@ func compareClocks(
 		problems: map[string]string{},
 	}
 
+	// The only voter has no other clock to correct its own by. A learner beside one voter does: it
+	// goes by that voter's clock.
 	isOnlyVoter := len(voters) == 1 && voters[0] == self
 	if !isOnlyVoter {
 		c.plausible = c.plausibleClocks(ofVoters, quorum)

@@ -127,6 +127,8 @@ func (m *Monitor) compare(ctx context.Context) (allAnswered bool) {
 	if !m.hasCompared() && heardEnough(newest, answeredVoters, len(voters)) {
 		close(m.compared)
 	}
+
+	// A comparison from before enough voters have answered could blame the wrong clock.
 	if newest != nil && m.hasCompared() {
 		m.logProblems(newest)
 	}

@@ -51,6 +51,9 @@ func (b *replicationBackoff) AppendEntries(
 	b.mu.Unlock()
 
 	err := b.Network.AppendEntries(id, address, request, response)
+
+	// A failed heartbeat must not block, because only the next heartbeat can release the other
+	// calls.
 	switch {
 	case isHeartbeat(request) && err == nil:
 		b.release(id)

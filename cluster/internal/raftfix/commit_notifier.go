@@ -279,6 +279,7 @@ func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bo
 		// The follower lacks the entry. recordResponse notifies it once it has the entry.
 		return false
 	case !c.raft.is(raft.Leader):
+		// Raft has stepped down. The header keeps its term until this replica leads again.
 		return false
 	default:
 		// If there are later entries, Raft sends the index with them, or their own commit follows

@@ -84,7 +84,7 @@ func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntri
 		// resetLastEntry has stored this entry, without the real contents.
 		return nil
 	case own.Term != entry.Term:
-		// checkCommitted has judged the terms.
+		// checkCommitted has let another term pass, so Raft refuses this former leader.
 		return nil
 	case own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data):
 		return f.reportLost(request.Term, "entry %d of term %d isn't the one of %s",

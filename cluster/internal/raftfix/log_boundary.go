@@ -68,6 +68,8 @@ func fitsSnapshot(index, term uint64, snapshot *raft.SnapshotMeta) bool {
 // a comparison: see mistake 4. Such a request is late, because a leader that knows of the snapshot
 // sends later entries.
 func (f *requestFilter) checkGap(adjusted *raft.AppendEntriesRequest) error {
+	// Raft compares a request with a previous entry by itself, and a request without entries stores
+	// nothing.
 	if adjusted.PrevLogEntry > 0 || len(adjusted.Entries) == 0 {
 		return nil
 	}

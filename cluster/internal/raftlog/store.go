@@ -259,6 +259,9 @@ func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
 // a crash look like an entry that a majority may not have. Only one goroutine may call it.
 func (s *Store) SaveApplied() error {
 	applied := s.options.Applied()
+
+	// While entries wait to be applied, a later call or the next entries store the index. That
+	// spares a busy log the extra sync.
 	if _, last := s.Bounds(); applied < last || applied == s.saved {
 		return nil
 	}

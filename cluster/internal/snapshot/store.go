@@ -280,6 +280,7 @@ func (ss *Store) Publish(info *Info) error {
 	case newest.Streamed && newest.Meta.Index > info.Meta.Index:
 		return ErrNewer
 	case newest.Streamed && newest.Meta.Index == info.Meta.Index:
+		// The received snapshot stands for the same entry, and may cover more.
 		return nil
 	}
 
