@@ -134,7 +134,8 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 		// The member may run with yet another copy of its disk. That brings no write back.
 		return false
 	case stop.GetHasLastCopy():
-		// A replica with other entries than the leader may be ready until it receives the next one.
+		// A replica with other entries than the leader may be ready until it receives the next
+		// entry.
 		return report.GetApplied() > note.GetApplied()
 	default:
 		// Other reasons, such as a disk that hung, are gone once the member is ready.
@@ -454,7 +455,7 @@ func (d *dataDir) writeMemberNotes(
 	return d.write(memberNotesFile, text.String()+checksumLine(text.String()))
 }
 
-// readMemberNotes returns the content of the file. A missing or damaged file is like an empty one,
+// readMemberNotes returns the content of the file. A missing or damaged file is like an empty file,
 // because the members are asked again anyway.
 func (d *dataDir) readMemberNotes() (
 	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Report returns the state of this replica for the health checks of others. A LastContactMs of -1
-// means that it has never heard from a leader.
+// Report returns the state of this replica for the health checks of other replicas. A LastContactMs
+// of -1 means that it has never heard from a leader.
 func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 	if err := cmp.Or(n.failStop.err(), n.checkRunning()); err != nil {
 		return nil, err

@@ -28,9 +28,10 @@ import (
 // the replica runs, because the member that knows more may be down.
 //
 // The detection never costs a majority its leader. Two replicas take part in an election together
-// as soon as they remember each other's start, and that needs no third one.
+// as soon as they remember each other's start, and that needs no third replica.
 
-// errOldCopy is the cause of the stop of a replica whose data lacks what the others remember.
+// errOldCopy is the cause of the stop of a replica whose data lacks what the other members
+// remember.
 var errOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes", ErrDataDir)
 
 // copyWarning is the topic of the warning about a clone that was refused.
@@ -115,8 +116,8 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	self, others := splitMembers(members, n.dir.nodeID)
 
 	// Every replica announces its start, because a learner may be a clone too. But only a voter
-	// goes on comparing afterwards: the others remember nothing of a learner, except perhaps the
-	// data of a removed voter with the same id.
+	// goes on comparing afterwards: the other members remember nothing of a learner, except perhaps
+	// the data of a removed voter with the same id.
 	if n.startProgress.confirmed.Load() && !isListedVoter(self) {
 		return nil
 	}
@@ -168,7 +169,7 @@ func (n *Node) checkCopy(ctx context.Context, others *health) error {
 		return n.refuseForGood(n.replaceError(fmt.Errorf("%w: %s", errOldCopy, why)))
 	}
 
-	// The copy has taken part, so it may have writes that the others lack.
+	// The copy has taken part, so it may have writes that the other members lack.
 	n.stopWithLastCopy(n.lostError(fmt.Errorf("%w: %s", raftfix.ErrCommittedLost, why)))
 	return n.failStop.err()
 }

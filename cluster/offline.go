@@ -64,7 +64,7 @@ type LastState struct {
 // returns ErrDataDir if the data can't be read, and ErrPseudonymKey without the cluster's key.
 //
 // The backup contains all entries of the log, as if the cluster continued from this replica. The
-// replica can't know whether the last ones were acknowledged: a majority may have them, and the
+// replica can't know whether the last entries were acknowledged: a majority may have them, and the
 // leader may have answered its callers. Omitting an entry could lose a withdrawal. An additional
 // entry is only a write whose caller received no error.
 func BackUpStopped(ctx context.Context, o OfflineOptions, w io.Writer) (_ LastState, err error) {

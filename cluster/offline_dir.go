@@ -17,8 +17,8 @@ import (
 // time and space.
 //
 // The switch happens when FORMAT has the number exchangeFormat and the id of the new cluster.
-// Versions without support for it refuse to start then; others complete the exchange first. Before
-// the switch the directory is unchanged.
+// Versions without support for it refuse to start then; other versions complete the exchange first.
+// Before the switch the directory is unchanged.
 const (
 	offlineDir     = "offline"
 	exchangeFormat = "65535" // no regular format has this number

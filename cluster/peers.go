@@ -11,7 +11,7 @@ import (
 )
 
 // Peer is another replica in the cluster's configuration. It is an alias of an unnamed struct, so
-// that the package server can implement Peers without importing this one.
+// that the package server can implement Peers without importing this package.
 type Peer = struct {
 	ID      string
 	Address string // the host:port of its peer port
@@ -54,7 +54,7 @@ type Discovery interface {
 	) (*peerv1.EnrolResponse, error)
 }
 
-// noPeers implements Peers for a replica without connections to others.
+// noPeers implements Peers for a replica without connections to other replicas.
 type noPeers struct{}
 
 func unreached(id string) error {
@@ -99,8 +99,8 @@ func (noPeers) Enrol(
 
 // PeerMuxOptions configure a PeerMux. Its fields are:
 //
-//   - Listen: the host:port to listen on. Port 0 takes a free one.
-//   - Advertise: the host:port at which other replicas reach this one. It defaults to the
+//   - Listen: the host:port to listen on. Port 0 takes a free port.
+//   - Advertise: the host:port at which other replicas reach this replica. It defaults to the
 //     listener's address, so it is required if Listen has no host.
 //   - TLS: the files for mutual TLS, *TLSFiles. Without them, anyone who can connect can read and
 //     replace all data.
@@ -115,12 +115,12 @@ type TLSFiles = peernet.TLSFiles
 
 // PeerMux is the port for other replicas. It carries Raft and the calls of Peers. Its methods are:
 //
-//   - Address returns the host:port at which other replicas reach this one.
+//   - Address returns the host:port at which other replicas reach this replica.
 //   - PeerListener returns the listener for the peers' gRPC connections, and DialPeer connects to
-//     that of another replica.
+//     the listener of another replica.
 //   - ServerTLS and ClientTLS return the configurations by which replicas authenticate each other
 //     on another port, or nil without TLS.
-//   - CertificateExpires returns when other replicas stop accepting this one's certificate.
+//   - CertificateExpires returns when other replicas stop accepting this replica's certificate.
 //   - Close closes all connections, and returns when all goroutines of the mux have ended.
 //
 // Its remaining methods are for Node.

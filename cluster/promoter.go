@@ -9,7 +9,7 @@ import (
 )
 
 // promoter promotes learners that stay healthy, unless they are to stay learners. It never removes
-// a dead member, because it can't distinguish a dead member from an unreachable one.
+// a dead member, because it can't distinguish a dead member from an unreachable member.
 //
 // It is the leader's regular check of the members' health. So it also publishes figures about that
 // health, and looks for a slow disk.
@@ -41,7 +41,7 @@ func (p *promoter) run(ctx context.Context, leads func() (isLeader bool, changed
 	var healthyLearners []string
 	wasLeader := false
 	for {
-		// A new leader checks at once, and ignores what it found in an earlier term.
+		// A new leader checks at once, and ignores the results of an earlier term.
 		isLeader, changed := leads()
 		if isLeader && !wasLeader {
 			healthyLearners = p.check(ctx, nil)

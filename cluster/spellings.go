@@ -152,7 +152,8 @@ func (n *Node) copyToOriginalID(
 
 	// An invalid consent, as from a pre-ticked box, is a blocking event, and is always copied. So
 	// is a consent with a date of its own, which the record can order before or after the opt-out.
-	// A stamped date is only the time of sending.
+	// A stamped date is only the time of sending. A consent with the date of its list is copied
+	// too, because the record lets no undated consent override an opt-out.
 	isConsent := event.Kind == consent.Granted && !event.IsDenial()
 	lacksOwnDate := event.OccurredAt == 0 || event.Stamped
 	if isConsent && lacksOwnDate && copies == copyNewConsents {
@@ -253,7 +254,8 @@ func mayMakeOlder(born, known consent.Date) bool {
 	return order < 0
 }
 
-// relationshipRestricts reports whether a stated relationship allows no more than the known one.
+// relationshipRestricts reports whether a stated relationship allows no more than the known
+// relationship.
 func relationshipRestricts(stated, known consent.Relationship) bool {
 	switch {
 	case stated == consent.RelationshipCustomer:

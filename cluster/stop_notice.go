@@ -20,12 +20,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// A replica that stops by itself tells the others why, before its process ends. Otherwise only its
-// own log would have the reason, and a replica with the last copy of acknowledged writes would look
-// like any dead one. The others remember the reason (memberNotes), show it in the cluster's status,
-// and don't remove such a replica until a backup of its data was restored.
+// A replica that stops by itself tells the other members why, before its process ends. Otherwise
+// only its own log would have the reason, and a replica with the last copy of acknowledged writes
+// would look like any dead replica. The other members remember the reason (memberNotes), show it in
+// the cluster's status, and don't remove such a replica until a backup of its data was restored.
 
-// stopNoticeTimeout limits how long the others may delay the end of a process.
+// stopNoticeTimeout limits how long the other members may delay the end of a process.
 const stopNoticeTimeout = 300 * time.Millisecond
 
 // lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
@@ -113,7 +113,7 @@ const lastCopyFile = "DIFFERS"
 const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 
 // stopWithLastCopy ends this replica for good. It adds the position of the last applied entry to
-// the note, by which the others tell whether a restored backup is complete.
+// the note, by which the other members tell whether a restored backup is complete.
 func (n *Node) stopWithLastCopy(stop *stopError) {
 	note := stop.note
 	appliedByLog, _ := n.logs.Applied() // after an error, the ledger knows nearly the same index
@@ -197,7 +197,7 @@ func (n *Node) isOwnAPIAddress(address string) bool {
 // lossNoticeTimeout. It reads no disk, because that may hang.
 func (n *Node) announceStop(err error) {
 	// The directory is nil if New has failed to open it. A replica that isn't a member yet has
-	// acknowledged nothing that the others could miss.
+	// acknowledged nothing that the other members could miss.
 	isMember := n.dir != nil && n.dir.binding().state == stateMember
 	if !isMember {
 		return
@@ -222,7 +222,7 @@ func (n *Node) announceStop(err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopNoticeTimeout)
 	defer cancel()
-	_ = waitUntil(ctx, func() error { return n.sendStopNotice(ctx, note) }) // others may be dead
+	_ = waitUntil(ctx, func() error { return n.sendStopNotice(ctx, note) }) // all may be dead
 }
 
 // stopNote returns the note that tells the other members about this replica's fatal error.
@@ -247,7 +247,7 @@ func (n *Node) stopNote(err error) *peerv1.StoppedMember {
 	return note
 }
 
-// announceLoss repeats a stop notice until one member has it. That member tells the others.
+// announceLoss repeats a stop notice until one member has it. That member tells the other members.
 func (n *Node) announceLoss(note *peerv1.StoppedMember) {
 	ctx, cancel := context.WithTimeout(context.Background(), lossNoticeTimeout)
 	defer cancel()

@@ -194,7 +194,7 @@ var errUndoIncomplete = apierrors.WithText(consent.ErrLongHistory, "the import i
 // nextPage returns the token of the page after some undone subjects, or "" if the undo is complete.
 func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (string, error) {
 	if len(subjects) < limit {
-		// The page was the last one. Subjects that the import still has were left out.
+		// This was the last page. Subjects that the import still has were left out.
 		leftOut, err := u.node.store.ImportedSubjects(u.tenant, u.number, nil, 1)
 		if err != nil || len(leftOut) == 0 {
 			return "", err

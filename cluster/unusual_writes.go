@@ -127,7 +127,7 @@ func (p *writePath) limitNames(
 	return limited, nil
 }
 
-// addEventNames returns names with those of an event's scope. fits is false if that would use the
+// addEventNames adds the names of an event's scope to names. fits is false if that would use the
 // reserve. A scope without new names always fits, even if policies have used the reserve.
 func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent.Names, fits bool) {
 	extended, err := names.AddScope(scope)

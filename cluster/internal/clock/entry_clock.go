@@ -41,10 +41,10 @@ type AppliedState interface {
 
 // EntryClock gives log entries their times.
 //
-// A stamp is later than all earlier stamps and times of events, by this leader or a previous one,
-// so a stamp that is ahead can't be taken back. While the clocks agree, the stamp is also their
-// time, and one time is enough: an entry of format 2. After a clock was ahead, stamps stay ahead
-// for as long, and entries also contain the real time, which dates events and decides whether
+// A stamp is later than all earlier stamps and times of events, by this leader or a previous
+// leader, so a stamp that is ahead can't be taken back. While the clocks agree, the stamp is also
+// their time, and one time is enough: an entry of format 2. After a clock was ahead, stamps stay
+// ahead for as long, and entries also contain the real time, which dates events and decides whether
 // request ids are valid: format 3. Entries also have format 3 after a clock was set without another
 // clock to confirm it, and if not all clocks have reached their time: neither may make the state
 // machine forget requests or evidence.
@@ -216,7 +216,7 @@ func firstValidTime(times ...consent.Time) (first consent.Time, found bool) {
 	return 0, false
 }
 
-// advancePast returns a time after that of an earlier entry, if now is only a little behind it.
+// advancePast returns a time after an earlier entry's time, if now is only a little behind it.
 // That happens if another leader's clock was a little ahead, or if less than a millisecond has
 // passed. A time that is further ahead came from a wrong clock, and is ignored.
 func advancePast(now, earlier consent.Time) consent.Time {

@@ -146,7 +146,7 @@ func heardEnough(newest *comparison, answeredVoters, voters int) bool {
 	case answeredVoters == voters:
 		return true
 	case disagree:
-		// Two of three clocks may disagree. Then the third one is worth waiting for.
+		// Two of three clocks may disagree. Then the third clock is worth waiting for.
 		return false
 	default:
 		return answeredVoters >= quorumSize(voters)

@@ -24,7 +24,7 @@ const (
 	refusedMessage = "refused a connection to --raft-listen"
 )
 
-// errNotReady is sent to replicas that connect before this one belongs to a cluster.
+// errNotReady is sent to replicas that connect before this replica belongs to a cluster.
 var errNotReady = errors.New("not ready: this replica doesn't belong to a cluster yet")
 
 // accept accepts connections until the mux is closed. Handshakes run in goroutines of their own.

@@ -177,8 +177,8 @@ func (m *Mux) reverify() {
 	})
 }
 
-// CertificateExpires returns when other replicas stop accepting this one's certificate, or the zero
-// time without TLS.
+// CertificateExpires returns when other replicas stop accepting this replica's certificate, or the
+// zero time without TLS.
 func (m *Mux) CertificateExpires() time.Time {
 	if m.certs == nil {
 		return time.Time{}

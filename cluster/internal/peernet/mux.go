@@ -27,9 +27,9 @@ var ErrPlaintext = errors.New("without TLS, replicas connect only to loopback ad
 
 // Options configure a Mux.
 type Options struct {
-	// Listen is the host:port to listen on. Port 0 takes a free one.
+	// Listen is the host:port to listen on. Port 0 takes a free port.
 	Listen string
-	// Advertise is the host:port at which other replicas reach this one, as recorded in the
+	// Advertise is the host:port at which other replicas reach this replica, as recorded in the
 	// cluster's configuration. It defaults to the listener's address, so it is required if Listen
 	// has no host.
 	Advertise string
@@ -50,7 +50,7 @@ type Options struct {
 // contains its node id, its private key, and the certificates of the replicas' own CA.
 type TLSFiles = certs.Files
 
-// Limits for handshakes: the time for TLS and preface, and the number of concurrent ones.
+// Limits for handshakes: the time for TLS and preface, and the number of concurrent handshakes.
 const (
 	defaultHandshakeTimeout = 5 * time.Second
 	maxHandshakes           = 128
@@ -198,7 +198,7 @@ func (m *Mux) mayConnect(address net.Addr) bool {
 	return m.certs != nil || m.options.AllowPlaintext || isLoopback
 }
 
-// Address returns the host:port at which other replicas reach this one.
+// Address returns the host:port at which other replicas reach this replica.
 func (m *Mux) Address() string { return m.address }
 
 // SetIdentity sets the cluster and node of this replica, after which the mux accepts connections.

@@ -17,7 +17,7 @@ import (
 //
 // An entry that reaches this replica's state machine is committed. The notifier then sends an
 // AppendEntries without entries to each follower that is known to have the entry, with the entry as
-// the previous one and its index as the leader's commit index. So a follower commits the part of
+// the previous entry and its index as the leader's commit index. So a follower commits the part of
 // its log that it shares with the leader, and nothing after it: a follower with another entry at
 // that index rejects the message.
 //

@@ -44,8 +44,8 @@ func (f *requestFilter) filterVote(
 // checkTimeoutNow returns an error if this replica may not follow a leader's request to start an
 // election. That election has no pre-vote. It would depose the leader, and then find no votes.
 //
-// The request has no term, so a delayed one may come from a former leader. That costs an election,
-// but is safe: voters compare the logs as in any other election.
+// The request has no term, so a delayed request may come from a former leader. That costs an
+// election, but is safe: voters compare the logs as in any other election.
 func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 	if !f.ledger.mayVote(raft.ServerID(request.ID)) {
 		return errMayNotVote

@@ -7,13 +7,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// MaxAppendBytes limits the entries of one request to a follower, unless the first one alone is
+// MaxAppendBytes limits the entries of one request to a follower, unless the first entry alone is
 // larger. A request has to be transferred within the timeout of a call, and is held in memory on
 // both sides.
 const MaxAppendBytes = 4 << 20
 
 // recentBytes limits the part of the log that is kept in memory: the current request to a lagging
-// follower, and the next one.
+// follower, and the next request.
 const recentBytes = 4 * MaxAppendBytes
 
 // recentEntries are the newest entries of the log, without a gap. Replication to each follower

@@ -49,13 +49,13 @@ const (
 // checkWAL returns an error if a file of Pebble's log has been damaged before its end.
 //
 // Pebble itself takes a damaged chunk for the end of the log, and drops everything after it without
-// an error: always in its older chunk format, and within the last blocks in the newer one (v2.1.7;
-// the offsets that should reveal the damage lag behind). The dropped writes were acknowledged. The
-// log store knows more than Pebble: it commits one record at a time and waits for the disk, so a
-// crash can only tear the last record. A damaged chunk with the beginning of a record after it is
-// therefore no torn end. Two cases can't be distinguished from a torn end: damage to the very last
-// record, and a file that was cut off. Both lose the last writes that this replica has
-// acknowledged. Other replicas have them, but a cluster of one has lost them.
+// an error: always in its older chunk format, and within the last blocks in the newer format
+// (v2.1.7; the offsets that should reveal the damage lag behind). The dropped writes were
+// acknowledged. The log store knows more than Pebble: it commits one record at a time and waits for
+// the disk, so a crash can only tear the last record. A damaged chunk with the beginning of a
+// record after it is therefore no torn end. Two cases can't be distinguished from a torn end:
+// damage to the very last record, and a file that was cut off. Both lose the last writes that this
+// replica has acknowledged. Other replicas have them, but a cluster of one has lost them.
 func checkWAL(fs vfs.FS, dir string) error {
 	// A newer database may have other chunks.
 	if err := store.CheckDatabaseFormat(fs, dir); err != nil {
@@ -101,7 +101,7 @@ func checkWALFile(fs vfs.FS, path string, number uint32) error {
 	return nil
 }
 
-// walKeepingFS keeps a database's last .log file until Pebble has created the next one.
+// walKeepingFS keeps a database's last .log file until Pebble has created the next file.
 //
 // Pebble deletes its old files in the background while it opens a database, and may do so before it
 // creates the new file. A crash in between would leave tables without a .log file, as the loss of

@@ -293,7 +293,7 @@ func (ss *Store) Publish(info *Info) error {
 }
 
 // keepStream durably gives a received stream its final name. The caller holds publishMu, or else
-// removeOld could take the stream for that of an old snapshot.
+// removeOld could take the stream for the stream of an old snapshot.
 func (ss *Store) keepStream(id string) error {
 	stream := ss.path(id + StreamSuffix)
 	err := ss.fs.Rename(stream+durable.TemporarySuffix, stream)
