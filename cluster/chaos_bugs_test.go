@@ -14,8 +14,8 @@ import (
 	"github.com/consentd/consentd/cluster/chaos"
 )
 
-// bugAttempts is the number of runs in which a judge has to find a bug. Most show in the first run,
-// but the rarest in about one of eight.
+// bugAttempts is the number of runs in which a checker has to find a bug. Most show in the first
+// run, but the rarest in about one of eight.
 const bugAttempts = 60
 
 // TestBugsFit builds the product with its deliberate bugs. A short test only finds the functions
@@ -48,7 +48,7 @@ func TestBugsAreCaught(t *testing.T) {
 	}
 }
 
-// TestEachBugIsCaught enables one bug after the other, and a judge has to find each.
+// TestEachBugIsCaught enables one bug after the other, and a checker has to find each.
 // TestChaosInProcess is the control without bugs.
 func TestEachBugIsCaught(t *testing.T) {
 	if os.Getenv("CONSENTD_BUG") == "" {
@@ -66,12 +66,12 @@ func TestEachBugIsCaught(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("%d runs, and no judge has found it", attempt)
+			t.Errorf("%d runs, and no checker has found it", attempt)
 		})
 	}
 }
 
-// tryBug returns the judges' findings, or any other failure of a run.
+// tryBug returns the checkers' findings, or any other failure of a run.
 func tryBug(t *testing.T, seed uint64, plan chaos.Plan) (verdict error) {
 	t.Helper()
 	w := &recordingTB{TB: t}
@@ -81,7 +81,7 @@ func tryBug(t *testing.T, seed uint64, plan chaos.Plan) (verdict error) {
 		defer w.cleanUp()
 		r := newChaosRun(w, seed)
 		ops := r.runPlan(plan)
-		verdict = r.judge(ops)
+		verdict = r.checkHistory(ops)
 	}()
 	<-done
 	return errors.Join(verdict, w.err())

@@ -18,7 +18,7 @@ import (
 
 // TestChaosInProcess injects faults into clusters of three voters and a learner, all in one
 // process. Disks lose power, clocks are wrong, and logs are truncated as early as Raft allows.
-// Afterwards the judges check the history of the calls.
+// Afterwards the checkers check the history of the calls.
 //
 // CHAOSRUNS sets the number of runs and CHAOSSEED the first seed: set a failed run's seed and
 // CHAOSRUNS=1 to repeat it. CHAOSLOG=1 prints the replicas' logs.
@@ -143,11 +143,11 @@ func (r *chaosRun) prepare() {
 	}
 }
 
-// run plays a plan, judges the history and returns the calls.
+// run plays a plan, checks the history and returns the calls.
 func (r *chaosRun) run(plan chaos.Plan) []chaos.Op {
 	r.tb.Helper()
 	ops := r.runPlan(plan)
-	if err := r.judge(ops); err != nil {
+	if err := r.checkHistory(ops); err != nil {
 		r.tb.Error(err)
 	}
 	return ops
@@ -220,8 +220,8 @@ func (r *chaosRun) stopProbes() {
 	}
 }
 
-// judge returns the judges' findings.
-func (r *chaosRun) judge(ops []chaos.Op) error {
+// checkHistory returns the checkers' findings.
+func (r *chaosRun) checkHistory(ops []chaos.Op) error {
 	r.tb.Helper()
 	r.stopProbes()
 	r.c.waitEqual()
@@ -237,5 +237,5 @@ func (r *chaosRun) judge(ops []chaos.Op) error {
 		}
 	}
 	err := r.resolveRestore(h)
-	return errors.Join(append(r.unexpected.all, err, chaos.Judge(h), r.compareCaches())...)
+	return errors.Join(append(r.unexpected.all, err, chaos.CheckHistory(h), r.compareCaches())...)
 }

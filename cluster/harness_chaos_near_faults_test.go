@@ -124,7 +124,7 @@ func (r *chaosRun) hasWritten() bool {
 }
 
 // restoreBackup restores a backup. If the call fails, resolveRestore finds out whether the restore
-// happened. The restored state is exactly the backup, as the judges expect.
+// happened. The restored state is exactly the backup, as the checkers expect.
 func (r *chaosRun) restoreBackup(n *Node, file []byte) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

@@ -13,3 +13,38 @@ func (l *Links) Troubled() int64 { return l.Affected() }
 func PolicyEvent(document string, revision consent.Revision, stamp consent.Time) Event {
 	return PolicyVersionEvent(0, document, revision, stamp)
 }
+
+// Judge returns all violations of a cluster's guarantees in a history, or nil if there are none.
+//
+// Deprecated: use [CheckHistory].
+func Judge(h *History) error { return CheckHistory(h) }
+
+// JudgeStale looks for a check that allowed a permission too long after its withdrawal.
+//
+// Deprecated: use [CheckStale].
+func JudgeStale(h *History) error { return CheckStale(h) }
+
+// JudgeWrites checks the events that each replica has recorded at the end.
+//
+// Deprecated: use [CheckWrites].
+func JudgeWrites(h *History) error { return CheckWrites(h) }
+
+// JudgeLinear checks that the writes and the fully consistent checks are linearizable.
+//
+// Deprecated: use [CheckLinear].
+func JudgeLinear(h *History) error { return CheckLinear(h) }
+
+// JudgeExact compares the answer of every check with the recorded events.
+//
+// Deprecated: use [CheckExact].
+func JudgeExact(h *History) error { return CheckExact(h) }
+
+// JudgeRevisions compares the revisions of all replies.
+//
+// Deprecated: use [CheckRevisions].
+func JudgeRevisions(h *History) error { return CheckRevisions(h) }
+
+// JudgeRestore checks the replies before and after a restore.
+//
+// Deprecated: use [CheckRestore].
+func JudgeRestore(h *History) error { return CheckRestore(h) }

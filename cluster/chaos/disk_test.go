@@ -46,7 +46,7 @@ func TestDamagedFiles(t *testing.T) {
 	}
 	report.logf(t, "%d damages: %d refused, %d did no harm", damages, refused, right)
 	result.Ops, result.Judged = r.load.Recorder.Ops(), true
-	if err := r.judge(result.Ops); err != nil {
+	if err := r.checkHistory(result.Ops); err != nil {
 		t.Error(err)
 	}
 }
@@ -210,7 +210,7 @@ func TestFullDisk(t *testing.T) {
 	result := NewReport(t, "full disk").Begin(t, 1, plan)
 	result.Ops, result.Judged = r.runPlan(plan), true
 	result.Refused, result.Took = r.load.Recorder.Refused(), r.effects
-	if err := r.judge(result.Ops); err != nil {
+	if err := r.checkHistory(result.Ops); err != nil {
 		t.Error(err)
 	}
 }

@@ -65,7 +65,7 @@ type Op struct {
 	Revision consent.Revision // of the reply
 }
 
-// answered reports whether a result was returned that the judges can check.
+// answered reports whether a result was returned that the checkers can check.
 func (o *Op) answered() bool { return o.Kind == Check || o.Outcome == Done }
 
 // Event is an event of a subject as a replica has recorded it.
@@ -88,7 +88,7 @@ type History struct {
 	// subject, oldest first.
 	Recorded map[string]map[string][]Event
 	Restore  *Restore // of a backup during the history; nil for none
-	// MaySettle is true if replicas may have sent their state through the log: see JudgeSettling.
+	// MaySettle is true if replicas may have sent their state through the log: see CheckSettling.
 	// With a Restore, that has to be over before the backup begins.
 	MaySettle bool
 }
@@ -103,7 +103,7 @@ type Recorder struct {
 	refused Refusals
 }
 
-// Refusals counts the checks that failed. They promise nothing, so the judges ignore them.
+// Refusals counts the checks that failed. They promise nothing, so the checkers ignore them.
 type Refusals struct{ Stale, Other int }
 
 // NewRecorder returns a recorder whose history begins now.

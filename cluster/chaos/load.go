@@ -42,7 +42,7 @@ type Reply struct {
 	Upto     uint64        // highest index that a check's answer can belong to; 0 if unknown
 }
 
-// Checker answers the checks of the load.
+// Checker answers the consent checks of the load. For the checkers of a history, see CheckHistory.
 type Checker interface {
 	Check(ctx context.Context, q Question) (Reply, error)
 }

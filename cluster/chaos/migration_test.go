@@ -42,10 +42,10 @@ func TestMigration(t *testing.T) {
 
 			m := &migration{run: newRunOf(t, seed, 3, 0, program, program, program), rng: rng}
 			result.Ops = m.upgradeUnderLoad(plan)
-			if err := errors.Join(m.judgePause(result.Ops), m.judgeCrowd()); err != nil {
+			if err := errors.Join(m.checkPause(result.Ops), m.checkCrowd()); err != nil {
 				t.Error(err)
 			}
-			if err := m.judge(result.Ops); err != nil {
+			if err := m.checkHistory(result.Ops); err != nil {
 				t.Error(err)
 			}
 			result.Refused, result.Took, result.Judged = m.load.Recorder.Refused(), m.effects, true
@@ -141,9 +141,9 @@ func (m *migration) playInTurn(plan Plan) {
 	}
 }
 
-// judgePause looks for a check that was answered before the replicas had one state.
-func (m *migration) judgePause(ops []Op) error {
-	v := &violations{judge: "migration"}
+// checkPause looks for a check that was answered before the replicas had one state.
+func (m *migration) checkPause(ops []Op) error {
+	v := &violations{checker: "migration"}
 	for i := range ops {
 		if o := &ops[i]; o.Kind == Check && o.Revision.Epoch == m.oldEpoch {
 			v.fault("%s is of the old release's epoch", o)
@@ -179,9 +179,9 @@ func (m *migration) writeCrowd() {
 	}
 }
 
-// judgeCrowd checks some people of the crowd. It also makes a backup, so that judgeBackups notices
+// checkCrowd checks some people of the crowd. It also makes a backup, so that checkBackups notices
 // if the event of any person is missing.
-func (m *migration) judgeCrowd() error {
+func (m *migration) checkCrowd() error {
 	m.t.Helper()
 	testwait.For(m.t, "a backup", func() bool {
 		backup, err := m.backUp(m.rng)
@@ -193,7 +193,7 @@ func (m *migration) judgeCrowd() error {
 		return true
 	})
 
-	v := &violations{judge: "crowd"}
+	v := &violations{checker: "crowd"}
 	for i := range 100 {
 		o := m.replicas[i%len(m.replicas)]
 		subject := crowdSubject(m.rng.IntN(crowdSize))

@@ -20,7 +20,8 @@ import (
 )
 
 // TestProcesses injects faults into clusters of real processes under load. All connections go
-// through proxies. Afterwards the judges check the history of the calls, and the data on the disks.
+// through proxies. Afterwards the checkers check the history of the calls, and the data on the
+// disks.
 //
 // CHAOSRUNS sets the number of runs and CHAOSSEED the first seed: set a failed run's seed and
 // CHAOSRUNS=1 to repeat it. CHAOSFAULTS limits the faults to a list, separated by commas.
@@ -35,7 +36,7 @@ func TestProcesses(t *testing.T) {
 			result := report.Begin(t, seed, plan)
 			r := newRun(t, seed, plan)
 			result.Ops = r.runPlan(plan)
-			if err := r.judge(result.Ops); err != nil {
+			if err := r.checkHistory(result.Ops); err != nil {
 				t.Error(err)
 			}
 			result.Refused, result.Took, result.Judged = r.load.Recorder.Refused(), r.effects, true
@@ -48,7 +49,7 @@ type run struct {
 	*realCluster
 	oldest         *replica               // always runs the last release; may be nil
 	sidecarRelease func() (string, error) // builds the older release for sidecars
-	maySettle      bool                   // replicas of an older release take part: see JudgeSettling
+	maySettle      bool                   // an older release takes part: see CheckSettling
 
 	sidecars []*sidecar
 	load     *Load
@@ -229,8 +230,8 @@ func (r *run) waitCalls(what string) {
 	})
 }
 
-// judge returns the judges' findings.
-func (r *run) judge(ops []Op) error {
+// checkHistory returns the checkers' findings.
+func (r *run) checkHistory(ops []Op) error {
 	r.t.Helper()
 	h := &History{
 		Bound: r.bound, Began: r.load.Recorder.Began(), Ops: ops, Recorded: r.readRecorded(),
@@ -238,14 +239,14 @@ func (r *run) judge(ops []Op) error {
 	}
 	err := r.resolveRestore(h)
 	return errors.Join(
-		err, r.unexpected.err(), Judge(h), r.judgeBackups(h), r.judgeDisks(), r.judgeLossReports(),
-		r.judgeSendings(),
+		err, r.unexpected.err(), CheckHistory(h), r.checkBackups(h), r.checkDisks(),
+		r.checkLossReports(), r.checkSendings(),
 	)
 }
 
-// judgeLossReports returns an error if a replica has ever reported lost writes. No fault loses one,
+// checkLossReports returns an error if a replica has ever reported lost writes. No fault loses one,
 // and a false report would end the answers of a whole cluster.
-func (r *run) judgeLossReports() error {
+func (r *run) checkLossReports() error {
 	for _, o := range r.withRemoved() {
 		for line := range strings.Lines(o.log()) {
 			if strings.Contains(line, "lost acknowledged writes") {
@@ -316,8 +317,8 @@ func (r *run) resolveRestore(h *History) error {
 	return nil
 }
 
-// judgeBackups compares the backups with the recorded events.
-func (r *run) judgeBackups(h *History) error {
+// checkBackups compares the backups with the recorded events.
+func (r *run) checkBackups(h *History) error {
 	r.t.Helper()
 	if len(r.backups) == 0 {
 		return nil
@@ -330,14 +331,14 @@ func (r *run) judgeBackups(h *History) error {
 	maps.Copy(all, noise)
 	var errs []error
 	for _, c := range r.backups {
-		errs = append(errs, c.judgeTimes(h), c.judgeEvents(h, all))
+		errs = append(errs, c.checkTimes(h), c.checkEvents(h, all))
 	}
 	return errors.Join(errs...)
 }
 
-// judgeDisks stops all replicas at the same index, and compares the states on their disks. If an
+// checkDisks stops all replicas at the same index, and compares the states on their disks. If an
 // election or a refold comes between, it tries again, and waits for a longer rest of the log.
-func (r *run) judgeDisks() error {
+func (r *run) checkDisks() error {
 	r.t.Helper()
 	for attempt := range 5 + len(r.replicas) {
 		r.waitLevel(time.Duration(attempt) * 250 * time.Millisecond)

@@ -236,9 +236,9 @@ func (r *run) backUp(d *rand.Rand) (*backupFile, error) {
 	return c, err
 }
 
-// judgeTimes checks for each write whether the backup has to contain it, or mustn't.
-func (b *backupFile) judgeTimes(h *History) error {
-	v := &violations{judge: "backup"}
+// checkTimes checks for each write whether the backup has to contain it, or mustn't.
+func (b *backupFile) checkTimes(h *History) error {
+	v := &violations{checker: "backup"}
 	for i := range h.Ops {
 		o := &h.Ops[i]
 		switch {
@@ -258,9 +258,9 @@ func (b *backupFile) judgeTimes(h *History) error {
 	return v.err()
 }
 
-// judgeEvents checks the number of events in the backup, if these are still distinguishable from
+// checkEvents checks the number of events in the backup, if these are still distinguishable from
 // newer ones.
-func (b *backupFile) judgeEvents(h *History, recorded map[string][]Event) error {
+func (b *backupFile) checkEvents(h *History, recorded map[string][]Event) error {
 	index, last := b.index, Never // of the events in the backup
 	switch {
 	case b.epoch == h.firstRecorded().Epoch:
@@ -315,7 +315,7 @@ func (r *run) backup(d *rand.Rand) func() {
 // restore makes a backup, and restores it under load when the fault ends. It does so once a run.
 //
 // Beside the last release, it waits for the end of the other faults. Until then replicas may
-// settle, and the judges couldn't tell the events of the backup from later ones.
+// settle, and the checkers couldn't tell the events of the backup from later ones.
 func (r *run) restore(d *rand.Rand) func() {
 	if r.maySettle {
 		r.restoreFault = r.step
@@ -364,7 +364,7 @@ func (r *run) beginRestore(d *rand.Rand) func() {
 }
 
 // restoreBackup restores a backup. If the command fails, resolveRestore finds out whether the
-// restore happened. The judges expect the backup's state without the denials that followed it.
+// restore happened. The checkers expect the backup's state without the denials that followed it.
 func (r *run) restoreBackup(c *backupFile, at *replica) {
 	text, err := tryBinary(
 		"cluster", "restore", c.file, "--replace", "--drop-denials", "--addr", at.api, "-o", "json",

@@ -126,8 +126,8 @@ func (r *run) removeMember() error {
 }
 
 // waitRemoved waits until the member that is being removed has left the cluster, and has ended by
-// itself with the reason. A member with a damaged disk needn't notice. The judges check its answers
-// like all others.
+// itself with the reason. A member with a damaged disk needn't notice. The checkers check its
+// answers like all others.
 func (r *run) waitRemoved() {
 	r.t.Helper()
 	o := r.removed

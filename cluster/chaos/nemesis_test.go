@@ -124,8 +124,8 @@ func stretch(p Plan) Plan {
 // countEffect records that the current fault had an effect.
 func (r *run) countEffect() { r.effects[r.step]++ }
 
-// takeRisk reports whether a "move" or a "loss" of a voter may begin. Beside an older version, a run
-// has only one of the two kinds: a moved voter of 0.4.0 waits for all others of three.
+// takeRisk reports whether a "move" or a "loss" of a voter may begin. Beside an older version, a
+// run has only one of the two kinds: a moved voter of 0.4.0 waits for all others of three.
 func (r *run) takeRisk(kind string) bool {
 	r.risk = cmp.Or(r.risk, kind)
 	return r.risk == kind || r.oldest == nil

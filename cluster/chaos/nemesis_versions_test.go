@@ -133,9 +133,9 @@ const (
 // unsettledWarning is a part of each warning of a replica whose state may differ.
 const unsettledWarning = "an older release"
 
-// judgeSendings returns an error if a replica has sent its state although all have only ever run
+// checkSendings returns an error if a replica has sent its state although all have only ever run
 // today's version. Consents would be refused for no reason.
-func (r *run) judgeSendings() error {
+func (r *run) checkSendings() error {
 	for _, o := range r.withRemoved() {
 		log := o.log()
 		began := strings.Count(log, logSending)

@@ -62,7 +62,7 @@ func TestOldCopies(t *testing.T) {
 		}
 	}
 	result.Ops, result.Judged = r.load.Recorder.Ops(), true
-	if err := r.judge(result.Ops); err != nil {
+	if err := r.checkHistory(result.Ops); err != nil {
 		t.Error(err)
 	}
 }

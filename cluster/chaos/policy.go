@@ -7,9 +7,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// The policy that changes is treated as a subject, so that the judges also check policies. A grant
-// puts a version that allows the only subject of a separate tenant, a withdrawal puts a version
-// that denies it, and a check asks for this subject.
+// The policy that changes is treated as a subject, so that the checkers also check policies. A
+// grant puts a version that allows the only subject of a separate tenant, a withdrawal puts a
+// version that denies it, and a check asks for this subject.
 const (
 	PolicySubject = "the policy"
 	PolicyTenant  = "changing"

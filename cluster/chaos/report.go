@@ -25,12 +25,13 @@ type Report struct {
 type RunReport struct {
 	Seed uint64
 	Plan Plan
-	// Ops are the calls that were judged, and Refused counts the checks that failed.
+	// Ops are the calls that were checked, and Refused counts the checks that failed.
 	Ops     []Op
 	Refused Refusals
 	// Took counts how often each fault of the plan had an effect; nil if it wasn't measured.
-	Took   map[string]int
-	Judged bool // the judges have finished
+	Took map[string]int
+	// Judged is true once the checkers of the history have finished, whatever they have found.
+	Judged bool
 
 	clean    bool
 	duration time.Duration
@@ -80,7 +81,7 @@ func (r *Report) logf(tb testing.TB, format string, args ...any) {
 }
 
 func (r *RunReport) String() string {
-	verdict := "NOT JUDGED"
+	verdict := "NOT CHECKED"
 	if r.Judged {
 		verdict = "NOT CLEAN"
 	}
@@ -123,12 +124,12 @@ func (r *Report) end() {
 // totals returns the lines about the runs of the series and their calls.
 func (r *Report) totals() string {
 	var calls callCounts
-	var judged, overlapping int
+	var checked, overlapping int
 	var uncleanSeeds []string
 	for _, run := range r.runs {
 		calls.add(run)
 		if run.Judged {
-			judged++
+			checked++
 		}
 		if !run.clean {
 			uncleanSeeds = append(uncleanSeeds, fmt.Sprint(run.Seed))
@@ -139,9 +140,9 @@ func (r *Report) totals() string {
 	}
 
 	return fmt.Sprintf(
-		"%s: %d runs in %s, %d judged, %d with two faults at once; "+
+		"%s: %d runs in %s, %d checked, %d with two faults at once; "+
 			"seeds of those that weren't clean: %s\n%s",
-		r.name, len(r.runs), time.Since(r.began).Round(time.Second), judged, overlapping,
+		r.name, len(r.runs), time.Since(r.began).Round(time.Second), checked, overlapping,
 		cmp.Or(strings.Join(uncleanSeeds, ", "), "none"), &calls,
 	)
 }

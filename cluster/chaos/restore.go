@@ -44,7 +44,7 @@ func (h *History) firstRecorded() consent.Revision {
 	return first
 }
 
-// anyRecorded returns the recorded events of one replica. JudgeWrites checks that all replicas have
+// anyRecorded returns the recorded events of one replica. CheckWrites checks that all replicas have
 // the same.
 func (h *History) anyRecorded() map[string][]Event {
 	for _, recorded := range h.Recorded {
@@ -53,8 +53,8 @@ func (h *History) anyRecorded() map[string][]Event {
 	return nil
 }
 
-// eras splits the history at the restore, for judges that check single subjects. Without a restore
-// there is one era.
+// eras splits the history at the restore, for checkers that check single subjects. Without a
+// restore there is one era.
 func (h *History) eras() []*History {
 	switch {
 	case h.Restore != nil:
@@ -124,15 +124,15 @@ func (h *History) eraAfterRestore() *History {
 	return era
 }
 
-// JudgeRestore checks the replies before and after a restore. Once the restore is acknowledged,
+// CheckRestore checks the replies before and after a restore. Once the restore is acknowledged,
 // only checks within the staleness bound may return the old state. Before the restore was
 // requested, no reply returns the new state. Without a restore, all replies have the same epoch,
 // unless History.MaySettle is set.
 //
 // The restored state becomes visible at a later index than that of the events from the backup. The
 // acknowledgement has that index, or a higher one if the last step was repeated.
-func JudgeRestore(h *History) error {
-	v := &violations{judge: "restore"}
+func CheckRestore(h *History) error {
+	v := &violations{checker: "restore"}
 	restored := h.firstRecorded().Index
 	var firstOld *Op // the first reply that isn't of a restored state
 	for i := range h.Ops {
@@ -142,7 +142,7 @@ func JudgeRestore(h *History) error {
 		}
 
 		if h.Restore != nil && !h.Restore.before(op) {
-			h.Restore.judgeNewReply(v, op, restored)
+			h.Restore.checkNewReply(v, op, restored)
 			continue
 		}
 
@@ -151,15 +151,15 @@ func JudgeRestore(h *History) error {
 			v.fault("%s is of another epoch than %s", op, firstOld)
 		}
 		if h.Restore != nil {
-			h.Restore.judgeOldReply(v, op, h.Bound)
+			h.Restore.checkOldReply(v, op, h.Bound)
 		}
 	}
 	return v.err()
 }
 
-// judgeNewReply checks a reply of the restored state. The events of the backup have the index
+// checkNewReply checks a reply of the restored state. The events of the backup have the index
 // restored.
-func (r *Restore) judgeNewReply(v *violations, op *Op, restored uint64) {
+func (r *Restore) checkNewReply(v *violations, op *Op, restored uint64) {
 	switch {
 	case op.Return < r.Call:
 		v.fault("%s is of the restored state, and that was asked for at %.6fs", op,
@@ -169,8 +169,8 @@ func (r *Restore) judgeNewReply(v *violations, op *Op, restored uint64) {
 	}
 }
 
-// judgeOldReply checks a reply of the state before the restore.
-func (r *Restore) judgeOldReply(v *violations, op *Op, bound time.Duration) {
+// checkOldReply checks a reply of the state before the restore.
+func (r *Restore) checkOldReply(v *violations, op *Op, bound time.Duration) {
 	sharesLastStep := r.keeps(op) && op.Revision.Index == r.Revision.Index
 	hasNewIndex := r.Return != Never && op.Revision.Index >= r.Revision.Index
 

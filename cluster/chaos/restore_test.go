@@ -39,7 +39,7 @@ func withRecorded(h *History, o Op) *History {
 	return h
 }
 
-func TestJudgesAcceptRestore(t *testing.T) {
+func TestCheckersAcceptRestore(t *testing.T) {
 	tests := map[string]*History{
 		"what the backup holds is there, and what came later isn't": restored(
 			check(Full, 80, 81, 7, false), // of the old state
@@ -79,14 +79,14 @@ func TestJudgesAcceptRestore(t *testing.T) {
 	}
 	for name, h := range tests {
 		t.Run(name, func(t *testing.T) {
-			if err := Judge(h); err != nil {
+			if err := CheckHistory(h); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-func TestJudgesFindFaultsOfARestore(t *testing.T) {
+func TestCheckersFindFaultsOfARestore(t *testing.T) {
 	changed := func(f func(h *History)) *History {
 		h := restored()
 		f(h)
@@ -163,7 +163,8 @@ func TestJudgesFindFaultsOfARestore(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if err := Judge(tt.history); err == nil || !strings.Contains(err.Error(), tt.want) {
+			err := CheckHistory(tt.history)
+			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want an error with %q", err, tt.want)
 			}
 		})

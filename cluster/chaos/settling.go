@@ -8,15 +8,15 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// JudgeSettling checks the epochs of a history with MaySettle.
+// CheckSettling checks the epochs of a history with MaySettle.
 //
 // Replicas that have met an older release settle: one of them sends its state through the log. That
 // begins an epoch, and moves all earlier events to the index at which the sending began. Unlike the
-// restore of a backup, it loses no write, so the other judges treat these epochs as one era.
+// restore of a backup, it loses no write, so the other checkers treat these epochs as one era.
 //
 // All replicas switch at one index. So the checks of an index have one epoch, and an epoch that has
 // ended never returns.
-func JudgeSettling(h *History) error {
+func CheckSettling(h *History) error {
 	if !h.MaySettle {
 		return nil
 	}
@@ -26,7 +26,7 @@ func JudgeSettling(h *History) error {
 		return cmp.Compare(a.Revision.Index, b.Revision.Index)
 	})
 
-	v := &violations{judge: "settling"}
+	v := &violations{checker: "settling"}
 	hasEnded := map[uint64]bool{}
 	for i := 1; i < len(checks); i++ {
 		before, o := &checks[i-1], &checks[i]
@@ -77,7 +77,7 @@ func (h *History) writesAcrossSettling() map[*Op]bool {
 }
 
 // withoutUnrecorded returns the history without the writes of unknown outcome that turned out not
-// to be done. A migration leaves hundreds of them, and each can double the search of JudgeLinear.
+// to be done. A migration leaves hundreds of them, and each can double the search of CheckLinear.
 func (h *History) withoutUnrecorded() *History {
 	isRecorded := map[string]bool{} // by reference
 	for _, events := range h.anyRecorded() {

@@ -30,13 +30,13 @@ func settled(more ...Op) *History {
 	return h
 }
 
-func TestJudgesAcceptSettling(t *testing.T) {
-	if err := Judge(settled()); err != nil {
+func TestCheckersAcceptSettling(t *testing.T) {
+	if err := CheckHistory(settled()); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestJudgesFindFaultsOfSettling(t *testing.T) {
+func TestCheckersFindFaultsOfSettling(t *testing.T) {
 	unexpected := settled()
 	unexpected.MaySettle = false
 	misplaced := settled()
@@ -58,7 +58,8 @@ func TestJudgesFindFaultsOfSettling(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if err := Judge(tt.history); err == nil || !strings.Contains(err.Error(), tt.want) {
+			err := CheckHistory(tt.history)
+			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want an error with %q", err, tt.want)
 			}
 		})

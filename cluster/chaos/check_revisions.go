@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// JudgeRevisions compares the revisions of all replies, in O(n log n):
+// CheckRevisions compares the revisions of all replies, in O(n log n):
 //
 //   - A write's revision is above every revision that was returned before the write began. So only
 //     writes that overlap can share a revision.
@@ -20,9 +20,9 @@ import (
 //     after it.
 //
 // Indexes continue after a restore, so the rules hold across it, with one exception: all events of
-// the backup have the same index and their old stamps. JudgeRestore checks the epochs.
-func JudgeRevisions(h *History) error {
-	v := &violations{judge: "revisions"}
+// the backup have the same index and their old stamps. CheckRestore checks the epochs.
+func CheckRevisions(h *History) error {
+	v := &violations{checker: "revisions"}
 	var answered, checks, writes []*Op
 	for i := range h.Ops {
 		op := &h.Ops[i]
@@ -37,15 +37,15 @@ func JudgeRevisions(h *History) error {
 		}
 	}
 
-	h.judgeStamps(v, writes)
-	judgeOrderOfReplies(v, answered)
-	h.judgeFreshness(v, checks, writes)
-	judgeMonotonicChecks(v, checks)
+	h.checkStamps(v, writes)
+	checkOrderOfReplies(v, answered)
+	h.checkFreshness(v, checks, writes)
+	checkMonotonicChecks(v, checks)
 	return v.err()
 }
 
-// judgeStamps checks the stamps of acknowledged writes.
-func (h *History) judgeStamps(v *violations, writes []*Op) {
+// checkStamps checks the stamps of acknowledged writes.
+func (h *History) checkStamps(v *violations, writes []*Op) {
 	// A write that a restore or a settling has moved to another index keeps its old stamp.
 	restored := h.firstRecorded().Index
 	mayBeMoved := h.writesAcrossSettling()
@@ -76,8 +76,8 @@ func (h *History) judgeStamps(v *violations, writes []*Op) {
 	}
 }
 
-// judgeOrderOfReplies compares writes and fully consistent checks with all earlier replies.
-func judgeOrderOfReplies(v *violations, answered []*Op) {
+// checkOrderOfReplies compares writes and fully consistent checks with all earlier replies.
+func checkOrderOfReplies(v *violations, answered []*Op) {
 	withNewestReply(answered, answered, callTime, func(op, newest *Op) {
 		switch {
 		case op.Kind != Check && op.Revision.Index <= newest.Revision.Index:
@@ -88,8 +88,8 @@ func judgeOrderOfReplies(v *violations, answered []*Op) {
 	})
 }
 
-// judgeFreshness checks that the data of each check is as new as was required, and as it claims.
-func (h *History) judgeFreshness(v *violations, checks, writes []*Op) {
+// checkFreshness checks that the data of each check is as new as was required, and as it claims.
+func (h *History) checkFreshness(v *violations, checks, writes []*Op) {
 	for _, check := range checks {
 		if check.Age < 0 || check.Age >= h.Bound {
 			v.fault("%s: its data is older than %s", check, h.Bound)
@@ -108,8 +108,8 @@ func (h *History) judgeFreshness(v *violations, checks, writes []*Op) {
 	})
 }
 
-// judgeMonotonicChecks checks that the revisions of each replica's checks never decrease.
-func judgeMonotonicChecks(v *violations, checks []*Op) {
+// checkMonotonicChecks checks that the revisions of each replica's checks never decrease.
+func checkMonotonicChecks(v *violations, checks []*Op) {
 	byReplica := map[string][]*Op{}
 	for _, check := range checks {
 		byReplica[check.Replica] = append(byReplica[check.Replica], check)
@@ -126,10 +126,10 @@ func judgeMonotonicChecks(v *violations, checks []*Op) {
 
 func callTime(op *Op) time.Duration { return op.Call }
 
-// withNewestReply calls judge with each call, and with the newest of the replies that were returned
-// before a time of that call.
+// withNewestReply calls compare with each call, and with the newest of the replies that were
+// returned before a time of that call.
 func withNewestReply(
-	calls, replies []*Op, timeOf func(*Op) time.Duration, judge func(o, newest *Op),
+	calls, replies []*Op, timeOf func(*Op) time.Duration, compare func(o, newest *Op),
 ) {
 	calls, replies = slices.Clone(calls), slices.Clone(replies)
 	slices.SortFunc(calls, func(a, b *Op) int { return cmp.Compare(timeOf(a), timeOf(b)) })
@@ -144,7 +144,7 @@ func withNewestReply(
 			replies = replies[1:]
 		}
 		if newest != nil {
-			judge(o, newest)
+			compare(o, newest)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// JudgeExact compares the answer of every check with the recorded events. The answer has to match
+// CheckExact compares the answer of every check with the recorded events. The answer has to match
 // the state at the reply's revision, or a later state that the check can have read: a replica reads
 // the revision first and the record after it. Such a later state isn't newer than Op.Upto, if that
 // is known, and contains no write that began after the answer. Near caches report Upto, so mostly
@@ -17,8 +17,8 @@ import (
 // Of an epoch that a restore has ended, only the acknowledged writes are known. Subjects that may
 // have further writes are left out. So is the policy, because the order of two versions in the same
 // entry isn't known any more.
-func JudgeExact(h *History) error {
-	v := &violations{judge: "exactness"}
+func CheckExact(h *History) error {
+	v := &violations{checker: "exactness"}
 	timelines := h.timelines()
 	for i := range h.Ops {
 		check := &h.Ops[i]

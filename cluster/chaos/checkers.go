@@ -12,25 +12,26 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// maxFaults is how many violations a judge lists. The first ones explain most.
+// maxFaults is how many violations a checker lists. The first ones explain most.
 const maxFaults = 10
 
-// Judge returns all violations of a cluster's guarantees in a history, or nil if there are none.
-func Judge(h *History) error {
+// CheckHistory returns all violations of a cluster's guarantees in a history, or nil if there are
+// none.
+func CheckHistory(h *History) error {
 	err := errors.Join(
-		JudgeWrites(h), JudgeRevisions(h), JudgeRestore(h), JudgeSettling(h), JudgeExact(h),
+		CheckWrites(h), CheckRevisions(h), CheckRestore(h), CheckSettling(h), CheckExact(h),
 	)
 	for _, era := range h.eras() {
-		err = errors.Join(err, JudgeStale(era), JudgeLinear(era))
+		err = errors.Join(err, CheckStale(era), CheckLinear(era))
 	}
 	return err
 }
 
-// violations collects the findings of a judge.
+// violations collects the findings of a checker.
 type violations struct {
-	judge  string
-	faults []error
-	more   int // the number of violations beyond maxFaults
+	checker string
+	faults  []error
+	more    int // the number of violations beyond maxFaults
 }
 
 func (v *violations) fault(format string, args ...any) {
@@ -38,12 +39,12 @@ func (v *violations) fault(format string, args ...any) {
 		v.more++
 		return
 	}
-	v.faults = append(v.faults, fmt.Errorf(v.judge+": "+format, args...))
+	v.faults = append(v.faults, fmt.Errorf(v.checker+": "+format, args...))
 }
 
 func (v *violations) err() error {
 	if v.more > 0 {
-		v.faults = append(v.faults, fmt.Errorf("%s: and %d more", v.judge, v.more))
+		v.faults = append(v.faults, fmt.Errorf("%s: and %d more", v.checker, v.more))
 	}
 	return errors.Join(v.faults...)
 }
@@ -70,11 +71,11 @@ func (o *Op) String() string {
 	)
 }
 
-// JudgeStale looks for a check that allowed a permission too long after its withdrawal: the check
+// CheckStale looks for a check that allowed a permission too long after its withdrawal: the check
 // began later than the staleness bound after the withdrawal was acknowledged, and no grant can have
 // come between. It ignores revisions and consistency levels.
-func JudgeStale(h *History) error {
-	v := &violations{judge: "stale"}
+func CheckStale(h *History) error {
+	v := &violations{checker: "stale"}
 	for _, ops := range bySubject(h.Ops) {
 		for _, op := range ops {
 			if op.Kind != Check || !op.Allowed {
@@ -130,7 +131,7 @@ func bySubject(ops []Op) map[string][]*Op {
 	return groups
 }
 
-// JudgeWrites checks the events that each replica has recorded at the end. An acknowledged write is
+// CheckWrites checks the events that each replica has recorded at the end. An acknowledged write is
 // there once, with the acknowledged revision and stamp. A write of unknown outcome is there once or
 // not at all. A write that was reported as not done isn't there, and neither are any other events.
 // All replicas have the same events.
@@ -139,8 +140,8 @@ func bySubject(ops []Op) map[string][]*Op {
 // acknowledged before it began, and can't contain those that began after it was complete, except
 // withdrawals during the restore. A late copy of a request may have been written again after the
 // restore, because the backup doesn't know its request id.
-func JudgeWrites(h *History) error {
-	v := &violations{judge: "writes"}
+func CheckWrites(h *History) error {
+	v := &violations{checker: "writes"}
 	replicas := slices.Sorted(maps.Keys(h.Recorded))
 	if len(replicas) == 0 {
 		v.fault("no replica was asked what it has recorded")
@@ -148,7 +149,7 @@ func JudgeWrites(h *History) error {
 
 	first := h.firstRecorded()
 	for _, replica := range replicas {
-		h.judgeReplicaWrites(v, replica, first)
+		h.checkReplicaWrites(v, replica, first)
 		if !maps.EqualFunc(h.Recorded[replicas[0]], h.Recorded[replica], slices.Equal) {
 			v.fault("%s and %s have recorded different events", replicas[0], replica)
 		}
@@ -156,9 +157,9 @@ func JudgeWrites(h *History) error {
 	return v.err()
 }
 
-// judgeReplicaWrites compares all writes with the events of one replica. first is the lowest
+// checkReplicaWrites compares all writes with the events of one replica. first is the lowest
 // recorded revision.
-func (h *History) judgeReplicaWrites(v *violations, replica string, first consent.Revision) {
+func (h *History) checkReplicaWrites(v *violations, replica string, first consent.Revision) {
 	byReference := map[string][]Event{}
 	total := 0
 	for _, events := range h.Recorded[replica] {
@@ -182,7 +183,7 @@ func (h *History) judgeReplicaWrites(v *violations, replica string, first consen
 			v.fault("%s was executed %d times, says %s", write, len(found), replica)
 		case write.Outcome == Done && h.Restore.before(write):
 			isInBackup := len(found) > 0 && found[0].Revision.Index == first.Index
-			h.Restore.judgeEarlierWrite(v, replica, write, found, isInBackup)
+			h.Restore.checkEarlierWrite(v, replica, write, found, isInBackup)
 		case write.Outcome == Done && len(found) == 0:
 			v.fault("%s was acknowledged, and is lost on %s", write, replica)
 		case write.Outcome == NotDone && len(found) > 0:
@@ -201,9 +202,9 @@ func (h *History) judgeReplicaWrites(v *violations, replica string, first consen
 	}
 }
 
-// judgeEarlierWrite checks a write that was acknowledged before the restore, with the events that a
+// checkEarlierWrite checks a write that was acknowledged before the restore, with the events that a
 // replica has recorded for it. A write during the backup may be in the backup or not.
-func (r *Restore) judgeEarlierWrite(
+func (r *Restore) checkEarlierWrite(
 	v *violations, replica string, write *Op, found []Event, isInBackup bool,
 ) {
 	switch {
@@ -238,18 +239,18 @@ var consentModel = porcupine.Model{
 	},
 }
 
-// JudgeLinear checks linearizability with porcupine: the writes and the fully consistent checks
+// CheckLinear checks linearizability with porcupine: the writes and the fully consistent checks
 // need an order in which each takes effect between its call and its return. A write of unknown
 // outcome may take effect at any time after its call, or after everything else. Subjects are
 // independent, so each has its own history.
-func JudgeLinear(h *History) error {
-	v := &violations{judge: "linearizability"}
+func CheckLinear(h *History) error {
+	v := &violations{checker: "linearizability"}
 	for subject, ops := range bySubject(h.Ops) {
 		history := linearHistory(ops)
 		switch porcupine.CheckOperationsTimeout(consentModel, history, linearTimeout) {
 		case porcupine.Ok:
 		case porcupine.Unknown:
-			v.fault("the history of %s can't be judged in %s", subject, linearTimeout)
+			v.fault("the history of %s can't be checked in %s", subject, linearTimeout)
 		default:
 			text := ""
 			for _, o := range history {

@@ -78,15 +78,15 @@ func validHistory() *History {
 	return h
 }
 
-func TestJudgesAcceptValidHistory(t *testing.T) {
-	if err := Judge(validHistory()); err != nil {
+func TestCheckersAcceptValidHistory(t *testing.T) {
+	if err := CheckHistory(validHistory()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestJudgeExactWithinAnEntry checks two writes in one entry: a withdrawal wins over a grant, and a
+// TestCheckExactWithinAnEntry checks two writes in one entry: a withdrawal wins over a grant, and a
 // later version of the policy over an earlier one.
-func TestJudgeExactWithinAnEntry(t *testing.T) {
+func TestCheckExactWithinAnEntry(t *testing.T) {
 	for _, tt := range []struct {
 		subject string
 		first   Kind
@@ -105,7 +105,7 @@ func TestJudgeExactWithinAnEntry(t *testing.T) {
 		}
 		for _, allowed := range []bool{false, true} {
 			asked := with(check(Fast, 11, 12, 5, allowed), func(o *Op) { o.Subject = tt.subject })
-			err := JudgeExact(historyOf(of(tt.first, "first"), of(tt.last, "last"), asked))
+			err := CheckExact(historyOf(of(tt.first, "first"), of(tt.last, "last"), asked))
 			if (err == nil) != (allowed == tt.allowed) {
 				t.Errorf(
 					"%s, a %s and then a %s in one entry, allowed %t: %v", tt.subject, tt.first,
@@ -116,8 +116,8 @@ func TestJudgeExactWithinAnEntry(t *testing.T) {
 	}
 }
 
-// TestJudgesFindFaults shows each judge every violation that it has to find.
-func TestJudgesFindFaults(t *testing.T) {
+// TestCheckersFindFaults shows each checker every violation that it has to find.
+func TestCheckersFindFaults(t *testing.T) {
 	granted, withdrawn := write(Grant, 0, 10, 5), write(Withdraw, 20, 30, 7)
 	recorded := func(f func(events map[string][]Event), ops ...Op) *History {
 		h := historyOf(ops...)
@@ -259,7 +259,8 @@ func TestJudgesFindFaults(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if err := Judge(tt.history); err == nil || !strings.Contains(err.Error(), tt.want) {
+			err := CheckHistory(tt.history)
+			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want an error with %q", err, tt.want)
 			}
 		})
