@@ -138,6 +138,8 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 
 // addByReply adds a write to the timeline of an epoch that has ended.
 func (t *timeline) addByReply(write *Op, epoch uint64) {
+	// Any other write may have been done in this epoch too, without a reply. The replies don't show
+	// the order of two versions of the policy in one entry.
 	isAcknowledgedHere := write.Outcome == Done && write.Revision.Epoch == epoch
 	if isAcknowledgedHere && write.Subject != PolicySubject {
 		t.changes = append(t.changes, change{write.Revision.Index, write.Stamp, write})

@@ -182,6 +182,8 @@ func (h *History) checkReplicaWrites(v *violations, replica string, first consen
 		case len(found) > 1:
 			v.fault("%s was executed %d times, says %s", write, len(found), replica)
 		case write.Outcome == Done && h.Restore.before(write):
+			// The restore drops the writes after its backup on purpose, so this write may be
+			// missing.
 			isInBackup := len(found) > 0 && found[0].Revision.Index == first.Index
 			h.Restore.checkEarlierWrite(v, replica, write, found, isInBackup)
 		case write.Outcome == Done && len(found) == 0:

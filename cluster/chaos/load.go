@@ -191,6 +191,8 @@ func (c *caller) write(context.Context) {
 	}
 
 	c.Recorder.Add(o)
+
+	// Some callers read their own write at once, which a random replica may not have applied yet.
 	if o.Outcome == Done && c.rng.IntN(4) == 0 {
 		c.ask(Question{Subject: o.Subject, Level: AtLeast, Asked: o.Revision})
 	}

@@ -106,8 +106,10 @@ func (h *History) eraAfterRestore() *History {
 				continue
 			}
 		case !isRecorded:
+			// The restored state never had this write.
 			continue
 		case event.Revision.Index == restored:
+			// Of the events from the backup, only a subject's last event sets its initial state.
 			if event.Dated < lastInBackup[op.Subject] {
 				continue
 			}
@@ -179,6 +181,8 @@ func (r *Restore) checkOldReply(v *violations, op *Op, bound time.Duration) {
 
 	switch {
 	case hasNewIndex && !sharesLastStep:
+		// The old state ends at the index of the acknowledgement, if there was one. Only a
+		// withdrawal in that very entry is still answered in the old epoch.
 		v.fault("%s is of the state before the restore, and behind it: that stands at %d", op,
 			r.Revision.Index)
 	case op.Kind == Check && op.Call-bound > r.Return:

@@ -33,6 +33,8 @@ func CheckSettling(h *History) error {
 		if o.Revision.Epoch == before.Revision.Epoch {
 			continue
 		}
+
+		// Either an epoch has returned, or one index has two epochs.
 		if hasEnded[o.Revision.Epoch] || o.Revision.Index == before.Revision.Index {
 			v.fault("the epoch of %s overlaps with the epoch of %s", o, before)
 		}
