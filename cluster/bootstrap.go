@@ -242,6 +242,13 @@ func (n *Node) bootstrapRaft(others []raft.Server) error {
 			"members", len(all.Servers))
 	}
 
+	// A member without a start would be taken for an outdated release: see isFromOutdatedRelease.
+	// Only a founder becomes a member before startRaft has recorded its start.
+	if n.dir.start() == nil {
+		if err := n.dir.addStart(n.instance[:]); err != nil {
+			return err
+		}
+	}
 	return n.dir.becomeMember()
 }
 

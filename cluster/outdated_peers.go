@@ -75,7 +75,8 @@ func (n *Node) refuseOutdatedPeers(ctx context.Context, clusterID string, peers 
 }
 
 // isFromOutdatedRelease reports whether only releases before the last one have run in a member's
-// directory. Those releases recorded no starts.
+// directory. Those releases recorded no starts. This version records one before a replica becomes
+// a member, so a founder that has lost power isn't mistaken for them.
 func (d *dataDir) isFromOutdatedRelease() bool {
 	return d.binding().state == stateMember && d.start() == nil
 }

@@ -81,16 +81,7 @@ func (n *Node) noteMigration() error {
 	})
 	wasMixed := hadOutdatedMember && n.store.Agreement() == store.Deviating
 
-	// A founder that loses power before its first start is recorded looks like an outdated release
-	// too. But it is still in the term of the bootstrap, so it has met no leader and has no records.
-	const bootstrapTerm = 1
-	term, err := n.term()
-	if err != nil {
-		return err
-	}
-	wasOutdated := n.dir.isFromOutdatedRelease() && term > bootstrapTerm
-
-	if wasOutdated || wasMixed {
+	if n.dir.isFromOutdatedRelease() || wasMixed {
 		return n.store.SetAgreement(store.Migrated)
 	}
 	return nil
