@@ -43,7 +43,8 @@ const (
 func (k *addressKeeper) check(ctx context.Context) {
 	n := k.node
 
-	// Raft shuts down by itself on a leader that has removed itself.
+	// Raft isn't expected to shut down before Close, which ends the context first: see
+	// ShutdownOnRemove in raftConfig. Its only reason to do so by itself is a removal.
 	if n.raft.State() == raft.Shutdown && ctx.Err() == nil {
 		n.failStop.report(k.removedError())
 		return
@@ -79,10 +80,13 @@ func (k *addressKeeper) check(ctx context.Context) {
 func (k *addressKeeper) needsRegistration() bool {
 	n := k.node
 	self, _ := splitMembers(n.servers(), n.dir.nodeID)
+	// A replica that has just started has had no contact yet, so its silence begins at the start.
 	silence := min(time.Since(n.raft.LastContact()), time.Since(k.startedAt))
 
 	switch {
 	case self.ID != "" && self.Address != n.address():
+		// The zero entry has no address to compare. A replica that the configuration lacks has yet
+		// to receive it, or was removed, and only the silence shows a removal.
 		return true
 	case n.raft.State() == raft.Leader:
 		// A leader gets no heartbeats, so the silence means nothing.
@@ -137,6 +141,8 @@ func (n *Node) register(ctx context.Context) error {
 		err = n.peers.ChangeMembership(memberCtx, peerOf(other), change)
 		cancel()
 
+		// Only a leader accepts the change, or knows that there is no such member. After any other
+		// error, the next member may be the leader.
 		isLeadersAnswer := err == nil || errors.Is(err, consent.ErrUnknownMember)
 		if isLeadersAnswer {
 			return err

@@ -82,6 +82,7 @@ func (p *writePath) admit(
 
 	held := permit{admission: &p.admission}
 	defer func() {
+		// Each failure returns no release, and has to give back the units that it has taken.
 		if release == nil {
 			held.release()
 		}
@@ -118,6 +119,7 @@ func (p *writePath) admitLong(
 	case hasTurn && cost.ReadsLong:
 		return p.store.FitToBudget(command, cost, now)
 	case hasTurn:
+		// The command reads no long history, so it fits the budget as it is.
 		return command.Write, nil
 	case maySkipQueue(command.Write, cost, now):
 		// Without their dates, blocking events follow all other events, and need no history.
@@ -133,6 +135,7 @@ func longWeight(cost store.Cost) int {
 	case cost.ReadsLong:
 		return admittedEvents
 	case len(cost.Long) > 0:
+		// The command only adds to a long history, and shares the semaphore with its like.
 		return 1
 	default:
 		return 0

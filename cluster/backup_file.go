@@ -81,6 +81,7 @@ func writeVerified(
 // createBackupFile creates a temporary file, or empties the file that an interrupted backup has
 // left.
 func createBackupFile(path string) (*os.File, error) {
+	// Opening a symbolic link would empty its target, and a pipe or device is no file to rename.
 	if existing, err := os.Lstat(path); err == nil && !existing.Mode().IsRegular() {
 		return nil, fmt.Errorf("the backup needs %s for a temporary file: move what is there, or "+
 			"choose another name", path)

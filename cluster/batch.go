@@ -285,6 +285,7 @@ func (p *proposer) submitEntry(batch []*pendingCommand) (wait func() ([]store.Re
 
 	return func() ([]store.Result, error) {
 		results, err := waitResults(future, len(batch))
+		// A failed entry may have no index.
 		if err == nil && trace.isTraced() {
 			trace.addEntry(p.progress, future.Index())
 		}

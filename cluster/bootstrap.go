@@ -113,6 +113,7 @@ func (b *bootstrapper) discoverAndAct(ctx context.Context) (done bool, err error
 	case len(step.join) > 0:
 		wait, err = b.join(ctx, step.join)
 	case len(n.options.Join) == 0:
+		// Without addresses, no discovery can end the wait.
 		wait += ", or to be told by 'consentd cluster join' where one is"
 	}
 	if err != nil {
@@ -141,6 +142,7 @@ func (b *bootstrapper) join(ctx context.Context, members []peerInfo) (wait strin
 		// The cluster hasn't refused. It may have no leader, and that may last for any time.
 		b.refusedSince = time.Time{}
 	case b.refusedSince.IsZero():
+		// A first refusal may be temporary: see refusalTimeout.
 		b.refusedSince = time.Now()
 	case time.Since(b.refusedSince) > refusalTimeout:
 		return "", fmt.Errorf("%w: %w", ErrForming, err)
@@ -346,8 +348,10 @@ func (d *discovery) next() (action, error) {
 			"cluster already: start %s with an empty data directory", self, d.self.GetClusterId(),
 			joinNames(members), self)
 	case len(members) > 0:
+		// An existing cluster is preferred to a new one, whatever --bootstrap-expect says.
 		return joinAction(members)
 	case isFounder && !expectsOthers:
+		// The founder has lost its --bootstrap-expect, so it can't tell when enough have promised.
 		return action{}, formingError("%s started to create cluster %s with other replicas: start "+
 			"it with the same flags as then, or with an empty data directory", self,
 			d.self.GetClusterId())
@@ -393,7 +397,8 @@ func (d *discovery) foundingAction(isFounder bool) (action, error) {
 		wait := fmt.Sprintf("waiting for %d of %d expected replicas", missing, expected)
 		return action{wait: wait}, nil
 	case !isFounder && cofounders[0].GetNodeId() < self:
-		// The replica with the lowest id becomes the founder.
+		// The replica with the lowest id becomes the founder. A replica that is the founder already
+		// goes on, because it is bound to its own cluster.
 		return action{wait: fmt.Sprintf("waiting for %s to found the cluster", cofounders[0])}, nil
 	default:
 		return bootstrapAction(d.self, cofounders)
@@ -437,6 +442,7 @@ func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 // replicas have the same id or address.
 func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
 	for i, replica := range others {
+		// A discovery sorts replicas by id, so equal ids are adjacent.
 		if i > 0 && replica.GetNodeId() == others[i-1].GetNodeId() {
 			return action{wait: fmt.Sprintf("waiting until only one of %s and %s has its node id",
 				others[i-1], replica)}, nil

@@ -171,6 +171,7 @@ func (d *dataDir) parseFormatFile(text string) error {
 	number, hasTitle := strings.CutPrefix(title, formatTitle)
 	_, numberErr := strconv.ParseUint(number, 10, 16)
 	isSupported := number == format || number == exchangeFormat
+	// A title without a number is damage, and is reported below.
 	if hasTitle && numberErr == nil && !isSupported {
 		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
 			"version that wrote it", ErrDataDir, d.join(formatFile), number, format)
@@ -207,6 +208,8 @@ func (d *dataDir) create(nodeID string) error {
 		}
 	}
 
+	// openDataDir has just created the lock, and a crash may have left the temporary FORMAT. An
+	// operator may bring the key, and the root of a file system has lost+found.
 	expected := []string{lockFile, formatFile + durable.TemporarySuffix, keyFile, "lost+found"}
 	for _, name := range names {
 		if !slices.Contains(expected, name) {
@@ -261,6 +264,7 @@ func (d *dataDir) start() []byte {
 // lacks reports whether another replica remembers a start of this directory that it doesn't have.
 // The remembered value is a result of the method start.
 func (d *dataDir) lacks(remembered []byte) bool {
+	// A start of a former directory with the same node id says nothing about this directory.
 	newest, isOfThisDir := bytes.CutPrefix(remembered, d.firstStart())
 	return isOfThisDir && !bytes.Contains(d.starts, newest)
 }
@@ -283,6 +287,7 @@ func (d *dataDir) bind(clusterID, founder string) error {
 	case d.bound.state == stateNew:
 		return d.setBinding(wanted)
 	case d.bound == wanted:
+		// A founder repeats its request until all replicas have promised.
 		return nil
 	default:
 		return d.bound.refuseOther(d.nodeID)
@@ -445,7 +450,7 @@ func dataDirError(err error) error {
 	_, isFromSystem := errors.AsType[syscall.Errno](err)
 	switch {
 	case err == nil, errors.Is(err, ErrDataDir), errors.Is(err, ErrPseudonymKey):
-		// These errors have their advice already.
+		// These errors have their advice already, and nil needs none.
 		return err
 	case errors.Is(err, store.ErrFormat):
 		// The data is intact, and another version can read it.

@@ -137,6 +137,7 @@ func (d *diskSpace) measure() (uint64, error) {
 func (d *diskSpace) adjustBallast(free uint64) (adjusted bool, err error) {
 	switch {
 	case d.hasBallast && free < d.ballast:
+		// This limit is far below the one for creating the file, so the two don't alternate.
 		if err := d.fs.Remove(d.ballastPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return false, fmt.Errorf("removing the ballast file: %w", err)
 		}

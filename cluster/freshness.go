@@ -215,6 +215,7 @@ func (l *readIndexLoop) ready() error {
 	}
 
 	// A view computes the age, so that readiness and checks use the same rule.
+	// A lowered bound applies from the next proof on: see freshnessProof.
 	bound := max(proof.bound, l.replica.stalenessBound())
 	view := consent.View{Head: &consent.Head{}, FreshAsOf: proof.asOf, Bound: bound}
 	if age, fresh := view.Age(l.replica.now()); !fresh {
@@ -299,6 +300,7 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	epoch := n.leader.current.Load()
+	// A failed replica may still lead in Raft, but answers nothing more.
 	if n.failStop.err() != nil {
 		return 0, consent.ErrNotReady
 	}
@@ -361,6 +363,7 @@ func confirmTerm(
 	var voters, confirmed int
 	replies := make(chan error, len(servers)) // nil confirms the term
 	for _, server := range servers {
+		// A learner takes no part in elections, so its term proves nothing.
 		if server.Suffrage != raft.Voter {
 			continue
 		}

@@ -47,6 +47,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 			return nil
 		}
 		successor, err := all.successor()
+		// A replica that hasn't started its term, or has transferred already, only waits.
 		if err == nil && epoch.local != nil {
 			err = n.membership.transfer(ctx, successor)
 			transferred = err == nil
@@ -223,6 +224,7 @@ func (h *health) nextWithFullDisk(after string) *member {
 func (h *spaceHandover) keepLeading(reason error) {
 	why := reason.Error()
 	previous := h.node.space.noSuccessor.Swap(&why)
+	// The attempt is repeated while the disk is full, and only the first failure is logged.
 	if previous == nil {
 		h.node.log.Warn("leading with a nearly full disk, because no other replica "+
 			"can take over", "error", reason)

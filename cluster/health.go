@@ -137,6 +137,7 @@ func (m *member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
 	case m.report.GetTerm() != term:
 		return fmt.Sprintf("is at term %d while the cluster is at %d", m.report.GetTerm(), term)
 	case silence < 0:
+		// A report has -1 for no contact: see Node.Report.
 		return "has never heard of the leader"
 	case silence > maxSilence:
 		return fmt.Sprintf("last heard of the leader %s ago", silence)

@@ -137,6 +137,7 @@ func (n *Node) checkEnrol(e *peerv1.EnrolRequest) error {
 		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
 			n.dir.nodeID)
 	case e.GetClusterId() != "" && e.GetClusterId() != binding.clusterID:
+		// A new replica names no cluster, and may join this one.
 		return refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
 			e.GetNodeId(), e.GetClusterId(), n.dir.nodeID, binding.clusterID)
 	case e.GetNodeId() == n.dir.nodeID:
@@ -216,6 +217,7 @@ func (n *Node) warnIgnoredOptions(ctx context.Context) {
 
 	own := n.dir.binding().clusterID
 	for _, other := range seen.others {
+		// A replica without a cluster id is new, and may still join this cluster.
 		if other.GetClusterId() != "" && other.GetClusterId() != own {
 			n.log.Warn("replica in --join belongs to another cluster", "hint",
 				"remove its address from --join", "cluster", own, "replica", other.String(),
@@ -231,10 +233,12 @@ func (n *Node) warnIgnoredOptions(ctx context.Context) {
 func (n *Node) checkClusterID(ctx context.Context) error {
 	own := n.dir.binding().clusterID
 	isOtherOfOwnCluster := func(answer peerInfo) bool {
+		// Options.Join may include this replica, whose own answer proves nothing.
 		isSelf := bytes.Equal(answer.GetInstance(), n.instance[:])
 		return answer.err == nil && answer.GetClusterId() == own && !isSelf
 	}
 	isForeignMember := func(answer peerInfo) bool {
+		// A replica that is only joining doesn't show that its cluster exists.
 		isMember := answer.GetState() == peerv1.NodeState_NODE_STATE_MEMBER
 		return answer.err == nil && isMember && answer.GetClusterId() != own
 	}

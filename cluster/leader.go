@@ -189,6 +189,7 @@ func (t *leaderTracker) setLeader(next *leaderEpoch) {
 	case next.isRemote():
 		t.log.Info("following a new leader", "replica", next.remote.ID)
 	case !next.closing:
+		// The last epoch has no leader either, but a shutdown is no reason for a warning.
 		t.log.Warn("no leader known, writes fail")
 	}
 }

@@ -97,6 +97,7 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 
 	reportsLoss := func(m member) bool {
 		return slices.ContainsFunc(m.report.GetStopped(), func(note *peerv1.StoppedMember) bool {
+			// The losses of other members aren't ended by this repair.
 			return note.GetNodeId() == id && isLoss(note.GetStop())
 		})
 	}

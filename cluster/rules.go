@@ -73,6 +73,7 @@ func (p *writePath) encodeForMembers(
 	}
 
 	caller := ""
+	// A write that names its caller keeps that name. Other commands record no caller.
 	isUnnamedWrite := command.Write != nil && command.Write.Caller == ""
 	if isUnnamedWrite || command.Policy != nil {
 		caller = consent.CallerOf(ctx)
@@ -85,6 +86,7 @@ func (p *writePath) encodeForMembers(
 		command.Writer = p.version
 		return encodeWithCaller(command, caller)
 	case caller != "":
+		// WithCaller replaces the rules too, so this case includes the next one.
 		return store.WithCaller(sent, caller, rules, p.version)
 	case rules > command.Rules:
 		return store.WithRules(sent, rules, p.version)

@@ -40,6 +40,7 @@ var errMigrating = apierrors.WithText(consent.ErrStale, "the replicas were upgra
 // what another replica denies. That happens once, after an upgrade from a release before the last.
 // The replica is Ready meanwhile, so that opt-outs reach it.
 func (n *Node) Migrating() error {
+	// isMigrating needs the store and Raft, which exist only after the start.
 	if n.started.Load() && n.isMigrating() {
 		return errMigrating
 	}
@@ -75,6 +76,8 @@ func (n *Node) agreementWarning() string {
 // noteMigration marks the state as migrated if an outdated release has had the cluster until now.
 // It runs before the start is recorded, so that a kill in between repeats it.
 func (n *Node) noteMigration() error {
+	// A replica of the last release records starts, but may have followed an outdated member. Its
+	// state is affected only if the store has met outdated records or commands.
 	hadOutdatedMember := slices.ContainsFunc(*n.lastMembers.Load(), func(member raft.Server) bool {
 		rules, hasReported := n.notes.rulesOf(string(member.ID))
 		return hasReported && rules < consent.OldestRules
@@ -108,6 +111,7 @@ func (s *stateSettler) check(ctx context.Context) {
 	if s.dueSince.IsZero() {
 		s.dueSince = time.Now()
 	}
+	// After a failure the leader waits too, which gives the followers their turn.
 	goesFirst := n.leads() && !s.hasFailed
 	if !goesFirst && time.Since(s.dueSince) < settleDelay {
 		return
@@ -214,6 +218,7 @@ func (n *Node) withholdOutdatedLog(ctx context.Context) error {
 	giveUp := time.Now().Add(time.Second)
 	errFound := errors.New("the log may have an outdated entry")
 	err := n.logs.Verify(1, func(entry *raft.Log) error {
+		// Other entries, such as changes of the membership, have no commands.
 		isOutdated := entry.Type == raft.LogCommand && store.IsOutdatedEntry(entry.Data)
 		if isOutdated || time.Now().After(giveUp) {
 			return errFound
