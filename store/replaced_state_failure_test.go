@@ -1,0 +1,41 @@
+package store
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+)
+
+// TestCloseAfterFailedFreeze damages the metadata while freeze copies the ledger, so that only its
+// last step fails, the snapshot.
+func TestCloseAfterFailedFreeze(t *testing.T) {
+	t.Parallel()
+	var toDamage atomic.Pointer[pebble.DB]
+	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind != errorfs.OpMkdirAll {
+			return nil
+		}
+		if db := toDamage.Swap(nil); db != nil {
+			return db.Set([]byte{prefixMeta}, []byte{valueFormat}, pebble.NoSync)
+		}
+		return nil
+	}))
+	s := restoreTarget(t, Options{FS: fs, Dir: "dir"}).store
+
+	st := s.state.Load()
+	toDamage.Store(st.ledger.db)
+	s.applying.Lock()
+	err := s.freeze(st)
+	s.applying.Unlock()
+	if !errors.Is(err, ErrLedger) {
+		t.Fatalf("freeze = %v, want %v", err, ErrLedger)
+	}
+
+	if err := s.Close(); err != nil {
+		t.Errorf("Close = %v", err)
+	}
+}
