@@ -442,7 +442,7 @@ func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 // replicas have the same id or address.
 func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
 	for i, replica := range others {
-		// A discovery sorts replicas by id, so equal ids are adjacent.
+		// A discovery sorts replicas by id, so equal ids are adjacent among replicas in one state.
 		if i > 0 && replica.GetNodeId() == others[i-1].GetNodeId() {
 			return action{wait: fmt.Sprintf("waiting until only one of %s and %s has its node id",
 				others[i-1], replica)}, nil
