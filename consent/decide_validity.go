@@ -63,7 +63,7 @@ func (eval *evaluation) hasUnused() bool {
 		}
 
 		// An undated consent has only the date of its list, so it isn't known when it was valid.
-		meetsDemands := consent.demandsMet(record, p, &eval.facts) == grantDemands
+		meetsDemands := consent.meetsAllDemands(record, p, &eval.facts)
 		if meetsDemands && !note.ended && !note.undated {
 			unused[position] = eval.validityIfUnused(consent, position)
 		}

@@ -146,7 +146,7 @@ func (s *factSet) isSaleErased() bool {
 }
 
 // needsGuardian reports whether a consent lacks a guardian's authorisation: the person was under
-// the age of consent when they gave it, or is an adult whose guardian refused. Art. 8 GDPR.
+// the age of consent when they gave it, or their guardian has refused. Art. 8 GDPR.
 func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	attrs := s.attributes()
 	born := attrs.birthDate()
@@ -169,11 +169,24 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	case refusedAt == 0:
 		// The person was old enough, and no guardian has refused.
 		return false
+	case attrs.isAdult(refusedAt), r.fact(factSubject, bornElsewhere)&endlessRefusal != 0:
+		// A refusal for an adult doesn't end, even if the birth date of another id says that the
+		// person was a child then.
+		return true
 	default:
-		// A refusal for a child ends with childhood. A refusal for an adult doesn't end, even if
-		// the birth date of another id says that the person was a child then.
-		return attrs.isAdult(refusedAt) || r.fact(factSubject, bornElsewhere)&endlessRefusal != 0
+		// A refusal for a child applies to all consents of the childhood, also to those from the
+		// age of consent on.
+		return givenAt < r.comesOfAge(born, givenAt)
 	}
+}
+
+// comesOfAge returns the start of the 18th birthday, in the last of the countries where the person
+// lives at a time.
+func (r Record) comesOfAge(born Date, at Time) (birthday Time) {
+	r.eachHome(at, func(country [2]byte) {
+		birthday = max(birthday, born.reaches(adultAge, country))
+	})
+	return birthday
 }
 
 // isAdult reports whether the person was of age at a time. A person without a birth date is taken

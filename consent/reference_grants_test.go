@@ -79,7 +79,7 @@ func (c *refCase) isUnused() bool {
 	grants, left := c.left(), map[int]bool{}
 	isUnused := false
 	for i, g := range grants {
-		left[i] = !g.ended && !g.undated && g.failingRow(c) == 26
+		left[i] = !g.ended && !g.undated && g.failingRow(c) == 26 && !c.isUnderAge(g)
 		next := c.times["used"]
 		if i+1 < len(grants) {
 			next = min(next, grants[i+1].at)
@@ -119,9 +119,10 @@ func (c *refCase) wasValid(g *refGrant, first, last Time) bool {
 func (c *refCase) isUnderAge(g *refGrant) bool {
 	authorised := c.authorisedByName || !c.refusedByName && c.authorised != 0 &&
 		g.at <= c.authorised
-	// an adult's guardian said no
+	// A guardian has refused for an adult, or the consent is from the childhood.
 	refused := (c.refusedByName || c.saidNo("guardian")) && c.times["no guardian"] != 0 &&
-		(c.birth == (Date{}) || c.times["no guardian"] >= refBirthday(c.birth, 18))
+		(c.birth == (Date{}) || c.times["no guardian"] >= refBirthday(c.birth, 18) ||
+			g.at < refBirthday(c.birth, 18))
 	return !authorised && (refused || g.at < c.consentsFrom(g.at))
 }
 
@@ -151,7 +152,8 @@ func (c *refCase) consentsToProfiling() bool {
 		if c.p.ExpiresAfter != 0 {
 			until = earlier(until, g.at+Time(c.p.ExpiresAfter))
 		}
-		isValid := from <= c.now && (until == 0 || c.now < until) && g.failingRow(c) == 26
+		isValid := from <= c.now && (until == 0 || c.now < until) && g.failingRow(c) == 26 &&
+			!c.isUnderAge(&g)
 		isLater := !g.undated && (&refCase{p: c.p, grant: &g}).hasLaterConsent(objected)
 		if !g.dropped && isValid && isLater {
 			return true

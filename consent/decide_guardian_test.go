@@ -1,0 +1,62 @@
+package consent
+
+import "testing"
+
+func refusalOn(day int, permissions ...string) Event {
+	refusal := attributesOn(day, Attributes{GuardianAuthorised: new(false)})
+	refusal.Scope.Permissions = permissions
+	return refusal
+}
+
+// The person is 18 on day 10, and so old enough to consent alone on each day.
+func TestGuardianRefusalLastsThroughChildhood(t *testing.T) {
+	p := boundPermission(genContext.Names, email)
+	p.Bases = []Basis{BasisConsent}
+
+	for name, tt := range map[string]struct {
+		refusal    Event
+		consentDay int
+		want       Reason
+	}{
+		"a consent at 17":              {refusalOn(2), 9, ReasonMinorNoGuardian},
+		"a refusal of the permission":  {refusalOn(2, email), 9, ReasonMinorNoGuardian},
+		"a consent before the refusal": {refusalOn(5), 3, ReasonMinorNoGuardian},
+		"a refusal of another":         {refusalOn(2, phone), 9, ReasonConsent},
+		"a consent at 18":              {refusalOn(2), 10, ReasonConsent},
+	} {
+		history := []Event{
+			attributesOn(1, born(2006, 3, 11)), tt.refusal, grantOn(tt.consentDay, email),
+		}
+		d := Decide(p, FoldHistory(history, genContext), Question{}, onDay(20))
+		if d.Reason != tt.want {
+			t.Errorf("%s: %v, want %v", name, d.Reason, tt.want)
+		}
+	}
+}
+
+// The person is 16 on day 9. Their consent of day 2 has no authorisation, and so no effect.
+func TestChildsConsentDoesNotServeLaterConsent(t *testing.T) {
+	birth := attributesOn(1, born(2008, 3, 10))
+	fromList := func(e *Event) { e.Undated = true }
+
+	for name, tt := range map[string]struct {
+		permission Permission
+		history    []Event
+	}{
+		"it takes no use": {Permission{Once: true}, []Event{
+			birth, grantOn(2, email), grantOn(12, email), eventOn(Used, 13, email),
+		}},
+		"it overrides no objection": {Permission{ProfilingForMarketing: true}, []Event{
+			birth, objectionOn(1, ObjectionProfiling), grantOn(2, email),
+			grantOn(12, email, fromList),
+		}},
+	} {
+		p := boundPermission(genContext.Names, email)
+		p.Bases = []Basis{BasisConsent}
+		p.Once, p.ProfilingForMarketing = tt.permission.Once, tt.permission.ProfilingForMarketing
+
+		if Decide(p, FoldHistory(tt.history, genContext), Question{}, onDay(20)).Allowed {
+			t.Errorf("%s: allowed", name)
+		}
+	}
+}
