@@ -60,10 +60,32 @@ func TestGuardianRefusalEndsWithChildhood(t *testing.T) {
 	for name, said := range map[string][2]Attributes{
 		"with the first": {both, no}, "with the second": {no, both}, "with each": {both, both},
 	} {
-		r := FoldHistory([]Event{attributesOn(7, said[0]), attributesOn(12, said[1]),
-			grantOn(17, permission)}, genContext)
+		repeated := attributesOn(12, said[1])
+		repeated.Stamped = true
+		r := FoldHistory([]Event{attributesOn(7, said[0]), repeated, grantOn(17, permission)},
+			genContext)
 		if d := Decide(p, r, Question{}, onDay(20)); d.Reason != ReasonConsent {
 			t.Errorf("the birth date %s: %+v", name, d)
+		}
+	}
+}
+
+// A guardian has refused for a child, and refuses anew after the 18th birthday on day 10.
+func TestGuardianRefusesAnewForAdult(t *testing.T) {
+	p := boundPermission(genContext.Names, email)
+	p.Bases = []Basis{BasisConsent}
+	withReference := refusalOn(12)
+	withReference.Stamped, withReference.Evidence.Reference = true, "court/7"
+
+	for name, anew := range map[string]Event{"time": refusalOn(12), "reference": withReference} {
+		l := testLedger{c: genContext}
+		for _, e := range []Event{
+			attributesOn(1, born(2006, 3, 11)), refusalOn(7), anew, grantOn(17, email),
+		} {
+			l.write(e)
+		}
+		if d := Decide(p, l.record, Question{}, onDay(20)); d.Reason != ReasonMinorNoGuardian {
+			t.Errorf("with its %s: %v", name, d.Reason)
 		}
 	}
 }

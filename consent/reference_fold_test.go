@@ -326,19 +326,21 @@ func (f *refFacts) markObjection(e Event, prefix string, mark func(string)) {
 }
 
 // recordNo records when a contract ended, and when a guardian refused. Repeated answers count once,
-// except that a guardian's "no" is renewed unless the child has come of age since.
+// except that a guardian's "no" is renewed. After the 18th birthday, that needs a time or a
+// reference.
 func (f *refFacts) recordNo(e Event) {
 	birth := f.birth
 	if e.Attributes.BirthDate != nil {
 		birth = *e.Attributes.BirthDate
 	}
 	ofAge := func(at Time) bool { return birth == (Date{}) || at >= refBirthday(birth, 18) }
+	isIdentified := !e.Stamped && !e.Undated || e.Evidence.Reference != ""
 	for name, answer := range map[string]*bool{
 		"contract": e.Attributes.ContractActive, "guardian": e.Attributes.GuardianAuthorised,
 	} {
 		said, known := f.answers[name]
 		isNew := len(e.Scope.Permissions) > 0 || said || !known ||
-			name == "guardian" && ofAge(f.times["no guardian"]) == ofAge(e.OccurredAt)
+			name == "guardian" && (isIdentified || ofAge(f.times["no guardian"]) == ofAge(e.OccurredAt))
 		if answer != nil && !*answer && isNew {
 			f.times["no "+name] = e.OccurredAt
 		}
