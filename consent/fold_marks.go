@@ -169,7 +169,8 @@ func (f *foldState) noteReplaced(kind factKind, id NameID, at Time) {
 // must not override, or zero. Such a consent may be the older of the two.
 //
 // An objection to profiling is left to Decide: see addGrant. A bounce and a restriction are left
-// out, because a later consent doesn't end them just by being later.
+// out, because a later consent doesn't end them just by being later. addGrant keeps an undated
+// consent from overriding a restriction.
 func (f *foldState) deniedAt(id NameID) Time {
 	return max(f.refusedAt(id), f.record.SuppressedAt(), f.record.ErasedAt(),
 		f.unliftedObjection(MarkObjectedMarketing, MarkLiftedMarketing, id),

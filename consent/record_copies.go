@@ -266,6 +266,13 @@ func (m *denialMerger) backdate(
 		copied.limitToOriginal(fromOriginal)
 	}
 
+	// The copy overrides a restriction only if its original does, which may be undated: see
+	// addGrant.
+	mayOverride := len(fromOriginal) > 0 && fromOriginal[0].flags&grantOverridesRestriction != 0
+	if !mayOverride && !m.c.isLastRelease() {
+		copied.flags &^= grantOverridesRestriction
+	}
+
 	switch {
 	case isInvalid && m.c.isLastRelease():
 		// The last release lets an invalid copy expire at once.

@@ -186,7 +186,7 @@ func (f *refFacts) grant(e Event) {
 	g := refGrant{
 		at: e.OccurredAt, validFrom: e.Terms.ValidFrom, expiresAt: e.Terms.ExpiresAt,
 		notice: e.Evidence.NoticeVersion, explicit: e.Terms.Explicit,
-		overrides: e.Terms.OverridesRestriction,
+		overrides: e.Terms.OverridesRestriction && (reference != "" || !hasNoTime),
 	}
 	f.given[fmt.Sprint(reference, "@", g.at)] = true
 	g.prove(e.Evidence)
