@@ -77,10 +77,26 @@ func (s *factSet) readSubject(r Record, p *Permission) {
 	}
 }
 
-// readFormer reads the opt-outs of names that the permission may have had, unless they were lifted
-// under those names. Anna unsubscribes from newsletter/mail, which is then renamed to
-// newsletter/email. Her opt-out still applies.
+// readFormer reads the opt-outs of names that the permission may have had. Anna unsubscribes from
+// newsletter/mail, which is then renamed to newsletter/email. Her opt-out still applies.
 func (s *factSet) readFormer(r Record, p *Permission) {
+	names := r.formerNames(p)
+	for _, word := range r.facts() {
+		kind, id, at := factOf(word)
+		i, isFormer := findScope(names, id)
+		if !isFormer || !kind.isOptOut() {
+			continue
+		}
+
+		isLifted := Time(at) < r.lastLifted(MarkKind(kind), names[i])
+		if !isLifted || r.outlastsLifting(p, MarkKind(kind), id, Time(at)) {
+			s[kind] = max(s[kind], at)
+		}
+	}
+}
+
+// formerNames returns the former names whose opt-outs apply to a permission.
+func (r Record) formerNames(p *Permission) []ScopeID {
 	// The opt-out of a former channel ends a proven consent only if that channel never existed
 	// beside this one. Otherwise dropping one of two apps would end the consents to the other.
 	// All former names apply in three cases:
@@ -90,29 +106,27 @@ func (s *factSet) readFormer(r Record, p *Permission) {
 	//     channel ends its consent: withdrawing tips/web ends an older consent to tips.
 	//   - If the permission doesn't rest on consent, there is no consent to protect. The opt-out is
 	//     an objection to the other bases, which only a later consent overrides.
-	names := p.Former
-	provenAt := r.firstProven(p.ID)
-	if provenAt != 0 && p.ChannelID != 0 && p.HasBasis(BasisConsent) {
-		names = p.Renamed
+	if p.ChannelID != 0 && p.HasBasis(BasisConsent) && r.firstProven(p.ID) != 0 {
+		return p.Renamed
+	}
+	return p.Former
+}
+
+// outlastsLifting reports whether a lifted opt-out of a former name still applies to the basis
+// consent, as it would under the permission's own name. For other bases, see unliftedOptOut.
+func (r Record) outlastsLifting(p *Permission, kind MarkKind, name NameID, at Time) bool {
+	// No lifting takes back the answer to a question for consent. An objection is no such answer.
+	isAnswer := kind == MarkWithdrawn || kind == MarkRefused
+	if !isAnswer || !p.HasBasis(BasisConsent) {
+		return false
+	}
+	if _, isRenamed := findScope(p.Renamed, name); isRenamed {
+		return true
 	}
 
-	for _, word := range r.facts() {
-		kind, id, at := factOf(word)
-		i, isFormer := findScope(names, id)
-		if !isFormer || !kind.isOptOut() {
-			continue
-		}
-
-		// No lifting brings back a consent that was withdrawn or refused. Under the permission's
-		// own name, folding would have removed each consent up to that time, so the first proven
-		// consent is compared. An objection removes no consent, and other bases are allowed again
-		// after a lifting.
-		endsConsent := provenAt != 0 && provenAt <= Time(at) && p.HasBasis(BasisConsent) &&
-			(kind == factKind(MarkWithdrawn) || kind == factKind(MarkRefused))
-		if endsConsent || Time(at) >= r.lastLifted(MarkKind(kind), names[i]) {
-			s[kind] = max(s[kind], at)
-		}
-	}
+	// The answer may have been about another channel. Only the consents that it ended stay ended.
+	first, end := r.grantsOf(p.ID)
+	return first < end && r.grant(first).at <= at
 }
 
 // firstProven returns the time of the first proven consent to a permission, or zero.

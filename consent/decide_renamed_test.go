@@ -1,0 +1,50 @@
+package consent
+
+import (
+	"fmt"
+	"testing"
+)
+
+// An opt-out and its lifting have the same effect under a channel's old name as under its new name.
+func TestLiftedOptOutOfOldName(t *testing.T) {
+	const oldName, newName = "tips/mail", "tips/email"
+	const document = "channels: {mail: email}\npurposes: {tips: {%s, channels: {%s: {}}}}"
+
+	consents := map[string][]Event{
+		"none":             nil,
+		"proven":           {grantOn(2, newName)},
+		"unproven":         {grantOn(2, newName, noProof)},
+		"unproven, later":  {grantOn(5, newName, noProof)},
+		"proven, and anew": {grantOn(2, newName), grantOn(5, newName)},
+	}
+
+	for _, keys := range []string{
+		"bases: [consent], proof_required: false",
+		"bases: [consent, existing_customer], direct_marketing: true",
+		"bases: [consent, vital_interest], direct_marketing: false",
+	} {
+		before := newFixture(t, fmt.Sprintf(document, keys, "mail"))
+		renamed := parsed(t, fmt.Sprintf(document, keys, "email")).Replacing(before.policy)
+		after, names, err := renamed.Bind(8, before.c.Names)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		decide := func(name string, optOut EventKind, consents []Event) Decision {
+			history := append([]Event{attributesOn(1, customer), eventOn(optOut, 3, name),
+				eventOn(ObjectionLifted, 4, name)}, consents...)
+			r := FoldHistory(history, FoldContext{Names: names})
+			return Decide(after.Permission(newName), r, similar, onDay(9))
+		}
+
+		for name, events := range consents {
+			for _, optOut := range []EventKind{Withdrawn, Refused} {
+				got, want := decide(oldName, optOut, events), decide(newName, optOut, events)
+				if got != want {
+					t.Errorf("%s; %v; consent: %s: %v, want %v",
+						keys, optOut, name, got.Reason, want.Reason)
+				}
+			}
+		}
+	}
+}
