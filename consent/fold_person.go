@@ -42,11 +42,22 @@ func (e *Event) HasSharedTime() bool {
 	return e.lacksTime() && (isLifting || isProof)
 }
 
-// DecidesSharedTimes reports whether SharedTimes needs the events of the kind. It needs liftings
-// and proofs, the blocking events and consents that they are about, and retractions.
+// DecidesSharedTimes reports whether SharedTimes needs the events of the kind.
 func (k EventKind) DecidesSharedTimes() bool {
-	return k.IsDenial() || k.rule().endsDenial || k == GroundsRecorded || k == Retracted ||
-		k == Granted || k == EvidenceAdded
+	switch {
+	case k.lifts(), k == EvidenceAdded:
+		// These events get the shared times, and are the origins of each other.
+		return true
+	case k.IsDenial():
+		// A blocking event may make a lifting new, or a proof old.
+		return true
+	case k == Granted:
+		// A proof is about the consent that had its reference first.
+		return true
+	default:
+		// A retraction may take out any of the events above.
+		return k == Retracted
+	}
 }
 
 // sharedKey returns the key of one of the event's shared times. The event has to be a result of

@@ -16,6 +16,9 @@ const (
 	liftingFacts = submissionFacts >> 1
 	// liftingLacksTime is the bit of a lifting without a time of its own. The hash is below it.
 	liftingLacksTime = liftingFacts >> 1
+	// groundsHashes is the first hash of overriding grounds. The hashes of other liftings are below
+	// it, so that an erasure can tell them apart.
+	groundsHashes = liftingLacksTime / 4 * 3
 	// maxLiftings is the number of such facts in a record. Beyond it, the oldest are forgotten.
 	maxLiftings = 16
 )
@@ -47,21 +50,29 @@ func isLifting(kind factKind, id NameID) bool {
 
 // keepLifting makes sure that the record knows the reference of a lifting, even of a retracted one.
 func (f *foldState) keepLifting(event *Event) {
-	// A bounce concerns one id, and so does its end. Overriding grounds lack endsDenial, so their
-	// copies are dated only between linked ids. Without a reference, nothing in a record could
+	// A bounce concerns one id, and so does its end. Without a reference, nothing in a record could
 	// identify a copy. The records of the last release have no times of liftings.
-	isShared := event.Kind.rule().endsDenial && event.Kind != Deliverable
+	isShared := event.Kind.lifts() && event.Kind != Deliverable
 	if !isShared || event.Evidence.Reference == "" || f.c.isLastRelease() {
 		return
 	}
 
 	// The kind is mixed in, because liftings of two kinds may have one reference.
 	hash := NameID(newReferenceHash(event)&hashMask) + NameID(event.Kind)<<7
-	id := liftingFacts | hash%liftingLacksTime
+	id := liftingFacts | hash%groundsHashes
+	if event.Kind == GroundsRecorded {
+		id = liftingFacts | (groundsHashes + hash%(liftingLacksTime-groundsHashes))
+	}
 	if event.lacksTime() {
 		id |= liftingLacksTime
 	}
 	f.rememberLifting(id, event.OccurredAt)
+}
+
+// isOfGrounds reports whether a fact is the mark of overriding grounds, or their first time.
+func isOfGrounds(kind factKind, id NameID) bool {
+	isFirstTime := kind == factSubject && id >= liftingFacts && id < submissionFacts
+	return kind == factKind(MarkGrounds) || (isFirstTime && id%liftingLacksTime >= groundsHashes)
 }
 
 // rememberLifting keeps the first time of a lifting under its number.

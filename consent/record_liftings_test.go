@@ -27,3 +27,32 @@ func TestBorrowedLiftingLiftsNothingElse(t *testing.T) {
 		}
 	}
 }
+
+// Grounds are recorded under Anna's address, and she objects. Then a sync sends the same grounds
+// under her customer number.
+func TestCopiedGroundsKeepTheirTime(t *testing.T) {
+	const name = "fraud"
+	w := newFixture(t, "purposes: {fraud: {bases: [legitimate_interest], assessment: LIA-1, "+
+		"notice_at_collection: true, overriding_grounds: theft}}")
+	grounds := func(day int, reference string) Event {
+		e := eventOn(GroundsRecorded, day, name)
+		e.Stamped, e.Evidence.Reference = true, reference
+		return e
+	}
+	address := FoldHistory([]Event{grounds(1, "cases/1"), eventOn(Objected, 2, name)}, w.c)
+
+	for reference, want := range map[string]bool{"cases/1": false, "cases/2": true} {
+		number := FoldHistory([]Event{grounds(3, reference)}, w.c)
+		r := number.WithDenialsOf(address, &Tenant{Names: w.c.Names})
+		if d := Decide(w.permission(t, name), r, Question{}, onDay(4)); d.Allowed != want {
+			t.Errorf("%s: %v", reference, d.Reason)
+		}
+	}
+
+	// The record of an erased id is the same before and after its events are removed.
+	erasure := eventOn(Erased, 5)
+	with := FoldHistory([]Event{grounds(1, "cases/1"), erasure}, w.c)
+	if without := FoldHistory([]Event{erasure}, w.c); !with.EqualFacts(without) {
+		t.Errorf("the erasure leaves %x, want %x", with, without)
+	}
+}
