@@ -39,6 +39,43 @@ func TestMayAskFrom(t *testing.T) {
 	}
 }
 
+// The reason of a denial may hide an opt-out that forbids asking.
+func TestMayNotAskAfterHiddenOptOut(t *testing.T) {
+	const unmarked, news, offers = "unmarked/email", "news/email", "offers/email"
+	w := newFixture(t, `
+purposes:
+  unmarked: {bases: [consent], channels: {email: }, ask_again_after: 30d}
+  news: {bases: [consent], direct_marketing: true, channels: {email: }, ask_again_after: 30d,
+    expires_after: 5d}
+  offers: {bases: [consent, existing_customer], direct_marketing: true, channels: {email: },
+    ask_again_after: 30d}`)
+	suppressed, left := eventOn(Suppressed, 2), eventOn(Withdrawn, 2, news)
+	objected := objectionOn(2, ObjectionMarketing)
+
+	for name, tt := range map[string]struct {
+		permission string
+		history    []Event
+	}{
+		"asked, and suppressed":     {unmarked, []Event{eventOn(Requested, 1, unmarked), suppressed}},
+		"asked, and objected":       {unmarked, []Event{eventOn(Requested, 1, unmarked), objected}},
+		"withdrawn, and suppressed": {unmarked, []Event{eventOn(Withdrawn, 1, unmarked), suppressed}},
+		"left another newsletter":   {offers, []Event{left}},
+		"asked, and left another":   {offers, []Event{eventOn(Requested, 1, offers), left}},
+		"left both":                 {offers, []Event{eventOn(Withdrawn, 1, offers), left}},
+		"suppressed, and expired":   {news, []Event{suppressed, grantOn(3, news)}},
+		"objected, and expired":     {news, []Event{objected, grantOn(3, news)}},
+	} {
+		p, r := w.permission(t, tt.permission), FoldHistory(tt.history, w.c)
+		d := Decide(p, r, Question{}, onDay(20))
+		if got := MayAskFrom(p, r, d, onDay(20)); got != 0 {
+			t.Errorf("%s, %s: may ask from %s", name, d.Reason, got)
+		}
+		if n := testing.AllocsPerRun(10, func() { MayAskFrom(p, r, d, onDay(20)) }); n != 0 {
+			t.Errorf("%s: %v allocations", name, n)
+		}
+	}
+}
+
 // TestAskingAgainCanHelp checks that nobody is asked in vain: whoever agrees is allowed from then on.
 func TestAskingAgainCanHelp(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
