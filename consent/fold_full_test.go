@@ -1,0 +1,44 @@
+package consent
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+)
+
+// A use that finds no room must neither wake a dormant consent, nor leave a single use unused.
+func TestUseInFullRecord(t *testing.T) {
+	names := make([]string, maxScopedWords)
+	for i := range names {
+		names[i] = "p" + strconv.Itoa(i)
+	}
+	c := FoldContext{Names: namesOf(t, append([]string{email, phone}, names...), nil, nil)}
+
+	r := FoldHistory([]Event{grantOn(1, email), eventOn(Used, 2, email), grantOn(2, phone)}, c)
+	for batch := range slices.Chunk(names, maxNames) {
+		use := withScope(globalEvent(r.Newest()+1, Used), Scope{Permissions: batch})
+		r, _ = Fold(r, use, c)
+	}
+
+	sleepy, single := boundPermission(c.Names, email), boundPermission(c.Names, phone)
+	sleepy.Bases, sleepy.DormantAfter = []Basis{BasisConsent}, int64(10*genDay)
+	single.Bases, single.Once = []Basis{BasisConsent}, true
+	dormantUse := eventOn(Used, 20, email)
+	dormantUse.Dormant = []string{email}
+
+	for name, tt := range map[string]struct {
+		p       *Permission
+		use     Event
+		allowed bool
+	}{
+		"in time":      {sleepy, eventOn(Used, 11, email), true},
+		"dormant":      {sleepy, dormantUse, false},
+		"a single use": {single, eventOn(Used, 20, phone), false},
+	} {
+		used, _ := Fold(r, tt.use, c)
+		d := Decide(tt.p, used, Question{}, onDay(20)+1)
+		if err := used.Validate(); err != nil || d.Allowed != tt.allowed {
+			t.Errorf("%s: %v, %v", name, d.Reason, err)
+		}
+	}
+}
