@@ -113,6 +113,7 @@ func (s *step) recordCommand(e *consent.Event) string {
 	add(e.Objection == consent.ObjectionProfiling, "objection=profiling")
 	add(e.Terms.ValidFrom != 0, "valid_from="+timeText(e.Terms.ValidFrom))
 	add(e.Terms.ExpiresAt != 0, "expires_at="+timeText(e.Terms.ExpiresAt))
+	add(e.Terms.OverridesRestriction, "overrides_restriction=true")
 	add(s.has(everything), "--all")
 	add(e.OccurredAt != 0, "--at "+timeText(e.OccurredAt))
 

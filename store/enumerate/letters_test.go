@@ -72,12 +72,16 @@ var factVerbs = map[string]struct {
 	"guardian": {consent.Attributes{GuardianAuthorised: new(true)}, "guardian_authorised=true"},
 	"veto":     {consent.Attributes{GuardianAuthorised: new(false)}, "guardian_authorised=false"},
 	"child":    {bornIn(2020), "birth_date=2020-01-01"},
+	"teen":     {consent.Attributes{BirthDate: &teenBirthDate}, "birth_date=1998-12-01"},
 	"adult":    {bornIn(1980), "birth_date=1980-01-01"},
 	"germany":  {consent.Attributes{Country: new("DE")}, "country=DE"},
 	"consumer": {consent.Attributes{Business: new(false)}, "business=false"},
 	"poland":   {consent.Attributes{Country: new("PL")}, "country=PL"},
 	"nowhere":  {consent.Attributes{Country: new("")}, "country=none"},
 }
+
+// A teen is 17 at the time of the steps with the word longAgo, and an adult at all other steps.
+var teenBirthDate = consent.Date{Year: 1998, Month: 12, Day: 1}
 
 func bornIn(year uint16) consent.Attributes {
 	return consent.Attributes{BirthDate: &consent.Date{Year: year, Month: 1, Day: 1}}
@@ -127,13 +131,14 @@ const (
 	noticeHash
 	oldNotice
 	preTicked
-	confirmed // its confirmation is in the same write
-	starts    // after the history, and before "years later"
-	ends      // at that same time
-	ended     // a minute after it was given
+	overriding // it is given in spite of a restriction
+	confirmed  // its confirmation is in the same write
+	starts     // after the history, and before "years later"
+	ends       // at that same time
+	ended      // a minute after it was given
 
 	assumed // a sale has no day, and the caller takes it for today's
-	longAgo // a sale was in 2016
+	longAgo // a sale, or a dated event, was in 2016
 
 	ownDates = starts | ends | ended
 )
@@ -146,6 +151,7 @@ var words = map[string]word{
 	"marketing": toMarketing, "profiling": toProfiling,
 	"noproof": noProof, "hash": noticeHash, "oldnotice": oldNotice, "preticked": preTicked,
 	"confirmed": confirmed, "starts": starts, "ends": ends, "ended": ended,
+	"overriding": overriding,
 }
 
 func (l *letter) is(verbs ...string) bool { return slices.Contains(verbs, l.verb) }
@@ -222,6 +228,8 @@ func (l *letter) newEvent() consent.Event {
 		e.Terms.ValidFrom = ownDate
 	case l.has(ends):
 		e.Terms.ExpiresAt = ownDate
+	case l.has(overriding):
+		e.Terms.OverridesRestriction = true
 	}
 	return e
 }

@@ -5,19 +5,20 @@ package enumerate
 
 // hasReason reports whether anything in a history can justify an ALLOW.
 func (v *view) hasReason(q question) bool {
-	if v.isBlocked(q, "restrict", "unrestrict") || v.isBlocked(q, "bounce", "deliver") {
+	if v.isBlocked(q, "bounce", "deliver") {
 		return false
 	}
 
+	isRestricted := v.isBlocked(q, "restrict", "unrestrict")
 	hasConsent := v.some(func(grant *step) bool {
-		return v.isValidConsent(q, grant) &&
+		return v.isValidConsent(q, grant) && (!isRestricted || v.overridesRestrictions(q, grant)) &&
 			!v.some(func(s *step) bool { return v.endsConsent(q, s, grant) })
 	})
 	if hasConsent && q.listsConsent {
 		return true
 	}
 
-	if !v.mayHaveBasis(q) || q.answerDecides() && v.wasAsked(q) {
+	if isRestricted || !v.mayHaveBasis(q) || q.answerDecides() && v.wasAsked(q) {
 		return false
 	}
 
@@ -30,14 +31,37 @@ func (v *view) isValidConsent(q question, grant *step) bool {
 	switch {
 	case !grant.isConsent() || grant.id != q.id:
 		return false
-	case !v.isProven(grant), q.doubleOptIn && !v.isConfirmed(grant):
+	case !q.needsNoProof && !v.isProven(grant), q.doubleOptIn && !v.isConfirmed(grant):
 		return false
 	case !grant.isInDates(q), grant.hasExpired(q), q.strict && grant.has(oldNotice):
 		return false
-	case v.isBlocked(q, "veto", "guardian"), v.isChildWithoutGuardian(q):
+	case v.isVetoed(q, grant), v.isChildWithoutGuardian(q):
 		return false
 	}
 	return !v.some(func(s *step) bool { return v.endsForm(q, s, grant) })
+}
+
+// overridesRestrictions reports whether a consent was given "in spite of" each restriction that
+// applies.
+func (v *view) overridesRestrictions(q question, grant *step) bool {
+	return grant.has(overriding) && !v.some(func(s *step) bool {
+		isNewer := s.is("restrict") && s.at >= v.since(grant)
+		return isNewer && v.reaches(q, s) && !v.mayBeLifted(q, s, "unrestrict")
+	})
+}
+
+// isVetoed reports whether a guardian's refusal applies to a consent. "A refusal from before the
+// 18th birthday ends on that day", but the birth date of a third id doesn't end it.
+func (v *view) isVetoed(q question, grant *step) bool {
+	return v.some(func(veto *step) bool {
+		if !veto.is("veto") || !v.reaches(q, veto) || v.mayBeLifted(q, veto, "guardian") {
+			return false
+		}
+
+		isTeen := v.some(func(s *step) bool { return s.is("teen") && (s.id == veto.id || s.id == q.id) })
+		hasEnded := isTeen && veto.has(longAgo) && !grant.has(longAgo)
+		return !hasEnded
+	})
 }
 
 func (v *view) isProven(grant *step) bool {

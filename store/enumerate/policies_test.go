@@ -13,6 +13,7 @@ type policy struct {
 	listsConsent  bool
 	marketing     bool
 	profiling     bool
+	needsNoProof  bool
 	doubleOptIn   bool
 	once          bool
 	strict        bool // consents expire, and need the current notice
@@ -36,6 +37,10 @@ const (
 
 var policies = []*policy{
 	{name: "consent", keys: ads + "bases: [consent]", listsConsent: true, marketing: true},
+	{
+		name: "lax", keys: ads + "bases: [consent], proof_required: false",
+		listsConsent: true, marketing: true, needsNoProof: true,
+	},
 	{
 		name: "doi", keys: ads + "bases: [consent], double_opt_in: true",
 		listsConsent: true, marketing: true, doubleOptIn: true,

@@ -16,6 +16,7 @@ const (
 	beginning  = consent.Time(1_736_928_000_000) // 15 January 2025, 08:00 UTC
 	ownDate    = beginning + 400*day             // of consents with "starts" or "ends"
 	yearsLater = beginning + 900*day
+	nineYears  = 9 * 365 * day
 )
 
 // story is a history as the promises read it.
@@ -51,6 +52,9 @@ func (t *topic) tell(told story, h history) (story, bool) {
 		}
 		if !l.has(noReference) {
 			s.form = i + 1
+		}
+		if l.has(dated) && l.has(longAgo) {
+			s.at -= nineYears
 		}
 
 		if !told.admits(s) || t.isUndeclared(told, s) {
@@ -188,7 +192,7 @@ func (s *step) isNew() bool {
 // saleDay returns the last_sale of a sale.
 func (s *step) saleDay() consent.Time {
 	if s.has(longAgo) {
-		return beginning - 9*365*day
+		return beginning - nineYears
 	}
 	return s.firstAt
 }

@@ -165,6 +165,16 @@ var topics = []topicSpec{
 		child b, guardian b, guardian a noref, veto b, veto b before#, grant a, link a b,
 		unlink b, nightly#, retract#`},
 
+	// A guardian's refusal around the 18th birthday.
+	{"teens", 4, "consent", `
+		teen a, teen b, teen c, veto a dated, veto a dated old, veto b dated old,
+		veto c dated old, grant a, grant a dated old, link a b c`},
+
+	// Consents in spite of a restriction.
+	{"restricted", 4, "lax", `
+		restrict a, restrict b, unrestrict a, grant a overriding, grant a overriding noref,
+		grant a overriding import, link a b, nightly#`},
+
 	// Blocking events that arrive after their lifting.
 	{"late", 4, "consent doi customer either interest", `
 		grant a confirmed, grant a noref hash confirmed, lift a, lift a noref,
@@ -226,6 +236,10 @@ var topics = []topicSpec{
 	{"policies", 4, "consent customer either interest renamed", `
 		policy, policy lacking, grant a, grant a oldname, sale a, withdraw a,
 		withdraw a oldname, object b, lift b, link a b`},
+
+	// Opt-outs that are lifted under the former name.
+	{"oldnames", 4, "consent lax customer either renamed", `
+		policy, grant a, grant a dated noproof, sale a, withdraw a oldname, lift a oldname`},
 
 	// Opt-outs while the policy lacks their permission.
 	{"removed", 4, "consent interest", `
