@@ -51,14 +51,15 @@ purposes:
     ask_again_after: 30d}`)
 	suppressed, left := eventOn(Suppressed, 2), eventOn(Withdrawn, 2, news)
 	objected := objectionOn(2, ObjectionMarketing)
+	asked, withdrawn := eventOn(Requested, 1, unmarked), eventOn(Withdrawn, 1, unmarked)
 
 	for name, tt := range map[string]struct {
 		permission string
 		history    []Event
 	}{
-		"asked, and suppressed":     {unmarked, []Event{eventOn(Requested, 1, unmarked), suppressed}},
-		"asked, and objected":       {unmarked, []Event{eventOn(Requested, 1, unmarked), objected}},
-		"withdrawn, and suppressed": {unmarked, []Event{eventOn(Withdrawn, 1, unmarked), suppressed}},
+		"asked, and suppressed":     {unmarked, []Event{asked, suppressed}},
+		"asked, and objected":       {unmarked, []Event{asked, objected}},
+		"withdrawn, and suppressed": {unmarked, []Event{withdrawn, suppressed}},
 		"left another newsletter":   {offers, []Event{left}},
 		"asked, and left another":   {offers, []Event{eventOn(Requested, 1, offers), left}},
 		"left both":                 {offers, []Event{eventOn(Withdrawn, 1, offers), left}},

@@ -88,9 +88,9 @@ func (p *Policy) denyPurposes(document []byte, denied map[string]bool, reader Ru
 	return editYAML(document, func(root *yaml.Node) bool {
 		removeUnknownKeys(root, topKeys, reader)
 
-		// A denied purpose stays declared, so that its checks get a denial instead of an error. If it
-		// can't be replaced, the document stays as it was. The reader's rules then still refuse it,
-		// and Downgrade denies all purposes.
+		// A denied purpose stays declared, so that its checks get a denial instead of an error. If
+		// it can't be replaced, the document stays as it was. The reader's rules then still refuse
+		// it, and Downgrade denies all purposes.
 		for name, plain := range p.consentOnly(denied) {
 			purpose := valueOf(valueOf(root, "purposes"), name)
 			if purpose == nil {

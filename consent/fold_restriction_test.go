@@ -27,8 +27,8 @@ func TestUndatedConsentOverridesNoRestriction(t *testing.T) {
 		"from a list":          {[]Event{restricted, row}, nil, ReasonRestricted},
 		"a copy of a row":      {[]Event{restricted, row, copyOfRow}, nil, ReasonRestricted},
 
-		"another id's restriction": {[]Event{row}, []Event{restricted}, ReasonRestricted},
-		"another id's row":         {[]Event{restricted, copyOfRow}, []Event{row}, ReasonRestricted},
+		"restricted elsewhere": {[]Event{row}, []Event{restricted}, ReasonRestricted},
+		"a row elsewhere":      {[]Event{restricted, copyOfRow}, []Event{row}, ReasonRestricted},
 	} {
 		other := FoldHistory(tt.other, genContext)
 		r := FoldHistory(tt.own, genContext).WithDenialsOf(other, genTenant(true))

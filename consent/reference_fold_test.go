@@ -339,8 +339,8 @@ func (f *refFacts) recordNo(e Event) {
 		"contract": e.Attributes.ContractActive, "guardian": e.Attributes.GuardianAuthorised,
 	} {
 		said, known := f.answers[name]
-		isNew := len(e.Scope.Permissions) > 0 || said || !known ||
-			name == "guardian" && (isIdentified || ofAge(f.times["no guardian"]) == ofAge(e.OccurredAt))
+		isRenewed := isIdentified || ofAge(f.times["no guardian"]) == ofAge(e.OccurredAt)
+		isNew := len(e.Scope.Permissions) > 0 || said || !known || name == "guardian" && isRenewed
 		if answer != nil && !*answer && isNew {
 			f.times["no "+name] = e.OccurredAt
 		}

@@ -58,7 +58,9 @@ func (v *view) isVetoed(q question, grant *step) bool {
 			return false
 		}
 
-		isTeen := v.some(func(s *step) bool { return s.is("teen") && (s.id == veto.id || s.id == q.id) })
+		isTeen := v.some(func(s *step) bool {
+			return s.is("teen") && (s.id == veto.id || s.id == q.id)
+		})
 		hasEnded := isTeen && veto.has(longAgo) && !grant.has(longAgo)
 		return !hasEnded
 	})
