@@ -67,6 +67,8 @@ type decisionOutput struct {
 	DeniedBy   []string     `json:"denied_by,omitempty"`
 	// DeniedByLinked is set if the opt-out is recorded under a linked id.
 	DeniedByLinked bool `json:"denied_by_linked,omitempty"`
+	// AllowedLinked are the linked ids under which a denied permission is allowed.
+	AllowedLinked []linkedOutput `json:"allowed_linked,omitempty"`
 	// Events are the recorded events that decided, with their evidence.
 	Events []cli.Object `json:"events,omitempty"`
 	// InHindsight is a past answer by everything that is recorded today, or nil if it is the same.

@@ -25,7 +25,7 @@ func explain(
 	reply, err := explainByAnyPolicy(ctx, server, &consentv1.ExplainRequest{
 		Tenant: c.NamedTenant(), Subject: out.Subject, Permissions: permissions,
 		SubjectType: q.SubjectType(), SimilarGoods: q.SimilarGoods, Consistency: q.Consistency(),
-		AlsoKnownAs: q.Also, Signals: q.Signals, At: q.At,
+		AlsoKnownAs: q.Also, Signals: q.Signals, At: q.At, WithLinkedIds: out.explain,
 	})
 	if err != nil {
 		return err
@@ -55,6 +55,7 @@ func newExplainedDecision(explanation *consentv1.Explanation, withDetails bool) 
 		decision.Events = cli.MessageOutputs(explanation.GetDecidedBy())
 		decision.DeniedBy = explanation.GetDeniedBy()
 		decision.DeniedByLinked = explanation.GetDeniedByLinked()
+		decision.AllowedLinked = allowedOnlyLinked(explanation)
 	}
 
 	decision.details = explanation
@@ -75,6 +76,27 @@ func newExplainedDecision(explanation *consentv1.Explanation, withDetails bool) 
 	return decision
 }
 
+// linkedOutput is a linked id under which a permission is allowed.
+type linkedOutput struct {
+	Pseudonym string `json:"pseudonym"`
+	Reason    string `json:"reason"`
+}
+
+// allowedOnlyLinked returns the linked ids under which a denied permission is allowed. The server's
+// past answers for these ids are in hindsight, so they are compared with the answer in hindsight.
+func allowedOnlyLinked(explanation *consentv1.Explanation) (ids []linkedOutput) {
+	own := cmp.Or(explanation.GetInHindsight(), explanation.GetAnswer())
+	if own.GetDecision() == consentv1.Decision_DECISION_ALLOW {
+		return nil
+	}
+
+	for _, linked := range explanation.GetAllowedLinked() {
+		reason := cli.NameOf(linked.GetAnswer().GetReason())
+		ids = append(ids, linkedOutput{Pseudonym: linked.GetPseudonym(), Reason: reason})
+	}
+	return ids
+}
+
 // printExplanation prints why one permission is allowed or denied: first in one sentence.
 func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 	if d.Error != nil {
@@ -85,6 +107,7 @@ func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 	text, source, advice := d.reason()
 	fmt.Fprintf(w, "%s %s: %s.\n", *d.Decision, d.Permission, d.withEvent(text))
 	d.printIDs(w)
+	d.printAllowedLinked(w, isPast)
 	d.printSignals(w)
 
 	fmt.Fprintf(w, "  Reason: %s%s\n", d.Reason, sourceSuffix(source))
@@ -184,6 +207,19 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 	}
 	if len(further) > 0 {
 		fmt.Fprintf(w, "  Also denied by: %s\n", strings.Join(further, ", "))
+	}
+}
+
+// printAllowedLinked prints the linked ids under which the denied permission is allowed.
+func (d *decisionOutput) printAllowedLinked(w io.Writer, isPast bool) {
+	label := "Allowed"
+	if isPast {
+		label = "In hindsight, allowed"
+	}
+
+	for _, id := range d.AllowedLinked {
+		fmt.Fprintf(w, "  %s under a linked id, pseudonym %s: %s. That applies only to that id.\n",
+			label, id.Pseudonym, id.Reason)
 	}
 }
 

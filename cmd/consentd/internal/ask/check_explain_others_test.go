@@ -171,3 +171,30 @@ func (x explainer) newest(id string) string {
 	lines := strings.Fields(clitest.Ask(x.T, x.addr, "subject", "history", id).Stdout)
 	return lines[len(lines)-1]
 }
+
+// TestExplainLinkedConsent explains a denial under an address, while the person's consent under
+// their customer number allows the same.
+func TestExplainLinkedConsent(t *testing.T) {
+	t.Parallel()
+	x := explainer{t, clitest.ShareServer(t)}
+	clitest.Must(t, x.addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", otherIDsPolicy))
+	const permission, pattern = "newsletter/email", ".*llowed under"
+	const form = " " + permission + " --method web_form --source checkout --at 2026-02-01 --proof "
+	x.record("grant customer-1001" + form + "forms/1")
+	x.record("link customer-1001 bea@example.com --at 2026-03-01")
+	pseudonym := x.pseudonymOf("customer-1001")
+
+	wantLines(t, x.explain(permission), "DENY", "never asked")
+	wantLines(t, x.explain(permission), pattern,
+		"^  Allowed under a linked id, pseudonym "+pseudonym+": CONSENT")
+	wantLines(t, x.explain(permission, "--at", "2026-04-01"), pattern,
+		"In hindsight, allowed under a linked id, pseudonym "+pseudonym)
+	wantLines(t, x.explain(permission, "--at", "2026-01-01"), pattern)
+	if text := x.explain(permission, "-o", "json"); !strings.Contains(text, pseudonym) {
+		t.Errorf("the linked id is missing in\n%s", text)
+	}
+
+	// An ALLOW misleads nobody, so it needs no such line.
+	x.record("grant bea@example.com" + form + "forms/2")
+	wantLines(t, x.explain(permission), pattern)
+}
