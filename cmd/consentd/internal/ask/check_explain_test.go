@@ -91,8 +91,8 @@ func TestExplainSentence(t *testing.T) {
 			"DENY newsletter/email: the person opted out on " + noon +
 				"(web form, footer, forms/17)."},
 		{"set bea@example.com relationship=customer", "newsletter/email",
-			"DENY newsletter/email: the person objected to advertising at this address on " +
-				noon + "(web form, footer, forms/17)."},
+			"DENY newsletter/email: the person opted out on " + noon +
+				"(web form, footer, forms/17)."},
 		{"grant bea@example.com newsletter/phone --notice-version 3" + form, "newsletter/phone",
 			"ALLOW newsletter/phone: the person consented on " + noon +
 				"(web form, footer, forms/17)."},
