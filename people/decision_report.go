@@ -52,6 +52,11 @@ type DecisionReport struct {
 	lastSale  *consent.Date              // at that time; it may follow from the day of another fact
 	elsewhere []*consentv1.RecordedEvent // see replayer
 	mayDiffer bool                       // linked ids may allow more, and the server can't say
+
+	// leftOther is set if an opt-out of other advertising at the address decided. Events lacks that
+	// opt-out, so history has all events of the id.
+	leftOther bool
+	history   []*consentv1.RecordedEvent
 }
 
 // DecisionReport returns the report on a permission at a time. The zero time is now.
@@ -111,7 +116,7 @@ func (t *Tenant) DecisionReport(
 	}
 
 	report.setAnswer(answers[0], record.GetLinkedAt() != nil)
-	report.setGrounds(replay, answers[0].today().byAge)
+	report.setGrounds(replay, answers[0].today())
 	return report, nil
 }
 
@@ -134,11 +139,11 @@ func (r *DecisionReport) setAnswer(answer Answer, isLinked bool) {
 
 // setGrounds adds the time of the event behind the answer, and the source of the rule that decided.
 // Both come from the replayer, and only if it arrives at the server's reason.
-func (r *DecisionReport) setGrounds(replay *replayer, byAge bool) {
+func (r *DecisionReport) setGrounds(replay *replayer, today Answer) {
 	r.elsewhere = replay.elsewhere
 
 	question := consent.Question{}
-	if r.Partly || byAge {
+	if r.Partly || today.byAge || today.HidesOptOut() {
 		question = widest
 	}
 	decision := replay.decideWithAge(r.Permission, consent.TimeOf(r.At), question)
@@ -148,9 +153,21 @@ func (r *DecisionReport) setGrounds(replay *replayer, byAge bool) {
 
 	r.Since = decision.Since
 	r.lastSale = decision.record.Expand(replay.names).Attributes.LastSale
+	if optOut := replay.otherOptOut(decision, question); optOut != nil {
+		r.Since = optOut.OccurredAt.Std()
+		r.leftOther = true
+		r.history = replay.subject.Events
+	}
+
+	// Several bases may fail for the same reason, under different laws. The age may have replaced
+	// the reason, and then no step of the deciding basis has it.
 	for _, step := range decision.explanation.Steps {
-		if step.Matched && step.Reason == r.Reason {
-			r.Source = step.Source
+		if !step.Matched || step.Reason != r.Reason {
+			continue
+		}
+		r.Source = step.Source
+		if step.Basis == decision.explanation.Decision.Basis {
+			break
 		}
 	}
 }
@@ -203,7 +220,12 @@ func (r *DecisionReport) denialEvent() *consentv1.RecordedEvent {
 		return nil
 	}
 
-	for _, e := range r.Events {
+	events := r.Events
+	if r.leftOther {
+		events = r.history
+	}
+
+	for _, e := range events {
 		isAtThatTime := timeOf(e.GetEvent().GetOccurredAt()) == consent.TimeOf(r.Since)
 		if isAtThatTime && EventOf(e.GetEvent()).IsDenial() && e.GetRetractedAt() == nil {
 			return e

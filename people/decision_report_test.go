@@ -289,3 +289,51 @@ func TestRulingPage(t *testing.T) {
 		}
 	}
 }
+
+// TestCustomerOptsOut has a customer withdraw her consent to the newsletter. That also ends the
+// offers, which she got without a consent.
+func TestCustomerOptsOut(t *testing.T) {
+	const offers = "offers/email"
+	tenant := newFixture(t).tenant(t, `purposes:
+  newsletter: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
+  offers: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
+`)
+	sale := event(anna, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, 0)
+	sale.Attributes = &consentv1.Attributes{
+		Relationship:    consentv1.Relationship_RELATIONSHIP_CUSTOMER,
+		AddressFromSale: new(true), OptOutNoticeGiven: new(true),
+	}
+	left := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 6, news)
+	tenant.write(t, sale, proven(1, news), left)
+
+	file := tenant.read(t, anna)
+	words, err := file.Renderer("en")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, answer := range file.Subjects[0].Answers {
+		if got := words.Answer(answer); got.Why != "Opted out." || got.Allowed || got.Partly {
+			t.Errorf("the page says %+v, want an opt-out", got)
+		}
+	}
+
+	for _, tt := range []struct{ permission, why, source string }{
+		{news, "the consent was withdrawn ", "Art. 7(3)"},
+		{offers, "the person opted out of other advertising to this address ", "Art. 21(2)"},
+	} {
+		for _, at := range []time.Time{{}, onDay(20).AsTime()} {
+			report, err := tenant.DecisionReport(t.Context(), anna, tt.permission, at)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			got := words.DecisionReport(report)
+			if !strings.HasPrefix(got.Why, tt.why) || !strings.HasPrefix(got.Source, tt.source) {
+				t.Errorf("%s at %v: %q by %q, want %+v", tt.permission, at, got.Why, got.Source, tt)
+			}
+			if !report.Since.Equal(left.GetOccurredAt().AsTime()) {
+				t.Errorf("%s at %v: since %v, want the withdrawal", tt.permission, at, report.Since)
+			}
+		}
+	}
+}

@@ -276,6 +276,37 @@ func (r *replayer) decide(permission string, at consent.Time, q consent.Question
 	return decision
 }
 
+// otherOptOut returns the opt-out of other advertising at the address that is behind a decision on
+// a question, or nil.
+func (r *replayer) otherOptOut(decision *PastDecision, q consent.Question) *consent.Event {
+	switch decision.Reason {
+	case consent.ReasonWithdrawn, consent.ReasonRefused, consent.ReasonObjected:
+	default:
+		return nil
+	}
+
+	// An opt-out of other advertising ends no consent.
+	if decision.explanation.Decision.Basis == consent.BasisConsent {
+		return nil
+	}
+
+	at := consent.TimeOf(decision.At)
+	version, _ := r.versionAt(at)
+	rules := r.bound[version.GetVersion()].Permission(decision.Permission)
+	explain := func(events []consent.Event) consent.Explanation {
+		record := consent.FoldHistory(events, foldContext(r.names, nil))
+		return consent.FailuresWithin(rules, record, q, consent.Instant(at))
+	}
+
+	for _, event := range slices.Backward(consent.Deciding(historyAt(r.events, at), explain)) {
+		isOptOut := slices.Contains(decision.Reason.Events(), event.Kind)
+		if isOptOut && !event.Covers(decision.Permission) {
+			return &event
+		}
+	}
+	return nil
+}
+
 // recordAt folds the record of a past time, with the earlier uses that matter for one permission.
 func (r *replayer) recordAt(
 	permission string, rules *consent.Permission, at consent.Time,

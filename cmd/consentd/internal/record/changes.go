@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -46,14 +47,18 @@ type answerOutput struct {
 // parameters: a business, and similar goods.
 type answer struct{ usual, widest *consentv1.Answer }
 
-// text returns the usual answer, and the flag of check with which the permission is allowed.
+// text returns the usual answer. It adds the answer with a flag of check, if only that answer
+// allows the permission, or names an opt-out.
 func (a answer) text() string {
 	text := answerText(a.usual)
-	if isAllowed(a.usual) || !isAllowed(a.widest) {
+	needsFlag := !isAllowed(a.usual) && isAllowed(a.widest)
+	hidesOptOut := people.Answer{Usual: a.usual, Widest: a.widest}.HidesOptOut()
+	if !needsFlag && !hidesOptOut {
 		return text
 	}
+
 	flag := "--business"
-	if a.widest.GetReason() == consentv1.Reason_REASON_EXISTING_CUSTOMER {
+	if a.widest.GetBasis() == consentv1.Basis_BASIS_EXISTING_CUSTOMER {
 		flag = "--similar-goods"
 	}
 	return fmt.Sprintf("%s (%s with %s)", text, answerText(a.widest), flag)

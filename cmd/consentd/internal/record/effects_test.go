@@ -442,3 +442,26 @@ func TestPlaceholdersAreRecorded(t *testing.T) {
 		t.Errorf("%+v", refused)
 	}
 }
+
+// TestAnswersNameOptOut has a customer leave one newsletter, which also ends the mails about
+// similar goods under another permission.
+func TestAnswersNameOptOut(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", `
+purposes:
+  newsletter: {direct_marketing: true, bases: [consent], channels: {email: }}
+  offers: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
+`))
+	clitest.Must(t, addr, "record", "set", "berta@example.com", "relationship=customer",
+		"address_from_sale=true", "opt_out_notice_given=true")
+
+	got := clitest.Must(t, addr, "record", "withdraw", "berta@example.com", "newsletter/email")
+	for _, want := range []string{
+		"  DENY WITHDRAWN\n", "  DENY NO_CONSENT (DENY WITHDRAWN with --similar-goods)\n",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is missing in\n%s", want, got)
+		}
+	}
+}
