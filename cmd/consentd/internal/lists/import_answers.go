@@ -309,8 +309,8 @@ func (q questions) err() error {
 		cli.CountOf(rows, "row"), strings.Join(answers, ""))
 }
 
-// proofFlags set the evidence for all consents of a list. Their values are placeholders: evidence
-// that somebody copied from a message would be false.
+// proofFlags set the proof of all consents of a list. Their values are placeholders: evidence that
+// somebody copied from a message would be false.
 var proofFlags = []struct {
 	usage string
 	lacks func(*consentv1.Evidence) bool
@@ -320,15 +320,18 @@ var proofFlags = []struct {
 	{"--proof REFERENCE", func(e *consentv1.Evidence) bool {
 		return e.GetReference() == "" && len(e.GetNoticeHash()) == 0
 	}},
-	{"--notice-version N", func(e *consentv1.Evidence) bool { return e.GetNoticeVersion() == 0 }},
 }
 
 // proofGaps counts the consents of a list with incomplete evidence.
 type proofGaps struct {
 	consents int
-	missing  [4]int // indexed like proofFlags
+	missing  [3]int // indexed like proofFlags
 	all      int    // consents, with complete evidence too
 	sample   string // who gave one of them, not at an end of the list, where new people are
+
+	// unversioned counts the consents without a notice version, by permission. The version is no
+	// part of a proof, and only some policies need it.
+	unversioned map[string]int
 }
 
 func (u *proofGaps) add(events []*consentv1.Event) {
@@ -349,5 +352,18 @@ func (u *proofGaps) add(events []*consentv1.Event) {
 		if !complete {
 			u.consents++
 		}
+
+		if event.GetEvidence().GetNoticeVersion() == 0 {
+			u.addUnversioned(event.GetScope().GetPermissions())
+		}
+	}
+}
+
+func (u *proofGaps) addUnversioned(permissions []string) {
+	if u.unversioned == nil {
+		u.unversioned = map[string]int{}
+	}
+	for _, permission := range permissions {
+		u.unversioned[permission]++
 	}
 }

@@ -74,6 +74,7 @@ type importRun struct {
 	progress        *cli.Progress
 	out             ImportOutput
 	proofGaps       proofGaps
+	unversioned     int // consents without a notice version, where the policy may need one
 	withoutEvent    int // usable rows with neither a consent nor an opt-out
 	ignored         int // rows with lists.Row.Ignored
 }
@@ -121,6 +122,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	}
 	out.Questions.addNotes(i.list, i.flags.answers)
 	i.warnNewProof(ctx, server)
+	i.unversioned = i.countUnversioned(ctx, server)
 	if dryRun {
 		out.Changes = i.compareAnswers(ctx, server)
 	}
@@ -228,6 +230,27 @@ func losesPermission(person *consentv1.ComparedSubject) bool {
 		return answer.GetWidestBefore().GetAllowed() && !answer.GetWidestAfter().GetAllowed()
 	}
 	return !person.GetIsNew() && slices.ContainsFunc(person.GetAnswers(), becomesDenied)
+}
+
+// countUnversioned returns the number of a list's consents that lack a notice version which the
+// policy needs. If the policy can't be read, it counts all consents without a version.
+func (i *importRun) countUnversioned(ctx context.Context, server *client.Client) (count int) {
+	// A file of events has no use for --notice-version.
+	if len(i.out.Lists) == 0 || len(i.proofGaps.unversioned) == 0 {
+		return 0
+	}
+
+	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), i.cli.Timeout)
+	defer cancel()
+	tenant := people.Tenant{Client: server, Name: i.cli.NamedTenant()}
+	policy, _ := tenant.ReadPolicy(ctx, 0)
+
+	for name, consents := range i.proofGaps.unversioned {
+		if rules := policy.Permission(name); rules == nil || rules.NoticeMin > 0 {
+			count += consents
+		}
+	}
+	return count
 }
 
 // warnNewProof warns if an earlier import recorded the same consents with another proof. It reads
@@ -357,8 +380,8 @@ func (i *importRun) printShortfalls(w io.Writer) {
 	}
 }
 
-// printProofAdvice names the missing proofs of a list's consents. For a file of events, it warns of
-// addresses from a sale.
+// printProofAdvice names the missing proofs and notice versions of a list's consents. For a file of
+// events, it warns of addresses from a sale.
 func (i *importRun) printProofAdvice(w io.Writer) {
 	out := &i.out
 	var missingProof []string
@@ -378,6 +401,12 @@ func (i *importRun) printProofAdvice(w io.Writer) {
 		fmt.Fprintf(w, "addresses from a sale: %d. Only the company that sold something may write to "+
 			"them without a consent. If this is another one, record address_from_sale=false\n",
 			out.FromSale)
+	}
+
+	if i.unversioned > 0 {
+		fmt.Fprintf(w, "consents without a notice version: %d. A policy with min_material denies "+
+			"them. If you know the version, import the list again with\n  --notice-version N\n",
+			i.unversioned)
 	}
 }
 

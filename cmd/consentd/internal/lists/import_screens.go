@@ -707,9 +707,10 @@ func (s *listScreens) askForProof(ctx context.Context, list *lists.Reader) (give
 			continue
 		}
 
-		// Consents without a date can't be used. If no other consent lacks a proof, the remaining
+		// Consents without a date can't be used. If no other consent lacks anything, the remaining
 		// questions are pointless.
-		if undated > 0 && s.flags.at.IsZero() && gaps.consents == 0 {
+		hasGaps := gaps.consents > 0 || len(gaps.unversioned) > 0
+		if undated > 0 && s.flags.at.IsZero() && !hasGaps {
 			return false, nil
 		}
 	}
@@ -772,7 +773,7 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 		text:      "Which reference has the proof, such as forms/2024?",
 		set:       setText(&options.Proof),
 	}, {
-		isMissing: options.NoticeVersion == 0 && isNeeded(3),
+		isMissing: options.NoticeVersion == 0 && (undated > 0 || len(gaps.unversioned) > 0),
 		text:      "Which version of the privacy notice did they see, such as 3?",
 		set:       setNoticeVersion,
 	}}

@@ -47,8 +47,7 @@ func TestImportStatusList(t *testing.T) {
 		"--dry-run",
 	)
 	if !strings.Contains(bare.Stdout, "without a full proof: 2.") ||
-		!strings.Contains(bare.Stdout,
-			"\n  --source SOURCE --proof REFERENCE --notice-version N\n") {
+		!strings.Contains(bare.Stdout, "\n  --source SOURCE --proof REFERENCE\n") {
 		t.Errorf("%+v", bare)
 	}
 
@@ -400,5 +399,28 @@ func TestImportWithoutPolicy(t *testing.T) {
 	got := clitest.Must(t, addr, "subject", "show", "anna@example.com", "--tenant", waiting)
 	if !strings.Contains(got, "WITHDRAWN") {
 		t.Errorf("the record is\n%s", got)
+	}
+}
+
+// TestImportWithoutNoticeVersion checks that a proof is complete without the version of the notice,
+// and that the import asks for the version only if the policy does.
+func TestImportWithoutNoticeVersion(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", `
+purposes:
+  tips: {bases: [consent], channels: {email: }}
+  news: {bases: [consent], notice: {current: 3, min_material: 2}, channels: {email: }}
+`))
+	list := clitest.WriteFile(t, "kontakte.csv", statusList)
+
+	for permission, needsVersion := range map[string]bool{"tips/email": false, "news/email": true} {
+		got := clitest.Must(t, addr, "import", list, "--permission", permission, "--dry-run",
+			"--at", "2026-12-01", "--method", "web_form", "--source", "form", "--proof", "forms/1")
+
+		asksForVersion := strings.Contains(got, "without a notice version: 3.")
+		if asksForVersion != needsVersion || strings.Contains(got, "without a full proof") {
+			t.Errorf("%s needs a version: %t, but the import says\n%s", permission, needsVersion, got)
+		}
 	}
 }
