@@ -203,7 +203,7 @@ n3 may have the last copy of acknowledged writes since 2027-01-15T08:00:00Z, wit
 Stop the service of n3. Then run on its machine:
     consentd cluster remove n3
 Then start n3 with an empty data directory and the same pseudonym key
-n2 refuses checks while its data is more than 2s old
+the staleness bound is 2s: no answer of n2 lags further behind
 the bound was lowered: for a while, writes may still take 1m0s to take effect everywhere
 n1 has led since 2027-01-15T08:00:00Z
 the last backup is of 2027-01-15T08:01:00Z

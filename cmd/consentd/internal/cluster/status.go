@@ -251,7 +251,7 @@ func (out *clusterOutput) memberTable(w io.Writer) {
 	}
 }
 
-// printWritability prints who leads, and whether a restore holds up writes.
+// printWritability prints the leader, the spare voters, and the progress of a restore.
 func (out *clusterOutput) printWritability(w io.Writer) {
 	leads := "nobody leads: nothing can be written"
 	if out.Leader != "" {
@@ -296,10 +296,8 @@ func (out *clusterOutput) printProblems(w io.Writer) {
 // printFacts prints the staleness bound, and the times and the latency that the server has sent.
 func (out *clusterOutput) printFacts(w io.Writer) {
 	if out.MaxStaleness != nil {
-		fmt.Fprintf(
-			w, "%s refuses checks while its data is more than %s old\n", out.NodeID,
-			*out.MaxStaleness,
-		)
+		fmt.Fprintf(w, "the staleness bound is %s: no answer of %s lags further behind\n",
+			*out.MaxStaleness, out.NodeID)
 	}
 	if out.EverywhereWithin != nil && *out.EverywhereWithin != *out.MaxStaleness {
 		fmt.Fprintf(w, "the bound was lowered: for a while, writes may still take %s to take effect "+
