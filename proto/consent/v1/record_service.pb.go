@@ -648,7 +648,8 @@ func (x *LaterConsent) GetGivenAt() *timestamppb.Timestamp {
 }
 
 // UncoveredName is a name that no policy has. An event with such a name isn't refused, because
-// blocking events never are. It takes effect once a policy has the name.
+// blocking events never are. It takes effect once a policy has the name. The old name of a renamed
+// channel isn't listed for an opt-out or its lifting, because these apply to the new name.
 type UncoveredName struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "tenant", "permission", "purpose" or "channel". For a tenant without a policy, only the tenant
