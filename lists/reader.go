@@ -316,9 +316,13 @@ func (r *Reader) completeRow(row *Row, f *file) {
 	// The events are filtered here, because files of events have no layout that could do it.
 	if f.options.DenialsOnly {
 		row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
+			if !f.options.IsBought() {
+				return isConsent(e)
+			}
+
 			// A bought list keeps only blocking events, and no invalid consent among them.
 			isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
-			return isConsent(e) || (f.options.IsBought() && (isGrant || !isDenial(e)))
+			return isGrant || !isDenial(e)
 		})
 	}
 	if isIgnored {

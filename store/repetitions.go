@@ -135,7 +135,9 @@ func (txn *entryTxn) isNeededRefusal(
 	// then ended that authorisation.
 	isEnded := func(h storedEvent) bool {
 		answer := h.event.Attributes.GuardianAuthorised
-		return answer != nil && *answer && history[before].at <= h.at && h.at <= refusal.at
+		isAuthorisation := answer != nil && *answer
+		isBetweenCopies := history[before].at <= h.at && h.at <= refusal.at
+		return isAuthorisation && isBetweenCopies
 	}
 	return s.links != nil && slices.ContainsFunc(s.links.others, func(l link) bool {
 		facts := txn.historyOf(l.key, txn.subject(l.key), consent.AttributesSet)
