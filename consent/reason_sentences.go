@@ -4,8 +4,12 @@ package consent
 // reason is given, so it says no more than the reason does.
 type Sentences struct {
 	Person, Staff LocalizedText
-	// Ruling is the sentence for an authority. It continues "Yes:" or "No:", and is true of now and
+	// Report is the sentence for an authority. It continues "Yes:" or "No:", and is true of now and
 	// of a past time. %s stands for the time of the consent or the opt-out.
+	Report LocalizedText
+	// Ruling is the former name of Report. Reason.Sentences sets both.
+	//
+	// Deprecated: use Report.
 	Ruling LocalizedText
 }
 
@@ -13,7 +17,11 @@ type Sentences struct {
 type LocalizedText [2]string
 
 // Sentences returns the sentences about a reason. They are empty for a reason of a later version.
-func (r Reason) Sentences() Sentences { return ruleSentences[r.explainingRule()].says }
+func (r Reason) Sentences() Sentences {
+	sentences := ruleSentences[r.explainingRule()].says
+	sentences.Ruling = sentences.Report
+	return sentences
+}
 
 // Source returns the legal source of a reason, as in docs/decisions.md. If several rules have the
 // reason, it is the source of the rule with the sentences.
@@ -43,8 +51,10 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You are under 18, and protected from this.",
 				"Sie sind unter 18 und davor geschützt."},
-			Staff:  LocalizedText{"Under 18, and protected from this.", "Unter 18 und davor geschützt."},
-			Ruling: LocalizedText{"under 18, and protected from this", "unter 18 und davor geschützt"},
+			Staff: LocalizedText{"Under 18, and protected from this.",
+				"Unter 18 und davor geschützt."},
+			Report: LocalizedText{"under 18, and protected from this",
+				"unter 18 und davor geschützt"},
 		},
 	},
 	ruleSpecialAds: {
@@ -54,7 +64,7 @@ var ruleSentences = [ruleCount]struct {
 				"Es braucht heikle Daten, etwa zu Gesundheit oder Glaube, und nichts erlaubt das."},
 			Staff: LocalizedText{"Sensitive data, such as health or belief, and nothing allows their use.",
 				"Heikle Daten wie Gesundheit oder Glaube, und nichts erlaubt ihre Nutzung."},
-			Ruling: LocalizedText{"it needs sensitive data, and nothing allows that",
+			Report: LocalizedText{"it needs sensitive data, and nothing allows that",
 				"es braucht heikle Daten, und nichts erlaubt das"},
 		},
 	},
@@ -64,7 +74,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"Your data was erased.", "Ihre Daten wurden gelöscht."},
 			Staff: LocalizedText{"Was erased, and nothing newer is recorded.",
 				"Wurde gelöscht, und nichts Neueres ist erfasst."},
-			Ruling: LocalizedText{"the data was erased %s, and nothing newer is recorded",
+			Report: LocalizedText{"the data was erased %s, and nothing newer is recorded",
 				"die Daten wurden %s gelöscht, und nichts Neueres ist erfasst"},
 		},
 	},
@@ -73,7 +83,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You want no advertising.", "Sie möchten keine Werbung."},
 			Staff:  LocalizedText{"Is on the suppression list.", "Steht auf der Sperrliste."},
-			Ruling: LocalizedText{"the person was put on the suppression list %s",
+			Report: LocalizedText{"the person was put on the suppression list %s",
 				"die Person wurde %s auf die Sperrliste gesetzt"},
 		},
 	},
@@ -82,17 +92,19 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"The use of your data is restricted.",
 				"Die Nutzung Ihrer Daten ist eingeschränkt."},
-			Staff: LocalizedText{"Processing is restricted.", "Die Verarbeitung ist eingeschränkt."},
-			Ruling: LocalizedText{"the use of the data was restricted %s",
+			Staff: LocalizedText{"Processing is restricted.",
+				"Die Verarbeitung ist eingeschränkt."},
+			Report: LocalizedText{"the use of the data was restricted %s",
 				"die Nutzung der Daten wurde %s eingeschränkt"},
 		},
 	},
 	ruleObjectedMarketing: {
 		about: []EventKind{Objected},
 		says: Sentences{
-			Person: LocalizedText{"You objected to advertising.", "Sie haben der Werbung widersprochen."},
-			Staff:  LocalizedText{"Objected to marketing.", "Hat der Werbung widersprochen."},
-			Ruling: LocalizedText{"the person objected to advertising %s",
+			Person: LocalizedText{"You objected to advertising.",
+				"Sie haben der Werbung widersprochen."},
+			Staff: LocalizedText{"Objected to marketing.", "Hat der Werbung widersprochen."},
+			Report: LocalizedText{"the person objected to advertising %s",
 				"die Person hat %s der Werbung widersprochen"},
 		},
 	},
@@ -103,7 +115,7 @@ var ruleSentences = [ruleCount]struct {
 				"Unsere Nachrichten an Sie kamen zurück."},
 			Staff: LocalizedText{"Messages to this address bounce.",
 				"Nachrichten an diese Adresse kommen zurück."},
-			Ruling: LocalizedText{"messages to this address bounced %s",
+			Report: LocalizedText{"messages to this address bounced %s",
 				"Nachrichten an diese Adresse kamen %s zurück"},
 		},
 	},
@@ -113,7 +125,8 @@ var ruleSentences = [ruleCount]struct {
 				"Ihr Browser oder Ihre App lehnt es ab."},
 			Staff: LocalizedText{"The browser or app refuses it.",
 				"Der Browser oder die App lehnt es ab."},
-			Ruling: LocalizedText{"the browser or app refuses it", "der Browser oder die App lehnt es ab"},
+			Report: LocalizedText{"the browser or app refuses it",
+				"der Browser oder die App lehnt es ab"},
 		},
 	},
 	ruleSignalObjected: {
@@ -122,7 +135,7 @@ var ruleSentences = [ruleCount]struct {
 				"Ihr Browser oder Ihre App widerspricht."},
 			Staff: LocalizedText{"The browser or app objects to it.",
 				"Der Browser oder die App widerspricht."},
-			Ruling: LocalizedText{"the browser or app objects to it",
+			Report: LocalizedText{"the browser or app objects to it",
 				"der Browser oder die App widerspricht"},
 		},
 	},
@@ -132,7 +145,7 @@ var ruleSentences = [ruleCount]struct {
 				"Ihr Browser oder Ihre App hat nicht eindeutig geantwortet."},
 			Staff: LocalizedText{"The browser or app gave no clear answer.",
 				"Der Browser oder die App hat nicht eindeutig geantwortet."},
-			Ruling: LocalizedText{"the browser or app gave no clear answer",
+			Report: LocalizedText{"the browser or app gave no clear answer",
 				"der Browser oder die App hat nicht eindeutig geantwortet"},
 		},
 	},
@@ -141,7 +154,8 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You opted out.", "Sie haben sich davon abgemeldet."},
 			Staff:  LocalizedText{"Opted out.", "Hat sich abgemeldet."},
-			Ruling: LocalizedText{"the consent was withdrawn %s", "die Einwilligung wurde %s widerrufen"},
+			Report: LocalizedText{"the consent was withdrawn %s",
+				"die Einwilligung wurde %s widerrufen"},
 		},
 	},
 	ruleRefused: {
@@ -149,7 +163,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You refused.", "Sie haben abgelehnt."},
 			Staff:  LocalizedText{"Was asked, and refused.", "Wurde gefragt und hat abgelehnt."},
-			Ruling: LocalizedText{"the person was asked, and refused %s",
+			Report: LocalizedText{"the person was asked, and refused %s",
 				"die Person wurde gefragt und hat %s abgelehnt"},
 		},
 	},
@@ -160,7 +174,8 @@ var ruleSentences = [ruleCount]struct {
 				"Sie haben dieser Nutzung Ihrer Daten widersprochen."},
 			Staff: LocalizedText{"Objected to this use of the data.",
 				"Hat dieser Verwendung widersprochen."},
-			Ruling: LocalizedText{"the person objected to this %s", "die Person hat dem %s widersprochen"},
+			Report: LocalizedText{"the person objected to this %s",
+				"die Person hat dem %s widersprochen"},
 		},
 	},
 	ruleAutomated: {
@@ -169,7 +184,7 @@ var ruleSentences = [ruleCount]struct {
 				"Eine Maschine allein würde über Sie entscheiden, und nichts erlaubt das."},
 			Staff: LocalizedText{"A machine alone would decide, and nothing allows that.",
 				"Eine Maschine allein würde entscheiden, und nichts erlaubt das."},
-			Ruling: LocalizedText{"a machine alone would decide, and nothing allows that",
+			Report: LocalizedText{"a machine alone would decide, and nothing allows that",
 				"eine Maschine allein würde entscheiden, und nichts erlaubt das"},
 		},
 	},
@@ -179,7 +194,7 @@ var ruleSentences = [ruleCount]struct {
 				"Es liest von Ihrem Gerät, und dem haben Sie nicht zugestimmt."},
 			Staff: LocalizedText{"Reads from the device, which needs consent.",
 				"Liest vom Gerät, und das braucht eine Einwilligung."},
-			Ruling: LocalizedText{"it reads from the device, which needs consent",
+			Report: LocalizedText{"it reads from the device, which needs consent",
 				"es liest vom Gerät, und das braucht eine Einwilligung"},
 		},
 	},
@@ -194,7 +209,7 @@ var ruleSentences = [ruleCount]struct {
 			Staff: LocalizedText{"Too young to agree alone, and no guardian did.",
 				"Zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
 					"nicht zugestimmt."},
-			Ruling: LocalizedText{"too young to agree alone, and no guardian did",
+			Report: LocalizedText{"too young to agree alone, and no guardian did",
 				"zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
 					"nicht zugestimmt"},
 		},
@@ -205,7 +220,7 @@ var ruleSentences = [ruleCount]struct {
 				"Werbung auf diesem Weg braucht Ihre Einwilligung."},
 			Staff: LocalizedText{"Advertising this way needs consent.",
 				"Werbung auf diesem Weg braucht eine Einwilligung."},
-			Ruling: LocalizedText{"advertising this way needs consent",
+			Report: LocalizedText{"advertising this way needs consent",
 				"Werbung auf diesem Weg braucht eine Einwilligung"},
 		},
 	},
@@ -215,7 +230,7 @@ var ruleSentences = [ruleCount]struct {
 				"Sie haben nicht zugestimmt, und die Regeln für Kunden sind nicht erfüllt."},
 			Staff: LocalizedText{"Something is missing for writing to an existing customer.",
 				"Etwas fehlt, um Bestandskunden anzuschreiben."},
-			Ruling: LocalizedText{"no consent is recorded, and something is missing for " +
+			Report: LocalizedText{"no consent is recorded, and something is missing for " +
 				"writing to a customer",
 				"keine Einwilligung ist erfasst, und für Nachrichten an Bestandskunden " +
 					"fehlt etwas"},
@@ -227,7 +242,8 @@ var ruleSentences = [ruleCount]struct {
 				"Unser Interesse ist nicht dokumentiert."},
 			Staff: LocalizedText{"The interest isn't documented.",
 				"Das Interesse ist nicht dokumentiert."},
-			Ruling: LocalizedText{"the interest isn't documented", "das Interesse ist nicht dokumentiert"},
+			Report: LocalizedText{"the interest isn't documented",
+				"das Interesse ist nicht dokumentiert"},
 		},
 	},
 	ruleNoRelationship: {
@@ -236,7 +252,7 @@ var ruleSentences = [ruleCount]struct {
 				"Es ist für andere, etwa für Kunden."},
 			Staff: LocalizedText{"Isn't a customer, as far as is recorded.",
 				"Keine Kundenbeziehung ist erfasst."},
-			Ruling: LocalizedText{"no customer relationship is recorded",
+			Report: LocalizedText{"no customer relationship is recorded",
 				"keine Kundenbeziehung ist erfasst"},
 		},
 	},
@@ -245,7 +261,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You haven't agreed.", "Sie haben nicht zugestimmt."},
 			Staff:  LocalizedText{"No consent is recorded.", "Keine Einwilligung ist erfasst."},
-			Ruling: LocalizedText{"no consent is recorded", "keine Einwilligung ist erfasst"},
+			Report: LocalizedText{"no consent is recorded", "keine Einwilligung ist erfasst"},
 		},
 	},
 	ruleRequested: {
@@ -255,7 +271,7 @@ var ruleSentences = [ruleCount]struct {
 				"Sie wurden gefragt und haben noch nicht geantwortet."},
 			Staff: LocalizedText{"Was asked, and hasn't answered yet.",
 				"Wurde gefragt und hat noch nicht geantwortet."},
-			Ruling: LocalizedText{"the person was asked %s, and didn't answer",
+			Report: LocalizedText{"the person was asked %s, and didn't answer",
 				"die Person wurde %s gefragt und hat nicht geantwortet"},
 		},
 	},
@@ -265,7 +281,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"The recorded consent isn't valid.",
 				"Die erfasste Einwilligung ist unwirksam."},
 			Staff:  LocalizedText{"The consent is invalid.", "Die Einwilligung ist unwirksam."},
-			Ruling: LocalizedText{"the consent is invalid", "die Einwilligung ist unwirksam"},
+			Report: LocalizedText{"the consent is invalid", "die Einwilligung ist unwirksam"},
 		},
 	},
 	ruleUnproven: {
@@ -274,7 +290,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"We can't prove that you agreed.",
 				"Wir können nicht belegen, dass Sie zugestimmt haben."},
 			Staff:  LocalizedText{"Nothing proves the consent.", "Nichts belegt die Einwilligung."},
-			Ruling: LocalizedText{"nothing proves the consent", "nichts belegt die Einwilligung"},
+			Report: LocalizedText{"nothing proves the consent", "nichts belegt die Einwilligung"},
 		},
 	},
 	ruleUnconfirmed: {
@@ -283,7 +299,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"You haven't confirmed it.", "Sie haben es nicht bestätigt."},
 			Staff: LocalizedText{"The subscription wasn't confirmed.",
 				"Die Anmeldung wurde nicht bestätigt."},
-			Ruling: LocalizedText{"the consent given %s wasn't confirmed",
+			Report: LocalizedText{"the consent given %s wasn't confirmed",
 				"die %s erteilte Einwilligung wurde nicht bestätigt"},
 		},
 	},
@@ -294,7 +310,7 @@ var ruleSentences = [ruleCount]struct {
 				"Ihre Einwilligung gilt erst ab einem späteren Tag."},
 			Staff: LocalizedText{"The consent starts on a later day.",
 				"Die Einwilligung gilt erst ab einem späteren Tag."},
-			Ruling: LocalizedText{"the consent only starts on a later day",
+			Report: LocalizedText{"the consent only starts on a later day",
 				"die Einwilligung gilt erst ab einem späteren Tag"},
 		},
 	},
@@ -303,7 +319,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"Your consent has expired.", "Ihre Einwilligung ist abgelaufen."},
 			Staff:  LocalizedText{"The consent has expired.", "Die Einwilligung ist abgelaufen."},
-			Ruling: LocalizedText{"the consent given %s has expired",
+			Report: LocalizedText{"the consent given %s has expired",
 				"die %s erteilte Einwilligung ist abgelaufen"},
 		},
 	},
@@ -314,7 +330,7 @@ var ruleSentences = [ruleCount]struct {
 				"Wir haben Ihre Einwilligung zu lange nicht genutzt."},
 			Staff: LocalizedText{"The consent wasn't used for too long.",
 				"Die Einwilligung wurde zu lange nicht genutzt."},
-			Ruling: LocalizedText{"the consent given %s wasn't used for too long",
+			Report: LocalizedText{"the consent given %s wasn't used for too long",
 				"die %s erteilte Einwilligung wurde zu lange nicht genutzt"},
 		},
 	},
@@ -325,7 +341,7 @@ var ruleSentences = [ruleCount]struct {
 				"Was wir Ihnen bei der Einwilligung gesagt haben, reicht heute nicht mehr."},
 			Staff: LocalizedText{"Agreed to a notice that is out of date.",
 				"Hat einem Hinweis zugestimmt, der heute zu wenig sagt."},
-			Ruling: LocalizedText{"the consent given %s rests on a notice that is out of date",
+			Report: LocalizedText{"the consent given %s rests on a notice that is out of date",
 				"die %s erteilte Einwilligung beruht auf einem Hinweis, der zu wenig sagt"},
 		},
 	},
@@ -335,7 +351,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"You agreed.", "Sie haben zugestimmt."},
 			Staff: LocalizedText{"Gave consent, with all that it needs.",
 				"Die Einwilligung liegt vor, mit allem, was dazugehört."},
-			Ruling: LocalizedText{"consent was given %s", "die Einwilligung wurde %s erteilt"},
+			Report: LocalizedText{"consent was given %s", "die Einwilligung wurde %s erteilt"},
 		},
 	},
 	ruleCustomer: {
@@ -344,7 +360,7 @@ var ruleSentences = [ruleCount]struct {
 				"Für ähnliche Waren wie die gekauften, weil Sie Kundin oder Kunde sind."},
 			Staff: LocalizedText{"An existing customer, who was told how to object.",
 				"Eine Kundenbeziehung besteht, und auf das Widerspruchsrecht wurde hingewiesen."},
-			Ruling: LocalizedText{"the person is an existing customer",
+			Report: LocalizedText{"the person is an existing customer",
 				"es besteht eine Kundenbeziehung"},
 		},
 	},
@@ -354,7 +370,7 @@ var ruleSentences = [ruleCount]struct {
 				"Wir haben ein berechtigtes Interesse, und Sie haben nicht widersprochen."},
 			Staff: LocalizedText{"The interest is documented, and the person hasn't objected.",
 				"Das Interesse ist dokumentiert, und nichts steht dagegen."},
-			Ruling: LocalizedText{"the interest is documented, and the person hadn't objected",
+			Report: LocalizedText{"the interest is documented, and the person hadn't objected",
 				"das Interesse ist dokumentiert, und nichts steht dagegen"},
 		},
 	},
@@ -363,36 +379,40 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"Your contract needs it.", "Ihr Vertrag macht es nötig."},
 			Staff: LocalizedText{"Needed for a contract that is active.",
 				"Nötig für einen laufenden Vertrag."},
-			Ruling: LocalizedText{"a contract needs it", "ein Vertrag macht es nötig"},
+			Report: LocalizedText{"a contract needs it", "ein Vertrag macht es nötig"},
 		},
 	},
 	ruleNoContract: {
 		says: Sentences{
 			Person: LocalizedText{"No contract with you needs it.",
 				"Kein Vertrag mit Ihnen macht es nötig."},
-			Staff:  LocalizedText{"No active contract needs this.", "Kein laufender Vertrag braucht das."},
-			Ruling: LocalizedText{"no active contract needs it", "kein laufender Vertrag braucht das"},
+			Staff: LocalizedText{"No active contract needs this.",
+				"Kein laufender Vertrag braucht das."},
+			Report: LocalizedText{"no active contract needs it",
+				"kein laufender Vertrag braucht das"},
 		},
 	},
 	ruleStatute: {
 		says: Sentences{
 			Person: LocalizedText{"A law demands it.", "Ein Gesetz verlangt es."},
 			Staff:  LocalizedText{"A statute demands it.", "Ein Gesetz verlangt es."},
-			Ruling: LocalizedText{"a law demands it", "ein Gesetz verlangt es"},
+			Report: LocalizedText{"a law demands it", "ein Gesetz verlangt es"},
 		},
 	},
 	ruleVitalInterest: {
 		says: Sentences{
 			Person: LocalizedText{"It protects somebody's life.", "Es schützt jemandes Leben."},
 			Staff:  LocalizedText{"It protects somebody's life.", "Es schützt jemandes Leben."},
-			Ruling: LocalizedText{"it protects somebody's life", "es schützt jemandes Leben"},
+			Report: LocalizedText{"it protects somebody's life", "es schützt jemandes Leben"},
 		},
 	},
 	rulePublicTask: {
 		says: Sentences{
-			Person: LocalizedText{"It serves a public task.", "Es dient einer öffentlichen Aufgabe."},
-			Staff:  LocalizedText{"It serves a public task.", "Es dient einer öffentlichen Aufgabe."},
-			Ruling: LocalizedText{"it serves a public task", "es dient einer öffentlichen Aufgabe"},
+			Person: LocalizedText{"It serves a public task.",
+				"Es dient einer öffentlichen Aufgabe."},
+			Staff: LocalizedText{"It serves a public task.",
+				"Es dient einer öffentlichen Aufgabe."},
+			Report: LocalizedText{"it serves a public task", "es dient einer öffentlichen Aufgabe"},
 		},
 	},
 	rulePresumed: {
@@ -401,7 +421,7 @@ var ruleSentences = [ruleCount]struct {
 				"Sie handeln für ein Unternehmen, dessen Einverständnis wir annehmen dürfen."},
 			Staff: LocalizedText{"A business that would agree to a call.",
 				"Ein Unternehmen, das mit einem Anruf einverstanden wäre."},
-			Ruling: LocalizedText{"a business that would agree to a call",
+			Report: LocalizedText{"a business that would agree to a call",
 				"ein Unternehmen, das mit einem Anruf einverstanden wäre"},
 		},
 	},
@@ -409,7 +429,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"Nothing allows it.", "Nichts erlaubt es."},
 			Staff:  LocalizedText{"No rule allows it.", "Keine Regel erlaubt es."},
-			Ruling: LocalizedText{"no rule allows it", "keine Regel erlaubt es"},
+			Report: LocalizedText{"no rule allows it", "keine Regel erlaubt es"},
 		},
 	},
 }

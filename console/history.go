@@ -113,7 +113,7 @@ func (r *request) describeUse(entry *eventData, words *people.Renderer, use *con
 	entry.what = strings.TrimSuffix(words.Event(&consentv1.RecordedEvent{Event: bare}).Text, ".")
 
 	for _, name := range use.GetScope().GetPermissions() {
-		link := useLink{words.Permission(name), r.who.rulingPath(name, entry.at)}
+		link := useLink{words.Permission(name), r.who.reportPath(name, entry.at)}
 		entry.Asks = append(entry.Asks, link)
 	}
 }
@@ -177,8 +177,8 @@ func collectUses(entries []eventData) (list []eventData) {
 	return list
 }
 
-// rulingPath returns the path of the page about a permission at a time. The zero time is now.
-func (p person) rulingPath(permission string, at time.Time) string {
+// reportPath returns the path of the page about a permission at a time. The zero time is now.
+func (p person) reportPath(permission string, at time.Time) string {
 	when := "now"
 	if !at.IsZero() {
 		when = at.UTC().Format(time.RFC3339Nano)

@@ -97,18 +97,18 @@ func (r *request) furtherIDs() (also []string, mistake phrase) {
 	return also, mistake
 }
 
-// sendRuling sends a ruling as a letter to the person, or as a page for an authority.
-func sendRuling(r *request) error {
-	ruling, err := r.ruling()
+// sendReport sends a report as a letter to the person, or as a page for an authority.
+func sendReport(r *request) error {
+	report, err := r.decisionReport()
 	if err != nil {
 		return err
 	}
-	about := ruling.Permission + " " + ruling.At.In(r.console.o.Zone).Format(time.DateOnly)
+	about := report.Permission + " " + report.At.In(r.console.o.Zone).Format(time.DateOnly)
 	if r.PostFormValue("authority") == "" {
-		return r.sendLetter("answer "+about, ruling.Letter)
+		return r.sendLetter("answer "+about, report.Letter)
 	}
 	return r.sendLetter("proof "+about,
-		func(w io.Writer, l people.Letter) error { return ruling.HTML(w, l.Language, l.Zone) })
+		func(w io.Writer, l people.Letter) error { return report.HTML(w, l.Language, l.Zone) })
 }
 
 // sendConfirmation sends a letter that confirms what a form has recorded.

@@ -26,13 +26,13 @@ type listData struct {
 	Recorded                   []importData
 
 	*listResult
-	Refusals, Bounces, Consents int // people in the list that can be recorded
-	Read                        []readList
-	Sums                        map[string]int // of all rows, by class
-	Bar                         []barPart
-	Reasons                     []listReason
-	Rows                        []rejectedRow
-	Download                    string // its extension; empty if there is none
+	OptOuts, Bounces, Consents int // people in the list that can be recorded
+	Read                       []readList
+	Sums                       map[string]int // of all rows, by class
+	Bar                        []barPart
+	Reasons                    []listReason
+	Rows                       []rejectedRow
+	Download                   string // its extension; empty if there is none
 
 	Problem    string // why there is no result
 	File       string // with the problem, if there are several
@@ -60,7 +60,7 @@ func (r *request) describeCheck(c *listCheck) listData {
 		for _, list := range c.result.lists {
 			data.Read = append(data.Read, readList{listTitle(list.File, r.language), &list.Schema})
 		}
-		data.Refusals = len(c.result.refusals)
+		data.OptOuts = len(c.result.refusals)
 		data.Bounces = len(c.result.bounces)
 		data.Consents = len(c.result.consents)
 		data.At = words.Time(c.result.at)
@@ -123,8 +123,8 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	}
 
 	// The page doesn't offer to record what is recorded already.
-	if c.holds(recordRefusals) {
-		data.Refusals, data.Bounces = 0, 0
+	if c.holds(recordOptOuts) {
+		data.OptOuts, data.Bounces = 0, 0
 	}
 	if c.holds(recordAll) {
 		data.Consents = 0

@@ -43,7 +43,7 @@ type listResult struct {
 
 	listPeople                      // whom an import records
 	others     map[string]peopleSet // who opt out of other channels than the list's
-	Missed     missedRefusals
+	Missed     missedOptOuts
 }
 
 // checkedList is a file or sheet that was read.
@@ -120,17 +120,17 @@ func isID(text string) bool {
 	return !isSplit || (len(start) <= longestPrefix && !strings.Contains(rest, " "))
 }
 
-// missedRefusals counts the rows with an opt-out that an import of the list would miss.
-type missedRefusals struct {
+// missedOptOuts counts the rows with an opt-out that an import of the list would miss.
+type missedOptOuts struct {
 	Open      int // may be an opt-out: a question about them is open
 	NoCountry int // phone numbers in them need a country
 	Unread    int // phone numbers in them can't be read
 	Lost      int // nobody can tell whose it is
 }
 
-func (m missedRefusals) Any() bool { return m != missedRefusals{} }
+func (m missedOptOuts) Any() bool { return m != missedOptOuts{} }
 
-func (m *missedRefusals) add(row *lists.Row) {
+func (m *missedOptOuts) add(row *lists.Row) {
 	why, found := errors.AsType[*lists.RowError](errors.Join(row.Err, row.LeftOut))
 	if found && why.Reason() == "LOST_DENIAL" {
 		m.Lost++

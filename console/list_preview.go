@@ -63,7 +63,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 		listData: r.describeCheck(&now), Part: part, Sequence: len(now.recorded),
 		Ways: deniedWays(words, now.result.others),
 	}
-	if part == recordRefusals {
+	if part == recordOptOuts {
 		data.Consents = 0
 	}
 	if changes != nil {
@@ -175,7 +175,7 @@ func (c *Console) compareList(
 		}
 	}
 
-	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: part == recordRefusals}
+	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: part == recordOptOuts}
 	changes, _ := importer.Compare(ctx, check.owner.client.ForTenant(c.o.Tenant), list, options, visit)
 
 	// The method add returns true for an id that isn't in the set.

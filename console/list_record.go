@@ -18,9 +18,9 @@ import (
 
 // What can be recorded of a checked list, and the undo of that, as the last part of the address.
 const (
-	recordAll      = "import"
-	recordRefusals = "refusals"
-	undoList       = "undo"
+	recordAll     = "import"
+	recordOptOuts = "refusals"
+	undoList      = "undo"
 )
 
 // maxLater limits the people whom the page about an undo names.
@@ -30,7 +30,7 @@ const maxLater = 100
 type recordedList struct {
 	listPeople // of the rows that the server has accepted
 
-	part     string // recordAll, recordRefusals or undoList
+	part     string // recordAll, recordOptOuts or undoList
 	at       time.Time
 	number   uint64 // by which it is undone; 0 if it can't be
 	summary  importer.Summary
@@ -94,7 +94,7 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 		}
 	}
 	server := check.owner.client.ForTenant(c.o.Tenant)
-	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: into.part == recordRefusals}
+	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: into.part == recordOptOuts}
 	summary, err := importer.Import(ctx, server, list, options, visit)
 
 	into.summary = *summary
@@ -124,7 +124,7 @@ func (r *request) begin(c *listCheck, about *recordedList, run func()) error {
 // it has nothing else.
 func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 	o := u.options
-	if o.Unmarked, o.IgnoreBought = true, false; part == recordRefusals {
+	if o.Unmarked, o.IgnoreBought = true, false; part == recordOptOuts {
 		o.DenialsOnly, o.Lists = true, map[string]lists.Options{}
 		for name, own := range u.options.Lists {
 			own.DenialsOnly = true
@@ -136,11 +136,11 @@ func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 
 // importData describes an import by this console, or an undo.
 type importData struct {
-	Path, Part, At              string // Path is that of its page
-	Number                      uint64
-	Refusals, Bounces, Consents int // people
-	Written, Rejected           int // rows
-	IsUndone                    bool
+	Path, Part, At             string // Path is that of its page
+	Number                     uint64
+	OptOuts, Bounces, Consents int // people
+	Written, Rejected          int // rows
+	IsUndone                   bool
 }
 
 // recordedLists describes the imports of a check.
@@ -149,7 +149,7 @@ func (r *request) recordedLists(c *listCheck) (all []importData) {
 		all = append(all, importData{
 			Path: fmt.Sprintf("%s/recorded/%d", c.path, i+1), Part: one.part,
 			At: r.words(0).Time(one.at), Number: one.number, IsUndone: one.isUndone.Load(),
-			Refusals: len(one.refusals), Bounces: len(one.bounces), Consents: len(one.consents),
+			OptOuts: len(one.refusals), Bounces: len(one.bounces), Consents: len(one.consents),
 			Written: one.summary.Written, Rejected: one.summary.Rejected,
 		})
 	}

@@ -31,7 +31,8 @@ func TestPolicyPage(t *testing.T) {
 	if news := b.get("/policy", http.StatusOK).text; strings.Count(news, ">version 2<") != 2 {
 		t.Errorf("what another title changed holds since version 2:\n%s", news)
 	}
-	b.get("/policy/1", http.StatusOK).mustHave(t, "Earlier policy, version 1,", "Back to what holds now")
+	b.get("/policy/1", http.StatusOK).mustHave(t, "Earlier policy, version 1,",
+		"Back to what applies now")
 	b.get("/policy/4", http.StatusNotFound)
 	if got := b.get("/policy/1/yaml", http.StatusOK).text; got != testPolicy {
 		t.Errorf("the document of version 1 is\n%s", got)

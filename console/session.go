@@ -185,10 +185,10 @@ var neededRoles = map[string][]string{
 	"policy":  {"read", "policy", "operate"},
 	"cluster": {"operate", "observe"},
 
-	recordAll:      {"record"},
-	recordRefusals: {"record", "refuse"},
-	undoList:       {"record"},
-	"try":          {"policy", "read"},
+	recordAll:     {"record"},
+	recordOptOuts: {"record", "refuse"},
+	undoList:      {"record"},
+	"try":         {"policy", "read"},
 
 	actionWithdraw: {"record", "refuse"},
 	"object":       {"record", "refuse"},

@@ -283,17 +283,17 @@ func isOfMinor(reason consent.Reason) bool {
 // HTML writes the report as a page for an authority, in one of Languages. It needs no other file,
 // and names who recorded each event.
 func (r *DecisionReport) HTML(w io.Writer, tag string, zone *time.Location) error {
-	return r.write(w, "ruling", Letter{Language: tag, Zone: zone})
+	return r.write(w, "report", Letter{Language: tag, Zone: zone})
 }
 
 // Letter writes the report as a letter to the person. It names no callers.
 func (r *DecisionReport) Letter(w io.Writer, l Letter) error {
-	return r.write(w, "ruling-letter", l)
+	return r.write(w, "report-letter", l)
 }
 
 func (r *DecisionReport) write(w io.Writer, name string, l Letter) error {
 	return l.write(w, name, r.newest, time.Now(), func(words *Renderer) any {
-		words.forStaff = name == "ruling"
+		words.forStaff = name == "report"
 		return struct {
 			*DecisionReportText
 			Subject string
