@@ -22,28 +22,60 @@ var readmeProgram = regexp.MustCompile("(?s)Save this as `([a-z.]+)`.*?```[a-z]+
 // readmePolicy matches the policy in the README of a client.
 var readmePolicy = regexp.MustCompile(`echo '(.*)' >policy\.yaml`)
 
-// readmeText is what the README of a client has of a program, and of the server for it.
-type readmeText struct{ name, program, policy string }
+// clientProgram is a program for the package of a language, with the policy of its README.
+type clientProgram struct{ language, name, text, policy string }
 
-// readReadme returns the first program after some text of a README.
-func readReadme(t *testing.T, language, after string) readmeText {
+// readReadme returns the README of a client, and its policy.
+func readReadme(t *testing.T, language string) (readme, policy string) {
 	t.Helper()
-	text, err := os.ReadFile("../../clients/" + language + "/README.md")
-	if err != nil {
-		t.Fatal(err)
+	readme = readCheckout(t, "clients/"+language+"/README.md")
+	found := readmePolicy.FindStringSubmatch(readme)
+	if found == nil {
+		t.Fatalf("the README for %s has no policy", language)
 	}
-	_, rest, _ := strings.Cut(string(text), after)
-	program := readmeProgram.FindStringSubmatch(rest)
-	policy := readmePolicy.FindStringSubmatch(string(text))
-	if program == nil || policy == nil {
-		t.Fatalf("the README for %s has no program after %q, or no policy", language, after)
-	}
-	return readmeText{program[1], program[2], policy[1]}
+	return readme, found[1]
 }
 
-// programAt returns the program for a server at an address.
-func (r readmeText) programAt(api string) string {
-	return strings.ReplaceAll(r.program, "127.0.0.1:7436", api)
+// firstProgram returns the program that the README of a client has in full.
+func firstProgram(t *testing.T, language string) clientProgram {
+	t.Helper()
+	readme, policy := readReadme(t, language)
+	found := readmeProgram.FindStringSubmatch(readme)
+	if found == nil {
+		t.Fatalf("the README for %s has no program", language)
+	}
+	return clientProgram{language: language, name: found[1], text: found[2], policy: policy}
+}
+
+// exampleProgram returns a program that the README of a client copies from the examples.
+func exampleProgram(t *testing.T, language, name string) clientProgram {
+	t.Helper()
+	readme, policy := readReadme(t, language)
+	path := "examples/packages/" + language + "/" + name
+	if !strings.Contains(readme, `    cp "$CONSENTD/`+path+`" .`) {
+		t.Fatalf("the README for %s doesn't copy %s", language, path)
+	}
+
+	text := readCheckout(t, path)
+	return clientProgram{language: language, name: name, text: text, policy: policy}
+}
+
+// install saves the program for a server's HTTP address, and returns its folder.
+func (p clientProgram) install(t *testing.T, api string) (folder string) {
+	t.Helper()
+	folder = t.TempDir()
+	installClient(t, p.language, folder)
+	writeProgram(t, folder, p.name, strings.ReplaceAll(p.text, "127.0.0.1:7436", api))
+	return folder
+}
+
+// installWithServer starts a server as the README describes it, and installs the program for it.
+func (p clientProgram) installWithServer(t *testing.T) (folder string) {
+	t.Helper()
+	api := testnet.FreeAddress(t)
+	clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--http-listen", api,
+		"--policy", clitest.WriteFile(t, "policy.yaml", p.policy))
+	return p.install(t, api)
 }
 
 // installClient makes the package of a language available to the programs in a folder.
@@ -71,36 +103,32 @@ func installClient(t *testing.T, language, folder string) {
 	}
 }
 
-// clientReadme is a README of clients, with a server as it describes. clients/cases_test.go tests
-// the packages themselves.
-type clientReadme struct {
-	folder  string // with the program and its package
-	program string // its name
-}
-
-// openReadme starts a server, and saves the program with its address, and the page's for itself.
-func openReadme(t *testing.T, language, page string) clientReadme {
-	t.Helper()
-	readme, api := readReadme(t, language, ""), testnet.FreeAddress(t)
-	clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--http-listen", api,
-		"--policy", clitest.WriteFile(t, "policy.yaml", readme.policy))
-	host, port, _ := strings.Cut(page, ":")
-	folder := t.TempDir()
-	installClient(t, language, folder)
-	writeProgram(t, folder, readme.name,
-		strings.ReplaceAll(readme.programAt(api), "8000, '127.0.0.1'", port+", '"+host+"'"))
-	return clientReadme{folder, readme.name}
-}
-
-func TestPythonReadme(t *testing.T) {
+// TestFirstProgramsOfReadmes runs the first program of each README. clients/cases_test.go tests the
+// packages themselves.
+func TestFirstProgramsOfReadmes(t *testing.T) {
 	t.Parallel()
-	python := lookRuntime(t, "/usr/bin/python3")
-	readme := openReadme(t, "python", "")
-	cmd := exec.CommandContext(t.Context(), python, readme.program)
-	cmd.Dir, cmd.Env = readme.folder, append(os.Environ(), "PYTHONPATH="+readme.folder)
-	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "customer-1002\n" {
-		t.Errorf("%v, and printed:\n%s", err, out)
+	for _, tt := range []struct{ language, command, want string }{
+		{"python", "/usr/bin/python3", "customer-1002\n"},
+		{"javascript", "node", "Chosen for you\n"},
+		{"php", "php", "Chosen for you\n"},
+	} {
+		t.Run(tt.language, func(t *testing.T) {
+			t.Parallel()
+			program := firstProgram(t, tt.language)
+			cmd := exec.CommandContext(t.Context(), lookRuntime(t, tt.command), program.name)
+			cmd.Dir = program.installWithServer(t)
+
+			if out, err := cmd.CombinedOutput(); err != nil || string(out) != tt.want {
+				t.Errorf("%v, and printed %q, want %q", err, out, tt.want)
+			}
+		})
 	}
+}
+
+// TestTypesOfPythonExamples checks the programs that the pages link.
+func TestTypesOfPythonExamples(t *testing.T) {
+	t.Parallel()
+	checkPythonTypes(t, "../../examples/comparing", "../../examples/packages/python")
 }
 
 // TestServerForTests runs the program that docs/sdk.md has for tests in other languages.
@@ -109,11 +137,13 @@ func TestServerForTests(t *testing.T) {
 	runPage(t, "sdk.md", "**In other languages**", "\nAlso test", "", "http://127.0.0.1:")
 }
 
-func TestJavaScriptReadme(t *testing.T) {
+func TestPreferencePageInJavaScript(t *testing.T) {
 	t.Parallel()
 	node, page := lookRuntime(t, "node"), testnet.FreeAddress(t)
-	readme := openReadme(t, "javascript", page)
-	home := readme.serve(t, page, node, readme.program)
+	host, port, _ := strings.Cut(page, ":")
+	program := exampleProgram(t, "javascript", "preferences.js")
+	program.text = strings.ReplaceAll(program.text, "8000, '127.0.0.1'", port+", '"+host+"'")
+	home := servePage(t, program.installWithServer(t), page, node, program.name)
 
 	for _, save := range []struct {
 		form url.Values
@@ -132,11 +162,11 @@ func TestJavaScriptReadme(t *testing.T) {
 	}
 }
 
-func TestPHPReadme(t *testing.T) {
+func TestSignUpFormInPHP(t *testing.T) {
 	t.Parallel()
 	php, page := lookRuntime(t, "php"), testnet.FreeAddress(t)
-	readme := openReadme(t, "php", page)
-	home := readme.serve(t, page, php, "-S", page, readme.program)
+	program := exampleProgram(t, "php", "signup.php")
+	home := servePage(t, program.installWithServer(t), page, php, "-S", page, program.name)
 
 	if got := postPage(t, home, nil); !strings.Contains(got, "bestsellers") {
 		t.Errorf("without a consent, the page is:\n%s", got)
@@ -147,11 +177,11 @@ func TestPHPReadme(t *testing.T) {
 	}
 }
 
-// serve starts the program, and returns the URL of its page.
-func (r clientReadme) serve(t *testing.T, page, command string, args ...string) string {
+// servePage starts a program in a folder, and returns the URL of its page.
+func servePage(t *testing.T, folder, page, command string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(command, args...)
-	cmd.Dir = r.folder
+	cmd.Dir = folder
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -17,28 +17,30 @@ import (
 // person withdraws while consentd is away. Then the shop's program is killed, too.
 func TestClientReadmeWithdrawals(t *testing.T) {
 	t.Parallel()
-	for language, command := range map[string]string{
-		"python": "/usr/bin/python3", "javascript": "node", "php": "php",
+	for _, tt := range []struct{ language, command, name string }{
+		{"python", "/usr/bin/python3", "withdrawals.py"},
+		{"javascript", "node", "withdrawals.js"},
+		{"php", "php", "withdrawals.php"},
 	} {
-		t.Run(language, func(t *testing.T) {
+		t.Run(tt.language, func(t *testing.T) {
 			t.Parallel()
-			command := lookRuntime(t, command)
-			if language == "javascript" {
+			command := lookRuntime(t, tt.command)
+			if tt.language == "javascript" {
 				command = nodeWithSQLite(t, command)
 			}
-			readme := readReadme(t, language, "\n## Withdrawals\n")
+			program := exampleProgram(t, tt.language, tt.name)
 			address, api := testnet.FreeAddress(t), testnet.FreeAddress(t)
-			data, folder := filepath.Join(t.TempDir(), "data"), t.TempDir()
+			data := filepath.Join(t.TempDir(), "data")
 			flags := []string{
-				"--http-listen", api, "--policy", clitest.WriteFile(t, "policy.yaml", readme.policy),
+				"--http-listen", api,
+				"--policy", clitest.WriteFile(t, "policy.yaml", program.policy),
 			}
 			consentd := clitest.Plain.ReplicaAt(t, address, data, flags...)
 			clitest.Must(t, address, "record", "grant", "customer-7", "recommendations",
 				"--notice-version", "1", "--method", "web_form", "--source", "shop", "--proof", "forms/1")
-			installClient(t, language, folder)
-			writeProgram(t, folder, readme.name, readme.programAt(api))
+			folder := program.install(t, api)
 			run := func(args ...string) *exec.Cmd {
-				shop := exec.Command(command, append([]string{readme.name}, args...)...)
+				shop := exec.Command(command, append([]string{program.name}, args...)...)
 				shop.Dir, shop.Env = folder, append(os.Environ(), "PYTHONPATH="+folder)
 				return shop
 			}

@@ -42,6 +42,16 @@ func checkout(t *testing.T) string {
 	return folder
 }
 
+// readCheckout returns a file of the source code, by its path from the top folder.
+func readCheckout(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(checkout(t), path))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
 // runScript runs a script with consentd in a folder.
 func runScript(t *testing.T, folder, script string, env ...string) (output string, err error) {
 	t.Helper()

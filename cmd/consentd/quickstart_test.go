@@ -48,22 +48,25 @@ func TestQuickstart(t *testing.T) {
 		"WITHDRAWN", "contextual ad", "contextual ad")
 }
 
-// TestQuickstartQuotesItsProgram checks that the page's lines of Go are those that the tests run.
-func TestQuickstartQuotesItsProgram(t *testing.T) {
-	page, err := os.ReadFile("../../docs/quickstart.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	program, err := os.ReadFile("../../examples/quickstart/main.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+// TestPagesQuoteTheirPrograms checks that the lines on a page are those that the tests run.
+func TestPagesQuoteTheirPrograms(t *testing.T) {
+	block := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```")
+	indentation := regexp.MustCompile(`(?m)^[ \t]+`)
+	for _, tt := range []struct{ page, heading, program string }{
+		{"docs/quickstart.md", "## 3. Ask", "examples/quickstart/main.go"},
+		{"docs/comparing.md", "## 2. Compare", "examples/comparing/compare.py"},
+		{"docs/comparing.md", "## 5. Decide", "examples/comparing/decide.py"},
+	} {
+		_, section, _ := strings.Cut(readCheckout(t, tt.page), tt.heading)
+		quote := block.FindStringSubmatch(indentation.ReplaceAllString(section, ""))
+		if quote == nil {
+			t.Fatalf("%s has no lines of a program below %q", tt.page, tt.heading)
+		}
 
-	_, quote, _ := strings.Cut(string(page), "```go\n")
-	quote, _, found := strings.Cut(quote, "```")
-	unindented := strings.ReplaceAll(string(program), "\n\t", "\n")
-	if !found || !strings.Contains(unindented, quote) {
-		t.Errorf("examples/quickstart/main.go lacks the lines of the page:\n%s", quote)
+		program := indentation.ReplaceAllString(readCheckout(t, tt.program), "")
+		if !strings.Contains(program, quote[1]) {
+			t.Errorf("%s lacks the lines of %s:\n%s", tt.program, tt.page, quote[1])
+		}
 	}
 }
 
@@ -100,10 +103,10 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	page = regexp.MustCompile(`(?m)^    \S*consentd serve --dev .*`).ReplaceAllString(page,
 		"$0 >log 2>&1 &\n    until grep -qs 'is ready' log; do kill -0 $$! || exit; sleep 0.1; done")
 
-	replica := testnet.FreeAddress(t)
+	replica, api := testnet.FreeAddress(t), testnet.FreeAddress(t)
 	page = strings.NewReplacer(
 		"bin/", "",
-		"127.0.0.1:7433", replica, "127.0.0.1:7436", testnet.FreeAddress(t),
+		"127.0.0.1:7433", replica, "127.0.0.1:7436", api,
 		"127.0.0.1:7444", testnet.FreeAddress(t),
 	).Replace(page)
 
@@ -132,7 +135,7 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	shell.Env = append(
 		slices.Clip(cmd.Env), "CONSENTD_ADDR="+replica, "CONSENTD_LISTEN="+replica,
 		"CONSENTD_OPS_LISTEN=127.0.0.1:0", "PYTHONPATH="+module+"/clients/python",
-		"CONSENTD="+module,
+		"CONSENTD="+module, "CONSENTD_URL=http://"+api,
 	)
 	shell.WaitDelay = time.Minute // for output, if the servers go on
 	out, err := shell.CombinedOutput()
