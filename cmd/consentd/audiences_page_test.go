@@ -67,7 +67,26 @@ except TypeError as error:
     assert "pass one column" in str(error), error
 `
 
-// TestAudiencesPage runs the recipes of docs/audiences.md for DuckDB and pandas.
+// sparkWorker does with the page's function what a worker of Spark does: it has a copy of the
+// client, and passes batches of ids as text. Spark itself takes too long to start.
+const sparkWorker = `
+import pickle
+
+consentd = pickle.loads(pickle.dumps(consentd))
+table = pd.read_csv("audience.csv", dtype=str).rename(columns={"customer_id": "id"})
+ids = table[["id"]].drop_duplicates()
+ids = ids.astype(object).where(ids.notna(), None)
+
+answers = pd.concat(check(iter([ids[:2], ids[:0], ids[2:]])))
+assert list(answers.columns) == ["id", "reason"], answers
+
+table = table.merge(answers, on="id", how="left")
+table["allowed"] = table["reason"].isin(ALLOWING_REASONS)
+table.to_csv("spark.csv", index=False)
+`
+
+// TestAudiencesPage runs the recipes of docs/audiences.md for DuckDB and pandas, and the function
+// of the one for Spark.
 func TestAudiencesPage(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "duckdb")
@@ -89,6 +108,11 @@ func TestAudiencesPage(t *testing.T) {
 			t.Errorf("printed %q, want %q", out, want)
 		}
 		job.wantChecked(t, "checked.csv")
+	})
+
+	t.Run("function for Spark", func(t *testing.T) {
+		job.run(t, python, "-c", audienceRecipe(t, "## Spark")+sparkWorker)
+		job.wantChecked(t, "spark.csv")
 	})
 
 	t.Run("values of pandas", func(t *testing.T) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -122,5 +123,27 @@ func TestShopPageCommands(t *testing.T) {
 		"CONSENTD_LISTEN=127.0.0.1:0", "CONSENTD_OPS_LISTEN=127.0.0.1:0")
 	if err != nil || !strings.Contains(out, "<form") || !strings.Contains(out, "EFFECT_APPLIED") {
 		t.Errorf("want the sign-up form and an applied event, got %v:\n%s", err, out)
+	}
+}
+
+// TestGRPCPage asks with grpcurl as docs/grpc.md does, by reflection alone.
+func TestGRPCPage(t *testing.T) {
+	t.Parallel()
+	grpcurl, err := exec.LookPath(checkout(t) + "/.tools/grpcurl") // from make tools
+	if err != nil {
+		grpcurl = lookRuntime(t, "grpcurl")
+	}
+
+	addr := testnet.FreeAddress(t)
+	clitest.Plain.ReplicaAt(t, addr, filepath.Join(t.TempDir(), "data"),
+		"--policy", clitest.WriteFile(t, "policy.yaml", userPagesPolicy))
+	clitest.Must(t, addr, "record", "grant", "anna@example.com", "newsletter/email",
+		"--method", "web_form", "--source", "sign-up", "--proof", "forms/1")
+
+	local := strings.NewReplacer("grpcurl", "'"+grpcurl+"'", "127.0.0.1:7433", addr)
+	command := local.Replace(pageBlocks(t, "docs/grpc.md", "grpcurl")[0])
+	out, err := runScript(t, t.TempDir(), command)
+	if err != nil || !strings.Contains(out, `"allowed": true`) {
+		t.Errorf("%s: %v\n%s", command, err, out)
 	}
 }

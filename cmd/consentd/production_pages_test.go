@@ -1,0 +1,165 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
+)
+
+// These tests run the commands that pages have for production. Loopback addresses take the place of
+// the machines, and a folder that of /etc/consentd.
+
+// productionSite is a folder with the keys, certificates and callers of deploy/README.md.
+type productionSite struct{ folder string }
+
+// newProductionSite makes the files. The certificates are valid for all of the addresses.
+func newProductionSite(t *testing.T, addrs ...string) productionSite {
+	t.Helper()
+	lookRuntime(t, "openssl")
+	site := productionSite{folder: clitest.ShortDir(t)}
+
+	names := "DNS:$node"
+	for _, addr := range addrs {
+		host, _, _ := strings.Cut(addr, ":")
+		names += ",IP:" + host
+	}
+
+	local := strings.NewReplacer(
+		"mkdir -m 700 consentd-keys && cd consentd-keys", "",
+		"consentd-1 consentd-2 consentd-3", "n1 n2 n3",
+		"DNS:$node", names,
+	)
+	script := local.Replace(pageBlocks(t, "deploy/README.md", "openssl")[0])
+	site.run(t, script)
+	return site
+}
+
+// run runs a script in the folder, and returns its output. A denial is no failure.
+func (s productionSite) run(t *testing.T, script string) string {
+	t.Helper()
+	out, err := runScript(t, s.folder, "trap '[ $? = 3 ] || exit 1' ERR\n"+script+"\ntrue")
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return out
+}
+
+// start starts a command of serve or sidecar, without waiting. The further flags take the place of
+// the page's "…".
+func (s productionSite) start(t *testing.T, command string, more ...string) *clitest.ServerProcess {
+	t.Helper()
+	args := strings.Fields(strings.ReplaceAll(command, "…", ""))[1:]
+
+	// The process has another working directory, so the names of files become whole paths.
+	for i, arg := range args {
+		if _, err := os.Stat(filepath.Join(s.folder, arg)); err == nil {
+			args[i] = filepath.Join(s.folder, arg)
+		}
+	}
+	args = append(args, "--ops-listen", "127.0.0.1:0")
+	return clitest.Plain.Start(t, "", append(args, more...)...)
+}
+
+// cutAtCommand cuts a block of commands into those before a command, the command with its further
+// lines, and those after it.
+func cutAtCommand(t *testing.T, block, name string) (before, command, after string) {
+	t.Helper()
+	before, rest, found := strings.Cut(strings.ReplaceAll(block, "\\\n", ""), name)
+	if !found {
+		t.Fatalf("%s is missing in\n%s", name, block)
+	}
+	flags, after, _ := strings.Cut(rest, "\n")
+	return before, name + flags, after
+}
+
+// TestClusterAndSidecarOfPages forms the cluster of docs/operating.md, and asks it through the
+// sidecar of docs/sidecar.md.
+func TestClusterAndSidecarOfPages(t *testing.T) {
+	t.Parallel()
+	addrs := []string{testnet.FreeAddress(t), testnet.FreeAddress(t), testnet.FreeAddress(t)}
+	site := newProductionSite(t, addrs...)
+	socket := "unix://" + filepath.Join(site.folder, "sidecar.sock")
+	addCaller, sidecar, _ := cutAtCommand(t,
+		pageBlocks(t, "docs/sidecar.md", "--upstream-token-file")[0], "consentd sidecar")
+	site.run(t, addCaller)
+
+	all := strings.Join(addrs, ",")
+	_, serve, _ := cutAtCommand(t,
+		pageBlocks(t, "docs/operating.md", "--bootstrap-expect")[0], "consentd serve")
+	var replicas []*clitest.ServerProcess
+	for i, addr := range addrs {
+		node, raft := fmt.Sprint("n", i+1), testnet.FreeAddress(t)
+		local := strings.NewReplacer(
+			"n1.example.net:7433,n2.example.net:7433,n3.example.net:7433", all,
+			"10.0.0.1:7433", addr, "10.0.0.1:7435", raft, "n1.example.net:7435", raft,
+			"--node-id n1", "--node-id="+node, "/var/lib/consentd", t.TempDir(),
+			"/etc/consentd/replica", node+"/replica", "/etc/consentd/", "",
+		)
+		replicas = append(replicas, site.start(t, local.Replace(serve)))
+	}
+	for _, replica := range replicas {
+		replica.WaitReady(t)
+	}
+
+	remote := " --addr " + all + " --ca ca.pem --token-file "
+	site.run(t, "consentd cluster status --wait-healthy"+remote+"operator.token\n"+
+		"consentd policy apply "+clitest.CommonPolicy(t)+remote+"operator.token\n"+
+		"consentd record withdraw anna@example.com newsletter/email"+remote+"shop.token")
+
+	local := strings.NewReplacer("n1:7433,n2:7433,n3:7433", all,
+		"unix:///run/consentd-sidecar/consentd.sock", socket, "127.0.0.1:7446", "127.0.0.1:0")
+	site.start(t, local.Replace(sidecar)).WaitReady(t)
+
+	out := site.run(t, "consentd check anna@example.com newsletter/email --addr "+socket)
+	if !strings.Contains(out, "WITHDRAWN") {
+		t.Errorf("the sidecar answers:\n%s", out)
+	}
+}
+
+// TestCallersOfSecurityPage starts the servers of docs/security.md, and asks them with the page's
+// token and with its certificate.
+func TestCallersOfSecurityPage(t *testing.T) {
+	t.Parallel()
+	const page = "docs/security.md"
+	addr := testnet.FreeAddress(t)
+	site := newProductionSite(t, addr)
+	site.run(t, "cp n1/replica.pem api.pem\ncp n1/replica.key api.key\n"+
+		"consentd caller add crm --role check --certificate spiffe://shop.example/crm "+
+		"--callers callers.yaml")
+
+	local := strings.NewReplacer("10.0.0.1:7433", addr)
+	makeToken, serve, checkByToken := cutAtCommand(t,
+		local.Replace(pageBlocks(t, page, "shop-web.token")[0]), "consentd serve")
+	makeCertificate, serveWithCA, checkByCertificate := cutAtCommand(t,
+		local.Replace(pageBlocks(t, page, "callers-ca.pem")[0]), "consentd serve")
+	site.run(t, makeToken+makeCertificate)
+
+	// The second command only adds a flag to the first.
+	serve += strings.TrimPrefix(serveWithCA, "consentd serve")
+	replica := site.start(t, serve, "--data-dir", t.TempDir(), "--policy", clitest.CommonPolicy(t))
+	replica.WaitReady(t)
+
+	for _, check := range []string{checkByToken, checkByCertificate} {
+		if out := site.run(t, check); !strings.Contains(out, "NO_CONSENT") {
+			t.Errorf("%s answers:\n%s", check, out)
+		}
+	}
+}
+
+// TestBackupOfStoppedReplicaByThePage runs the command of docs/backup.md that reads a data
+// directory.
+func TestBackupOfStoppedReplicaByThePage(t *testing.T) {
+	t.Parallel()
+	site := productionSite{folder: t.TempDir()}
+	data, key := filepath.Join(site.folder, "data"), clitest.NewKey(t, site.folder)
+	clitest.Plain.Replica(t, data, "--pseudonym-key-file", key).Stop(t)
+
+	local := strings.NewReplacer("/var/lib/consentd", data, "/etc/consentd/", "")
+	site.run(t, local.Replace(pageBlocks(t, "docs/backup.md", "--data-dir")[0])+
+		"consentd cluster inspect last.backup")
+}
