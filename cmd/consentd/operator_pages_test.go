@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -223,5 +224,35 @@ func TestMoveToNewKey(t *testing.T) {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		clitest.CheckWithdrawn(t, fresh.Addr, []string{withdrawn})
+	}
+}
+
+// TestPrometheusAcceptsPages gives promtool the settings of deploy/monitoring/README.md, and the
+// queries of docs/comparing.md.
+func TestPrometheusAcceptsPages(t *testing.T) {
+	t.Parallel()
+	lookRuntime(t, "promtool")
+	folder := t.TempDir()
+
+	settings := pageBlocks(t, "deploy/monitoring/README.md", "scrape_configs")[0]
+	writeProgram(t, folder, "prometheus.yml", settings)
+	writeProgram(t, folder, "alerts.yml", readCheckout(t, "deploy/monitoring/alerts.yml"))
+	writeProgram(t, folder, "prometheus.token", "token")
+
+	var rules strings.Builder
+	blocks := regexp.MustCompile("(?s)```promql\n(.*?)```")
+	for _, block := range blocks.FindAllStringSubmatch(readCheckout(t, "docs/comparing.md"), -1) {
+		for query := range strings.Lines(block[1]) {
+			fmt.Fprintf(&rules, "{record: query%d, expr: %q},", rules.Len(), query)
+		}
+	}
+	if rules.Len() == 0 {
+		t.Fatal("docs/comparing.md has no queries")
+	}
+	writeProgram(t, folder, "queries.yml", "groups: [{name: page, rules: ["+rules.String()+"]}]")
+
+	const script = "promtool check config prometheus.yml && promtool check rules queries.yml"
+	if out, err := runScript(t, folder, script); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }

@@ -147,3 +147,18 @@ func TestGRPCPage(t *testing.T) {
 		t.Errorf("%s: %v\n%s", command, err, out)
 	}
 }
+
+// TestGRPCPageGeneratesPython runs the page's command with a plain protoc, which generates the same
+// messages as the one in grpc_tools, but no services.
+func TestGRPCPageGeneratesPython(t *testing.T) {
+	t.Parallel()
+	lookRuntime(t, "protoc")
+	local := strings.NewReplacer("python3 -m grpc_tools.", "", "--grpc_python_out=.", "")
+	script := "set -e\nln -s \"$CONSENTD/proto\" proto\n" +
+		local.Replace(pageBlocks(t, "docs/grpc.md", "grpc_tools")[0]) +
+		"ls consent/v1/permission_service_pb2.py google/rpc/status_pb2.pyi"
+
+	if out, err := runScript(t, t.TempDir(), script, "CONSENTD="+checkout(t)); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
