@@ -83,6 +83,13 @@ func TestComparing(t *testing.T) {
 		"visitor-3 gets a contextual ad", "visitor-4 gets a contextual ad", "WITHDRAWN")
 }
 
+// TestTryingSidecar starts both servers of docs/sidecar.md, and asks at both addresses.
+func TestTryingSidecar(t *testing.T) {
+	t.Parallel()
+	runPage(t, "sidecar.md", "\n## Try it", "\n### Its addresses", "",
+		"NO_CONSENT", `"allowed":false`)
+}
+
 // runPage runs the commands and programs of a page in an empty folder, with other ports, and the
 // module of this checkout. It begins at one text of the page and stops before another, and runs the
 // last commands. The output has to contain the given texts, in this order.
@@ -99,7 +106,10 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 		t.Fatalf("the page lacks %q or %q", from, until)
 	}
 
-	// The reader starts this server in a terminal of its own.
+	// The reader starts each of these servers in a terminal of its own.
+	page = regexp.MustCompile(`(?m)^    consentd sidecar .*\d$`).ReplaceAllString(page,
+		"$0 --ready-file ready 2>sidecar.log &\n"+
+			"    until test -e ready; do kill -0 $$! || exit; sleep 0.1; done")
 	page = regexp.MustCompile(`(?m)^    \S*consentd serve --dev .*`).ReplaceAllString(page,
 		"$0 >log 2>&1 &\n    until grep -qs 'is ready' log; do kill -0 $$! || exit; sleep 0.1; done")
 
