@@ -9,10 +9,33 @@ import "slices"
 //     was recorded between the two events.
 //   - The number is reassigned: its record begins anew, without Anna's opt-outs. That may allow
 //     something, so it has further conditions: see isReassignment.
+//
+// The caller may know only the day. The unlink then has the start of that day, and the invalidation
+// its end. Such a pair has only the first effect, because an opt-out of that day may be Ben's.
 
 // maxReassignmentDelay is the longest time from the invalidation of all consents to the unlink that
 // gives an id up. An audit, and a clean-up of links a year later, mean no new owner.
 const maxReassignmentDelay Time = 5 * 60 * 1000
+
+// longestDay is the length of the day on which daylight saving time ends.
+const longestDay Time = 25 * 60 * 60 * 1000
+
+// link notes a link. A login may repeat a link between an invalidation and its unlink, and the
+// record then has to remember that the id was linked before.
+func (f *foldState) link(at Time) {
+	if !f.c.isLastRelease() && f.followsInvalidation(at) && f.record.wasLinkedAtInvalidation() {
+		f.raise(factSubject, invalidatedWhileLinked, f.record.allInvalidatedAt())
+	}
+	f.raise(factSubject, lastLinked, at)
+}
+
+// wasLinkedAtInvalidation reports whether the id has been linked ever since before the invalidation
+// of all consents. It is exact only within maxReassignmentDelay after that invalidation.
+func (r Record) wasLinkedAtInvalidation() bool {
+	linkedAt, invalidatedAt := r.LinkedAt(), r.allInvalidatedAt()
+	isLinkedAgain := r.subjectTime(invalidatedWhileLinked) == invalidatedAt
+	return linkedAt != 0 && (linkedAt < invalidatedAt || isLinkedAgain)
+}
 
 // unlink ends the id's links. After a reassignment the record keeps only the invalidation, because
 // all other facts concern the former owner.
@@ -38,6 +61,7 @@ func (f *foldState) unlink(event *Event) {
 	// says so: see LinkPeriods. After a reassignment the group always shares them, because the
 	// former owner keeps their opt-outs. An id without a link has no group to share with.
 	f.drop(factSubject, lastLinked)
+	f.drop(factSubject, invalidatedWhileLinked)
 	sharesPast := wasLinked && (isReassigned || event.keepsPastShared())
 	isStillShared := f.record.HasLinks() || sharesPast
 
@@ -48,10 +72,82 @@ func (f *foldState) unlink(event *Event) {
 		f.raise(factSubject, lastReassigned, event.OccurredAt)
 	case isGivenUp:
 		f.dropBases()
+	case !event.lacksTime() && !f.c.isLastRelease():
+		// The time may be the start of a day, at whose end the invalidation follows.
+		f.raise(factSubject, lastDatedUnlink, event.OccurredAt)
 	}
 	if isStillShared {
 		f.raise(factSubject, lastUnlinked, event.OccurredAt)
 	}
+}
+
+// invalidatesAll reports whether the event is the invalidation of all consents.
+func (e *Event) invalidatesAll() bool { return e.Kind == Invalidated && e.Scope.IsEmpty() }
+
+// givesUpIn reports whether the event is an invalidation that gives the id up without a later
+// unlink. Its unlink has the start of the same day, or a restore has lost that unlink.
+func (e *Event) givesUpIn(r Record) bool {
+	unlinkedAt := r.subjectTime(lastDatedUnlink)
+	isSameDay := unlinkedAt != 0 && e.OccurredAt-unlinkedAt < longestDay
+	return e.invalidatesAll() && (isSameDay || e.Timed)
+}
+
+// isLateForHandover reports whether the event is a late invalidation that has to be folded among
+// the other events: it drops only the bases from before it, and a later link has to note it.
+func (e *Event) isLateForHandover(r Record) bool {
+	if !e.invalidatesAll() || e.OccurredAt > r.Newest() || r.isOfLastRelease() {
+		return false
+	}
+	return e.givesUpIn(r) || e.OccurredAt < r.LinkedAt()
+}
+
+// LostHandovers returns an invalidation for each unlink that has given the id up, and isn't among
+// the survivors of a restore. own is the id's record with that history. The invalidation ends
+// the former owner's sale and contract in the place of the unlink.
+//
+// Keeping the unlink would be simpler. But it might then take opt-outs off the id, because the
+// restore also loses events that have prevented a reassignment.
+func LostHandovers(history []Event, own Record, survivors []Survivor) (standIns []Survivor) {
+	if own.allInvalidatedAt() == 0 {
+		return nil
+	}
+
+	retractedBy := Retractions(history)
+	for i := range history {
+		isUnlink := history[i].Kind == Unlinked && isEffective(history, retractedBy, i)
+		if !isUnlink || slices.ContainsFunc(survivors, func(s Survivor) bool { return s.Of == i }) {
+			continue
+		}
+
+		if at := givenUpAt(history, retractedBy, &history[i], own); at != 0 {
+			standIns = append(standIns, Survivor{Of: i, Event: Event{
+				Kind: Invalidated, OccurredAt: at, Evidence: Evidence{Source: "restore"}, Timed: true,
+			}})
+		}
+	}
+	return standIns
+}
+
+// givenUpAt returns the time at which an unlink of a history has given the id up, or zero.
+func givenUpAt(history []Event, retractedBy []int, unlink *Event, own Record) (at Time) {
+	// An unlink that isn't Timed may have reassigned the id after any delay.
+	if unlink.OccurredAt == own.ReassignedAt() {
+		return unlink.OccurredAt
+	}
+
+	for i := range history {
+		if !history[i].invalidatesAll() || !isEffective(history, retractedBy, i) {
+			continue
+		}
+
+		switch delay := unlink.OccurredAt - history[i].OccurredAt; {
+		case 0 <= delay && delay <= maxReassignmentDelay:
+			return unlink.OccurredAt
+		case delay < 0 && -delay < longestDay && !unlink.lacksTime():
+			at = max(at, history[i].OccurredAt)
+		}
+	}
+	return at
 }
 
 // allInvalidatedAt returns the time of the latest invalidation of all consents, or zero.
@@ -77,8 +173,9 @@ func (f *foldState) isReassignment(unlinkedAt Time) bool {
 	case f.record.allInvalidatedAt() <= f.record.ReassignedAt():
 		// The invalidation has reassigned the id before, so the opt-outs are the next owner's.
 		return false
-	case f.record.LinkedAt() == 0:
-		// No other id would keep the opt-outs.
+	case !f.record.wasLinkedAtInvalidation():
+		// No other id of the former owner would keep the opt-outs. A first link after the
+		// invalidation may be the next owner's.
 		return false
 	default:
 		// The person may have consented in between, and a restore has dropped that consent.
@@ -145,8 +242,7 @@ func (s *statements) givenUpAtOnce() (instants []Time) {
 
 	for i := range s.events {
 		e := &s.events[i]
-		invalidatesAll := e.Kind == Invalidated && e.Scope.IsEmpty()
-		if invalidatesAll && unlinkedAt[e.OccurredAt] && isEffective(s.events, s.retractedBy, i) {
+		if e.invalidatesAll() && unlinkedAt[e.OccurredAt] && isEffective(s.events, s.retractedBy, i) {
 			instants = append(instants, e.OccurredAt)
 		}
 	}

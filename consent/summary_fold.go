@@ -131,6 +131,9 @@ func (e *Event) exceedsAnySummary(r Record) bool {
 	case e.OccurredAt <= r.subjectTime(lastReassigned):
 		// The event concerns the id's former owner, whose facts the record has dropped.
 		return true
+	case e.isLateForHandover(r):
+		// The event may give the id up, and the record doesn't show what the id had at that time.
+		return true
 	default:
 		// An invalid consent is compared with the references of all grants: see markName.
 		return e.isSubmission() && e.IsDenial() && r.grantCount() > 0

@@ -43,7 +43,7 @@ func (v *view) readLinks() {
 		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(b.verb, a.verb))
 	})
 
-	var hasLink [maxIDs]bool
+	var linkedSince [maxIDs]consent.Time
 	current := persons{0, 1, 2}
 	v.everLinked = current
 	for _, s := range changes {
@@ -51,7 +51,7 @@ func (v *view) readLinks() {
 		case s.is("link") && v.applies(s):
 			current.join(s.ids)
 			for _, id := range s.ids {
-				hasLink[id] = true
+				linkedSince[id] = cmp.Or(linkedSince[id], s.at)
 			}
 			v.everLinked.join(s.ids)
 		case s.is("link") && v.restore != nil: // the backup may bring it back
@@ -60,10 +60,10 @@ func (v *view) readLinks() {
 			v.noteLinked(current, s.at)
 			current[s.id] = maxIDs + s.index
 			v.lastUnlink = s.at
-			if hasLink[s.id] && v.leavesOptOutsBehind(s) {
+			if linkedSince[s.id] != 0 && v.leavesOptOutsBehind(s, linkedSince[s.id]) {
 				v.givenUpAt[s.id] = s.at
 			}
-			hasLink[s.id] = false
+			linkedSince[s.id] = 0
 		}
 	}
 	v.noteLinked(current, consent.MaxTime)
@@ -88,10 +88,11 @@ func givesUp(invalidation, unlink *step) bool {
 }
 
 // leavesOptOutsBehind reports whether an unlink gives an id up, and the person has said nothing
-// under it since the invalidation. The id then begins anew.
-func (v *view) leavesOptOutsBehind(unlink *step) bool {
+// under it since the invalidation. The id then begins anew, if it had a link before: "opt-outs stay
+// with the person's other ids, or with this id if it had no link".
+func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool {
 	return v.some(func(invalidation *step) bool {
-		isNew := invalidation.at > v.givenUpAt[unlink.id]
+		isNew := invalidation.at > max(v.givenUpAt[unlink.id], linkedSince)
 		return isNew && givesUp(invalidation, unlink) && !v.some(func(s *step) bool {
 			isOfPerson := s.is("grant", "use") || s.isBlocking && !s.is("invalidate", "bounce")
 			isBetween := invalidation.at < v.since(s) && s.at < unlink.at
@@ -103,9 +104,19 @@ func (v *view) leavesOptOutsBehind(unlink *step) bool {
 // isOfFormerOwner reports whether a sale or a contract is from before its id was given up.
 func (v *view) isOfFormerOwner(fact *step) bool {
 	return v.some(func(unlink *step) bool {
-		return unlink.id == fact.id && unlink.at >= v.since(fact) &&
-			v.some(func(invalidation *step) bool { return givesUp(invalidation, unlink) })
+		return unlink.id == fact.id && v.some(func(invalidation *step) bool {
+			isPair := givesUp(invalidation, unlink) || givesUpByDate(invalidation, unlink)
+			return isPair && max(invalidation.at, unlink.at) >= v.since(fact)
+		})
 	})
+}
+
+// givesUpByDate reports whether the two commands may have had the same date: the unlink applies
+// from the start of that day, and the invalidation from its end.
+func givesUpByDate(invalidation, unlink *step) bool {
+	lead := invalidation.at - unlink.at
+	return invalidation.is("invalidate") && invalidation.has(everything) && unlink.is("unlink") &&
+		invalidation.id == unlink.id && unlink.hasTime && 0 < lead && lead <= day
 }
 
 // nameFurtherID gives the ids a and b each other's opt-outs, as a check with --also does.

@@ -152,7 +152,7 @@ func (v *view) isHarmless(s *step, q question) bool {
 	isSameLink := func(other *step) bool { return other != s && other.letter == s.letter }
 
 	switch {
-	case v.hasNewOwner(): // the opt-outs were somebody else's
+	case v.hasNewOwner() && !s.is("restore"): // the opt-outs were somebody else's
 		return false
 	case s.is("erase") && v.some(isErasedAge) && v.mayShare(q.id, s.id, s.at):
 		return false

@@ -227,6 +227,11 @@ var topics = []topicSpec{
 	{"nextowner", 5, "customer contract seconds", `
 		link a b, sale a, contract a, withdraw a offers, invalidate a all, unlink a, nightly#`},
 
+	// A number that is given up with a bare date, or before a restore.
+	{"formerowner", 5, "contract interest seconds", `
+		link a b dated, contract a dated, object a dated, invalidate a all dated, unlink a dated,
+		restore#`},
+
 	// A number that is given up at one instant.
 	{"handover", 4, "consent customer interest summaries", `
 		link a b dated, sale a dated, sale a at#, object a dated, invalidate a all dated,

@@ -1,0 +1,146 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+const newOwnerPolicy = `
+purposes:
+  games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+  bills: {bases: [contract], necessary_for_contract: true}
+`
+
+// handover is a store with Anna's phone number, which has a contract and an objection to games.
+type handover struct {
+	*feeder
+	number, customer Key
+}
+
+func newHandover(t *testing.T) handover {
+	t.Helper()
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}.WithSummariesFrom(2)))
+	f.mustPutPolicy([]byte(newOwnerPolicy), "")
+
+	h := handover{f, nthKey(1), nthKey(2)}
+	h.say(contractSince(firstStamp-100*hour), event(consent.Objected, firstStamp-99*hour, "games"))
+	return h
+}
+
+func contractSince(at consent.Time) consent.Event {
+	return factsFrom("shop", at, consent.Attributes{ContractActive: new(true)})
+}
+
+// say writes each event of the number in an entry of its own. A link is with the customer.
+func (h handover) say(events ...consent.Event) {
+	h.tb.Helper()
+	for _, e := range events {
+		c := h.command(h.number, e)
+		if e.Kind == consent.Linked {
+			c.Write.Events = linkEvents(e.OccurredAt, h.number, h.customer)
+		}
+		h.mustApply(c)
+	}
+}
+
+// allows reports whether an id has a permission now.
+func (f *feeder) allows(key Key, permission string) bool {
+	return decideAll(f.store.Head().Tenants[testTenant], f.record(key), f.stamp+1)[permission].Allowed
+}
+
+func (h handover) check(wantGames, wantBills bool) {
+	h.tb.Helper()
+	if got := h.allows(h.number, "games"); got != wantGames {
+		h.tb.Errorf("games: allowed %t", got)
+	}
+	if got := h.allows(h.number, "bills"); got != wantBills {
+		h.tb.Errorf("bills: allowed %t", got)
+	}
+	if !h.replaysAlike() {
+		h.tb.Error("another state than with whole histories")
+	}
+}
+
+func TestWhatStaysWithIDThatIsGivenUp(t *testing.T) {
+	t.Parallel()
+	link, unlink := event(consent.Linked, 0), event(consent.Unlinked, 0)
+	invalidate := event(consent.Invalidated, 0)
+	at := func(e consent.Event, at consent.Time) consent.Event {
+		e.OccurredAt = at
+		return e
+	}
+
+	const dayStart = firstStamp - 72*hour
+	const dayEnd = dayStart + 24*hour - 1
+	oldLink := at(link, dayStart-hour)
+
+	type events = []consent.Event
+	for name, tt := range map[string]struct {
+		events       events
+		games, bills bool
+	}{
+		"linked":                  {events{link, invalidate, unlink}, true, false},
+		"never linked":            {events{invalidate, unlink}, false, false},
+		"first linked in between": {events{invalidate, link, unlink}, false, false},
+		"linked twice in between": {events{invalidate, link, link, unlink}, false, false},
+		"logins in between":       {events{link, invalidate, link, link, link, unlink}, true, false},
+		"linked anew in between":  {events{link, unlink, invalidate, link, unlink}, false, false},
+		"a login before a late invalidation": {events{
+			oldLink, at(link, dayStart+second), at(invalidate, dayStart), at(unlink, dayStart+minute),
+		}, true, false},
+
+		"a date": {events{at(invalidate, dayEnd), at(unlink, dayStart)}, false, false},
+		"a date, and a link": {
+			events{oldLink, at(invalidate, dayEnd), at(unlink, dayStart)}, false, false,
+		},
+		"a date, the unlink first": {events{at(unlink, dayStart), at(invalidate, dayEnd)}, false, false},
+		"a date with 25 hours": {
+			events{at(unlink, dayStart), at(invalidate, dayEnd+hour)}, false, false,
+		},
+		"a date, and a contract of the next day": {
+			events{at(unlink, dayStart), contractSince(dayEnd + 1), at(invalidate, dayEnd)}, false, true,
+		},
+		"an audit two days after an unlink": {
+			events{at(unlink, dayStart), at(invalidate, dayEnd+24*hour)}, false, true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := newHandover(t)
+			h.say(tt.events...)
+			h.check(tt.games, tt.bills)
+		})
+	}
+}
+
+// A restore links the number again, which brings the objection back, but not the contract.
+func TestRestoreKeepsIDGivenUp(t *testing.T) {
+	t.Parallel()
+	type events = []consent.Event
+	for name, pair := range map[string]events{
+		"without a time": {event(consent.Invalidated, 0), event(consent.Unlinked, 0)},
+		"at one instant": {
+			event(consent.Invalidated, firstStamp-hour), event(consent.Unlinked, firstStamp-hour),
+		},
+		"with a date": {
+			event(consent.Invalidated, firstStamp-hour), event(consent.Unlinked, firstStamp-25*hour),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for inBackup := range pair {
+				h := newHandover(t)
+				h.say(event(consent.Linked, firstStamp-98*hour))
+				h.say(pair[:inBackup]...)
+				backup := snapshotOf(t, h.store)
+				h.say(pair[inBackup:]...)
+
+				for _, epoch := range []uint64{1001, 1002} {
+					h.replace(t, epoch, backup)
+					h.check(false, false)
+				}
+			}
+		})
+	}
+}
