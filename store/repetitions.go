@@ -240,6 +240,8 @@ func (txn *entryTxn) findEarlierLiftings(key Key, s *pendingSubject) (isEarlier 
 		return false
 	}
 
+	// The links of a former owner are included. A lifting with the reference of the former owner's
+	// is a copy of it, and must not lift the next owner's opt-out.
 	for _, l := range s.links.others {
 		other := txn.subject(l.key)
 		firsts := map[Key]consent.Time{}

@@ -33,28 +33,23 @@ func (txn *entryTxn) changesSharedTimes(s *pendingSubject) bool {
 // updateSharedTimes computes the shared times of a linked subject's events, and reports whether any
 // has changed.
 func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bool) {
-	if !txn.mayHaveSharedTimes(key, s) || txn.isTooLongToShare(key) {
-		return false
-	}
-	own := txn.eventsInLedger(key, consent.EventKind.DecidesSharedTimes)
-	if !slices.ContainsFunc(own, func(e consent.Event) bool { return e.HasSharedTime() }) {
+	if !txn.mayHaveSharedTimes(key, s) {
 		return false
 	}
 
 	ids := []Key{key}
-	var others []consent.Event
+	var links []link
 	for _, l := range s.links.others {
 		// A link that ended before the id passed to another person belongs to the former owner.
-		if l.until <= s.record.ReassignedAt() {
-			continue
+		if l.until > s.record.ReassignedAt() {
+			ids = append(ids, l.key)
+			links = append(links, l)
 		}
+	}
 
-		ids = append(ids, l.key)
-		for _, event := range txn.eventsOfOtherID(l.key) {
-			if txn.subject(l.key).record.SharesUntil(l.until, &event) {
-				others = append(others, event)
-			}
-		}
+	own, others := txn.eventsToDate(ids, links)
+	if len(own) == 0 {
+		return false
 	}
 
 	erasedUnderAny := func(event *consent.Event) (first consent.Time) {
@@ -93,21 +88,98 @@ func (txn *entryTxn) isTooLongToShare(key Key) bool {
 	return txn.countEvents(key, MaxUntestedEvents) == MaxUntestedEvents
 }
 
-// eventsOfOtherID returns the events by which a linked id dates the events of other ids. A very
-// long history gives only its liftings. That errs towards a denial: without its blocking events,
-// fewer liftings look new.
-func (txn *entryTxn) eventsOfOtherID(key Key) []consent.Event {
-	switch {
-	case !txn.isTooLongToShare(key):
-		return txn.eventsInLedger(key, consent.EventKind.DecidesSharedTimes)
-	case txn.subject(key).record.HasLiftings():
-		isLifting := func(kind consent.EventKind) bool {
-			return slices.Contains(sharedLiftings, kind)
+// eventsToDate returns the arguments of consent.SharedTimes for the first of some ids. links has
+// the link with each further id. own is nil if no shared time has to be computed.
+func (txn *entryTxn) eventsToDate(ids []Key, links []link) (own, others []consent.Event) {
+	isOwnLong := txn.isTooLongToShare(ids[0])
+	if !isOwnLong {
+		own = txn.eventsInLedger(ids[0], consent.EventKind.DecidesSharedTimes)
+		if !slices.ContainsFunc(own, func(e consent.Event) bool { return e.HasSharedTime() }) {
+			return nil, nil
 		}
-		return txn.eventsInLedger(key, isLifting)
-	default:
-		return nil
 	}
+
+	// A very long history isn't read for each late consent or opt-out.
+	hasLong := isOwnLong || slices.ContainsFunc(ids[1:], txn.isTooLongToShare)
+	if hasLong && !slices.ContainsFunc(ids, txn.mayChangeOrigins) {
+		return nil, nil
+	}
+
+	for _, l := range links {
+		for _, event := range txn.eventsOfOtherID(l.key) {
+			if txn.subject(l.key).record.SharesUntil(l.until, &event) {
+				others = append(others, event)
+			}
+		}
+	}
+
+	// Without its blocking events, a very long history may take a new lifting for a repeat. So it
+	// is left to its own fold, unless another id has or had an event that may be the original.
+	if isOwnLong {
+		isOriginal := func(e consent.Event) bool { return mayBeOriginal(e.Kind) }
+		hasHashes := func(id Key) bool { return txn.hasEvidence(id, txn.subject(id)) }
+		if !slices.ContainsFunc(others, isOriginal) && !slices.ContainsFunc(ids[1:], hasHashes) {
+			return nil, nil
+		}
+		own = txn.eventsInLedger(ids[0], mayBeOriginal)
+	}
+
+	if hasLong {
+		others = append(others, assumedOptOuts(own)...)
+	}
+	return own, others
+}
+
+// isLiftingOrProof reports whether events of a kind may have a shared time.
+func isLiftingOrProof(kind consent.EventKind) bool {
+	return kind == consent.EvidenceAdded || slices.Contains(sharedLiftings, kind)
+}
+
+// mayBeOriginal reports whether a lifting or a proof may repeat an event of a kind. A proof repeats
+// the consent that has its reference.
+func mayBeOriginal(kind consent.EventKind) bool {
+	return kind == consent.Granted || isLiftingOrProof(kind)
+}
+
+// mayChangeOrigins reports whether the entry may change a shared time in a group with a very long
+// history, judged by one of its ids. Only the id's first opt-out matters: see mayHaveSharedTimes
+// and assumedOptOuts.
+func (txn *entryTxn) mayChangeOrigins(key Key) bool {
+	s := txn.subject(key)
+	hasOtherLinks := s.links != nil && s.links.stale
+	hasFirstOptOut := s.record.HasOptOut() && !s.before.HasOptOut()
+	if hasOtherLinks || hasFirstOptOut || s.hasNewRules() {
+		return true
+	}
+
+	return slices.ContainsFunc(s.changes[s.erasedChanges:], func(c eventChange) bool {
+		return isLiftingOrProof(c.event.event.Kind) || c.event.event.Kind == consent.Retracted
+	})
+}
+
+// assumedOptOuts returns an opt-out at the time of each proof. They stand for the opt-outs of a
+// very long history, which aren't read. So a repeated proof always gets its first time.
+func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
+	// No caller has this source, because it isn't text. So the opt-outs make no lifting new.
+	unknown := consent.Evidence{Source: "\xff"}
+	for i := range events {
+		if events[i].Kind == consent.EvidenceAdded {
+			optOuts = append(optOuts, consent.Event{
+				Kind: consent.Withdrawn, OccurredAt: events[i].OccurredAt, Evidence: unknown,
+			})
+		}
+	}
+	return optOuts
+}
+
+// eventsOfOtherID returns the events by which a linked id dates the events of other ids. A very
+// long history gives none of its blocking events. That errs towards a denial: without them, fewer
+// liftings look new.
+func (txn *entryTxn) eventsOfOtherID(key Key) []consent.Event {
+	if txn.isTooLongToShare(key) {
+		return txn.eventsInLedger(key, mayBeOriginal)
+	}
+	return txn.eventsInLedger(key, consent.EventKind.DecidesSharedTimes)
 }
 
 // eventsInLedger returns a subject's events of some kinds, with those of the entry. It reads the

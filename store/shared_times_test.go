@@ -1,0 +1,85 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// lengthen gives an id so many uses that its history is too long to share.
+func (f *feeder) lengthen(key Key) {
+	f.tb.Helper()
+	uses := make([]consent.Event, MaxUntestedEvents)
+	for i := range uses {
+		uses[i] = event(consent.Used, f.stamp+1+consent.Time(i), "bills")
+	}
+	f.stamp += MaxUntestedEvents
+
+	for batch := range slices.Chunk(uses, 1000) {
+		f.mustApply(f.command(key, batch...))
+	}
+}
+
+func (f *feeder) link(keys ...Key) {
+	f.tb.Helper()
+	c := f.command(Key{})
+	c.Write.Events = linkEvents(0, keys...)
+	f.mustApply(c)
+}
+
+// The CRM sends a proof and a lifting under Anna's address. She opts out, and the CRM sends both
+// again under her customer number.
+func TestLongHistoriesDateCopies(t *testing.T) {
+	t.Parallel()
+	address, number := nthKey(1), nthKey(2)
+	proof := granted(0, "stock")
+	proof.Kind = consent.EvidenceAdded
+	lifting := event(consent.ObjectionLifted, 0, "games")
+	lifting.Evidence.Source = "crm"
+
+	for i, long := range []Key{address, number} {
+		t.Run(fmt.Sprint("id ", i), func(t *testing.T) {
+			t.Parallel()
+			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+			f.mustPutPolicy([]byte(refoldedPolicy), "")
+			f.lengthen(long)
+			say := func(key Key, events ...consent.Event) { f.mustApply(f.command(key, events...)) }
+
+			say(address, proof, lifting)
+			say(address, event(consent.Withdrawn, 0, "stock"), event(consent.Objected, 0, "games"))
+			say(number, event(consent.Granted, f.stamp+1, "stock"))
+			say(number, proof)
+			f.link(address, number)
+			say(number, lifting)
+			for _, permission := range []string{"stock", "games"} {
+				if f.allows(number, permission) {
+					t.Errorf("a copy allows %s", permission)
+				}
+			}
+
+			proof := proof
+			proof.Evidence.Reference = "form-2"
+			say(number, proof, event(consent.ObjectionLifted, f.stamp+1, "games"))
+			for _, permission := range []string{"stock", "games"} {
+				if !f.allows(number, permission) {
+					t.Errorf("a new event doesn't allow %s", permission)
+				}
+			}
+		})
+	}
+}
+
+// Anna's lifting is copied to the number that she has given up. It isn't the next owner's word.
+func TestFormerOwnersLiftingStaysOld(t *testing.T) {
+	t.Parallel()
+	lifting := event(consent.ObjectionLifted, 0, "games")
+	lifting.Evidence.Reference = "ticket-1"
+
+	h := newHandover(t)
+	h.mustApply(h.command(h.customer, lifting))
+	h.say(event(consent.Linked, 0), event(consent.Invalidated, 0), event(consent.Unlinked, 0))
+	h.say(event(consent.Objected, 0, "games"), lifting)
+	h.check(false, false)
+}
