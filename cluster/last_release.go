@@ -11,10 +11,11 @@ import (
 // The next release deletes it: see "Correct a rule" in CONTRIBUTING.md.
 
 // forLastRelease returns a write that all members can apply. The last release can't assume the day
-// of a sale, so that day stays unknown. The write may be nil, and is never modified.
+// of a sale, so that day stays unknown. Nor can it note that an opt-out is from a live import. The
+// write may be nil, and is never modified.
 func (p *writePath) forLastRelease(write *store.WriteCommand) *store.WriteCommand {
-	assumesDay := func(keyed store.KeyedEvent) bool { return keyed.Event.SaleDayAssumed }
-	if write == nil || !slices.ContainsFunc(write.Events, assumesDay) {
+	hasNewField := func(k store.KeyedEvent) bool { return k.Event.SaleDayAssumed || k.Event.Live }
+	if write == nil || !slices.ContainsFunc(write.Events, hasNewField) {
 		return write
 	}
 	if p.rules.allow(consent.SeventhRules) == nil {
@@ -25,7 +26,9 @@ func (p *writePath) forLastRelease(write *store.WriteCommand) *store.WriteComman
 	plain := *write
 	plain.Events = slices.Clone(write.Events)
 	for i := range plain.Events {
-		plain.Events[i].Event.SaleDayAssumed = false
+		event := &plain.Events[i].Event
+		event.SaleDayAssumed = false
+		event.Live, event.MovedBy = false, 0
 	}
 	return &plain
 }

@@ -63,6 +63,36 @@ func (e Event) CorrectClockSkew(r Record, names *Names, now Time) Event {
 	return e
 }
 
+// FromStream returns an event of a live import with the time that CorrectClockSkew has given it. An
+// opt-out becomes Live whatever its age, because a stream may lag.
+func (e Event) FromStream(corrected Time) Event {
+	// An undated opt-out has only the time of its list, which shows no slow clock.
+	if e.isOptOut() && !e.Undated {
+		e.Live = true
+		e.MovedBy = corrected - e.OccurredAt
+	}
+	e.OccurredAt = corrected
+	return e
+}
+
+// MayFollowInStream reports whether the event is an opt-out that would end a consent of its person,
+// if it follows that consent in a live import.
+func (e *Event) MayFollowInStream(other *Event) bool {
+	lead := other.OccurredAt - e.OccurredAt
+	isNear := 0 < lead && lead <= MaxClockSkew
+	return isNear && e.isOptOut() && other.Kind == Granted &&
+		slices.ContainsFunc(other.Scope.Permissions, e.Covers)
+}
+
+// liveArrival returns the time at which a Live opt-out is taken to have arrived. A stream may lag,
+// so the row of an import is taken to arrive at once.
+func (e *Event) liveArrival() Time {
+	if e.Recorded.Import != 0 {
+		return e.SentAt()
+	}
+	return e.Recorded.At
+}
+
 // EventsBetween returns the events of an id from one time to another that aren't retracted.
 type EventsBetween func(from, until Time) []Event
 
@@ -90,7 +120,7 @@ func (r Record) WithSlowClock(
 		_, permission := names.Name(g.permission)
 		for _, optOut := range ownEvents(from, until) {
 			// An opt-out from a list isn't Live, and keeps its date.
-			isNear := optOut.Live && mayFollow(optOut.SentAt(), optOut.Recorded.At, g.at)
+			isNear := optOut.Live && mayFollow(optOut.SentAt(), optOut.liveArrival(), g.at)
 			if !isNear || !optOut.Covers(permission) {
 				continue
 			}
@@ -116,11 +146,15 @@ func (r Record) hasOptOutBetween(from, until Time) bool {
 // arrivedAfter reports whether it is known that the consents among some events have arrived after
 // an opt-out. Events of one write have the same clock, so their dates decide.
 func arrivedAfter(events []Event, optOut *Event) (isKnown bool) {
+	// A live import learns its rows one by one, and not when it begins.
+	arrival := optOut.Recorded
+	arrival.Import = 0
+
 	for i := range events {
 		if events[i].Kind != Granted {
 			continue
 		}
-		if optOut.Recorded.isLaterThan(events[i].Recorded) {
+		if arrival.isLaterThan(events[i].Recorded) {
 			return false
 		}
 		isKnown = true

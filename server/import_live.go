@@ -42,8 +42,8 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 }
 
 // stepsOf orders rows in steps. Blocking events come before the other rows, so that a consent is
-// compared with them. A blocking event that may override an earlier row of its person begins new
-// steps, so that it finds that row recorded.
+// compared with them. A blocking event that may override an earlier row begins new steps, so that
+// it is recorded after that row.
 func (s *importSession) stepsOf(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) (steps [][]importRow, err error) {
@@ -76,14 +76,21 @@ func (s *importSession) stepsOf(
 	return append(steps, blockingRows, otherRows), nil
 }
 
-// mayOverrideRow reports whether a blocking event follows a row of the same person that has a later
-// date. Anna consents and then unsubscribes, but the clock of the second system is slow.
+// mayOverrideRow reports whether a blocking event follows a row with a later date that may be the
+// same person's. Anna consents and then unsubscribes, but the clock of the second system is slow.
 func (s *importSession) mayOverrideRow(
 	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent, earlierRows []importRow,
 	buf *consent.Buffer,
 ) (bool, error) {
+	mayFollow := func(e consent.SubjectEvent) bool { return sent.Event.MayFollowInStream(&e.Event) }
+
 	var datedLater []string
 	for _, row := range earlierRows {
+		// Anybody's consent may be this person's, because a link may follow in a later message.
+		if slices.ContainsFunc(row.events, mayFollow) {
+			return true, nil
+		}
+
 		if first := &row.events[0]; first.Event.OccurredAt > sent.Event.OccurredAt {
 			datedLater = append(datedLater, first.Subject)
 		}
@@ -140,11 +147,12 @@ func (s *importSession) correctClockSkew(
 			}
 
 			// The event gets the latest time that any id of the person requires.
-			event := &row.events[n].Event
+			at := sent.Event.OccurredAt
 			for _, id := range person {
 				corrected := sent.Event.CorrectClockSkew(id.Before, names, sent.Event.OccurredAt)
-				event.OccurredAt = max(event.OccurredAt, corrected.OccurredAt)
+				at = max(at, corrected.OccurredAt)
 			}
+			row.events[n].Event = sent.Event.FromStream(at)
 			rejected = rejected || sent.Event.MayPrecedeOptOut(record, names)
 		}
 

@@ -563,6 +563,46 @@ func TestLinkLaterInSameMessage(t *testing.T) {
 	t.Parallel()
 	const old = 48 * time.Hour
 	addr := clitest.StartServer(t)
+	importLive(t, addr, []string{
+		eventLine("1", "GRANTED", old),
+		strings.Replace(eventLine("2", "WITHDRAWN", old+time.Minute), "anna@", "hanna@", 1),
+		fmt.Sprintf(`{"subject": %q, "kind": "LINKED", "linked": ["h%[1]s"], "occurred_at": %q}`,
+			clitest.Subject, time.Now().Add(-2*old).Format(time.RFC3339)),
+	})
+	wantAnswer(t, addr, "WITHDRAWN")
+}
+
+// TestLinkAfterSlowClock sends a consent and an opt-out under two ids, in one message or in two.
+// The opt-out is dated a minute before the consent, and the ids are linked afterwards.
+func TestLinkAfterSlowClock(t *testing.T) {
+	t.Parallel()
+	const old = 48 * time.Hour
+	grant := eventLine("1", "GRANTED", old)
+	optOut := strings.Replace(eventLine("2", "WITHDRAWN", old+time.Minute), "anna@", "hanna@", 1)
+
+	for name, tt := range map[string]struct {
+		imports [][]string
+		want    string
+	}{
+		"one message":       {[][]string{{grant, optOut}}, "WITHDRAWN"},
+		"two messages":      {[][]string{{grant}, {optOut}}, "WITHDRAWN"},
+		"the opt-out first": {[][]string{{optOut, grant}}, "CONSENT"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			addr := clitest.StartServer(t)
+			for _, texts := range tt.imports {
+				importLive(t, addr, texts)
+			}
+			clitest.Must(t, addr, "record", "link", clitest.Subject, "h"+clitest.Subject)
+			wantAnswer(t, addr, tt.want)
+		})
+	}
+}
+
+// importLive sends lines as one message of a live import.
+func importLive(t *testing.T, addr string, texts []string) {
+	t.Helper()
 	sdk, err := client.Dial(t.Context(), addr, client.WithTimeout(clitest.Timeout))
 	if err != nil {
 		t.Fatal(err)
@@ -570,12 +610,7 @@ func TestLinkLaterInSameMessage(t *testing.T) {
 	defer sdk.Close()
 
 	var lines []*streamLine
-	for i, text := range []string{
-		eventLine("1", "GRANTED", old),
-		strings.Replace(eventLine("2", "WITHDRAWN", old+time.Minute), "anna@", "hanna@", 1),
-		fmt.Sprintf(`{"subject": %q, "kind": "LINKED", "linked": ["h%[1]s"], "occurred_at": %q}`,
-			clitest.Subject, time.Now().Add(-2*old).Format(time.RFC3339)),
-	} {
+	for i, text := range texts {
 		line := parseStreamLine([]byte(text), lists.Options{Format: lists.NDJSON, Now: time.Now()})
 		if line.err != nil {
 			t.Fatal(line.err)
@@ -589,7 +624,6 @@ func TestLinkLaterInSameMessage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	wantAnswer(t, addr, "WITHDRAWN")
 }
 
 // TestFollowClockBehindOtherSource sends an opt-out that is dated before a consent from elsewhere,
