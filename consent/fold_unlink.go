@@ -72,12 +72,14 @@ func (f *foldState) unlink(event *Event) {
 		f.raise(factSubject, lastReassigned, event.OccurredAt)
 	case isGivenUp:
 		f.dropBases()
-	case !event.lacksTime() && !f.c.isLastRelease():
-		// The time may be the start of a day, at whose end the invalidation follows.
-		f.raise(factSubject, lastDatedUnlink, event.OccurredAt)
 	}
 	if isStillShared {
 		f.raise(factSubject, lastUnlinked, event.OccurredAt)
+	}
+
+	// A time of its own may be the start of a day, at whose end the invalidation follows.
+	if !event.lacksTime() && !f.c.isLastRelease() {
+		f.raise(factSubject, lastDatedUnlink, event.OccurredAt)
 	}
 }
 
@@ -128,11 +130,11 @@ func LostHandovers(history []Event, own Record, survivors []Survivor) (standIns 
 	return standIns
 }
 
-// givenUpAt returns the time at which an unlink of a history has given the id up, or zero.
+// givenUpAt returns the last time at which an unlink of a history has given the id up, or zero.
 func givenUpAt(history []Event, retractedBy []int, unlink *Event, own Record) (at Time) {
 	// An unlink that isn't Timed may have reassigned the id after any delay.
 	if unlink.OccurredAt == own.ReassignedAt() {
-		return unlink.OccurredAt
+		at = unlink.OccurredAt
 	}
 
 	for i := range history {
@@ -142,7 +144,7 @@ func givenUpAt(history []Event, retractedBy []int, unlink *Event, own Record) (a
 
 		switch delay := unlink.OccurredAt - history[i].OccurredAt; {
 		case 0 <= delay && delay <= maxReassignmentDelay:
-			return unlink.OccurredAt
+			at = max(at, unlink.OccurredAt)
 		case delay < 0 && -delay < longestDay && !unlink.lacksTime():
 			at = max(at, history[i].OccurredAt)
 		}

@@ -105,8 +105,27 @@ func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool 
 func (v *view) isOfFormerOwner(fact *step) bool {
 	return v.some(func(unlink *step) bool {
 		return unlink.id == fact.id && v.some(func(invalidation *step) bool {
-			isPair := givesUp(invalidation, unlink) || givesUpByDate(invalidation, unlink)
+			isPair := givesUp(invalidation, unlink) ||
+				givesUpByDate(invalidation, unlink) && !v.isLostBefore(unlink, invalidation)
 			return isPair && max(invalidation.at, unlink.at) >= v.since(fact)
+		})
+	})
+}
+
+// isLostBefore reports whether a restore has lost an unlink before a step: "ids that were unlinked
+// since are linked again". An unlink stays if it has ended a link that the backup lacks.
+func (v *view) isLostBefore(unlink, later *step) bool {
+	return v.isSinceBackup(unlink) && later.index > v.restore.index && !v.some(func(s *step) bool {
+		return s.is("link") && v.isSinceBackup(s) && s.at <= unlink.at
+	})
+}
+
+// awaitsUnlinkAgain reports whether a restore has lost an unlink whose invalidation is recorded
+// only afterwards. The manual says to record such an unlink once more.
+func (v *view) awaitsUnlinkAgain() bool {
+	return v.some(func(unlink *step) bool {
+		return v.some(func(s *step) bool {
+			return givesUpByDate(s, unlink) && v.isLostBefore(unlink, s)
 		})
 	})
 }

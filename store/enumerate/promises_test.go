@@ -168,7 +168,7 @@ func (v *view) isHarmless(s *step, q question) bool {
 		return !hasLostEvents && v.restore == nil && v.isRecognizable(s) && v.addsNothing(s)
 	case s.is("restore"):
 		// Somebody whose consent a restore drops "looks like somebody who was never asked".
-		return !hasLostEvents && !q.answerDecides()
+		return !hasLostEvents && !q.answerDecides() && !v.awaitsUnlinkAgain()
 	default:
 		return s.written.onlyRestricts
 	}
