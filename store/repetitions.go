@@ -68,8 +68,12 @@ func (txn *entryTxn) replaceRepetition(
 
 	// An event that a restore writes again keeps the Replaces that it had, so it replaces nothing.
 	isKeptByRestore := txn.restoredAt != 0
-	isLate := added.at < s.record.Newest() && added.event.Kind != consent.Linked
-	if !added.event.CanBeReplaced() || isNewSubject || isKeptByRestore || isLate {
+
+	// Late facts are left alone. A link may replace a copy although other events are newer.
+	hasLateFacts := added.at < s.record.Newest() && added.event.Kind != consent.Linked
+
+	mayReplace := added.event.CanBeReplaced() && !isNewSubject && !isKeptByRestore && !hasLateFacts
+	if !mayReplace {
 		return
 	}
 
