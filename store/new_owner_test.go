@@ -46,7 +46,8 @@ func (h handover) say(events ...consent.Event) {
 
 // allows reports whether an id has a permission now.
 func (f *feeder) allows(key Key, permission string) bool {
-	return decideAll(f.store.Head().Tenants[testTenant], f.record(key), f.stamp+1)[permission].Allowed
+	tenant := f.store.Head().Tenants[testTenant]
+	return decideAll(tenant, f.record(key), f.stamp+1)[permission].Allowed
 }
 
 func (h handover) check(wantGames, wantBills bool) {
@@ -94,12 +95,15 @@ func TestWhatStaysWithIDThatIsGivenUp(t *testing.T) {
 		"a date, and a link": {
 			events{oldLink, at(invalidate, dayEnd), at(unlink, dayStart)}, false, false,
 		},
-		"a date, the unlink first": {events{at(unlink, dayStart), at(invalidate, dayEnd)}, false, false},
+		"a date, the unlink first": {
+			events{at(unlink, dayStart), at(invalidate, dayEnd)}, false, false,
+		},
 		"a date with 25 hours": {
 			events{at(unlink, dayStart), at(invalidate, dayEnd+hour)}, false, false,
 		},
 		"a date, and a contract of the next day": {
-			events{at(unlink, dayStart), contractSince(dayEnd + 1), at(invalidate, dayEnd)}, false, true,
+			events{at(unlink, dayStart), contractSince(dayEnd + 1), at(invalidate, dayEnd)},
+			false, true,
 		},
 		"an audit two days after an unlink": {
 			events{at(unlink, dayStart), at(invalidate, dayEnd+24*hour)}, false, true,
