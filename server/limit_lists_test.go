@@ -221,6 +221,10 @@ func atReplicaAndSidecar(t *testing.T, test func(*testing.T, *httpRig)) {
 }
 
 func TestLongListsAreRefusedCheaply(t *testing.T) {
+	if racing {
+		t.Skip("takes minutes with the race detector, so make test runs it without")
+	}
+
 	const elements = 400_000
 	atReplicaAndSidecar(t, func(t *testing.T, r *httpRig) {
 		t.Helper()
