@@ -267,15 +267,15 @@ func TestStatedAge(t *testing.T) {
 }
 
 // TestAgeBesideRefusal records an age and a guardian's refusal after a mail. The refusal alone
-// denies, yet the ruling has to name the age, also that under a linked id.
+// denies, yet the ruling has to name the age, also that under a linked id. The exact birth date
+// doesn't matter, because a refusal applies to all consents of a childhood.
 func TestAgeBesideRefusal(t *testing.T) {
 	f := newFixture(t)
 	const ago = -400 // so that all days are past
 	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
 	link.Linked = []string{"1001"}
-	for age, want := range map[int]string{
-		12: "oo young to agree alone", 15: "may have been too young",
-	} {
+	const want = "oo young to agree alone"
+	for _, age := range []int{12, 15} {
 		for _, id := range []string{anna, "1001"} {
 			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
 			stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(30)
