@@ -141,12 +141,15 @@ func TestMeasuringByThePage(t *testing.T) {
 	const brief = " --subjects 100 --duration 100ms"
 	local := strings.NewReplacer("10.0.0.1:7433", replica.Addr+" --token-file bench.token",
 		"verdict", "verdict --subjects 100 --rate 2000 --duration 1s", // a p99 needs 1,000 checks
-		"--rate", brief+" --rate", "--closed", "--closed"+brief)
+		"--rate", brief+" --rate", "--closed", "--closed --callers 1"+brief)
 	script := local.Replace(strings.Join(pageBlocks(t, page, "consentd bench"), ""))
 	commands := strings.Split(strings.TrimSpace(script), "\n")
 
-	// A busy machine changes the verdict and the exit codes, so only the output is tested.
-	wants := []string{"PASS|FAIL|UNDECIDED", "p99", "p99", `(?i)erased|removed`}
+	// A busy machine changes the verdict, the figures and the exit codes. So the test asks only that
+	// each command reaches its report, and that the token has all the roles for it.
+	const report = "requests answered"
+	wants := []string{"PASS|FAIL|UNDECIDED", report, report, `(?i)erased|removed`}
+	refusals := regexp.MustCompile(`(PermissionDenied|Unauthenticated) +\d`)
 	if len(commands) != len(wants) {
 		t.Fatalf("%s has %d commands, want %d: %q", page, len(commands), len(wants), commands)
 	}
@@ -154,6 +157,9 @@ func TestMeasuringByThePage(t *testing.T) {
 		out, err := runScript(t, folder, command)
 		if !regexp.MustCompile(wants[i]).MatchString(out) {
 			t.Errorf("%s: %v, and %q is missing in\n%s", command, err, wants[i], out)
+		}
+		if refusals.MatchString(out) {
+			t.Errorf("%s: the page's token is refused:\n%s", command, out)
 		}
 	}
 }
