@@ -2,6 +2,7 @@ package enumerate
 
 import (
 	"flag"
+	"runtime/debug"
 	"strings"
 	"testing"
 )
@@ -11,6 +12,12 @@ var (
 	listed = flag.Bool("patterns", false, "print each shortest pattern on one line")
 	single = flag.String("history", "", `run only this history, such as "links: link a b; erase b"`)
 )
+
+func TestMain(m *testing.M) {
+	// Millions of trials leave garbage and keep little, so rarer collections save a fifth of the time.
+	debug.SetGCPercent(500)
+	m.Run()
+}
 
 // TestTopics tries all histories of each topic.
 func TestTopics(t *testing.T) {
