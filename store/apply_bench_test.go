@@ -42,7 +42,7 @@ func benchmarkApply(b *testing.B, subjects uint64, at func(*feeder) consent.Time
 				f.command(nthKey(mix(f.ids)%subjects), granted(at(f), benchPermissions[f.ids%4])))
 		}
 		f.stamp += second
-		entry := EncodeEntry(f.stamp, commands)
+		entry := EncodeEntry(f.stamp, withRules(commands))
 		b.StartTimer()
 		if _, err := f.store.Apply(f.store.Applied()+1, entry); err != nil {
 			b.Fatal(err)
@@ -65,7 +65,7 @@ func feedSubjects(f *feeder, n uint64) {
 		if len(commands) == benchEntryEvents || i == n-1 {
 			f.stamp += second
 			if _, err := f.store.Apply(
-				f.store.Applied()+1, EncodeEntry(f.stamp, commands),
+				f.store.Applied()+1, EncodeEntry(f.stamp, withRules(commands)),
 			); err != nil {
 				f.tb.Fatal(err)
 			}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 
 	"github.com/consentd/consentd/consent"
 )
@@ -111,6 +112,7 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 
 	reader := fieldReader{rest: body}
 	decoded := readEntryHeader(&reader, known)
+	decoded.commands = slices.Grow(decoded.commands, countCommands(reader))
 	for len(reader.rest) > 0 && reader.err == nil {
 		// If the command is cut off, its text is empty, and decodeCommand fails.
 		command, err := decodeCommand(reader.bytes(), known)
@@ -124,6 +126,15 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 		return decodedEntry{}, fmt.Errorf("%w: %w", ErrEntry, reader.err)
 	}
 	return decoded, nil
+}
+
+// countCommands counts the commands in a copy of a reader. It stops at one that is cut off.
+func countCommands(reader fieldReader) int {
+	count := 0
+	for len(reader.rest) > 0 && len(reader.bytes()) > 0 {
+		count++
+	}
+	return count
 }
 
 // readEntryHeader reads an entry up to its commands. It fails the reader if a version that knows

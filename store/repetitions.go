@@ -58,11 +58,9 @@ func (txn *entryTxn) historyOf(
 	return slices.DeleteFunc(events, func(h storedEvent) bool { return !isWanted(h.event.Kind) })
 }
 
-// replaceRepetition removes the previous copy of a link or of facts that were just added, unless
-// that copy is the first. So a nightly sync and a link at each login don't grow the history.
-func (txn *entryTxn) replaceRepetition(
-	key Key, s *pendingSubject, added *storedEvent, foldCtx consent.FoldContext,
-) {
+// mayReplaceRepetition reports whether an event that was just added may take the place of an
+// earlier copy. It reads nothing from the ledger.
+func (txn *entryTxn) mayReplaceRepetition(s *pendingSubject, added *storedEvent) bool {
 	// A new subject has no copy in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
 
@@ -72,11 +70,14 @@ func (txn *entryTxn) replaceRepetition(
 	// Late facts are left alone. A link may replace a copy although other events are newer.
 	hasLateFacts := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 
-	mayReplace := added.event.CanBeReplaced() && !isNewSubject && !isKeptByRestore && !hasLateFacts
-	if !mayReplace {
-		return
-	}
+	return added.event.CanBeReplaced() && !isNewSubject && !isKeptByRestore && !hasLateFacts
+}
 
+// replaceRepetition removes the previous copy of a link or of facts that were just added, unless
+// that copy is the first. So a nightly sync and a link at each login don't grow the history.
+func (txn *entryTxn) replaceRepetition(
+	key Key, s *pendingSubject, added *storedEvent, foldCtx consent.FoldContext,
+) {
 	// In a very long history, the search would take too long.
 	isShort := s.loaded && s.run.read < MaxUntestedEvents
 	if !isShort && txn.countEvents(key, MaxUntestedEvents) == MaxUntestedEvents {

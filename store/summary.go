@@ -90,15 +90,13 @@ func (s *pendingSubject) hasSummary() bool {
 	return s.summary != nil && s.summarizedChanges == len(s.changes) && len(s.erased) == 0
 }
 
-// foldWithSummary folds an event without the subject's history. It returns the zero outcome if
-// there is no summary, or if the summary isn't enough.
+// foldWithSummary folds an event of a subject that has a summary, without its history. It returns
+// the zero outcome if the summary isn't enough.
 func (txn *entryTxn) foldWithSummary(
 	f *eventFold, s *pendingSubject, foldCtx consent.FoldContext,
 ) foldOutcome {
 	key, event := f.key, f.event()
-	if !s.hasSummary() {
-		return foldOutcome{}
-	}
+
 	// The event may repeat an event of which only a hash is left, and a summary doesn't know these
 	// hashes. A use is never such a repeat.
 	if event.Kind != consent.Used && txn.hasEvidence(key, s) {
