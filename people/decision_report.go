@@ -53,6 +53,8 @@ type DecisionReport struct {
 	elsewhere []*consentv1.RecordedEvent // see replayer
 	mayDiffer bool                       // linked ids may allow more, and the server can't say
 
+	guardianRefused bool // see hasGuardianRefusal
+
 	// leftOther is set if an opt-out of other advertising at the address decided. Events lacks that
 	// opt-out, so history has all events of the id.
 	leftOther bool
@@ -138,9 +140,12 @@ func (r *DecisionReport) setAnswer(answer Answer, isLinked bool) {
 }
 
 // setGrounds adds the time of the event behind the answer, and the source of the rule that decided.
-// Both come from the replayer, and only if it arrives at the server's reason.
+// Both come from the replayer, and only if it arrives at the server's reason. It also notes a
+// guardian's refusal.
 func (r *DecisionReport) setGrounds(replay *replayer, today Answer) {
 	r.elsewhere = replay.elsewhere
+	history := historyAt(replay.events, consent.TimeOf(r.At))
+	r.guardianRefused = hasGuardianRefusal(history, r.Permission)
 
 	question := consent.Question{}
 	if r.Partly || today.byAge || today.HidesOptOut() {

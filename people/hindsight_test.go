@@ -267,14 +267,14 @@ func TestStatedAge(t *testing.T) {
 }
 
 // TestAgeBesideRefusal records an age and a guardian's refusal after a mail. The refusal alone
-// denies, yet the ruling has to name the age, also that under a linked id. The exact birth date
+// denies, yet the letter has to name the age, also that under a linked id. The exact birth date
 // doesn't matter, because a refusal applies to all consents of a childhood.
 func TestAgeBesideRefusal(t *testing.T) {
 	f := newFixture(t)
 	const ago = -400 // so that all days are past
 	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
 	link.Linked = []string{"1001"}
-	const want = "oo young to agree alone"
+	const want = "Your parent or guardian refused this."
 	for _, age := range []int{12, 15} {
 		for _, id := range []string{anna, "1001"} {
 			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
@@ -296,6 +296,57 @@ func TestAgeBesideRefusal(t *testing.T) {
 				t.Errorf("%d under %s: want %q and the age in %q", age, id, want, letter)
 			}
 		}
+	}
+}
+
+// TestLettersNameGuardiansRefusal reads each letter about a consent of day 0 and a mail of day 20.
+func TestLettersNameGuardiansRefusal(t *testing.T) {
+	const refused, young = "Your parent or guardian refused this.", "too young"
+	const child, adult = "2018-05-01", "1980-05-01"
+	says := func(id string, day int, agrees bool, permissions ...string) *consentv1.Event {
+		e := event(id, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, day, permissions...)
+		e.Attributes = &consentv1.Attributes{GuardianAuthorised: &agrees}
+		return e
+	}
+	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, -9)
+	link.Linked = []string{"1001"}
+
+	type events = []*consentv1.Event
+	f := newFixture(t)
+	for _, tt := range []struct {
+		name, born string
+		events     events
+		want, not  string
+	}{
+		{"nobody was asked", child, nil, young, refused},
+		{"for a child", child, events{says(anna, 5, false)}, refused, young},
+		{"for an adult", adult, events{says(anna, 5, false)}, refused, young},
+		{"for this permission", adult, events{says(anna, 5, false, news)}, refused, young},
+		{"for another permission", child, events{says(anna, 5, false, "other")}, young, refused},
+		{"under a linked id", adult, events{link, says("1001", 5, false)}, refused, young},
+		{"taken back", child, events{says(anna, -5, false), says(anna, -4, true)}, young, refused},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			tenant := f.tenant(t, hindsightPolicy)
+			born := described(anna, &consentv1.Attributes{BirthDate: &tt.born})
+			born.OccurredAt = onDay(-10)
+			mail := event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
+			tenant.write(t, append(tt.events, born, proven(0, news), mail)...)
+
+			_, aboutMail := tenant.rulingPages(t, "en")
+			var full strings.Builder
+			if err := tenant.read(t, anna).HTML(&full, "en"); err != nil {
+				t.Fatal(err)
+			}
+
+			// The full letter has the reason beside today's answer, and beside the mail.
+			for letter, times := range map[string]int{aboutMail: 1, full.String(): 2} {
+				if strings.Count(letter, tt.want) != times || strings.Contains(letter, tt.not) {
+					_, body, _ := strings.Cut(letter, "<main>")
+					t.Errorf("want %q %d times, and never %q:\n%s", tt.want, times, tt.not, body)
+				}
+			}
+		})
 	}
 }
 

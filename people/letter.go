@@ -174,11 +174,12 @@ func (f *File) UsesAfterDenials() (n int) {
 	return n
 }
 
-// afterDenial says to a person that a use came after their opt-out or when they were too young, or
-// returns "".
+// afterDenial says to a person that a use came after their opt-out, against a guardian's refusal,
+// or when they were too young. Otherwise it returns "".
 func (w *Renderer) afterDenial(v *PastDecision) string {
-	if v.Unclear {
-		return w.say(w.sentences(v.Reason, v.Permission, true).Person)
+	isByGuardian := v.guardianRefused && v.Reason == consent.ReasonMinorNoGuardian
+	if v.Unclear || isByGuardian {
+		return w.toPerson(v.Reason, v.Permission, v.Unclear, v.guardianRefused)
 	}
 	if isOfMinor(v.Reason) {
 		return w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})

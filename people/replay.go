@@ -31,6 +31,8 @@ type PastDecision struct {
 	// Unclear is set if the person was too young by a stated age, but may have been old enough.
 	Unclear bool
 
+	guardianRefused bool // see hasGuardianRefusal
+
 	// next is when time alone may change the decision, or 0 for never.
 	next        consent.Time
 	explanation consent.Explanation
@@ -168,6 +170,7 @@ func (r *replayer) decideWithAge(
 	if !slices.ContainsFunc(decision.explanation.Failed, isAboutAge) {
 		return decision
 	}
+	decision.guardianRefused = hasGuardianRefusal(historyAt(r.events, at), permission)
 
 	// These years make an adult of a person with any day of birth.
 	const adult = 19
@@ -207,6 +210,38 @@ func (r *replayer) isLinkedRefusal(event consent.Event) bool {
 // isRefusal reports whether an event has a guardian's refusal.
 func isRefusal(e consent.Event) bool {
 	return e.Attributes.GuardianAuthorised != nil && !*e.Attributes.GuardianAuthorised
+}
+
+// hasGuardianRefusal reports whether a guardian's last answer about a permission is a refusal. The
+// events are sorted by time.
+//
+// A refusal has the same reason as a child's consent without an authorisation. But it also denies
+// the consent of somebody who is old enough, so a letter has to tell the two apart.
+func hasGuardianRefusal(events []consent.Event, permission string) bool {
+	for _, event := range slices.Backward(events) {
+		if event.Attributes.GuardianAuthorised != nil && event.Covers(permission) {
+			return isRefusal(event)
+		}
+	}
+	return false
+}
+
+// markGuardianRefusals notes in today's answers for one id which of them a guardian has refused.
+func (f *File) markGuardianRefusals(i int) {
+	subject := &f.Subjects[i]
+
+	var events []consent.Event
+	for _, recorded := range effectiveEvents(subject.Events) {
+		events = append(events, EventOf(recorded.GetEvent()))
+	}
+	for _, denial := range f.otherDenials(i) {
+		events = append(events, EventOf(denial))
+	}
+	slices.SortStableFunc(events, byTime)
+
+	for n, answer := range subject.Answers {
+		subject.Answers[n].guardianRefused = hasGuardianRefusal(events, answer.Permission)
+	}
 }
 
 // bornEarlier returns events whose dates of birth are a day less than some years earlier. For one
@@ -589,6 +624,7 @@ func (r *replayer) markAge(answer *Answer, at consent.Time) {
 	if isByAge && decision.explanation.Decision.Reason == reason {
 		answer.Unclear = decision.Unclear
 		answer.byAge = !isOfMinor(reason)
+		answer.guardianRefused = decision.guardianRefused
 	}
 }
 
