@@ -240,7 +240,7 @@ func (Method) EnumDescriptor() ([]byte, []int) {
 type ObjectionKind int32
 
 const (
-	// Unclear, so it is treated as both.
+	// The person named no kind. The objection, or its lifting, is then about all kinds.
 	ObjectionKind_OBJECTION_KIND_UNSPECIFIED ObjectionKind = 0
 	// Direct marketing, and profiling for it. Art. 21(2) GDPR.
 	ObjectionKind_OBJECTION_KIND_MARKETING ObjectionKind = 1
@@ -502,7 +502,7 @@ type Scope struct {
 	Purposes []string `protobuf:"bytes,2,rep,name=purposes,proto3" json:"purposes,omitempty"`
 	// For example "email", for every purpose. Up to 64.
 	Channels []string `protobuf:"bytes,3,rep,name=channels,proto3" json:"channels,omitempty"`
-	// All permissions, in place of a list. Older servers ignore it.
+	// All permissions, in place of a list.
 	Everything    bool `protobuf:"varint,4,opt,name=everything,proto3" json:"everything,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -646,7 +646,8 @@ type Attributes struct {
 	BirthDate *string `protobuf:"bytes,1,opt,name=birth_date,json=birthDate,proto3,oneof" json:"birth_date,omitempty"`
 	// ISO 3166-1 alpha-2, for example "DE", or "none" to clear it.
 	Country *string `protobuf:"bytes,2,opt,name=country,proto3,oneof" json:"country,omitempty"`
-	// The holder of parental responsibility, or an adult's guardian, authorised. Art. 8 GDPR.
+	// The holder of parental responsibility, or an adult's guardian, authorised. False is their
+	// refusal, which applies to all ids of the person. Art. 8 GDPR.
 	GuardianAuthorised *bool        `protobuf:"varint,3,opt,name=guardian_authorised,json=guardianAuthorised,proto3,oneof" json:"guardian_authorised,omitempty"`
 	Relationship       Relationship `protobuf:"varint,4,opt,name=relationship,proto3,enum=consent.v1.Relationship" json:"relationship,omitempty"`
 	// The address was obtained in a sale. Sec. 7(3) no. 1 UWG.
@@ -773,8 +774,8 @@ type Retraction struct {
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The person or department that retracts the event, for example "service desk". Up to 256 bytes.
 	Author string `protobuf:"bytes,4,opt,name=author,proto3" json:"author,omitempty"`
-	// The time of the event. Needed only if several events have the same revision and position, which
-	// can happen after a restore by the first release.
+	// The time of the event. Needed only if the history has several events with the same revision and
+	// position.
 	EventOccurredAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=event_occurred_at,json=eventOccurredAt,proto3" json:"event_occurred_at,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -38,10 +38,10 @@ type Policy struct {
 	Revision string                 `protobuf:"bytes,6,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The declared permissions, in the order of the document.
 	Permissions []string `protobuf:"bytes,7,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// The caller that stored it. Empty without callers, and if a replica had an older version.
+	// The caller that stored it. Empty without callers, or if the caller is unknown.
 	Caller string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
-	// The reason of its PutPolicyRequest. Like the two fields below, it never changes, is empty if a
-	// replica had an older version, and isn't in the reply of PutPolicy.
+	// The reason of its PutPolicyRequest. Like the two fields below, it never changes, may be empty,
+	// and isn't in the reply of PutPolicy.
 	Reason string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The people who became allowed something, by the records of the moment at which it was put.
 	// Unset if they weren't counted.
@@ -423,8 +423,7 @@ type PutPolicyResponse struct {
 	Policy *Policy `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
 	// False if the document equals the newest version.
 	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// The changed decisions by permission and reason, compared with the version before. Older servers
-	// return them only with validate_only.
+	// The changed decisions by permission and reason, compared with the version before.
 	Flips []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
 	// The number of evaluated records.
 	Subjects int64 `protobuf:"varint,4,opt,name=subjects,proto3" json:"subjects,omitempty"`

@@ -507,7 +507,7 @@ type ComparedAnswer struct {
 	WidestBefore *Answer `protobuf:"bytes,4,opt,name=widest_before,json=widestBefore,proto3" json:"widest_before,omitempty"`
 	WidestAfter  *Answer `protobuf:"bytes,5,opt,name=widest_after,json=widestAfter,proto3" json:"widest_after,omitempty"`
 	// Before the write, the person had opted out of this permission, and hadn't agreed to it again.
-	// It is set only if the write allows the permission. Older servers never set it.
+	// It is set only if the write allows the permission.
 	HadOptedOut   *bool `protobuf:"varint,6,opt,name=had_opted_out,json=hadOptedOut,proto3,oneof" json:"had_opted_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1463,7 +1463,7 @@ type ImportEventsResponse struct {
 	// The names in these rows that no policy has, as in WriteEventsResponse.
 	Uncovered []*UncoveredName `protobuf:"bytes,4,rep,name=uncovered,proto3" json:"uncovered,omitempty"`
 	// The import's number, by which UndoImport takes it back. 0 if it can't be undone: with
-	// validate_only, on a nearly full disk, and until all replicas know undoing.
+	// validate_only, on a nearly full disk, and if a replica is too old for that.
 	Number        uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2666,7 +2666,7 @@ type RecordedEvent struct {
 	RetractedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=retracted_at,json=retractedAt,proto3" json:"retracted_at,omitempty"`
 	RetractedBy string                 `protobuf:"bytes,7,opt,name=retracted_by,json=retractedBy,proto3" json:"retracted_by,omitempty"`
 	// The caller that wrote the event, by its name in the file of --callers. Empty if the server had
-	// none, and in a cluster with replicas of the first release.
+	// none, or the caller is unknown.
 	Caller string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
 	// For linked: the number of other ids.
 	LinkedIds uint32 `protobuf:"varint,9,opt,name=linked_ids,json=linkedIds,proto3" json:"linked_ids,omitempty"`

@@ -310,8 +310,8 @@ type ProposeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the encoding of the log. Subjects are pseudonyms.
 	Commands [][]byte `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
-	// The name of each command's caller, or "". Empty if all are unknown. The first version ignores
-	// it, so that a leader of any version executes the commands.
+	// The name of each command's caller, or "". Empty if all are unknown. They are apart from the
+	// commands, so that a leader of any version executes these.
 	Callers []string `protobuf:"bytes,2,rep,name=callers,proto3" json:"callers,omitempty"`
 	// A command is traced, so that the leader reports its steps.
 	Traced        bool `protobuf:"varint,3,opt,name=traced,proto3" json:"traced,omitempty"`
@@ -374,7 +374,7 @@ type ProposeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One for each command, in the same order, in the replicas' internal encoding.
 	Outcomes [][]byte `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
-	// The steps of traced commands. Older leaders leave them out.
+	// The steps of traced commands. A leader may leave them out.
 	Steps         []*WriteStep `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -539,11 +539,9 @@ type ReportResponse struct {
 	Instance []byte `protobuf:"bytes,9,opt,name=instance,proto3" json:"instance,omitempty"`
 	// Its disk is nearly full: as the leader it refuses writes.
 	StorageFull bool `protobuf:"varint,10,opt,name=storage_full,json=storageFull,proto3" json:"storage_full,omitempty"`
-	// The replica's wall clock when it answered, in microseconds since 1970. Zero from versions that
-	// don't report it.
+	// The replica's wall clock when it answered, in microseconds since 1970. Zero if unknown.
 	ClockUs int64 `protobuf:"varint,11,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"`
-	// The newest version of the decision rules that the replica can apply. Zero from the first
-	// version, which doesn't report it.
+	// The newest version of the decision rules that the replica can apply. Versions begin at zero.
 	Rules uint32 `protobuf:"varint,12,opt,name=rules,proto3" json:"rules,omitempty"`
 	// How long its disk takes at present to store log entries, in microseconds. Zero if unknown.
 	LogSyncUs int64 `protobuf:"varint,13,opt,name=log_sync_us,json=logSyncUs,proto3" json:"log_sync_us,omitempty"`
@@ -579,8 +577,8 @@ type ReportResponse struct {
 	Stopped []*StoppedMember `protobuf:"bytes,29,rep,name=stopped,proto3" json:"stopped,omitempty"`
 	// Its warnings for the status of the cluster.
 	Warnings []string `protobuf:"bytes,42,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// The number of the first start of its data, which identifies its data directory. Empty up to
-	// version 0.4.0.
+	// The number of the first start of its data, which identifies its data directory. Empty if the
+	// replica doesn't report it.
 	FirstStart    []byte `protobuf:"bytes,44,opt,name=first_start,json=firstStart,proto3" json:"first_start,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -848,7 +846,8 @@ type StoppedMember struct {
 	Version string `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
 	// The cluster that it has stopped in, if force-new has made another cluster of that one since.
 	FormerClusterId string `protobuf:"bytes,10,opt,name=former_cluster_id,json=formerClusterId,proto3" json:"former_cluster_id,omitempty"`
-	// The first and the newest start of the data that has stopped. Empty up to version 0.4.0.
+	// The first and the newest start of the data that has stopped. Empty if the replica didn't report
+	// it.
 	Start []byte `protobuf:"bytes,11,opt,name=start,proto3" json:"start,omitempty"`
 	// The starts of former data of this member, whose last copy was restored or given up. Such data
 	// never runs again, but may repeat its notice, which is refused then.
