@@ -147,7 +147,7 @@ func NoPolicyText(tenant string) string {
 func UncoveredText(kind, name string, isDenial bool) string {
 	effect := "this may change no decision"
 	if isDenial {
-		effect = `this opt-out has no effect on it`
+		effect = "this opt-out may have no effect"
 	}
 	return fmt.Sprintf("no policy covers the %s %q, so %s", kind, name, effect)
 }

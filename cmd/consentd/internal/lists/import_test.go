@@ -180,7 +180,7 @@ func TestImportReportsUncoveredNames(t *testing.T) {
 			t.Errorf("%d of %d rows are written", out.Written, out.Rows)
 		}
 		for _, text := range []string{
-			`the permission "newsleter/email", so this opt-out has no effect on it: correct`,
+			`the permission "newsleter/email", so this opt-out may have no effect: correct`,
 			"(2 rows, first at list.ndjson:3)",
 			`the channel "mail"`, "(1 row, ",
 		} {

@@ -68,7 +68,10 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	case consentv1.EventKind_EVENT_KIND_GRANTED:
 		flags.BoolVar(&f.explicit, "explicit", false, "explicit consent (Art. 9(2)(a), 22(2)(c) "+
 			"GDPR)")
-	case consentv1.EventKind_EVENT_KIND_OBJECTED, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED:
+	case consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED:
+		flags.BoolVar(&f.marketing, "marketing", false, "lift only an objection to direct "+
+			"marketing, like objection=marketing (default: objections of all kinds)")
+	case consentv1.EventKind_EVENT_KIND_OBJECTED:
 		flags.BoolVar(&f.marketing, "marketing", false, "object only to direct marketing, like "+
 			"objection=marketing (default: to all kinds)")
 	}

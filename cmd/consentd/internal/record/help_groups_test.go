@@ -2,6 +2,7 @@ package record
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -23,5 +24,15 @@ func TestHelpBeginsWithTheFourVerbs(t *testing.T) {
 	slices.Sort(first)
 	if want := []string{"erase", "grant", "object", "withdraw"}; !slices.Equal(first, want) {
 		t.Errorf("the help begins with %v, want %v", first, want)
+	}
+}
+
+func TestUsageOffersKeysOnlyIfThereAreAny(t *testing.T) {
+	for _, command := range NewCommand(new(cli.Context)).Commands() {
+		offersKeys := strings.Contains(command.Use, "key=value")
+		listsKeys := strings.Contains(command.Long, "Details, as key=value")
+		if offersKeys != listsKeys {
+			t.Errorf("the usage is %q, and the help:\n%s", command.Use, command.Long)
+		}
 	}
 }

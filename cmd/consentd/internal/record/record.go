@@ -131,7 +131,7 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &recordFlags{}
 	operands, scopeHelp := v.arguments()
 	cmd := &cobra.Command{
-		Use: v.name + " SUBJECT " + operands, Short: v.short,
+		Use: strings.TrimSpace(v.name + " SUBJECT " + operands), Short: v.short,
 		Long: v.short + ".\n\n" + scopeHelp + "\n" + detailHelp(v), Example: v.example(),
 		Args: cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
@@ -169,7 +169,7 @@ func (v verb) arguments() (operands, help string) {
 			"authorisation may name permissions.\nWithout them, it applies to all consents given " +
 			"until then."
 	}
-	return "[key=value ...]", "This applies to the whole person."
+	return "", "This applies to the whole person."
 }
 
 func (v verb) example() string {
