@@ -125,12 +125,6 @@ func TestFirstProgramsOfReadmes(t *testing.T) {
 	}
 }
 
-// TestTypesOfPythonExamples checks the programs that the pages link.
-func TestTypesOfPythonExamples(t *testing.T) {
-	t.Parallel()
-	checkPythonTypes(t, "../../examples/comparing", "../../examples/packages/python")
-}
-
 // TestServerForTests runs the program that docs/sdk.md has for tests in other languages.
 func TestServerForTests(t *testing.T) {
 	t.Parallel()

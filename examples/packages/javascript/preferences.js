@@ -25,8 +25,9 @@ async function save(customer, form) {
   const ticked = names.filter((name) => on.includes(name) && !wasOn.includes(name));
   if (ticked.length > 0) {
     const reference = `forms/${randomUUID()}`; // Store the form under this id: it is the proof.
-    const evidence = { notice_version: 1, method: 'web_form', source: 'preferences', reference };
-    await consentd.record(customer, 'granted', ticked, { evidence });
+    await consentd.record(customer, 'granted', ticked, {
+      evidence: { notice_version: 1, method: 'web_form', source: 'preferences', reference },
+    });
   }
 }
 
