@@ -153,6 +153,8 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 // arguments returns the arguments after the subject, and their help.
 func (v verb) arguments() (operands, help string) {
 	switch {
+	case v.scope == permissionsOnly && len(details(v)) == 0:
+		return "PERMISSION ...", "Name one or more permissions."
 	case v.scope == permissionsOnly:
 		return "PERMISSION ... [key=value ...]", "Name one or more permissions."
 	case v.scope == anyScope:
