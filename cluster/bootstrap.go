@@ -84,10 +84,7 @@ func (b *bootstrapper) next(ctx context.Context) (done bool, err error) {
 		// A crash came after the first entry of the log, and before the state "member".
 		return true, n.bootstrapRaft(nil)
 	case n.options.bootstrapsAlone():
-		if err := n.becomeFounder(); err != nil {
-			return false, err
-		}
-		return true, n.bootstrapRaft(nil)
+		return true, n.bootstrapAlone()
 	default:
 		return b.discoverAndAct(ctx)
 	}
@@ -208,12 +205,29 @@ func (o Options) expectedReplicas() int {
 	return o.BootstrapExpect
 }
 
-// becomeFounder records that this replica founds a cluster, unless that is recorded already.
-func (n *Node) becomeFounder() error {
-	if n.dir.binding().state != stateNew {
-		return nil
+// becomeFounder records that this replica founds a cluster, unless that is recorded already. It
+// returns false if Join or Promise has bound the replica since the bootstrap's step began. The
+// bootstrap is done then: it must not found a second cluster with the id of the first.
+func (n *Node) becomeFounder() (isFounder bool, err error) {
+	// A Join in progress ends first, because its cluster may have added this replica already.
+	n.bindMu.Lock()
+	defer n.bindMu.Unlock()
+
+	if binding := n.dir.binding(); binding.state != stateNew {
+		return binding.founder == n.dir.nodeID, nil
 	}
-	return n.dir.bind(uuid.NewString(), n.dir.nodeID)
+	if err := n.dir.bind(uuid.NewString(), n.dir.nodeID); err != nil {
+		return false, err
+	}
+	return true, nil
+}
+
+// bootstrapAlone bootstraps a cluster of one, unless this replica is bound to another cluster.
+func (n *Node) bootstrapAlone() error {
+	if isFounder, err := n.becomeFounder(); err != nil || !isFounder {
+		return err
+	}
+	return n.bootstrapRaft(nil)
 }
 
 func newVoter(id string, address raft.ServerAddress) raft.Server {
@@ -259,7 +273,7 @@ func (n *Node) bootstrapRaft(others []raft.Server) error {
 // so that there is never a second one. The others elect this replica before they have received the
 // configuration, because Raft grants votes while its configuration is empty.
 func (n *Node) bootstrapWith(ctx context.Context, others []peerInfo) (wait string, err error) {
-	if err := n.becomeFounder(); err != nil {
+	if isFounder, err := n.becomeFounder(); err != nil || !isFounder {
 		return "", err
 	}
 
@@ -442,10 +456,12 @@ func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 // replicas have the same id or address.
 func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
 	for i, replica := range others {
-		// A discovery sorts replicas by id, so equal ids are adjacent among replicas in one state.
-		if i > 0 && replica.GetNodeId() == others[i-1].GetNodeId() {
+		// newDiscovery has refused this replica's own id. Other replicas with equal ids end their
+		// own bootstrap in the same way if they find each other, so this replica only waits.
+		hasID := func(other peerInfo) bool { return other.GetNodeId() == replica.GetNodeId() }
+		if first := slices.IndexFunc(others, hasID); first < i {
 			return action{wait: fmt.Sprintf("waiting until only one of %s and %s has its node id",
-				others[i-1], replica)}, nil
+				others[first], replica)}, nil
 		}
 
 		address := replica.GetAddress()
