@@ -306,9 +306,10 @@ func (n *Node) noteStop(notice *peerv1.StoppedMember) error {
 		return nil
 	}
 
-	// The operator needs to know since when writes are missing. This replica's log may show that. A
-	// replica with different records has usually set the time itself.
-	if stop.GetHasLastCopy() && stop.GetMissingSince() == nil {
+	// The operator needs to know since when writes are missing. After a loss, this replica's log
+	// may show that. A replica with different records has the same log, so only its own
+	// stateChecker can know the time.
+	if isLoss(stop) && stop.GetMissingSince() == nil {
 		stop = proto.CloneOf(stop)
 		stop.MissingSince = n.lastCommonTime(notice)
 	}
