@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -126,16 +127,19 @@ func (n *Node) UndoImport(
 		visit(undone[i])
 	}
 
-	// The commands ran in parallel, so any of them may be the newest. Another epoch comes from a
-	// restore since the page began.
-	for _, committed := range revisions {
-		if committed.Epoch != revision.Epoch || committed.Index > revision.Index {
-			revision = committed
-		}
-	}
+	// The commands ran in parallel, so any of them may be the newest.
+	revision = newestRevision(append(revisions, revision))
 
 	next, err = undo.nextPage(subjects, limit)
 	return next, revision, err
+}
+
+// newestRevision returns the newest of at least one revision. A restore may lie between them, but
+// only the indexes have an order: they go on rising, and the new epoch is random.
+func newestRevision(revisions []consent.Revision) consent.Revision {
+	return slices.MaxFunc(revisions, func(a, b consent.Revision) int {
+		return cmp.Compare(a.Index, b.Index)
+	})
 }
 
 // importUndo takes back one import of a tenant.
