@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -153,6 +154,47 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 		}
 		if len(made) != 3 || slices.Contains(made, own[2]) {
 			t.Errorf("the backups %q are left, want the three newest", made)
+		}
+	})
+}
+
+// deletingContext deletes a file as soon as a backup is read.
+type deletingContext struct {
+	context.Context
+	path string
+}
+
+func (c deletingContext) Err() error {
+	if err := os.RemoveAll(c.path); err != nil {
+		return err
+	}
+	return c.Context.Err()
+}
+
+// TestOldBackupVanishes deletes a backup after the directory was listed, as another leader or an
+// operator may. That is no failure, and the file isn't among those that are kept.
+func TestOldBackupVanishes(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		n := scheduledNode(t, dir, 100, io.Discard)
+		time.Sleep(4500 * time.Millisecond)
+		names := fileNames(t, dir)
+		if len(names) != 5 {
+			t.Fatalf("after 4.5 s there are %q", names)
+		}
+
+		s := backupScheduler{
+			BackupSchedule: BackupSchedule{Dir: dir, Keep: 3},
+			node:           n, verified: map[string]os.FileInfo{},
+		}
+		ctx := deletingContext{t.Context(), filepath.Join(dir, names[2])}
+		if err := s.deleteOld(ctx, names[4]); err != nil {
+			t.Error(err)
+		}
+		want := []string{names[1], names[3], names[4]}
+		if got := fileNames(t, dir); !slices.Equal(got, want) {
+			t.Errorf("the backups %q are left, want %q", got, want)
 		}
 	})
 }
