@@ -39,16 +39,10 @@ const (
 	maxUnknownAnswers = 2
 )
 
-// check registers this replica again if necessary.
+// check registers this replica again if necessary, and stops it if it was removed. Raft's state
+// shows no removal, not even of a leader: see ShutdownOnRemove in raftConfig.
 func (k *addressKeeper) check(ctx context.Context) {
 	n := k.node
-
-	// Raft isn't expected to shut down before Close, which ends the context first: see
-	// ShutdownOnRemove in raftConfig. Its only reason to do so by itself is a removal.
-	if n.raft.State() == raft.Shutdown && ctx.Err() == nil {
-		n.failStop.report(k.removedError())
-		return
-	}
 
 	if !k.needsRegistration() {
 		k.unknownAnswers = 0
@@ -96,7 +90,7 @@ func (k *addressKeeper) needsRegistration() bool {
 	}
 }
 
-// logWait logs what this replica is waiting for, after a registration has failed.
+// logWait logs the reason why this replica waits, after a registration has failed.
 func (k *addressKeeper) logWait(cause error) {
 	binding := k.node.dir.binding()
 
