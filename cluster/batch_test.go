@@ -83,7 +83,7 @@ func TestQueuedCommandsShareTheNextEntry(t *testing.T) {
 			go propose()
 			waitIdle()
 		}
-		for range 100 { // while the disk is busy with those
+		for range 100 { // while the disk is busy with the earlier writes
 			go propose()
 		}
 		waitIdle()

@@ -230,6 +230,8 @@ func (d *dataDir) loadStarts() error {
 
 	d.startsMu.Lock()
 	defer d.startsMu.Unlock()
+
+	// A damaged file may end within a number. That rest would shift each number that addStart adds.
 	incomplete := len(text) % startBytes
 	d.starts = []byte(text[:len(text)-incomplete])
 	return dataDirError(err)
@@ -397,6 +399,7 @@ func parseBinding(lines string) (b binding, ok bool) {
 		return b, false
 	}
 
+	// bind records the cluster together with the first state after "new".
 	switch b.state {
 	case stateNew:
 		return b, b.clusterID == ""
@@ -416,7 +419,7 @@ const repairAdvice = "move the data directory away, and keep its pseudonym.key. 
 // errDamaged marks the errors of a damaged data directory. Its text is the advice.
 var errDamaged = errors.New(repairAdvice)
 
-// repairHint classifies a file system error, and returns what to do about it.
+// repairHint returns the kind of a file system error, and the advice for the operator.
 func repairHint(err error) (fault, advice string) {
 	switch {
 	case isAny(err, syscall.ENOSPC, syscall.EDQUOT):

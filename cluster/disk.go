@@ -137,7 +137,7 @@ func (d *diskSpace) measure() (uint64, error) {
 func (d *diskSpace) adjustBallast(free uint64) (adjusted bool, err error) {
 	switch {
 	case d.hasBallast && free < d.ballast:
-		// This limit is far below the one for creating the file, so the two don't alternate.
+		// This limit is far below the limit for creating the file, so the two don't alternate.
 		if err := d.fs.Remove(d.ballastPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return false, fmt.Errorf("removing the ballast file: %w", err)
 		}
@@ -248,7 +248,7 @@ const (
 )
 
 // shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
-// entries as Raft does after each snapshot, but only those that fit.
+// entries as Raft does after each snapshot, but no more than fit into maxBytes.
 //
 // On a nearly full disk, the space below the floor is for blocking events, and not for entries that
 // have been applied. Few blocking events arrive, and Raft takes its next snapshot after 1,024
@@ -256,7 +256,7 @@ const (
 func (n *Node) shrinkLog(ctx context.Context, maxBytes uint64) error {
 	fitting := n.logs.NewestWithin(maxBytes)
 	if first, last := n.logs.Bounds(); last-first < fitting {
-		return nil
+		return nil // all entries fit
 	}
 
 	// Raft truncates the log only after a snapshot, so the lower limit is set for one snapshot.

@@ -206,7 +206,7 @@ func (f *fault) options(fs vfs.FS) Options {
 	}
 }
 
-// run injects the fault in a phase, and returns what the node did wrong.
+// run injects the fault in a phase, and returns the mistakes of the node.
 func (f *fault) run(when string) error {
 	f.disk = testcrash.NewDisk()
 	fs := errorfs.Wrap(f.disk, f)

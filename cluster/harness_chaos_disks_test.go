@@ -115,7 +115,7 @@ func (r *chaosRun) interruptInstall(d *rand.Rand) func() {
 }
 
 // interruptElection starts an election, and cuts a voter's power before one of its next writes to
-// the log's database: those of the term, of the vote's term and candidate, and of the first entries.
+// the log's database: the term, the vote's term and candidate, or the first entries.
 func (r *chaosRun) interruptElection(d *rand.Rand) func() {
 	victim, next := r.anyFollower(d), r.anyFollower(d)
 	if victim == "" {

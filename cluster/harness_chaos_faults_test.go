@@ -167,9 +167,9 @@ func (r *chaosRun) isolate(ids ...string) func() {
 	return r.countLinkEffect(r.c.heal)
 }
 
-// depose cuts the leader and the learner off from the other voters, and makes one of those start an
-// election at the same moment, as a leadership transfer does. So there is a new leader long before
-// the old one notices, and the old one's lease is wrong for the longest time.
+// depose cuts the leader and the learner off from the other voters, and makes one of these voters
+// start an election at the same moment, as a leadership transfer does. So there is a new leader
+// long before the old leader notices, and the old leader's lease is wrong for the longest time.
 func (r *chaosRun) depose(d *rand.Rand) func() {
 	leader, next := r.leaderOrAny(), r.anyFollower(d)
 	if next == "" {

@@ -165,7 +165,7 @@ func (h *health) find(id string) *member {
 	return &h.members[i]
 }
 
-// voters returns copies of the voters, except those with the given ids.
+// voters returns copies of the voters, except the voters with the given ids.
 func (h *health) voters(except ...string) []member {
 	return slices.DeleteFunc(slices.Clone(h.members), func(m member) bool {
 		return !m.voter || slices.Contains(except, m.ID)

@@ -80,6 +80,10 @@ func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 			l.write(slog.LevelError, msg, args)
 		}
 	case level == hclog.Warn:
+		// A warning in this log asks for an operator. Raft's remaining warnings don't: a learner
+		// starts no election, a request for a vote came twice, or a request was refused and will be
+		// sent again. Their causes that need an operator, such as a failed disk, have messages of
+		// their own.
 		l.write(slog.LevelInfo, msg, args)
 	default:
 		// The lower levels are about single votes and heartbeats, and are dropped.
@@ -109,7 +113,7 @@ func isRoutineMessage(level hclog.Level, msg string, args []any) bool {
 	}
 }
 
-// write logs a message. It rewrites Raft's keys and values to look like those of other messages.
+// write logs a message. It gives Raft's keys and values the form that other messages use.
 func (l *raftLogger) write(level slog.Level, msg string, args []any) {
 	if !l.log.Enabled(context.Background(), level) {
 		return

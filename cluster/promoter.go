@@ -95,6 +95,7 @@ func (p *promoter) publishFigures(all *health) {
 	p.failuresTolerated.Store(int64(all.failuresTolerated()))
 	p.whyNoSpace.Store(all.whyNoSpace())
 
+	// A member keeps its time while it stays unhealthy, and loses it as soon as it is healthy.
 	before := *p.unhealthy.Load()
 	since := map[string]int64{}
 	for _, m := range all.members {

@@ -95,7 +95,7 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 	if next := n.otherLeader(); next.ID != "" && next != epoch.remote {
 		select {
 		case n.leader.observations <- raft.Observation{}:
-		default:
+		default: // the leaderTracker has yet to read an earlier observation
 		}
 	}
 
@@ -103,11 +103,14 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 	if epoch.local == nil || !n.logSyncHangs() {
 		return
 	}
+
+	// Each write needs the disks of a majority, so another leader helps only if they are faster.
 	all := n.clusterHealth(ctx)
 	self := all.find(n.dir.nodeID)
 	if self == nil || !all.majorityFaster(self) {
 		return
 	}
+
 	if n.transport.Abdicate(epoch.local.term) {
 		n.log.Warn("gave up leadership, because the disk hangs", "log_sync", self.logSync())
 	}

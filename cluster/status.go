@@ -169,6 +169,8 @@ func (n *Node) clusterHealth(ctx context.Context) health {
 	// The connections to removed and moved members are closed on this occasion.
 	n.peers.Keep(mapped(servers, peerOf))
 
+	// This is the lowest staleness bound that the election timeout allows. An election fits into
+	// it, so an ordinary change of the leader doesn't make a member unhealthy by its silence.
 	maxSilence := electionsPerBound * n.options.tuning.electionTimeout
 	return collectHealth(ctx, servers, leader, maxSilence, n.memberReport)
 }

@@ -48,7 +48,9 @@ func (f *requestFilter) applied() uint64 {
 // contents of each entry, because a term may be used twice: a majority of old copies may elect a
 // leader of a term that another replica knows already. Requests with applied entries are rare.
 func (f *requestFilter) checkAppend(request *raft.AppendEntriesRequest) error {
-	// Like checkCommitted, this check pauses until resetLastEntry has succeeded.
+	// filterAppend has just tried resetLastEntry in the term of this request. If the reset is still
+	// pending, Raft has refused that term, and will refuse this request too. Nor is there an entry
+	// to replace: the installation has emptied the log.
 	if f.installed != nil {
 		return nil
 	}
@@ -99,9 +101,18 @@ func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntri
 func (f *requestFilter) checkCommitted(
 	index, term uint64, leader raft.RPCHeader, leaderTerm uint64,
 ) error {
-	if index > f.applied() || f.installed != nil {
+	// Raft may replace an entry that isn't committed.
+	if index > f.applied() {
 		return nil
 	}
+
+	// While a reset is pending, only the requests of snapshots come here: see checkAppend. The skip
+	// isn't needed for them, and only delays the report of a loss. A snapshot that this replica's
+	// snapshot covers isn't installed, and its leader's next AppendEntries completes the reset.
+	if f.installed != nil {
+		return nil
+	}
+
 	snapshot, err := f.snapshot()
 	if err != nil {
 		return err

@@ -53,7 +53,7 @@ func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// voteOf returns what Raft shall store as the candidate of a vote: "id#term@address".
+// voteOf returns the text that Raft shall store as the candidate of a vote: "id#term@address".
 //
 // Raft stores the candidate's address alone. It grants the vote again if term and address are
 // equal, and doesn't compare the logs then. That goes wrong in two ways:
