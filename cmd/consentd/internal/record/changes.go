@@ -95,7 +95,9 @@ func (w *recordWrite) compare(
 	for _, compared := range named[0].GetAnswers() {
 		permissions = append(permissions, compared.GetPermission())
 	}
-	areFew := len(named)*len(permissions) <= fewAnswers
+
+	// A short list is shown in full. In a long list, unchanged answers would hide the changes.
+	listsAll := len(named)*len(permissions) <= fewAnswers
 
 	// A confirmation also lists permissions of the policy, whose address it doesn't reach.
 	misspelt := slices.DeleteFunc(slices.Clone(uncovered), func(name uncoveredName) bool {
@@ -121,8 +123,12 @@ func (w *recordWrite) compare(
 			}
 
 			hasChanged := out.before.text() != out.after.text()
+			isConcerned := out.isNamed || hasChanged
+
+			// An opt-out with a misspelt name may have been meant for any permission that is still
+			// allowed.
 			mayBeMissed := len(misspelt) > 0 && out.after.mayAllow()
-			if areFew || out.isNamed || hasChanged || mayBeMissed {
+			if listsAll || isConcerned || mayBeMissed {
 				held = append(held, out)
 			}
 		}

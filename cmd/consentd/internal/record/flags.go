@@ -118,13 +118,16 @@ func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
 func (f *recordFlags) newEvent(v verb, subject string) *consentv1.Event {
 	event := &consentv1.Event{Subject: subject, Kind: v.kind}
 
-	hasEvidence := f.noticeVersion != 0 || f.method != 0 || f.source != "" || f.proof != ""
-	if hasEvidence {
-		event.Evidence = &consentv1.Evidence{
-			NoticeVersion: f.noticeVersion, Method: consentv1.Method(f.method), Source: f.source,
-			Reference: f.proof,
-		}
+	evidence := &consentv1.Evidence{
+		NoticeVersion: f.noticeVersion,
+		Method:        consentv1.Method(f.method),
+		Source:        f.source,
+		Reference:     f.proof,
 	}
+	if isEmpty := proto.Size(evidence) == 0; !isEmpty {
+		event.Evidence = evidence
+	}
+
 	if f.explicit {
 		event.Terms = &consentv1.GrantTerms{Explicit: true}
 	}

@@ -23,8 +23,9 @@ type linkedOutput struct {
 	OnlyWith string `json:"only_with,omitempty"`
 }
 
-// allowedLinked returns what is allowed under the ids that an id is linked with, at a revision or
-// later. The list is nil only with an error, so that JSON tells "nothing" from "unknown".
+// allowedLinked returns the permissions that are allowed under the other ids of a person, at a
+// revision or later. Without such a permission the list is empty, but not nil: in the JSON
+// output, a nil list stands for an unknown answer.
 func allowedLinked(
 	ctx context.Context, c *cli.Context, id, revision string,
 ) ([]linkedOutput, error) {
@@ -35,6 +36,8 @@ func allowedLinked(
 		})
 		return err
 	})
+
+	// Without a policy nothing is allowed, so the empty list is right.
 	hasNoPolicy := errors.Is(err, consent.ErrUnknownTenant) ||
 		errors.Is(err, consent.ErrUnknownVersion)
 	if err != nil && !hasNoPolicy {
