@@ -194,9 +194,16 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 	// The dates are an opt-out, and are lifted as a withdrawal is. A lifting takes back only the
 	// dates that were set before it.
 	liftedAt := eval.lastLifted(MarkWithdrawn)
-	if eval.mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt) {
+	invalidEnd := eval.endOfInvalidConsent(liftedAt)
+
+	// The dates may come from a later consent that was found invalid. Nothing then shows that the
+	// lifting is newer than they are.
+	mayBeItsEnd := invalidEnd != 0 && invalidEnd == expiresAt
+	mayBeItsStart := invalidEnd == endOfPause(liftedAt) && validFrom != 0
+	if mayBeItsEnd || mayBeItsStart {
 		return validFrom, expiresAt
 	}
+
 	for i := chosen; i < end; i++ {
 		consent := eval.record.grant(i)
 		setsTerms := !onlyConfirmed || consent.confirmedAt != 0
@@ -204,23 +211,25 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 			return eval.facts.terms(i-first, onlyConfirmed)
 		}
 	}
+
+	// The lifting has taken this end back, but it may hide a later one. Anna agrees until January,
+	// and lifts that end. Then she agrees until March, which is found invalid. March still applies.
+	if expiresAt != 0 && invalidEnd > expiresAt {
+		return 0, invalidEnd
+	}
 	return 0, 0
 }
 
-// mayBeTermsOfInvalidConsent reports whether some dates may come from a later consent that was
-// found invalid. Such a consent is gone from the record, so nothing shows that the lifting is newer
-// than its dates. It has left factEnded behind: its end, or endOfPause if it hadn't started yet.
-func (eval *evaluation) mayBeTermsOfInvalidConsent(validFrom, expiresAt, liftedAt Time) bool {
+// endOfInvalidConsent returns the end that a consent left behind when it was found invalid, or
+// endOfPause if it hadn't started yet. It returns zero if there is none that still applies.
+func (eval *evaluation) endOfInvalidConsent(liftedAt Time) Time {
 	// An end before endOfPause is missing, or the lifting has taken it back. Only an invalidation
 	// can remove a consent and leave older ones: see markName.
 	endedAt := eval.facts.at(factEnded)
 	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
-		return false
+		return 0
 	}
-
-	// The end may be the removed consent's if it equals factEnded. The start may be if factEnded
-	// stands for a pause.
-	return endedAt == expiresAt || (endedAt == endOfPause(liftedAt) && validFrom != 0)
+	return endedAt
 }
 
 // latestProvenConsent returns the index of the latest consent that is proven, and confirmed as the

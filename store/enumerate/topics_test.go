@@ -78,6 +78,10 @@ var topics = []topicSpec{
 		invalidate a, sale a, lift a, withdraw a, use a, use a form#, request a, nightly#,
 		retract#`},
 
+	// Dates that are lifted, before a consent with other dates is found invalid.
+	{"newterms", 5, "customer later", `
+		grant a dated ended, grant a ends, grant a starts, grant a preticked form#, sale a, lift a`},
+
 	// Links that end and return.
 	{"relink", 5, "consent interest past", `
 		link a b, unlink a, unlink b, never a b, withdraw b, grant b, copy# a, restore#`},
