@@ -448,10 +448,11 @@ var generalRules = [ruleCount]rule{
 			return e.facts.needsGuardian(e.record, e.permission, e.consent.Since)
 		},
 
-		condition: "the person couldn't consent alone, and no guardian authorised it",
-		source:    "Art. 8 GDPR",
-		denial:    "no guardian authorised the consent, which the person couldn't give alone",
-		remedy:    RemedyRecordFacts,
+		condition: "a guardian refused, or the person couldn't consent alone and no guardian " +
+			"authorised it",
+		source: "Art. 8 GDPR",
+		denial: "no guardian authorised the consent, which the person couldn't give alone",
+		remedy: RemedyRecordFacts,
 		advice: "Record the guardian's authorisation or the correct birth date, if you " +
 			"have them.",
 		facts: func(e *evaluation, _ Basis) []string {

@@ -333,7 +333,11 @@ func TestLettersNameGuardiansRefusal(t *testing.T) {
 			mail := event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
 			tenant.write(t, append(tt.events, born, proven(0, news), mail)...)
 
-			_, aboutMail := tenant.rulingPages(t, "en")
+			forStaff, aboutMail := tenant.rulingPages(t, "en")
+			if tt.want == refused && !strings.Contains(forStaff, "a parent or guardian refused") {
+				t.Errorf("the file for an authority names no refusal:\n%s", forStaff)
+			}
+
 			var full strings.Builder
 			if err := tenant.read(t, anna).HTML(&full, "en"); err != nil {
 				t.Fatal(err)

@@ -179,7 +179,7 @@ func (f *File) UsesAfterDenials() (n int) {
 func (w *Renderer) afterDenial(v *PastDecision) string {
 	isByGuardian := v.guardianRefused && v.Reason == consent.ReasonMinorNoGuardian
 	if v.Unclear || isByGuardian {
-		return w.toPerson(v.Reason, v.Permission, v.Unclear, v.guardianRefused)
+		return w.say(w.sentences(v.Reason, v.Permission, v.Unclear, v.guardianRefused).Person)
 	}
 	if isOfMinor(v.Reason) {
 		return w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})

@@ -61,11 +61,11 @@ var peopleJobs = []struct {
 		b.recordIt()
 		s.mustAllow(id, "")
 		b.goBy("Show them")
-		b.mustSay("Not allowed: too young to agree alone", "12 years old on")
+		b.mustSay("Not allowed: a parent or guardian refused", "12 years old on")
 		b.mustNotSay("Date of birth")
 		b.goBy("Was that allowed, and why?")
 		b.inspect("ruling-child")
-		const answer = "No: too young to agree alone, and no guardian did (12 years old on "
+		const answer = "No: a parent or guardian refused (12 years old on "
 		b.mustSay(answer)
 		b.openLetter(id, "English", "File for an authority")
 		b.mustSay(answer, "Art. 8 GDPR", "The age was only recorded on")
