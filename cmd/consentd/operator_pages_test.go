@@ -126,6 +126,32 @@ func TestCommandsOfOperators(t *testing.T) {
 	}
 }
 
+// TestClusterOnOneMachine starts the three replicas of docs/operating.md, at free ports.
+func TestClusterOnOneMachine(t *testing.T) {
+	t.Parallel()
+	threeFree := func() []string {
+		return []string{testnet.FreeAddress(t), testnet.FreeAddress(t), testnet.FreeAddress(t)}
+	}
+	listen, raft := threeFree(), threeFree()
+
+	local := strings.NewReplacer(
+		"127.0.0.1:75${n}3", "${listen[n-1]}",
+		"127.0.0.1:75${n}4", "127.0.0.1:0",
+		"127.0.0.1:75${n}5", "${raft[n-1]}",
+		"127.0.0.1:7513,127.0.0.1:7523,127.0.0.1:7533", strings.Join(listen, ","))
+	script := "trap 'kill $(jobs -p); wait' EXIT\n" +
+		"listen=(" + strings.Join(listen, " ") + ") raft=(" + strings.Join(raft, " ") + ")\n" +
+		local.Replace(pageBlocks(t, "docs/operating.md", "for n in")[0]) + `
+until consentd cluster status 2>&1 | grep '1 voter may fail'; do
+	kill -0 $! && [ $SECONDS -lt 120 ] || { cat n?.log; exit 1; }
+	sleep 0.2
+done`
+
+	if out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+listen[0]); err != nil {
+		t.Errorf("no cluster has formed: %v\n%s", err, out)
+	}
+}
+
 // TestMeasuringByThePage runs the commands of docs/performance.md with little load, at a replica
 // that admits only the page's caller.
 func TestMeasuringByThePage(t *testing.T) {

@@ -104,12 +104,14 @@ func restore(
 			fmt.Fprintf(w, "kept %s that the backup lacked, also from during the restore: "+
 				"opt-outs and other restrictions\n", cli.CountOf(out.Kept, "event"))
 		}
-		missing := "opt-outs since %s are missing: record them again before you contact anybody\n"
+
+		const remedy = "record them again before you contact anybody, and repeat the erasures\n"
+		missing := "opt-outs since %s are missing: " + remedy
 		switch {
 		case isKept:
 			missing = "new consents since %s are missing\n"
 		case out.Kept > 0:
-			missing = "other opt-outs since %s are missing: record them before you contact anybody\n"
+			missing = "other opt-outs since %s are missing: " + remedy
 		}
 		fmt.Fprintf(w, missing, cli.TimeCell(reply.GetBackedUpAt()))
 		printRestored(w, reply)

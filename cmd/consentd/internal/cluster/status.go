@@ -255,11 +255,11 @@ func (out *clusterOutput) memberTable(w io.Writer) {
 func (out *clusterOutput) printWritability(w io.Writer) {
 	leads := "nobody leads: nothing can be written"
 	if out.Leader != "" {
-		spare := "no voter"
+		spare := "no voter may fail, or the cluster stops"
 		if out.FailuresTolerated > 0 {
-			spare = cli.CountOf(uint64(out.FailuresTolerated), "voter")
+			spare = cli.CountOf(uint64(out.FailuresTolerated), "voter") + " may fail"
 		}
-		leads = fmt.Sprintf("%s leads in term %d; %s may fail", out.Leader, out.Term, spare)
+		leads = fmt.Sprintf("%s leads in term %d; %s", out.Leader, out.Term, spare)
 	}
 	fmt.Fprintf(w, "\ncluster %s: %s\n", out.ClusterID, leads)
 
