@@ -78,7 +78,9 @@ func (txn *entryTxn) mayReplaceRepetition(s *pendingSubject, added *storedEvent)
 func (txn *entryTxn) replaceRepetition(
 	key Key, s *pendingSubject, added *storedEvent, foldCtx consent.FoldContext,
 ) {
-	// In a very long history, the search would take too long.
+	// In a very long history, the search would take too long. Loading a history has counted its
+	// events already, so a short history that is loaded needs no further scan of the ledger. The
+	// count is in run.read, because s.history lacks the middle of each run of blocking events.
 	isShort := s.loaded && s.run.read < MaxUntestedEvents
 	if !isShort && txn.countEvents(key, MaxUntestedEvents) == MaxUntestedEvents {
 		return
