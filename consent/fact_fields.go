@@ -148,7 +148,8 @@ func (e *Event) factStatement(field factField, reference string) Event {
 	return e.keyed(e.Kind, numbers, e.Scope.text(), e.Evidence.Source, reference)
 }
 
-// factStatements returns the keys under which the event's facts may be sent again.
+// factStatements returns the keys under which the event's facts may be sent again. Only a new
+// reference makes a fact new, so a fact with a reference is also repeated by one without any.
 func (e *Event) factStatements() (keys []Event) {
 	for field := range e.Attributes.fields().each {
 		keys = append(keys, e.factStatement(field, ""))

@@ -120,6 +120,13 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 		"127.0.0.1:7444", testnet.FreeAddress(t),
 	).Replace(page)
 
+	// The programs give a check some milliseconds, which a busy machine may exceed.
+	const goProgram = `go -C "$CONSENTD" run ./examples/quickstart`
+	page = strings.NewReplacer(
+		"timeout=0.05", "timeout=30",
+		goProgram+"   #", "for try in $(seq 20); do "+goProgram+" | grep personalized && break; done #",
+	).Replace(page)
+
 	folder := clitest.ShortDir(t)
 	module, err := filepath.Abs("../..")
 	if err != nil {

@@ -9,7 +9,7 @@ URL: str = os.environ.get("CONSENTD_URL", "http://127.0.0.1:7436")
 # The application's own table says who gets personalized ads.
 table: dict[str, bool] = {
     "visitor-1": True, "visitor-2": True, "visitor-3": True, "visitor-4": False}
-consentd: Consentd = Consentd(URL, timeout=0.05)
+consentd: Consentd = Consentd(URL)
 
 
 def allowed(visitor: str) -> bool:

@@ -288,8 +288,9 @@ func reportLinked(c *cli.Context, w *recordWrite) {
 	case kind == consentv1.EventKind_EVENT_KIND_UNLINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
 		c.Messagef("consentd: opt-outs until now still apply to all ids that were linked, "+
-			"except to one that was given up with 'invalidate --all'. Later ones only apply to "+
-			"their own id. If the ids never belonged to one person, as with a shared address, "+
+			"except to one that was given up with 'invalidate --all' at an exact time. "+
+			"Later ones only apply to their own id. "+
+			"If the ids never belonged to one person, as with a shared address, "+
 			"%sretract the links: 'consentd record unlink SUBJECT ID'", takeBack)
 	case !isLinked:
 	case kind == consentv1.EventKind_EVENT_KIND_LINKED &&
