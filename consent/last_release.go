@@ -140,6 +140,18 @@ func (r Record) consentOfLastRelease(p *Permission) (c Consent) {
 	withoutFormer := *p
 	withoutFormer.Former = nil
 	set.read(r, facts, &withoutFormer)
+
+	// In the last release, a refusal for a child has no part in the choice among consents.
+	isEndless := r.fact(factSubject, bornElsewhere)&endlessRefusal != 0
+	if !isEndless && !set.attributes().isAdult(set.at(factSubject)) {
+		set[factSubject] = 0
+	}
+
+	// Nor has a suppression, if the permission is only about profiling.
+	if !p.DirectMarketing && !p.MayBeMarketing {
+		set[factSuppressed] = 0
+	}
+
 	r.readConsent(&c, facts, p, &set)
 	return c
 }

@@ -44,8 +44,9 @@ func TestSameStateAsRelease(t *testing.T) {
 	}
 }
 
-// TestSameStoriesAsRelease is TestSameStateAsRelease for unlinks around an invalidation, and for
-// uses after a channel was renamed. The newest rules store both in another way.
+// TestSameStoriesAsRelease is TestSameStateAsRelease for unlinks around an invalidation, for uses
+// after a channel was renamed, and for uses of several consents. The newest rules store all of them
+// in another way.
 func TestSameStoriesAsRelease(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(filepath.Join(*releasedHashes, "hashes-stories.txt"))

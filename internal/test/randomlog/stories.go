@@ -3,6 +3,7 @@ package randomlog
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
@@ -53,6 +54,8 @@ func StoryHashes(rules consent.Rules) (lines []string, err error) {
 	hashAfter("unlinks")
 	l.writeDormantUses()
 	hashAfter("dormant-uses")
+	l.writeUsesOfSeveralConsents()
+	hashAfter("several-consents")
 	return lines, errors.Join(l.err, s.Close())
 }
 
@@ -102,12 +105,8 @@ purposes:
   tips: {bases: [consent], dormant_after: 2d, channels: {email: {}}}
   polls: {bases: [consent], dormant_after: 2d}
 `
-	for _, document := range []string{formerPolicy, renamedPolicy} {
-		put := store.PolicyCommand{
-			Tenant: Tenant, RequestID: l.requestID(), Document: []byte(document),
-		}
-		l.fail(l.Apply(store.Command{Policy: &put}).Err)
-	}
+	l.applyPolicy(formerPolicy)
+	l.applyPolicy(renamedPolicy)
 
 	about := func(kind consent.EventKind, permission string) consent.Event {
 		return consent.Event{Kind: kind, Scope: consent.Scope{Permissions: []string{permission}}}
@@ -132,4 +131,68 @@ purposes:
 			l.writeStory(given, withdrawn, lifted, wait(3*day), used)
 		}
 	}
+}
+
+func (l *Log) applyPolicy(document string) {
+	put := store.PolicyCommand{Tenant: Tenant, RequestID: l.requestID(), Document: []byte(document)}
+	l.fail(l.Apply(store.Command{Policy: &put}).Err)
+}
+
+// writeUsesOfSeveralConsents writes each sequence of three consents and blocking events, a day
+// apart, and then a use. Only a consent of the last step is still awake by then. So the stored use
+// shows which consent applied.
+func (l *Log) writeUsesOfSeveralConsents() {
+	l.applyPolicy(`purposes:
+  tips: {bases: [consent], dormant_after: 2d, double_opt_in: true}
+  polls: {bases: [consent], dormant_after: 2d, proof_required: false, direct_marketing: true}
+  profile: {bases: [consent], dormant_after: 2d, proof_required: false, profiling_for_marketing: true}
+`)
+	all := consent.Scope{Permissions: []string{"polls", "profile", "tips"}}
+
+	// Each proven consent has a form of its own, so that it repeats no other.
+	proven := func(l *Log, id, other store.Key) {
+		writeOf(consent.Event{Kind: consent.Granted, Scope: all, Evidence: consent.Evidence{
+			NoticeVersion: 3, Method: consent.MethodWebForm, Source: "shop",
+			Reference: fmt.Sprint("form-", l.stamp),
+		}})(l, id, other)
+	}
+	confirmed := func(l *Log, id, other store.Key) {
+		proven(l, id, other)
+		writeOf(consent.Event{Kind: consent.Confirmed, Scope: all})(l, id, other)
+	}
+	unproven := writeOf(consent.Event{Kind: consent.Granted, Scope: all, Evidence: consent.Evidence{
+		Source: "shop", Reference: "unproven",
+	}})
+	steps := []storyStep{
+		proven, confirmed, unproven,
+		writeOf(consent.Event{Kind: consent.Suppressed}),
+		writeOf(consent.Event{Kind: consent.Objected}),
+		writeOf(consent.Event{Kind: consent.Restricted}),
+		writeFacts(consent.Attributes{GuardianAuthorised: new(false)}),
+		writeFacts(consent.Attributes{GuardianAuthorised: new(true)}),
+	}
+
+	used := writeOf(consent.Event{Kind: consent.Used, Scope: all})
+	for _, first := range steps {
+		for _, middle := range steps {
+			for _, last := range steps {
+				l.writeStory(writeMovedTeenager,
+					first, wait(day), middle, wait(day), last, wait(day+day/2), used)
+			}
+		}
+	}
+}
+
+func writeFacts(facts consent.Attributes) storyStep {
+	return writeOf(consent.Event{Kind: consent.AttributesSet, Attributes: facts})
+}
+
+// writeMovedTeenager describes a person of 17 who has moved. Only after a move or an authorisation
+// does the age have a part in the choice among consents.
+func writeMovedTeenager(l *Log, id, other store.Key) {
+	year := time.UnixMilli(int64(l.stamp)).UTC().Year()
+	born := consent.Date{Year: uint16(year - 17), Month: 1, Day: 1} //nolint:gosec // a year fits
+
+	writeFacts(consent.Attributes{BirthDate: &born, Country: new("DE")})(l, id, other)
+	writeFacts(consent.Attributes{Country: new("FR")})(l, id, other)
 }
