@@ -80,6 +80,36 @@ func (r *eventReader) eventsAt(key Key, changes []eventChange, at consent.Time) 
 	return withChanges(events, slices.DeleteFunc(slices.Clone(changes), hasOtherTime))
 }
 
+// timesAround returns the times of a subject's last event before a time, and of its first event
+// after it, as far as the ledger has such events. It skips events that are only retained.
+func (r *eventReader) timesAround(key Key, at consent.Time) (times []consent.Time) {
+	isRetained := func(iter *pebble.Iterator) bool {
+		_, header, _ := readEventHeader(iter.Value())
+		return header.retainedUntil != 0
+	}
+	seekLast := func(iter *pebble.Iterator) bool {
+		found := iter.Last()
+		for found && isRetained(iter) {
+			found = iter.Prev()
+		}
+		return found
+	}
+
+	earlier := pebble.IterOptions{
+		LowerBound: subjectPrefix(nil, key), UpperBound: eventKey(nil, key, eventPosition{at: at}),
+	}
+	r.fail(iterate(r.reader, &earlier, seekLast, func(position, _ []byte) error {
+		times = append(times, eventTime(position))
+		return errStop
+	}))
+
+	r.eachEvent(eventKey(nil, key, eventPosition{at: at + 1}), nil, func(next storedEvent) error {
+		times = append(times, next.at)
+		return errStop
+	})
+	return times
+}
+
 // countEvents counts a subject's events, up to a limit.
 func (r *eventReader) countEvents(key Key, limit int) (count int) {
 	r.fail(scanEvents(r.reader, subjectPrefix(nil, key), func(_, _ []byte) error {

@@ -13,7 +13,8 @@ import (
 // A program that is stuck may repeat one blocking event for days, until no memory holds the events.
 // So of a run of equal blocking events, or of equal events that lift them, a loaded history has
 // only the first and the newest. The events in between make no difference to a record, unless the
-// first or the newest is retracted. A retracted event is therefore in no run.
+// first or the newest is retracted. A retracted event is therefore in no run. A late event splits a
+// run in two: see loadLeftOut.
 
 // duplicateRun is the state of loading a history, with the run of equal events at its end.
 type duplicateRun struct {
@@ -342,6 +343,12 @@ func (txn *entryTxn) loadLeftOut(
 				times = append(times, subject.history[i].at)
 			}
 		}
+	}
+
+	// A late event splits a run, and each half needs its first and its newest event. The last release
+	// doesn't load them, and its replicas must get the same record.
+	if event.OccurredAt < subject.record.Newest() && !txn.isLastRelease(subject) {
+		times = append(times, txn.timesAround(key, event.OccurredAt)...)
 	}
 
 	slices.Sort(times)
