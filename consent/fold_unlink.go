@@ -20,6 +20,9 @@ const maxReassignmentDelay Time = 5 * 60 * 1000
 // longestDay is the length of the day on which daylight saving time ends.
 const longestDay Time = 25 * 60 * 60 * 1000
 
+// zoneStep divides the offset of every time zone, and so each midnight.
+const zoneStep Time = 15 * 60 * 1000
+
 // link notes a link. A login may repeat a link between an invalidation and its unlink, and the
 // record then has to remember that the id was linked before.
 func (f *foldState) link(at Time) {
@@ -77,35 +80,61 @@ func (f *foldState) unlink(event *Event) {
 		f.raise(factSubject, lastUnlinked, event.OccurredAt)
 	}
 
-	// A time of its own may be the start of a day, at whose end the invalidation follows.
-	if !event.lacksTime() && !f.c.isLastRelease() {
+	// The invalidation may follow at the end of the day.
+	if event.mayStartDay() && !f.c.isLastRelease() {
 		f.raise(factSubject, lastDatedUnlink, event.OccurredAt)
 	}
 }
 
-// invalidatesAll reports whether the event is the invalidation of all consents.
-func (e *Event) invalidatesAll() bool { return e.Kind == Invalidated && e.Scope.IsEmpty() }
+// invalidateOrGiveUp folds an invalidation.
+func (f *foldState) invalidateOrGiveUp(event *Event) {
+	// The real invalidation has ended the consents. A later mark would end newer consents too, and
+	// hide that somebody has used the id since: see isUsedSinceInvalidation.
+	if event.isLostHandover() {
+		f.dropBases()
+		return
+	}
+	f.setMarks(event)
 
-// givesUpIn reports whether the event is an invalidation that gives the id up without a later
-// unlink. Its unlink has the start of the same day, or a restore has lost that unlink.
-func (e *Event) givesUpIn(r Record) bool {
+	// Together with an unlink, the invalidation gives the id up, so the former owner's facts must
+	// allow nothing. The unlink has dropped them. But facts of the same instant may be folded after
+	// the unlink, and only blocking events are sure to come last: see rank.
+	if slices.Contains(f.givenUpAtOnce, event.OccurredAt) || event.givesUpByDate(f.record) {
+		f.dropBases()
+	}
+}
+
+// invalidatesAll reports whether the event is the invalidation of all consents.
+func (e *Event) invalidatesAll() bool {
+	return e.Kind == Invalidated && e.Scope.IsEmpty() && !e.isLostHandover()
+}
+
+// isLostHandover reports whether the event only stands for an unlink: see LostHandovers.
+func (e *Event) isLostHandover() bool { return e.Kind == Invalidated && e.Timed }
+
+// mayStartDay reports whether the event has a time of its own that is midnight in some time zone.
+func (e *Event) mayStartDay() bool { return !e.lacksTime() && e.OccurredAt%zoneStep == 0 }
+
+// givesUpByDate reports whether the event is an invalidation whose unlink has the start of the same
+// day. Its own time needn't be the end of that day, because today's date means now.
+func (e *Event) givesUpByDate(r Record) bool {
 	unlinkedAt := r.subjectTime(lastDatedUnlink)
-	isSameDay := unlinkedAt != 0 && e.OccurredAt-unlinkedAt < longestDay
-	return e.invalidatesAll() && (isSameDay || e.Timed)
+	return e.invalidatesAll() && unlinkedAt != 0 && e.OccurredAt-unlinkedAt < longestDay
 }
 
 // isLateForHandover reports whether the event is a late invalidation that has to be folded among
 // the other events: it drops only the bases from before it, and a later link has to note it.
 func (e *Event) isLateForHandover(r Record) bool {
-	if !e.invalidatesAll() || e.OccurredAt > r.Newest() || r.isOfLastRelease() {
+	if e.OccurredAt > r.Newest() || r.isOfLastRelease() {
 		return false
 	}
-	return e.givesUpIn(r) || e.OccurredAt < r.LinkedAt()
+	precedesLink := e.invalidatesAll() && e.OccurredAt < r.LinkedAt()
+	return e.isLostHandover() || e.givesUpByDate(r) || precedesLink
 }
 
 // LostHandovers returns an invalidation for each unlink that has given the id up, and isn't among
 // the survivors of a restore. own is the id's record with that history. The invalidation ends
-// the former owner's sale and contract in the place of the unlink.
+// the former owner's sale and contract in the place of the unlink, and nothing else.
 //
 // Keeping the unlink would be simpler. But it might then take opt-outs off the id, because the
 // restore also loses events that have prevented a reassignment.
@@ -145,7 +174,7 @@ func givenUpAt(history []Event, retractedBy []int, unlink *Event, own Record) (a
 		switch delay := unlink.OccurredAt - history[i].OccurredAt; {
 		case 0 <= delay && delay <= maxReassignmentDelay:
 			at = max(at, unlink.OccurredAt)
-		case delay < 0 && -delay < longestDay && !unlink.lacksTime():
+		case delay < 0 && -delay < longestDay && unlink.mayStartDay():
 			at = max(at, history[i].OccurredAt)
 		}
 	}
@@ -179,11 +208,38 @@ func (f *foldState) isReassignment(unlinkedAt Time) bool {
 		// No other id of the former owner would keep the opt-outs. A first link after the
 		// invalidation may be the next owner's.
 		return false
+	case f.c.sharedUntil(unlinkedAt) < f.record.allInvalidatedAt():
+		// The other ids had left before, so they lack the latest opt-outs.
+		return false
 	default:
 		// The person may have consented in between, and a restore has dropped that consent.
 		return f.c.ErasedForms == nil || !slices.ContainsFunc(f.c.ErasedForms(), isInBetween)
 	}
 }
+
+// LastSharedTime returns the SharedTime of an unlink, given the time until which the last of the
+// other ids was still linked. The id's own history can't show that the other ids have left.
+func LastSharedTime(unlinkedAt, sharedUntil Time) SharedTime {
+	return SharedTime{Key: unlinkKey(unlinkedAt), At: max(sharedUntil, MinTime)}
+}
+
+// unlinkKey returns the key of the SharedTime of an unlink.
+func unlinkKey(unlinkedAt Time) Event {
+	unlink := Event{OccurredAt: unlinkedAt}
+	return unlink.keyed(Unlinked, [2]int64{int64(unlinkedAt)})
+}
+
+// sharedUntil returns the time until which another id was linked before an unlink: see
+// LastSharedTime.
+func (c *FoldContext) sharedUntil(unlinkedAt Time) Time {
+	if c.Erased == nil {
+		return unlinkedAt
+	}
+	return earlier(unlinkedAt, c.Erased(new(unlinkKey(unlinkedAt))))
+}
+
+// MayBeGivenUp reports whether all consents of the id were invalidated at some time.
+func (r Record) MayBeGivenUp() bool { return r.allInvalidatedAt() != 0 }
 
 // isUntimedReassignment reports whether an unlink reassigns the id by the rule for an unlink that
 // isn't Timed: it follows the invalidation after any time, but with no link in between. The other

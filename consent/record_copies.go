@@ -75,11 +75,17 @@ func (r Record) originalIn(other Record, i int) (at Time, index int) {
 
 	at, index = other.findOriginal(g.permission, hash, g.at)
 
-	// If both ids got the submission at the same time, there is nothing to backdate.
-	if at == g.at {
+	// If both ids have the submission at the same time, there is nothing to backdate. But the store
+	// may have given the copy the time of a removed original, without noting that it was undated.
+	if at == g.at && !r.lacksUndatedNote(other, hash, at) {
 		return 0, index
 	}
 	return at, index
+}
+
+// lacksUndatedNote reports whether only the other id knows that a submission was undated.
+func (r Record) lacksUndatedNote(other Record, hash referenceHash, at Time) bool {
+	return other.wasUndated(hash, at) && !r.wasUndated(hash, at) && !r.isOfLastRelease()
 }
 
 // hasCopyOf reports whether the record has a copy of one of the other id's submissions.
@@ -233,6 +239,7 @@ func (m *denialMerger) backdate(
 	id := copied.permission
 	purpose, channel := m.t.parts(id)
 	arrived := copied.at
+	isUndated := other.wasUndated(m.record.referenceHashOf(copied.grant), at) && !m.c.isLastRelease()
 
 	// Ids don't share invalidations, but the copy of an invalid consent is invalid too. An invalid
 	// submission that left other consents in force has a mark without a time: see invalidate. So
@@ -273,6 +280,13 @@ func (m *denialMerger) backdate(
 		copied.flags &^= grantOverridesRestriction
 	}
 
+	// The time of a list doesn't show that the consent is newer than a blocking event before it. The
+	// note is for the blocking events of further ids, and needs a word: see dropUndated.
+	if isUndated {
+		copied.undated = m.fits(1)
+		isInvalid = isInvalid || !copied.undated || m.followsDenial(copied.grant)
+	}
+
 	switch {
 	case isInvalid && m.c.isLastRelease():
 		// The last release lets an invalid copy expire at once.
@@ -281,6 +295,14 @@ func (m *denialMerger) backdate(
 		m.invalid = append(m.invalid, submissionKey{permission: id, at: at})
 	}
 	return copied
+}
+
+// followsDenial reports whether the record has a blocking event from before a grant that an undated
+// consent must not override.
+func (m *denialMerger) followsDenial(g grant) bool {
+	endedAt := m.endedAt(g.permission)
+	firstReplaced := m.record.subjectTime(firstReplacedOptOut)
+	return (endedAt != 0 && endedAt < g.at) || m.isDeniedBefore(g, m.record.facts(), firstReplaced)
 }
 
 // limitToOriginal gives a backdated copy no newer notice and no wider dates than its original has,

@@ -9,8 +9,8 @@ import (
 // it, wherever these are shared. It also applies to older opt-outs that its own id gets from other
 // ids. This file keeps both true when records are merged.
 
-// A record has the first times of the liftings with a reference, as it has the times of
-// submissions. The number of such a fact under factSubject has a hash of kind and reference.
+// A record has the first times of liftings, as it has the times of submissions. The number of such
+// a fact under factSubject has a hash of kind and reference, or else of kind and source.
 const (
 	// liftingFacts is the first of these numbers. The range ends at submissionFacts.
 	liftingFacts = submissionFacts >> 1
@@ -19,6 +19,9 @@ const (
 	// groundsHashes is the first hash of overriding grounds. The hashes of other liftings are below
 	// it, so that an erasure can tell them apart.
 	groundsHashes = liftingLacksTime / 4 * 3
+	// sourceHashes is the number of hashes of sources, on either side of groundsHashes. They are for
+	// the events without a reference.
+	sourceHashes = 128
 	// maxLiftings is the number of such facts in a record. Beyond it, the oldest are forgotten.
 	maxLiftings = 16
 )
@@ -48,25 +51,42 @@ func isLifting(kind factKind, id NameID) bool {
 	return factEvents[kind] == ObjectionLifted || factEvents[kind] == GroundsRecorded
 }
 
-// keepLifting makes sure that the record knows the reference of a lifting, even of a retracted one.
+// keepLifting makes sure that the record knows the first time of a lifting, even of a retracted one.
 func (f *foldState) keepLifting(event *Event) {
-	// A bounce concerns one id, and so does its end. Without a reference, nothing in a record could
-	// identify a copy. The records of the last release have no times of liftings.
+	// A bounce concerns one id, and so does its end. The records of the last release have no times
+	// of liftings.
 	isShared := event.Kind.lifts() && event.Kind != Deliverable
-	if !isShared || event.Evidence.Reference == "" || f.c.isLastRelease() {
+	if !isShared || f.c.isLastRelease() {
 		return
 	}
 
-	// The kind is mixed in, because liftings of two kinds may have one reference.
-	hash := NameID(newReferenceHash(event)&hashMask) + NameID(event.Kind)<<7
-	id := liftingFacts | hash%groundsHashes
-	if event.Kind == GroundsRecorded {
-		id = liftingFacts | (groundsHashes + hash%(liftingLacksTime-groundsHashes))
+	// The kind is mixed in, because liftings of two kinds may have one reference or source.
+	text := cmp.Or(event.Evidence.Reference, event.Evidence.Source)
+	hash := NameID(hashOfText(text)) + NameID(event.Kind)
+
+	id := liftingFacts
+	switch hasReference := event.Evidence.Reference != ""; {
+	case event.Kind == GroundsRecorded && hasReference:
+		const first = groundsHashes + sourceHashes
+		id |= first + hash%(liftingLacksTime-first)
+	case event.Kind == GroundsRecorded:
+		id |= groundsHashes + hash%sourceHashes
+	case hasReference:
+		id |= hash % (groundsHashes - sourceHashes)
+	default:
+		id |= groundsHashes - sourceHashes + hash%sourceHashes
 	}
+
 	if event.lacksTime() {
 		id |= liftingLacksTime
 	}
 	f.rememberLifting(id, event.OccurredAt)
+}
+
+// isOfBareLifting reports whether a number is that of a lifting without a reference.
+func isOfBareLifting(id NameID) bool {
+	hash := id % liftingLacksTime
+	return hash >= groundsHashes-sourceHashes && hash < groundsHashes+sourceHashes
 }
 
 // isOfGrounds reports whether a fact is the mark of overriding grounds, or their first time.
@@ -90,25 +110,84 @@ func (f *foldState) rememberLifting(id NameID, at Time) {
 func (r Record) withLiftingsDatedBy(other Record) Record {
 	for _, word := range r.liftings() {
 		_, id, arrived := factOf(word)
-
-		// The original may have had a time of its own, or not. But only a lifting without such a
-		// time can be a copy: any other lifting applies from the time that it states.
-		first := earlier(other.subjectTime(id), other.subjectTime(id&^liftingLacksTime))
-		isCopy := id&liftingLacksTime != 0 && first != 0 && first < Time(arrived)
-		if !isCopy {
-			continue
-		}
-
-		// The marks that the copy has set are known only by their time.
-		r = slices.Clone(r)
-		facts := r.facts()
-		for i := range facts {
-			if kind, name, at := factOf(facts[i]); isLifting(kind, name) && at == arrived {
-				facts[i] = factKey(kind, name) | uint64(first)
-			}
+		if first := other.originalOfLifting(id, Time(arrived)); first != 0 && !isOfBareLifting(id) {
+			r = r.withLiftingMoved(Time(arrived), first)
 		}
 	}
 	return r
+}
+
+// WithFurtherID is WithDenialsOf for an id that a check names, and that needn't be linked. It also
+// dates the liftings without a reference, as the store does for linked ids.
+//
+// Each night the CRM sends "no objection" under Anna's address. She objects, and the CRM begins to
+// send the same under her customer number. That must not lift the objection.
+func (r Record) WithFurtherID(other Record, t *Tenant) Record {
+	for _, word := range r.liftings() {
+		_, id, arrived := factOf(word)
+		first := other.originalOfLifting(id, Time(arrived))
+
+		// A record doesn't show the source of an opt-out, which may make a lifting new. So the
+		// lifting is taken for a copy only while the other id has an opt-out from in between.
+		if first != 0 && isOfBareLifting(id) && other.isBlockedBetween(first, Time(arrived), t) {
+			r = r.withLiftingMoved(Time(arrived), first)
+		}
+	}
+	return r.WithDenialsOf(other, t)
+}
+
+// originalOfLifting returns the first time of a lifting that another id got later, or zero.
+func (r Record) originalOfLifting(id NameID, arrived Time) Time {
+	// The original may have had a time of its own, or not. But only a lifting without such a time
+	// can be a copy: any other lifting applies from the time that it states.
+	first := earlier(r.subjectTime(id), r.subjectTime(id&^liftingLacksTime))
+	if id&liftingLacksTime == 0 || first >= arrived {
+		return 0
+	}
+	return first
+}
+
+// withLiftingMoved returns a copy of the record in which a lifting has another time. The marks that
+// the lifting has set are known only by their time.
+func (r Record) withLiftingMoved(from, to Time) Record {
+	r = slices.Clone(r)
+	facts := r.facts()
+	for i := range facts {
+		if kind, name, at := factOf(facts[i]); isLifting(kind, name) && Time(at) == from {
+			facts[i] = factKey(kind, name) | uint64(to)
+		}
+	}
+	return r
+}
+
+// isBlockedBetween reports whether the record has a blocking event from between two times that
+// applies to other ids, and isn't lifted.
+func (r Record) isBlockedBetween(from, until Time, t *Tenant) bool {
+	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
+		kind, id, value := factOf(word)
+		switch at := Time(value); {
+		case !kind.isOfPerson() || at < from || at >= until:
+			return false
+		case factEvents[kind] == Objected:
+			return !r.isLiftedWholly(MarkKind(kind), id, at, t)
+		case factEvents[kind] == Withdrawn, factEvents[kind] == Refused:
+			return r.isOpenWithdrawal(MarkKind(kind), id, at, t)
+		default:
+			// A lifted suppression or restriction has left the record.
+			return true
+		}
+	})
+}
+
+// isOpenWithdrawal reports whether a withdrawal or refusal over a name isn't lifted. Only a lifting
+// under a name lifts it: see lastLifted. So an opt-out from everything is taken as open, whatever
+// was lifted since.
+func (r Record) isOpenWithdrawal(kind MarkKind, id NameID, at Time, t *Tenant) bool {
+	if id == 0 {
+		return true
+	}
+	purpose, _ := t.parts(id)
+	return r.lastLifted(kind, ScopeID{id, cmp.Or(purpose, id)}) <= at
 }
 
 // hasOpenOptOut reports whether a lifting at a time could take back something that the record still
@@ -128,13 +207,7 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 			// A lifting takes back only the opt-outs before it.
 			return false
 		case event == Withdrawn, event == Refused:
-			// Only a lifting under a name lifts a withdrawal or a refusal: see lastLifted. So an
-			// opt-out from everything is taken as open, whatever was lifted since.
-			if id == 0 {
-				return true
-			}
-			purpose, _ := t.parts(id)
-			return r.lastLifted(MarkKind(kind), ScopeID{id, cmp.Or(purpose, id)}) <= Time(at)
+			return r.isOpenWithdrawal(MarkKind(kind), id, Time(at), t)
 		default:
 			// An erasure is a withdrawal from everything for the person's other ids. The remaining
 			// blocking events don't matter: only liftings of objections are borrowed, and they lift

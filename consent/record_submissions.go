@@ -45,21 +45,25 @@ const (
 )
 
 // newReferenceHash returns the hash of an event's reference, with the bit for a missing time.
-func newReferenceHash(event *Event) (hash referenceHash) {
-	if reference := event.Evidence.Reference; reference != "" {
-		sum := uint32(fnvOffset32)
-		for i := range len(reference) {
-			sum = (sum ^ uint32(reference[i])) * fnvPrime32
-		}
-
-		// Zero is left for a consent without a reference.
-		hash = referenceHash(sum%uint32(hashMask)) + 1
-	}
-
+func newReferenceHash(event *Event) referenceHash {
+	hash := hashOfText(event.Evidence.Reference)
 	if event.MayRepeat() {
 		hash |= hashLacksTime
 	}
 	return hash
+}
+
+// hashOfText returns a hash within hashMask. It is zero only for the empty text.
+func hashOfText(text string) referenceHash {
+	if text == "" {
+		return 0
+	}
+
+	sum := uint32(fnvOffset32)
+	for i := range len(text) {
+		sum = (sum ^ uint32(text[i])) * fnvPrime32
+	}
+	return referenceHash(sum%uint32(hashMask)) + 1
 }
 
 // isSameSubmission reports whether two hashes belong to one submission, as far as a hash can tell.
@@ -73,6 +77,10 @@ func (h referenceHash) ofUse() uint16 {
 	const hashCount = hashMask + 1
 	return uint16((hashCount - h&hashMask) % hashCount)
 }
+
+// ofUndated returns the hash under which a record has the time at which a list first had the
+// submission without a date. It differs from the hash itself, and isn't zero.
+func (h referenceHash) ofUndated() referenceHash { return (h&hashMask+hashMask/2)%hashMask + 1 }
 
 // ErasedForm is a submission whose evidence was erased.
 type ErasedForm struct {
@@ -88,6 +96,22 @@ func (e *Event) FormHash() uint16 {
 		return 0
 	}
 	return uint16(newReferenceHash(e) & hashMask)
+}
+
+// UndatedFormHash is FormHash for the note that a consent has only the time of its list. It returns
+// zero for a consent that needs no such note.
+func (e *Event) UndatedFormHash() uint16 {
+	// The copy of a consent string is a string too, and so is undated by itself.
+	if !e.isSubmission() || !e.Undated || e.isFromString() {
+		return 0
+	}
+	return uint16(newReferenceHash(e).ofUndated())
+}
+
+// wasUndated reports whether a list had a submission without a date, at a time or earlier.
+func (r Record) wasUndated(hash referenceHash, at Time) bool {
+	listedAt := Time(r.fact(factSubject, submissionFacts|NameID(hash.ofUndated())))
+	return listedAt != 0 && listedAt <= at
 }
 
 // submissionTimes returns the facts with the times of submissions.
@@ -171,6 +195,12 @@ func (f *foldState) keepSubmission(event *Event) {
 	namesSubmission := event.Kind == Granted || event.Kind == EvidenceAdded
 	if !namesSubmission || event.Evidence.Reference == "" {
 		return
+	}
+
+	// The copies of an undated consent are undated too, even if this id has ignored the consent. The
+	// records of the last release have no such note.
+	if !f.c.isLastRelease() {
+		f.rememberSubmission(referenceHash(event.UndatedFormHash()), event.OccurredAt)
 	}
 
 	// A submission that the record knows, by a grant or by a fact, needs no further word.

@@ -9,6 +9,7 @@ import (
 const newOwnerPolicy = `
 purposes:
   games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+  polls: {bases: [consent], proof_required: false}
   bills: {bases: [contract], necessary_for_contract: true}
 `
 
@@ -105,6 +106,9 @@ func TestWhatStaysWithIDThatIsGivenUp(t *testing.T) {
 			events{at(unlink, dayStart), contractSince(dayEnd + 1), at(invalidate, dayEnd)},
 			false, true,
 		},
+		"an audit 20 hours after an unlink with a time": {
+			events{at(unlink, dayStart+minute), at(invalidate, dayStart+20*hour)}, false, true,
+		},
 		"an audit two days after an unlink": {
 			events{at(unlink, dayStart), at(invalidate, dayEnd+24*hour)}, false, true,
 		},
@@ -147,4 +151,58 @@ func TestRestoreKeepsIDGivenUp(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The stand-in for a lost unlink ends neither a consent nor an opt-out from after the invalidation.
+func TestRestoreKeepsEventsAfterInvalidation(t *testing.T) {
+	t.Parallel()
+	h := newHandover(t)
+	h.say(event(consent.Linked, 0), event(consent.Invalidated, 0), granted(0, "polls"))
+	backup := snapshotOf(t, h.store)
+	h.say(event(consent.Unlinked, 0))
+	h.replace(t, 1001, backup)
+
+	if !h.allows(h.number, "polls") {
+		t.Error("the consent in the backup has ended")
+	}
+	h.say(event(consent.Unlinked, 0))
+	h.check(false, false)
+}
+
+// A loaded history lacks the middle of a run of equal invalidations. An unlink that arrives late
+// may follow any of them.
+func TestLateUnlinkAmongRepeatedInvalidations(t *testing.T) {
+	t.Parallel()
+	const first = firstStamp - 50*hour
+
+	h := newHandover(t)
+	h.say(event(consent.Linked, first-hour))
+	for n := range consent.Time(5) {
+		h.say(event(consent.Invalidated, first+n*hour))
+	}
+	h.say(event(consent.Unlinked, first+2*hour+minute))
+	h.check(true, false)
+}
+
+// The customer number leaves before the phone number is given up, so no id would keep the objection.
+func TestLastIDKeepsOptOuts(t *testing.T) {
+	t.Parallel()
+	const givenUpAt = firstStamp - 10*hour
+	left := event(consent.Unlinked, firstStamp-100*hour)
+
+	h := newHandover(t)
+	h.say(event(consent.Linked, firstStamp-101*hour))
+	h.say(event(consent.Invalidated, givenUpAt), event(consent.Unlinked, givenUpAt+minute))
+	h.check(true, false)
+	backup := snapshotOf(t, h.store)
+
+	h.mustApply(h.command(h.customer, left))
+	h.check(false, false)
+
+	h.mustApply(h.command(h.customer, retractionOf(0, history(t, h.store, h.customer)[1].Event)))
+	h.check(true, false)
+
+	// The restore loses the unlink of the customer number, and copies the times that it has left.
+	h.replace(t, 1001, backup)
+	h.check(true, false)
 }

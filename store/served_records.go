@@ -10,6 +10,8 @@ import (
 // mergeLinkedRecords computes the served records of linked subjects after all commands of the
 // entry: each subject's own record with the blocking events of its links.
 func (txn *entryTxn) mergeLinkedRecords() {
+	txn.dateUnlinks()
+
 	// An id that passes to another person has other link periods.
 	for key, subject := range txn.subjects {
 		if subject.record.ReassignedAt() != subject.before.ReassignedAt() {

@@ -7,7 +7,8 @@ import (
 )
 
 // A lifting or a proof may repeat what another id of the person got before. consent/fold_person.go
-// has the rule. This file decides when it is applied, and keeps its results.
+// has the rule. This file decides when it is applied, and keeps its results. An unlink depends on
+// the other ids too: see dateUnlinks.
 
 // changesSharedTimes reports whether the entry's changes of a linked subject may give an event in
 // its group another time.
@@ -59,16 +60,84 @@ func (txn *entryTxn) updateSharedTimes(key Key, s *pendingSubject) (isChanged bo
 		return first
 	}
 	for _, shared := range consent.SharedTimes(own, others, erasedUnderAny) {
-		known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
-
-		// The fold finds the time under the hash of its key. Only a changed time is written.
-		if shared.At != known {
-			hash := txn.state.pseudonyms.hashForm(key, &shared.Key)
-			s.keepEvidence(hash, shared.At, txn.recordedAt())
+		if txn.setSharedTime(key, s, shared) {
 			isChanged = true
 		}
 	}
 	return isChanged
+}
+
+// setSharedTime keeps a time under the hash of its key, where the fold finds it. It reports whether
+// the time has changed, and writes nothing otherwise.
+func (txn *entryTxn) setSharedTime(key Key, s *pendingSubject, shared consent.SharedTime) bool {
+	known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
+	if shared.At == known {
+		return false
+	}
+
+	hash := txn.state.pseudonyms.hashForm(key, &shared.Key)
+	s.keepEvidence(hash, shared.At, txn.recordedAt())
+	return true
+}
+
+// dateUnlinks finds out until when other ids were linked before each unlink that may give an id up.
+// Anna unlinks her customer number, objects under her phone number, and then gives that number up.
+// No other id has the objection, so it has to stay with the number.
+func (txn *entryTxn) dateUnlinks() {
+	var concerned []Key
+	for key, s := range txn.subjects {
+		if s.mayHaveOtherHandover() {
+			concerned = append(concerned, key)
+		}
+	}
+
+	for _, key := range concerned {
+		s := txn.subjects[key]
+		needsRefold := false
+		for _, shared := range txn.linkSets(map[Key][]consent.LinkPeriod{}).lastSharedTimes(key) {
+			// A restore copies the times before the record knows them. So an early time needs a
+			// fold even if it hasn't changed.
+			isChanged := txn.setSharedTime(key, s, shared)
+			needsRefold = needsRefold || isChanged || shared.At < shared.Key.OccurredAt
+		}
+
+		if needsRefold && txn.loadToFold(key, s, false) == nil {
+			tenant := txn.tenantsByNumber()[s.record.Tenant()]
+			s.refold(txn.plainEvents(s.history), txn.foldContext(key, s, tenant))
+		}
+	}
+}
+
+// mayHaveOtherHandover reports whether the entry may change which unlinks give the id up. The last
+// release doesn't ask the other ids, and its replicas must get the same record.
+func (s *pendingSubject) mayHaveOtherHandover() bool {
+	if s.links == nil || !s.record.MayBeGivenUp() || s.isOfLastRelease() {
+		return false
+	}
+
+	// A late invalidation gives an id up without any change of links.
+	hasOtherOwner := s.record.ReassignedAt() != s.before.ReassignedAt()
+	return s.links.regrouped || s.hasNewRules() || hasOtherOwner
+}
+
+// lastSharedTimes returns the consent.LastSharedTime of each unlink that has ended links of an id.
+func (s linkSets) lastSharedTimes(key Key) (times []consent.SharedTime) {
+	for number, period := range s(key) {
+		// The first period has no unlink yet. After an unlink of an older release, the period has
+		// no time either.
+		if number == 0 || period.Until == 0 || len(period.Sets) == 0 {
+			continue
+		}
+
+		var sharedUntil consent.Time
+		for _, other := range s.group(member{key, number}) {
+			if other.key != key {
+				sharedUntil = max(sharedUntil, min(period.Until, s(other.key)[other.period].Until))
+			}
+		}
+		times = append(times, consent.LastSharedTime(period.Until, sharedUntil))
+	}
+	return times
 }
 
 // mayHaveSharedTimes reports whether an event of a subject may have a shared time, judged without

@@ -136,12 +136,12 @@ func TestCommands(t *testing.T) {
 	topic, h, err := parseHistory("consent also: link a c; withdraw b before#1; restore#2")
 	must(t, err)
 
-	const want = `# Step 1, at 2025-01-15T08:00:00Z
+	const want = `# Step 1, at 2025-01-15T08:01:00Z
 consentd record link a c --source desk
-# Step 2, at 2025-02-16T08:00:00Z
+# Step 2, at 2025-02-16T08:01:00Z
 consentd cluster backup earlier.backup
-consentd record withdraw b news/email --at 2025-01-07T08:00:00Z --source desk
-# Step 3, at 2025-03-20T08:00:00Z
+consentd record withdraw b news/email --at 2025-01-07T08:01:00Z --source desk
+# Step 3, at 2025-03-20T08:01:00Z
 consentd cluster restore earlier.backup --replace
 consentd check a news/email --similar-goods --also b`
 

@@ -104,11 +104,12 @@ func (l *letter) isOperation() bool {
 type word uint32
 
 const (
-	dated  word = 1 << iota // its own time is that of its arrival
-	before                  // its own time is just before that of an earlier step
-	sameAt                  // its own time is that of an earlier step
-	after                   // a string without the time of the click follows a string's refusal
-	lag                     // with before#: a package set the time, and the write was under way
+	dated    word = 1 << iota // its own time is that of its arrival
+	before                    // its own time is just before that of an earlier step
+	sameAt                    // its own time is that of an earlier step
+	after                     // a string without the time of the click follows a string's refusal
+	bareDate                  // its own time is the start of the day of its arrival
+	lag                       // with before#: a package set the time, and the write was under way
 
 	sameForm // it has the reference of an earlier consent
 	noReference
@@ -144,7 +145,7 @@ const (
 )
 
 var words = map[string]word{
-	"dated": dated, "before": before, "at": sameAt, "after": after, "lag": lag,
+	"dated": dated, "before": before, "at": sameAt, "after": after, "date": bareDate, "lag": lag,
 	"form": sameForm, "noref": noReference, "import": imported, "string": tcString,
 	"synced": synced, "phone": byPhone, "login": login, "assumed": assumed, "old": longAgo,
 	"all": everything, "news": news, "offers": offers, "oldname": oldName, "lacking": lacking,

@@ -63,7 +63,9 @@ func (v *view) readLinks() {
 			if linkedSince[s.id] != 0 && v.leavesOptOutsBehind(s, linkedSince[s.id]) {
 				v.givenUpAt[s.id] = s.at
 			}
-			linkedSince[s.id] = 0
+			if !v.isLost(s) {
+				linkedSince[s.id] = 0
+			}
 		}
 	}
 	v.noteLinked(current, consent.MaxTime)
@@ -88,12 +90,22 @@ func givesUp(invalidation, unlink *step) bool {
 }
 
 // leavesOptOutsBehind reports whether an unlink gives an id up, and the person has said nothing
-// under it since the invalidation. The id then begins anew, if it had a link before: "opt-outs stay
-// with the person's other ids, or with this id if it had no link".
+// under it since the invalidation. The id then begins anew, if it was linked then: "opt-outs stay
+// with the person's other ids, or with this id if it had no link at the invalidation".
 func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool {
+	var lastShared consent.Time
+	for other, until := range v.linkedUntil[unlink.id] {
+		if other != unlink.id {
+			lastShared = max(lastShared, until)
+		}
+	}
+
+	isLinkedAgain := v.some(func(s *step) bool { return s.is("unlink") && v.isLostBefore(s, unlink) })
+
 	return v.some(func(invalidation *step) bool {
 		isNew := invalidation.at > max(v.givenUpAt[unlink.id], linkedSince)
-		return isNew && givesUp(invalidation, unlink) && !v.some(func(s *step) bool {
+		wasLinked := invalidation.at <= lastShared || isLinkedAgain
+		return isNew && wasLinked && givesUp(invalidation, unlink) && !v.some(func(s *step) bool {
 			isOfPerson := s.is("grant", "use") || s.isBlocking && !s.is("invalidate", "bounce")
 			isBetween := invalidation.at < v.since(s) && s.at < unlink.at
 			return isOfPerson && s.id == unlink.id && isBetween
@@ -112,20 +124,26 @@ func (v *view) isOfFormerOwner(fact *step) bool {
 	})
 }
 
-// isLostBefore reports whether a restore has lost an unlink before a step: "ids that were unlinked
-// since are linked again". An unlink stays if it has ended a link that the backup lacks.
-func (v *view) isLostBefore(unlink, later *step) bool {
-	return v.isSinceBackup(unlink) && later.index > v.restore.index && !v.some(func(s *step) bool {
+// isLost reports whether a restore has lost an unlink: "ids that were unlinked since are linked
+// again". An unlink stays if it has ended a link that the backup lacks.
+func (v *view) isLost(unlink *step) bool {
+	return v.isSinceBackup(unlink) && !v.some(func(s *step) bool {
 		return s.is("link") && v.isSinceBackup(s) && s.at <= unlink.at
 	})
 }
 
-// awaitsUnlinkAgain reports whether a restore has lost an unlink whose invalidation is recorded
-// only afterwards. The manual says to record such an unlink once more.
+// isLostBefore reports whether a restore has lost an unlink before a step.
+func (v *view) isLostBefore(unlink, later *step) bool {
+	return v.isLost(unlink) && later.index > v.restore.index
+}
+
+// awaitsUnlinkAgain reports whether a restore has lost an unlink, and an id is given up afterwards.
+// The ids are linked again then, and the manual says to record the unlink once more.
 func (v *view) awaitsUnlinkAgain() bool {
 	return v.some(func(unlink *step) bool {
 		return v.some(func(s *step) bool {
-			return givesUpByDate(s, unlink) && v.isLostBefore(unlink, s)
+			isHandover := givesUpByDate(s, unlink) || s.is("unlink") && v.givenUpAt[s.id] == s.at
+			return unlink.is("unlink") && isHandover && v.isLostBefore(unlink, s)
 		})
 	})
 }
@@ -135,7 +153,7 @@ func (v *view) awaitsUnlinkAgain() bool {
 func givesUpByDate(invalidation, unlink *step) bool {
 	lead := invalidation.at - unlink.at
 	return invalidation.is("invalidate") && invalidation.has(everything) && unlink.is("unlink") &&
-		invalidation.id == unlink.id && unlink.hasTime && 0 < lead && lead <= day
+		invalidation.id == unlink.id && unlink.has(bareDate) && 0 < lead && lead <= day
 }
 
 // nameFurtherID gives the ids a and b each other's opt-outs, as a check with --also does.

@@ -13,7 +13,7 @@ const (
 	second = consent.Time(1000)
 	day    = 24 * 3600 * second
 
-	beginning  = consent.Time(1_736_928_000_000) // 15 January 2025, 08:00 UTC
+	beginning  = consent.Time(1_736_928_060_000) // 15 January 2025, 08:01 UTC: midnight nowhere
 	ownDate    = beginning + 400*day             // of consents with "starts" or "ends"
 	yearsLater = beginning + 900*day
 	nineYears  = 9 * 365 * day
@@ -45,7 +45,7 @@ func (t *topic) tell(told story, h history) (story, bool) {
 		s := &step{
 			letter: l, written: l, index: i, target: int(h.choices[i].target),
 			arrived: t.timeOf(i), at: t.timeOf(i),
-			hasTime: l.has(dated|before|sameAt|after) && !l.has(lag),
+			hasTime: l.has(dated|before|sameAt|after|bareDate) && !l.has(lag),
 		}
 		if len(l.ids) > 0 {
 			s.id = l.ids[0]
@@ -55,6 +55,9 @@ func (t *topic) tell(told story, h history) (story, bool) {
 		}
 		if l.has(dated) && l.has(longAgo) {
 			s.at -= nineYears
+		}
+		if l.has(bareDate) {
+			s.at = startOfDay(s.at)
 		}
 
 		if !told.admits(s) || t.isUndeclared(told, s) {

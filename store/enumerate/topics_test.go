@@ -101,6 +101,10 @@ var topics = []topicSpec{
 		link a b, unlink b, grant b confirmed, withdraw b, erase b, object b profiling,
 		use b form#, copy# a, retract#`},
 
+	// The row of an undated list that is sent again under another id.
+	{"copiedrows", 5, "consent", `
+		link a b, unlink b, grant b import, withdraw a, object b, copy# a, undo#`},
+
 	// More consents than a record holds.
 	{"many", 7, "consent doi either vital doi-customer later", `
 		grant a confirmed, grant a noproof, grant a dated ended, grant a noproof ends`},
@@ -196,7 +200,12 @@ var topics = []topicSpec{
 		link a b, lift a noref, unsuppress a noref, unrestrict a noref, object a,
 		object a synced, suppress a, restrict a, copy# b`},
 
-	// The same, beside an opt-out of their own source.
+	// The same under an id that a check only names.
+	{"namedids", 4, "interest also", `
+		lift a noref, unsuppress a noref, unrestrict a noref, withdraw a, object a, suppress a,
+		restrict a, copy# b`},
+
+	// Such liftings under linked ids, beside an opt-out of their own source.
 	{"resynced", 5, "interest", `
 		link a b, lift a noref, lift b noref, object a, object b synced`},
 
@@ -233,8 +242,16 @@ var topics = []topicSpec{
 
 	// A number that is given up with a bare date, or before a restore.
 	{"formerowner", 5, "contract interest seconds", `
-		link a b dated, contract a dated, object a dated, invalidate a all dated, unlink a dated,
-		restore#`},
+		link a b dated old, contract a dated, object a dated, invalidate a all dated,
+		unlink a dated, unlink a date, restore#`},
+
+	// A number that is given up twice, around a restore.
+	{"twice", 6, "interest seconds", `
+		link a b, invalidate a all, object a, unlink a, restore#`},
+
+	// A number that is given up after the person's other id has left.
+	{"lastid", 5, "interest seconds", `
+		link a b, unlink a, unlink a before#, never a b, object b, invalidate b all, unlink b`},
 
 	// A number that is given up at one instant.
 	{"handover", 4, "consent customer interest summaries", `

@@ -104,13 +104,16 @@ func (v *view) since(s *step) consent.Time {
 		return beforeEveryOptOut
 	}
 
-	at := s.at
+	first := s
 	for _, other := range v.story {
-		if v.saysTheSame(s, other) {
-			at = min(at, other.at)
+		if v.saysTheSame(s, other) && other.at < first.at {
+			first = other
 		}
 	}
-	return at
+	if first.is("grant") && first.isUndatedRow() {
+		return beforeEveryOptOut
+	}
+	return first.at
 }
 
 func (v *view) saysTheSame(s, other *step) bool {
