@@ -35,7 +35,7 @@ func fragments(t *testing.T, page, language string) (blocks []string) {
 // examplePrograms returns the paths of the examples for the package of a language.
 func examplePrograms(t *testing.T, language string) []string {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(checkout(t), "examples/packages", language, "*"))
+	paths, err := filepath.Glob(filepath.Join(checkout(t), "examples", "packages", language, "*"))
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("there are no examples in %s: %v", language, err)
 	}

@@ -176,8 +176,11 @@ func (l *Log) writeUsesOfSeveralConsents() {
 	for _, first := range steps {
 		for _, middle := range steps {
 			for _, last := range steps {
-				l.writeStory(writeMovedTeenager,
-					first, wait(day), middle, wait(day), last, wait(day+day/2), used)
+				story := []storyStep{
+					writeMovedTeenager, first, wait(day), middle, wait(day), last,
+					wait(day + day/2), used,
+				}
+				l.writeStory(story...)
 			}
 		}
 	}
