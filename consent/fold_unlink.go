@@ -217,8 +217,19 @@ func (f *foldState) isReassignment(unlinkedAt Time) bool {
 	}
 }
 
-// LastSharedTime returns the SharedTime of an unlink, given the time until which the last of the
-// other ids was still linked. The id's own history can't show that the other ids have left.
+// InvalidationBefore returns the time of the invalidation with which an unlink gives the id up, or
+// zero.
+func InvalidationBefore(unlinkedAt Time, events EventsBetween) (at Time) {
+	for _, event := range events(unlinkedAt-maxReassignmentDelay, unlinkedAt) {
+		if event.invalidatesAll() {
+			at = max(at, event.OccurredAt)
+		}
+	}
+	return at
+}
+
+// LastSharedTime returns the SharedTime of an unlink, given the time until which a link from before
+// the invalidation has lasted. The id's own history can't show that the other ids have left.
 func LastSharedTime(unlinkedAt, sharedUntil Time) SharedTime {
 	return SharedTime{Key: unlinkKey(unlinkedAt), At: max(sharedUntil, MinTime)}
 }

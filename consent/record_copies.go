@@ -280,8 +280,8 @@ func (m *denialMerger) backdate(
 		copied.flags &^= grantOverridesRestriction
 	}
 
-	// The time of a list doesn't show that the consent is newer than a blocking event before it. The
-	// note is for the blocking events of further ids, and needs a word: see dropUndated.
+	// The time of a list doesn't show that the consent is newer than a blocking event before it.
+	// The note is for the blocking events of further ids, and needs a word: see dropUndated.
 	if isUndated {
 		copied.undated = m.fits(1)
 		isInvalid = isInvalid || !copied.undated || m.followsDenial(copied.grant)

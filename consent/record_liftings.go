@@ -19,8 +19,8 @@ const (
 	// groundsHashes is the first hash of overriding grounds. The hashes of other liftings are below
 	// it, so that an erasure can tell them apart.
 	groundsHashes = liftingLacksTime / 4 * 3
-	// sourceHashes is the number of hashes of sources, on either side of groundsHashes. They are for
-	// the events without a reference.
+	// sourceHashes is the number of hashes of sources, on either side of groundsHashes. They are
+	// for the events without a reference.
 	sourceHashes = 128
 	// maxLiftings is the number of such facts in a record. Beyond it, the oldest are forgotten.
 	maxLiftings = 16
@@ -51,7 +51,7 @@ func isLifting(kind factKind, id NameID) bool {
 	return factEvents[kind] == ObjectionLifted || factEvents[kind] == GroundsRecorded
 }
 
-// keepLifting makes sure that the record knows the first time of a lifting, even of a retracted one.
+// keepLifting makes sure that the record knows the first time of a lifting, retracted or not.
 func (f *foldState) keepLifting(event *Event) {
 	// A bounce concerns one id, and so does its end. The records of the last release have no times
 	// of liftings.
@@ -117,23 +117,44 @@ func (r Record) withLiftingsDatedBy(other Record) Record {
 	return r
 }
 
-// WithFurtherID is WithDenialsOf for an id that a check names, and that needn't be linked. It also
-// dates the liftings without a reference, as the store does for linked ids.
+// WithFurtherIDs is WithDenialsOf for the ids that a check names, which needn't be linked. It also
+// dates this id's liftings without a reference, as the store does for linked ids.
 //
 // Each night the CRM sends "no objection" under Anna's address. She objects, and the CRM begins to
 // send the same under her customer number. That must not lift the objection.
-func (r Record) WithFurtherID(other Record, t *Tenant) Record {
-	for _, word := range r.liftings() {
-		_, id, arrived := factOf(word)
-		first := other.originalOfLifting(id, Time(arrived))
+func (r Record) WithFurtherIDs(others []Record, t *Tenant) Record {
+	if len(others) == 0 {
+		return r
+	}
 
-		// A record doesn't show the source of an opt-out, which may make a lifting new. So the
-		// lifting is taken for a copy only while the other id has an opt-out from in between.
-		if first != 0 && isOfBareLifting(id) && other.isBlockedBetween(first, Time(arrived), t) {
-			r = r.withLiftingMoved(Time(arrived), first)
+	for _, word := range r.liftings() {
+		if _, id, arrived := factOf(word); isOfBareLifting(id) {
+			r = r.withBareLiftingDated(id, Time(arrived), others, t)
 		}
 	}
-	return r.WithDenialsOf(other, t)
+	for _, other := range others {
+		r = r.WithDenialsOf(other, t)
+	}
+	return r
+}
+
+// withBareLiftingDated gives a lifting without a reference the time at which its source first sent
+// that kind of lifting under another id.
+//
+// A record doesn't show the source of an opt-out, which may make a lifting new. So the lifting is
+// taken for a copy only while another id has an opt-out from in between. Otherwise nobody could opt
+// out under a cookie, and take that back.
+func (r Record) withBareLiftingDated(id NameID, arrived Time, others []Record, t *Tenant) Record {
+	var first Time
+	for _, other := range others {
+		first = earlier(first, other.originalOfLifting(id, arrived))
+	}
+
+	isBlocked := func(other Record) bool { return other.isBlockedBetween(first, arrived, t) }
+	if first == 0 || !slices.ContainsFunc(others, isBlocked) {
+		return r
+	}
+	return r.withLiftingMoved(arrived, first)
 }
 
 // originalOfLifting returns the first time of a lifting that another id got later, or zero.

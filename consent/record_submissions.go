@@ -197,8 +197,8 @@ func (f *foldState) keepSubmission(event *Event) {
 		return
 	}
 
-	// The copies of an undated consent are undated too, even if this id has ignored the consent. The
-	// records of the last release have no such note.
+	// The copies of an undated consent are undated too, even if this id has ignored the consent.
+	// The records of the last release have no such note.
 	if !f.c.isLastRelease() {
 		f.rememberSubmission(referenceHash(event.UndatedFormHash()), event.OccurredAt)
 	}

@@ -184,3 +184,33 @@ func TestDecidedByProperty(t *testing.T) {
 		t.Error("no event decided")
 	}
 }
+
+// The CRM lifts under Anna's address, she objects under a cookie, and the CRM lifts under her
+// customer number too. That lifting is old, so the objection decides.
+func TestDecidedByOptOutBehindCopiedLifting(t *testing.T) {
+	tenant := newFixture(t).tenant(t, `
+purposes:
+  games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`)
+	write := func(subject string, kind consentv1.EventKind, source string) {
+		e := event(subject, kind, 0, "games")
+		e.OccurredAt, e.Evidence = nil, &consentv1.Evidence{Source: source}
+		tenant.write(t, e)
+	}
+	write("address", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, "crm")
+	write("cookie", consentv1.EventKind_EVENT_KIND_OBJECTED, "shop")
+	write("customer", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, "crm")
+
+	reply, err := tenant.Client.Explain(t.Context(), &consentv1.ExplainRequest{
+		Subject: "customer", AlsoKnownAs: []string{"address", "cookie"},
+		Permissions: []string{"games"}, Consistency: tenant.Consistency,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	x := reply.GetExplanations()[0]
+	isObjection := func(e *consentv1.PersonEvent) bool { return e.GetEvent().GetSubject() == "cookie" }
+	if x.GetAnswer().GetAllowed() || !slices.ContainsFunc(x.GetDecidedBy(), isObjection) {
+		t.Errorf("%v, decided by %v", x.GetAnswer(), x.GetDecidedBy())
+	}
+}

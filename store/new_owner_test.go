@@ -184,7 +184,7 @@ func TestLateUnlinkAmongRepeatedInvalidations(t *testing.T) {
 	h.check(true, false)
 }
 
-// The customer number leaves before the phone number is given up, so no id would keep the objection.
+// The customer number leaves before the phone number is given up. No other id has the objection.
 func TestLastIDKeepsOptOuts(t *testing.T) {
 	t.Parallel()
 	const givenUpAt = firstStamp - 10*hour

@@ -94,7 +94,7 @@ func (txn *entryTxn) dateUnlinks() {
 	for _, key := range concerned {
 		s := txn.subjects[key]
 		needsRefold := false
-		for _, shared := range txn.linkSets(map[Key][]consent.LinkPeriod{}).lastSharedTimes(key) {
+		for _, shared := range txn.lastSharedTimes(key, s) {
 			// A restore copies the times before the record knows them. So an early time needs a
 			// fold even if it hasn't changed.
 			isChanged := txn.setSharedTime(key, s, shared)
@@ -116,28 +116,58 @@ func (s *pendingSubject) mayHaveOtherHandover() bool {
 	}
 
 	// A late invalidation gives an id up without any change of links.
-	hasOtherOwner := s.record.ReassignedAt() != s.before.ReassignedAt()
-	return s.links.regrouped || s.hasNewRules() || hasOtherOwner
+	isInvalidation := func(c eventChange) bool { return c.event.event.Kind == consent.Invalidated }
+	return s.links.regrouped || s.hasNewRules() || slices.ContainsFunc(s.changes, isInvalidation)
 }
 
-// lastSharedTimes returns the consent.LastSharedTime of each unlink that has ended links of an id.
-func (s linkSets) lastSharedTimes(key Key) (times []consent.SharedTime) {
-	for number, period := range s(key) {
+// lastSharedTimes returns the consent.LastSharedTime of each unlink that may give an id up.
+func (txn *entryTxn) lastSharedTimes(key Key, s *pendingSubject) (times []consent.SharedTime) {
+	ownEvents := txn.sharedEvents(link{key, consent.MaxTime})
+
+	for number, period := range s.record.LinkPeriods(txn.linkEvents(key)) {
 		// The first period has no unlink yet. After an unlink of an older release, the period has
 		// no time either.
 		if number == 0 || period.Until == 0 || len(period.Sets) == 0 {
 			continue
 		}
-
-		var sharedUntil consent.Time
-		for _, other := range s.group(member{key, number}) {
-			if other.key != key {
-				sharedUntil = max(sharedUntil, min(period.Until, s(other.key)[other.period].Until))
-			}
+		invalidatedAt := consent.InvalidationBefore(period.Until, ownEvents)
+		if invalidatedAt == 0 {
+			continue
 		}
+
+		// A link after the invalidation may be the next owner's.
+		sets := txn.linkSetsBefore(invalidatedAt)
+		sharedUntil := min(period.Until, sets.lastLeaving(member{key, number}))
 		times = append(times, consent.LastSharedTime(period.Until, sharedUntil))
 	}
 	return times
+}
+
+// linkSetsBefore is linkSets without the links from a time on. The periods stay the same.
+func (txn *entryTxn) linkSetsBefore(at consent.Time) linkSets {
+	isLaterLink := func(e consent.Event) bool {
+		return e.Kind == consent.Linked && e.OccurredAt >= at
+	}
+	cache := map[Key][]consent.LinkPeriod{}
+
+	return func(key Key) []consent.LinkPeriod {
+		if cache[key] == nil {
+			earlier := slices.DeleteFunc(txn.linkEvents(key), isLaterLink)
+			cache[key] = txn.subject(key).record.LinkPeriods(earlier)
+		}
+		return cache[key]
+	}
+}
+
+// lastLeaving returns the time at which the last other id has left a member's group. It is zero if
+// the group has no other id, and consent.MaxTime if another id is still in it.
+func (s linkSets) lastLeaving(m member) (at consent.Time) {
+	for _, other := range s.group(m) {
+		if other.key != m.key {
+			at = max(at, s(other.key)[other.period].Until)
+		}
+	}
+	return at
 }
 
 // mayHaveSharedTimes reports whether an event of a subject may have a shared time, judged without

@@ -64,10 +64,7 @@ func (p *Person) Record(t *consent.Tenant) consent.Record {
 
 // Join returns the record of one id of a person with the blocking events of the other records.
 func Join(t *consent.Tenant, r consent.Record, others ...consent.Record) consent.Record {
-	for _, other := range others {
-		r = r.WithFurtherID(other, t)
-	}
-	return r
+	return r.WithFurtherIDs(others, t)
 }
 
 // LastChange returns the position of the last change of any of the records. They are of one state

@@ -12,6 +12,8 @@ type links struct {
 	linkedUntil [maxIDs][maxIDs]consent.Time // zero if two ids never were linked
 	everLinked  persons                      // as if there were no unlink
 	givenUpAt   [maxIDs]consent.Time         // when an id got a new owner
+	formerOwner [maxIDs][maxIDs]consent.Time // linkedUntil of an id when it was given up
+	wasLinked   [maxSteps]bool               // of an invalidation: another id was linked then
 	lastUnlink  consent.Time
 }
 
@@ -29,18 +31,25 @@ func (p *persons) join(ids []int) {
 	}
 }
 
+// hasOther reports whether the person has another id.
+func (p *persons) hasOther(id int) bool {
+	return slices.Contains(p[:id], p[id]) || slices.Contains(p[id+1:], p[id])
+}
+
 // readLinks follows the links and unlinks in the order of their times.
 func (v *view) readLinks() {
 	changes := make(story, 0, maxSteps)
 	for _, s := range v.story {
-		if s.is("link", "unlink") {
+		if s.is("link", "unlink", "invalidate") {
 			changes = append(changes, s)
 		}
 	}
 
 	// At the same instant, a link applies last.
+	order := []string{"invalidate", "unlink", "link"}
+	rank := func(s *step) int { return slices.Index(order, s.verb) }
 	slices.SortStableFunc(changes, func(a, b *step) int {
-		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(b.verb, a.verb))
+		return cmp.Or(cmp.Compare(a.at, b.at), rank(a)-rank(b))
 	})
 
 	var linkedSince [maxIDs]consent.Time
@@ -48,6 +57,8 @@ func (v *view) readLinks() {
 	v.everLinked = current
 	for _, s := range changes {
 		switch {
+		case s.is("invalidate"):
+			v.wasLinked[s.index] = current.hasOther(s.id)
 		case s.is("link") && v.applies(s):
 			current.join(s.ids)
 			for _, id := range s.ids {
@@ -62,6 +73,7 @@ func (v *view) readLinks() {
 			v.lastUnlink = s.at
 			if linkedSince[s.id] != 0 && v.leavesOptOutsBehind(s, linkedSince[s.id]) {
 				v.givenUpAt[s.id] = s.at
+				v.formerOwner[s.id] = v.linkedUntil[s.id]
 			}
 			if !v.isLost(s) {
 				linkedSince[s.id] = 0
@@ -93,18 +105,13 @@ func givesUp(invalidation, unlink *step) bool {
 // under it since the invalidation. The id then begins anew, if it was linked then: "opt-outs stay
 // with the person's other ids, or with this id if it had no link at the invalidation".
 func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool {
-	var lastShared consent.Time
-	for other, until := range v.linkedUntil[unlink.id] {
-		if other != unlink.id {
-			lastShared = max(lastShared, until)
-		}
-	}
-
-	isLinkedAgain := v.some(func(s *step) bool { return s.is("unlink") && v.isLostBefore(s, unlink) })
+	isLinkedAgain := v.some(func(s *step) bool {
+		return s.is("unlink") && v.isLostBefore(s, unlink)
+	})
 
 	return v.some(func(invalidation *step) bool {
 		isNew := invalidation.at > max(v.givenUpAt[unlink.id], linkedSince)
-		wasLinked := invalidation.at <= lastShared || isLinkedAgain
+		wasLinked := v.wasLinked[invalidation.index] || isLinkedAgain
 		return isNew && wasLinked && givesUp(invalidation, unlink) && !v.some(func(s *step) bool {
 			isOfPerson := s.is("grant", "use") || s.isBlocking && !s.is("invalidate", "bounce")
 			isBetween := invalidation.at < v.since(s) && s.at < unlink.at
@@ -178,7 +185,21 @@ func (l *links) shares(x, y int, at consent.Time) bool {
 
 // reaches reports whether an opt-out applies to today's owner of the id in a question.
 func (l *links) reaches(q question, optOut *step) bool {
+	if optOut.at < l.givenUpAt[optOut.id] && !l.knowsFormerOwner(q.id, optOut) {
+		return false
+	}
 	return l.shares(q.id, optOut.id, optOut.at) && optOut.at >= l.givenUpAt[q.id]
+}
+
+// knowsFormerOwner reports whether an id is linked with any id that an opt-out has stayed with,
+// when its own id was given up.
+func (l *links) knowsFormerOwner(id int, optOut *step) bool {
+	for kept, until := range l.formerOwner[optOut.id] {
+		if kept != optOut.id && optOut.at <= until && l.shares(id, kept, optOut.at) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayShare is like shares, and also true where the manual leaves it open.

@@ -84,7 +84,7 @@ func (r *realReplica) record(key store.Key) consent.Record {
 
 // withFurtherID joins two records as the server does for a check with --also.
 func (r *realReplica) withFurtherID(own, further consent.Record) consent.Record {
-	return own.WithFurtherID(further, r.tenant())
+	return own.WithFurtherIDs([]consent.Record{further}, r.tenant())
 }
 
 func (r *realReplica) pastRecord(key store.Key, at consent.Time) (consent.Record, bool) {

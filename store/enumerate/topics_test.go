@@ -90,6 +90,10 @@ var topics = []topicSpec{
 	{"three", 5, "interest", `
 		link a b, link b c, unlink a, unlink b, never a b, withdraw a, withdraw c, restore#`},
 
+	// Two ids that are linked again, after one of them was linked with a third.
+	{"reunion", 6, "interest", `
+		link a b, link b c, unlink a, unlink b, object a, object c`},
+
 	// Links and unlinks that arrive late.
 	{"latelinks", 4, "consent interest", `
 		link a b dated, link a b before#, link b c dated, unlink b dated, unlink b before#,
@@ -200,7 +204,7 @@ var topics = []topicSpec{
 		link a b, lift a noref, unsuppress a noref, unrestrict a noref, object a,
 		object a synced, suppress a, restrict a, copy# b`},
 
-	// The same under an id that a check only names.
+	// The same under an id that a check only names. Such a copy still lifts its own id's opt-outs.
 	{"namedids", 4, "interest also", `
 		lift a noref, unsuppress a noref, unrestrict a noref, withdraw a, object a, suppress a,
 		restrict a, copy# b`},
@@ -252,6 +256,10 @@ var topics = []topicSpec{
 	// A number that is given up after the person's other id has left.
 	{"lastid", 5, "interest seconds", `
 		link a b, unlink a, unlink a before#, never a b, object b, invalidate b all, unlink b`},
+
+	// The same, with a link after the invalidation.
+	{"nextlink", 6, "interest seconds", `
+		link a b, unlink a, object b, invalidate b all, link b c, unlink b`},
 
 	// A number that is given up at one instant.
 	{"handover", 4, "consent customer interest summaries", `
