@@ -96,6 +96,12 @@ func (f *foldState) invalidateOrGiveUp(event *Event) {
 	}
 	f.setMarks(event)
 
+	// The note of a link matters only for the latest invalidation. An older note would depend on
+	// the middle of a run of invalidations, which a loaded history may lack.
+	if f.record.subjectTime(invalidatedWhileLinked) < f.record.allInvalidatedAt() {
+		f.drop(factSubject, invalidatedWhileLinked)
+	}
+
 	// Together with an unlink, the invalidation gives the id up, so the former owner's facts must
 	// allow nothing. The unlink has dropped them. But facts of the same instant may be folded after
 	// the unlink, and only blocking events are sure to come last: see rank.

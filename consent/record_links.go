@@ -1,9 +1,6 @@
 package consent
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // LinkedAt returns the time since which the id is linked with other ids, or zero.
 func (r Record) LinkedAt() Time { return r.subjectTime(lastLinked) }
@@ -27,8 +24,6 @@ func (r Record) ReassignedAt() Time { return r.subjectTime(lastReassigned) }
 type LinkPeriod struct {
 	// Sets has the ids of each link.
 	Sets [][]Pseudonym
-	// Since has the time of each link. It is nil by the rules of the last release.
-	Since []Time
 	// Until is the time up to which the ids share blocking events. It is MaxTime for the current
 	// links, and zero if they share nothing any more.
 	Until Time
@@ -36,32 +31,7 @@ type LinkPeriod struct {
 
 // Has reports whether the period has a link of exactly these ids.
 func (p LinkPeriod) Has(ids []Pseudonym) bool {
-	_, found := p.SpanOf(ids)
-	return found
-}
-
-// LinkSpan is the time in which an id had a link, from the first event of the link in a period up
-// to the end of that period.
-type LinkSpan struct{ From, Until Time }
-
-// SpanOf returns the span of the period's link of exactly these ids, and whether it has that link.
-// A time that isn't known makes the span as long as possible, so that the ids share more.
-func (p LinkPeriod) SpanOf(ids []Pseudonym) (span LinkSpan, found bool) {
-	i := slices.IndexFunc(p.Sets, func(set []Pseudonym) bool { return slices.Equal(set, ids) })
-	if i < 0 {
-		return span, false
-	}
-
-	span = LinkSpan{Until: MaxTime}
-	if len(p.Since) == len(p.Sets) {
-		span = LinkSpan{From: p.Since[i], Until: cmp.Or(p.Until, MaxTime)}
-	}
-	return span, true
-}
-
-// Overlaps reports whether two ids had a link at the same time.
-func (s LinkSpan) Overlaps(other LinkSpan) bool {
-	return max(s.From, other.From) <= min(s.Until, other.Until)
+	return slices.ContainsFunc(p.Sets, func(set []Pseudonym) bool { return slices.Equal(set, ids) })
 }
 
 // keepsPastShared reports whether an unlink leaves the earlier blocking events shared. The length
@@ -89,9 +59,6 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 		switch event.Kind {
 		case Linked:
 			current.Sets = append(current.Sets, event.Linked)
-			if !r.isOfLastRelease() {
-				current.Since = append(current.Since, event.OccurredAt)
-			}
 		case Unlinked:
 			// If the id has passed to another person, the former owner keeps their opt-outs. The
 			// record has dropped them, so all periods up to the reassignment go on sharing them.
@@ -99,7 +66,7 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 
 			// An unlink by the oldest rules ends the links for all ids, so no period is left.
 			if !isShared && len(event.Linked) == 0 {
-				current.Sets, current.Since = nil, nil
+				current.Sets = nil
 				continue
 			}
 

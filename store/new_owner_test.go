@@ -206,3 +206,37 @@ func TestLastIDKeepsOptOuts(t *testing.T) {
 	h.replace(t, 1001, backup)
 	h.check(true, false)
 }
+
+// The second invalidation was a mistake, so the link between the two came after the invalidation.
+func TestRetractedInvalidationDatesNoHandover(t *testing.T) {
+	t.Parallel()
+	const at = firstStamp - 10*hour
+	mistake := event(consent.Invalidated, at+2*second)
+	next := nthKey(3)
+
+	h := newHandover(t)
+	h.say(event(consent.Linked, firstStamp-101*hour), event(consent.Invalidated, at), mistake)
+	h.mustApply(h.command(h.customer, event(consent.Unlinked, firstStamp-100*hour)))
+	link := h.command(next)
+	link.Write.Events = linkEvents(at+second, h.number, next)
+	h.mustApply(link)
+	h.say(event(consent.Unlinked, at+minute), retractionOf(0, mistake))
+	h.check(false, false)
+
+	h.mustApply(h.command(next, event(consent.Unlinked, 0)))
+	h.check(false, false)
+}
+
+// A link is folded before an invalidation of its instant, and so follows the middle of a run.
+func TestLinkAtEndOfRepeatedInvalidations(t *testing.T) {
+	t.Parallel()
+	const first = firstStamp - 50*hour
+
+	h := newHandover(t)
+	h.say(event(consent.Linked, first-hour))
+	for n := range consent.Time(3) {
+		h.say(event(consent.Invalidated, first+n*minute))
+	}
+	h.say(event(consent.Linked, first+2*minute), granted(first-2*hour, "polls"))
+	h.check(false, true)
+}

@@ -98,3 +98,23 @@ func TestAssumedSaleDay(t *testing.T) {
 		})
 	}
 }
+
+// The second copy states all facts of its time, and the third doesn't. The history then drops the
+// second, which must leave no trace in the record.
+func TestReplacedFactsLeaveNoTrace(t *testing.T) {
+	t.Parallel()
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.mustPutPolicy([]byte(newOwnerPolicy), "")
+	key := nthKey(1)
+
+	nightly := factsFrom("crm", 0, consent.Attributes{Relationship: consent.RelationshipNone})
+	country := factsFrom("shop", 0, consent.Attributes{Country: new("DE")})
+	for _, e := range []consent.Event{nightly, nightly, country, nightly} {
+		f.mustApply(f.command(key, e))
+	}
+
+	events := f.foldedEvents(key)
+	if folded := f.foldAgain(key, events); len(events) != 3 || !folded.EqualFacts(f.record(key)) {
+		t.Errorf("%d events fold to %x, and the record is %x", len(events), folded, f.record(key))
+	}
+}

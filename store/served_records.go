@@ -169,10 +169,13 @@ func (txn *entryTxn) sharedEvents(sharing link) consent.EventsBetween {
 		subject := txn.subject(sharing.key)
 		events = withChanges(events, subject.changes)
 
-		// An opt-out from a slow clock may have a retraction after until. The link events include
-		// all retractions, by which sharedBetween leaves such an opt-out out.
-		mayHaveSlowClock := func(stored storedEvent) bool { return stored.event.Live }
-		if slices.ContainsFunc(events, mayHaveSlowClock) {
+		// Callers look for opt-outs from a slow clock, and for invalidations. Such an event may
+		// have a retraction after until. The link events include all retractions, by which
+		// sharedBetween leaves the event out.
+		isSought := func(stored storedEvent) bool {
+			return stored.event.Live || stored.event.Kind == consent.Invalidated
+		}
+		if slices.ContainsFunc(events, isSought) {
 			events = append(events, txn.linkHistory(sharing.key)...)
 		}
 		return sharedBetween(txn.plainEvents(events), sharing)(from, until)

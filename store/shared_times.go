@@ -116,8 +116,10 @@ func (s *pendingSubject) mayHaveOtherHandover() bool {
 	}
 
 	// A late invalidation gives an id up without any change of links.
-	isInvalidation := func(c eventChange) bool { return c.event.event.Kind == consent.Invalidated }
-	return s.links.regrouped || s.hasNewRules() || slices.ContainsFunc(s.changes, isInvalidation)
+	isLate := func(c eventChange) bool {
+		return c.event.event.Kind == consent.Invalidated && c.event.at <= s.before.Newest()
+	}
+	return s.links.regrouped || s.hasNewRules() || slices.ContainsFunc(s.changes, isLate)
 }
 
 // lastSharedTimes returns the consent.LastSharedTime of each unlink that may give an id up.

@@ -84,8 +84,8 @@ func (v *view) repeatsRetracted(s *step) bool {
 	}
 }
 
-// isTwin reports whether two steps repeat one event alike, with its date or in a list. The history has
-// one event for both, and "the same event stays retracted if it arrives again".
+// isTwin reports whether two steps repeat one event alike, with its date or in a list. The history
+// has one event for both, and "the same event stays retracted if it arrives again".
 func isTwin(s, other *step) bool {
 	bothRepeat := s != other && s.written.isRepeat() && other.written.isRepeat()
 	isAlike := s.hasTime && other.hasTime || s.isUndatedRow() && other.isUndatedRow()
