@@ -10,8 +10,9 @@ import "slices"
 //   - The number is reassigned: its record begins anew, without Anna's opt-outs. That may allow
 //     something, so it has further conditions: see isReassignment.
 //
-// The caller may know only the day. The unlink then has the start of that day, and the invalidation
-// its end. Such a pair has only the first effect, because an opt-out of that day may be Ben's.
+// The caller may know only the day, or the minute. The unlink then has its start, and the
+// invalidation its end. Such a pair has only the first effect, because an opt-out in between may be
+// Ben's.
 
 // maxReassignmentDelay is the longest time from the invalidation of all consents to the unlink that
 // gives an id up. An audit, and a clean-up of links a year later, mean no new owner.
@@ -20,7 +21,7 @@ const maxReassignmentDelay Time = 5 * 60 * 1000
 // longestDay is the length of the day on which daylight saving time ends.
 const longestDay Time = 25 * 60 * 60 * 1000
 
-// zoneStep divides the offset of every time zone, and so each midnight.
+// Every time zone's offset is a multiple of zoneStep, and so is every midnight.
 const zoneStep Time = 15 * 60 * 1000
 
 // link notes a link. A login may repeat a link between an invalidation and its unlink, and the
@@ -80,8 +81,10 @@ func (f *foldState) unlink(event *Event) {
 		f.raise(factSubject, lastUnlinked, event.OccurredAt)
 	}
 
-	// The invalidation may follow at the end of the day.
-	if event.mayStartDay() && !f.c.isLastRelease() {
+	// A time of its own may be the start of a day or a minute, which the invalidation ends. A
+	// later unlink on that day must not shorten the day.
+	endsLater := endOfDate(event.OccurredAt) > endOfDate(f.record.subjectTime(lastDatedUnlink))
+	if !event.lacksTime() && endsLater && !f.c.isLastRelease() {
 		f.raise(factSubject, lastDatedUnlink, event.OccurredAt)
 	}
 }
@@ -118,14 +121,20 @@ func (e *Event) invalidatesAll() bool {
 // isLostHandover reports whether the event only stands for an unlink: see LostHandovers.
 func (e *Event) isLostHandover() bool { return e.Kind == Invalidated && e.Timed }
 
-// mayStartDay reports whether the event has a time of its own that is midnight in some time zone.
-func (e *Event) mayStartDay() bool { return !e.lacksTime() && e.OccurredAt%zoneStep == 0 }
+// endOfDate returns the latest time of an invalidation that may have been sent with the same day or
+// minute as an unlink. An earlier time is possible too, because today's date means now.
+func endOfDate(unlinkedAt Time) Time {
+	if mayBeMidnight := unlinkedAt%zoneStep == 0; mayBeMidnight {
+		return unlinkedAt + longestDay - 1
+	}
+	return unlinkedAt + maxReassignmentDelay
+}
 
-// givesUpByDate reports whether the event is an invalidation whose unlink has the start of the same
-// day. Its own time needn't be the end of that day, because today's date means now.
+// givesUpByDate reports whether the event is an invalidation that follows its unlink, because both
+// were sent with an inexact time.
 func (e *Event) givesUpByDate(r Record) bool {
 	unlinkedAt := r.subjectTime(lastDatedUnlink)
-	return e.invalidatesAll() && unlinkedAt != 0 && e.OccurredAt-unlinkedAt < longestDay
+	return e.invalidatesAll() && unlinkedAt != 0 && e.OccurredAt <= endOfDate(unlinkedAt)
 }
 
 // isLateForHandover reports whether the event is a late invalidation that has to be folded among
@@ -177,10 +186,11 @@ func givenUpAt(history []Event, retractedBy []int, unlink *Event, own Record) (a
 			continue
 		}
 
+		isInDate := !unlink.lacksTime() && history[i].OccurredAt <= endOfDate(unlink.OccurredAt)
 		switch delay := unlink.OccurredAt - history[i].OccurredAt; {
 		case 0 <= delay && delay <= maxReassignmentDelay:
 			at = max(at, unlink.OccurredAt)
-		case delay < 0 && -delay < longestDay && unlink.mayStartDay():
+		case delay < 0 && isInDate:
 			at = max(at, history[i].OccurredAt)
 		}
 	}

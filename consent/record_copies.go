@@ -281,7 +281,8 @@ func (m *denialMerger) backdate(
 	}
 
 	// The time of a list doesn't show that the consent is newer than a blocking event before it.
-	// The note is for the blocking events of further ids, and needs a word: see dropUndated.
+	// The flag lets dropUndated apply the blocking events of other ids. Without room for the flag,
+	// the copy is invalid.
 	if isUndated {
 		copied.undated = m.fits(1)
 		isInvalid = isInvalid || !copied.undated || m.followsDenial(copied.grant)

@@ -64,6 +64,8 @@ func (f *foldState) keepLifting(event *Event) {
 	text := cmp.Or(event.Evidence.Reference, event.Evidence.Source)
 	hash := NameID(hashOfText(text)) + NameID(event.Kind)
 
+	// The range of the number shows whether the lifting had a reference. A lifting without one is
+	// taken for a copy only beside an opt-out: see withBareLiftingDated.
 	id := liftingFacts
 	switch hasReference := event.Evidence.Reference != ""; {
 	case event.Kind == GroundsRecorded && hasReference:
@@ -106,7 +108,8 @@ func (f *foldState) rememberLifting(id NameID, at Time) {
 
 // withLiftingsDatedBy returns the record with the copies of another id's liftings at their first
 // time, so that a copy lifts no opt-out that came in between. For linked ids, the store does that
-// from the histories. This method is for the further ids of a check.
+// from the histories. This method is for the further ids of a check. Liftings without a reference
+// are left to WithFurtherIDs.
 func (r Record) withLiftingsDatedBy(other Record) Record {
 	for _, word := range r.liftings() {
 		_, id, arrived := factOf(word)

@@ -84,7 +84,7 @@ func (h referenceHash) ofUndated() referenceHash { return (h&hashMask+hashMask/2
 
 // ErasedForm is a submission whose evidence was erased.
 type ErasedForm struct {
-	// Hash is the result of Event.FormHash.
+	// Hash is the result of Event.FormHash or Event.UndatedFormHash.
 	Hash uint16
 	At   Time
 }

@@ -209,7 +209,9 @@ purposes:
 	}
 
 	x := reply.GetExplanations()[0]
-	isObjection := func(e *consentv1.PersonEvent) bool { return e.GetEvent().GetSubject() == "cookie" }
+	isObjection := func(e *consentv1.PersonEvent) bool {
+		return e.GetEvent().GetSubject() == "cookie"
+	}
 	if x.GetAnswer().GetAllowed() || !slices.ContainsFunc(x.GetDecidedBy(), isObjection) {
 		t.Errorf("%v, decided by %v", x.GetAnswer(), x.GetDecidedBy())
 	}

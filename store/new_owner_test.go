@@ -106,6 +106,12 @@ func TestWhatStaysWithIDThatIsGivenUp(t *testing.T) {
 			events{at(unlink, dayStart), contractSince(dayEnd + 1), at(invalidate, dayEnd)},
 			false, true,
 		},
+		"a date, and a second unlink": {events{
+			at(unlink, dayStart), at(unlink, dayStart+7*minute), at(invalidate, dayEnd),
+		}, false, false},
+		"hours and minutes": {
+			events{at(invalidate, dayStart+8*minute-1), at(unlink, dayStart+7*minute)}, false, false,
+		},
 		"an audit 20 hours after an unlink with a time": {
 			events{at(unlink, dayStart+minute), at(invalidate, dayStart+20*hour)}, false, true,
 		},

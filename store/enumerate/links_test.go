@@ -155,12 +155,13 @@ func (v *view) awaitsUnlinkAgain() bool {
 	})
 }
 
-// givesUpByDate reports whether the two commands may have had the same date: the unlink applies
-// from the start of that day, and the invalidation from its end.
+// givesUpByDate reports whether the two commands may have had the same day or minute: the
+// unlink applies from its start, and the invalidation from its end.
 func givesUpByDate(invalidation, unlink *step) bool {
 	lead := invalidation.at - unlink.at
+	isSameDate := unlink.has(bareDate) && lead <= day || unlink.hasTime && lead <= clockSkew
 	return invalidation.is("invalidate") && invalidation.has(everything) && unlink.is("unlink") &&
-		invalidation.id == unlink.id && unlink.has(bareDate) && 0 < lead && lead <= day
+		invalidation.id == unlink.id && 0 < lead && isSameDate
 }
 
 // nameFurtherID gives the ids a and b each other's opt-outs, as a check with --also does.

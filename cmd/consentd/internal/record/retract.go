@@ -112,7 +112,7 @@ func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 was given up. Opt-outs until now still apply to all ids that were linked, until they are lifted
 under the id that has them. The other ids stay linked with each other. If the id passes to somebody
 else, first record 'invalidate --all', and unlink it within five minutes: its opt-outs then stay
-only with the other ids.
+only with the other ids, if it was still linked at the invalidation.
 
 With further ids, you say that they never belonged to the same person as SUBJECT. Links that name
 both are retracted, and opt-outs only apply to their own id. All other links of SUBJECT stay.`,
