@@ -8,8 +8,8 @@ func refusalOn(day int, permissions ...string) Event {
 	return refusal
 }
 
-// The person is 18 on day 10, and so old enough to consent alone on each day.
-func TestGuardianRefusalLastsThroughChildhood(t *testing.T) {
+// The person is 16 on day 10. From then on, their own consent is enough: Art. 8(1) GDPR.
+func TestGuardianRefusalEndsAtAgeOfConsent(t *testing.T) {
 	p := boundPermission(genContext.Names, email)
 	p.Bases = []Basis{BasisConsent}
 
@@ -18,14 +18,13 @@ func TestGuardianRefusalLastsThroughChildhood(t *testing.T) {
 		consentDay int
 		want       Reason
 	}{
-		"a consent at 17":              {refusalOn(2), 9, ReasonMinorNoGuardian},
-		"a refusal of the permission":  {refusalOn(2, email), 9, ReasonMinorNoGuardian},
-		"a consent before the refusal": {refusalOn(5), 3, ReasonMinorNoGuardian},
-		"a refusal of another":         {refusalOn(2, phone), 9, ReasonConsent},
-		"a consent at 18":              {refusalOn(2), 10, ReasonConsent},
+		"a consent at 15":             {refusalOn(2), 9, ReasonMinorNoGuardian},
+		"a consent at 16":             {refusalOn(2), 10, ReasonConsent},
+		"a refusal of the permission": {refusalOn(2, email), 10, ReasonConsent},
+		"a refusal at 16":             {refusalOn(11), 12, ReasonConsent},
 	} {
 		history := []Event{
-			attributesOn(1, born(2006, 3, 11)), tt.refusal, grantOn(tt.consentDay, email),
+			attributesOn(1, born(2008, 3, 11)), tt.refusal, grantOn(tt.consentDay, email),
 		}
 		d := Decide(p, FoldHistory(history, genContext), Question{}, onDay(20))
 		if d.Reason != tt.want {

@@ -141,13 +141,8 @@ func (r Record) consentOfLastRelease(p *Permission) (c Consent) {
 	withoutFormer.Former = nil
 	set.read(r, facts, &withoutFormer)
 
-	// In the last release, a refusal for a child has no part in the choice among consents.
-	isEndless := r.fact(factSubject, bornElsewhere)&endlessRefusal != 0
-	if !isEndless && !set.attributes().isAdult(set.at(factSubject)) {
-		set[factSubject] = 0
-	}
-
-	// Nor has a suppression, if the permission is only about profiling.
+	// In the last release, a suppression has no part in the choice among consents if the permission
+	// is only about profiling.
 	if !p.DirectMarketing && !p.MayBeMarketing {
 		set[factSuppressed] = 0
 	}

@@ -183,24 +183,11 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	case refusedAt == 0:
 		// The person was old enough, and no guardian has refused.
 		return false
-	case attrs.isAdult(refusedAt), r.fact(factSubject, bornElsewhere)&endlessRefusal != 0:
-		// A refusal for an adult doesn't end, even if the birth date of another id says that the
-		// person was a child then.
-		return true
 	default:
-		// A refusal for a child applies to all consents of the childhood, also to those from the
-		// age of consent on.
-		return givenAt < r.comesOfAge(born, givenAt)
+		// From the age of consent on, a child's own consent is enough. But a refusal for an adult
+		// doesn't end, even if the birth date of another id says that the person was a child then.
+		return attrs.isAdult(refusedAt) || r.fact(factSubject, bornElsewhere)&endlessRefusal != 0
 	}
-}
-
-// comesOfAge returns the start of the 18th birthday, in the last of the countries where the person
-// lives at a time.
-func (r Record) comesOfAge(born Date, at Time) (birthday Time) {
-	r.eachHome(at, func(country [2]byte) {
-		birthday = max(birthday, born.reaches(adultAge, country))
-	})
-	return birthday
 }
 
 // isAdult reports whether the person was of age at a time. A person without a birth date is taken

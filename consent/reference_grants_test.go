@@ -119,10 +119,9 @@ func (c *refCase) wasValid(g *refGrant, first, last Time) bool {
 func (c *refCase) isUnderAge(g *refGrant) bool {
 	authorised := c.authorisedByName || !c.refusedByName && c.authorised != 0 &&
 		g.at <= c.authorised
-	// A guardian has refused for an adult, or the consent is from the childhood.
+	// A guardian has refused for an adult.
 	refused := (c.refusedByName || c.saidNo("guardian")) && c.times["no guardian"] != 0 &&
-		(c.birth == (Date{}) || c.times["no guardian"] >= refBirthday(c.birth, 18) ||
-			g.at < refBirthday(c.birth, 18))
+		(c.birth == (Date{}) || c.times["no guardian"] >= refBirthday(c.birth, 18))
 	return !authorised && (refused || g.at < c.consentsFrom(g.at))
 }
 

@@ -267,15 +267,16 @@ func TestStatedAge(t *testing.T) {
 }
 
 // TestAgeBesideRefusal records an age and a guardian's refusal after a mail. The refusal alone
-// denies, yet the letter has to name the age, also that under a linked id. The exact birth date
-// doesn't matter, because a refusal applies to all consents of a childhood.
+// denies, yet the letter has to name the age, also that under a linked id. A person who says 15
+// may have been old enough to consent alone.
 func TestAgeBesideRefusal(t *testing.T) {
 	f := newFixture(t)
 	const ago = -400 // so that all days are past
 	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
 	link.Linked = []string{"1001"}
-	const want = "Your parent or guardian refused this."
-	for _, age := range []int{12, 15} {
+	for age, want := range map[int]string{
+		12: "Your parent or guardian refused this.", 15: "may have been too young",
+	} {
 		for _, id := range []string{anna, "1001"} {
 			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
 			stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(30)

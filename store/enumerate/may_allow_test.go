@@ -50,8 +50,9 @@ func (v *view) overridesRestrictions(q question, grant *step) bool {
 	})
 }
 
-// isVetoed reports whether a guardian's refusal applies to a consent. "A refusal from before the
-// 18th birthday ends on that day", but the birth date of a third id doesn't end it.
+// isVetoed reports whether a guardian's refusal applies to a consent. "A refusal for a child
+// doesn't apply to their consents from the age of consent on", but the birth date of a third id
+// doesn't end it.
 func (v *view) isVetoed(q question, grant *step) bool {
 	return v.some(func(veto *step) bool {
 		if !veto.is("veto") || !v.reaches(q, veto) || v.mayBeLifted(q, veto, "guardian") {
@@ -61,7 +62,7 @@ func (v *view) isVetoed(q question, grant *step) bool {
 		isTeen := v.some(func(s *step) bool {
 			return s.is("teen") && (s.id == veto.id || s.id == q.id)
 		})
-		hasEnded := isTeen && veto.has(longAgo) && !grant.has(longAgo)
+		hasEnded := isTeen && veto.has(longAgo)
 		return !hasEnded
 	})
 }
