@@ -211,11 +211,18 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 	case ahead > 0 && !timeline.IsDenial(event):
 		return cli.UsageErrorf("--at %s is in the future%s: omit it. For a consent that starts "+
 			"later, set valid_from=TIME", cli.TimeText(at), f.times.ZoneHint())
-	case facts != nil && ahead > -time.Second:
-		at = time.Now() // cut to seconds, it would be older than what was recorded a moment ago
+	case facts != nil && isJustNow(at):
+		// Cut to seconds, the fact would be older than what was recorded a moment ago.
+		at = time.Now()
 	}
 	event.OccurredAt = timestamppb.New(at)
 	return nil
+}
+
+// isJustNow reports whether a time may be the present, as a script passes it: --at "$(date -Is)".
+// Such a time loses up to a second by the cut, and the start of the command may take another.
+func isJustNow(at time.Time) bool {
+	return at.Nanosecond() == 0 && time.Since(at) < 2*time.Second
 }
 
 // checkScope ensures that no event covers everything because an argument was forgotten.

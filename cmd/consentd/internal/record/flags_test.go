@@ -3,6 +3,7 @@ package record
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -47,6 +48,47 @@ func TestFactFormats(t *testing.T) {
 			explained != (args == "country=UK") {
 			t.Errorf("%s: %+v", args, got)
 		}
+	}
+}
+
+// TestFactOfJustNow dates a fact as a script does, with a time that is cut to seconds. The fact has
+// to follow what was recorded before, also if the next second begins while the command starts.
+func TestFactOfJustNow(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		fraction   time.Duration
+		age        time.Duration
+		movesToNow bool
+	}{
+		"of this second":     {0, 900 * time.Millisecond, true},
+		"of the last second": {0, 1100 * time.Millisecond, true},
+		"older":              {0, 2100 * time.Millisecond, false},
+		"with milliseconds":  {250 * time.Millisecond, 900 * time.Millisecond, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// The bubble's clock starts at a full second.
+				typed := time.Now().Add(tt.fraction).UTC().Format(time.RFC3339Nano)
+				time.Sleep(tt.age)
+
+				var flags recordFlags
+				event := &consentv1.Event{
+					Kind:       consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET,
+					Attributes: &consentv1.Attributes{Country: new("PL")},
+				}
+				if err := flags.at.Set(typed); err != nil {
+					t.Fatal(err)
+				}
+				if err := flags.setTime(event); err != nil {
+					t.Fatal(err)
+				}
+
+				got := event.GetOccurredAt().AsTime()
+				if got.Equal(time.Now()) != tt.movesToNow {
+					t.Errorf("at %s, --at %s is read as %s", time.Now().UTC(), typed, got)
+				}
+			})
+		})
 	}
 }
 
