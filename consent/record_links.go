@@ -27,12 +27,47 @@ type LinkPeriod struct {
 	// Until is the time up to which the ids share blocking events. It is MaxTime for the current
 	// links, and zero if they share nothing any more.
 	Until Time
+
+	// beginsLive is set if the period begins with a live unlink. Only then it has linkTimes.
+	beginsLive bool
+	// linkTimes has the time of each set, or zero if a dropped copy may have come before it.
+	linkTimes []Time
 }
 
 // Has reports whether the period has a link of exactly these ids.
 func (p LinkPeriod) Has(ids []Pseudonym) bool {
 	return slices.ContainsFunc(p.Sets, func(set []Pseudonym) bool { return slices.Equal(set, ids) })
 }
+
+// LinkedAnewAt returns the time of the period's first link of exactly these ids, if the history
+// shows that no such link came between it and the unlink before. Otherwise it returns zero.
+func (p LinkPeriod) LinkedAnewAt(ids []Pseudonym) Time {
+	for i, at := range p.linkTimes {
+		if slices.Equal(p.Sets[i], ids) {
+			return at
+		}
+	}
+	return 0
+}
+
+// add adds a link. followsGap says that the history has dropped copies before it.
+func (p *LinkPeriod) add(link *Event, followsGap bool) {
+	p.Sets = append(p.Sets, link.Linked)
+
+	switch {
+	case !p.beginsLive:
+		// No link of the period is known to be the first since the unlink.
+	case followsGap:
+		p.linkTimes = append(p.linkTimes, 0)
+	default:
+		p.linkTimes = append(p.linkTimes, link.OccurredAt)
+	}
+}
+
+// isLiveUnlink reports whether an unlink was recorded when it happened, so that the history has the
+// first link after it. An unlink with a date of its own may fall among the dropped copies of a
+// link. Earlier releases, whose unlinks aren't Timed, stored no repeated link at all.
+func (e *Event) isLiveUnlink() bool { return e.Timed && e.Stamped }
 
 // keepsPastShared reports whether an unlink leaves the earlier blocking events shared. The length
 // of an unlink's Linked field is a flag:
@@ -46,6 +81,7 @@ func (e *Event) keepsPastShared() bool { return len(e.Linked) > 1 }
 // current links come first. Then come the links that each Unlinked has ended, the newest first.
 func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 	periods := []LinkPeriod{{Until: MaxTime}}
+	firstReplaced := len(history)
 	history = withReplacedLinks(history)
 	retractedBy := Retractions(history)
 
@@ -58,7 +94,9 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 
 		switch event.Kind {
 		case Linked:
-			current.Sets = append(current.Sets, event.Linked)
+			// A replaced link that applies again may itself have replaced a copy.
+			followsGap := event.Replaces != 0 || i >= firstReplaced
+			current.add(event, followsGap)
 		case Unlinked:
 			// If the id has passed to another person, the former owner keeps their opt-outs. The
 			// record has dropped them, so all periods up to the reassignment go on sharing them.
@@ -66,7 +104,7 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 
 			// An unlink by the oldest rules ends the links for all ids, so no period is left.
 			if !isShared && len(event.Linked) == 0 {
-				current.Sets = nil
+				*current = LinkPeriod{Until: MaxTime}
 				continue
 			}
 
@@ -75,7 +113,8 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 			if isShared {
 				current.Until = event.OccurredAt
 			}
-			periods = slices.Insert(periods, 0, LinkPeriod{Until: MaxTime})
+			next := LinkPeriod{Until: MaxTime, beginsLive: event.isLiveUnlink()}
+			periods = slices.Insert(periods, 0, next)
 		}
 	}
 	return periods

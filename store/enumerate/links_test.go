@@ -206,20 +206,5 @@ func (l *links) knowsFormerOwner(id int, optOut *step) bool {
 // mayShare is like shares, and also true where the manual leaves it open.
 func (v *view) mayShare(x, y int, at consent.Time) bool {
 	isOpen := v.everLinked[x] == v.everLinked[y] && (v.restore != nil || at <= v.lastUnlink)
-	return at <= v.linkedUntil[x][y] || isOpen || v.isBroughtBack(x, y)
-}
-
-// isBroughtBack reports whether two ids may be one person because "linking two ids again brings
-// back the ids that they have left".
-func (v *view) isBroughtBack(x, y int) bool {
-	return v.everLinked[x] == v.everLinked[y] && v.some(func(link *step) bool {
-		before := v.story[:link.index]
-		staysLinked := func(id int) bool {
-			return !before.ever(func(s *step) bool { return s.is("unlink") && s.id == id })
-		}
-		isSame := func(s *step) bool { return s.letter == link.letter }
-		isAgain := link.is("link") && before.ever(isSame)
-		isAboutThird := !slices.Contains(link.ids, x) || !slices.Contains(link.ids, y)
-		return isAgain && isAboutThird && !slices.ContainsFunc(link.ids, staysLinked)
-	})
+	return at <= v.linkedUntil[x][y] || isOpen
 }
