@@ -28,8 +28,9 @@ type LinkPeriod struct {
 	// links, and zero if they share nothing any more.
 	Until Time
 
-	// beginsLive is set if the period begins with a live unlink. Only then it has linkTimes.
-	beginsLive bool
+	// isComplete is set if the period has the first copy of each link since the unlink before it.
+	// Only then it has linkTimes.
+	isComplete bool
 	// linkTimes has the time of each set, or zero if a dropped copy may have come before it.
 	linkTimes []Time
 }
@@ -50,24 +51,40 @@ func (p LinkPeriod) LinkedAnewAt(ids []Pseudonym) Time {
 	return 0
 }
 
-// add adds a link. followsGap says that the history has dropped copies before it.
-func (p *LinkPeriod) add(link *Event, followsGap bool) {
+// add adds a link.
+func (p *LinkPeriod) add(link *Event) {
 	p.Sets = append(p.Sets, link.Linked)
 
 	switch {
-	case !p.beginsLive:
+	case !p.isComplete:
 		// No link of the period is known to be the first since the unlink.
-	case followsGap:
+	case link.Replaces != 0:
+		// A restore leaves retracted links out, so even the first link may have replaced a copy.
 		p.linkTimes = append(p.linkTimes, 0)
 	default:
 		p.linkTimes = append(p.linkTimes, link.OccurredAt)
 	}
 }
 
-// isLiveUnlink reports whether an unlink was recorded when it happened, so that the history has the
-// first link after it. An unlink with a date of its own may fall among the dropped copies of a
-// link. Earlier releases, whose unlinks aren't Timed, stored no repeated link at all.
-func (e *Event) isLiveUnlink() bool { return e.Timed && e.Stamped }
+// ArrivesPromptly reports whether an unlink arrives when it happens, given the id's record. A late
+// unlink may fall among the dropped copies of a link. A record doesn't show the copies that earlier
+// releases have dropped, so the unlink also has to be recent. An unlink with a date of its own is
+// never prompt, because dated events mean the same in any order of arrival.
+func (e *Event) ArrivesPromptly(r Record, arrival Time) bool {
+	isRecent := arrival-e.OccurredAt <= MaxClockSkew
+	return e.Stamped && isRecent && e.OccurredAt >= r.Newest()
+}
+
+// hasRetractedLink reports whether a history has a retracted link. The dropped copies of that link
+// may still be meant, and no event shows their times.
+func hasRetractedLink(history []Event, retractedBy []int) bool {
+	for i := range history {
+		if history[i].Kind == Linked && isRetractedAt(retractedBy, i) {
+			return true
+		}
+	}
+	return false
+}
 
 // keepsPastShared reports whether an unlink leaves the earlier blocking events shared. The length
 // of an unlink's Linked field is a flag:
@@ -81,9 +98,9 @@ func (e *Event) keepsPastShared() bool { return len(e.Linked) > 1 }
 // current links come first. Then come the links that each Unlinked has ended, the newest first.
 func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 	periods := []LinkPeriod{{Until: MaxTime}}
-	firstReplaced := len(history)
 	history = withReplacedLinks(history)
 	retractedBy := Retractions(history)
+	mayLackLinks := hasRetractedLink(history, retractedBy)
 
 	for _, i := range inOrder(history) {
 		if !isEffective(history, retractedBy, i) {
@@ -94,9 +111,7 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 
 		switch event.Kind {
 		case Linked:
-			// A replaced link that applies again may itself have replaced a copy.
-			followsGap := event.Replaces != 0 || i >= firstReplaced
-			current.add(event, followsGap)
+			current.add(event)
 		case Unlinked:
 			// If the id has passed to another person, the former owner keeps their opt-outs. The
 			// record has dropped them, so all periods up to the reassignment go on sharing them.
@@ -113,7 +128,7 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 			if isShared {
 				current.Until = event.OccurredAt
 			}
-			next := LinkPeriod{Until: MaxTime, beginsLive: event.isLiveUnlink()}
+			next := LinkPeriod{Until: MaxTime, isComplete: event.Prompt && !mayLackLinks}
 			periods = slices.Insert(periods, 0, next)
 		}
 	}

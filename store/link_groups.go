@@ -16,59 +16,65 @@ type member struct {
 func (s linkSets) group(start member) []member {
 	group := []member{start}
 	seen := map[member]bool{start: true}
-	joinedBySet := map[string]map[member][]member{}
+	stretchesBySet := map[string]stretches{}
 	var setName []byte
 
 	// The search is breadth-first, and the group is its queue.
 	for i := 0; i < len(group); i++ {
-		current := group[i]
-		for _, set := range s(current.key)[current.period].Sets {
+		period := s(group[i].key)[group[i].period]
+		for _, set := range period.Sets {
 			setName = setName[:0]
 			for _, key := range set {
 				setName = appendKey(setName, key)
 			}
-			joined, found := joinedBySet[string(setName)]
+			ofSet, found := stretchesBySet[string(setName)]
 			if !found {
-				joined = s.joinedBy(set)
-				joinedBySet[string(setName)] = joined
+				ofSet = s.stretchesOf(set)
+				stretchesBySet[string(setName)] = ofSet
 			}
 
-			for _, next := range joined[current] {
-				// The same set would only lead from there to the same members.
-				delete(joined, next)
+			joined := ofSet.containing(period)
+			for _, next := range *joined {
 				if !seen[next] {
 					seen[next] = true
 					group = append(group, next)
 				}
 			}
+
+			// Each of these members has the set too, and needn't follow it again.
+			*joined = nil
 		}
 	}
 	return group
 }
 
-// joinedBy returns the members that a set joins with each member that has it. Two members are
-// joined if both have the set, and no reunion lies between them. After an unlink or a retraction,
-// an id may have no such member.
-func (s linkSets) joinedBy(set []Key) map[member][]member {
+// stretches divides the members that have a set at each of its reunions. The set joins the members
+// of one stretch. Most sets have no reunion, and so a single stretch.
+type stretches struct {
+	reunions []consent.Time
+	members  [][]member // before the first reunion, and after each
+}
+
+// containing returns the members of the stretch that a period belongs to.
+func (s stretches) containing(period consent.LinkPeriod) *[]member {
+	reunionsBeforeEnd, _ := slices.BinarySearch(s.reunions, period.Until)
+	return &s.members[reunionsBeforeEnd]
+}
+
+// stretchesOf returns the stretches of a set. An id is in them with each of its periods that has
+// the set. After a retraction under that id, there may be none.
+func (s linkSets) stretchesOf(set []Key) stretches {
 	reunions := s.reunions(set)
-	stretches := make([][]member, len(reunions)+1)
+	all := stretches{reunions, make([][]member, len(reunions)+1)}
 	for _, key := range set {
 		for number, period := range s(key) {
 			if period.Has(set) {
-				reunionsBeforeEnd, _ := slices.BinarySearch(reunions, period.Until)
-				stretch := &stretches[reunionsBeforeEnd]
-				*stretch = append(*stretch, member{key, number})
+				members := all.containing(period)
+				*members = append(*members, member{key, number})
 			}
 		}
 	}
-
-	joined := map[member][]member{}
-	for _, stretch := range stretches {
-		for _, m := range stretch {
-			joined[m] = stretch
-		}
-	}
-	return joined
+	return all
 }
 
 // reunions returns the sorted times at which the ids of a set were linked again after each of them

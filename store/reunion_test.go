@@ -1,73 +1,122 @@
 package store
 
 import (
-	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
 )
 
-// linkStory writes steps such as "link a b" or "unlink a", an hour apart. A step that ends in
-// "dated" has a time of its own, and the others are stamped.
+// linkStory writes steps such as "link a b" or "unlink a", two seconds apart, and stamps them.
+//
+//   - "~3" at the end stamps a step between the third and the fourth step, so that it is late.
+//   - "dated" at the end gives an unlink a time of its own.
+//   - "retract 3" retracts the third step, which is a link of a and b.
+//   - "old" goes back to the rules of the last release, and "upgrade" ends that an hour later.
 type linkStory struct {
 	*feeder
-	steps []string
+	rules consent.Rules
+	times []consent.Time // of each step so far
 }
 
 func storyKey(id string) Key { return nthKey(uint64(id[0])) }
 
-// write writes the step at an index.
-func (s linkStory) write(index int) {
+// timeOf returns the time of the step with a number.
+func (s *linkStory) timeOf(number string) consent.Time {
 	s.tb.Helper()
-	step, isDated := strings.CutSuffix(s.steps[index], " dated")
-	words := strings.Fields(step)
-	key := storyKey(words[1])
-	at := firstStamp - 100*hour + consent.Time(index)*hour
-
-	c := s.command(key, event(consent.Objected, at, "games"))
-	switch words[0] {
-	case "link":
-		c.Write.Events = linkEvents(at, key, storyKey(words[2]))
-	case "unlink":
-		c = s.command(key, event(consent.Unlinked, at))
-		c.Write.Events[0].Event.Stamped = !isDated
+	n, err := strconv.Atoi(number)
+	if err != nil {
+		s.tb.Fatal(err)
 	}
+	return s.times[n-1]
+}
+
+func (s *linkStory) write(step string) {
+	s.tb.Helper()
+	s.stamp += 2 * second
+	at := s.stamp
+	step, after, isLate := strings.Cut(step, " ~")
+	if isLate {
+		at = s.timeOf(after) + second
+	}
+	s.times = append(s.times, at)
+
+	var events []KeyedEvent
+	switch words := strings.Fields(step); words[0] {
+	case "old":
+		s.rules = consent.SixthRules
+		return
+	case "upgrade":
+		s.rules = consent.NewestRules
+		s.stamp += hour
+		s.refoldAll()
+		return
+	case "link":
+		events = linkEvents(at, storyKey(words[1]), storyKey(words[2]))
+	case "unlink":
+		unlink := event(consent.Unlinked, at)
+		unlink.Stamped = !strings.HasSuffix(step, " dated")
+		events = []KeyedEvent{{storyKey(words[1]), unlink}}
+	case "retract":
+		for _, link := range linkEvents(s.timeOf(words[1]), storyKey("a"), storyKey("b")) {
+			events = append(events, KeyedEvent{link.Key, retractionOf(at, link.Event)})
+		}
+	case "object":
+		events = []KeyedEvent{{storyKey(words[1]), event(consent.Objected, at, "games")}}
+	}
+
+	c := s.command(Key{})
+	c.Write.Events = events
+	c.Rules = s.rules
 	s.mustApply(c)
 }
 
 // The ids a and b part, and are linked again. The id c was linked with b before.
 func TestReunion(t *testing.T) {
 	t.Parallel()
+	const linked = "link b c, link a b, "
 	for name, tt := range map[string]struct {
 		story     string
-		late      []int // the indexes of the steps that arrive last
 		isAllowed bool
 	}{
 		"c stays out": {
-			story:     "link a b, link b c, unlink a, unlink b, link a b, object c",
-			isAllowed: true,
+			linked + "unlink a, unlink b, link a b, object c", true,
 		},
 		"after further logins": {
-			story:     "link a b, link b c, unlink a, unlink b, link a b, link a b, link a b, object c",
-			isAllowed: true,
+			linked + "unlink a, unlink b, link a b, link a b, link a b, object c", true,
 		},
 		"c came after a had left": {
-			story:     "link a b, unlink a, link b c, object c, unlink b, link a b",
-			isAllowed: true,
+			"link a b, unlink a, link b c, object c, unlink b, link a b", true,
 		},
 		"c has objected while it was linked with a": {
-			story: "link a b, link b c, object c, unlink a, unlink b, link a b",
+			linked + "object c, unlink a, unlink b, link a b", false,
 		},
 		"a came back before b left": {
-			story: "link a b, link b c, unlink a, link a b, unlink b, link a b, object c",
-		},
-		"the history has dropped the link by which a came back": {
-			story: "link a b, link b c, unlink a, link a b, unlink b, link a b, object c",
-			late:  []int{2, 4},
+			linked + "unlink a, link a b, unlink b, link a b, object c", false,
 		},
 		"an unlink has a date of its own": {
-			story: "link a b, link b c, unlink a dated, unlink b, link a b, object c",
+			linked + "unlink a dated, unlink b, link a b, object c", false,
+		},
+
+		// In the remaining stories, a came back before b left, but its history lacks that link.
+		"both unlinks are late": {
+			linked + "link a b, link a b, unlink a ~2, unlink b ~3, object c", false,
+		},
+		"a late link hides the gap": {
+			linked + "link a b, unlink b, link a b, unlink a ~2, object c, link a b ~4", false,
+		},
+		"the first copy is retracted": {
+			linked + "unlink a, link a b, link a b, unlink b, link a b, link a b ~6, retract 4, " +
+				"object c", false,
+		},
+		"the first and the newest copy are retracted": {
+			linked + "link a b, unlink b, link a b, retract 5, retract 2, unlink a, link a b, " +
+				"object c", false,
+		},
+		"the last release has stored no copy": {
+			"old, " + linked + "link a b, upgrade, unlink a ~3, unlink b, link a b, object c",
+			false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -75,14 +124,9 @@ func TestReunion(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 			f.mustPutPolicy([]byte(newOwnerPolicy), "")
 
-			s := linkStory{f, strings.Split(tt.story, ", ")}
-			for i := range s.steps {
-				if !slices.Contains(tt.late, i) {
-					s.write(i)
-				}
-			}
-			for _, i := range tt.late {
-				s.write(i)
+			s := linkStory{feeder: f, rules: consent.NewestRules}
+			for step := range strings.SplitSeq(tt.story, ", ") {
+				s.write(step)
 			}
 
 			if got := f.allows(storyKey("a"), "games"); got != tt.isAllowed {
