@@ -21,12 +21,20 @@ var details = map[string]func(e *Event) bool{
 	"explicit":              takeOut(func(e *Event) *bool { return &e.Terms.Explicit }),
 	"overrides restriction": takeOut(func(e *Event) *bool { return &e.Terms.OverridesRestriction }),
 	"relationship":          takeOut(func(e *Event) *Relationship { return &e.Attributes.Relationship }),
-	"last sale":             takeOut(func(e *Event) **Date { return &e.Attributes.LastSale }),
 	"guardian":              takeOutYes(func(e *Event) **bool { return &e.Attributes.GuardianAuthorised }),
 	"address from sale":     takeOutYes(func(e *Event) **bool { return &e.Attributes.AddressFromSale }),
 	"opt-out notice":        takeOutYes(func(e *Event) **bool { return &e.Attributes.OptOutNoticeGiven }),
 	"contract":              takeOutYes(func(e *Event) **bool { return &e.Attributes.ContractActive }),
 	"business":              takeOutYes(func(e *Event) **bool { return &e.Attributes.Business }),
+	"last sale": func(e *Event) bool {
+		// An event with a time of its own dates a sale by itself, so its day only limits that.
+		datesSale := isSetTo(e.Attributes.AddressFromSale, true) && !e.lacksTime()
+		had := e.Attributes.LastSale != nil && !datesSale
+		if had {
+			e.Attributes.LastSale = nil
+		}
+		return had
+	},
 	"reference": func(e *Event) bool {
 		had := e.Kind == Granted && e.Evidence.Reference != ""
 		if had {
@@ -81,6 +89,10 @@ func checkMissing(t *rapid.T) {
 		}
 		i := rapid.IntRange(0, len(s.history)-1).Draw(t, "event")
 		name := rapid.SampledFrom(names).Draw(t, "detail")
+		if name == "reference" && hasLimitedCopy(s.history, i) {
+			continue
+		}
+
 		spoilt := s
 		spoilt.history = slices.Clone(s.history)
 		e := &spoilt.history[i]
@@ -93,4 +105,13 @@ func checkMissing(t *rapid.T) {
 			t.Fatalf("without %s of event %d: %+v instead of %+v\n%+v", name, i, d, s.decide(), s.history)
 		}
 	}
+}
+
+// hasLimitedCopy reports whether another event gives the form of an event a start or an end.
+// Without its reference, the event is a new consent that has neither.
+func hasLimitedCopy(history []Event, index int) bool {
+	others := slices.Delete(slices.Clone(history), index, index+1)
+	return slices.ContainsFunc(others, func(e Event) bool {
+		return e.Evidence.Reference == history[index].Evidence.Reference && e.Terms.isLimited()
+	})
 }
