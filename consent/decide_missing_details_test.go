@@ -92,6 +92,9 @@ func checkMissing(t *rapid.T) {
 		if name == "reference" && hasLimitedCopy(s.history, i) {
 			continue
 		}
+		if name == "time" && mayEvictBesideDates(s.history) {
+			continue
+		}
 
 		spoilt := s
 		spoilt.history = slices.Clone(s.history)
@@ -114,4 +117,15 @@ func hasLimitedCopy(history []Event, index int) bool {
 	return slices.ContainsFunc(others, func(e Event) bool {
 		return e.Evidence.Reference == history[index].Evidence.Reference && e.Terms.isLimited()
 	})
+}
+
+// mayEvictBesideDates reports whether a history has more consents than a record keeps, and one with
+// a start or an end. The dates of an evicted consent may deny too much, and whether a consent has a
+// time decides which one is evicted.
+func mayEvictBesideDates(history []Event) bool {
+	consents := slices.DeleteFunc(slices.Clone(history), func(e Event) bool {
+		return e.Kind != Granted
+	})
+	isLimited := func(e Event) bool { return e.Terms.isLimited() }
+	return len(consents) > maxGrants && slices.ContainsFunc(consents, isLimited)
 }
