@@ -71,7 +71,8 @@ func (p *LinkPeriod) add(link *Event) {
 // releases have dropped, so the unlink also has to be recent. An unlink with a date of its own is
 // never prompt, because dated events mean the same in any order of arrival.
 func (e *Event) ArrivesPromptly(r Record, arrival Time) bool {
-	isRecent := arrival-e.OccurredAt <= MaxClockSkew
+	const maxDelay Time = 10 * 1000
+	isRecent := arrival-e.OccurredAt <= maxDelay
 	return e.Stamped && isRecent && e.OccurredAt >= r.Newest()
 }
 
