@@ -254,6 +254,9 @@ func (f *foldState) coveredEnds(name NameID, deniedAt Time, staying []int) map[N
 		case isStart:
 			purpose, _ := f.c.Names.Parts(permission)
 			end = f.record.endIfPaused(ScopeID{permission, purpose}, kind.grantPosition(), deniedAt)
+		case kind.isTerm():
+			first, _ := f.record.grantsOf(permission)
+			end = f.endLeftBy(f.record.grant(first+kind.grantPosition()), end)
 		}
 
 		if end != 0 && f.covers(name, permission) {
@@ -264,6 +267,16 @@ func (f *foldState) coveredEnds(name NameID, deniedAt Time, staying []int) map[N
 		}
 	}
 	return ends
+}
+
+// endLeftBy returns the end that a removed grant leaves behind, given its own end or zero. A form
+// that comes again with a new date keeps its old end. A lifting from before that date didn't take
+// the end back, and mustn't once the grant is gone. So the end is no earlier than the grant.
+func (f *foldState) endLeftBy(g grant, end Time) Time {
+	if end == 0 || f.c.isLastRelease() {
+		return end
+	}
+	return max(end, g.at)
 }
 
 // grantPosition returns the position among its permission's grants of the grant that a start or end

@@ -289,7 +289,9 @@ func (f *refFacts) keepEnd(denied Time, stays func(*refGrant) bool) {
 			}
 		}
 
-		ends = append(ends, limited.expiresAt)
+		if limited.expiresAt != 0 {
+			ends = append(ends, max(limited.expiresAt, g.at))
+		}
 		if limited.validFrom > denied && f.liftedByName <= g.at {
 			ends = append(ends, max(1, f.liftedByName)) // the subject asked for silence
 		}

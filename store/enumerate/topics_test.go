@@ -82,6 +82,10 @@ var topics = []topicSpec{
 	{"newterms", 5, "customer later", `
 		grant a dated ended, grant a ends, grant a starts, grant a preticked form#, sale a, lift a`},
 
+	// A form whose end has passed, and that comes again with a new date after a lifting.
+	{"oldterms", 6, "customer later", `
+		sale a, grant a dated ended, grant a dated form#, lift a, invalidate a`},
+
 	// Links that end and return.
 	{"relink", 5, "consent interest past", `
 		link a b, unlink a, unlink b, never a b, withdraw b, grant b, copy# a, restore#`},
