@@ -10,17 +10,19 @@ import (
 
 // withoutDuplicateRuns returns a history with only the first and the newest event of each run of
 // equal events, as IsEncodedRepeat defines them. It keeps the events of one time, and retracted events.
+// That time splits a run in two, as a late event does in the store.
 func withoutDuplicateRuns(history []Event, at Time) (short []Event) {
 	retracted := map[EventID]bool{}
 	for i := range history {
 		retracted[history[i].Retraction.Of] = true
 	}
 	row, first := 0, []byte(nil)
-	for _, e := range history {
+	for i, e := range history {
+		isSplit := i > 0 && history[i-1].OccurredAt < at && at < e.OccurredAt
 		switch data := AppendEvent(nil, e); {
 		case e.OccurredAt == at || retracted[e.ID()]:
 			row, first = 0, nil
-		case IsEncodedRepeat(data, first):
+		case IsEncodedRepeat(data, first) && !isSplit:
 			row++
 		default:
 			row, first = 1, data

@@ -136,7 +136,9 @@ func TestOlderCachesDeny(t *testing.T) {
 				t.Fatalf("%v became %v, by rules %d", r, older, older.FoldedBy())
 			}
 			now := max(s.now, onDay(26))
-			want, got := Decide(s.p, r, s.q, now), Decide(s.p, older, s.q, now)
+
+			// For an older cache, a use ends all earlier consents. Upgrade says that in today's terms.
+			want, got := Decide(s.p, r, s.q, now), Decide(s.p, older.Upgrade(), s.q, now)
 			if got.Allowed && !want.Allowed {
 				t.Fatalf("%+v became %+v, by\n%v\n%v", want, got, r, older)
 			}
