@@ -72,6 +72,7 @@ func TestEventsSurviveTheirEncoding(t *testing.T) {
 		e.Verbatim = rapid.Bool().Draw(t, "verbatim")
 		e.Timed = rapid.Bool().Draw(t, "timed")
 		e.Prompt = rapid.Bool().Draw(t, "prompt")
+		e.Anew = rapid.Bool().Draw(t, "anew")
 		e.Replaces = Time(rapid.Int64Range(0, int64(MaxTime)).Draw(t, "replaces"))
 		e.Live = rapid.Bool().Draw(t, "live")
 		e.MovedBy = Time(rapid.Int64Range(0, int64(MaxClockSkew)).Draw(t, "moved by"))

@@ -28,11 +28,9 @@ type LinkPeriod struct {
 	// links, and zero if they share nothing any more.
 	Until Time
 
-	// isComplete is set if the period has the first copy of each link since the unlink before it.
-	// Only then it has linkTimes.
-	isComplete bool
-	// linkTimes has the time of each set, or zero if a dropped copy may have come before it.
-	linkTimes []Time
+	// anew is the link with which the period begins, if no link has come between it and the unlink
+	// before. Otherwise it is nil.
+	anew *Event
 }
 
 // Has reports whether the period has a link of exactly these ids.
@@ -40,40 +38,30 @@ func (p LinkPeriod) Has(ids []Pseudonym) bool {
 	return slices.ContainsFunc(p.Sets, func(set []Pseudonym) bool { return slices.Equal(set, ids) })
 }
 
-// LinkedAnewAt returns the time of the period's first link of exactly these ids, if the history
-// shows that no such link came between it and the unlink before. Otherwise it returns zero.
+// LinkedAnewAt returns the time at which the period begins with a link of exactly these ids, if no
+// link has come between it and the unlink before. Otherwise it returns zero.
 func (p LinkPeriod) LinkedAnewAt(ids []Pseudonym) Time {
-	for i, at := range p.linkTimes {
-		if slices.Equal(p.Sets[i], ids) {
-			return at
-		}
+	if p.anew == nil || !slices.Equal(p.anew.Linked, ids) {
+		return 0
 	}
-	return 0
+	return p.anew.OccurredAt
 }
 
-// add adds a link.
-func (p *LinkPeriod) add(link *Event) {
-	p.Sets = append(p.Sets, link.Linked)
+// maxUnlinkDelay is the time within which an unlink has to arrive to be prompt.
+const maxUnlinkDelay Time = 10 * 1000
 
-	switch {
-	case !p.isComplete:
-		// No link of the period is known to be the first since the unlink.
-	case link.Replaces != 0:
-		// A restore leaves retracted links out, so even the first link may have replaced a copy.
-		p.linkTimes = append(p.linkTimes, 0)
-	default:
-		p.linkTimes = append(p.linkTimes, link.OccurredAt)
-	}
-}
+// NoteLinkArrival sets Prompt and Anew, given the id's record before the event. A history can't
+// show them later: it drops the middle copies of a link, and an undo or a restore may remove others.
+func (e *Event) NoteLinkArrival(r Record, arrival Time) {
+	// A late event may fall among the dropped copies.
+	isInOrder := e.OccurredAt >= r.Newest()
+	e.Anew = e.Kind == Linked && isInOrder && r.LinkedAt() == 0
 
-// ArrivesPromptly reports whether an unlink arrives when it happens, given the id's record. A late
-// unlink may fall among the dropped copies of a link. A record doesn't show the copies that earlier
-// releases have dropped, so the unlink also has to be recent. An unlink with a date of its own is
-// never prompt, because dated events mean the same in any order of arrival.
-func (e *Event) ArrivesPromptly(r Record, arrival Time) bool {
-	const maxDelay Time = 10 * 1000
-	isRecent := arrival-e.OccurredAt <= maxDelay
-	return e.Stamped && isRecent && e.OccurredAt >= r.Newest()
+	// A record doesn't show the copies that earlier releases have dropped, so an unlink also has to
+	// be recent. With a date of its own it is never prompt, because dated events mean the same in
+	// any order of arrival.
+	isRecent := e.Stamped && arrival-e.OccurredAt <= maxUnlinkDelay
+	e.Prompt = e.Kind == Unlinked && isInOrder && isRecent
 }
 
 // hasRetractedLink reports whether a history has a retracted link. The dropped copies of that link
@@ -102,6 +90,7 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 	history = withReplacedLinks(history)
 	retractedBy := Retractions(history)
 	mayLackLinks := hasRetractedLink(history, retractedBy)
+	mayBeginAnew := false // no link has followed a prompt unlink yet
 
 	for _, i := range inOrder(history) {
 		if !isEffective(history, retractedBy, i) {
@@ -112,8 +101,14 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 
 		switch event.Kind {
 		case Linked:
-			current.add(event)
+			if mayBeginAnew && event.Anew {
+				current.anew = event
+			}
+			mayBeginAnew = false
+			current.Sets = append(current.Sets, event.Linked)
 		case Unlinked:
+			mayBeginAnew = event.Prompt && !mayLackLinks
+
 			// If the id has passed to another person, the former owner keeps their opt-outs. The
 			// record has dropped them, so all periods up to the reassignment go on sharing them.
 			isShared := event.keepsPastShared() || event.OccurredAt <= r.ReassignedAt()
@@ -129,8 +124,7 @@ func (r Record) LinkPeriods(history []Event) []LinkPeriod {
 			if isShared {
 				current.Until = event.OccurredAt
 			}
-			next := LinkPeriod{Until: MaxTime, isComplete: event.Prompt && !mayLackLinks}
-			periods = slices.Insert(periods, 0, next)
+			periods = slices.Insert(periods, 0, LinkPeriod{Until: MaxTime})
 		}
 	}
 	return periods

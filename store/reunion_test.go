@@ -14,10 +14,14 @@ import (
 //   - "dated" at the end gives an unlink a time of its own.
 //   - "retract 3" retracts the third step, which is a link of a and b.
 //   - "old" goes back to the rules of the last release, and "upgrade" ends that an hour later.
+//   - "import" is a list with a link of a and b, and "undo" undoes the first list.
+//   - "restore" returns to the backup.
 type linkStory struct {
 	*feeder
-	rules consent.Rules
-	times []consent.Time // of each step so far
+	rules   consent.Rules
+	times   []consent.Time // of each step so far
+	imports []uint64
+	backup  []byte
 }
 
 func storyKey(id string) Key { return nthKey(uint64(id[0])) }
@@ -52,6 +56,15 @@ func (s *linkStory) write(step string) {
 		s.stamp += hour
 		s.refoldAll()
 		return
+	case "import":
+		s.importLink(at)
+		return
+	case "undo":
+		s.undoImport(s.imports[0])
+		return
+	case "restore":
+		s.replaceKeeping(s.tb, 1, s.backup)
+		return
 	case "link":
 		events = linkEvents(at, storyKey(words[1]), storyKey(words[2]))
 	case "unlink":
@@ -69,6 +82,17 @@ func (s *linkStory) write(step string) {
 	c := s.command(Key{})
 	c.Write.Events = events
 	c.Rules = s.rules
+	s.mustApply(c)
+}
+
+func (s *linkStory) importLink(at consent.Time) {
+	s.tb.Helper()
+	number := s.beginImport()
+	s.imports = append(s.imports, number)
+
+	c := s.importRows(number, Key{})
+	c.Write.Events = linkEvents(at, storyKey("a"), storyKey("b"))
+	c.Write.Rows = []uint64{1, 1}
 	s.mustApply(c)
 }
 
@@ -114,6 +138,18 @@ func TestReunion(t *testing.T) {
 			linked + "link a b, unlink b, link a b, retract 5, retract 2, unlink a, link a b, " +
 				"object c", false,
 		},
+		"a restore leaves the retracted first copy out": {
+			linked + "unlink a, link a b, link a b, unlink b, import, link a b, retract 4, " +
+				"object c, restore", false,
+		},
+		"the first copy is undone": {
+			linked + "unlink a, import, link a b, unlink b, import, link a b, object c, undo",
+			false,
+		},
+		"the first copy is undone, and a late link hides the gap": {
+			linked + "unlink a, import, link a b, unlink b, link a b, link a b ~6, object c, undo",
+			false,
+		},
 		"the last release has stored no copy": {
 			"old, " + linked + "link a b, upgrade, unlink a ~3, unlink b, link a b, object c",
 			false,
@@ -124,7 +160,7 @@ func TestReunion(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 			f.mustPutPolicy([]byte(newOwnerPolicy), "")
 
-			s := linkStory{feeder: f, rules: consent.NewestRules}
+			s := linkStory{feeder: f, rules: consent.NewestRules, backup: snapshotOf(t, f.store)}
 			for step := range strings.SplitSeq(tt.story, ", ") {
 				s.write(step)
 			}
