@@ -51,7 +51,8 @@ func (p LinkPeriod) LinkedAnewAt(ids []Pseudonym) Time {
 const maxUnlinkDelay Time = 10 * 1000
 
 // NoteLinkArrival sets Prompt and Anew, given the id's record before the event. A history can't
-// show them later: it drops the middle copies of a link, and an undo or a restore may remove others.
+// show them later, because it drops the middle copies of a link. An undo or a restore may remove
+// further copies.
 func (e *Event) NoteLinkArrival(r Record, arrival Time) {
 	// A late event may fall among the dropped copies.
 	isInOrder := e.OccurredAt >= r.Newest()

@@ -267,8 +267,8 @@ func TestStatedAge(t *testing.T) {
 }
 
 // TestAgeBesideRefusal records an age and a guardian's refusal after a mail. The refusal alone
-// denies, yet the letter has to name the age, also that under a linked id. A person who says 15
-// may have been old enough to consent alone.
+// denies, yet the letter has to name the age, also an age under a linked id. A person who says
+// 15 may have been old enough to consent alone.
 func TestAgeBesideRefusal(t *testing.T) {
 	f := newFixture(t)
 	const ago = -400 // so that all days are past

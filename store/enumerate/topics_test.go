@@ -82,7 +82,7 @@ var topics = []topicSpec{
 	{"newterms", 5, "customer later", `
 		grant a dated ended, grant a ends, grant a starts, grant a preticked form#, sale a, lift a`},
 
-	// A form whose end has passed, and that comes again with a new date after a lifting.
+	// An expired form comes again with a new date after a lifting.
 	{"oldterms", 6, "customer later", `
 		sale a, grant a dated ended, grant a dated form#, lift a, invalidate a`},
 

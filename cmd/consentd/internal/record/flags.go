@@ -212,7 +212,7 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 		return cli.UsageErrorf("--at %s is in the future%s: omit it. For a consent that starts "+
 			"later, set valid_from=TIME", cli.TimeText(at), f.times.ZoneHint())
 	case facts != nil && isJustNow(at):
-		// Cut to seconds, the fact would be older than what was recorded a moment ago.
+		// Cut to seconds, the fact would be older than the events of a moment ago.
 		at = time.Now()
 	}
 	event.OccurredAt = timestamppb.New(at)

@@ -52,7 +52,7 @@ func TestFactFormats(t *testing.T) {
 }
 
 // TestFactOfJustNow dates a fact as a script does, with a time that is cut to seconds. The fact has
-// to follow what was recorded before, also if the next second begins while the command starts.
+// to follow the earlier events, also if the next second begins while the command starts.
 func TestFactOfJustNow(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
