@@ -2,8 +2,8 @@ package consent
 
 import "testing"
 
-// TestStoredUnlinkAllowsNothingNew folds unlinks of the last release by both rules. An upgrade must
-// neither bring back a sale or a contract, nor take an opt-out off the id.
+// TestStoredUnlinkAllowsNothingNew folds unlinks as release 216d0fa3 has stored them. An upgrade
+// must neither bring back a sale or a contract, nor take an opt-out off the id.
 func TestStoredUnlinkAllowsNothingNew(t *testing.T) {
 	w := newFixture(t, `
 format: 1
@@ -22,14 +22,14 @@ purposes:
 			globalEvent(onDay(1), Linked), attributesOn(2, facts), objection,
 			globalEvent(onDay(4), Invalidated), globalEvent(onDay(4)+delay, Unlinked),
 		}
-		lastRelease := w.c
-		lastRelease.Rules = SixthRules
-		before, after := FoldHistory(history, lastRelease), FoldHistory(history, w.c)
+		r := FoldHistory(history, w.c)
 
 		for _, name := range []string{"news/email", "bill", "tips"} {
-			p := w.permission(t, name)
-			wasDenied := !Decide(p, before, similar, onDay(10)).Allowed
-			if (wasDenied || name != "tips") && Decide(p, after, similar, onDay(10)).Allowed {
+			// That release took the unlink for a reassignment, which leaves the objection behind.
+			if name == "tips" && delay <= maxReassignmentDelay {
+				continue
+			}
+			if Decide(w.permission(t, name), r, similar, onDay(10)).Allowed {
 				t.Errorf("%s is allowed after an unlink %d ms after the invalidation", name, delay)
 			}
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// oldLog is a random log of testTenant that release 216d0fa3 applied by older rules. A restore
-// precedes its middle. testdata/released/record.sh records these logs.
+// oldLog is a random log of testTenant that a release applied by older rules. A restore precedes
+// its middle. testdata/released/record.sh records these logs.
 type oldLog struct {
 	Keys        []Key    // of all ids; a few have no events
 	Entries     [][]byte // the entry at index n is Entries[n-1]
@@ -25,7 +25,7 @@ type oldState struct {
 	Index    uint64
 	Now      consent.Time // the time of the decisions
 	Snapshot []byte       // before the refold
-	Answers  []oldAnswers // after the refold, in the order of the keys
+	Answers  []oldAnswers // after the last release's refold, in the order of the keys
 }
 
 // oldAnswers are the answers about one id.
@@ -34,15 +34,15 @@ type oldAnswers struct {
 	Decisions []consent.Decision // in the order of the policy's permissions
 }
 
-// loadOldLog returns the log by one of the first to fifth rules. The log by the second rules has
+// loadOldLog returns the log by one of the first to sixth rules. The log by the second rules has
 // more than 300 records.
 func loadOldLog(tb testing.TB, rules consent.Rules) *oldLog {
 	tb.Helper()
 	return loadRecorded[*oldLog](tb, fmt.Sprintf("rules-%d.gob.gz", rules-consent.FirstRules+1))
 }
 
-// LoadUpgradedSnapshot returns a snapshot of data by the first to fifth rules, which release
-// 216d0fa3 has refolded. Its records without facts still have old formats.
+// LoadUpgradedSnapshot returns a snapshot of data by the first to sixth rules, which release
+// 3b83cd23 has refolded. Its records without facts still have old formats.
 func LoadUpgradedSnapshot(tb testing.TB) []byte {
 	tb.Helper()
 	return loadRecorded[[]byte](tb, "upgraded.gob.gz")

@@ -17,8 +17,8 @@ import (
 var releasedHashes = flag.String("released-hashes", "testdata/released",
 	"directory with the hashes that testdata/released/record.sh has written")
 
-// TestSameStateAsRelease applies random logs by the sixth rules. Each must lead to the state that
-// release 216d0fa3 reaches, or replicas would differ during a rolling upgrade.
+// TestSameStateAsRelease applies random logs by the seventh rules. Each must lead to the state that
+// release 3b83cd23 reaches, or replicas would differ during a rolling upgrade.
 func TestSameStateAsRelease(t *testing.T) {
 	t.Parallel()
 	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
@@ -32,7 +32,7 @@ func TestSameStateAsRelease(t *testing.T) {
 		for seed, want := range strings.Split(strings.TrimSpace(string(text)), "\n\n") {
 			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) {
 				t.Parallel()
-				got, err := randomlog.Hashes(consent.SixthRules, uint64(seed), snapshot)
+				got, err := randomlog.Hashes(consent.SeventhRules, uint64(seed), snapshot)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -44,9 +44,8 @@ func TestSameStateAsRelease(t *testing.T) {
 	}
 }
 
-// TestSameStoriesAsRelease is TestSameStateAsRelease for unlinks around an invalidation, for uses
-// after a channel was renamed, and for uses of several consents. The newest rules store all of them
-// in another way.
+// TestSameStoriesAsRelease is TestSameStateAsRelease for stories that random logs rarely have, such
+// as unlinks around an invalidation, and the long histories of regular customers.
 func TestSameStoriesAsRelease(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(filepath.Join(*releasedHashes, "hashes-stories.txt"))
@@ -55,7 +54,7 @@ func TestSameStoriesAsRelease(t *testing.T) {
 	}
 	want := strings.Split(strings.TrimSpace(string(text)), "\n")
 
-	got, err := randomlog.StoryHashes(consent.SixthRules)
+	got, err := randomlog.StoryHashes(consent.SeventhRules)
 	if err != nil {
 		t.Fatal(err)
 	}

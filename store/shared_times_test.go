@@ -22,6 +22,15 @@ func (f *feeder) lengthen(key Key) {
 	}
 }
 
+const refoldedPolicy = `
+purposes:
+  tips: {bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+  games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+  profiles: {profiling_for_marketing: true, bases: [consent]}
+  stock: {bases: [consent], once: true}
+  bills: {bases: [contract], necessary_for_contract: true}
+`
+
 func (f *feeder) link(keys ...Key) {
 	f.tb.Helper()
 	c := f.command(Key{})

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# record.sh [DIR [SEEDS]] records random logs with release 216d0fa3, by default into this folder:
+# record.sh [DIR [SEEDS]] records random logs with release 3b83cd23, by default into this folder:
 #
-#   hashes-empty.txt     seed, phase@index and the start of the StateHash, by the sixth rules
+#   hashes-empty.txt     seed, phase@index and the start of the StateHash, by the seventh rules
 #   hashes-upgraded.txt  the same for logs that begin with upgraded.gob.gz
 #   hashes-stories.txt   the same for stories that random logs rarely have
-#   upgraded.gob.gz      a snapshot of data by the first to fifth rules, after the refold
+#   upgraded.gob.gz      a snapshot of data by the first to sixth rules, after the refold
 #   rules-N.gob.gz       a log by older rules, with snapshots and answers: see old_logs_test.go
+#
+# Release 216d0fa3 writes the data of the first to fifth rules, which 3b83cd23 doesn't have.
 #
 # To compare more seeds:
 #
@@ -20,10 +22,17 @@ out=${1:-$here}
 sources=$(mktemp -d)
 trap 'rm -rf "$sources"' EXIT
 
-git -C "$root" archive 216d0fa3 | tar -x -C "$sources"
-mkdir -p "$sources/internal/test" "$out"
-cp -R "$root/internal/test/randomlog" "$sources/internal/test/"
-go build -C "$sources" -trimpath -buildvcs=false -o record ./internal/test/randomlog/record
+# record COMMIT FLAG... builds the recorder in the sources of a release, and runs it.
+record() {
+	local dir=$sources/$1
+	mkdir -p "$dir/internal/test" "$out"
+	git -C "$root" archive "$1" | tar -x -C "$dir"
+	rm -rf "$dir/internal/test/randomlog"
+	cp -R "$root/internal/test/randomlog" "$dir/internal/test/"
 
-cd "$out"
-"$sources/record" ${2:+-seeds "$2"}
+	go build -C "$dir" -trimpath -buildvcs=false -o record ./internal/test/randomlog/record
+	(cd "$out" && "$dir/record" "${@:2}")
+}
+
+record 216d0fa3 -early
+record 3b83cd23 ${2:+-seeds "$2"}
