@@ -19,13 +19,13 @@ import (
 )
 
 // TestReleasedData opens the data directories and backups that each release has written. Every
-// replica must give the answers and events that 216d0fa3 gives for the same data. The script
+// replica must give the answers and events that a release gives for the same data. The script
 // testdata/releases/record.sh describes the data.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
-	releases := []string{released.First, released.Fifth}
+	releases := []string{released.First, released.Sixth}
 	if !testing.Short() {
-		releases = append(releases, released.Second, released.Third, released.Fourth)
+		releases = append(releases, released.Second, released.Third, released.Fourth, released.Fifth)
 	}
 
 	// The releases take turns, because each needs seven processes.

@@ -11,13 +11,13 @@
 #   pseudonym.key  the key of all these
 #
 # COMMIT/one.txt, three.txt and backup.txt have the answers and events that the reference release
-# gives for that data, after it has upgraded the records.
+# gives for that data, after it has upgraded the records. The reference is 216d0fa3 for earlier
+# releases. Each later release is its own reference.
 set -euo pipefail
 shopt -s inherit_errexit
 export LC_ALL=C
 
-releases=(dedfb0e 2dcdb85 d1179e6f ea9690f1 216d0fa3)
-reference=216d0fa3
+releases=(dedfb0e 2dcdb85 d1179e6f ea9690f1 216d0fa3 3b83cd23)
 
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
@@ -269,6 +269,9 @@ for release in "${@:2}"; do
 	cp "$here/policy.yaml" .
 
 	running=$release
+	reference=216d0fa3
+	if since 216d0fa3; then reference=$release; fi
+
 	must keys new pseudonym.key
 	record_one
 	record_three
