@@ -171,8 +171,12 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 		}
 	}
 
-	// The last release drops callers until it knows the versions of all members. A link makes it ask.
-	mustWrite(t, newer[0].Node, linkOf(t, "anna", "bert"))
+	// The last release writes by outdated rules until it knows the versions of all members.
+	testwait.For(t, "the last release to know the new members", func() bool {
+		report, err := newer[0].peers.Report(ctx, Peer{ID: "n1", Address: first.peerAddress})
+		started := report.GetOthersStarted()
+		return err == nil && len(started["n2"]) > 0 && len(started["n3"]) > 0
+	})
 	write("while the old one leads", "crm", "crm")
 	testwait.For(t, "another leader", func() bool {
 		_, err := newer[0].TransferLeadership(context.Background(), newer[0].o.NodeID)

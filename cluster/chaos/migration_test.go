@@ -59,6 +59,7 @@ var outdatedReleases = map[string]func() (string, error){
 	released.Second: releaseBuilder(released.Second),
 	released.Third:  releaseBuilder(released.Third),
 	released.Fourth: releaseBuilder(released.Fourth),
+	released.Fifth:  releaseBuilder(released.Fifth),
 }
 
 // migration is a run that begins with an outdated release.

@@ -196,16 +196,16 @@ func TestRetryWithChangedID(t *testing.T) {
 	all.want(t, "16.0", "ads", false)
 }
 
-// TestChangedIDsOfLastRelease opens what the last release has recorded under floats, and asks its
+// TestChangedIDsOfFifthRelease opens what release 0.4.0 has recorded under floats, and asks its
 // sidecar, which reads one spelling alone.
-func TestChangedIDsOfLastRelease(t *testing.T) {
+func TestChangedIDsOfFifthRelease(t *testing.T) {
 	if testing.Short() {
-		t.Skip("without -short, this builds the last release")
+		t.Skip("without -short, this builds an older release")
 	}
 	t.Parallel()
 	data, policy := filepath.Join(t.TempDir(), "data"), clitest.WriteFile(t, "p.yaml", changedIDsPolicy)
 
-	old := clitest.LastRelease.Replica(t, data, "--policy", policy)
+	old := clitest.FifthRelease.Replica(t, data, "--policy", policy)
 	clitest.Must(t, old.Addr, "record", "object", "15.0", "reco")
 	grantAds(t, old.Addr, "16.0")
 	grantAds(t, old.Addr, "17.0")
@@ -221,7 +221,7 @@ func TestChangedIDsOfLastRelease(t *testing.T) {
 	all.want(t, "17.0", "ads", false)
 	all.want(t, "17", "ads", false)
 
-	sidecar := clitest.LastRelease.Sidecar(t, addr).Addr
+	sidecar := clitest.FifthRelease.Sidecar(t, addr).Addr
 	grantAds(t, addr, "18.0")
 	clitest.Must(t, sidecar, "check", "18.0", "ads", "--fully-consistent")
 	clitest.Must(t, addr, "record", "withdraw", "18.0", "ads")

@@ -176,12 +176,12 @@ func (r *repair) lostMajority() {
 	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
 }
 
-// lostWrites also has sidecars: one that runs at the loss, one that starts later, and one of the
-// last release.
+// lostWrites also has sidecars: one that runs at the loss, one that starts later, and one of
+// release 0.4.0.
 func (r *repair) lostWrites() {
 	r.forkWithOldCopy()
 	upstream := r.n2.Addr + "," + r.n3.Addr
-	older := clitest.LastRelease
+	older := clitest.FifthRelease
 	if _, err := older(); err != nil { // in short tests, and without the history
 		older = clitest.Plain
 	}

@@ -38,6 +38,7 @@ var (
 	SecondRelease         = releasedProgram(released.Second)
 	ThirdRelease          = releasedProgram(released.Third)
 	FourthRelease         = releasedProgram(released.Fourth)
+	FifthRelease          = releasedProgram(released.Fifth)
 	LastRelease           = releasedProgram(released.Last)
 )
 

@@ -85,7 +85,7 @@ func TestCheckAtTimes(t *testing.T) {
 }
 
 // TestCheckAtBeforeFirstPolicy asks about a consent that a shop had before it moved to consentd.
-// The last release answers in another form, which has to be read the same way.
+// Release 0.4.0 answers in another form, which has to be read the same way.
 func TestCheckAtBeforeFirstPolicy(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -110,7 +110,7 @@ func TestCheckAtBeforeFirstPolicy(t *testing.T) {
 	}
 }
 
-// fakeBeforePolicy answers as the last release does about a consent of 10 January 2020.
+// fakeBeforePolicy answers as release 0.4.0 does about a consent of 10 January 2020.
 type fakeBeforePolicy struct {
 	consentv1.UnimplementedPermissionServiceServer
 	t *testing.T

@@ -46,6 +46,7 @@ func TestUpgradeFromARelease(t *testing.T) {
 				stopAll(t, c.Members)
 				startAllAs(t, c.Members, clitest.LastRelease)
 				waitChildDecision(t, c.Members[0].Addr)
+				waitLogged(t, c.Members, refoldEnded)
 			}
 			epoch := epochOf(t, c.Members[0].Addr)
 

@@ -11,11 +11,11 @@ import (
 	"github.com/consentd/consentd/internal/test/testtcf"
 )
 
-// TestSignalsOfLastRelease records strings at a replica of the last release, and again after its
+// TestSignalsOfFifthRelease records strings at a replica of release 0.4.0, and again after its
 // upgrade.
-func TestSignalsOfLastRelease(t *testing.T) {
+func TestSignalsOfFifthRelease(t *testing.T) {
 	if testing.Short() {
-		t.Skip("without -short, this builds the last release")
+		t.Skip("without -short, this builds an older release")
 	}
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
@@ -27,7 +27,7 @@ func TestSignalsOfLastRelease(t *testing.T) {
 		}
 	}
 
-	old := clitest.LastRelease.Replica(t, data, "--policy", policy)
+	old := clitest.FifthRelease.Replica(t, data, "--policy", policy)
 	got := clitest.Ask(t, old.Addr, append(accepts("carl"), "--gpc")...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "upgrade the replicas") {
 		t.Errorf("an objection that the replica drops: %+v", got)
