@@ -9,9 +9,11 @@ import logging
 import pickle
 import tempfile
 import unittest
+from collections import ChainMap
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from decimal import Decimal
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any
 from uuid import UUID
 
@@ -49,6 +51,11 @@ class DataFrame:
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.columns)
+
+
+class TableOfRows(DataFrame):
+    def __iter__(self) -> Iterator[Any]:
+        return iter([("anna", 0.5)])
 
 
 MISSING: list[Any] = [None, float("nan"), Decimal("NaN"), NAType(), ArrowScalar(None)]
@@ -170,10 +177,25 @@ class TestBlocking(unittest.TestCase):
             result_of(self.client.reasons("news", column)), ["LEGITIMATE_INTEREST", "NO_ID"])
 
     def test_whole_table(self) -> None:
-        for table in DataFrame(), {"customer_id": [16, 17], "score": [0.5, 0.7]}:
-            for call in self.client.segment, self.client.reasons:
-                with self.assertRaisesRegex(TypeError, "a whole (DataFrame|dict): pass one column"):
-                    result_of(call("news", table))
+        for call, table in [
+            (self.client.reasons, DataFrame()), (self.client.reasons, {"customer_id": [16, 17]}),
+            (self.client.reasons, TableOfRows()), (self.client.segment, TableOfRows()),
+        ]:
+            with self.assertRaisesRegex(TypeError, r"^the ids are a whole \w+: pass one column"):
+                result_of(call("news", table))
+
+    def test_segment_of_a_mapping_has_its_keys(self) -> None:
+        for value in ["sku-1"], [], ("sku-1",), {"sku-1"}, Float32Column([0.5]), None:
+            baskets = {16: value, 17: value}
+            for mapping in baskets, MappingProxyType(baskets), ChainMap(baskets):
+                self.assertEqual(result_of(self.client.segment("news", mapping)), [17])
+
+    def test_segment_of_a_table_with_ids_as_labels(self) -> None:
+        pivoted = DataFrame()
+        pivoted.columns = ["16", "17"]
+        with self.assertLogs("consentd", "WARNING") as logged:
+            self.assertEqual(result_of(self.client.segment("news", pivoted)), ["17"])
+        self.assertIn("pass one column", logged.output[0])
 
     def test_people_by_their_ids(self) -> None:
         people = {16: {"name": "Ben"}, 17: {"name": "Cara"}}

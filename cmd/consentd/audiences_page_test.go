@@ -61,6 +61,9 @@ rounded = pd.Series([2 ** 24 + 1], dtype="float32")
 for column in rounded, rounded.to_numpy(), list(rounded.to_numpy()):
     assert client.reasons("recommendations", column) == ["NO_ID"], column
 
+pivoted = pd.DataFrame({15: [0.5], 0: [0.7]})
+assert list(client.segment("recommendations", pivoted)) == [15]
+
 try:
     print(client.reasons("recommendations", ids.to_frame("customer_id")))
 except TypeError as error:
