@@ -188,6 +188,17 @@ func TestJavaClientWithUnreliableServers(t *testing.T) {
 		java.awaitAllowed(t, "ben") // by now, both are connected
 	})
 
+	t.Run("a caller's channel is used, and never closed", func(t *testing.T) {
+		server := &unreliableServer{requestIDs: make(chan string, 100)}
+		java.expect(t, "wrap "+server.start(t), "true")
+		java.expect(t, "check anna offers", "allowed=true")
+		java.expect(t, "withdraw anna offers", "revision 7")
+
+		java.expect(t, "wrap "+(&unreliableServer{hangs: true}).start(t), "true")
+		java.expect(t, "allowed anna offers", "false")
+		java.expect(t, "unanswered", "1")
+	})
+
 	t.Run("a reply beyond the staleness bound allows nothing", func(t *testing.T) {
 		java.expect(t, "connect "+(&unreliableServer{age: time.Minute}).start(t), "connected")
 		java.expect(t, "allowed anna offers 0.3s", "false")

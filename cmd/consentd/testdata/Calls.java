@@ -1,3 +1,5 @@
+import io.grpc.*;
+import io.grpc.stub.MetadataUtils;
 import java.time.Duration;
 import java.util.Scanner;
 
@@ -22,6 +24,15 @@ public class Calls {
         consentd = Check.connect(first, null, null);
         yield "connected";
       }
+      case "wrap" -> { // an intercepted channel is no ManagedChannel
+        var own = Grpc.newChannelBuilder(first, InsecureChannelCredentials.create()).build();
+        var channel = ClientInterceptors.intercept(own,
+            MetadataUtils.newAttachHeadersInterceptor(new Metadata()));
+        new Check(own).close();
+        consentd = new Check(channel);
+        yield consentd.channel() == channel;
+      }
+      case "check" -> consentd.check(first, words[2], "");
       case "allowed" -> words.length == 3 ? consentd.allowed(first, words[2])
           : consentd.allowed(first, words[2], Duration.parse("PT" + words[3]));
       case "withdraw" -> "revision " + consentd.withdraw(first, words[2]);

@@ -13,8 +13,9 @@ import java.lang.System.Logger.Level;
 import java.nio.file.*;
 import java.time.Duration;
 import java.util.*;
-import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.atomic.*;
 import java.util.concurrent.locks.LockSupport;
 
@@ -38,19 +39,28 @@ public final class Check implements AutoCloseable {
 
   private static final System.Logger LOG = System.getLogger("consentd");
 
-  private final List<ManagedChannel> servers;
+  private final List<? extends Channel> servers;
+  private final List<ManagedChannel> ownChannels;
   private final LongAdder unanswered = new LongAdder();
   private final AtomicReference<RuntimeException> unloggedError = new AtomicReference<>();
-  private final ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor(task -> {
+  private final AtomicBoolean logsErrors = new AtomicBoolean();
+  /** The thread starts with the first task. Tasks after {@link #close} are discarded. */
+  private final ScheduledExecutorService timer = new ScheduledThreadPoolExecutor(1, task -> {
     var thread = new Thread(task, "consentd");
     thread.setDaemon(true);
     return thread;
-  });
+  }, new ThreadPoolExecutor.DiscardPolicy());
 
-  private Check(List<ManagedChannel> servers) {
-    this.servers = servers;
+  /** Uses a channel of the application, which {@link #close} leaves open. */
+  public Check(Channel channel) {
+    servers = List.of(channel);
+    ownChannels = List.of();
+  }
+
+  private Check(List<ManagedChannel> channels) {
+    servers = channels;
+    ownChannels = channels;
     timer.scheduleWithFixedDelay(this::reconnect, 0, PAUSE.toMillis(), MILLISECONDS);
-    timer.scheduleWithFixedDelay(this::logError, 1, 10, SECONDS);
   }
 
   /**
@@ -105,6 +115,7 @@ public final class Check implements AutoCloseable {
     } catch (RuntimeException noAnswer) {
       unanswered.increment();
       unloggedError.set(noAnswer);
+      if (!logsErrors.getAndSet(true)) timer.scheduleWithFixedDelay(this::logError, 0, 10, SECONDS);
       return false;
     }
   }
@@ -147,7 +158,7 @@ public final class Check implements AutoCloseable {
   @Override
   public void close() {
     timer.shutdown();
-    servers.forEach(ManagedChannel::shutdown);
+    ownChannels.forEach(ManagedChannel::shutdown);
     logError();
   }
 
@@ -158,9 +169,9 @@ public final class Check implements AutoCloseable {
 
   /** Asks the servers in order. Each but the last gets half of the time, in case it hangs. */
   private Permission askAny(CheckRequest question, Deadline end) {
-    List<ManagedChannel> candidates = candidates();
+    List<? extends Channel> candidates = candidates();
     int last = candidates.size() - 1;
-    for (ManagedChannel server : candidates.subList(0, last)) {
+    for (Channel server : candidates.subList(0, last)) {
       Deadline half = Deadline.after(end.timeRemaining(NANOSECONDS) / 2, NANOSECONDS);
       try {
         return ask(server, question, half.minimum(deadlineAfter(ATTEMPT_TIMEOUT)));
@@ -172,8 +183,8 @@ public final class Check implements AutoCloseable {
   }
 
   /** Returns the connected servers, or all if there is none. */
-  private List<ManagedChannel> candidates() {
-    List<ManagedChannel> connected = servers.stream().filter(Check::isReady).toList();
+  private List<? extends Channel> candidates() {
+    List<ManagedChannel> connected = ownChannels.stream().filter(Check::isReady).toList();
     return connected.isEmpty() ? servers : connected;
   }
 
@@ -201,7 +212,7 @@ public final class Check implements AutoCloseable {
   private WriteEventsResponse write(WriteEventsRequest request) {
     Deadline end = deadlineAfter(LONG_TIMEOUT);
     for (int attempt = 0; ; attempt++) {
-      List<ManagedChannel> candidates = candidates();
+      List<? extends Channel> candidates = candidates();
       try {
         return RecordServiceGrpc.newBlockingStub(candidates.get(attempt % candidates.size()))
             .withDeadline(end.minimum(deadlineAfter(ATTEMPT_TIMEOUT)))
@@ -240,7 +251,7 @@ public final class Check implements AutoCloseable {
   private Optional<ManagedChannel> awaitConnection() {
     Deadline end = deadlineAfter(LONG_TIMEOUT);
     while (!end.isExpired() && !Thread.currentThread().isInterrupted()) {
-      Optional<ManagedChannel> ready = servers.stream().filter(Check::isReady).findFirst();
+      Optional<ManagedChannel> ready = ownChannels.stream().filter(Check::isReady).findFirst();
       if (ready.isPresent()) return ready;
       LockSupport.parkNanos(MILLISECONDS.toNanos(10));
     }
@@ -266,7 +277,7 @@ public final class Check implements AutoCloseable {
 
   /** grpc-java waits up to two minutes between attempts to connect, and has no setting for that. */
   private void reconnect() {
-    for (ManagedChannel server : servers) {
+    for (ManagedChannel server : ownChannels) {
       if (server.getState(true) == ConnectivityState.TRANSIENT_FAILURE) server.resetConnectBackoff();
     }
   }
