@@ -98,6 +98,37 @@ func TestPastAnswer(t *testing.T) {
 		same)
 }
 
+// TestAnswerBeforeFirstPolicy expects the answer in both fields in which released callers read it.
+func TestAnswerBeforeFirstPolicy(t *testing.T) {
+	c := newFixture(t, 1, func(o *server.Options) { o.Release = "1.2.3" }).dial(t)
+	late := withdrawal(anna)
+	late.Events[0].OccurredAt = timestamppb.New(time.Now().AddDate(0, 0, -20))
+	if _, err := c.Write(t.Context(), late); err != nil {
+		t.Fatal(err)
+	}
+	at := timestamppb.New(time.Now().AddDate(0, 0, -10))
+
+	const withdrawn, same = consentv1.Reason_REASON_WITHDRAWN, consentv1.Reason_REASON_UNSPECIFIED
+	for _, tt := range []struct {
+		name, subject     string
+		also              []string
+		answer, hindsight consentv1.Reason
+	}{
+		{"recorded later", anna, nil, withdrawn, withdrawn},
+		{"recorded later under another id", nobody, []string{anna}, withdrawn, withdrawn},
+		{"never recorded", nobody, nil, consentv1.Reason_REASON_NO_CONSENT, same},
+	} {
+		e := pastAnswer(t, c, &consentv1.ExplainRequest{
+			Subject: tt.subject, AlsoKnownAs: tt.also, OrNewestPolicy: true,
+		}, at)
+		if e.GetAnswer().GetReason() != tt.answer ||
+			e.GetInHindsight().GetReason() != tt.hindsight ||
+			len(e.GetOtherEventsInHindsight()) != len(tt.also) {
+			t.Errorf("%s: %v, want %s and in hindsight %s", tt.name, e, tt.answer, tt.hindsight)
+		}
+	}
+}
+
 // TestOldServersIgnoreTheTime checks that an answer of now is an error if a past one was requested.
 func TestOldServersIgnoreTheTime(t *testing.T) {
 	for _, isNew := range []bool{false, true} {

@@ -127,12 +127,13 @@ func (s *permissionService) readPast(
 	}
 
 	var then, today [1 + answers.MaxFurtherIDs]consent.PersonRecord
-	var hindsight [1 + answers.MaxFurtherIDs]consent.Record
+	var recordedThen, hindsight [1 + answers.MaxFurtherIDs]consent.Record
 	for i, id := range p.IDs[:p.N] {
 		past, err := question.records.PastRecord(ctx, x.tenant, id, question.at)
 		if err != nil {
 			return err
 		}
+		recordedThen[i] = past.Then.Served
 
 		// A shop moves to consentd in June, and imports Anna's consent of March. No check was
 		// answered in April and nothing was recorded then, so the only answer is in hindsight.
@@ -153,21 +154,36 @@ func (s *permissionService) readPast(
 	}
 	x.moment.Times = consent.Instant(question.at)
 
-	x.hindsight = &explainer{
-		person:    p,
+	x.hindsight = x.withRecords(hindsight[:p.N])
+	if question.byNewestPolicy {
+		x.recordedThen = x.withRecords(recordedThen[:p.N])
+	}
+	if x.omitSteps {
+		return nil
+	}
+
+	x.setEvents(x.further, then[:p.N], nil)
+	appliedThen := x.others
+	if question.byNewestPolicy {
+		appliedThen = nil // no check was answered, so no event has applied
+	}
+	x.hindsight.setEvents(x.further, today[:p.N], appliedThen)
+	x.hindsight.history = nil // the hindsight names only events of other ids
+	return nil
+}
+
+// withRecords returns an explainer without steps for the same question. It decides from other
+// records of the subject and its further ids.
+func (x *explainer) withRecords(records []consent.Record) *explainer {
+	return &explainer{
+		person:    x.person,
 		tenant:    x.tenant,
 		question:  x.question,
 		signals:   x.signals,
 		moment:    x.moment,
 		omitSteps: true,
-		record:    answers.Join(x.tenant, hindsight[0], hindsight[1:p.N]...),
+		record:    answers.Join(x.tenant, records[0], records[1:]...),
 	}
-	if !x.omitSteps {
-		x.setEvents(x.further, then[:p.N], nil)
-		x.hindsight.setEvents(x.further, today[:p.N], x.others)
-		x.hindsight.history = nil // the hindsight names only events of other ids
-	}
-	return nil
 }
 
 // withoutOutlook removes two times from a past answer: when it may change, and when the person may

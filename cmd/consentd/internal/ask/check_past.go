@@ -37,8 +37,16 @@ func explainByAnyPolicy(
 
 	request.OrNewestPolicy = true
 	reply, err = server.Explain(ctx, request)
-	if err != nil || reply.GetByNewestPolicy() {
-		return reply, err
+	if err != nil {
+		return nil, err
+	}
+
+	if reply.GetByNewestPolicy() {
+		// The fields about hindsight only repeat the answer and its events.
+		for _, explanation := range reply.GetExplanations() {
+			explanation.InHindsight, explanation.OtherEventsInHindsight = nil, nil
+		}
+		return reply, nil
 	}
 
 	// An older server has the answer in in_hindsight. Its steps are about another answer, from the
