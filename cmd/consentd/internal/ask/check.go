@@ -140,6 +140,9 @@ arguments. Treat every code but 0 as a denial.`,
 
 			out.Subject = args[0]
 			out.explain = out.explain || out.steps
+			if !cmd.Flags().Changed("wide") {
+				out.wide = isWideByDefault(c, &q)
+			}
 			return check(cmd.Context(), c, &q, args[1:], out)
 		}),
 	}
@@ -149,7 +152,8 @@ arguments. Treat every code but 0 as a denial.`,
 	cmd.Flags().BoolVar(&out.steps, "steps", false,
 		"like --explain, and also show the events and each evaluated condition")
 	cmd.Flags().BoolVar(&out.wide, "wide", false,
-		"also show when each answer may change, how long it may be cached, and the revision")
+		"also show when each answer may change, how long it may be cached, and the revision "+
+			"(default: on if the output isn't a terminal, except with --vendor)")
 
 	q.AddConsistency(cmd)
 	q.AddSubject(cmd)
@@ -162,6 +166,12 @@ arguments. Treat every code but 0 as a denial.`,
 		"date means its start (default: now)", at.Set)
 	times.AddFlag(cmd.Flags(), "UTC")
 	return cmd
+}
+
+// isWideByDefault reports whether the table has all columns without --wide. Scripts read columns by
+// position, so they get all of them, unless that would move the column of the allowed vendors.
+func isWideByDefault(c *cli.Context, q *cli.CheckFlags) bool {
+	return !cli.IsTerminal(c.Stdout) && len(q.Signals.GetVendors()) == 0
 }
 
 // check asks for a person's permissions, and prints the answers. Its error has the exit code.

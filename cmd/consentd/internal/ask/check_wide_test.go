@@ -8,26 +8,29 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
-// TestDetailsOnRequest checks that only flags add the times and the revision to an answer.
-func TestDetailsOnRequest(t *testing.T) {
+// TestDetailsInPipe checks when an answer has its times and the revision, if it goes to a pipe.
+func TestDetailsInPipe(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 
 	for _, tt := range []struct {
-		flag                  string
+		flags                 string
 		hasTimes, hasRevision bool
 	}{
-		{"", false, false},
+		{"", true, true},
 		{"--wide", true, true},
+		{"--wide=false", false, false},
+		{"--gpc --vendor 12", false, false},
+		{"--gpc --vendor 12 --wide", true, true},
 		{"--explain", false, true},
 		{"--steps", false, true},
 	} {
-		got := clitest.Ask(t, addr, strings.Fields("check anna newsletter/email "+tt.flag)...)
+		got := clitest.Ask(t, addr, strings.Fields("check anna newsletter/email "+tt.flags)...)
 		if got.Code != cli.ExitDenied ||
 			strings.Contains(got.Stdout, "NEXT CHANGE") != tt.hasTimes ||
 			strings.Contains(got.Stdout, "CACHE FOR") != tt.hasTimes ||
 			strings.Contains(got.Stderr, "revision") != tt.hasRevision {
-			t.Errorf("check %s: %+v", tt.flag, got)
+			t.Errorf("check %s: %+v", tt.flags, got)
 		}
 	}
 }
