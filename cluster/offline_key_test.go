@@ -64,28 +64,100 @@ func wantStillErased(t *testing.T, n *Node, form consent.Write) {
 	}
 }
 
-// TestOfflineReplayUsesKey replays an erasure, which hashes the erased form with the key.
-func TestOfflineReplayUsesKey(t *testing.T) {
-	t.Parallel()
-	o, form := erasedInLog(t, true)
-
+// wantErasedAfterOffline runs both offline operations, and expects that their results still
+// recognize Anna's erased form.
+func wantErasedAfterOffline(t *testing.T, replica Options, o OfflineOptions, form consent.Write) {
+	t.Helper()
 	var backup bytes.Buffer
-	if _, err := BackUpStopped(t.Context(), offlineOf(o), &backup); err != nil {
+	if _, err := BackUpStopped(t.Context(), o, &backup); err != nil {
 		t.Fatal(err)
 	}
 	empty := memoryOptions(t, vfs.NewMem())
-	empty.PseudonymKeyFile = o.PseudonymKeyFile
+	empty.PseudonymKeyFile = replica.PseudonymKeyFile
 	restored := openNode(t, empty)
 	restoreInto(t, restored, false, backup.Bytes())
 	wantStillErased(t, restored, form)
 
-	if _, _, err := ForceNewCluster(offlineOf(o), confirmAlways); err != nil {
+	if _, _, err := ForceNewCluster(o, confirmAlways); err != nil {
 		t.Fatal(err)
 	}
-	wantStillErased(t, openNode(t, o), form)
+	wantStillErased(t, openNode(t, replica), form)
 }
 
-// TestOfflineRefusesOtherKey expects an error that names the flag, and an unchanged directory.
+// TestOfflineReplayUsesKey replays an erasure, which hashes the erased form with the key.
+func TestOfflineReplayUsesKey(t *testing.T) {
+	t.Parallel()
+	replica, form := erasedInLog(t, true)
+	wantErasedAfterOffline(t, replica, offlineOf(replica), form)
+}
+
+// TestOfflineFindsKey replays an erasure with the key file that the replica last ran with.
+func TestOfflineFindsKey(t *testing.T) {
+	t.Parallel()
+	replica, form := erasedInLog(t, true)
+	wantErasedAfterOffline(t, replica, OfflineOptions{DataDir: "data", FS: replica.FS}, form)
+}
+
+// TestOfflineWithUnusableKeyFile changes the key file after the replica has stopped. That matters
+// only if the log has writes that the ledger lacks.
+func TestOfflineWithUnusableKeyFile(t *testing.T) {
+	t.Parallel()
+	for name, spoil := range map[string]func(path string) error{
+		"missing":            func(string) error { return nil },
+		"of another cluster": NewKeyFile,
+		"a pipe":             func(path string) error { return syscall.Mkfifo(path, 0o600) },
+	} {
+		// moveKey returns the options of the replica with its key in a new place.
+		moveKey := func(t *testing.T, replica Options) Options {
+			t.Helper()
+			old := replica.PseudonymKeyFile
+			replica.PseudonymKeyFile = old + ".moved"
+			if err := errors.Join(os.Rename(old, replica.PseudonymKeyFile), spoil(old)); err != nil {
+				t.Fatal(err)
+			}
+			return replica
+		}
+
+		t.Run(name+", after a clean stop", func(t *testing.T) {
+			replica, form := erasedInLog(t, true)
+			n := openNode(t, replica)
+			mustWrite(t, n, grant(t, "ben")) // the whole log is applied afterwards
+			closeNode(t, n)
+
+			o := OfflineOptions{DataDir: "data", FS: replica.FS}
+			wantErasedAfterOffline(t, moveKey(t, replica), o, form)
+		})
+
+		for place, isSynced := range map[string]bool{"ledger": true, "log": false} {
+			t.Run(name+", after a crash with the check value in the "+place, func(t *testing.T) {
+				replica, _ := erasedInLog(t, isSynced)
+				moveKey(t, replica)
+				wantKeyRefused(t, OfflineOptions{DataDir: "data", FS: replica.FS})
+			})
+		}
+	}
+}
+
+// wantKeyRefused expects an error that names the flag, and an unchanged directory.
+func wantKeyRefused(t *testing.T, o OfflineOptions) {
+	t.Helper()
+	before := filesOf(t, o.FS, "data")
+
+	var backup bytes.Buffer
+	_, err := BackUpStopped(t.Context(), o, &backup)
+	wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
+	if backup.Len() > 0 {
+		t.Errorf("%d bytes of a backup were written", backup.Len())
+	}
+
+	_, _, err = ForceNewCluster(o, confirmAlways)
+	wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
+	if after := filesOf(t, o.FS, "data"); after != before {
+		t.Errorf("the directory held %s before, and holds %s", before, after)
+	}
+}
+
+// TestOfflineRefusesOtherKey names a wrong key file, although the replica's own is in its place.
 func TestOfflineRefusesOtherKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -95,31 +167,18 @@ func TestOfflineRefusesOtherKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	keyFiles := map[string]string{
-		"none": "", "missing": filepath.Join(dir, "missing.key"), "a directory": dir,
+		"missing": filepath.Join(dir, "missing.key"), "a directory": dir,
 		"damaged": damaged, "of another cluster": other,
 	}
 
 	for place, isSynced := range map[string]bool{"ledger": true, "log": false} {
 		replica, _ := erasedInLog(t, isSynced)
-		before := filesOf(t, replica.FS, "data")
 
 		for name, keyFile := range keyFiles {
 			t.Run(name+", with the check value in the "+place, func(t *testing.T) {
 				o := offlineOf(replica)
 				o.PseudonymKeyFile = keyFile
-
-				var backup bytes.Buffer
-				_, err := BackUpStopped(t.Context(), o, &backup)
-				wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
-				if backup.Len() > 0 {
-					t.Errorf("%d bytes of a backup were written", backup.Len())
-				}
-
-				_, _, err = ForceNewCluster(o, confirmAlways)
-				wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
-				if after := filesOf(t, o.FS, "data"); after != before {
-					t.Errorf("the directory held %s before, and holds %s", before, after)
-				}
+				wantKeyRefused(t, o)
 			})
 		}
 	}
