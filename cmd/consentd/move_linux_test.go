@@ -129,15 +129,6 @@ func (s *movingShop) awaitFailure(text string) {
 	s.kill() // as a service manager does
 }
 
-func readText(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
 // compare returns the differences between the table and the decisions of consentd.
 func (s *movingShop) compare() (differences []string) {
 	s.t.Helper()

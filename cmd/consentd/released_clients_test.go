@@ -1,0 +1,264 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testnet"
+)
+
+// comparedReleases are the releases whose tests and outputs are compared with today's code.
+var comparedReleases = slices.Compact([]string{released.Fifth, released.Last})
+
+func releasedSources(t *testing.T, commit string) (dir string) {
+	t.Helper()
+	dir, err := released.Sources(t.Context(), commit, t.TempDir())
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// TestReleasedClientTests runs the tests of a release against today's client packages. The examples
+// of the Go SDK run against today's server too. The SDK's other tests use its unexported names.
+func TestReleasedClientTests(t *testing.T) {
+	t.Parallel()
+	for _, commit := range comparedReleases {
+		t.Run(commit, func(t *testing.T) {
+			sources := releasedSources(t, commit)
+			replaceClientPackages(t, sources)
+			amendReleasedTests(t, sources)
+			overlay := writeOverlay(t, sources)
+
+			t.Run("examples of the Go SDK", func(t *testing.T) {
+				runReleasedTests(t, sources, overlay, "client", "Example")
+			})
+			t.Run("all languages", func(t *testing.T) {
+				runReleasedTests(t, sources, overlay, "clients", releasedClientTests)
+			})
+		})
+	}
+}
+
+// releasedClientTests matches the tests of the API in the folder clients. The others there test the
+// timing on bad networks, or the checkout.
+const releasedClientTests = `^Test(Clients|SDK|Python|JavaScript|` +
+	`PHP(Ids|BadRows|Doubts|NamesFromRequests|ListsWithGaps))$`
+
+// replaceClientPackages puts today's packages for Python, JavaScript and PHP among the tests of a
+// release.
+func replaceClientPackages(t *testing.T, sources string) {
+	t.Helper()
+	today, old := filepath.Join("..", "..", "clients"), filepath.Join(sources, "clients")
+
+	for _, dir := range []string{"python/consentd", "php/src"} {
+		to := filepath.Join(old, dir)
+		err := errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(filepath.Join(today, dir))))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// The package for JavaScript shares its folder with its tests.
+	manifest := readText(t, filepath.Join(today, "javascript", "package.json"))
+	files := clitest.Decode[struct{ Files []string }](t, manifest).Files
+	if len(files) == 0 {
+		t.Fatal("package.json names no files")
+	}
+	for _, name := range append(files, "package.json") {
+		writeText(t, filepath.Join(old, "javascript", name),
+			readText(t, filepath.Join(today, "javascript", name)))
+	}
+}
+
+// amendments change lines of released tests, such as those that expect an error for a call that
+// works today. An amendment must never hide that a working call fails, or has another result.
+var amendments = []struct{ file, old, new string }{
+	// Since 0.5.0, a large integer is an id. Only a large float has lost digits.
+	{"clients/python/consentd_test.py", "1.5, 1 << 53,", "1.5, 2.0 ** 53,"},
+	{"clients/python/consentd_test.py", "True, -1 << 53,", "True, -2.0 ** 53,"},
+	// 0.5.0 refused a segment of mappings and tables, which 0.4.0 took.
+	{
+		"clients/python/tables_test.py", "for call in self.client.segment, self.client.reasons:",
+		"for call in [self.client.reasons]:",
+	},
+	// AtExit belongs to the SDK's internal tests. Without it, the server ends with the process.
+	{"client/example_test.go", "client.AtExit = append(client.AtExit, ", "_ = ("},
+}
+
+func amendReleasedTests(t *testing.T, sources string) {
+	t.Helper()
+	for _, a := range amendments {
+		path := filepath.Join(sources, a.file)
+		if _, err := os.Stat(path); err == nil {
+			writeText(t, path, strings.ReplaceAll(readText(t, path), a.old, a.new))
+		}
+	}
+}
+
+// overlaidDir is the folder of today's module in which the Go files of a release appear. A module
+// of their own couldn't use today's packages from the build cache.
+const overlaidDir = "internal/released"
+
+// writeOverlay returns a file for go's flag -overlay. It adds the external tests of a release to
+// today's module, with the release's own test helpers.
+func writeOverlay(t *testing.T, sources string) (path string) {
+	t.Helper()
+	root, err := filepath.Abs(filepath.Join("..", ".."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	helpers := strings.NewReplacer(
+		`consentd/internal/test/`, `consentd/`+overlaidDir+`/internal/test/`)
+
+	replace := map[string]string{}
+	for _, pattern := range []string{
+		"client/*example_test.go", "clients/*_test.go", "internal/test/*/*.go",
+	} {
+		names, err := fs.Glob(os.DirFS(sources), pattern)
+		if err != nil || len(names) == 0 {
+			t.Fatalf("the release has no %s (%v)", pattern, err)
+		}
+		for _, name := range names {
+			file := filepath.Join(sources, name)
+			writeText(t, file, helpers.Replace(readText(t, file)))
+			replace[filepath.Join(root, overlaidDir, name)] = file
+		}
+	}
+
+	text, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return clitest.WriteFile(t, "overlay.json", string(text))
+}
+
+// runReleasedTests builds the tests in a folder of a release with today's packages, and runs those
+// that match a pattern in that folder.
+func runReleasedTests(t *testing.T, sources, overlay, dir, pattern string) {
+	t.Helper()
+	program := filepath.Join(t.TempDir(), "released.test")
+	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-trimpath", "-buildvcs=false",
+		"-vet=off", "-ldflags=-w", "-overlay", overlay, "-o", program,
+		"github.com/consentd/consentd/"+overlaidDir+"/"+dir)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("the release's tests don't compile: %v\n%s", err, out)
+	}
+
+	run := exec.CommandContext(t.Context(), program, "-test.v", "-test.run", pattern)
+	run.Dir = filepath.Join(sources, dir)
+	out, err := run.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS") {
+		t.Fatalf("the release's tests fail: %v\n%s", err, out)
+	}
+	for line := range strings.Lines(string(out)) {
+		if strings.Contains(line, "--- SKIP") {
+			t.Log(strings.TrimSpace(line))
+		}
+	}
+}
+
+// releasedPrograms record a consent and a withdrawal with a client package, and print the answers.
+// Their argument is the URL of the server.
+var releasedPrograms = map[string][]string{
+	"python": {"/usr/bin/python3", "-B", "-c", `
+import os, sys
+from consentd import Consentd
+
+client, anna = Consentd(sys.argv[1], timeout=30), os.environ["SUBJECT"]
+client.record(anna, "granted", "offers", evidence={
+    "notice_version": 1, "method": "web_form", "source": "shop", "reference": "forms/1"})
+print(client.check(anna, "offers").reason)
+print(*client.segment("offers", ["stranger", anna]))
+client.withdraw(anna, "offers")
+print(client.check(anna, "offers").reason)
+`},
+	"javascript": {"node", "-e", `
+const { Consentd } = require('./consentd.js');
+
+(async () => {
+  const client = new Consentd(process.argv[1], { timeout: 30000 });
+  const anna = process.env.SUBJECT;
+  await client.record(anna, 'granted', 'offers', { evidence: {
+    notice_version: 1, method: 'web_form', source: 'shop', reference: 'forms/1' } });
+  console.log((await client.check(anna, 'offers')).reason);
+  for await (const id of client.segment('offers', ['stranger', anna])) console.log(id);
+  await client.withdraw(anna, 'offers');
+  await client.check(anna, 'offers').catch((denied) => console.log(denied.reason));
+})();
+`},
+	"php": {"php", "-r", `
+spl_autoload_register(fn ($name) => require 'src/' . basename(strtr($name, '\\', '/')) . '.php');
+
+$client = new Consentd\Consentd($argv[1], timeout: 30);
+$anna = getenv('SUBJECT');
+$client->record($anna, 'granted', 'offers', evidence: [
+    'notice_version' => 1, 'method' => 'web_form', 'source' => 'shop', 'reference' => 'forms/1']);
+echo $client->check($anna, 'offers')->reason, "\n";
+echo implode(' ', [...$client->segment('offers', ['stranger', $anna])]), "\n";
+$client->withdraw($anna, 'offers');
+try {
+    $client->check($anna, 'offers');
+} catch (Consentd\Denied $denied) {
+    echo $denied->reason, "\n";
+}
+`},
+}
+
+// TestReleasedClientPackages runs the client packages of a release against today's server.
+func TestReleasedClientPackages(t *testing.T) {
+	t.Parallel()
+	for _, commit := range comparedReleases {
+		t.Run(commit, func(t *testing.T) {
+			sources := releasedSources(t, commit)
+			api := testnet.FreeAddress(t)
+			policy := clitest.WriteFile(t, "policy.yaml", "purposes: {offers: {bases: [consent]}}")
+			clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
+				"--policy", policy, "--http-listen", api, "--max-staleness", "30s")
+
+			for language, program := range releasedPrograms {
+				t.Run(language, func(t *testing.T) {
+					args := slices.Concat(program[1:], []string{"http://" + api})
+					cmd := exec.CommandContext(t.Context(), lookRuntime(t, program[0]), args...)
+					cmd.Dir = filepath.Join(sources, "clients", language)
+					cmd.Env = append(os.Environ(), "SUBJECT=anna-"+language)
+					cmd.Stderr = t.Output()
+
+					out, err := cmd.Output()
+					want := "CONSENT\nanna-" + language + "\nWITHDRAWN\n"
+					if err != nil || string(out) != want {
+						t.Errorf("printed %q, want %q (%v)", out, want, err)
+					}
+				})
+			}
+		})
+	}
+}
+
+func readText(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func writeText(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,246 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testwait"
+)
+
+// everydayCommands is a script whose piped output and exit codes must stay as released. SHOP is the
+// release's example shop, and TEMP a folder of the run. The answers are undisputed ones, because a
+// corrected answer is no break.
+const everydayCommands = `
+policy validate SHOP/policy.yaml
+policy apply TEMP/policy.yaml
+policy list
+policy list -o json
+policy show
+check anna@example.com newsletter/email
+record grant anna@example.com newsletter/email --at 2020-01-10T09:00:00Z PROOF
+check anna@example.com newsletter/email
+record confirm anna@example.com newsletter/email --at 2020-01-10T09:05:00Z -o json
+check Anna@Example.COM newsletter/email
+check anna@example.com
+check anna@example.com -o json
+check anna@example.com newsletter/email -o yaml
+check anna@example.com newsletter/email --explain -o json
+check anna@example.com newsletter/pigeon
+check anna@example.com newsletter/pigeon -o json
+check anna@example.com newsletter/email --tenant other
+check anna@example.com --explian
+record set ben@example.com relationship=customer --at 2020-01-10
+record link customer-1 anna@example.com --at 2020-01-10T10:00:00Z
+subject show anna@example.com -o json
+subject history anna@example.com
+subject history anna@example.com -o json
+audit SHOP/newsletter.csv --format auto --permission newsletter/email --notice-version 3 -o json
+import SHOP/newsletter.csv --permission newsletter/email --notice-version 3 -o json
+segment newsletter/email TEMP/audience.csv
+record withdraw anna@example.com newsletter/email --at 2020-01-11 --dry-run
+record withdraw anna@example.com newsletter/email --at 2020-01-11
+check anna@example.com newsletter/email
+check customer-2 newsletter/email --also anna@example.com
+segment newsletter/email TEMP/audience.csv
+record object ben@example.com --marketing --all --at 2020-01-12
+record suppress cara@example.com -o json
+record erase dora@example.com -o json
+check ben@example.com newsletter/email
+check cara@example.com newsletter/email
+check dora@example.com newsletter/email
+`
+
+// backupCommands decode stored events, so they need the command line of the server's version.
+const backupCommands = `
+cluster backup TEMP/online.backup -o json
+cluster inspect TEMP/online.backup -o json
+`
+
+// offlineCommands run after the replica has stopped. Its key is outside of its data directory.
+const offlineCommands = `
+cluster backup TEMP/offline.backup --data-dir TEMP/data -o json
+cluster force-new --data-dir TEMP/data --yes -o json
+`
+
+const everydayPolicy = `
+purposes:
+  newsletter: {direct_marketing: true, bases: [consent], double_opt_in: true, channels: {email: }}
+  statistics: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
+`
+
+// TestReleasedCommands runs a script with a release, and expects the same results from today's
+// server, with either command line.
+func TestReleasedCommands(t *testing.T) {
+	t.Parallel()
+	for _, commit := range comparedReleases {
+		t.Run(commit, func(t *testing.T) {
+			shop := filepath.Join(releasedSources(t, commit), "examples", "shop")
+			path, err := released.Build(t.Context(), commit, t.TempDir())
+			if err != nil {
+				t.Fatal(err)
+			}
+			release := clitest.Program(func() (string, error) { return path, nil })
+			want := runEverydayCommands(t, release, release, shop)
+
+			for name, commandLine := range map[string]clitest.Program{
+				"today's command line": clitest.Plain, "the release's command line": release,
+			} {
+				t.Run(name, func(t *testing.T) {
+					for i, got := range runEverydayCommands(t, commandLine, clitest.Plain, shop) {
+						if err := want[i].checkKeptBy(got); err != nil {
+							t.Errorf("consentd %s: %v\nreleased: %+v\ntoday: %+v",
+								got.command, err, want[i].Result, got.Result)
+						}
+					}
+				})
+			}
+		})
+	}
+}
+
+// commandResult is the result of a line of a script.
+type commandResult struct {
+	clitest.Result
+	command   string
+	isOffline bool
+}
+
+// runEverydayCommands runs the scripts against a new replica.
+func runEverydayCommands(
+	t *testing.T, commandLine, server clitest.Program, shop string,
+) (results []commandResult) {
+	t.Helper()
+	temp := clitest.ShortDir(t)
+	writeText(t, filepath.Join(temp, "policy.yaml"), everydayPolicy)
+	writeText(t, filepath.Join(temp, "audience.csv"),
+		"email,name\nanna@example.com,Anna\nben@example.com,Ben\nute.falk@example.com,Ute\n")
+
+	addr := "unix://" + filepath.Join(temp, "s.sock")
+	replica := server.Start(t, addr, "serve", "--listen", addr, "--ops-listen", "127.0.0.1:0",
+		"--data-dir", filepath.Join(temp, "data"), "--node-id", "n1",
+		"--pseudonym-key-file", clitest.NewKey(t, temp))
+	replica.WaitReady(t)
+
+	expand := strings.NewReplacer(
+		"SHOP", shop, "TEMP", temp, "PROOF", strings.Join(clitest.ProofArgs, " "))
+	shorten := strings.NewReplacer(shop, "SHOP", temp, "TEMP")
+	env := []string{"CONSENTD_ADDR=" + addr, "CONSENTD_TIMEOUT=1m"}
+	run := func(program clitest.Program, script string, isOffline bool) {
+		for command := range strings.SplitSeq(strings.TrimSpace(script), "\n") {
+			var got clitest.Result
+			testwait.For(t, "a fresh answer to "+command, func() bool {
+				got = program.Run(t, env, strings.Fields(expand.Replace(command))...)
+				return !strings.Contains(got.Stderr, "(STALE)") // as on a busy machine
+			})
+			got.Stdout = shorten.Replace(got.Stdout)
+			results = append(results, commandResult{got, command, isOffline})
+		}
+	}
+
+	run(commandLine, everydayCommands, false)
+	run(server, backupCommands, false)
+	replica.Stop(t)
+	run(server, offlineCommands, true)
+	return results
+}
+
+// checkKeptBy returns an error if a script that reads a released result can't read today's. Today's
+// output may have further fields, and further columns behind the released ones.
+func (want commandResult) checkKeptBy(got commandResult) error {
+	switch {
+	case want.isOffline && want.Code != 0:
+		// 0.5.0 asks for the key, which 0.4.0 didn't need.
+		return nil
+	case got.Code != want.Code:
+		return fmt.Errorf("the exit code is %d, and was %d", got.Code, want.Code)
+	case strings.HasSuffix(want.command, "-o json"):
+		return checkJSONKept(want.Stdout, got.Stdout)
+	default:
+		return checkLinesKept(want.Stdout, got.Stdout)
+	}
+}
+
+// withoutVolatile replaces the text that differs between runs, and the padding of columns.
+func withoutVolatile(text string) string {
+	for _, p := range volatileText {
+		text = p.pattern.ReplaceAllString(text, p.shown)
+	}
+	return text
+}
+
+var columnGap = regexp.MustCompile(` {2,}`)
+
+func checkLinesKept(want, got string) error {
+	wantLines := strings.Split(withoutVolatile(want), "\n")
+	gotLines := strings.Split(withoutVolatile(got), "\n")
+	if len(gotLines) != len(wantLines) {
+		return fmt.Errorf("there are %d lines, and were %d", len(gotLines), len(wantLines))
+	}
+
+	for i, line := range wantLines {
+		wantCells, gotCells := columnGap.Split(line, -1), columnGap.Split(gotLines[i], -1)
+		if !slices.Equal(wantCells, gotCells[:min(len(wantCells), len(gotCells))]) {
+			return fmt.Errorf("line %d is %q, and was %q", i+1, gotLines[i], line)
+		}
+	}
+	return nil
+}
+
+func checkJSONKept(want, got string) error {
+	var wantValue, gotValue any
+	err := errors.Join(
+		json.Unmarshal([]byte(want), &wantValue), json.Unmarshal([]byte(got), &gotValue))
+	if err != nil {
+		return err
+	}
+	return checkValueKept("", wantValue, gotValue)
+}
+
+// unstableFields are the fields of which only the type stays. They describe the run or the
+// storage, or are prose.
+var unstableFields = []string{
+	"bytes", "cluster_id", "epoch", "etag", "failed", "index", "link", "message", "number",
+	"old_cluster_id", "revision", "steps",
+}
+
+// checkValueKept compares two decoded values of JSON. The path has the names of their fields.
+func checkValueKept(path string, want, got any) (err error) {
+	if fmt.Sprintf("%T", got) != fmt.Sprintf("%T", want) {
+		return fmt.Errorf("%s is %#v, and was %#v", path, got, want)
+	}
+	if slices.Contains(unstableFields, strings.TrimPrefix(filepath.Ext(path), ".")) {
+		return nil
+	}
+
+	switch want := want.(type) {
+	case map[string]any:
+		for name, value := range want {
+			field, isThere := got.(map[string]any)[name]
+			if !isThere {
+				return fmt.Errorf("%s.%s is missing", path, name)
+			}
+			err = errors.Join(err, checkValueKept(path+"."+name, value, field))
+		}
+	case []any:
+		items := got.([]any)
+		if len(items) != len(want) {
+			return fmt.Errorf("%s has %d items, and had %d", path, len(items), len(want))
+		}
+		for i := range want {
+			err = errors.Join(err, checkValueKept(path, want[i], items[i]))
+		}
+	default:
+		if withoutVolatile(fmt.Sprint(got)) != withoutVolatile(fmt.Sprint(want)) {
+			return fmt.Errorf("%s is %#v, and was %#v", path, got, want)
+		}
+	}
+	return err
+}
