@@ -1,14 +1,11 @@
 package ask
 
 import (
-	"fmt"
 	"io"
-	"os"
 	"strings"
-	"syscall"
 	"testing"
 
-	"golang.org/x/sys/unix"
+	"github.com/creack/pty"
 
 	"github.com/consentd/consentd/internal/test/clitest"
 )
@@ -19,7 +16,12 @@ func TestDetailsOnTerminal(t *testing.T) {
 	addr := clitest.ShareServer(t)
 
 	for flag, wantsDetails := range map[string]bool{"": false, "--wide": true} {
-		screen, terminal := openTerminal(t)
+		screen, terminal, err := pty.Open()
+		if err != nil {
+			t.Skip(err)
+		}
+		t.Cleanup(func() { screen.Close() })
+
 		args := strings.Fields("check anna newsletter/email --addr " + addr + " " + flag)
 		clitest.RunCommand(t.Context(), args, terminal, terminal, terminal,
 			func() []string { return nil })
@@ -33,27 +35,4 @@ func TestDetailsOnTerminal(t *testing.T) {
 			t.Errorf("check %s:\n%s", flag, text)
 		}
 	}
-}
-
-// openTerminal returns both ends of a pseudoterminal.
-func openTerminal(t *testing.T) (screen, terminal *os.File) {
-	t.Helper()
-	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Skip(err)
-	}
-	t.Cleanup(func() { screen.Close() })
-
-	number, err := unix.IoctlGetInt(int(screen.Fd()), unix.TIOCGPTN)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.IoctlSetPointerInt(int(screen.Fd()), unix.TIOCSPTLCK, 0); err != nil {
-		t.Fatal(err)
-	}
-	terminal, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return screen, terminal
 }
