@@ -1,0 +1,381 @@
+// Package linkgraph finds out which ids belong to one person, and until when, from the links in
+// their histories.
+//
+// A node of the graph is one id in one of its periods: see consent.LinkPeriod. A link joins the
+// periods that have its set of ids, and a group is a connected component. An app that unlinks its id
+// at each logout has thousands of periods in one group, so each group is resolved only once.
+package linkgraph
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// Key is the pseudonym of an id.
+type Key = consent.Pseudonym
+
+// Link is an id that another id shares blocking events with: all of them if the two are linked, or
+// else the events until some time.
+type Link struct {
+	Key   Key
+	Until consent.Time // consent.MaxTime if they are linked
+}
+
+// IsCurrent reports whether the two ids are still linked.
+func (l Link) IsCurrent() bool { return l.Until == consent.MaxTime }
+
+// Compare sorts current links before former links, and both by their keys.
+func Compare(a, b Link) int {
+	switch {
+	case a.IsCurrent() == b.IsCurrent():
+		return CompareKeys(a.Key, b.Key)
+	case a.IsCurrent():
+		return -1
+	default:
+		return 1
+	}
+}
+
+// CompareKeys sorts keys as the ledger does.
+func CompareKeys(a, b Key) int {
+	if a[0] != b[0] {
+		return cmp.Compare(a[0], b[0])
+	}
+	return cmp.Compare(a[1], b[1])
+}
+
+// Graph resolves links. It asks for the periods of each id once, so it doesn't see later changes of
+// a history.
+type Graph struct {
+	source Source
+	ids    map[Key]*id
+	sets   map[string]*set
+
+	searches int // the number of searches so far, with which a search marks what it has seen
+
+	// Scratch space.
+	nameBuf []byte
+	linkBuf []Link
+}
+
+// Source has the links of ids.
+type Source interface {
+	// Periods returns the periods of an id, the current period first.
+	Periods(key Key) []consent.LinkPeriod
+}
+
+// New returns the graph of some links.
+func New(source Source) *Graph {
+	return &Graph{source: source, ids: map[Key]*id{}, sets: map[string]*set{}}
+}
+
+// id is an id with its nodes.
+type id struct {
+	key     Key
+	periods []consent.LinkPeriod
+	nodes   []node // one for each period
+}
+
+// node is an id in one of its periods.
+type node struct {
+	id     *id
+	period *consent.LinkPeriod
+	sets   []*set
+	group  *group // nil until it is resolved
+	seenIn int    // the last search that has reached the node
+}
+
+// group is a connected component.
+type group struct {
+	// lastEnds has each id with the end of its last period in the group, in key order.
+	lastEnds []Link
+	seenIn   int // the last call of groupsOf that has returned the group
+}
+
+// AppendLinks appends the links of an id in the order of Compare. Two ids are linked until the first
+// of them leaves. Of several such times, the latest applies.
+func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
+	// An id that has left is alone in its current period.
+	isAlone := func(found *group) bool { return len(found.lastEnds) == 1 }
+	groups := slices.DeleteFunc(g.groupsOf(key), isAlone)
+
+	all := g.linkBuf[:0]
+	for _, found := range groups {
+		own, _ := slices.BinarySearchFunc(found.lastEnds, key, func(l Link, key Key) int {
+			return CompareKeys(l.Key, key)
+		})
+		leftAt := found.lastEnds[own].Until
+
+		for _, other := range found.lastEnds {
+			// The time is zero after an unlink of an older release, which shares nothing.
+			if until := min(leftAt, other.Until); other.Key != key && until != 0 {
+				all = append(all, Link{other.Key, until})
+			}
+		}
+	}
+	g.linkBuf = all
+	if len(groups) > 1 {
+		all = latestOfEach(all)
+	}
+
+	// The list is in key order already.
+	for _, isCurrent := range [...]bool{true, false} {
+		for _, l := range all {
+			if l.IsCurrent() == isCurrent {
+				dst = append(dst, l)
+			}
+		}
+	}
+	return dst
+}
+
+// latestOfEach sorts links by their keys, and keeps the latest of each key.
+func latestOfEach(links []Link) []Link {
+	latest := map[Key]consent.Time{}
+	for _, l := range links {
+		latest[l.Key] = max(latest[l.Key], l.Until)
+	}
+
+	links = links[:0]
+	for key, until := range latest {
+		links = append(links, Link{key, until})
+	}
+	slices.SortFunc(links, func(a, b Link) int { return CompareKeys(a.Key, b.Key) })
+	return links
+}
+
+// Connected returns the ids that are or were in a group with an id, whether or not they share
+// anything. The list includes the id itself, and may have an id several times.
+func (g *Graph) Connected(key Key) (keys []Key) {
+	for _, found := range g.groupsOf(key) {
+		for _, other := range found.lastEnds {
+			keys = append(keys, other.Key)
+		}
+	}
+	return keys
+}
+
+// IsLinked reports whether the current period of an id has a link of exactly some ids.
+func (g *Graph) IsLinked(key Key, ids []Key) bool { return g.idOf(key).periods[0].Has(ids) }
+
+// Ends returns the end of each period in which two ids were in one group. Such a period ends as soon
+// as either id leaves.
+func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
+	nodes := g.idOf(key).nodes
+	for i := range nodes {
+		for _, member := range g.search(&nodes[i]) {
+			if member.id.key == other {
+				ends = append(ends, min(nodes[i].period.Until, member.period.Until))
+			}
+		}
+	}
+	return ends
+}
+
+// LastLeaving returns the time at which the last other id has left the group of an id's period. It
+// is zero if the group has no other id, and consent.MaxTime if another id is still in it.
+func (g *Graph) LastLeaving(key Key, period int) (at consent.Time) {
+	for _, other := range g.groupOf(&g.idOf(key).nodes[period]).lastEnds {
+		if other.Key != key {
+			at = max(at, other.Until)
+		}
+	}
+	return at
+}
+
+// groupsOf returns the groups of an id's periods, each once.
+func (g *Graph) groupsOf(key Key) (groups []*group) {
+	nodes := g.idOf(key).nodes
+	for i := range nodes {
+		g.groupOf(&nodes[i])
+	}
+
+	g.searches++
+	for i := range nodes {
+		if found := nodes[i].group; found.seenIn != g.searches {
+			found.seenIn = g.searches
+			groups = append(groups, found)
+		}
+	}
+	return groups
+}
+
+// groupOf returns the group of a node, and resolves it at the first call for any of its nodes.
+func (g *Graph) groupOf(start *node) *group {
+	if start.group != nil {
+		return start.group
+	}
+
+	found := &group{}
+	for _, member := range g.search(start) {
+		member.group = found
+
+		// The periods of one id mostly follow each other, which saves most of the sorting.
+		end := Link{member.id.key, member.period.Until}
+		if last := len(found.lastEnds) - 1; last >= 0 && found.lastEnds[last].Key == end.Key {
+			found.lastEnds[last].Until = max(found.lastEnds[last].Until, end.Until)
+		} else {
+			found.lastEnds = append(found.lastEnds, end)
+		}
+	}
+	if len(found.lastEnds) > 1 {
+		found.lastEnds = latestOfEach(found.lastEnds)
+	}
+	return found
+}
+
+// search returns a node and all nodes that links connect with it, breadth-first.
+func (g *Graph) search(start *node) []*node {
+	g.searches++
+	start.seenIn = g.searches
+
+	// The result is the queue.
+	members := []*node{start}
+	for i := 0; i < len(members); i++ {
+		for _, s := range members[i].sets {
+			joined := g.stretchOf(s, members[i])
+			if joined.seenIn == g.searches {
+				continue
+			}
+			joined.seenIn = g.searches
+
+			for _, next := range joined.nodes {
+				if next.seenIn != g.searches {
+					next.seenIn = g.searches
+					members = append(members, next)
+				}
+			}
+		}
+	}
+	return members
+}
+
+// idOf returns an id, and reads its periods at the first call.
+func (g *Graph) idOf(key Key) *id {
+	if known := g.ids[key]; known != nil {
+		return known
+	}
+
+	added := &id{key: key, periods: g.source.Periods(key)}
+	added.nodes = make([]node, len(added.periods))
+	g.ids[key] = added
+
+	// The nodes share one array of sets. It has room for all of them, so it never moves.
+	count := 0
+	for i := range added.periods {
+		count += len(added.periods[i].Sets)
+	}
+	sets := make([]*set, 0, count)
+
+	for i := range added.periods {
+		n := &added.nodes[i]
+		n.id, n.period = added, &added.periods[i]
+
+		first := len(sets)
+		for _, keys := range n.period.Sets {
+			// A link names the id that has it. Any other set would join ids in only one direction.
+			position := slices.Index(keys, key)
+			if position < 0 {
+				continue
+			}
+
+			s := g.setOf(keys)
+			nodes := s.nodes[position]
+			if isRepeated := len(nodes) > 0 && nodes[len(nodes)-1] == n; !isRepeated {
+				s.nodes[position] = append(nodes, n)
+				sets = append(sets, s)
+			}
+		}
+		n.sets = sets[first:]
+	}
+	return added
+}
+
+// setOf returns the set of some ids.
+func (g *Graph) setOf(keys []Key) *set {
+	g.nameBuf = g.nameBuf[:0]
+	for _, key := range keys {
+		g.nameBuf = binary.BigEndian.AppendUint64(g.nameBuf, key[0])
+		g.nameBuf = binary.BigEndian.AppendUint64(g.nameBuf, key[1])
+	}
+
+	s := g.sets[string(g.nameBuf)]
+	if s == nil {
+		s = &set{keys: keys, nodes: make([][]*node, len(keys))}
+		g.sets[string(g.nameBuf)] = s
+	}
+	return s
+}
+
+// set is the ids of a link. Its reunions divide the nodes that have it into stretches, and it joins
+// the nodes of one stretch. Most sets have no reunion, and so a single stretch.
+type set struct {
+	keys []Key
+	// nodes has the nodes of each id that have the set, once that id's periods are read. After a
+	// retraction under an id, there may be none.
+	nodes [][]*node
+
+	reunions  []consent.Time
+	stretches []stretch // before the first reunion, and after each; nil until they are needed
+}
+
+type stretch struct {
+	nodes  []*node
+	seenIn int // the last search that has followed the stretch
+}
+
+// stretchOf returns the stretch of a set that a node belongs to.
+func (g *Graph) stretchOf(s *set, n *node) *stretch {
+	if s.stretches == nil {
+		for _, key := range s.keys {
+			g.idOf(key)
+		}
+
+		s.reunions = g.reunionsOf(s)
+		s.stretches = make([]stretch, len(s.reunions)+1)
+		for _, nodes := range s.nodes {
+			for _, member := range nodes {
+				joined := g.stretchOf(s, member)
+				joined.nodes = append(joined.nodes, member)
+			}
+		}
+	}
+
+	reunionsBeforeEnd, _ := slices.BinarySearch(s.reunions, n.period.Until)
+	return &s.stretches[reunionsBeforeEnd]
+}
+
+// reunionsOf returns the sorted times at which the ids of a set were linked again after each of them
+// had left. Anna's phone and laptop were once in a group with the family's tablet, and both were
+// unlinked. A new link of phone and laptop must not bring the tablet back.
+//
+// Each history has to show the same link as its first since the unlink. In doubt there is no
+// reunion, and the ids share more.
+func (g *Graph) reunionsOf(s *set) (times []consent.Time) {
+	// An id that has never left rules out any reunion. That is the usual case.
+	hasNeverLeft := func(key Key) bool { return len(g.idOf(key).periods) == 1 }
+	if slices.ContainsFunc(s.keys, hasNeverLeft) {
+		return nil
+	}
+
+	// linkedAnew counts for each time how many ids, from the first on, were linked anew then.
+	linkedAnew := map[consent.Time]int{}
+	for position, nodes := range s.nodes {
+		for _, n := range nodes {
+			if at := n.period.LinkedAnewAt(s.keys); at != 0 && linkedAnew[at] == position {
+				linkedAnew[at]++
+			}
+		}
+	}
+
+	for at, ids := range linkedAnew {
+		if ids == len(s.keys) {
+			times = append(times, at)
+		}
+	}
+	slices.Sort(times)
+	return times
+}

@@ -1,0 +1,101 @@
+package linkgraph
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// histories is a Source that counts its reads.
+type histories struct {
+	events map[Key][]consent.Event
+	reads  int
+}
+
+func (h *histories) Periods(key Key) []consent.LinkPeriod {
+	h.reads++
+	return consent.Record(nil).LinkPeriods(h.events[key])
+}
+
+func keyOf(letter rune) Key { return Key{uint64(letter)} }
+
+// play writes a story, whose steps have the times 1, 2, 3 and so on. "ab" links two ids, and "-a"
+// unlinks one. All events arrive in order.
+func play(story string) *histories {
+	h := &histories{events: map[Key][]consent.Event{}}
+	for i, step := range strings.Fields(story) {
+		letters, isUnlink := strings.CutPrefix(step, "-")
+		var ids []Key
+		for _, letter := range letters {
+			ids = append(ids, keyOf(letter))
+		}
+
+		e := consent.Event{Kind: consent.Linked, OccurredAt: consent.Time(i + 1), Linked: ids, Anew: true}
+		if isUnlink {
+			e.Kind, e.Linked, e.Prompt = consent.Unlinked, []Key{ids[0], ids[0]}, true
+		}
+		for _, id := range ids {
+			h.events[id] = append(h.events[id], e)
+		}
+	}
+	return h
+}
+
+func TestLinks(t *testing.T) {
+	now := func(letter rune) Link { return Link{keyOf(letter), consent.MaxTime} }
+	until := func(letter rune, at consent.Time) Link { return Link{keyOf(letter), at} }
+
+	for _, tt := range []struct {
+		name, story string
+		want        []Link // of a
+	}{
+		{"no link", "bc", nil},
+		{"links add up", "ab bc", []Link{now('b'), now('c')}},
+		{"a former link comes last", "ab ac -b", []Link{now('c'), until('b', 3)}},
+		{"an id that has left still connects", "ab bc -b", []Link{now('c'), until('b', 3)}},
+		{"the first to leave ends the link", "ab -b -a", []Link{until('b', 2)}},
+		{"the latest end applies", "ab -b ab -b", []Link{until('b', 4)}},
+		{"a login brings the group back", "ab bc -a ab", []Link{now('b'), now('c')}},
+		{"a reunion doesn't", "ab bc -a -b ab", []Link{now('b'), until('c', 3)}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			got := New(play(tt.story)).AppendLinks(nil, keyOf('a'))
+			if diff := cmp.Diff(tt.want, got); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+			if !slices.IsSortedFunc(got, Compare) {
+				t.Errorf("%v isn't sorted", got)
+			}
+		})
+	}
+}
+
+func TestPeriods(t *testing.T) {
+	g := New(play("ab -a ab -a ac -b"))
+	if got, want := g.Ends(keyOf('b'), keyOf('a')), []consent.Time{4, 2}; !slices.Equal(got, want) {
+		t.Errorf("the links ended at %v, want %v", got, want)
+	}
+	if got := g.LastLeaving(keyOf('a'), 1); got != 6 {
+		t.Errorf("the last other id left at %d, want 6", got)
+	}
+	if g.IsLinked(keyOf('a'), []Key{keyOf('a'), keyOf('b')}) {
+		t.Error("an ended link is current")
+	}
+}
+
+// TestGroupIsResolvedOnce has an id with a thousand logouts.
+func TestGroupIsResolvedOnce(t *testing.T) {
+	h := play("bc" + strings.Repeat(" ab -a", 1000))
+	g := New(h)
+	for _, key := range g.Connected(keyOf('a')) {
+		g.AppendLinks(nil, key)
+	}
+
+	if h.reads != 3 || g.searches > 10 {
+		t.Errorf("%d reads and %d searches for three ids", h.reads, g.searches)
+	}
+}
