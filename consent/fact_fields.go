@@ -205,7 +205,7 @@ func (f *foldState) isOldFact(
 	case restated.unheard.has(field) && f.mayBeErased(field):
 		// The source seems never to have sent the field, but an erasure may have removed that
 		// event.
-		return true
+		return !f.hasSaleSinceErasure(event)
 	default:
 		// The value is news from its source, and replaces the recorded value. Only for sales does
 		// the latest day apply, instead of the latest event.

@@ -9,7 +9,7 @@ import "slices"
 // The recursion ends because events are named by hashes of their contents: no two retractions can
 // name each other. Revisions can't name events, because a restore changes revisions.
 func Retractions(history []Event) (retractedBy []int) {
-	if !slices.ContainsFunc(history, func(e Event) bool { return e.Kind == Retracted }) {
+	if !hasRetraction(history) {
 		return nil
 	}
 
@@ -44,6 +44,17 @@ func Retractions(history []Event) (retractedBy []int) {
 		resolve(i)
 	}
 	return retractedBy
+}
+
+// hasRetraction reports whether a history has a retraction. slices.ContainsFunc would copy each
+// event.
+func hasRetraction(history []Event) bool {
+	for i := range history {
+		if history[i].Kind == Retracted {
+			return true
+		}
+	}
+	return false
 }
 
 // isRetractedAt reports whether the event at an index is retracted, by the result of Retractions.

@@ -106,22 +106,50 @@ func TestUsesOutlastOtherIDs(t *testing.T) {
 	}
 }
 
-// TestForgottenForms has more forms than a record remembers. A copy of the first stays denied.
-func TestForgottenForms(t *testing.T) {
-	there, here := testLedger{c: genContext}, testLedger{c: genContext}
-	for i := range maxSubmissions + 9 {
-		e := grantOn(1, email)
-		e.OccurredAt += Time(i)
-		e.Evidence.Reference = fmt.Sprint("form-", i)
-		there.write(e)
+// TestFormsOfRegularVisitor gives a further id more forms than a record remembers.
+func TestFormsOfRegularVisitor(t *testing.T) {
+	const clicks, banner = 3 * maxSubmissions, "ads/web"
+	form := func(day int, permission, reference string) Event {
+		return grantOn(day, permission, func(e *Event) {
+			e.Stamped, e.Evidence.Reference = true, reference
+		})
 	}
-	there.write(eventOn(Withdrawn, 2, email))
-	again := grantOn(3, email, func(e *Event) { e.Stamped, e.Evidence.Reference = true, "form-0" })
-	here.write(again)
-	served := here.record.WithDenialsOf(there.record, genTenant(true))
-	got := served.Consent(genBound(email)).State
-	if got != StateWithdrawn || served.Validate() != nil {
-		t.Errorf("the state is %d by %v", got, served)
+	confirmation := form(1, email, "signup")
+	confirmation.Kind = Confirmed
+	confirmation.OccurredAt++
+
+	for _, tt := range []struct {
+		name          string
+		before, after []Event // the clicks of day 3
+	}{
+		{"withdrawn before the clicks", []Event{eventOn(Withdrawn, 2, email)}, nil},
+		{"withdrawn after the clicks", nil, []Event{eventOn(Withdrawn, 4, email)}},
+		{"confirmed", []Event{confirmation}, []Event{eventOn(Withdrawn, 4, email)}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			there := testLedger{c: genContext}
+			history := append([]Event{form(1, email, "signup")}, tt.before...)
+			for i := range clicks {
+				click := form(3, banner, fmt.Sprint("click-", i))
+				click.OccurredAt += Time(i)
+				history = append(history, click)
+			}
+			for _, e := range append(history, tt.after...) {
+				there.write(e)
+			}
+
+			for reference, want := range map[string]State{"signup": StateWithdrawn, "new": StateGiven} {
+				here := testLedger{c: genContext}
+				here.write(form(5, email, reference))
+				served := here.record.WithDenialsOf(there.record, genTenant(true))
+				if got := served.Consent(genBound(email)).State; got != want || served.Validate() != nil {
+					t.Errorf("the form %q has the state %d, want %d", reference, got, want)
+				}
+			}
+			if err := there.record.Downgrade(SeventhRules).Validate(); err != nil {
+				t.Errorf("for the last release: %v", err)
+			}
+		})
 	}
 }
 

@@ -46,6 +46,7 @@ func (r Record) Merge(other Record, names *Names) Record {
 		describedAt = 0
 	}
 	f.setOrDrop(factSubject, firstDescribed, describedAt)
+	f.record.setFormat(min(r.headerFormat(), other.headerFormat()))
 	f.record.setHeader(max(r.Newest(), other.Newest()), max(r.Index(), other.Index()), r.Tenant())
 	return f.record
 }

@@ -16,6 +16,7 @@ import (
 //     reference has its method and source there instead.
 //   - A lifting or a guardian's authorisation has a key with its kind and its reference.
 //   - A content key has only the hash of a whole event without its time.
+//   - lastNonLinkKey has the time of the newest event that is no link.
 //   - A source's keys have the times at which it last spoke: see summary_sources.go.
 
 // SummaryKey names something that an event says, and that a later event may repeat or refer to. The
@@ -28,6 +29,9 @@ type SummaryKey struct {
 	// Content is the hash of a whole event without its time. A key with it has no other field.
 	Content EventID
 }
+
+// lastNonLinkKey returns the key whose entry has the time of the newest event that is no link.
+func lastNonLinkKey() SummaryKey { return SummaryKey{Kind: ofSource | Linked} }
 
 // SummaryEntry is the entry of a summary under one key.
 type SummaryEntry struct {
@@ -80,7 +84,7 @@ func Summarize(history []Event, c FoldContext) (map[SummaryKey]SummaryEntry, Rec
 		return summary, nil
 	}
 
-	f := foldEvents(history, -1, c)
+	f := foldEvents(history, len(history), c)
 	retractedBy := Retractions(history)
 	for i := range history {
 		event := &history[i]
@@ -91,7 +95,8 @@ func Summarize(history []Event, c FoldContext) (map[SummaryKey]SummaryEntry, Rec
 
 // SummaryKeys returns the keys of all entries that folding the event reads or changes.
 func (e *Event) SummaryKeys() []SummaryKey {
-	return slices.Concat(e.evidenceKeys(), e.sourceKeys(), e.dependentKeys())
+	return slices.Concat(
+		e.evidenceKeys(), e.sourceKeys(), e.dependentKeys(), []SummaryKey{lastNonLinkKey()})
 }
 
 // evidenceKeys returns the namedKeys, the empty key, and the content key if the event has one, in
@@ -164,6 +169,10 @@ func (f *foldState) updateSummary(
 	event *Event, keys []SummaryKey, summary map[SummaryKey]SummaryEntry, isRetracted bool,
 ) {
 	event.updateSourceEntries(summary, isRetracted)
+	if event.Kind != Linked {
+		newest := max(summary[lastNonLinkKey()].At, event.OccurredAt)
+		summary[lastNonLinkKey()] = SummaryEntry{At: newest}
+	}
 
 	for _, key := range keys {
 		entry := summary[key]

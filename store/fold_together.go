@@ -1,0 +1,256 @@
+package store
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// Each late event folds its id's history again. A backfill of three years would fold it a thousand
+// times. So a write first adds all old events of such an id, and folds the history once. Its other
+// events follow one by one: their times may depend on the record, as for a slow clock.
+//
+// A few events, and those of a short history, are folded one by one too, because only that tells
+// exactly which of them has changed the record. The choice depends on the write and the ledger
+// alone, so all replicas make the same.
+
+const (
+	// minTogether is the number of events from which on an id's history is folded once, if they are
+	// late. In order they need no fold at all, unless the history allows no summary.
+	minTogether = 3
+	// maxSeparate is the number of old events of an id that are folded one by one at most.
+	maxSeparate = 8
+	// maxShortHistory is the length up to which a history is cheap to fold for each event.
+	maxShortHistory = 64
+)
+
+// isOldEvent reports whether an event keeps its time whatever the record has, and can be folded
+// together with others.
+func isOldEvent(event *consent.Event, now consent.Time) bool {
+	hasOldTime := event.OccurredAt >= consent.MinTime &&
+		event.OccurredAt < now-2*consent.MaxClockSkew
+	return hasOldTime && event.FoldsTogether() && !linksNobody(event)
+}
+
+// oldEvents returns the positions of each subject's old events. A subject with a retraction has
+// none, because the retraction may decide whether they are erased.
+func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
+	if len(w.Events) < minTogether {
+		return nil
+	}
+
+	positions := map[Key][]int{}
+	for i := range w.Events {
+		if keyed := &w.Events[i]; isOldEvent(&keyed.Event, now) {
+			positions[keyed.Key] = append(positions[keyed.Key], i)
+		}
+	}
+	for i := range w.Events {
+		if keyed := &w.Events[i]; keyed.Event.Kind == consent.Retracted {
+			delete(positions, keyed.Key)
+		}
+	}
+	return positions
+}
+
+// foldOldEvents folds the old events of each subject that has many, and sets their effects. The
+// effects of all other events stay zero.
+func (txn *entryTxn) foldOldEvents(
+	w *WriteCommand, folds []eventFold, tenant *consent.Tenant, effects []consent.Effect,
+) {
+	bySubject := w.oldEvents(txn.now)
+	for i := 0; i < len(w.Events) && txn.err == nil; i++ {
+		positions := bySubject[w.Events[i].Key]
+		isFirst := len(positions) > 0 && positions[0] == i
+		if !isFirst || !txn.isBackfill(w, positions) {
+			continue
+		}
+
+		txn.loop.Pace()
+		batch := backfill{txn: txn, key: w.Events[i].Key, tenant: tenant}
+		for _, position := range positions {
+			batch.folds = append(batch.folds, &folds[position])
+		}
+		batch.fold(effects)
+	}
+}
+
+// isBackfill reports whether the old events of one subject are folded together.
+func (txn *entryTxn) isBackfill(w *WriteCommand, positions []int) bool {
+	key := w.Events[positions[0]].Key
+	s := txn.subject(key)
+	isFew := len(positions) <= maxSeparate
+	if isFew && w.countLate(positions, s.record.Newest()) < minTogether {
+		return false
+	}
+
+	// A very long history is left to its summary, and to the leader's dry run.
+	length := s.run.read
+	if !s.loaded && len(s.before) > 0 {
+		length = txn.countEvents(key, MaxUntestedEvents)
+	}
+	if length >= MaxUntestedEvents || length+len(s.changes)+len(positions) <= maxShortHistory {
+		return false
+	}
+	if !isFew {
+		return true
+	}
+
+	// A summary also serves the events that only a link has overtaken.
+	var newest consent.Time
+	isOther := func(kind consent.EventKind) bool { return kind != consent.Linked }
+	txn.eachEventAfterChanges(key, consent.MinTime, isOther, func(stored *storedEvent) bool {
+		newest = max(newest, stored.at)
+		return true
+	})
+	return w.countLate(positions, newest) >= minTogether
+}
+
+// countLate counts the events at some positions that don't follow a history's newest event, or that
+// are older than an event before them.
+func (w *WriteCommand) countLate(positions []int, newest consent.Time) (late int) {
+	inOrderFrom := newest + 1
+	for _, i := range positions {
+		at := w.Events[i].Event.OccurredAt
+		if at < inOrderFrom {
+			late++
+		}
+		inOrderFrom = max(inOrderFrom, at)
+	}
+	return late
+}
+
+// backfill is the old events of one subject in a write.
+type backfill struct {
+	txn    *entryTxn
+	key    Key
+	tenant *consent.Tenant
+	folds  []*eventFold
+}
+
+// fold adds the events to the subject's history, folds it, and sets their effects.
+func (b *backfill) fold(effects []consent.Effect) {
+	txn, key, folds := b.txn, b.key, b.folds
+	s := txn.subject(key)
+	if txn.loadWhole(key, s) != nil {
+		return
+	}
+	for _, f := range folds {
+		txn.prepareEvent(f, s, b.tenant)
+	}
+
+	foldCtx := txn.foldContext(key, s, b.tenant)
+	history := txn.plainEvents(s.history)
+	b.markDormantUses(history, foldCtx)
+
+	events := make([]consent.Event, len(folds))
+	for i := range folds {
+		events[i] = *folds[i].event()
+	}
+	hadOlderRules := len(s.record) > 0 && s.record.FoldedBy() < foldCtx.Rules
+
+	var outcomes []consent.LateOutcome
+	s.record, outcomes = consent.FoldTogether(s.record, history, events, foldCtx)
+	s.summary = nil // it lacks the events
+	for i := range folds {
+		effects[folds[i].position] = outcomes[i].Effect
+	}
+
+	// Events that aren't kept may still have given others an earlier time.
+	b.record(s, outcomes)
+	if hadOlderRules || len(s.erased) > 0 {
+		s.refold(txn.plainEvents(s.history), foldCtx)
+	}
+}
+
+// record adds the events that the ledger needs to the entry's changes, and notes the others as
+// dropEvent does.
+func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
+	txn, key, folds := b.txn, b.key, b.folds
+
+	// inHistory has the index in the subject's history of each event that FoldTogether has seen.
+	inHistory := make([]int, len(s.history), len(s.history)+len(folds))
+	for i := range inHistory {
+		inHistory[i] = i
+	}
+	extendsErasure := false
+	for i := range folds {
+		inHistory = append(inHistory, -1)
+		if outcomes[i].Keep {
+			inHistory[len(inHistory)-1] = len(s.history)
+			txn.addToLedger(folds[i], s)
+			extendsErasure = extendsErasure || mayExtendErasure(folds[i].event(), s.record)
+		}
+	}
+
+	for i := range folds {
+		if outcomes[i].Keep {
+			continue
+		}
+		if event := folds[i].event(); event.OccurredAt <= s.record.ErasedAt() {
+			txn.eraseEvidence(key, s, event, nil)
+		}
+		if first := outcomes[i].DuplicateOf; first >= 0 && inHistory[first] >= 0 {
+			recordings := txn.recordings(folds[i].write, folds[i].position)
+			txn.recordAgain(s, &s.history[inHistory[first]], recordings...)
+		}
+	}
+
+	if extendsErasure {
+		txn.applyErasure(key, s, b.tenant.Policy, consent.AttributesSet, s.record.ErasedAt())
+	}
+}
+
+// markDormantUses notes in each new use which consents were dormant at its time. That takes the
+// record of that time, so the history and the new events are replayed in order.
+func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.FoldContext) {
+	policy := b.tenant.Policy
+	canBeDormant := func(name string) bool {
+		permission := policy.Permission(name)
+		return permission != nil && permission.DormantAfter != 0
+	}
+
+	var timeline []*consent.Event
+	isNewUse := map[*consent.Event]bool{}
+	for _, f := range b.folds {
+		event := f.event()
+		timeline = append(timeline, event)
+		isUse := event.Kind == consent.Used && policy != nil
+		if isUse && slices.ContainsFunc(event.Scope.Permissions, canBeDormant) {
+			isNewUse[event] = true
+		}
+	}
+	if len(isNewUse) == 0 {
+		return
+	}
+
+	retractedBy := consent.Retractions(history)
+	for i := range history {
+		if history[i].Kind != consent.Retracted && (retractedBy == nil || retractedBy[i] < 0) {
+			timeline = append(timeline, &history[i])
+		}
+	}
+	slices.SortStableFunc(timeline, func(a, b *consent.Event) int {
+		return cmp.Compare(a.OccurredAt, b.OccurredAt)
+	})
+
+	var record consent.Record
+	isSent := map[[2]string]bool{}
+	for _, event := range timeline {
+		if isNewUse[event] {
+			*event = event.WithDormant(policy, record)
+		}
+		for _, part := range event.SplitByPermission() {
+			// A replay applies at the time of its original, and wakes no consent.
+			if part.Kind == consent.Granted {
+				form := [2]string{part.FormPermission(), part.Evidence.Reference}
+				if isSent[form] && part.MayRepeat() {
+					continue
+				}
+				isSent[form] = true
+			}
+			record, _ = consent.Fold(record, part, foldCtx)
+		}
+	}
+}

@@ -1,0 +1,208 @@
+package store
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+const backfillPolicy = `
+purposes:
+  ads: {bases: [consent]}
+  news: {bases: [consent], dormant_after: 90d}
+  tips: {bases: [consent], dormant_after: 90d}
+`
+
+// threeYears returns a person's events of each day until yesterday, oldest first. The consent to
+// news is used each week, and the consent to tips once after it has gone dormant.
+func threeYears(key Key) (events []KeyedEvent) {
+	const days = 3 * 365
+	dayAt := func(day int) consent.Time { return firstStamp - consent.Time(days-day)*24*hour }
+
+	events = append(events, KeyedEvent{key, granted(dayAt(0)-hour, "news", "tips")})
+	for day := range days {
+		answer := granted(dayAt(day), "ads")
+		answer.Evidence.Reference = fmt.Sprint("clicks/", day)
+		answer.Stamped = day%2 == 0
+		if day%4 == 1 {
+			answer = event(consent.Refused, dayAt(day), "ads")
+		}
+		events = append(events, KeyedEvent{key, answer})
+
+		if day%7 == 0 {
+			events = append(events, KeyedEvent{key, event(consent.Used, dayAt(day)+hour, "news")})
+		}
+	}
+	return append(events, KeyedEvent{key, event(consent.Used, dayAt(days-1)+hour, "tips")})
+}
+
+// admitted applies a write as the leader would propose it.
+func (f *feeder) admitted(events ...KeyedEvent) Result {
+	f.tb.Helper()
+	c := f.command(Key{})
+	c.Rules = consent.NewestRules
+	c.Write.Events = slices.Clone(events)
+
+	cost, err := f.store.EstimateCost(&c)
+	if err == nil && cost.ReadsLong {
+		c.Write, err = f.store.FitToBudget(c, cost, f.stamp)
+	}
+	if err != nil {
+		f.tb.Fatal(err)
+	}
+	return f.apply(c)[0]
+}
+
+// timesOf returns the times of an id's events.
+func (f *feeder) timesOf(key Key) (times []consent.Time) {
+	f.tb.Helper()
+	events, _, err := f.store.History(key, consent.HistoryPage{Limit: MaxUntestedEvents})
+	if err != nil {
+		f.tb.Fatal(err)
+	}
+	for i := range events {
+		times = append(times, events[i].Event.OccurredAt)
+	}
+	return times
+}
+
+// TestBackfillKeepsDates sends three years of two people in one call, with a stranger's withdrawal.
+func TestBackfillKeepsDates(t *testing.T) {
+	t.Parallel()
+	anna, ben, stranger := nthKey(1), nthKey(2), nthKey(3)
+	random := rand.New(rand.NewPCG(1, 2))
+	shuffle := func(events []KeyedEvent) {
+		random.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
+	}
+
+	var wantTimes []consent.Time
+	for _, keyed := range threeYears(anna) {
+		wantTimes = append(wantTimes, keyed.Event.OccurredAt)
+	}
+	slices.Sort(wantTimes)
+
+	for _, tt := range []struct {
+		name  string
+		sort  func([]KeyedEvent)
+		calls int
+	}{
+		{"oldest first", func([]KeyedEvent) {}, 1},
+		{"newest first", slices.Reverse[[]KeyedEvent], 1},
+		{"shuffled", shuffle, 1},
+		{"shuffled and sent twice", shuffle, 2},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+			f.mustPutPolicy([]byte(backfillPolicy), "")
+			f.admitted(KeyedEvent{stranger, granted(0, "ads")})
+
+			events := slices.Concat(threeYears(anna), threeYears(ben))
+			tt.sort(events)
+			events = append(events, KeyedEvent{stranger, event(consent.Withdrawn, 0, "ads")})
+			for range tt.calls {
+				if r := f.admitted(events...); r.Err != nil || slices.Contains(r.Effects, 0) {
+					t.Fatalf("%v, effects %v", r.Err, r.Effects)
+				}
+			}
+
+			for _, key := range []Key{anna, ben} {
+				if diff := cmp.Diff(wantTimes, f.timesOf(key)); diff != "" {
+					t.Errorf("times (-sent +stored):\n%s", diff)
+				}
+				got := [...]bool{f.allows(key, "ads"), f.allows(key, "news"), f.allows(key, "tips")}
+				if want := [...]bool{true, true, false}; got != want {
+					t.Errorf("ads, news and tips are allowed: %v, want %v", got, want)
+				}
+			}
+			if f.allows(stranger, "ads") {
+				t.Error("the withdrawal is lost")
+			}
+			if !f.replaysAlike() {
+				t.Error("another state than with whole histories")
+			}
+		})
+	}
+}
+
+// TestLateEventsTakeOneFold adds old events to three years, and compares what the entries cost.
+func TestLateEventsTakeOneFold(t *testing.T) {
+	t.Parallel()
+	anna := nthKey(1)
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.mustPutPolicy([]byte(backfillPolicy), "")
+	f.admitted(threeYears(anna)...)
+
+	costOf := func(count int) int {
+		write := f.command(anna).Write
+		for i := range count {
+			refusal := event(consent.Refused, firstStamp-consent.Time(100+i)*24*hour+1, "ads")
+			write.Events = append(write.Events, KeyedEvent{anna, refusal})
+		}
+
+		txn, _, err := f.store.beginPreview(f.stamp)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer txn.endPreview()
+		if _, err := txn.write(write); err != nil || txn.err != nil {
+			t.Fatal(err, txn.err)
+		}
+		return txn.budget.spent
+	}
+
+	one := costOf(1)
+	for _, count := range []int{minTogether, 30, 500} {
+		if got := costOf(count); got > 2*one {
+			t.Errorf("%d events cost %d, and one costs %d", count, got, one)
+		}
+	}
+}
+
+// TestBackfillBeforeErasure sends the past of an erased person again, without the original times.
+func TestBackfillBeforeErasure(t *testing.T) {
+	t.Parallel()
+	anna := nthKey(1)
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.mustPutPolicy([]byte(backfillPolicy), "")
+	f.admitted(KeyedEvent{anna, event(consent.Erased, 0)})
+	f.admitted(threeYears(anna)...)
+
+	for _, e := range f.foldedEvents(anna) {
+		if !e.IsDenial() {
+			t.Fatalf("the history has the erased event %+v", e)
+		}
+	}
+	f.admitted(KeyedEvent{anna, granted(0, "news")})
+	if f.allows(anna, "news") {
+		t.Error("the replay of an erased form allows")
+	}
+}
+
+// TestUndoKeepsBackfilledDuplicate undoes an import whose events a later write has sent too.
+func TestUndoKeepsBackfilledDuplicate(t *testing.T) {
+	t.Parallel()
+	anna := nthKey(1)
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.mustPutPolicy([]byte(backfillPolicy), "")
+	events := threeYears(anna)[:200]
+
+	imported := f.command(anna)
+	imported.Write.Events = slices.Clone(events)
+	imported.Write.Import = true
+	imported.Write.ImportNumber = f.beginImport()
+	imported.Write.Rows = make([]uint64, len(events))
+	f.mustApply(imported)
+	f.admitted(events[:100]...)
+
+	f.mustApply(Command{Import: &ImportCommand{
+		Tenant: testTenant, Number: imported.Write.ImportNumber, Subjects: []Key{anna},
+	}})
+	if got := len(f.timesOf(anna)); got != 100 {
+		t.Errorf("%d events are left, want the 100 of the later write", got)
+	}
+}

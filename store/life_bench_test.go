@@ -1,0 +1,40 @@
+package store
+
+import (
+	"fmt"
+	"testing"
+)
+
+// BenchmarkLife measures one more step of a habit at two ages, of which the second is ten times the
+// first. cpu-us/op includes the leader's estimate and the ledger's background work, but neither the
+// network nor Raft.
+func BenchmarkLife(b *testing.B) {
+	for _, habit := range habits {
+		for _, age := range []int{habit.age / 10, habit.age} {
+			b.Run(fmt.Sprint(habit.name, "/", age), func(b *testing.B) {
+				f := newFeeder(b, openStore(b, Options{Dir: b.TempDir()}))
+				f.mustPutPolicy(shopPolicy(b, 1), "")
+
+				// A person is replaced before they are a tenth older.
+				var person *life
+				var people uint64
+				var spent int64
+				for b.Loop() {
+					if person == nil || person.steps > age+age/10-2 {
+						b.StopTimer()
+						people++
+						person = newLife(f, people)
+						person.live(age-1, habit.step)
+						f.log = make([][]byte, len(f.log))
+						b.StartTimer()
+					}
+
+					before := processorTime(b)
+					person.live(1, habit.step)
+					spent += (processorTime(b) - before).Microseconds()
+				}
+				b.ReportMetric(float64(spent)/float64(b.N), "cpu-us/op")
+			})
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store/internal/linkgraph"
+)
+
+// Resolving a group reads the links of every id that it has ever had. The two most frequent changes
+// follow from the stored links alone: a logout, and the first link of a new id.
+
+// relinkDirectly applies a write's only change of links to the stored links, and reports whether it
+// could. changed has the events that change links.
+func (txn *entryTxn) relinkDirectly(changed []*KeyedEvent) bool {
+	switch {
+	case len(changed) == 1 && changed[0].Event.Kind == consent.Unlinked:
+		return txn.leaveGroup(changed[0].Key, &changed[0].Event)
+	case len(changed) == 2 && isLinkOf(changed[0], changed[1]):
+		a, b := changed[0], changed[1]
+		return txn.joinGroup(a, b) || txn.joinGroup(b, a)
+	default:
+		return false
+	}
+}
+
+// isLinkOf reports whether two events are the two ends of a link between their ids.
+func isLinkOf(a, b *KeyedEvent) bool {
+	ids := []Key{a.Key, b.Key}
+	slices.SortFunc(ids, compareKeys)
+	return a.Key != b.Key && a.Event.Kind == consent.Linked && b.Event.Kind == consent.Linked &&
+		slices.Equal(a.Event.Linked, ids) && slices.Equal(b.Event.Linked, ids)
+}
+
+// isOnlyChange reports whether the entry has done nothing to a subject but add an event that follows
+// its history.
+func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
+	isPlain := s.record.ReassignedAt() == 0 && (s.links == nil || !s.links.relinked)
+	return isPlain && len(s.changes) == 1 && s.changes[0].event.event == event &&
+		event.OccurredAt > s.before.Newest()
+}
+
+// leaveGroup ends the links of a subject at an unlink that follows its history. The other ids stay
+// together.
+func (txn *entryTxn) leaveGroup(key Key, unlink *consent.Event) bool {
+	// An unlink of an older release names its id less often, and shares nothing.
+	s := txn.subject(key)
+	if s.links == nil || len(unlink.Linked) < 2 || !s.isOnlyChange(unlink) {
+		return false
+	}
+
+	at := unlink.OccurredAt
+	links := slices.Clone(s.links.others)
+	for i := range links {
+		if links[i].Until > at {
+			links[i].Until = at
+			txn.subject(links[i].Key).links.set(link{Key: key, Until: at}, at)
+		}
+	}
+
+	slices.SortFunc(links, linkgraph.Compare)
+	s.links.replace(links, at)
+	return true
+}
+
+// joinGroup links a new id with a member of a group, and with all of the member's links. That takes
+// a member that has never left a group, because its stored links are then those of one group.
+func (txn *entryTxn) joinGroup(added, member *KeyedEvent) bool {
+	s, known := txn.subject(added.Key), txn.subject(member.Key)
+	isNew := len(s.before) == 0 && s.isOnlyChange(&added.Event)
+	if !isNew || known.links == nil || !known.isOnlyChange(&member.Event) {
+		return false
+	}
+
+	hasLeft := false
+	isEnd := func(kind consent.EventKind) bool { return kind.ChangesLinks() && kind != consent.Linked }
+	txn.eachEventAfterChanges(member.Key, consent.MinTime, isEnd, func(*storedEvent) bool {
+		hasLeft = true
+		return false
+	})
+	if hasLeft {
+		return false
+	}
+
+	at := min(added.Event.OccurredAt, member.Event.OccurredAt)
+	links := append(slices.Clone(known.links.others), currentLink(member.Key))
+	slices.SortFunc(links, linkgraph.Compare)
+	s.links = &linkState{served: s.before}
+	s.links.replace(links, at)
+
+	for _, l := range links {
+		txn.subject(l.Key).links.set(link{Key: added.Key, Until: l.Until}, at)
+	}
+	return true
+}
+
+// set adds or replaces one link, for an event at a time.
+func (l *linkState) set(changed link, at consent.Time) {
+	// The list may be the cache's, so it is copied.
+	others := append(make([]link, 0, len(l.others)+1), l.others...)
+	others = slices.DeleteFunc(others, func(other link) bool { return other.Key == changed.Key })
+
+	position, _ := slices.BinarySearchFunc(others, changed, linkgraph.Compare)
+	l.replace(slices.Insert(others, position, changed), at)
+}

@@ -1,0 +1,116 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// This file gives the merge of linked ids access to their histories: see consent.LinkedHistory.
+
+// namesForm reports whether the reference of an event of the kind may be that of a consent under
+// another id. A confirmation only matters beside a consent of its own id.
+func namesForm(kind consent.EventKind) bool {
+	return kind == consent.Granted || kind == consent.EvidenceAdded || kind == consent.Used
+}
+
+// sharedHistory is the part of a subject's history that it shares by a link, with the changes of
+// the entry.
+type sharedHistory struct {
+	txn     *entryTxn
+	subject *pendingSubject
+	link
+}
+
+// historyBy returns the history that an id shares by a link.
+func (txn *entryTxn) historyBy(sharing link) *sharedHistory {
+	return &sharedHistory{txn: txn, subject: txn.subject(sharing.Key), link: sharing}
+}
+
+func (h *sharedHistory) EventsAt(at consent.Time) []*consent.Event {
+	return h.shared(h.txn.eventsAt(h.Key, h.subject.changes, at), nil)
+}
+
+func (h *sharedHistory) EventsOfKind(kind consent.EventKind) []*consent.Event {
+	return h.shared(h.txn.historyOf(h.Key, h.subject, kind), nil)
+}
+
+func (h *sharedHistory) EventsWith(references []string) []*consent.Event {
+	events := withChanges(h.txn.eventsWith(h.Key, references), h.subject.changes)
+	return h.shared(events, func(e *consent.Event) bool {
+		return hasReference(e, references) && !isOfFormerOwner(e, h.link, h.subject.record)
+	})
+}
+
+func (h *sharedHistory) Erased(event *consent.Event) consent.Time {
+	return h.txn.erasedAt(h.Key, h.subject)(event)
+}
+
+// shared returns the events that the link shares, as far as a function, which may be nil, wants
+// them.
+func (h *sharedHistory) shared(
+	history []storedEvent, isWanted func(*consent.Event) bool,
+) (events []*consent.Event) {
+	for i := range history {
+		event := history[i].event
+		if h.subject.record.SharesUntil(h.Until, event) && (isWanted == nil || isWanted(event)) {
+			events = append(events, event)
+		}
+	}
+	return events
+}
+
+// isOfFormerOwner reports whether an event is from before its id was given up, and a link from after
+// that. own is the id's record.
+func isOfFormerOwner(event *consent.Event, l link, own consent.Record) bool {
+	return event.OccurredAt <= own.ReassignedAt() && l.Until > own.ReassignedAt()
+}
+
+// hasReference reports whether an event names a form by one of some sorted references.
+func hasReference(event *consent.Event, references []string) bool {
+	if !namesForm(event.Kind) {
+		return false
+	}
+	_, found := slices.BinarySearch(references, event.Evidence.Reference)
+	return found
+}
+
+// loadedHistory is a consent.LinkedHistory of events in memory.
+type loadedHistory struct {
+	events []consent.RecordedEvent
+	erased func(*consent.Event) consent.Time // may be nil
+
+	// The events are shared by a link, and own is their record.
+	link link
+	own  consent.Record
+}
+
+func (h loadedHistory) EventsAt(at consent.Time) []*consent.Event {
+	return h.filter(func(e *consent.Event) bool { return e.OccurredAt == at })
+}
+
+func (h loadedHistory) EventsOfKind(kind consent.EventKind) []*consent.Event {
+	return h.filter(func(e *consent.Event) bool { return e.Kind == kind })
+}
+
+func (h loadedHistory) EventsWith(references []string) []*consent.Event {
+	return h.filter(func(e *consent.Event) bool {
+		return hasReference(e, references) && !isOfFormerOwner(e, h.link, h.own)
+	})
+}
+
+func (h loadedHistory) Erased(event *consent.Event) consent.Time {
+	if h.erased == nil {
+		return 0
+	}
+	return h.erased(event)
+}
+
+func (h loadedHistory) filter(isWanted func(*consent.Event) bool) (events []*consent.Event) {
+	for i := range h.events {
+		if event := &h.events[i].Event; isWanted(event) {
+			events = append(events, event)
+		}
+	}
+	return events
+}

@@ -1,0 +1,295 @@
+package store
+
+import (
+	"hash/maphash"
+	"slices"
+	"sync"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store/internal/lru"
+)
+
+// A write looks at a history several times: for its links, its length, its liftings, and the forms
+// of linked ids. Each scan of the ledger decodes the events again, and steps over the tombstones of
+// replaced links and facts. So a replica keeps the decoded histories of the ids that were written
+// lately. Like a summary, this cache only saves time: an eventReader returns the same events with
+// and without it.
+//
+// A history is decoded only after some reads. So an import or a single withdrawal neither pays for
+// decoding whole histories, nor evicts those of active people.
+//
+// Only entries change the cache, under Store.applying. A cached value is immutable, and names the
+// entry that it is current after. So a preview can tell whether the value matches its snapshot.
+
+const (
+	// maxRecentEvents limits all cached histories together. An event takes some 600 bytes.
+	maxRecentEvents = 1 << 16
+	// readsBeforeDecoding is the number of scans of the ledger after which a history is decoded.
+	readsBeforeDecoding = 3
+)
+
+// recentState says how much of a history is cached.
+type recentState uint8
+
+const (
+	// counted means that nothing is cached yet, and the reads of the history are counted.
+	counted recentState = iota
+	// decoded means that all events are cached.
+	decoded
+	// indexed means that the history is too long for that, and only its references are cached.
+	indexed
+	// uncached means that the history is read from the ledger. It has retained evidence, or is too
+	// long and has no index yet.
+	uncached
+)
+
+// recentHistory is what the cache has of one id.
+type recentHistory struct {
+	state recentState
+	asOf  uint64 // the index of the entry after which the value is current
+	reads int    // only entries use it
+
+	// These fields are set if the history is decoded.
+	events      []storedEvent // in the order of the ledger
+	links       storedLinks   // zero if the id has none
+	hasEvidence bool
+
+	// references is set if the history is indexed.
+	references *referenceIndex
+}
+
+// size returns the memory of the value, in events.
+func (h *recentHistory) size() int {
+	// A link and an indexed reference take about a tenth of an event.
+	return 1 + len(h.events) + (len(h.links.others)+h.references.len())/10
+}
+
+// recentHistories is one replica's cache of histories.
+type recentHistories struct {
+	cache *lru.Cache[Key, *recentHistory]
+}
+
+func newRecentHistories() recentHistories {
+	return recentHistories{lru.New[Key, *recentHistory](maxRecentEvents)}
+}
+
+func (c recentHistories) put(key Key, h *recentHistory) { c.cache.Put(key, h, h.size()) }
+
+// recentView is the cache as one transaction sees it. The zero value sees nothing.
+type recentView struct {
+	recentHistories
+	index   uint64 // the transaction's index
+	mayFill bool   // the transaction is an entry
+}
+
+// cached returns what the cache has of a history before the transaction, or nil.
+func (v *recentView) cached(key Key) *recentHistory {
+	if v.cache == nil {
+		return nil
+	}
+	if h, found := v.cache.Get(key); found && h.asOf < v.index {
+		return h
+	}
+	return nil
+}
+
+// cachedDecoded returns a history if it is decoded already, or nil.
+func (v *recentView) cachedDecoded(key Key) *recentHistory {
+	if h := v.cached(key); h != nil && h.state == decoded {
+		return h
+	}
+	return nil
+}
+
+// decodedHistory returns a history from the cache, or nil if the caller has to read the ledger. An
+// entry notes the read, and decodes the history if it is read often.
+func (r *eventReader) decodedHistory(key Key) *recentHistory {
+	h := r.recent.cached(key)
+	switch {
+	case !r.recent.mayFill:
+	case h == nil:
+		r.recent.put(key, &recentHistory{state: counted, reads: 1})
+	case h.state == counted && h.reads < readsBeforeDecoding:
+		h.reads++
+	case h.state == counted:
+		h = r.decode(key)
+		r.recent.put(key, h)
+	}
+
+	if h == nil || h.state != decoded {
+		return nil
+	}
+	return h
+}
+
+// decode reads a history for the cache. It charges nothing, because the budget of an entry must not
+// depend on the cache. It leaves a failure of the ledger to the read that follows.
+func (r *eventReader) decode(key Key) *recentHistory {
+	failed := &recentHistory{state: uncached, asOf: r.recent.index - 1}
+	h := &recentHistory{state: decoded, asOf: r.recent.index - 1}
+
+	err := scanEvents(r.reader, subjectPrefix(nil, key), func(position, value []byte) error {
+		// Retained evidence leaves the ledger without a change of its subject: see removeDue.
+		stored, err := decodeEventValue(position, value)
+		h.events = append(h.events, stored)
+		if stored.retainedUntil != 0 || len(h.events) == MaxUntestedEvents {
+			h.state = uncached
+			return errStop
+		}
+		return err
+	})
+	if err != nil || h.state != decoded {
+		return failed
+	}
+
+	if h.hasEvidence, err = hasEvidenceIn(r.reader, key); err != nil {
+		return failed
+	}
+	if h.links, _, err = findLinks(r.reader, key); err != nil {
+		return failed
+	}
+	return h
+}
+
+// publish updates the cache after a committed entry.
+func (c recentHistories) publish(index uint64, subjects map[Key]*pendingSubject) {
+	for key, s := range subjects {
+		h, found := c.cache.Get(key)
+		if !found || (h.state != decoded && h.state != indexed) {
+			continue
+		}
+
+		if len(s.changes) == 0 && len(s.erased) == 0 && !s.changesLinksValue() {
+			continue
+		}
+
+		if next := h.after(index, key, s); next != nil {
+			c.put(key, next)
+		} else {
+			c.cache.Delete(key)
+		}
+	}
+}
+
+// after returns the history with the changes of an entry, or nil if it can't stay cached.
+func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentHistory {
+	next := *h
+	next.asOf = index
+	if h.state == indexed {
+		for i := range s.changes {
+			if change := &s.changes[i]; !change.removed {
+				h.references.add(&change.event)
+			}
+		}
+		return &next
+	}
+
+	next.hasEvidence = h.hasEvidence || len(s.erased) > 0
+	if s.links != nil {
+		next.links = s.linksAfter()
+	}
+
+	isCopy := false
+	for i := range s.changes {
+		change := &s.changes[i]
+		if change.event.retainedUntil != 0 && !change.removed {
+			return nil
+		}
+		at, exists := slices.BinarySearchFunc(
+			next.events, change.event.eventPosition, storedEvent.compare)
+
+		// Previews may be reading the events. They don't see an event that is appended.
+		if at < len(next.events) && !isCopy {
+			next.events = slices.Clone(next.events)
+			isCopy = true
+		}
+		if exists {
+			next.events = slices.Delete(next.events, at, at+1)
+		}
+		if change.removed {
+			continue
+		}
+
+		// The cache gets what the ledger would return, and shares no memory with the command.
+		position := eventKey(nil, key, change.event.eventPosition)
+		stored, err := decodeEventValue(position, appendEventValue(nil, &change.event))
+		if err != nil {
+			return nil
+		}
+		next.events = slices.Insert(next.events, at, stored)
+	}
+
+	if len(next.events) >= MaxUntestedEvents {
+		return nil
+	}
+	return &next
+}
+
+// referenceIndex has the times of the events in a very long history that may name a form, by a hash
+// of their references. It only ever grows, so a reader has to look at the events themselves.
+type referenceIndex struct {
+	seed maphash.Seed
+
+	mu    sync.RWMutex // previews read while entries add
+	times map[uint64][]consent.Time
+}
+
+// referencesOf returns the index of a history that is too long to be decoded, or nil. An entry
+// builds it at the first call.
+func (r *eventReader) referencesOf(key Key) *referenceIndex {
+	h := r.recent.cached(key)
+	switch {
+	case h == nil:
+		return nil
+	case h.state != uncached || !r.recent.mayFill:
+		return h.references
+	}
+
+	index := &referenceIndex{seed: maphash.MakeSeed(), times: map[uint64][]consent.Time{}}
+	// A reader of its own leaves the transaction's budget and error as they are.
+	events := eventReader{reader: r.reader}
+	events.eachEvent(subjectPrefix(nil, key), namesForm, func(stored storedEvent) error {
+		index.add(&stored)
+		return nil
+	})
+	if events.err != nil {
+		return nil
+	}
+	r.recent.put(key, &recentHistory{state: indexed, asOf: r.recent.index - 1, references: index})
+	return index
+}
+
+func (x *referenceIndex) add(stored *storedEvent) {
+	reference := stored.event.Evidence.Reference
+	if reference == "" || !namesForm(stored.event.Kind) {
+		return
+	}
+
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	hash := maphash.String(x.seed, reference)
+	x.times[hash] = append(x.times[hash], stored.at)
+}
+
+// timesOf returns the sorted times at which events may have one of some references.
+func (x *referenceIndex) timesOf(references []string) (times []consent.Time) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+
+	for _, reference := range references {
+		times = append(times, x.times[maphash.String(x.seed, reference)]...)
+	}
+	slices.Sort(times)
+	return slices.Compact(times)
+}
+
+// len returns the number of references. x may be nil.
+func (x *referenceIndex) len() int {
+	if x == nil {
+		return 0
+	}
+
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return len(x.times)
+}
