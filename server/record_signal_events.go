@@ -12,10 +12,12 @@ import (
 // This file chooses the events for a statement. Pages send the same signals with every view, tabs
 // stay open for days, and a TC string has a date without a time. So the choice follows four rules:
 //
-//   - The last opt-out decides. It repeats a recorded opt-out only if nothing was allowed since.
-//   - A consent is recorded once for each string. A copy gets the time of the original.
-//   - What a string refused, a string of a later day may allow. It gets the earliest time at which
-//     that is possible, so that every later opt-out is stronger, also one that is reported late.
+//   - The last opt-out decides. Each gets a new time, because the person may have consented in
+//     between under an id that only a check names.
+//   - A consent is recorded once for each string. A copy is never newer than the original.
+//   - What a string refused or an erasure ended, a string of a later day may allow. It gets the
+//     earliest time at which that is possible, so that every later opt-out is stronger, also one
+//     that is reported late.
 //   - No string overrides Global Privacy Control or "do not sell".
 //
 // An event that equals a recorded event changes nothing, and isn't added to the history.
@@ -68,6 +70,20 @@ func repeated(recorded *consent.Event, p *consent.Permission) consent.Event {
 	return e
 }
 
+// renewing returns an opt-out that follows an equal opt-out, which may be nil. The store keeps only
+// the first and the newest of such a run. An opt-out that isn't later adds nothing.
+func renewing(e consent.Event, recorded *consent.Event, p *consent.Permission) consent.Event {
+	switch {
+	case recorded == nil:
+		return e
+	case e.OccurredAt != 0 && e.OccurredAt <= recorded.OccurredAt:
+		return repeated(recorded, p)
+	default:
+		e.Replaces = recorded.OccurredAt
+		return e
+	}
+}
+
 // refusal returns the string's refusal of a permission.
 //
 // Anna rejects all in the morning, accepts at noon, and rejects again in the evening. Both refusals
@@ -78,6 +94,7 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 	// Without the time of the click, the person refused at any time of a day. So the refusal
 	// applies from the end of that day. A time before the string's day is ignored.
 	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-clockTolerance
+	var recorded *consent.Event
 	switch {
 	case hasOwnTime && s.hasTimeOfClick():
 		e.OccurredAt = s.occurredAt
@@ -87,9 +104,7 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 		isSameString := func(known *consent.Event) bool {
 			return known.Kind == consent.Refused && known.Evidence.Reference == s.tcString.Reference
 		}
-		if recorded := h.lastWord(p, isSameString); recorded != nil {
-			return repeated(recorded, p)
-		}
+		recorded = h.lastWord(p, isSameString)
 		e.OccurredAt = min(s.stringTime+dayLength-1, s.now)
 	}
 
@@ -97,20 +112,13 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
 		e.Evidence.Source += otherDay + s.tcString.At.Format(time.DateOnly)
 	}
-	return e
+	return renewing(e, recorded, p)
 }
 
 // objection returns an objection of Global Privacy Control or "do not sell" to a permission.
 func (s *statement) objection(
 	kind consent.ObjectionKind, p *consent.Permission, h *signalHistory,
 ) consent.Event {
-	isSame := func(known *consent.Event) bool {
-		return isSignalObjection(known) && known.Objection == kind
-	}
-	if recorded := h.lastWord(p, isSame); recorded != nil {
-		return repeated(recorded, p)
-	}
-
 	e := consent.Event{
 		Kind: consent.Objected, Objection: kind,
 		Scope:    consent.Scope{Permissions: []string{p.Name}},
@@ -127,7 +135,11 @@ func (s *statement) objection(
 	if !isTimeOfString && !h.anyID(isLaterString) {
 		e.OccurredAt = s.occurredAt
 	}
-	return e.WithPlausibleTime()
+
+	isSame := func(known *consent.Event) bool {
+		return isSignalObjection(known) && known.Objection == kind
+	}
+	return renewing(e.WithPlausibleTime(), h.lastWord(p, isSame), p)
 }
 
 // hasTimeOfClick reports whether the caller sent the time at which the person answered. A time at
@@ -169,14 +181,14 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 	e := s.stringEvent(consent.Granted, p)
 	refusal := h.stringRefusal(p)
 	if s.hasTimeOfClick() && !h.hasSignalObjection(p) && !s.mayBeFromOldTab(refusal, h) {
-		e.OccurredAt = s.occurredAt
+		e.OccurredAt = min(s.occurredAt, s.firstRecordedAt(h))
 		return e
 	}
 
-	// A string of a later day overrides a string's refusal, unless the string's consent was
-	// retracted or erased.
+	// A string of a later day overrides a string's refusal and an erasure, unless the string's
+	// consent was retracted or erased.
 	recorded := s.recordedConsent(p, h)
-	at, isAllowed := s.timeAfterRefusal(refusal, p, h)
+	at, isAllowed := s.timeWithoutClick(refusal, p, h)
 	if isAllowed && (recorded == nil || !h.isTakenBack(recorded)) {
 		e.OccurredAt = at
 		e.Terms.ValidFrom = s.stringTime
@@ -190,6 +202,21 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 	e.OccurredAt = s.stringTime
 	e.Undated = true
 	return e
+}
+
+// firstRecordedAt returns the time at which a consent of the string first arrived under any id, or
+// consent.MaxTime. The click was no later than that, whatever time a replay has. Anna accepts, her
+// string is recorded without a time, and she withdraws. A second sender must not undo that.
+func (s *statement) firstRecordedAt(h *signalHistory) consent.Time {
+	first := consent.MaxTime
+	for _, events := range append(h.ids(), h.all) {
+		for i := range events {
+			if s.isConsentOfString(&events[i]) {
+				first = min(first, events[i].Recorded.At)
+			}
+		}
+	}
+	return first
 }
 
 // recordedConsent returns the string's recorded consent to a permission, or nil. Of several it
@@ -227,23 +254,32 @@ func (s *statement) mayBeFromOldTab(refusal *consent.Event, h *signalHistory) bo
 	})
 }
 
-// timeAfterRefusal returns the time for a consent without the time of the click, and whether it
-// overrides a string's refusal, which may be nil.
+// timeWithoutClick returns the time for a consent without the time of the click, and whether it
+// overrides an erasure or a string's refusal, which may be nil.
 //
 // Anna rejected all in May, and a string of June accepts. Its date may have changed for any answer
-// in it. But it has a consent where the older one had none, so she consented after the refusal.
-func (s *statement) timeAfterRefusal(
+// in it. But it has a consent where the older one had none, so she consented after the refusal. And
+// a string of a day after her erasure is none of the erased strings.
+func (s *statement) timeWithoutClick(
 	refusal *consent.Event, p *consent.Permission, h *signalHistory,
 ) (at consent.Time, isAllowed bool) {
-	if refusal == nil || !s.isOfLaterDay(refusal) {
+	if refusal != nil {
+		at = endOfRefusalDay(refusal)
+	}
+	erasedAt := h.lastErasure()
+	if erasedAt != 0 {
+		at = max(at, startOfDay(erasedAt)+dayLength)
+	}
+
+	if isOfLaterDay := at != 0 && s.stringTime >= at; !isOfLaterDay {
 		return 0, false
 	}
-	if !p.HasBasis(consent.BasisConsent) || h.hasOptOutFromElsewhere(p) {
+	if !p.HasBasis(consent.BasisConsent) || h.hasOptOutFromElsewhere(p, erasedAt) {
 		return 0, false
 	}
 
 	// A consent at midnight would be taken for a consent without a time.
-	at = endOfRefusalDay(refusal) + 1
+	at++
 
 	// A newer string renews the consent that another string has given since the refusal.
 	if last := latest(h.own, p, isStringConsent); last != nil && last.OccurredAt >= at {
@@ -258,7 +294,7 @@ func (s *statement) timeAfterRefusal(
 // lifted, because it also denies other advertising without consent, now or by a later policy.
 func (s *statement) lift(p *consent.Permission, h *signalHistory) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
-	if refusal == nil || h.hasOptOutFromElsewhere(p) {
+	if refusal == nil || h.hasOptOutFromElsewhere(p, 0) {
 		return consent.Event{}, false
 	}
 

@@ -1,0 +1,155 @@
+package server
+
+import (
+	"testing"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// These tests need a real store, which replaces renewed opt-outs and filters histories.
+
+const bannerPolicy = `
+tcf: {vendor: 755, consent: [1, 3, 4]}
+purposes:
+  ads: {profiling_for_marketing: true, gpc: objection, bases: [consent], tcf: [1, 3, 4]}
+`
+
+// banner is a cluster with the bannerPolicy.
+type banner struct {
+	*replica
+	t *testing.T
+}
+
+func (b banner) signal(
+	subject string, signals *consentv1.Signals, at time.Time,
+) *consentv1.RecordSignalResponse {
+	b.t.Helper()
+	request := &consentv1.RecordSignalRequest{Subject: subject, Signals: signals}
+	if !at.IsZero() {
+		request.OccurredAt = timestamppb.New(at)
+	}
+
+	// The next event needs a later millisecond.
+	reply := must[*consentv1.RecordSignalResponse](b.t)(b.records.RecordSignal(background(b.t), request))
+	b.waitPast(reply.GetStamp())
+	return reply
+}
+
+func (b banner) send(e *consentv1.Event) *consentv1.WriteEventsResponse {
+	b.t.Helper()
+	reply := b.write(b.t, e)
+	b.waitPast(reply.GetStamp())
+	return reply
+}
+
+func (b banner) waitPast(stamp *timestamppb.Timestamp) {
+	time.Sleep(time.Until(stamp.AsTime().Add(3 * time.Millisecond)))
+}
+
+func (b banner) allows(subject string, also ...string) bool {
+	b.t.Helper()
+	reply := must[*consentv1.CheckResponse](b.t)(b.permissions.Check(background(b.t),
+		&consentv1.CheckRequest{Subject: subject, AlsoKnownAs: also, Permissions: []string{"ads"}}))
+	return reply.GetResults()[0].GetAnswer().GetAllowed()
+}
+
+func (b banner) historyLength(subject string) int {
+	b.t.Helper()
+	return len(must[*consentv1.ListEventsResponse](b.t)(b.records.ListEvents(background(b.t),
+		&consentv1.ListEventsRequest{Subject: subject})).GetEvents())
+}
+
+func stringOf(text string, day time.Time) *consentv1.Signals {
+	return &consentv1.Signals{TcString: onDay(text, day)}
+}
+
+func occurred(e *consentv1.Event, at time.Time) *consentv1.Event {
+	e.OccurredAt = timestamppb.New(at)
+	return e
+}
+
+func TestReplayedSignals(t *testing.T) {
+	leader, _ := startCluster(t)
+	must[*consentv1.PutPolicyResponse](t)(leader.policies.PutPolicy(background(t),
+		&consentv1.PutPolicyRequest{Document: bannerPolicy}))
+
+	// A string of tomorrow is valid too, and its day can't end during the test.
+	var never time.Time
+	tomorrow := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 1)
+	withdrawal := func(subject string) *consentv1.Event {
+		return event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "ads")
+	}
+	erasure := func(subject string, at time.Time) *consentv1.Event {
+		return occurred(event(subject, consentv1.EventKind_EVENT_KIND_ERASED), at)
+	}
+
+	optOuts := map[string]*consentv1.Signals{"refusal": stringOf(refused, tomorrow), "gpc": {Gpc: true}}
+	for name, optOut := range optOuts {
+		t.Run("a second "+name+" ends the consent of a further id", func(t *testing.T) {
+			b, cookie, customer := banner{leader, t}, "cookie-"+name, "customer-"+name
+			b.signal(cookie, optOut, never)
+			first := b.historyLength(cookie)
+			b.send(occurred(grant(customer, "ads"), time.Now()))
+			if !b.allows(customer, cookie) {
+				t.Fatal("the later consent is denied")
+			}
+
+			for range 10 {
+				reply := b.signal(cookie, optOut, never)
+				if got := reply.GetRecorded()[0].GetEffect(); got != consentv1.Effect_EFFECT_UNCHANGED {
+					t.Errorf("a renewal is %v", got)
+				}
+			}
+			if b.allows(customer, cookie) {
+				t.Error("the opt-out is lost")
+			}
+			if got := b.historyLength(cookie); got != 2*first {
+				t.Errorf("%d events, want the first and the newest %d", got, first)
+			}
+		})
+	}
+
+	t.Run("a replay with a later time undoes no withdrawal", func(t *testing.T) {
+		b := banner{leader, t}
+		b.signal("ben", stringOf(agreed, tomorrow), never)
+		b.send(withdrawal("ben"))
+		b.signal("ben", stringOf(agreed, tomorrow), time.Now())
+		if b.allows("ben") {
+			t.Error("the withdrawal is lost")
+		}
+	})
+
+	for _, tt := range []struct {
+		name   string
+		before []*consentv1.Event
+		want   bool
+	}{
+		{"later", []*consentv1.Event{erasure("later", agreedAt.Add(-time.Hour))}, true},
+		{"same-day", []*consentv1.Event{erasure("same-day", agreedAt.Add(time.Hour))}, false},
+		{"withdrawn", []*consentv1.Event{
+			occurred(withdrawal("withdrawn"), agreedAt.Add(-2*time.Hour)),
+			erasure("withdrawn", agreedAt.Add(-time.Hour)),
+		}, false},
+	} {
+		t.Run("a string after an erasure: "+tt.name, func(t *testing.T) {
+			b := banner{leader, t}
+			b.write(t, tt.before...)
+			b.signal(tt.name, stringOf(agreed, agreedAt), never)
+			if got := b.allows(tt.name); got != tt.want {
+				t.Errorf("allowed %t", got)
+			}
+		})
+	}
+
+	t.Run("the reply names an opt-out that got another time", func(t *testing.T) {
+		b := banner{leader, t}
+		b.send(occurred(grant("cleo", "ads"), time.Now()))
+		reply := b.write(t, occurred(withdrawal("cleo"), agreedAt),
+			occurred(withdrawal("cleo"), time.Now().Add(-time.Minute)))
+		if got := reply.GetRedated(); len(got) != 1 || got[0] != 1 {
+			t.Errorf("redated are %v, want only the opt-out from the slow clock", got)
+		}
+	})
+}
