@@ -71,7 +71,7 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 	}
 }
 
-// maxEvents is the largest number of events that a server takes in a request.
+// maxEvents is the number of events that a server of any release takes in a request.
 const maxEvents = 1000
 
 // blockingParts are undated events with the blocking attributes of events that can also allow

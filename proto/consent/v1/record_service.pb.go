@@ -274,8 +274,12 @@ type WriteEventsResponse struct {
 	// confirms all unconfirmed consents to its permissions, and may be an old one that was sent again.
 	// So send the reference of the form.
 	UnclearConfirmations []uint32 `protobuf:"varint,9,rep,packed,name=unclear_confirmations,json=unclearConfirmations,proto3" json:"unclear_confirmations,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// The indexes of blocking events that are recorded with a later time than their occurred_at: 100
+	// at most. Such an event is from a clock that was a few minutes behind, or its id has 10,000
+	// events or more. It also ends the consents up to that later time. Empty with validate_only.
+	Redated       []uint32 `protobuf:"varint,10,rep,packed,name=redated,proto3" json:"redated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteEventsResponse) Reset() {
@@ -367,6 +371,13 @@ func (x *WriteEventsResponse) GetComparison() *Comparison {
 func (x *WriteEventsResponse) GetUnclearConfirmations() []uint32 {
 	if x != nil {
 		return x.UnclearConfirmations
+	}
+	return nil
+}
+
+func (x *WriteEventsResponse) GetRedated() []uint32 {
+	if x != nil {
+		return x.Redated
 	}
 	return nil
 }
@@ -2860,7 +2871,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x04 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x123\n" +
 	"\bwait_for\x18\x05 \x01(\x0e2\x13.consent.v1.WaitForB\x03\xe0A\x01R\awaitFor\x12\x1d\n" +
 	"\acompare\x18\x06 \x01(\bB\x03\xe0A\x01R\acompare\x12\x1f\n" +
-	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\xef\x03\n" +
+	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\x8e\x04\n" +
 	"\x13WriteEventsResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x121\n" +
 	"\aeffects\x18\x02 \x03(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\aeffects\x125\n" +
@@ -2873,7 +2884,9 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"comparison\x18\b \x01(\v2\x16.consent.v1.ComparisonB\x03\xe0A\x03R\n" +
 	"comparison\x128\n" +
-	"\x15unclear_confirmations\x18\t \x03(\rB\x03\xe0A\x03R\x14unclearConfirmations\"\x80\x01\n" +
+	"\x15unclear_confirmations\x18\t \x03(\rB\x03\xe0A\x03R\x14unclearConfirmations\x12\x1d\n" +
+	"\aredated\x18\n" +
+	" \x03(\rB\x03\xe0A\x03R\aredated\"\x80\x01\n" +
 	"\n" +
 	"Comparison\x12<\n" +
 	"\bsubjects\x18\x01 \x03(\v2\x1b.consent.v1.ComparedSubjectB\x03\xe0A\x03R\bsubjects\x124\n" +

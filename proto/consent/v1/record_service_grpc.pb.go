@@ -41,7 +41,7 @@ const (
 // majority of the voters. UNAVAILABLE with the reason OUTCOME_UNKNOWN means that the write may or
 // may not have happened: repeat it with the same request id.
 type RecordServiceClient interface {
-	// WriteEvents writes 1 to 1,000 events of one tenant: all of them or none.
+	// WriteEvents writes 1 to 5,000 events about up to 1,000 ids of one tenant: all or none.
 	WriteEvents(ctx context.Context, in *WriteEventsRequest, opts ...grpc.CallOption) (*WriteEventsResponse, error)
 	// RecordUses writes the use of a permission at one time for many ids.
 	RecordUses(ctx context.Context, in *RecordUsesRequest, opts ...grpc.CallOption) (*RecordUsesResponse, error)
@@ -191,7 +191,7 @@ func (c *recordServiceClient) ListEvents(ctx context.Context, in *ListEventsRequ
 // majority of the voters. UNAVAILABLE with the reason OUTCOME_UNKNOWN means that the write may or
 // may not have happened: repeat it with the same request id.
 type RecordServiceServer interface {
-	// WriteEvents writes 1 to 1,000 events of one tenant: all of them or none.
+	// WriteEvents writes 1 to 5,000 events about up to 1,000 ids of one tenant: all or none.
 	WriteEvents(context.Context, *WriteEventsRequest) (*WriteEventsResponse, error)
 	// RecordUses writes the use of a permission at one time for many ids.
 	RecordUses(context.Context, *RecordUsesRequest) (*RecordUsesResponse, error)
