@@ -1,0 +1,50 @@
+// Package simulate tests long, ordinary histories. It plays three years of a shop against a server
+// and a replica, and compares the answers with a naive oracle every night. It complements
+// store/enumerate, which tries all short histories.
+//
+// People answer the banner at each visit, save their preferences, order, log in and out, change
+// their address, and have their data erased. The shop delivers some events late or twice, its CRM
+// replays what it knows, and the policy changes every 30 days. The server's clock follows the
+// simulated time, so arrival times and expiries are real.
+//
+// The shop is played once for each way to date events:
+//
+//	true     Each event has its true time. Any event may arrive late, twice and out of order.
+//	stamped  As the SDKs send: an event that allows has the sender's time and stamped, and an
+//	         opt-out has no time. Consents may arrive late or twice.
+//	none     No event has a time. Events arrive in order, and consents may arrive again.
+//
+// # What to read
+//
+// Begin with oracle_test.go: the last thing that a person really said decides. The other files,
+// without their _test.go:
+//
+//	people    what people do
+//	delivery  how and when their statements reach the server
+//	crm       what the CRM replays
+//	policy    the shop's permissions
+//	replica   the server, and its clock
+//	simulate  the test, and the course of a day
+//	report    what a failure prints
+//
+// # How to run it
+//
+//	go test ./server/simulate -short         # a few people for 400 days, as make test does
+//	go test ./server/simulate                # three years, as .ci/run does
+//	go test ./server/simulate -people 200 -days 2000 -run TestShop/stamped
+//	go test ./server/simulate -v -person 7   # one person, with a trace of all calls
+//
+// CONSENTD_SEED repeats a run. A person's life depends only on the seed and on the person's number,
+// so it is the same alone, in a crowd, and in a shorter run.
+//
+// # When it fails
+//
+// A failure prints the earliest wrong answer of each kind, the calls that led to it, and the
+// command that replays the person. The manual decides whether the product or the oracle is wrong.
+// Never teach the oracle a bug.
+//
+// # Limits
+//
+// There is one replica, and nothing fails. A replica doesn't trust a clock that jumps unless other
+// replicas confirm it, so it never removes evidence or request ids that are due.
+package simulate
