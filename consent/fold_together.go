@@ -23,7 +23,8 @@ func (e *Event) FoldsTogether() bool {
 }
 
 // FoldTogether is FoldLate for several events, and folds the history only once. Each event has to
-// be one that FoldsTogether. The record doesn't depend on their order, unless they have equal times.
+// be one that FoldsTogether. The record doesn't depend on their order, unless they have equal
+// times.
 //
 // An event that follows the history and the events before it has the effect that it would have
 // alone. Any other event is Applied only if the new record still shows it.

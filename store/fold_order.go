@@ -29,7 +29,7 @@ func (txn *entryTxn) foldEvents(
 
 		// A link that exists is stored again, because a late unlink or a retraction may change its
 		// meaning. That can't happen to the link of an id with itself.
-		if linkExists != nil && linkExists[i] && linksNobody(&keyed.Event) {
+		if i < len(linkExists) && linkExists[i] && linksNobody(&keyed.Event) {
 			effects[i] = consent.Unchanged
 			continue
 		}
@@ -64,13 +64,14 @@ func linksNobody(event *consent.Event) bool {
 // maxSwitches is the number of events that putConsentsFirst sorts at once.
 const maxSwitches = 256
 
-// putConsentsFirst moves consents before the opt-outs that the same id has sent with them. A page of
-// switches sends both with one time. The timeline has the opt-outs last, so a consent that is folded
-// after them would be late. No consent passes an opt-out of its own permission, so no effect changes.
+// putConsentsFirst moves consents before the opt-outs that the same id has sent with them. A page
+// of switches sends both with one time. The timeline has the opt-outs last, so a consent that is
+// folded after them would be late. No consent passes an opt-out of its own permission, so no effect
+// changes.
 func putConsentsFirst(folds []eventFold) {
 	for start := 0; start < len(folds); {
-		end := start + 1
-		for end < len(folds) && end-start < maxSwitches && joinsSwitches(folds[start:end], &folds[end]) {
+		end, limit := start+1, min(len(folds), start+maxSwitches)
+		for end < limit && joinsSwitches(folds[start:end], &folds[end]) {
 			end++
 		}
 
@@ -90,7 +91,8 @@ func joinsSwitches(earlier []eventFold, next *eventFold) bool {
 	}
 
 	return event.IsDenial() || !slices.ContainsFunc(earlier, func(f eventFold) bool {
-		return f.event().IsDenial() && slices.ContainsFunc(event.Scope.Permissions, f.event().Covers)
+		optOut := f.event()
+		return optOut.IsDenial() && slices.ContainsFunc(event.Scope.Permissions, optOut.Covers)
 	})
 }
 

@@ -227,7 +227,8 @@ func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.Fold
 
 	retractedBy := consent.Retractions(history)
 	for i := range history {
-		if history[i].Kind != consent.Retracted && (retractedBy == nil || retractedBy[i] < 0) {
+		isRetracted := i < len(retractedBy) && retractedBy[i] >= 0
+		if history[i].Kind != consent.Retracted && !isRetracted {
 			timeline = append(timeline, &history[i])
 		}
 	}

@@ -32,8 +32,8 @@ func isLinkOf(a, b *KeyedEvent) bool {
 		slices.Equal(a.Event.Linked, ids) && slices.Equal(b.Event.Linked, ids)
 }
 
-// isOnlyChange reports whether the entry has done nothing to a subject but add an event that follows
-// its history.
+// isOnlyChange reports whether the entry has done nothing to a subject but add an event that
+// follows its history.
 func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 	isPlain := s.record.ReassignedAt() == 0 && (s.links == nil || !s.links.relinked)
 	return isPlain && len(s.changes) == 1 && s.changes[0].event.event == event &&
@@ -73,7 +73,9 @@ func (txn *entryTxn) joinGroup(added, member *KeyedEvent) bool {
 	}
 
 	hasLeft := false
-	isEnd := func(kind consent.EventKind) bool { return kind.ChangesLinks() && kind != consent.Linked }
+	isEnd := func(kind consent.EventKind) bool {
+		return kind == consent.Unlinked || kind == consent.Retracted
+	}
 	txn.eachEventAfterChanges(member.Key, consent.MinTime, isEnd, func(*storedEvent) bool {
 		hasLeft = true
 		return false

@@ -2,8 +2,8 @@
 // their histories.
 //
 // A node of the graph is one id in one of its periods: see consent.LinkPeriod. A link joins the
-// periods that have its set of ids, and a group is a connected component. An app that unlinks its id
-// at each logout has thousands of periods in one group, so each group is resolved only once.
+// periods that have its set of ids, and a group is a connected component. An app that unlinks its
+// id at each logout has thousands of periods in one group, so each group is resolved only once.
 package linkgraph
 
 import (
@@ -95,8 +95,8 @@ type group struct {
 	seenIn   int // the last call of groupsOf that has returned the group
 }
 
-// AppendLinks appends the links of an id in the order of Compare. Two ids are linked until the first
-// of them leaves. Of several such times, the latest applies.
+// AppendLinks appends the links of an id in the order of Compare. Two ids are linked until the
+// first of them leaves. Of several such times, the latest applies.
 func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
 	// An id that has left is alone in its current period.
 	isAlone := func(found *group) bool { return len(found.lastEnds) == 1 }
@@ -161,8 +161,8 @@ func (g *Graph) Connected(key Key) (keys []Key) {
 // IsLinked reports whether the current period of an id has a link of exactly some ids.
 func (g *Graph) IsLinked(key Key, ids []Key) bool { return g.idOf(key).periods[0].Has(ids) }
 
-// Ends returns the end of each period in which two ids were in one group. Such a period ends as soon
-// as either id leaves.
+// Ends returns the end of each period in which two ids were in one group. Such a period ends as
+// soon as either id leaves.
 func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 	nodes := g.idOf(key).nodes
 	for i := range nodes {
@@ -348,9 +348,9 @@ func (g *Graph) stretchOf(s *set, n *node) *stretch {
 	return &s.stretches[reunionsBeforeEnd]
 }
 
-// reunionsOf returns the sorted times at which the ids of a set were linked again after each of them
-// had left. Anna's phone and laptop were once in a group with the family's tablet, and both were
-// unlinked. A new link of phone and laptop must not bring the tablet back.
+// reunionsOf returns the sorted times at which the ids of a set were linked again after each of
+// them had left. Anna's phone and laptop were once in a group with the family's tablet, and both
+// were unlinked. A new link of phone and laptop must not bring the tablet back.
 //
 // Each history has to show the same link as its first since the unlink. In doubt there is no
 // reunion, and the ids share more.

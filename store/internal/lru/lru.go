@@ -72,5 +72,6 @@ func (c *Cache[K, V]) remove(key K) {
 }
 
 func itemOf[K comparable, V any](element *list.Element) *item[K, V] {
-	return element.Value.(*item[K, V]) //nolint:forcetypeassert // only Put adds elements
+	found, _ := element.Value.(*item[K, V]) // only Put adds elements
+	return found
 }
