@@ -12,8 +12,8 @@ import (
 // This file chooses the events for a statement. Pages send the same signals with every view, tabs
 // stay open for days, and a TC string has a date without a time. So the choice follows four rules:
 //
-//   - The last opt-out decides. Each gets a new time, because the person may have consented in
-//     between under an id that only a check names.
+//   - The last opt-out decides. A repeated one gets a new time if anybody has consented since,
+//     because that may be the same person under an id that only a check names.
 //   - A consent is recorded once for each string. A copy is never newer than the original.
 //   - What a string refused or an erasure ended, a string of a later day may allow. It gets the
 //     earliest time at which that is possible, so that every later opt-out is stronger, also one
@@ -71,12 +71,16 @@ func repeated(recorded *consent.Event, p *consent.Permission) consent.Event {
 }
 
 // renewing returns an opt-out that follows an equal opt-out, which may be nil. The store keeps only
-// the first and the newest of such a run. An opt-out that isn't later adds nothing.
-func renewing(e consent.Event, recorded *consent.Event, p *consent.Permission) consent.Event {
+// the first and the newest of such a run. An opt-out adds nothing if it isn't later, or if there is
+// no consent since for it to end.
+func (h *signalHistory) renewing(
+	e consent.Event, recorded *consent.Event, p *consent.Permission,
+) consent.Event {
 	switch {
 	case recorded == nil:
 		return e
-	case e.OccurredAt != 0 && e.OccurredAt <= recorded.OccurredAt:
+	case e.OccurredAt != 0 && e.OccurredAt <= recorded.OccurredAt,
+		h.lastAllowing <= recorded.OccurredAt:
 		return repeated(recorded, p)
 	default:
 		e.Replaces = recorded.OccurredAt
@@ -112,7 +116,7 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
 		e.Evidence.Source += otherDay + s.tcString.At.Format(time.DateOnly)
 	}
-	return renewing(e, recorded, p)
+	return h.renewing(e, recorded, p)
 }
 
 // objection returns an objection of Global Privacy Control or "do not sell" to a permission.
@@ -139,7 +143,7 @@ func (s *statement) objection(
 	isSame := func(known *consent.Event) bool {
 		return isSignalObjection(known) && known.Objection == kind
 	}
-	return renewing(e.WithPlausibleTime(), h.lastWord(p, isSame), p)
+	return h.renewing(e.WithPlausibleTime(), h.lastWord(p, isSame), p)
 }
 
 // hasTimeOfClick reports whether the caller sent the time at which the person answered. A time at

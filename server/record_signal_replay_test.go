@@ -91,12 +91,18 @@ func TestReplayedSignals(t *testing.T) {
 			b, cookie, customer := banner{leader, t}, "cookie-"+name, "customer-"+name
 			b.signal(cookie, optOut, never)
 			first := b.historyLength(cookie)
+			b.signal(cookie, optOut, never)
+			if got := b.historyLength(cookie); got != first {
+				t.Errorf("%d events although nobody has consented, want %d", got, first)
+			}
+
 			b.send(occurred(grant(customer, "ads"), time.Now()))
 			if !b.allows(customer, cookie) {
 				t.Fatal("the later consent is denied")
 			}
 
 			for range 10 {
+				b.send(occurred(grant(customer, "ads"), time.Now()))
 				reply := b.signal(cookie, optOut, never)
 				if got := reply.GetRecorded()[0].GetEffect(); got != consentv1.Effect_EFFECT_UNCHANGED {
 					t.Errorf("a renewal is %v", got)

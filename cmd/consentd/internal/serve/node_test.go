@@ -72,7 +72,7 @@ func callsWhileStarting() []startingCall {
 			Permissions: []string{"crm_storage"},
 			Questions:   []*consentv1.CheckQuestion{{Subject: "anna"}},
 		}}},
-		{permissions + "BatchCheck", invalidArgument + "questions: send 1 to 10000, not 0",
+		{permissions + "BatchCheck", invalidArgument + "questions: send 1 to 50000, not 0",
 			[]proto.Message{&consentv1.BatchCheckRequest{}}},
 		{permissions + "CheckSegment", notReady, []proto.Message{
 			&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
@@ -95,7 +95,7 @@ func callsWhileStarting() []startingCall {
 			Events:  []*consentv1.Event{withdrawal},
 			WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE,
 		}}},
-		{records + "WriteEvents", invalidArgument + "events: send 1 to 1000 in a call, not 0",
+		{records + "WriteEvents", invalidArgument + "events: send 1 to 5000 in a call, not 0",
 			[]proto.Message{&consentv1.WriteEventsRequest{}}},
 		{records + "RecordUses", notReady, []proto.Message{
 			&consentv1.RecordUsesRequest{Subjects: subjects, Permission: "crm_storage"},
