@@ -41,14 +41,18 @@ type LinkedHistory interface {
 func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 	r := slices.Clone(id.Record)
 	own := newOwnForms(id, t.Names)
-	records := make([]Record, len(others))
+	records := make([]Record, len(others), len(others)+1)
 	for i, other := range others {
 		r = r.withDenialsOf(other.Record, t, newFormMatcher(own, other))
 		records[i] = other.Record
 	}
 
 	// The submissions come last, because they may push the id's own submissions out of the record.
-	return r.withSubmissionsOf(records...)
+	r = r.withSubmissionsOf(records...)
+	if len(r.submissionTimes()) < maxSubmissions {
+		return r // no form is forgotten
+	}
+	return r.withLastFormsOf(append(records, id.Record), t)
 }
 
 // IsAffectedBy reports whether a change of another id may change a decision of this id, given its
@@ -95,11 +99,13 @@ func (r Record) hasSameGrants(other Record) bool {
 }
 
 // blocksLike reports whether two records give another id the same blocking events, liftings and
-// limits.
+// limits. An invalidation isn't shared, but ends the copies of a consent.
 func (r Record) blocksLike(other Record, t *Tenant) bool {
+	const invalidations = factKind(MarkInvalidated)
 	return slices.Equal(r.sharedDenials(nil, t), other.sharedDenials(nil, t)) &&
 		slices.Equal(r.sharedLimits().facts(), other.sharedLimits().facts()) &&
 		slices.Equal(r.liftings(), other.liftings()) &&
+		slices.Equal(r.factsOf(invalidations), other.factsOf(invalidations)) &&
 		r.subjectTime(firstReplacedOptOut) == other.subjectTime(firstReplacedOptOut)
 }
 
