@@ -33,8 +33,7 @@ func isOldEvent(event *consent.Event, now consent.Time) bool {
 	return hasOldTime && event.FoldsTogether() && !linksNobody(event)
 }
 
-// oldEvents returns the positions of each subject's old events. A subject with a retraction has
-// none, because the retraction may decide whether they are erased.
+// oldEvents returns the positions of each subject's old events.
 func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 	if len(w.Events) < minTogether {
 		return nil
@@ -46,16 +45,11 @@ func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 			positions[keyed.Key] = append(positions[keyed.Key], i)
 		}
 	}
-	for i := range w.Events {
-		if keyed := &w.Events[i]; keyed.Event.Kind == consent.Retracted {
-			delete(positions, keyed.Key)
-		}
-	}
 	return positions
 }
 
-// foldOldEvents folds the old events of each subject that has many, and sets their effects. The
-// effects of all other events stay zero.
+// foldOldEvents folds the old events and the retractions of each subject that has many old events,
+// and sets their effects. The effects of all other events stay zero.
 func (txn *entryTxn) foldOldEvents(
 	w *WriteCommand, folds []eventFold, tenant *consent.Tenant, effects []consent.Effect,
 ) {
@@ -65,6 +59,13 @@ func (txn *entryTxn) foldOldEvents(
 		isFirst := len(positions) > 0 && positions[0] == i
 		if !isFirst || !txn.isBackfill(w, positions) {
 			continue
+		}
+
+		// A retraction may decide whether the old events are erased.
+		for j := range folds {
+			if f := &folds[j]; f.key == w.Events[i].Key && f.event().Kind == consent.Retracted {
+				effects[j] = txn.fold(f, tenant)
+			}
 		}
 
 		txn.loop.Pace()

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -204,5 +205,50 @@ func TestUndoKeepsBackfilledDuplicate(t *testing.T) {
 	}})
 	if got := len(f.timesOf(anna)); got != 100 {
 		t.Errorf("%d events are left, want the 100 of the later write", got)
+	}
+}
+
+// TestBackfillWithRetraction retracts an erasure in the call that brings the events before it.
+func TestBackfillWithRetraction(t *testing.T) {
+	t.Parallel()
+	anna := nthKey(1)
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.mustPutPolicy([]byte(backfillPolicy), "")
+	f.admitted(KeyedEvent{anna, event(consent.Erased, 0)})
+
+	events := append(threeYears(anna), KeyedEvent{anna, f.retractionOfLast(anna, consent.Erased)})
+	slices.Reverse(events[:len(events)-1])
+	if r := f.admitted(events...); r.Err != nil {
+		t.Fatal(r.Err)
+	}
+	if got, want := len(f.timesOf(anna)), len(events)+1; got != want || !f.allows(anna, "ads") {
+		t.Errorf("%d events, want %d and a consent to ads", got, want)
+	}
+	if !f.replaysAlike() {
+		t.Error("another state than with whole histories")
+	}
+}
+
+// TestBackfillOfRotatedTokens links and unlinks more ids than a group may have at once.
+func TestBackfillOfRotatedTokens(t *testing.T) {
+	t.Parallel()
+	const weeks = 3 * 52
+	anna := nthKey(1)
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.mustPutPolicy([]byte(backfillPolicy), "")
+
+	history := func(linkedFor consent.Time) (events []KeyedEvent) {
+		for week := range uint64(weeks) {
+			token, at := nthKey(2+week), firstStamp-consent.Time(1+week)*7*24*hour
+			events = append(events, linkEvents(at, anna, token)...)
+			events = append(events, KeyedEvent{token, event(consent.Unlinked, at+linkedFor)})
+		}
+		return events
+	}
+	if r := f.admitted(history(-hour)...); !errors.Is(r.Err, consent.ErrTooManyLinks) {
+		t.Errorf("with each unlink before its link: %v", r.Err)
+	}
+	if r := f.admitted(history(hour)...); r.Err != nil || !f.replaysAlike() {
+		t.Errorf("error %v, or another state than with whole histories", r.Err)
 	}
 }
