@@ -58,7 +58,8 @@ check cara@example.com newsletter/email
 check dora@example.com newsletter/email
 `
 
-// backupCommands decode stored events, so they need the command line of the server's version.
+// backupCommands decode stored records and events. Command lines before 0.5.0 can't read today's
+// events.
 const backupCommands = `
 cluster backup TEMP/online.backup -o json
 cluster inspect TEMP/online.backup -o json
@@ -88,13 +89,19 @@ func TestReleasedCommands(t *testing.T) {
 				t.Fatal(err)
 			}
 			release := clitest.Program(func() (string, error) { return path, nil })
-			want := runEverydayCommands(t, release, release, shop)
+			want := runEverydayCommands(t, programs{release, release, release}, shop)
 
-			for name, commandLine := range map[string]clitest.Program{
-				"today's command line": clitest.Plain, "the release's command line": release,
+			today := clitest.Plain
+			older := programs{commandLine: release, backup: release, server: today}
+			if commit == released.Fifth {
+				older.backup = today // see backupCommands
+			}
+
+			for name, with := range map[string]programs{
+				"today's command line": {today, today, today}, "the release's command line": older,
 			} {
 				t.Run(name, func(t *testing.T) {
-					for i, got := range runEverydayCommands(t, commandLine, clitest.Plain, shop) {
+					for i, got := range runEverydayCommands(t, with, shop) {
 						if err := want[i].checkKeptBy(got); err != nil {
 							t.Errorf("consentd %s: %v\nreleased: %+v\ntoday: %+v",
 								got.command, err, want[i].Result, got.Result)
@@ -106,6 +113,13 @@ func TestReleasedCommands(t *testing.T) {
 	}
 }
 
+// programs are the versions that take part in a run of the scripts.
+type programs struct {
+	commandLine clitest.Program // runs everydayCommands
+	backup      clitest.Program // runs backupCommands
+	server      clitest.Program // serves, and runs offlineCommands
+}
+
 // commandResult is the result of a line of a script.
 type commandResult struct {
 	clitest.Result
@@ -114,9 +128,7 @@ type commandResult struct {
 }
 
 // runEverydayCommands runs the scripts against a new replica.
-func runEverydayCommands(
-	t *testing.T, commandLine, server clitest.Program, shop string,
-) (results []commandResult) {
+func runEverydayCommands(t *testing.T, with programs, shop string) (results []commandResult) {
 	t.Helper()
 	temp := clitest.ShortDir(t)
 	writeText(t, filepath.Join(temp, "policy.yaml"), everydayPolicy)
@@ -124,7 +136,7 @@ func runEverydayCommands(
 		"email,name\nanna@example.com,Anna\nben@example.com,Ben\nute.falk@example.com,Ute\n")
 
 	addr := "unix://" + filepath.Join(temp, "s.sock")
-	replica := server.Start(t, addr, "serve", "--listen", addr, "--ops-listen", "127.0.0.1:0",
+	replica := with.server.Start(t, addr, "serve", "--listen", addr, "--ops-listen", "127.0.0.1:0",
 		"--data-dir", filepath.Join(temp, "data"), "--node-id", "n1",
 		"--pseudonym-key-file", clitest.NewKey(t, temp))
 	replica.WaitReady(t)
@@ -145,10 +157,10 @@ func runEverydayCommands(
 		}
 	}
 
-	run(commandLine, everydayCommands, false)
-	run(server, backupCommands, false)
+	run(with.commandLine, everydayCommands, false)
+	run(with.backup, backupCommands, false)
 	replica.Stop(t)
-	run(server, offlineCommands, true)
+	run(with.server, offlineCommands, true)
 	return results
 }
 

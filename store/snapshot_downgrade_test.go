@@ -1,0 +1,150 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+)
+
+// downgradedStream returns the stream of a store for the command line of 0.5.0.
+func downgradedStream(t *testing.T, s *Store) []byte {
+	t.Helper()
+	snapshot, err := s.LatestSnapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer snapshot.Close() //nolint:errcheck // it was only read
+
+	var stream bytes.Buffer
+	if _, err := snapshot.WriteFor(consent.SeventhRules, &stream); err != nil {
+		t.Fatal(err)
+	}
+	contents, err := Inspect(bytes.NewReader(stream.Bytes()))
+	if err != nil || contents.Rules > consent.SeventhRules {
+		t.Fatalf("the stream needs rules %d: %v", contents.Rules, err)
+	}
+	return stream.Bytes()
+}
+
+// restoreAndRefold restores a stream, and then folds records again as a leader does.
+func (f *feeder) restoreAndRefold(stream []byte) {
+	f.tb.Helper()
+	f.replace(f.tb, restoredEpoch, stream)
+	if !f.store.MayNeedRefold() {
+		return
+	}
+
+	subjects, _, err := f.store.SubjectsToRefold(nil, 100)
+	if err != nil {
+		f.tb.Fatal(err)
+	}
+	for _, key := range subjects {
+		f.mustApply(Command{Refold: &RefoldCommand{Subjects: []Key{key}}})
+	}
+}
+
+// ownRecord returns a subject's record without the facts of linked ids.
+func (f *feeder) ownRecord(key Key) consent.Record {
+	f.tb.Helper()
+	if record := f.record(key); len(record) == 0 || !record.HasLinks() {
+		return record
+	}
+
+	links, err := readLinks(f.store.state.Load().ledger.db, key)
+	if err != nil {
+		f.tb.Fatal(err)
+	}
+	return links.own
+}
+
+// TestDowngradedStreamIsRefolded restores the histories that the last release answers wrongly.
+func TestDowngradedStreamIsRefolded(t *testing.T) {
+	t.Parallel()
+	for _, tt := range wrongAnswers {
+		for _, replaces := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, replace %t", tt.name, replaces), func(t *testing.T) {
+				source := newRegular(t)
+				source.linkIDs()
+				tt.write(source)
+				stream := downgradedStream(t, source.store)
+
+				target := newRegular(t)
+				target.stamp = source.stamp
+				if replaces {
+					target.store, target.log = source.replay(source.index()), slices.Clone(source.log)
+				}
+				target.restoreAndRefold(stream)
+
+				if got := target.allows(target.address, tt.permission); got != tt.want {
+					t.Errorf("allowed %t, want %t", got, tt.want)
+				}
+				for _, key := range []Key{source.customer, source.address} {
+					if got, want := target.record(key), source.record(key); !got.EqualFacts(want) {
+						t.Errorf("the record of %v is %x, want %x", key, got, want)
+					}
+				}
+			})
+		}
+	}
+}
+
+// TestDowngradedStreamLosesNothing restores random states from a downgraded stream and from a
+// complete one, into a new store or over later events. Events and answers have to be equal.
+func TestDowngradedStreamLosesNothing(t *testing.T) {
+	t.Parallel()
+	const subjects = 4
+	rapid.Check(t, func(rt *rapid.T) {
+		source := newFeederFor(t, rt)
+		source.putRestored(0)
+		drawKey := func() Key { return nthKey(rapid.Uint64Range(1, subjects).Draw(rt, "subject")) }
+		write := func(label string, most int) {
+			for range rapid.IntRange(0, most).Draw(rt, label) {
+				command := source.command(drawKey(), drawAnyFact(rt))
+				if rapid.IntRange(0, 4).Draw(rt, "what") == 0 {
+					command.Write.Events = linkEvents(0, drawKey(), drawKey())
+				}
+				source.apply(command)
+			}
+		}
+
+		write("events before", 20)
+		complete, downgraded := snapshotOf(t, source.store), downgradedStream(t, source.store)
+		write("events since", 5)
+
+		replaces := rapid.Bool().Draw(rt, "replace")
+		restore := func(stream []byte) *feeder {
+			target := newFeederFor(t, rt)
+			target.stamp = source.stamp
+			if replaces {
+				target.log = slices.Clone(source.log)
+				target.applyLog(target.store, target.index())
+			}
+			target.restoreAndRefold(stream)
+			return target
+		}
+		want, got := restore(complete), restore(downgraded)
+
+		now := got.stamp + 1
+		if diff := cmp.Diff(want.answers(subjects, now), got.answers(subjects, now)); diff != "" {
+			rt.Fatalf("answers (-complete +downgraded):\n%s", diff)
+		}
+		for n := range uint64(subjects) {
+			key := nthKey(n + 1)
+			diff := cmp.Diff(history(t, want.store, key), history(t, got.store, key))
+			if diff != "" {
+				rt.Fatalf("history of %v (-complete +downgraded):\n%s", key, diff)
+			}
+
+			// Served records aren't compared, because they depend on when they were last merged.
+			// Nor are the hashes of forms: a refold lacks the hash of an erased use.
+			if got, want := got.ownRecord(key), want.ownRecord(key); !got.EqualForDecisions(want) {
+				rt.Fatalf("the record of %v is %x, want %x", key, got, want)
+			}
+		}
+	})
+}
