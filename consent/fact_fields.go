@@ -191,8 +191,11 @@ func (f *foldState) isOldFact(
 		// A fact that takes permissions away always applies.
 		return false
 	case restated.repeated.has(field):
-		// The source only repeats its last value.
-		return true
+		// The source only repeats its last value. But a contract that was taken for an erased one
+		// applies together with a new sale.
+		wasDropped := field == fieldContract && recorded.value(field) == 0 && f.mayBeErased(field)
+		isNewSale := !restated.repeated.has(fieldLastSale) && f.hasSaleSinceErasure(event)
+		return !wasDropped || !isNewSale
 	case !overwrites:
 		// The remaining cases protect another value in the record, and there is none.
 		return false

@@ -61,6 +61,15 @@ var wrongAnswers = []struct {
 		order := consent.Attributes{ContractActive: new(true), LastSale: &sale}
 		r.send(KeyedEvent{r.address, factsFrom("shop", 0, order)})
 	}},
+	{"the order follows a sync of the erased facts", "bills", true, func(r *regular) {
+		r.send(KeyedEvent{r.address, event(consent.Erased, firstStamp-48*hour)})
+		for _, at := range []consent.Time{firstStamp - 96*hour, firstStamp - 96*hour, r.stamp, r.stamp} {
+			day := at.Std()
+			sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+			order := consent.Attributes{ContractActive: new(true), LastSale: &sale}
+			r.send(KeyedEvent{r.address, factsFrom("crm", 0, order)})
+		}
+	}},
 }
 
 func TestRefoldCorrectsAnswers(t *testing.T) {
