@@ -155,6 +155,12 @@ func (s *statement) isConsentOfString(e *consent.Event) bool {
 	return e.Kind == consent.Granted && e.Evidence.Reference == s.tcString.Reference
 }
 
+// isClickOfString reports whether a recorded event is a consent by the same string, with the time
+// of its click.
+func (s *statement) isClickOfString(e *consent.Event) bool {
+	return s.isConsentOfString(e) && !e.Undated && e.Terms.ValidFrom == 0
+}
+
 // consent returns the string's consent to a permission. It ends when the string does.
 func (s *statement) consent(p *consent.Permission, h *signalHistory) consent.Event {
 	e := s.datedConsent(p, h)
@@ -173,10 +179,7 @@ func (s *statement) consent(p *consent.Permission, h *signalHistory) consent.Eve
 // decides which opt-outs it overrides.
 func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consent.Event {
 	// The click that made the string is recorded already. A copy keeps its time.
-	isClick := func(e *consent.Event) bool {
-		return s.isConsentOfString(e) && !e.Undated && e.Terms.ValidFrom == 0
-	}
-	if click := latest(h.all, p, isClick); click != nil {
+	if click := latest(h.all, p, s.isClickOfString); click != nil {
 		return repeated(click, p)
 	}
 
@@ -185,7 +188,7 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 	e := s.stringEvent(consent.Granted, p)
 	refusal := h.stringRefusal(p)
 	if s.hasTimeOfClick() && !h.hasSignalObjection(p) && !s.mayBeFromOldTab(refusal, h) {
-		e.OccurredAt = min(s.occurredAt, s.firstRecordedAt(h))
+		e.OccurredAt = min(s.occurredAt, s.firstKnownAt(h))
 		return e
 	}
 
@@ -208,15 +211,18 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 	return e
 }
 
-// firstRecordedAt returns the time at which a consent of the string first arrived under any id, or
-// consent.MaxTime. The click was no later than that, whatever time a replay has. Anna accepts, her
-// string is recorded without a time, and she withdraws. A second sender must not undo that.
-func (s *statement) firstRecordedAt(h *signalHistory) consent.Time {
+// firstKnownAt returns the first time at which a consent of the string was given or arrived under
+// any id, or consent.MaxTime. The click was no later than that, whatever time a replay has. Anna
+// accepts, her string is recorded, and she withdraws. A second sender must not undo that.
+func (s *statement) firstKnownAt(h *signalHistory) consent.Time {
 	first := consent.MaxTime
 	for _, events := range append(h.ids(), h.all) {
 		for i := range events {
-			if s.isConsentOfString(&events[i]) {
-				first = min(first, events[i].Recorded.At)
+			switch e := &events[i]; {
+			case s.isClickOfString(e):
+				first = min(first, e.OccurredAt)
+			case s.isConsentOfString(e):
+				first = min(first, e.Recorded.At)
 			}
 		}
 	}

@@ -127,6 +127,21 @@ func TestReplayedSignals(t *testing.T) {
 		}
 	})
 
+	t.Run("nor does a replay under a linked id", func(t *testing.T) {
+		b := banner{leader, t}
+		click := agreedAt.Truncate(24 * time.Hour).Add(9 * time.Hour)
+		b.signal("device", stringOf(agreed, agreedAt), click)
+		b.send(occurred(withdrawal("device"), click.Add(time.Hour)))
+		link := event("dora", consentv1.EventKind_EVENT_KIND_LINKED)
+		link.Linked = []string{"device"}
+		b.send(link)
+
+		b.signal("dora", stringOf(agreed, agreedAt), click.Add(2*time.Hour))
+		if b.allows("dora") {
+			t.Error("the withdrawal is lost")
+		}
+	})
+
 	for _, tt := range []struct {
 		name   string
 		before []*consentv1.Event

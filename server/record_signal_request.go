@@ -188,8 +188,8 @@ func (s *statement) checkTime(r *consentv1.RecordSignalRequest) error {
 		return rpcerror.Invalid("occurred_at",
 			"%s is in the future: send the time of the person's answer", at)
 	case at < s.stringTime-clockTolerance || at > s.stringTime+dayLength+clockTolerance:
-		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s: "+
-			"send the time of the person's answer, or omit it",
+		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s "+
+			"(UTC): send the time of the person's answer, or omit it",
 			at, s.tcString.At.Format(time.DateOnly))
 	default:
 		return nil
