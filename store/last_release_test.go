@@ -119,3 +119,48 @@ func TestErasedOrderStaysErased(t *testing.T) {
 		t.Error("the replay of the erased order allows")
 	}
 }
+
+// TestOrderAfterErasureWithoutTime sends orders whose day doesn't follow the erasure's arrival.
+func TestOrderAfterErasureWithoutTime(t *testing.T) {
+	t.Parallel()
+	order := func(daysAgo consent.Time, reference string) consent.Event {
+		day := (firstStamp - daysAgo*24*hour).Std()
+		sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+		e := factsFrom("shop", 0, consent.Attributes{ContractActive: new(true), LastSale: &sale})
+		e.Evidence.Reference = reference
+		return e
+	}
+
+	for _, tt := range []struct {
+		name     string
+		erasures []consent.Rules
+		order    consent.Event
+		want     bool
+	}{
+		{"of the same day", []consent.Rules{consent.NewestRules}, order(0, "orders/2"), true},
+		{"replayed", []consent.Rules{consent.NewestRules}, order(9, "orders/1"), false},
+		{"replayed by a sync", []consent.Rules{consent.NewestRules}, order(9, "runs/7"), false},
+		{"without a reference", []consent.Rules{consent.NewestRules}, order(0, ""), false},
+		{"erased by the last release", []consent.Rules{consent.OldestRules}, order(9, "orders/1"), false},
+		{"and erased again", []consent.Rules{consent.OldestRules, consent.NewestRules},
+			order(9, "orders/1"), false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r := newRegular(t)
+			r.rules = tt.erasures[0]
+			r.send(KeyedEvent{r.address, order(9, "orders/1")})
+			for _, r.rules = range tt.erasures {
+				r.send(KeyedEvent{r.address, event(consent.Erased, 0)})
+			}
+
+			r.rules = consent.NewestRules
+			r.send(KeyedEvent{r.address, tt.order})
+			if got := r.allows(r.address, "bills"); got != tt.want {
+				t.Errorf("allowed %t", got)
+			}
+			if !r.replaysAlike() {
+				t.Error("another state than with whole histories")
+			}
+		})
+	}
+}

@@ -18,7 +18,7 @@ func downgradedStream(t *testing.T, s *Store) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer snapshot.Close() //nolint:errcheck // it was only read
+	defer snapshot.Close()
 
 	var stream bytes.Buffer
 	if _, err := snapshot.WriteFor(consent.SeventhRules, &stream); err != nil {

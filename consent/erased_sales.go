@@ -1,0 +1,51 @@
+package consent
+
+// An erasure without a time is dated by its arrival, so its day doesn't show whether a sale came
+// before it. Anna is erased in the morning, and orders again at noon. So such an erasure leaves a
+// keyed hash of each day of a sale. An order of any other day is none of the erased orders.
+
+// ErasedSales returns the keys that FoldContext.Erased has to know after an erasure without a time,
+// given the id's facts before it. previous is the time of the erasure before, or zero. If that one
+// has left no keys, the sales before it are unknown, and there are none now either.
+func (c *FoldContext) ErasedSales(facts []Event, previous, erasedAt Time) (keys []Event) {
+	if previous != 0 && !c.knowsSalesBefore(previous) {
+		return nil
+	}
+
+	for i := range facts {
+		if day := facts[i].Attributes.LastSale; day != nil {
+			keys = append(keys, saleKey(*day))
+		}
+	}
+	return append(keys, allSalesKey(erasedAt))
+}
+
+func saleKey(day Date) Event {
+	return new(Event).keyed(AttributesSet, [2]int64{int64(day.reaches(0, [2]byte{}))}, "erased sale")
+}
+
+// allSalesKey returns the key that says that each sale before an erasure has its saleKey.
+func allSalesKey(erasedAt Time) Event {
+	return new(Event).keyed(Erased, [2]int64{int64(erasedAt)}, "erased sales")
+}
+
+func (c *FoldContext) knowsSalesBefore(erasedAt Time) bool {
+	return c.Erased != nil && c.Erased(new(allSalesKey(erasedAt))) != 0
+}
+
+// hasSaleSinceErasure reports whether the event states a sale that can't be one of the erased
+// sales, whatever the event's time.
+func (f *foldState) hasSaleSinceErasure(event *Event) bool {
+	day := event.Attributes.LastSale
+	if day == nil || *day == (Date{}) || f.c.isLastRelease() {
+		return false
+	}
+	erasedAt := max(f.record.ErasedAt(), f.record.subjectTime(erasureRetracted))
+	if statedSaleDay(event) > erasedAt {
+		return true
+	}
+
+	// A sync or a list may know of old sales that were never recorded. An order has a reference.
+	isOrder := event.Evidence.Reference != "" && !event.Undated
+	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.Erased(new(saleKey(*day))) == 0
+}
