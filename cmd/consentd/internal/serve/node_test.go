@@ -72,7 +72,7 @@ func callsWhileStarting() []startingCall {
 			Permissions: []string{"crm_storage"},
 			Questions:   []*consentv1.CheckQuestion{{Subject: "anna"}},
 		}}},
-		{permissions + "BatchCheck", invalidArgument + "questions: send 1 to 50000, not 0",
+		{permissions + "BatchCheck", invalidArgument + "questions: send 1 to 10000, not 0",
 			[]proto.Message{&consentv1.BatchCheckRequest{}}},
 		{permissions + "CheckSegment", notReady, []proto.Message{
 			&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
