@@ -19,7 +19,9 @@ type LateOutcome struct {
 // which other events apply. A lifting without time and reference is a duplicate only by the order
 // of its source's events.
 func (e *Event) FoldsTogether() bool {
-	return e.Kind != Erased && e.Kind != Retracted && (!e.isBareLifting() || !e.lacksTime())
+	removesEvents := e.Kind == Erased || e.Kind == Retracted
+	dependsOnOrder := e.isBareLifting() && e.lacksTime()
+	return !removesEvents && !dependsOnOrder
 }
 
 // FoldTogether is FoldLate for several events, and folds the history only once. Each event has to

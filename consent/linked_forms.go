@@ -3,7 +3,7 @@ package consent
 import "slices"
 
 // A record has only short hashes of its newest references: see record_submissions.go. That has to
-// do for the further ids of a check, which reads no disk. Linked ids are merged by a replica, which
+// do for the aliases of a check, which reads no disk. Linked ids are merged by a replica, which
 // has their histories. So this file answers the same questions exactly, from the references
 // themselves:
 //

@@ -106,7 +106,7 @@ func TestUsesOutlastOtherIDs(t *testing.T) {
 	}
 }
 
-// TestFormsOfRegularVisitor gives a further id more forms than a record remembers.
+// TestFormsOfRegularVisitor gives an alias more forms than a record remembers.
 func TestFormsOfRegularVisitor(t *testing.T) {
 	const clicks, banner = 3 * maxSubmissions, "ads/web"
 	form := func(day int, permission, reference string) Event {

@@ -173,7 +173,7 @@ func (s *permissionService) readPast(
 }
 
 // withRecords returns an explainer without steps for the same question. It decides from other
-// records of the subject and its further ids.
+// records of the subject and its aliases.
 func (x *explainer) withRecords(records []consent.Record) *explainer {
 	return &explainer{
 		person:    x.person,

@@ -87,7 +87,7 @@ func TestReplayedSignals(t *testing.T) {
 
 	optOuts := map[string]*consentv1.Signals{"refusal": stringOf(refused, tomorrow), "gpc": {Gpc: true}}
 	for name, optOut := range optOuts {
-		t.Run("a second "+name+" ends the consent of a further id", func(t *testing.T) {
+		t.Run("a second "+name+" ends the consent of an alias", func(t *testing.T) {
 			b, cookie, customer := banner{leader, t}, "cookie-"+name, "customer-"+name
 			b.signal(cookie, optOut, never)
 			first := b.historyLength(cookie)

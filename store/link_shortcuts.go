@@ -28,16 +28,18 @@ func (txn *entryTxn) relinkDirectly(changed []*KeyedEvent) bool {
 func isLinkOf(a, b *KeyedEvent) bool {
 	ids := []Key{a.Key, b.Key}
 	slices.SortFunc(ids, compareKeys)
-	return a.Key != b.Key && a.Event.Kind == consent.Linked && b.Event.Kind == consent.Linked &&
-		slices.Equal(a.Event.Linked, ids) && slices.Equal(b.Event.Linked, ids)
+	linksBoth := func(keyed *KeyedEvent) bool {
+		return keyed.Event.Kind == consent.Linked && slices.Equal(keyed.Event.Linked, ids)
+	}
+	return a.Key != b.Key && linksBoth(a) && linksBoth(b)
 }
 
 // isOnlyChange reports whether the entry has done nothing to a subject but add an event that
 // follows its history.
 func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 	isPlain := s.record.ReassignedAt() == 0 && (s.links == nil || !s.links.relinked)
-	return isPlain && len(s.changes) == 1 && s.changes[0].event.event == event &&
-		event.OccurredAt > s.before.Newest()
+	addsOnlyEvent := len(s.changes) == 1 && s.changes[0].event.event == event
+	return isPlain && addsOnlyEvent && event.OccurredAt > s.before.Newest()
 }
 
 // leaveGroup ends the links of a subject at an unlink that follows its history. The other ids stay
