@@ -147,11 +147,13 @@ func (m plainMap) key(id string) [2]uint64 {
 // hit returns the duration of a minimal lookup in nanoseconds.
 func (m plainMap) hit(b *testing.B, ids []string) float64 {
 	b.Helper()
-	return timePerLookup(ids, func(id string) {
-		if record := m.of[m.key(id)]; len(record) == 0 || time.Now().IsZero() {
-			b.Fatal("nothing is there")
-		}
-	})
+	return timePerLookup(ids, func(id string) { m.lookUp(b, id) })
+}
+
+func (m plainMap) lookUp(b *testing.B, id string) { //nolint:thelper // Helper is slower than this
+	if record := m.of[m.key(id)]; len(record) == 0 || time.Now().IsZero() {
+		b.Fatal("nothing is there")
+	}
 }
 
 // timePerLookup returns the mean duration of lookups in nanoseconds.

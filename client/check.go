@@ -82,17 +82,20 @@ func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 
 // check asks the near cache, and then a replica if the cache can't answer.
 func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
-	if err := q.check(); err != nil {
+	var space answers.IDSpace
+	ids, err := q.checkedIDs(&space)
+	if err != nil {
 		return Answer{}, err
 	}
 
 	if c.usesNearCache() {
-		answer, err := c.near.check(ctx, c, q)
+		answer, err := c.near.check(ctx, c, q, ids)
 		if errors.Is(err, errNoDeadline) {
-			ctx, cancel := withTimeout(ctx, c.o.timeout)
 			// The cache has to wait, so the question starts again with a deadline.
+			var cancel context.CancelFunc
+			ctx, cancel = withTimeout(ctx, c.o.timeout)
 			defer cancel()
-			return c.check(ctx, q)
+			answer, err = c.near.check(ctx, c, q, ids)
 		}
 		if err == nil || !isLocalError(err) {
 			return answer, asError(err)
@@ -136,16 +139,19 @@ func (c *Client) checkAll(
 		return nil, invalid("permissions",
 			fmt.Sprintf("has %d names: ask for 1 to %d", n, answers.MaxPermissions))
 	}
-	if err := q.check(); err != nil {
+	var space answers.IDSpace
+	ids, err := q.checkedIDs(&space)
+	if err != nil {
 		return nil, err
 	}
 
 	if c.usesNearCache() {
-		results, err := c.near.checkAll(ctx, c, q, permissions)
+		results, err := c.near.checkAll(ctx, c, q, ids, permissions)
 		if errors.Is(err, errNoDeadline) {
-			ctx, cancel := withTimeout(ctx, c.o.timeout)
+			var cancel context.CancelFunc
+			ctx, cancel = withTimeout(ctx, c.o.timeout)
 			defer cancel()
-			return c.checkAll(ctx, q, permissions)
+			results, err = c.near.checkAll(ctx, c, q, ids, permissions)
 		}
 		if err == nil || !isLocalError(err) {
 			return results, asError(err)

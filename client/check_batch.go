@@ -20,7 +20,7 @@ import (
 //
 // A near cache answers a batch if it holds all of its subjects. Otherwise a replica does.
 func (c *Client) BatchCheck(ctx context.Context, questions []Question) ([]Result, error) {
-	request, bad, err := batchRequest(c.requestTenant, questions)
+	ids, bad, err := checkBatch(c.requestTenant, questions)
 	if err != nil {
 		return failedResults(len(questions), err), err
 	}
@@ -29,9 +29,10 @@ func (c *Client) BatchCheck(ctx context.Context, questions []Question) ([]Result
 	var results []Result
 	held := false
 	if c.usesNearCache() {
-		results, held = c.near.batch(ctx, c, questions, strictest)
+		results, held = c.near.batch(ctx, c, questions, ids, strictest)
 	}
 	if !held {
+		request := batchRequest(c.requestTenant, questions, bad)
 		ctx, cancel := withTimeout(withRoute(ctx), c.o.timeout)
 		defer cancel()
 		err = c.query(ctx, c.deadline(ctx), strictest, func(required consent.Consistency) error {
@@ -67,11 +68,9 @@ func strictestConsistency(questions []Question) consent.Consistency {
 	return strictest
 }
 
-// batchRequest returns the request for questions, and the errors of invalid questions by their
-// index. An invalid question keeps its place as a question without a subject, which gets no answer.
-func batchRequest(
-	tenant string, questions []Question,
-) (_ *consentv1.BatchCheckRequest, bad map[int]error, _ error) {
+// checkBatch returns the checked ids of each question, and the errors of invalid questions by their
+// index.
+func checkBatch(tenant string, questions []Question) (ids [][]string, bad map[int]error, _ error) {
 	if n := len(questions); n == 0 || n > answers.MaxQuestions {
 		return nil, nil, invalid("questions",
 			fmt.Sprintf("has %d: ask 1 to %d", n, answers.MaxQuestions))
@@ -80,17 +79,38 @@ func batchRequest(
 		return nil, nil, notText("tenant")
 	}
 
-	request := &consentv1.BatchCheckRequest{
-		Tenant: tenant, Questions: make([]*consentv1.CheckQuestion, len(questions)),
-	}
+	ids = make([][]string, len(questions))
+	all := make([]string, 0, len(questions))
 	bad = map[int]error{}
+	var space answers.IDSpace
 	for i := range questions {
 		q := &questions[i]
 		if q.SubjectType > consent.Business {
 			return nil, nil, invalid(fmt.Sprintf("questions[%d].subject_type", i), noSuchType)
 		}
-		if err := cmp.Or(q.check(), q.checkText("", nil)); err != nil {
+
+		checked, err := q.checkedIDs(&space)
+		if err = cmp.Or(err, q.checkText("", nil)); err != nil {
 			bad[i] = err
+			continue
+		}
+		all = append(all, checked...)
+		ids[i] = all[len(all)-len(checked):]
+	}
+	return ids, bad, nil
+}
+
+// batchRequest returns the request for questions. An invalid question keeps its place as a question
+// without a subject, which gets no answer.
+func batchRequest(
+	tenant string, questions []Question, bad map[int]error,
+) *consentv1.BatchCheckRequest {
+	request := &consentv1.BatchCheckRequest{
+		Tenant: tenant, Questions: make([]*consentv1.CheckQuestion, len(questions)),
+	}
+	for i := range questions {
+		q := &questions[i]
+		if bad[i] != nil {
 			request.Questions[i] = &consentv1.CheckQuestion{Permissions: []string{""}}
 			continue
 		}
@@ -101,7 +121,7 @@ func batchRequest(
 			AlsoKnownAs: q.alsoKnownAs(), Signals: q.Signals.Message(),
 		}
 	}
-	return request, bad, nil
+	return request
 }
 
 // batchOnce makes one attempt to have a replica answer a batch.

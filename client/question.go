@@ -63,39 +63,42 @@ const noSuchType = "is no type that exists: take consent.Consumer or consent.Bus
 
 var errSubjectType = invalid("subject_type", noSuchType)
 
-// check returns an error for a question that neither a replica nor the near cache could answer. A
-// subject without further ids is checked later: by the near cache when it is looked up, and by
-// checkText before it is sent.
+// check returns an error for a question that neither a replica nor the near cache could answer.
 func (q *Question) check() error {
+	_, err := q.checkedIDs(new(answers.IDSpace))
+	return err
+}
+
+// checkedIDs is check, and also returns the ids to look up. No other step of a check validates
+// them. They aren't normalized yet, because that depends on the tenant's policy.
+func (q *Question) checkedIDs(space *answers.IDSpace) ([]string, error) {
 	switch {
 	case q.Subject == "":
-		return errNobody
+		return nil, errNobody
 	case q.SubjectType > consent.Business:
-		return errSubjectType
-	case q.AlsoKnownAs == nil && q.Signals == nil:
-		return nil
+		return nil, errSubjectType
 	}
 
-	if err := q.setIDs(new(answers.Person), true); err != nil {
-		return err
+	ids, field, fault := answers.CheckIDs(space, true, q.Subject, q.alsoKnownAs())
+	switch {
+	case fault != "" && !utf8.ValidString(q.Subject):
+		return nil, notText("subject")
+	case fault != "":
+		return nil, invalid(field, fault)
+	case q.Signals == nil:
+		return ids, nil
 	}
-	switch s := q.Signals; {
-	case s == nil:
-		return nil
+	return ids, checkSignals(q.Signals)
+}
+
+func checkSignals(s *Signals) error {
+	switch {
 	case !utf8.ValidString(s.TCString):
 		return notText("signals.tc_string")
 	case !utf8.ValidString(s.GPP):
 		return notText("signals.gpp")
 	}
-	if field, fault := signals.CheckVendors(q.Signals.Vendors); fault != "" {
-		return invalid(field, fault)
-	}
-	return nil
-}
-
-// setIDs normalizes the ids of the question.
-func (q *Question) setIDs(p *answers.Person, keepCase bool) error {
-	if field, fault := p.SetIDs(keepCase, q.Subject, q.alsoKnownAs()); fault != "" {
+	if field, fault := signals.CheckVendors(s.Vendors); fault != "" {
 		return invalid(field, fault)
 	}
 	return nil
@@ -115,15 +118,10 @@ func notText(field string) error {
 	return invalid(field, "isn't valid UTF-8: convert the text first")
 }
 
-// checkText returns an error for a subject that no server can check, and for the first field of a
-// question that isn't UTF-8. On the shared stream, such a question would fail the calls of others.
+// checkText returns an error if the tenant or a permission of a question isn't UTF-8. On the shared
+// stream, such a question would fail the calls of others.
 func (q *Question) checkText(tenant string, permissions []string) error {
-	_, fault := consent.CheckableSubject(q.Subject, true)
 	switch {
-	case !utf8.ValidString(q.Subject):
-		return notText("subject")
-	case fault != "" && q.Subject != "": // a segment has no subject
-		return invalid("subject", fault)
 	case !utf8.ValidString(tenant):
 		return notText("tenant")
 	case permissions == nil && !utf8.ValidString(q.Permission):

@@ -17,35 +17,53 @@ import (
 // read one by one, and are dated by the earliest state that any was read from. If a record has
 // changed since, all are read again.
 type Person struct {
-	IDs     [1 + MaxFurtherIDs]string // normalized
+	IDs     IDSpace // normalized
 	Records [1 + MaxFurtherIDs]consent.Record
 	N       int // number of ids
 }
 
-// SetIDs normalizes the ids of a question: the subject's id and the further ids, as FurtherIDs has
-// them. If it can't use an id, it returns the field, and what is wrong with it.
-func (p *Person) SetIDs(keepCase bool, subject string, further []string) (field, fault string) {
-	if len(further) > MaxFurtherIDs {
-		return "also_known_as", fmt.Sprintf("has %d ids: give up to %d, and link lasting ones",
-			len(further), MaxFurtherIDs)
+// SetIDs validates and normalizes the ids of a question. If it can't use an id, it returns the
+// field, and what is wrong with it.
+func (p *Person) SetIDs(keepCase bool, subject string, aliases []string) (field, fault string) {
+	ids, field, fault := CheckIDs(&p.IDs, keepCase, subject, aliases)
+	p.N = len(ids)
+	return field, fault
+}
+
+// IDSpace has room for the ids of a question.
+type IDSpace = [1 + MaxFurtherIDs]string
+
+// CheckIDs validates the ids of a question, and returns them normalized: the subject's id, and the
+// aliases that FurtherIDs keeps. If it can't use an id, it returns the field, and what is wrong
+// with it.
+func CheckIDs(
+	space *IDSpace, keepCase bool, subject string, aliases []string,
+) (ids []string, field, fault string) {
+	if len(aliases) > MaxFurtherIDs {
+		return nil, "also_known_as", fmt.Sprintf(
+			"has %d ids: give up to %d, and link lasting ones", len(aliases), MaxFurtherIDs)
 	}
 
-	p.N = 1
-	if p.IDs[0], fault = subjectid.Checkable(subject, keepCase); fault != "" {
-		return "subject", fault
+	if space[0], fault = subjectid.Checkable(subject, keepCase); fault != "" {
+		return nil, "subject", fault
 	}
 
-	for i, id := range further {
+	n := 1
+	for i, id := range aliases {
+		if id == subjectid.HiddenDevice { // most iPhones send it, so no error text is built for it
+			continue
+		}
+
 		normalized, fault := subjectid.Checkable(id, keepCase)
 		switch {
 		case fault == "":
-			p.IDs[p.N] = normalized
-			p.N++
+			space[n] = normalized
+			n++
 		case !subjectid.IsHiddenDevice(id):
-			return fmt.Sprintf("also_known_as[%d]", i), fault
+			return nil, fmt.Sprintf("also_known_as[%d]", i), fault
 		}
 	}
-	return "", ""
+	return space[:n], "", ""
 }
 
 // FurtherIDs returns the further ids of a question without advertising ids of zeros. All phones

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"unicode"
 
+	"github.com/consentd/consentd/internal/test/testads"
 	"golang.org/x/text/unicode/norm"
 	"pgregory.net/rapid"
 )
@@ -579,17 +580,12 @@ func upper(text string) string {
 	}, text)
 }
 
-// BenchmarkCheckable compares with the normalization of the same ids.
 func BenchmarkCheckable(b *testing.B) {
-	for _, id := range []string{"customer-0000000001", "anna.mustermann@example.de", "K-00ABC"} {
-		b.Run(id+"/normalize", func(b *testing.B) {
-			for b.Loop() {
-				Normalize(id, false)
-			}
-		})
-		b.Run(id+"/checkable", func(b *testing.B) {
-			for b.Loop() {
-				Checkable(id, false)
+	for _, format := range testads.IDFormats {
+		ids := format.IDs(1024)
+		b.Run(format.Name, func(b *testing.B) {
+			for i := 0; b.Loop(); i++ {
+				Checkable(ids[i%len(ids)], false)
 			}
 		})
 	}

@@ -22,13 +22,26 @@ type Choice struct {
 	Purposes  []int     // with consent
 	Interests []int     // with a legitimate interest that the person didn't object to
 	Vendors   []int     // with consent, and a legitimate interest
+	Objected  []int     // of Vendors, those without a legitimate interest
 	Disclosed []int     // the vendors that the dialog listed
+
+	Restrictions []Restriction
+	UsesRanges   bool // vendors are written as ranges where that is shorter than a bit for each
 
 	DeviceNotAsked bool // the dialog didn't ask for purpose 1
 
 	// PublisherPurposes have consent for the publisher itself. Nil leaves that segment out.
 	PublisherPurposes []int
 }
+
+// Restriction is a publisher's rule for a purpose of some vendors.
+type Restriction struct {
+	Purpose, Type int
+	Vendors       []int
+}
+
+// NeedsConsent is the Type of a restriction that demands consent.
+const NeedsConsent = 1
 
 // Day returns the start of the day of a time, in UTC.
 func Day(at time.Time) time.Time { return at.UTC().Truncate(24 * time.Hour) }
@@ -53,7 +66,6 @@ func (c Choice) String() string {
 		textsAndPolicy  = "000100001101" + "000000000111" + "000100" // EN, list 7, policy 4
 		scopeNoFeatures = "10" + "000000000000"                      // for this site alone
 		germany         = "000011000100"
-		noRestrictions  = "000000000000"
 	)
 	tenths := fmt.Sprintf("%036b", c.At.UnixMilli()/100)
 	notAsked := "0"
@@ -61,11 +73,19 @@ func (c Choice) String() string {
 		notAsked = "1"
 	}
 
+	withInterest := slices.DeleteFunc(slices.Clone(c.Vendors), func(id int) bool {
+		return slices.Contains(c.Objected, id)
+	})
+	restrictions := fmt.Sprintf("%012b", len(c.Restrictions))
+	for _, r := range c.Restrictions {
+		restrictions += fmt.Sprintf("%06b%02b", r.Purpose, r.Type) + rangesOf(r.Vendors)
+	}
+
 	segments := []string{
 		encode(header + tenths + tenths + dialog + textsAndPolicy + scopeNoFeatures +
 			bitsOf(c.Purposes, purposeBits) + bitsOf(c.Interests, purposeBits) + notAsked +
-			germany + vendorBits(c.Vendors) + vendorBits(c.Vendors) + noRestrictions),
-		encode("001" + vendorBits(c.Disclosed)),
+			germany + c.vendorBits(c.Vendors) + c.vendorBits(withInterest) + restrictions),
+		encode("001" + c.vendorBits(c.Disclosed)),
 	}
 	if c.PublisherPurposes != nil {
 		own := bitsOf(c.PublisherPurposes, purposeBits) + bitsOf(c.Interests, purposeBits)
@@ -88,9 +108,31 @@ func bitsOf(members []int, size int) string {
 	return string(digits)
 }
 
-func vendorBits(ids []int) string {
+func (c Choice) vendorBits(ids []int) string {
 	last := slices.Max(append([]int{0}, ids...))
+	if ranges := rangesOf(ids); c.UsesRanges && len(ranges) < last {
+		return fmt.Sprintf("%016b1", last) + ranges
+	}
 	return fmt.Sprintf("%016b0", last) + bitsOf(ids, last)
+}
+
+// rangesOf returns the number of runs of consecutive ids, and each run.
+func rangesOf(ids []int) string {
+	var ranges strings.Builder
+	count := 0
+	for ids = slices.Sorted(slices.Values(ids)); len(ids) > 0; count++ {
+		n := 1
+		for n < len(ids) && ids[n] == ids[0]+n {
+			n++
+		}
+		if n == 1 {
+			fmt.Fprintf(&ranges, "0%016b", ids[0])
+		} else {
+			fmt.Fprintf(&ranges, "1%016b%016b", ids[0], ids[n-1])
+		}
+		ids = ids[n:]
+	}
+	return fmt.Sprintf("%012b", count) + ranges.String()
 }
 
 // encode returns binary digits in base64url, filled up to whole bytes.

@@ -1,0 +1,100 @@
+package bench_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testads"
+)
+
+// visitors is the number of different ids or requests in a benchmark of the SDK. It is too large
+// for the processor to learn the branches of each.
+const visitors = 1024
+
+// BenchmarkSDKHit measures a check that the SDK's in-process cache answers, for each format of ids,
+// and for plain ids of the same lengths. The baseline of them all is a keyed hash of a UUID, a hit
+// in a Go map, and reading the clock.
+func BenchmarkSDKHit(b *testing.B) {
+	near := dialAdServer(b)
+	uuids := testads.IDFormats[0].IDs(visitors)
+	bare := newPlainMap(uuids)
+	b.Run("map", func(b *testing.B) {
+		for i := 0; b.Loop(); i++ {
+			bare.lookUp(b, uuids[i%visitors])
+		}
+	})
+
+	for _, format := range testads.IDFormats {
+		ids := format.IDs(visitors)
+		near.runHits(b, format.Name+"/id", ids)
+		near.runHits(b, format.Name+"/plain", testads.PlainIDs(ids))
+	}
+}
+
+// BenchmarkAdRequest measures an ad server's check by the SDK's in-process cache: a UUID with an
+// alias, a TC string with publisher restrictions, 50 vendors and two permissions. The baseline is a
+// check of a UUID alone.
+func BenchmarkAdRequest(b *testing.B) {
+	near := dialAdServer(b)
+	near.runHits(b, "uuid", testads.IDFormats[0].IDs(visitors))
+
+	ctx := context.Background()
+	for _, shape := range testads.Shapes {
+		var questions []client.Question
+		for _, r := range shape.Requests(visitors) {
+			questions = append(questions, client.Question{
+				Subject: r.Subject, AlsoKnownAs: client.NewIDs(r.Alias),
+				Signals: &client.Signals{TCString: r.TCString, Vendors: r.Vendors},
+			})
+		}
+
+		runCached(b, shape.Name, func(visitor int) {
+			results, err := near.CheckAll(ctx, questions[visitor], testads.Permissions...)
+			if err != nil || results[0].AllowedVendors == nil || results[1].AllowedVendors == nil {
+				b.Fatalf("%+v, %v", results, err)
+			}
+		})
+	}
+}
+
+// dialAdServer returns a client with an in-process cache of a tenant with an ad server's policy.
+func dialAdServer(b *testing.B) sdk {
+	b.Helper()
+	node := openNode(b)
+	put := consent.PolicyPut{
+		Tenant: "ads", RequestID: newRequestID(), Document: []byte(testads.Policy),
+	}
+	if _, _, err := node.PutPolicy(b.Context(), put); err != nil {
+		b.Fatal(err)
+	}
+	return dialNear(b, node, client.WithTenant("ads"))
+}
+
+// runHits runs a benchmark of checks of one id each.
+func (s sdk) runHits(b *testing.B, name string, ids []string) {
+	b.Helper()
+	ctx := context.Background()
+	runCached(b, name, func(visitor int) {
+		q := client.Question{Subject: ids[visitor], Permission: testads.Permissions[0]}
+		if answer, err := s.Check(ctx, q); err != nil || answer.Reason == 0 {
+			b.Fatalf("%+v, %v", answer, err)
+		}
+	})
+}
+
+// runCached runs a benchmark of a check for one visitor after another, once all are cached.
+func runCached(b *testing.B, name string, check func(visitor int)) {
+	b.Helper()
+	b.Run(name, func(b *testing.B) {
+		for i := range 2 * visitors { // a miss may be admitted only the second time
+			check(i % visitors)
+		}
+
+		b.ReportAllocs()
+		for i := 0; b.Loop(); i++ {
+			check(i % visitors)
+		}
+	})
+}

@@ -1,0 +1,67 @@
+package subjectid
+
+// charSet is a set of ASCII characters. Functions such as strings.TrimLeft build one in each call,
+// which takes longer than their work on an id.
+type charSet [256]bool
+
+func newCharSet(chars string) *charSet {
+	var set charSet
+	for i := range len(chars) {
+		set[chars[i]] = true
+	}
+	return &set
+}
+
+const (
+	spaces    = " \t\n\f\r"
+	openers   = `<([{"'`
+	uppercase = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	lowercase = "abcdefghijklmnopqrstuvwxyz"
+)
+
+// The sets of unsetValue.
+var (
+	space          = newCharSet(spaces)
+	opener         = newCharSet(openers)
+	openerOrSpace  = newCharSet(openers + spaces)
+	closerOrSpace  = newCharSet(`>)]}"'` + spaces)
+	nameSeparator  = newCharSet("-_. ")  // between the parts of a person's name, too
+	valueSeparator = newCharSet(":/=|@") // never before a part of a person's name
+	prefixEnd      = newCharSet("-_:/=|")
+	anySeparator   = newCharSet("-_:/=|. ")
+	partOfZero     = newCharSet("-.:0")
+)
+
+// The sets of templateIn.
+var (
+	templateMark = newCharSet(`{[<%$_#@*>("`)
+	wordChar     = newCharSet(uppercase + lowercase + "0123456789_")
+	upperName    = newCharSet(uppercase + "_")
+	variableName = newCharSet(uppercase + lowercase + "_. ")
+)
+
+func (s *charSet) has(char byte) bool { return s[char] }
+
+// ends reports whether the last character of a text is in the set.
+func (s *charSet) ends(text string) bool { return text != "" && s[text[len(text)-1]] }
+
+// cutPrefix splits a text after the characters of the set at its start.
+func (s *charSet) cutPrefix(text string) (prefix, rest string) {
+	n := 0
+	for n < len(text) && s[text[n]] {
+		n++
+	}
+	return text[:n], text[n:]
+}
+
+func (s *charSet) trimLeft(text string) string {
+	_, rest := s.cutPrefix(text)
+	return rest
+}
+
+func (s *charSet) trimRight(text string) string {
+	for s.ends(text) {
+		text = text[:len(text)-1]
+	}
+	return text
+}

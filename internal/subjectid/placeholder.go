@@ -1,0 +1,156 @@
+package subjectid
+
+import (
+	"crypto/md5"  //nolint:gosec // recognizes hashes, and protects nothing
+	"crypto/sha1" //nolint:gosec // as above
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+)
+
+// HiddenDevice is the advertising id that a phone sends if its owner has switched tracking off.
+const HiddenDevice = "00000000-0000-0000-0000-000000000000"
+
+// hiddenDeviceForms are the spellings of HiddenDevice in lowercase.
+var hiddenDeviceForms = append(
+	[]string{HiddenDevice, strings.ReplaceAll(HiddenDevice, "-", "")}, hashesOf(HiddenDevice)...,
+)
+
+// IsHiddenDevice reports whether an id is the advertising id of zeros: also after a prefix, without
+// its hyphens, or as a hash. Unlike other placeholders, it is no mistake of the program that sends
+// it. It says that there is no id.
+func IsHiddenDevice(id string) bool {
+	found := Placeholder(id)
+	return found != "" && slices.Contains(hiddenDeviceForms, strings.ToLower(found))
+}
+
+// Placeholder returns the text in an id that belongs to nobody, or "". The text may follow another
+// one, as in customer-undefined, or be encoded as in a URL. But some of these words are names of
+// people too. After another text they match only if no name can stand there: user:null and
+// customer-null are refused, and jennifer-null isn't. Of e-mail addresses that can exist, only
+// those of somebody called undefined are refused.
+func Placeholder(id string) string {
+	if mayBeUnset(id) {
+		if text := strings.TrimSpace(id); isUnsetHash(text) {
+			return text
+		}
+		if found := unsetValue(id); found != "" {
+			return found
+		}
+	}
+
+	if found := templateIn(id); found != "" {
+		return found
+	}
+
+	if strings.IndexByte(id, '%') >= 0 {
+		if decoded := unescape(id); len(decoded) < len(id) {
+			return Placeholder(decoded)
+		}
+	}
+	return ""
+}
+
+// mayBeUnset rules out almost all ids by a few bytes. An empty id isn't ruled out, nor is one with
+// a dot at its end: see AddressesIn.
+func mayBeUnset(id string) bool {
+	n := len(id)
+	if n == 0 {
+		return true
+	}
+
+	switch last := id[n-1]; last {
+	case '0':
+		return id[0] < '1' || strings.HasSuffix(id, "-000000000000") || isUnsetHash(id)
+	case '.', '>', ')', ']', '}', '"', '\'', ' ', '\t', '\r', '\n':
+		return true
+	case '-', '_', ':', '/', '=', '|': // after a prefix, which is short
+		return n < 20 || id[0] <= ' '
+	}
+
+	if n < len("nil") {
+		return id == "-1" || id == `\N` || id == `\n`
+	}
+	if id[n-2] == '\\' { // \N, as database dumps write null
+		return true
+	}
+
+	// These are the last three letters of undefined, null, none and so on, in lower case.
+	switch string([]byte{id[n-3] | ' ', id[n-2] | ' ', id[n-1] | ' '}) {
+	case "ned", "ull", "one", "nil", "nan", "rue", "lse", "ous", "ser", "n/a", "ity":
+		return true
+	case "ray":
+		return strings.HasSuffix(id, "Array")
+	}
+
+	first := id[0]
+	startsUndefined := first|' ' == 'u' && n > len(undefined) &&
+		strings.EqualFold(id[:len(undefined)], undefined)
+	if first <= ' ' || startsUndefined {
+		return true
+	}
+
+	// The length of each hash is a multiple of eight.
+	return n&7 == 0 && isUnsetHash(id)
+}
+
+// unsetTexts are the values of unset variables that programs hash in place of an id.
+var unsetTexts = [...]string{
+	"", " ", "undefined", "null", "None", "nil", "<nil>", "NaN", "N/A", "false", "true",
+	"anonymous", "0", "-1", "{}", "[]", `""`, "[object Object]", "[object Promise]", "Array",
+	"undefined@example.com", "00000000-0000-0000-0000-000000000000",
+}
+
+// unsetHashes has the MD5, SHA-1 and SHA-256 of these texts in lower-case hex, and unsetStarts the
+// first three digits of each. Most hashes of people are ruled out by these.
+var unsetHashes, unsetStarts = hashAll()
+
+func hashAll() (hashes map[string]bool, starts *[1 << 15]bool) {
+	hashes = map[string]bool{}
+	starts = new([1 << 15]bool)
+	for _, text := range unsetTexts {
+		for _, form := range []string{text, strings.ToLower(text)} {
+			for _, digits := range hashesOf(form) {
+				hashes[digits] = true
+				starts[startOf(digits)] = true
+			}
+		}
+	}
+	return hashes, starts
+}
+
+// hashesOf returns the MD5, SHA-1 and SHA-256 of a text in lower-case hex.
+func hashesOf(text string) []string {
+	short := md5.Sum([]byte(text))   //nolint:gosec // as above
+	medium := sha1.Sum([]byte(text)) //nolint:gosec // as above
+	long := sha256.Sum256([]byte(text))
+	return []string{
+		hex.EncodeToString(short[:]), hex.EncodeToString(medium[:]), hex.EncodeToString(long[:]),
+	}
+}
+
+// startOf returns a number for three hex digits, the same for capitals.
+func startOf(id string) int {
+	return int(id[0]&31) | int(id[1]&31)<<5 | int(id[2]&31)<<10
+}
+
+// isUnsetHash reports whether an id is the hash of an unset variable, in hex of any case.
+func isUnsetHash(id string) bool {
+	switch len(id) {
+	case 2 * md5.Size, 2 * sha1.Size, 2 * sha256.Size:
+	default:
+		return false
+	}
+	if !unsetStarts[startOf(id)] {
+		return false
+	}
+	var lower [2 * sha256.Size]byte
+	for i := range len(id) {
+		lower[i] = id[i]
+		if 'A' <= id[i] && id[i] <= 'F' {
+			lower[i] |= ' '
+		}
+	}
+	return unsetHashes[string(lower[:len(id)])]
+}

@@ -1,0 +1,108 @@
+package subjectid
+
+import (
+	"regexp"
+	"strings"
+)
+
+// template matches variables in the syntax of templates, ad servers and mailing tools, and
+// objects and functions in place of their values. Single brackets and underscores may belong to
+// an id, so a name of a variable has to be in them.
+var template = regexp.MustCompile(`\{\{.*\}\}|[$#]\{.*\}|<%.*%>|\{%.*%\}|%%.+%%|\*\|.+\|\*|` +
+	`<no value>|%(?:ID|[A-Z][A-Z_]{2,})%|\B\$[A-Z][A-Z_]+\b|^(?:\{\}|\[\]|"")$|` +
+	`##[\w .-]+##|@@[\w .-]+@@|\{[$!][A-Za-z][\w.]*\}|\[%.+%\]|\$\([A-Za-z][\w.]*\)|` +
+	`%(?:[a-z]+[_.])*(?:id|email|user|recipient)%|` +
+	`\[object[ +][^\]]*\]|\bPromise ?\{.*\}|<[^<>]+ at 0x[0-9A-Fa-f]+>|` +
+	`\[(?:Async|Generator|AsyncGenerator)?Function\b[^\]]*\]|\[class [^\]]*\]|` +
+	`(?:\([^()]*\)|[\w$]+)\s*=>|\bfunction\b[\s*]*[\w$]*\s*\(|` +
+	`__[A-Z][A-Z_]*__|YOUR_[A-Z_]+|%[sdv]$|` +
+	`[<\[{](?:[A-Z][A-Z_]+|(?:[a-z]+[_. ])*(?:id|email|user))[>\]}]`)
+
+// templateIn returns the first match of template in an id, or "".
+//
+// The expression takes as long as a hundred checks. Ordinary ids have its punctuation too, as in
+// USER#12 and {6F9619FF-…}. So it runs only if the text around a punctuation mark fits.
+func templateIn(id string) string {
+	for i := range len(id) {
+		if templateMark.has(id[i]) && mayBeTemplate(id[:i], id[i], id[i+1:]) {
+			return template.FindString(id)
+		}
+	}
+	return ""
+}
+
+// mayBeTemplate reports whether a mark may be part of a match of template. It is true for at least
+// one mark of each match.
+func mayBeTemplate(before string, mark byte, after string) bool {
+	switch mark {
+	case '{':
+		isPromise := strings.HasSuffix(before, "Promise") || strings.HasSuffix(before, "Promise ")
+		return isPromise || hasAnyPrefix(after, "{", "}", "%", "$", "!") || isBracketedName(after)
+	case '[':
+		return isBracketedName(after) ||
+			hasAnyPrefix(after, "]", "%", "object", "class ", "Function", "Async", "Generator")
+	case '<':
+		return isBracketedName(after) || hasAnyPrefix(after, "%", "no value>") ||
+			strings.Contains(after, " at 0x")
+	case '%':
+		return isPercentName(after)
+	case '$':
+		startsWord := before == "" || !wordChar.has(before[len(before)-1])
+		name, _ := upperName.cutPrefix(after)
+		return hasAnyPrefix(after, "{", "(") || startsWord && len(name) > 1
+	case '_':
+		return strings.HasSuffix(before, "YOUR") || isUnderscoredName(after)
+	case '#':
+		return hasAnyPrefix(after, "{", "#")
+	case '@':
+		return strings.HasPrefix(after, "@")
+	case '*':
+		return strings.HasPrefix(after, "|")
+	case '>':
+		return strings.HasSuffix(before, "=")
+	case '(':
+		return strings.Contains(before, "function")
+	default: // a quote
+		return before == "" && after == `"`
+	}
+}
+
+// isBracketedName reports whether the text after an opening bracket may be a variable's name and a
+// closing bracket, as in <customer_id> and [AAID].
+func isBracketedName(after string) bool {
+	name, rest := variableName.cutPrefix(after)
+	if !hasAnyPrefix(rest, ">", "]", "}") {
+		return false
+	}
+	_, lower := upperName.cutPrefix(name)
+	return lower == "" || strings.HasSuffix(name, "id") || strings.HasSuffix(name, "email") ||
+		strings.HasSuffix(name, "user")
+}
+
+// isPercentName reports whether the text after a % may complete a verb of printf, a second %, or a
+// variable's name and a closing %. Escapes such as %C3%BC%20 don't.
+func isPercentName(after string) bool {
+	name, rest := variableName.cutPrefix(after)
+	if !strings.HasPrefix(rest, "%") {
+		return after == "s" || after == "d" || after == "v"
+	}
+	return len(name) != len("BC") || strings.EqualFold(name, "id")
+}
+
+// isUnderscoredName reports whether the text after an underscore may complete __DEVICE_ID__.
+func isUnderscoredName(after string) bool {
+	if !strings.HasPrefix(after, "_") {
+		return false
+	}
+	name, _ := upperName.cutPrefix(after[1:])
+	return strings.Contains(strings.TrimLeft(name, "_"), "__")
+}
+
+func hasAnyPrefix(text string, prefixes ...string) bool {
+	for _, prefix := range prefixes {
+		if text != "" && text[0] == prefix[0] && strings.HasPrefix(text, prefix) {
+			return true
+		}
+	}
+	return false
+}

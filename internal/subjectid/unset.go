@@ -1,0 +1,160 @@
+package subjectid
+
+import (
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// unsetValue returns the value of an unset variable at the end of an id, also in brackets or
+// quotes, or "". The test has the same rules as a regular expression, which is too slow for ids
+// that end like such a value, as anil and brennan do.
+func unsetValue(id string) string {
+	text := closerOrSpace.trimRight(id)
+	bare := openerOrSpace.trimLeft(text)
+
+	if name := undefinedName(bare); name != "" {
+		return name
+	}
+	if number := unsetNumber(text, bare); number != "" {
+		return number
+	}
+	if prefix := space.trimLeft(text); isBarePrefix(prefix) {
+		return prefix
+	}
+	return unsetWord(text)
+}
+
+const undefined = "undefined"
+
+// undefinedName returns the first word of an e-mail address whose name consists of undefined, as in
+// undefined.undefined@example.com, or "".
+func undefinedName(address string) string {
+	for rest := address; len(rest) > len(undefined); rest = rest[len(undefined)+1:] {
+		if !strings.EqualFold(rest[:len(undefined)], undefined) {
+			return ""
+		}
+
+		switch rest[len(undefined)] {
+		case '-', '.', '+', '_':
+		case '@':
+			if strings.Count(rest, "@") > 1 {
+				return ""
+			}
+			return address[:len(undefined)]
+		default:
+			return ""
+		}
+	}
+	return ""
+}
+
+// unsetNumber returns -1, infinity, a number of zeros, or the UUID of zeros, which may also follow
+// a prefix. bare is the text without the brackets and quotes at its start.
+func unsetNumber(text, bare string) string {
+	unsigned := strings.TrimPrefix(bare, "-")
+	isZero := strings.HasPrefix(unsigned, "0") && strings.HasSuffix(unsigned, "0") &&
+		partOfZero.trimLeft(unsigned) == ""
+
+	// A longer run of zeros is a number of its own.
+	if prefix, found := strings.CutSuffix(text, HiddenDevice); found {
+		_, lastWord := cutLastWord(prefix)
+		if isLonger := isZero && len(prefix) > 1; lastWord == "" && !isLonger {
+			return HiddenDevice
+		}
+	}
+
+	if isZero || bare == "-1" || strings.EqualFold(unsigned, "infinity") {
+		return bare
+	}
+	return ""
+}
+
+// isBarePrefix reports whether a text is the prefix of an id with nothing behind it, as customer-.
+func isBarePrefix(text string) bool {
+	const mostSeparators = 3
+	word := prefixEnd.trimRight(text)
+	if separators := len(text) - len(word); separators == 0 || separators > mostSeparators {
+		return false
+	}
+	return isKind(word) || isAnyOf(word, "mailto", "tel", "urn:uuid")
+}
+
+// unsetWord returns the word for a missing value at the end of a text, or "". Only undefined is no
+// part of any other id. The other words may be names of people.
+func unsetWord(text string) string {
+	before, word := cutLastWord(text)
+	switch {
+	case strings.EqualFold(word, undefined):
+		return word
+	case word == "Array":
+		if space.trimLeft(before) == "" || followsKind(before, anySeparator) {
+			return word
+		}
+		return ""
+	case strings.EqualFold(word, "n") && strings.HasSuffix(before, `\`): // as in database dumps
+		before = strings.TrimSuffix(before[:len(before)-1], `\`)
+	case strings.EqualFold(word, "a") && endsWithN(before): // N/A and #N/A, as in spreadsheets
+		before = strings.TrimSuffix(before[:len(before)-len("n/")], "#")
+	case !isAnyOf(word, "null", "none", "nil", "nan", "true", "false", "anonymous", "anonymoususer"):
+		return ""
+	}
+
+	if excludesName(before) {
+		return text[len(before):]
+	}
+	return ""
+}
+
+func endsWithN(text string) bool {
+	return strings.HasSuffix(text, "n/") || strings.HasSuffix(text, "N/")
+}
+
+// excludesName reports whether no name of a person can follow a text.
+func excludesName(before string) bool {
+	isAlone := space.trimLeft(before) == "" || opener.ends(before)
+	return isAlone || valueSeparator.ends(nameSeparator.trimRight(before)) ||
+		followsKind(before, nameSeparator)
+}
+
+// followsKind reports whether a text ends with a kind of id and separators, as crm_user_ does.
+func followsKind(text string, separators *charSet) bool {
+	_, word := cutLastWord(separators.trimRight(text))
+	return separators.ends(text) && isKind(word)
+}
+
+// isKind reports whether programs put a word before an id, and it is no name of a person.
+func isKind(word string) bool {
+	return isAnyOf(word, "account", "client", "contact", "cookie", "customer", "device", "email",
+		"id", "kunde", "member", "person", "phone", "subscriber", "uid", "user", "visitor")
+}
+
+// isAnyOf reports whether a word is one of some lowercase words, in any case.
+func isAnyOf(word string, words ...string) bool {
+	if word == "" {
+		return false
+	}
+
+	first := word[0] | ' '
+	for _, candidate := range words {
+		mayMatch := first == candidate[0] || first >= utf8.RuneSelf
+		if mayMatch && strings.EqualFold(word, candidate) {
+			return true
+		}
+	}
+	return false
+}
+
+// cutLastWord splits a text before the letters at its end.
+func cutLastWord(text string) (before, word string) {
+	const iotaSubscript = '\u0345' // a mark whose uppercase form is a letter
+	before = text
+	for before != "" {
+		last, size := utf8.DecodeLastRuneInString(before)
+		if !unicode.IsLetter(last) && last != iotaSubscript {
+			break
+		}
+		before = before[:len(before)-size]
+	}
+	return before, text[len(before):]
+}

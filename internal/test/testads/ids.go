@@ -1,0 +1,85 @@
+// Package testads makes ids and ad requests in the shapes that real ones have, for tests and
+// benchmarks. All are random, and the same in each run.
+package testads
+
+import (
+	"encoding/base64"
+	"encoding/hex"
+	"fmt"
+	"math/rand/v2"
+	"net/url"
+	"strings"
+)
+
+// IDFormat is a format of ordinary ids.
+type IDFormat struct {
+	Name string
+	draw func(r *rand.Rand) string
+}
+
+// IDs returns n ids of the format.
+func (f IDFormat) IDs(n int) []string {
+	r := rand.New(rand.NewPCG(1, uint64(len(f.Name))))
+	ids := make([]string, n)
+	for i := range ids {
+		ids[i] = f.draw(r)
+	}
+	return ids
+}
+
+// IDFormats has the usual formats. Where some ids of a format resemble a placeholder, all ids of
+// the entry do: they begin and end with a zero, or end like null.
+var IDFormats = []IDFormat{
+	{"uuid", UUID},
+	{"uuid-zeros", func(r *rand.Rand) string { return "0" + UUID(r)[1:35] + "0" }},
+	{"uuid-braces", func(r *rand.Rand) string { return "{" + strings.ToUpper(UUID(r)) + "}" }},
+	{"sha256", func(r *rand.Rand) string { return "0" + hexDigits(r, 62) + "0" }},
+	{"md5-uppercase", func(r *rand.Rand) string { return strings.ToUpper(hexDigits(r, 32)) }},
+	{"base64url", func(r *rand.Rand) string { return "a__" + token(r, base64.RawURLEncoding) }},
+	{"base64-escaped", func(r *rand.Rand) string {
+		return url.QueryEscape(token(r, base64.StdEncoding))
+	}},
+	{"padded", numbered("%09d0")},
+	{"phone", numbered("+1415%06d0")},
+	{"phone-spaced", numbered("(415) 5%06d0")},
+	{"key", numbered("USER#%d")},
+	{"name-like-null", numbered("anna%d.malone")},
+	{"name-then-null", numbered("li%d_nan")},
+	{"name-spaced", numbered("Jürgen Müller (%d)")},
+	{"email", numbered("anna.schmidt%d@example.com")},
+	{"email-tagged", numbered("anna+shop%d@example.one")},
+	{"email-uppercase", numbered("Anna.Schmidt%d@Example.com")},
+	{"email-umlauts", numbered("Jürgen%d@müller.example")},
+}
+
+func numbered(format string) func(*rand.Rand) string {
+	return func(r *rand.Rand) string { return fmt.Sprintf(format, 100_000+r.IntN(900_000)) }
+}
+
+// UUID returns a random UUID of version 4.
+func UUID(r *rand.Rand) string {
+	d := hexDigits(r, 32)
+	return d[:8] + "-" + d[8:12] + "-4" + d[13:16] + "-a" + d[17:20] + "-" + d[20:]
+}
+
+func hexDigits(r *rand.Rand, n int) string { return hex.EncodeToString(randomBytes(r, n/2)) }
+
+func token(r *rand.Rand, e *base64.Encoding) string { return e.EncodeToString(randomBytes(r, 16)) }
+
+func randomBytes(r *rand.Rand, n int) []byte {
+	bytes := make([]byte, n)
+	for i := range bytes {
+		bytes[i] = byte(r.UintN(256)) //nolint:gosec // below 256
+	}
+	return bytes
+}
+
+// PlainIDs returns ids of the same lengths as others, with lowercase letters and digits only.
+func PlainIDs(like []string) []string {
+	plain := make([]string, len(like))
+	for i, id := range like {
+		number := fmt.Sprintf("%dk", i)
+		plain[i] = strings.Repeat("k", max(len(id)-len(number), 0)) + number
+	}
+	return plain
+}

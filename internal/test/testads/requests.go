@@ -1,0 +1,96 @@
+package testads
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/internal/test/testtcf"
+)
+
+// Policy is an ad server's policy, with the two Permissions. Its own vendor is OwnVendor.
+const Policy = `
+tcf: {vendor: 755, consent: [1, 3, 4], interest: [2, 7, 9, 10], flexible: [2, 7, 9, 10]}
+purposes:
+  ad_personalization:
+    direct_marketing: true
+    profiling_for_marketing: true
+    terminal_equipment: true
+    bases: [consent]
+    expires_after: 13mo
+    tcf: [1, 3, 4]
+    gpc: objection
+  ad_measurement:
+    terminal_equipment: true
+    bases: [consent]
+    expires_after: 13mo
+    tcf: [1, 7]
+    gpc: objection
+`
+
+// OwnVendor is the ad server's id in the Global Vendor List.
+const OwnVendor = 755
+
+// Permissions are those that each request asks about.
+var Permissions = []string{"ad_personalization", "ad_measurement"}
+
+// Request is an ad server's question about a visitor.
+type Request struct {
+	Subject, Alias string   // UUIDs
+	TCString       string   // 500 to 850 characters, with publisher restrictions
+	Vendors        []uint32 // 50 bidders, ascending
+}
+
+// Shape is a kind of consent dialog.
+type Shape struct {
+	Name         string
+	vendors      int // that the dialog lists
+	restrictions int
+	restricted   int // vendors in each restriction
+}
+
+// Shapes has a dialog with so few vendors that its strings list them as ranges, and a dialog whose
+// strings have a bit for each vendor.
+var Shapes = []Shape{{"ranges", 52, 8, 10}, {"bits", 900, 3, 4}}
+
+// Requests returns requests of n visitors. Each has answered a dialog with other vendors, two days
+// ago. All have accepted the purposes and the ad server, and a few bidders aren't allowed.
+func (s Shape) Requests(n int) []Request {
+	r := rand.New(rand.NewPCG(2, uint64(len(s.Name))))
+	requests := make([]Request, n)
+	for i := range requests {
+		requests[i] = s.request(r)
+	}
+	return requests
+}
+
+func (s Shape) request(r *rand.Rand) Request {
+	const (
+		lastVendor = 1500
+		bidders    = 50
+		unlisted   = 3 // bidders that the dialog doesn't list
+	)
+	others := slices.DeleteFunc(r.Perm(lastVendor), func(id int) bool {
+		return id == 0 || id == OwnVendor
+	})
+	listed := append([]int{OwnVendor}, others[unlisted:unlisted+s.vendors-1]...)
+
+	choice := testtcf.AcceptAll(time.Now().AddDate(0, 0, -2))
+	choice.UsesRanges = true
+	choice.Disclosed = listed
+	choice.Vendors = listed
+	choice.Objected = listed[len(listed)*3/4:]
+	for _, purpose := range []int{7, 2, 4, 8, 9, 10, 11, 3}[:s.restrictions] {
+		from := 1 + r.IntN(bidders-s.restricted)
+		choice.Restrictions = append(choice.Restrictions, testtcf.Restriction{
+			Purpose: purpose, Type: testtcf.NeedsConsent, Vendors: listed[from:][:s.restricted],
+		})
+	}
+
+	request := Request{Subject: UUID(r), Alias: UUID(r), TCString: choice.String()}
+	for _, id := range others[:bidders] {
+		request.Vendors = append(request.Vendors, uint32(id)) //nolint:gosec // below 1,500
+	}
+	slices.Sort(request.Vendors)
+	return request
+}
