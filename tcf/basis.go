@@ -2,6 +2,7 @@ package tcf
 
 import (
 	"errors"
+	"math/bits"
 	"time"
 )
 
@@ -23,12 +24,14 @@ func (p Purposes) Has(id int) bool { return id >= 1 && id <= purposeCount && p>>
 
 // All calls yield for each purpose in the set, in order, until yield returns false.
 func (p Purposes) All(yield func(id int) bool) {
-	for id := 1; id <= purposeCount; id++ {
-		if p.Has(id) && !yield(id) {
+	for rest := uint32(p & allPurposes); rest != 0; rest &= rest - 1 {
+		if !yield(bits.TrailingZeros32(rest)) {
 			return
 		}
 	}
 }
+
+const allPurposes Purposes = 1<<(purposeCount+1) - 2
 
 // consentOnly are the purposes that can't be pursued by legitimate interest since TCF 2.2.
 const consentOnly Purposes = 1<<1 | 1<<3 | 1<<4 | 1<<5 | 1<<6

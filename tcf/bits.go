@@ -29,10 +29,20 @@ type segment string
 // newSegment checks the characters of a part. Some encoders append padding characters.
 func newSegment(text string) (segment, error) {
 	text = strings.TrimRight(text, "=")
-	for i := range len(text) {
-		if charValues[text[i]] == invalid {
-			return "", ErrCharacter
-		}
+
+	// The values are combined without a branch for each. Only an invalid one has all bits set.
+	var all byte
+	rest, v := text, &charValues
+	for ; len(rest) >= 8; rest = rest[8:] {
+		all |= v[rest[0]] | v[rest[1]] | v[rest[2]] | v[rest[3]] |
+			v[rest[4]] | v[rest[5]] | v[rest[6]] | v[rest[7]]
+	}
+	for i := range len(rest) {
+		all |= v[rest[i]]
+	}
+
+	if all == invalid {
+		return "", ErrCharacter
 	}
 	return segment(text), nil
 }
@@ -41,18 +51,41 @@ func (s segment) size() int { return len(s) * charBits }
 
 // read returns up to 36 bits at an offset. They have to be within the segment.
 func (s segment) read(at, bits int) uint64 {
-	last := (at + bits - 1) / charBits
+	begin, end := uint(at), uint(at+bits) //nolint:gosec // offsets
+	endChar := (end + charBits - 1) / charBits
+
 	var value uint64
-	for i := at / charBits; i <= last; i++ {
-		value = value<<charBits | uint64(charValues[s[i]])
+	for _, char := range []byte(s[begin/charBits : endChar]) {
+		value = value<<charBits | uint64(charValues[char])
 	}
-	value >>= (last+1)*charBits - (at + bits)
-	return value & (1<<bits - 1)
+	return value >> ((endChar*charBits - end) % 8) & (1<<((end-begin)%64) - 1)
+}
+
+// quadBits is the number of bits in four characters.
+const quadBits = 4 * charBits
+
+// quad returns the bits of four characters from an index on. Beyond the end they are zeros.
+func (s segment) quad(index int) uint64 {
+	var bits uint64
+	for i := index; i < index+4; i++ {
+		bits <<= charBits
+		if i < len(s) {
+			bits |= uint64(charValues[s[i]])
+		}
+	}
+	return bits
 }
 
 // bit returns one bit. Beyond the end of the segment it is false.
-func (s segment) bit(at int) bool {
-	return at >= 0 && at < s.size() && charValues[s[at/charBits]]>>(charBits-1-at%charBits)&1 == 1
+func (s segment) bit(at int) bool { return s.digit(uint(at)) == 1 } //nolint:gosec // see digit
+
+// digit is bit as a number. A negative offset that was converted is beyond the end.
+func (s segment) digit(at uint) uint64 {
+	char := at / charBits
+	if char >= uint(len(s)) {
+		return 0
+	}
+	return uint64(charValues[s[char]]) >> ((char*charBits + charBits - 1 - at) % 8) & 1
 }
 
 // listed returns the bit of a number from 1 to n, of which the first is at an offset.
@@ -81,4 +114,12 @@ func (c *cursor) skip(bits int) {
 		return
 	}
 	c.at += bits
+}
+
+// checkEnd sets short if the cursor was moved beyond the end.
+func (c *cursor) checkEnd() {
+	if c.at > c.size() {
+		c.at = c.size()
+		c.short = true
+	}
 }

@@ -78,17 +78,8 @@ func (c *Canada) readVendors(isFibonacci bool) (fits bool) {
 		return false
 	}
 
-	count := in.take(countBits)
-	c.restrictions = restrictions{
-		in: c.core, at: in.at, n: count, isCanada: true, isFibonacci: isFibonacci,
-	}
-	for i := 0; i < count && !in.short; i++ {
-		in.skip(purposeBits + restrictionBits)
-		if !in.takeVendorSet(new(vendorSet), isFibonacci) {
-			return false
-		}
-	}
-	return !in.short
+	c.restrictions = restrictions{isCanada: true, isFibonacci: isFibonacci}
+	return in.takeRestrictions(&c.restrictions)
 }
 
 // Express reports whether the person agreed to a purpose.

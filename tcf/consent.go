@@ -55,10 +55,10 @@ const (
 // its vendors. It refers to the string that it was parsed from.
 type Consent struct {
 	core            segment
-	vendorConsents  vendorSet
-	vendorInterests vendorSet
+	vendorConsents  indexedSet
+	vendorInterests indexedSet
 	restrictions    restrictions
-	disclosed       vendorSet
+	disclosed       indexedSet
 	hasDisclosed    bool
 	publisher       segment
 	customPurposes  int
@@ -83,10 +83,9 @@ func Parse(text string) (c Consent, err error) {
 
 	in := cursor{segment: c.core}
 	in.skip(vendorConsentsAt)
-	c.vendorConsents = in.takeVendors()
-	c.vendorInterests = in.takeVendors()
-	c.restrictions = in.takeRestrictions()
-	if in.short {
+	in.takeVendors(&c.vendorConsents)
+	in.takeVendors(&c.vendorInterests)
+	if !in.takeRestrictions(&c.restrictions) {
 		return Consent{}, ErrTruncated
 	}
 
@@ -113,7 +112,7 @@ func (c *Consent) parseSegment(text string) error {
 		if c.hasDisclosed {
 			return ErrSegment
 		}
-		c.disclosed = in.takeVendors()
+		in.takeVendors(&c.disclosed)
 		c.hasDisclosed = true
 	case typeAllowed:
 		// No answer depends on this segment.

@@ -21,24 +21,20 @@ func FirstPositions(n int) (p Positions) {
 }
 
 // add adds the positions from first on, up to and without end.
-func (p *Positions) add(first, end int) {
-	for first < end {
-		stop := min(end, first/wordBits*wordBits+wordBits)
-		p[first/wordBits] |= ^uint64(0) >> (wordBits - (stop - first)) << (first % wordBits)
-		first = stop
-	}
-}
+func (p *Positions) add(first, end int) { setBits(p[:], first, end) }
 
 // Add adds a position.
-func (p *Positions) Add(at int) { p.add(at, at+1) }
+func (p *Positions) Add(at int) { p[at/wordBits] |= 1 << (at % wordBits) }
 
 // Has reports whether a position is in the set.
 func (p *Positions) Has(at int) bool { return p[at/wordBits]>>(at%wordBits)&1 == 1 }
 
 // First returns the lowest position, or false for an empty set.
 func (p *Positions) First() (at int, found bool) {
-	for at := range p.All() {
-		return at, true
+	for i := range p {
+		if p[i] != 0 {
+			return i*wordBits + bits.TrailingZeros64(p[i]), true
+		}
 	}
 	return 0, false
 }
@@ -58,8 +54,10 @@ func (p *Positions) All() iter.Seq[int] {
 
 // Len returns the number of positions.
 func (p *Positions) Len() (n int) {
-	for _, word := range p {
-		n += bits.OnesCount64(word)
+	for i := range p {
+		if p[i] != 0 {
+			n += bits.OnesCount64(p[i])
+		}
 	}
 	return n
 }
@@ -90,71 +88,80 @@ func (p Positions) Without(other Positions) Positions {
 
 // among returns the positions of the set's vendors in an ascending list.
 func (s *vendorSet) among(ids []uint32) (found Positions) {
+	s.addAmong(&found, ids)
+	return found
+}
+
+// addAmong adds the positions that among returns.
+func (s *vendorSet) addAmong(found *Positions, ids []uint32) {
 	if !s.isRange {
 		for i := 0; i < len(ids); i += wordBits {
-			found[i/wordBits] = s.amongBits(ids[i:min(i+wordBits, len(ids))])
+			found[i/wordBits] |= s.amongBits(ids[i:min(i+wordBits, len(ids))])
 		}
-		return found
+		return
 	}
 
-	var first, last, end int
-	in := cursor{segment: s.in, at: s.at}
-	fibonacci := idRanges{in: in, left: s.ranges}
-	for range s.ranges {
-		if s.isFibonacci {
-			fibonacci.next()
-			first, last = fibonacci.first, fibonacci.last
-		} else {
-			first, last = in.takeRange()
+	end := 0
+	in := s.readRanges()
+	for in.next() {
+		for _, r := range in.batch[:in.n] {
+			begin := seek(ids, end, r.first)
+			end = begin
+			if begin < len(ids) && ids[begin] <= r.last {
+				end = seek(ids, begin+1, r.last+1)
+				found.add(begin, end)
+			}
 		}
-
-		begin := seek(ids, end, first)
-		end = seek(ids, begin, last+1)
-		found.add(begin, end)
 	}
-	return found
 }
 
-// amongBits is among for up to 64 vendors of a set with a bit for each. It reads the bits of
-// vendors with near ids at once.
+// amongBits is among for up to 64 vendors of a set with a bit for each.
 func (s *vendorSet) amongBits(ids []uint32) (found uint64) {
-	const most, several = 36, 4
-	var read uint64
-	end := 0 // of the bits that were read
+	in, before, last := s.in, uint(s.at-1), uint(s.last) //nolint:gosec // behind a header
 	for i, id := range ids {
-		if int(id) > s.last {
+		if uint(id) > last {
 			break
 		}
-		at := s.at + int(id) - 1
-		if at >= end {
-			end = at + 1
-			if i+several < len(ids) && ids[i+several]-id < most {
-				end = min(at+most, s.in.size())
-			}
-			read = s.in.read(at, end-at)
-		}
-		found |= read >> ((end - 1 - at) % wordBits) & 1 << (i % wordBits)
+		found |= in.digit(before+uint(id)) << (uint(i) % wordBits) //nolint:gosec // an index
 	}
 	return found
 }
+
+func (s *indexedSet) addAmong(found *Positions, ids []uint32) {
+	areIndexed := s.isRange && len(ids) > 0 && ids[len(ids)-1] < indexedIDs
+	if !areIndexed {
+		s.vendorSet.addAmong(found, ids)
+		return
+	}
+
+	for from := 0; from < len(ids); from += wordBits {
+		var word uint64
+		for _, id := range slices.Backward(ids[from:min(from+wordBits, len(ids))]) {
+			word = word<<1 | s.inRanges[id/wordBits]>>(id%wordBits)&1
+		}
+		found[from/wordBits] |= word
+	}
+}
+
+// words returns the number of words that the positions of a list take.
+func words(ids []uint32) int { return (len(ids) + wordBits - 1) / wordBits }
 
 // seek returns the position of the first id that is at least least. Ranges are mostly ascending, so
 // that it is near the position from.
-func seek(ids []uint32, from, least int) int {
-	const near = 8
-	if from > 0 && int(ids[from-1]) >= least {
+func seek(ids []uint32, from int, least uint32) int {
+	if from > 0 && ids[from-1] >= least {
 		from = 0
 	}
-	for range near {
-		if from == len(ids) || int(ids[from]) >= least {
-			return from
-		}
+
+	// Most lists are short. Long ones are searched in strides, so that no string makes this slow.
+	const stride = 32
+	for from+stride < len(ids) && ids[from+stride] < least {
+		from += stride
+	}
+	for from < len(ids) && ids[from] < least {
 		from++
 	}
-	rest, _ := slices.BinarySearchFunc(ids[from:], least, func(id uint32, least int) int {
-		return int(id) - least
-	})
-	return from + rest
+	return from
 }
 
 // restricted are the vendors of a list with restrictions for one purpose.
@@ -165,11 +172,11 @@ func (r *restrictions) among(purpose int, ids []uint32) (found restricted) {
 	r.about(purpose, func(kind Restriction, vendors vendorSet) {
 		switch kind {
 		case NotAllowed:
-			found.notAllowed = found.notAllowed.Or(vendors.among(ids))
+			vendors.addAmong(&found.notAllowed, ids)
 		case NeedsConsent:
-			found.needConsent = found.needConsent.Or(vendors.among(ids))
+			vendors.addAmong(&found.needConsent, ids)
 		case NeedsInterest:
-			found.needInterest = found.needInterest.Or(vendors.among(ids))
+			vendors.addAmong(&found.needInterest, ids)
 		}
 	})
 	return found
@@ -182,14 +189,19 @@ type VendorList struct {
 }
 
 // Vendors returns the answers to up to MaxVendors vendors, whose ids are ascending and above 0.
-func (c *Consent) Vendors(ids []uint32) VendorList {
-	l := VendorList{
-		ids: ids, consents: c.vendorConsents.among(ids), interests: c.vendorInterests.among(ids),
+func (c *Consent) Vendors(ids []uint32) (l VendorList) {
+	l.ids = ids
+	c.vendorConsents.addAmong(&l.consents, ids)
+	c.vendorInterests.addAmong(&l.interests, ids)
+	if !c.hasDisclosed {
+		return l
 	}
-	if c.hasDisclosed {
-		shown := c.disclosed.among(ids)
-		l.consents = l.consents.And(shown)
-		l.interests = l.interests.And(shown)
+
+	var shown Positions
+	c.disclosed.addAmong(&shown, ids)
+	for i := range words(ids) {
+		l.consents[i] &= shown[i]
+		l.interests[i] &= shown[i]
 	}
 	return l
 }
@@ -204,16 +216,21 @@ func (c *Consent) AllowedVendors(l *VendorList, purposes Purposes) Positions {
 		if !c.PurposeConsent(purpose) {
 			return Positions{}
 		}
-		rules := c.restrictions.among(purpose, l.ids)
-		allowed = allowed.Without(rules.notAllowed).Without(rules.needInterest)
-		if consentOnly.Has(purpose) {
+		mayRestOnInterest := !consentOnly.Has(purpose)
+		if !mayRestOnInterest && !c.restrictions.exist(purpose) {
 			continue
 		}
-		onBoth := rules.needConsent
-		if c.PurposeInterest(purpose) {
-			onBoth = onBoth.Or(l.interests)
+
+		rules := c.restrictions.among(purpose, l.ids)
+		for i := range words(l.ids) {
+			allowed[i] &^= rules.notAllowed[i] | rules.needInterest[i]
+			switch {
+			case mayRestOnInterest && c.PurposeInterest(purpose):
+				allowed[i] &= rules.needConsent[i] | l.interests[i]
+			case mayRestOnInterest:
+				allowed[i] &= rules.needConsent[i]
+			}
 		}
-		allowed = allowed.And(onBoth)
 	}
 	return allowed
 }
@@ -222,7 +239,7 @@ func (c *Consent) AllowedVendors(l *VendorList, purposes Purposes) Positions {
 // legitimate interest where that is possible. AllowedVendors has a vendor if VendorBasis allows all
 // purposes with both.
 func StrictestVendor(id int) [2]Vendor {
-	const all Purposes = 1<<(purposeCount+1) - 2
+	const all = allPurposes
 	return [...]Vendor{
 		{ID: id, Consent: all},
 		{ID: id, Consent: consentOnly, Interest: all &^ consentOnly, Flexible: all},

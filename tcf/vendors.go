@@ -16,75 +16,34 @@ const (
 	countBits = 12
 )
 
-// takeVendors reads a set of vendors of a TC string. Its ranges needn't end with its last id.
-func (c *cursor) takeVendors() vendorSet {
-	var set vendorSet
-	c.takeVendorSet(&set, false)
-	return set
-}
-
 // takeVendorSet reads a set of vendors, and reports whether its ranges end with its last id.
 func (c *cursor) takeVendorSet(set *vendorSet, isFibonacci bool) bool {
-	*set = vendorSet{in: c.segment, isFibonacci: isFibonacci}
-	set.last = c.take(idBits)
-	set.isRange = c.take(1) == 1
+	c.takeVendorHeader(set, isFibonacci)
 	if !set.isRange {
-		set.at = c.at
-		c.skip(set.last)
 		return true
 	}
 
 	last := 0
-	if isFibonacci {
-		ranges := c.takeIDRanges()
-		set.at = c.at
-		set.ranges = ranges.left
-		for ranges.next() {
-			last = ranges.last
-		}
-		*c = ranges.in
-		return last == set.last
+	in := set.readRanges()
+	for in.next() {
+		last = int(in.batch[in.n-1].last)
 	}
-
-	set.ranges = c.take(countBits)
-	set.at = c.at
-	for i := 0; i < set.ranges && !c.short; i++ {
-		_, last = c.takeRange()
-	}
+	c.at, c.short = in.at, c.short || in.short
 	return last == set.last
 }
 
-// takeRange reads a range of ids: a bit that says whether it is a group of ids, the first id, and
-// only for a group the last id.
-func (c *cursor) takeRange() (first, last int) {
-	const (
-		groupBits = 1 + 2*idBits
-		idMask    = 1<<idBits - 1
-	)
-
-	// One read takes all three fields, unless the segment ends too soon for a group.
-	if c.at+groupBits <= c.size() {
-		bits := int(c.read(c.at, groupBits)) //nolint:gosec // 33 bits
-		first, last = bits>>idBits&idMask, bits&idMask
-		if isGroup := bits>>(2*idBits) == 1; isGroup {
-			c.at += groupBits
-			return first, last
-		}
-		c.at += groupBits - idBits
-		return first, first
+// takeVendorHeader reads a set of vendors up to its first range. A set of bits is read whole.
+func (c *cursor) takeVendorHeader(set *vendorSet, isFibonacci bool) {
+	*set = vendorSet{in: c.segment, isFibonacci: isFibonacci}
+	set.last = c.take(idBits)
+	set.isRange = c.take(1) == 1
+	if set.isRange {
+		set.ranges = c.take(countBits)
 	}
 
-	isGroup := c.take(1) == 1
-	first = c.take(idBits)
-	if !isGroup {
-		return first, first
-	}
-	return first, c.take(idBits)
-}
-
-func (c *cursor) skipRanges(n int) {
-	for ; n > 0 && !c.short; n-- {
-		c.takeRange()
+	set.at = c.at
+	if !set.isRange {
+		c.skip(set.last)
 	}
 }
 
@@ -94,32 +53,72 @@ func (s *vendorSet) has(id int) bool {
 		return s.in.listed(s.at, s.last, id)
 	}
 
-	in := cursor{segment: s.in, at: s.at}
-	if !s.isFibonacci {
-		found := false
-		for range s.ranges {
-			first, last := in.takeRange()
-			if first <= id && id <= last {
-				found = true
+	in := s.readRanges()
+	for in.next() {
+		for _, r := range in.batch[:in.n] {
+			if int(r.first) <= id && id <= int(r.last) {
+				return id >= 1
 			}
-		}
-		return id >= 1 && found
-	}
-
-	ranges := idRanges{in: in, left: s.ranges}
-	for ranges.next() {
-		if ranges.first <= id && id <= ranges.last {
-			return true
 		}
 	}
 	return false
 }
 
+// indexedIDs is the number of vendor ids in an indexedSet. The Global Vendor List has ids up to
+// about 1,500, and adds some 150 a year.
+const indexedIDs = 2560
+
+// indexedSet is a set of vendors of a TC string. A request looks vendors up for each purpose, so
+// ranges are decoded only once, into a bitmap. Larger ids than that holds are searched in the
+// string.
+type indexedSet struct {
+	vendorSet
+	inRanges [indexedIDs / wordBits]uint64
+}
+
+// takeVendors reads a set of vendors of a TC string into an empty set. Its ranges needn't end with
+// its last id.
+func (c *cursor) takeVendors(set *indexedSet) {
+	c.takeVendorHeader(&set.vendorSet, false)
+	if !set.isRange {
+		return
+	}
+
+	in := set.readRanges()
+	for in.next() {
+		for _, r := range in.batch[:in.n] {
+			if id := r.first; id == r.last && id < indexedIDs {
+				set.inRanges[id/wordBits] |= 1 << (id % wordBits)
+			} else {
+				setBits(set.inRanges[:], int(r.first), min(int(r.last)+1, indexedIDs))
+			}
+		}
+	}
+	c.at, c.short = in.at, c.short || in.short
+}
+
+// setBits sets the bits from first on, up to and without end.
+func setBits(words []uint64, first, end int) {
+	for first < end {
+		stop := min(end, first/wordBits*wordBits+wordBits)
+		words[first/wordBits] |= ^uint64(0) >> (wordBits - (stop - first)) << (first % wordBits)
+		first = stop
+	}
+}
+
+func (s *indexedSet) has(id int) bool {
+	if s.isRange && id >= 1 && id < indexedIDs {
+		return s.inRanges[id/wordBits]>>(id%wordBits)&1 == 1
+	}
+	return s.vendorSet.has(id)
+}
+
 // restrictions are what a publisher allows vendors, by purpose.
 type restrictions struct {
 	in segment
-	at int
-	n  int
+	// byPurpose has the offset of each purpose's first restriction, and their number. So only the
+	// restrictions that a request needs are decoded. Numbers that no purpose has share slot 0.
+	byPurpose [purposeCount + 1]struct{ at, n int32 }
 	// The vendors of each restriction are written as in the section for Canada, and not as ranges
 	// alone.
 	isCanada, isFibonacci bool
@@ -130,22 +129,46 @@ const (
 	restrictionBits = 2
 )
 
-func (c *cursor) takeRestrictions() restrictions {
-	r := restrictions{in: c.segment, n: c.take(countBits)}
-	r.at = c.at
-	for i := 0; i < r.n && !c.short; i++ {
-		c.skip(purposeBits + restrictionBits)
-		c.skipRanges(c.take(countBits))
+func slotOf(purpose int) int {
+	if purpose < 0 || purpose > purposeCount {
+		return 0
 	}
-	return r
+	return purpose
 }
+
+// takeRestrictions reads the restrictions into r, which has only their form. It reports whether
+// that form fits the text.
+func (c *cursor) takeRestrictions(r *restrictions) (fits bool) {
+	r.in = c.segment
+	for n := c.take(countBits); n > 0 && !c.short; n-- {
+		at := c.at
+		slot := &r.byPurpose[slotOf(c.take(purposeBits+restrictionBits)>>restrictionBits)]
+		if slot.n++; slot.n == 1 {
+			slot.at = int32(at) //nolint:gosec // 4,095 restrictions are shorter
+		}
+
+		if !r.isCanada {
+			c.skipRanges(c.take(countBits))
+		} else if !c.takeVendorSet(new(vendorSet), r.isFibonacci) {
+			return false
+		}
+	}
+	return !c.short
+}
+
+// exist reports whether a purpose may have restrictions.
+func (r *restrictions) exist(purpose int) bool { return r.byPurpose[slotOf(purpose)].n > 0 }
 
 // about calls yield for each restriction of a purpose.
 func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors vendorSet)) {
-	c := cursor{segment: r.in, at: r.at}
-	for range r.n {
-		isAbout := c.take(purposeBits) == purpose
-		kind := Restriction(1) << c.take(restrictionBits)
+	slot := slotOf(purpose)
+	c := cursor{segment: r.in, at: int(r.byPurpose[slot].at)}
+	for left := r.byPurpose[slot].n; left > 0; {
+		header := c.take(purposeBits + restrictionBits)
+		of, kind := header>>restrictionBits, Restriction(1)<<(header%(1<<restrictionBits))
+		if slotOf(of) == slot {
+			left--
+		}
 
 		var vendors vendorSet
 		if r.isCanada {
@@ -153,10 +176,12 @@ func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors v
 		} else {
 			vendors = vendorSet{in: c.segment, isRange: true, ranges: c.take(countBits)}
 			vendors.at = c.at
-			c.skipRanges(vendors.ranges)
+			if left > 0 {
+				c.skipRanges(vendors.ranges)
+			}
 		}
 
-		if isAbout {
+		if of == purpose {
 			yield(kind, vendors)
 		}
 	}
@@ -173,6 +198,9 @@ const (
 )
 
 func (r *restrictions) of(purpose, vendor int) (found Restriction) {
+	if !r.exist(purpose) {
+		return 0
+	}
 	r.about(purpose, func(kind Restriction, vendors vendorSet) {
 		if vendors.has(vendor) {
 			found |= kind

@@ -43,8 +43,9 @@ func Signals(s *wire.Signals) *signals.Answers {
 	if s == nil {
 		return nil
 	}
-	decoded := signals.Decode(s)
-	return &decoded
+	decoded := new(signals.Answers)
+	decoded.Decode(s)
+	return decoded
 }
 
 // Decide is consent.DecideWithin for a question with signals. If they name vendors, it also returns

@@ -1,6 +1,7 @@
 package signals
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -39,7 +40,9 @@ const (
 )
 
 // isPersonal reports whether the person answered, not the publisher or a dialog that didn't ask.
-func (f *finding) isPersonal() bool { return f.cause != notAsked && f.basis != tcf.Restricted }
+func (f *finding) isPersonal() bool { return isPersonal(f.cause, f.basis) }
+
+func isPersonal(c cause, basis tcf.Basis) bool { return c != notAsked && basis != tcf.Restricted }
 
 // denies reports whether the finding of a TC string is an opt-out.
 func (f *finding) denies() bool { return f.rank() >= rankInvalid }
@@ -53,15 +56,17 @@ const (
 	rankRefusedByPerson
 )
 
-func (f *finding) rank() int {
+func (f *finding) rank() int { return rankOfSignal(f.signal.Kind, f.isPersonal()) }
+
+func rankOfSignal(kind consent.SignalKind, isPersonal bool) int {
 	switch {
-	case f.signal.Kind == consent.SignalNone:
+	case kind == consent.SignalNone:
 		return rankNone
-	case f.signal.Kind == consent.SignalGiven:
+	case kind == consent.SignalGiven:
 		return rankGiven
-	case f.signal.Kind != consent.SignalRefused:
+	case kind != consent.SignalRefused:
 		return rankInvalid
-	case !f.isPersonal():
+	case !isPersonal:
 		return rankRefused
 	default:
 		return rankRefusedByPerson
@@ -119,11 +124,17 @@ func (s *tcString) readDeviceRefusal(r *consent.TCF) finding {
 // read returns what a readable TC string says about some purposes. A purpose that the person
 // refused comes before every other fault of the string.
 func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding {
-	answer := finding{cause: byInterest}
+	// Findings are large, so only the deciding purpose gets one.
+	var deciding purposeAnswer
 	for purpose := range tcf.Purposes(purposes).All {
-		if one := s.readPurpose(r, purpose); one.rank() > answer.rank() {
-			answer = one
+		if one := s.readPurpose(r, purpose); one.rank() > deciding.rank() {
+			deciding = one
 		}
+	}
+
+	answer := finding{
+		signal: consent.Signal{Kind: deciding.kind}, cause: cmp.Or(deciding.cause, byInterest),
+		purpose: deciding.purpose, basis: deciding.basis,
 	}
 	if answer.denies() {
 		return answer
@@ -131,26 +142,35 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding 
 	return s.limit(answer, now)
 }
 
+// purposeAnswer is what a TC string says about one purpose, with the fields of a finding. The zero
+// value stands for a legitimate interest without an objection.
+type purposeAnswer struct {
+	kind    consent.SignalKind
+	cause   cause
+	basis   tcf.Basis
+	purpose int
+}
+
+func (a purposeAnswer) rank() int { return rankOfSignal(a.kind, isPersonal(a.cause, a.basis)) }
+
 // readPurpose returns what the TC string says about one purpose, whatever its age.
-func (s *tcString) readPurpose(r *consent.TCF, purpose int) finding {
-	refused := consent.Signal{Kind: consent.SignalRefused}
-	invalid := consent.Signal{Kind: consent.SignalInvalid}
+func (s *tcString) readPurpose(r *consent.TCF, purpose int) purposeAnswer {
 	if purpose == deviceAccess && s.OneTreatment() {
-		return finding{signal: refused, cause: notAsked}
+		return purposeAnswer{kind: consent.SignalRefused, cause: notAsked}
 	}
 	if r.Publisher && !s.HasPublisher() {
-		return finding{signal: invalid, cause: noPublisher}
+		return purposeAnswer{kind: consent.SignalInvalid, cause: noPublisher}
 	}
 
 	switch basis := s.basisFor(r, purpose); basis {
 	case tcf.ByConsent:
-		return finding{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
+		return purposeAnswer{kind: consent.SignalGiven, cause: agreed}
 	case tcf.ByInterest:
-		return finding{cause: byInterest}
+		return purposeAnswer{}
 	case tcf.Undisclosed, tcf.Unregistered:
-		return finding{signal: invalid, cause: notAllowed, purpose: purpose, basis: basis}
+		return purposeAnswer{consent.SignalInvalid, notAllowed, basis, purpose}
 	default:
-		return finding{signal: refused, cause: notAllowed, purpose: purpose, basis: basis}
+		return purposeAnswer{consent.SignalRefused, notAllowed, basis, purpose}
 	}
 }
 
@@ -181,8 +201,8 @@ func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 
 // limit applies the age and the validity of the TC string to an answer without an opt-out.
 func (s *tcString) limit(answer finding, now time.Time) finding {
-	updated := s.Updated()
-	err := s.Valid(now)
+	dates := s.datesAt(now)
+	updated, err := dates.updated, dates.invalid
 	switch {
 	case errors.Is(err, tcf.ErrTooOld):
 		return finding{cause: invalid, err: err}
@@ -199,7 +219,7 @@ func (s *tcString) limit(answer finding, now time.Time) finding {
 		answer.signal.Until = consent.TimeOf(updated)
 	case answer.signal.Kind == consent.SignalGiven:
 		answer.signal.At = consent.TimeOf(updated)
-		answer.signal.Until = consent.TimeOf(s.Expiry())
+		answer.signal.Until = consent.TimeOf(dates.expiry)
 	}
 	return answer
 }

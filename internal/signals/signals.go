@@ -48,7 +48,8 @@ func inForce(gppSID []int32) (counting, named sections) {
 
 func (s sections) has(id tcf.Section) bool { return s&sectionsOf(id) != 0 }
 
-// Answers are decoded signals. They refer to the strings of the request.
+// Answers are decoded signals. They refer to the strings of the request, and aren't safe for
+// concurrent use.
 type Answers struct {
 	tc tcString // by itself, or else in the GPP string
 	// inGPP is the TC string in the GPP string, if it differs from the one by itself. Only its
@@ -67,16 +68,23 @@ type Answers struct {
 
 	gpc bool
 
-	vendors *vendorList // nil for the policy's own
+	vendors vendorList // without ids for the policy's own
 }
 
-// Decode reads the strings of a request. It doesn't allocate, unless the request names vendors. An
-// unreadable string denies.
+// Decode reads the strings of a request. It doesn't allocate, unless the request names vendors out
+// of order. An unreadable string denies.
 func Decode(s *wire.Signals) (a Answers) {
+	a.Decode(s)
+	return a
+}
+
+// Decode is the function of that name for the zero Answers, which saves a copy.
+func (a *Answers) Decode(s *wire.Signals) {
 	a.readStrings(s)
 	if len(s.Vendors) == 0 {
-		return a
+		return
 	}
+
 	ids := s.Vendors
 	for i := range ids[1:] {
 		if ids[i] >= ids[i+1] {
@@ -86,14 +94,14 @@ func Decode(s *wire.Signals) (a Answers) {
 			break
 		}
 	}
-	a.vendors = &vendorList{ids: ids}
+
+	a.vendors.ids = ids
 	if a.tc.given && a.tc.err == nil {
 		a.vendors.tc = a.tc.Vendors(ids)
 	}
 	if a.inGPP.given && a.inGPP.err == nil {
 		a.vendors.inGPP = a.inGPP.Vendors(ids)
 	}
-	return a
 }
 
 // readStrings reads the TC string, and the sections of the GPP string that are in force.
@@ -193,6 +201,23 @@ type tcString struct {
 	tcf.Consent
 	err   error
 	given bool
+	dates dates
+}
+
+// dates are the times of a TC string, and its validity at a time. Each vendor and permission of a
+// request needs them, and calendar arithmetic is slow.
+type dates struct {
+	areKnown        bool
+	now             time.Time
+	updated, expiry time.Time
+	invalid         error
+}
+
+func (s *tcString) datesAt(now time.Time) *dates {
+	if d := &s.dates; !d.areKnown || !d.now.Equal(now) {
+		*d = dates{true, now, s.Updated(), s.Expiry(), s.Valid(now)}
+	}
+	return &s.dates
 }
 
 func (s *tcString) parse(text string) {

@@ -2,6 +2,7 @@ package signals
 
 import (
 	"fmt"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -34,7 +35,7 @@ type vendorList struct {
 }
 
 // NamesVendors reports whether the request asks about vendors: then DecideVendors answers.
-func (a *Answers) NamesVendors() bool { return a.vendors != nil }
+func (a *Answers) NamesVendors() bool { return a.vendors.ids != nil }
 
 // VendorDecision is the answer to a request about vendors. It allows if all of them are allowed.
 // Otherwise it is the denial of one that isn't, with the obligations for the others.
@@ -75,15 +76,23 @@ func (a *Answers) DecideVendors(
 	var change consent.Time
 	rank := rankNoDecision
 	isOwnDenied := false
+	var d consent.Decision
+	isDecided := false
 
-	for _, g := range a.vendorGroups(p, permission, latest) {
-		isNamed := g.vendors != (tcf.Positions{})
+	groups := a.vendorGroups(p, permission, latest)
+	for i := range groups {
+		g := &groups[i]
+		_, isNamed := g.vendors.First()
 		if !isNamed && !g.isOwn {
 			continue
 		}
 
-		q.Signal = g.finding.signal
-		d := consent.DecideWithin(permission, r, q, times)
+		// The own vendor and the allowed ones mostly have the same signal.
+		if !isDecided || q.Signal != g.finding.signal {
+			q.Signal = g.finding.signal
+			d = consent.DecideWithin(permission, r, q, times)
+			isDecided = true
+		}
 		if d.NextChange != 0 && (change == 0 || d.NextChange < change) {
 			change = d.NextChange
 		}
@@ -104,16 +113,32 @@ func (a *Answers) DecideVendors(
 	}
 
 	answer.NextChange = change
-	if isOwnDenied || allowed.Len() == 0 {
+	if isOwnDenied {
 		return answer
 	}
 
-	answer.Obligations = obligations
-	answer.Allowed = make([]uint32, 0, allowed.Len())
-	for at := range allowed.All() {
-		answer.Allowed = append(answer.Allowed, a.vendors.ids[at])
+	if answer.Allowed = a.vendors.at(&allowed); answer.Allowed != nil {
+		answer.Obligations = obligations
 	}
 	return answer
+}
+
+// at returns the ids at some positions, or nil for none.
+func (l *vendorList) at(positions *tcf.Positions) []uint32 {
+	const wordBits = 64
+	count := positions.Len()
+	if count == 0 {
+		return nil
+	}
+
+	ids, found := l.ids, make([]uint32, count)
+	for i, n := 0, 0; n < count; i++ {
+		for word := positions[i]; word != 0; word &= word - 1 {
+			found[n] = ids[i*wordBits+bits.TrailingZeros64(word)]
+			n++
+		}
+	}
+	return found
 }
 
 // The ranks of the decisions for groups of vendors. The highest one is the answer. A denial by the
@@ -255,6 +280,9 @@ func (a *Answers) findOther(
 		isStricter := f.denies() && f.rank() > answer.rank()
 		if i == 0 || isStricter {
 			answer = f
+		}
+		if answer.rank() == rankRefusedByPerson { // nothing is stricter
+			break
 		}
 	}
 

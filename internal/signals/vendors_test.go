@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testads"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -191,5 +192,29 @@ func TestOldStringOfCanada(t *testing.T) {
 		if _, allowed := a.findOthers(p.Permission("ads"), now); allowed.Len() != want {
 			t.Errorf("in %d, %d vendors are allowed, want %d", year, allowed.Len(), want)
 		}
+	}
+}
+
+// BenchmarkAdRequest measures decoding the signals of an ad request, and deciding its permissions.
+func BenchmarkAdRequest(b *testing.B) {
+	p := newPolicy(b, testads.Policy)
+	now := time.Now()
+	times := consent.Instant(consent.TimeOf(now))
+	for _, shape := range testads.Shapes {
+		requests := shape.Requests(32)
+		b.Run(shape.Name, func(b *testing.B) {
+			b.ReportAllocs()
+			for i := 0; b.Loop(); i++ {
+				r := &requests[i%len(requests)]
+				var a Answers
+				a.Decode(&wire.Signals{TCString: r.TCString, Vendors: r.Vendors})
+				for j := range p.Permissions {
+					d := a.DecideVendors(p, &p.Permissions[j], nil, consent.Question{}, times, now)
+					if len(d.Allowed) == 0 {
+						b.Fatal(d.Decision)
+					}
+				}
+			}
+		})
 	}
 }

@@ -1,0 +1,109 @@
+package tcf
+
+// idRange is a range of vendor ids, with its last one. It is empty if that is below the first.
+type idRange struct{ first, last uint32 }
+
+// rangeReader decodes the ranges of a set of vendors. Most of a string's time goes into that, so it
+// works in batches, whose loop keeps its state in registers.
+type rangeReader struct {
+	cursor
+	left        int // number of ranges that aren't decoded yet
+	isFibonacci bool
+
+	batch [16]idRange
+	n     int // number of ranges in the batch
+}
+
+func (s *vendorSet) readRanges() rangeReader {
+	return rangeReader{
+		cursor: cursor{segment: s.in, at: s.at}, left: s.ranges, isFibonacci: s.isFibonacci,
+	}
+}
+
+// next decodes the next batch, and reports whether there is one. A truncated batch is none.
+func (r *rangeReader) next() bool {
+	if r.left == 0 {
+		return false
+	}
+
+	if r.isFibonacci {
+		r.decodeFibonacci()
+	} else {
+		r.decodeFixed()
+	}
+	r.left -= r.n
+	return !r.short
+}
+
+// decodeFixed decodes ranges of a TC string. A range has a bit that says whether it is a group of
+// ids, the first id, and only for a group the last id.
+func (r *rangeReader) decodeFixed() {
+	const (
+		singleBits = 1 + idBits
+		groupBits  = 1 + 2*idBits
+	)
+	r.n = min(r.left, len(r.batch))
+	s, v := r.segment, &charValues
+
+	// The highest bits of the buffer are the next ones. next is the first character behind them.
+	next := r.at/charBits + 4
+	skipped := r.at % charBits
+	buffer := s.quad(next-4) << (wordBits - quadBits + skipped)
+	buffered := quadBits - skipped
+
+	batch := r.batch[:r.n]
+	for i := range batch {
+		for ; buffered < groupBits; next, buffered = next+4, buffered+quadBits {
+			var quad uint64
+			if next+4 <= len(s) {
+				t := s[next : next+4]
+				quad = uint64(v[t[0]])<<18 | uint64(v[t[1]])<<12 | uint64(v[t[2]])<<6 | uint64(v[t[3]])
+			} else {
+				quad = s.quad(next)
+			}
+			buffer |= quad << ((wordBits - quadBits - buffered) & (wordBits - 1))
+		}
+
+		first := uint32(buffer << 1 >> (wordBits - idBits)) //nolint:gosec // 16 bits
+		last := first
+		isGroup := buffer>>(wordBits-1) == 1
+		buffer <<= singleBits
+		buffered -= singleBits
+		if isGroup {
+			last = uint32(buffer >> (wordBits - idBits)) //nolint:gosec // 16 bits
+			buffer <<= idBits
+			buffered -= idBits
+		}
+		batch[i] = idRange{first, last}
+	}
+
+	r.at = next*charBits - buffered
+	r.checkEnd()
+}
+
+// decodeFibonacci decodes ranges that are written as in the header of a GPP string.
+func (r *rangeReader) decodeFibonacci() {
+	ranges := idRanges{in: r.cursor, left: min(r.left, len(r.batch))}
+	if r.n > 0 {
+		ranges.last = int(r.batch[r.n-1].last)
+	}
+
+	for r.n = 0; ranges.next(); r.n++ {
+		// The sum of 4,095 distances of 24 places has 30 bits.
+		r.batch[r.n] = idRange{uint32(ranges.first), uint32(ranges.last)} //nolint:gosec // as above
+	}
+	r.cursor = ranges.in
+}
+
+// skipRanges skips ranges of a TC string.
+func (c *cursor) skipRanges(n int) {
+	s, at := c.segment, c.at
+	for range n {
+		if isGroup := s.bit(at); isGroup {
+			at += idBits
+		}
+		at += 1 + idBits
+	}
+	c.at = at
+	c.checkEnd()
+}
