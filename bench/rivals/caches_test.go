@@ -174,9 +174,9 @@ func keyOf(id string) [2]uint64 {
 
 var errMissing = errors.New("a record that was put is missing")
 
-// BenchmarkCacheHit measures hits per second in a cache that holds all records. Each hit hashes the
-// subject's ID, finds the record and reads it. The baseline is consentd's cache, which also proves
-// to each reader that its record isn't older than the bound.
+// BenchmarkCacheHit measures hits per second in a cache that holds all records, beside consentd's
+// cache. All do the same work: a hit loads the current view, hashes the subject's ID, finds the
+// record, reads the clock, and checks that the view is within the staleness bound.
 func BenchmarkCacheHit(b *testing.B) {
 	for _, goroutines := range []int{1, 64} {
 		for _, c := range caches {
@@ -202,10 +202,13 @@ func hitsOf(tb testing.TB, c recordCache) turns.Side {
 		}
 		return all
 	})
+
+	views, _ := newOurHitCache(tb) // it holds no records
 	return turns.Side{AtOnce: hitsAtOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
 		for i, n := range subjects {
+			view := views.View()
 			r, held := c.get(keyOf(ids[n]))
-			if !held {
+			if _, fresh := view.Age(time.Now()); !held || !fresh || view.Tenants[tenant] == nil {
 				return errMissing
 			}
 			allowed[i] = r[0] == 0
@@ -217,8 +220,8 @@ func hitsOf(tb testing.TB, c recordCache) turns.Side {
 // answerRecord has the length of recordOf's. Its first word is 0 for subjects with even numbers.
 func answerRecord(n int) consent.Record { return consent.Record{uint64(n % 2), 2, 3, 4, 5, 6} }
 
-// ourHits returns hits in consentd's cache.
-func ourHits(tb testing.TB) turns.Side {
+// newOurHitCache returns an empty cache of consentd with a fresh view, and its tenant.
+func newOurHitCache(tb testing.TB) (*cache.Cache, *consent.Tenant) {
 	tb.Helper()
 	numbers := make(map[string]int, len(ids))
 	for n, id := range ids {
@@ -240,6 +243,13 @@ func ourHits(tb testing.TB) turns.Side {
 	t := &consent.Tenant{Name: tenant, Number: 1, Epoch: revision.Epoch}
 	c.Reset(revision, map[string]*consent.Tenant{tenant: t})
 	c.Prove(time.Now(), time.Hour)
+	return c, t
+}
+
+// ourHits returns hits in consentd's cache.
+func ourHits(tb testing.TB) turns.Side {
+	tb.Helper()
+	c, t := newOurHitCache(tb)
 	ctx := context.Background()
 	testwait.For(tb, "all records to be held", func() bool {
 		all := true

@@ -135,6 +135,7 @@ func isAnyOf(word string, words ...string) bool {
 		return false
 	}
 
+	// Two letters beyond ASCII equal s and k in any case.
 	first := word[0] | ' '
 	for _, candidate := range words {
 		mayMatch := first == candidate[0] || first >= utf8.RuneSelf
