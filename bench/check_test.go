@@ -22,15 +22,15 @@ import (
 
 func newRequestID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
 
-// BenchmarkCheck measures Check and an empty handler that decodes the same messages in one run,
-// over memory and over a unix socket. Client and server share the machine's processors.
+// BenchmarkCheck measures Check at a replica, a sidecar's hit, and an empty handler that decodes the
+// same messages, over memory and over a unix socket. Client and server share the processors.
 func BenchmarkCheck(b *testing.B) {
 	for _, transport := range transports {
 		for _, callers := range []int{1, 64} {
 			for _, kind := range []struct {
 				name  string
 				start func(testing.TB, string) service
-			}{{"empty", startEmpty}, {"check", startReplica}} {
+			}{{"empty", startEmpty}, {"check", startReplica}, {"sidecar", startSidecar}} {
 				b.Run(fmt.Sprintf("%s/%d/%s", transport, callers, kind.name), func(b *testing.B) {
 					s := kind.start(b, transport)
 					s.run(b, callers)

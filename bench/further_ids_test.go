@@ -14,7 +14,6 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
-	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -100,12 +99,7 @@ func BenchmarkSignals(b *testing.B) {
 func dialAds(b *testing.B) (near sdk, ask func(*client.Signals) func(n int) client.Question) {
 	b.Helper()
 	node := openNode(b)
-	put := consent.PolicyPut{
-		Tenant: "ads", RequestID: newRequestID(), Document: []byte(signalPolicy),
-	}
-	if _, _, err := node.PutPolicy(b.Context(), put); err != nil {
-		b.Fatal(err)
-	}
+	putPolicy(b, node, "ads", signalPolicy)
 	near = dialNear(b, node, client.WithTenant("ads"))
 	return near, func(s *client.Signals) func(n int) client.Question {
 		return func(n int) client.Question {

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testads"
 )
 
@@ -63,12 +62,7 @@ func BenchmarkAdRequest(b *testing.B) {
 func dialAdServer(b *testing.B) sdk {
 	b.Helper()
 	node := openNode(b)
-	put := consent.PolicyPut{
-		Tenant: "ads", RequestID: newRequestID(), Document: []byte(testads.Policy),
-	}
-	if _, _, err := node.PutPolicy(b.Context(), put); err != nil {
-		b.Fatal(err)
-	}
+	putPolicy(b, node, "ads", testads.Policy)
 	return dialNear(b, node, client.WithTenant("ads"))
 }
 

@@ -75,9 +75,15 @@ func startNode(tb testing.TB) *cluster.Node {
 func openNode(tb testing.TB) *cluster.Node {
 	tb.Helper()
 	_, isTest := tb.(*testing.T)
+	return openNodeIn(tb, isTest) // benchmarks include the disk
+}
+
+// openNodeIn is openNode with its data in memory, or on disk.
+func openNodeIn(tb testing.TB, memory bool) *cluster.Node {
+	tb.Helper()
 	node, err := cluster.Open(tb.Context(), cluster.Options{
 		DataDir: filepath.Join(tb.TempDir(), "data"), Logger: slog.New(slog.DiscardHandler),
-		InMemory: isTest, // benchmarks include the disk
+		InMemory: memory,
 	})
 	if err != nil {
 		tb.Fatal(err)
@@ -92,11 +98,16 @@ func openNode(tb testing.TB) *cluster.Node {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	put := consent.PolicyPut{Tenant: tenant, RequestID: newRequestID(), Document: document}
+	putPolicy(tb, node, tenant, string(document))
+	return node
+}
+
+func putPolicy(tb testing.TB, node *cluster.Node, tenant, document string) {
+	tb.Helper()
+	put := consent.PolicyPut{Tenant: tenant, RequestID: newRequestID(), Document: []byte(document)}
 	if _, _, err := node.PutPolicy(tb.Context(), put); err != nil {
 		tb.Fatal(err)
 	}
-	return node
 }
 
 func replicaOptions(node *cluster.Node) server.Options {

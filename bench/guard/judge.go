@@ -18,7 +18,7 @@ const (
 	sizeStep        = 1.125 // Go allocates sizes that are up to an eighth apart
 	ratioFactor     = 1.5
 	verdictFine     = "ok"
-	verdictNew      = "new"
+	verdictLimit    = "ABOVE LIMIT"
 	verdictSlow     = "SLOWER"
 	verdictMore     = "MORE ALLOCATIONS"
 	verdictBytes    = "MORE BYTES"
@@ -26,41 +26,37 @@ const (
 	verdictContention = "CONTENTION"
 )
 
-// row is a benchmark's comparison with the earlier commit, above its baseline if it has one.
-// Missing values are NaN.
+// row is a benchmark's comparison with its baseline, here and in the earlier commit. Missing values
+// are NaN.
 type row struct {
 	name                      string
 	allocs, allocsBefore      float64
 	bytes, bytesBefore        float64
 	ratio, ratioBefore, times float64 // medians; times is the quotient of the ratios
+	limit                     float64
 	verdict                   string
 }
 
 // judge compares the outcomes of both sides; the earlier side may have none. It returns an error if
-// an expected benchmark is missing.
+// an expected benchmark is missing, or if a measured one has no baseline.
 func judge(here, before []outcome, comparisons []comparison) ([]row, error) {
-	baselines := map[string]comparison{}
-	isBaseline := map[string]bool{}
+	var rows []row
+	isCompared := map[string]bool{}
 	for _, c := range comparisons {
-		baselines[c.name] = c
-		isBaseline[c.baseline] = true
 		for _, name := range []string{c.name, c.baseline} {
 			if len(having(here, name)) == 0 {
 				return nil, missingError(name)
 			}
-		}
-	}
-
-	var rows []row
-	for _, name := range slices.Sorted(maps.Keys(here[0])) {
-		if isBaseline[name] {
-			continue
-		}
-		c, compared := baselines[name]
-		if !compared {
-			c = comparison{name: name}
+			isCompared[name] = true
 		}
 		rows = append(rows, judgeOne(here, before, c))
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(here[0])) {
+		if !isCompared[name] {
+			return nil, fmt.Errorf("%s has no baseline: add one, with a limit, to "+
+				"bench/guard/suites.go", name)
+		}
 	}
 	return rows, nil
 }
@@ -70,26 +66,23 @@ func missingError(name string) error {
 		"bench/guard/suites.go", name)
 }
 
-// judgeOne compares one benchmark with the earlier commit, or with its limit if that lacks it.
+// judgeOne compares one benchmark with its limit, and with the earlier commit if that has it.
 func judgeOne(here, before []outcome, c comparison) row {
-	here = having(here, c.name)
-	before = having(before, c.name)
-	if c.baseline != "" {
-		before = having(before, c.baseline)
-	}
+	here = having(having(here, c.name), c.baseline)
+	before = having(having(before, c.name), c.baseline)
 
 	allocs, bytes, isFractional := aboveBaseline(here, c)
 	ratios := ratiosOf(here, c)
 	missing := math.NaN()
 	r := row{
-		name: c.name, allocs: allocs, bytes: bytes, ratio: median(ratios), verdict: verdictFine,
+		name: c.name, allocs: allocs, bytes: bytes, ratio: median(ratios), limit: c.limit,
 		allocsBefore: missing, bytesBefore: missing, ratioBefore: missing, times: missing,
+		verdict: verdictFine,
+	}
+	if r.ratio > c.limit && fastestRatio(here, c) > c.limit {
+		r.verdict = verdictLimit
 	}
 	if len(before) == 0 {
-		r.verdict = verdictNew
-		if r.ratio > c.limit && fastestRatio(here, c) > c.limit {
-			r.verdict = verdictSlow
-		}
 		return r
 	}
 
@@ -107,6 +100,7 @@ func judgeOne(here, before []outcome, c comparison) row {
 	}
 
 	switch {
+	case r.verdict == verdictLimit:
 	case areComparable && r.allocs > r.allocsBefore+allocsRoom:
 		r.verdict = verdictMore
 	case r.bytes > r.bytesBefore+bytesTolerance+bytesRoom(before, c.name):
@@ -146,12 +140,8 @@ func isSlowerAtBest(here, before []outcome, c comparison) bool {
 // aboveBaseline returns the least allocations of a benchmark beyond those of its baseline.
 func aboveBaseline(of []outcome, c comparison) (allocs, bytes float64, isFractional bool) {
 	allocs, bytes, isFractional = allocations(of, c.name)
-	if c.baseline != "" {
-		baseAllocs, baseBytes, _ := allocations(of, c.baseline)
-		allocs -= baseAllocs
-		bytes -= baseBytes
-	}
-	return allocs, bytes, isFractional
+	baseAllocs, baseBytes, _ := allocations(of, c.baseline)
+	return allocs - baseAllocs, bytes - baseBytes, isFractional
 }
 
 // allocations returns the least allocations and bytes for each operation. They are fractional where
@@ -174,13 +164,10 @@ func smallest(of []outcome, name, unit string) float64 {
 	return smallest
 }
 
-// ratiosOf returns a benchmark's duration relative to its baseline for each outcome, and nothing
-// without a baseline.
+// ratiosOf returns a benchmark's duration relative to its baseline for each outcome.
 func ratiosOf(of []outcome, c comparison) (all []float64) {
 	for _, o := range of {
-		if c.baseline != "" {
-			all = append(all, o[c.name]["ns/op"]/o[c.baseline]["ns/op"])
-		}
+		all = append(all, o[c.name]["ns/op"]/o[c.baseline]["ns/op"])
 	}
 	return all
 }
@@ -205,28 +192,25 @@ func having(of []outcome, name string) []outcome {
 	return slices.DeleteFunc(slices.Clone(of), func(o outcome) bool { return o[name] == nil })
 }
 
-func (r row) isWorse() bool { return r.verdict != verdictFine && r.verdict != verdictNew }
+func (r row) isWorse() bool { return r.verdict != verdictFine }
 
 // show writes the rows as a table, with the earlier figure before the new one.
 func show(w io.Writer, rows []row) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "benchmark\tallocations\tbytes\tbeside baseline\ttimes\tverdict")
+	fmt.Fprintln(t, "benchmark\tallocations\tbytes\tbeside baseline\ttimes\tlimit\tverdict")
 	for _, r := range rows {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", r.name, change(r.allocsBefore, r.allocs, ""),
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%sx\t%s\n", r.name, change(r.allocsBefore, r.allocs, ""),
 			change(r.bytesBefore, r.bytes, ""), change(r.ratioBefore, r.ratio, "x"),
-			figure(r.times), r.verdict)
+			figure(r.times), figure(r.limit), r.verdict)
 	}
 	_ = t.Flush()
 }
 
 func change(before, after float64, unit string) string {
-	switch {
-	case !math.IsNaN(before):
-		return figure(before) + unit + " -> " + figure(after) + unit
-	case !math.IsNaN(after):
-		return "- -> " + figure(after) + unit
+	if math.IsNaN(before) {
+		return figure(after) + unit
 	}
-	return "-"
+	return figure(before) + unit + " -> " + figure(after) + unit
 }
 
 func figure(of float64) string {

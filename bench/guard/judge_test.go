@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"io"
 	"math"
 	"strings"
 	"testing"
@@ -40,14 +41,16 @@ func TestJudge(t *testing.T) {
 		{"more than the next size", turns(1, 1150, 200, 210, 190),
 			turns(1, 1000, 200, 210, 190), verdictBytes},
 		{"a little slower", turns(2, 1000, 280, 290, 270), before, verdictFine},
-		{"slower", turns(2, 1000, 310, 330, 290), before, verdictSlow},
+		{"slower", turns(2, 1000, 250, 260, 240), turns(2, 1000, 150, 150, 150), verdictSlow},
+		{"a little slower with each release", turns(2, 1000, 310, 320, 330),
+			turns(2, 1000, 290, 290, 290), verdictLimit},
 		{"slower, and far below the limit", turns(2, 1000, 140, 140, 140),
 			turns(2, 1000, 70, 70, 70), verdictFine},
 		{"slower once", turns(2, 1000, 200, 900, 190), before, verdictFine},
 		{"slower but once", turns(2, 1000, 400, 500, 200), before, verdictFine},
-		{"new", turns(9, 9000, 290, 290, 310), nil, verdictNew},
-		{"new and beyond its limit", turns(0, 0, 310, 320, 330), nil, verdictSlow},
-		{"new in one of two", turns(9, 9000, 200, 200, 200), []outcome{{}, {}, {}}, verdictNew},
+		{"new", turns(9, 9000, 290, 290, 310), nil, verdictFine},
+		{"new and beyond its limit", turns(0, 0, 310, 320, 330), nil, verdictLimit},
+		{"new in one of two", turns(9, 9000, 200, 200, 200), []outcome{{}, {}, {}}, verdictFine},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			rows, err := judge(tt.here, tt.before, []comparison{toMap})
@@ -57,7 +60,7 @@ func TestJudge(t *testing.T) {
 			if rows[0].verdict != tt.want {
 				t.Errorf("%s, want %s", rows[0].verdict, tt.want)
 			}
-			bad := tt.want != verdictFine && tt.want != verdictNew
+			bad := tt.want != verdictFine
 			if got := rows[0].isWorse(); got != bad {
 				t.Errorf("counts as worse: %t, want %t", got, bad)
 			}
@@ -68,14 +71,15 @@ func TestJudge(t *testing.T) {
 // TestJudgeFractions allows half an allocation more where the benchmark reports fractions.
 func TestJudgeFractions(t *testing.T) {
 	checks := func(allocs float64) []outcome {
-		return []outcome{
-			{"bench.Check": {"ns/op": 1, "allocs/op": 9, "allocs/check": allocs, "B/check": 5}},
-		}
+		return []outcome{{
+			toMap.name:     {"ns/op": 1, "allocs/op": 9, "allocs/check": allocs, "B/check": 5},
+			toMap.baseline: {"ns/op": 1},
+		}}
 	}
 	for allocs, want := range map[float64]string{
 		157: verdictFine, 157.4: verdictFine, 157.9: verdictMore, 158: verdictMore,
 	} {
-		rows, err := judge(checks(allocs), checks(157), nil)
+		rows, err := judge(checks(allocs), checks(157), []comparison{toMap})
 		if err != nil || len(rows) != 1 || rows[0].verdict != want {
 			t.Errorf("%v after 157: %v, %v, want %s", allocs, rows, err, want)
 		}
@@ -98,6 +102,35 @@ func TestJudgeMissesABenchmark(t *testing.T) {
 	delete(here[0], toMap.baseline)
 	if rows, err := judge(here, nil, []comparison{toMap}); err == nil {
 		t.Errorf("judged %v without the baseline", rows)
+	}
+}
+
+func TestJudgeRequiresABaseline(t *testing.T) {
+	here := turns(0, 0, 200)
+	here[0]["store.Put"] = map[string]float64{"ns/op": 1}
+	if _, err := judge(here, nil, []comparison{toMap}); err == nil {
+		t.Error("judged a benchmark without a baseline")
+	}
+}
+
+// TestEarlierCommitHasToBuild uses a repository whose only commit doesn't compile.
+func TestEarlierCommitHasToBuild(t *testing.T) {
+	if testing.Short() {
+		t.Skip("short tests build no earlier commits")
+	}
+	t.Chdir(t.TempDir())
+	script := `git init -q && mkdir cache && echo 'module m' >go.mod &&
+		echo 'package cache; var x = y' >cache/x_test.go && git add . &&
+		git -c user.name=t -c user.email=t@example.com commit -qm broken`
+	if _, err := output(t.Context(), ".", "sh", "-c", script); err != nil {
+		t.Fatal(err)
+	}
+
+	for commit, want := range map[string]string{"HEAD": "undefined: y", "none": "is no commit"} {
+		_, err := buildEarlier(t.Context(), io.Discard, commit, t.TempDir())
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", commit, err, want)
+		}
 	}
 }
 
@@ -125,12 +158,12 @@ PASS
 func TestShow(t *testing.T) {
 	var b bytes.Buffer
 	show(&b, []row{
-		{"store.Get", 0, 1, 8, 8, 2.5, 2, 1.25, verdictFine},
-		{"store.New", 1, math.NaN(), 8, math.NaN(), 3, math.NaN(), math.NaN(), verdictNew},
+		{"store.Get", 0, 1, 8, 8, 2.5, 2, 1.25, 4, verdictFine},
+		{"store.New", 1, math.NaN(), 8, math.NaN(), 3, math.NaN(), math.NaN(), 2, verdictLimit},
 	})
 	for _, want := range []string{
-		"store.Get  1 -> 0       8 -> 8  2x -> 2.5x       1.25   ok",
-		"store.New  - -> 1       - -> 8  - -> 3x          -      new",
+		"store.Get  1 -> 0       8 -> 8  2x -> 2.5x       1.25   4x     ok",
+		"store.New  1            8       3x               -      2x     ABOVE LIMIT",
 	} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("%s\nlacks %q", b.String(), want)

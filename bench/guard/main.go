@@ -1,28 +1,26 @@
-// Guard compares the benchmarks of the working tree with those of earlier commits: of the fork
-// point from main, and of the last release, because small losses add up. It fails if a check
-// allocates more, or takes longer relative to the baselines of the same run. It never judges
-// nanoseconds, because they differ between machines, and on one machine from hour to hour.
+// Guard fails if the hot path has become slower. It never judges nanoseconds, because they differ
+// between machines, and on one machine from hour to hour. Each benchmark has a baseline in the same
+// run, such as a Go map for a lookup, or an empty gRPC handler for Check.
 //
-// It builds the test binaries of all trees and runs them alternately. It compares
+// The ratio to the baseline has a fixed limit, in suites.go. So small losses can't add up over
+// releases.
+//
+// The guard also builds the benchmarks of the last release, runs both alternately, and compares
 //
 //   - allocations. One more for each operation fails; half of one is tolerated where background
 //     work allocates as well.
 //   - bytes. An increase by more than a twentieth and 16 bytes fails.
-//   - ratios, such as a lookup's to one in a Go map, or Check's to a gRPC handler that decodes the
-//     same messages and does nothing. A ratio above half its limit fails if it is more than 1.5
-//     times the earlier one, both by the median of the turns and by the fastest.
+//   - ratios. A ratio above half its limit fails if it is more than 1.5 times the earlier one.
 //
-// What seems worse is measured again, in up to four more rounds, each with the functions in another
-// order: the least figures count, because other load on the machine only increases them.
-//
-// The allocations of a baseline are subtracted, so that a new release of gRPC doesn't count as a
-// regression. A benchmark that the earlier commit lacks is judged by its ratio alone. So are all
-// benchmarks without an earlier commit.
+// A ratio fails only if it does both by the median of the turns and by the fastest. What seems
+// worse is measured again, in up to four more rounds, each with the functions in another order: the
+// least figures count, because other load on the machine only increases them. The allocations of a
+// baseline are subtracted, so that a new release of gRPC doesn't count as a regression.
 //
 // It also finds contention, in the working tree alone: operations that take longer on all
 // processors at once than on one. See package testparallel.
 //
-// The exit status is 1 after a regression or with contention, and 2 if measuring failed.
+// The exit status is 1 after a regression or with contention, and 2 if building or measuring failed.
 package main
 
 import (
@@ -42,9 +40,8 @@ func main() { os.Exit(run()) }
 func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	against := flag.String("against", "", "the `commit` to compare with; without one, where this "+
-		"branch left main, or else the commit before")
-	turns := flag.Int("turns", 3, "how often each side is measured")
+	against := flag.String("against", "", "a `commit` to compare with, besides the last release")
+	turns := flag.Int("turns", 2, "how often each side is measured")
 	flag.Parse()
 	worse, high, err := guard(ctx, os.Stdout, *against, max(1, *turns))
 	if err != nil {
@@ -80,10 +77,16 @@ func guard(
 	if err := here.link(ctx, suites, 0); err != nil {
 		return 0, nil, err
 	}
+	earlier, err := buildEarlier(ctx, w, against, scratch)
+	if err != nil {
+		return 0, nil, err
+	}
+
 	if high, err = guardContention(ctx, w, here); err != nil {
 		return 0, nil, err
 	}
-	worse, err = guardSpeed(ctx, w, here, buildEarlier(ctx, w, against, scratch), turns)
+
+	worse, err = guardSpeed(ctx, w, here, earlier, turns)
 	return worse, high, err
 }
 
@@ -98,7 +101,7 @@ func guardSpeed(
 ) (regressions int, err error) {
 	sides := append([]*side{here}, earlier...)
 	if len(earlier) == 0 {
-		earlier = []*side{{name: "no earlier commit: only the limits of the ratios count"}}
+		earlier = []*side{{name: "no earlier commit: only the limits apply"}}
 	}
 
 	tables := make([][]row, len(earlier))

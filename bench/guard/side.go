@@ -30,8 +30,8 @@ type side struct {
 // order. At an unlucky address, some processors run the same instructions at half the speed.
 func (s *side) link(ctx context.Context, suites []suite, layout int) error {
 	args := []string{
-		"test", "-buildvcs=false", "-trimpath", "-ldflags=-randlayout=" + strconv.Itoa(layout),
-		"-c", "-o", s.binaries + "/",
+		"test", "-buildvcs=false", "-trimpath", "-vet=off",
+		"-ldflags=-s -w -randlayout=" + strconv.Itoa(layout), "-c", "-o", s.binaries + "/",
 	}
 	for _, suite := range suites {
 		arg := "./" + suite.pkg
@@ -43,52 +43,44 @@ func (s *side) link(ctx context.Context, suites []suite, layout int) error {
 	return err
 }
 
-// buildEarlier builds the test binaries of the commits to compare with: the base and the last
-// release. It logs a message for a commit that is missing or can't be built.
-func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) []*side {
-	var sides []*side
+// buildEarlier builds the test binaries of the last release, and of another commit unless that is
+// empty. A shallow clone lacks the release, which is logged. Every other failure is an error.
+func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) ([]*side, error) {
 	var commits []string
-	skip := func(name string, err error) {
-		fmt.Fprintf(w, "bench-guard: not compared with %s: %v\n", name, err)
+	if release, err := resolve(ctx, released.Last); err == nil {
+		commits = append(commits, release)
+	} else {
+		fmt.Fprintf(w, "bench-guard: this clone lacks the last release, %s\n", released.Last)
+	}
+	if against != "" {
+		commit, err := resolve(ctx, against)
+		if err != nil {
+			return nil, fmt.Errorf("%q is no commit of this clone: %w", against, err)
+		}
+		commits = slices.Compact(append(commits, commit))
 	}
 
-	for _, earlier := range []struct {
-		name   string
-		commit func() (string, error)
-	}{
-		{"commit", func() (string, error) { return baseCommit(ctx, against) }},
-		{"the last release,", func() (string, error) { return resolve(ctx, released.Last) }},
-	} {
-		commit, err := earlier.commit()
+	var sides []*side
+	for _, commit := range commits {
+		s, err := buildCommit(ctx, commit, scratch)
 		if err != nil {
-			skip(earlier.name, err)
-			continue
-		}
-		if slices.Contains(commits, commit) {
-			continue
-		}
-
-		s, err := buildCommit(ctx, earlier.name, commit, scratch)
-		if err != nil {
-			skip(earlier.name, err)
-			continue
+			return nil, fmt.Errorf("can't build the benchmarks of commit %.12s: %w", commit, err)
 		}
 		sides = append(sides, s)
-		commits = append(commits, commit)
 	}
-	return sides
+	return sides, nil
 }
 
 // buildCommit builds the test binaries of a commit from a copy of its sources. Unlike a worktree,
 // the copy leaves no trace in the repository.
-func buildCommit(ctx context.Context, name, commit, scratch string) (*side, error) {
+func buildCommit(ctx context.Context, commit, scratch string) (*side, error) {
 	tree, err := released.Sources(ctx, commit, scratch)
 	if err != nil {
 		return nil, err
 	}
 
 	s := &side{
-		name:     fmt.Sprintf("%s %.12s", name, commit),
+		name:     fmt.Sprintf("commit %.12s", commit),
 		tree:     tree,
 		binaries: filepath.Join(scratch, "binaries-"+commit),
 	}
@@ -98,31 +90,9 @@ func buildCommit(ctx context.Context, name, commit, scratch string) (*side, erro
 	return s, nil
 }
 
-// baseCommit returns the commit to compare with: the given one, or the merge base of HEAD and main.
-// On main itself it is HEAD if the tree has changes, and otherwise the commit before.
-func baseCommit(ctx context.Context, against string) (string, error) {
-	if against != "" {
-		return resolve(ctx, against)
-	}
-	head, err := resolve(ctx, "HEAD")
-	if err != nil {
-		return "", err
-	}
-	for _, main := range []string{"origin/main", "main"} {
-		if base, err := git(ctx, "merge-base", "HEAD", main); err == nil && base != head {
-			return base, nil
-		}
-	}
-	changed, err := git(ctx, "status", "--porcelain", "--untracked-files=no")
-	if err != nil || changed != "" {
-		return head, err
-	}
-	return resolve(ctx, "HEAD~1")
-}
-
 // resolve returns the full name of a commit.
 func resolve(ctx context.Context, commit string) (string, error) {
-	return git(ctx, "rev-parse", "--verify", commit+"^{commit}")
+	return output(ctx, ".", "git", "rev-parse", "--verify", commit+"^{commit}")
 }
 
 // outcome has the results of one run by benchmark, such as store.Get/hit, and unit.
@@ -185,10 +155,6 @@ func (o outcome) add(pkg, printed string) error {
 		}
 	}
 	return nil
-}
-
-func git(ctx context.Context, args ...string) (string, error) {
-	return output(ctx, ".", "git", args...)
 }
 
 func output(ctx context.Context, dir, name string, args ...string) (string, error) {

@@ -19,18 +19,22 @@ type suite struct {
 
 // speedSuites are compared with those of earlier commits.
 var speedSuites = []suite{
-	{"consent", "^BenchmarkDecide$", "200000x", "1"},
+	{"consent", "^BenchmarkDecide$", "20000x", "10"},
 	{"proto/wire", "^BenchmarkMessages$", "1000x", "10"},
-	{"server", "^BenchmarkCheckHandler$", "50000x", "1"},
+	{"server", "^BenchmarkCheckHandler$", "5000x", "10"},
 	{"cache", "^BenchmarkHit$", "100000x", "2"},
 	{"store", "^BenchmarkRecordAndDecide$/^subjects=1000$", "20000x", "10"},
 	{"store", "^BenchmarkRecordAndDecide$/^subjects=1000000$", "300000x", "1"},
 	{"bench", "^BenchmarkCheck$/memory/^1$", "5000x", "1"},
-	{"bench", "^BenchmarkCheck$/unix/^64$", "20000x", "1"},
+	{"bench", "^BenchmarkCheck$/unix/^64$/^(empty|check)$", "20000x", "1"},
 	{"bench", "^BenchmarkMany$", "500x", "2"},
 	{"bench", "^BenchmarkHTTPCost$", "20000x", "1"},
 	{"bench", "^BenchmarkNearCacheMiss$", "50000x", "1"},
 	{"bench", "^BenchmarkPacer$", "3000x", "1"},
+	{"bench", "^BenchmarkSDKHit$", "4096x", "5"},
+	{"bench", "^BenchmarkAdRequest$", "1024x", "10"},
+	{"bench", "^BenchmarkWrite$", "100x", "5"},
+	{"bench", "^BenchmarkHTTPList$", "100x", "5"},
 }
 
 // runs reports whether the suite runs a benchmark, such as store.Get/hit.
@@ -54,8 +58,8 @@ func suitesOf(names []string) []suite {
 	})
 }
 
-// comparison relates a benchmark to a baseline of the same run. Without an earlier commit its
-// duration may be limit times the baseline's.
+// comparison relates a benchmark to a baseline of the same run. Its duration may be limit times the
+// baseline's.
 type comparison struct {
 	name, baseline string
 	limit          float64
@@ -66,8 +70,15 @@ const (
 	million  = "store.RecordAndDecide/subjects=1000000"
 )
 
-// The limits are about twice the ratios in docs/performance.md. That of HTTP is the target there.
-var comparisons = []comparison{
+// The limits are about twice the usual ratios, because these differ between processors. A limit may
+// be lowered after a gain. It is never raised to make a change pass.
+var comparisons = append([]comparison{
+	{"consent.Decide/allow", "consent.Decide/map", 99},
+	{"consent.Decide/deny", "consent.Decide/map", 99},
+	{"consent.Decide/unknown", "consent.Decide/map", 99},
+	{"consent.Decide/worst", "consent.Decide/map", 99},
+	{"server.CheckHandler/1", "server.CheckHandler/map", 99},
+	{"server.CheckHandler/8", "server.CheckHandler/map", 99},
 	{thousand + "/allow/1000", thousand + "/map/hit/1000", 8},
 	{thousand + "/deny/1000", thousand + "/map/hit/1000", 12},
 	{thousand + "/unknown/1000", thousand + "/map/miss/1000", 6},
@@ -81,6 +92,7 @@ var comparisons = []comparison{
 	{"wire.Messages/answers/read/wire", "wire.Messages/answers/read/generated", 1},
 	{"wire.Messages/answers/write/wire", "wire.Messages/answers/write/generated", 1},
 	{"bench.Check/memory/1/check", "bench.Check/memory/1/empty", 2},
+	{"bench.Check/memory/1/sidecar", "bench.Check/memory/1/empty", 2},
 	{"bench.Check/unix/64/check", "bench.Check/unix/64/empty", 2},
 	{"bench.Many/stream/check", "bench.Many/stream/map", 3},
 	{"bench.Many/batch/check", "bench.Many/batch/map", 4},
@@ -88,4 +100,24 @@ var comparisons = []comparison{
 	{"bench.HTTPCost/check", "bench.HTTPCost/empty", 1.5},
 	{"bench.NearCacheMiss/near", "bench.NearCacheMiss/remote", 2},
 	{"bench.Pacer/beside", "bench.Pacer/alone", 3},
+	{"bench.HTTPList/list", "bench.HTTPList/check", 99},
+	{"bench.Write/grant", "bench.Write/empty", 99},
+	{"bench.Write/signal", "bench.Write/empty", 99},
+	{"bench.Write/repeated-signal", "bench.Write/signal", 99},
+	{"bench.AdRequest/ranges", "bench.AdRequest/uuid", 99},
+	{"bench.AdRequest/bits", "bench.AdRequest/uuid", 99},
+	{"bench.SDKHit/uuid/plain", "bench.SDKHit/map", 99},
+}, idComparisons()...)
+
+// idComparisons returns the limit for each format of testads.IDFormats: twice the time of a plain
+// id of the same length.
+func idComparisons() (all []comparison) {
+	const formats = `uuid uuid-zeros uuid-braces sha256 md5-uppercase base64url base64-escaped padded
+		phone phone-spaced key name-like-null name-then-null name-spaced email email-tagged
+		email-uppercase email-umlauts`
+	for format := range strings.FieldsSeq(formats) {
+		name := "bench.SDKHit/" + format
+		all = append(all, comparison{name + "/id", name + "/plain", 2})
+	}
+	return all
 }

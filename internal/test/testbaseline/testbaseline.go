@@ -1,0 +1,40 @@
+// Package testbaseline has benchmarks of work that no change of consentd affects. bench/guard
+// relates other benchmarks of the same run to them.
+package testbaseline
+
+import (
+	"strconv"
+	"testing"
+	"time"
+)
+
+const size = 1024
+
+// MapHit measures a hit in a small Go map with string keys.
+func MapHit(b *testing.B) { //nolint:thelper // a benchmark
+	keys, values := newMap()
+	for i := 0; b.Loop(); i++ {
+		if !values[keys[i%size]] {
+			b.Fatal("a key is missing")
+		}
+	}
+}
+
+// MapHitAndClock is MapHit with a reading of the clock, whose cost differs most between machines.
+func MapHitAndClock(b *testing.B) { //nolint:thelper // a benchmark
+	keys, values := newMap()
+	for i := 0; b.Loop(); i++ {
+		if !values[keys[i%size]] || time.Now().IsZero() {
+			b.Fatal("a key is missing")
+		}
+	}
+}
+
+func newMap() (keys []string, values map[string]bool) {
+	values = make(map[string]bool, size)
+	for i := range size {
+		keys = append(keys, "customer-"+strconv.Itoa(i))
+		values[keys[i]] = true
+	}
+	return keys, values
+}
