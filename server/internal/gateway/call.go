@@ -1,8 +1,6 @@
 package gateway
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -32,9 +30,6 @@ const (
 	jsonType  = "application/json"
 	linesType = "application/x-ndjson"
 
-	// lineBufferBytes is the size of the buffer for a stream. Longer lines are read in pieces.
-	lineBufferBytes = 64 << 10
-
 	// largeReply is the size from which a reply may not fit into the buffers of the connection.
 	largeReply = 64 << 10
 )
@@ -49,12 +44,16 @@ type call struct {
 	w               http.ResponseWriter
 	conn            *http.ResponseController
 	contentEncoding string // the request's header
+	isHTTP1         bool
 
-	reading    sync.Mutex            // held while a message of the request is read
-	message    []byte                // the request's only message, or nil once it is read
-	lines      *bufio.Reader         // the body of a stream, with a message in each line
-	lineNumber int                   // of the line that was read last
-	fault      atomic.Pointer[error] // the first fault in the request
+	reading sync.Mutex            // held while a message of the request is read
+	message []byte                // the request's only message, or nil once it is read
+	lines   *lineReader           // the request of a stream, or nil
+	fault   atomic.Pointer[error] // the first fault in the request
+
+	// isSingleList is set once the request has turned out to be a segment with one chunk. The
+	// status follows its only result at once, so both leave in one write.
+	isSingleList atomic.Bool
 
 	writing sync.Mutex // held while a message of a stream's reply is written
 	began   bool       // the reply has a message
@@ -83,6 +82,7 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcme
 		w:               w,
 		conn:            http.NewResponseController(w),
 		contentEncoding: r.Header.Get("Content-Encoding"),
+		isHTTP1:         r.ProtoMajor == 1,
 		message:         query,
 	}
 	if err := c.openBody(r); err != nil {
@@ -90,7 +90,7 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcme
 	}
 
 	if !g.services.HasUnary(method.Name) {
-		return g.callStream(ctx, cancel, c, r.ProtoMajor == 1)
+		return g.callStream(ctx, cancel, c)
 	}
 	reply, err := g.callUnary(ctx, method.Name, c.decodeNext)
 	if err != nil {
@@ -109,7 +109,7 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcme
 // handler begins, because Drain waits for handlers, and must not wait for a slow client.
 func (c *call) openBody(r *http.Request) error {
 	if c.method.ClientStreams {
-		c.lines = bufio.NewReaderSize(r.Body, lineBufferBytes)
+		c.lines = newLineReader(r.Body, r.ContentLength)
 		_ = c.conn.SetReadDeadline(time.Time{}) // a stream may take any time
 		return nil
 	}
@@ -196,7 +196,14 @@ func (c *call) writeReply(text []byte) {
 // writeLine writes an object with one key, until the deadline for writing.
 func (c *call) writeLine(key string, text []byte) error {
 	c.w.Header().Set("Content-Type", linesType)
-	return c.writeTimed(slices.Concat([]byte(`{"`+key+`":`), text, []byte("}\n")))
+	line := slices.Concat([]byte(`{"`+key+`":`), text, []byte("}\n"))
+	if !c.isSingleList.Load() {
+		return c.writeTimed(line)
+	}
+
+	// The HTTP server flushes at the end of the request, and then removes the deadline.
+	_, err := c.w.Write(line)
+	return err
 }
 
 // writeTimed writes until the deadline for writing, and then removes the deadline. It would
@@ -238,7 +245,7 @@ func (c *call) decodeNext(into any) error {
 // nextMessage returns the JSON of the request's next message, or io.EOF.
 func (c *call) nextMessage() ([]byte, error) {
 	if c.lines != nil {
-		return c.readLine()
+		return c.lines.next()
 	}
 	if c.message == nil {
 		return nil, io.EOF
@@ -280,7 +287,7 @@ func (c *call) faultError(fault *strictjson.Fault, text []byte) error {
 	}
 	if c.lines != nil {
 		return rpcerror.Invalid(fault.Field,
-			"%s (in line %d of the stream)", fault.Mistake, c.lineNumber)
+			"%s (in line %d of the stream)", fault.Mistake, c.lines.number)
 	}
 	return rpcerror.Invalid(fault.Field, "%s", fault.Mistake)
 }
@@ -297,44 +304,5 @@ func bodyError(err error) error {
 		return errSlowBody
 	default:
 		return errCutBody
-	}
-}
-
-// readLine returns the next line of a stream that isn't blank. The last one needs no line break.
-func (c *call) readLine() ([]byte, error) {
-	for {
-		line, err := readWholeLine(c.lines)
-		if err != nil {
-			return nil, err
-		}
-
-		c.lineNumber++
-		if len(bytes.TrimSpace(line)) > 0 {
-			return line, nil
-		}
-	}
-}
-
-// readWholeLine returns a line of up to MaxBodyBytes, which is valid until the next read. The
-// pieces of a long line are joined once: a growing slice would allocate five times its size.
-func readWholeLine(from *bufio.Reader) ([]byte, error) {
-	var pieces [][]byte
-	for size := 0; ; {
-		piece, err := from.ReadSlice('\n')
-		size += len(piece)
-
-		isLastLine := errors.Is(err, io.EOF) && size > 0
-		switch {
-		case size > MaxBodyBytes:
-			return nil, errBodyTooLarge
-		case errors.Is(err, bufio.ErrBufferFull):
-			pieces = append(pieces, bytes.Clone(piece))
-		case err != nil && !isLastLine:
-			return nil, err
-		case pieces == nil:
-			return piece, nil
-		default:
-			return bytes.Join(append(pieces, piece), nil), nil
-		}
 	}
 }

@@ -45,7 +45,7 @@ func TestFaultStays(t *testing.T) {
 	routes := routesOfAPI(t)
 	c := &call{
 		method: routes["/v1/cluster:restore"]["POST"].method, ctx: t.Context(),
-		services: noLimits{}, lines: bufio.NewReader(strings.NewReader("{\n{}")),
+		services: noLimits{}, lines: newLineReader(strings.NewReader("{\n{}"), -1),
 	}
 	for range 2 {
 		err := c.RecvMsg(new(consentv1.RestoreRequest))

@@ -6,11 +6,11 @@ import (
 	"io"
 	"time"
 
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/checkjson"
 	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -19,9 +19,7 @@ import (
 
 // callStream answers a request by a method with streams. It replies at the deadline of the call,
 // although the handler may wait for the client a moment longer.
-func (g *Gateway) callStream(
-	ctx context.Context, cancel context.CancelFunc, c *call, isHTTP1 bool,
-) error {
+func (g *Gateway) callStream(ctx context.Context, cancel context.CancelFunc, c *call) error {
 	if !g.calls.TryRLock() {
 		return rpcerror.ErrDraining
 	}
@@ -29,16 +27,8 @@ func (g *Gateway) callStream(
 	handlerCtx, reportEnd := g.reportBegin(ctx, c.method.Name)
 	c.ctx = handlerCtx
 
-	var discardFor time.Duration
-	if c.method.ClientStreams && isHTTP1 {
+	if c.method.ClientStreams && c.isHTTP1 {
 		_ = c.conn.EnableFullDuplex()
-
-		// The rest of this request must not be taken for the connection's next request.
-		c.w.Header().Set("Connection", "close")
-
-		// A client that still sends has to get the reply. Closing a connection with unread data
-		// would reset it.
-		discardFor = limits.DrainGrace
 	}
 
 	done := make(chan error, 1)
@@ -59,10 +49,26 @@ func (g *Gateway) callStream(
 	// The handler may still run. From here on it gets no further message, and sends none.
 	cancel()
 	c.end(err)
-	if c.method.ClientStreams {
-		c.discardRequest(discardFor)
+	if c.hasUnreadRequest() {
+		c.discardRequest()
 	}
 	return nil
+}
+
+// hasUnreadRequest reports whether a part of a stream's request has yet to be taken from the
+// connection. Once the result is false, it stays false.
+func (c *call) hasUnreadRequest() bool { return c.lines != nil && !c.lines.hasArrived() }
+
+// beginReply decides whether the connection outlives the call, before the header is written. It
+// does if the whole request has been read, as that of a single list of any size has. Otherwise the
+// rest of the request could be taken for the connection's next request.
+//
+// Reading short requests ahead of the handler would keep more connections. But it needs a size
+// limit and memory, and a client that waits for a result before it sends more would hang.
+func (c *call) beginReply() {
+	if c.isHTTP1 && c.hasUnreadRequest() {
+		c.w.Header().Set("Connection", "close")
+	}
 }
 
 func (c *call) runHandler() (err error) {
@@ -85,12 +91,18 @@ func (c *call) recoverTo(err *error) {
 
 // discardRequest reads the rest of the request for a time. The deadline also ends a read in which
 // the handler is blocked.
-func (c *call) discardRequest(timeout time.Duration) {
-	_ = c.conn.SetReadDeadline(time.Now().Add(timeout))
+func (c *call) discardRequest() {
+	deadline := time.Now()
+	if c.isHTTP1 {
+		// A client that still sends has to get the reply. Closing a connection with unread data
+		// would reset it.
+		deadline = deadline.Add(limits.DrainGrace)
+	}
+	_ = c.conn.SetReadDeadline(deadline)
 
 	c.reading.Lock()
 	defer c.reading.Unlock()
-	_, _ = io.Copy(io.Discard, c.lines)
+	_, _ = io.Copy(io.Discard, c.lines.buffer)
 }
 
 // end completes the reply. A stream ends with the call's status, also after a success, because some
@@ -103,6 +115,9 @@ func (c *call) end(err error) {
 	}
 	defer c.writing.Unlock()
 	c.ended = true
+	if !c.began {
+		c.beginReply()
+	}
 
 	// The handler may have taken a fault for the end of the request: see RecvMsg.
 	if fault := c.fault.Load(); fault != nil {
@@ -116,18 +131,23 @@ func (c *call) end(err error) {
 	case c.method.ServerStreams:
 		c.writeStatusLine(err)
 	}
-	_ = c.conn.Flush()
+	if !c.isSingleList.Load() {
+		_ = c.conn.Flush()
+	}
 }
 
+// successStatus is the JSON of a google.rpc.Status without an error.
+const successStatus = `{"code":0,"message":"","details":[]}`
+
 func (c *call) writeStatusLine(callErr error) {
-	final := new(statuspb.Status)
+	text := []byte(successStatus)
 	if callErr != nil {
-		final = withKnownDetails(rpcerror.Status(callErr)).Proto()
-	}
-	text, err := checkjson.Options.Marshal(final)
-	if err != nil {
-		// A stream without its status counts as cut off.
-		return
+		var err error
+		text, err = checkjson.Options.Marshal(withKnownDetails(rpcerror.Status(callErr)).Proto())
+		if err != nil {
+			// A stream without its status counts as cut off.
+			return
+		}
 	}
 
 	_ = c.conn.SetWriteDeadline(time.Now().Add(transferTimeout))
@@ -155,6 +175,7 @@ func (c *call) RecvMsg(into any) (err error) {
 		readErr = *fault
 	} else if c.ctx.Err() == nil {
 		readErr = c.decodeNext(into)
+		c.noteSingleList()
 	}
 
 	if c.ctx.Err() != nil {
@@ -169,6 +190,14 @@ func (c *call) RecvMsg(into any) (err error) {
 		return io.EOF
 	}
 	return readErr
+}
+
+// noteSingleList sets isSingleList if the request has ended after a question and one chunk.
+func (c *call) noteSingleList() {
+	isSegment := c.method.Name == consentv1.PermissionService_CheckSegment_FullMethodName
+	if isSegment && c.lines.messages == 2 && c.lines.isExhausted() {
+		c.isSingleList.Store(true)
+	}
 }
 
 // SendMsg writes a message of the reply.
@@ -194,7 +223,10 @@ func (c *call) SendMsg(message any) (err error) {
 		return status.FromContextError(c.ctx.Err()).Err()
 	}
 
-	c.began = true
+	if !c.began {
+		c.beginReply()
+		c.began = true
+	}
 	if c.method.ServerStreams {
 		return c.writeLine("result", text)
 	}

@@ -1,0 +1,100 @@
+package gateway
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"sync/atomic"
+)
+
+// lineBufferBytes is the largest buffer for a stream. Longer lines are read in pieces.
+const lineBufferBytes = 64 << 10
+
+// lineReader reads the request of a stream, which has a message in each line. Only hasArrived may
+// be called concurrently with other methods.
+type lineReader struct {
+	body     watchedBody
+	buffer   *bufio.Reader
+	number   int // of the line that was read last
+	messages int // the lines so far that weren't blank
+}
+
+// newLineReader returns a reader of a body. The length is negative if it is unknown.
+func newLineReader(body io.Reader, length int64) *lineReader {
+	size := lineBufferBytes
+	if 0 <= length && length < lineBufferBytes {
+		size = int(length) + 1 // a full buffer would look like a longer line
+	}
+
+	r := &lineReader{body: watchedBody{from: body}}
+	r.buffer = bufio.NewReaderSize(&r.body, size)
+	return r
+}
+
+// next returns the next line that isn't blank. The last line needs no line break.
+func (r *lineReader) next() ([]byte, error) {
+	for {
+		line, err := readWholeLine(r.buffer)
+		if err != nil {
+			return nil, err
+		}
+
+		r.number++
+		if len(bytes.TrimSpace(line)) > 0 {
+			r.messages++
+			return line, nil
+		}
+	}
+}
+
+// hasArrived reports whether the whole request was taken from the connection. The buffer may still
+// have lines.
+func (r *lineReader) hasArrived() bool { return r.body.ended.Load() }
+
+// isExhausted reports whether the next line is known to be io.EOF.
+func (r *lineReader) isExhausted() bool { return r.hasArrived() && r.buffer.Buffered() == 0 }
+
+// watchedBody notes the end of a request's body. Over HTTP/1, a body of known length returns io.EOF
+// together with its last bytes.
+type watchedBody struct {
+	from  io.Reader
+	ended atomic.Bool
+}
+
+func (b *watchedBody) Read(p []byte) (int, error) {
+	if b.ended.Load() {
+		// The connection may have another request already.
+		return 0, io.EOF
+	}
+
+	n, err := b.from.Read(p)
+	if errors.Is(err, io.EOF) {
+		b.ended.Store(true)
+	}
+	return n, err
+}
+
+// readWholeLine returns a line of up to MaxBodyBytes, which is valid until the next read. The
+// pieces of a long line are joined once: a growing slice would allocate five times its size.
+func readWholeLine(from *bufio.Reader) ([]byte, error) {
+	var pieces [][]byte
+	for size := 0; ; {
+		piece, err := from.ReadSlice('\n')
+		size += len(piece)
+
+		isLastLine := errors.Is(err, io.EOF) && size > 0
+		switch {
+		case size > MaxBodyBytes:
+			return nil, errBodyTooLarge
+		case errors.Is(err, bufio.ErrBufferFull):
+			pieces = append(pieces, bytes.Clone(piece))
+		case err != nil && !isLastLine:
+			return nil, err
+		case pieces == nil:
+			return piece, nil
+		default:
+			return bytes.Join(append(pieces, piece), nil), nil
+		}
+	}
+}
