@@ -230,6 +230,7 @@ func TestMarshalKnowsEveryField(t *testing.T) {
 	}{
 		{new(consentv1.CheckResponse), new(wire.Reply)},
 		{new(consentv1.BatchCheckResponse), new(wire.BatchReply)},
+		{new(consentv1.CheckSegmentResponse), new(consentv1.CheckSegmentResponse)},
 	} {
 		fill(tt.message.ProtoReflect())
 		encoded, err := proto.Marshal(tt.message)
@@ -276,6 +277,8 @@ func one(field protoreflect.FieldDescriptor) protoreflect.Value {
 			return protoreflect.ValueOfString("gpc")
 		}
 		return protoreflect.ValueOfString("a")
+	case protoreflect.BytesKind:
+		return protoreflect.ValueOfBytes([]byte{0xff})
 	case protoreflect.EnumKind:
 		return protoreflect.ValueOfEnum(1)
 	case protoreflect.Int32Kind:

@@ -13,9 +13,9 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// Read decodes a *wire.Question or *wire.BatchQuestions, whose strings then share the memory of the
-// text. It returns false, with an unusable question, if protojson has to read the text. That is
-// so for all text that protojson refuses.
+// Read decodes a *wire.Question, *wire.BatchQuestions or *wire.Chunk, whose strings may then share
+// the memory of the text. It returns false, with an unusable question, if protojson has to read the
+// text. That is so for all text that protojson refuses.
 func Read(text string, question any) bool {
 	r := reader{left: text}
 	switch question := question.(type) {
@@ -23,6 +23,8 @@ func Read(text string, question any) bool {
 		r.question(question)
 	case *wire.BatchQuestions:
 		r.batch(question)
+	case *wire.Chunk:
+		r.chunk(question)
 	default:
 		return false
 	}
@@ -49,6 +51,13 @@ var (
 	batchFields = []string{
 		"questions", "permissions", "similar_goods", "subject_type", "tenant", "consistency",
 	}
+
+	chunkFields   = []string{"segment", "subjects"}
+	segmentFields = []string{
+		"tenant", "permission", "subject_type", "similar_goods", "consistency", "form", "buckets",
+	}
+	subjectListFields = []string{"ids"}
+
 	signalsFields     = []string{"tc_string", "gpp", "gpp_sid", "gpc", "vendors"}
 	consistencyFields = []string{"minimize_latency", "at_least", "fully_consistent"}
 )
@@ -107,6 +116,62 @@ func (r *reader) batch(q *wire.BatchQuestions) {
 	})
 }
 
+// chunk reads a message of a segment: the question, or a list of ids.
+func (r *reader) chunk(c *wire.Chunk) {
+	c.Reset()
+
+	fields := 0
+	r.object(chunkFields, func(field string) {
+		fields++
+		switch field {
+		case "segment":
+			c.Other = &consentv1.CheckSegmentRequest{
+				Message: &consentv1.CheckSegmentRequest_Segment{Segment: r.segment()},
+			}
+		case "subjects":
+			r.object(subjectListFields, func(string) { r.packedIDs(c) })
+			r.require(len(c.Lengths) > 0) // an empty chunk can't say that it has a list
+		}
+	})
+	r.require(fields == 1) // the fields exclude each other
+}
+
+// packedIDs reads a list of ids into one string, so that no id needs an allocation.
+func (r *reader) packedIDs(c *wire.Chunk) {
+	var packed strings.Builder
+	packed.Grow(len(r.left))
+
+	r.list('[', ']', func() {
+		id := r.text()
+		packed.WriteString(id)
+		c.Lengths = append(c.Lengths, uint32(len(id))) //nolint:gosec // messages are smaller
+	})
+	c.Packed = packed.String()
+}
+
+func (r *reader) segment() *consentv1.Segment {
+	s := new(consentv1.Segment)
+	r.object(segmentFields, func(field string) {
+		switch field {
+		case "tenant":
+			s.Tenant = r.text()
+		case "permission":
+			s.Permission = r.text()
+		case "subject_type":
+			s.SubjectType = r.subjectType()
+		case "similar_goods":
+			s.SimilarGoods = r.bool()
+		case "consistency":
+			s.Consistency = r.consistency()
+		case "form":
+			s.Form = consentv1.SegmentForm(r.enum(consentv1.SegmentForm_value))
+		case "buckets":
+			s.Buckets = r.bool()
+		}
+	})
+	return s
+}
+
 func (r *reader) signals() *wire.Signals {
 	s := new(wire.Signals)
 	r.object(signalsFields, func(field string) {
@@ -144,9 +209,14 @@ func (r *reader) consistency() *consentv1.Consistency {
 }
 
 func (r *reader) subjectType() consentv1.SubjectType {
-	number, known := consentv1.SubjectType_value[r.text()]
+	return consentv1.SubjectType(r.enum(consentv1.SubjectType_value))
+}
+
+// enum reads the full name of a value, and returns its number.
+func (r *reader) enum(numbers map[string]int32) int32 {
+	number, known := numbers[r.text()]
 	r.require(known)
-	return consentv1.SubjectType(number)
+	return number
 }
 
 // object calls a function for the value of each field. A repeated or unknown field sets slow.

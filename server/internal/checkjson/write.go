@@ -1,7 +1,9 @@
 package checkjson
 
 import (
+	"encoding/base64"
 	"fmt"
+	"math"
 	"strconv"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
@@ -37,6 +40,11 @@ func Marshal(reply any) ([]byte, error) {
 		w.items(reply.Items)
 		w.meta(reply.Revision, reply.PolicyVersion, reply.Age)
 		w.stalenessBound(reply.StalenessBound)
+	case *consentv1.CheckSegmentResponse:
+		if !hasUsualTimes(reply) {
+			return Options.Marshal(reply)
+		}
+		w.segment(reply)
 	case proto.Message:
 		return Options.Marshal(reply)
 	default:
@@ -115,17 +123,11 @@ func (w *writer) answer(r *wire.Result) {
 		w.duration(`,"cache_for":"`, r.CacheFor)
 	}
 
-	w.add(`,"allowed_vendors":[`)
 	rare := r.Rare
 	if rare == nil {
 		rare = new(wire.Rare)
 	}
-	for i, vendor := range rare.AllowedVendors {
-		w.separate(i)
-		w.text = strconv.AppendUint(w.text, uint64(vendor), 10)
-	}
-	w.add("]")
-
+	w.numbers(`,"allowed_vendors":[`, rare.AllowedVendors)
 	if !rare.MayAskFrom.IsZero() {
 		w.time(`,"may_ask_from":"`, rare.MayAskFrom)
 	}
@@ -136,6 +138,75 @@ func (w *writer) answer(r *wire.Result) {
 		w.string(name)
 	}
 	w.add("]}")
+}
+
+// hasUsualTimes reports whether the writer's time and duration can write those of a reply. A
+// sidecar passes on the replies of other servers.
+func hasUsualTimes(reply *consentv1.CheckSegmentResponse) bool {
+	isUsual := func(d *durationpb.Duration) bool {
+		const maxSeconds = math.MaxInt32 // it fits into a time.Duration
+		hasUsualSeconds := 0 <= d.GetSeconds() && d.GetSeconds() <= maxSeconds
+		return hasUsualSeconds && 0 <= d.GetNanos() && d.GetNanos() < 1e9
+	}
+
+	next := reply.GetNextChange()
+	return isUsual(reply.GetAge()) && isUsual(reply.GetCacheFor()) && (next == nil || next.IsValid())
+}
+
+// segment begins the object of a chunk's reply, and adds all of its fields.
+func (w *writer) segment(reply *consentv1.CheckSegmentResponse) {
+	w.add(`{"answers":"`)
+	w.text = base64.StdEncoding.AppendEncode(w.text, reply.GetAnswers())
+	w.add(`","subjects":`)
+	w.text = strconv.AppendUint(w.text, uint64(reply.GetSubjects()), 10)
+	w.numbers(`,"unusable":[`, reply.GetUnusable())
+	w.counts(reply.GetCounts())
+
+	w.version(reply.GetRevision(), reply.GetPolicyVersion())
+	if age := reply.GetAge(); age != nil {
+		w.duration(`,"age":"`, age.AsDuration())
+	}
+	if next := reply.GetNextChange(); next != nil {
+		w.time(`,"next_change":"`, next.AsTime())
+	}
+	if keep := reply.GetCacheFor(); keep != nil {
+		w.duration(`,"cache_for":"`, keep.AsDuration())
+	}
+
+	w.add(`,"obligations":[`)
+	for i, obligation := range reply.GetObligations() {
+		w.separate(i)
+		w.enum(consentv1.Obligation_name, int32(obligation))
+	}
+	w.add("]")
+
+	w.numbers(`,"allowed":[`, reply.GetAllowed())
+	w.numbers(`,"buckets":[`, reply.GetBuckets())
+	w.add(`,"staleness_bound_ms":`)
+	w.text = strconv.AppendUint(w.text, uint64(reply.GetStalenessBoundMs()), 10)
+}
+
+func (w *writer) counts(counts []*consentv1.ReasonCount) {
+	w.add(`,"counts":[`)
+	for i, count := range counts {
+		w.separate(i)
+		w.add(`{"reason":`)
+		w.enum(consentv1.Reason_name, int32(count.GetReason()))
+		w.add(`,"count":"`)
+		w.text = strconv.AppendInt(w.text, count.GetCount(), 10)
+		w.add(`"}`)
+	}
+	w.add("]")
+}
+
+// numbers adds a field with a list. The name includes everything up to the opening bracket.
+func (w *writer) numbers(name string, list []uint32) {
+	w.add(name)
+	for i, number := range list {
+		w.separate(i)
+		w.text = strconv.AppendUint(w.text, uint64(number), 10)
+	}
+	w.add("]")
 }
 
 // obligations adds a set as a list. Bit n of the set stands for the value n of the enum.
@@ -154,11 +225,17 @@ func (w *writer) obligations(set wire.Obligations) {
 
 // meta adds the fields that all replies have.
 func (w *writer) meta(revision string, policyVersion int64, age time.Duration) {
+	w.version(revision, policyVersion)
+	w.duration(`,"age":"`, age)
+}
+
+// version adds the versions of the data and the policy.
+func (w *writer) version(revision string, policyVersion int64) {
 	w.add(`,"revision":`)
 	w.string(revision)
 	w.add(`,"policy_version":"`)
 	w.text = strconv.AppendInt(w.text, policyVersion, 10)
-	w.duration(`","age":"`, age)
+	w.add(`"`)
 }
 
 func (w *writer) stalenessBound(bound time.Duration) {
