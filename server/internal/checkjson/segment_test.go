@@ -104,7 +104,9 @@ func compareChunk(t rapid.TB, text string) bool {
 	t.Helper()
 
 	// The handler reuses its chunk, so an earlier message must leave no trace.
-	chunk := &wire.Chunk{Packed: "a", Lengths: []uint32{1}, Other: new(consentv1.CheckSegmentRequest)}
+	chunk := &wire.Chunk{
+		Packed: "a", Lengths: []uint32{1}, Other: new(consentv1.CheckSegmentRequest),
+	}
 	if !Read(text, chunk) {
 		return false
 	}
