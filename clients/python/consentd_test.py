@@ -16,14 +16,16 @@ import time
 import unittest
 import warnings
 from contextlib import suppress
+from hashlib import sha256
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 from unittest import mock
 
 from consentd import Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference
 from consentd._aio import _Connection, _Pool
-from consentd._client import Reply, Request, Server
+from consentd._client import Reply, Request, Server, run
 from consentd._ids import id_of
-from consentd._wire import read_reply
+from consentd._wire import read_reply, whole_reply
 
 URL = "http://127.0.0.1:7436"
 YES, NO = Answer(True, "CONSENT", frozenset()), Answer(False, "WITHDRAWN", frozenset())
@@ -487,6 +489,26 @@ class TestLog(unittest.TestCase):
         self.assertEqual((len(logs.records), len(reported)), (1, 2))
 
 
+class TestIdleConnection(unittest.TestCase):
+    def test_request_larger_than_the_buffers(self) -> None:
+        """The first send on an idle connection doesn't wait, so it takes only a part."""
+        class Echo(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+
+            def do_POST(self) -> None:
+                digest = sha256(self.rfile.read(int(self.headers["Content-Length"]))).digest()
+                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 32\r\n\r\n" + digest)
+
+        with HTTPServer(("127.0.0.1", 0), Echo) as server:
+            thread = threading.Thread(target=server.handle_request)  # one connection
+            thread.start()
+            with Consentd(f"http://127.0.0.1:{server.server_port}") as client:
+                for body in b"{}", os.urandom(16 << 20), b"{}":
+                    request = Request(client._servers[0], "/", body, time.monotonic() + 30, False)
+                    self.assertEqual(run(client._exchange(request)).body, sha256(body).digest())
+            thread.join()
+
+
 class TestHTTP(unittest.IsolatedAsyncioTestCase):
     async def test_replies(self) -> None:
         ok = b"HTTP/1.1 200 OK\r\n"
@@ -522,6 +544,16 @@ class TestHTTP(unittest.IsolatedAsyncioTestCase):
                     self.assertEqual((reply.body, is_reusable), want)
                 except (EOFError, ValueError, asyncio.LimitOverrunError):
                     self.assertIsNone(want)
+                with suppress(ValueError):
+                    if whole := whole_reply(sent):
+                        self.assertEqual((whole[0].body, whole[1]), want)
+
+    def test_whole_reply(self) -> None:
+        """It takes neither a part of a reply, nor bytes that follow one."""
+        sent = b"HTTP/1.1 503 No\r\nRetry-After: 1\r\nContent-Length: 2\r\n\r\n{}"
+        self.assertEqual(whole_reply(sent), (Reply(503, "1", b"{}"), True))
+        for other in [sent[:end] for end in range(len(sent))] + [sent + b" ", sent + sent]:
+            self.assertIsNone(whole_reply(other), other)
 
     async def test_connection_outlives_its_question(self) -> None:
         opened = list[_Connection]()

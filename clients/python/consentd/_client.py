@@ -46,6 +46,8 @@ class Server:
             raise ValueError(f"others could read the token on its way to {url}: use https")
         self.url, self.path, self.host = url, parts.path.rstrip("/"), parts.hostname
         self.port = parts.port or {"http": 80, "https": 443}[parts.scheme]
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        self.authority = f"{host}:{self.port}"  # for the header Host
         self._token_file, self._ca, self._is_secure = token_file, ca, parts.scheme == "https"
         self._tls: ssl.SSLContext | None = None
         self._ca_state: object = None  # of the file that the context was made of
@@ -137,7 +139,10 @@ def _encode(value: object) -> str:
     raise TypeError(f"{value!r} can't be sent: it is of type {type(value).__name__}, not str")
 
 
-@dataclass(frozen=True)
+_to_json = json.JSONEncoder(default=_encode).encode  # json.dumps would make an encoder each time
+
+
+@dataclass(slots=True)
 class Request:
     server: Server
     path: str
@@ -151,17 +156,15 @@ class Request:
     def message(self) -> bytes:
         """Returns the request as it is sent."""
         server = self.server
-        host = f"[{server.host}]" if ":" in server.host else server.host
-        lines = [
-            f"POST {server.path}{self.path} HTTP/1.1", f"Host: {host}:{server.port}",
-            "Content-Type: application/json", f"Content-Length: {len(self.body)}",
-            f"Grpc-Timeout: {int(self.time_left() * 1000) + 1}m"]
-        if token := server.token():
-            lines.append(f"Authorization: Bearer {token}")
-        return "\r\n".join([*lines, "\r\n"]).encode("ascii") + self.body
+        token = server.token()
+        authorization = f"Authorization: Bearer {token}\r\n" if token else ""
+        head = (f"POST {server.path}{self.path} HTTP/1.1\r\nHost: {server.authority}\r\n"
+                f"Content-Type: application/json\r\nContent-Length: {len(self.body)}\r\n"
+                f"Grpc-Timeout: {int(self.time_left() * 1000) + 1}m\r\n{authorization}\r\n")
+        return head.encode("ascii") + self.body
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Reply:
     status: int = 503
     retry_after: str = ""
@@ -314,9 +317,10 @@ class Client:
 
         A round tries each server once. Requests may be repeated: writes have an id.
         """
-        lines = (json.dumps(message, default=_encode) for message in messages)
-        body, deadline, pause = "\n".join(lines).encode(), time.monotonic() + timeout, 0.0
-        untried, waits = self._order(deadline), list[float]()
+        body = "\n".join(map(_to_json, messages)).encode()
+        deadline, pause = time.monotonic() + timeout, 0.0
+        untried = self._order(deadline)
+        waits: list[float] = []
         while True:
             number, sent = untried.pop(0), time.monotonic()
             # A server or connection that hangs leaves half of the time for another one.
@@ -363,6 +367,9 @@ class Client:
         """Returns the servers, beginning with the one that worked last, or with the first one if it
         may be back. Until the deadline, other calls don't try that too.
         """
+        if len(self._servers) == 1:
+            return [0]
+
         start = self._start
         if start != 0 and time.monotonic() >= self._return_at:
             start, self._return_at = 0, deadline
@@ -378,9 +385,10 @@ class Client:
         than one before it.
         """
         newest = self._seen if len(self._servers) > 1 else self._written
-        freshness = ("fully_consistent", True) if fully_consistent else ("at_least", newest)
+        consistency: dict[str, object] = (
+            {"fully_consistent": True} if fully_consistent else {"at_least": newest})
         try:
-            return await send({"tenant": self._tenant, "consistency": dict([freshness])})
+            return await send({"tenant": self._tenant, "consistency": consistency})
         except ConsentdError as error:
             if error.reason != "EPOCH_CHANGED" or not newest:
                 raise
@@ -391,6 +399,9 @@ class Client:
         return await self._ask(fully_consistent, send)
 
     def _saw(self, revision: str, is_own_write: bool = False) -> None:
+        if not is_own_write and (len(self._servers) == 1 or revision == self._seen):
+            return  # the next question would be the same: see _ask
+
         with self._lock:
             self._seen = _newer(revision, self._seen)
             if is_own_write:

@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 
@@ -84,14 +85,17 @@ class ConsentdError(Exception):
         self._may_pass = False  # another try may succeed
 
 
-def parse(text: bytes) -> Any:
-    return json.loads(text, object_pairs_hook=_unique)
-
-
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(fields := dict(pairs)) < len(pairs):
         raise ValueError("a field is there twice")
     return fields
+
+
+_decoder = json.JSONDecoder(object_pairs_hook=_unique)  # json.loads would make one each time
+
+
+def parse(text: bytes) -> Any:
+    return _decoder.decode(text.decode())
 
 
 def read_error(status: int, text: bytes) -> ConsentdError:
@@ -109,14 +113,17 @@ def _status(status: Any) -> ConsentdError:
     return error
 
 
-def read_answers(message: Any, permissions: list[str], expected: dict[str, int]) -> Answers:
-    """Returns the answers in a reply. The server must have read the expected fields."""
+def read_answers(message: Any, permissions: list[str], expected: dict[str, int]) -> list[Answer]:
+    """Returns the answer for each permission. The server must have read the expected fields."""
     considered = message.get("considered") or {}
-    if any(considered.get(name, 0) != value for name, value in expected.items()):
-        raise ConsentdError("the server is too old for this question: upgrade it")
-    if [result["permission"] for result in message["results"]] != permissions:
+    if considered or any(expected.values()):
+        if any(considered.get(name, 0) != value for name, value in expected.items()):
+            raise ConsentdError("the server is too old for this question: upgrade it")
+
+    results = message["results"]
+    if [result["permission"] for result in results] != permissions:
         raise ValueError("it answers another question")
-    return Answers(zip(permissions, map(_answer, message["results"])))
+    return list(map(_answer, results))
 
 
 def _answer(result: Any) -> Answer:
@@ -125,23 +132,29 @@ def _answer(result: Any) -> Answer:
     answer = result["answer"]
     if "allowed" not in answer:
         raise ConsentdError("the server is too old for this client: upgrade it")
-    allowed = answer["allowed"] is True and answer["decision"] == "DECISION_ALLOW"
-    reason = str(answer["reason"]).removeprefix("REASON_")
-    return Answer(allowed, reason, _obligations(answer), _ignored_signals(answer))
 
-
-def _ignored_signals(answer: Any) -> frozenset[str]:
-    """Returns the names of the ignored signals, also those that a later server adds."""
-    names = answer.get("ignored_signals")
-    if names is None:
-        return frozenset()
-    if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+    ignored = answer.get("ignored_signals")
+    if ignored is not None and not isinstance(ignored, list):
         raise ValueError("ignored_signals is no list of names")
-    return frozenset(names)
+    allowed = answer["allowed"] is True and answer["decision"] == "DECISION_ALLOW"
+    return _shared_answer(
+        allowed, str(answer["reason"]), tuple(answer.get("obligations", ())), tuple(ignored or ()))
 
 
-def _obligations(answer: Any) -> frozenset[str]:
-    names = {str(name).removeprefix("OBLIGATION_") for name in answer.get("obligations", ())}
+@lru_cache(256)  # answers are immutable, and there are few different ones
+def _shared_answer(
+    allowed: bool, reason: str, obligations: tuple[object, ...], ignored_signals: tuple[Any, ...],
+) -> Answer:
+    """Returns an answer with all ignored signals, also those that a later server adds."""
+    if not all(isinstance(name, str) for name in ignored_signals):
+        raise ValueError("ignored_signals is no list of names")
+    return Answer(
+        allowed, reason.removeprefix("REASON_"), _obligations(obligations),
+        frozenset(ignored_signals))
+
+
+def _obligations(values: Iterable[object]) -> frozenset[str]:
+    names = {str(name).removeprefix("OBLIGATION_") for name in values}
     if unknown := names - {"LOG_USE", "SHOW_OPT_OUT"}:
         raise ConsentdError(f"this client is too old for {unknown}: upgrade it")
     return frozenset(names)
@@ -181,7 +194,7 @@ def read_result(reply: bytes, subjects: int) -> Any:
     [result] = (line["result"] for line in results)
     if result["subjects"] != subjects:
         raise ValueError("it answers for other subjects")
-    _obligations(result)
+    _obligations(result.get("obligations", ()))
     return result
 
 

@@ -1,7 +1,8 @@
 """The part of HTTP/1.1 that both clients need."""
 
 import re
-from typing import Protocol
+from functools import lru_cache
+from typing import NamedTuple, Protocol
 
 from ._client import MAX_REPLY, Reply
 
@@ -14,40 +15,75 @@ class Reader(Protocol):
     async def read(self, n: int = -1) -> bytes: ...
 
 
+class _Head(NamedTuple):
+    """The status line and the headers of a reply."""
+
+    status: int
+    retry_after: str = ""
+    is_reusable: bool = False  # the connection
+    is_chunked: bool = False
+    length: int | None = None  # of the body, if it is known
+
+
 async def read_reply(reader: Reader) -> tuple[Reply, bool]:
     """Returns a reply, and whether its connection may be used again."""
-    head, status = "", 100
-    while status < 200:  # the reply follows
-        head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1")
-        if not (start := re.match(r"HTTP/1\.[01] (\d{3})\b", head)):
-            raise ValueError(f"{head[:80]!r} is no HTTP/1.1: is it the port of gRPC?")
-        status = int(start[1])
-    fields = dict[str, str]()
-    for line in head.split("\r\n")[1:-2]:
-        name, _, value = line.partition(":")
-        earlier = f"{fields[name.lower()]}, " if name.lower() in fields else ""
-        fields[name.lower()] = earlier + value.strip()
-    length, encoding = fields.get("content-length"), fields.get("transfer-encoding")
-    is_reusable = (
-        head.startswith("HTTP/1.1") and "close" not in fields.get("connection", "").lower())
+    head = _Head(100)
+    while head.status < 200:  # the reply follows
+        head = _parse_head((await reader.readuntil(b"\r\n\r\n"))[:-4])
+
     body = b""
-    if encoding is not None:
-        if encoding.lower() != "chunked" or length is not None:
-            raise ValueError(f"unknown Transfer-Encoding {encoding!r}")
+    if head.is_chunked:
         while size := _size((await reader.readuntil(b"\n")).split(b";")[0].strip(), 16, len(body)):
             body += await reader.readexactly(size)
             if await reader.readexactly(2) != b"\r\n":
                 raise ValueError("a chunk has the wrong size")
         while await reader.readuntil(b"\n") != b"\r\n":
             pass  # trailers
-    elif length is not None:
-        body = await reader.readexactly(_size(length.encode(), 10, 0))
-    elif status not in (204, 304):  # its end is that of the connection
-        is_reusable = False
+    elif head.length is not None:
+        body = await reader.readexactly(head.length)
+    else:  # its end is that of the connection
         while part := await reader.read(1 << 16):
             body += part
             _size(b"0", 10, len(body))
-    return Reply(status, fields.get("retry-after", ""), body), is_reusable
+    return Reply(head.status, head.retry_after, body), head.is_reusable
+
+
+def whole_reply(data: bytes) -> tuple[Reply, bool] | None:
+    """Returns the result of read_reply if the data is exactly one reply of known length, as the
+    first packet usually is. Otherwise read_reply has to read it.
+    """
+    text, end, body = data.partition(b"\r\n\r\n")
+    if not end or (head := _parse_head(text)).length != len(body):
+        return None
+    return Reply(head.status, head.retry_after, body), head.is_reusable
+
+
+@lru_cache(32)  # the replies of one second have few different heads
+def _parse_head(text: bytes) -> _Head:
+    """Reads a head without its blank line."""
+    first, *lines = text.decode("latin-1").split("\r\n")
+    if not (start := re.match(r"HTTP/1\.[01] (\d{3})\b", first)):
+        raise ValueError(f"{first[:80]!r} is no HTTP/1.1: is it the port of gRPC?")
+    if (status := int(start[1])) < 200:
+        return _Head(status)
+
+    fields = dict[str, str]()
+    for line in lines:
+        name, _, value = line.partition(":")
+        earlier = f"{fields[name.lower()]}, " if name.lower() in fields else ""
+        fields[name.lower()] = earlier + value.strip()
+    is_reusable = (
+        first.startswith("HTTP/1.1") and "close" not in fields.get("connection", "").lower())
+    head = _Head(status, fields.get("retry-after", ""), is_reusable)
+
+    length, encoding = fields.get("content-length"), fields.get("transfer-encoding")
+    if encoding is not None:
+        if encoding.lower() != "chunked" or length is not None:
+            raise ValueError(f"unknown Transfer-Encoding {encoding!r}")
+        return head._replace(is_chunked=True)
+    if length is not None:
+        return head._replace(length=_size(length.encode(), 10, 0))
+    return head._replace(length=0) if status in (204, 304) else head._replace(is_reusable=False)
 
 
 def _size(digits: bytes, base: int, read: int) -> int:
