@@ -339,6 +339,29 @@ test('rows that are no ids are left out of a segment, and logged once', async (t
   assert.equal(log.mock.calls.filter((call) => /usable id/.test(call.arguments[0])).length, 1);
 });
 
+test('the subjects of a segment may be any iterable, also of promises', async (t) => {
+  const server = createServer(async (request, response) => {
+    let text = '';
+    for await (const part of request) text += part;
+    const { ids } = JSON.parse(text.split('\n')[1]).subjects;
+    const allowed = [...ids.keys()].filter((i) => ids[i] !== 'ben');
+    const result = { subjects: ids.length, allowed, cache_for: '60s' };
+    response.end(`${JSON.stringify({ result })}\n{"status": {"code": 0}}`);
+  });
+  server.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  t.after(() => server.close().closeAllConnections());
+  const consentd = new client.Consentd(`http://127.0.0.1:${server.address().port}`);
+  const ids = ['anna', ...Array(5000).fill('ben'), 'cara'];
+  for (const subjects of [
+    ids.values(), ids.map(async (id) => id), (async function* rows() { yield* ids; })(),
+  ]) {
+    const found = [];
+    for await (const subject of consentd.segment('news', subjects)) found.push(subject);
+    assert.deepEqual(found, ['anna', 'cara']);
+  }
+});
+
 test('withdrawals of people without a record are logged once', async (t) => {
   const log = t.mock.method(console, 'error', () => {});
   const { url } = await serve(t, () => (
