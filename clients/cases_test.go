@@ -71,6 +71,7 @@ type cannedReply struct {
 	Text    string            `json:"text"`
 	Delay   float64           `json:"delay"`
 	Cut     bool              `json:"cut"`     // the connection ends before the reply does
+	Drop    bool              `json:"drop"`    // it ends before the reply begins
 	HangUp  bool              `json:"hang_up"` // it ends after the reply, without a word
 	Stall   bool              `json:"stall"`   // the rest of the reply never comes
 }
@@ -235,6 +236,9 @@ func (m *mockServer) write(w http.ResponseWriter, r *http.Request, reply *canned
 	case <-time.After(time.Duration(reply.Delay * float64(time.Second))):
 	case <-r.Context().Done():
 		return
+	}
+	if reply.Drop {
+		panic(http.ErrAbortHandler)
 	}
 	text := reply.Text + string(reply.Body)
 	status := max(reply.Status, http.StatusOK)
