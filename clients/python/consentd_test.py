@@ -25,6 +25,7 @@ from consentd import Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Di
 from consentd._aio import _Connection, _Pool
 from consentd._client import Reply, Request, Server, run
 from consentd._ids import id_of
+from consentd._replies import parse
 from consentd._wire import read_reply, whole_reply
 
 URL = "http://127.0.0.1:7436"
@@ -210,6 +211,44 @@ class TestAnswers(unittest.TestCase):
                 self.assertEqual(inspect.getdoc(method), inspect.getdoc(getattr(Consentd, name)))
                 for mocked in mocks:
                     self.assertIsInstance(getattr(mocked, name), mock.AsyncMock)
+
+
+class TestRepeatedReplies(unittest.TestCase):
+    """Replies that differ only in their times are decoded once."""
+
+    @staticmethod
+    def reply(allowed: bool, number: int = 1) -> Reply:
+        answer = {
+            "allowed": allowed, "decision": "DECISION_ALLOW" if allowed else "DECISION_DENY",
+            "reason": "REASON_CONSENT" if allowed else "REASON_WITHDRAWN",
+            "next_change": f"2030-01-0{number}T00:00:00Z", "cache_for": f"1.{number}s"}
+        message = {
+            "results": [{"permission": "news", "answer": answer}],
+            "revision": f"AQAAAAAAAAABAAAAAAAAAA{'AEIMQ'[number]}", "age": f"0.{number}s"}
+        return Reply(200, "", json.dumps(message, separators=(",", ":")).encode())
+
+    def test_each_reply_decides(self) -> None:
+        client = Canned(URL)
+        with mock.patch("consentd._replies.parse", wraps=parse) as decode:
+            for number, want in enumerate([YES, NO, YES, NO], 1):
+                client.reply = self.reply(want.allowed, number)
+                self.assertEqual(client.check("anna", "news"), want)
+        self.assertLessEqual(decode.call_count, 2)
+
+    def test_known_reply_to_another_question(self) -> None:
+        client = Canned(URL, on_error=lambda _: None)
+        client.reply = self.reply(True)
+        self.assertTrue(client.allowed("anna", "news"))
+        self.assertFalse(client.allowed("anna", "offers"))
+        self.assertFalse(client.allowed("anna", "news", signals={"gpc": True}))
+        self.assertFalse(client.allowed("anna", "news", also_known_as="cookie-81"))
+
+    def test_client_with_fallbacks_gets_each_revision(self) -> None:
+        client = Canned(URL, fallbacks=[Consentd(URL)])
+        for number in 1, 2, 3:
+            client.reply = self.reply(True, number)
+            client.check("anna", "news")
+            self.assertEqual(client._seen, parse(client.reply.body)["revision"])
 
 
 class TestSegment(unittest.TestCase):

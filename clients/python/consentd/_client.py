@@ -384,7 +384,7 @@ class Client:
         With several servers, it includes all that the client has seen, so that no answer is older
         than one before it.
         """
-        newest = self._seen if len(self._servers) > 1 else self._written
+        newest = self._seen if self._tracks_reads() else self._written
         consistency: dict[str, object] = (
             {"fully_consistent": True} if fully_consistent else {"at_least": newest})
         try:
@@ -398,9 +398,13 @@ class Client:
                 for revision in (self._written, self._seen))
         return await self._ask(fully_consistent, send)
 
+    def _tracks_reads(self) -> bool:
+        """Returns whether questions name the revisions of earlier answers: see _ask."""
+        return len(self._servers) > 1
+
     def _saw(self, revision: str, is_own_write: bool = False) -> None:
-        if not is_own_write and (len(self._servers) == 1 or revision == self._seen):
-            return  # the next question would be the same: see _ask
+        if not is_own_write and revision == self._seen:
+            return
 
         with self._lock:
             self._seen = _newer(revision, self._seen)

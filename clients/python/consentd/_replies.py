@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 
 @dataclass(frozen=True)
@@ -113,17 +113,47 @@ def _status(status: Any) -> ConsentdError:
     return error
 
 
-def read_answers(message: Any, permissions: list[str], expected: dict[str, int]) -> list[Answer]:
-    """Returns the answer for each permission. The server must have read the expected fields."""
-    considered = message.get("considered") or {}
-    if considered or any(expected.values()):
-        if any(considered.get(name, 0) != value for name, value in expected.items()):
-            raise ConsentdError("the server is too old for this question: upgrade it")
+class Considered(NamedTuple):
+    """What a server has read of a question besides the subject."""
 
-    results = message["results"]
-    if [result["permission"] for result in results] != permissions:
+    also_known_as: int = 0
+    vendors: int = 0
+    tc_string: bool = False
+    gpp: bool = False
+    gpc: bool = False
+
+
+# Fields that differ between equal answers, and that a check doesn't use. In valid JSON, the quotes
+# let these patterns match only whole fields.
+_TIMES = re.compile(rb',"(?:cache_for|age|next_change|may_ask_from)":"[\w.:-]*"')
+_TIMES_AND_REVISION = re.compile(
+    rb',"(?:cache_for|age|next_change|may_ask_from|revision)":"[\w.:-]*"')
+
+
+def read_check(
+    reply: bytes, permissions: list[str], expected: Considered, needs_revision: bool,
+) -> tuple[tuple[Answer, ...], str]:
+    """Returns the answer for each permission, and the revision if it is needed. The server must
+    have read the expected fields.
+
+    Without their times, most replies are equal to an earlier one, and are decoded only once. That
+    is no cache of decisions: the key is the text that the server has just sent.
+    """
+    unused = _TIMES if needs_revision else _TIMES_AND_REVISION
+    return _decode_check(unused.sub(b"", reply), tuple(permissions), expected)
+
+
+@lru_cache(256)
+def _decode_check(
+    reply: bytes, permissions: tuple[str, ...], expected: Considered,
+) -> tuple[tuple[Answer, ...], str]:
+    message = parse(reply)
+    considered = message.get("considered") or {}
+    if any(considered.get(name, 0) != value for name, value in zip(expected._fields, expected)):
+        raise ConsentdError("the server is too old for this question: upgrade it")
+    if tuple(result["permission"] for result in message["results"]) != permissions:
         raise ValueError("it answers another question")
-    return list(map(_answer, results))
+    return tuple(map(_answer, message["results"])), message.get("revision", "")
 
 
 def _answer(result: Any) -> Answer:
@@ -132,29 +162,23 @@ def _answer(result: Any) -> Answer:
     answer = result["answer"]
     if "allowed" not in answer:
         raise ConsentdError("the server is too old for this client: upgrade it")
-
-    ignored = answer.get("ignored_signals")
-    if ignored is not None and not isinstance(ignored, list):
-        raise ValueError("ignored_signals is no list of names")
     allowed = answer["allowed"] is True and answer["decision"] == "DECISION_ALLOW"
-    return _shared_answer(
-        allowed, str(answer["reason"]), tuple(answer.get("obligations", ())), tuple(ignored or ()))
+    reason = str(answer["reason"]).removeprefix("REASON_")
+    return Answer(allowed, reason, _obligations(answer), _ignored_signals(answer))
 
 
-@lru_cache(256)  # answers are immutable, and there are few different ones
-def _shared_answer(
-    allowed: bool, reason: str, obligations: tuple[object, ...], ignored_signals: tuple[Any, ...],
-) -> Answer:
-    """Returns an answer with all ignored signals, also those that a later server adds."""
-    if not all(isinstance(name, str) for name in ignored_signals):
+def _ignored_signals(answer: Any) -> frozenset[str]:
+    """Returns the names of the ignored signals, also those that a later server adds."""
+    names = answer.get("ignored_signals")
+    if names is None:
+        return frozenset()
+    if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise ValueError("ignored_signals is no list of names")
-    return Answer(
-        allowed, reason.removeprefix("REASON_"), _obligations(obligations),
-        frozenset(ignored_signals))
+    return frozenset(names)
 
 
-def _obligations(values: Iterable[object]) -> frozenset[str]:
-    names = {str(name).removeprefix("OBLIGATION_") for name in values}
+def _obligations(answer: Any) -> frozenset[str]:
+    names = {str(name).removeprefix("OBLIGATION_") for name in answer.get("obligations", ())}
     if unknown := names - {"LOG_USE", "SHOW_OPT_OUT"}:
         raise ConsentdError(f"this client is too old for {unknown}: upgrade it")
     return frozenset(names)
@@ -194,7 +218,7 @@ def read_result(reply: bytes, subjects: int) -> Any:
     [result] = (line["result"] for line in results)
     if result["subjects"] != subjects:
         raise ValueError("it answers for other subjects")
-    _obligations(result.get("obligations", ()))
+    _obligations(result)
     return result
 
 
