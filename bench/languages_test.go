@@ -3,6 +3,7 @@
 package bench_test
 
 import (
+	"context"
 	"crypto/x509"
 	"encoding/json"
 	"io"
@@ -22,13 +23,14 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// The benchmarks of this file measure the packages for Python and Node with one caller, against a
-// replica in a process of its own. The calls are made by a driver in testdata/languages. Its
+// The benchmarks of this file measure the client packages with one caller, against a replica in a
+// process of its own. For Python and Node, a driver in testdata/languages makes the calls. Its
 // arguments are a file of ids, the permission and the file of the CA. It reads a driverTurn from
 // each line of its input, and prints a driverResult.
 
@@ -50,41 +52,72 @@ var drivers = map[string][]string{
 }
 
 // BenchmarkLanguages reports whole-run percentiles of a single check. The baseline is the same
-// client with an empty handler of net/http, which returns a canned response.
+// client with an empty handler, which returns a canned response. Go uses gRPC over a unix socket,
+// and the other languages use HTTP over TCP.
 func BenchmarkLanguages(b *testing.B) {
 	replica := startHTTPReplica(b)
-	sides := map[string]driverCall{
-		"":       {Way: "check", URL: replica.url("http")},
-		"empty-": {Way: "check", URL: startCannedHTTP(b, replica), allowsAll: true},
-	}
+	b.Run("go", func(b *testing.B) {
+		checks, empty := dialSDK(b, replica.socket), dialSDK(b, startEmptyProcess(b))
+		reportPercentiles(b, checks.timed(b, replica.ids, false), empty.timed(b, replica.ids, true))
+	})
 
+	checks := driverCall{Way: "check", URL: replica.url("http")}
+	empty := driverCall{Way: "check", URL: startCannedHTTP(b, replica), allowsAll: true}
 	for _, language := range []string{"python", "node"} {
 		b.Run(language, func(b *testing.B) {
 			d := startDriver(b, language, replica)
-			for _, call := range sides {
-				d.run(call, warmupTurns*latencyCalls)
-			}
-
-			samples := map[string][]time.Duration{}
-			for b.Loop() {
-				for range latencyTurns {
-					for _, prefix := range []string{"", "empty-"} {
-						took := d.run(sides[prefix], latencyCalls)
-						samples[prefix] = append(samples[prefix], took...)
-					}
-				}
-			}
-
-			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(float64(len(samples[""])), "samples")
-			for prefix, took := range samples {
-				slices.Sort(took)
-				for name, share := range map[string]float64{"p50": .5, "p99": .99, "p99.9": .999} {
-					percentile := took[int(share*float64(len(took)))]
-					b.ReportMetric(float64(percentile)/1e3, prefix+name+"-µs")
-				}
-			}
+			reportPercentiles(b, func() []time.Duration { return d.run(checks, latencyCalls) },
+				func() []time.Duration { return d.run(empty, latencyCalls) })
 		})
+	}
+}
+
+// timedTurn makes latencyCalls calls, and returns their durations.
+type timedTurn func() []time.Duration
+
+// reportPercentiles measures two sides in turns, and reports the percentiles of all their calls.
+func reportPercentiles(b *testing.B, checks, empty timedTurn) {
+	b.Helper()
+	for range warmupTurns {
+		checks()
+		empty()
+	}
+
+	var own, baseline []time.Duration
+	for b.Loop() {
+		for range latencyTurns {
+			own = append(own, checks()...)
+			baseline = append(baseline, empty()...)
+		}
+	}
+
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(len(own)), "samples")
+	for prefix, took := range map[string][]time.Duration{"": own, "empty-": baseline} {
+		slices.Sort(took)
+		for name, share := range map[string]float64{"p50": .5, "p99": .99, "p99.9": .999} {
+			percentile := took[int(share*float64(len(took)))]
+			b.ReportMetric(float64(percentile)/1e3, prefix+name+"-µs")
+		}
+	}
+}
+
+// timed returns turns of checks of random ids, of which those at even positions are allowed.
+func (s sdk) timed(b *testing.B, ids []string, allowsAll bool) timedTurn {
+	return func() []time.Duration {
+		took := make([]time.Duration, latencyCalls)
+		for i := range took {
+			position := rand.IntN(len(ids))
+			q := client.Question{Subject: ids[position], Permission: permission}
+
+			began := time.Now()
+			answer, err := s.Check(context.Background(), q)
+			took[i] = time.Since(began)
+			if want := allowsAll || position%2 == 0; err != nil || answer.Allowed != want {
+				b.Fatalf("%+v, %v, want allowed: %t", answer, err, want)
+			}
+		}
+		return took
 	}
 }
 

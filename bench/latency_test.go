@@ -28,6 +28,8 @@ const (
 	latencySubjects = 100_000
 	latencyWarmup   = 500 * time.Millisecond
 	latencyRun      = 2 * time.Second
+	// A p99.9 needs a longer run: at the lowest rate, this one has ten slower checks.
+	percentileRun = 10 * time.Second
 	// everydayRate is the number of checks a second beside jobs, and at a sidecar.
 	everydayRate = "2000"
 )
@@ -97,6 +99,8 @@ func (f figures) add(unit string, value float64) { f[unit] = append(f[unit], val
 func (f figures) addLatency(prefix string, r bench.Result) {
 	f.add(prefix+"p50-µs", r.Latency.P50)
 	f.add(prefix+"p90-µs", r.Latency.P90)
+	f.add(prefix+"p99-µs", r.Latency.P99)
+	f.add(prefix+"p99.9-µs", r.Latency.P999)
 	f.add(prefix+"usual-p99-µs", usualP99(r))
 }
 
@@ -125,10 +129,11 @@ func usualP99(r bench.Result) float64 {
 }
 
 // BenchmarkLatencyByRate measures single calls and the SDK's stream at three rates, beside an empty
-// handler. It draws the usual p99 into the file that CHART names.
+// handler. It draws the whole-run p99 into the file that CHART names.
 func BenchmarkLatencyByRate(b *testing.B) {
 	replica, g := startWithDataset(b)
 	empty, _ := startEmptyHandler(b, replica.Program)
+	allAllowed := []string{"--allowed", "100%"}
 
 	var curves []report.RateCurve
 	for _, way := range []struct{ scenario, name string }{
@@ -140,8 +145,8 @@ func BenchmarkLatencyByRate(b *testing.B) {
 				g, f := generator{b, g.program}, figures{}
 				load := []string{"--scenario", way.scenario, "--rate", fmt.Sprint(rate)}
 				for b.Loop() {
-					checks := g.measure(replica.socket, load...)
-					least := g.measure(empty, append(load, "--allowed", "100%")...)
+					checks := g.start(g.command(replica.socket, percentileRun, load...))()
+					least := g.start(g.command(empty, percentileRun, append(load, allAllowed...)...))()
 					f.addLatency("", checks)
 					f.addLatency("empty-", least)
 					f.addRatios("", checks, least)
@@ -149,7 +154,7 @@ func BenchmarkLatencyByRate(b *testing.B) {
 					f.add("empty/s", least.Rate)
 				}
 				f.reportMedians(b)
-				own[rate], baseline[rate] = median(f["usual-p99-µs"]), median(f["empty-usual-p99-µs"])
+				own[rate], baseline[rate] = median(f["p99-µs"]), median(f["empty-p99-µs"])
 			})
 		}
 		curves = append(curves, report.RateCurve{Name: way.name, Micros: own},
@@ -158,7 +163,7 @@ func BenchmarkLatencyByRate(b *testing.B) {
 
 	if path := os.Getenv("CHART"); path != "" {
 		var chart bytes.Buffer
-		if err := report.WriteRateChart(&chart, "Usual p99 of a check, by rate", curves); err != nil {
+		if err := report.WriteRateChart(&chart, "p99 of a check, by rate", curves); err != nil {
 			b.Fatal(err)
 		}
 		if err := os.WriteFile(path, chart.Bytes(), 0o600); err != nil {
