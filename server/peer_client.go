@@ -27,6 +27,11 @@ const (
 	// maxPeerBytes is the size limit of a message between replicas.
 	maxPeerBytes = 16 << 20
 
+	// peerWindow is the flow control window of streams and connections between replicas. It is
+	// static for the same reason as streamWindow. It holds the largest message, and is as large as
+	// the library's dynamic window can grow, so it doesn't limit throughput on a slow link.
+	peerWindow = maxPeerBytes
+
 	// peerConnectTime is the timeout for a connection, including the round trips of the handshakes
 	// on a slow link.
 	peerConnectTime = 3 * time.Second
@@ -210,6 +215,8 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxPeerBytes)),
 		grpc.WithDisableServiceConfig(),
+		grpc.WithStaticStreamWindowSize(peerWindow),
+		grpc.WithStaticConnWindowSize(peerWindow),
 	)
 }
 
