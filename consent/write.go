@@ -63,6 +63,8 @@ type WriteResult struct {
 	// Records are the records that a preview has changed or looked at. The ids in the write come
 	// first, in order, then the ids that are linked with them.
 	Records []RecordChange
+	// Redundant is set by a preview if the write would store nothing but its request id.
+	Redundant bool
 }
 
 // RecordChange is a subject's record before and after a write.

@@ -12,8 +12,8 @@ import (
 // This file chooses the events for a statement. Pages send the same signals with every view, tabs
 // stay open for days, and a TC string has a date without a time. So the choice follows four rules:
 //
-//   - The last opt-out decides. A repeated one gets a new time if anybody has consented since,
-//     because that may be the same person under an id that only a check names.
+//   - The last opt-out decides. A repeated one gets a new time if any id has an event since that
+//     may override it, because that may be the same person under an id that only a check names.
 //   - A consent is recorded once for each string. A copy is never newer than the original.
 //   - What a string refused or an erasure ended, a string of a later day may allow. It gets the
 //     earliest time at which that is possible, so that every later opt-out is stronger, also one
@@ -72,15 +72,20 @@ func repeated(recorded *consent.Event, p *consent.Permission) consent.Event {
 
 // renewing returns an opt-out that follows an equal opt-out, which may be nil. The store keeps only
 // the first and the newest of such a run. An opt-out adds nothing if it isn't later, or if there is
-// no consent since for it to end.
+// no event since for it to follow.
 func (h *signalHistory) renewing(
 	e consent.Event, recorded *consent.Event, p *consent.Permission,
 ) consent.Event {
+	renewBefore := h.renewRefusalsBefore
+	if e.Kind == consent.Objected {
+		renewBefore = h.renewObjectionsBefore
+	}
+
 	switch {
 	case recorded == nil:
 		return e
 	case e.OccurredAt != 0 && e.OccurredAt <= recorded.OccurredAt,
-		h.lastAllowing <= recorded.OccurredAt:
+		renewBefore <= recorded.OccurredAt:
 		return repeated(recorded, p)
 	default:
 		e.Replaces = recorded.OccurredAt

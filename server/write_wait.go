@@ -109,7 +109,7 @@ func (c *sharedState) everywhereWithin() time.Duration {
 // latency. Drain waits for it.
 func (c *sharedState) acknowledge(ctx context.Context, reply any) error {
 	if signal, ok := reply.(*consentv1.RecordSignalResponse); ok && len(signal.GetRecorded()) == 0 {
-		return nil // nothing was written
+		return nil // the signals have no event to wait for
 	}
 
 	c.acknowledging.Add(1)

@@ -1,0 +1,102 @@
+package cluster
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/store"
+)
+
+// signalCluster returns three replicas whose tenant honours Global Privacy Control.
+func signalCluster(t *testing.T) *testCluster {
+	t.Helper()
+	c := newCluster(t, 3, 0, nil)
+	_, _, err := c.node(c.leader()).PutPolicy(t.Context(), consent.PolicyPut{
+		Tenant: "shop", RequestID: newRequestID(t),
+		Document: []byte(
+			"purposes: {newsletter: {bases: [consent], gpc: objection, channels: {email: }}}"),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// TestLaggingReplicaSkipsNoSignal repeats a signal at a replica that has the recorded opt-out, and
+// lacks a later consent.
+func TestLaggingReplicaSkipsNoSignal(t *testing.T) {
+	t.Parallel()
+	for name, choose := range map[string]func(*testCluster) string{
+		"stale follower": func(c *testCluster) string { return c.followers()[0] },
+		"deposed leader": (*testCluster).leader,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := signalCluster(t)
+			lagging := choose(c)
+			api, err := newChaosAPI(c.node(lagging))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer api.stop()
+
+			signal := func(timeout time.Duration) error {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				_, err := consentv1.NewRecordServiceClient(api.conn).RecordSignal(ctx,
+					&consentv1.RecordSignalRequest{
+						Tenant: "shop", Subject: "cookie", Signals: &consentv1.Signals{Gpc: true},
+					})
+				return err
+			}
+			isAccepted := func() bool { return signal(time.Minute) == nil }
+			testwait.For(t, "the first signal", isAccepted)
+			c.waitEqual()
+
+			c.isolate(lagging)
+			leader := c.node(c.otherLeader(lagging))
+			consentedAt := mustWrite(t, leader, grant(t, "customer")).Stamp
+			if signal(200*time.Millisecond) == nil {
+				t.Error("an isolated replica has acknowledged the signal")
+			}
+
+			c.heal()
+			testwait.For(t, "the repeat", isAccepted)
+			c.waitEqual()
+			history := historyOf(t, leader, "cookie")
+			if last := history[len(history)-1].Event.OccurredAt; last < consentedAt {
+				t.Errorf("the last opt-out is at %v, before the consent at %v", last, consentedAt)
+			}
+		})
+	}
+}
+
+// TestUnsettledReplicaFindsNothingRedundant checks that a replica doesn't judge by its own state
+// while the others may have another.
+func TestUnsettledReplicaFindsNothingRedundant(t *testing.T) {
+	t.Parallel()
+	c := signalCluster(t)
+	follower := c.followers()[0]
+	n := c.node(follower)
+
+	write := grant(t, "anna")
+	write.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-time.Hour))
+	mustWrite(t, n, write)
+	c.waitEqual()
+	c.isolate(follower)
+
+	write.RequestID = newRequestID(t)
+	for _, agreement := range []store.Agreement{store.Settled, store.Migrated} {
+		if err := n.store.SetAgreement(agreement); err != nil {
+			t.Fatal(err)
+		}
+		preview, err := n.Preview(t.Context(), write)
+		if want := agreement == store.Settled; err != nil || preview.Redundant != want {
+			t.Errorf("agreement %v: %+v, %v; want Redundant %t", agreement, preview, err, want)
+		}
+	}
+}

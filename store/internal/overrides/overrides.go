@@ -1,0 +1,121 @@
+// Package overrides keeps watermarks of the events that may override the opt-out of a signal.
+//
+// A cookie sends Global Privacy Control on Monday, a customer consents on Tuesday, and the cookie
+// sends the signal again on Wednesday. Only a later check or link shows that the two are one
+// person, and Wednesday's signal then has to end the consent. So the repeat has to be written, even
+// if the customer turns out to be a stranger. Without an overriding event of anybody since Monday,
+// the repeat adds nothing.
+//
+// The watermarks are upper bounds, and no replicated state. A watermark that is too late costs a
+// write. A watermark that is too early loses an opt-out.
+package overrides
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// Watermarks has the time of the latest overriding events of each tenant. It is safe for concurrent
+// use.
+type Watermarks struct {
+	start consent.Time
+
+	mu     sync.RWMutex
+	latest map[key]consent.Time
+}
+
+type key struct {
+	tenant     string
+	class      class
+	permission string // empty for liftings, which are rare and may have any scope
+}
+
+// class is a group of events that override the same opt-outs.
+type class uint8
+
+const (
+	stringConsent     class = iota // a consent from a TC string
+	otherConsent                   // any other dated consent
+	processingLifting              // a lifting of only the objection to processing
+	otherLifting                   // any other lifting of an objection, and overriding grounds
+)
+
+// New returns the watermarks of a state that may have any event up to a time.
+func New(start consent.Time) *Watermarks {
+	return &Watermarks{start: start, latest: map[key]consent.Time{}}
+}
+
+// Observe raises the watermarks for an event, which has its final time. It has to be called before
+// the event becomes visible.
+func (w *Watermarks) Observe(tenant string, e *consent.Event) {
+	switch {
+	case e.Kind == consent.Granted && !e.Undated && !e.IsDenial():
+		// A consent without a proof or a confirmation is included, because both may follow.
+		class := otherConsent
+		if e.IsStringConsent() {
+			class = stringConsent
+		}
+		for _, permission := range e.Scope.Permissions {
+			w.raise(key{tenant, class, permission}, e.OccurredAt)
+		}
+	case e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionProcessing:
+		w.raise(key{tenant, processingLifting, ""}, e.OccurredAt)
+	case e.Kind == consent.ObjectionLifted, e.Kind == consent.GroundsRecorded:
+		w.raise(key{tenant, otherLifting, ""}, e.OccurredAt)
+	}
+}
+
+func (w *Watermarks) raise(k key, at consent.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.latest[k] = max(w.latest[k], at)
+}
+
+// Last implements consent.Overrides.
+func (w *Watermarks) Last(
+	t *consent.Tenant, optOut consent.EventKind, p *consent.Permission,
+) consent.Time {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+
+	last := w.start
+	include := func(c class, permission string) {
+		last = max(last, w.latest[key{t.Name, c, permission}])
+	}
+	include(otherLifting, "")
+
+	// The objection to marketing outlasts a lifting of the objection to processing.
+	isObjection := optOut == consent.Objected
+	objectsToMarketing := isObjection && (p.DirectMarketing || p.ProfilingForMarketing)
+	if !objectsToMarketing {
+		include(processingLifting, "")
+	}
+
+	for i := range t.Policy.Permissions {
+		denied := &t.Policy.Permissions[i]
+		if !optOutApplies(p, denied) {
+			continue
+		}
+
+		include(otherConsent, denied.Name)
+		if !isObjection || !objectionOutweighsStrings(denied) {
+			include(stringConsent, denied.Name)
+		}
+	}
+	return last
+}
+
+// optOutApplies reports whether an opt-out of one permission may deny a permission: the same one,
+// or advertising without consent at the same address.
+func optOutApplies(optedOut, p *consent.Permission) bool {
+	isOptedOut := func(s consent.ScopeID) bool {
+		return s.ID == optedOut.ID || s.ID == optedOut.PurposeID
+	}
+	return p.ID == optedOut.ID || slices.ContainsFunc(p.SameAddress, isOptedOut)
+}
+
+// objectionOutweighsStrings reports whether Global Privacy Control denies a permission in spite of
+// the consent in a later TC string.
+func objectionOutweighsStrings(p *consent.Permission) bool { return p.HonoursGPC && p.TCF != 0 }

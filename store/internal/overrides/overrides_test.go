@@ -1,0 +1,197 @@
+package overrides
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"pgregory.net/rapid"
+)
+
+const policy = `
+tcf: {vendor: 755, consent: [1, 3, 4], interest: [7]}
+channels: {eu: web, us: web}
+purposes:
+  ads:
+    direct_marketing: true
+    profiling_for_marketing: true
+    gpc: objection
+    channels:
+      eu: {bases: [consent], tcf: [1, 3, 4]}
+      us: {bases: [legitimate_interest]}
+  offers: {direct_marketing: true, bases: [legitimate_interest], channels: {us: }}
+  newsletter: {direct_marketing: true, bases: [consent], double_opt_in: true, channels: {email: }}
+  audiences: {profiling_for_marketing: true, gpc: objection, bases: [consent]}
+  reports: {gpc: objection, bases: [legitimate_interest], tcf: [7], overriding_grounds: fraud}
+`
+
+// The times of the recorded opt-out and of its repeat.
+var (
+	first  = consent.TimeOf(time.Date(2026, time.May, 4, 9, 0, 0, 0, time.UTC))
+	repeat = first + 1000
+)
+
+func newTenant(t *testing.T) *consent.Tenant {
+	t.Helper()
+	parsed, err := consent.ParsePolicy([]byte(policy))
+	if err != nil {
+		t.Fatal(err)
+	}
+	bound, names, err := parsed.Bind(1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &consent.Tenant{Name: "shop", Number: 1, Names: names, Policy: bound}
+}
+
+func eventOf(kind consent.EventKind, at consent.Time, permission string) consent.Event {
+	return consent.Event{
+		Kind: kind, OccurredAt: at, Scope: consent.Scope{Permissions: []string{permission}},
+		Evidence: consent.Evidence{
+			NoticeVersion: 1, Method: consent.MethodWebForm, Source: "shop",
+			Reference: fmt.Sprint("forms/", at),
+		},
+	}
+}
+
+func stringConsentOf(at consent.Time, permission string) consent.Event {
+	e := eventOf(consent.Granted, at, permission)
+	e.Terms.ExpiresAt = consent.TimeOf(at.Std().Truncate(24*time.Hour).AddDate(0, 13, 0))
+	return e
+}
+
+func liftingOf(kind consent.ObjectionKind, at consent.Time, permission string) consent.Event {
+	e := eventOf(consent.ObjectionLifted, at, permission)
+	e.Objection = kind
+	return e
+}
+
+func TestLast(t *testing.T) {
+	tenant := newTenant(t)
+	at := first + 1
+	undated := eventOf(consent.Granted, at, "ads/eu")
+	undated.Undated = true
+	attributes := consent.Event{Kind: consent.AttributesSet, OccurredAt: at}
+
+	for _, tt := range []struct {
+		name               string
+		tenant             string
+		event              consent.Event
+		refusal, objection bool // the event may override that opt-out of ads/eu
+	}{
+		{"consent", "shop", eventOf(consent.Granted, at, "ads/eu"), true, true},
+		{"same address", "shop", eventOf(consent.Granted, at, "offers/us"), true, true},
+		{"lifting", "shop", liftingOf(consent.ObjectionUnclear, at, "ads"), true, true},
+		{"string", "shop", stringConsentOf(at, "ads/eu"), true, false},
+		{"processing", "shop", liftingOf(consent.ObjectionProcessing, at, "ads"), true, false},
+		{"other tenant", "bank", eventOf(consent.Granted, at, "ads/eu"), false, false},
+		{"newsletter", "shop", eventOf(consent.Granted, at, "newsletter/email"), false, false},
+		{"undated", "shop", undated, false, false},
+		{"confirmation", "shop", eventOf(consent.Confirmed, at, "ads/eu"), false, false},
+		{"attributes", "shop", attributes, false, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := New(first)
+			w.Observe(tt.tenant, &tt.event)
+
+			optOuts := map[consent.EventKind]bool{
+				consent.Refused: tt.refusal, consent.Objected: tt.objection,
+			}
+			for optOut, overrides := range optOuts {
+				want := first
+				if overrides {
+					want = at
+				}
+				if got := w.Last(tenant, optOut, tenant.Policy.Permission("ads/eu")); got != want {
+					t.Errorf("%v: %v, want %v", optOut, got, want)
+				}
+			}
+		})
+	}
+}
+
+func drawEvent(t *rapid.T, tenant *consent.Tenant) consent.Event {
+	at := first + consent.Time(rapid.IntRange(-3, 6).Draw(t, "offset"))
+	permission := rapid.SampledFrom(tenant.Policy.Permissions).Draw(t, "permission").Name
+	objection := consent.ObjectionKind(rapid.IntRange(0, 3).Draw(t, "objection"))
+	undated := eventOf(consent.Granted, at, permission)
+	undated.Undated = true
+
+	return rapid.SampledFrom([]consent.Event{
+		eventOf(consent.Granted, at, permission),
+		stringConsentOf(at, permission),
+		liftingOf(objection, at, permission),
+		undated,
+		eventOf(consent.Requested, at, permission),
+		eventOf(consent.Confirmed, at, permission),
+		eventOf(consent.EvidenceAdded, at, permission),
+		eventOf(consent.GroundsRecorded, at, permission),
+		eventOf(consent.Deliverable, at, permission),
+		{Kind: consent.Unsuppressed, OccurredAt: at},
+		{Kind: consent.Unrestricted, OccurredAt: at},
+		{Kind: consent.AttributesSet, OccurredAt: at, Attributes: consent.Attributes{
+			Relationship: consent.RelationshipCustomer, AddressFromSale: new(true),
+		}},
+	}).Draw(t, "event")
+}
+
+// signalEvents returns the opt-outs that RecordSignal writes for a permission.
+func signalEvents(optOut consent.EventKind, at consent.Time, permission string) []consent.Event {
+	e := eventOf(optOut, at, permission)
+	if optOut == consent.Refused {
+		return []consent.Event{e}
+	}
+
+	profiling := e
+	profiling.Objection = consent.ObjectionProfiling
+	return []consent.Event{profiling, e}
+}
+
+// TestSkippedRepeatDeniesNoLess compares the watermarks with Decide. If they ask for no renewal, a
+// check of a customer with a cookie denies all that it would deny after a renewal.
+func TestSkippedRepeatDeniesNoLess(t *testing.T) {
+	tenant := newTenant(t)
+	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names}
+	optOuts := []consent.EventKind{consent.Refused, consent.Objected}
+
+	rapid.Check(t, func(t *rapid.T) {
+		w := New(0)
+		var customer []consent.Event
+		for range rapid.IntRange(1, 4).Draw(t, "events") {
+			e := drawEvent(t, tenant)
+			customer = append(customer, e)
+			w.Observe(tenant.Name, &e)
+		}
+
+		optOut := rapid.SampledFrom(optOuts).Draw(t, "opt-out")
+		var skipped, renewed []consent.Event
+		for i := range tenant.Policy.Permissions {
+			p := &tenant.Policy.Permissions[i]
+			isInSignal := p.HonoursGPC
+			if optOut == consent.Refused {
+				isInSignal = p.TCF != 0
+			}
+			if !isInSignal {
+				continue
+			}
+
+			if w.Last(tenant, optOut, p) > first {
+				return
+			}
+			skipped = append(skipped, signalEvents(optOut, first, p.Name)...)
+			renewed = append(renewed, signalEvents(optOut, repeat, p.Name)...)
+		}
+
+		allows := func(p *consent.Permission, cookie []consent.Event) bool {
+			record := consent.FoldHistory(customer, fold).
+				WithDenialsOf(consent.FoldHistory(cookie, fold), tenant)
+			return consent.Decide(p, record, consent.Question{}, repeat+1).Allowed
+		}
+		for i := range tenant.Policy.Permissions {
+			if p := &tenant.Policy.Permissions[i]; allows(p, skipped) && !allows(p, renewed) {
+				t.Errorf("only a renewal denies %s", p.Name)
+			}
+		}
+	})
+}
