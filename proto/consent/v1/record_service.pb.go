@@ -1061,8 +1061,9 @@ func (x *RecordedSignal) GetEffect() Effect {
 }
 
 type RecordSignalResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Revision string                 `protobuf:"bytes,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A revision that includes the recorded events, also if an earlier call has written them.
+	Revision string `protobuf:"bytes,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// In the order of the policy. A permission is missing if the string answers nothing about it: a
 	// consent that is too old, a legitimate interest that the person accepted, or a purpose that the
 	// publisher forbids.

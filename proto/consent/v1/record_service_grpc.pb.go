@@ -49,7 +49,7 @@ type RecordServiceClient interface {
 	// for each permission with tcf. If it refuses access to the device, it also refuses the
 	// permissions with terminal_equipment. Global Privacy Control and "do not sell" are an objection
 	// to each permission with gpc: objection. The call fails if the policy can use none of the
-	// signals.
+	// signals. A repeat that changes nothing adds no entry to the log.
 	RecordSignal(ctx context.Context, in *RecordSignalRequest, opts ...grpc.CallOption) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of rows, each of them independent of the others. An unusable row
 	// is reported, and the import continues.
@@ -199,7 +199,7 @@ type RecordServiceServer interface {
 	// for each permission with tcf. If it refuses access to the device, it also refuses the
 	// permissions with terminal_equipment. Global Privacy Control and "do not sell" are an objection
 	// to each permission with gpc: objection. The call fails if the policy can use none of the
-	// signals.
+	// signals. A repeat that changes nothing adds no entry to the log.
 	RecordSignal(context.Context, *RecordSignalRequest) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of rows, each of them independent of the others. An unusable row
 	// is reported, and the import continues.
