@@ -37,7 +37,8 @@ type class uint8
 
 const (
 	stringConsent     class = iota // a consent from a TC string
-	otherConsent                   // any other dated consent
+	undatedConsent                 // a consent with the time of its list, or with the day of its string
+	otherConsent                   // any other consent
 	processingLifting              // a lifting of only the objection to processing
 	otherLifting                   // any other lifting of an objection, and overriding grounds
 )
@@ -51,19 +52,26 @@ func New(start consent.Time) *Watermarks {
 // the event becomes visible.
 func (w *Watermarks) Observe(tenant string, e *consent.Event) {
 	switch {
-	case e.Kind == consent.Granted && !e.Undated && !e.IsDenial():
+	case e.Kind == consent.Granted && !e.IsDenial():
 		// A consent without a proof or a confirmation is included, because both may follow.
-		class := otherConsent
-		if e.IsStringConsent() {
-			class = stringConsent
-		}
 		for _, permission := range e.Scope.Permissions {
-			w.raise(key{tenant, class, permission}, e.OccurredAt)
+			w.raise(key{tenant, classOfConsent(e), permission}, e.OccurredAt)
 		}
 	case e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionProcessing:
 		w.raise(key{tenant, processingLifting, ""}, e.OccurredAt)
 	case e.Kind == consent.ObjectionLifted, e.Kind == consent.GroundsRecorded:
 		w.raise(key{tenant, otherLifting, ""}, e.OccurredAt)
+	}
+}
+
+func classOfConsent(e *consent.Event) class {
+	switch {
+	case e.Undated:
+		return undatedConsent
+	case e.IsStringConsent():
+		return stringConsent
+	default:
+		return otherConsent
 	}
 }
 
@@ -102,6 +110,11 @@ func (w *Watermarks) Last(
 		include(otherConsent, denied.Name)
 		if !isObjection || !objectionOutweighsStrings(denied) {
 			include(stringConsent, denied.Name)
+		}
+
+		// Only an opt-out of the consent's own permission drops an undated consent.
+		if denied.ID != p.ID {
+			include(undatedConsent, denied.Name)
 		}
 	}
 	return last

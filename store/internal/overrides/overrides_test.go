@@ -19,11 +19,28 @@ purposes:
     gpc: objection
     channels:
       eu: {bases: [consent], tcf: [1, 3, 4]}
-      us: {bases: [legitimate_interest]}
-  offers: {direct_marketing: true, bases: [legitimate_interest], channels: {us: }}
+      us: {bases: [legitimate_interest], assessment: wiki/1, notice_at_collection: true}
+  offers:
+    direct_marketing: true
+    channels:
+      us: {bases: [legitimate_interest], assessment: wiki/2, notice_at_collection: true}
   newsletter: {direct_marketing: true, bases: [consent], double_opt_in: true, channels: {email: }}
   audiences: {profiling_for_marketing: true, gpc: objection, bases: [consent]}
-  reports: {gpc: objection, bases: [legitimate_interest], tcf: [7], overriding_grounds: fraud}
+  banners:
+    direct_marketing: true
+    gpc: objection
+    bases: [legitimate_interest]
+    assessment: wiki/4
+    notice_at_collection: true
+    tcf: [7]
+    channels: {eu: }
+  reports:
+    gpc: objection
+    bases: [legitimate_interest]
+    assessment: wiki/3
+    notice_at_collection: true
+    tcf: [7]
+    overriding_grounds: fraud
 `
 
 // The times of the recorded opt-out and of its repeat.
@@ -72,6 +89,8 @@ func TestLast(t *testing.T) {
 	at := first + 1
 	undated := eventOf(consent.Granted, at, "ads/eu")
 	undated.Undated = true
+	undatedOffers := eventOf(consent.Granted, at, "offers/us")
+	undatedOffers.Undated = true
 	attributes := consent.Event{Kind: consent.AttributesSet, OccurredAt: at}
 
 	for _, tt := range []struct {
@@ -82,6 +101,7 @@ func TestLast(t *testing.T) {
 	}{
 		{"consent", "shop", eventOf(consent.Granted, at, "ads/eu"), true, true},
 		{"same address", "shop", eventOf(consent.Granted, at, "offers/us"), true, true},
+		{"undated at the same address", "shop", undatedOffers, true, true},
 		{"lifting", "shop", liftingOf(consent.ObjectionUnclear, at, "ads"), true, true},
 		{"string", "shop", stringConsentOf(at, "ads/eu"), true, false},
 		{"processing", "shop", liftingOf(consent.ObjectionProcessing, at, "ads"), true, false},
@@ -113,7 +133,8 @@ func TestLast(t *testing.T) {
 
 func drawEvent(t *rapid.T, tenant *consent.Tenant) consent.Event {
 	at := first + consent.Time(rapid.IntRange(-3, 6).Draw(t, "offset"))
-	permission := rapid.SampledFrom(tenant.Policy.Permissions).Draw(t, "permission").Name
+	number := rapid.IntRange(0, len(tenant.Policy.Permissions)-1).Draw(t, "permission")
+	permission := tenant.Policy.Permissions[number].Name
 	objection := consent.ObjectionKind(rapid.IntRange(0, 3).Draw(t, "objection"))
 	undated := eventOf(consent.Granted, at, permission)
 	undated.Undated = true
