@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"time"
 
@@ -262,68 +261,6 @@ func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) 
 // proxyCallOptions accept replies of any size, and fill in upstream for wasSent.
 func proxyCallOptions(upstream *peer.Peer) []grpc.CallOption {
 	return []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.Peer(upstream)}
-}
-
-// proxyChunk sends a chunk of a segment to a replica. Each chunk needs its own stream, because the
-// minimum revision is set once per stream.
-func (s *segment) proxyChunk(
-	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
-) (*consentv1.CheckSegmentResponse, error) {
-	request := proto.CloneOf(s.request)
-	setAtLeast(request, s.token(view.Revision))
-	first := &consentv1.CheckSegmentRequest{
-		Message: &consentv1.CheckSegmentRequest_Segment{Segment: request},
-	}
-
-	reply := new(consentv1.CheckSegmentResponse)
-	call := func(ctx context.Context) error {
-		const method = consentv1.PermissionService_CheckSegment_FullMethodName
-		return retryRead(ctx, method, func(upstream *peer.Peer) error {
-			return s.exchangeChunk(ctx, first, chunk, reply, upstream)
-		})
-	}
-
-	namesRevision := s.request.GetConsistency().GetAtLeast() != ""
-	err := s.proxyFresh(ctx, view, namesRevision, reply, call)
-	return reply, err
-}
-
-// exchangeChunk opens a stream to a replica, sends the first message of a segment and one chunk,
-// and fills in the reply.
-func (c *sharedState) exchangeChunk(
-	ctx context.Context, first, chunk *consentv1.CheckSegmentRequest,
-	reply *consentv1.CheckSegmentResponse, upstream *peer.Peer,
-) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	client := consentv1.NewPermissionServiceClient(c.Upstream)
-	stream, err := client.CheckSegment(ctx, proxyCallOptions(upstream)...)
-	if err != nil {
-		return err
-	}
-
-	for _, message := range [...]*consentv1.CheckSegmentRequest{first, chunk} {
-		err := stream.SendMsg(message)
-		if errors.Is(err, io.EOF) {
-			// The stream has ended, and RecvMsg returns the cause.
-			break
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if err := stream.CloseSend(); err != nil {
-		return err
-	}
-
-	if err := stream.RecvMsg(reply); err != nil {
-		return err
-	}
-
-	// The end of the stream is read too, or else the replica would count the call as cancelled.
-	_, _ = stream.Recv()
-	return nil
 }
 
 // errNotConsidered is returned for the reply of a replica that ignores further ids or signals, and

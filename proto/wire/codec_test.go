@@ -453,6 +453,16 @@ func TestMatchesGeneratedCode(t *testing.T) {
 			q := drawBatchQuestions(t)
 			compare(t, q, new(BatchQuestions), q.Message(), new(consentv1.BatchCheckRequest))
 		},
+		"chunk": func(t *rapid.T) {
+			c := &Chunk{
+				Packed:  rapid.StringN(0, 200, -1).Draw(t, "packed"),
+				Lengths: rapid.SliceOf(rapid.Uint32()).Draw(t, "lengths"),
+			}
+			if rapid.Bool().Draw(t, "generated") {
+				c = &Chunk{Other: c.Message()}
+			}
+			compare(t, c, new(Chunk), c.Message(), new(consentv1.CheckSegmentRequest))
+		},
 		"reply": func(t *rapid.T) {
 			r := drawReply(t)
 			compare(t, &r, new(Reply), r.message(), new(consentv1.CheckResponse))

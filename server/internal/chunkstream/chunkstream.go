@@ -1,0 +1,120 @@
+// Package chunkstream is a sidecar's CheckSegment stream to a replica, with several chunks in
+// flight.
+//
+// A gRPC stream blocks while it connects, sends and receives. A sidecar can't wait there: it reads
+// its caller's next chunks meanwhile, and answers from its cache if the replica is late. So this
+// stream has queues in both directions. It doesn't report why it has failed, because the sidecar
+// then repeats the chunk in a call of its own.
+package chunkstream
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"google.golang.org/grpc"
+)
+
+// Depth is the maximum number of chunks in flight.
+const Depth = 4
+
+// finishTimeout limits the wait for the replica's status after the last reply.
+const finishTimeout = time.Second
+
+// Stream sends chunks to one replica. Run needs a goroutine of its own, and one other goroutine
+// may call the other methods.
+type Stream struct {
+	ctx    context.Context //nolint:containedctx // the context of the stream
+	cancel context.CancelFunc
+
+	chunks  chan *wire.Chunk
+	replies chan *consentv1.CheckSegmentResponse
+}
+
+// New returns a stream with the values of a context. The stream outlives the context, so the
+// caller has to call either Finish or Cancel.
+func New(ctx context.Context) *Stream {
+	s := &Stream{
+		chunks:  make(chan *wire.Chunk, Depth),
+		replies: make(chan *consentv1.CheckSegmentResponse, Depth),
+	}
+	s.ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	return s
+}
+
+// Send queues a chunk, which must not change afterwards. It doesn't block if fewer than Depth
+// chunks are in flight.
+func (s *Stream) Send(chunk *wire.Chunk) { s.chunks <- chunk }
+
+// Replies returns the replies in the order of the chunks. The channel is closed when the stream
+// has ended or failed.
+func (s *Stream) Replies() <-chan *consentv1.CheckSegmentResponse { return s.replies }
+
+// Finish ends a stream without chunks in flight, so that the replica counts a successful call.
+func (s *Stream) Finish() {
+	close(s.chunks)
+
+	timer := time.AfterFunc(finishTimeout, s.cancel)
+	context.AfterFunc(s.ctx, func() { timer.Stop() })
+}
+
+// Cancel ends the stream at once, and drops the chunks in flight.
+func (s *Stream) Cancel() { s.cancel() }
+
+// Run opens the stream with its first message, and returns when the stream has ended.
+func (s *Stream) Run(replicas grpc.ClientConnInterface, first *consentv1.CheckSegmentRequest) {
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	defer s.cancel()
+	defer close(s.replies)
+
+	stream, err := consentv1.NewPermissionServiceClient(replicas).CheckSegment(s.ctx,
+		grpc.ForceCodecV2(wire.NewCodec()), grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	if err != nil {
+		return
+	}
+
+	sender.Go(func() { s.send(stream, first) })
+	s.receive(stream)
+}
+
+// send sends the first message and the queued chunks. An error also ends receive.
+func (s *Stream) send(stream grpc.ClientStream, first *consentv1.CheckSegmentRequest) {
+	if err := stream.SendMsg(first); err != nil {
+		return
+	}
+
+	for {
+		select {
+		case <-s.ctx.Done():
+			return
+		case chunk, isOpen := <-s.chunks:
+			if !isOpen {
+				_ = stream.CloseSend() // never fails
+				return
+			}
+			if err := stream.SendMsg(chunk); err != nil {
+				return
+			}
+		}
+	}
+}
+
+// receive queues the replies until the stream ends.
+func (s *Stream) receive(stream consentv1.PermissionService_CheckSegmentClient) {
+	for {
+		reply, err := stream.Recv()
+		if err != nil {
+			return
+		}
+
+		select {
+		case s.replies <- reply:
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,368 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/chunkstream"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+)
+
+// A sidecar's cache is built for single checks. It takes twice as long for an id as a replica, and
+// seldom has all records of a large chunk. So a sidecar forwards large chunks without a look at its
+// cache. While it waits for a reply, it reads and forwards the next chunks on the same stream.
+//
+// The pipeline is only a prefetch. Its reply is used if it meets the rules of a proxied read (see
+// proxy_reads.go) at the moment when it is due. In any other case the chunk is answered like a
+// small chunk: from the cache, or else by proxyChunk. So errors and failover have a single path.
+
+const (
+	// minForwardedIDs is the size from which a round trip takes less time than the cache lookups.
+	minForwardedIDs = 1000
+	// maxPipelineBytes is the size of the ids in flight at which a sidecar stops reading ahead.
+	maxPipelineBytes = 2 << 20
+
+	// maxHedgeDelay is the time after which the cache is tried for a chunk whose reply is missing.
+	maxHedgeDelay = 100 * time.Millisecond
+	// forwardingBackoff is the time for which the cache comes first once it has beaten a replica.
+	forwardingBackoff = time.Second
+)
+
+// errUnusableReply is returned if the pipeline has failed, or has a reply that can't be used. It
+// never reaches callers of the API.
+var errUnusableReply = errors.New("the pipeline has no usable reply")
+
+// segmentProxy answers the chunks of a segment on a sidecar. It belongs to the handler's goroutine.
+type segmentProxy struct {
+	*segment
+	caller grpc.ServerStream
+
+	// queue has the unanswered chunks, oldest first. The first inFlight of them are forwarded.
+	queue    []*queuedChunk
+	inFlight int
+	// replica is nil without chunks in flight. An idle segment thus occupies none of the streams of
+	// the connection, which checks need too.
+	replica      *chunkstream.Stream
+	backoffUntil time.Time
+
+	// reading delivers the caller's next message. It is nil unless a goroutine reads ahead.
+	reading chan *queuedChunk
+}
+
+// queuedChunk is a message of the caller, or the error that ends the caller's messages.
+type queuedChunk struct {
+	message wire.Chunk
+	ids     idList
+	err     error
+
+	// These fields are set when the chunk is forwarded.
+	view   consent.View // the reply has to be at least as new
+	sentAt time.Time
+	reply  *consentv1.CheckSegmentResponse // nil until it has arrived
+}
+
+// run answers the caller's chunks in order.
+func (p *segmentProxy) run(ctx context.Context) error {
+	defer p.cancelPipeline()
+
+	for {
+		if len(p.queue) == 0 {
+			p.queue = append(p.queue, p.nextChunk())
+		}
+		oldest := p.queue[0]
+		if oldest.err != nil {
+			return ignoreEOF(oldest.err)
+		}
+
+		reply, err := p.answer(ctx, oldest)
+		if err != nil {
+			return err
+		}
+		p.dequeue()
+
+		if err := p.caller.SendMsg(reply); err != nil {
+			return err
+		}
+	}
+}
+
+// nextChunk waits for the caller's next message.
+func (p *segmentProxy) nextChunk() *queuedChunk {
+	if p.reading == nil {
+		c := new(queuedChunk)
+		c.err = p.receive(c)
+		return c
+	}
+
+	c := <-p.reading
+	p.reading = nil
+	return c
+}
+
+// receive reads and validates a message of the caller.
+func (p *segmentProxy) receive(c *queuedChunk) (err error) {
+	if err := p.caller.RecvMsg(&c.message); err != nil {
+		return err
+	}
+	c.ids, err = idsOfChunk(&c.message)
+	return err
+}
+
+// dequeue removes the oldest chunk, and finishes the stream after the last chunk in flight.
+func (p *segmentProxy) dequeue() {
+	p.queue = slices.Delete(p.queue, 0, 1)
+	if p.inFlight == 0 {
+		return
+	}
+
+	p.inFlight--
+	if p.inFlight == 0 {
+		p.replica.Finish()
+		p.replica = nil
+	}
+}
+
+// cancelPipeline drops the replies to the chunks in flight. The chunks stay in the queue.
+func (p *segmentProxy) cancelPipeline() {
+	if p.replica != nil {
+		p.replica.Cancel()
+	}
+	p.replica = nil
+	p.inFlight = 0
+}
+
+// answer returns the reply to the oldest chunk. As on a replica, a segment holds capacity for one
+// chunk at a time.
+func (p *segmentProxy) answer(
+	ctx context.Context, oldest *queuedChunk,
+) (*consentv1.CheckSegmentResponse, error) {
+	held, err := p.admission.acquireLarge(p.callerLoad(ctx), oldest.ids.len())
+	if err != nil {
+		return nil, err
+	}
+	defer held.release()
+
+	if p.inFlight == 0 && p.shouldForward(oldest) {
+		if err := p.forward(ctx, oldest, blocking); err != nil {
+			return nil, err
+		}
+	}
+	if p.inFlight > 0 {
+		return p.answerForwarded(ctx, oldest)
+	}
+
+	reply, view, err := p.decideLocally(ctx, &oldest.message, oldest.ids)
+	if errors.Is(err, errWouldBlock) {
+		return p.proxyChunk(ctx, view, oldest.message.Message())
+	}
+	return reply, err
+}
+
+// answerForwarded is answer for a chunk in flight. Any reply that isn't from the pipeline cancels
+// the pipeline, whose further replies could be older.
+func (p *segmentProxy) answerForwarded(
+	ctx context.Context, oldest *queuedChunk,
+) (*consentv1.CheckSegmentResponse, error) {
+	// In an outage the cache is usable only until the bound, so most of that time is left to it.
+	age, _ := oldest.view.Age(p.Now())
+	hedgeDelay := min(maxHedgeDelay, (oldest.view.Bound-age)/4)
+	pipelineErr := p.awaitReply(ctx, oldest, hedgeDelay)
+	if pipelineErr == nil {
+		return oldest.reply, nil
+	}
+	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
+
+	reply, view, err := p.decideLocally(ctx, &oldest.message, oldest.ids)
+	if !errors.Is(err, errWouldBlock) {
+		if isLate {
+			p.backoffUntil = p.Now().Add(forwardingBackoff)
+		}
+		p.cancelPipeline()
+		return reply, err
+	}
+
+	untilStale := oldest.view.Bound - p.Now().Sub(oldest.sentAt)
+	if isLate && p.awaitReply(ctx, oldest, untilStale) == nil {
+		return oldest.reply, nil
+	}
+
+	p.cancelPipeline()
+	return p.proxyChunk(ctx, view, oldest.message.Message())
+}
+
+// awaitReply returns nil once the reply of the oldest chunk may be sent to the caller. It returns
+// context.DeadlineExceeded after the timeout, and may then be called again.
+func (p *segmentProxy) awaitReply(
+	ctx context.Context, oldest *queuedChunk, timeout time.Duration,
+) error {
+	waitCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	for oldest.reply == nil {
+		p.fillPipeline(ctx)
+
+		select {
+		case reply, isOpen := <-p.replica.Replies():
+			if !isOpen {
+				return errUnusableReply
+			}
+			oldest.reply = reply
+		case next := <-p.reading:
+			p.reading = nil
+			p.queue = append(p.queue, next)
+		case <-waitCtx.Done():
+			return waitCtx.Err()
+		}
+	}
+
+	// The stream's minimum revision is that of its first chunk. A replica that lags behind this
+	// sidecar may answer a later chunk without an opt-out that the sidecar has already served.
+	revision, err := consent.ParseRevision(oldest.reply.GetRevision())
+	required := oldest.view.Revision
+	if err != nil || revision.Epoch != required.Epoch || revision.Index < required.Index {
+		return errUnusableReply
+	}
+
+	if err := p.waitForRevision(waitCtx, oldest.reply, oldest.view.Bound); err != nil {
+		return err
+	}
+	return p.adjustAge(oldest.reply, oldest.view.Bound, oldest.sentAt)
+}
+
+// fillPipeline forwards the queued chunks, and starts to read the next message if there is room.
+// It stops at a chunk that can't be forwarded now, which then waits until it is the oldest.
+func (p *segmentProxy) fillPipeline(ctx context.Context) {
+	for _, c := range p.queue[p.inFlight:] {
+		if !p.shouldForward(c) {
+			return
+		}
+		if err := p.forward(ctx, c, nonBlocking); err != nil {
+			return
+		}
+	}
+
+	bytes := 0
+	for _, c := range p.queue {
+		bytes += c.ids.bytes()
+	}
+	hasRoom := len(p.queue) < chunkstream.Depth && bytes < maxPipelineBytes
+	if !hasRoom || p.reading != nil {
+		return
+	}
+
+	// The goroutine may stay blocked on the caller's next message until the call ends.
+	reading := make(chan *queuedChunk, 1)
+	p.reading = reading
+	p.streams.Go(func() {
+		c := new(queuedChunk)
+		c.err = p.recoverErr(ctx, func() error { return p.receive(c) })
+		reading <- c
+	})
+}
+
+// shouldForward reports whether a replica is asked for a chunk before the cache.
+func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
+	return c.err == nil && c.ids.len() >= minForwardedIDs && !p.Now().Before(p.backoffUntil)
+}
+
+// forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has
+// no fresh view that meets the segment's consistency.
+func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode blockingMode) error {
+	// The replica may know a tenant that this sidecar doesn't follow.
+	view, _, err := p.viewTenant(ctx, p.request.GetTenant(), p.request.GetConsistency(), mode)
+	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
+		return err
+	}
+	now := p.Now()
+	if _, fresh := view.Age(now); !fresh {
+		return consent.ErrStale
+	}
+
+	if p.replica == nil {
+		replica := chunkstream.New(ctx)
+		first := p.firstMessage(view)
+		p.streams.Go(func() { replica.Run(p.Upstream, first) })
+		p.replica = replica
+	}
+
+	c.view = view
+	c.sentAt = now
+	c.reply = nil
+	p.replica.Send(&c.message)
+	p.inFlight++
+	return nil
+}
+
+// firstMessage returns the first message of a stream whose replies are at least as new as a view.
+func (s *segment) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
+	request := proto.CloneOf(s.request)
+	setAtLeast(request, s.token(view.Revision))
+	return &consentv1.CheckSegmentRequest{
+		Message: &consentv1.CheckSegmentRequest_Segment{Segment: request},
+	}
+}
+
+// proxyChunk sends a chunk to a replica on a stream of its own, and to another replica if the
+// connection fails.
+func (s *segment) proxyChunk(
+	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
+) (*consentv1.CheckSegmentResponse, error) {
+	first := s.firstMessage(view)
+	reply := new(consentv1.CheckSegmentResponse)
+	call := func(ctx context.Context) error {
+		const method = consentv1.PermissionService_CheckSegment_FullMethodName
+		return retryRead(ctx, method, func(upstream *peer.Peer) error {
+			return s.exchangeChunk(ctx, first, chunk, reply, upstream)
+		})
+	}
+
+	namesRevision := s.request.GetConsistency().GetAtLeast() != ""
+	err := s.proxyFresh(ctx, view, namesRevision, reply, call)
+	return reply, err
+}
+
+// exchangeChunk opens a stream to a replica, sends the first message of a segment and one chunk,
+// and fills in the reply.
+func (c *sharedState) exchangeChunk(
+	ctx context.Context, first, chunk *consentv1.CheckSegmentRequest,
+	reply *consentv1.CheckSegmentResponse, upstream *peer.Peer,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	client := consentv1.NewPermissionServiceClient(c.Upstream)
+	stream, err := client.CheckSegment(ctx, proxyCallOptions(upstream)...)
+	if err != nil {
+		return err
+	}
+
+	for _, message := range [...]*consentv1.CheckSegmentRequest{first, chunk} {
+		err := stream.SendMsg(message)
+		if errors.Is(err, io.EOF) {
+			// The stream has ended, and RecvMsg returns the cause.
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := stream.CloseSend(); err != nil {
+		return err
+	}
+
+	if err := stream.RecvMsg(reply); err != nil {
+		return err
+	}
+
+	// The end of the stream is read too, or else the replica would count the call as cancelled.
+	_, _ = stream.Recv()
+	return nil
+}

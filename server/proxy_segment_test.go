@@ -1,0 +1,541 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/chunkstream"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+const (
+	segmentBound = 2 * time.Second
+	// replicaPolicy is the policy version of scripted replies, and tells them from the cache's.
+	replicaPolicy = 42
+)
+
+// segmentRig runs a segment on a sidecar in a synctest bubble. The test is both the caller and the
+// replicas.
+type segmentRig struct {
+	*sidecar
+	grpc.ServerStream
+	t   *testing.T
+	ctx context.Context
+
+	requests chan wire.Chunk
+	replies  chan *consentv1.CheckSegmentResponse
+	result   chan error
+
+	mu      sync.Mutex
+	streams []*scriptedStream
+}
+
+func everythingCached(string) bool { return true }
+
+func newSegmentRig(t *testing.T, isCached func(string) bool) *segmentRig {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	r := &segmentRig{
+		sidecar: newSidecar(t, isCached), t: t, ctx: ctx, requests: make(chan wire.Chunk, 100),
+		replies: make(chan *consentv1.CheckSegmentResponse), result: make(chan error, 1),
+	}
+	r.memory.bound = segmentBound
+	r.upstream.ClientConnInterface = scriptedReplicas{rig: r}
+
+	r.requests <- wire.Chunk{Other: &consentv1.CheckSegmentRequest{
+		Message: &consentv1.CheckSegmentRequest_Segment{
+			Segment: &consentv1.Segment{Permission: "crm_storage"},
+		},
+	}}
+	go func() {
+		defer cancel()
+		r.result <- r.service.checkSegment(nil, r)
+	}()
+	t.Cleanup(r.service.streams.Wait)
+	synctest.Wait()
+	return r
+}
+
+func (r *segmentRig) Context() context.Context { return r.ctx }
+
+func (r *segmentRig) RecvMsg(into any) error {
+	select {
+	case message, isOpen := <-r.requests:
+		if !isOpen {
+			return io.EOF
+		}
+		*into.(*wire.Chunk) = message
+		return nil
+	case <-r.ctx.Done():
+		return r.ctx.Err()
+	}
+}
+
+func (r *segmentRig) SendMsg(reply any) error {
+	select {
+	case r.replies <- reply.(*consentv1.CheckSegmentResponse):
+		return nil
+	case <-r.ctx.Done():
+		return r.ctx.Err()
+	}
+}
+
+// send sends chunks with so many ids each, and waits until the sidecar is idle.
+func (r *segmentRig) send(sizes ...int) {
+	for _, size := range sizes {
+		r.requests <- chunkOf(size, "a")
+	}
+	synctest.Wait()
+}
+
+func chunkOf(size int, id string) wire.Chunk {
+	return wire.Chunk{
+		Packed: strings.Repeat(id, size), Lengths: slices.Repeat([]uint32{uint32(len(id))}, size),
+	}
+}
+
+// want waits for the next reply, and compares its size and its source: "replica" or "cache".
+func (r *segmentRig) want(size int, source string) *consentv1.CheckSegmentResponse {
+	r.t.Helper()
+	select {
+	case err := <-r.result:
+		r.t.Fatalf("the segment has ended with %v, want %d answers of the %s", err, size, source)
+		return nil
+	case reply := <-r.replies:
+		isFromReplica := reply.GetPolicyVersion() == replicaPolicy
+		if int(reply.GetSubjects()) != size || isFromReplica != (source == "replica") {
+			r.t.Fatalf("%d answers, from a replica: %t, want %d of the %s",
+				reply.GetSubjects(), isFromReplica, size, source)
+		}
+		synctest.Wait()
+		return reply
+	}
+}
+
+// wantEnd waits for the end of the segment without a further reply, and returns its error.
+func (r *segmentRig) wantEnd() error {
+	r.t.Helper()
+	select {
+	case reply := <-r.replies:
+		r.t.Fatalf("%d further answers", reply.GetSubjects())
+		return nil
+	case err := <-r.result:
+		return err
+	}
+}
+
+// stream returns the sidecar's stream with a number from 0, which has to be its newest stream.
+func (r *segmentRig) stream(number int) *scriptedStream {
+	r.t.Helper()
+	synctest.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.streams) != number+1 {
+		r.t.Fatalf("the sidecar has opened %d streams, want %d", len(r.streams), number+1)
+	}
+	return r.streams[number]
+}
+
+// revision returns the sidecar's revision, plus an offset.
+func (r *segmentRig) revision(offset uint64) string {
+	r.memory.mu.Lock()
+	defer r.memory.mu.Unlock()
+	return consent.Revision{Epoch: memoryEpoch, Index: r.memory.index + offset}.String()
+}
+
+// advance moves the sidecar to the next revision.
+func (r *segmentRig) advance() {
+	r.memory.mu.Lock()
+	defer r.memory.mu.Unlock()
+	r.memory.advance()
+}
+
+// loseReplicas stops the sidecar's proofs of freshness.
+func (r *segmentRig) loseReplicas() {
+	r.memory.mu.Lock()
+	defer r.memory.mu.Unlock()
+	lostAt := time.Now()
+	r.memory.freshAsOf = func() time.Time { return lostAt }
+}
+
+type scriptedReplicas struct {
+	grpc.ClientConnInterface
+	rig *segmentRig
+}
+
+func (s scriptedReplicas) NewStream(
+	ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	stream := &scriptedStream{
+		ctx: ctx, sizes: make(chan int, 100), outcomes: make(chan any, 100),
+		halfClosed: make(chan struct{}),
+	}
+
+	s.rig.mu.Lock()
+	defer s.rig.mu.Unlock()
+	s.rig.streams = append(s.rig.streams, stream)
+	return stream, nil
+}
+
+// scriptedStream is a stream to a replica that answers when the test says so.
+type scriptedStream struct {
+	grpc.ClientStream
+	ctx        context.Context
+	atLeast    string
+	sizes      chan int // of the unanswered chunks
+	outcomes   chan any // replies or an error
+	halfClosed chan struct{}
+	succeeded  atomic.Bool // the sidecar has read the stream to its end
+}
+
+func (s *scriptedStream) SendMsg(message any) error {
+	if chunk, ok := message.(*wire.Chunk); ok {
+		message = chunk.Message()
+	}
+
+	request := message.(*consentv1.CheckSegmentRequest)
+	if segment := request.GetSegment(); segment != nil {
+		s.atLeast = segment.GetConsistency().GetAtLeast()
+	} else {
+		s.sizes <- len(request.GetSubjects().GetLengths())
+	}
+	return nil
+}
+
+func (s *scriptedStream) CloseSend() error {
+	close(s.halfClosed)
+	return nil
+}
+
+func (s *scriptedStream) RecvMsg(into any) error {
+	var end <-chan struct{}
+	if s.isAnswered() {
+		end = s.halfClosed
+	}
+
+	select {
+	case outcome := <-s.outcomes:
+		if err, isError := outcome.(error); isError {
+			return err
+		}
+		proto.Merge(into.(proto.Message), outcome.(proto.Message))
+		return nil
+	case <-end:
+		s.succeeded.Store(true)
+		return io.EOF
+	case <-s.ctx.Done():
+		return status.FromContextError(s.ctx.Err()).Err()
+	}
+}
+
+func (s *scriptedStream) isAnswered() bool { return len(s.sizes)+len(s.outcomes) == 0 }
+
+// answer replies to the oldest unanswered chunk.
+func (s *scriptedStream) answer(revision string) {
+	s.outcomes <- &consentv1.CheckSegmentResponse{
+		Subjects: uint32(<-s.sizes), Revision: revision, PolicyVersion: replicaPolicy,
+		Age: durationpb.New(0), CacheFor: durationpb.New(time.Hour),
+	}
+	synctest.Wait()
+}
+
+func (s *scriptedStream) fail(err error) {
+	s.outcomes <- err
+	synctest.Wait()
+}
+
+func TestLargeChunksArePipelined(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, everythingCached)
+		sizes := []int{1000, 1001, 1002, 1003, 1004, 1005}
+		r.send(sizes...)
+		close(r.requests)
+
+		replica := r.stream(0)
+		if replica.atLeast != r.revision(0) {
+			t.Errorf("the stream asks for revision %q, want %q", replica.atLeast, r.revision(0))
+		}
+		for i, size := range sizes {
+			if got, want := len(replica.sizes), min(chunkstream.Depth, len(sizes)-i); got != want {
+				t.Fatalf("%d chunks are in flight after %d replies, want %d", got, i, want)
+			}
+			replica.answer(r.revision(0))
+			r.want(size, "replica")
+		}
+
+		if err := r.wantEnd(); err != nil || !r.stream(0).succeeded.Load() {
+			t.Errorf("error %v, and the replica's call has succeeded: %t", err,
+				replica.succeeded.Load())
+		}
+	})
+}
+
+func TestSmallChunksKeepTheirPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, everythingCached)
+		r.send(1000, 999, 1001, 0)
+
+		r.stream(0).answer(r.revision(0))
+		r.want(1000, "replica")
+		r.want(999, "cache")
+		r.stream(1).answer(r.revision(0))
+		r.want(1001, "replica")
+		wantViolation(t, rpcerror.Status(r.wantEnd()).Err(), "subjects")
+	})
+}
+
+func TestPipelineIsBoundedInBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, nothingCached)
+		for range chunkstream.Depth {
+			r.requests <- chunkOf(maxPipelineBytes/2/64, strings.Repeat("a", 64))
+		}
+		if inFlight := len(r.stream(0).sizes); inFlight != 2 || len(r.requests) != 2 {
+			t.Errorf("%d chunks are in flight and %d unread, want 2 and 2", inFlight,
+				len(r.requests))
+		}
+	})
+}
+
+func TestOverloadedSidecarForwardsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, nothingCached)
+		r.service.admission.running.Store(DefaultInFlight / 2)
+		r.send(1000)
+		if err := r.wantEnd(); !errors.Is(err, consent.ErrOverloaded) || len(r.streams) > 0 {
+			t.Errorf("error %v after %d streams, want an overload and none", err, len(r.streams))
+		}
+	})
+}
+
+func TestStaleSidecarForwardsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, everythingCached)
+		r.loseReplicas()
+		time.Sleep(segmentBound)
+		r.send(1000)
+		if err := r.wantEnd(); !errors.Is(err, consent.ErrStale) || len(r.streams) > 0 {
+			t.Errorf("error %v after %d streams, want STALE and none", err, len(r.streams))
+		}
+	})
+}
+
+// TestLaggingReplyIsDropped: the sidecar learns of an opt-out between two chunks, and the stream's
+// replica doesn't.
+func TestLaggingReplyIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, nothingCached)
+		before := r.revision(0)
+		r.send(1000)
+		r.advance()
+		r.send(1001)
+
+		lagging := r.stream(0)
+		lagging.answer(before)
+		r.want(1000, "replica")
+		lagging.answer(before)
+
+		again := r.stream(1)
+		if again.atLeast != r.revision(0) || lagging.ctx.Err() == nil {
+			t.Errorf("the chunk is repeated at %q, want %q and the end of the first stream",
+				again.atLeast, r.revision(0))
+		}
+		again.answer(r.revision(0))
+		if got := r.want(1001, "replica").GetRevision(); got != r.revision(0) {
+			t.Errorf("revision %s, want %s", got, r.revision(0))
+		}
+	})
+}
+
+// TestReplyAheadOfTheSidecarIsHeldBack: the next answer from the cache would be older.
+func TestReplyAheadOfTheSidecarIsHeldBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, everythingCached)
+		r.send(1000)
+		r.stream(0).answer(r.revision(1))
+		r.want(1000, "cache")
+	})
+}
+
+// TestRepliesAgeInThePipeline: the caller is slow to take the first reply.
+func TestRepliesAgeInThePipeline(t *testing.T) {
+	for _, pause := range []time.Duration{segmentBound / 4, segmentBound} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newSegmentRig(t, nothingCached)
+			r.send(1000, 1001)
+			r.stream(0).answer(r.revision(0))
+			r.stream(0).answer(r.revision(0))
+			time.Sleep(pause)
+			r.want(1000, "replica")
+
+			wantAge := pause
+			if pause == segmentBound {
+				r.stream(1).answer(r.revision(0))
+				wantAge = 0
+			}
+			reply := r.want(1001, "replica")
+			age, cacheFor := reply.GetAge().AsDuration(), reply.GetCacheFor().AsDuration()
+			if age != wantAge || cacheFor > segmentBound-wantAge {
+				t.Errorf("after %s: age %s and cache_for %s, want the age %s", pause, age, cacheFor,
+					wantAge)
+			}
+		})
+	}
+}
+
+func TestCacheAnswersLargeChunksInAnOutage(t *testing.T) {
+	for name, tt := range map[string]struct {
+		outage func(*scriptedStream)
+		takes  time.Duration
+	}{
+		"the connection breaks": {
+			func(s *scriptedStream) { s.fail(status.Error(codes.Unavailable, "EOF")) }, 0,
+		},
+		"the replica hangs": {func(*scriptedStream) {}, maxHedgeDelay},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newSegmentRig(t, everythingCached)
+				r.loseReplicas()
+				began := time.Now()
+				r.send(1000, 1001, 1002)
+
+				for i := range 3 {
+					tt.outage(r.streams[len(r.streams)-1])
+					r.want(1000+i, "cache")
+				}
+				if took := time.Since(began); took != tt.takes {
+					t.Errorf("the answers took %s, want %s", took, tt.takes)
+				}
+			})
+		})
+	}
+}
+
+func TestForwardingResumesAfterBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, everythingCached)
+		r.send(1000)
+		r.want(1000, "cache")
+
+		time.Sleep(forwardingBackoff)
+		r.send(1001)
+		r.stream(1).answer(r.revision(0))
+		r.want(1001, "replica")
+	})
+}
+
+func TestSlowReplicaIsAwaitedUntilTheBound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, nothingCached)
+		r.loseReplicas()
+		began := time.Now()
+		r.send(1000, 1001)
+
+		time.Sleep(segmentBound / 2)
+		r.stream(0).answer(r.revision(0))
+		r.want(1000, "replica")
+
+		err := r.wantEnd()
+		if took := time.Since(began); !errors.Is(err, consent.ErrStale) || took != segmentBound {
+			t.Errorf("error %v after %s, want STALE after %s", err, took, segmentBound)
+		}
+	})
+}
+
+func TestReplicaStatusEndsTheSegment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, nothingCached)
+		r.send(1000, 1001)
+
+		refusal := rpcerror.Status(rpcerror.ErrOverloaded).Err()
+		r.stream(0).fail(refusal)
+		r.stream(1).fail(refusal)
+		wantError(t, r.wantEnd(), status.Code(refusal), "OVERLOADED")
+	})
+}
+
+// TestSegmentSurvivesLostConnection cuts a real connection with several chunks in flight. Each
+// chunk has an opt-out at another position, so a reply that belongs to another chunk is noticed.
+func TestSegmentSurvivesLostConnection(t *testing.T) {
+	const chunks, cutAt = 12, 3
+	r := newRig(t)
+	r.write(t, event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+
+	replica := must[*Server](t)(New(Options{State: r.memory}))
+	listener := &cuttingListener{Listener: must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))}
+	served := make(chan error, 1)
+	go func() { served <- replica.Serve(listener) }()
+	t.Cleanup(func() {
+		if err := errors.Join(replica.Drain(background(t)), <-served); err != nil {
+			t.Error(err)
+		}
+	})
+
+	var records atomic.Int32
+	r.memory.failWith(func(call string) error {
+		if call == "Record" && records.Add(1) == cutAt*minForwardedIDs {
+			listener.cut()
+		}
+		return nil
+	})
+
+	upstream := must[*grpc.ClientConn](t)(grpc.NewClient("passthrough:///"+listener.Addr().String(),
+		grpc.WithTransportCredentials(insecure.NewCredentials())))
+	t.Cleanup(func() { upstream.Close() })
+	_, conn := serve(t, Options{
+		State: &memoryCache{State: r.memory, isCached: nothingCached}, Upstream: upstream,
+	})
+
+	stream := must[consentv1.PermissionService_CheckSegmentClient](t)(
+		consentv1.NewPermissionServiceClient(conn).CheckSegment(background(t)))
+	_ = stream.Send(&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
+		Segment: &consentv1.Segment{
+			Permission: "recommendations/web", Form: consentv1.SegmentForm_SEGMENT_FORM_REASONS,
+		},
+	}})
+	for i := range chunks {
+		ids := make([]string, minForwardedIDs)
+		for n := range ids {
+			ids[n] = fmt.Sprintf("s%d", n)
+		}
+		ids[i] = "bob"
+
+		list := packed(ids...)
+		if i%2 == 1 {
+			list = &consentv1.SubjectList{Ids: ids}
+		}
+		_ = stream.Send(&consentv1.CheckSegmentRequest{
+			Message: &consentv1.CheckSegmentRequest_Subjects{Subjects: list},
+		})
+	}
+
+	for i := range chunks {
+		reply := must[*consentv1.CheckSegmentResponse](t)(stream.Recv())
+		if at := slices.Index(reply.GetAnswers(), byte(consent.ReasonWithdrawn)); at != i {
+			t.Errorf("reply %d has the opt-out at position %d", i, at)
+		}
+	}
+	if records.Load() < chunks*minForwardedIDs {
+		t.Errorf("the replica has read only %d records", records.Load())
+	}
+}
