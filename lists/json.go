@@ -26,22 +26,23 @@ type eventRows struct {
 }
 
 // next is like read, and looks up the blocking events of the people of the next rows meanwhile.
-func (e *eventRows) next() (Row, error) {
+func (e *eventRows) next(row *Row) (err error) {
 	if e.documents == nil || e.file.options.held == nil {
-		row, _, err := e.read()
-		return row, err
+		*row, _, err = e.read()
+		return err
 	}
 
 	e.readAhead()
 	queue := &e.held
 	if len(queue.rows) == 0 {
-		return Row{}, queue.end
+		return queue.end
 	}
 
 	next := queue.rows[0]
 	queue.rows = queue.rows[1:]
-	err := next.keepHeld()
-	return next.Row, err
+	err = next.keepHeld()
+	*row = next.Row
+	return err
 }
 
 // readAhead fills the queue of rows, and starts the lookups of their people.
@@ -134,7 +135,7 @@ func (e *eventRows) read() (row Row, document string, err error) {
 		switch {
 		case next.isLong || len(next.text) > textfile.RowBytes:
 			row.rejectEvent(next.text, unreadableRow(textfile.ErrRowTooLong))
-		case !textfile.IsValid(string(next.text), e.file.encoding):
+		case !textfile.IsValid([]string{string(next.text)}, e.file.encoding):
 			row.rejectEvent(next.text, errEncoding)
 		case !e.readEvent(&row, next.text):
 			continue

@@ -63,6 +63,7 @@ type Reader struct {
 	questions  []Question
 	current    int                 // index of the file that is being read
 	rows       rowSource           // of the current file; nil until it is opened
+	row        Row                 // the row that is being read; a local one would be allocated
 	number     uint64              // rows returned so far
 	in         io.Closer           // the current file
 	read       int64               // bytes read so far
@@ -71,9 +72,10 @@ type Reader struct {
 	duplicates uint64 // rows with an id that was seen before
 }
 
-// rowSource returns the rows of one file, and io.EOF after the last.
+// rowSource reads the rows of one file.
 type rowSource interface {
-	next() (Row, error)
+	// next overwrites a row with the next row. It returns io.EOF after the last.
+	next(row *Row) error
 }
 
 // Open returns a reader of the lists at the paths: files, ZIPs, folders, or "-" for standard input.
@@ -241,11 +243,10 @@ func (r *Reader) Progress() (done, total int64) {
 func (r *Reader) Next() (Row, error) {
 	for r.current < len(r.files) {
 		f := r.files[r.current]
-		row, err := r.nextIn(f)
-		switch {
+		switch err := r.nextIn(f); {
 		case err == nil:
-			r.completeRow(&row, f)
-			return row, nil
+			r.completeRow(&r.row, f)
+			return r.row, nil
 		case errors.Is(err, io.EOF):
 			r.current++
 		default:
@@ -255,28 +256,29 @@ func (r *Reader) Next() (Row, error) {
 	return Row{}, io.EOF
 }
 
-// nextIn returns the next row of a file. It opens the file if necessary, and closes it after the
-// last row.
-func (r *Reader) nextIn(f *file) (Row, error) {
+// nextIn reads the next row of a file into r.row. It opens the file if necessary, and closes it
+// after the last row.
+func (r *Reader) nextIn(f *file) error {
 	if r.rows == nil {
 		in, err := f.open()
 		if err != nil {
-			return Row{}, err
+			return err
 		}
 		rows, err := f.rows(countingReader{in, &r.read})
 		if err != nil {
-			return Row{}, errors.Join(err, in.Close())
+			return errors.Join(err, in.Close())
 		}
 		r.rows, r.in = rows, in
 	}
-	row, err := r.rows.next()
+
+	err := r.rows.next(&r.row)
 	if err == nil {
-		return row, nil
+		return nil
 	}
 	if closeErr := r.closeRows(); closeErr != nil && errors.Is(err, io.EOF) {
-		return Row{}, closeErr
+		return closeErr
 	}
-	return Row{}, err
+	return err
 }
 
 func (r *Reader) closeRows() error {

@@ -52,17 +52,19 @@ func (f *file) newSubjectReader(o *Options, c column) subjectReader {
 }
 
 // read returns the ids of a row. A cell can name several. The result has at least one element even
-// if there is an error. All commands read all columns of ids by it.
+// if there is an error. It may share the memory of cells, so callers must not change it. All
+// commands read all columns of ids by it.
 func (s *subjectReader) read(cells []string) ([]string, error) {
 	cell := cells[s.column]
+	whole := s.wholeCell(cells)
 	text := strings.TrimSpace(cell)
 	if isPlainAddress(text) {
-		return []string{cell}, checkSubject(cell)
+		return whole, checkSubject(cell)
 	}
 
 	if strings.Contains(cell, "@") {
 		if hasControlSeparator(text) {
-			return []string{cell}, damagedID(cell, faultJoined)
+			return whole, damagedID(cell, faultJoined)
 		}
 
 		// In a column that the caller named, "okta|anna@example.org" is an id as a whole.
@@ -73,13 +75,20 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 			return found, checkSubject(slices.MaxFunc(found, byLength))
 		}
 	}
-	return s.readWithoutAddress(cell)
+	return s.readWithoutAddress(cells)
+}
+
+// wholeCell returns the cell as the only id of a row, without an allocation.
+func (s *subjectReader) wholeCell(cells []string) []string {
+	return slices.Clip(cells[s.column : s.column+1])
 }
 
 // readWithoutAddress is read for a cell with phone numbers, or with an id of another kind.
-func (s *subjectReader) readWithoutAddress(cell string) ([]string, error) {
+func (s *subjectReader) readWithoutAddress(cells []string) ([]string, error) {
+	cell := cells[s.column]
+	whole := s.wholeCell(cells)
 	if err := checkSubject(cell); err != nil {
-		return []string{cell}, err
+		return whole, err
 	}
 
 	text := strings.TrimSpace(cell)
@@ -89,9 +98,9 @@ func (s *subjectReader) readWithoutAddress(cell string) ([]string, error) {
 	needsAddress := s.channel == "email" && !s.columnGiven
 	switch {
 	case needsAddress && isHashed:
-		return []string{cell}, errHashedAddress
+		return whole, errHashedAddress
 	case needsAddress:
-		return []string{cell}, errNoAddress
+		return whole, errNoAddress
 	case isPhoneChannel(s.channel) && s.isPhone:
 		found, err := findPhones(cell, s.country)
 		if len(found) > 0 {
@@ -102,10 +111,10 @@ func (s *subjectReader) readWithoutAddress(cell string) ([]string, error) {
 		isID := len(strings.Fields(cell)) == 1 && strings.ContainsFunc(cell, unicode.IsDigit) &&
 			!hasPhoneDigits(text)
 		if !s.columnGiven || !isID {
-			return []string{cell}, err
+			return whole, err
 		}
 	}
-	return []string{cell}, s.checkID(cell)
+	return whole, s.checkID(cell)
 }
 
 // isOpaqueID reports whether a cell that contains an address is an id as a whole, such as
@@ -156,12 +165,23 @@ func isPlainAddress(text string) bool {
 		return false
 	}
 	for i := range len(text) {
-		if c := text[i]; !isAlphanumeric(c) && !strings.ContainsRune("._%+-", rune(c)) &&
-			i != len(name) {
+		if !isAddressByte[text[i]] && i != len(name) {
 			return false
 		}
 	}
 	return true
+}
+
+// isAddressByte marks the bytes of a plain address, without the @. A table is faster than
+// comparisons, whose outcome is hard to predict in a mix of letters and digits.
+var isAddressByte = alphanumericsAnd("._%+-")
+
+// alphanumericsAnd returns a table that marks the letters and digits of ASCII, and further bytes.
+func alphanumericsAnd(further string) (table [256]bool) {
+	for c := range table {
+		table[c] = isAlphanumeric(byte(c)) || strings.IndexByte(further, byte(c)) >= 0
+	}
+	return table
 }
 
 func isAlphanumeric(c byte) bool {

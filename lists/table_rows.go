@@ -26,39 +26,39 @@ type tableRows struct {
 // width returns the number of columns without those beside the table and those of partitions.
 func (f *file) width() int { return f.ownColumns() - f.beside }
 
-func (t *tableRows) next() (Row, error) {
+func (t *tableRows) next(row *Row) error {
 	for {
 		rec, err := t.records.Next()
 		if err != nil {
-			return Row{}, err
+			return err
 		}
 		if t.isRow(rec) {
-			row := t.row(rec)
-			row.LostOptOut = row.LostOptOut || t.file.hidesOptOut(&row)
-			return row, nil
+			t.read(row, rec)
+			row.LostOptOut = row.LostOptOut || t.file.hidesOptOut(row)
+			return nil
 		}
 	}
 }
 
-// row reads a record of the table.
-func (t *tableRows) row(rec textfile.Record) Row {
-	row := Row{Line: rec.Line}
+// read overwrites a row with a record of the table.
+func (t *tableRows) read(row *Row, rec textfile.Record) {
+	*row = Row{Line: rec.Line}
 	if rec.Err != nil {
 		row.Err = unreadableRow(rec.Err)
-		return row
+		return
 	}
 
 	// Of a row with too many cells that can be joined, only the opt-outs are used.
 	width := t.file.width()
 	cells := rec.Cells
-	if joined := joinCells(cells, width); len(cells) > width && joined != nil {
+	if joined := joinCells(cells, width); joined != nil {
 		row.Fields = t.file.completeCells(joined)
-		t.readDenials(&row, tooManyCells(len(cells), width))
+		t.readDenials(row, tooManyCells(len(cells), width))
 		if row.Err != nil {
 			row.Subject = ""
 			row.Fields = nil
 		}
-		return row
+		return
 	}
 
 	for len(cells) > width && cells[len(cells)-1] == "" {
@@ -68,25 +68,24 @@ func (t *tableRows) row(rec textfile.Record) Row {
 		t.file.beyond = max(t.file.beyond, beyond)
 		if t.file.options.SubjectsOnly {
 			row.Err = tooManyCells(len(cells), width)
-			return row
+			return
 		}
 		row.Err = rowError(reasonLostDenial, "the row has %d cells beside the table, which may be an "+
 			"opt-out: save the list as a file, and name that", beyond)
-		return row
+		return
 	}
 
 	cells = t.file.completeCells(cells)
 	row.Fields = cells
-	if !textfile.IsValid(strings.Join(cells, ""), t.file.encoding) {
-		t.readDenials(&row, errEncoding)
-		return row
+	if !textfile.IsValid(cells, t.file.encoding) {
+		t.readDenials(row, errEncoding)
+		return
 	}
 
-	t.readCells(&row, cells)
-	if row.Err == nil && slices.ContainsFunc(row.Events, isConsent) && t.hasRemark(&row) {
+	t.readCells(row, cells)
+	if row.Err == nil && slices.ContainsFunc(row.Events, isConsent) && t.hasRemark(row) {
 		row.keepDenials(errBesideAddress)
 	}
-	return row
 }
 
 func tooManyCells(cells, width int) error {
@@ -190,8 +189,13 @@ func (t *tableRows) hasRemark(r *Row) bool {
 }
 
 // joinCells reconstructs the cells of a row with more cells than the header, because people write
-// text with a comma and a space but without quotes. It returns nil if that is ambiguous.
+// text with a comma and a space but without quotes. It returns nil for any other row, and if that
+// is ambiguous.
 func joinCells(cells []string, columns int) []string {
+	if len(cells) <= columns {
+		return nil
+	}
+
 	var joined []string
 	for i, cell := range cells {
 		if i > 0 && strings.HasPrefix(cell, " ") {

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -100,35 +101,82 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 // UTF-8 characters outnumber the invalid bytes, the file is UTF-8 with some broken rows, and
 // otherwise Windows-1252: umlauts in Windows-1252 are hardly ever valid UTF-8.
 func guessEncoding(in *bufio.Reader) (string, error) {
-	valid, invalid := 0, 0
-	var words nonASCIIRuns
+	var counts encodingCounts
 	for {
-		c, size, err := in.ReadRune()
-		switch {
-		case errors.Is(err, io.EOF):
-			words.add(0)
-			if invalid <= valid {
-				return UTF8, nil
-			}
-			if words.long > words.short {
-				return "", errors.New("the text is in no known encoding: its letters aren't those of " +
-					"Western Europe (save the file as UTF-8)")
-			}
-			return Windows, nil
-		case err != nil:
+		text, err := in.Peek(in.Size())
+		isLast := errors.Is(err, io.EOF)
+		if err != nil && !isLast {
 			return "", err
-		case c == utf8.RuneError && size == 1:
-			invalid++
-			_ = in.UnreadRune() // neither call can fail after ReadRune
-			b, _ := in.ReadByte()
-			words.add(b)
-		case size > 1:
-			valid++
-			words.add(utf8.RuneSelf) // two bytes that happen to be valid don't end a word
-		default:
-			words.add(0)
+		}
+
+		_, _ = in.Discard(counts.add(text, isLast)) // buffered bytes are always discarded
+		if isLast {
+			return counts.encoding()
 		}
 	}
+}
+
+// encodingCounts has the evidence for the encoding of a text.
+type encodingCounts struct {
+	valid   int // UTF-8 characters beyond ASCII
+	invalid int // bytes that are no part of a UTF-8 character
+	words   nonASCIIRuns
+}
+
+// add counts a part of the text, and returns the number of bytes that it has used. It leaves a
+// character that may continue in the next part.
+func (c *encodingCounts) add(text []byte, isLast bool) (used int) {
+	for used < len(text) {
+		rest := text[used:]
+		if ascii := asciiPrefix(rest); ascii > 0 {
+			c.words.add(0)
+			used += ascii
+			continue
+		}
+		if !isLast && !utf8.FullRune(rest) {
+			break
+		}
+
+		_, size := utf8.DecodeRune(rest)
+		if size == 1 {
+			c.invalid++
+			c.words.add(rest[0])
+		} else {
+			c.valid++
+			c.words.add(utf8.RuneSelf) // two bytes that happen to be valid don't end a word
+		}
+		used += size
+	}
+	return used
+}
+
+// encoding returns the encoding once the whole text is counted.
+func (c *encodingCounts) encoding() (string, error) {
+	c.words.add(0)
+
+	switch {
+	case c.invalid <= c.valid:
+		return UTF8, nil
+	case c.words.long > c.words.short:
+		return "", errors.New("the text is in no known encoding: its letters aren't those of " +
+			"Western Europe (save the file as UTF-8)")
+	default:
+		return Windows, nil
+	}
+}
+
+// asciiPrefix returns the number of ASCII bytes at the start of a text.
+func asciiPrefix(text []byte) int {
+	const wordBytes, highBits = 8, 0x8080808080808080
+
+	n := 0
+	for n+wordBytes <= len(text) && binary.LittleEndian.Uint64(text[n:])&highBits == 0 {
+		n += wordBytes
+	}
+	for n < len(text) && text[n] < utf8.RuneSelf {
+		n++
+	}
+	return n
 }
 
 // nonASCIIRuns counts the bytes outside ASCII by the length of their runs. Accented letters in
@@ -159,11 +207,19 @@ func (r *nonASCIIRuns) add(b byte) {
 
 // IsValid reports whether the cells of a row were decoded without errors. Decoders replace
 // invalid bytes by U+FFFD. UTF-8 isn't decoded, so it is validated here.
-func IsValid(text, encoding string) bool {
-	if encoding == UTF8 {
-		return utf8.ValidString(text)
+func IsValid(cells []string, encoding string) bool {
+	isValid := utf8.ValidString
+	if encoding != UTF8 {
+		isValid = func(text string) bool { return !strings.ContainsRune(text, utf8.RuneError) }
 	}
-	return !strings.ContainsRune(text, utf8.RuneError)
+
+	for _, cell := range cells {
+		if !isValid(cell) {
+			// A delimiter may stand between the bytes of a character.
+			return isValid(strings.Join(cells, ""))
+		}
+	}
+	return true
 }
 
 // signatures are the first bytes of files that aren't lists, whatever their extensions.

@@ -2,10 +2,10 @@ package textfile
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
@@ -32,7 +32,7 @@ type Lines struct {
 	in      *bufio.Reader
 	number  int
 	pending []Line // returned before all others
-	buffer  []byte // of the last line
+	buffer  []byte // for a line that exceeds the buffer of in
 }
 
 // NewLines returns the lines of a text in an encoding, without its byte order mark. If crEndsLine
@@ -106,39 +106,47 @@ func (l *Lines) Next() (Line, error) {
 		return line, nil
 	}
 
-	line := Line{Number: l.number + 1}
-	l.buffer = l.buffer[:0]
-	for {
-		// A line that is too long is read to its end, and isn't kept.
-		part, err := l.in.ReadSlice('\n')
-		line.TooLong = line.TooLong || len(l.buffer)+len(part) > RowBytes
-		if !line.TooLong {
-			l.buffer = append(l.buffer, part...)
-		}
-		if errors.Is(err, bufio.ErrBufferFull) {
-			continue
-		}
-
-		// The last line may lack its line end.
-		isLast := errors.Is(err, io.EOF) && len(l.buffer) > 0
-		if err != nil && !isLast {
+	text, err := l.in.ReadSlice('\n')
+	tooLong := false
+	if err != nil {
+		if text, tooLong, err = l.readRest(text, err); err != nil {
 			return Line{}, err
 		}
-		break
 	}
 
 	l.number++
-	if line.TooLong {
-		return line, nil
+	if tooLong {
+		return Line{Number: l.number, TooLong: true}, nil
 	}
-	line.Text = string(l.buffer)
-	for _, end := range []string{"\r\n", "\n"} {
-		if text, found := strings.CutSuffix(line.Text, end); found {
-			line.Text, line.End = text, end
-			break
+
+	end := ""
+	switch {
+	case bytes.HasSuffix(text, []byte("\r\n")):
+		end = "\r\n"
+	case bytes.HasSuffix(text, []byte("\n")):
+		end = "\n"
+	}
+	return Line{Number: l.number, Text: string(text[:len(text)-len(end)]), End: end}, nil
+}
+
+// readRest completes a line whose first part was read with an error. A line that is too long is
+// read to its end, and isn't kept.
+func (l *Lines) readRest(part []byte, err error) (text []byte, tooLong bool, _ error) {
+	l.buffer = append(l.buffer[:0], part...)
+	for errors.Is(err, bufio.ErrBufferFull) {
+		part, err = l.in.ReadSlice('\n')
+		tooLong = tooLong || len(l.buffer)+len(part) > RowBytes
+		if !tooLong {
+			l.buffer = append(l.buffer, part...)
 		}
 	}
-	return line, nil
+
+	// The last line may lack its line end.
+	isLast := errors.Is(err, io.EOF) && len(l.buffer) > 0
+	if err != nil && !isLast {
+		return nil, false, err
+	}
+	return l.buffer, tooLong, nil
 }
 
 // HasCRLineEnds reports whether single carriage returns end the lines of a text, as in files of old

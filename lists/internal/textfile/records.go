@@ -15,6 +15,10 @@ var (
 		"something follows a closing quote within a cell: quotes inside a cell are doubled")
 )
 
+// maxSharedBytes is the size up to which a row's cells share the memory of its line. A job keeps
+// thousands of ids, and each would keep a longer line from being freed.
+const maxSharedBytes = 1 << 10
+
 // Record is a row of a file, split into cells.
 type Record struct {
 	Line  int // the number of its first line
@@ -29,10 +33,13 @@ type Record struct {
 type Records struct {
 	lines     *Lines
 	delimiter string
+	width     int // the number of cells in the last record, which the next one usually has too
 }
 
 // NewRecords returns the records of lines with a delimiter.
-func NewRecords(lines *Lines, delimiter string) *Records { return &Records{lines, delimiter} }
+func NewRecords(lines *Lines, delimiter string) *Records {
+	return &Records{lines: lines, delimiter: delimiter}
+}
 
 // Split returns the records of the first lines of a text. It omits one that continues after them,
 // unless it is the only one.
@@ -62,9 +69,11 @@ func (r *Records) Next() (Record, error) {
 		return Record{Line: first.Number, Err: ErrRowTooLong}, nil
 	}
 
-	split := cellSplitter{delimiter: r.delimiter}
+	split := cellSplitter{delimiter: r.delimiter, cells: make([]string, 0, r.width)}
 	split.add(first.Text)
-	lines := []Line{first}
+
+	var further []Line
+	end := first.End
 	size := len(first.Text)
 	for split.state == quotedCell { // the row continues in the next line
 		more, err := r.lines.Next()
@@ -75,16 +84,17 @@ func (r *Records) Next() (Record, error) {
 			return Record{}, err
 		}
 
-		lines = append(lines, more)
+		further = append(further, more)
 		size += len(more.Text)
 		if more.TooLong || size > RowBytes {
 			break
 		}
-		split.add(lines[len(lines)-2].End + more.Text)
+		split.add(end + more.Text)
+		end = more.End
 	}
 
 	if split.state == quotedCell || split.state == malformed {
-		r.lines.pending = slices.Concat(lines[1:], r.lines.pending) // to be read again
+		r.lines.pending = slices.Concat(further, r.lines.pending) // to be read again
 		if split.state == malformed {
 			return Record{Line: first.Number, Err: ErrMalformedQuotes}, nil
 		}
@@ -92,7 +102,14 @@ func (r *Records) Next() (Record, error) {
 	}
 
 	split.finish()
-	return Record{Line: first.Number, Cells: split.cells, End: lines[len(lines)-1].End}, nil
+	if size > maxSharedBytes {
+		for i, cell := range split.cells {
+			split.cells[i] = strings.Clone(cell)
+		}
+	}
+
+	r.width = len(split.cells)
+	return Record{Line: first.Number, Cells: split.cells, End: end}, nil
 }
 
 // splitState is the position of a cellSplitter within a cell.
@@ -110,8 +127,12 @@ const (
 type cellSplitter struct {
 	delimiter string
 	cells     []string
-	cell      strings.Builder
 	state     splitState
+
+	// The current cell is the earlier pieces and the last piece. Most cells have only one piece, and
+	// so share the memory of their line.
+	earlier []byte
+	last    string
 }
 
 // add splits a line of the row. Every line but the first must start with the line end of the
@@ -137,11 +158,11 @@ func (s *cellSplitter) add(text string) {
 // one quote, and a single quote ends the cell's text.
 func (s *cellSplitter) addQuoted(text string) (rest string) {
 	before, rest, found := strings.Cut(text, `"`)
-	s.cell.WriteString(before)
+	s.addPiece(before)
 
 	rest, isDoubled := strings.CutPrefix(rest, `"`)
 	if isDoubled {
-		s.cell.WriteByte('"')
+		s.addPiece(`"`)
 	} else if found {
 		s.state = afterQuote
 	}
@@ -157,16 +178,33 @@ func (s *cellSplitter) addUnquoted(text string) (rest string) {
 		return ""
 	}
 
-	s.cell.WriteString(before)
+	s.addPiece(before)
 	if found {
 		s.finish()
 	}
 	return rest
 }
 
+// addPiece appends a text to the current cell.
+func (s *cellSplitter) addPiece(text string) {
+	if text == "" {
+		return
+	}
+	if s.last != "" {
+		s.earlier = append(s.earlier, s.last...)
+	}
+	s.last = text
+}
+
 // finish ends a cell.
 func (s *cellSplitter) finish() {
-	s.cells = append(s.cells, s.cell.String())
-	s.cell.Reset()
+	cell := s.last
+	if len(s.earlier) > 0 {
+		cell = string(s.earlier) + s.last
+	}
+	s.cells = append(s.cells, cell)
+
+	s.earlier = s.earlier[:0]
+	s.last = ""
 	s.state = cellStart
 }

@@ -110,3 +110,41 @@ func TestStrayQuoteInvalidatesOneRow(t *testing.T) {
 		}
 	}
 }
+
+// TestRecordsRoundTrip writes cells with and without quotes, and reads them again. Long cells
+// exceed maxSharedBytes, and the buffer of the lines.
+func TestRecordsRoundTrip(t *testing.T) {
+	piece := rapid.SampledFrom([]string{
+		"a", "ü", " ", ",", "→", `"`, `""`, "\n", "\r\n", strings.Repeat("x", maxSharedBytes),
+	})
+	cell := rapid.Map(rapid.SliceOfN(piece, 0, 4), func(p []string) string {
+		return strings.Join(p, "")
+	})
+
+	rapid.Check(t, func(rt *rapid.T) {
+		delimiter := rapid.SampledFrom([]string{",", "→"}).Draw(rt, "delimiter")
+		rows := rapid.SliceOfN(rapid.SliceOfN(cell, 1, 4), 1, 4).Draw(rt, "rows")
+		if rapid.Bool().Draw(rt, "long") {
+			rows[0][0] += strings.Repeat("y", SampleBytes-rapid.IntRange(0, 4).Draw(rt, "less"))
+		}
+
+		var text string
+		var want []string
+		for _, row := range rows {
+			want = append(want, fmt.Sprintf("%d %q", 1+strings.Count(text, "\n"), row))
+
+			written := slices.Clone(row)
+			for i, cell := range row {
+				if strings.ContainsAny(cell, "\"\r\n"+delimiter) || rapid.Bool().Draw(rt, "quoted") {
+					written[i] = `"` + strings.ReplaceAll(cell, `"`, `""`) + `"`
+				}
+			}
+			text += strings.Join(written, delimiter)
+			text += rapid.SampledFrom([]string{"\n", "\r\n"}).Draw(rt, "end")
+		}
+
+		if got := splitText(t, text, delimiter); !slices.Equal(got, want) {
+			rt.Fatalf("got %.200q, want %.200q", got, want)
+		}
+	})
+}
