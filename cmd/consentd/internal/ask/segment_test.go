@@ -3,12 +3,15 @@ package ask
 import (
 	"bytes"
 	"context"
+	"encoding/csv"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
@@ -281,4 +284,23 @@ func TestSegmentOfAnOldServer(t *testing.T) {
 			t.Errorf("%q: %+v; the output: %v", further, got, err)
 		}
 	}
+}
+
+func TestCSVCellMatchesEncodingCSV(t *testing.T) {
+	piece := rapid.SampledFrom([]string{
+		"a", "7", ",", `"`, "\r", "\n", " ", "\t", "\u00a0", "\u2003", "ü", "\xff", `\.`, ";", "+",
+	})
+	rapid.Check(t, func(t *rapid.T) {
+		for _, pieces := range rapid.SliceOfN(rapid.SliceOfN(piece, 0, 4), 20, 20).Draw(t, "cells") {
+			text := strings.Join(pieces, "")
+
+			var want strings.Builder
+			if err := csv.NewWriter(&want).WriteAll([][]string{{text, "x"}}); err != nil {
+				t.Fatal(err)
+			}
+			if got := csvCell(text) + ",x\n"; got != want.String() {
+				t.Fatalf("%q is written as %q, want %q", text, got, want.String())
+			}
+		}
+	})
 }
