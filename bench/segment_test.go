@@ -1,0 +1,144 @@
+package bench_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/consentd/consentd/client"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const (
+	// audienceSize is the number of people in the measured segment. A sidecar can cache them all.
+	audienceSize = 100_000
+	// segmentTurn is the minimum time for which a server is measured before the other has its turn.
+	segmentTurn = 200 * time.Millisecond
+)
+
+// BenchmarkSidecarSegment measures the throughput of a segment through a sidecar, as a ratio to the
+// same segment at its replica. The caller is the Go SDK, and the ids are random UUIDs. An iteration
+// is a turn of each server, and a result needs twenty. The cache grows from one case to the next.
+func BenchmarkSidecarSegment(b *testing.B) {
+	ids := drawAudience(audienceSize)
+	replica := startProcesses(b, 1)[0]
+	replica.grantEvenIDs(ids)
+
+	sidecar := newSidecar(b, 1, []*process{replica})
+	sidecar.start()
+	sidecar.awaitReady()
+
+	direct, forwarded := replica.newJobClient(), sidecar.newJobClient()
+	for _, tt := range []struct {
+		name   string
+		cached int
+	}{{"empty", 0}, {"half", len(ids) / 2}, {"full", len(ids)}} {
+		b.Run("cache="+tt.name, func(b *testing.B) {
+			sidecar.cacheIDs(b, ids[:tt.cached])
+			segmentRate(b, direct, ids)
+			segmentRate(b, forwarded, ids)
+
+			f := figures{}
+			for b.Loop() {
+				atReplica := segmentRate(b, direct, ids)
+				atSidecar := segmentRate(b, forwarded, ids)
+				f.add("replica-ids/s", atReplica)
+				f.add("sidecar-ids/s", atSidecar)
+				f.add("ratio", atSidecar/atReplica)
+			}
+			f.reportMedians(b)
+		})
+	}
+}
+
+// drawAudience returns random UUIDs. They are the same each time.
+func drawAudience(size int) []string {
+	random := rand.New(rand.NewPCG(5, 6))
+	ids := make([]string, size)
+	for i := range ids {
+		hex := fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64())
+		ids[i] = fmt.Sprintf("%s-%s-4%s-a%s-%s", hex[:8], hex[8:12], hex[13:16], hex[17:20], hex[20:])
+	}
+	return ids
+}
+
+// grantEvenIDs writes a confirmed consent for the ids at even positions.
+func (p *process) grantEvenIDs(ids []string) {
+	p.tb.Helper()
+	const batchSize = 1000
+	for batch := range slices.Chunk(ids, batchSize) {
+		request := &consentv1.WriteEventsRequest{}
+		for i := 0; i < len(batch); i += 2 {
+			request.Events = append(request.Events, grantOf(batch[i], time.Hour)...)
+		}
+		if _, err := p.records.WriteEvents(p.tb.Context(), request); err != nil {
+			p.tb.Fatal(err)
+		}
+	}
+}
+
+// cacheIDs checks each id at a sidecar, which then holds its record.
+func (p *process) cacheIDs(b *testing.B, ids []string) {
+	b.Helper()
+	var checks errgroup.Group
+	checks.SetLimit(64)
+	for _, id := range ids {
+		checks.Go(func() error {
+			request := &consentv1.CheckRequest{Subject: id, Permissions: []string{permission}}
+			_, err := p.checks.Check(b.Context(), request)
+			return err
+		})
+	}
+	if err := checks.Wait(); err != nil {
+		b.Fatal(err)
+	}
+}
+
+// newJobClient returns a client of the process's TCP address.
+func (p *process) newJobClient() *client.Client {
+	p.tb.Helper()
+	c, err := client.Dial(p.tb.Context(), p.address)
+	if err != nil {
+		p.tb.Fatal(err)
+	}
+	p.tb.Cleanup(c.Close)
+	return c
+}
+
+// segmentRate runs one segment for a turn, and returns its ids per second. The segment repeats the
+// ids as often as necessary. Every answer is verified.
+func segmentRate(b *testing.B, c *client.Client, ids []string) float64 {
+	b.Helper()
+	ctx, cancel := context.WithTimeout(b.Context(), waitTimeout)
+	defer cancel()
+
+	began := time.Now()
+	subjects := func(yield func(string) bool) {
+		for time.Since(began) < segmentTurn {
+			for _, id := range ids {
+				if !yield(id) {
+					return
+				}
+			}
+		}
+	}
+
+	answered := 0
+	for chunk, err := range c.CheckSegment(ctx, client.Segment{Permission: permission}, subjects) {
+		if err != nil {
+			b.Fatal(err)
+		}
+		for i := range chunk.Asked() {
+			if n := answered + i; chunk.Allowed(i) != (n%2 == 0) {
+				b.Fatalf("id %d has the reason %v", n%len(ids), chunk.Reason(i))
+			}
+		}
+		answered += len(chunk.Asked())
+	}
+	return float64(answered) / time.Since(began).Seconds()
+}
