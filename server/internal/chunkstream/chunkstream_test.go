@@ -1,0 +1,81 @@
+package chunkstream
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"google.golang.org/grpc"
+)
+
+// hungReplica blocks each call until the stream's context ends.
+type hungReplica struct {
+	grpc.ClientConnInterface
+	connects bool
+}
+
+func (r hungReplica) NewStream(
+	ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	stream := hungStream{ctx: ctx}
+	if !r.connects {
+		return nil, stream.hang()
+	}
+	return stream, nil
+}
+
+type hungStream struct {
+	grpc.ClientStream
+	ctx context.Context
+}
+
+func (s hungStream) SendMsg(any) error { return s.hang() }
+func (s hungStream) RecvMsg(any) error { return s.hang() }
+
+func (s hungStream) hang() error {
+	<-s.ctx.Done()
+	return s.ctx.Err()
+}
+
+// TestHungReplicaBlocksNobody relies on synctest, which fails on a deadlock and on a goroutine that
+// is left behind.
+func TestHungReplicaBlocksNobody(t *testing.T) {
+	cancelFull := func(s *Stream) {
+		for range Depth {
+			s.Send(new(wire.Chunk))
+		}
+		s.Cancel()
+	}
+
+	for name, tt := range map[string]struct {
+		connects bool
+		end      func(*Stream)
+		takes    time.Duration
+	}{
+		"cancelled while connecting": {false, cancelFull, 0},
+		"cancelled while sending":    {true, cancelFull, 0},
+		"finished":                   {true, (*Stream).Finish, finishTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// The end of the caller's context doesn't end the stream.
+				ctx, cancel := context.WithCancel(t.Context())
+				s := New(ctx)
+				cancel()
+
+				go s.Run(hungReplica{connects: tt.connects}, new(consentv1.CheckSegmentRequest))
+				synctest.Wait()
+
+				began := time.Now()
+				tt.end(s)
+				if _, isOpen := <-s.Replies(); isOpen || time.Since(began) != tt.takes {
+					t.Errorf("a reply: %t after %s, want the end after %s", isOpen,
+						time.Since(began), tt.takes)
+				}
+			})
+		})
+	}
+}
