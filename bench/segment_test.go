@@ -62,7 +62,8 @@ func drawAudience(size int) []string {
 	ids := make([]string, size)
 	for i := range ids {
 		hex := fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64())
-		ids[i] = fmt.Sprintf("%s-%s-4%s-a%s-%s", hex[:8], hex[8:12], hex[13:16], hex[17:20], hex[20:])
+		ids[i] = fmt.Sprintf("%s-%s-4%s-a%s-%s",
+			hex[:8], hex[8:12], hex[13:16], hex[17:20], hex[20:])
 	}
 	return ids
 }

@@ -64,7 +64,8 @@ func TestCellsAreAsValidAsTheirText(t *testing.T) {
 		}
 
 		for cut := range len(text) + 1 {
-			if got := IsValid([]string{text[:cut], text[cut:]}, UTF8); got != utf8.ValidString(text) {
+			got := IsValid([]string{text[:cut], text[cut:]}, UTF8)
+			if got != utf8.ValidString(text) {
 				t.Fatalf("cut at %d: valid is %t", cut, got)
 			}
 		}

@@ -129,8 +129,8 @@ type cellSplitter struct {
 	cells     []string
 	state     splitState
 
-	// The current cell is the earlier pieces and the last piece. Most cells have only one piece, and
-	// so share the memory of their line.
+	// The current cell is the earlier pieces and the last piece. Most cells have only one piece,
+	// and so share the memory of their line.
 	earlier []byte
 	last    string
 }

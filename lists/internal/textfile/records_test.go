@@ -135,7 +135,8 @@ func TestRecordsRoundTrip(t *testing.T) {
 
 			written := slices.Clone(row)
 			for i, cell := range row {
-				if strings.ContainsAny(cell, "\"\r\n"+delimiter) || rapid.Bool().Draw(rt, "quoted") {
+				needsQuotes := strings.ContainsAny(cell, "\"\r\n"+delimiter)
+				if needsQuotes || rapid.Bool().Draw(rt, "quoted") {
 					written[i] = `"` + strings.ReplaceAll(cell, `"`, `""`) + `"`
 				}
 			}

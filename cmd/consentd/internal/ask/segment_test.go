@@ -291,7 +291,8 @@ func TestCSVCellMatchesEncodingCSV(t *testing.T) {
 		"a", "7", ",", `"`, "\r", "\n", " ", "\t", "\u00a0", "\u2003", "ü", "\xff", `\.`, ";", "+",
 	})
 	rapid.Check(t, func(t *rapid.T) {
-		for _, pieces := range rapid.SliceOfN(rapid.SliceOfN(piece, 0, 4), 20, 20).Draw(t, "cells") {
+		cells := rapid.SliceOfN(rapid.SliceOfN(piece, 0, 4), 20, 20).Draw(t, "cells")
+		for _, pieces := range cells {
 			text := strings.Join(pieces, "")
 
 			var want strings.Builder
