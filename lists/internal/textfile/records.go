@@ -33,7 +33,9 @@ type Record struct {
 type Records struct {
 	lines     *Lines
 	delimiter string
-	width     int // the number of cells in the last record, which the next one usually has too
+
+	width int      // the number of cells in the last record, which the next one usually has too
+	spare []string // unused memory for cells
 }
 
 // NewRecords returns the records of lines with a delimiter.
@@ -69,7 +71,7 @@ func (r *Records) Next() (Record, error) {
 		return Record{Line: first.Number, Err: ErrRowTooLong}, nil
 	}
 
-	split := cellSplitter{delimiter: r.delimiter, cells: make([]string, 0, r.width)}
+	split := cellSplitter{delimiter: r.delimiter, cells: r.newCells()}
 	split.add(first.Text)
 
 	var further []Line
@@ -110,6 +112,18 @@ func (r *Records) Next() (Record, error) {
 
 	r.width = len(split.cells)
 	return Record{Line: first.Number, Cells: split.cells, End: end}, nil
+}
+
+// newCells returns an empty list with room for a record. Narrow records share an allocation.
+func (r *Records) newCells() []string {
+	const minCells = 32
+	if len(r.spare) < r.width {
+		r.spare = make([]string, max(r.width, minCells))
+	}
+
+	cells := r.spare[:0:r.width]
+	r.spare = r.spare[r.width:]
+	return cells
 }
 
 // splitState is the position of a cellSplitter within a cell.

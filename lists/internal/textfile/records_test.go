@@ -49,9 +49,16 @@ func splitText(t *testing.T, text, delimiter string) []string {
 		t.Fatal(err)
 	}
 	r := NewRecords(lines, delimiter)
-	var got []string
+
+	// All records are read first, so that a record that overwrites an earlier one is noticed.
+	var records []Record
 	rec, err := r.Next()
 	for ; err == nil; rec, err = r.Next() {
+		records = append(records, rec)
+	}
+
+	var got []string
+	for _, rec := range records {
 		if rec.Err != nil {
 			got = append(got, fmt.Sprintf("%d! %v", rec.Line, rec.Err))
 		} else {
