@@ -4,16 +4,23 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"encoding/csv"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strconv"
 	"testing"
+	"time"
 
+	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/internal/test/testads"
+	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 )
@@ -49,25 +56,42 @@ func BenchmarkWrite(b *testing.B) {
 		return err
 	})
 	runCalls(b, "signal", func() error { return sendGPC(newID()) })
-	runCalls(b, "repeated-signal", func() error { return sendGPC("cookie-1") })
+
+	// A repeated signal saves less CPU time than latency, so latency shows better whether it is
+	// written.
+	for name, id := range map[string]func() string{
+		"latency/signal": newID, "latency/repeated-signal": func() string { return "cookie-1" },
+	} {
+		b.Run(name, func(b *testing.B) { repeat(b, func() error { return sendGPC(id()) }) })
+	}
 }
 
-// runCalls runs a benchmark of one call after another. It reports no allocations, because most are
-// of background work, and vary.
+// runCalls runs a benchmark of one call after another. Its result is the CPU time of the process,
+// because a write also waits for a timer.
 func runCalls(b *testing.B, name string, call func() error) {
 	b.Helper()
 	b.Run(name, func(b *testing.B) {
+		b.ReportMetric(float64(repeat(b, call))/float64(b.N), "ns/op")
+	})
+}
+
+// repeat makes the calls of a benchmark, and returns their CPU time. It reports no allocations,
+// because most are of background work, and vary.
+func repeat(b *testing.B, call func() error) time.Duration {
+	b.Helper()
+	if err := call(); err != nil {
+		b.Fatal(err)
+	}
+
+	began := bench.ProcessCPU()
+	for b.Loop() {
 		if err := call(); err != nil {
 			b.Fatal(err)
 		}
-		for b.Loop() {
-			if err := call(); err != nil {
-				b.Fatal(err)
-			}
-		}
-		b.ReportMetric(0, "allocs/op")
-		b.ReportMetric(0, "B/op")
-	})
+	}
+	b.ReportMetric(0, "allocs/op")
+	b.ReportMetric(0, "B/op")
+	return bench.ProcessCPU() - began
 }
 
 // BenchmarkHTTPList measures a segment of 100 ids over HTTPS. The baseline is a single check.
@@ -116,4 +140,80 @@ func post(client *http.Client, path string, body []byte) error {
 		return fmt.Errorf("%s: %s", response.Status, text)
 	}
 	return err
+}
+
+// BenchmarkSegmentPath measures a segment through a sidecar that has cached all ids but the last of
+// each chunk. The baseline is the same segment at a replica.
+func BenchmarkSegmentPath(b *testing.B) {
+	const chunks = 10
+	list := new(consentv1.SubjectList)
+	for _, id := range append(subjectIDs(), "stranger") {
+		list.Packed = append(list.Packed, id...)
+		list.Lengths = append(list.Lengths, uint32(len(id))) //nolint:gosec // an id is short
+	}
+	chunk := encoded(b, &consentv1.CheckSegmentRequest{
+		Message: &consentv1.CheckSegmentRequest_Subjects{Subjects: list},
+	})
+	question := encoded(b, &consentv1.CheckSegmentRequest{
+		Message: &consentv1.CheckSegmentRequest_Segment{
+			Segment: &consentv1.Segment{Permission: permission},
+		},
+	})
+
+	const method = consentv1.PermissionService_CheckSegment_FullMethodName
+	for name, s := range map[string]service{
+		"replica": startReplica(b, "unix"), "sidecar": startSidecar(b, "unix"),
+	} {
+		stream := s.openRaw(b, method, rawCodec{})
+		if err := stream.SendMsg(question); err != nil {
+			b.Fatal(err)
+		}
+		runCalls(b, name, func() error {
+			for range chunks {
+				_ = stream.SendMsg(chunk) // RecvMsg returns the reason of a failure
+			}
+			for range chunks {
+				if err := stream.RecvMsg(nil); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+}
+
+// BenchmarkReadIDs measures reading the ids of a table as consentd segment does. The baseline is
+// encoding/csv, which only splits the rows.
+func BenchmarkReadIDs(b *testing.B) {
+	const rows = 20_000
+	table := []byte("user_id,city,score,seen\n")
+	for i, id := range testads.IDFormats[0].IDs(rows) {
+		table = fmt.Appendf(table, "%s,Hamburg,0.%d,2026-03-01\n", id, i)
+	}
+	path := filepath.Join(b.TempDir(), "audience.csv")
+	if err := os.WriteFile(path, table, 0o600); err != nil {
+		b.Fatal(err)
+	}
+
+	options := lists.Options{
+		Format: lists.CSV, Column: "user_id", SubjectsOnly: true, Unmarked: true,
+	}
+	runCalls(b, "csv", func() error {
+		_, err := csv.NewReader(bytes.NewReader(table)).ReadAll()
+		return err
+	})
+	runCalls(b, "lists", func() error {
+		list, err := lists.Open([]string{path}, options)
+		if err != nil {
+			return err
+		}
+		defer list.Close() //nolint:errcheck // it was only read
+
+		for range rows {
+			if row, err := list.Next(); err != nil || row.Err != nil {
+				return errors.Join(err, row.Err)
+			}
+		}
+		return nil
+	})
 }

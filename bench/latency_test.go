@@ -277,8 +277,7 @@ func BenchmarkBeside(b *testing.B) {
 	}
 }
 
-// cacheAll checks each person of the data set at a sidecar. It passes a chunk on to the replica if
-// it lacks a single record.
+// cacheAll checks each person of the data set at a sidecar, so that later checks are hits.
 func cacheAll(b *testing.B, sidecar *process) {
 	b.Helper()
 	var checks errgroup.Group

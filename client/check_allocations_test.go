@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/internal/test/testads"
 )
 
 // fewestAllocations returns the allocations and bytes for each of the calls that a function makes,
@@ -43,6 +45,9 @@ func TestNearHitAllocatesNothing(t *testing.T) {
 		"two further ids": {defaultTenant, Question{
 			Subject: anna, Permission: newsletter, AlsoKnownAs: NewIDs("cookie-1", "customer-7"),
 		}, consent.ReasonConsent},
+		"a hidden advertising id": {defaultTenant, Question{
+			Subject: anna, Permission: newsletter, AlsoKnownAs: NewIDs(subjectid.HiddenDevice),
+		}, consent.ReasonConsent},
 		"a TC string": {"people", Question{
 			Subject: anna, Permission: "ads", Signals: &Signals{TCString: tcRefused},
 		}, consent.ReasonSignalRefused},
@@ -66,6 +71,34 @@ func TestNearHitAllocatesNothing(t *testing.T) {
 				t.Errorf("%d allocations, %d bytes a hit", allocations, bytes)
 			}
 		})
+	}
+}
+
+// TestAdRequestAllocatesNothingButResults allows the results, and for each permission the list of
+// allowed vendors and the pointer to it.
+func TestAdRequestAllocatesNothingButResults(t *testing.T) {
+	r := newFixture(t, 1)
+	r.putPolicy(t, "ads", testads.Policy)
+	c := r.dial(t, WithNearCache(nearBytes), WithTenant("ads"))
+	for _, shape := range testads.Shapes {
+		request := shape.Requests(1)[0]
+		q := Question{
+			Subject: request.Subject, AlsoKnownAs: NewIDs(request.Alias),
+			Signals: &Signals{TCString: request.TCString, Vendors: request.Vendors},
+		}
+
+		const hits = 500
+		allocations, _ := fewestAllocations(hits, func() {
+			for range hits {
+				results, err := c.CheckAll(t.Context(), q, testads.Permissions...)
+				if err != nil || results[0].AllowedVendors == nil {
+					t.Fatalf("%+v, %v", results, err)
+				}
+			}
+		})
+		if want := uint64(1 + 2*len(testads.Permissions)); allocations > want {
+			t.Errorf("%s: %d allocations, want %d", shape.Name, allocations, want)
+		}
 	}
 }
 

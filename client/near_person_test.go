@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
@@ -164,7 +165,11 @@ func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := near.near.check(limited(t), near, &q)
+			checked, err := q.checkedIDs(new(answers.IDSpace))
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, err := near.near.check(limited(t), near, &q, checked)
 			if err != nil {
 				t.Fatal(err)
 			}

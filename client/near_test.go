@@ -273,6 +273,22 @@ func inBubbleWithReplica(t *testing.T, test func(*checkerFixture)) {
 	})
 }
 
+// check has the near cache answer a valid question.
+func (r *checkerFixture) check(ctx context.Context, c *Client, q *Question) (Answer, error) {
+	return r.nearChecker.check(ctx, c, q, append([]string{q.Subject}, q.alsoKnownAs()...))
+}
+
+// batch has the near cache answer a batch.
+func (r *checkerFixture) batch(
+	ctx context.Context, c *Client, questions []Question, strictest consent.Consistency,
+) ([]Result, bool) {
+	ids, _, err := checkBatch(c.tenant, questions)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return r.nearChecker.batch(ctx, c, questions, ids, strictest)
+}
+
 // limited returns a context with a deadline, without which a near cache requests no records.
 func limited(t *testing.T) context.Context {
 	t.Helper()

@@ -70,18 +70,24 @@ func (c *Consent) VendorBasis(v *Vendor, purpose int) Basis {
 	}
 
 	var registered Basis
+	var harmless Restriction // it demands the registered basis
 	switch {
 	case v.Consent.Has(purpose):
-		registered = ByConsent
+		registered, harmless = ByConsent, NeedsConsent
 	case v.Interest.Has(purpose):
-		registered = ByInterest
+		registered, harmless = ByInterest, NeedsInterest
 	default:
 		return Unregistered
 	}
 
+	var rules Restriction
+	if c.restrictions.kindsOf(purpose)&^harmless != 0 {
+		rules = c.restrictions.of(purpose, v.ID)
+	}
+
 	// Purpose 1, storing data on the device, always needs consent, so it is never flexible.
 	isFlexible := v.Flexible.Has(purpose) && purpose != 1
-	basis, restricted := c.restrictions.of(purpose, v.ID).applyTo(registered, isFlexible)
+	basis, restricted := rules.applyTo(registered, isFlexible)
 	if basis == ByInterest && consentOnly.Has(purpose) {
 		return Restricted
 	}

@@ -49,16 +49,14 @@ func newSegment(text string) (segment, error) {
 
 func (s segment) size() int { return len(s) * charBits }
 
-// read returns up to 36 bits at an offset. They have to be within the segment.
+// read returns 1 to 36 bits at an offset. They have to be within the segment.
 func (s segment) read(at, bits int) uint64 {
-	begin, end := uint(at), uint(at+bits) //nolint:gosec // offsets
-	endChar := (end + charBits - 1) / charBits
-
-	var value uint64
-	for _, char := range []byte(s[begin/charBits : endChar]) {
-		value = value<<charBits | uint64(charValues[char])
+	first, skipped := at/charBits, at%charBits
+	word := s.quad(first) << (wordBits - quadBits)
+	if skipped+bits > quadBits {
+		word |= s.quad(first+4) << (wordBits - 2*quadBits)
 	}
-	return value >> ((endChar*charBits - end) % 8) & (1<<((end-begin)%64) - 1)
+	return word << (skipped & 7) >> ((wordBits - bits) & (wordBits - 1))
 }
 
 // quadBits is the number of bits in four characters.
@@ -66,6 +64,10 @@ const quadBits = 4 * charBits
 
 // quad returns the bits of four characters from an index on. Beyond the end they are zeros.
 func (s segment) quad(index int) uint64 {
+	if index+4 <= len(s) {
+		return quadOf(string(s[index : index+4]))
+	}
+
 	var bits uint64
 	for i := index; i < index+4; i++ {
 		bits <<= charBits
@@ -74,6 +76,11 @@ func (s segment) quad(index int) uint64 {
 		}
 	}
 	return bits
+}
+
+func quadOf(four string) uint64 {
+	v := &charValues
+	return uint64(v[four[3]]) | uint64(v[four[2]])<<6 | uint64(v[four[1]])<<12 | uint64(v[four[0]])<<18
 }
 
 // bit returns one bit. Beyond the end of the segment it is false.

@@ -43,7 +43,7 @@ func (r *rangeReader) decodeFixed() {
 		groupBits  = 1 + 2*idBits
 	)
 	r.n = min(r.left, len(r.batch))
-	s, v := r.segment, &charValues
+	s := r.segment
 
 	// The highest bits of the buffer are the next ones. next is the first character behind them.
 	next := r.at/charBits + 4
@@ -55,9 +55,8 @@ func (r *rangeReader) decodeFixed() {
 	for i := range batch {
 		for ; buffered < groupBits; next, buffered = next+4, buffered+quadBits {
 			var quad uint64
-			if next+4 <= len(s) {
-				t := s[next : next+4]
-				quad = uint64(v[t[0]])<<18 | uint64(v[t[1]])<<12 | uint64(v[t[2]])<<6 | uint64(v[t[3]])
+			if next+4 <= len(s) { // this saves a call
+				quad = quadOf(string(s[next : next+4]))
 			} else {
 				quad = s.quad(next)
 			}

@@ -217,7 +217,7 @@ func (c *Consent) AllowedVendors(l *VendorList, purposes Purposes) Positions {
 			return Positions{}
 		}
 		mayRestOnInterest := !consentOnly.Has(purpose)
-		if !mayRestOnInterest && !c.restrictions.exist(purpose) {
+		if !mayRestOnInterest && c.restrictions.kindsOf(purpose)&^NeedsConsent == 0 {
 			continue
 		}
 

@@ -116,9 +116,13 @@ func (s *indexedSet) has(id int) bool {
 // restrictions are what a publisher allows vendors, by purpose.
 type restrictions struct {
 	in segment
-	// byPurpose has the offset of each purpose's first restriction, and their number. So only the
-	// restrictions that a request needs are decoded. Numbers that no purpose has share slot 0.
-	byPurpose [purposeCount + 1]struct{ at, n int32 }
+	// byPurpose is an index, so that only the restrictions that a request needs are decoded.
+	// Numbers that no purpose has share slot 0.
+	byPurpose [purposeCount + 1]struct {
+		at    int32 // the offset of the first restriction
+		n     int16
+		kinds Restriction
+	}
 	// The vendors of each restriction are written as in the section for Canada, and not as ranges
 	// alone.
 	isCanada, isFibonacci bool
@@ -142,10 +146,13 @@ func (c *cursor) takeRestrictions(r *restrictions) (fits bool) {
 	r.in = c.segment
 	for n := c.take(countBits); n > 0 && !c.short; n-- {
 		at := c.at
-		slot := &r.byPurpose[slotOf(c.take(purposeBits+restrictionBits)>>restrictionBits)]
-		if slot.n++; slot.n == 1 {
+		purpose, kind := c.takeRestrictionHeader()
+		slot := &r.byPurpose[slotOf(purpose)]
+		if slot.n == 0 {
 			slot.at = int32(at) //nolint:gosec // 4,095 restrictions are shorter
 		}
+		slot.n++
+		slot.kinds |= kind
 
 		if !r.isCanada {
 			c.skipRanges(c.take(countBits))
@@ -156,16 +163,20 @@ func (c *cursor) takeRestrictions(r *restrictions) (fits bool) {
 	return !c.short
 }
 
-// exist reports whether a purpose may have restrictions.
-func (r *restrictions) exist(purpose int) bool { return r.byPurpose[slotOf(purpose)].n > 0 }
+func (c *cursor) takeRestrictionHeader() (purpose int, kind Restriction) {
+	header := c.take(purposeBits + restrictionBits)
+	return header >> restrictionBits, 1 << (header % (1 << restrictionBits))
+}
+
+// kindsOf returns the kinds of restrictions that a purpose may have, for any vendor.
+func (r *restrictions) kindsOf(purpose int) Restriction { return r.byPurpose[slotOf(purpose)].kinds }
 
 // about calls yield for each restriction of a purpose.
 func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors vendorSet)) {
 	slot := slotOf(purpose)
 	c := cursor{segment: r.in, at: int(r.byPurpose[slot].at)}
 	for left := r.byPurpose[slot].n; left > 0; {
-		header := c.take(purposeBits + restrictionBits)
-		of, kind := header>>restrictionBits, Restriction(1)<<(header%(1<<restrictionBits))
+		of, kind := c.takeRestrictionHeader()
 		if slotOf(of) == slot {
 			left--
 		}
@@ -198,9 +209,6 @@ const (
 )
 
 func (r *restrictions) of(purpose, vendor int) (found Restriction) {
-	if !r.exist(purpose) {
-		return 0
-	}
 	r.about(purpose, func(kind Restriction, vendors vendorSet) {
 		if vendors.has(vendor) {
 			found |= kind

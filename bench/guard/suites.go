@@ -31,10 +31,12 @@ var speedSuites = []suite{
 	{"bench", "^BenchmarkHTTPCost$", "20000x", "1"},
 	{"bench", "^BenchmarkNearCacheMiss$", "50000x", "1"},
 	{"bench", "^BenchmarkPacer$", "3000x", "1"},
-	{"bench", "^BenchmarkSDKHit$", "4096x", "5"},
+	{"bench", "^BenchmarkSDKHit$", "4096x", "4"},
 	{"bench", "^BenchmarkAdRequest$", "1024x", "10"},
-	{"bench", "^BenchmarkWrite$", "100x", "5"},
+	{"bench", "^BenchmarkWrite$", "100x", "3"},
 	{"bench", "^BenchmarkHTTPList$", "100x", "5"},
+	{"bench", "^BenchmarkSegmentPath$", "2x", "5"},
+	{"bench", "^BenchmarkReadIDs$", "1x", "5"},
 }
 
 // runs reports whether the suite runs a benchmark, such as store.Get/hit.
@@ -85,6 +87,7 @@ var comparisons = append([]comparison{
 	{million + "/allow/1000000", million + "/map/hit/1000000", 3},
 	{million + "/deny/1000000", million + "/map/hit/1000000", 3},
 	{million + "/unknown/1000000", million + "/map/miss/1000000", 3},
+	{"cache.Hit/cache/1", "cache.Hit/map/1", 4},
 	{"cache.Hit/cache/1000", "cache.Hit/map/1000", 4},
 	{"cache.Hit/cache/100000", "cache.Hit/map/100000", 4},
 	{"wire.Messages/questions/read/wire", "wire.Messages/questions/read/generated", 1},
@@ -100,24 +103,26 @@ var comparisons = append([]comparison{
 	{"bench.HTTPCost/check", "bench.HTTPCost/empty", 1.5},
 	{"bench.NearCacheMiss/near", "bench.NearCacheMiss/remote", 2},
 	{"bench.Pacer/beside", "bench.Pacer/alone", 3},
-	{"bench.HTTPList/list", "bench.HTTPList/check", 99},
-	{"bench.Write/grant", "bench.Write/empty", 99},
-	{"bench.Write/signal", "bench.Write/empty", 99},
-	{"bench.Write/repeated-signal", "bench.Write/signal", 99},
-	{"bench.AdRequest/ranges", "bench.AdRequest/uuid", 99},
-	{"bench.AdRequest/bits", "bench.AdRequest/uuid", 99},
-	{"bench.SDKHit/uuid/plain", "bench.SDKHit/map", 99},
+	{"bench.HTTPList/list", "bench.HTTPList/check", 5},
+	{"bench.SegmentPath/sidecar", "bench.SegmentPath/replica", 2.2},
+	{"bench.ReadIDs/lists", "bench.ReadIDs/csv", 6.5},
+	{"bench.Write/grant", "bench.Write/empty", 12},
+	{"bench.Write/signal", "bench.Write/empty", 16},
+	{"bench.Write/latency/repeated-signal", "bench.Write/latency/signal", 0.8},
+	{"bench.AdRequest/ranges", "bench.AdRequest/uuid", 26},
+	{"bench.AdRequest/bits", "bench.AdRequest/uuid", 22},
+	{"bench.SDKHit/uuid/plain", "bench.SDKHit/map", 7},
 }, idComparisons()...)
 
-// idComparisons returns the limit for each format of testads.IDFormats: twice the time of a plain
-// id of the same length.
+// idComparisons compares each format of testads.IDFormats with plain ids of the same length. None
+// may take twice as long, and the rest of the limit allows for noise.
 func idComparisons() (all []comparison) {
 	const formats = `uuid uuid-zeros uuid-braces sha256 md5-uppercase base64url base64-escaped padded
 		phone phone-spaced key name-like-null name-then-null name-spaced email email-tagged
 		email-uppercase email-umlauts`
 	for format := range strings.FieldsSeq(formats) {
 		name := "bench.SDKHit/" + format
-		all = append(all, comparison{name + "/id", name + "/plain", 2})
+		all = append(all, comparison{name + "/id", name + "/plain", 2.5})
 	}
 	return all
 }

@@ -16,8 +16,8 @@ import (
 type finding struct {
 	signal  consent.Signal
 	cause   cause
-	purpose int         // for notAllowed
 	basis   tcf.Basis   // for notAllowed
+	purpose int         // for notAllowed
 	section tcf.Section // for optedOut
 	err     error       // for unreadable, invalid and optedOut
 }

@@ -34,6 +34,12 @@ type vendorList struct {
 	tc, inGPP tcf.VendorList
 }
 
+const wordBits = 64
+
+// words returns how many words of a tcf.Positions the list takes. Most take one of sixteen, so
+// loops over these are faster than the methods of the type.
+func (l *vendorList) words() int { return (len(l.ids) + wordBits - 1) / wordBits }
+
 // NamesVendors reports whether the request asks about vendors: then DecideVendors answers.
 func (a *Answers) NamesVendors() bool { return a.vendors.ids != nil }
 
@@ -79,7 +85,8 @@ func (a *Answers) DecideVendors(
 	var d consent.Decision
 	isDecided := false
 
-	groups := a.vendorGroups(p, permission, latest)
+	var groups [3]vendorGroup
+	a.groupVendors(&groups, p, permission, latest)
 	for i := range groups {
 		g := &groups[i]
 		_, isNamed := g.vendors.First()
@@ -101,7 +108,9 @@ func (a *Answers) DecideVendors(
 		}
 
 		if d.Allowed {
-			allowed = allowed.Or(g.vendors)
+			for i := range a.vendors.words() {
+				allowed[i] |= g.vendors[i]
+			}
 			obligations |= d.Obligations
 		} else if g.isOwn {
 			isOwnDenied = true
@@ -125,7 +134,6 @@ func (a *Answers) DecideVendors(
 
 // at returns the ids at some positions, or nil for none.
 func (l *vendorList) at(positions *tcf.Positions) []uint32 {
-	const wordBits = 64
 	count := positions.Len()
 	if count == 0 {
 		return nil
@@ -161,11 +169,11 @@ func rankOf(d consent.Decision, signal consent.Signal) int {
 	}
 }
 
-// vendorGroups returns the policy's own vendor, the others that the strings allow, and all that are
-// left. The own vendor has the signal of a request without vendors.
-func (a *Answers) vendorGroups(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
-) (groups [3]vendorGroup) {
+// groupVendors fills three empty groups: the policy's own vendor, the others that the strings
+// allow, and all that are left. The own vendor has the signal of a request without vendors.
+func (a *Answers) groupVendors(
+	groups *[3]vendorGroup, p *consent.Policy, permission *consent.Permission, now time.Time,
+) {
 	own, others, denied := &groups[0], &groups[1], &groups[2]
 	ids := a.vendors.ids
 
@@ -177,7 +185,7 @@ func (a *Answers) vendorGroups(
 		if !own.finding.denies() {
 			own.finding = a.findCommonObjection(permission)
 		}
-		return groups
+		return
 	}
 
 	// Many dialogs ask only for vendors, and leave out the publisher's own purposes. So a publisher
@@ -191,14 +199,16 @@ func (a *Answers) vendorGroups(
 	}
 
 	others.finding, others.vendors = a.findOthers(permission, now)
-	others.vendors = others.vendors.Without(own.vendors)
+	denied.vendors = tcf.FirstPositions(len(ids))
+	for i := range a.vendors.words() {
+		others.vendors[i] &^= own.vendors[i]
+		denied.vendors[i] &^= own.vendors[i] | others.vendors[i]
+	}
 
-	denied.vendors = tcf.FirstPositions(len(ids)).Without(own.vendors).Without(others.vendors)
 	if at, found := denied.vendors.First(); found {
 		denied.about.Vendor = int(ids[at])
 		denied.finding = a.findOther(int(ids[at]), permission, now)
 	}
-	return groups
 }
 
 // hasOneAnswerForAll reports whether all vendors get the permission's own answer. A section for the
@@ -217,12 +227,13 @@ func (a *Answers) findOthers(
 	}
 
 	purposes := tcf.Purposes(permission.TCF)
-	allowed = tcf.FirstPositions(len(a.vendors.ids))
 	agrees := finding{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
 
 	if a.tc.given {
 		f = a.tc.limit(agrees, now)
 		allowed = a.tc.allowedVendors(&a.vendors.tc, purposes)
+	} else {
+		allowed = tcf.FirstPositions(len(a.vendors.ids))
 	}
 	if a.inGPP.given {
 		if other := a.inGPP.limit(agrees, now); other.denies() {

@@ -25,7 +25,7 @@ func Restore(id string) (restored string, isChanged bool) {
 		return id, false
 	}
 
-	restored = strings.TrimFunc(id, isInvisible)
+	restored = trimInvisible(id)
 	if whole, isExact := readFloat(restored); whole != "" && isExact {
 		restored = whole
 	}
@@ -48,7 +48,7 @@ func RestoredForm(id string) string {
 // earlierForms returns the spellings that a changed id has had. One tool may have written 16 as
 // 16.0, and the next one added a line end.
 func earlierForms(id, restored string) []string {
-	trimmed := strings.TrimFunc(id, isInvisible)
+	trimmed := trimInvisible(id)
 	if trimmed == id || trimmed == restored {
 		return []string{restored}
 	}
@@ -70,7 +70,7 @@ func IsRounded(id string) bool {
 	if !mayBeChanged(id) {
 		return false
 	}
-	whole, isExact := readFloat(strings.TrimFunc(id, isInvisible))
+	whole, isExact := readFloat(trimInvisible(id))
 	return whole != "" && !isExact
 }
 

@@ -1,0 +1,4 @@
+package bench
+
+// ProcessCPU is for the benchmarks of package bench_test.
+var ProcessCPU = processCPU
