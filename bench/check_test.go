@@ -22,8 +22,8 @@ import (
 
 func newRequestID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
 
-// BenchmarkCheck measures Check at a replica, a sidecar's hit, and an empty handler that decodes the
-// same messages, over memory and over a unix socket. Client and server share the processors.
+// BenchmarkCheck measures Check at a replica, a sidecar's hit, and an empty handler that decodes
+// the same messages, over memory and over a unix socket. Client and server share the processors.
 func BenchmarkCheck(b *testing.B) {
 	for _, transport := range transports {
 		for _, callers := range []int{1, 64} {

@@ -133,7 +133,6 @@ func usualP99(r bench.Result) float64 {
 func BenchmarkLatencyByRate(b *testing.B) {
 	replica, g := startWithDataset(b)
 	empty, _ := startEmptyHandler(b, replica.Program)
-	allAllowed := []string{"--allowed", "100%"}
 
 	var curves []report.RateCurve
 	for _, way := range []struct{ scenario, name string }{
@@ -144,9 +143,10 @@ func BenchmarkLatencyByRate(b *testing.B) {
 			b.Run(fmt.Sprintf("%s/%.0f", way.scenario, rate), func(b *testing.B) {
 				g, f := generator{b, g.program}, figures{}
 				load := []string{"--scenario", way.scenario, "--rate", fmt.Sprint(rate)}
+				allAllowed := append([]string{"--allowed", "100%"}, load...)
 				for b.Loop() {
 					checks := g.start(g.command(replica.socket, percentileRun, load...))()
-					least := g.start(g.command(empty, percentileRun, append(load, allAllowed...)...))()
+					least := g.start(g.command(empty, percentileRun, allAllowed...))()
 					f.addLatency("", checks)
 					f.addLatency("empty-", least)
 					f.addRatios("", checks, least)

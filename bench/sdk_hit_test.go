@@ -2,7 +2,9 @@ package bench_test
 
 import (
 	"context"
+	"slices"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testads"
@@ -35,11 +37,27 @@ func BenchmarkSDKHit(b *testing.B) {
 // BenchmarkAdRequest measures an ad server's check by the SDK's in-process cache: a UUID with an
 // alias, a TC string with publisher restrictions, 50 vendors and two permissions. The baseline is a
 // check of a UUID alone.
+//
+// The floor is the part that no decoder can save: the same check without signals, the check that
+// the string is UTF-8, and a list of vendors for each result.
 func BenchmarkAdRequest(b *testing.B) {
 	near := dialAdServer(b)
 	near.runHits(b, "uuid", testads.IDFormats[0].IDs(visitors))
 
 	ctx := context.Background()
+	requests := testads.Shapes[len(testads.Shapes)-1].Requests(visitors)
+	runCached(b, "floor", func(visitor int) {
+		r := &requests[visitor]
+		q := client.Question{Subject: r.Subject, AlsoKnownAs: client.NewIDs(r.Alias)}
+		results, err := near.CheckAll(ctx, q, testads.Permissions...)
+		for i := range results {
+			results[i].AllowedVendors = new(client.Vendors(slices.Clone(r.Vendors)))
+		}
+		if err != nil || !utf8.ValidString(r.TCString) {
+			b.Fatal(err)
+		}
+	})
+
 	for _, shape := range testads.Shapes {
 		var questions []client.Question
 		for _, r := range shape.Requests(visitors) {

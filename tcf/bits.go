@@ -80,7 +80,8 @@ func (s segment) quad(index int) uint64 {
 
 func quadOf(four string) uint64 {
 	v := &charValues
-	return uint64(v[four[3]]) | uint64(v[four[2]])<<6 | uint64(v[four[1]])<<12 | uint64(v[four[0]])<<18
+	return uint64(v[four[3]]) | uint64(v[four[2]])<<6 |
+		uint64(v[four[1]])<<12 | uint64(v[four[0]])<<18
 }
 
 // bit returns one bit. Beyond the end of the segment it is false.

@@ -79,7 +79,8 @@ func TestRangesAsWritten(t *testing.T) {
 		ids = slices.Compact(slices.Sorted(slices.Values(append(ids, 0))))[1:]
 		list := c.Vendors(ids)
 		for i, id := range ids {
-			if want := consents.has(id); c.VendorConsent(int(id)) != want || list.consents.Has(i) != want {
+			want := consents.has(id)
+			if c.VendorConsent(int(id)) != want || list.consents.Has(i) != want {
 				t.Fatalf("vendor %d: want the consent %t", id, want)
 			}
 		}

@@ -169,7 +169,9 @@ func (c *cursor) takeRestrictionHeader() (purpose int, kind Restriction) {
 }
 
 // kindsOf returns the kinds of restrictions that a purpose may have, for any vendor.
-func (r *restrictions) kindsOf(purpose int) Restriction { return r.byPurpose[slotOf(purpose)].kinds }
+func (r *restrictions) kindsOf(purpose int) Restriction {
+	return r.byPurpose[slotOf(purpose)].kinds
+}
 
 // about calls yield for each restriction of a purpose.
 func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors vendorSet)) {

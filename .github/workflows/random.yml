@@ -13,12 +13,12 @@ jobs:
     container: golang:1.26-bookworm
     timeout-minutes: 120
     env:
-      SEED: ${{ github.run_id }} # repeat a failure with: make test SEED=…
+      SEED: ${{ github.run_id }} # repeat a failure with: make test SLOWTESTS= SEED=…
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # some tests run the releases beside this version
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./store
-      - run: env -u CI make test SEED="$SEED" # without CI, tests skip the programs that aren't installed
+      - run: env -u CI make test SEED="$SEED" SLOWTESTS= # without CI, tests skip the programs that aren't installed
       - run: make chaos CHAOSSEED="$SEED"

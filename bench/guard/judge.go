@@ -199,9 +199,9 @@ func show(w io.Writer, rows []row) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "benchmark\tallocations\tbytes\tbeside baseline\ttimes\tlimit\tverdict")
 	for _, r := range rows {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%sx\t%s\n", r.name, change(r.allocsBefore, r.allocs, ""),
-			change(r.bytesBefore, r.bytes, ""), change(r.ratioBefore, r.ratio, "x"),
-			figure(r.times), figure(r.limit), r.verdict)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%sx\t%s\n", r.name,
+			change(r.allocsBefore, r.allocs, ""), change(r.bytesBefore, r.bytes, ""),
+			change(r.ratioBefore, r.ratio, "x"), figure(r.times), figure(r.limit), r.verdict)
 	}
 	_ = t.Flush()
 }

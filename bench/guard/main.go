@@ -20,7 +20,8 @@
 // It also finds contention, in the working tree alone: operations that take longer on all
 // processors at once than on one. See package testparallel.
 //
-// The exit status is 1 after a regression or with contention, and 2 if building or measuring failed.
+// The exit status is 1 after a regression or with contention, and 2 if building or measuring
+// failed.
 package main
 
 import (

@@ -109,6 +109,7 @@ var comparisons = append([]comparison{
 	{"bench.Write/grant", "bench.Write/empty", 12},
 	{"bench.Write/signal", "bench.Write/empty", 16},
 	{"bench.Write/latency/repeated-signal", "bench.Write/latency/signal", 0.8},
+	{"bench.AdRequest/floor", "bench.AdRequest/uuid", 9},
 	{"bench.AdRequest/ranges", "bench.AdRequest/uuid", 26},
 	{"bench.AdRequest/bits", "bench.AdRequest/uuid", 22},
 	{"bench.SDKHit/uuid/plain", "bench.SDKHit/map", 7},
@@ -117,8 +118,8 @@ var comparisons = append([]comparison{
 // idComparisons compares each format of testads.IDFormats with plain ids of the same length. None
 // may take twice as long, and the rest of the limit allows for noise.
 func idComparisons() (all []comparison) {
-	const formats = `uuid uuid-zeros uuid-braces sha256 md5-uppercase base64url base64-escaped padded
-		phone phone-spaced key name-like-null name-then-null name-spaced email email-tagged
+	const formats = `uuid uuid-zeros uuid-braces sha256 md5-uppercase base64url base64-escaped
+		padded phone phone-spaced key name-like-null name-then-null name-spaced email email-tagged
 		email-uppercase email-umlauts`
 	for format := range strings.FieldsSeq(formats) {
 		name := "bench.SDKHit/" + format

@@ -58,8 +58,8 @@ func compareWithExpressions(t *testing.T, id string) {
 // Random ids consist of the parts of one of these lists.
 var idParts = [][]string{
 	append(strings.Fields(`0 00 - -1 1 . : / = | @ _ + # { } ( ) [ ] < > " ' \ n N a n/ \N null None
-		nil NaN true falſe anonymous user uſer undefined Infinity Array tel Kunde urn:uuid x ü x.de`),
-		" ", "\n", "\f", "\u0345", "\u212aunde", "\xff", HiddenDevice),
+		nil NaN true falſe anonymous user uſer undefined Infinity Array tel Kunde urn:uuid x ü`),
+		"x.de", " ", "\n", "\f", "\u0345", "\u212aunde", "\xff", HiddenDevice),
 	append(strings.Fields(`{ } {{ }} [ ] < > ( ) % %% $ # ## @@ * | " _ __ ! = => . a id ID s EMAIL
 		user recipient A 1 YOUR_ object Promise Function Async Generator function 0x1f
 		&#64; &#X40; &commat; & 40 BC`), " ", " at ", "no value", "class ", "\n"),

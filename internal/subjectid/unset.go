@@ -96,7 +96,7 @@ func unsetWord(text string) string {
 		before = strings.TrimSuffix(before[:len(before)-1], `\`)
 	case strings.EqualFold(word, "a") && endsWithN(before): // N/A and #N/A, as in spreadsheets
 		before = strings.TrimSuffix(before[:len(before)-len("n/")], "#")
-	case !isAnyOf(word, "null", "none", "nil", "nan", "true", "false", "anonymous", "anonymoususer"):
+	case !isMissingValue(word):
 		return ""
 	}
 
@@ -104,6 +104,11 @@ func unsetWord(text string) string {
 		return text[len(before):]
 	}
 	return ""
+}
+
+func isMissingValue(word string) bool {
+	return isAnyOf(word, "null", "none", "nil", "nan", "true", "false", "anonymous",
+		"anonymoususer")
 }
 
 func endsWithN(text string) bool {

@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 )
 
-// TestDemo runs the demo with few visitors. It fails if somebody gets a page that doesn't fit the
-// visitor's answer.
-func TestDemo(t *testing.T) {
+// TestShopDemo runs the demo with few visitors. It fails if somebody gets a page that doesn't fit
+// the visitor's answer.
+func TestShopDemo(t *testing.T) {
 	programs := t.TempDir()
 	o := options{
 		consentd: filepath.Join(programs, "consentd"), shop: filepath.Join(programs, "recommender"),

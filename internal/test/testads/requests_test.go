@@ -26,7 +26,7 @@ func TestRequestsAreAsDocumented(t *testing.T) {
 				}
 			}
 			if restricted != shape.restricted {
-				t.Fatalf("%s: %d restricted vendors, want %d", shape.Name, restricted, shape.restricted)
+				t.Fatalf("%+v: %d restricted vendors", shape, restricted)
 			}
 		}
 	}

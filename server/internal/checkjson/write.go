@@ -150,7 +150,8 @@ func hasUsualTimes(reply *consentv1.CheckSegmentResponse) bool {
 	}
 
 	next := reply.GetNextChange()
-	return isUsual(reply.GetAge()) && isUsual(reply.GetCacheFor()) && (next == nil || next.IsValid())
+	hasUsualDurations := isUsual(reply.GetAge()) && isUsual(reply.GetCacheFor())
+	return hasUsualDurations && (next == nil || next.IsValid())
 }
 
 // segment begins the object of a chunk's reply, and adds all of its fields.

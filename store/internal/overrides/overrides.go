@@ -37,7 +37,7 @@ type class uint8
 
 const (
 	stringConsent     class = iota // a consent from a TC string
-	undatedConsent                 // a consent with the time of its list, or with the day of its string
+	undatedConsent                 // a consent with only its list's time or its string's day
 	otherConsent                   // any other consent
 	processingLifting              // a lifting of only the objection to processing
 	otherLifting                   // any other lifting of an objection, and overriding grounds

@@ -87,7 +87,8 @@ func TestLargeSegment(t *testing.T) {
 	const subjects = 30_001
 	var ids bytes.Buffer
 	for i := range subjects {
-		// An id with zeros at both ends is searched for a placeholder, which is slow at this length.
+		// An id with zeros at both ends is searched for a placeholder, which is slow at this
+		// length.
 		fmt.Fprintf(&ids, "u%0*d\n", idBytes-1, i+1)
 	}
 	got := clitest.Call{

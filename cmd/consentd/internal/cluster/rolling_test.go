@@ -21,15 +21,15 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestRollingRestart restarts each of three replicas under load: no check fails, and no
+// TestRollingRestartByCommands restarts each of three replicas under load: no check fails, and no
 // acknowledged write is lost. The clients follow the documentation: they fail over to the next
 // replica, and repeat writes with the same request id.
-func TestRollingRestart(t *testing.T) {
+func TestRollingRestartByCommands(t *testing.T) {
 	t.Parallel()
 	rollFrom(t, clitest.Plain)
 }
 
-// TestRollingUpgrade is TestRollingRestart from the last release to this version.
+// TestRollingUpgrade is TestRollingRestartByCommands from the last release to this version.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	rollFrom(t, clitest.LastRelease)

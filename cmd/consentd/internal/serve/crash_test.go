@@ -196,9 +196,9 @@ var damages = []struct {
 	}},
 }
 
-// TestDamagedFiles damages each file of a data directory in some of these ways. The replica starts
-// with all acknowledged data, or names the damaged file and a remedy.
-func TestDamagedFiles(t *testing.T) {
+// TestStartWithDamagedFiles damages each file of a data directory in some of these ways. The
+// replica starts with all acknowledged data, or names the damaged file and a remedy.
+func TestStartWithDamagedFiles(t *testing.T) {
 	t.Parallel()
 	whole := filepath.Join(t.TempDir(), "data")
 	writeTestData(t, whole)
