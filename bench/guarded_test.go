@@ -104,7 +104,7 @@ func BenchmarkHTTPList(b *testing.B) {
 	serve(b, "memory", o)
 
 	client := certified.Client()
-	transport := client.Transport.(*http.Transport) //nolint:errcheck // as httptest documents
+	transport := client.Transport.(*http.Transport)
 	transport.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
 		return dial(ctx, address)
 	}
@@ -134,7 +134,7 @@ func post(client *http.Client, path string, body []byte) error {
 	if err != nil {
 		return err
 	}
-	defer response.Body.Close() //nolint:errcheck // it was only read
+	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err == nil && !bytes.Contains(text, []byte(`"revision"`)) {
 		return fmt.Errorf("%s: %s", response.Status, text)
@@ -207,7 +207,7 @@ func BenchmarkReadIDs(b *testing.B) {
 		if err != nil {
 			return err
 		}
-		defer list.Close() //nolint:errcheck // it was only read
+		defer list.Close()
 
 		for range rows {
 			if row, err := list.Next(); err != nil || row.Err != nil {

@@ -150,7 +150,7 @@ func (m plainMap) hit(b *testing.B, ids []string) float64 {
 	return timePerLookup(ids, func(id string) { m.lookUp(b, id) })
 }
 
-func (m plainMap) lookUp(b *testing.B, id string) { //nolint:thelper // Helper is slower than this
+func (m plainMap) lookUp(b *testing.B, id string) {
 	if record := m.of[m.key(id)]; len(record) == 0 || time.Now().IsZero() {
 		b.Fatal("nothing is there")
 	}

@@ -31,7 +31,7 @@ var speedSuites = []suite{
 	{"bench", "^BenchmarkHTTPCost$", "20000x", "1"},
 	{"bench", "^BenchmarkNearCacheMiss$", "50000x", "1"},
 	{"bench", "^BenchmarkPacer$", "3000x", "1"},
-	{"bench", "^BenchmarkSDKHit$", "4096x", "4"},
+	{"bench", "^BenchmarkNearHit$", "4096x", "4"},
 	{"bench", "^BenchmarkAdRequest$", "1024x", "10"},
 	{"bench", "^BenchmarkWrite$", "100x", "3"},
 	{"bench", "^BenchmarkHTTPList$", "100x", "5"},
@@ -112,7 +112,7 @@ var comparisons = append([]comparison{
 	{"bench.AdRequest/floor", "bench.AdRequest/uuid", 9},
 	{"bench.AdRequest/ranges", "bench.AdRequest/uuid", 26},
 	{"bench.AdRequest/bits", "bench.AdRequest/uuid", 22},
-	{"bench.SDKHit/uuid/plain", "bench.SDKHit/map", 7},
+	{"bench.NearHit/uuid/plain", "bench.NearHit/map", 7},
 }, idComparisons()...)
 
 // idComparisons compares each format of testads.IDFormats with plain ids of the same length. None
@@ -122,7 +122,7 @@ func idComparisons() (all []comparison) {
 		padded phone phone-spaced key name-like-null name-then-null name-spaced email email-tagged
 		email-uppercase email-umlauts`
 	for format := range strings.FieldsSeq(formats) {
-		name := "bench.SDKHit/" + format
+		name := "bench.NearHit/" + format
 		all = append(all, comparison{name + "/id", name + "/plain", 2.5})
 	}
 	return all

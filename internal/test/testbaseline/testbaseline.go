@@ -11,7 +11,7 @@ import (
 const size = 1024
 
 // MapHit measures a hit in a small Go map with string keys.
-func MapHit(b *testing.B) { //nolint:thelper // a benchmark
+func MapHit(b *testing.B) {
 	keys, values := newMap()
 	for i := 0; b.Loop(); i++ {
 		if !values[keys[i%size]] {
@@ -21,7 +21,7 @@ func MapHit(b *testing.B) { //nolint:thelper // a benchmark
 }
 
 // MapHitAndClock is MapHit with a reading of the clock, whose cost differs most between machines.
-func MapHitAndClock(b *testing.B) { //nolint:thelper // a benchmark
+func MapHitAndClock(b *testing.B) {
 	keys, values := newMap()
 	for i := 0; b.Loop(); i++ {
 		if !values[keys[i%size]] || time.Now().IsZero() {
