@@ -14,9 +14,9 @@ import (
 // for the processor to learn the branches of each.
 const visitors = 1024
 
-// BenchmarkNearHit measures a check that the SDK's in-process cache answers, for each format of ids,
-// and for plain ids of the same lengths. The baseline of them all is a keyed hash of a UUID, a hit
-// in a Go map, and reading the clock.
+// BenchmarkNearHit measures a check that the SDK's in-process cache answers, for each format of
+// ids, and for plain ids of the same lengths. The baseline of them all is a keyed hash of a UUID, a
+// hit in a Go map, and reading the clock.
 func BenchmarkNearHit(b *testing.B) {
 	near := dialAdServer(b)
 	uuids := testads.IDFormats[0].IDs(visitors)
