@@ -72,8 +72,8 @@ const (
 	million  = "store.RecordAndDecide/subjects=1000000"
 )
 
-// The limits are about twice the usual ratios, because these differ between processors. A limit may
-// be lowered after a gain. It is never raised to make a change pass.
+// The limits are about twice the usual ratios, because these differ between processors. Lower a
+// limit after a gain, and don't raise it for a change that is slower.
 var comparisons = append([]comparison{
 	{"consent.Decide/allow", "consent.Decide/map", 14},
 	{"consent.Decide/deny", "consent.Decide/map", 14},

@@ -66,13 +66,21 @@ func (w *Watermarks) Observe(tenant string, e *consent.Event) {
 
 func classOfConsent(e *consent.Event) class {
 	switch {
-	case e.Undated:
+	case e.Undated && !mayLimitString(e):
 		return undatedConsent
 	case e.IsStringConsent():
 		return stringConsent
 	default:
 		return otherConsent
 	}
+}
+
+// mayLimitString reports whether an undated consent has other dates than a TC string's. These also
+// limit an earlier string's consent, which Decide then takes for an ordinary consent.
+func mayLimitString(e *consent.Event) bool {
+	dated := consent.Event{Kind: e.Kind, OccurredAt: e.OccurredAt, Terms: e.Terms}
+	hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
+	return hasDates && !dated.IsStringConsent()
 }
 
 func (w *Watermarks) raise(k key, at consent.Time) {
@@ -112,7 +120,8 @@ func (w *Watermarks) Last(
 			include(stringConsent, denied.Name)
 		}
 
-		// Only an opt-out of the consent's own permission drops an undated consent.
+		// An undated consent loses against an opt-out of its own permission, but may win against an
+		// opt-out of other advertising at the address.
 		if denied.ID != p.ID {
 			include(undatedConsent, denied.Name)
 		}

@@ -91,6 +91,10 @@ func TestLast(t *testing.T) {
 	undated.Undated = true
 	undatedOffers := eventOf(consent.Granted, at, "offers/us")
 	undatedOffers.Undated = true
+	undatedString := stringConsentOf(at, "ads/eu")
+	undatedString.Undated = true
+	undatedWithEnd := undated
+	undatedWithEnd.Terms.ExpiresAt = repeat + 1000
 	attributes := consent.Event{Kind: consent.AttributesSet, OccurredAt: at}
 
 	for _, tt := range []struct {
@@ -108,6 +112,8 @@ func TestLast(t *testing.T) {
 		{"other tenant", "bank", eventOf(consent.Granted, at, "ads/eu"), false, false},
 		{"newsletter", "shop", eventOf(consent.Granted, at, "newsletter/email"), false, false},
 		{"undated", "shop", undated, false, false},
+		{"undated string", "shop", undatedString, false, false},
+		{"undated with an end", "shop", undatedWithEnd, true, true},
 		{"confirmation", "shop", eventOf(consent.Confirmed, at, "ads/eu"), false, false},
 		{"attributes", "shop", attributes, false, false},
 	} {
@@ -138,12 +144,18 @@ func drawEvent(t *rapid.T, tenant *consent.Tenant) consent.Event {
 	objection := consent.ObjectionKind(rapid.IntRange(0, 3).Draw(t, "objection"))
 	undated := eventOf(consent.Granted, at, permission)
 	undated.Undated = true
+	undatedString := stringConsentOf(at, permission)
+	undatedString.Undated = true
+	undatedWithEnd := undated
+	undatedWithEnd.Terms.ExpiresAt = repeat + 1000
 
 	return rapid.SampledFrom([]consent.Event{
 		eventOf(consent.Granted, at, permission),
 		stringConsentOf(at, permission),
 		liftingOf(objection, at, permission),
 		undated,
+		undatedString,
+		undatedWithEnd,
 		eventOf(consent.Requested, at, permission),
 		eventOf(consent.Confirmed, at, permission),
 		eventOf(consent.EvidenceAdded, at, permission),

@@ -1,6 +1,7 @@
 package ask
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/csv"
@@ -87,8 +88,6 @@ func TestLargeSegment(t *testing.T) {
 	const subjects = 30_001
 	var ids bytes.Buffer
 	for i := range subjects {
-		// An id with zeros at both ends is searched for a placeholder, which is slow at this
-		// length.
 		fmt.Fprintf(&ids, "u%0*d\n", idBytes-1, i+1)
 	}
 	got := clitest.Call{
@@ -305,4 +304,19 @@ func TestCSVCellMatchesEncodingCSV(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestUnfinishedSegmentPrintsWholeLines covers a run that fails or is interrupted. A part of an
+// allowed id may be the id of somebody who has opted out.
+func TestUnfinishedSegmentPrintsWholeLines(t *testing.T) {
+	var printed bytes.Buffer
+	s := segment{lines: bufio.NewWriterSize(&printed, outputBufferBytes)}
+	for id := 1; printed.Len() < 3*outputBufferBytes; id++ {
+		if err := s.writeLine(fmt.Sprint("customer-", id), "\n"); err != nil {
+			t.Fatal(err)
+		}
+		if text := printed.Bytes(); len(text) > 0 && text[len(text)-1] != '\n' {
+			t.Fatalf("the output ends with %q", text[len(text)-30:])
+		}
+	}
 }
