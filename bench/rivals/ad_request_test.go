@@ -93,7 +93,7 @@ func biddersByGoGDPR(r *testads.Request) (allowed bidders, err error) {
 	if err != nil {
 		return allowed, err
 	}
-	c := parsed.(vendorconsent.ConsentMetadata) //nolint:errcheck // it returns no other type
+	c := parsed.(vendorconsent.ConsentMetadata)
 
 	for i, purposes := range adPurposes {
 		if !goGDPRAllows(&c, testads.OwnVendor, purposes) {
@@ -169,7 +169,7 @@ func biddersBySDK(b *testing.B) func(*testads.Request) (bidders, error) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer conn.Close() //nolint:errcheck // the write was confirmed
+	defer conn.Close()
 	put := &consentv1.PutPolicyRequest{Tenant: "ads", Document: testads.Policy}
 	if _, err := consentv1.NewPolicyServiceClient(conn).PutPolicy(b.Context(), put); err != nil {
 		b.Fatal(err)
