@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/chunkstream"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 )
@@ -35,6 +36,10 @@ const (
 	// forwardingBackoff is the time for which the cache comes first once it has beaten a replica.
 	forwardingBackoff = time.Second
 )
+
+// duringChecksHeader marks the segment of a sidecar that is answering checks. The replica may share
+// the sidecar's machine, so it paces the segment as if it had these checks itself.
+const duringChecksHeader = "consentd-during-checks"
 
 // errUnusableReply is returned if the pipeline has failed, or has a reply that can't be used. It
 // never reaches callers of the API.
@@ -287,6 +292,9 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode blockin
 	}
 
 	if p.replica == nil {
+		if p.pacer.HasChecks() {
+			ctx = metadata.AppendToOutgoingContext(ctx, duringChecksHeader, "1")
+		}
 		replica := chunkstream.New(ctx)
 		first := p.firstMessage(view)
 		p.streams.Go(func() { replica.Run(p.Upstream, first) })

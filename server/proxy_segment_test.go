@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -537,5 +538,41 @@ func TestSegmentSurvivesLostConnection(t *testing.T) {
 	}
 	if records.Load() < chunks*minForwardedIDs {
 		t.Errorf("the replica has read only %d records", records.Load())
+	}
+}
+
+// TestReplicaPacesSegmentForSidecarsChecks follows the header from a sidecar to a replica's pacer.
+func TestReplicaPacesSegmentForSidecarsChecks(t *testing.T) {
+	for _, hasChecks := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newSegmentRig(t, everythingCached)
+			if hasChecks {
+				r.service.pacer.NoteCheck()
+			}
+			r.send(minForwardedIDs)
+			header, _ := metadata.FromOutgoingContext(r.stream(0).ctx)
+
+			service, _ := newCheck(t, 1)
+			replica := &segmentRig{
+				ctx: metadata.NewIncomingContext(t.Context(), header), t: t,
+				requests: make(chan wire.Chunk, 2),
+				replies:  make(chan *consentv1.CheckSegmentResponse, 1),
+			}
+			replica.requests <- wire.Chunk{Other: &consentv1.CheckSegmentRequest{
+				Message: &consentv1.CheckSegmentRequest_Segment{
+					Segment: &consentv1.Segment{Permission: "crm_storage"},
+				},
+			}}
+			replica.requests <- chunkOf(minForwardedIDs, "a")
+			close(replica.requests)
+			if err := service.checkSegment(nil, replica); err != nil {
+				t.Fatal(err)
+			}
+
+			if got := service.pacer.HasChecks(); got != hasChecks {
+				t.Errorf("the replica paces: %t, want %t", got, hasChecks)
+			}
+			synctest.Wait() // for the goroutines of the pacers
+		})
 	}
 }

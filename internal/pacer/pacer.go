@@ -95,6 +95,9 @@ func (p *Pacer) NoteCheck() {
 	}
 }
 
+// HasChecks reports whether checks have arrived lately.
+func (p *Pacer) HasChecks() bool { return p.hasChecks.Load() }
+
 // beginChecks keeps a slot empty until a window has passed without a check.
 func (p *Pacer) beginChecks() {
 	if p.processors > 1 {
