@@ -27,9 +27,9 @@ import (
 
 // The benchmarks of this file are for bench/guard, which compares each result with a baseline.
 
-// BenchmarkWrite measures writes of one caller to a replica without a disk, whose speed would
-// decide otherwise: a consent and Global Privacy Control for new ids, and that signal again. The
-// baseline is a call of an empty handler.
+// BenchmarkWrite measures writes of one caller to a replica: a consent and Global Privacy Control
+// for new ids, and that signal again. The replica runs in memory, so that disk speed has no effect.
+// The baseline is a call of an empty handler.
 func BenchmarkWrite(b *testing.B) {
 	node := openNodeIn(b, true)
 	putPolicy(b, node, "ads", testads.Policy)

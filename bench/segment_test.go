@@ -2,8 +2,6 @@ package bench_test
 
 import (
 	"context"
-	"fmt"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -11,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/test/testads"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -25,7 +24,7 @@ const (
 // same segment at its replica. The caller is the Go SDK, and the ids are random UUIDs. An iteration
 // is a turn of each server, and a result needs twenty. The cache grows from one case to the next.
 func BenchmarkSidecarSegment(b *testing.B) {
-	ids := drawAudience(audienceSize)
+	ids := testads.IDFormats[0].IDs(audienceSize)
 	replica := startProcesses(b, 1)[0]
 	replica.grantEvenIDs(ids)
 
@@ -54,18 +53,6 @@ func BenchmarkSidecarSegment(b *testing.B) {
 			f.reportMedians(b)
 		})
 	}
-}
-
-// drawAudience returns random UUIDs. They are the same each time.
-func drawAudience(size int) []string {
-	random := rand.New(rand.NewPCG(5, 6))
-	ids := make([]string, size)
-	for i := range ids {
-		hex := fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64())
-		ids[i] = fmt.Sprintf("%s-%s-4%s-a%s-%s",
-			hex[:8], hex[8:12], hex[13:16], hex[17:20], hex[20:])
-	}
-	return ids
 }
 
 // grantEvenIDs writes a confirmed consent for the ids at even positions.

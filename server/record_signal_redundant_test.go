@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
@@ -449,8 +450,12 @@ func (s site) isLinearizable(t *testing.T) {
 			t.Errorf("%s: %v", operation, err)
 		}
 
-		// Events of one millisecond have no order, so an operation lasts until the next.
-		time.Sleep(2 * time.Millisecond)
+		// Events of one millisecond have no order, so an operation lasts a whole further one.
+		stamped := consent.TimeOf(time.Now()) + 1
+		testwait.For(t, "the clock to pass the event", func() bool {
+			return consent.TimeOf(time.Now()) > stamped
+		})
+
 		mu.Lock()
 		defer mu.Unlock()
 		history = append(history, porcupine.Operation{

@@ -22,8 +22,8 @@ type Person struct {
 	N       int // number of ids
 }
 
-// SetIDs validates and normalizes the ids of a question. If it can't use an id, it returns the
-// field, and what is wrong with it.
+// SetIDs validates and normalizes the ids of a question. For an unusable id it returns the field
+// and the fault.
 func (p *Person) SetIDs(keepCase bool, subject string, aliases []string) (field, fault string) {
 	ids, field, fault := CheckIDs(&p.IDs, keepCase, subject, aliases)
 	p.N = len(ids)
@@ -34,8 +34,7 @@ func (p *Person) SetIDs(keepCase bool, subject string, aliases []string) (field,
 type IDSpace = [1 + MaxFurtherIDs]string
 
 // CheckIDs validates the ids of a question, and returns them normalized: the subject's id, and the
-// aliases that FurtherIDs keeps. If it can't use an id, it returns the field, and what is wrong
-// with it.
+// aliases that FurtherIDs keeps. For an unusable id it returns the field and the fault.
 func CheckIDs(
 	space *IDSpace, keepCase bool, subject string, aliases []string,
 ) (ids []string, field, fault string) {

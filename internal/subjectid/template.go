@@ -74,8 +74,15 @@ func isBracketedName(after string) bool {
 	if !hasAnyPrefix(rest, ">", "]", "}") {
 		return false
 	}
+
 	_, lower := upperName.cutPrefix(name)
-	return lower == "" || strings.HasSuffix(name, "id") || strings.HasSuffix(name, "email") ||
+	isConstant := lower == ""
+	return isConstant || namesID(name)
+}
+
+// namesID reports whether a variable's name ends like customer_id or user.email.
+func namesID(name string) bool {
+	return strings.HasSuffix(name, "id") || strings.HasSuffix(name, "email") ||
 		strings.HasSuffix(name, "user")
 }
 
