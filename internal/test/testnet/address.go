@@ -1,4 +1,4 @@
-// Package testnet finds free addresses for tests that start servers.
+// Package testnet provides free addresses and a delaying proxy for tests that start servers.
 package testnet
 
 import (

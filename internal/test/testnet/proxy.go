@@ -1,0 +1,151 @@
+package testnet
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/internal/pause"
+)
+
+// A direction of a connection holds up to maxChunks reads of chunkBytes each.
+const maxChunks, chunkBytes = 4096, 64 << 10
+
+// Proxy is a TCP proxy that simulates a distant or a hung server. It delays bytes without limiting
+// the bandwidth. It is safe for concurrent use.
+type Proxy struct {
+	// Address is the loopback address that leads to the target.
+	Address string
+
+	target      string
+	roundTrip   atomic.Int64
+	connections atomic.Int64
+	goroutines  sync.WaitGroup
+
+	mu     sync.Mutex
+	thawed chan struct{} // closed while the proxy isn't frozen
+}
+
+// NewProxy returns a proxy to a TCP address that adds a round-trip time. It ends with the test.
+func NewProxy(tb testing.TB, target string, roundTrip time.Duration) *Proxy {
+	tb.Helper()
+	listener, err := net.Listen("tcp", FreeAddress(tb))
+	if err != nil {
+		tb.Fatal(err)
+	}
+
+	p := &Proxy{Address: listener.Addr().String(), target: target, thawed: make(chan struct{})}
+	close(p.thawed)
+	p.SetRoundTrip(roundTrip)
+
+	ctx, cancel := context.WithCancel(context.Background())
+	p.goroutines.Go(func() { p.accept(ctx, listener) })
+	tb.Cleanup(func() {
+		cancel()
+		listener.Close() //nolint:errcheck // the test is over
+		p.goroutines.Wait()
+	})
+	return p
+}
+
+// SetRoundTrip changes the delay of the bytes that arrive from now on.
+func (p *Proxy) SetRoundTrip(d time.Duration) { p.roundTrip.Store(int64(d)) }
+
+// Connections returns the number of connections that were accepted so far.
+func (p *Proxy) Connections() int { return int(p.connections.Load()) }
+
+// Freeze holds back all bytes until thaw is called, as a suspended process does. Connections stay
+// open, and new connections are accepted. thaw may be called more than once.
+func (p *Proxy) Freeze() (thaw func()) {
+	thawed := make(chan struct{})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.thawed = thawed
+	return sync.OnceFunc(func() { close(thawed) })
+}
+
+func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
+	for {
+		client, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		p.connections.Add(1)
+		p.goroutines.Go(func() { p.serve(ctx, client) })
+	}
+}
+
+// serve forwards both directions of a connection until one of them ends.
+func (p *Proxy) serve(ctx context.Context, client net.Conn) {
+	defer client.Close() //nolint:errcheck // nothing is buffered
+	server, err := new(net.Dialer).DialContext(ctx, "tcp", p.target)
+	if err != nil {
+		return
+	}
+	defer server.Close() //nolint:errcheck // nothing is buffered
+
+	ctx, end := context.WithCancel(ctx)
+	defer end()
+	for _, ends := range [][2]net.Conn{{client, server}, {server, client}} {
+		chunks := make(chan chunk, maxChunks)
+		p.goroutines.Go(func() { p.read(ctx, ends[0], chunks) })
+		p.goroutines.Go(func() {
+			defer end()
+			p.write(ctx, ends[1], chunks)
+		})
+	}
+	<-ctx.Done()
+}
+
+// chunk is the result of one read.
+type chunk struct {
+	data []byte
+	due  time.Time
+}
+
+func (p *Proxy) read(ctx context.Context, from net.Conn, chunks chan<- chunk) {
+	defer close(chunks)
+	buffer := make([]byte, chunkBytes)
+	for {
+		n, err := from.Read(buffer)
+		if err != nil {
+			return
+		}
+
+		due := time.Now().Add(time.Duration(p.roundTrip.Load()) / 2)
+		select {
+		case chunks <- chunk{bytes.Clone(buffer[:n]), due}:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (p *Proxy) write(ctx context.Context, to net.Conn, chunks <-chan chunk) {
+	for c := range chunks {
+		if pause.For(ctx, time.Until(c.due)) != nil || !p.waitUntilThawed(ctx) {
+			return
+		}
+		if _, err := to.Write(c.data); err != nil {
+			return
+		}
+	}
+}
+
+// waitUntilThawed returns false if the context ends first.
+func (p *Proxy) waitUntilThawed(ctx context.Context) bool {
+	p.mu.Lock()
+	thawed := p.thawed
+	p.mu.Unlock()
+
+	select {
+	case <-thawed:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
