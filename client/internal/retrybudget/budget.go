@@ -1,0 +1,57 @@
+// Package retrybudget limits the retries of a client while they don't help.
+package retrybudget
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A failed retry costs as much as successes requests earn, or as passes in refillInterval. Retries
+// stop at a debt of maxFailures failed retries.
+const (
+	successes      = 10
+	refillInterval = 100 * time.Millisecond
+	maxFailures    = 100
+
+	maxDebt = maxFailures * successes
+)
+
+// Budget is a token bucket for retries. Only a retry that fails is charged. So any number of
+// requests can fail over from one server to another at once, but overloaded servers get about a
+// tenth more requests than they answer, and not a multiple.
+//
+// The zero value is a full budget. It is safe for concurrent use.
+type Budget struct {
+	debt atomic.Int64 // in successful requests
+
+	mu         sync.Mutex
+	refilledAt time.Time
+}
+
+// Succeeded notes a successful request. With a full budget it writes nothing.
+func (b *Budget) Succeeded() {
+	if debt := b.debt.Load(); debt > 0 {
+		b.debt.CompareAndSwap(debt, debt-1) // a lost update only delays the refill
+	}
+}
+
+// Failed notes a failed attempt, counted from 1, and reports whether a retry is within the budget.
+func (b *Budget) Failed(attempt int) (mayRetry bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	now := time.Now()
+	debt := b.debt.Load()
+	if refills := now.Sub(b.refilledAt) / refillInterval; refills > 0 {
+		debt = max(debt-int64(refills)*successes, 0)
+		b.refilledAt = now
+	}
+
+	// Retries that were admitted together may overdraw the budget, up to its size.
+	if attempt > 1 {
+		debt = min(debt+successes, 2*maxDebt)
+	}
+	b.debt.Store(debt)
+	return debt < maxDebt
+}

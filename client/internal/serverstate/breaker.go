@@ -1,0 +1,89 @@
+package serverstate
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// A server, or a proxy in front of it, may answer probes and still hang in each check. So the
+// circuit breaker opens after breakerCount timeouts in a row, over breakerSilence at least.
+const (
+	breakerCount   = 3
+	breakerSilence = 500 * time.Millisecond // a shorter pause of a server denies nobody afterwards
+	// trialInterval is the time between two checks that an open breaker admits.
+	trialInterval = time.Second
+	// breakerExpiry is the time without a timeout after which a breaker is half-open. A Stalled
+	// server gets no trial while other servers answer, and would otherwise stay Stalled.
+	breakerExpiry = 10 * time.Second
+	// answerResolution is the lag of breaker.answeredAt, so that most answers write nothing.
+	answerResolution = 10 * time.Millisecond
+)
+
+// breaker is the part of a Machine that leads to Stalled. The machine's lock guards the fields that
+// aren't atomic.
+type breaker struct {
+	timeouts   atomic.Int64 // number of checks in a row that timed out
+	answeredAt atomic.Int64 // time of the last answer, in nanoseconds of Unix time
+
+	firstBegan  time.Time // start of the first check that timed out
+	lastTimeout time.Time
+	lastLimit   time.Duration // time limit of the last check that timed out
+	openedAt    time.Time     // zero while the breaker is closed
+	nextTrial   time.Time
+}
+
+func (b *breaker) isOpen(now time.Time) bool {
+	return !b.openedAt.IsZero() && now.Sub(b.lastTimeout) < breakerExpiry
+}
+
+func (b *breaker) close() {
+	b.timeouts.Store(0)
+	b.openedAt = time.Time{}
+}
+
+// noteAnswer reports whether there are timeouts to forget. It needs no lock.
+func (b *breaker) noteAnswer(now time.Time) bool {
+	lag := time.Duration(now.UnixNano() - b.answeredAt.Load())
+	if lag.Abs() > answerResolution {
+		b.answeredAt.Store(now.UnixNano())
+	}
+	return b.timeouts.Load() > 0
+}
+
+// noteTimeout counts a check that timed out, and opens the breaker after too many.
+func (b *breaker) noteTimeout(now, began time.Time, limit time.Duration) {
+	if b.answeredAt.Load() > began.UnixNano() {
+		return // the server has answered another check meanwhile
+	}
+
+	count := b.timeouts.Add(1)
+	if count == 1 {
+		b.firstBegan = began
+	}
+	b.lastTimeout = now
+	b.lastLimit = limit
+
+	hangs := count >= breakerCount && now.Sub(b.firstBegan) >= breakerSilence
+	switch {
+	case b.openedAt.IsZero() && hangs:
+		b.openedAt = now
+		b.nextTrial = now.Add(trialInterval)
+	case began.After(b.openedAt):
+		// A trial has failed. Checks from before the opening don't delay the next trial.
+		b.nextTrial = now.Add(trialInterval)
+	}
+}
+
+// admitTrial reports whether an open breaker admits a check with a time limit.
+func (b *breaker) admitTrial(now time.Time, limit time.Duration) bool {
+	// A check with much more time than the unanswered checks may still get an answer.
+	if limit > 2*b.lastLimit {
+		return true
+	}
+
+	if now.Before(b.nextTrial) {
+		return false
+	}
+	b.nextTrial = now.Add(trialInterval)
+	return true
+}

@@ -1,0 +1,289 @@
+// Package serverstate answers one question for each server of a client: is it usable? A [Machine]
+// turns events, such as a failed dial or an unanswered probe, into a [State]. A [Set] combines the
+// machines of a client. The package has no timers, goroutines or I/O.
+//
+//	Down ◀──▶ Connecting ──▶ Unready
+//	               │            ▲
+//	               ▼            ▼
+//	    Slow ◀──▶ Healthy ◀─────┴─▶ Suspect ──▶ Silent
+//	               ▲   ▲                          │
+//	    Stalled ◀──┘   └────────── any byte ──────┘
+//
+// A lost connection leads from any state to Connecting.
+package serverstate
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// State is the condition of a server. A lower state is better.
+type State uint8
+
+const (
+	// Healthy means that the server is ready and responds.
+	Healthy State = iota
+	// Slow means that a recent call took too long. Other servers are preferred for a while.
+	Slow
+	// Suspect means that a probe is overdue.
+	Suspect
+	// Stalled means that the server answers probes, but no checks: its circuit breaker is open.
+	Stalled
+	// Silent means that the connection is open, but nothing arrives. The server may be frozen,
+	// partitioned or overloaded.
+	Silent
+	// Unready means that the server reports that it can't answer, or belongs to another cluster.
+	Unready
+	// Connecting means that a dial or the first health check is in progress.
+	Connecting
+	// Down means that the last dial has failed.
+	Down
+)
+
+// String returns the name of the state.
+func (s State) String() string {
+	return [...]string{
+		"healthy", "slow", "suspect", "stalled", "silent", "unready", "connecting", "down",
+	}[s]
+}
+
+// IsRoutable reports whether calls may be sent to the server.
+func (s State) IsRoutable() bool { return s <= Stalled }
+
+// IsResponsive reports whether the server is worth leaving another server for.
+func (s State) IsResponsive() bool { return s <= Slow }
+
+const (
+	// Tick is the resolution of failure detection.
+	Tick = 100 * time.Millisecond
+	// SlowPenalty is how long a server stays Slow.
+	SlowPenalty = 2 * time.Second
+
+	// minSilence is the shortest time without a byte after which a server is Silent.
+	minSilence = 5 * Tick
+	// maxRTT limits the allowance for distance, because a measurement may have included a pause.
+	maxRTT = time.Second
+	// bulkFactor extends the tolerated silence during an import, a backup or a restore. These keep
+	// a server busy, and would lose all of their work.
+	bulkFactor = 5
+
+	// A Silent server that responds again was overloaded or paused. Each such false alarm doubles
+	// the tolerated silence, up to maxDoublings times, until falseAlarmMemory passes without one.
+	maxDoublings     = 4
+	falseAlarmMemory = 5 * time.Second
+
+	// unreadyGrace is how long an Unready server is worth retries, for example after its start.
+	unreadyGrace = time.Second
+	// silentGrace is how long a Silent server is worth waiting for.
+	silentGrace = 2 * time.Second
+)
+
+// Machine tracks the state of one server. It is safe for concurrent use.
+type Machine struct {
+	state   atomic.Uint32
+	rtt     atomic.Int64 // in nanoseconds
+	breaker breaker
+
+	mu        sync.Mutex
+	link      State // what gRPC reports: Healthy, Unready, Connecting or Down
+	silence   State // what probes show: Healthy, Suspect or Silent
+	slowUntil time.Time
+	enteredAt time.Time // of the current state
+
+	// unusableSince is zero while the server is routable. staleAt is the time of its last STALE,
+	// and provenAt the latest time at which its data can have been fresh then.
+	unusableSince, staleAt, provenAt time.Time
+
+	isRTTMeasured bool // otherwise rtt is the duration of the dial
+	falseAlarms   int
+	falseAlarmAt  time.Time
+
+	redialedAt time.Time // start of the running redial, or zero
+	nextRedial time.Time
+}
+
+// New returns the machine of a server that is Connecting. The outage is how long the client has
+// been without a usable server: an additional connection doesn't make that outage younger.
+func New(outage time.Duration) *Machine {
+	now := time.Now()
+	m := &Machine{link: Connecting, enteredAt: now, unusableSince: now.Add(-outage)}
+	m.state.Store(uint32(Connecting))
+	return m
+}
+
+// State returns the current state. For a Healthy server it takes no lock and reads no clock.
+func (m *Machine) State() State {
+	if s := State(m.state.Load()); s != Slow && s != Stalled {
+		return s
+	}
+	m.apply(func(time.Time) {}) // both states expire
+	return State(m.state.Load())
+}
+
+// apply runs an event under the lock, and makes the resulting transition.
+func (m *Machine) apply(event func(now time.Time)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	event(now)
+
+	next := m.next(now)
+	if next != State(m.state.Load()) {
+		m.enteredAt = now
+		m.state.Store(uint32(next))
+	}
+
+	switch {
+	case next.IsRoutable():
+		m.unusableSince = time.Time{}
+	case now.Sub(m.staleAt) < unreadyGrace && m.unusableSince.IsZero():
+		// A server that has just answered STALE has been cut off since its last proof.
+		m.unusableSince = m.provenAt
+	case m.unusableSince.IsZero():
+		m.unusableSince = now
+	}
+}
+
+// next returns the state that follows from the events so far.
+func (m *Machine) next(now time.Time) State {
+	switch {
+	case m.silence == Silent:
+		return Silent
+	case m.link != Healthy:
+		return m.link
+	case m.breaker.isOpen(now):
+		return Stalled
+	case m.silence == Suspect:
+		return Suspect
+	case now.Before(m.slowUntil):
+		return Slow
+	default:
+		return Healthy
+	}
+}
+
+// Connected notes a new connection, and how long the dial took. The server's health is unknown.
+func (m *Machine) Connected(took time.Duration) {
+	m.apply(func(time.Time) {
+		m.link = Connecting
+		m.rtt.Store(int64(took))
+		m.isRTTMeasured = false
+	})
+}
+
+// Disconnected notes that the connection has ended, or takes no new calls.
+func (m *Machine) Disconnected() {
+	m.apply(func(time.Time) {
+		m.link = Connecting
+		m.silence = Healthy
+	})
+}
+
+// DialFailed notes a failed dial. The server stays Down during the following dials.
+func (m *Machine) DialFailed() {
+	m.apply(func(time.Time) {
+		m.link = Down
+		m.redialedAt = time.Time{}
+	})
+}
+
+// Reported notes the result of gRPC's health check: Healthy, Unready, or Connecting while there is
+// no result. It closes the circuit breaker, because the server may have restarted.
+func (m *Machine) Reported(health State) {
+	m.apply(func(time.Time) {
+		m.link = health
+		m.breaker.close()
+		if health != Connecting {
+			m.redialedAt = time.Time{}
+		}
+	})
+}
+
+// Penalize makes the server Slow for SlowPenalty.
+func (m *Machine) Penalize() {
+	m.apply(func(now time.Time) { m.slowUntil = now.Add(SlowPenalty) })
+}
+
+// AnsweredStale notes that the server's data is older than the bound. The server becomes Unready a
+// moment later or earlier. Either way, it has been unusable since its last proof.
+func (m *Machine) AnsweredStale(bound time.Duration) {
+	m.apply(func(now time.Time) {
+		m.staleAt = now
+		m.provenAt = now.Add(-bound)
+		if m.provenAt.Before(m.unusableSince) {
+			m.unusableSince = m.provenAt
+		}
+	})
+}
+
+// Measured notes the duration of a health check. The minimum of a connection is kept, because load
+// only adds to the round-trip time.
+func (m *Machine) Measured(rtt time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.isRTTMeasured || rtt < m.RTT() {
+		m.rtt.Store(int64(rtt))
+	}
+	m.isRTTMeasured = true
+}
+
+// RTT returns the round-trip time to the server.
+func (m *Machine) RTT() time.Duration { return time.Duration(m.rtt.Load()) }
+
+// IsCertainlyNear reports whether no other server can be clearly nearer.
+func (m *Machine) IsCertainlyNear() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.isRTTMeasured && IsAsNear(m.RTT(), 0)
+}
+
+// ProbeDelay returns how long the server may owe a response before it is probed.
+func (m *Machine) ProbeDelay() time.Duration { return max(Tick, 2*min(m.RTT(), maxRTT)) }
+
+// Unresponsive notes that nothing has arrived since a probe was sent, for the given time. isBusy
+// reports whether the connection carries an import, a backup or a restore.
+func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
+	m.apply(func(now time.Time) {
+		if now.Sub(m.falseAlarmAt) > falseAlarmMemory {
+			m.falseAlarms = 0
+		}
+
+		overdue := m.ProbeDelay()
+		tolerated := max(minSilence-overdue, overdue+Tick) << m.falseAlarms
+		if isBusy {
+			tolerated *= bulkFactor
+		}
+
+		switch {
+		case since >= tolerated:
+			m.silence = Silent
+		case since >= overdue:
+			m.silence = max(m.silence, Suspect)
+		}
+	})
+}
+
+// Responded notes that bytes have arrived from the server.
+func (m *Machine) Responded() {
+	m.apply(func(now time.Time) {
+		if m.silence == Silent {
+			m.falseAlarms = min(m.falseAlarms+1, maxDoublings)
+			m.falseAlarmAt = now
+		}
+		m.silence = Healthy
+	})
+}
+
+// Answered notes the answer to a check, and closes the circuit breaker. An error of the server is
+// an answer too, and so is an answer whose caller has left. Most calls take no lock.
+func (m *Machine) Answered() {
+	if m.breaker.noteAnswer(time.Now()) {
+		m.apply(func(time.Time) { m.breaker.close() })
+	}
+}
+
+// TimedOut notes a check that got no answer within its time limit.
+func (m *Machine) TimedOut(began time.Time, limit time.Duration) {
+	m.apply(func(now time.Time) { m.breaker.noteTimeout(now, began, limit) })
+}
