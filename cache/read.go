@@ -173,6 +173,25 @@ func (c *Cache) fill(ctx context.Context, request FillRequest, k key) (entry, er
 	return filled, nil
 }
 
+// Add caches the result of a request that Options.Fill had given up, because its context ended. As
+// any record, it is used only at revisions at which it is exact. Add returns an error, and caches
+// nothing, for an invalid result, and consent.ErrNotReady if the request's epoch is over.
+func (c *Cache) Add(request FillRequest, result FillResult) error {
+	if err := c.checkFill(request.AtLeast, &result); err != nil {
+		return err
+	}
+
+	// The number of a tenant holds only within an epoch.
+	tenant := c.snapshot.Load().view.Tenants[request.Tenant]
+	if tenant == nil || tenant.Epoch != result.Revision.Epoch {
+		return consent.ErrNotReady
+	}
+
+	k := c.hasher.key(tenant.Number, request.Subject)
+	c.put(k, newEntry(k, result))
+	return nil
+}
+
 // checkFill returns an error unless a result has the requested revision, and fits into an entry.
 func (c *Cache) checkFill(atLeast consent.Revision, result *FillResult) error {
 	switch {
