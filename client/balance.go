@@ -1,12 +1,13 @@
 package client
 
 import (
+	"context"
+	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
+	"github.com/consentd/consentd/client/internal/serverstate"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/base"
 	"google.golang.org/grpc/balancer/roundrobin"
@@ -23,18 +24,6 @@ var _ = func() bool {
 	return true
 }()
 
-const (
-	// While no connection to a single address is ready, up to maxExtraConns further ones are
-	// opened: the first after extraConnDelay, and each later one after twice the previous delay.
-	// Right after a connection fell silent, the first delay is urgentConnDelay.
-	maxExtraConns   = 4
-	extraConnDelay  = 150 * time.Millisecond
-	urgentConnDelay = 50 * time.Millisecond
-
-	// silenceWindow is the time after which an earlier silent connection is forgotten.
-	silenceWindow = 5 * time.Second
-)
-
 type lbBuilder struct{}
 
 // Name returns the name that selects the policy in a service config.
@@ -42,10 +31,10 @@ func (lbBuilder) Name() string { return lbPolicyName }
 
 // Build returns a policy with one group.
 func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer.Balancer {
-	p := &lbPolicy{
-		ClientConn: cc, options: o, done: make(chan struct{}),
-		states: map[*replica]connectivity.State{},
-	}
+	p := &lbPolicy{ClientConn: cc, options: o}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.turn.Store(rand.Uint32())
+	p.servers.Store(&servers{connectivity: connectivity.Connecting, replaced: make(chan struct{})})
 	p.addresses.Store(new([]string))
 	p.cluster = newClusterPinner(p)
 
@@ -59,39 +48,36 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 	return p
 }
 
-// lbPolicy is a round robin over replicas that skips replicas with an unanswered probe.
-//
-// One address may lead to several replicas, like the address of a Kubernetes Service. Each
-// connection to such an address may end at a silent replica and block until it times out. So the
-// policy opens several connections shortly after one another, each in its own group, and keeps the
-// first that is ready.
+// lbPolicy routes calls by the states of the servers. gRPC's round robin only keeps the connections
+// open, in one group or, while no server is routable, in several: see hedge.
 type lbPolicy struct {
 	balancer.ClientConn // gRPC's
 	options             balancer.BuildOptions
 	client              *shared
-	replicas            atomic.Int64 // number of connected replicas
 	addresses           atomic.Pointer[[]string]
+	servers             atomic.Pointer[servers]
+	turn                atomic.Uint32 // of the picker
 	cluster             *clusterPinner
-	isUnready           atomic.Bool // whether outage.since is set
-	done                chan struct{}
+	ctx                 context.Context //nolint:containedctx // ends with Close
+	cancel              context.CancelFunc
 
 	callMu    sync.Mutex // held while a group is called, because gRPC requires serial calls
 	lastState balancer.ClientConnState
 
-	// mu guards the fields below and the groups' states. No group is called under it.
-	mu       sync.Mutex
-	groups   []*group
-	states   map[*replica]connectivity.State
-	silences int // number of connections in a row that were closed as silent
-	silentAt time.Time
-	racing   bool // whether openExtraConns runs
+	// mu guards the fields below and the groups' fields. No group is called under it.
+	mu        sync.Mutex
+	groups    []*group
+	isHedging bool // whether hedge runs
+	isHeld    bool // see batch
+}
 
-	// failingSince is since when calls fail, see tryReconnect. It is zero while they find a replica
-	// or wait for one.
-	failingSince  time.Time
-	round         *reconnectRound // the running round, or nil
-	failedRoundAt time.Time       // end of the last round if it reached no replica, else zero
-	outage        outage
+// servers is an immutable list of a policy's servers.
+type servers struct {
+	replicas     []*replica
+	states       serverstate.Set    // of the replicas
+	connected    int                // number of replicas with a connection
+	connectivity connectivity.State // as gRPC sees it: calls are sent, wait, or fail at once
+	replaced     chan struct{}      // closed when there is a newer list
 }
 
 // group is a round robin with its own connections.
@@ -99,17 +85,25 @@ type group struct {
 	balancer.ClientConn // the policy's
 	balancer            balancer.Balancer
 	policy              *lbPolicy
-	state               balancer.State
+	state               balancer.State // of the round robin
+	replicas            []*replica
 }
+
+// has reports whether the state of one of the group's servers meets a condition.
+func (g *group) has(condition func(serverstate.State) bool) bool {
+	return slices.ContainsFunc(g.replicas, func(r *replica) bool {
+		return condition(r.health.State())
+	})
+}
+
+func isSilent(s serverstate.State) bool { return s == serverstate.Silent }
 
 // addGroup adds a group, which connects as soon as the policy has addresses.
 func (p *lbPolicy) addGroup() {
 	p.callMu.Lock()
 	defer p.callMu.Unlock()
-	select {
-	case <-p.done:
+	if p.ctx.Err() != nil {
 		return
-	default:
 	}
 
 	g := &group{ClientConn: p.ClientConn, policy: p, state: connecting()}
@@ -188,191 +182,181 @@ func (p *lbPolicy) ExitIdle() {
 func (p *lbPolicy) Close() {
 	p.callMu.Lock()
 	defer p.callMu.Unlock()
-	close(p.done)
+	p.cancel()
 	p.cluster.timer.Stop()
 	_ = p.forEach(func(b balancer.Balancer) error { b.Close(); return nil })
-	p.isUnready.Store(false) // the next question of an idle connection creates another policy
 }
 
-// UpdateState stores the state of a group. The first group that is ready replaces all others.
+// UpdateState stores the state of a group's round robin.
 func (g *group) UpdateState(s balancer.State) {
 	p := g.policy
 	p.mu.Lock()
 	defer p.mu.Unlock()
-
 	g.state = s
-	if !slices.Contains(p.groups, g) {
-		return // another group has replaced this one
-	}
-	shown := p.bestState(g)
-
-	if len(p.groups) > 1 && s.ConnectivityState == connectivity.Ready {
-		p.keepOnly(g)
-	}
-	if shown.ConnectivityState == connectivity.Connecting && p.needsExtraConns() {
-		p.racing = true
-		go p.openExtraConns()
-	}
-
-	shown.Picker = &picker{Picker: shown.Picker, replicas: &p.replicas}
-	p.UpdateState(shown)
-
-	p.outage.observe(shown.ConnectivityState)
-	p.isUnready.Store(!p.outage.since.IsZero())
-	if p.client != nil {
-		p.client.breaker.timeouts.Store(0) // the next question may reach another server
-	}
-
-	if shown.ConnectivityState != connectivity.TransientFailure {
-		p.failingSince = time.Time{}
-		p.endRound(p.round, true)
-	} else if p.failingSince.IsZero() {
-		p.failingSince = time.Now()
-	}
+	p.publish()
 }
 
-// bestState returns the best state of all groups. Among equal states, the preferred group wins. The
-// caller holds the lock.
-func (p *lbPolicy) bestState(preferred *group) balancer.State {
-	worstFirst := []connectivity.State{
-		connectivity.TransientFailure, connectivity.Idle, connectivity.Connecting,
-		connectivity.Ready,
-	}
-	rank := func(s balancer.State) int { return slices.Index(worstFirst, s.ConnectivityState) }
-
-	best := preferred.state
-	for _, g := range p.groups {
-		if rank(g.state) > rank(best) {
-			best = g.state
-		}
-	}
-	return best
-}
-
-// keepOnly closes all other groups. That takes goroutines, because the caller holds the lock, under
-// which no group may be called.
-func (p *lbPolicy) keepOnly(kept *group) {
-	for _, g := range p.groups {
-		if g == kept {
-			continue
-		}
-		go func() {
-			p.callMu.Lock()
-			defer p.callMu.Unlock()
-			g.balancer.Close()
-		}()
-	}
-	p.groups = []*group{kept}
-}
-
-// needsExtraConns reports whether a policy that is connecting should open further connections. The
-// caller holds the lock.
-func (p *lbPolicy) needsExtraConns() bool {
-	switch {
-	case len(*p.addresses.Load()) != 1:
-		// Several addresses have a connection each already.
-		return false
-	case len(p.groups) != 1 || p.racing:
-		// Further connections exist, or are being opened.
-		return false
-	default:
-		// Repeated silence suggests an overload, to which new connections would add.
-		return p.recentSilences() < 2
-	}
-}
-
-// openExtraConns opens further connections to a single address until one is ready.
-func (p *lbPolicy) openExtraConns() {
-	delay := extraConnDelay
+// batch publishes the changes that f makes all at once. Otherwise a waiting stream would take the
+// first server that becomes routable, however distant. Calls of batch must not overlap.
+func (p *lbPolicy) batch(f func()) {
 	p.mu.Lock()
-	if time.Since(p.silentAt) < extraConnDelay {
-		delay = urgentConnDelay
-	}
+	p.isHeld = true
 	p.mu.Unlock()
 
-	for range maxExtraConns {
-		select {
-		case <-time.After(delay):
-		case <-p.done:
-			return
-		}
-		if !p.isConnecting() {
-			break
-		}
-		p.addGroup()
-		delay *= 2
-	}
+	f()
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.racing = false
+	p.isHeld = false
+	p.publish()
 }
 
-// recentSilences returns the number of connections in a row that fell silent. The caller holds the
-// lock. Several mean that the replicas or this machine are probably overloaded.
-func (p *lbPolicy) recentSilences() int {
-	if time.Since(p.silentAt) > silenceWindow {
-		p.silences = 0
+// publish acts on the current states of the servers. The caller holds the lock.
+func (p *lbPolicy) publish() {
+	if p.isHeld || p.ctx.Err() != nil || len(p.groups) == 0 {
+		return
 	}
-	return p.silences
-}
+	silent := p.silentReplicas()
+	p.dropHedges()
 
-// isConnecting reports whether a connection is being made while none is ready.
-func (p *lbPolicy) isConnecting() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	connecting := false
+	next := &servers{replaced: make(chan struct{})}
+	var routable []*replica
 	for _, g := range p.groups {
-		switch g.state.ConnectivityState {
-		case connectivity.Ready:
-			return false
-		case connectivity.Connecting:
-			connecting = true
+		for _, r := range g.replicas {
+			state := r.health.State()
+			r.published.Store(uint32(state))
+			next.add(r)
+			if state.IsRoutable() {
+				routable = append(routable, r)
+			}
 		}
 	}
-	return connecting
+
+	shown := p.waitingState()
+	if len(routable) > 0 {
+		shown.ConnectivityState = connectivity.Ready
+		shown.Picker = &picker{replicas: routable, turn: &p.turn}
+		next.states.EndOutage()
+	}
+	next.connectivity = shown.ConnectivityState
+	p.UpdateState(shown)
+	close(p.servers.Swap(next).replaced)
+
+	// Calls on a Silent server are retried elsewhere. Without another server they keep waiting,
+	// until new connections have failed too.
+	hasAlternative := next.states.Any(serverstate.State.IsResponsive)
+	if hasAlternative || next.connectivity == connectivity.TransientFailure {
+		for _, r := range silent {
+			r.abortCalls(hasAlternative)
+		}
+	}
+
+	if next.connectivity == connectivity.Connecting {
+		p.startHedging(len(silent) > 0)
+	}
 }
 
-// NewSubConn returns a connection to a replica that supports probes.
+func (s *servers) add(r *replica) {
+	s.replicas = append(s.replicas, r)
+	s.states = append(s.states, r.health)
+	if r.monitor.Load() != nil {
+		s.connected++
+	}
+}
+
+// silentReplicas returns the Silent servers of all groups. The caller holds the lock.
+func (p *lbPolicy) silentReplicas() (silent []*replica) {
+	for _, g := range p.groups {
+		for _, r := range g.replicas {
+			if isSilent(r.health.State()) {
+				silent = append(silent, r)
+			}
+		}
+	}
+	return silent
+}
+
+// waitingState returns the state for gRPC while no server is routable. Calls wait while a group
+// connects, and otherwise fail with the error of a group. The caller holds the lock.
+func (p *lbPolicy) waitingState() balancer.State {
+	shown := connecting()
+	for _, g := range p.groups {
+		switch {
+		case g.has(isSilent):
+			// The round robin takes the server as ready. The hedged connections decide.
+		case g.state.ConnectivityState == connectivity.TransientFailure:
+			shown = g.state
+		default:
+			return connecting()
+		}
+	}
+	return shown
+}
+
+// probeAll probes all connected servers.
+func (p *lbPolicy) probeAll() {
+	for _, r := range p.servers.Load().replicas {
+		if m := r.monitor.Load(); m != nil {
+			m.probeNow()
+		}
+	}
+}
+
+// beginRedial reports whether the caller should end the backoff of all connections.
+func (p *lbPolicy) beginRedial() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.servers.Load().states.BeginRedial()
+}
+
+// NewSubConn returns the connection to a server, with a state machine.
 func (g *group) NewSubConn(
 	addresses []resolver.Address, o balancer.NewSubConnOptions,
 ) (balancer.SubConn, error) {
-	r := &replica{group: g, address: addresses[0].Addr}
-	if f := fallbackOf(addresses[0].Attributes); f != nil {
+	p := g.policy
+	address := addresses[0]
+	r := &replica{
+		group: g, address: address.Addr, inFlight: map[*trackedCall]struct{}{},
+		health: serverstate.New(p.servers.Load().states.Outage()),
+	}
+	if f := fallbackOf(address.Attributes); f != nil {
 		r.order = f.order
 	}
+	address.Attributes = address.Attributes.WithValue(replicaKey{}, r)
 
 	listener := o.StateListener
 	o.StateListener = func(s balancer.SubConnState) {
-		g.policy.onStateChange(r, s.ConnectivityState)
+		p.onConnectivity(r, s.ConnectivityState)
 		listener(s)
 	}
 
 	var err error
 	//nolint:staticcheck // it is deprecated for several addresses
-	r.SubConn, err = g.ClientConn.NewSubConn(addresses, o)
-	return r, err
-}
-
-// RegisterHealthListener passes the replica's health through the clusterPinner.
-func (r *replica) RegisterHealthListener(listener func(balancer.SubConnState)) {
-	r.SubConn.RegisterHealthListener(func(s balancer.SubConnState) {
-		r.logIfHTTPPort(s.ConnectionError)
-		r.group.policy.cluster.update(r, s, listener)
-	})
-}
-
-// logIfHTTPPort logs that the replica's address has the HTTP API, if an error of its health check
-// says so. Calls return that error only if there is no other address.
-func (r *replica) logIfHTTPPort(err error) {
-	p := r.group.policy
-	isHTTPPort := err != nil && strings.Contains(err.Error(), httpPort)
-	if !isHTTPPort || len(*p.addresses.Load()) == 1 {
-		return
+	if r.SubConn, err = g.ClientConn.NewSubConn([]resolver.Address{address}, o); err != nil {
+		return nil, err
 	}
 
-	if p.client != nil && p.client.mistakeLimiter.Allow(httpPort+r.address) {
-		p.client.mistakeLog().Warn("wrong address", "address", r.address, "error", errHTTPPort)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g.replicas = append(g.replicas, r)
+	return r, nil
+}
+
+// onConnectivity acts on the state of a server's connection.
+func (p *lbPolicy) onConnectivity(r *replica, s connectivity.State) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	r.onConnectivity(s)
+	if s == connectivity.Shutdown {
+		g := r.group
+		g.replicas = slices.DeleteFunc(g.replicas, func(other *replica) bool { return other == r })
+	}
+	p.publish()
+
+	// The replica may have been the last one of the client's cluster.
+	if s != connectivity.Ready && s != connectivity.Connecting {
+		go p.cluster.recheck()
 	}
 }
 
@@ -380,52 +364,15 @@ func (r *replica) logIfHTTPPort(err error) {
 func (p *lbPolicy) connected() (ready map[*replica]bool, failed int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	ready = map[*replica]bool{}
-	for r, s := range p.states {
-		ready[r] = s == connectivity.Ready
-		if s == connectivity.TransientFailure {
-			failed++
+	for _, g := range p.groups {
+		for _, r := range g.replicas {
+			ready[r] = r.monitor.Load() != nil
+			if r.health.State() == serverstate.Down {
+				failed++
+			}
 		}
 	}
 	return ready, failed
-}
-
-// onStateChange stores the state of a replica.
-func (p *lbPolicy) onStateChange(r *replica, s connectivity.State) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	p.states[r] = s
-	switch s {
-	case connectivity.Connecting:
-		r.dialedAt = time.Now()
-	case connectivity.Ready:
-		r.outdatedUntil.Store(0) // the replica may have restarted with a newer version
-		if time.Since(r.dialedAt) > minProbeTick {
-			go r.measureLatency()
-		}
-	case connectivity.Shutdown:
-		delete(p.states, r)
-	}
-
-	// The replica may have been the last one of the client's cluster.
-	if s != connectivity.Ready && s != connectivity.Connecting {
-		go p.cluster.recheck()
-	}
-
-	// A round fails with its last attempt.
-	if p.round != nil && (s == connectivity.TransientFailure || s == connectivity.Shutdown) {
-		delete(p.round.pending, r)
-		if len(p.round.pending) == 0 {
-			p.endRound(p.round, false)
-		}
-	}
-
-	connected := int64(0)
-	for _, s := range p.states {
-		if s == connectivity.Ready {
-			connected++
-		}
-	}
-	p.replicas.Store(connected)
 }

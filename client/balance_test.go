@@ -132,7 +132,7 @@ func TestUnreadyReplicas(t *testing.T) {
 					t.Errorf("a replica was ready soon: %v", err)
 				}
 				n.setReady(t, false)
-				time.Sleep(2 * unreadyTimeout)
+				time.Sleep(2 * time.Second)
 				for range 3 {
 					wantImmediately(t, "long unready", check, c, ErrUnreachable)
 					time.Sleep(100 * time.Millisecond)

@@ -205,7 +205,7 @@ func (c *Client) checkRemote(
 	began := time.Now()
 	callerDeadline, _ := ctx.Deadline()
 	limit := cmp.Or(deadline, callerDeadline).Sub(began)
-	if !c.breaker.admit(began, limit) {
+	if !c.servers().states.AdmitsCheck(limit) {
 		return reply{}, errBreakerOpen
 	}
 
@@ -225,9 +225,13 @@ func (c *Client) checkRemote(
 		return err
 	})
 
-	// A question with a consistency may wait for the leader, so the breaker ignores its error.
-	if err == nil || q.Consistency == (consent.Consistency{}) {
-		c.breaker.note(err, began, limit)
+	// A stream notes its own answers. A question with a consistency may wait for the leader, so the
+	// circuit breaker ignores its error.
+	switch {
+	case err == nil:
+		routeOf(ctx).replica().noteAnswer()
+	case q.Consistency == consent.Consistency{}:
+		c.noteCheck(c.lastServer(ctx, stream), err, began, limit)
 	}
 	return r, err
 }

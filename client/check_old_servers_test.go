@@ -111,7 +111,7 @@ func TestNewerReplicaIsFoundUnderLoad(t *testing.T) {
 	c, replicas := dialMemory(t, eachReplica)
 	replicas[2].considers.Store(true)
 	awaitNil(t, func() error {
-		if n := c.lbPolicy.Load().replicas.Load(); n < 3 {
+		if n := c.servers().connected; n < 3 {
 			return fmt.Errorf("%d replicas are connected", n)
 		}
 		return nil

@@ -225,6 +225,7 @@ func (s *checkStream) nextMessage() bool {
 
 // deliver hands the answers of a message to their calls.
 func (s *checkStream) deliver() {
+	s.replica.noteAnswer()
 	s.completed = s.completed[:0]
 	s.mu.Lock()
 	s.received++
@@ -437,6 +438,7 @@ func (s *checkStream) watchSilence() {
 	silence.running = true
 	silence.received = s.received
 	silence.ticks = 0
+	s.replica.expectResponse()
 
 	if silence.timer == nil {
 		silence.timer = time.AfterFunc(silenceTick, s.onSilenceTick)
@@ -445,8 +447,8 @@ func (s *checkStream) watchSilence() {
 	}
 }
 
-// onSilenceTick probes the replica of a silent stream, and ends a stream that is silent for too
-// long.
+// onSilenceTick keeps failure detection running while questions are unanswered. It ends a stream
+// that is silent for too long, although its connection isn't.
 func (s *checkStream) onSilenceTick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -462,11 +464,8 @@ func (s *checkStream) onSilenceTick() {
 		s.pool.silentStreams.Store(0)
 	}
 
-	// The first tick may come right after an answer.
 	silence.ticks++
-	if silence.ticks > 1 {
-		s.replica.probeAll()
-	}
+	s.replica.expectResponse()
 
 	silent := time.Duration(silence.ticks) * silenceTick
 	bound := max(cmp.Or(time.Duration(s.pool.bound.Load()), defaultBound), time.Second/4)

@@ -11,14 +11,18 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/client/internal/nearcache"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
 
 const (
-	// After streamLifetime, the next stream is opened, at the next replica.
+	// After streamLifetime, the next stream is opened, at any of the best replicas.
 	streamLifetime = time.Minute
+	// placementInterval is the time between two checks whether a better server has become usable.
+	placementInterval = time.Second / 2
 	// After a server has refused a stream, no stream is tried for streamRetryDelay.
 	streamRetryDelay = 10 * time.Second
 	// minDrainInterval is the minimum time between two streams that are drained because their
@@ -32,7 +36,7 @@ const (
 var errNoStream = errors.New("no stream accepts the call")
 
 // streamPool holds the current checkStream. When it ends, drains or reaches its lifetime, the next
-// call opens another one, at the next ready replica.
+// call opens another one.
 type streamPool struct {
 	client        consentv1.PermissionServiceClient
 	ctx           context.Context //nolint:containedctx // the parent of all streams
@@ -162,17 +166,7 @@ func (p *streamPool) run(o *streamOpening) {
 	_ = stream.Context()
 	s := &checkStream{stream: stream, cancel: cancel, pool: p, replica: routeOf(ctx).last.Load()}
 
-	// The jitter keeps clients that started together from changing their streams together.
-	lifetime := streamLifetime + rand.N(streamLifetime/4)
-	if s.replica != nil && s.replica.order > 0 {
-		lifetime = fallbackLifetime
-	}
-	age := time.AfterFunc(lifetime, func() {
-		routeOf(ctx).last.Store(nil) // the next stream may be at the same replica
-		p.current.CompareAndSwap(s, nil)
-		s.drain()
-	})
-	defer age.Stop()
+	p.goroutines.Go(func() { p.expire(ctx, s) })
 
 	p.publish(o, s, nil)
 	for {
@@ -185,6 +179,31 @@ func (p *streamPool) run(o *streamOpening) {
 	err = p.endError(err)
 	p.current.CompareAndSwap(s, nil)
 	s.end(err)
+}
+
+// expire drains a stream at the end of its lifetime, or once it is misplaced: at a fallback or a
+// distant replica while a better server is Healthy. It returns early if the context ends.
+func (p *streamPool) expire(ctx context.Context, s *checkStream) {
+	// The jitter keeps clients that started together from changing their streams together.
+	end := time.Now().Add(streamLifetime + rand.N(streamLifetime/4))
+	route := routeOf(ctx)
+
+	// A server that renews its connection is absent for a moment, so one check isn't enough.
+	for misplaced := 0; misplaced < 2 && time.Now().Before(end); {
+		if pause.For(ctx, placementInterval) != nil {
+			return
+		}
+		misplaced++
+		if route.placement() != nearcache.Misplaced {
+			misplaced = 0
+		}
+	}
+
+	if p.current.Load() == s {
+		route.last.Store(nil) // the next stream may be at the same replica
+	}
+	p.current.CompareAndSwap(s, nil)
+	s.drain()
 }
 
 // leave ends a stream once its calls are over, and avoids its replica. It does nothing for nil.

@@ -19,6 +19,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/client/internal/nearcache"
+	"github.com/consentd/consentd/client/internal/retrybudget"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -50,7 +51,7 @@ type shared struct {
 	batchThrottle  throttle
 	mistakeLimiter *logs.Limiter
 	unanswered     unanswered
-	breaker        breaker
+	retries        retrybudget.Budget // of questions
 	comparisons    comparisons
 	closeOnce      sync.Once
 }

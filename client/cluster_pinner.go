@@ -124,7 +124,7 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 
 		select {
 		case <-time.After(clusterRetry):
-		case <-p.policy.done:
+		case <-p.policy.ctx.Done():
 			return
 		}
 	}
@@ -134,6 +134,7 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 func (p *clusterPinner) accept(r *replica, id *identity, answer clusterAnswer) {
 	id.answered = true
 	id.clusterAnswer = answer
+	r.isSidecar.Store(answer.instance != "" && answer.node == "")
 	p.startedAt = cmp.Or(p.startedAt, time.Now())
 
 	// A late answer may overrule the first choice, but only at this moment.
@@ -143,14 +144,19 @@ func (p *clusterPinner) accept(r *replica, id *identity, answer clusterAnswer) {
 	id.isLate = false
 }
 
-// askCluster makes a health check, whose headers name the replica's cluster.
+// askCluster makes a health check, whose headers name the replica's cluster. It also measures the
+// round-trip time, which the picker needs before the first call.
 func (r *replica) askCluster() (clusterAnswer, error) {
 	calls, release := r.calls()
 	defer release()
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
 
+	began := time.Now()
 	check, err := checkHealth(ctx, calls)
+	if err == nil || status.Code(err) == codes.Unimplemented {
+		r.health.Measured(time.Since(began))
+	}
 	if status.Code(err) == codes.Unimplemented {
 		return clusterAnswer{}, nil // a server without health checks can't name its cluster
 	}
@@ -165,7 +171,7 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 	get := func(name string) string { return strings.Join(header.Get(name), "") }
 	bound, _ := time.ParseDuration(get(apierrors.BoundHeader)) // 0 without the header
 	return clusterAnswer{
-		cluster: get(apierrors.ClusterHeader), bound: bound, conn: connOf(check.Context()),
+		cluster: get(apierrors.ClusterHeader), bound: bound, conn: r.conn.Load(),
 		node: get(apierrors.NodeHeader), instance: get(apierrors.InstanceHeader),
 	}, err
 }
@@ -206,7 +212,7 @@ func (p *clusterPinner) choose() {
 		}
 	}
 
-	p.reportStates()
+	p.policy.batch(p.reportStates)
 }
 
 // observeChosen notes whether a connected replica serves the chosen cluster.

@@ -43,6 +43,8 @@ const (
 	maxDialBackoff      = time.Second
 	maxLocalDialBackoff = 250 * time.Millisecond
 	connectTimeout      = 2 * time.Second
+	// dialJitter spreads the handshakes of a fleet over a whole backoff after a replica's restart.
+	dialJitter = 0.5
 )
 
 // serviceConfig balances calls over all replicas that report themselves as ready. A replica that is
@@ -64,14 +66,14 @@ type ConnOptions struct {
 
 // Connect returns a connection to one or several replicas. The target is "host:port" or
 // "dns:///host:port" for all addresses of a name, "unix:///path" for a socket, or a comma-separated
-// list of these. Calls are balanced over the replicas that report themselves as ready, and calls
-// that no replica has processed yet are sent to another one. Connect returns at once, with
+// list of these. Calls are balanced over the nearest replicas that report themselves as ready, and
+// calls that no replica has processed yet are sent to another one. Connect returns at once, with
 // ErrTarget, ErrPlaintext or ErrTokenPlaintext for an invalid target. The first call opens the
 // connections, and broken ones are opened again.
 //
 // A name is resolved again a second after a connection has failed, and every 30 seconds while all
-// connections are up. The connection of a replica that stops responding is closed, and its calls
-// fail with codes.Unavailable.
+// connections are up. A replica that stops responding is avoided. Its calls fail with
+// codes.Unavailable as soon as another replica responds, or new connections have failed too.
 func Connect(to string, o ConnOptions) (*grpc.ClientConn, error) {
 	return connect(to, o, &shared{mistakeLimiter: logs.NewLimiter(mistakeInterval, time.Now)})
 }
@@ -111,8 +113,8 @@ func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(transport),
-		grpc.WithChainUnaryInterceptor(probeUnary),
-		grpc.WithChainStreamInterceptor(probeStream),
+		grpc.WithChainUnaryInterceptor(trackUnary),
+		grpc.WithChainStreamInterceptor(trackStream),
 		grpc.WithDefaultServiceConfig(serviceConfig),
 		grpc.WithDisableServiceConfig(), // DNS could provide another policy
 		grpc.WithResolvers(listBuilder{t, o.fallbacks}, dnsBuilder{net.DefaultResolver.LookupHost}),
@@ -125,7 +127,8 @@ func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 		}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
-				BaseDelay: minDialBackoff, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestBackoff,
+				BaseDelay: minDialBackoff, Multiplier: 1.6, Jitter: dialJitter,
+				MaxDelay: longestBackoff,
 			},
 			MinConnectTimeout: connectTimeout,
 		}),

@@ -113,7 +113,8 @@ func (c trackedCredentials) ClientHandshake(
 	ctx context.Context, authority string, raw net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
 	// A fallback has credentials of its own.
-	fallback := fallbackOf(credentials.ClientHandshakeInfoFromContext(ctx).Attributes)
+	attributes := credentials.ClientHandshakeInfoFromContext(ctx).Attributes
+	fallback := fallbackOf(attributes)
 	if fallback != nil {
 		c = fallback.transport
 	}
@@ -128,7 +129,12 @@ func (c trackedCredentials) ClientHandshake(
 	if fallback != nil {
 		info = fallbackAuth{info, fallback}
 	}
-	return &trackedConn{Conn: conn, startedAt: time.Now()}, info, nil
+
+	tracked := &trackedConn{Conn: conn}
+	if r, found := attributes.Value(replicaKey{}).(*replica); found {
+		r.conn.Store(tracked)
+	}
+	return tracked, info, nil
 }
 
 // transportFor returns the credentials for the handshake on a new connection.

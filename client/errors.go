@@ -125,8 +125,7 @@ func itemError(s *statuspb.Status) error {
 	return statusError(status.FromProto(s))
 }
 
-// errSilentConn is the ErrUnreachable of a call whose connection was closed because the replica was
-// silent.
+// errSilentConn is the ErrUnreachable of a call that was aborted because the replica was silent.
 var errSilentConn = fmt.Errorf("%w", ErrUnreachable)
 
 // largerThanMax is part of gRPC's message for an oversized message. Its status code is also used

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/bits"
 	"reflect"
-	"time"
 
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/credentials"
@@ -88,10 +87,6 @@ func (t serverTokens) GetRequestMetadata(
 	}
 	return token.GetRequestMetadata(ctx, uri...)
 }
-
-// fallbackLifetime is the lifetime of a check stream at a fallback. Then the first target is tried
-// again.
-const fallbackLifetime = time.Second
 
 // errHalfTime is returned for the first attempt of a question if half of its time is over, and a
 // fallback may answer in the other half.

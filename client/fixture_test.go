@@ -75,7 +75,17 @@ func (s *faultyState) View(ctx context.Context, c consent.Consistency) (consent.
 // newFixture returns a fixture with a node of its own.
 func newFixture(tb testing.TB, servers int, change ...func(*server.Options)) *fixture {
 	tb.Helper()
-	node, err := openNode()
+	r := &fixture{node: openNodeWith(tb, cluster.Options{})}
+	r.fill(tb)
+	r.serveAll(tb, servers, change...)
+	return r
+}
+
+// openNodeWith returns an in-memory node that is closed at the end of the test.
+func openNodeWith(tb testing.TB, o cluster.Options) *cluster.Node {
+	tb.Helper()
+	o.InMemory = true
+	node, err := cluster.Open(context.Background(), o)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -84,10 +94,7 @@ func newFixture(tb testing.TB, servers int, change ...func(*server.Options)) *fi
 			tb.Error(err)
 		}
 	})
-	r := &fixture{node: node}
-	r.fill(tb)
-	r.serveAll(tb, servers, change...)
-	return r
+	return node
 }
 
 // sharedNode is the node of all readOnlyFixtures, because a start takes longer than most tests.

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/pause"
+	"google.golang.org/grpc/connectivity"
 )
 
 // Retry makes a call until it succeeds, or fails with a permanent error. It is for calls that may
@@ -76,6 +77,7 @@ func (c *Client) query(
 
 		switch {
 		case err == nil:
+			c.retries.Succeeded()
 			c.near.catchUp(ctx, c.maxAge()/8)
 			return nil
 		case c.streams.ctx.Err() != nil:
@@ -84,7 +86,7 @@ func (c *Client) query(
 			// The caller didn't ask for the revision, so the end of its epoch is no error.
 			required, own = c.forgetEpoch(required.AtLeast, asked)
 			continue
-		case errors.Is(err, ErrUnreachable) && !c.tryReconnect(ctx, deadline):
+		case errors.Is(err, ErrUnreachable) && !c.awaitRedial(ctx, deadline):
 			return err
 		}
 
@@ -95,6 +97,11 @@ func (c *Client) query(
 
 		delay, again := backoff.nextRead(err)
 		if !again || c.isRetryUseless(ctx, deadline, err, delay) {
+			return err
+		}
+
+		// While no server is routable, attempts fail in this process, and add to no server's load.
+		if c.servers().connectivity == connectivity.Ready && !c.retries.Failed(backoff.attempts) {
 			return err
 		}
 		if sleepUntil(ctx, deadline, delay) != nil {

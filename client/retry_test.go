@@ -179,3 +179,44 @@ func TestDeadlineKeepsTheCause(t *testing.T) {
 		}
 	})
 }
+
+// TestRetriesHaveABudget has all replicas refuse all checks, and then recover.
+func TestRetriesHaveABudget(t *testing.T) {
+	for reason, code := range map[string]codes.Code{
+		"OVERLOADED": codes.ResourceExhausted, "NOT_READY": codes.Unavailable,
+	} {
+		t.Run(reason, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, replicas := dialMemory(t, eachReplica, WithUnaryCalls())
+				for _, r := range replicas {
+					r.stale.Store(status.Convert(statusWithReason(t, code, reason)))
+				}
+
+				const checks = 2000
+				var callers sync.WaitGroup
+				for range checks {
+					callers.Go(func() { c.Allowed(t.Context(), anna, newsletter) })
+					time.Sleep(2 * time.Millisecond)
+				}
+				callers.Wait()
+				if calls := callCount(replicas); calls > checks*13/10 {
+					t.Errorf("%d calls for %d checks", calls, checks)
+				}
+
+				// A write isn't limited, because a lost opt-out is worse than load.
+				var attempts atomic.Int64
+				for _, r := range replicas {
+					r.write = func(context.Context, *consentv1.WriteEventsRequest) error {
+						if attempts.Add(1) > 4 {
+							return nil
+						}
+						return statusWithReason(t, code, reason)
+					}
+				}
+				if _, err := c.Write(t.Context(), withdrawal(anna)); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}

@@ -3,15 +3,23 @@ package client
 import (
 	"context"
 	"math"
+	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/client/internal/nearcache"
+	"github.com/consentd/consentd/client/internal/serverstate"
 	"google.golang.org/grpc/balancer"
 )
 
 // route stores the replica of a call's last attempt, which the next attempt avoids.
 type route struct {
 	last atomic.Pointer[replica]
+	// connection is the monitor that last had at that attempt.
+	connection atomic.Pointer[monitor]
+	// isTracked is set once a call was made on a connection from Connect.
+	isTracked atomic.Bool
 	// avoidsOutdated is set once a replica was too old for the call.
 	avoidsOutdated atomic.Bool
 	// refusedBy has a bit for the replica.order of each target that has refused the call.
@@ -40,63 +48,121 @@ func ensureRoute(ctx context.Context) (context.Context, *route) {
 	return ctx, routeOf(ctx)
 }
 
-// picker is a round robin that skips avoided replicas, the replica of the call's previous attempt,
-// targets that have refused the call, and fallbacks, if there are others.
+// replica returns the replica of the last attempt. It is nil without an attempt or a route.
+func (r *route) replica() *replica {
+	if r == nil {
+		return nil
+	}
+	return r.last.Load()
+}
+
+// picker chooses the server for a call: by state, then by the order of the targets, then by
+// round-trip time. Equal servers take turns.
 type picker struct {
-	balancer.Picker
-	replicas *atomic.Int64
+	replicas []*replica // routable when the picker was made; not empty
+	turn     *atomic.Uint32
 }
 
 // Pick returns the connection for a call, and stores its replica in the call's route.
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	call := routeOf(info.Ctx)
+	call, _ := info.Ctx.Value(callKey{}).(*trackedCall)
+	route := routeOf(info.Ctx)
 
-	// The round robin is asked until it offers a replica without a cost. It gets more tries than
-	// there are replicas, because other callers advance it meanwhile. A single replica gets two.
-	var best balancer.PickResult
-	var chosen *replica
-	var least int
-	for tries := 4 * p.replicas.Load(); ; tries-- {
-		result, err := p.Picker.Pick(info)
-		r, ok := result.SubConn.(*replica)
-		if err != nil || !ok {
-			return result, err
-		}
+	var space [8]*replica
+	best := p.appendBest(space[:0], route)
 
-		if cost := r.costFor(call); chosen == nil || cost < least {
-			best = result
-			chosen = r
-			least = cost
-		}
-		if least == 0 || tries <= 3 {
-			break
-		}
+	// A long-lived stream takes a random server. If the clients of a fleet took the next server,
+	// they would keep an uneven distribution.
+	turn := p.turn.Add(1)
+	if call != nil && call.kind.isLongLived() {
+		turn = rand.Uint32()
 	}
+	chosen := best[turn%uint32(len(best))] //nolint:gosec // few servers
 
-	if call != nil {
-		call.last.Store(chosen)
+	if route != nil {
+		route.last.Store(chosen)
+		route.connection.Store(chosen.monitor.Load())
 	}
-	best.SubConn = chosen.SubConn
-	return best, nil
+	if call == nil {
+		return balancer.PickResult{SubConn: chosen.SubConn}, nil
+	}
+	chosen.addCall(call)
+	done := func(balancer.DoneInfo) { chosen.removeCall(call) }
+	return balancer.PickResult{SubConn: chosen.SubConn, Done: done}, nil
 }
 
-// costFor ranks the replica for a call, whose route may be nil. The first target costs 0, and a
-// fallback its order. So a fallback is better than a replica that the call avoids.
+// appendBest appends the nearest of the servers with the lowest cost: at least one.
+func (p *picker) appendBest(best []*replica, call *route) []*replica {
+	least := math.MaxInt
+	for _, r := range p.replicas {
+		switch cost := r.costFor(call); {
+		case cost < least:
+			least = cost
+			best = append(best[:0], r)
+		case cost == least:
+			best = append(best, r)
+		}
+	}
+
+	nearest := best[0]
+	for _, r := range best {
+		if r.health.RTT() < nearest.health.RTT() {
+			nearest = r
+		}
+	}
+	shortest := nearest.health.RTT()
+	return slices.DeleteFunc(best, func(r *replica) bool {
+		return r != nearest && !serverstate.IsAsNear(r.health.RTT(), shortest)
+	})
+}
+
+// costFor ranks the replica for a call, whose route may be nil. The state comes before the order,
+// so a Healthy fallback is better than a first target that is Slow.
 func (r *replica) costFor(call *route) int {
-	const refused, avoided = math.MaxInt, math.MaxInt - 1
+	const maxTargets = 64 // the bits of route.refusedBy
+	state := r.health.State()
+
 	switch {
-	case call != nil && call.refusedBy.Load()>>r.order&1 != 0:
-		return refused
-	case r.isAvoided():
-		return avoided
 	case call == nil:
-		return r.order
+	case call.refusedBy.Load()>>r.order&1 != 0:
+		state = serverstate.Down
 	case call.last.Load() == r:
 		// The call's previous attempt went to this replica.
-		return avoided
+		state = max(state, serverstate.Suspect)
 	case call.avoidsOutdated.Load() && time.Now().UnixNano() < r.outdatedUntil.Load():
-		return avoided
-	default:
-		return r.order
+		state = max(state, serverstate.Suspect)
 	}
+	return int(state)*maxTargets + r.order
+}
+
+// placement compares the server of a long-lived stream with the Healthy servers.
+func (r *route) placement() nearcache.Placement {
+	own := r.replica()
+	if own == nil {
+		return nearcache.Best
+	}
+
+	// A connection past the server's --max-connection-age ends only with its last stream.
+	isDraining := r.connection.Load() != own.monitor.Load() || !own.health.State().IsRoutable()
+
+	placement := nearcache.Best
+	for _, other := range own.group.policy.servers.Load().replicas {
+		switch {
+		case other.health.State() != serverstate.Healthy:
+		case isDraining, other.outranks(own):
+			return nearcache.Misplaced
+		case other != own && !own.outranks(other):
+			placement = nearcache.Tied
+		}
+	}
+	return placement
+}
+
+// outranks reports whether the replica belongs to an earlier target than another replica, or is
+// clearly nearer.
+func (r *replica) outranks(other *replica) bool {
+	if r.order != other.order {
+		return r.order < other.order
+	}
+	return !serverstate.IsAsNear(other.health.RTT(), r.health.RTT())
 }

@@ -43,6 +43,7 @@ type reader struct {
 	tenants     []string // tenants to follow; none for all
 	bounds      *bounds
 	pings       *pings
+	fills       *fillQueue
 	now         func() time.Time
 	publishedAt *time.Time // when any stream last published a change
 	resets      *atomic.Uint64
@@ -112,15 +113,15 @@ func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
 	return m.GetSequence() == r.sequence
 }
 
-// filled passes records to the callers that requested them with a ping.
+// filled passes records to the fills of a ping.
 func (r *reader) filled(id uint64, responses []*consentv1.FillResponse) error {
-	ping := r.pings.take(id)
-	if ping == nil || len(responses) == 0 || len(ping.fills) != len(responses) {
+	ping := r.pings.take(id, len(responses))
+	if ping == nil || len(responses) == 0 {
 		return fmt.Errorf("%w: unexpected records", errSequence)
 	}
 
 	for i, fill := range ping.fills {
-		fill.reply <- responses[i]
+		r.fills.deliver(fill, responses[i])
 	}
 	return nil
 }
@@ -239,8 +240,8 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 	if err := r.checkPong(m); err != nil {
 		return err
 	}
-	ping := r.pings.take(m.GetId())
-	if ping == nil || ping.fills != nil {
+	ping := r.pings.take(m.GetId(), 0)
+	if ping == nil {
 		return fmt.Errorf("%w: unexpected pong %d", errSequence, m.GetId())
 	}
 

@@ -11,10 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/consentd/consentd/cache"
+	"github.com/consentd/consentd/client/internal/retrybudget"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
@@ -31,11 +32,14 @@ import (
 //
 // It is safe for concurrent use.
 type Cache struct {
-	cache        *cache.Cache
-	watcher      watcher
-	pendingFills atomic.Int64 // number of records requested from replicas
-	cancel       context.CancelFunc
-	done         chan struct{} // closed when the goroutine has ended
+	cache      *cache.Cache
+	watcher    watcher
+	fills      *fillQueue
+	unaryFills sync.WaitGroup
+	retries    retrybudget.Budget // of unary fills
+	ctx        context.Context    //nolint:containedctx // ends with Close
+	cancel     context.CancelFunc
+	done       chan struct{} // closed when the goroutine has ended
 }
 
 // Options configure a Cache. Conn is required.
@@ -58,18 +62,24 @@ type Options struct {
 	Now func() time.Time
 }
 
-// Calls are the SDK's rules for calls to replicas.
-type Calls struct {
+// Calls are the SDK's rules for calls to replicas. A context parameter is one from Route, and
+// stands for the replica of its last call.
+type Calls interface {
 	// Route returns a context whose consecutive calls go to different replicas.
-	Route func(context.Context) context.Context
-	// Probe checks whether the replicas respond. The context is that of a silent stream.
-	Probe func(context.Context)
-	// Bound passes the cluster's staleness bound on to the connection of a stream, by its context.
-	Bound func(context.Context, time.Duration)
-	// Error converts the error of a call to one that wraps those of package consent.
-	Error func(error) error
+	Route(ctx context.Context) context.Context
+	// Expect notes that the replica owes a response. If it stays silent while another replica
+	// responds, its calls fail.
+	Expect(ctx context.Context)
+	// Avoid makes calls prefer other replicas for a while, and reports whether there are any.
+	Avoid(ctx context.Context) (hasAlternative bool)
+	// Placement compares the replica with the other replicas.
+	Placement(ctx context.Context) Placement
+	// SetBound passes the cluster's staleness bound on to the connection.
+	SetBound(ctx context.Context, bound time.Duration)
+	// Convert converts the error of a call to one that wraps those of package consent.
+	Convert(err error) error
 	// IsUnreachable reports whether no replica can be reached, so that waiting is useless.
-	IsUnreachable func() bool
+	IsUnreachable() bool
 }
 
 // New returns a Cache that starts to follow the change stream. Its methods return
@@ -95,26 +105,27 @@ func New(o Options, calls Calls) (*Cache, error) {
 		return nil, err
 	}
 
+	n.fills = newFillQueue(n)
 	n.watcher = watcher{
-		rpc: consentv1.NewWatchServiceClient(o.Conn), calls: calls, cache: n.cache,
+		rpc: consentv1.NewWatchServiceClient(o.Conn), calls: calls, cache: n.cache, fills: n.fills,
 		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: freshness.NewRounds(),
-		now: o.Now, log: o.Logger, startedAt: o.Now(),
+		now: o.Now, log: o.Logger, startedAt: o.Now(), flush: make(chan struct{}, 1),
 	}
 
-	ctx, cancel := context.WithCancel(context.Background())
-	n.cancel = cancel
+	n.ctx, n.cancel = context.WithCancel(context.Background())
 	go func() {
 		defer close(n.done)
-		n.watcher.run(ctx)
+		n.watcher.run(n.ctx)
 	}()
 	return n, nil
 }
 
-// Close stops the cache and waits for its goroutine. Waiting calls return an error, and so do later
+// Close stops the cache and waits for its goroutines. Waiting calls return an error, and so do later
 // calls that would request a record.
 func (n *Cache) Close() {
 	n.cancel()
 	<-n.done
+	n.unaryFills.Wait()
 	n.cache.Close()
 }
 
@@ -123,9 +134,10 @@ func (n *Cache) Close() {
 // the tenant's policy has changed. The caller must not modify the record.
 //
 // A missing record is requested from a replica, within the staleness bound if the context has no
-// earlier deadline. Then Look may return consent.ErrStale, if the bound has passed since the last
-// proof; consent.ErrNotReady, if no replica can be reached or the tenant is of another epoch than
-// the cache, and for an id that a tool has changed; or the context's error.
+// earlier deadline. A record that arrives after the deadline is cached for the next call. For a
+// missing record Look may return consent.ErrStale, if the bound has passed since the last proof;
+// consent.ErrNotReady, if no replica can be reached or the tenant is of another epoch than the
+// cache, and for an id that a tool has changed; consent.ErrOverloaded; or the context's error.
 func (n *Cache) Look(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (consent.View, consent.Record, error) {
@@ -238,16 +250,20 @@ func (n *Cache) EverywhereWithin() time.Duration {
 // Stats are counters since the Cache was created, and its current size.
 type Stats struct {
 	cache.Stats
-	Streams uint64 // number of change streams that were tried
+	// Streams is the number of change streams that were tried at the start, or after a failure.
+	Streams uint64
 	// Resets is how often a stream started from a new state: at first, after a gap, and after a
 	// restore.
 	Resets uint64
+	// Moves is how often a working stream was replaced, to reach a nearer replica or to rebalance.
+	Moves uint64
 }
 
 // Stats returns the counters and the current size.
 func (n *Cache) Stats() Stats {
 	return Stats{
 		Stats: n.cache.Stats(), Streams: n.watcher.streams.Load(), Resets: n.watcher.resets.Load(),
+		Moves: n.watcher.moves.Load(),
 	}
 }
 
@@ -281,7 +297,7 @@ func (n *Cache) waitFor(ctx context.Context, c consent.Consistency) error {
 	ctx, cancel := freshness.WithReplyMargin(ctx, n.watcher.bounds.effective())
 	defer cancel()
 
-	state := replicated{n.cache, n.watcher.rounds}
+	state := n.replicated()
 	if c.AtLeast != (consent.Revision{}) {
 		if err := freshness.WaitRevision(ctx, state, c.AtLeast); err != nil {
 			return err
@@ -304,6 +320,33 @@ func (n *Cache) needsProof(c consent.Consistency) bool {
 type replicated struct {
 	*cache.Cache
 	rounds *freshness.Rounds
+	flush  chan<- struct{}
+}
+
+func (n *Cache) replicated() replicated {
+	return replicated{n.cache, n.watcher.rounds, n.watcher.flush}
+}
+
+// A caller that waits for a revision requests a flush at doubling intervals within these limits.
+const minFlushInterval, maxFlushInterval = time.Millisecond, 64 * time.Millisecond
+
+// Wait returns nil once the cache includes a revision. A replica with many followers coalesces
+// changes, but sends them at once after a ping. The ping is repeated, because the replica itself
+// may not have the revision yet.
+func (s replicated) Wait(ctx context.Context, r consent.Revision) error {
+	if reached := s.Reached(); reached.Epoch == r.Epoch && reached.Index >= r.Index {
+		return nil
+	}
+
+	for interval := minFlushInterval; ; interval = min(2*interval, maxFlushInterval) {
+		intervalCtx, cancel := context.WithTimeout(ctx, interval)
+		err := s.Cache.Wait(intervalCtx, r)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return err
+		}
+		signal(s.flush)
+	}
 }
 
 // MayMissRestore is always true, because the change stream may not have reported a restore yet.

@@ -361,7 +361,7 @@ func runHistory(t *testing.T, w *clusterModel) (counts answerCounts) {
 	t.Helper()
 	replica, conn := watchtest.NewReplica(t)
 	replica.OnFill = w.fill
-	near, err := New(Options{Conn: conn, MaxBytes: 16 << 20}, testCalls)
+	near, err := New(Options{Conn: conn, MaxBytes: 16 << 20}, new(testCalls))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +28,7 @@ var _ server.State = (*Cache)(nil)
 type fixture struct {
 	*Cache
 	t       *testing.T
+	calls   *testCalls
 	replica *watchtest.Replica
 	stream  *watchtest.Stream // the newest
 }
@@ -45,23 +47,31 @@ func inBubble(t *testing.T, change func(*Options), test func(*fixture)) {
 		if change != nil {
 			change(&o)
 		}
-		near, err := New(o, testCalls)
+		calls := new(testCalls)
+		near, err := New(o, calls)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(near.Close)
-		r := &fixture{Cache: near, t: t, replica: replica}
+		r := &fixture{Cache: near, t: t, calls: calls, replica: replica}
 		r.stream = replica.Next(t)
 		test(r)
 	})
 }
 
-// testCalls are rules without routing and probes.
-var testCalls = Calls{
-	Route: func(ctx context.Context) context.Context { return ctx },
-	Bound: func(context.Context, time.Duration) {},
-	Probe: func(context.Context) {}, Error: testError, IsUnreachable: func() bool { return false },
+// testCalls are rules without routing and probes. The zero value always has another replica.
+type testCalls struct {
+	isOnlyReplica, isUnreachable atomic.Bool
+	placement                    atomic.Uint32
 }
+
+func (*testCalls) Route(ctx context.Context) context.Context { return ctx }
+func (*testCalls) Expect(context.Context)                    {}
+func (*testCalls) SetBound(context.Context, time.Duration)   {}
+func (*testCalls) Convert(err error) error                   { return testError(err) }
+func (c *testCalls) Avoid(context.Context) bool              { return !c.isOnlyReplica.Load() }
+func (c *testCalls) IsUnreachable() bool                     { return c.isUnreachable.Load() }
+func (c *testCalls) Placement(context.Context) Placement     { return Placement(c.placement.Load()) }
 
 // testError adds the error of package consent or context that a status stands for.
 func testError(err error) error {

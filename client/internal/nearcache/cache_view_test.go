@@ -297,7 +297,7 @@ func TestOptions(t *testing.T) {
 		"a bound below zero": {Conn: conn, MaxStaleness: -1},
 		"too little memory":  {Conn: conn, MaxBytes: 1},
 	} {
-		if near, err := New(o, testCalls); err == nil {
+		if near, err := New(o, new(testCalls)); err == nil {
 			near.Close()
 			t.Errorf("%s: no error", name)
 		}

@@ -252,7 +252,7 @@ func TestPendingFillsAreLimited(t *testing.T) {
 			_, err := r.Record(t.Context(), shop, fmt.Sprint(subject), nil)
 			return err
 		}
-		for i := range 2 * maxPendingFills { // while replicas answer, there is no limit
+		for i := range 2 * maxSilentWaiters { // while replicas answer, there is no limit
 			waiting.Go(func() {
 				if err := ask(i); !errors.Is(err, consent.ErrNotReady) {
 					t.Error(err)
@@ -260,7 +260,7 @@ func TestPendingFillsAreLimited(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		if n := r.pendingFills.Load(); n != 2*maxPendingFills {
+		if n := r.fills.waiting.Load(); n != 2*maxSilentWaiters {
 			t.Errorf("%d wait", n)
 		}
 		time.Sleep(watchtest.Bound / 2)

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 )
@@ -19,6 +21,8 @@ var (
 	errNoPong = errors.New("the replica doesn't answer")
 	// errUnproven ends a stream without a recent freshness proof. Its replica may still respond.
 	errUnproven = errors.New("the replica has had no proof of fresh data for a while")
+	// errMoved ends a stream that has worked, in favor of a better replica.
+	errMoved = errors.New("the change stream has moved to another replica")
 )
 
 // retryDelay is the pause after a failed round or fill.
@@ -28,49 +32,57 @@ const retryDelay = 25 * time.Millisecond
 // documents.
 const maxWatchBytes = 16 << 20
 
+const (
+	// heartbeatInterval is the longest time without a message before the replica gets a ping. So a
+	// hung replica is abandoned within a second, whatever the staleness bound.
+	heartbeatInterval = 300 * time.Millisecond
+	// drainTimeout is how long a stream that moves waits for its outstanding replies.
+	drainTimeout = 250 * time.Millisecond
+	// stuckBounds is how long an overdue stream is kept without an alternative, in staleness
+	// bounds. Reopening it sooner would only add to the load of a replica that is slow.
+	stuckBounds = 2
+)
+
 // changeStream is one change stream. One goroutine reads it and another one writes to it.
 type changeStream struct {
 	*watcher
-	stream    grpc.BidiStreamingClient[consentv1.WatchRequest, consentv1.WatchResponse]
-	reader    reader
-	cancel    context.CancelCauseFunc
-	fills     chan streamFill // requests for records that aren't sent yet
-	idleTimer *time.Timer     // ends the stream unless it is reset
+	ctx    context.Context //nolint:containedctx // has the stream's route, and ends with the stream
+	cancel context.CancelCauseFunc
+	stream grpc.BidiStreamingClient[consentv1.WatchRequest, consentv1.WatchResponse]
+	reader reader
 
-	acceptsFills bool // the replica takes requests for records
+	acceptsFills chan struct{} // closed once the replica is known to take requests for records
+	isMoving     bool          // the writer has ended the stream in favor of a better replica
+
+	// proofTimer calls checkProof, at proofDue or earlier.
+	proofTimer *time.Timer
+	proofDue   atomic.Pointer[time.Time]
+	hasReplied atomic.Bool
 }
 
-// run opens the stream and publishes its messages until it ends. It waits for its goroutines, and
-// always returns an error.
-func (s *changeStream) run(ctx context.Context) (err error) {
-	ctx, s.cancel = context.WithCancelCause(ctx)
-	s.idleTimer = time.AfterFunc(s.bounds.proofTimeout(), func() { s.cancel(errUnproven) })
-	var writing sync.WaitGroup
-	defer func() {
-		s.cancel(err)
-		s.idleTimer.Stop()
-		writing.Wait()
-		s.reader.pings.end(err)
-	}()
+// run opens the stream and publishes its messages until it ends. It waits for its goroutines. It
+// returns the fills that have no reply, and always an error.
+func (s *changeStream) run() (unanswered []*fill, err error) {
+	s.proofTimer = time.AfterFunc(time.Hour, s.checkProof)
+	s.expectProof(s.bounds.proofTimeout())
 
-	err = s.open(ctx)
-	if err == nil {
-		writing.Go(func() { s.sendPings(ctx) })
+	var writing sync.WaitGroup
+	if err = s.open(); err == nil {
+		writing.Go(s.write)
 		err = s.read()
 	}
 
-	// A timer may have ended the stream. If no message came at all, the replica doesn't respond.
-	err = cmp.Or(context.Cause(ctx), err)
-	if errors.Is(err, errUnproven) && s.reader.sequence == 0 {
-		return errNoPong
-	}
-	return err
+	err = cmp.Or(context.Cause(s.ctx), err) // a timer may have ended the stream
+	s.cancel(err)
+	s.proofTimer.Stop()
+	writing.Wait()
+	return s.reader.pings.end(err), err
 }
 
 // open opens the stream. The replica continues from the cache's revision, or starts with a reset if
 // there is none.
-func (s *changeStream) open(ctx context.Context) (err error) {
-	s.stream, err = s.rpc.Watch(ctx, grpc.MaxCallRecvMsgSize(maxWatchBytes))
+func (s *changeStream) open() (err error) {
+	s.stream, err = s.rpc.Watch(s.ctx, grpc.MaxCallRecvMsgSize(maxWatchBytes))
 	if err != nil {
 		return err
 	}
@@ -93,6 +105,7 @@ func (s *changeStream) read() error {
 			return err
 		}
 		s.onReceive()
+		s.hasReplied.Store(true)
 
 		hadCaughtUp := s.reader.hasCaughtUp()
 		formerProof := s.reader.provenAt
@@ -101,10 +114,11 @@ func (s *changeStream) read() error {
 			return err
 		}
 
-		// Any message shows that the replica responds, so it gets requests for records again.
-		s.acceptsFills = s.acceptsFills || m.GetCaughtUp().GetAcceptsFills()
-		if s.acceptsFills && s.filling.Load() != s {
-			s.filling.Store(s)
+		switch caughtUp := m.GetCaughtUp(); {
+		case caughtUp.GetAcceptsFills():
+			close(s.acceptsFills)
+		case caughtUp != nil:
+			s.fills.useUnaryCalls()
 		}
 
 		// A reset to another epoch is published only after a proof.
@@ -112,34 +126,70 @@ func (s *changeStream) read() error {
 			s.rounds.Request()
 		}
 
-		hasNewProof := s.reader.provenAt != formerProof
-		if hasNewProof {
-			s.calls.Bound(s.stream.Context(), s.bounds.clusterBound())
-		}
-
-		// A large reset takes time, so until the stream has caught up, each message resets the
-		// timer. After that only recent proofs do: a partitioned replica proves ever older states.
-		timeout := s.bounds.proofTimeout()
-		if !hadCaughtUp || (hasNewProof && s.now().Sub(s.reader.provenAt) < timeout) {
-			s.idleTimer.Reset(timeout)
+		switch {
+		case s.reader.provenAt != formerProof:
+			s.calls.SetBound(s.ctx, s.bounds.clusterBound())
+			s.expectProof(s.bounds.nextProofTimeout(proofAge(m.GetPong()).AsDuration()))
+		case !hadCaughtUp:
+			s.expectProof(s.bounds.proofTimeout()) // a large reset takes time
 		}
 	}
 }
 
-// sendPings sends a ping whenever a proof is due for renewal, and one for each round, until the
-// stream ends. At most one ping of each kind is unanswered at a time. It also sends the requests
-// for records, because only one goroutine may send.
-func (s *changeStream) sendPings(ctx context.Context) {
+// expectProof sets the time within which the replica has to provide its next freshness proof.
+func (s *changeStream) expectProof(timeout time.Duration) {
+	s.proofDue.Store(new(time.Now().Add(timeout)))
+	s.proofTimer.Reset(timeout)
+}
+
+// checkProof abandons a replica whose proof is overdue.
+func (s *changeStream) checkProof() {
+	overdue := time.Since(*s.proofDue.Load())
+	cause := errUnproven
+	if !s.hasReplied.Load() {
+		cause = errNoPong
+	}
+
+	switch {
+	case s.ctx.Err() != nil:
+	case overdue < 0:
+		s.proofTimer.Reset(-overdue)
+	case overdue >= stuckBounds*cmp.Or(s.bounds.clusterBound(), DefaultBound):
+		s.cancel(cause)
+	default:
+		s.abandon(cause)
+		s.proofTimer.Reset(min(s.bounds.renewInterval(), heartbeatInterval))
+	}
+}
+
+// abandon ends the stream if another replica is healthy. Otherwise Cache.Ready reports the cause
+// until the next message.
+func (s *changeStream) abandon(cause error) {
+	if s.calls.Avoid(s.ctx) {
+		s.cancel(cause)
+		return
+	}
+	s.failure.Store(new(s.failureOf(cause)))
+}
+
+// write sends pings and fills until the stream ends or moves. Only one goroutine may send.
+//
+// A periodic ping renews the proof, shows that the replica responds, and flushes its changes. A
+// round has its own ping. At most one ping of each kind is unanswered at a time.
+func (s *changeStream) write() {
 	renew := time.NewTimer(0)
 	defer renew.Stop()
-	pause := time.NewTimer(0) // runs after a failed round
-	defer pause.Stop()
-	pause.Stop()
+	heartbeat := time.NewTimer(heartbeatInterval)
+	defer heartbeat.Stop()
+	retry := time.NewTimer(0) // runs after a failed round
+	defer retry.Stop()
+	retry.Stop()
 
 	// A nil channel switches its case off. requested is nil until the stream has caught up, while a
-	// round waits for its pong, and in the pause. The Done of an empty round is nil too.
-	var requested <-chan struct{}
+	// round waits for its pong, and until a retry. The Done of an empty round is nil too.
+	var requested, queued <-chan struct{}
 	caughtUp := s.reader.caughtUp
+	acceptsFills := s.acceptsFills
 	round := new(freshness.Round)
 
 	for {
@@ -147,9 +197,11 @@ func (s *changeStream) sendPings(ctx context.Context) {
 		select {
 		case <-renew.C:
 			renew.Reset(s.bounds.renewInterval())
-			if !s.reader.pings.isRenewing() {
-				err = s.sendPing(nil)
-			}
+			err = s.sendPeriodicPing()
+		case <-s.flush:
+			err = s.sendPeriodicPing()
+		case <-heartbeat.C:
+			err = s.onHeartbeat(heartbeat)
 		case <-caughtUp:
 			caughtUp = nil
 			requested = s.rounds.Requested
@@ -159,22 +211,57 @@ func (s *changeStream) sendPings(ctx context.Context) {
 			err = s.sendPing(round)
 		case <-round.Done:
 			if round.Err != nil {
-				pause.Reset(retryDelay)
+				retry.Reset(retryDelay)
 			} else {
 				requested = s.rounds.Requested
 			}
 			round = new(freshness.Round)
-		case <-pause.C:
+		case <-retry.C:
 			requested = s.rounds.Requested
-		case fill := <-s.fills:
-			err = s.sendFills(fill)
-		case <-ctx.Done():
+		case <-acceptsFills:
+			acceptsFills = nil
+			queued = s.fills.queued
+		case <-queued:
+			err = s.sendFills()
+		case <-s.ctx.Done():
 			return
 		}
 		if err != nil {
 			return // read returns the reason
 		}
 	}
+}
+
+// onHeartbeat moves the stream if that is due, or pings a replica that has been quiet.
+func (s *changeStream) onHeartbeat(timer *time.Timer) error {
+	if s.reader.hasCaughtUp() && s.rebalancer.isDue(time.Now(), s.calls.Placement(s.ctx)) {
+		return s.move()
+	}
+
+	if left := heartbeatInterval - s.silence(); left > 0 {
+		timer.Reset(min(left, heartbeatInterval))
+		return nil
+	}
+	timer.Reset(heartbeatInterval)
+	return s.sendPeriodicPing()
+}
+
+// move ends the stream after the replica has answered the outstanding fills. It returns errMoved.
+func (s *changeStream) move() error {
+	s.isMoving = true
+	_ = s.stream.CloseSend() // read returns the error of a broken stream
+	_ = pause.For(s.ctx, drainTimeout)
+	s.cancel(errMoved)
+	return errMoved
+}
+
+// sendPeriodicPing sends a periodic ping, unless one is unanswered.
+func (s *changeStream) sendPeriodicPing() error {
+	if s.reader.pings.isRenewing() {
+		s.calls.Expect(s.ctx)
+		return nil
+	}
+	return s.sendPing(nil)
 }
 
 // sendPing asks the replica for a freshness proof, for a round if r isn't nil.
@@ -190,94 +277,31 @@ func (s *changeStream) sendPing(r *freshness.Round) error {
 	}
 
 	sent := &ping{sentAt: s.now(), round: r}
-	s.reader.pings.add(sent, timeout, func() {
-		s.calls.Probe(s.stream.Context())
-		s.cancel(errNoPong)
-	})
+	s.reader.pings.add(sent, timeout, func() { s.abandon(errNoPong) })
 
 	message := &consentv1.WatchRequest_Ping{Ping: &consentv1.WatchPing{Id: sent.id, Full: r != nil}}
-	return s.stream.Send(&consentv1.WatchRequest{Message: message})
+	return s.send(&consentv1.WatchRequest{Message: message})
 }
 
-// pings holds the unanswered pings of one stream. They end with the stream, but their ids continue
-// in the next one, so a duplicate pong or one on the wrong stream matches no ping.
-type pings struct {
-	last *atomic.Uint64 // last id of any stream
-
-	mu      sync.Mutex
-	pending map[uint64]*ping
-}
-
-// ping asks a replica for a freshness proof, or for records.
-type ping struct {
-	id     uint64
-	sentAt time.Time        // read just before the ping was sent
-	round  *freshness.Round // nil for a periodic ping
-	timer  *time.Timer      // ends the stream; nil for a ping without a time limit
-	fills  []streamFill     // the requests for records; nil for a freshness proof
-}
-
-func newPings(last *atomic.Uint64) *pings { return &pings{last: last, pending: map[uint64]*ping{}} }
-
-// add registers a ping that is sent next. If no pong arrives within the timeout, onTimeout is
-// called; 0 means no timeout.
-func (p *pings) add(sent *ping, timeout time.Duration, onTimeout func()) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	sent.id = p.last.Add(1)
-	if timeout > 0 {
-		sent.timer = time.AfterFunc(timeout, onTimeout)
+// sendFills sends one message with queued fills.
+func (s *changeStream) sendFills() error {
+	// Callers that the last reply has woken get a chance to add their next requests.
+	runtime.Gosched()
+	sent := &ping{fills: s.fills.take()}
+	if len(sent.fills) == 0 {
+		return nil
 	}
-	p.pending[sent.id] = sent
+
+	s.reader.pings.add(sent, 0, nil)
+	message := &consentv1.WatchFills{Id: sent.id}
+	for _, f := range sent.fills {
+		message.Requests = append(message.Requests, f.request())
+	}
+	return s.send(&consentv1.WatchRequest{Message: &consentv1.WatchRequest_Fills{Fills: message}})
 }
 
-// take removes and returns the ping for a pong, nil if there is none.
-func (p *pings) take(id uint64) *ping {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	sent := p.pending[id]
-	if sent != nil {
-		p.remove(sent)
-	}
-	return sent
-}
-
-// isRenewing reports whether a periodic ping is unanswered.
-func (p *pings) isRenewing() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, sent := range p.pending {
-		if sent.round == nil && sent.fills == nil {
-			return true
-		}
-	}
-	return false
-}
-
-// end removes all pings and ends their rounds.
-func (p *pings) end(why error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, sent := range p.pending {
-		p.remove(sent)
-		sent.finish(why)
-	}
-}
-
-func (p *pings) remove(sent *ping) {
-	delete(p.pending, sent.id)
-	if sent.timer != nil {
-		sent.timer.Stop()
-	}
-}
-
-// provenAt returns when the state was fresh, by a pong whose proof has the given age. The replica
-// answered at an unknown time after the ping was sent, so the earliest such time is assumed.
-func (p *ping) provenAt(age time.Duration) time.Time { return p.sentAt.Add(-age) }
-
-// finish ends the ping's round, if it has one.
-func (p *ping) finish(err error) {
-	if p.round != nil {
-		p.round.End(err)
-	}
+// send sends a message that the replica has to answer.
+func (s *changeStream) send(m *consentv1.WatchRequest) error {
+	s.calls.Expect(s.ctx)
+	return s.stream.Send(m)
 }

@@ -29,6 +29,8 @@ type watcher struct {
 	rpc     consentv1.WatchServiceClient
 	calls   Calls
 	cache   publisher
+	fills   *fillQueue
+	flush   chan struct{} // holds one request for a ping that flushes the replica's changes
 	tenants []string
 	bounds  bounds
 	rounds  *freshness.Rounds
@@ -38,10 +40,10 @@ type watcher struct {
 	publishedAt time.Time // when any change was last published
 	startedAt   time.Time
 	// lastReceived is the time of the last message from a replica, in nanoseconds since startedAt.
-	lastReceived    atomic.Int64
-	lastPing        atomic.Uint64                // id of the last ping
-	filling         atomic.Pointer[changeStream] // the last stream that took requests for records
-	streams, resets atomic.Uint64
+	lastReceived           atomic.Int64
+	lastPing               atomic.Uint64 // id of the last ping
+	rebalancer             rebalancer
+	streams, moves, resets atomic.Uint64
 	// failure is the error of the last stream. It is nil once a replica has answered.
 	failure atomic.Pointer[error]
 }
@@ -52,29 +54,42 @@ func (w *watcher) onReceive() {
 	w.failure.Store(nil)
 }
 
+// silence returns the time since the last message from a replica.
+func (w *watcher) silence() time.Duration {
+	return w.now().Sub(w.startedAt) - time.Duration(w.lastReceived.Load())
+}
+
 // run reads change streams until the context ends.
 func (w *watcher) run(ctx context.Context) {
 	defer w.rounds.End()
-	ctx = w.calls.Route(ctx)
+	route := w.calls.Route(ctx)
 	delay := minReopenDelay
 	warnings := logs.NewLimiter(logs.ErrorInterval, w.now)
 
-	for {
-		w.streams.Add(1)
-		stream := w.newStream()
-		err := stream.run(ctx)
+	for hasMoved := false; ; {
+		if !hasMoved {
+			w.streams.Add(1)
+		}
+		w.rebalancer.begin(time.Now(), hasMoved)
+		stream := w.newStream(route)
+		unanswered, err := stream.run()
 		if ctx.Err() != nil {
+			w.fills.streamEnded(unanswered, consent.ErrNotReady)
 			return
+		}
+
+		if hasMoved = stream.isMoving; hasMoved {
+			w.moves.Add(1)
+			w.fills.streamEnded(unanswered, nil)
+			route = w.calls.Route(ctx) // the next stream may be at the same replica
+			continue
 		}
 
 		failure := w.failureOf(err)
 		w.failure.Store(&failure)
-		text := "change stream ended, reconnecting; cached records age until then"
-		if w.cache.Reached() == (consent.Revision{}) {
-			text = "waiting for a change stream from a replica; calls fail until then"
-		}
+		w.fills.streamEnded(unanswered, w.fillFailure(err))
 		if warnings.Allow("") {
-			w.log.Warn(text, "error", failure)
+			w.logFailure(failure)
 		}
 
 		if !stream.reader.provenAt.IsZero() {
@@ -88,21 +103,40 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-func (w *watcher) newStream() *changeStream {
-	return &changeStream{
-		watcher: w,
-		fills:   make(chan streamFill, maxStreamFills),
+func (w *watcher) newStream(route context.Context) *changeStream {
+	s := &changeStream{
+		watcher:      w,
+		acceptsFills: make(chan struct{}),
 		reader: reader{
 			cache: w.cache, tenants: w.tenants, bounds: &w.bounds, pings: newPings(&w.lastPing),
-			now: w.now, publishedAt: &w.publishedAt, resets: &w.resets,
+			fills: w.fills, now: w.now, publishedAt: &w.publishedAt, resets: &w.resets,
 			caughtUp: make(chan struct{}),
 		},
 	}
+	s.ctx, s.cancel = context.WithCancelCause(route)
+	return s
+}
+
+// fillFailure returns the error for the fills of a failed stream, or nil if they should wait for
+// the next stream.
+func (w *watcher) fillFailure(err error) error {
+	if isRefusal(err) || w.calls.IsUnreachable() {
+		return fillError(w.failureOf(err))
+	}
+	return nil
+}
+
+func (w *watcher) logFailure(failure error) {
+	text := "change stream ended, reconnecting; cached records age until then"
+	if w.cache.Reached() == (consent.Revision{}) {
+		text = "waiting for a change stream from a replica; calls fail until then"
+	}
+	w.log.Warn(text, "error", failure)
 }
 
 // failureOf converts the error that ended a stream into the error that Cache.Ready reports.
 func (w *watcher) failureOf(err error) error {
-	err = w.calls.Error(err)
+	err = w.calls.Convert(err)
 	switch {
 	case apierrors.Of(err) == nil:
 		// The error has no reason of the API, such as an invalid message or a missing pong.
@@ -116,7 +150,7 @@ func (w *watcher) failureOf(err error) error {
 
 // Parts of the staleness bound. A freshness proof is renewed every bound/renewals. A replica that
 // doesn't answer a ping within bound/pongPart, or provides no proof within bound/proofPart, is
-// replaced by another one before the cache gets stale.
+// replaced by another one, if there is one, before the cache gets stale.
 const (
 	renewals  = 8
 	pongPart  = 4
@@ -162,4 +196,17 @@ func (b *bounds) renewInterval() time.Duration {
 // alone, because that determines how often replicas renew their own proofs.
 func (b *bounds) proofTimeout() time.Duration {
 	return max(cmp.Or(b.clusterBound(), DefaultBound)/proofPart, minPongTimeout)
+}
+
+// nextProofTimeout returns how long a stream may go on after a proof of the given age. A
+// partitioned replica proves ever older states, and is left with a quarter of the bound to spare.
+func (b *bounds) nextProofTimeout(age time.Duration) time.Duration {
+	timeout := b.proofTimeout()
+	return max(min(timeout, timeout+timeout/2-age), 0)
+}
+
+// fillTimeout returns how long a caller waits for a record.
+func (b *bounds) fillTimeout() time.Duration {
+	bound := b.effective()
+	return bound - bound/fillMarginPart/2
 }

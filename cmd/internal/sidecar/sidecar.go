@@ -430,7 +430,10 @@ func nearMetrics(s client.NearStats, position uint64, v consent.View) []daemon.M
 			"are requested less often than the cached ones.", s.Rejected},
 		{"near_entries", "Number of cached records, including empty ones.", s.Entries},
 		{"near_bytes", "Memory used by the cache in bytes.", s.Bytes},
-		{"watch_streams_total", "Total number of attempts to open a change stream.", s.Streams},
+		{"watch_streams_total", "Total number of attempts to open a change stream, at the start " +
+			"or after a failure.", s.Streams},
+		{"watch_moves_total", "Total number of times a working change stream was replaced, to " +
+			"reach a nearer replica or to rebalance.", s.Moves},
 		{"watch_resets_total", "Total number of times the cache was emptied: at the start, after " +
 			"a gap in the change stream, or after a restore.", s.Resets},
 	}

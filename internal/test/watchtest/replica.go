@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"net"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +28,7 @@ type Replica struct {
 // Stream is the replica's end of a change stream.
 type Stream struct {
 	t        *testing.T
+	sendMu   sync.Mutex
 	Sequence uint64 // number of the last message
 	Start    *consentv1.WatchStart
 	Pings    chan *consentv1.WatchPing
@@ -140,6 +142,8 @@ func receive[T any](t *testing.T, what string, from <-chan T) T {
 
 // Send sends messages with their sequence numbers.
 func (s *Stream) Send(messages ...*consentv1.WatchResponse) {
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
 	for _, m := range messages {
 		s.Sequence++
 		m.Sequence = s.Sequence

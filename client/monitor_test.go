@@ -124,7 +124,8 @@ func TestSlowReplicasArentSilent(t *testing.T) {
 			resetCallPool(t)
 			synctest.Test(t, func(t *testing.T) {
 				replica := newMemoryReplica(t)
-				replica.latency, replica.batchTakes = way, time.Minute
+				replica.latency.Store(int64(way))
+				replica.batchTakes = time.Minute
 				to := func(ctx context.Context, _ string) (net.Conn, error) {
 					return replica.DialContext(ctx)
 				}
@@ -209,4 +210,107 @@ func TestSilentReplicaDuringEverywhereWrite(t *testing.T) {
 			})
 		})
 	}
+}
+
+// counts returns a counter of each replica.
+func counts(replicas []*memoryReplica, of func(*memoryReplica) *atomic.Int64) (all []int64) {
+	for _, r := range replicas {
+		all = append(all, of(r).Load())
+	}
+	return all
+}
+
+func watchesOf(r *memoryReplica) *atomic.Int64 { return &r.watches }
+func connsOf(r *memoryReplica) *atomic.Int64   { return &r.conns }
+
+// TestHungReplicasAreAbandoned freezes the replica of a change stream, at each phase of the
+// heartbeat. The stream moves within a second without any check, and no connection is replaced.
+func TestHungReplicasAreAbandoned(t *testing.T) {
+	for _, bound := range []time.Duration{2 * time.Second, 30 * time.Second, time.Hour} {
+		t.Run(bound.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, replicas := dialMemory(t, eachReplica, WithNearCache(nearBytes))
+				for _, r := range replicas {
+					r.bound.Store(int64(bound))
+				}
+				followed := slices.Index(counts(replicas, watchesOf), 1)
+
+				for phase := range time.Duration(6) {
+					time.Sleep(6*time.Second + phase*50*time.Millisecond)
+					before := counts(replicas, watchesOf)
+					frozen := replicas[followed]
+					frozen.freeze(true)
+					time.Sleep(time.Second)
+
+					after := counts(replicas, watchesOf)
+					if slices.Equal(before, after) || c.near.Ready() != nil {
+						t.Fatalf("streams %v after a second, %v", after, c.near.Ready())
+					}
+					frozen.freeze(false)
+					for i := range after {
+						if after[i] > before[i] {
+							followed = i
+						}
+					}
+				}
+				if conns := counts(replicas, connsOf); slices.Max(conns) != 1 {
+					t.Errorf("connections: %v", conns)
+				}
+			})
+		})
+	}
+}
+
+// TestPausedReplicasKeepTheirStreams pauses all replicas, as an overload does.
+func TestPausedReplicasKeepTheirStreams(t *testing.T) {
+	for _, target := range []string{oneAddress, eachReplica} {
+		t.Run(target, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, n := dialNetwork(t, target, WithNearCache(nearBytes))
+				for _, r := range n.replicas {
+					r.bound.Store(int64(30 * time.Second))
+				}
+				time.Sleep(time.Second)
+				first := slices.Clone(c.servers().replicas)
+
+				for _, r := range n.replicas {
+					r.freeze(true)
+				}
+				time.Sleep(4 * time.Second)
+				// The followed replica is the first to recover, or the stream would rightly move.
+				followed := n.replicas[slices.Index(counts(n.replicas, watchesOf), 1)]
+				followed.latency.Store(int64(time.Millisecond)) // a handshake takes several
+				followed.freeze(false)
+				time.Sleep(time.Second)
+
+				if streams := c.near.Stats().Streams; streams != 1 || c.near.Ready() != nil {
+					t.Errorf("%d streams, %v", streams, c.near.Ready())
+				}
+				if !slices.Equal(c.servers().replicas, first) {
+					t.Error("the connections were replaced")
+				}
+			})
+		})
+	}
+}
+
+// TestForgottenConnectionsAreReplaced has a firewall drop all packets of the open connections.
+func TestForgottenConnectionsAreReplaced(t *testing.T) {
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		before, after := newMemoryReplica(t), newMemoryReplica(t)
+		var current atomic.Pointer[memoryReplica]
+		current.Store(before)
+		to := func(ctx context.Context, _ string) (net.Conn, error) {
+			return current.Load().DialContext(ctx)
+		}
+		c := dial(t, eachReplica, WithDialOptions(grpc.WithContextDialer(to)))
+
+		synctest.Wait()
+		before.freeze(true)
+		current.Store(after)
+		if took, err := shortCheck(t, c, 3*time.Second); err != nil {
+			t.Errorf("%v after %v", err, took)
+		}
+	})
 }

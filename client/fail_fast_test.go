@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -191,43 +192,6 @@ func TestHangingQuestions(t *testing.T) {
 	}
 }
 
-// TestBreaker has concurrent questions. Times are milliseconds, and each question has 900.
-func TestBreaker(t *testing.T) {
-	const limit = 900 * time.Millisecond
-	for _, tt := range []struct {
-		name     string
-		answered []int // when questions began that got an answer at once
-		timedOut []int
-		next     int
-		admitted bool
-	}{
-		{name: "all hang", timedOut: []int{0, 1, 2}, next: 1000},
-		{name: "others are answered", answered: []int{50}, timedOut: []int{0, 1, 2}, next: 1000,
-			admitted: true},
-		{name: "earlier questions prolong nothing", timedOut: []int{0, 1, 2, 800}, next: 1950,
-			admitted: true},
-		{name: "a trial does", timedOut: []int{0, 1, 2, 2000}, next: 3500},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				var b breaker
-				start := time.Now()
-				at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
-				for _, ms := range tt.answered {
-					b.note(nil, at(ms), limit)
-				}
-				for _, ms := range tt.timedOut {
-					time.Sleep(time.Until(at(ms).Add(limit)))
-					b.note(context.DeadlineExceeded, at(ms), limit)
-				}
-				if got := b.admit(at(tt.next), limit); got != tt.admitted {
-					t.Errorf("admitted: %t", got)
-				}
-			})
-		})
-	}
-}
-
 // TestUnansweredQuestions checks that they are counted and logged, so that a silent denial of
 // everybody is seen.
 func TestUnansweredQuestions(t *testing.T) {
@@ -292,6 +256,39 @@ func TestNearCacheKeepsTimeout(t *testing.T) {
 			if err := ask(); err == nil || time.Since(began) > timeout {
 				t.Errorf("%s: error %v after %s", name, err, time.Since(began))
 			}
+		}
+	})
+}
+
+// TestLateAnswersKeepTheBreakerClosed has a server whose answers all come after their deadlines.
+func TestLateAnswersKeepTheBreakerClosed(t *testing.T) {
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, replicas := dialMemory(t, oneAddress)
+		replicas[0].question = func(ctx context.Context) error {
+			return pause.For(ctx, 80*time.Millisecond)
+		}
+		for range 50 {
+			if _, err := shortCheck(t, c, 20*time.Millisecond); !isTimeout(err) {
+				t.Fatalf("%v, want a timeout", err)
+			}
+			time.Sleep(80 * time.Millisecond)
+		}
+	})
+}
+
+// TestStalledServersAreAvoided has one of three servers hang in each check.
+func TestStalledServersAreAvoided(t *testing.T) {
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, replicas := dialMemory(t, eachReplica)
+		synctest.Wait()
+		answersLate(replicas, time.Hour, nil)
+		if longest := longestWait(t, 5*time.Second, func() error {
+			_, err := shortCheck(t, c, 20*time.Millisecond)
+			return err
+		}); longest > time.Second {
+			t.Errorf("no answer for %v", longest)
 		}
 	})
 }

@@ -1,0 +1,188 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/consentd/consentd/client/internal/serverstate"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"google.golang.org/grpc/connectivity"
+)
+
+// A question fails at once if the states of the servers show that it would wait in vain. Otherwise
+// an outage would hang the program that asks. Writes and jobs never fail early.
+
+var errBreakerOpen = asError(apierrors.WithText(ErrUnreachable, "the last questions got no "+
+	"answer in time, so only one a second is sent: check the server and its load"))
+
+// noServers stands for the servers of a connection that hasn't been used yet.
+var noServers = &servers{connectivity: connectivity.Idle}
+
+// servers returns the current servers of the client.
+func (c *shared) servers() *servers {
+	if p := c.lbPolicy.Load(); p != nil && p.ctx.Err() == nil {
+		return p.servers.Load()
+	}
+	return noServers
+}
+
+// lastServer returns the server that a question was last sent to, or nil. stream is the shared
+// stream at the start of the question, or nil.
+func (c *Client) lastServer(ctx context.Context, stream *checkStream) *replica {
+	if r := routeOf(ctx).replica(); r != nil {
+		return r
+	}
+	if current := c.streams.current.Load(); current != nil {
+		return current.replica
+	}
+	if stream != nil {
+		return stream.replica
+	}
+	return nil
+}
+
+// timeLeft returns the time until a question ends, and whether it has a deadline.
+func timeLeft(ctx context.Context, deadline time.Time) (left time.Duration, limited bool) {
+	if d, hasDeadline := ctx.Deadline(); hasDeadline {
+		deadline = d
+	}
+	return time.Until(deadline), !deadline.IsZero()
+}
+
+// checkConnecting returns ErrUnreachable if a question would wait for a connection in vain.
+func (c *Client) checkConnecting(ctx context.Context, deadline time.Time) error {
+	s := c.servers()
+	if s.connectivity != connectivity.Connecting {
+		return nil
+	}
+
+	left, limited := timeLeft(ctx, deadline)
+	if limited && !serverstate.MayOutlast(left, s.states.Outage()) {
+		return ErrUnreachable
+	}
+	return nil
+}
+
+// isUnreachable reports whether calls fail at once, and no server is likely to change that soon.
+func (c *Client) isUnreachable() bool {
+	s := c.servers()
+	return s.connectivity == connectivity.TransientFailure && s.states.IsHopeless()
+}
+
+// awaitRedial reports whether a question that reached no server should be retried. If the servers
+// are unreachable, it dials them at once and waits for the result. Concurrent callers share a
+// redial.
+func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
+	if !c.isUnreachable() {
+		return true
+	}
+	if c.lbPolicy.Load().beginRedial() {
+		c.conn.ResetConnectBackoff()
+	}
+
+	// A machine that runs responds at once. So a caller doesn't join a redial that has already
+	// taken longer than the caller has time.
+	elapsed, _ := c.servers().states.Redialing()
+	if left, limited := timeLeft(ctx, deadline); limited && left < elapsed {
+		return false
+	}
+
+	ctx, cancel := withDeadline(ctx, deadline)
+	defer cancel()
+	timeout := time.NewTimer(serverstate.RedialTimeout - elapsed)
+	defer timeout.Stop()
+
+	for {
+		s := c.servers()
+		if s.connectivity != connectivity.TransientFailure {
+			return true
+		}
+		if _, isRunning := s.states.Redialing(); !isRunning {
+			return !s.states.IsHopeless()
+		}
+
+		select {
+		case <-s.replaced:
+		case <-timeout.C:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// isRetryUseless reports whether a question that failed has too little time left for a retry after
+// the pause.
+func (c *Client) isRetryUseless(
+	ctx context.Context, deadline time.Time, err error, pause time.Duration,
+) bool {
+	left, limited := timeLeft(ctx, deadline)
+	// Callers that fail at once would ask overloaded replicas all the more often.
+	if !limited || errors.Is(err, consent.ErrOverloaded) {
+		return false
+	}
+
+	s := c.servers()
+	outage := s.states.Outage()
+	if isOldData(err) {
+		bound := c.maxAge()
+		if r := c.lastServer(ctx, nil); r != nil {
+			r.health.AnsweredStale(bound)
+		}
+		// With a single server, such as a sidecar, the outage has lasted for the bound already.
+		if s.connected == 1 {
+			outage = max(outage, bound)
+		}
+	}
+	return left <= pause || !serverstate.MayOutlast(left, outage)
+}
+
+// isOldData reports whether a replica had no fresh data. The other causes of an ErrStale are a
+// revision that the replica hasn't reached yet, and a slow answer.
+func isOldData(err error) bool {
+	_, isUnreached := errors.AsType[*consent.StaleError](err)
+	return errors.Is(err, consent.ErrStale) && !isUnreached && !errors.Is(err, errAged)
+}
+
+// noteCheck passes the result of a check to the circuit breaker of its server.
+func (c *Client) noteCheck(r *replica, err error, began time.Time, limit time.Duration) {
+	switch {
+	case r == nil, errors.Is(err, context.Canceled):
+		// The result shows nothing about a server.
+	case !isTimeout(err):
+		r.noteAnswer()
+	case r.isSidecar.Load():
+		// A sidecar is late only for misses, and answers other ids from memory meanwhile. Probes
+		// find a sidecar that hangs.
+	default:
+		r.health.TimedOut(began, limit)
+		c.leaveIfStalled(r)
+	}
+}
+
+// leaveIfStalled moves the shared stream from a Stalled server to a better one.
+func (c *Client) leaveIfStalled(r *replica) {
+	stream := c.streams.current.Load()
+	isStalled := stream != nil && stream.replica == r && r.health.State() == serverstate.Stalled
+	if isStalled && r.hasAlternative(serverstate.State.IsResponsive) {
+		c.streams.leave(stream)
+	}
+}
+
+// isTimeout reports whether a question got no reply in time.
+func isTimeout(err error) bool {
+	switch {
+	case err == nil:
+		return false
+	case errors.Is(err, errAged):
+		return true
+	case !errors.Is(err, context.DeadlineExceeded):
+		return false
+	default:
+		// A replica may have replied to an earlier attempt, see withPrevious. ErrUnreachable is an
+		// ErrNotReady too, but no reply.
+		return !isReplicaError(err) || errors.Is(err, ErrUnreachable)
+	}
+}

@@ -1,0 +1,178 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/client/internal/serverstate"
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testnet"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server"
+	"google.golang.org/grpc"
+)
+
+// These tests have real servers behind delaying proxies. They wait for conditions, and assert no
+// durations.
+
+// asReplica makes a server name its cluster and node, as the command serve does.
+func asReplica(o *server.Options) {
+	o.ClusterID = func() string { return "cluster" }
+	o.NodeID = fmt.Sprint("n", replicaCount.Add(1))
+}
+
+var replicaCount atomic.Int64
+
+// follower is a near cache with its own connection, as in a sidecar.
+type follower struct {
+	*NearCache
+	conn       *grpc.ClientConn
+	unaryFills atomic.Int64
+}
+
+// follow returns a follower that is ready.
+func follow(t *testing.T, target string) *follower {
+	t.Helper()
+	f := new(follower)
+	countFills := grpc.WithChainUnaryInterceptor(func(
+		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+		invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		if method == consentv1.WatchService_Fill_FullMethodName {
+			f.unaryFills.Add(1)
+		}
+		return invoke(ctx, method, request, reply, conn, opts...)
+	})
+
+	var err error
+	if f.conn, err = Connect(target, ConnOptions{More: []grpc.DialOption{countFills}}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.conn.Close() })
+	if f.NearCache, err = NewNearCache(NearOptions{Conn: f.conn, MaxBytes: nearBytes}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(f.Close)
+
+	awaitNil(t, f.Ready)
+	return f
+}
+
+func (f *follower) look(ctx context.Context, subject string) error {
+	view, err := f.View(ctx, consent.Consistency{})
+	if err == nil {
+		_, _, err = f.Look(ctx, view.Tenants[defaultTenant], subject)
+	}
+	return err
+}
+
+// fleetFixture returns a fixture of replicas with a staleness bound of a minute, so that a slow
+// machine makes no cache stale.
+func fleetFixture(t *testing.T, servers int, change ...func(*server.Options)) *fixture {
+	t.Helper()
+	r := &fixture{node: openNodeWith(t, cluster.Options{MaxStaleness: time.Minute})}
+	r.fill(t)
+	r.serveAll(t, servers, append(change, asReplica)...)
+	return r
+}
+
+// startSidecar returns the address of a sidecar that answers from a follower.
+func (r *fixture) startSidecar(t *testing.T, f *follower) string {
+	t.Helper()
+	return r.serve(t, "127.0.0.1:0", func(o *server.Options) {
+		*o = server.Options{State: f.NearCache, Upstream: f.conn, Ready: f.Ready, Logger: o.Logger}
+	}).address
+}
+
+// TestBurstOfMisses has a fleet miss ids at once. Each record is requested once, although the replies
+// are slow.
+func TestBurstOfMisses(t *testing.T) {
+	const caches, misses = 20, 10
+	proxy := testnet.NewProxy(t, fleetFixture(t, 1).target(), 80*time.Millisecond)
+	fleet := make([]*follower, caches)
+	var starting sync.WaitGroup
+	for i := range fleet {
+		starting.Go(func() { fleet[i] = follow(t, proxy.Address) })
+	}
+	starting.Wait()
+
+	var callers sync.WaitGroup
+	for _, f := range fleet {
+		for i := range misses {
+			callers.Go(func() {
+				if err := f.look(t.Context(), fmt.Sprint("visitor-", i)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	}
+	callers.Wait()
+
+	for _, f := range fleet {
+		stats := f.Stats()
+		if f.unaryFills.Load() != 0 || stats.Fills != misses {
+			t.Fatalf("%d unary fills, %+v", f.unaryFills.Load(), stats)
+		}
+	}
+}
+
+// TestDistantSidecar has a sidecar whose replica is farther away than the deadline of its checks.
+func TestDistantSidecar(t *testing.T) {
+	r := fleetFixture(t, 1)
+	proxy := testnet.NewProxy(t, r.target(), 80*time.Millisecond)
+	upstream := follow(t, proxy.Address)
+	c := dial(t, r.startSidecar(t, upstream), WithTimeout(20*time.Millisecond))
+	check := func(subject string) error {
+		_, err := c.Check(t.Context(), Question{Subject: subject, Permission: newsletter})
+		return err
+	}
+
+	// A late record answers a later check.
+	awaitNil(t, func() error { return check(anna) })
+
+	// Misses that never return don't open the circuit breaker for cached ids.
+	awaitNil(t, func() error {
+		if !c.servers().replicas[0].isSidecar.Load() {
+			return errors.New("the sidecar hasn't named its cluster")
+		}
+		return nil
+	})
+	defer proxy.Freeze()()
+	for i := range 40 {
+		if err := check(fmt.Sprint("visitor-", i)); errors.Is(err, errBreakerOpen) || err == nil {
+			t.Fatalf("miss %d: %v", i, err)
+		}
+	}
+	if state := c.servers().states[0].State(); state == serverstate.Stalled {
+		t.Errorf("the sidecar is %v", state)
+	}
+}
+
+// TestFollowersLeaveDrainingConnections checks that a stream doesn't outlive the server's
+// --max-connection-age, and keeps its cache.
+func TestFollowersLeaveDrainingConnections(t *testing.T) {
+	r := fleetFixture(t, 1, func(o *server.Options) { o.MaxConnectionAge = 500 * time.Millisecond })
+	f := follow(t, r.target())
+	if err := f.look(t.Context(), anna); err != nil {
+		t.Fatal(err)
+	}
+
+	awaitNil(t, func() error {
+		if f.Stats().Moves == 0 {
+			return errors.New("the stream hasn't moved")
+		}
+		return nil
+	})
+	if err := f.look(t.Context(), anna); err != nil {
+		t.Fatal(err)
+	}
+	if stats := f.Stats(); stats.Fills != 1 || stats.Resets != 1 {
+		t.Errorf("%+v", stats)
+	}
+}

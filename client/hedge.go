@@ -1,0 +1,122 @@
+package client
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/client/internal/serverstate"
+	"google.golang.org/grpc/connectivity"
+)
+
+// hedging is a schedule for additional connections while no server is routable. Each is a group,
+// and the first group with a routable server replaces all others. So a Silent connection stays open
+// until another connection works, and wins if its server was only slow.
+//
+// A handshake is expensive for an overloaded replica. So each schedule is short, its delays double,
+// and they have jitter.
+type hedging struct {
+	groups int
+	delay  time.Duration // before the first group
+}
+
+var (
+	// One address may lead to several replicas, like the address of a Kubernetes Service. Each
+	// connection to it may end at a frozen replica, and block until connectTimeout.
+	hedgeSlowDial = hedging{groups: 2, delay: 250 * time.Millisecond}
+	// The same, but one of the replicas behind the address has just become Silent.
+	hedgeSilentAddress = hedging{groups: 4, delay: 18 * time.Millisecond}
+	// If several addresses are Silent together, a firewall may have forgotten their connections.
+	hedgeSilentList = hedging{groups: 1, delay: time.Second}
+)
+
+// startHedging starts the schedule for a policy that is connecting, if there is one. The caller
+// holds the lock.
+func (p *lbPolicy) startHedging(hasSilent bool) {
+	if p.isHedging || len(p.groups) > 1 {
+		return
+	}
+
+	var schedule hedging
+	switch isSingle := len(*p.addresses.Load()) == 1; {
+	case isSingle && hasSilent:
+		schedule = hedgeSilentAddress
+	case isSingle:
+		schedule = hedgeSlowDial
+	case hasSilent:
+		schedule = hedgeSilentList
+	default:
+		return // several addresses have a dial each already
+	}
+
+	p.isHedging = true
+	go p.hedge(schedule)
+}
+
+// hedge adds groups until a server is routable, dialing fails, or the schedule ends.
+func (p *lbPolicy) hedge(schedule hedging) {
+	for i := range schedule.groups {
+		delay := schedule.delay << i
+		if !p.staysConnecting(delay*3/4 + rand.N(delay/2)) {
+			break
+		}
+		p.addGroup()
+	}
+
+	// The next outage may have begun while this schedule was ending.
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.isHedging = false
+	p.publish()
+}
+
+// staysConnecting returns true after d, or false as soon as calls no longer wait for a connection.
+func (p *lbPolicy) staysConnecting(d time.Duration) bool {
+	elapsed := time.NewTimer(d)
+	defer elapsed.Stop()
+
+	for {
+		s := p.servers.Load()
+		if s.connectivity != connectivity.Connecting {
+			return false
+		}
+
+		select {
+		case <-s.replaced:
+		case <-elapsed.C:
+			return true
+		case <-p.ctx.Done():
+			return false
+		}
+	}
+}
+
+// dropHedges closes the groups that are no longer needed. The caller holds the lock.
+func (p *lbPolicy) dropHedges() {
+	winner := slices.IndexFunc(p.groups, func(g *group) bool {
+		return g.has(serverstate.State.IsRoutable)
+	})
+
+	// Without a winner, one group that has failed is enough to go on dialing.
+	var kept []*group
+	hasFailed := false
+	for i, g := range p.groups {
+		isFailed := g.state.ConnectivityState == connectivity.TransientFailure && !g.has(isSilent)
+		hasLost := winner >= 0 && i != winner
+		isRedundant := winner < 0 && isFailed && hasFailed
+		hasFailed = hasFailed || isFailed
+
+		if hasLost || isRedundant {
+			go p.closeGroup(g) // no group may be called under the lock
+		} else {
+			kept = append(kept, g)
+		}
+	}
+	p.groups = kept
+}
+
+func (p *lbPolicy) closeGroup(g *group) {
+	p.callMu.Lock()
+	defer p.callMu.Unlock()
+	g.balancer.Close()
+}

@@ -1,0 +1,240 @@
+package nearcache
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cache"
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const (
+	// maxStreamFills is the number of records that a replica accepts in one message.
+	maxStreamFills = 64
+	// maxPendingFills limits the memory of fills that have outlived their callers. At a round-trip
+	// time of 150 ms, it still allows 200,000 misses/s.
+	maxPendingFills = 1 << 15
+)
+
+var (
+	errTooManyFills = fmt.Errorf("%w: %d records are requested from replicas and haven't "+
+		"arrived: check the replicas and their load", consent.ErrOverloaded, maxPendingFills)
+	errNoReply = fmt.Errorf("%w: no replica has sent the record in time", consent.ErrNotReady)
+)
+
+// fillQueue holds the requests for records that have no result yet: at most one for each subject.
+//
+// A fill belongs to the queue and not to its caller. It goes on after the caller's deadline, later
+// callers join it, and a record that arrives late is cached. So a slow replica gets one request for
+// a subject, however many checks ask for the subject and however short their deadlines are.
+//
+// Fills are sent on the change stream, many in a message, which takes a fraction of the CPU time of
+// unary calls. They wait while there is no stream, and a lost stream's fills move to the next one.
+// Only a record that a stream can't provide gets a unary call.
+type fillQueue struct {
+	filler  filler
+	queued  chan struct{} // holds a signal while unsent may not be empty
+	waiting atomic.Int64  // number of callers in wait
+
+	mu      sync.Mutex
+	pending map[fillKey]*fill
+	unsent  []*fill
+	isUnary bool // the replica of the current stream is too old for fills on the stream
+}
+
+// filler is the part of a Cache that a fillQueue needs.
+type filler interface {
+	// startUnary requests a record by unary calls, and passes the outcome to fillQueue.finish.
+	startUnary(f *fill)
+	// keep caches a record that no caller waits for.
+	keep(wanted cache.FillRequest, reply *consentv1.FillResponse)
+}
+
+type fillKey struct {
+	epoch           uint64
+	tenant, subject string
+}
+
+// fill is the request for one record.
+type fill struct {
+	wanted  cache.FillRequest
+	waiters int // guarded by the queue
+
+	done  chan struct{} // closed once reply or err is set
+	reply *consentv1.FillResponse
+	err   error
+}
+
+func (f *fill) key() fillKey {
+	return fillKey{f.wanted.AtLeast.Epoch, f.wanted.Tenant, f.wanted.Subject}
+}
+
+func (f *fill) request() *consentv1.FillRequest {
+	return &consentv1.FillRequest{
+		Tenant: f.wanted.Tenant, Subject: f.wanted.Subject,
+		Epoch: f.wanted.AtLeast.Epoch, Position: f.wanted.AtLeast.Index,
+		Rules: uint32(consent.NewestRules),
+	}
+}
+
+func newFillQueue(f filler) *fillQueue {
+	return &fillQueue{filler: f, queued: make(chan struct{}, 1), pending: map[fillKey]*fill{}}
+}
+
+// join returns the subject's pending fill, or starts one. The caller must call wait.
+func (q *fillQueue) join(wanted cache.FillRequest) (*fill, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	f := q.pending[fillKey{wanted.AtLeast.Epoch, wanted.Tenant, wanted.Subject}]
+	if f != nil {
+		f.waiters++
+		return f, nil
+	}
+	if len(q.pending) >= maxPendingFills {
+		return nil, errTooManyFills
+	}
+
+	// The subject may share the memory of a message that its caller reuses.
+	wanted.Subject = strings.Clone(wanted.Subject)
+	f = &fill{wanted: wanted, waiters: 1, done: make(chan struct{})}
+	q.pending[f.key()] = f
+	q.dispatch(f)
+	return f, nil
+}
+
+// dispatch queues a fill for the stream, or starts its unary call. The caller holds the lock.
+func (q *fillQueue) dispatch(f *fill) {
+	if q.isUnary {
+		q.filler.startUnary(f)
+		return
+	}
+	q.unsent = append(q.unsent, f)
+	signal(q.queued)
+}
+
+// wait returns the outcome of a fill, the context's error, or errNoReply after the timeout. The
+// fill goes on in these cases.
+func (q *fillQueue) wait(
+	ctx context.Context, f *fill, timeout time.Duration,
+) (*consentv1.FillResponse, error) {
+	q.waiting.Add(1)
+	defer q.waiting.Add(-1)
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+
+	select {
+	case <-f.done:
+		return f.reply, f.err
+	case <-ctx.Done():
+	case <-timer.C:
+	}
+
+	// If the fill has finished meanwhile, it has left the caching of its record to this caller.
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.pending[f.key()] != f {
+		return f.reply, f.err
+	}
+	f.waiters--
+	return nil, cmp.Or(ctx.Err(), errNoReply)
+}
+
+// isAwaited reports whether a caller waits for a fill.
+func (q *fillQueue) isAwaited(f *fill) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return f.waiters > 0
+}
+
+// take removes the unsent fills for one message.
+func (q *fillQueue) take() []*fill {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	n := min(len(q.unsent), maxStreamFills)
+	taken := slices.Clone(q.unsent[:n])
+	clear(q.unsent[:n])
+	if n == len(q.unsent) {
+		q.unsent = q.unsent[:0]
+	} else {
+		q.unsent = q.unsent[n:]
+		signal(q.queued)
+	}
+	return taken
+}
+
+// deliver passes on the stream's reply to a fill. An empty reply means that the stream can't
+// provide the record: it is too large, or the replica hasn't reached the position.
+func (q *fillQueue) deliver(f *fill, reply *consentv1.FillResponse) {
+	if reply.GetEpoch() == 0 {
+		q.filler.startUnary(f)
+		return
+	}
+	q.finish(f, reply, nil)
+}
+
+// finish ends a fill with a reply or an error.
+func (q *fillQueue) finish(f *fill, reply *consentv1.FillResponse, err error) {
+	q.mu.Lock()
+	isLate := f.waiters == 0
+	q.remove(f, reply, err)
+	q.mu.Unlock()
+
+	if isLate && err == nil {
+		q.filler.keep(f.wanted, reply)
+	}
+}
+
+// remove is finish without caching. The caller holds the lock.
+func (q *fillQueue) remove(f *fill, reply *consentv1.FillResponse, err error) {
+	f.reply, f.err = reply, err
+	delete(q.pending, f.key())
+	close(f.done)
+}
+
+// useUnaryCalls sends all fills by unary calls until the stream ends.
+func (q *fillQueue) useUnaryCalls() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.isUnary = true
+	for _, f := range q.unsent {
+		q.dispatch(f)
+	}
+	q.unsent = nil
+}
+
+// streamEnded queues the unanswered fills of a stream for the next stream. If failure isn't nil,
+// no stream is expected soon, and the fills end with that error. Fills without a caller are
+// dropped, so that the next replica doesn't inherit the backlog of an overloaded one.
+func (q *fillQueue) streamEnded(unanswered []*fill, failure error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	left := slices.Concat(unanswered, q.unsent)
+	q.unsent = nil
+	q.isUnary = false
+	for _, f := range left {
+		if f.waiters == 0 || failure != nil {
+			q.remove(f, nil, failure)
+		} else {
+			q.dispatch(f)
+		}
+	}
+}
+
+// signal adds an element to a channel with room for one, unless it has one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,100 @@
+package nearcache
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/internal/freshness"
+)
+
+// pings holds the unanswered pings of one stream. They end with the stream, but their ids continue
+// in the next one, so a duplicate pong or one on the wrong stream matches no ping.
+type pings struct {
+	last *atomic.Uint64 // last id of any stream
+
+	mu      sync.Mutex
+	pending map[uint64]*ping
+}
+
+// ping asks a replica for a freshness proof, or for records.
+type ping struct {
+	id     uint64
+	sentAt time.Time        // read just before the ping was sent
+	round  *freshness.Round // nil for a periodic ping
+	timer  *time.Timer      // runs onTimeout; nil for a ping without a time limit
+	fills  []*fill          // the requests for records; nil for a freshness proof
+}
+
+func newPings(last *atomic.Uint64) *pings { return &pings{last: last, pending: map[uint64]*ping{}} }
+
+// add registers a ping that is sent next. If no pong arrives within the timeout, onTimeout is
+// called; 0 means no timeout.
+func (p *pings) add(sent *ping, timeout time.Duration, onTimeout func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	sent.id = p.last.Add(1)
+	if timeout > 0 {
+		sent.timer = time.AfterFunc(timeout, onTimeout)
+	}
+	p.pending[sent.id] = sent
+}
+
+// take removes and returns the ping for a reply with some records: none for a pong. It returns nil
+// if there is no such ping.
+func (p *pings) take(id uint64, records int) *ping {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	sent := p.pending[id]
+	if sent == nil || len(sent.fills) != records {
+		return nil
+	}
+	p.remove(sent)
+	return sent
+}
+
+// isRenewing reports whether a periodic ping is unanswered.
+func (p *pings) isRenewing() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, sent := range p.pending {
+		if sent.round == nil && sent.fills == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// end removes all pings and ends their rounds. It returns their fills, oldest first.
+func (p *pings) end(why error) (unanswered []*fill) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(p.pending)) {
+		sent := p.pending[id]
+		p.remove(sent)
+		sent.finish(why)
+		unanswered = append(unanswered, sent.fills...)
+	}
+	return unanswered
+}
+
+func (p *pings) remove(sent *ping) {
+	delete(p.pending, sent.id)
+	if sent.timer != nil {
+		sent.timer.Stop()
+	}
+}
+
+// provenAt returns when the state was fresh, by a pong whose proof has the given age. The replica
+// answered at an unknown time after the ping was sent, so the earliest such time is assumed.
+func (p *ping) provenAt(age time.Duration) time.Time { return p.sentAt.Add(-age) }
+
+// finish ends the ping's round, if it has one.
+func (p *ping) finish(err error) {
+	if p.round != nil {
+		p.round.End(err)
+	}
+}

@@ -1,0 +1,74 @@
+package nearcache
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// Placement compares the replica of a stream with the other healthy replicas.
+type Placement uint8
+
+const (
+	// Best means that no other replica is as good.
+	Best Placement = iota
+	// Tied means that another replica is as good.
+	Tied
+	// Misplaced means that another replica is nearer, or that the stream's connection is draining.
+	Misplaced
+)
+
+// All durations have a jitter of up to their own length, so that a fleet doesn't move at once.
+const (
+	// streamLifetime is when a Tied stream moves to a random one of the best replicas. So a replica
+	// gets its share of the followers again after a restart.
+	streamLifetime = time.Minute
+	// minMoveDelay is how long a stream has to be Misplaced before it moves. A replica that renews
+	// a connection is absent for less than that.
+	minMoveDelay = time.Second
+	// maxMoveDelay limits the backoff for a near replica that seems healthy, but fails streams.
+	maxMoveDelay = 32 * time.Second
+)
+
+// rebalancer decides when a working change stream is replaced. The next stream resumes at the
+// cache's position, so a move loses no record. A rebalancer has no clock, and isn't safe for
+// concurrent use.
+type rebalancer struct {
+	backoff time.Duration // the move delay before jitter
+
+	isMoved   bool // whether the current stream began with a move
+	startedAt time.Time
+	expiresAt time.Time
+	moveAt    time.Time // zero unless the stream is Misplaced
+}
+
+// begin notes the start of a stream. afterMove is false if the previous stream has failed.
+func (r *rebalancer) begin(now time.Time, afterMove bool) {
+	failedSoon := r.isMoved && !afterMove && now.Sub(r.startedAt) < streamLifetime
+	switch {
+	case failedSoon:
+		r.backoff = min(2*r.backoff, maxMoveDelay)
+	case r.isMoved || r.backoff == 0:
+		r.backoff = minMoveDelay
+	}
+
+	r.isMoved = afterMove
+	r.startedAt = now
+	r.expiresAt = now.Add(jittered(streamLifetime))
+	r.moveAt = time.Time{}
+}
+
+// isDue reports whether the stream should move now.
+func (r *rebalancer) isDue(now time.Time, p Placement) bool {
+	if p != Misplaced {
+		r.moveAt = time.Time{}
+		return p == Tied && !now.Before(r.expiresAt)
+	}
+
+	if r.moveAt.IsZero() {
+		r.moveAt = now.Add(jittered(r.backoff))
+	}
+	return !now.Before(r.moveAt)
+}
+
+// jittered returns a random duration between d and 2d.
+func jittered(d time.Duration) time.Duration { return d + rand.N(d) }

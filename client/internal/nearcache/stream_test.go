@@ -1,0 +1,206 @@
+package nearcache
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/watchtest"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// beginWithBound starts a stream of a cluster with a staleness bound. It returns a function that
+// answers the next ping.
+func (r *fixture) beginWithBound(bound time.Duration) (pong func()) {
+	pong = func() {
+		m := watchtest.Pong(r.stream.Ping(), 10, 0)
+		m.GetPong().Bound = durationpb.New(bound)
+		r.stream.Send(m)
+		synctest.Wait()
+	}
+
+	r.stream.Send(watchtest.Reset(7, 10, watchtest.Tenant("shop", 1, 1)), watchtest.CaughtUp())
+	pong()
+	pong() // this ping was scheduled by the default bound
+	return pong
+}
+
+// TestQuietReplicasGetHeartbeats checks that failure detection doesn't slow down with the bound.
+func TestQuietReplicasGetHeartbeats(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		pong := r.beginWithBound(time.Hour)
+		for range 10 {
+			began := time.Now()
+			pong()
+			if quiet := time.Since(began); quiet != heartbeatInterval {
+				r.t.Fatalf("a ping after %v, want %v", quiet, heartbeatInterval)
+			}
+		}
+	})
+}
+
+func TestChangesReplaceHeartbeats(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.beginWithBound(time.Hour)
+		for i := range uint64(100) {
+			time.Sleep(100 * time.Millisecond)
+			r.stream.Send(watchtest.Changes(11+i, nil))
+		}
+		if n := len(r.stream.Pings); n != 0 {
+			r.t.Errorf("%d pings", n)
+		}
+	})
+}
+
+// TestWaitingCallersRequestAFlush has a replica that holds changes back until it gets a ping. The
+// replica doesn't have the revision yet at the first ping.
+func TestWaitingCallersRequestAFlush(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		pong := r.beginWithBound(time.Hour)
+		go func() {
+			pong()
+			r.stream.Ping()
+			r.stream.Send(watchtest.Changes(11, nil))
+		}()
+
+		began := time.Now()
+		wanted := consent.Consistency{AtLeast: consent.Revision{Epoch: 7, Index: 11}}
+		_, err := r.View(r.t.Context(), wanted)
+		if took := time.Since(began); err != nil || took > 5*time.Millisecond {
+			r.t.Errorf("%v after %v", err, took)
+		}
+	})
+}
+
+// TestTheOnlyReplicaKeepsItsStream pauses the replica for longer than the pong and proof timeouts.
+func TestTheOnlyReplicaKeepsItsStream(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.calls.isOnlyReplica.Store(true)
+		r.stream.Begin(10)
+
+		time.Sleep(2 * watchtest.Bound)
+		if err := r.Ready(); err == nil || !strings.Contains(err.Error(), errUnproven.Error()) {
+			r.t.Errorf("ready during the pause: %v", err)
+		}
+
+		r.stream.Prove(10) // the ping from before the pause
+		r.stream.Prove(10)
+		r.wants(10, true)
+		if n := r.Stats().Streams; n != 1 {
+			r.t.Errorf("%d streams", n)
+		}
+
+		r.waitReopened() // a stream that stays stuck is replaced after all
+	})
+}
+
+func TestOverdueStreamsLeaveOnceTheyCan(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.calls.isOnlyReplica.Store(true)
+		r.stream.Begin(10)
+		time.Sleep(watchtest.Bound)
+
+		r.calls.isOnlyReplica.Store(false)
+		began := time.Now()
+		r.waitReopened()
+		if took := time.Since(began); took > heartbeatInterval {
+			r.t.Errorf("left after %v", took)
+		}
+	})
+}
+
+// TestMovesKeepTheCache checks when a working stream is replaced, and that the next one resumes.
+func TestMovesKeepTheCache(t *testing.T) {
+	for name, tt := range map[string]struct {
+		placement Placement
+		after     time.Duration
+	}{"misplaced": {Misplaced, minMoveDelay}, "tied": {Tied, streamLifetime}} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, nil, func(r *fixture) {
+				r.beginWithFills(1000)
+				go r.answerPings(1000)
+				wait := r.lookUp("9")
+				r.stream.Send(filled(r.t, <-r.stream.Fills))
+				if err := wait(); err != nil {
+					r.t.Fatal(err)
+				}
+
+				began := time.Now()
+				r.calls.placement.Store(uint32(tt.placement))
+				<-r.stream.Gone
+				if took := time.Since(began); took < tt.after || took > 2*tt.after+time.Second {
+					r.t.Errorf("moved after %v, want one to two times %v", took, tt.after)
+				}
+
+				start := r.waitReopened()
+				stats := r.Stats()
+				if start.GetPosition() != 1000 || !r.holds("9") || r.Ready() != nil {
+					r.t.Errorf("resumed at %v, cached: %t, %v", start, r.holds("9"), r.Ready())
+				}
+				if stats.Moves != 1 || stats.Streams != 1 || stats.Resets != 1 {
+					r.t.Errorf("%+v", stats)
+				}
+			})
+		})
+	}
+}
+
+func TestTheBestStreamStays(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.stream.Begin(10)
+		go r.answerPings(10)
+		time.Sleep(3 * streamLifetime)
+		if stats := r.Stats(); stats.Moves != 0 || stats.Streams != 1 {
+			r.t.Errorf("%+v", stats)
+		}
+	})
+}
+
+// TestPartitionedReplicasAreLeftAtOnce moves to a replica that has long been without a proof.
+func TestPartitionedReplicasAreLeftAtOnce(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.stream.Begin(10)
+		r.stream.Over <- nil
+		r.resume()
+
+		began := time.Now()
+		r.stream.Send(watchtest.Pong(r.stream.Ping(), 10, watchtest.Bound*7/8))
+		r.waitClosed()
+		if took := time.Since(began); took > 0 {
+			r.t.Errorf("left after %v", took)
+		}
+	})
+}
+
+// TestFailedMovesBackOff has a near replica that looks healthy, and fails each stream.
+func TestFailedMovesBackOff(t *testing.T) {
+	var r rebalancer
+	now := time.Now()
+	untilMove := func() time.Duration {
+		began := now
+		for !r.isDue(now, Misplaced) {
+			now = now.Add(10 * time.Millisecond)
+		}
+		return now.Sub(began)
+	}
+
+	r.begin(now, false)
+	for i := range 10 {
+		want := min(minMoveDelay<<i, maxMoveDelay)
+		if got := untilMove(); got < want || got > 2*want {
+			t.Fatalf("move %d after %v, want one to two times %v", i, got, want)
+		}
+		r.begin(now, true)
+		r.begin(now, false)
+	}
+
+	// A stream that lasts shows that the replica has recovered.
+	r.begin(now, true)
+	now = now.Add(streamLifetime)
+	r.begin(now, false)
+	if got := untilMove(); got > 2*minMoveDelay {
+		t.Errorf("after a recovery: a move after %v", got)
+	}
+}

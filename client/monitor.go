@@ -1,0 +1,228 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/client/internal/serverstate"
+	"github.com/consentd/consentd/internal/pause"
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+)
+
+// monitor detects a silent connection, and measures its round-trip time.
+//
+// A process that is frozen or partitioned doesn't close its connections. Calls on them would block
+// until gRPC's keepalive fails, which servers allow only every ten seconds. From outside, a long
+// batch on a healthy replica looks the same and must not be cut off, so attempts have no timeout of
+// their own. A probe tells the two apart: a health check on the same connection, which a busy
+// server answers between its other work.
+//
+// The monitor runs from a request until any byte arrives, whether or not the caller still waits. So
+// failure detection doesn't depend on deadlines, and a connection with traffic gets no probes.
+type monitor struct {
+	replica *replica
+	conn    *trackedConn
+	ctx     context.Context //nolint:containedctx // ends with the connection
+	stop    context.CancelFunc
+
+	// owed is the number of reads after which the server owes no response.
+	owed      atomic.Uint64
+	isRunning atomic.Bool
+
+	mu    sync.Mutex
+	timer *time.Timer
+	reads uint64 // conn.reads at the start of the quiet period
+	// quiet is the length of the quiet period, and probed the part since a probe was sent. Both
+	// grow by ticks, so that a pause of this process takes only one tick.
+	quiet, probed time.Duration
+	isProbing     bool
+	isProbeSent   bool
+}
+
+func newMonitor(r *replica) *monitor {
+	m := &monitor{replica: r, conn: r.conn.Load()}
+	if m.conn == nil {
+		m.conn = new(trackedConn) // the program has replaced the credentials: only probes count
+	}
+	m.ctx, m.stop = context.WithCancel(r.group.policy.ctx)
+	m.timer = time.AfterFunc(time.Hour, m.tick)
+	m.timer.Stop()
+	go m.remeasure()
+	return m
+}
+
+// expect notes that the server owes a response.
+func (m *monitor) expect() {
+	reads := m.conn.reads.Load()
+	m.owed.Store(reads + 1)
+	if m.isRunning.Load() {
+		return
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.isRunning.Swap(true) {
+		m.reads = reads
+		m.timer.Reset(serverstate.Tick)
+	}
+}
+
+// tick passes the progress of the connection to the state machine.
+func (m *monitor) tick() {
+	r := m.replica
+	before := r.health.State()
+	m.advance()
+	r.refresh()
+
+	// The calls may have to move, so the other servers have to show that they respond.
+	if before < serverstate.Suspect && r.health.State() == serverstate.Suspect {
+		r.group.policy.probeAll()
+	}
+}
+
+// advance ends or extends the quiet period, and schedules the next tick if a response is owed.
+func (m *monitor) advance() {
+	health := m.replica.health
+	hasWaiting, hasBulk := m.replica.describeCalls()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() != nil {
+		return
+	}
+
+	if m.noteReads() {
+		// A concurrent expect either finds the monitor stopped, or has raised owed by now.
+		m.isRunning.Store(false)
+		if !hasWaiting && m.owed.Load() <= m.reads {
+			return
+		}
+		m.isRunning.Store(true)
+		m.timer.Reset(serverstate.Tick)
+		return
+	}
+
+	m.quiet += serverstate.Tick
+	switch {
+	case m.isProbeSent:
+		m.probed += serverstate.Tick
+		health.Unresponsive(m.probed, hasBulk)
+	case m.quiet >= health.ProbeDelay():
+		m.startProbe()
+	}
+	m.timer.Reset(serverstate.Tick)
+}
+
+// noteReads ends the quiet period if bytes have arrived, and reports whether it did. The caller
+// holds the lock.
+func (m *monitor) noteReads() bool {
+	reads := m.conn.reads.Load()
+	if reads == m.reads {
+		return false
+	}
+
+	m.reads = reads
+	m.quiet, m.probed = 0, 0
+	m.replica.health.Responded()
+	return true
+}
+
+// probeNow sends a probe without waiting for a quiet period.
+func (m *monitor) probeNow() {
+	m.expect()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.startProbe()
+}
+
+// startProbe starts a probe, unless one is unanswered. The caller holds the lock.
+func (m *monitor) startProbe() {
+	if m.isProbing {
+		return
+	}
+	m.isProbing = true
+
+	go func() {
+		m.probe()
+
+		// A Silent server gets calls again at once, and not at the next tick.
+		m.mu.Lock()
+		m.isProbing, m.isProbeSent = false, false
+		if m.ctx.Err() == nil && m.probed > 0 {
+			m.noteReads()
+		}
+		m.mu.Unlock()
+		m.replica.refresh()
+	}()
+}
+
+// probe sends a health check, and returns when it is answered or the connection ends.
+func (m *monitor) probe() {
+	calls, release := m.replica.calls()
+	defer release()
+	ctx, cancel := context.WithCancel(m.ctx)
+	defer cancel()
+
+	// NewStream blocks while the connection has no free stream. That doesn't prove silence.
+	check, err := calls.NewStream(ctx, &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
+	if err != nil || sendCheck(check) != nil {
+		return
+	}
+	m.mu.Lock()
+	m.isProbeSent = true
+	m.mu.Unlock()
+
+	_ = check.RecvMsg(new(healthpb.HealthCheckResponse)) // an error is a response too
+	m.conn.reads.Add(1)
+}
+
+// A server that seems distant may only have been busy, like a replica that a fleet connects to
+// after its restart. So it is measured up to remeasurements times, at doubling intervals.
+const (
+	remeasurements   = 8
+	remeasureBackoff = 100 * time.Millisecond
+)
+
+// remeasure corrects the round-trip time of a connection that seems distant.
+func (m *monitor) remeasure() {
+	health := m.replica.health
+	for i := range remeasurements {
+		if pause.For(m.ctx, jittered(remeasureBackoff<<i)) != nil {
+			return
+		}
+		if health.IsCertainlyNear() {
+			return
+		}
+
+		calls, release := m.replica.calls()
+		began := time.Now()
+		_, err := checkHealth(m.ctx, calls)
+		release()
+		if err == nil {
+			health.Measured(time.Since(began))
+		}
+	}
+}
+
+// sendCheck sends the request of a health check.
+func sendCheck(check grpc.ClientStream) error {
+	return errors.Join(check.SendMsg(&healthpb.HealthCheckRequest{}), check.CloseSend())
+}
+
+// trackedConn counts its reads.
+type trackedConn struct {
+	net.Conn
+	reads atomic.Uint64
+}
+
+// Read counts a read that has returned.
+func (c *trackedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.reads.Add(1)
+	return n, err
+}

@@ -1,0 +1,177 @@
+package client
+
+import (
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/client/internal/serverstate"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/balancer"
+	"google.golang.org/grpc/connectivity"
+)
+
+// replica is one address of a replica or sidecar. It passes events to its state machine, and has
+// the policy act on the result.
+type replica struct {
+	balancer.SubConn
+	group   *group
+	address string
+	order   int // 0 for the first target, and ascending for fallbacks
+	health  *serverstate.Machine
+
+	dialedAt  time.Time                   // start of the last dial; guarded by the policy
+	conn      atomic.Pointer[trackedConn] // the result of the last handshake
+	monitor   atomic.Pointer[monitor]     // nil without a connection that takes new calls
+	published atomic.Uint32               // the state that the policy last acted on
+	isSidecar atomic.Bool
+	// outdatedUntil is until when the replica is taken as too old for questions with further ids
+	// or signals, in nanoseconds of Unix time.
+	outdatedUntil atomic.Int64
+
+	mu       sync.Mutex
+	inFlight map[*trackedCall]struct{}
+}
+
+// replicaKey is the attribute of an address that leads ClientHandshake to its replica.
+type replicaKey struct{}
+
+// onConnectivity passes on the state of the replica's connection. The caller holds the policy's
+// lock.
+func (r *replica) onConnectivity(s connectivity.State) {
+	if former := r.monitor.Swap(nil); former != nil {
+		former.stop()
+		r.health.Disconnected()
+	}
+
+	switch s {
+	case connectivity.Connecting:
+		r.dialedAt = time.Now()
+	case connectivity.TransientFailure:
+		r.health.DialFailed()
+	case connectivity.Ready:
+		r.outdatedUntil.Store(0) // the replica may have restarted with a newer version
+		r.health.Connected(time.Since(r.dialedAt))
+		r.monitor.Store(newMonitor(r))
+	}
+}
+
+// RegisterHealthListener passes the replica's health through the clusterPinner, and then to the
+// state machine and gRPC.
+func (r *replica) RegisterHealthListener(listener func(balancer.SubConnState)) {
+	p := r.group.policy
+	connection := r.monitor.Load()
+
+	report := func(s balancer.SubConnState) {
+		p.mu.Lock()
+		if r.monitor.Load() == connection {
+			r.health.Reported(healthOf(s.ConnectivityState))
+		}
+		p.mu.Unlock()
+
+		listener(s)
+		r.refresh()
+	}
+	r.SubConn.RegisterHealthListener(func(s balancer.SubConnState) {
+		r.logIfHTTPPort(s.ConnectionError)
+		p.cluster.update(r, s, report)
+	})
+}
+
+// healthOf converts the result of gRPC's health check.
+func healthOf(s connectivity.State) serverstate.State {
+	switch s {
+	case connectivity.Ready:
+		return serverstate.Healthy
+	case connectivity.TransientFailure:
+		return serverstate.Unready
+	default:
+		return serverstate.Connecting
+	}
+}
+
+// logIfHTTPPort logs that the replica's address has the HTTP API, if an error of its health check
+// says so. Calls return that error only if there is no other address.
+func (r *replica) logIfHTTPPort(err error) {
+	p := r.group.policy
+	isHTTPPort := err != nil && strings.Contains(err.Error(), httpPort)
+	if !isHTTPPort || len(*p.addresses.Load()) == 1 {
+		return
+	}
+
+	if p.client != nil && p.client.mistakeLimiter.Allow(httpPort+r.address) {
+		p.client.mistakeLog().Warn("wrong address", "address", r.address, "error", errHTTPPort)
+	}
+}
+
+// refresh has the policy act on the replica's state, if that has changed.
+func (r *replica) refresh() {
+	if uint32(r.health.State()) == r.published.Load() {
+		return
+	}
+
+	p := r.group.policy
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.publish()
+}
+
+// hasAlternative reports whether the state of another server meets a condition.
+func (r *replica) hasAlternative(condition func(serverstate.State) bool) bool {
+	for _, other := range r.group.policy.servers.Load().replicas {
+		if other != r && condition(other.health.State()) {
+			return true
+		}
+	}
+	return false
+}
+
+// The following methods do nothing for a nil replica. A call has no replica before its first
+// attempt, or if the program has replaced the load-balancing policy.
+
+// avoid makes calls prefer other servers for a while, and reports whether there are any.
+func (r *replica) avoid() bool {
+	if r == nil || !r.hasAlternative(serverstate.State.IsRoutable) {
+		return false
+	}
+	r.health.Penalize()
+	return true
+}
+
+// expectResponse starts failure detection, which goes on until the server sends something.
+func (r *replica) expectResponse() {
+	if r == nil {
+		return
+	}
+	if m := r.monitor.Load(); m != nil {
+		m.expect()
+	}
+}
+
+// noteAnswer notes that the server has answered a check, in time or not.
+func (r *replica) noteAnswer() {
+	if r != nil {
+		r.health.Answered()
+	}
+}
+
+// noteOutdated notes that the replica's version is too old for questions with further ids or
+// signals. They prefer other replicas for a while.
+func (r *replica) noteOutdated() {
+	if r != nil {
+		r.outdatedUntil.Store(time.Now().Add(serverstate.SlowPenalty).UnixNano())
+	}
+}
+
+// connProducer gives access to a single connection.
+type connProducer struct{}
+
+// Build returns the connection itself.
+func (connProducer) Build(conn any) (balancer.Producer, func()) { return conn, func() {} }
+
+// calls returns the replica's connection for calls that mustn't go to another replica.
+func (r *replica) calls() (conn grpc.ClientConnInterface, release func()) {
+	producer, release := r.GetOrBuildProducer(connProducer{})
+	return producer.(grpc.ClientConnInterface), release //nolint:errcheck // as gRPC guarantees
+}

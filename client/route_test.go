@@ -1,0 +1,139 @@
+package client
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+)
+
+func askedOf(r *memoryReplica) *atomic.Int64 { return &r.asked }
+
+// newRegions returns a network whose replicas have the given latencies, and the option to reach it.
+func newRegions(t *testing.T, latencies ...time.Duration) (*testNetwork, Option) {
+	t.Helper()
+	n := new(testNetwork)
+	for _, latency := range latencies {
+		r := newMemoryReplica(t)
+		r.latency.Store(int64(latency))
+		n.replicas = append(n.replicas, r)
+	}
+	return n, WithDialOptions(grpc.WithContextDialer(n.dial))
+}
+
+func TestCallsGoToTheNearestReplicas(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tt := range map[string]struct {
+		latencies []time.Duration
+		want      []int64
+	}{
+		"three regions":  {[]time.Duration{80 * ms, 0, 150 * ms}, []int64{0, 60, 0}},
+		"three zones":    {[]time.Duration{0, ms / 2, ms}, []int64{20, 20, 20}},
+		"two in one":     {[]time.Duration{ms, 40 * ms, 0}, []int64{30, 0, 30}},
+		"all are remote": {[]time.Duration{150 * ms, 40 * ms, 42 * ms}, []int64{0, 30, 30}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n, reach := newRegions(t, tt.latencies...)
+				c := dial(t, eachReplica, reach, WithUnaryCalls())
+				time.Sleep(5 * time.Second) // until all are measured
+				for range 60 {
+					c.Allowed(t.Context(), anna, newsletter)
+				}
+				if got := counts(n.replicas, askedOf); !slices.Equal(got, tt.want) {
+					t.Errorf("calls: %v, want %v", got, tt.want)
+				}
+			})
+		})
+	}
+}
+
+// TestStreamsReturnToTheNearReplica restarts the near replica. It is busy at first, so its first
+// round-trip times are longer than those of the distant replicas.
+func TestStreamsReturnToTheNearReplica(t *testing.T) {
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		n, reach := newRegions(t, 0, 40*time.Millisecond, 75*time.Millisecond)
+		near := n.replicas[0]
+		checks := dial(t, eachReplica, reach)
+		cached := dial(t, eachReplica, reach, WithNearCache(nearBytes))
+
+		n.setDown(true, 0)
+		time.Sleep(5 * time.Second)
+		if _, err := shortCheck(t, checks, time.Second); err != nil {
+			t.Fatal(err)
+		}
+
+		near.latency.Store(int64(100 * time.Millisecond))
+		n.setDown(false, 0)
+		time.Sleep(2 * time.Second)
+		near.latency.Store(0)
+		watches := near.watches.Load()
+		time.Sleep(10 * time.Second)
+
+		if took, err := shortCheck(t, checks, time.Second); err != nil || took > 0 {
+			t.Errorf("a check took %v: %v", took, err)
+		}
+		stats := cached.near.Stats()
+		if near.watches.Load() != watches+1 || stats.Resets != 1 {
+			t.Errorf("change streams: %v, %+v", counts(n.replicas, watchesOf), stats)
+		}
+	})
+}
+
+// TestFollowersSpreadAfterARestart starts all caches while only one replica is up.
+func TestFollowersSpreadAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, reach := newRegions(t, 0, 0, 0)
+		n.setDown(true, 1, 2)
+		const caches = 16
+		var clients []*Client
+		for range caches {
+			clients = append(clients, dial(t, eachReplica, reach, WithNearCache(nearBytes)))
+		}
+
+		// All caches choose the first replica again with a probability of 1 in 43 million.
+		n.setDown(false, 1, 2)
+		time.Sleep(2*time.Minute + time.Second)
+		if watches := counts(n.replicas, watchesOf); watches[1]+watches[2] == 0 {
+			t.Errorf("change streams: %v", watches)
+		}
+		for _, c := range clients {
+			if stats := c.near.Stats(); stats.Moves == 0 || stats.Resets != 1 {
+				t.Errorf("%+v", stats)
+			}
+		}
+	})
+}
+
+// TestRedialsHaveJitter has a fleet lose its replica at one moment. Its dials must not stay in
+// step, or they would all arrive together when the replica is back.
+func TestRedialsHaveJitter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients, window = 100, 50 * time.Millisecond
+		var windows [60]atomic.Int64
+		began := time.Now()
+		refuse := func(context.Context, string) (net.Conn, error) {
+			if at := int(time.Since(began) / window); at < len(windows) {
+				windows[at].Add(1)
+			}
+			return nil, net.ErrClosed
+		}
+
+		for range clients {
+			dial(t, "192.0.2.1:7433", WithPlaintext(),
+				WithoutWaiting(), WithDialOptions(grpc.WithContextDialer(refuse))).conn.Connect()
+		}
+		time.Sleep(time.Duration(len(windows)) * window)
+		for at := len(windows) / 3; at < len(windows); at++ {
+			if dials := windows[at].Load(); dials > clients/3 {
+				t.Errorf("%d of %d clients dialed within %v", dials, clients, window)
+			}
+		}
+	})
+}

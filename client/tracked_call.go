@@ -1,0 +1,161 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+)
+
+// errSilent is the error of calls that were aborted because their server was silent.
+var errSilent = errors.New("the replica doesn't answer")
+
+// callKind says how failure detection treats the calls of a method.
+type callKind uint8
+
+const (
+	// An ordinary call expects a response whenever it receives.
+	ordinary callKind = iota
+	// A bulk stream is an ordinary call that can't be retried without losing its work.
+	bulk
+	// An idle stream may be quiet for long. Its owner says when it expects a response.
+	idle
+	// A changes stream is an idle stream that is only aborted in favor of another server. It
+	// continues by itself when its server recovers.
+	changes
+)
+
+var streamKinds = map[string]callKind{
+	consentv1.PermissionService_StreamCheck_FullMethodName: idle,
+	healthpb.Health_Watch_FullMethodName:                   idle,
+	consentv1.WatchService_Watch_FullMethodName:            changes,
+	consentv1.RecordService_ImportEvents_FullMethodName:    bulk,
+	consentv1.ClusterService_BackUp_FullMethodName:         bulk,
+	consentv1.ClusterService_Restore_FullMethodName:        bulk,
+}
+
+func (k callKind) isLongLived() bool { return k == idle || k == changes }
+
+// trackedCall is a call in flight. Its replica can abort it, which moves the call to another
+// server without closing a connection. Reconnecting would add TLS handshakes to an overload.
+type trackedCall struct {
+	route     *route
+	kind      callKind
+	abort     context.CancelCauseFunc
+	isWaiting atomic.Bool // for a response
+}
+
+type callKey struct{}
+
+// trackCall returns a call, and the context that leads the picker to it.
+func trackCall(ctx context.Context, kind callKind) (context.Context, *trackedCall) {
+	call := &trackedCall{kind: kind}
+	ctx, call.route = ensureRoute(ctx)
+	call.route.isTracked.Store(true)
+	ctx, call.abort = context.WithCancelCause(ctx)
+	return context.WithValue(ctx, callKey{}, call), call
+}
+
+// abortedError replaces the error of an aborted call, which gRPC reports as canceled.
+func abortedError(ctx context.Context, err error) error {
+	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), errSilent) {
+		return status.Error(codes.Unavailable, errSilent.Error())
+	}
+	return err
+}
+
+// trackUnary is an interceptor for unary calls.
+func trackUnary(
+	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+	invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
+	ctx, call := trackCall(ctx, ordinary)
+	defer call.abort(nil)
+
+	call.isWaiting.Store(true)
+	return abortedError(ctx, invoke(ctx, method, request, reply, conn, opts...))
+}
+
+// trackStream is an interceptor for streams.
+func trackStream(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+	begin grpc.Streamer, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	ctx, call := trackCall(ctx, streamKinds[method])
+	release := grpc.OnFinish(func(error) { call.abort(nil) })
+
+	s, err := begin(ctx, desc, conn, method, append([]grpc.CallOption{release}, opts...)...)
+	if err != nil {
+		defer call.abort(nil)
+		return nil, abortedError(ctx, err)
+	}
+	return &trackedStream{s, ctx, call}, nil
+}
+
+type trackedStream struct {
+	grpc.ClientStream
+	ctx  context.Context //nolint:containedctx // the context of the stream
+	call *trackedCall
+}
+
+// SendMsg returns io.EOF for an aborted stream, as for a broken one. RecvMsg has the reason.
+func (s *trackedStream) SendMsg(m any) error {
+	err := s.ClientStream.SendMsg(m)
+	if err != nil && errors.Is(context.Cause(s.ctx), errSilent) {
+		return io.EOF
+	}
+	return err
+}
+
+// RecvMsg keeps failure detection running while it waits.
+func (s *trackedStream) RecvMsg(m any) error {
+	if !s.call.kind.isLongLived() {
+		s.call.isWaiting.Store(true)
+		defer s.call.isWaiting.Store(false)
+		s.call.route.replica().expectResponse()
+	}
+	return abortedError(s.ctx, s.ClientStream.RecvMsg(m))
+}
+
+// addCall registers a call that is sent to the replica.
+func (r *replica) addCall(call *trackedCall) {
+	r.mu.Lock()
+	r.inFlight[call] = struct{}{}
+	r.mu.Unlock()
+	r.expectResponse()
+}
+
+func (r *replica) removeCall(call *trackedCall) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.inFlight, call)
+}
+
+// describeCalls reports whether a call waits for a response, and whether a bulk stream is open.
+func (r *replica) describeCalls() (hasWaiting, hasBulk bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for call := range r.inFlight {
+		hasWaiting = hasWaiting || call.isWaiting.Load()
+		hasBulk = hasBulk || call.kind == bulk
+	}
+	return hasWaiting, hasBulk
+}
+
+// abortCalls ends the replica's calls with errSilent. Change streams are kept unless they have
+// another server to go to.
+func (r *replica) abortCalls(hasAlternative bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for call := range r.inFlight {
+		if hasAlternative || call.kind != changes {
+			call.abort(errSilent)
+		}
+	}
+}
