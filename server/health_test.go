@@ -40,3 +40,20 @@ func TestHealthFollowsReady(t *testing.T) {
 		}
 	}
 }
+
+// TestUnchangedHealthIsNotSetAgain: setting a status wakes the health stream of every client. The
+// test plants a marker, which any such call would overwrite.
+func TestUnchangedHealthIsNotSetAgain(t *testing.T) {
+	const marker = healthpb.HealthCheckResponse_UNKNOWN
+	r := newRig(t)
+	r.server.health.SetServingStatus("", marker)
+
+	r.server.UpdateHealth()
+
+	reply := must[*healthpb.HealthCheckResponse](t)(
+		r.server.health.Check(t.Context(), new(healthpb.HealthCheckRequest)),
+	)
+	if reply.GetStatus() != marker {
+		t.Errorf("the status was set to %v again", reply.GetStatus())
+	}
+}
