@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/fanout"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -26,6 +27,13 @@ type watchStream = grpc.BidiStreamingServer[consentv1.WatchRequest, consentv1.Wa
 type watchService struct {
 	consentv1.UnimplementedWatchServiceServer
 	*sharedState
+
+	followers *fanout.Group
+	packer    fanout.Packer
+}
+
+func newWatchService(shared *sharedState) *watchService {
+	return &watchService{sharedState: shared, followers: fanout.NewGroup(shared.Watching)}
 }
 
 // Watch sends changes until the near cache disconnects or is disconnected. One goroutine sends and
@@ -134,7 +142,6 @@ func (s *watchService) Fill(
 }
 
 const (
-	maxChanges     = 8192 // changed subjects that are copied at once: 64 KiB
 	maxPings       = 16   // unanswered pings on a stream
 	maxFills       = 64   // records that one message may request
 	maxFilledWords = 4096 // size of the largest record that a change stream returns: 32 KiB
@@ -166,6 +173,9 @@ type watchReader struct {
 	sequence      uint64                   // the number of the last message
 	subjectBuf    []consent.ChangedSubject // reused memory
 	bucketBuf     []uint32                 // reused memory
+
+	// follower decides when changes are sent. Only sendLoop uses it.
+	follower *fanout.Follower
 
 	pings      chan ping // has room for all unanswered pings, so sending never blocks
 	unanswered atomic.Int64
@@ -236,6 +246,9 @@ func (r *watchReader) queuePing(request *consentv1.WatchPing) error {
 
 // sendLoop brings the near cache to the current position, and then sends changes and pongs.
 func (r *watchReader) sendLoop() error {
+	r.follower = r.service.followers.Join()
+	defer r.follower.Leave()
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -289,21 +302,22 @@ func (r *watchReader) catchUp() error {
 	})
 }
 
-// waitForWork waits for new changes or a ping, and returns an error if the stream ends first. It
-// releases the lock meanwhile, so that sendRecords can send.
+// waitForWork waits until changes are due or a ping arrives, and returns an error if the stream
+// ends first. It releases the lock meanwhile, so that sendRecords can send.
 func (r *watchReader) waitForWork() (p ping, isPing bool, err error) {
-	more, leave := r.service.Watching.Beyond(r.position.Index)
+	due, cancel := r.follower.Beyond(r.position.Index)
 	r.mu.Unlock()
 
 	select {
-	case <-more:
+	case <-due:
+	case <-r.follower.Flush():
 	case p = <-r.pings:
 		isPing = true
 	case <-r.ctx.Done():
 		err = r.ctx.Err()
 	}
 
-	leave()
+	cancel()
 	r.mu.Lock()
 	return p, isPing, err
 }
@@ -327,7 +341,7 @@ func (r *watchReader) sendUpTo(to consent.Revision) error {
 
 // sendNext sends the next batch of changes, if there are any.
 func (r *watchReader) sendNext() error {
-	changes, err := r.service.Watching.Changes(r.position, maxChanges, r.subjectBuf)
+	changes, err := r.service.Watching.Changes(r.position, fanout.MaxBatch, r.subjectBuf)
 	switch {
 	case errors.Is(err, consent.ErrEpoch):
 		// A backup was restored.
@@ -346,7 +360,7 @@ func (r *watchReader) sendNext() error {
 
 	// The memory is reused, unless a huge entry has enlarged it.
 	r.subjectBuf = changes.Subjects
-	if cap(r.subjectBuf) > maxChanges {
+	if cap(r.subjectBuf) > fanout.MaxBatch {
 		r.subjectBuf = nil
 	}
 	return r.sendChanges(&changes)
@@ -354,8 +368,10 @@ func (r *watchReader) sendNext() error {
 
 // sendPong sends a pong after all changes that it covers.
 func (r *watchReader) sendPong(p ping) error {
-	// Only a full ping comes with its view.
+	// Only a full ping comes with its view. The other pings are periodic.
 	if p.view == nil {
+		r.follower.NotePing(p.receivedAt)
+
 		view, err := r.service.State.View(r.ctx, consent.Consistency{})
 		p.view = &view
 		p.err = err

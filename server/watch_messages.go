@@ -1,13 +1,13 @@
 package server
 
 import (
-	"encoding/binary"
 	"errors"
 	"slices"
 	"strings"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/fanout"
 )
 
 // resetPartBytes is the size of the policies from which a reset continues in another message.
@@ -124,34 +124,24 @@ func (r *watchReader) sendChanges(changes *consent.Changes) error {
 	})
 }
 
-// packSubjects returns the buckets of the changed subjects that the near cache follows, sorted and
-// as varint differences. gRPC may keep the message, so the result isn't pooled.
-func (r *watchReader) packSubjects(subjects []consent.ChangedSubject) (packed []byte) {
+// packSubjects returns the buckets of the changed subjects that the near cache follows, in the
+// encoding of WatchChanges. Other streams may share the result.
+func (r *watchReader) packSubjects(subjects []consent.ChangedSubject) []byte {
 	r.bucketBuf = r.bucketBuf[:0]
 	for _, subject := range subjects {
 		if r.tenants == nil || r.tenantNumbers[subject.Tenant] {
 			r.bucketBuf = append(r.bucketBuf, subject.Bucket)
 		}
 	}
-	slices.Sort(r.bucketBuf)
-	r.bucketBuf = slices.Compact(r.bucketBuf)
-	r.service.watchMetrics.changes.Add(float64(len(r.bucketBuf)))
 
-	if len(r.bucketBuf) > 0 {
-		const usualBucketBytes = 3
-		packed = make([]byte, 0, usualBucketBytes*len(r.bucketBuf))
-	}
-	var previous uint32
-	for _, bucket := range r.bucketBuf {
-		packed = binary.AppendUvarint(packed, uint64(bucket-previous))
-		previous = bucket
-	}
+	packed := r.service.packer.Pack(r.bucketBuf)
+	r.service.watchMetrics.changes.Add(float64(packed.Count))
 
 	// The memory is reused, unless a huge entry has enlarged it.
-	if cap(r.bucketBuf) > maxChanges {
+	if cap(r.bucketBuf) > fanout.MaxBatch {
 		r.bucketBuf = nil
 	}
-	return packed
+	return packed.Bytes
 }
 
 // tenantMessage returns the data of a tenant that decisions need. Without a policy in the message,

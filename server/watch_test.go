@@ -46,11 +46,11 @@ func (s *memoryStream) Recv() (*consentv1.WatchRequest, error) {
 	}
 }
 
-// newWatchService serves the changes of a backend without a server.
-func newWatchService(memory *memoryBackend) *watchService {
+// memoryWatchService serves the changes of a backend without a server.
+func memoryWatchService(memory *memoryBackend) *watchService {
 	o := Options{State: memory, Policies: memory, Watching: memory}
 	o.setDefaults()
-	return &watchService{sharedState: newSharedState(o)}
+	return newWatchService(newSharedState(o))
 }
 
 // metricValue returns the value of a gauge or a counter.
@@ -70,7 +70,7 @@ func TestBlockedReader(t *testing.T) {
 		memory := newMemory()
 		memory.put(t, defaultTenant, testPolicy)
 		memory.bound = 3 * time.Second
-		service := newWatchService(memory)
+		service := memoryWatchService(memory)
 		ctx, cancel := context.WithCancel(t.Context())
 		stream := &memoryStream{ctx: ctx, asked: make(
 			chan *consentv1.WatchRequest, 1,
@@ -543,7 +543,7 @@ func TestBytesPerChange(t *testing.T) {
 	memory := newMemory()
 	sent := 0
 	r := &watchReader{
-		service:  newWatchService(memory),
+		service:  memoryWatchService(memory),
 		position: consent.Revision{Epoch: memoryEpoch, Index: 1 << 34}, sequence: 1 << 34,
 		sendTimer: time.AfterFunc(time.Hour, func() {}),
 		stream: &memoryStream{send: func(m *consentv1.WatchResponse) error {

@@ -1,0 +1,120 @@
+package fanout
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
+)
+
+// closed is the channel of a follower that needn't wait.
+var closed = func() <-chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}()
+
+// round is one wake-up of all followers.
+type round struct {
+	index uint64        // the round covers the changes up to here
+	next  chan struct{} // closed when the next round begins, or the coalescer stops
+}
+
+// coalescer begins the rounds of a group. Its goroutine takes the place of the followers as the
+// only waiter of the log.
+type coalescer struct {
+	group   *Group
+	current atomic.Pointer[round]
+
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	// Only the goroutine uses these fields.
+	position consent.Revision         // the log is read up to here
+	subjects int                      // the number of changed subjects since the current round
+	buf      []consent.ChangedSubject // reused memory
+}
+
+func startCoalescer(g *Group) *coalescer {
+	ctx, cancel := context.WithCancel(context.Background())
+	c := &coalescer{group: g, cancel: cancel, buf: make([]consent.ChangedSubject, 0, MaxBatch)}
+	c.current.Store(&round{next: make(chan struct{})})
+	c.running.Go(func() { c.run(ctx) })
+	return c
+}
+
+// stop ends the goroutine, and wakes the followers, which then wait for the log themselves.
+func (c *coalescer) stop() {
+	c.cancel()
+	c.running.Wait()
+	close(c.current.Load().next)
+}
+
+// beyond returns a channel that is closed once a round may cover changes after an index.
+func (c *coalescer) beyond(index uint64) <-chan struct{} {
+	current := c.current.Load()
+	if index < current.index {
+		return closed
+	}
+	return current.next
+}
+
+// run begins rounds until the context ends.
+func (c *coalescer) run(ctx context.Context) {
+	var intervalEnd <-chan time.Time // nil once the interval has passed
+
+	for ctx.Err() == nil {
+		more, leave := c.group.log.Beyond(c.position.Index)
+		select {
+		case <-more:
+			if !c.readLog() {
+				// The followers get the log's error themselves. The pause prevents a busy loop,
+				// because a closed log always reports more changes.
+				c.beginRound()
+				_ = pause.For(ctx, max(c.group.interval(), time.Millisecond))
+			}
+		case <-intervalEnd:
+			intervalEnd = nil
+		case <-ctx.Done():
+		}
+		leave()
+
+		// A full batch fills a message, so waiting would save nothing. It could let an import
+		// overrun the log.
+		hasChanges := c.position.Index != c.current.Load().index
+		isDue := intervalEnd == nil || c.subjects >= MaxBatch
+		if hasChanges && isDue {
+			c.beginRound()
+			intervalEnd = time.After(c.group.interval())
+		}
+	}
+}
+
+// readLog counts the next batch of changes, and reports whether the position has advanced.
+func (c *coalescer) readLog() bool {
+	changes, err := c.group.log.Changes(c.position, MaxBatch, c.buf)
+	c.subjects += len(changes.Subjects)
+
+	// After a restore, a snapshot or an overrun, the log continues at its newest position. The
+	// followers have to learn that at once, as if a full batch were waiting.
+	if err != nil {
+		changes, err = c.group.log.Changes(consent.Revision{}, 0, nil)
+		c.subjects = MaxBatch
+	}
+
+	if err != nil || changes.To == c.position {
+		return false
+	}
+	c.position = changes.To
+	return true
+}
+
+// beginRound wakes all followers.
+func (c *coalescer) beginRound() {
+	c.subjects = 0
+	previous := c.current.Swap(&round{index: c.position.Index, next: make(chan struct{})})
+	close(previous.next)
+}

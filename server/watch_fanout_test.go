@@ -1,0 +1,180 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/fanout"
+)
+
+// manyStreams is a number of streams whose rounds are 15 ms apart.
+const manyStreams = 200
+
+// watchMany opens manyStreams streams, and returns them once the server is idle.
+func (r *rig) watchMany(t *testing.T) []*watchClient {
+	t.Helper()
+	streams := make([]*watchClient, manyStreams)
+	for i := range streams {
+		streams[i] = r.watchFrom(t, &consentv1.WatchStart{})
+		streams[i].reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
+		streams[i].caughtUp(t)
+	}
+
+	time.Sleep(time.Second)
+	return streams
+}
+
+// writeSubject writes an entry that changes one subject, and waits until the streams have reacted.
+// It returns the subject's bucket.
+func (r *rig) writeSubject(t *testing.T, subject string) uint32 {
+	t.Helper()
+	r.write(t, grant(subject, "newsletter/email"))
+	synctest.Wait()
+	return bucketOf(memoryKey{defaultTenant, subject})
+}
+
+// TestManyStreamsGetCoalescedChanges writes once a millisecond, while each stream pings once.
+func TestManyStreamsGetCoalescedChanges(t *testing.T) {
+	const writes = 50
+	const maxMessages = 6 // the first write, four more rounds, and the ping
+
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		streams := r.watchMany(t)
+
+		var written []uint32
+		for n := range writes {
+			written = append(written, r.writeSubject(t, fmt.Sprint("person-", n)))
+			for i := n; i < len(streams); i += writes {
+				streams[i].send(t, pingMessage(1, i%2 == 0))
+			}
+			time.Sleep(time.Millisecond)
+		}
+
+		for i, w := range streams {
+			received := map[uint32]bool{}
+			wantReceived := func(what string, buckets []uint32) {
+				for n, bucket := range buckets {
+					if !received[bucket] {
+						t.Fatalf("stream %d: %s came without write %d", i, what, n)
+					}
+				}
+			}
+
+			messages := 0
+			hasPong := false
+			for position := uint64(1); position <= writes || !hasPong; {
+				m := w.next(t)
+				if m.GetPong() != nil {
+					hasPong = true
+					wantReceived("the pong", written[:i%writes+1])
+					continue
+				}
+
+				messages++
+				for _, bucket := range decodeBuckets(t, m.GetChanges()) {
+					received[bucket] = true
+				}
+				position = m.GetChanges().GetPosition()
+				wantReceived("a position", written[:position-1])
+			}
+
+			if messages > maxMessages {
+				t.Fatalf("stream %d: %d messages, want at most %d", i, messages, maxMessages)
+			}
+		}
+	})
+}
+
+// TestRequestsFlushHeldChanges: the clock of synctest advances only if a stream waits for a timer.
+func TestRequestsFlushHeldChanges(t *testing.T) {
+	fills := &consentv1.WatchRequest{
+		Message: &consentv1.WatchRequest_Fills{Fills: new(consentv1.WatchFills)},
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		streams := r.watchMany(t)
+		began := time.Now()
+		r.writeSubject(t, "anna")
+		r.writeSubject(t, "bert")
+
+		for i, request := range []*consentv1.WatchRequest{pingMessage(1, false), fills} {
+			w := streams[i]
+			w.changes(t)
+			w.send(t, request)
+			if position := w.changes(t).GetPosition(); position != 3 || time.Since(began) != 0 {
+				t.Errorf("%v: position %d after %s", request, position, time.Since(began))
+			}
+		}
+	})
+}
+
+// TestSidecarWithLowBoundReadsItsWrite: a released sidecar waits for its write for one period of
+// its pings. The write comes just after a round and a ping, which is the worst case.
+func TestSidecarWithLowBoundReadsItsWrite(t *testing.T) {
+	const period = 10 * time.Millisecond
+
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		w := r.watchMany(t)[0]
+		for id := range uint64(2) {
+			time.Sleep(period)
+			w.send(t, pingMessage(id, false))
+			w.pong(t, id)
+		}
+		r.writeSubject(t, "anna")
+		w.changes(t)
+
+		began := time.Now()
+		r.writeSubject(t, "bert")
+		w.changes(t)
+		if took := time.Since(began); took > period/2 {
+			t.Errorf("the write arrived after %s, want at most %s", took, period/2)
+		}
+	})
+}
+
+func TestBlockedStreamDelaysNoOtherStream(t *testing.T) {
+	const streams = 2 * fanout.MaxDirect
+
+	synctest.Test(t, func(t *testing.T) {
+		memory := newMemory()
+		memory.put(t, defaultTenant, testPolicy)
+		service := memoryWatchService(memory)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		// Every second stream blocks in its first message of changes.
+		var delivered atomic.Int64
+		for i := range streams {
+			stream := &memoryStream{ctx: ctx, asked: make(chan *consentv1.WatchRequest, 1)}
+			stream.send = func(m *consentv1.WatchResponse) error {
+				switch {
+				case m.GetChanges() == nil:
+				case i%2 == 0:
+					<-ctx.Done()
+				default:
+					delivered.Add(1)
+				}
+				return ctx.Err()
+			}
+			stream.asked <- startMessage(&consentv1.WatchStart{})
+			go func() { _ = service.Watch(stream) }()
+		}
+
+		for write := range 3 {
+			time.Sleep(time.Second)
+			memory.locked(memory.advance)
+			synctest.Wait()
+			if got := delivered.Swap(0); got != streams/2 {
+				t.Errorf("write %d reached %d streams, want %d", write, got, streams/2)
+			}
+		}
+	})
+}
