@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/fanout"
 )
@@ -20,7 +21,7 @@ func (r *rig) watchMany(t *testing.T) []*watchClient {
 	t.Helper()
 	streams := make([]*watchClient, manyStreams)
 	for i := range streams {
-		streams[i] = r.watchFrom(t, &consentv1.WatchStart{})
+		streams[i] = r.watchFrom(t, &consentv1.WatchStart{Rules: uint32(consent.NewestRules)})
 		streams[i].reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 		streams[i].caughtUp(t)
 	}
