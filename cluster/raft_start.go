@@ -30,7 +30,7 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c.CommitTimeout = o.tuning.commitTimeout
 
 	c.BatchApplyCh = true
-	c.MaxAppendEntries = 64
+	c.MaxAppendEntries = raftfix.MaxAppendEntries
 
 	c.SnapshotInterval = o.tuning.snapshotInterval
 	c.SnapshotThreshold = o.tuning.snapshotEntries

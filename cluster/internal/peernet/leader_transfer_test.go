@@ -17,6 +17,7 @@ import (
 type stallingLog struct {
 	*raftlog.Store
 	stalled atomic.Pointer[chan struct{}] // closed when the disk continues
+	writes  atomic.Int64                  // calls of StoreLogs
 }
 
 func openStallingLog(t *testing.T) *stallingLog {
@@ -47,6 +48,7 @@ func (s *stallingLog) StoreLogs(logs []*raft.Log) error {
 	if stalled := s.stalled.Load(); stalled != nil {
 		<-*stalled
 	}
+	s.writes.Add(1)
 	return s.Store.StoreLogs(logs)
 }
 

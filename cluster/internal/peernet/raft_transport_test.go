@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/test/raftnet"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -57,6 +58,7 @@ func openMuxRaft(t *testing.T, m *Mux, id raft.ServerID, servers []raft.Server) 
 	config.LeaderLeaseTimeout = time.Second / 2
 	config.NoLegacyTelemetry, config.ShutdownOnRemove = true, false
 	config.CommitTimeout = muxCommitTimeout
+	config.MaxAppendEntries = raftfix.MaxAppendEntries
 	config.TrailingLogs = 1
 	logs, fsm := openStallingLog(t), &raft.MockFSM{}
 	snapshots := raftnet.NewSnapshots()
@@ -223,6 +225,59 @@ func TestLargeEntriesOverMux(t *testing.T) {
 	testwait.For(t, "all entries in the late one", func() bool {
 		return len(late.fsm.Logs()) == 10
 	})
+}
+
+// TestDistantLearner counts the requests in which a learner gets a backlog of small entries. Raft
+// sends one request in each round trip while the learner catches up, and two in its pipeline.
+func TestDistantLearner(t *testing.T) {
+	t.Parallel()
+	const backlog, roundTrip = 2000, 50 * time.Millisecond
+
+	a, b := openMuxAs(t, "a", Options{}), openMuxAs(t, "b", Options{})
+	leader := openMuxRaft(t, a, "a", []raft.Server{
+		{ID: "a", Address: raft.ServerAddress(a.Address())},
+	})
+	waitLeader(t, []muxRaft{leader})
+	learner := openMuxRaft(t, b, "b", nil)
+	proxy := testnet.NewProxy(t, b.Address(), roundTrip)
+
+	write := func(entries int) {
+		var last raft.Future
+		for range entries {
+			last = leader.Apply(make([]byte, 200), 0)
+		}
+		if err := last.Error(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The learner writes its log once for each request with new entries.
+	requestsUntilCaughtUp := func() int64 {
+		testwait.For(t, "all entries at the learner", func() bool {
+			return learner.LastIndex() == leader.LastIndex()
+		})
+		return learner.logs.writes.Swap(0)
+	}
+
+	write(backlog)
+	if err := leader.AddNonvoter("b", raft.ServerAddress(proxy.Address), 0, 0).Error(); err != nil {
+		t.Fatal(err)
+	}
+	if requests := requestsUntilCaughtUp(); requests != 1 {
+		t.Errorf("catching up: %d entries took %d requests, want 1", backlog, requests)
+	}
+
+	// Raft sends the next entry through its pipeline.
+	write(1)
+	requestsUntilCaughtUp()
+
+	// The frozen proxy puts all writes into one round trip, however slow the machine is. Two
+	// requests are in flight then, and the third has the rest.
+	thaw := proxy.Freeze()
+	write(backlog)
+	thaw()
+	if requests := requestsUntilCaughtUp(); requests > 3 {
+		t.Errorf("keeping up: %d entries took %d requests, want at most 3", backlog, requests)
+	}
 }
 
 // openTransport opens a transport that answers every request with an empty response.

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/hashicorp/raft"
 )
 
@@ -32,6 +31,7 @@ import (
 type commitNotifier struct {
 	Network
 	raft  *raftRef
+	sizer requestSizer
 	sends sync.WaitGroup // messages in flight
 
 	mu     sync.Mutex
@@ -122,12 +122,12 @@ func (c *commitNotifier) Close() error {
 
 var errAbdicated = errors.New("this replica has given up its leadership")
 
-// recordRequest limits and records a request that Raft sends to a follower. If the request is lost,
-// Raft sends it again. It returns an error for a request that mustn't be sent any more.
+// recordRequest resizes and records a request that Raft sends to a follower. If the request is
+// lost, Raft sends it again. It returns an error for a request that mustn't be sent any more.
 func (c *commitNotifier) recordRequest(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 ) error {
-	limitEntries(request)
+	c.sizer.resize(request)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -151,21 +151,6 @@ func (c *commitNotifier) recordRequest(
 	follower.address = address
 	follower.sentCommit = max(follower.sentCommit, request.LeaderCommitIndex)
 	return nil
-}
-
-// limitEntries shortens a request to raftlog.MaxAppendBytes, but keeps at least one entry.
-//
-// Raft looks at the request afterwards to see how many entries were sent, and continues with the
-// rest. It has read all MaxAppendEntries (64) from the log by then, at worst about 64 MiB.
-func limitEntries(request *raft.AppendEntriesRequest) {
-	bytes := 0
-	for i, entry := range request.Entries {
-		bytes += raftlog.EntryBytes(entry)
-		if bytes > raftlog.MaxAppendBytes && i > 0 {
-			request.Entries = request.Entries[:i]
-			return
-		}
-	}
 }
 
 // abdicate stops all heartbeats and entries of a term, so that the followers elect another leader.

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/hashicorp/raft"
 )
 
@@ -358,33 +357,5 @@ func TestCommitMessages(t *testing.T) {
 				run(f)
 			})
 		})
-	}
-}
-
-func TestLimitEntries(t *testing.T) {
-	for _, tt := range []struct {
-		sizes []int
-		want  int
-	}{
-		{nil, 0},
-		{[]int{raftlog.MaxAppendBytes / 2, raftlog.MaxAppendBytes / 2}, 1},
-		{[]int{1, raftlog.MaxAppendBytes / 2, raftlog.MaxAppendBytes / 2}, 2},
-		{[]int{raftlog.MaxAppendBytes + 1, 1}, 1}, // the first entry is always sent
-		{[]int{1, 2, 3}, 3},
-	} {
-		var request raft.AppendEntriesRequest
-		for _, size := range tt.sizes {
-			request.Entries = append(request.Entries, &raft.Log{
-				Data: make([]byte, size/2), Extensions: make([]byte, size-size/2),
-			})
-		}
-		request.Term = 1
-		if err := new(commitNotifier).recordRequest("b", "b", &request); err != nil {
-			t.Fatal(err)
-		}
-		if len(request.Entries) != tt.want {
-			t.Errorf("of entries of %v bytes, %d are sent, want %d", tt.sizes, len(request.Entries),
-				tt.want)
-		}
 	}
 }

@@ -34,7 +34,7 @@ type Log interface {
 
 // Transport is the transport of a Raft, with all workarounds. From Raft to the network these are
 // requestFilter, for requests from other replicas, electionBackoff, replicationBackoff and
-// commitNotifier.
+// commitNotifier, which also applies the requestSizer.
 type Transport struct {
 	*requestFilter
 	notifier  *commitNotifier
@@ -45,7 +45,7 @@ type Transport struct {
 // New returns the transport for a Raft with these stores. Call Close after the Raft's shutdown.
 func New(network Network, log Log, snapshots raft.SnapshotStore, ledger Ledger) *Transport {
 	own := &raftRef{}
-	notifier := &commitNotifier{Network: network, raft: own}
+	notifier := &commitNotifier{Network: network, raft: own, sizer: requestSizer{log, own}}
 	backoff := &replicationBackoff{Network: notifier, raft: own}
 	elections := &electionBackoff{
 		Network: backoff, raft: own, syncTime: log.SyncTime, ledger: ledger,
