@@ -240,10 +240,14 @@ func (n *Node) proofIndex(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
+	// The query takes the same path as a write, to the leader and a quorum, but needs no disk.
+	asked := time.Now()
 	index, err := n.readIndexOf(ctx, epoch)
 	if err != nil {
 		return 0, err
 	}
+	n.pacer.NoteRoundTrip(time.Since(asked))
 
 	// Decisions follow the proof that rests on the index. They also need the notes about lost
 	// writes, and clocks that have been compared.

@@ -33,6 +33,7 @@ type realReplica struct {
 	o           Options
 	listen      string // address of the API
 	peerAddress string // address for peers
+	advertised  string // address of a proxy for peerAddress, or ""
 	stop        func()
 }
 
@@ -100,7 +101,9 @@ func (c *realCluster) addresses() []string {
 func (r *realReplica) start() <-chan error {
 	tb := r.cluster.tb
 	tb.Helper()
-	mux, err := OpenPeerMux(context.Background(), PeerMuxOptions{Listen: r.peerAddress})
+	mux, err := OpenPeerMux(context.Background(), PeerMuxOptions{
+		Listen: r.peerAddress, Advertise: r.advertised,
+	})
 	if err != nil {
 		tb.Fatal(err)
 	}

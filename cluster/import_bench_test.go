@@ -123,12 +123,12 @@ func BenchmarkUndoImport(b *testing.B) {
 
 // importRows imports rows of one event each, and returns the import's number.
 func importRows(
-	b *testing.B, client consentv1.RecordServiceClient, rows int,
+	tb testing.TB, client consentv1.RecordServiceClient, rows int,
 ) (number uint64) {
-	b.Helper()
-	stream, err := client.ImportEvents(b.Context())
+	tb.Helper()
+	stream, err := client.ImportEvents(tb.Context())
 	if err != nil {
-		b.Fatal(err)
+		tb.Fatal(err)
 	}
 	sent := make(chan error, 1)
 	go func() { sent <- sendRows(stream, rows) }()
@@ -139,17 +139,17 @@ func importRows(
 			break
 		}
 		if err != nil {
-			b.Fatal(err)
+			tb.Fatal(err)
 		}
 		for _, result := range reply.GetResults() {
 			if result.GetStatus() != nil {
-				b.Fatalf("row %d: %v", result.GetRow(), result.GetStatus())
+				tb.Fatalf("row %d: %v", result.GetRow(), result.GetStatus())
 			}
 		}
 		acknowledged, number = reply.GetAcknowledgedRow(), reply.GetNumber()
 	}
 	if err := <-sent; err != nil || acknowledged != uint64(rows) {
-		b.Fatalf("%d of %d rows are acknowledged; sending them: %v", acknowledged, rows, err)
+		tb.Fatalf("%d of %d rows are acknowledged; sending them: %v", acknowledged, rows, err)
 	}
 	return number
 }

@@ -71,7 +71,7 @@ func (s *recordService) UndoImport(
 	}
 
 	limit := s.pacer.WriteSize(undosPerCall)
-	endWrite, err := s.pacer.BeginWrite(ctx)
+	endWrite, err := s.pacer.BeginReplicatedWrite(ctx, limit)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"errors"
+	"io"
 	"runtime"
 	"slices"
 	"strings"
@@ -172,6 +174,42 @@ func TestChecksThrottleOnlyImports(t *testing.T) {
 		t.Errorf("an import beside another import: %v", err)
 	}
 	r.write(t, withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents()...)
+}
+
+// TestDistantImportsOverlap imports while the write of another import waits for a distant leader.
+func TestDistantImportsOverlap(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	r := newRig(t)
+	p := r.server.shared.pacer
+	p.NoteRoundTrip(150 * time.Millisecond)
+
+	// While all slots are taken, the pacer doesn't forget the check.
+	defer takeAllSlots(t, p)()
+	r.check(t, anna, "crm_storage")
+
+	session := importSession{sharedState: r.server.shared}
+	endWrite, err := session.beginWrite(t.Context(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer endWrite()
+	if err := importOneRow(background(t), r); !errors.Is(err, io.EOF) {
+		t.Errorf("an import during a write: %v", err)
+	}
+
+	// A preview waits for no network, so it keeps its turn until it ends.
+	session.validateOnly = true
+	endPreview, err := session.beginWrite(t.Context(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer endPreview()
+
+	soon, cancel := context.WithTimeout(background(t), 100*time.Millisecond)
+	defer cancel()
+	if err := importOneRow(soon, r); status.Code(err) != codes.DeadlineExceeded {
+		t.Errorf("an import during a preview: %v", err)
+	}
 }
 
 // importOneRow imports one row, and returns the error that ends the stream.

@@ -2,6 +2,7 @@ package pacer
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,11 @@ const (
 	maxRest = 10 * time.Millisecond
 	// compactionRestFactor is higher, because an import's compactions run beside its writes.
 	compactionRestFactor = 9
+
+	// distantRoundTrip is the round trip from which a write's duration is mostly network latency.
+	distantRoundTrip = 2 * maxRest
+	// distantEventInterval limits the rate of a throttled import at such a distance.
+	distantEventInterval = maxRest / throttledWrite
 
 	// importProcessors is the number of processors that an import keeps busy by itself.
 	importProcessors = 2
@@ -36,6 +42,8 @@ type importThrottle struct {
 	writing   *semaphore.Weighted // held during a throttled write and the rest before it
 	restUntil time.Duration       // guarded by writing
 	mayPace   atomic.Bool         // no entry was paced yet during the current throttled write
+
+	roundTrip windowedMin // to the leader and its quorum
 }
 
 // noteWaits takes the number of waits for a processor in a window with checks.
@@ -54,12 +62,42 @@ func (p *Pacer) throttlesImports() bool {
 	return p.processors <= importProcessors || p.now() < time.Duration(p.imports.scarceUntil.Load())
 }
 
+// NoteRoundTrip takes a sample of the time that a write waits for the network: from this replica to
+// the leader and a quorum, and back. Only the minimum of the recent samples is used, because load
+// makes samples longer, and must not loosen the throttle.
+func (p *Pacer) NoteRoundTrip(sample time.Duration) { p.imports.roundTrip.add(p.now(), sample) }
+
 // WriteSize returns how many events an import should write at once now, at most the given number.
 func (p *Pacer) WriteSize(most int) int {
-	if p.throttlesImports() {
+	if !p.throttlesImports() {
+		return most
+	}
+
+	roundTrip := p.imports.roundTrip.min()
+	if roundTrip < distantRoundTrip {
 		return min(most, throttledWrite)
 	}
-	return most
+
+	// The rows of a message are written in order. So one write has the events of a round trip.
+	return min(most, int(roundTrip/distantEventInterval))
+}
+
+// BeginReplicatedWrite is BeginWrite for a write of so many events that waits for a quorum.
+//
+// Far from the leader or the quorum, such a write uses no processor for most of its duration. So
+// these writes overlap, and only the rate at which they begin is limited.
+func (p *Pacer) BeginReplicatedWrite(ctx context.Context, events int) (end func(), err error) {
+	t := &p.imports
+	if !p.throttlesImports() || t.roundTrip.min() < distantRoundTrip {
+		return p.BeginWrite(ctx)
+	}
+
+	if err := p.waitToWrite(ctx); err != nil {
+		return nil, err
+	}
+	t.restUntil = p.now() + time.Duration(events)*distantEventInterval
+	t.writing.Release(1)
+	return func() {}, nil
 }
 
 // BeginWrite blocks until an import may write. The caller calls end after the write. Writes outside
@@ -72,19 +110,11 @@ func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 	if !p.throttlesImports() {
 		return func() {}, nil
 	}
-
-	t := &p.imports
-	if err := t.writing.Acquire(ctx, 1); err != nil {
+	if err := p.waitToWrite(ctx); err != nil {
 		return nil, err
 	}
-	if rest := t.restUntil - p.now(); rest > 0 {
-		t.rested.Add(int64(rest))
-		if err := pause.For(ctx, rest); err != nil {
-			t.writing.Release(1)
-			return nil, err
-		}
-	}
 
+	t := &p.imports
 	began := p.now()
 	t.mayPace.Store(true)
 	return func() {
@@ -93,6 +123,24 @@ func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 		t.restUntil = ended + min(restFactor*(ended-began), maxRest)
 		t.writing.Release(1)
 	}, nil
+}
+
+// waitToWrite acquires importThrottle.writing, and waits for the end of the rest. After an error,
+// it holds nothing.
+func (p *Pacer) waitToWrite(ctx context.Context) error {
+	t := &p.imports
+	if err := t.writing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+
+	if rest := t.restUntil - p.now(); rest > 0 {
+		t.rested.Add(int64(rest))
+		if err := pause.For(ctx, rest); err != nil {
+			t.writing.Release(1)
+			return err
+		}
+	}
+	return nil
 }
 
 // ImportLoop returns the loop for applying a log entry with so many imported events, and no others.
@@ -127,3 +175,38 @@ func (l *Loop) Rest() {
 
 // Rested returns how long imports have rested in total.
 func (p *Pacer) Rested() time.Duration { return time.Duration(p.imports.rested.Load()) }
+
+// minWindow is the least time for which a windowedMin remembers a sample.
+const minWindow = 15 * time.Second
+
+// windowedMin is the minimum of the samples in the current and the previous window. A sample begins
+// a new window if the current one is older than minWindow. It is safe for concurrent use.
+type windowedMin struct {
+	mu                sync.Mutex
+	current, previous time.Duration
+	windowEnd         time.Duration // 0 before the first sample
+}
+
+func (w *windowedMin) add(now, sample time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	switch {
+	case w.windowEnd == 0:
+		w.previous = sample
+	case now >= w.windowEnd:
+		w.previous = w.current
+	default:
+		w.current = min(w.current, sample)
+		return
+	}
+	w.current = sample
+	w.windowEnd = now + minWindow
+}
+
+// min returns 0 before the first sample.
+func (w *windowedMin) min() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return min(w.current, w.previous)
+}

@@ -262,6 +262,88 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// TestDistantImports has several imports write for 3 s during checks. A write takes a round trip.
+func TestDistantImports(t *testing.T) {
+	const far, near = 150 * time.Millisecond, distantRoundTrip - time.Millisecond
+	const limit = int(far / distantEventInterval) // events in a far round trip
+
+	for _, test := range []struct {
+		name          string
+		roundTrip     time.Duration
+		imports, most int // most is the number of events in a message
+		want          int // events in a round trip
+	}{
+		{"one message at a time", far, 1, 500, 500},
+		{"large messages", far, 1, 5000, limit},
+		{"several messages", far, 5, 500, limit},
+		{"single rows", far, 32, 1, 32},
+		{"a near leader", near, 5, 500, int(throttledWrite * near / (near + maxRest))},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPacer(2, new(fakeScheduler))
+			p.NoteRoundTrip(test.roundTrip)
+
+			var written atomic.Int64
+			write := func(ctx context.Context) {
+				for ctx.Err() == nil {
+					events := p.WriteSize(test.most)
+					end, err := p.BeginReplicatedWrite(ctx, events)
+					if err != nil {
+						return
+					}
+					time.Sleep(test.roundTrip)
+					end()
+					written.Add(int64(events))
+				}
+			}
+
+			const total = 3 * time.Second
+			withChecks(p, func() {
+				ctx, cancel := context.WithTimeout(t.Context(), total)
+				defer cancel()
+				var all sync.WaitGroup
+				for range test.imports {
+					all.Go(func() { write(ctx) })
+				}
+				all.Wait()
+			})
+
+			got := float64(written.Load()) * float64(test.roundTrip) / float64(total)
+			if ratio := got / float64(test.want); ratio < 0.9 || ratio > 1.1 {
+				t.Errorf("%s: %.0f events in a round trip, want %d", test.name, got, test.want)
+			}
+		})
+	}
+}
+
+// TestOnlyLastingDistanceEnlargesWrites: a busy replica's slow samples don't loosen the throttle.
+func TestOnlyLastingDistanceEnlargesWrites(t *testing.T) {
+	const near, far = time.Millisecond, 150 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer(2, new(fakeScheduler))
+		for _, phase := range []struct {
+			name            string
+			roundTrip, took time.Duration
+			isEnlarged      bool
+		}{
+			{"the first sample", far, time.Second, true},
+			{"a near leader", near, time.Second, false},
+			{"slow samples for a window", far, minWindow, false},
+			{"slow samples for another window", far, minWindow, true},
+		} {
+			for range phase.took / time.Second {
+				p.NoteRoundTrip(phase.roundTrip)
+				time.Sleep(time.Second)
+			}
+			withChecks(p, func() {
+				if size := p.WriteSize(1000); (size > throttledWrite) != phase.isEnlarged {
+					t.Errorf("after %s, a write has %d events", phase.name, size)
+				}
+			})
+		}
+	})
+}
+
 // TestOneEntryIsPacedForAWrite: a replica mustn't fall behind on entries that others write.
 func TestOneEntryIsPacedForAWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/test/testnet"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// TestImportAtADistantLearner imports one message during checks, and counts its writes. They are
+// sequential, so each takes a round trip.
+func TestImportAtADistantLearner(t *testing.T) {
+	const rows, roundTrip = 600, 50 * time.Millisecond
+
+	// On two processors, imports always compete with checks.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+
+	c := emptyRealCluster(t)
+	leader := c.build()
+	leader.o.BootstrapExpect = 1
+	leader.o.ElectionTimeout = 0 // the default is enough for a single voter
+	leader.advertised = testnet.NewProxy(t, leader.peerAddress, roundTrip).Address
+	leader.wantReady(leader.start())
+	c.putPolicy()
+
+	learner := c.build()
+	learner.o.Learner, learner.o.Join = true, []string{leader.listen}
+	learner.wantReady(learner.start())
+
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	ctx, endChecks := context.WithCancel(t.Context())
+	defer endChecks()
+	checks.Go(func() {
+		for pause.For(ctx, time.Millisecond) == nil {
+			learner.Pacer().NoteCheck()
+		}
+	})
+
+	before := learner.Stats().Forwarded
+	importRows(t, consentv1.NewRecordServiceClient(learner.dial()), rows)
+
+	// One more command begins the import.
+	if writes := learner.Stats().Forwarded - before - 1; writes > 2 {
+		t.Errorf("%d rows took %d writes, want at most 2", rows, writes)
+	}
+}
