@@ -134,7 +134,7 @@ func TestExtendedRequestIsResent(t *testing.T) {
 		// The leader has committed more than it sends.
 		accepted := p.append(2, 1, 1, 2*second, slices.Repeat([]uint64{2}, second)...)
 		if applied := len(p.fsm.Logs()); !accepted || applied != second {
-			t.Errorf("accepted is %t, and %d entries are applied, want %d", accepted, applied, second)
+			t.Errorf("accepted is %t, %d entries are applied, want %d", accepted, applied, second)
 		}
 	})
 }
