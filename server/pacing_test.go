@@ -193,8 +193,11 @@ func TestDistantImportsOverlap(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer endWrite()
-	if err := importOneRow(background(t), r); !errors.Is(err, io.EOF) {
-		t.Errorf("an import during a write: %v", err)
+
+	ctx, cancel := context.WithTimeout(background(t), 20*time.Second)
+	defer cancel()
+	if err := importOneRow(ctx, r); !errors.Is(err, io.EOF) {
+		t.Fatalf("an import during a write: %v", err)
 	}
 
 	// A preview waits for no network, so it keeps its turn until it ends.
