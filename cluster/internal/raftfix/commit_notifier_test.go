@@ -61,10 +61,13 @@ func TestCommitNotifierUnderLoad(t *testing.T) {
 				t.Errorf("%s has applied %d of %d entries", r.id, len(got), entries)
 			}
 		}
+
+		// An extended request counts as the requests that it replaces. Raft may still send some of
+		// those, without entries.
 		with, without := 0, 0
 		for _, sent := range m.requestsSince(leader, began) {
-			if len(sent.request.Entries) > 0 {
-				with++
+			if n := len(sent.request.Entries); n > 0 {
+				with += (n + MaxAppendEntries - 1) / MaxAppendEntries
 			} else {
 				without++
 			}
