@@ -66,6 +66,9 @@ func FindMax(ctx context.Context, o Options, slo []Threshold) (*Report, error) {
 			"threshold", ErrOptions)
 	case scenario.runPhases != nil:
 		return nil, fmt.Errorf("%w: %s finds its rates by itself", ErrOptions, scenario.Name)
+	case scenario.Name == ScenarioFleet:
+		return nil, fmt.Errorf("%w: %s has no search for the highest rate: measure fixed rates",
+			ErrOptions, scenario.Name)
 	}
 
 	s := newSearch(o, scenario, slo)

@@ -152,9 +152,7 @@ func reachedRate(r *Result) bool {
 
 // addNotes adds remarks on the validity of the result.
 func (r *run) addNotes(result *Result) {
-	say := func(text string, args ...any) {
-		result.Notes = append(result.Notes, fmt.Sprintf(text, args...))
-	}
+	say := func(text string, args ...any) { addNote(result, text, args...) }
 
 	if result.Wrong > 0 {
 		say("%d of %d answers are wrong: ignore the other figures", result.Wrong, result.Checked)

@@ -41,6 +41,10 @@ type Options struct {
 	Callers int
 	Conns   int // connections that the callers share. 0: 1
 
+	// Only for ScenarioFleet, whose Rate is the rate of checks in all caches together.
+	Caches    int     // near caches, each with its own connections. 0: 100
+	WriteRate float64 // writes/s. 0: 10; negative: none
+
 	Duration time.Duration // of a run. 0: 10 s
 	Warmup   time.Duration // not counted. 0: a fifth of Duration, at most 5 s; negative: none
 	Timeout  time.Duration // of a request. 0: 5 s
@@ -109,6 +113,11 @@ func (o *Options) setDefaults(s *Scenario) {
 	o.Subjects = cmp.Or(o.Subjects, 100_000)
 	o.Allowed = cmp.Or(o.Allowed, 0.5)
 	o.Allowed = max(o.Allowed, 0)
+	if s.Name == ScenarioFleet {
+		o.Caches = cmp.Or(o.Caches, defaultCaches)
+		o.WriteRate = cmp.Or(o.WriteRate, defaultWriteRate)
+		o.WriteRate = max(o.WriteRate, 0)
+	}
 	if o.Message == nil {
 		o.Message = func(string, ...any) {}
 	}
@@ -133,8 +142,17 @@ func (o *Options) validate() error {
 		return fmt.Errorf("%w: "+format, append([]any{ErrOptions}, args...)...)
 	}
 
+	isFleet := o.Scenario == ScenarioFleet
+
 	// The negated conditions refuse NaN too.
 	switch {
+	case !isFleet && (o.Caches != 0 || o.WriteRate != 0):
+		return invalid("scenario %s has no caches and no write rate: choose %s", o.Scenario,
+			ScenarioFleet)
+	case isFleet && (o.Caches < 1 || o.Caches > maxCaches):
+		return invalid("%d caches: 1 to %d", o.Caches, maxCaches)
+	case !(o.WriteRate <= maxWriteRate):
+		return invalid("a rate of %v writes/s: 0 to %.0f", o.WriteRate, maxWriteRate)
 	case !o.Closed && !(o.Rate > 0 && o.Rate <= 1e8):
 		return invalid("a rate of %v requests/s", o.Rate)
 	case o.Arrivals != Even && o.Arrivals != Poisson:
@@ -185,9 +203,14 @@ func (o *Options) settings() Settings {
 		Callers: o.Callers, Connections: o.Conns, Repeats: o.Repeats,
 		Seconds: o.Duration.Seconds(), Warmup: o.Warmup.Seconds(),
 		Seed: o.Seed, Subjects: o.Subjects, Skew: o.Skew, Allowed: o.Allowed,
+		Caches: o.Caches, WriteRate: o.WriteRate,
 	}
-	if o.Scenario == scenarioSDK {
+
+	switch o.Scenario {
+	case scenarioSDK:
 		s.Client = report.ClientSDK
+	case ScenarioFleet:
+		s.Client = report.ClientCaches
 	}
 
 	switch {

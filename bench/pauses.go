@@ -43,6 +43,8 @@ func runEmpty(
 	o.Ops = nil
 	o.Reach = nil
 	o.Cluster = nil
+	o.Caches = 0
+	o.WriteRate = 0
 	o.BesideEmpty = false
 
 	return measure(ctx, o)

@@ -132,8 +132,8 @@ func environmentOf(o *Options) Environment {
 		e.MemoryGiB = kib / (1 << 20)
 	}
 	limits := []string{fmt.Sprintf("GOMAXPROCS %d", e.Processors)}
-	if files := openFiles(); files != "" {
-		limits = append(limits, "open files "+files)
+	if files := openFileLimit(); files != 0 {
+		limits = append(limits, fmt.Sprintf("open files %d", files))
 	}
 	_, group, _ := strings.Cut(firstWords("/proc/self/cgroup", 1), "::")
 	for _, name := range []string{"cpu.max", "memory.max"} {

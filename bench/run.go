@@ -41,6 +41,12 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		return nil, err
 	}
 
+	if o.Scenario == ScenarioFleet {
+		if err := checkOpenFiles(ctx, &o, openFileLimit()); err != nil {
+			return nil, err
+		}
+	}
+
 	report := &Report{
 		Schema: Schema, Began: time.Now(), Settings: o.settings(), Environment: environmentOf(&o),
 	}
@@ -58,6 +64,10 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	for done := range o.Repeats {
 		l.endsAt = time.Now().Add(time.Duration(o.Repeats-done) * turn)
 		result, err := l.measure(ctx)
+		if err != nil && ctx.Err() != nil && done > 0 {
+			report.Interrupted = true // the earlier runs are complete
+			break
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -78,10 +88,14 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 
 // measure runs the scenario once.
 func (l *load) measure(ctx context.Context) (*Result, error) {
-	if l.scenario.runPhases != nil {
+	switch {
+	case l.scenario.runPhases != nil:
 		return l.scenario.runPhases(ctx, l)
+	case l.fleet != nil:
+		return l.measureFleet(ctx)
+	default:
+		return l.run(ctx, *l.o, l.o.Callers)
 	}
-	return l.run(ctx, *l.o, l.o.Callers)
 }
 
 // compareWithEmpty measures the empty handler, and adds both latencies to the server's result.
@@ -125,10 +139,19 @@ type run struct {
 // run generates load, monitors it, and returns the result. In an open loop, at most maxWaiting
 // requests wait for a caller.
 func (l *load) run(ctx context.Context, o Options, maxWaiting int) (*Result, error) {
-	r := &run{
+	return l.newRun(o, maxWaiting).measure(ctx)
+}
+
+func (l *load) newRun(o Options, maxWaiting int) *run {
+	return &run{
 		load: l, o: &o, schedule: newSchedule(&o), queue: make(chan uint64, maxWaiting),
 		total: newWindow(),
 	}
+}
+
+// measure generates the run's load, monitors it, and returns the result.
+func (r *run) measure(ctx context.Context) (*Result, error) {
+	l, o := r.load, r.o
 
 	var callers []callerFunc
 	for range o.Callers {

@@ -30,6 +30,9 @@ type callerFunc func(ctx context.Context, i uint64) outcome
 // sideTask runs once beside the load, within a time limit, and returns figures of its own.
 type sideTask func(ctx context.Context, l *load, within time.Duration) ([]Figure, error)
 
+// ScenarioFleet is the name of the scenario that takes Options.Caches and Options.WriteRate.
+const ScenarioFleet = "fleet"
+
 const (
 	scenarioOverload = "overload"
 	scenarioSDK      = "check-stream"
@@ -93,6 +96,11 @@ var scenarios = []Scenario{
 		Doc:  "checks and batches of 100 at 2 and 10 times the highest throughput",
 		Unit: "requests", defaultRate: 1, newCaller: newCheckAndBatchCaller,
 		runPhases: measureOverload,
+	},
+	{
+		Name: ScenarioFleet,
+		Doc:  "misses and writes with many caches; measures replica CPU and withdrawal propagation",
+		Unit: "checks", defaultRate: 500, newCaller: newFleetCaller,
 	},
 }
 

@@ -16,9 +16,31 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// usages hold the processor time of generator and servers up to a moment, in seconds. That of the
-// servers is NaN if it isn't known.
-type usages struct{ generator, servers float64 }
+// usages hold the resources that generator and servers have used up to a moment.
+type usages struct {
+	at        time.Time
+	generator float64 // CPU time in seconds
+	servers   float64 // CPU time of all servers in seconds; NaN if it isn't known
+
+	eachServer     []serverUsage // in the order of Options.Ops
+	changeMessages uint64        // received by the caches of a fleet
+}
+
+// serverUsage holds values from a server's /metrics. An unknown value is NaN.
+type serverUsage struct {
+	at            time.Time
+	cpuSeconds    float64
+	followers     float64
+	residentBytes float64
+}
+
+// coresSince returns the mean CPU use since an earlier reading, or NaN if it isn't known.
+func (u serverUsage) coresSince(before serverUsage) float64 {
+	if hasRestarted := u.cpuSeconds < before.cpuSeconds; hasRestarted {
+		return math.NaN()
+	}
+	return (u.cpuSeconds - before.cpuSeconds) / u.at.Sub(before.at).Seconds()
+}
 
 func newUsage(seconds float64, units uint64) Usage {
 	return Usage{CPUSeconds: seconds, PerUnit: ratio(1e6*seconds, float64(units))}
@@ -27,23 +49,52 @@ func newUsage(seconds float64, units uint64) Usage {
 // usages reads the processor time from the servers' /metrics, with a short timeout for servers that
 // are gone.
 func (l *load) usages(ctx context.Context) usages {
-	u := usages{processCPU().Seconds(), time.Duration(l.killedCPU.Load()).Seconds()}
+	u := usages{
+		at: time.Now(), generator: processCPU().Seconds(),
+		servers: time.Duration(l.killedCPU.Load()).Seconds(),
+	}
+	if l.fleet != nil {
+		u.changeMessages = l.fleet.ChangeMessages()
+	}
 	if len(l.o.Ops) == 0 {
 		u.servers = math.NaN()
 	}
+
 	for _, address := range l.o.Ops {
-		text, err := fetch(ctx, 2*time.Second, opsURL(address)+"/metrics")
-		_, rest, _ := strings.Cut(string(text), "\nprocess_cpu_seconds_total ")
-		value, _, _ := strings.Cut(rest, "\n")
-		seconds, errValue := strconv.ParseFloat(value, 64)
-		if err := errors.Join(err, errValue); err != nil {
+		server, err := readServerUsage(ctx, address)
+		isFirstFailure := err != nil && !math.IsNaN(u.servers)
+		if isFirstFailure {
 			l.o.Message("the processor time of %s isn't known: %v", address, err)
-			u.servers = math.NaN()
-			break
 		}
-		u.servers += seconds
+		u.servers += server.cpuSeconds
+		u.eachServer = append(u.eachServer, server)
 	}
 	return u
+}
+
+// readServerUsage reads a server's /metrics. It returns an error if the CPU time is unknown.
+func readServerUsage(ctx context.Context, address string) (u serverUsage, err error) {
+	page, errFetch := fetch(ctx, 2*time.Second, opsURL(address)+"/metrics")
+	if errFetch != nil {
+		page = nil // its last number may be truncated
+	}
+
+	u.at = time.Now()
+	u.cpuSeconds, err = metricValue(string(page), "process_cpu_seconds_total")
+	u.followers, _ = metricValue(string(page), "consentd_change_readers")
+	u.residentBytes, _ = metricValue(string(page), "process_resident_memory_bytes")
+	return u, errors.Join(errFetch, err)
+}
+
+// metricValue returns the value of a metric without labels, or NaN and an error.
+func metricValue(page, name string) (float64, error) {
+	_, rest, _ := strings.Cut(page, "\n"+name+" ")
+	text, _, _ := strings.Cut(rest, "\n")
+	value, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return math.NaN(), err
+	}
+	return value, nil
 }
 
 func opsURL(address string) string {

@@ -7,4 +7,6 @@ import "time"
 // processCPU is unknown on this system.
 func processCPU() time.Duration { return 0 }
 
-func openFiles() string { return "" }
+func peakMemory() int64 { return 0 }
+
+func openFileLimit() uint64 { return 0 }

@@ -3,7 +3,7 @@
 package bench
 
 import (
-	"strconv"
+	"runtime"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,11 +18,25 @@ func processCPU() time.Duration {
 	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
-// openFiles returns the limit of open files.
-func openFiles() string {
+// peakMemory returns the peak resident memory of this process in bytes, or 0 if it isn't known.
+func peakMemory() int64 {
+	var used unix.Rusage
+	if unix.Getrusage(unix.RUSAGE_SELF, &used) != nil {
+		return 0
+	}
+
+	peak := int64(used.Maxrss) //nolint:unconvert // it has 32 bits elsewhere
+	if runtime.GOOS == "darwin" {
+		return peak
+	}
+	return peak << 10 // other systems count KiB
+}
+
+// openFileLimit returns the limit of open files, or 0 if it isn't known.
+func openFileLimit() uint64 {
 	var limit unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
-		return ""
+		return 0
 	}
-	return strconv.FormatUint(uint64(limit.Cur), 10) //nolint:unconvert // it is signed elsewhere
+	return uint64(limit.Cur) //nolint:unconvert // it is signed elsewhere
 }

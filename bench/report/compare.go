@@ -137,6 +137,8 @@ func loadDifferences(before, after Settings) []string {
 		{"subjects", before.Subjects, after.Subjects},
 		{"skew", before.Skew, after.Skew},
 		{"share of those allowed", before.Allowed, after.Allowed},
+		{"caches", before.Caches, after.Caches},
+		{"write rate", before.WriteRate, after.WriteRate},
 	}
 
 	// In a closed loop, the number of callers determines the load.

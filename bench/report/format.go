@@ -173,6 +173,9 @@ func (r *Report) gobenchName() string {
 	if s.Client != "" {
 		name += "/client=" + oneWord(s.Client)
 	}
+	if s.Caches > 0 {
+		name += fmt.Sprintf("/caches=%d/writes=%s", s.Caches, cellNumber(s.WriteRate))
+	}
 	if r.Environment.Processors > 1 {
 		name += fmt.Sprintf("-%d", r.Environment.Processors)
 	}

@@ -33,7 +33,7 @@ type Settings struct {
 	Scenario  string `json:"scenario"`
 	Target    string `json:"target"`    // addresses, or "a replica of its own"
 	Transport string `json:"transport"` // "unix", "tcp" or "tls"
-	// Client that sent the load: one of the constants ClientGRPC, ClientLean and ClientSDK.
+	// Client that sent the load: one of the constants such as ClientGRPC.
 	Client   string  `json:"client"`
 	Loop     string  `json:"loop"`     // "open" or "closed"
 	Rate     float64 `json:"rate"`     // requests/s of an open loop
@@ -48,6 +48,10 @@ type Settings struct {
 	Subjects    int     `json:"subjects"`
 	Skew        float64 `json:"skew"`    // of the Zipf distribution; 0: uniform
 	Allowed     float64 `json:"allowed"` // share of subjects whose answer is ALLOW
+
+	// Only the scenario fleet has caches and a write rate.
+	Caches    int     `json:"caches,omitempty"`
+	WriteRate float64 `json:"write_rate,omitempty"` // writes/s
 }
 
 // Environment describes the generator's program and machine.
@@ -157,6 +161,8 @@ const (
 	ClientGRPC = "grpc" // grpc-go, as in applications
 	ClientLean = "lean" // one of version 0.1.0, which took less processor time
 	ClientSDK  = "sdk"  // consentd's Go SDK
+
+	ClientCaches = "caches" // near caches, each with its own connections
 )
 
 // clientText describes the client.
@@ -168,6 +174,8 @@ func (s Settings) clientText() string {
 		return "lean: it takes less processor time than those of applications, so they get less"
 	case ClientSDK:
 		return "the Go SDK"
+	case ClientCaches:
+		return "near caches, each with its own connections like a sidecar"
 	}
 	return s.Client
 }

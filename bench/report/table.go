@@ -113,8 +113,17 @@ func (r *Report) verdictLines() []string {
 	return append(table, r.verdictSummary())
 }
 
-// loadText describes how requests are made.
+// loadText describes the load.
 func (s Settings) loadText() string {
+	if s.Caches == 0 {
+		return s.loopText()
+	}
+	return fmt.Sprintf("%s %s, %s writes/s, %s", FormatNumber(float64(s.Caches)),
+		plural("cache", s.Caches), FormatNumber(s.WriteRate), s.loopText())
+}
+
+// loopText describes how requests are made.
+func (s Settings) loopText() string {
 	connections := ""
 	if s.Connections > 1 {
 		connections = fmt.Sprintf(" over %d connections", s.Connections)
@@ -209,6 +218,8 @@ func (r *Report) shownFigures() []shownFigure {
 			if units != "" && slices.ContainsFunc(r.Runs, differsFromRate) {
 				add(f.name, units)
 			}
+		case r.Settings.Caches > 0 && strings.HasSuffix(f.name, "cpu"):
+			// The CPU time per check would mislead, because it includes fan-out and writes.
 		case oneUnit != "" && strings.HasSuffix(f.name, "cpu"):
 			article := "a"
 			if strings.ContainsRune("aeiou", rune(oneUnit[0])) {

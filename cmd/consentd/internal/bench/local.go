@@ -50,7 +50,7 @@ func startLocalCluster(
 	config.profiles = b.Profiles != ""
 	if config.replicas == 0 {
 		config.replicas = 1
-		if b.Scenario == scenarioLeaderKill {
+		if b.Scenario == scenarioLeaderKill || b.Scenario == bench.ScenarioFleet {
 			config.replicas = 3
 		}
 	}

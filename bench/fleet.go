@@ -1,0 +1,262 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"net"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/consentd/consentd/bench/internal/fleet"
+	"github.com/consentd/consentd/bench/report"
+	"github.com/consentd/consentd/internal/address"
+)
+
+const (
+	defaultCaches    = 100
+	maxCaches        = 10_000
+	defaultWriteRate = 10
+	maxWriteRate     = 1e6
+
+	// Caches start in steps, because a burst of handshakes would overload the replicas.
+	cachesPerStep = 25
+	stepTimeout   = 30 * time.Second
+
+	fleetWriters = 256 // limit of writes in flight
+)
+
+// checkOpenFiles returns ErrOptions if the caches' connections exceed a limit of open files. A limit
+// of 0 is unknown.
+func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
+	const otherFiles = 64
+
+	replicas := countAddresses(ctx, o.Target)
+	needed := uint64((o.Caches+o.Conns)*replicas + otherFiles) //nolint:gosec // validated
+	if limit == 0 || needed <= limit {
+		return nil
+	}
+	return fmt.Errorf("%w: %d caches need %d open files, one for each cache and replica, but the "+
+		"limit is %d: raise it with 'ulimit -n %d', or lower --caches",
+		ErrOptions, o.Caches, needed, limit, needed)
+}
+
+// countAddresses returns the number of addresses to which a client of a target connects.
+func countAddresses(ctx context.Context, target string) int {
+	servers, _ := address.ParseList(target) // connecting reports an invalid target
+	isOneName := len(servers) == 1 && servers[0].Socket == ""
+	if !isOneName {
+		return len(servers)
+	}
+
+	resolved, _ := net.DefaultResolver.LookupHost(ctx, servers[0].Host) // and an unknown name
+	return max(1, len(resolved))
+}
+
+// startFleet starts the caches. The load's close stops them, also after an error.
+func (l *load) startFleet(ctx context.Context) error {
+	l.fleet = fleet.New(fleet.Options{
+		Target: l.o.Target, Conn: l.o.Conn, Tenant: l.o.Tenant, Permission: permission,
+		Timeout: l.o.Timeout,
+	})
+
+	l.o.Message("starting %d caches", l.o.Caches)
+	began := time.Now()
+	lastMessage := began
+	for l.fleet.Len() < l.o.Caches {
+		if time.Since(lastMessage) >= 2*time.Second {
+			l.o.Message("starting caches: %d of %d", l.fleet.Len(), l.o.Caches)
+			lastMessage = time.Now()
+		}
+
+		step, cancel := context.WithTimeout(ctx, stepTimeout)
+		err := l.fleet.Grow(step, min(cachesPerStep, l.o.Caches-l.fleet.Len()))
+		cancel()
+		if status.Code(err) == codes.PermissionDenied {
+			return fmt.Errorf("the scenario fleet also needs the role follow for tenant %q: %w",
+				l.o.Tenant, err)
+		}
+		if err != nil {
+			return fmt.Errorf("starting %d caches: %w", l.o.Caches, err)
+		}
+	}
+
+	l.o.Message("started them in %.1f s", time.Since(began).Seconds())
+	return nil
+}
+
+// newFleetCaller checks each subject in a random cache.
+func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
+	caches := uint64(l.fleet.Len()) //nolint:gosec // a length
+	return func(ctx context.Context, i uint64) outcome {
+		// A later run must not repeat the requests of this run, because they would all be hits.
+		i += l.fleetRuns << 40
+		n := l.keys.pick(i)
+		number := int(mix64(i) % caches) //nolint:gosec // below a length
+		answer, err := l.fleet.Check(ctx, number, l.data.subject(n))
+
+		o := outcome{err: err}
+		if err == nil {
+			o = answered(answer.Allowed == l.data.allows(n))
+		}
+		o.kind = "miss"
+		if answer.IsHit {
+			o.kind = "hit"
+		}
+		return o
+	}
+}
+
+// measureFleet runs the checks, the writes and the tracking of withdrawals side by side.
+func (l *load) measureFleet(ctx context.Context) (*Result, error) {
+	defer func() { l.fleetRuns++ }()
+
+	withdrawals := newWithdrawalProbe(l)
+	if err := withdrawals.writeConsents(ctx); err != nil {
+		return nil, fmt.Errorf("writing consents to withdraw: %w", err)
+	}
+
+	checks := l.newRun(*l.o, l.o.Callers)
+	var result, writes *Result
+	var all errgroup.Group
+	all.Go(func() (err error) {
+		result, err = checks.measure(ctx)
+		return err
+	})
+	if l.o.WriteRate > 0 {
+		all.Go(func() (err error) {
+			writes, err = l.runFleetWrites(ctx, withdrawals)
+			return err
+		})
+		all.Go(func() error { withdrawals.run(ctx); return nil })
+	}
+	if err := all.Wait(); err != nil {
+		return nil, err
+	}
+
+	stats := l.fleet.Stats()
+	if ctx.Err() == nil {
+		withdrawals.verifyAllCaches(ctx)
+	}
+
+	unanswered := result.Errors + result.Dropped + withdrawals.checks.Unanswered
+	result.Extra = append(result.Extra,
+		newFigure("unanswered-checks", float64(unanswered), ""),
+		newFigure("broken-streams", float64(stats.BrokenStreams-l.brokenStreams), ""),
+		newFigure("ready-caches", float64(stats.Ready), ""))
+	l.brokenStreams = stats.BrokenStreams
+
+	withdrawals.addTo(result)
+	if writes != nil {
+		addWrites(result, writes)
+	}
+	checks.addFleetUsage(result)
+	return result, nil
+}
+
+// runFleetWrites runs the open loop of writes, with the window and the arrivals of the checks.
+func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe) (*Result, error) {
+	o := *l.o
+	o.Closed = false
+	o.Rate = o.WriteRate
+	o.Callers = fleetWriters
+	o.Seed++ // random arrivals must not coincide with the checks
+
+	// The run of the checks reports the progress, and reads the servers' metrics and profiles.
+	o.Observe = func(Moment, time.Duration) {}
+	o.Ops = nil
+	o.Profiles = ""
+
+	scenario := &Scenario{newCaller: func(_ *load, conn *grpc.ClientConn) callerFunc {
+		return withdrawals.wrapWriter(conn, newWriteCaller(l, conn))
+	}}
+	writers := &load{o: &o, scenario: scenario, conns: l.conns}
+	return writers.run(ctx, o, o.Callers)
+}
+
+// addWrites adds the results of the writes to the result of the checks.
+func addWrites(result, writes *Result) {
+	result.Checked += writes.Checked
+	result.Wrong += writes.Wrong
+
+	result.Extra = append(result.Extra, newFigure("write-rate", writes.Rate, "/s"))
+	if writes.Rate > 0 {
+		result.Extra = append(result.Extra,
+			newFigure("write-p50", writes.Latency.P50, "µs"),
+			newFigure("write-p99", writes.Latency.P99, "µs"))
+	}
+	failed := writes.Errors + writes.Dropped
+	result.Extra = append(result.Extra, newFigure("failed-writes", float64(failed), ""))
+
+	if !reachedRate(writes) {
+		addNote(result, "only %.1f %% of the write rate was reached",
+			100*writes.Rate/writes.Offered)
+	}
+	if writes.Errors > 0 {
+		kinds := slices.Sorted(maps.Keys(writes.ErrorsBy))
+		addNote(result, "writes failed with %s", strings.Join(kinds, ", "))
+	}
+}
+
+// addFleetUsage adds the resources that the replicas and the generator used during the window.
+func (r *run) addFleetUsage(result *Result) {
+	seconds := r.after.at.Sub(r.before.at).Seconds()
+	if seconds <= 0 {
+		return // the warm-up was interrupted
+	}
+
+	// An unknown value is left out, because 0 would look like a measurement.
+	add := func(name string, value float64, unit string) {
+		if !math.IsNaN(value) {
+			result.Extra = append(result.Extra, newFigure(name, value, unit))
+		}
+	}
+
+	messages := float64(r.after.changeMessages - r.before.changeMessages)
+	add("change-messages", messages/seconds, "/s")
+
+	replicaCores := 0.0
+	for i, after := range r.after.eachServer {
+		name := fmt.Sprintf("replica-%d", i+1)
+		cores := after.coresSince(r.before.eachServer[i])
+		if math.IsNaN(cores) {
+			addNote(result, "the CPU time of %s wasn't measured: %s has no readable metrics, or "+
+				"has restarted", name, r.o.Ops[i])
+		}
+		add(name+"-cpu", cores, "cores")
+		add(name+"-followers", after.followers, "")
+		add(name+"-memory", after.residentBytes/(1<<20), "MiB")
+		replicaCores += cores
+	}
+	if len(r.o.Ops) == 0 {
+		addNote(result, "the replicas' CPU time and followers weren't measured: pass their "+
+			"--ops-listen addresses with --ops")
+	} else {
+		add("all-replicas-cpu", replicaCores, "cores")
+	}
+
+	// Both values are 0 on systems that don't report them.
+	generatorCores := cmp.Or(r.after.generator-r.before.generator, math.NaN()) / seconds
+	add("generator-total-cpu", generatorCores, "cores")
+	add("generator-peak-memory", cmp.Or(float64(peakMemory()), math.NaN())/(1<<20), "MiB")
+
+	cores := float64(runtime.GOMAXPROCS(0))
+	if used := generatorCores + replicaCores; r.o.local() && used > maxCPUShare*cores {
+		addNote(result, "generator and replicas used %s of this machine's %.0f cores, so the "+
+			"latencies are too high and the CPU times too low: use fewer caches, or another "+
+			"machine for the generator", report.FormatNumber(used), cores)
+	}
+}
+
+func addNote(result *Result, format string, args ...any) {
+	result.Notes = append(result.Notes, fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,193 @@
+// Package fleet runs many near caches in one process. Each cache has its own connections and change
+// stream, so a replica can't tell it from a sidecar.
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/consentd/consentd/cache"
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/pause"
+)
+
+// Options configure a Fleet. All fields but Conn are required.
+type Options struct {
+	Target     string // in the form that client.Connect takes
+	Conn       client.ConnOptions
+	Tenant     string        // the only tenant that the caches follow
+	Permission string        // of all checks
+	Timeout    time.Duration // of the checks that verify a withdrawal
+}
+
+// Fleet is a set of near caches, numbered from 0. Grow and Close must not run concurrently with any
+// other method. The other methods are safe for concurrent use.
+type Fleet struct {
+	o       Options
+	members []*member
+
+	changeMessages atomic.Uint64
+	awaited        atomic.Pointer[Withdrawal] // nil until the first withdrawal
+}
+
+// member is one cache with its connection.
+type member struct {
+	fleet  *Fleet
+	number int
+	conn   *grpc.ClientConn
+	near   *client.NearCache
+}
+
+// New returns a fleet without caches.
+func New(o Options) *Fleet { return &Fleet{o: o} }
+
+// Len returns the number of caches.
+func (f *Fleet) Len() int { return len(f.members) }
+
+// Grow starts n more caches, and waits until they include all acknowledged writes. It returns an
+// error if a replica refuses a cache or the context ends. The caller must still call Close then.
+func (f *Fleet) Grow(ctx context.Context, n int) error {
+	for range n {
+		if err := f.addMember(); err != nil {
+			return err
+		}
+	}
+
+	all, ctx := errgroup.WithContext(ctx)
+	for _, m := range f.members[f.Len()-n:] {
+		all.Go(func() error { return m.waitReady(ctx) })
+	}
+	return all.Wait()
+}
+
+func (f *Fleet) addMember() (err error) {
+	m := &member{fleet: f, number: f.Len()}
+
+	options := f.o.Conn
+	options.More = append(slices.Clip(options.More),
+		grpc.WithNoProxy(), // a proxy would be measured too
+		grpc.WithChainUnaryInterceptor(interceptUnary),
+		grpc.WithChainStreamInterceptor(m.interceptStream))
+	if m.conn, err = client.Connect(f.o.Target, options); err != nil {
+		return err
+	}
+
+	m.near, err = client.NewNearCache(client.NearOptions{
+		Conn: m.conn, MaxBytes: cache.MinBytes, Tenants: []string{f.o.Tenant},
+	})
+	if err != nil {
+		_ = m.conn.Close() // only a second Close fails
+		return err
+	}
+
+	f.members = append(f.members, m)
+	return nil
+}
+
+// waitReady waits until the cache includes all acknowledged writes. A cache that follows a lagging
+// replica could otherwise contradict the data set.
+func (m *member) waitReady(ctx context.Context) error {
+	const pollInterval = 5 * time.Millisecond
+	for {
+		err := m.near.Ready()
+		if err == nil {
+			_, err = m.near.View(ctx, consent.Consistency{Full: true})
+		}
+		if err == nil {
+			return nil
+		}
+
+		code := status.Code(err)
+		isRefused := code == codes.PermissionDenied || code == codes.Unauthenticated
+		if isRefused || pause.For(ctx, pollInterval) != nil {
+			return fmt.Errorf("cache %d isn't ready: %w", m.number+1, err)
+		}
+	}
+}
+
+// Close stops all caches and closes their connections.
+func (f *Fleet) Close() {
+	for _, m := range f.members {
+		m.near.Close()
+		_ = m.conn.Close() // only a second Close fails
+	}
+}
+
+// Answer is the result of a check.
+type Answer struct {
+	Allowed bool
+	IsHit   bool // the cache held the record; also set with an error
+}
+
+// Check decides the permission for a subject in one cache, as a sidecar does. It returns
+// consent.ErrStale if the cache is older than the staleness bound, or the error of the lookup.
+func (f *Fleet) Check(ctx context.Context, number int, subject string) (Answer, error) {
+	return f.members[number].check(ctx, subject, consent.Consistency{})
+}
+
+func (m *member) check(
+	ctx context.Context, subject string, required consent.Consistency,
+) (answer Answer, err error) {
+	view, err := m.near.View(ctx, required)
+	if err != nil {
+		return answer, err
+	}
+
+	tenant := view.Tenants[m.fleet.o.Tenant]
+	if tenant == nil || tenant.Policy == nil {
+		return answer, consent.ErrUnknownTenant
+	}
+	permission := tenant.Policy.Permission(m.fleet.o.Permission)
+	if permission == nil {
+		return answer, apierrors.UnknownPermission(m.fleet.o.Permission)
+	}
+
+	var record consent.Record
+	view, record, answer.IsHit = m.near.Held(tenant, subject)
+	if !answer.IsHit {
+		if view, record, err = m.near.Look(ctx, tenant, subject); err != nil {
+			return answer, err
+		}
+	}
+
+	// The clock is read last, so that a pause of this goroutine makes the view stale.
+	moment, fresh := answers.At(view, time.Now())
+	if !fresh {
+		return answer, cmp.Or(m.near.LostWrites(), consent.ErrStale)
+	}
+	decision := consent.DecideWithin(permission, record, consent.Question{}, moment.Times)
+	answer.Allowed = decision.Allowed
+	return answer, nil
+}
+
+// ChangeMessages returns the number of messages with changes that all caches have received.
+func (f *Fleet) ChangeMessages() uint64 { return f.changeMessages.Load() }
+
+// Stats describe the state of all caches.
+type Stats struct {
+	Ready         int    // caches that can answer now
+	BrokenStreams uint64 // change streams that were tried after the first stream of each cache
+}
+
+// Stats returns the state of the caches, with counters since their start.
+func (f *Fleet) Stats() (s Stats) {
+	for _, m := range f.members {
+		s.BrokenStreams += max(m.near.Stats().Streams, 1) - 1
+		if m.near.Ready() == nil {
+			s.Ready++
+		}
+	}
+	return s
+}

@@ -1,0 +1,103 @@
+package fleet
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// foldedBuckets is the number of buckets that a cache sees. The rest of its invalidation table is
+// never written, and so takes no physical memory. Changes and records are folded alike, so a change
+// still invalidates every record that it would invalidate in a sidecar.
+const foldedBuckets = 1 << 13
+
+// interceptUnary folds the bucket of a record that doesn't come from the change stream.
+func interceptUnary(
+	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+	invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
+	err := invoke(ctx, method, request, reply, conn, options...)
+	if fill, isFill := reply.(*consentv1.FillResponse); isFill && err == nil {
+		foldFill(fill)
+	}
+	return err
+}
+
+// interceptStream wraps the cache's change streams.
+func (m *member) interceptStream(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+	open grpc.Streamer, options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	stream, err := open(ctx, desc, conn, method, options...)
+	if err != nil || method != consentv1.WatchService_Watch_FullMethodName {
+		return stream, err
+	}
+	return &changeStream{ClientStream: stream, member: m}, nil
+}
+
+// changeStream folds the buckets in a cache's change stream, and observes the cache's progress.
+type changeStream struct {
+	grpc.ClientStream
+	member *member
+}
+
+// RecvMsg receives the next message. The cache has applied the previous message by then.
+func (s *changeStream) RecvMsg(message any) error {
+	fleet := s.member.fleet
+	if w := fleet.awaited.Load(); w != nil {
+		w.observe(s.member)
+	}
+
+	if err := s.ClientStream.RecvMsg(message); err != nil {
+		return err
+	}
+
+	response, _ := message.(*consentv1.WatchResponse)
+	if changes := response.GetChanges(); changes != nil {
+		fleet.changeMessages.Add(1)
+		changes.Buckets = foldChanges(changes.GetBuckets())
+	}
+	for _, fill := range response.GetFilled().GetResponses() {
+		foldFill(fill)
+	}
+	return nil
+}
+
+// foldFill folds the bucket of a record. An invalid bucket stays, so that the cache rejects it.
+func foldFill(fill *consentv1.FillResponse) {
+	if fill.GetBucket() < consent.Buckets {
+		fill.Bucket %= foldedBuckets
+	}
+}
+
+// foldChanges folds the buckets of WatchChanges, which are ascending, unique, and encoded as
+// varints of their differences. It returns invalid input unchanged, so that the cache rejects it.
+func foldChanges(encoded []byte) []byte {
+	buckets := make([]uint64, 0, 256) // on the stack
+	var bucket uint64
+	for rest := encoded; len(rest) > 0; {
+		difference, n := binary.Uvarint(rest)
+		isDuplicate := difference == 0 && len(buckets) > 0
+		if n <= 0 || isDuplicate || difference >= consent.Buckets-bucket {
+			return encoded
+		}
+
+		bucket += difference
+		buckets = append(buckets, bucket%foldedBuckets)
+		rest = rest[n:]
+	}
+	slices.Sort(buckets)
+
+	folded := make([]byte, 0, len(encoded))
+	var previous uint64
+	for _, bucket := range slices.Compact(buckets) {
+		folded = binary.AppendUvarint(folded, bucket-previous)
+		previous = bucket
+	}
+	return folded
+}

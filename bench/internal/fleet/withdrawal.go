@@ -1,0 +1,182 @@
+package fleet
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// Tally counts checks whose right answer is known.
+type Tally struct {
+	Answered   uint64
+	Wrong      uint64 // among the answered checks
+	Unanswered uint64
+}
+
+// Add adds the counts of another tally.
+func (t *Tally) Add(other Tally) {
+	t.Answered += other.Answered
+	t.Wrong += other.Wrong
+	t.Unanswered += other.Unanswered
+}
+
+// Consent is a subject's consent, which a withdrawal will end.
+type Consent struct {
+	Subject  string
+	Revision consent.Revision // of its write
+	// Witnesses are the numbers of the caches that hold the consent before the withdrawal, and are
+	// checked after it.
+	Witnesses []int
+}
+
+// Hold loads a consent into its witnesses. DENY is a wrong answer.
+func (f *Fleet) Hold(ctx context.Context, c Consent) Tally {
+	return f.verify(ctx, c.Witnesses, c.Subject, consent.Consistency{AtLeast: c.Revision}, true)
+}
+
+// verify checks a subject in several caches, and compares the answers with the expected answer.
+func (f *Fleet) verify(
+	ctx context.Context, numbers []int, subject string, required consent.Consistency, allowed bool,
+) (tally Tally) {
+	const (
+		maxInFlight  = 32
+		timePerCheck = time.Millisecond
+	)
+
+	// The checks share a deadline. Otherwise a hung replica would cost a timeout for each of them.
+	ctx, cancel := context.WithTimeout(ctx, f.o.Timeout+time.Duration(len(numbers))*timePerCheck)
+	defer cancel()
+
+	var mu sync.Mutex
+	var all errgroup.Group
+	all.SetLimit(maxInFlight)
+	for _, number := range numbers {
+		all.Go(func() error {
+			answer, err := f.members[number].check(ctx, subject, required)
+
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case err != nil:
+				tally.Unanswered++
+			case answer.Allowed == allowed:
+				tally.Answered++
+			default:
+				tally.Add(Tally{Answered: 1, Wrong: 1})
+			}
+			return nil
+		})
+	}
+	_ = all.Wait() // errors are counted
+	return tally
+}
+
+// Withdrawal records when each cache applies an acknowledged withdrawal.
+//
+// The caches' own stream readers report that. Polling all caches would cost more CPU time than the
+// change streams, and a wait for the revision may make a replica send changes early.
+type Withdrawal struct {
+	fleet        *Fleet
+	ended        Consent
+	revision     consent.Revision
+	acknowledged time.Time
+
+	delays  []atomic.Int64 // by cache: nanoseconds since the acknowledgement; 0 until it arrives
+	missing atomic.Int64   // number of caches at which it hasn't arrived
+	arrived chan struct{}  // closed when no cache is missing
+}
+
+// Track starts to track the withdrawal of a consent, which was acknowledged just now with a
+// revision. It ends the tracking of the previous withdrawal.
+func (f *Fleet) Track(ended Consent, revision consent.Revision) *Withdrawal {
+	w := &Withdrawal{
+		fleet: f, ended: ended, revision: revision, acknowledged: time.Now(),
+		delays: make([]atomic.Int64, f.Len()), arrived: make(chan struct{}),
+	}
+	w.missing.Store(int64(f.Len()))
+
+	// A change may arrive before its acknowledgement. In this order, no arrival is missed.
+	f.awaited.Store(w)
+	for _, m := range f.members {
+		w.observe(m)
+	}
+	return w
+}
+
+// observe records the arrival at a cache, the first time that the cache includes the withdrawal.
+func (w *Withdrawal) observe(m *member) {
+	delay := &w.delays[m.number]
+	if delay.Load() != 0 {
+		return
+	}
+
+	reached, _ := m.near.Reached()
+	if reached.Epoch != w.revision.Epoch || reached.Index < w.revision.Index {
+		return
+	}
+
+	isFirst := delay.CompareAndSwap(0, max(1, int64(time.Since(w.acknowledged))))
+	if isFirst && w.missing.Add(-1) == 0 {
+		close(w.arrived)
+	}
+}
+
+// Propagation describes how a withdrawal reached the caches.
+type Propagation struct {
+	// Delays has the time from the acknowledgement to the arrival at each cache. For an overdue
+	// cache, it has the time for which Wait has waited.
+	Delays []time.Duration
+	// Overdue is the number of caches that the withdrawal didn't reach within the staleness bound.
+	Overdue uint64
+	Checks  Tally
+}
+
+// Wait waits until all caches include the withdrawal, or the staleness bound has passed. Then it
+// checks the witnesses and the overdue caches, and ALLOW is a wrong answer. Wait returns an error
+// only if the context ends.
+func (w *Withdrawal) Wait(ctx context.Context) (Propagation, error) {
+	var bound time.Duration
+	for _, m := range w.fleet.members {
+		bound = max(bound, m.near.EverywhereWithin())
+	}
+
+	overdue := time.NewTimer(bound - time.Since(w.acknowledged))
+	defer overdue.Stop()
+	select {
+	case <-w.arrived:
+	case <-overdue.C:
+	case <-ctx.Done():
+		return Propagation{}, ctx.Err()
+	}
+
+	isWitness := make([]bool, len(w.delays))
+	for _, number := range w.ended.Witnesses {
+		isWitness[number] = true
+	}
+
+	p := Propagation{Delays: make([]time.Duration, len(w.delays))}
+	var checked []int
+	for number := range w.delays {
+		delay := time.Duration(w.delays[number].Load())
+		isOverdue := delay == 0 || delay > bound
+		if delay == 0 {
+			delay = time.Since(w.acknowledged)
+		}
+		p.Delays[number] = delay
+
+		if isOverdue {
+			p.Overdue++
+		}
+		if isOverdue || isWitness[number] {
+			checked = append(checked, number)
+		}
+	}
+
+	p.Checks = w.fleet.verify(ctx, checked, w.ended.Subject, consent.Consistency{}, false)
+	return p, ctx.Err()
+}

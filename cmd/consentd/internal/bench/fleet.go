@@ -1,0 +1,55 @@
+package bench
+
+import (
+	"os"
+	"runtime/debug"
+
+	"github.com/spf13/cobra"
+
+	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/cmd/internal/cli"
+)
+
+// setFleetOptions checks that the flags suit the scenario, and converts an explicit write rate of 0.
+func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
+	flags := cmd.Flags()
+	if b.Scenario != bench.ScenarioFleet {
+		for _, name := range []string{"caches", "write-rate"} {
+			if flags.Changed(name) {
+				return cli.UsageErrorf("--%s needs --scenario fleet", name)
+			}
+		}
+		return nil
+	}
+
+	switch {
+	case flags.Changed("sidecars"):
+		return cli.UsageErrorf("--scenario fleet runs caches in place of --sidecars: use --caches")
+	case flags.Changed("reach"):
+		return cli.UsageErrorf("--scenario fleet tracks withdrawals in its caches: remove --reach")
+	case b.findMax:
+		return cli.UsageErrorf("--scenario fleet has no --find-max: use --rate and --require")
+	case b.WriteRate < 0:
+		return cli.UsageErrorf("--write-rate %v must be at least 0", b.WriteRate)
+	}
+
+	if flags.Changed("write-rate") && b.WriteRate == 0 {
+		b.WriteRate = -1
+	}
+	return nil
+}
+
+// fleetGCPercent is GOGC for the scenario fleet. The collector counts each cache's invalidation
+// table as live heap, although little of it is resident. With the default of 100, garbage would grow
+// as large as all these tables.
+const fleetGCPercent = 5
+
+// setFleetGC sets the collector's target for the scenario fleet, unless GOGC is set.
+func setFleetGC() (undo func()) {
+	if _, isSet := os.LookupEnv("GOGC"); isSet {
+		return func() {}
+	}
+
+	before := debug.SetGCPercent(fleetGCPercent)
+	return func() { debug.SetGCPercent(before) }
+}
