@@ -124,7 +124,7 @@ func TestRun(t *testing.T) {
 func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 	t.Helper()
 	for _, s := range bench.Scenarios() {
-		if s.Name == "leader-kill" {
+		if s.Name == "leader-kill" || s.Name == bench.ScenarioFleet { // see TestFleet
 			continue
 		}
 		t.Run(s.Name, func(t *testing.T) {
@@ -324,6 +324,8 @@ func TestInvalidOptions(t *testing.T) {
 		"skew":      func(o *bench.Options) { o.Skew = 1 },
 		"allowed":   func(o *bench.Options) { o.Allowed = 2 },
 		"processes": func(o *bench.Options) { o.Scenario = "leader-kill" },
+		"caches":    func(o *bench.Options) { o.Caches = 10 },
+		"writes":    func(o *bench.Options) { o.WriteRate = 10 },
 		"profiles":  func(o *bench.Options) { o.Profiles = "profiles" },
 	} {
 		o := bench.Options{Scenario: "check", Target: "unix:///nowhere"}

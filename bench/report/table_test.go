@@ -22,8 +22,13 @@ func TestTable(t *testing.T) {
 	closed.Runs[0].Server = nil
 	short := sampleReport(0)
 	short.Settings.Repeats, short.Interrupted = 3, true
+	fleet := sampleReport(1)
+	s = &fleet.Settings
+	s.Scenario, s.Client, s.Caches, s.WriteRate = "fleet", ClientCaches, 1000, 10
+	fleet.Runs[0].Extra = []Figure{{"replica-1-cpu", 0.412, "cores"}}
 	for name, r := range map[string]*Report{
 		"three-runs.table": judged, "closed.table": closed, "interrupted.table": short,
+		"fleet.table": fleet,
 	} {
 		var got bytes.Buffer
 		if err := Write(&got, "table", r); err != nil {

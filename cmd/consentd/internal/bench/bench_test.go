@@ -147,6 +147,18 @@ func TestBenchSidecars(t *testing.T) {
 	}
 }
 
+func TestBenchFleet(t *testing.T) {
+	t.Parallel()
+	got := runBench(t,
+		shortRun("--scenario", "fleet", "--caches", "5", "--replicas", "1", "--write-rate", "0",
+			"--rate", "50", "--duration", "300ms", "-o", "json",
+			"--require", "replica-1-followers>0,replica-1-cpu>=0,generator-total-cpu>0")...)
+	r := readReport(t, got)
+	if got.Code != cli.ExitDone || r.Settings.Caches != 5 || r.Settings.WriteRate != 0 {
+		t.Errorf("exit code %d, %s, %+v, %+v", got.Code, got.Stderr, r.Settings, r.Verdicts)
+	}
+}
+
 func TestBenchFindMax(t *testing.T) {
 	t.Parallel()
 	got := runBench(
@@ -241,6 +253,9 @@ func TestBenchCompare(t *testing.T) {
 	}
 	before := write("old.json", func(*bench.Report) {})
 	slower := write("slower.json", func(r *bench.Report) { r.Runs[0].Latency.P99 = 2000 })
+	fleet := write("fleet.json", func(r *bench.Report) {
+		r.Settings.Caches, r.Settings.WriteRate = 100, 10
+	})
 	other := write("other.json", func(r *bench.Report) { r.Settings.Scenario = "write" })
 	for _, test := range []struct {
 		name  string
@@ -254,6 +269,8 @@ func TestBenchCompare(t *testing.T) {
 			"worse than --max-regress allows"},
 		{"better", []string{slower, before, "--max-regress", "p99=5%"}, cli.ExitDone, "p99"},
 		{"another scenario", []string{before, other}, cli.ExitFailed, "scenario"},
+		{"other caches", []string{before, fleet}, cli.ExitFailed, "caches"},
+		{"another write rate", []string{before, fleet}, cli.ExitFailed, "write rate"},
 		{"one file", []string{before}, cli.ExitUsage, "name two reports"},
 		{"no file", []string{before, dir + "/none"}, cli.ExitFailed, "none"},
 		{"no limit", []string{before, slower, "--max-regress", "p99"}, cli.ExitUsage,
@@ -300,6 +317,16 @@ func TestBenchUsage(t *testing.T) {
 		`unknown command "chekc"`:       {"chekc"},
 		`--load "xl"`:                   {"check", "--load", "xl"},
 		"use 'consentd bench verdict'":  {"check", "--load", "xl"},
+		"--caches needs --scenario":     {"--caches", "10"},
+		"--write-rate needs --scenario": {"--scenario", "write", "--write-rate", "0"},
+		"--caches must be greater":      {"--scenario", "fleet", "--caches", "0"},
+		"-1 caches: 1 to":               {"--scenario", "fleet", "--caches", "-1"},
+		"10001 caches: 1 to":            {"--scenario", "fleet", "--caches", "10001"},
+		"--write-rate -1 must be":       {"--scenario", "fleet", "--write-rate", "-1"},
+		"NaN writes/s":                  {"--scenario", "fleet", "--write-rate", "NaN"},
+		"in place of --sidecars":        {"--scenario", "fleet", "--sidecars", "2"},
+		"remove --reach":                {"--scenario", "fleet", "--reach", "unix:///s"},
+		"has no --find-max":             {"--scenario", "fleet", "--find-max", "--slo", "p99<1s"},
 		"use --duration 11s":            {"verdict", "--rate", "100", "--duration", "2s"},
 	} {
 		got := clitest.Call{Args: append([]string{"bench"}, args...)}.Run(t)
