@@ -35,8 +35,8 @@ const (
 	fleetWriters = 256 // limit of writes in flight
 )
 
-// checkOpenFiles returns ErrOptions if the caches' connections exceed a limit of open files. A limit
-// of 0 is unknown.
+// checkOpenFiles returns ErrOptions if the caches' connections exceed a limit of open files. A
+// limit of 0 is unknown.
 func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
 	const otherFiles = 64
 

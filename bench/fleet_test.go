@@ -206,7 +206,7 @@ func testFleetUsage(t *testing.T, o bench.Options) {
 	o.Ops = []string{noMetrics.URL, replica(1), replica(-1)}
 
 	run := runFleet(t, o, nil, func(r fleetRun) bool { return r.figures["replica-2-cpu"] > 1 })
-	if cores := run.figures["replica-2-cpu"]; cores > 1000 || run.figures["replica-2-followers"] != 3 {
+	if run.figures["replica-2-cpu"] > 1000 || run.figures["replica-2-followers"] != 3 {
 		t.Errorf("a CPU second within %s, and 3 followers: %v", o.Duration, run.figures)
 	}
 	for _, name := range []string{

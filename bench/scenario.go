@@ -99,7 +99,7 @@ var scenarios = []Scenario{
 	},
 	{
 		Name: ScenarioFleet,
-		Doc:  "misses and writes with many caches; measures replica CPU and withdrawal propagation",
+		Doc:  "misses and writes with many caches; measures replica CPU and withdrawal delays",
 		Unit: "checks", defaultRate: 500, newCaller: newFleetCaller,
 	},
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
-// setFleetOptions checks that the flags suit the scenario, and converts an explicit write rate of 0.
+// setFleetOptions checks that the flags suit the scenario, and converts --write-rate 0.
 func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 	flags := cmd.Flags()
 	if b.Scenario != bench.ScenarioFleet {
@@ -40,8 +40,8 @@ func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 }
 
 // fleetGCPercent is GOGC for the scenario fleet. The collector counts each cache's invalidation
-// table as live heap, although little of it is resident. With the default of 100, garbage would grow
-// as large as all these tables.
+// table as live heap, although little of it is resident. With the default of 100, garbage would
+// grow as large as all these tables.
 const fleetGCPercent = 5
 
 // setFleetGC sets the collector's target for the scenario fleet, unless GOGC is set.
