@@ -28,7 +28,7 @@ func TestFleet(t *testing.T) {
 	s, o := startMeasured(t)
 	o.Scenario, o.Caches = bench.ScenarioFleet, fleetCaches
 	o.Rate, o.WriteRate = 100, 50
-	o.Duration, o.Timeout = 200*time.Millisecond, time.Minute
+	o.Duration, o.Timeout = 200*time.Millisecond, 5*time.Second
 
 	// The writes of parallel tests would pile up in the slow cache's stream.
 	t.Run("a slow cache is the last", func(t *testing.T) { testFleetSlowCache(t, o) })
