@@ -16,6 +16,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
 // These tests have real servers behind delaying proxies. They wait for conditions, and assert no
@@ -32,26 +33,30 @@ var replicaCount atomic.Int64
 // follower is a near cache with its own connection, as in a sidecar.
 type follower struct {
 	*NearCache
-	conn       *grpc.ClientConn
-	unaryFills atomic.Int64
+	conn         *grpc.ClientConn
+	unaryFills   atomic.Int64
+	healthChecks atomic.Int64 // on behalf of the sidecar's clients
 }
 
 // follow returns a follower that is ready.
 func follow(t *testing.T, target string) *follower {
 	t.Helper()
 	f := new(follower)
-	countFills := grpc.WithChainUnaryInterceptor(func(
+	countCalls := grpc.WithChainUnaryInterceptor(func(
 		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
 		invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 	) error {
-		if method == consentv1.WatchService_Fill_FullMethodName {
+		switch method {
+		case consentv1.WatchService_Fill_FullMethodName:
 			f.unaryFills.Add(1)
+		case healthpb.Health_Check_FullMethodName:
+			f.healthChecks.Add(1)
 		}
 		return invoke(ctx, method, request, reply, conn, opts...)
 	})
 
 	var err error
-	if f.conn, err = Connect(target, ConnOptions{More: []grpc.DialOption{countFills}}); err != nil {
+	if f.conn, err = Connect(target, ConnOptions{More: []grpc.DialOption{countCalls}}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { f.conn.Close() })
@@ -90,8 +95,8 @@ func (r *fixture) startSidecar(t *testing.T, f *follower) string {
 	}).address
 }
 
-// TestBurstOfMisses has a fleet miss ids at once. Each record is requested once, although the replies
-// are slow.
+// TestBurstOfMisses has a fleet miss ids at once. Each record is requested once, although the
+// replies are slow.
 func TestBurstOfMisses(t *testing.T) {
 	const caches, misses = 20, 10
 	proxy := testnet.NewProxy(t, fleetFixture(t, 1).target(), 80*time.Millisecond)
@@ -143,6 +148,7 @@ func TestDistantSidecar(t *testing.T) {
 		}
 		return nil
 	})
+	healthChecks := upstream.healthChecks.Load()
 	defer proxy.Freeze()()
 	for i := range 40 {
 		if err := check(fmt.Sprint("visitor-", i)); errors.Is(err, errBreakerOpen) || err == nil {
@@ -151,6 +157,9 @@ func TestDistantSidecar(t *testing.T) {
 	}
 	if state := c.servers().states[0].State(); state == serverstate.Stalled {
 		t.Errorf("the sidecar is %v", state)
+	}
+	if more := upstream.healthChecks.Load() - healthChecks; more > 0 {
+		t.Errorf("the client's probes have caused %d calls to the replica", more)
 	}
 }
 

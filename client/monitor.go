@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/pause"
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 )
 
 // monitor detects a silent connection, and measures its round-trip time.
@@ -27,7 +29,7 @@ import (
 type monitor struct {
 	replica *replica
 	conn    *trackedConn
-	ctx     context.Context //nolint:containedctx // ends with the connection
+	ctx     context.Context //nolint:containedctx // of probes; ends with the connection
 	stop    context.CancelFunc
 
 	// owed is the number of reads after which the server owes no response.
@@ -49,7 +51,8 @@ func newMonitor(r *replica) *monitor {
 	if m.conn == nil {
 		m.conn = new(trackedConn) // the program has replaced the credentials: only probes count
 	}
-	m.ctx, m.stop = context.WithCancel(r.group.policy.ctx)
+	ctx := metadata.AppendToOutgoingContext(r.group.policy.ctx, apierrors.ProbeHeader, "1")
+	m.ctx, m.stop = context.WithCancel(ctx)
 	m.timer = time.AfterFunc(time.Hour, m.tick)
 	m.timer.Stop()
 	go m.remeasure()

@@ -235,8 +235,8 @@ func TestHungReplicasAreAbandoned(t *testing.T) {
 				}
 				followed := slices.Index(counts(replicas, watchesOf), 1)
 
-				for phase := range time.Duration(6) {
-					time.Sleep(6*time.Second + phase*50*time.Millisecond)
+				for phase := range 6 {
+					time.Sleep(6*time.Second + time.Duration(phase)*50*time.Millisecond)
 					before := counts(replicas, watchesOf)
 					frozen := replicas[followed]
 					frozen.freeze(true)

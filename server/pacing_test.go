@@ -144,8 +144,8 @@ func TestChecksThrottleOnlyImports(t *testing.T) {
 	r := newRig(t)
 	p := r.server.shared.pacer
 
-	// The pacer forgets a check 100 ms after it has reserved a slot for checks. A slow machine needs
-	// longer to begin an import. While all slots are taken, that time doesn't begin.
+	// The pacer forgets a check 100 ms after it has reserved a slot for checks. A slow machine
+	// needs longer to begin an import. While all slots are taken, that time doesn't begin.
 	defer takeAllSlots(t, p)()
 	r.check(t, anna, "crm_storage")
 

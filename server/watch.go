@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -457,6 +458,15 @@ func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
 	defer r.mu.Unlock()
 	if err := r.sendUpTo(view.Revision); err != nil {
 		return err
+	}
+
+	// A write may have arrived after the view was loaded. A record from after that write would be
+	// useless to the near cache until the next round of changes.
+	isAhead := func(f *consentv1.FillResponse) bool { return f.GetPosition() > r.position.Index }
+	if slices.ContainsFunc(reply.GetResponses(), isAhead) {
+		if err := r.sendNext(); err != nil {
+			return err
+		}
 	}
 	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Filled{Filled: reply}})
 }

@@ -179,3 +179,39 @@ func TestBlockedStreamDelaysNoOtherStream(t *testing.T) {
 		}
 	})
 }
+
+// writingFills is a log with a write just before each fill.
+type writingFills struct {
+	Watching
+	write func()
+}
+
+func (w writingFills) Fill(
+	ctx context.Context, tenant, subject string, atLeast consent.Revision,
+) (consent.FillResult, error) {
+	w.write()
+	return w.Watching.Fill(ctx, tenant, subject, atLeast)
+}
+
+// TestRecordsFollowTheirChanges: a near cache can use a record only at the record's position.
+func TestRecordsFollowTheirChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r *rig
+		r = newRig(t, func(o *Options) {
+			o.Watching = writingFills{o.Watching, func() { r.writeSubject(t, "bert") }}
+		})
+		w := r.watchMany(t)[0]
+		r.writeSubject(t, "anna")
+		w.changes(t)
+
+		request := &consentv1.FillRequest{
+			Tenant: defaultTenant, Subject: "anna", Epoch: r.memory.epoch, Position: 2,
+		}
+		w.send(t, &consentv1.WatchRequest{Message: &consentv1.WatchRequest_Fills{
+			Fills: &consentv1.WatchFills{Requests: []*consentv1.FillRequest{request}},
+		}})
+		if m := w.next(t); m.GetChanges().GetPosition() != 3 {
+			t.Errorf("got %v, want the changes up to the record", m)
+		}
+	})
+}

@@ -31,6 +31,10 @@ const (
 	InstanceHeader = "consentd-instance"
 )
 
+// ProbeHeader marks a health check that only tests a connection. Its reply needn't name a cluster,
+// so a sidecar asks no replica. Otherwise slow misses would cause more calls to the replicas.
+const ProbeHeader = "consentd-probe"
+
 // LostWritesKey is the key in the metadata of a STALE that stands for consent.ErrLostWrites. It has
 // no reason of its own, because released clients know what to do after STALE.
 const LostWritesKey = "lost_writes"

@@ -120,8 +120,8 @@ func New(o Options, calls Calls) (*Cache, error) {
 	return n, nil
 }
 
-// Close stops the cache and waits for its goroutines. Waiting calls return an error, and so do later
-// calls that would request a record.
+// Close stops the cache and waits for its goroutines. Waiting calls return an error, and so do
+// later calls that would request a record.
 func (n *Cache) Close() {
 	n.cancel()
 	<-n.done

@@ -46,7 +46,7 @@ func NewProxy(tb testing.TB, target string, roundTrip time.Duration) *Proxy {
 	p.goroutines.Go(func() { p.accept(ctx, listener) })
 	tb.Cleanup(func() {
 		cancel()
-		listener.Close() //nolint:errcheck // the test is over
+		listener.Close()
 		p.goroutines.Wait()
 	})
 	return p
@@ -81,12 +81,12 @@ func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
 
 // serve forwards both directions of a connection until one of them ends.
 func (p *Proxy) serve(ctx context.Context, client net.Conn) {
-	defer client.Close() //nolint:errcheck // nothing is buffered
+	defer client.Close()
 	server, err := new(net.Dialer).DialContext(ctx, "tcp", p.target)
 	if err != nil {
 		return
 	}
-	defer server.Close() //nolint:errcheck // nothing is buffered
+	defer server.Close()
 
 	ctx, end := context.WithCancel(ctx)
 	defer end()

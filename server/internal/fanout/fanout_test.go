@@ -83,6 +83,7 @@ type fleet struct {
 }
 
 func newFleet(t *testing.T, followers int, bound time.Duration) *fleet {
+	t.Helper()
 	log := &fakeLog{bound: bound, epoch: 1, entries: []int{0}, grown: make(chan struct{})}
 	f := &fleet{log: log, group: NewGroup(log)}
 	f.resize(followers)

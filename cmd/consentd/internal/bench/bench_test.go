@@ -370,7 +370,8 @@ func TestBenchRemove(t *testing.T) {
 		"100ms", "--no-progress", "--require", "rate>=0",
 	)
 
-	// The first number may be too low on a slow machine: it lacks the ids of a call that was repeated.
+	// The first number may be too low on a slow machine: it lacks the ids of a call that was
+	// repeated.
 	remove := func() string { return clitest.Must(t, addr, "bench", "--addr", addr, "--remove") }
 	const none = "erased 0 ids of tenant bench"
 	if first, second := remove(), remove(); strings.Contains(first, none) ||
