@@ -90,6 +90,10 @@ func (l *load) startFleet(ctx context.Context) error {
 		}
 	}
 
+	// A collection of a thousand caches takes long enough to delay checks. Starting with an empty
+	// heap postpones the next collection, in a short run until after the end.
+	runtime.GC()
+
 	l.o.Message("started them in %.1f s", time.Since(began).Seconds())
 	return nil
 }

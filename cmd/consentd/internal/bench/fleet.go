@@ -42,7 +42,7 @@ func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 // fleetGCPercent is GOGC for the scenario fleet. The collector counts each cache's invalidation
 // table as live heap, although little of it is resident. With the default of 100, garbage would
 // grow as large as all these tables.
-const fleetGCPercent = 5
+const fleetGCPercent = 10
 
 // setFleetGC sets the collector's target for the scenario fleet, unless GOGC is set.
 func setFleetGC() (undo func()) {
