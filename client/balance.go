@@ -242,15 +242,9 @@ func (p *lbPolicy) publish() {
 	p.UpdateState(shown)
 	close(p.servers.Swap(next).replaced)
 
-	// Calls on a Silent server are retried elsewhere. Without another server they keep waiting,
-	// until new connections have failed too.
-	hasAlternative := next.states.Any(serverstate.State.IsResponsive)
-	if hasAlternative || next.connectivity == connectivity.TransientFailure {
-		for _, r := range silent {
-			r.abortCalls(hasAlternative)
-		}
+	for _, r := range silent {
+		r.abortCalls(next)
 	}
-
 	if next.connectivity == connectivity.Connecting {
 		p.startHedging(len(silent) > 0)
 	}

@@ -111,6 +111,9 @@ func (p *clusterPinner) update(
 func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 	for {
 		answer, err := r.askCluster()
+		if answer.instance != "" {
+			r.isSidecar.Store(answer.node == "")
+		}
 
 		p.mu.Lock()
 		isCurrent := p.connected[r] == id // a change of health starts another ask
@@ -134,7 +137,6 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 func (p *clusterPinner) accept(r *replica, id *identity, answer clusterAnswer) {
 	id.answered = true
 	id.clusterAnswer = answer
-	r.isSidecar.Store(answer.instance != "" && answer.node == "")
 	p.startedAt = cmp.Or(p.startedAt, time.Now())
 
 	// A late answer may overrule the first choice, but only at this moment.

@@ -130,7 +130,7 @@ func TestBurstOfMisses(t *testing.T) {
 // TestDistantSidecar has a sidecar whose replica is farther away than the deadline of its checks.
 func TestDistantSidecar(t *testing.T) {
 	r := fleetFixture(t, 1)
-	proxy := testnet.NewProxy(t, r.target(), 80*time.Millisecond)
+	proxy := testnet.NewProxy(t, r.target(), 150*time.Millisecond)
 	upstream := follow(t, proxy.Address)
 	c := dial(t, r.startSidecar(t, upstream), WithTimeout(20*time.Millisecond))
 	check := func(subject string) error {
@@ -141,13 +141,18 @@ func TestDistantSidecar(t *testing.T) {
 	// A late record answers a later check.
 	awaitNil(t, func() error { return check(anna) })
 
-	// Misses that never return don't open the circuit breaker for cached ids.
+	// A client with fallbacks uses a sidecar only once that has named its cluster.
 	awaitNil(t, func() error {
-		if !c.servers().replicas[0].isSidecar.Load() {
+		pinner := c.lbPolicy.Load().cluster
+		pinner.mu.Lock()
+		defer pinner.mu.Unlock()
+		if pinner.chosen == "" {
 			return errors.New("the sidecar hasn't named its cluster")
 		}
 		return nil
 	})
+
+	// Misses that never return don't open the circuit breaker for cached ids.
 	healthChecks := upstream.healthChecks.Load()
 	defer proxy.Freeze()()
 	for i := range 40 {

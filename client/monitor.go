@@ -82,9 +82,13 @@ func (m *monitor) tick() {
 	m.advance()
 	r.refresh()
 
-	// The calls may have to move, so the other servers have to show that they respond.
-	if before < serverstate.Suspect && r.health.State() == serverstate.Suspect {
+	switch state := r.health.State(); {
+	case state == serverstate.Suspect && before < serverstate.Suspect:
+		// The calls may have to move, so the other servers have to show that they respond.
 		r.group.policy.probeAll()
+	case state == serverstate.Silent:
+		// A call may have been routed here just as the others were aborted.
+		r.abortCalls(r.group.policy.servers.Load())
 	}
 }
 

@@ -6,9 +6,11 @@ import (
 	"io"
 	"sync/atomic"
 
+	"github.com/consentd/consentd/client/internal/serverstate"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 )
@@ -148,9 +150,15 @@ func (r *replica) describeCalls() (hasWaiting, hasBulk bool) {
 	return hasWaiting, hasBulk
 }
 
-// abortCalls ends the replica's calls with errSilent. Change streams are kept unless they have
-// another server to go to.
-func (r *replica) abortCalls(hasAlternative bool) {
+// abortCalls ends the calls of a Silent replica with errSilent, so that they are retried elsewhere.
+// Without a responsive server they keep waiting, until new connections have failed too. Change
+// streams wait even then.
+func (r *replica) abortCalls(s *servers) {
+	hasAlternative := s.states.Any(serverstate.State.IsResponsive)
+	if !hasAlternative && s.connectivity != connectivity.TransientFailure {
+		return
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for call := range r.inFlight {

@@ -3,7 +3,6 @@ package nearcache
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -24,9 +24,10 @@ const (
 )
 
 var (
-	errTooManyFills = fmt.Errorf("%w: %d records are requested from replicas and haven't "+
-		"arrived: check the replicas and their load", consent.ErrOverloaded, maxPendingFills)
-	errNoReply = fmt.Errorf("%w: no replica has sent the record in time", consent.ErrNotReady)
+	errTooManyFills = apierrors.WithText(consent.ErrOverloaded, "too many requested records "+
+		"haven't arrived: check the replicas and their load")
+	errNoReply = apierrors.WithText(consent.ErrNotReady, "no replica has sent the record in "+
+		"time: try again, or run 'consentd cluster status'")
 )
 
 // fillQueue holds the requests for records that have no result yet: at most one for each subject.
