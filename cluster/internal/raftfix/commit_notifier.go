@@ -52,6 +52,7 @@ type followerProgress struct {
 	// lastAck is the time of the follower's last successful response. Before that, it is the time
 	// of the first request.
 	lastAck   time.Time
+	window    sendWindow
 	notifying bool // a goroutine is sending commit indexes to the follower
 }
 
@@ -85,7 +86,11 @@ func (c *commitNotifier) AppendEntries(
 	if err := c.recordRequest(id, address, request); err != nil {
 		return err
 	}
-	if err := c.Network.AppendEntries(id, address, request, response); err != nil {
+
+	began := time.Now()
+	err := c.Network.AppendEntries(id, address, request, response)
+	c.adaptWindow(id, request, err == nil && response.Success, time.Since(began))
+	if err != nil {
 		return err
 	}
 	c.recordResponse(id, request, response)
@@ -127,7 +132,8 @@ var errAbdicated = errors.New("this replica has given up its leadership")
 func (c *commitNotifier) recordRequest(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 ) error {
-	c.sizer.resize(request)
+	progress, _ := c.progressOf(id)
+	c.sizer.resize(request, progress.window)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,7 +151,7 @@ func (c *commitNotifier) recordRequest(
 
 	follower := c.followers[id]
 	if follower == nil {
-		follower = &followerProgress{lastAck: time.Now()}
+		follower = &followerProgress{lastAck: time.Now(), window: initialWindow}
 		c.followers[id] = follower
 	}
 	follower.address = address
@@ -188,6 +194,17 @@ func (c *commitNotifier) recordResponse(
 	if match > follower.match {
 		follower.match = match
 		c.notify(id, follower)
+	}
+}
+
+// adaptWindow adjusts a follower's sendWindow to the outcome of a request.
+func (c *commitNotifier) adaptWindow(
+	id raft.ServerID, request *raft.AppendEntriesRequest, accepted bool, took time.Duration,
+) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if follower := c.followers[id]; follower != nil {
+		follower.window = follower.window.after(request, accepted, took)
 	}
 }
 

@@ -1,6 +1,8 @@
 package raftfix
 
 import (
+	"time"
+
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/hashicorp/raft"
 )
@@ -10,10 +12,40 @@ const (
 	// Raft reads from the log for one request, whatever their size.
 	MaxAppendEntries = 64
 
-	// maxExtendedBytes is the size up to which a request is extended. A single entry may be as
-	// large, so the extension needs no faster network and no longer timeout.
-	maxExtendedBytes = 1 << 20
+	maxExtendedBytes = 1 << 20   // the largest sendWindow
+	initialWindow    = 128 << 10 // at the start of a term
+	maxWindowGrowth  = 4         // the factor for one request
+
+	// targetDuration is how long an extended request may take: 3/4 of the transport's timeout.
+	targetDuration = 1500 * time.Millisecond
 )
+
+// sendWindow is the size in bytes up to which the requests to one follower are extended. It adapts
+// to the link, because Raft repeats a request that has timed out: with a fixed size, a follower on
+// a slow link would never catch up.
+type sendWindow int
+
+// after returns the window after a request that took some time.
+func (w sendWindow) after(
+	request *raft.AppendEntriesRequest, accepted bool, took time.Duration,
+) sendWindow {
+	switch {
+	case len(request.Entries) < MaxAppendEntries:
+		// A heartbeat or a short request shows nothing about the bandwidth.
+		return w
+	case !accepted:
+		// The link may have become slower, or Raft is still searching for the follower's position.
+		return 0
+	}
+
+	// A part of the duration is latency, so the duration grows less than the size.
+	growth := min(float64(targetDuration)/float64(max(took, 1)), maxWindowGrowth)
+	fitting := sendWindow(min(float64(requestBytes(request))*growth, maxExtendedBytes))
+	if growth < 1 {
+		return fitting
+	}
+	return max(w, fitting)
+}
 
 // requestSizer sizes AppendEntries requests in bytes, where Raft counts entries. It changes Raft's
 // request in place: Raft looks at the request afterwards to see which entries were sent, and
@@ -33,8 +65,8 @@ type requestSizer struct {
 }
 
 // resize shortens a request to raftlog.MaxAppendBytes, but keeps at least one entry. It extends a
-// request that Raft has ended at MaxAppendEntries.
-func (s requestSizer) resize(request *raft.AppendEntriesRequest) {
+// request that Raft has ended at MaxAppendEntries, up to the follower's window.
+func (s requestSizer) resize(request *raft.AppendEntriesRequest, window sendWindow) {
 	bytes := 0
 	for i, entry := range request.Entries {
 		bytes += raftlog.EntryBytes(entry)
@@ -45,7 +77,7 @@ func (s requestSizer) resize(request *raft.AppendEntriesRequest) {
 	}
 
 	if len(request.Entries) == MaxAppendEntries {
-		s.extend(request, maxExtendedBytes-bytes)
+		s.extend(request, int(window)-bytes)
 	}
 }
 
@@ -77,4 +109,12 @@ func (s requestSizer) extend(request *raft.AppendEntriesRequest, room int) {
 	if r.CurrentTerm() == request.Term {
 		request.Entries = entries
 	}
+}
+
+// requestBytes returns the size of a request's entries.
+func requestBytes(request *raft.AppendEntriesRequest) (bytes int) {
+	for _, entry := range request.Entries {
+		bytes += raftlog.EntryBytes(entry)
+	}
+	return bytes
 }

@@ -108,7 +108,7 @@ func TestExtendEntries(t *testing.T) {
 			}}
 
 			request.Entries = slices.Clone(entries[:test.given])
-			sizer.resize(request)
+			sizer.resize(request, maxExtendedBytes)
 			isSame := func(a, b *raft.Log) bool { return a.Index == b.Index && a.Term == b.Term }
 			if !slices.EqualFunc(request.Entries, entries[:test.want], isSame) {
 				t.Errorf("%s: %d entries, want the first %d of the log", test.name,
@@ -176,4 +176,36 @@ func fallsBehind(t *testing.T, plain bool) bool {
 		t.Fatal("the leader has changed")
 	}
 	return leader.LastIndex()-distant.LastIndex() > uint64(3*perTick*roundTrip/tick)
+}
+
+// TestFollowerOnSlowLinkCatchesUp has a link that can't carry the largest request within the
+// transport's timeout. It may have been fast before.
+func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
+	for _, bandwidth := range []int{20 << 10, 250 << 10} {
+		synctest.Test(t, func(t *testing.T) {
+			m := startMemCluster(t, 3, testCommitTimeout, false)
+			defer m.close()
+			leader, others := m.leader()
+			distant := others[0]
+			m.setDistance(distant, 150*time.Millisecond)
+
+			const backlog = 2 * maxExtendedBytes
+			write := func() {
+				for range backlog / 200 {
+					leader.Apply(make([]byte, 200-raftlog.EntryBytes(new(raft.Log))), 0)
+				}
+			}
+			write()
+			time.Sleep(10 * time.Second) // virtual
+
+			m.mu.Lock()
+			m.bandwidth = bandwidth
+			m.mu.Unlock()
+			write()
+			time.Sleep(5*time.Second + 2*backlog*time.Second/time.Duration(bandwidth))
+			if lag := leader.LastIndex() - distant.LastIndex(); lag > 0 {
+				t.Errorf("at %d bytes/s, the follower lags by %d entries", bandwidth, lag)
+			}
+		})
+	}
 }

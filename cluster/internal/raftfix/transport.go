@@ -193,7 +193,9 @@ func (p *pipeline) forward() {
 	for {
 		select {
 		case answer := <-p.AppendPipeline.Consumer():
-			p.notifier.recordResponse(p.id, answer.Request(), answer.Response())
+			request, response := answer.Request(), answer.Response()
+			p.notifier.adaptWindow(p.id, request, response.Success, time.Since(answer.Start()))
+			p.notifier.recordResponse(p.id, request, response)
 			select {
 			case p.responses <- answer:
 			case <-p.closed:
