@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -200,6 +201,12 @@ func TestDistantImportsOverlap(t *testing.T) {
 		t.Fatalf("an import during a write: %v", err)
 	}
 
+	// So does an undo.
+	undo := &consentv1.UndoImportRequest{Number: memoryImport}
+	if _, err := r.records.UndoImport(ctx, undo); err != nil {
+		t.Fatalf("an undo during a write: %v", err)
+	}
+
 	// A preview waits for no network, so it keeps its turn until it ends.
 	session.validateOnly = true
 	endPreview, err := session.beginWrite(t.Context(), 1)
@@ -213,6 +220,32 @@ func TestDistantImportsOverlap(t *testing.T) {
 	if err := importOneRow(soon, r); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("an import during a preview: %v", err)
 	}
+}
+
+// TestDistantImportsHaveARateLimit checks that the events of a write delay the next write.
+func TestDistantImportsHaveARateLimit(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		p := r.server.shared.pacer
+		p.NoteRoundTrip(150 * time.Millisecond)
+		defer takeAllSlots(t, p)()
+		r.check(t, anna, "crm_storage")
+
+		session := importSession{sharedState: r.server.shared}
+		session.write = func(context.Context, consent.Write) (consent.WriteResult, error) {
+			return consent.WriteResult{}, nil
+		}
+		for range 2 {
+			write := consent.Write{Events: make([]consent.SubjectEvent, 320)}
+			if _, err := session.writeWithRetry(t.Context(), write); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if rested := p.Rested(); rested != 50*time.Millisecond {
+			t.Errorf("rested for %v after 320 events, want 50 ms", rested)
+		}
+	})
 }
 
 // importOneRow imports one row, and returns the error that ends the stream.
