@@ -329,7 +329,7 @@ func fakeMemoryServer(tb testing.TB, register func(*grpc.Server)) Option {
 
 // serveOn serves services on a listener until the test ends.
 func serveOn(
-	tb testing.TB, listener net.Listener, ready *health.Server, register func(*grpc.Server),
+	tb testing.TB, listener net.Listener, ready healthpb.HealthServer, register func(*grpc.Server),
 ) {
 	tb.Helper()
 	s := grpc.NewServer()

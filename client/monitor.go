@@ -139,6 +139,14 @@ func (m *monitor) noteReads() bool {
 	return true
 }
 
+// isQuiet reports whether nothing has arrived since a probe became overdue. It also works after the
+// monitor has stopped.
+func (m *monitor) isQuiet() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.probed > 0 && m.conn.reads.Load() == m.reads
+}
+
 // probeNow sends a probe without waiting for a quiet period.
 func (m *monitor) probeNow() {
 	m.expect()
@@ -185,7 +193,9 @@ func (m *monitor) probe() {
 	m.mu.Unlock()
 
 	_ = check.RecvMsg(new(healthpb.HealthCheckResponse)) // an error is a response too
-	m.conn.reads.Add(1)
+	if m.ctx.Err() == nil {
+		m.conn.reads.Add(1)
+	}
 }
 
 // A server that seems distant may only have been busy, like a replica that a fleet connects to
@@ -227,9 +237,11 @@ type trackedConn struct {
 	reads atomic.Uint64
 }
 
-// Read counts a read that has returned.
+// Read counts the reads that return bytes.
 func (c *trackedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.reads.Add(1)
+	if n > 0 {
+		c.reads.Add(1)
+	}
 	return n, err
 }

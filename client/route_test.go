@@ -20,7 +20,7 @@ func newRegions(t *testing.T, latencies ...time.Duration) (*testNetwork, Option)
 	n := new(testNetwork)
 	for _, latency := range latencies {
 		r := newMemoryReplica(t)
-		r.latency.Store(int64(latency))
+		r.distance.Store(int64(latency))
 		n.replicas = append(n.replicas, r)
 	}
 	return n, WithDialOptions(grpc.WithContextDialer(n.dial))
@@ -69,18 +69,24 @@ func TestStreamsReturnToTheNearReplica(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		near.latency.Store(int64(100 * time.Millisecond))
+		if rtt := cached.near.Stats().RoundTrip; rtt != 40*time.Millisecond {
+			t.Errorf("without the near replica: a round trip of %v", rtt)
+		}
+
+		near.distance.Store(int64(100 * time.Millisecond))
 		n.setDown(false, 0)
 		time.Sleep(2 * time.Second)
-		near.latency.Store(0)
+		near.distance.Store(0)
 		watches := near.watches.Load()
 		time.Sleep(10 * time.Second)
 
-		if took, err := shortCheck(t, checks, time.Second); err != nil || took > 0 {
-			t.Errorf("a check took %v: %v", took, err)
+		near.denies.Store(true)
+		answer, err := checks.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
+		if err != nil || answer.Allowed {
+			t.Errorf("a distant replica has answered: %v", err)
 		}
 		stats := cached.near.Stats()
-		if near.watches.Load() != watches+1 || stats.Resets != 1 {
+		if near.watches.Load() != watches+1 || stats.Resets != 1 || stats.RoundTrip != 0 {
 			t.Errorf("change streams: %v, %+v", counts(n.replicas, watchesOf), stats)
 		}
 	})
@@ -133,6 +139,28 @@ func TestRedialsHaveJitter(t *testing.T) {
 		for at := len(windows) / 3; at < len(windows); at++ {
 			if dials := windows[at].Load(); dials > clients/3 {
 				t.Errorf("%d of %d clients dialed within %v", dials, clients, window)
+			}
+		}
+	})
+}
+
+// TestDetoursAvoidTheStreamsReplica covers a replica that lags, and so has no record for a stream.
+func TestDetoursAvoidTheStreamsReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := dialMemory(t, eachReplica)
+		synctest.Wait()
+		call := func(ctx context.Context) *replica {
+			if _, err := checkHealth(ctx, c.conn); err != nil {
+				t.Fatal(err)
+			}
+			return routeOf(ctx).replica()
+		}
+
+		stream := withRoute(t.Context())
+		lagging := call(stream)
+		for range 6 {
+			if call(nearCalls{}.Detour(stream)) == lagging {
+				t.Fatal("a detour went to the stream's replica")
 			}
 		}
 	})

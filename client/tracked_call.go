@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -162,8 +163,26 @@ func (r *replica) abortCalls(s *servers) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for call := range r.inFlight {
-		if hasAlternative || call.kind != changes {
+		switch {
+		case call.kind == changes && !hasAlternative:
+		case call.kind == changes, call.kind == bulk:
+			r.abortUnlessRecovering(call)
+		default:
 			call.abort(errSilent)
 		}
 	}
+}
+
+// recoveryGrace is the time by which a Silent connection may respond later than a hedged one.
+const recoveryGrace = 50 * time.Millisecond
+
+// abortUnlessRecovering aborts a call that is expensive to restart. After a pause of the server,
+// the responsive alternative may be a hedged connection to the same process.
+func (r *replica) abortUnlessRecovering(call *trackedCall) {
+	m := r.monitor.Load()
+	time.AfterFunc(recoveryGrace, func() {
+		if m == nil || m.isQuiet() {
+			call.abort(errSilent)
+		}
+	})
 }

@@ -67,6 +67,8 @@ type Options struct {
 type Calls interface {
 	// Route returns a context whose consecutive calls go to different replicas.
 	Route(ctx context.Context) context.Context
+	// Detour returns a new route, whose first call goes to another replica if there is one.
+	Detour(ctx context.Context) context.Context
 	// Expect notes that the replica owes a response. If it stays silent while another replica
 	// responds, its calls fail.
 	Expect(ctx context.Context)
@@ -74,6 +76,8 @@ type Calls interface {
 	Avoid(ctx context.Context) (hasAlternative bool)
 	// Placement compares the replica with the other replicas.
 	Placement(ctx context.Context) Placement
+	// Describe returns the replica's address and round-trip time, or zeros if they are unknown.
+	Describe(ctx context.Context) (address string, rtt time.Duration)
 	// SetBound passes the cluster's staleness bound on to the connection.
 	SetBound(ctx context.Context, bound time.Duration)
 	// Convert converts the error of a call to one that wraps those of package consent.
@@ -257,14 +261,21 @@ type Stats struct {
 	Resets uint64
 	// Moves is how often a working stream was replaced, to reach a nearer replica or to rebalance.
 	Moves uint64
+	// RoundTrip is the round-trip time to the replica of the last stream, 0 if it is unknown.
+	RoundTrip time.Duration
 }
 
 // Stats returns the counters and the current size.
 func (n *Cache) Stats() Stats {
-	return Stats{
-		Stats: n.cache.Stats(), Streams: n.watcher.streams.Load(), Resets: n.watcher.resets.Load(),
-		Moves: n.watcher.moves.Load(),
+	w := &n.watcher
+	stats := Stats{
+		Stats: n.cache.Stats(), Streams: w.streams.Load(), Resets: w.resets.Load(),
+		Moves: w.moves.Load(),
 	}
+	if route := w.route.Load(); route != nil {
+		_, stats.RoundTrip = w.calls.Describe(*route)
+	}
+	return stats
 }
 
 // View returns the newest state that meets the consistency, with its freshness proof. Without a

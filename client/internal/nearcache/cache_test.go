@@ -65,13 +65,15 @@ type testCalls struct {
 	placement                    atomic.Uint32
 }
 
-func (*testCalls) Route(ctx context.Context) context.Context { return ctx }
-func (*testCalls) Expect(context.Context)                    {}
-func (*testCalls) SetBound(context.Context, time.Duration)   {}
-func (*testCalls) Convert(err error) error                   { return testError(err) }
-func (c *testCalls) Avoid(context.Context) bool              { return !c.isOnlyReplica.Load() }
-func (c *testCalls) IsUnreachable() bool                     { return c.isUnreachable.Load() }
-func (c *testCalls) Placement(context.Context) Placement     { return Placement(c.placement.Load()) }
+func (*testCalls) Route(ctx context.Context) context.Context        { return ctx }
+func (*testCalls) Detour(ctx context.Context) context.Context       { return ctx }
+func (*testCalls) Describe(context.Context) (string, time.Duration) { return "", 0 }
+func (*testCalls) Expect(context.Context)                           {}
+func (*testCalls) SetBound(context.Context, time.Duration)          {}
+func (*testCalls) Convert(err error) error                          { return testError(err) }
+func (c *testCalls) Avoid(context.Context) bool                     { return !c.isOnlyReplica.Load() }
+func (c *testCalls) IsUnreachable() bool                            { return c.isUnreachable.Load() }
+func (c *testCalls) Placement(context.Context) Placement            { return Placement(c.placement.Load()) }
 
 // testError adds the error of package consent or context that a status stands for.
 func testError(err error) error {

@@ -21,6 +21,9 @@ const (
 	// maxPendingFills limits the memory of fills that have outlived their callers. At a round-trip
 	// time of 150 ms, it still allows 200,000 misses/s.
 	maxPendingFills = 1 << 15
+	// maxFailedStreams is the number of streams after which a fill gets a unary call. The fill may
+	// be what breaks them, such as a subject that isn't UTF-8 or exceeds the size of a message.
+	maxFailedStreams = 2
 )
 
 var (
@@ -52,8 +55,9 @@ type fillQueue struct {
 
 // filler is the part of a Cache that a fillQueue needs.
 type filler interface {
-	// startUnary requests a record by unary calls, and passes the outcome to fillQueue.finish.
-	startUnary(f *fill)
+	// startUnary requests a record by unary calls, and passes the outcome to fillQueue.finish. A
+	// detour prefers another replica than the stream's.
+	startUnary(f *fill, isDetour bool)
 	// keep caches a record that no caller waits for.
 	keep(wanted cache.FillRequest, reply *consentv1.FillResponse)
 }
@@ -65,8 +69,11 @@ type fillKey struct {
 
 // fill is the request for one record.
 type fill struct {
-	wanted  cache.FillRequest
-	waiters int // guarded by the queue
+	wanted cache.FillRequest
+
+	// The queue's lock guards both counters.
+	waiters       int
+	failedStreams int // streams that ended without a reply to the fill
 
 	done  chan struct{} // closed once reply or err is set
 	reply *consentv1.FillResponse
@@ -113,8 +120,8 @@ func (q *fillQueue) join(wanted cache.FillRequest) (*fill, error) {
 
 // dispatch queues a fill for the stream, or starts its unary call. The caller holds the lock.
 func (q *fillQueue) dispatch(f *fill) {
-	if q.isUnary {
-		q.filler.startUnary(f)
+	if q.isUnary || f.failedStreams >= maxFailedStreams {
+		q.filler.startUnary(f, false)
 		return
 	}
 	q.unsent = append(q.unsent, f)
@@ -176,7 +183,7 @@ func (q *fillQueue) take() []*fill {
 // provide the record: it is too large, or the replica hasn't reached the position.
 func (q *fillQueue) deliver(f *fill, reply *consentv1.FillResponse) {
 	if reply.GetEpoch() == 0 {
-		q.filler.startUnary(f)
+		q.filler.startUnary(f, true)
 		return
 	}
 	q.finish(f, reply, nil)
@@ -219,6 +226,10 @@ func (q *fillQueue) useUnaryCalls() {
 func (q *fillQueue) streamEnded(unanswered []*fill, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
+	for _, f := range unanswered {
+		f.failedStreams++
+	}
 
 	left := slices.Concat(unanswered, q.unsent)
 	q.unsent = nil

@@ -240,6 +240,27 @@ func TestFillsMoveToTheNextStream(t *testing.T) {
 	}
 }
 
+// TestFillsThatBreakStreamsGoElsewhere requests a subject that can't be encoded.
+func TestFillsThatBreakStreamsGoElsewhere(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.beginWithFills(1000)
+		r.lookUp("a\xffb")
+		for range maxFailedStreams {
+			r.resume()
+		}
+
+		wait := r.lookUp("9")
+		select {
+		case fills := <-r.stream.Fills:
+			r.stream.Send(filled(r.t, fills))
+		case <-r.stream.Gone:
+		}
+		if err := wait(); err != nil {
+			r.t.Error(err)
+		}
+	})
+}
+
 func TestFillsFailWithoutAStreamToWaitFor(t *testing.T) {
 	for name, code := range map[string]codes.Code{
 		"unreachable": codes.Unavailable, "refused": codes.PermissionDenied,

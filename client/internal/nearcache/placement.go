@@ -22,37 +22,31 @@ const (
 	// streamLifetime is when a Tied stream moves to a random one of the best replicas. So a replica
 	// gets its share of the followers again after a restart.
 	streamLifetime = time.Minute
-	// minMoveDelay is how long a stream has to be Misplaced before it moves. A replica that renews
+	// moveDelay is how long a stream has to be Misplaced before it moves. A replica that renews
 	// a connection is absent for less than that.
-	minMoveDelay = time.Second
-	// maxMoveDelay limits the backoff for a near replica that seems healthy, but fails streams.
-	maxMoveDelay = 32 * time.Second
+	moveDelay = time.Second
+	// moveRetryDelay replaces moveDelay after a move whose stream has failed: a partitioned replica
+	// looks healthy for a while. It doesn't grow, because each miss is slow until the move.
+	moveRetryDelay = 4 * time.Second
 )
 
 // rebalancer decides when a working change stream is replaced. The next stream resumes at the
 // cache's position, so a move loses no record. A rebalancer has no clock, and isn't safe for
 // concurrent use.
 type rebalancer struct {
-	backoff time.Duration // the move delay before jitter
-
-	isMoved   bool // whether the current stream began with a move
-	startedAt time.Time
+	isMoved   bool      // whether the current stream began with a move
+	failedAt  time.Time // when such a stream last failed
 	expiresAt time.Time
 	moveAt    time.Time // zero unless the stream is Misplaced
 }
 
 // begin notes the start of a stream. afterMove is false if the previous stream has failed.
 func (r *rebalancer) begin(now time.Time, afterMove bool) {
-	failedSoon := r.isMoved && !afterMove && now.Sub(r.startedAt) < streamLifetime
-	switch {
-	case failedSoon:
-		r.backoff = min(2*r.backoff, maxMoveDelay)
-	case r.isMoved || r.backoff == 0:
-		r.backoff = minMoveDelay
+	if r.isMoved && !afterMove {
+		r.failedAt = now
 	}
 
 	r.isMoved = afterMove
-	r.startedAt = now
 	r.expiresAt = now.Add(jittered(streamLifetime))
 	r.moveAt = time.Time{}
 }
@@ -65,7 +59,11 @@ func (r *rebalancer) isDue(now time.Time, p Placement) bool {
 	}
 
 	if r.moveAt.IsZero() {
-		r.moveAt = now.Add(jittered(r.backoff))
+		delay := moveDelay
+		if now.Sub(r.failedAt) < moveRetryDelay {
+			delay = moveRetryDelay
+		}
+		r.moveAt = now.Add(jittered(delay))
 	}
 	return !now.Before(r.moveAt)
 }

@@ -54,6 +54,11 @@ type changeStream struct {
 	acceptsFills chan struct{} // closed once the replica is known to take requests for records
 	isMoving     bool          // the writer has ended the stream in favor of a better replica
 
+	// probationStart is the start of a stream that began with a move, until the replica has proven
+	// a later state; otherwise zero. A partitioned replica looks healthy for a whole bound, and the
+	// cache must not trade a working replica for it.
+	probationStart time.Time
+
 	// proofTimer calls checkProof, at proofDue or earlier.
 	proofTimer *time.Timer
 	proofDue   atomic.Pointer[time.Time]
@@ -114,11 +119,8 @@ func (s *changeStream) read() error {
 			return err
 		}
 
-		switch caughtUp := m.GetCaughtUp(); {
-		case caughtUp.GetAcceptsFills():
-			close(s.acceptsFills)
-		case caughtUp != nil:
-			s.fills.useUnaryCalls()
+		if caughtUp := m.GetCaughtUp(); caughtUp != nil {
+			s.onCaughtUp(caughtUp)
 		}
 
 		// A reset to another epoch is published only after a proof.
@@ -128,12 +130,37 @@ func (s *changeStream) read() error {
 
 		switch {
 		case s.reader.provenAt != formerProof:
-			s.calls.SetBound(s.ctx, s.bounds.clusterBound())
-			s.expectProof(s.bounds.nextProofTimeout(proofAge(m.GetPong()).AsDuration()))
+			s.onProof(proofAge(m.GetPong()).AsDuration())
+		case m.GetCaughtUp() != nil && !s.probationStart.IsZero():
+			s.rounds.Request()
+			s.expectProof(s.bounds.probationTimeout())
 		case !hadCaughtUp:
 			s.expectProof(s.bounds.proofTimeout()) // a large reset takes time
 		}
 	}
+}
+
+// onCaughtUp lets the queued fills go.
+func (s *changeStream) onCaughtUp(m *consentv1.WatchCaughtUp) {
+	address, rtt := s.calls.Describe(s.ctx)
+	s.log.Debug("following changes", "replica", address, "rtt", rtt)
+
+	if m.GetAcceptsFills() {
+		close(s.acceptsFills)
+	} else {
+		s.fills.useUnaryCalls()
+	}
+}
+
+// onProof sets the time for the next proof, after a proof of the given age.
+func (s *changeStream) onProof(age time.Duration) {
+	s.calls.SetBound(s.ctx, s.bounds.clusterBound())
+	if s.reader.provenAt.Before(s.probationStart) {
+		return
+	}
+
+	s.probationStart = time.Time{}
+	s.expectProof(s.bounds.nextProofTimeout(age))
 }
 
 // expectProof sets the time within which the replica has to provide its next freshness proof.
@@ -270,7 +297,7 @@ func (s *changeStream) sendPing(r *freshness.Round) error {
 	// For a round, a replica needs up to the staleness bound to prove its state anew or to give up.
 	var timeout time.Duration
 	if s.reader.hasCaughtUp() {
-		timeout = max(s.bounds.effective()/pongPart, minPongTimeout)
+		timeout = s.bounds.pongTimeout()
 		if r != nil {
 			timeout += cmp.Or(s.bounds.clusterBound(), DefaultBound)
 		}

@@ -116,7 +116,7 @@ func TestMovesKeepTheCache(t *testing.T) {
 	for name, tt := range map[string]struct {
 		placement Placement
 		after     time.Duration
-	}{"misplaced": {Misplaced, minMoveDelay}, "tied": {Tied, streamLifetime}} {
+	}{"misplaced": {Misplaced, moveDelay}, "tied": {Tied, streamLifetime}} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, nil, func(r *fixture) {
 				r.beginWithFills(1000)
@@ -174,8 +174,47 @@ func TestPartitionedReplicasAreLeftAtOnce(t *testing.T) {
 	})
 }
 
-// TestFailedMovesBackOff has a near replica that looks healthy, and fails each stream.
-func TestFailedMovesBackOff(t *testing.T) {
+// TestMovedStreamsNeedANewProof moves to a replica that was partitioned a moment ago, or wasn't.
+func TestMovedStreamsNeedANewProof(t *testing.T) {
+	for _, isPartitioned := range []bool{true, false} {
+		inBubble(t, nil, func(r *fixture) {
+			const bound = time.Minute
+			answer := func(s *watchtest.Stream, provesAnew bool) {
+				for {
+					select {
+					case ping := <-s.Pings:
+						age := 5 * time.Second
+						if ping.GetFull() && !provesAnew {
+							continue
+						} else if ping.GetFull() {
+							age = 0
+						}
+						m := watchtest.Pong(ping, 10, age)
+						m.GetPong().Bound = durationpb.New(bound)
+						s.Send(m)
+					case <-s.Gone:
+						return
+					}
+				}
+			}
+
+			r.beginWithBound(bound)
+			go answer(r.stream, true)
+			r.calls.placement.Store(uint32(Misplaced))
+			r.resume()
+			r.calls.placement.Store(uint32(Best))
+			go answer(r.stream, !isPartitioned)
+
+			time.Sleep(time.Second + minReopenDelay)
+			if hasLeft := r.Stats().Streams > 1; hasLeft != isPartitioned {
+				r.t.Errorf("partitioned: %t, left: %t", isPartitioned, hasLeft)
+			}
+		})
+	}
+}
+
+// TestFailedMovesAreRetried has a near replica that looks healthy, and fails each stream.
+func TestFailedMovesAreRetried(t *testing.T) {
 	var r rebalancer
 	now := time.Now()
 	untilMove := func() time.Duration {
@@ -188,7 +227,10 @@ func TestFailedMovesBackOff(t *testing.T) {
 
 	r.begin(now, false)
 	for i := range 10 {
-		want := min(minMoveDelay<<i, maxMoveDelay)
+		want := moveRetryDelay
+		if i == 0 {
+			want = moveDelay
+		}
 		if got := untilMove(); got < want || got > 2*want {
 			t.Fatalf("move %d after %v, want one to two times %v", i, got, want)
 		}
@@ -196,11 +238,8 @@ func TestFailedMovesBackOff(t *testing.T) {
 		r.begin(now, false)
 	}
 
-	// A stream that lasts shows that the replica has recovered.
-	r.begin(now, true)
-	now = now.Add(streamLifetime)
-	r.begin(now, false)
-	if got := untilMove(); got > 2*minMoveDelay {
-		t.Errorf("after a recovery: a move after %v", got)
+	now = now.Add(moveRetryDelay)
+	if got := untilMove(); got > 2*moveDelay {
+		t.Errorf("long after the last failure: a move after %v", got)
 	}
 }

@@ -41,7 +41,8 @@ type watcher struct {
 	startedAt   time.Time
 	// lastReceived is the time of the last message from a replica, in nanoseconds since startedAt.
 	lastReceived           atomic.Int64
-	lastPing               atomic.Uint64 // id of the last ping
+	lastPing               atomic.Uint64                   // id of the last ping
+	route                  atomic.Pointer[context.Context] // of the current stream
 	rebalancer             rebalancer
 	streams, moves, resets atomic.Uint64
 	// failure is the error of the last stream. It is nil once a replica has answered.
@@ -71,7 +72,11 @@ func (w *watcher) run(ctx context.Context) {
 			w.streams.Add(1)
 		}
 		w.rebalancer.begin(time.Now(), hasMoved)
+		w.route.Store(new(route))
 		stream := w.newStream(route)
+		if hasMoved {
+			stream.probationStart = w.now()
+		}
 		unanswered, err := stream.run()
 		if ctx.Err() != nil {
 			w.fills.streamEnded(unanswered, consent.ErrNotReady)
@@ -89,7 +94,7 @@ func (w *watcher) run(ctx context.Context) {
 		w.failure.Store(&failure)
 		w.fills.streamEnded(unanswered, w.fillFailure(err))
 		if warnings.Allow("") {
-			w.logFailure(failure)
+			w.logFailure(route, failure)
 		}
 
 		if !stream.reader.provenAt.IsZero() {
@@ -126,12 +131,17 @@ func (w *watcher) fillFailure(err error) error {
 	return nil
 }
 
-func (w *watcher) logFailure(failure error) {
+func (w *watcher) logFailure(route context.Context, failure error) {
 	text := "change stream ended, reconnecting; cached records age until then"
 	if w.cache.Reached() == (consent.Revision{}) {
 		text = "waiting for a change stream from a replica; calls fail until then"
 	}
-	w.log.Warn(text, "error", failure)
+
+	attributes := []any{"error", failure}
+	if address, _ := w.calls.Describe(route); address != "" {
+		attributes = append(attributes, "replica", address)
+	}
+	w.log.Warn(text, attributes...)
 }
 
 // failureOf converts the error that ended a stream into the error that Cache.Ready reports.
@@ -210,3 +220,11 @@ func (b *bounds) fillTimeout() time.Duration {
 	bound := b.effective()
 	return bound - bound/fillMarginPart/2
 }
+
+// probationTimeout returns how long a replica may take for its first new proof after a move.
+func (b *bounds) probationTimeout() time.Duration {
+	return min(b.pongTimeout(), time.Second)
+}
+
+// pongTimeout returns how long a replica may take to answer a periodic ping.
+func (b *bounds) pongTimeout() time.Duration { return max(b.effective()/pongPart, minPongTimeout) }

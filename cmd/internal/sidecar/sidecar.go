@@ -434,6 +434,8 @@ func nearMetrics(s client.NearStats, position uint64, v consent.View) []daemon.M
 			"or after a failure.", s.Streams},
 		{"watch_moves_total", "Total number of times a working change stream was replaced, to " +
 			"reach a nearer replica or to rebalance.", s.Moves},
+		{"watch_round_trip_seconds", "Round-trip time in seconds to the replica that the cache " +
+			"follows. A miss takes at least as long.", s.RoundTrip},
 		{"watch_resets_total", "Total number of times the cache was emptied: at the start, after " +
 			"a gap in the change stream, or after a restore.", s.Resets},
 	}
