@@ -152,12 +152,13 @@ func (l *load) measureFleet(ctx context.Context) (*Result, error) {
 		withdrawals.verifyAllCaches(ctx)
 	}
 
-	unanswered := result.Errors + result.Dropped + withdrawals.checks.Unanswered
+	// A request that the generator didn't send is no failure of the cluster. A note has the number.
+	unanswered := result.Errors + withdrawals.checks.Unanswered
 	result.Extra = append(result.Extra,
 		newFigure("unanswered-checks", float64(unanswered), ""),
-		newFigure("broken-streams", float64(stats.BrokenStreams-l.brokenStreams), ""),
+		newFigure("stream-retries", float64(stats.StreamRetries-l.streamRetries), ""),
 		newFigure("ready-caches", float64(stats.Ready), ""))
-	l.brokenStreams = stats.BrokenStreams
+	l.streamRetries = stats.StreamRetries
 
 	withdrawals.addTo(result)
 	if writes != nil {
@@ -198,8 +199,7 @@ func addWrites(result, writes *Result) {
 			newFigure("write-p50", writes.Latency.P50, "µs"),
 			newFigure("write-p99", writes.Latency.P99, "µs"))
 	}
-	failed := writes.Errors + writes.Dropped
-	result.Extra = append(result.Extra, newFigure("failed-writes", float64(failed), ""))
+	result.Extra = append(result.Extra, newFigure("failed-writes", float64(writes.Errors), ""))
 
 	if !reachedRate(writes) {
 		addNote(result, "only %.1f %% of the write rate was reached",
@@ -228,7 +228,7 @@ func (r *run) addFleetUsage(result *Result) {
 	messages := float64(r.after.changeMessages - r.before.changeMessages)
 	add("change-messages", messages/seconds, "/s")
 
-	replicaCores := 0.0
+	var replicaCores, followers float64
 	for i, after := range r.after.eachServer {
 		name := fmt.Sprintf("replica-%d", i+1)
 		cores := after.coresSince(r.before.eachServer[i])
@@ -240,6 +240,11 @@ func (r *run) addFleetUsage(result *Result) {
 		add(name+"-followers", after.followers, "")
 		add(name+"-memory", after.residentBytes/(1<<20), "MiB")
 		replicaCores += cores
+		followers += after.followers
+	}
+	if len(r.o.Ops) > 0 && followers < float64(r.o.Caches) {
+		addNote(result, "the servers of --ops have only %.0f of the %d caches, so "+
+			"all-replicas-cpu is incomplete: list all replicas of --addr", followers, r.o.Caches)
 	}
 	if len(r.o.Ops) == 0 {
 		addNote(result, "the replicas' CPU time and followers weren't measured: pass their "+

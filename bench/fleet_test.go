@@ -37,7 +37,7 @@ func TestFleet(t *testing.T) {
 		"figures":                         testFleetFigures,
 		"unknown CPU time isn't reported": testFleetUsage,
 		"buckets are folded":              testFleetFolding,
-		"broken streams are counted":      testFleetBrokenStreams,
+		"stream retries are counted":      testFleetStreamRetries,
 		"a lost invalidation is wrong":    testFleetLostInvalidation,
 		"ALLOW after the bound is wrong":  testFleetAllowAfterBound,
 		"a stale cache isn't wrong":       testFleetStaleCache,
@@ -244,7 +244,7 @@ func testFleetFolding(t *testing.T, o bench.Options) {
 	}
 }
 
-func testFleetBrokenStreams(t *testing.T, o bench.Options) {
+func testFleetStreamRetries(t *testing.T, o bench.Options) {
 	t.Helper()
 	var last *faults
 	newFaults := func() *faults {
@@ -256,8 +256,8 @@ func testFleetBrokenStreams(t *testing.T, o bench.Options) {
 	run := runFleet(t, o, newFaults, func(fleetRun) bool {
 		return last.streams.Load() == fleetCaches+3
 	})
-	if got := run.figures["broken-streams"]; got != 3 {
-		t.Errorf("%v broken streams, want 3", got)
+	if got := run.figures["stream-retries"]; got != 3 {
+		t.Errorf("%v stream retries, want 3", got)
 	}
 }
 

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/consentd/consentd/client"
 )
 
 // usages hold the resources that generator and servers have used up to a moment.
@@ -61,7 +63,7 @@ func (l *load) usages(ctx context.Context) usages {
 	}
 
 	for _, address := range l.o.Ops {
-		server, err := readServerUsage(ctx, address)
+		server, err := l.readServerUsage(ctx, address)
 		isFirstFailure := err != nil && !math.IsNaN(u.servers)
 		if isFirstFailure {
 			l.o.Message("the processor time of %s isn't known: %v", address, err)
@@ -73,8 +75,8 @@ func (l *load) usages(ctx context.Context) usages {
 }
 
 // readServerUsage reads a server's /metrics. It returns an error if the CPU time is unknown.
-func readServerUsage(ctx context.Context, address string) (u serverUsage, err error) {
-	page, errFetch := fetch(ctx, 2*time.Second, opsURL(address)+"/metrics")
+func (l *load) readServerUsage(ctx context.Context, address string) (u serverUsage, err error) {
+	page, errFetch := fetch(ctx, l.o.Conn, 2*time.Second, opsURL(address)+"/metrics")
 	if errFetch != nil {
 		page = nil // its last number may be truncated
 	}
@@ -129,7 +131,7 @@ func (l *load) profile(ctx context.Context, folder string, over time.Duration) c
 		var all errgroup.Group
 		for i, address := range l.o.Ops {
 			path := filepath.Join(folder, fmt.Sprintf("%s-server%d", name, i+1))
-			all.Go(func() error { return saveProfiles(within, address, folder, path, over) })
+			all.Go(func() error { return l.saveProfiles(within, address, folder, path, over) })
 		}
 		done <- all.Wait()
 	}()
@@ -137,7 +139,9 @@ func (l *load) profile(ctx context.Context, folder string, over time.Duration) c
 }
 
 // saveProfiles fetches both profiles of one server, into files in a folder that begin with path.
-func saveProfiles(ctx context.Context, address, folder, path string, over time.Duration) error {
+func (l *load) saveProfiles(
+	ctx context.Context, address, folder, path string, over time.Duration,
+) error {
 	pprof := opsURL(address) + "/debug/pprof/"
 	seconds := max(1, int(over.Seconds()))
 
@@ -145,7 +149,7 @@ func saveProfiles(ctx context.Context, address, folder, path string, over time.D
 		{fmt.Sprintf("profile?seconds=%d", seconds), ".cpu.pprof"},
 		{"heap", ".heap.pprof"},
 	} {
-		text, err := fetch(ctx, over+10*time.Second, pprof+profile.page)
+		text, err := fetch(ctx, l.o.Conn, over+10*time.Second, pprof+profile.page)
 		if err != nil {
 			return err
 		}
@@ -160,14 +164,27 @@ func saveProfiles(ctx context.Context, address, folder, path string, over time.D
 }
 
 // fetch returns a page of a server's ops address.
-func fetch(ctx context.Context, within time.Duration, url string) ([]byte, error) {
+func fetch(
+	ctx context.Context, conn client.ConnOptions, within time.Duration, url string,
+) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err
 	}
-	reply, err := http.DefaultClient.Do(request)
+
+	// A server with callers protects an ops address on the network as it protects its API.
+	sender := http.DefaultClient
+	if request.URL.Scheme == "https" && conn.TLS != nil {
+		transport := &http.Transport{TLSClientConfig: conn.TLS, DisableKeepAlives: true}
+		sender = &http.Client{Transport: transport}
+		if err := addToken(request, conn); err != nil {
+			return nil, err
+		}
+	}
+
+	reply, err := sender.Do(request)
 	if err != nil {
 		return nil, err
 	}
@@ -175,8 +192,26 @@ func fetch(ctx context.Context, within time.Duration, url string) ([]byte, error
 	switch {
 	case reply.StatusCode == http.StatusNotFound && strings.Contains(url, "/debug/pprof/"):
 		return nil, fmt.Errorf("%s: the server serves no profiles: start it with --pprof", url)
+	case reply.StatusCode == http.StatusBadRequest && request.URL.Scheme == "http":
+		return nil, fmt.Errorf("%s: %s: if the server has callers, use https://", url, reply.Status)
 	case reply.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("%s: %s", url, reply.Status)
 	}
 	return io.ReadAll(reply.Body)
+}
+
+// addToken adds the token of a connection to a request, if there is one.
+func addToken(request *http.Request, conn client.ConnOptions) error {
+	if conn.TokenFile == "" {
+		if conn.Token != "" {
+			request.Header.Set("Authorization", "Bearer "+conn.Token)
+		}
+		return nil
+	}
+
+	headers, err := client.TokenCredentials(conn.TokenFile).GetRequestMetadata(request.Context())
+	for name, value := range headers {
+		request.Header.Set(name, value)
+	}
+	return err
 }

@@ -178,13 +178,13 @@ func (f *Fleet) ChangeMessages() uint64 { return f.changeMessages.Load() }
 // Stats describe the state of all caches.
 type Stats struct {
 	Ready         int    // caches that can answer now
-	BrokenStreams uint64 // change streams that were tried after the first stream of each cache
+	StreamRetries uint64 // change streams that were tried after the first stream of each cache
 }
 
 // Stats returns the state of the caches, with counters since their start.
 func (f *Fleet) Stats() (s Stats) {
 	for _, m := range f.members {
-		s.BrokenStreams += max(m.near.Stats().Streams, 1) - 1
+		s.StreamRetries += max(m.near.Stats().Streams, 1) - 1
 		if m.near.Ready() == nil {
 			s.Ready++
 		}
