@@ -246,7 +246,7 @@ func (p *lbPolicy) publish() {
 		r.abortCalls(next)
 	}
 	if next.connectivity == connectivity.Connecting {
-		p.startHedging(len(silent) > 0)
+		p.startHedging(silent)
 	}
 }
 

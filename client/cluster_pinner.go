@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -146,8 +147,8 @@ func (p *clusterPinner) accept(r *replica, id *identity, answer clusterAnswer) {
 	id.isLate = false
 }
 
-// askCluster makes a health check, whose headers name the replica's cluster. It also measures the
-// round-trip time, which the picker needs before the first call.
+// askCluster makes a health check, whose headers name the replica's cluster. It also notes the
+// round-trip time, which the picker needs before the first call, and the size of the fleet.
 func (r *replica) askCluster() (clusterAnswer, error) {
 	calls, release := r.calls()
 	defer release()
@@ -171,6 +172,9 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 		err = errors.New("the sidecar doesn't know its cluster yet")
 	}
 	get := func(name string) string { return strings.Join(header.Get(name), "") }
+	clients, _ := strconv.ParseInt(get(apierrors.ClientsHeader), 10, 32) // 0 without the header
+	r.clients.Store(clients)
+
 	bound, _ := time.ParseDuration(get(apierrors.BoundHeader)) // 0 without the header
 	return clusterAnswer{
 		cluster: get(apierrors.ClusterHeader), bound: bound, conn: r.conn.Load(),

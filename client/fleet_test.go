@@ -119,6 +119,15 @@ func TestBurstOfMisses(t *testing.T) {
 	}
 	callers.Wait()
 
+	// A new client learns the size of the fleet.
+	next := dial(t, proxy.Address)
+	awaitNil(t, func() error {
+		if clients := next.servers().replicas[0].clients.Load(); clients <= caches {
+			return fmt.Errorf("the replica has reported %d clients", clients)
+		}
+		return nil
+	})
+
 	for _, f := range fleet {
 		stats := f.Stats()
 		if f.unaryFills.Load() != 0 || stats.Fills != misses {

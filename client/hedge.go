@@ -14,7 +14,7 @@ import (
 // until another connection works, and wins if its server was only slow.
 //
 // A handshake is expensive for an overloaded replica. So each schedule is short, its delays double,
-// and they have jitter.
+// and they have jitter. They also grow with the server's number of clients, see hedgePerClient.
 type hedging struct {
 	groups int
 	delay  time.Duration // before the first group
@@ -30,14 +30,24 @@ var (
 	hedgeSilentList = hedging{groups: 1, delay: time.Second}
 )
 
+// hedgePerClient is the delay that each other client of a Silent server adds to a schedule: about
+// the CPU time of a handshake. An overload makes a server Silent for its whole fleet at once, and
+// their handshakes would prolong it. Trade-off: behind a single address, a fleet of 1,000 takes
+// seconds to leave a frozen replica.
+const (
+	hedgePerClient = 2 * time.Millisecond
+	maxFleetDelay  = 10 * time.Second // gRPC's keepalive closes the connection not much later
+)
+
 // startHedging starts the schedule for a policy that is connecting, if there is one. The caller
 // holds the lock.
-func (p *lbPolicy) startHedging(hasSilent bool) {
+func (p *lbPolicy) startHedging(silent []*replica) {
 	if p.isHedging || len(p.groups) > 1 {
 		return
 	}
 
 	var schedule hedging
+	hasSilent := len(silent) > 0
 	switch isSingle := len(*p.addresses.Load()) == 1; {
 	case isSingle && hasSilent:
 		schedule = hedgeSilentAddress
@@ -48,6 +58,12 @@ func (p *lbPolicy) startHedging(hasSilent bool) {
 	default:
 		return // several addresses have a dial each already
 	}
+
+	var others int64
+	for _, r := range silent {
+		others = max(others, r.clients.Load()-1)
+	}
+	schedule.delay += min(time.Duration(others)*hedgePerClient, maxFleetDelay)
 
 	p.isHedging = true
 	go p.hedge(schedule)

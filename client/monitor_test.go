@@ -314,3 +314,24 @@ func TestForgottenConnectionsAreReplaced(t *testing.T) {
 		}
 	})
 }
+
+// TestLargeFleetsHedgeLate pauses the only replica of 1,000 clients, as a burst of misses does.
+func TestLargeFleetsHedgeLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, reach := newRegions(t, 0)
+		replica := n.replicas[0]
+		replica.clients.Store(1000)
+		dial(t, oneAddress, reach, WithNearCache(nearBytes))
+		synctest.Wait()
+
+		replica.freeze(true)
+		time.Sleep(2 * time.Second)
+		if conns := replica.conns.Load(); conns != 1 {
+			t.Errorf("%d connections after a pause of 2 s", conns)
+		}
+		time.Sleep(2 * time.Second)
+		if conns := replica.conns.Load(); conns != 2 {
+			t.Errorf("%d connections after a pause of 4 s, want 2", conns)
+		}
+	})
+}

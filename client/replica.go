@@ -26,6 +26,7 @@ type replica struct {
 	monitor   atomic.Pointer[monitor]     // nil without a connection that takes new calls
 	published atomic.Uint32               // the state that the policy last acted on
 	isSidecar atomic.Bool
+	clients   atomic.Int64 // of the server, when this client connected
 	// outdatedUntil is until when the replica is taken as too old for questions with further ids
 	// or signals, in nanoseconds of Unix time.
 	outdatedUntil atomic.Int64

@@ -31,6 +31,10 @@ const (
 	InstanceHeader = "consentd-instance"
 )
 
+// ClientsHeader is the header of the reply to a health check with the number of connected clients
+// that watch the server's health, as each Go client and each sidecar does.
+const ClientsHeader = "consentd-clients"
+
 // ProbeHeader marks a health check that only tests a connection. Its reply needn't name a cluster,
 // so a sidecar asks no replica. Otherwise slow misses would cause more calls to the replicas.
 const ProbeHeader = "consentd-probe"
