@@ -27,8 +27,8 @@ type replica struct {
 	published atomic.Uint32               // the state that the policy last acted on
 	isSidecar atomic.Bool
 	clients   atomic.Int64 // of the server, when this client connected
-	// outdatedUntil is until when the replica is taken as too old for questions with further ids
-	// or signals, in nanoseconds of Unix time.
+	// outdatedUntil ends the period in which the replica is taken as too old for questions with
+	// aliases or signals, in nanoseconds of Unix time.
 	outdatedUntil atomic.Int64
 
 	mu       sync.Mutex
@@ -157,8 +157,8 @@ func (r *replica) noteAnswer() {
 	}
 }
 
-// noteOutdated notes that the replica's version is too old for questions with further ids or
-// signals. They prefer other replicas for a while.
+// noteOutdated notes that the replica's version is too old for questions with aliases or signals.
+// They prefer other replicas for a while.
 func (r *replica) noteOutdated() {
 	if r != nil {
 		r.outdatedUntil.Store(time.Now().Add(serverstate.SlowPenalty).UnixNano())
