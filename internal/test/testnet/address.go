@@ -35,10 +35,28 @@ func FreeAddress(tb testing.TB) string {
 	nextPort.CompareAndSwap(0, rand.Int32N(ports)+1)
 	for {
 		address := net.JoinHostPort(host(), fmt.Sprint(firstPort+nextPort.Add(1)%ports))
-		listener, err := net.Listen("tcp", address)
-		if err == nil {
-			_ = listener.Close() // nobody has connected
+		if isFree(address) {
 			return address
 		}
 	}
+}
+
+// isFree reports whether a server can listen on an address.
+func isFree(address string) bool {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return false
+	}
+	defer listener.Close()
+
+	// A process that is forked meanwhile keeps a copy of the socket until its exec. So Close may
+	// not free the port at once, but on Linux a shutdown does.
+	if file, err := listener.(*net.TCPListener).File(); err == nil {
+		defer file.Close()
+		if socket, err := net.FileConn(file); err == nil {
+			defer socket.Close()
+			_ = socket.(*net.TCPConn).CloseRead()
+		}
+	}
+	return true
 }

@@ -1,7 +1,11 @@
 package testnet
 
 import (
+	"context"
 	"net"
+	"os/exec"
+	"runtime"
+	"sync"
 	"testing"
 )
 
@@ -15,4 +19,31 @@ func TestFreeAddress(t *testing.T) {
 		t.Fatalf("the address isn't free: %v", err)
 	}
 	listener.Close()
+}
+
+// TestAddressesStayFreeDuringForks starts processes meanwhile, as parallel tests do.
+func TestAddressesStayFreeDuringForks(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux can shut a listener down")
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	var forking sync.WaitGroup
+	defer forking.Wait()
+	defer stop()
+	for range 4 {
+		forking.Go(func() {
+			for ctx.Err() == nil {
+				_ = exec.CommandContext(ctx, "true").Run()
+			}
+		})
+	}
+
+	for range 1000 {
+		listener, err := net.Listen("tcp", FreeAddress(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		listener.Close()
+	}
 }
