@@ -125,6 +125,20 @@ func TestSlowFillsAreSentOnce(t *testing.T) {
 	})
 }
 
+func TestEndedContextsRequestNothing(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.beginWithFills(1000)
+		ctx, cancel := context.WithCancel(r.t.Context())
+		cancel()
+
+		_, err := r.Record(ctx, r.shop(), "9", nil)
+		synctest.Wait()
+		if !errors.Is(err, context.Canceled) || len(r.stream.Fills) > 0 {
+			r.t.Errorf("%v, and %d messages", err, len(r.stream.Fills))
+		}
+	})
+}
+
 func TestLateUnaryFillsAreCached(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.stream.Begin(10)
