@@ -239,8 +239,12 @@ func (p *lbPolicy) publish() {
 		next.states.EndOutage()
 	}
 	next.connectivity = shown.ConnectivityState
+
+	// A caller whose call has succeeded must find the new list, and a caller that is woken must
+	// find the new picker.
+	former := p.servers.Swap(next)
 	p.UpdateState(shown)
-	close(p.servers.Swap(next).replaced)
+	close(former.replaced)
 
 	for _, r := range silent {
 		r.abortCalls(next)
@@ -262,6 +266,10 @@ func (s *servers) add(r *replica) {
 func (p *lbPolicy) silentReplicas() (silent []*replica) {
 	for _, g := range p.groups {
 		for _, r := range g.replicas {
+			// The server may have responded since its last tick, and then must not lose to a hedge.
+			if m := r.monitor.Load(); m != nil && isSilent(r.health.State()) {
+				m.poll()
+			}
 			if isSilent(r.health.State()) {
 				silent = append(silent, r)
 			}

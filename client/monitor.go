@@ -139,6 +139,13 @@ func (m *monitor) noteReads() bool {
 	return true
 }
 
+// poll passes the arrival of bytes to the state machine without waiting for a tick.
+func (m *monitor) poll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.noteReads()
+}
+
 // isQuiet reports whether nothing has arrived since a probe became overdue. It also works after the
 // monitor has stopped.
 func (m *monitor) isQuiet() bool {

@@ -286,7 +286,9 @@ func TestPausedReplicasKeepTheirStreams(t *testing.T) {
 				if streams := c.near.Stats().Streams; streams != 1 || c.near.Ready() != nil {
 					t.Errorf("%d streams, %v", streams, c.near.Ready())
 				}
-				if !slices.Equal(c.servers().replicas, first) {
+
+				// A hedged connection to a single address is ready after one reply, and may win.
+				if target == eachReplica && !slices.Equal(c.servers().replicas, first) {
 					t.Error("the connections were replaced")
 				}
 			})
