@@ -240,8 +240,8 @@ func (p *lbPolicy) publish() {
 	}
 	next.connectivity = shown.ConnectivityState
 
-	// A caller whose call has succeeded must find the new list, and a caller that is woken must
-	// find the new picker.
+	// The list comes before the picker, so it is current after a successful call. Waiters are woken
+	// last, so their retries use the new picker.
 	former := p.servers.Swap(next)
 	p.UpdateState(shown)
 	close(former.replaced)

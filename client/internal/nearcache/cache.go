@@ -67,7 +67,7 @@ type Options struct {
 type Calls interface {
 	// Route returns a context whose consecutive calls go to different replicas.
 	Route(ctx context.Context) context.Context
-	// Detour returns a new route, whose first call goes to another replica if there is one.
+	// Detour returns a new route. Its first call goes to another replica if there is one.
 	Detour(ctx context.Context) context.Context
 	// Expect notes that the replica owes a response. If it stays silent while another replica
 	// responds, its calls fail.

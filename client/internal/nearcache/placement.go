@@ -25,7 +25,7 @@ const (
 	// moveDelay is how long a stream has to be Misplaced before it moves. A replica that renews
 	// a connection is absent for less than that.
 	moveDelay = time.Second
-	// moveRetryDelay replaces moveDelay after a move whose stream has failed: a partitioned replica
+	// moveRetryDelay replaces moveDelay after a failed move, because a partitioned replica
 	// looks healthy for a while. It doesn't grow, because each miss is slow until the move.
 	moveRetryDelay = 4 * time.Second
 )

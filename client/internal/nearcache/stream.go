@@ -169,7 +169,7 @@ func (s *changeStream) expectProof(timeout time.Duration) {
 	s.proofTimer.Reset(timeout)
 }
 
-// checkProof abandons a replica whose proof is overdue.
+// checkProof abandons the replica if its proof is overdue.
 func (s *changeStream) checkProof() {
 	overdue := time.Since(*s.proofDue.Load())
 	cause := errUnproven

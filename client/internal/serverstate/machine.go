@@ -276,7 +276,7 @@ func (m *Machine) Responded() {
 }
 
 // Answered notes the answer to a check, and closes the circuit breaker. An error of the server is
-// an answer too, and so is an answer whose caller has left. Most calls take no lock.
+// an answer too, and so is a late answer. Most calls take no lock.
 func (m *Machine) Answered() {
 	if m.breaker.noteAnswer(time.Now()) {
 		m.apply(func(time.Time) { m.breaker.close() })
