@@ -1,0 +1,203 @@
+package population
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"log/slog"
+	"slices"
+
+	"github.com/consentd/consentd/store"
+)
+
+// This file knows where the ledger's keys and values contain pseudonyms: see store/ledger.go. The
+// store verifies the checksum of each record that it loads, and the tests of bench/scale read the
+// result through a replica.
+
+const pseudonymBytes = 16
+
+// pseudonymOffsets has the types of keys that belong to one id, and the offset of its pseudonym.
+var pseudonymOffsets = map[byte]int{
+	'e': 1,     // an event
+	'o': 1,     // the links
+	'r': 1,     // the record
+	'u': 1 + 8, // the event of an import, after the import's number
+}
+
+// checksumOffsets has the types of values that end in a record, and the offset of its checksum.
+var checksumOffsets = map[byte]int{
+	'o': 2 + pseudonymBytes, // after the format, the number of links, and one link
+	'r': 0,
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Inflate gives a stopped replica's store, which has only the sample, all ids of the population.
+func (p Population) Inflate(storeDir string, pseudonyms store.Pseudonymizer) (err error) {
+	s, err := store.Open(store.Options{
+		Dir: storeDir, Pseudonyms: pseudonyms, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+
+	sample, err := readStore(s)
+	if err != nil {
+		return err
+	}
+
+	stream, pipe := io.Pipe()
+	defer stream.Close() //nolint:errcheck // it only ends the writer
+	go func() {
+		inflater := &inflater{Population: p, pseudonyms: pseudonyms, out: newStreamWriter(pipe)}
+		pipe.CloseWithError(inflater.write(sample))
+	}()
+	return s.Restore(stream)
+}
+
+// inflater writes the snapshot stream of a population.
+type inflater struct {
+	Population
+	pseudonyms store.Pseudonymizer
+	out        *streamWriter
+}
+
+// member is an id of the population.
+type member struct {
+	pseudonym store.Key
+	number    int
+}
+
+// template is a pair of an id in the sample.
+type template struct {
+	pair
+	// The offset of the pseudonyms in the value, or -1. A link event has both, in ascending order.
+	bothAt, partnerAt int
+}
+
+// write writes the pairs of all ids in the order of their keys.
+func (f *inflater) write(sample []pair) error {
+	members := f.sortedMembers()
+
+	for len(sample) > 0 {
+		kind := sample[0].key[0]
+		end := slices.IndexFunc(sample, func(p pair) bool { return p.key[0] != kind })
+		if end < 0 {
+			end = len(sample)
+		}
+
+		if err := f.writeKind(sample[:end], members); err != nil {
+			return err
+		}
+		sample = sample[end:]
+	}
+	return f.out.close()
+}
+
+func (f *inflater) pseudonym(i int) store.Key { return f.pseudonyms.Of(Tenant, ID(i)) }
+
+func (f *inflater) sortedMembers() []member {
+	members := make([]member, f.Size)
+	for i := range members {
+		members[i] = member{f.pseudonym(i), i}
+	}
+	slices.SortFunc(members, func(a, b member) int { return compare(a.pseudonym, b.pseudonym) })
+	return members
+}
+
+// writeKind writes all pairs of one type, given those of the sample.
+func (f *inflater) writeKind(sample []pair, members []member) error {
+	at, belongsToID := pseudonymOffsets[sample[0].key[0]]
+	if !belongsToID {
+		for _, p := range sample {
+			f.out.write(p)
+		}
+		return f.out.err
+	}
+
+	templates, err := f.templates(sample, at)
+	if err != nil {
+		return err
+	}
+
+	var copied pair
+	for _, m := range members {
+		for _, t := range templates[m.number%f.Sample] {
+			copied.key = append(copied.key[:0], t.key...)
+			copied.value = append(copied.value[:0], t.value...)
+			f.assign(copied, t, m)
+			f.out.write(copied)
+		}
+		if f.out.err != nil {
+			break
+		}
+	}
+	return f.out.err
+}
+
+// templates groups pairs by the number of their id. at is the offset of the pseudonym in the keys.
+func (f *inflater) templates(sample []pair, at int) ([][]template, error) {
+	numbers := make(map[[pseudonymBytes]byte]int, f.Sample)
+	for i := range f.Sample {
+		numbers[[pseudonymBytes]byte(encode(f.pseudonym(i)))] = i
+	}
+
+	templates := make([][]template, f.Sample)
+	for _, p := range sample {
+		i, found := numbers[[pseudonymBytes]byte(p.key[at:])]
+		if !found {
+			return nil, fmt.Errorf("the key %x belongs to no id of the sample", p.key)
+		}
+
+		t := template{pair: p, bothAt: -1, partnerAt: -1}
+		if other, isLinked := partner(i); isLinked {
+			t.bothAt = bytes.Index(p.value, encodeBoth(f.pseudonym(i), f.pseudonym(other)))
+			t.partnerAt = bytes.Index(p.value, encode(f.pseudonym(other)))
+		}
+		templates[i] = append(templates[i], t)
+	}
+	return templates, nil
+}
+
+// assign replaces the pseudonyms in the copy of a template by those of a member.
+func (f *inflater) assign(copied pair, t template, m member) {
+	kind := copied.key[0]
+	copy(copied.key[pseudonymOffsets[kind]:], encode(m.pseudonym))
+
+	switch other, _ := partner(m.number); {
+	case t.bothAt >= 0:
+		copy(copied.value[t.bothAt:], encodeBoth(m.pseudonym, f.pseudonym(other)))
+	case t.partnerAt >= 0:
+		copy(copied.value[t.partnerAt:], encode(f.pseudonym(other)))
+	}
+
+	// The checksum of a record covers its key.
+	if at, hasRecord := checksumOffsets[kind]; hasRecord {
+		sum := crc32.Checksum(copied.key, castagnoli)
+		sum = crc32.Update(sum, castagnoli, copied.value[at+crc32.Size:])
+		binary.LittleEndian.PutUint32(copied.value[at:], sum)
+	}
+}
+
+func compare(a, b store.Key) int {
+	return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1]))
+}
+
+func encode(key store.Key) []byte {
+	encoded := make([]byte, pseudonymBytes)
+	binary.BigEndian.PutUint64(encoded, key[0])
+	binary.BigEndian.PutUint64(encoded[8:], key[1])
+	return encoded
+}
+
+func encodeBoth(a, b store.Key) []byte {
+	if compare(a, b) > 0 {
+		a, b = b, a
+	}
+	return slices.Concat(encode(a), encode(b))
+}

@@ -1,0 +1,174 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/bench/internal/population"
+	"github.com/consentd/consentd/internal/pause"
+)
+
+const (
+	refoldName   = "upgrade refold"
+	restoreName  = "restore"
+	canceledName = "canceled restore"
+
+	backupFile = "backup"
+	// refoldedMessage is in the leader's log after a refold.
+	refoldedMessage = "upgraded records of an older version"
+	// cancelAtPercent is the progress at which a restore is interrupted.
+	cancelAtPercent = 70
+)
+
+// operation is a step of the benchmark.
+type operation struct {
+	name    string
+	prepare func(context.Context) error                    // not measured; may be nil
+	run     func(context.Context) (note string, err error) // measured
+}
+
+// operations returns the selected operations in order, and those that they depend on.
+func (b *benchmark) operations() []operation {
+	var list []operation
+	add := func(op operation, isNeeded bool) {
+		if isNeeded || b.only.MatchString(op.name) {
+			list = append(list, op)
+		}
+	}
+
+	// A single replica is enough to begin the refold, so the others join after it.
+	add(operation{name: "start alone", run: b.startFirst}, true)
+	if b.earlier != "" {
+		add(operation{name: refoldName, run: b.refold}, true)
+	}
+	for _, member := range b.members[1:] {
+		join := func(ctx context.Context) (string, error) { return "", b.addReplica(ctx, member) }
+		add(operation{name: "add a replica", run: join}, true)
+	}
+
+	add(operation{name: "load only", run: b.idle}, true)
+	if len(b.members) > 1 {
+		add(operation{name: "start", prepare: b.stopLast, run: b.startLast}, false)
+	}
+
+	add(operation{name: "backup", run: b.backUp}, b.hasRestore())
+	add(operation{name: "policy change", run: b.changePolicy}, false)
+	add(operation{name: canceledName, run: b.cancelRestore}, false)
+	add(operation{name: restoreName, run: b.restore}, false)
+	return list
+}
+
+func (b *benchmark) first() *replica { return b.members[0] }
+func (b *benchmark) last() *replica  { return b.members[len(b.members)-1] }
+
+// serve starts a replica, and sends it load as soon as it is ready.
+func (b *benchmark) serve(ctx context.Context, member *replica, flags ...string) error {
+	if err := member.start(ctx, b.program, flags...); err != nil {
+		return err
+	}
+	b.load.join(ctx, member)
+	return nil
+}
+
+func (b *benchmark) startFirst(ctx context.Context) (string, error) {
+	return "", b.serve(ctx, b.first())
+}
+
+// refold waits for the refold, which the replica begins by itself.
+func (b *benchmark) refold(ctx context.Context) (string, error) {
+	return "on one replica", waitUntil(ctx, func() (bool, error) {
+		return b.first().hasLogged(refoldedMessage)
+	})
+}
+
+func (b *benchmark) addReplica(ctx context.Context, member *replica) error {
+	return b.serve(ctx, member, "--join", b.first().address)
+}
+
+// idle is the baseline of the other operations.
+func (b *benchmark) idle(ctx context.Context) (string, error) {
+	ledger := diskUsage(b.first().ledgerDir())
+	return "the ledger has " + megabytes(ledger) + " MB", pause.For(ctx, b.baseline)
+}
+
+func (b *benchmark) stopLast(ctx context.Context) error {
+	b.load.leave(b.last())
+	return b.last().stop(ctx)
+}
+
+func (b *benchmark) startLast(ctx context.Context) (string, error) {
+	return "", b.serve(ctx, b.last())
+}
+
+// atFirst returns the arguments of a command for the first replica.
+func (b *benchmark) atFirst(args ...string) []string {
+	return slices.Concat(args, []string{"--addr", b.first().address})
+}
+
+func (b *benchmark) backUp(ctx context.Context) (string, error) {
+	_, err := b.commands.run(ctx, b.atFirst("cluster", "backup", b.path(backupFile))...)
+	return "the file has " + megabytes(diskUsage(b.path(backupFile))) + " MB", err
+}
+
+// changePolicy previews and applies a policy under which most consents to measurement expire.
+func (b *benchmark) changePolicy(ctx context.Context) (string, error) {
+	path := b.path("changed.yaml")
+	if err := os.WriteFile(path, []byte(population.Policy("3mo")), 0o600); err != nil {
+		return "", err
+	}
+
+	preview, err := b.commands.run(ctx, b.atFirst("policy", "apply", path, "--dry-run")...)
+	if err != nil {
+		return "", err
+	}
+	_, err = b.commands.run(ctx, b.atFirst("policy", "apply", path)...)
+
+	if strings.Contains(strings.ToLower(preview), "estimate") {
+		return "a dry run with an estimate, then the change", err
+	}
+	return "a dry run with an exact count, then the change", err
+}
+
+func (b *benchmark) restoreArgs() []string {
+	return b.atFirst("cluster", "restore", b.path(backupFile), "--replace")
+}
+
+func (b *benchmark) restore(ctx context.Context) (string, error) {
+	_, err := b.commands.run(ctx, b.restoreArgs()...)
+	return "", err
+}
+
+// cancelRestore interrupts a restore as Ctrl-C does, and waits until no replica has it pending.
+func (b *benchmark) cancelRestore(ctx context.Context) (string, error) {
+	command, err := b.commands.start(ctx, b.restoreArgs()...)
+	if err != nil {
+		return "", err
+	}
+
+	var percent uint32
+	err = waitUntil(ctx, func() (bool, error) {
+		percent = b.first().status(ctx).GetRestorePercent()
+		return percent >= cancelAtPercent || command.hasEnded(), nil
+	})
+	wasRunning := command.interrupt()
+	_, outcome := command.wait()
+	switch {
+	case err != nil:
+		return "", errors.Join(err, outcome)
+	case outcome == nil:
+		return "the restore ended before the interrupt: use more ids", nil
+	case !wasRunning:
+		return "", outcome
+	}
+
+	isPending := func(member *replica) bool { return member.hasPendingRestore(ctx) }
+	return fmt.Sprintf("interrupted at %d %%", percent), waitUntil(ctx, func() (bool, error) {
+		return !slices.ContainsFunc(b.members, isPending), b.first().err()
+	})
+}
