@@ -165,12 +165,7 @@ func NewEndpoints(c *cli.Context, config *EndpointConfig) Endpoints {
 				"version": v.Version, "commit": v.Commit, "goversion": v.Go,
 			},
 		}, func() float64 { return 1 }))
-	if limit := MemoryLimit(os.DirFS("/")); limit > 0 {
-		metrics.MustRegister(collectorFunc(func() []Metric {
-			return []Metric{{"memory_limit_bytes", "Memory limit of the process in bytes: that of " +
-				"its cgroup, or the machine's memory.", limit}}
-		}))
-	}
+	metrics.MustRegister(collectorFunc(memoryMetrics))
 	level := new(slog.LevelVar)
 	level.Set(config.LogLevel)
 	log := c.NewLogger(level)

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"math"
-	"os"
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
@@ -23,56 +22,6 @@ func files(named map[string]string) fstest.MapFS {
 		root[name] = &fstest.MapFile{Data: []byte(text)}
 	}
 	return root
-}
-
-func TestCgroupMemory(t *testing.T) {
-	tests := []struct {
-		name  string
-		files map[string]string
-		want  int64
-	}{
-		{"no cgroups", nil, 0},
-		{
-			"in a container",
-			map[string]string{
-				"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "134217728\n",
-			},
-			128 << 20,
-		},
-		{
-			"without a limit",
-			map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "max\n"}, 0,
-		},
-		{"as a unit of a slice", map[string]string{
-			"proc/self/cgroup": "0::/system.slice/consentd.service\n",
-			"sys/fs/cgroup/system.slice/consentd.service/memory.max": "max\n",
-			"sys/fs/cgroup/system.slice/memory.max":                  "1000\n",
-		}, 1000},
-		{"the least counts", map[string]string{
-			"proc/self/cgroup": "0::/a/b\n", "sys/fs/cgroup/a/b/memory.max": "2000\n",
-			"sys/fs/cgroup/a/memory.max": "1000\n",
-		}, 1000},
-		{
-			"version 1 beside",
-			map[string]string{
-				"proc/self/cgroup": "4:memory:/x\n0::/a\n", "sys/fs/cgroup/a/memory.max": "7\n",
-			},
-			7,
-		},
-		{"version 1 alone", map[string]string{"proc/self/cgroup": "4:memory:/x\n"}, 0},
-		{
-			"nonsense",
-			map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "much\n"},
-			0,
-		},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if got := cgroupMemory(files(tt.files)); got != tt.want {
-				t.Errorf("%d, want %d", got, tt.want)
-			}
-		})
-	}
 }
 
 func TestHeapIsLimited(t *testing.T) {
@@ -94,7 +43,9 @@ func TestHeapIsLimited(t *testing.T) {
 		{"by the cgroup", cgroup, 0, 9e8, true},
 		{"by the cache within the cgroup", cgroup, 5e8, 5e8, false},
 		{"by the cgroup below the cache", cgroup, 2e9, 9e8, true},
-		{"without a quarter of the cgroup", withOutside(cgroup, 8e9), 0, 250_000_000, true},
+		{"by RLIMIT_DATA", files(map[string]string{
+			"proc/self/limits": "Max data size  4000000000  unlimited  bytes\n",
+		}), 0, 1e9, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -117,10 +68,8 @@ func TestHeapIsLimited(t *testing.T) {
 // withOutside returns the files of a process with bytes of memory beside those of a cgroup.
 func withOutside(cgroup fstest.MapFS, bytes int) fstest.MapFS {
 	root := maps.Clone(cgroup)
-	pages := bytes / os.Getpagesize()
-	maps.Copy(root, files(map[string]string{
-		"proc/self/statm": fmt.Sprintf("%d %d 500 0 0 0 0\n", 2*pages, pages+500),
-	}))
+	status := fmt.Sprintf("VmRSS: %d kB\n", bytes>>10)
+	maps.Copy(root, files(map[string]string{"proc/self/status": status}))
 	return root
 }
 
@@ -151,20 +100,6 @@ type changingFS struct{ atomic.Pointer[fstest.MapFS] }
 func (f *changingFS) store(files fstest.MapFS) { f.Store(&files) }
 
 func (f *changingFS) Open(name string) (fs.File, error) { return f.Load().Open(name) }
-
-func TestMemoryLimit(t *testing.T) {
-	machine := map[string]string{"proc/meminfo": "MemTotal:        2048 kB\nMemFree: 1 kB\n"}
-	if got := MemoryLimit(files(machine)); got != 2<<20 {
-		t.Errorf("of a machine with 2 MiB: %d", got)
-	}
-	machine["proc/self/cgroup"], machine["sys/fs/cgroup/memory.max"] = "0::/\n", "1000\n"
-	if got := MemoryLimit(files(machine)); got != 1000 {
-		t.Errorf("of a cgroup with 1000 bytes: %d", got)
-	}
-	if got := MemoryLimit(files(nil)); got != 0 {
-		t.Errorf("unknown: %d", got)
-	}
-}
 
 // TestGOMEMLIMITIsKept checks that LimitHeap doesn't override GOMEMLIMIT.
 func TestGOMEMLIMITIsKept(t *testing.T) {

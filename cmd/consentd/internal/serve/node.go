@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -120,11 +119,7 @@ func (r *replica) nodeOptions() cluster.Options {
 		MaxStaleness: s.maxStaleness, ElectionTimeout: s.electionTimeout, Logger: r.Log,
 		Version: r.cli.Version.Version, BootstrapExpect: s.peers.bootstrapExpect, Join: s.peers.join,
 		Learner: s.peers.learner, LogRetentionBytes: int64(s.logRetention),
-		Backups: s.backups, Listen: r.ReadyOutput().Listen,
-		Memory: func() (used, limit int64) {
-			used, _ = daemon.ResidentMemory(os.DirFS("/"))
-			return used, daemon.MemoryLimit(os.DirFS("/"))
-		},
+		Backups: s.backups, Listen: r.ReadyOutput().Listen, Memory: daemon.Memory,
 	}
 	if r.Security.TLS != nil {
 		o.CertificateExpires = r.Security.TLS.CertificateExpires

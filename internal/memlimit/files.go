@@ -1,0 +1,142 @@
+package memlimit
+
+import (
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// cgroup is a control group with a memory limit.
+type cgroup struct {
+	limit    int64
+	usage    int64 // without reclaimable memory; 0 if unknown
+	isParent bool  // it is above the process's own group
+}
+
+// readCgroups returns the process's group and its parents, as far as they have a memory limit.
+func readCgroups(root fs.FS) []cgroup {
+	var groups []cgroup
+	for line := range strings.Lines(readFile(root, "proc/self/cgroup")) {
+		// A line is ID:CONTROLLERS:PATH. Version 2 has the id 0, and lists no controllers.
+		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		switch {
+		case len(fields) < 3:
+		case fields[0] == "0":
+			groups = append(groups, readHierarchy(root, "sys/fs/cgroup", fields[2], readV2)...)
+		case slices.Contains(strings.Split(fields[1], ","), "memory"):
+			const mount = "sys/fs/cgroup/memory"
+			groups = append(groups, readHierarchy(root, mount, fields[2], readV1)...)
+		}
+	}
+	return groups
+}
+
+// readHierarchy reads a group and its parents. A container without a cgroup namespace sees the
+// host's path, but has its own group at the mount point. So missing directories are skipped.
+func readHierarchy(root fs.FS, mount, name string, read func(fs.FS, string) cgroup) []cgroup {
+	var groups []cgroup
+	isParent := false
+	for name = path.Clean("/" + name); ; name = path.Dir(name) {
+		dir := path.Join(mount, name)
+		if _, err := fs.Stat(root, dir); err == nil {
+			if group := read(root, dir); group.limit > 0 {
+				group.isParent = isParent
+				groups = append(groups, group)
+			}
+			isParent = true
+		}
+
+		if name == "/" {
+			return groups
+		}
+	}
+}
+
+// readV2 reads a group of version 2. Above memory.high the kernel throttles the process until it
+// misses its heartbeats, so that is a limit too.
+func readV2(root fs.FS, dir string) cgroup {
+	limit := lowerLimit(readBytes(root, dir+"/memory.max"), readBytes(root, dir+"/memory.high"))
+	if limit == 0 {
+		return cgroup{}
+	}
+
+	// The lists of file pages exclude tmpfs and shared memory, which can't be dropped.
+	stat := readFigures(root, dir+"/memory.stat")
+	if len(stat) == 0 {
+		return cgroup{limit: limit}
+	}
+	reclaimable := stat["active_file"] + stat["inactive_file"] + stat["slab_reclaimable"]
+	return cgroup{limit: limit, usage: max(0, readBytes(root, dir+"/memory.current")-reclaimable)}
+}
+
+// readV1 reads a group of version 1. Its memory.usage_in_bytes includes the kernel's reclaimable
+// caches, and no file has their size. So the usage is the sum of what can't be dropped.
+func readV1(root fs.FS, dir string) cgroup {
+	stat := readFigures(root, dir+"/memory.stat")
+
+	// The hierarchical limit includes parents that a container can't see.
+	own := readBytes(root, dir+"/memory.limit_in_bytes")
+	limit := lowerLimit(own, stat["hierarchical_memory_limit"])
+	return cgroup{limit: limit, usage: stat["total_rss"] + stat["total_shmem"]}
+}
+
+// lowerLimit returns the lower of two limits, of which 0 stands for none.
+func lowerLimit(a, b int64) int64 {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
+// softLimit returns a soft limit from the text of /proc/self/limits, or 0 for none.
+func softLimit(limits, name string) int64 {
+	_, rest, _ := strings.Cut(limits, name)
+	soft, _, _ := strings.Cut(strings.TrimLeft(rest, " "), " ")
+	return parseBytes(soft, 1)
+}
+
+// readFigures reads a file with lines such as "anon 4096" or "VmData:  4 kB". It returns the bytes
+// by name.
+func readFigures(root fs.FS, name string) map[string]int64 {
+	figures := map[string]int64{}
+	for line := range strings.Lines(readFile(root, name)) {
+		fields := strings.Fields(line)
+		if len(fields) < 2 {
+			continue
+		}
+
+		unit := int64(1)
+		if fields[len(fields)-1] == "kB" {
+			unit = 1 << 10
+		}
+		figures[strings.TrimSuffix(fields[0], ":")] = parseBytes(fields[1], unit)
+	}
+	return figures
+}
+
+// readBytes reads a file with one number of bytes.
+func readBytes(root fs.FS, name string) int64 {
+	return parseBytes(strings.TrimSpace(readFile(root, name)), 1)
+}
+
+// maxBytes is more than any machine has, and small enough for sums. Version 1 of cgroups writes a
+// larger number for no limit.
+const maxBytes = 1 << 56
+
+// parseBytes parses a number of units. It returns 0 for other texts, such as "max" or "unlimited".
+func parseBytes(text string, unit int64) int64 {
+	number, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || number < 0 || number > maxBytes/unit {
+		return 0
+	}
+	return number * unit
+}
+
+// readFile returns the text of a file. It is empty if the file can't be read: every file is missing
+// on some systems.
+func readFile(root fs.FS, name string) string {
+	text, _ := fs.ReadFile(root, name)
+	return string(text)
+}

@@ -1,0 +1,93 @@
+package memlimit
+
+import (
+	"io/fs"
+	"runtime/metrics"
+)
+
+// heapUsage is the memory of the Go runtime in bytes.
+type heapUsage struct {
+	mapped   int64 // all memory that the runtime has mapped; it never unmaps the heap
+	retained int64 // the part of mapped that isn't released to the kernel
+	needed   int64 // the part of retained that is neither garbage nor free
+}
+
+func readHeap() heapUsage {
+	samples := []metrics.Sample{
+		{Name: "/memory/classes/total:bytes"},
+		{Name: "/memory/classes/heap/released:bytes"},
+		{Name: "/memory/classes/heap/free:bytes"},
+		{Name: "/memory/classes/heap/objects:bytes"},
+		{Name: "/gc/heap/live:bytes"},
+	}
+	metrics.Read(samples)
+	value := func(i int) int64 { return int64(samples[i].Value.Uint64()) } //nolint:gosec // a size
+	total, released, free, objects, live := value(0), value(1), value(2), value(3), value(4)
+
+	// Objects that are newer than the last collection count as garbage until the next one.
+	garbage := max(0, objects-live)
+	retained := total - released
+	return heapUsage{mapped: total, retained: retained, needed: retained - free - garbage}
+}
+
+// residentLimit returns a limit on resident memory, of which usage bytes are in use.
+func (h heapUsage) residentLimit(source Source, usage, limit int64) Limit {
+	reclaimable := h.retained - h.needed
+	return Limit{
+		Source:      source,
+		Bytes:       limit,
+		Used:        max(0, usage-reclaimable),
+		outsideHeap: max(0, usage-h.retained),
+	}
+}
+
+// sharedLimit returns a limit on resident memory that other processes share, and of which
+// available bytes are left.
+func (h heapUsage) sharedLimit(source Source, resident, available int64) Limit {
+	return h.residentLimit(source, resident, max(1, resident+available)) // 0 would mean unknown
+}
+
+// mappingLimit returns a limit on mappings. Garbage counts as used: its pages stay mapped after a
+// collection, so only the heap can use them again, and records can't.
+func (h heapUsage) mappingLimit(source Source, mapped, limit int64) Limit {
+	return Limit{Source: source, Bytes: limit, Used: mapped, outsideHeap: max(0, mapped-h.mapped)}
+}
+
+const (
+	// usableTenths is the share of a cgroup's limit for the heap and the memory outside of it. The
+	// rest is for growth between two adjustments.
+	usableTenths = 9
+	// minGarbage is the least room for garbage. With less, the process would only collect.
+	minGarbage = 16 << 20
+)
+
+// HeapLimit returns the soft limit for the Go runtime that keeps the process within its cgroups and
+// resource limits now, and the limit that it follows from. It returns 0 without such a limit.
+func HeapLimit(root fs.FS) (bytes int64, cause Limit) {
+	heap := readHeap()
+	return heap.softLimit(readLimits(root, heap))
+}
+
+func (h heapUsage) softLimit(limits []Limit) (bytes int64, cause Limit) {
+	least := h.needed + max(h.needed/4, minGarbage)
+	for _, limit := range limits {
+		var share int64
+		switch limit.Source {
+		case Machine:
+			// A neighbor that fills the machine for a moment mustn't slow down checks.
+			continue
+		case Cgroup:
+			share = limit.Bytes/10*usableTenths - limit.outsideHeap
+		case DataSize, AddressSpace:
+			// The heap's peak stays mapped, and is lost for records. So garbage gets only a part
+			// of the room, and none of the reserve.
+			room := limit.Bytes - Reserve(limit.Bytes) - limit.outsideHeap
+			share = min(room/2, limit.Bytes/4)
+		}
+
+		if share = max(share, least); bytes == 0 || share < bytes {
+			bytes, cause = share, limit
+		}
+	}
+	return bytes, cause
+}
