@@ -49,6 +49,13 @@ type Stats struct {
 	Forwarded   uint64 // commands forwarded to the leader since the start, with retries
 	StorageFull bool   // only blocking events are accepted, because the disk is nearly full
 
+	// MemoryFull means that this replica leads, and accepts at most blocking events, because the
+	// memory of a member is nearly full.
+	MemoryFull bool
+	// MemoryReserveBytes is the part of this replica's memory limit that is kept free of new data.
+	// It is 0 if Options.Memory knows no limit.
+	MemoryReserveBytes int64
+
 	RestorePercent int // how much of the restore of a backup is done; -1 if none is running
 
 	FreeBytes   int64     // free disk space at the last check, up to 1 s ago; -1 without a limit
@@ -91,6 +98,8 @@ func (n *Node) Stats() Stats {
 	n.writePath.fillStats(&stats)
 	n.fillDiskStats(&stats)
 	n.fillMemberStats(&stats)
+	stats.MemoryFull = n.memory.isRejecting.Load()
+	stats.MemoryReserveBytes = n.memory.reserve.Load()
 
 	n.warnings.Range(func(topic, _ any) bool {
 		stats.Warnings = append(stats.Warnings, fmt.Sprint(topic))

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/memgate"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"google.golang.org/protobuf/proto"
@@ -176,15 +177,22 @@ func (n *Node) clusterHealth(ctx context.Context) health {
 }
 
 // memberReport returns the report of a member, which may be this replica. It records the reports of
-// other members in the notes.
+// other members in the notes, and their memory in the gate.
 func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
 	if of.ID == n.dir.nodeID {
 		return n.Report(ctx)
 	}
 
 	report, err := n.peers.Report(ctx, of)
-	if err == nil {
-		n.notes.record(of, report)
+	if err != nil {
+		return nil, err
 	}
-	return report, err
+
+	n.notes.record(of, report)
+	n.memory.gate.Observe(of.ID, memgate.Usage{
+		Used:    report.GetMemoryBytes(),
+		Limit:   report.GetMemoryLimitBytes(),
+		Applied: report.GetApplied(),
+	})
+	return report, nil
 }

@@ -55,6 +55,8 @@ func (n *Node) startWorkers() {
 	})
 
 	workers := workerGroup{ctx: ctx, running: &n.workers, log: n.log}
+	n.memory.check(ctx) // before the first write
+	workers.every(memoryInterval, n.memory.check)
 	n.startClusterWorkers(workers)
 	n.writePath.start(&n.workers)
 	n.startDiskWorkers(workers)

@@ -68,9 +68,9 @@ var (
 	// ErrPastUnknown is returned for a past answer if events of that time are missing. The wrapping
 	// error names what removed them.
 	ErrPastUnknown = errors.New("the answer of that time is unknown")
-	// ErrStorageFull is returned for writes while the disk has less free space than the floor.
-	// Writes of only blocking events have a lower floor. The wrapping error says which writes are
-	// still accepted.
+	// ErrStorageFull is returned for writes while the disk has less free space than the floor, or
+	// the memory of a replica is nearly full. Writes of only blocking events have lower floors. The
+	// wrapping error names the resource, and says which writes are still accepted.
 	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
 	// ErrRestoring is returned while a backup is restored, for all writes but blocking events.
 	ErrRestoring = errors.New("a backup is being restored: try again afterwards. Until then, " +

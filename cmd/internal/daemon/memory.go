@@ -15,7 +15,7 @@ import (
 )
 
 // heapLimitInterval is the time between two adjustments of the heap's limit.
-const heapLimitInterval = 250 * time.Millisecond
+const heapLimitInterval = 500 * time.Millisecond
 
 // LimitHeap keeps the Go heap within the given limit, and the process within its cgroups and
 // resource limits; a limit of zero means none. Records and caches outside of the heap leave less

@@ -139,7 +139,10 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 	if running, err := r.runNode(ctx, node); err != nil || !running {
 		return false, err
 	}
-	r.Export(func() []daemon.Metric { return nodeMetrics(node.Stats()) })
+	r.Export(func() []daemon.Metric {
+		stats := node.Stats()
+		return slices.Concat(nodeMetrics(stats), memoryMetrics(stats))
+	})
 
 	began := time.Now()
 	poll := time.NewTicker(startPollInterval)

@@ -1,0 +1,356 @@
+// Package memgate is the admission control for memory. The leader asks it before it proposes a
+// write, so apply stays deterministic.
+//
+// Every member holds all records, and a member that can't store one has to exit. So writes that add
+// data are rejected once any member, also a learner, has only its reserve left (memlimit.Reserve).
+//
+// Blocking events may use the reserve. They are rejected only when a quorum of the voters is about
+// to run out of memory: that would stop all checks, and the replicas might not start again. A
+// minority that runs out exits, and so fails closed, while the quorum keeps Anna's opt-out.
+//
+// # Between two reports
+//
+// The obvious way compares each member's last report with its limit. But a report is up to a second
+// old, its member may lag behind or be restarting, and an import adds records all the while. The
+// records take the same memory on every member, and the leader can read their size at any time. So
+// the gate adds to each report how much the leader's records have grown since the index that the
+// member had applied.
+//
+// Writes that are admitted but not yet applied are in no figure. Each bulk write is therefore
+// charged with a pessimistic estimate while it is in flight, and further bulk writes wait once the
+// charges exceed the room. Near the limit, an import proceeds one batch at a time.
+package memgate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/memlimit"
+)
+
+const (
+	// resumeShare is the fraction of the reserve that has to be free in addition before writes
+	// resume. Without it, the noise of the measurements would switch them on and off.
+	resumeShare = 4
+	// floorShare is the fraction of the reserve that blocking events leave free.
+	floorShare = 3
+
+	// silentAfter is the age of a report after which its member no longer counts for a quorum.
+	silentAfter = 5 * time.Second
+	// forgetAfter is the age after which a report is ignored. Until then its member may be
+	// restarting, and has to find room for what was written meanwhile. A dead member mustn't block
+	// writes for good.
+	forgetAfter = 5 * time.Minute
+
+	// bulkEvents is the size from which a write is charged while it is in flight.
+	bulkEvents = 16
+	// eventCharge is the estimated growth for one event: a new record with the permissions of a
+	// very large policy. Most records take a hundredth of it.
+	eventCharge = 16 << 10
+)
+
+// ErrBusy is returned for a bulk write that has to wait for the writes in flight. It is worth a
+// retry.
+var ErrBusy = errors.New("memory is nearly full, and other large writes came first")
+
+// Usage is the memory of a member, as it has reported it.
+type Usage struct {
+	Used, Limit int64  // in bytes; a Limit of 0 is unknown
+	Applied     uint64 // the index up to which the member had applied the log
+}
+
+// Records is the memory of this replica's records at a revision.
+type Records struct {
+	Bytes int64
+	At    consent.Revision
+}
+
+// Write describes a write that asks for admission.
+type Write struct {
+	Events       int
+	OnlyBlocking bool // all events are blocking events
+	HasBlocking  bool // some events are
+}
+
+// Gate admits writes. The zero value admits all writes until Update has named the members. Its
+// methods are safe for concurrent use.
+type Gate struct {
+	verdict  atomic.Pointer[verdict] // nil if a report has arrived since the last evaluation
+	inflight atomic.Int64            // the charges of the bulk writes in flight
+
+	mu      sync.Mutex
+	voters  map[string]bool // has every member by id, with false for a learner
+	reports map[string]report
+	growth  growth
+	// exhaustedAt is the size of the records when the quorum reached its floor; nil above it.
+	exhaustedAt *int64
+}
+
+// report is the last report of a member.
+type report struct {
+	Usage
+	received time.Time
+	isFull   bool // the member has reached its reserve, and not yet the level to resume
+}
+
+// verdict is the result of an evaluation. It is valid while the records keep their size.
+type verdict struct {
+	recordBytes    int64
+	data, blocking allowance
+}
+
+// allowance says how much a kind of writes may add.
+type allowance struct {
+	room      int64  // in bytes
+	rejection string // the cause and the remedy; empty while the writes are admitted
+}
+
+// Observe records a member's report.
+func (g *Gate) Observe(id string, usage Usage) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if g.reports == nil {
+		g.reports = map[string]report{}
+	}
+	g.reports[id] = report{Usage: usage, received: time.Now(), isFull: g.reports[id].isFull}
+	g.verdict.Store(nil)
+}
+
+// Update sets the members, and returns why writes that add data are rejected and why blocking
+// events are. A text is empty while those writes are admitted. voters has every member by id, with
+// false for a learner. Reports expire only if Update is called regularly.
+func (g *Gate) Update(voters map[string]bool, records Records) (data, blocking string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	g.voters = voters
+	maps.DeleteFunc(g.reports, func(id string, r report) bool {
+		_, isMember := voters[id]
+		return !isMember || time.Since(r.received) > forgetAfter
+	})
+
+	current := g.evaluate(records)
+	return current.data.rejection, current.blocking.rejection
+}
+
+// Admit returns ErrBusy, or a consent.ErrStorageFull with a text about memory, unless a write may
+// be proposed. release is nil, or has to be called once the write is applied or dropped.
+func (g *Gate) Admit(write Write, records Records) (release func(), err error) {
+	current := g.verdict.Load()
+	if current == nil || current.recordBytes != records.Bytes {
+		g.mu.Lock()
+		current = g.evaluate(records)
+		g.mu.Unlock()
+	}
+
+	allowed := current.data
+	if write.OnlyBlocking {
+		allowed = current.blocking
+	}
+	if allowed.rejection != "" {
+		return nil, current.errorFor(write)
+	}
+	if write.Events < bulkEvents {
+		return nil, nil
+	}
+
+	// A write's own charge doesn't count against it, so a write of any size gets its turn.
+	charge := int64(write.Events) * eventCharge
+	if others := g.inflight.Add(charge) - charge; others > max(allowed.room, 0) {
+		g.inflight.Add(-charge)
+		return nil, ErrBusy
+	}
+	return func() { g.inflight.Add(-charge) }, nil
+}
+
+// errorFor returns the error of a rejected write. It is the error of a full disk with another text:
+// released servers and clients then send a write's blocking events by themselves, and don't retry.
+func (v *verdict) errorFor(write Write) error {
+	var text string
+	switch {
+	case v.blocking.rejection != "":
+		text = v.blocking.rejection + ". Until then nothing is written: send blocking events again"
+	case write.HasBlocking:
+		text = v.data.rejection + ". Until then only blocking events are written: send them by " +
+			"themselves"
+	default:
+		text = v.data.rejection + ". Until then only blocking events such as withdrawals are " +
+			"written"
+	}
+	return apierrors.WithText(consent.ErrStorageFull, text)
+}
+
+// projection is the memory that a member uses once it has all of this replica's records.
+type projection struct {
+	id          string
+	used, limit int64
+	silence     time.Duration // the age of the report
+}
+
+// roomAbove returns how much the member may add before its headroom falls to some bytes.
+func (p projection) roomAbove(headroom int64) int64 {
+	if p.limit <= 0 {
+		return math.MaxInt64
+	}
+	return p.limit - p.used - headroom
+}
+
+func (p projection) reserve() int64 { return memlimit.Reserve(p.limit) }
+
+func (p projection) blockingRoom() int64 { return p.roomAbove(p.reserve() / floorShare) }
+
+// evaluate computes and publishes the verdict. The caller holds g.mu.
+func (g *Gate) evaluate(records Records) *verdict {
+	g.growth.add(records)
+
+	var members []projection
+	for _, id := range slices.Sorted(maps.Keys(g.voters)) {
+		// A member that has applied nothing is receiving its first snapshot. Its usage includes an
+		// unknown part of the records.
+		if r, hasReported := g.reports[id]; hasReported && r.Applied > 0 {
+			members = append(members, projection{
+				id:      id,
+				used:    r.Used + g.growth.since(r.Applied),
+				limit:   r.Limit,
+				silence: time.Since(r.received),
+			})
+		}
+	}
+
+	current := &verdict{
+		recordBytes: records.Bytes,
+		data:        g.allowData(members),
+		blocking:    g.allowBlocking(members, records.Bytes),
+	}
+	g.verdict.Store(current)
+	return current
+}
+
+// allowData returns the allowance of the member with the least room for data, and notes which
+// members are full.
+func (g *Gate) allowData(members []projection) allowance {
+	least := allowance{room: math.MaxInt64}
+	for _, m := range members {
+		r := g.reports[m.id]
+		resumeAt := m.reserve() + m.reserve()/resumeShare
+		room := m.roomAbove(m.reserve())
+		if r.isFull && m.roomAbove(resumeAt) <= 0 {
+			room = m.roomAbove(resumeAt)
+		}
+		r.isFull = room <= 0
+		g.reports[m.id] = r
+
+		if room >= least.room {
+			continue
+		}
+		least.room = room
+		if r.isFull {
+			least.rejection = m.describeFull(m.limit - resumeAt)
+		}
+	}
+	return least
+}
+
+// describeFull returns the cause and the remedy for a member that has reached its reserve.
+func (p projection) describeFull(resumeBelow int64) string {
+	cause := fmt.Sprintf("the memory of replica %s is nearly full: the records and the process "+
+		"need %s of %s, and writes resume below %s",
+		p.id, mebibytes(p.used), mebibytes(p.limit), mebibytes(resumeBelow))
+	if p.silence <= silentAfter {
+		return cause + ". Raise its memory limit"
+	}
+	return fmt.Sprintf("%s. It hasn't answered for %s, and is ignored after %s. Start it with "+
+		"more memory, or run 'consentd cluster remove %s'",
+		cause, p.silence.Round(time.Second), forgetAfter, p.id)
+}
+
+// allowBlocking returns the allowance of the quorum with the most room for blocking events.
+func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance {
+	weakest := g.weakestOfQuorum(members)
+	room := weakest.blockingRoom()
+	if room > 0 {
+		g.exhaustedAt = nil
+		return allowance{room: room}
+	}
+
+	// The cause may be a burst of requests, or another process. Rejecting opt-outs doesn't help
+	// then, so they go on as long as they fit into the memory that the records have already.
+	if g.exhaustedAt == nil {
+		g.exhaustedAt = &recordBytes
+	}
+	if recordBytes <= *g.exhaustedAt {
+		return allowance{room: room}
+	}
+
+	return allowance{room: room, rejection: fmt.Sprintf("no quorum of the voters has memory "+
+		"left, even for blocking events: replica %s needs %s of %s, and blocking events resume "+
+		"below %s. Raise the memory limit of the replicas", weakest.id, mebibytes(weakest.used),
+		mebibytes(weakest.limit), mebibytes(weakest.used+room))}
+}
+
+// weakestOfQuorum returns the voter with the least room in the quorum that has the most. Silent
+// voters store nothing, and so are in no quorum. Without any report, the result has no limit.
+func (g *Gate) weakestOfQuorum(members []projection) projection {
+	answering := slices.DeleteFunc(slices.Clone(members), func(m projection) bool {
+		return !g.voters[m.id] || m.silence > silentAfter
+	})
+	if len(answering) == 0 {
+		return projection{}
+	}
+	slices.SortStableFunc(answering, func(a, b projection) int {
+		return cmp.Compare(b.blockingRoom(), a.blockingRoom())
+	})
+
+	voters := 0
+	for _, isVoter := range g.voters {
+		if isVoter {
+			voters++
+		}
+	}
+	quorum := voters/2 + 1
+	return answering[min(quorum, len(answering))-1]
+}
+
+func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
+
+// growth has the size of the records at each index at which it was seen to grow. Records grow by
+// chunks of megabytes, so the list stays short.
+type growth []Records
+
+// add notes the current size of the records.
+func (g *growth) add(current Records) {
+	if len(*g) == 0 {
+		*g = growth{current}
+		return
+	}
+
+	switch last := (*g)[len(*g)-1]; {
+	case current.At.Epoch == last.At.Epoch && current.At.Index < last.At.Index:
+		// A concurrent caller has read the records later, and got here first.
+	case current.At.Epoch != last.At.Epoch, current.Bytes < last.Bytes:
+		// A restore or a snapshot has replaced the records. That is no growth: members build the
+		// new records beforehand, so their reports include them.
+		*g = growth{current}
+	case current.Bytes > last.Bytes:
+		*g = append(*g, current)
+	}
+}
+
+// since returns how much the records have grown after an index, as far as that is known.
+func (g growth) since(index uint64) int64 {
+	then := len(g) - 1
+	for then > 0 && g[then].At.Index > index {
+		then--
+	}
+	return g[len(g)-1].Bytes - g[then].Bytes
+}

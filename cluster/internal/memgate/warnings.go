@@ -1,0 +1,48 @@
+package memgate
+
+import (
+	"fmt"
+
+	"github.com/consentd/consentd/internal/memlimit"
+)
+
+// clearShare is the fraction of the reserve by which the headroom has to recover before a warning
+// ends. Without it, the noise of the measurements would fill the log.
+const clearShare = 8
+
+// Forecast warns of a replica's own memory before writes are rejected. The zero value has no
+// warning. It isn't safe for concurrent use.
+type Forecast struct {
+	// NoRestore is set while the records don't fit twice, and Low while less than one and a half
+	// reserves are free. Each has the figures and the remedy, or is empty.
+	NoRestore, Low string
+}
+
+// Update sets the warnings for a usage, of which recordBytes are records.
+func (f *Forecast) Update(usage Usage, recordBytes int64) {
+	if usage.Limit <= 0 {
+		*f = Forecast{}
+		return
+	}
+
+	reserve := memlimit.Reserve(usage.Limit)
+	lacks := func(headroom int64, warning string) bool {
+		if warning != "" {
+			headroom += reserve / clearShare
+		}
+		return usage.Limit-usage.Used < headroom
+	}
+	inUse := fmt.Sprintf("%s of %s are in use", mebibytes(usage.Used), mebibytes(usage.Limit))
+
+	var next Forecast
+	if lacks(recordBytes+reserve, f.NoRestore) {
+		next.NoRestore = fmt.Sprintf("the records (%s) no longer fit into memory twice, so a "+
+			"restore would be rejected: %s, and %s are reserved. Raise the memory limit",
+			mebibytes(recordBytes), inUse, mebibytes(reserve))
+	}
+	if lacks(reserve+reserve/2, f.Low) {
+		next.Low = fmt.Sprintf("memory is running low: %s, and above %s the cluster writes only "+
+			"blocking events. Raise the memory limit", inUse, mebibytes(usage.Limit-reserve))
+	}
+	*f = next
+}

@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/memgate"
+	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// memoryInterval is the time between two measurements of this replica's memory.
+const memoryInterval = 500 * time.Millisecond
+
+// The topics of the warnings about memory. The alert ConsentdWarning skips topics that begin with
+// "memory is", because they have alerts of their own.
+const (
+	topicNoRestore       = "memory is too small for a restore"
+	topicMemoryLow       = "memory is running low"
+	topicMemoryFull      = "memory is nearly full, accepting only blocking events"
+	topicMemoryExhausted = "memory is exhausted, rejecting all writes"
+)
+
+// memoryWatch connects a replica to the admission control for memory: see package memgate. Every
+// replica keeps its gate current, so a new leader knows the members' memory from its first write.
+type memoryWatch struct {
+	node *Node
+	gate memgate.Gate
+
+	// The following fields are for metrics.
+	isRejecting atomic.Bool  // this replica leads, and rejects writes that add data
+	reserve     atomic.Int64 // this replica's reserve in bytes; 0 without a known limit
+
+	forecast memgate.Forecast // only check uses it
+}
+
+// admit returns nil if the members have memory for a write. release is nil, or has to be called
+// once the write is applied or dropped. Other commands are always admitted, with write nil: they
+// add next to nothing, an operator needs them, and a restore has a check of its own.
+func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err error) {
+	if write == nil {
+		return nil, nil
+	}
+
+	release, err = w.gate.Admit(memgate.Write{
+		Events:       len(write.Events),
+		OnlyBlocking: write.OnlyDenies(),
+		HasBlocking:  write.HasDenials(),
+	}, w.records())
+	if errors.Is(err, memgate.ErrBusy) {
+		return nil, notWritten(err) // makes commit retry, also on a replica that forwards
+	}
+	return release, err
+}
+
+func (w *memoryWatch) records() memgate.Records {
+	bytes, at := w.node.store.RecordMemory()
+	return memgate.Records{Bytes: bytes, At: at}
+}
+
+// check measures this replica's memory, and updates the gate and the warnings.
+func (w *memoryWatch) check(context.Context) {
+	n := w.node
+
+	// The gate ignores a member that has applied nothing, but this replica's figure is exact.
+	own := memgate.Usage{Applied: max(n.store.Applied(), 1)}
+	if n.options.Memory != nil {
+		own.Used, own.Limit = n.options.Memory()
+	}
+	w.gate.Observe(n.dir.nodeID, own)
+	w.reserve.Store(memlimit.Reserve(own.Limit))
+
+	voters := map[string]bool{}
+	for _, server := range n.servers() {
+		voters[string(server.ID)] = server.Suffrage == raft.Voter
+	}
+	records := w.records()
+	full, exhausted := w.gate.Update(voters, records)
+
+	// During a restore, the usage includes the second copy that the forecast is about.
+	if _, isRestoring := n.store.RestoreProgress(); !isRestoring {
+		w.forecast.Update(own, records.Bytes)
+	}
+	w.show(slog.LevelWarn, topicNoRestore, w.forecast.NoRestore)
+	w.show(slog.LevelWarn, topicMemoryLow, w.forecast.Low)
+
+	// Only the leader's verdict has an effect.
+	switch {
+	case !n.leads():
+		full, exhausted = "", ""
+	case full != "" && exhausted == "":
+		full += ". Until then only blocking events are written"
+	}
+	w.isRejecting.Store(full != "")
+	w.show(slog.LevelError, topicMemoryFull, full)
+	w.show(slog.LevelError, topicMemoryExhausted, exhausted)
+}
+
+// show keeps a warning in the cluster's status current, and logs its start and its end. An empty
+// text ends it.
+func (w *memoryWatch) show(level slog.Level, topic, text string) {
+	n := w.node
+	if text == "" {
+		if _, wasShown := n.warnings.LoadAndDelete(topic); wasShown {
+			n.log.Info("memory warning ended", "warning", topic)
+		}
+		return
+	}
+
+	if _, wasShown := n.warnings.Swap(topic, text); !wasShown {
+		n.log.Log(context.Background(), level, topic, "hint", text)
+	}
+}

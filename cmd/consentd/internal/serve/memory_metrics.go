@@ -1,0 +1,16 @@
+package serve
+
+import (
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/cmd/internal/daemon"
+)
+
+// memoryMetrics returns the metrics of a replica's admission control for memory.
+func memoryMetrics(s cluster.Stats) []daemon.Metric {
+	return []daemon.Metric{
+		{"memory_full", "Whether this replica leads and writes at most blocking events, because " +
+			"the memory of a member is nearly full (1 for yes, 0 for no).", s.MemoryFull},
+		{"memory_reserve_bytes", "Part of consentd_memory_limit_bytes that is kept free of new " +
+			"data in bytes, or 0 if the limit is unknown.", s.MemoryReserveBytes},
+	}
+}
