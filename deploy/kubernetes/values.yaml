@@ -16,8 +16,10 @@ storage:
   # Empty: the default storage class.
   className: ""
 
-# Without requests, replicas are the first to be evicted. The memory has to hold all records
-# (consentd_records_bytes) beside the Go heap: raise both figures as they grow.
+# Without requests, replicas are the first to be evicted, so keep both memory figures equal.
+# A replica holds all records (consentd_records_bytes), and a restore holds them twice. An eighth
+# of the limit plus 64Mi is a reserve: once a replica has only that left, the cluster writes only
+# opt-outs and other blocking events. "Memory and disk" in docs/operating.md has the size per id.
 resources:
   requests:
     cpu: "1"
@@ -62,6 +64,8 @@ backups:
   # In hours or minutes, such as 24h or 30m.
   every: 1h
   keep: 72
+  # Every backup is complete, so the volume has to hold keep + 1 of them. At 160 MB per million
+  # ids, 50Gi hold 73 backups of 4.5 million ids. With more ids, raise size or lower keep.
   size: 50Gi
   # A storage class that offers ReadWriteMany, such as NFS. It can't be changed later.
   className: ""

@@ -159,6 +159,39 @@ groups:
             Enlarge the disk, or delete files of other programs. With less than 256 MiB on its disk or on those of most voters,
             a leader accepts only withdrawals and other blocking events; with less than 64 MiB on its own, nothing.
 
+      # During a restore, the usage includes the second copy.
+      - alert: ConsentdMemoryTooSmallForRestore
+        expr: >-
+          consentd_memory_limit_bytes - consentd_memory_used_bytes - consentd_records_bytes < consentd_memory_reserve_bytes
+          unless consentd_restore_percent >= 0
+        for: 15m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }}: the records no longer fit into memory twice, so a restore would be rejected"
+          runbook: >-
+            Raise the memory limit of all replicas, because all hold the same records (consentd_records_bytes). Restart one
+            after the other. 'consentd cluster status' has the figures.
+
+      - alert: ConsentdMemoryLow
+        expr: consentd_memory_limit_bytes - consentd_memory_used_bytes < 1.5 * consentd_memory_reserve_bytes
+        for: 5m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of memory left, and the cluster will soon reject consents"
+          runbook: >-
+            Raise the memory limit of all replicas, or stop other programs on this machine. Postpone large imports. Erasures
+            free no memory.
+
+      - alert: ConsentdMemoryRejectsWrites
+        expr: max by (job) (consentd_memory_full) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.job }} writes only withdrawals and other blocking events, because a replica's memory is nearly full"
+          runbook: >-
+            Run 'consentd cluster status', which names the replica. Restart it with more memory, and writes resume by
+            themselves. Blocking events use up the reserve meanwhile: see "When memory runs low" in docs/operating.md.
+
       - alert: ConsentdMemoryFull
         expr: process_resident_memory_bytes / on (job, instance) consentd_memory_limit_bytes > 0.9
         for: 10m
@@ -180,8 +213,9 @@ groups:
           runbook: >-
             Look up the reason in docs/grpc.md. Make sure that the applications retry these writes.
 
+      # The warnings about memory have alerts of their own.
       - alert: ConsentdWarning
-        expr: consentd_warning == 1
+        expr: consentd_warning{about!~"memory is .*"} == 1
         for: 2m
         labels: {severity: warn}
         annotations:

@@ -16,6 +16,10 @@ tests:
       - {series: 'consentd_storage_full{job="consentd",instance="n1"}', values: '0x20 1 0x20'}
       - {series: 'process_resident_memory_bytes{job="consentd",instance="n1"}', values: '1x20 99 1x20'}
       - {series: 'consentd_memory_limit_bytes{job="consentd",instance="n1"}', values: '100x41'}
+      - {series: 'consentd_memory_used_bytes{job="consentd",instance="n1"}', values: '1x20 99 1x20'}
+      - {series: 'consentd_memory_reserve_bytes{job="consentd",instance="n1"}', values: '20x41'}
+      - {series: 'consentd_records_bytes{job="consentd",instance="n1"}', values: '1x41'}
+      - {series: 'consentd_memory_full{job="consentd",instance="n1"}', values: '0x20 1 0x20'}
       - {series: 'consentd_writes_refused_total{job="consentd",instance="n1",reason="NO_LEADER"}', values: '0x20 9x20'}
       - {series: 'consentd_clock_offset_seconds{job="consentd",instance="n1"}', values: '0x20 9 0x20'}
       - {series: 'consentd_callers_file_current{job="consentd",instance="n1"}', values: '1x20 0 1x20'}
@@ -254,6 +258,71 @@ tests:
     promql_expr_test:
       - eval_time: 5m
         expr: 'ALERTS{alertname="ConsentdDiskFull", alertstate="firing"}'
+        exp_samples: []
+  # The records just fit twice.
+  - interval: 30s
+    input_series:
+      - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
+      - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
+      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
+      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '500x40'}
+      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '-1x40'}
+      - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
+    promql_expr_test:
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdMemoryTooSmallForRestore", alertstate="firing"}'
+        exp_samples: []
+  # They don't, but the limit isn't near.
+  - interval: 30s
+    input_series:
+      - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
+      - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
+      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
+      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '700x40'}
+      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '-1x40'}
+      - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
+    promql_expr_test:
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdMemoryTooSmallForRestore", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdMemoryTooSmallForRestore", alertstate="firing", instance="n1", job="shop", severity="warn"}', value: 1}]
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdMemoryLow", alertstate="firing"}'
+        exp_samples: []
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdMemoryRejectsWrites", alertstate="firing"}'
+        exp_samples: []
+  # A restore holds the second copy.
+  - interval: 30s
+    input_series:
+      - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
+      - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
+      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
+      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '700x40'}
+      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '50x40'}
+      - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
+    promql_expr_test:
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdMemoryTooSmallForRestore", alertstate="firing"}'
+        exp_samples: []
+  # Only the reserve is left.
+  - interval: 30s
+    input_series:
+      - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
+      - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
+      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
+      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '800x40'}
+      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '-1x40'}
+      - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '1x40'}
+      - {series: 'consentd_warning{job="shop",instance="n1",about="memory is running low"}', values: '1x40'}
+    promql_expr_test:
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdMemoryLow", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdMemoryLow", alertstate="firing", instance="n1", job="shop", severity="warn"}', value: 1}]
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdMemoryRejectsWrites", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdMemoryRejectsWrites", alertstate="firing", job="shop", severity="page"}', value: 1}]
+      - eval_time: 18m
+        expr: 'ALERTS{alertname="ConsentdWarning", alertstate="firing"}'
         exp_samples: []
   - interval: 30s
     input_series:

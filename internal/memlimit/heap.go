@@ -83,6 +83,10 @@ func (h heapUsage) softLimit(limits []Limit) (bytes int64, cause Limit) {
 			// of the room, and none of the reserve.
 			room := limit.Bytes - Reserve(limit.Bytes) - limit.outsideHeap
 			share = min(room/2, limit.Bytes/4)
+
+			// Pages that are mapped already cost nothing. The margin is for fragmentation, which
+			// would raise the peak with every adjustment.
+			share = max(share, h.mapped/4*3)
 		}
 
 		if share = max(share, least); bytes == 0 || share < bytes {

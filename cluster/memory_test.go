@@ -1,0 +1,140 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+// limitedCluster starts three voters and a learner with 1,024 MiB of memory each, in virtual time.
+// setUsed changes the usage of a replica in MiB, and waits until all replicas know it.
+func limitedCluster(t *testing.T) (c *testCluster, setUsed func(id string, mebibytes int64)) {
+	t.Helper()
+	used := map[string]*atomic.Int64{}
+	c = newCluster(t, 3, 1, func(o *Options) {
+		own := new(atomic.Int64)
+		used[o.NodeID] = own
+		o.Memory = func() (int64, int64) { return own.Load() << 20, 1024 << 20 }
+	})
+
+	return c, func(id string, mebibytes int64) {
+		used[id].Store(mebibytes)
+		time.Sleep(2 * time.Second)
+	}
+}
+
+func wantMemoryFull(t *testing.T, n *Node, w consent.Write, text string) {
+	t.Helper()
+	_, err := n.Write(t.Context(), w)
+	isRejected := errors.Is(err, consent.ErrStorageFull) &&
+		!errors.Is(err, consent.ErrOutcomeUnknown)
+	if !isRejected || !strings.Contains(err.Error(), text) {
+		t.Errorf("a write at %s: %v, want a rejection with %q", n.ID(), err, text)
+	}
+}
+
+func wantMemoryWarnings(t *testing.T, n *Node, beginnings ...string) {
+	t.Helper()
+	status, err := n.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !slices.EqualFunc(status.GetWarnings(), beginnings, strings.HasPrefix) {
+		t.Errorf("the warnings are %q, want %q", status.GetWarnings(), beginnings)
+	}
+}
+
+func TestFullLearnerStopsData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, setUsed := limitedCluster(t)
+		mustWrite(t, c.node("n1"), grant(t, "anna"))
+		const low = "l1: memory is running low"
+		setUsed("l1", 800)
+		wantMemoryWarnings(t, c.node("n1"), low)
+		mustWrite(t, c.node("n1"), grant(t, "ben"))
+
+		setUsed("l1", 900)
+		const full = "the memory of replica l1 is nearly full"
+		for _, id := range c.ids {
+			wantMemoryFull(t, c.node(id), grant(t, "carl"), full)
+			mustWrite(t, c.node(id), withdrawal(t, "anna"))
+			if got := c.node(id).Stats().MemoryFull; got != (id == c.leader()) {
+				t.Errorf("%s: MemoryFull is %t", id, got)
+			}
+		}
+		wantMemoryWarnings(t, c.node("n1"), low, "l1: the records (4 MiB) no longer fit",
+			c.leader()+": "+full)
+
+		policy := &store.PolicyCommand{
+			Tenant: "shop", RequestID: newRequestID(t),
+			Document: []byte("purposes:\n  ads: {bases: [consent]}\n"),
+		}
+		if _, err := c.node("n1").commit(t.Context(), store.Command{Policy: policy}); err != nil {
+			t.Errorf("a policy: %v", err)
+		}
+
+		setUsed("l1", 100)
+		mustWrite(t, c.node("n1"), grant(t, "carl"))
+		wantMemoryWarnings(t, c.node("n1"))
+	})
+}
+
+// TestNewLeaderKnowsARestartingMember stops a full learner, and then the leader.
+func TestNewLeaderKnowsARestartingMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, setUsed := limitedCluster(t)
+		setUsed("l1", 900)
+		c.stop("l1")
+		old := c.leader()
+		c.stop(old)
+
+		leader := c.node(c.otherLeader(old))
+		wantMemoryFull(t, leader, grant(t, "anna"), "replica l1")
+
+		if err := leader.RemoveMember(t.Context(), "l1"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * memoryInterval)
+		mustWrite(t, leader, grant(t, "anna"))
+	})
+}
+
+// TestBulkWritesTakeTurnsNearTheLimit sends batches whose charges exceed the room, through a
+// follower. Each has to wait, and none may fail.
+func TestBulkWritesTakeTurnsNearTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, setUsed := limitedCluster(t)
+		mustWrite(t, c.node("n1"), grant(t, "anna"))
+		setUsed("l1", 831)
+		leader, follower := c.node(c.leader()), c.node(c.followers()[0])
+		before := leader.Stats()
+
+		const batches = 6
+		var writing sync.WaitGroup
+		for batch := range batches {
+			w := grant(t, "anna")
+			for i := range 100 {
+				w.Events = append(w.Events, grant(t, fmt.Sprint(batch, "-", i)).Events...)
+			}
+			writing.Go(func() {
+				if _, err := follower.Write(t.Context(), w); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		writing.Wait()
+
+		if entries := leader.Stats().Entries - before.Entries; entries < batches {
+			t.Errorf("%d batches shared %d entries", batches, entries)
+		}
+	})
+}

@@ -1,0 +1,291 @@
+package memlimit
+
+import (
+	"fmt"
+	"maps"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"testing"
+	"testing/fstest"
+
+	"pgregory.net/rapid"
+)
+
+const mib = 1 << 20
+
+// process is a process with 100 MiB of anonymous resident memory, 300 MiB of data mappings and
+// 2,000 MiB of address space.
+const process = "Name:\tconsentd\nVmSize:\t 2048000 kB\nVmRSS:\t  143360 kB\n" +
+	"RssFile:\t   40960 kB\nVmData:\t  307200 kB\nThreads:\t9\n"
+
+type texts = map[string]string
+
+func rootWith(files ...texts) fstest.MapFS {
+	all := texts{"proc/self/status": process}
+	for _, more := range files {
+		maps.Copy(all, more)
+	}
+
+	root := fstest.MapFS{}
+	for name, text := range all {
+		root[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	return root
+}
+
+func bytesLine(mebibytes int64) string { return fmt.Sprintln(mebibytes * mib) }
+
+func memberOf(groups string) texts { return texts{"proc/self/cgroup": groups} }
+
+// groupV2 returns a group that has 600 MiB of reclaimable memory beside its usage.
+func groupV2(dir, limit string, usage int64) texts {
+	dir = "sys/fs/cgroup" + dir
+	return texts{
+		dir + "/memory.max":     limit,
+		dir + "/memory.high":    "max\n",
+		dir + "/memory.current": bytesLine(usage + 600),
+		dir + "/memory.stat": "file " + bytesLine(520) + "shmem " + bytesLine(20) +
+			"active_file " + bytesLine(200) + "inactive_file " + bytesLine(300) +
+			"slab_reclaimable " + bytesLine(100),
+	}
+}
+
+const unlimitedV1 = "9223372036854771712\n"
+
+// groupV1 returns a group whose usage includes 20 MiB of tmpfs, and excludes its page cache.
+func groupV1(dir, limit, inherited string, usage int64) texts {
+	dir = "sys/fs/cgroup/memory" + dir
+	return texts{
+		dir + "/memory.limit_in_bytes": limit,
+		dir + "/memory.stat": "hierarchical_memory_limit " + inherited + "total_cache " +
+			bytesLine(520) + "total_rss " + bytesLine(usage-20) + "total_shmem " + bytesLine(20),
+	}
+}
+
+func rlimits(data, addressSpace string) texts {
+	const line = "%-25s %-20s %-20s %-10s\n"
+	return texts{"proc/self/limits": fmt.Sprintf(line+line+line,
+		"Max data size", data, "unlimited", "bytes",
+		"Max stack size", "8388608", "unlimited", "bytes",
+		"Max address space", addressSpace, "unlimited", "bytes")}
+}
+
+func machine(available int64) texts {
+	return texts{"proc/meminfo": fmt.Sprintf(
+		"MemTotal: 16777216 kB\nMemFree: 1024 kB\nMemAvailable: %d kB\n", available<<10)}
+}
+
+func TestTightest(t *testing.T) {
+	type figures struct {
+		source      Source
+		used, limit int64 // in MiB
+	}
+	gibibyte := bytesLine(1024)
+	tests := []struct {
+		name  string
+		files []texts
+		want  figures
+	}{
+		{"nothing is known", nil, figures{}},
+		{"the machine", []texts{machine(900)}, figures{Machine, 100, 1000}},
+		{
+			"a machine without MemAvailable",
+			[]texts{{"proc/meminfo": "MemTotal: 1048576 kB\n"}},
+			figures{Machine, 100, 1024},
+		},
+		{
+			"a container",
+			[]texts{memberOf("0::/\n"), groupV2("", gibibyte, 150), machine(9000)},
+			figures{Cgroup, 150, 1024},
+		},
+		{
+			"a container on a full machine",
+			[]texts{memberOf("0::/\n"), groupV2("", gibibyte, 150), machine(50)},
+			figures{Machine, 100, 150},
+		},
+		{
+			"a group without a limit",
+			[]texts{memberOf("0::/\n"), groupV2("", "max\n", 150), machine(9000)},
+			figures{Machine, 100, 9100},
+		},
+		{
+			"a group without counters",
+			[]texts{memberOf("0::/\n"), {"sys/fs/cgroup/memory.max": gibibyte}},
+			figures{Cgroup, 100, 1024},
+		},
+		{
+			"memory.high",
+			[]texts{
+				memberOf("0::/a\n"), groupV2("/a", gibibyte, 150),
+				{"sys/fs/cgroup/a/memory.high": bytesLine(512)},
+			},
+			figures{Cgroup, 150, 512},
+		},
+		{
+			"a parent that neighbors have filled",
+			[]texts{
+				memberOf("0::/a/b\n"), groupV2("/a/b", gibibyte, 150),
+				groupV2("/a", bytesLine(8000), 7800),
+			},
+			figures{Cgroup, 100, 300},
+		},
+		{
+			"version 1 beside version 2",
+			[]texts{
+				memberOf("5:cpu:/x\n4:blkio,memory:/a\n0::/\n"),
+				groupV1("/a", gibibyte, gibibyte, 150), groupV1("", unlimitedV1, unlimitedV1, 5000),
+			},
+			figures{Cgroup, 150, 1024},
+		},
+		{
+			"version 1 without a limit",
+			[]texts{memberOf("4:memory:/\n"), groupV1("", unlimitedV1, unlimitedV1, 150)},
+			figures{},
+		},
+		{
+			"version 1 in a container, with the limit on an invisible parent",
+			[]texts{memberOf("4:memory:/ecs/task/app\n"), groupV1("", unlimitedV1, gibibyte, 150)},
+			figures{Cgroup, 150, 1024},
+		},
+		{"no resource limits", []texts{rlimits("unlimited", "unlimited")}, figures{}},
+		{
+			"RLIMIT_DATA has less headroom than a lower limit",
+			[]texts{
+				rlimits("536870912", "unlimited"),
+				memberOf("0::/\n"), groupV2("", bytesLine(400), 150),
+			},
+			figures{DataSize, 300, 512},
+		},
+		{
+			"RLIMIT_AS",
+			[]texts{rlimits("536870912", "2147483648")},
+			figures{AddressSpace, 2000, 2048},
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			limit := tightest(readLimits(rootWith(tt.files...), heapUsage{}))
+			if got := (figures{limit.Source, limit.Used / mib, limit.Bytes / mib}); got != tt.want {
+				t.Errorf("got %+v, want %+v", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestGarbageIsNoUsage(t *testing.T) {
+	root := rootWith(memberOf("0::/\n"), groupV2("", bytesLine(1024), 500))
+	heap := heapUsage{mapped: 400 * mib, retained: 300 * mib, needed: 50 * mib}
+	if got := tightest(readLimits(root, heap)).Used / mib; got != 250 {
+		t.Errorf("%d MiB are used, want 250", got)
+	}
+}
+
+var allocated []byte
+
+// TestReadHeap allocates in the real heap: only what survives a collection is needed.
+func TestReadHeap(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	runtime.GC()
+	before := readHeap().needed
+	isNeeded := func() bool { return readHeap().needed-before > 32*mib }
+
+	allocated = make([]byte, 64*mib)
+	runtime.GC()
+	if !isNeeded() {
+		t.Error("a live object isn't needed")
+	}
+
+	allocated = nil
+	runtime.GC()
+	if isNeeded() {
+		t.Error("free memory is needed")
+	}
+
+	allocated = make([]byte, 64*mib)
+	allocated = nil
+	if isNeeded() {
+		t.Error("garbage is needed")
+	}
+}
+
+func TestSoftLimit(t *testing.T) {
+	small := heapUsage{mapped: 40 * mib, retained: 40 * mib, needed: 20 * mib}
+	container := func(usage int64) []texts {
+		return []texts{memberOf("0::/\n"), groupV2("", bytesLine(1000), usage)}
+	}
+	dataLimit := func(limit int64) []texts {
+		return []texts{rlimits(fmt.Sprint(limit*mib), "unlimited")}
+	}
+	tests := []struct {
+		name  string
+		files []texts
+		heap  heapUsage
+		want  int64 // in MiB
+	}{
+		{"the machine sets none", []texts{machine(10)}, small, 0},
+		{"nine tenths of a cgroup", container(540), small, 400},
+		{"room for garbage in a full cgroup", container(990), small, 36},
+		{"a quarter of RLIMIT_DATA", dataLimit(4000), small, 1000},
+		{"half of the room above the reserve", dataLimit(512), small, 62},
+		{
+			"most of what is mapped already", dataLimit(400),
+			heapUsage{mapped: 200 * mib, retained: 40 * mib, needed: 20 * mib}, 150,
+		},
+		{"the lowest of two", append(container(540), dataLimit(512)...), small, 62},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			got, _ := tt.heap.softLimit(readLimits(rootWith(tt.files...), tt.heap))
+			if got/mib != tt.want {
+				t.Errorf("%d MiB, want %d", got/mib, tt.want)
+			}
+		})
+	}
+}
+
+func TestFiguresRoundTrip(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		names := rapid.StringMatching(`[A-Za-z_()]{1,20}`)
+		want := rapid.MapOf(names, rapid.Int64Range(0, 1<<40)).Draw(t, "kibibytes")
+
+		var text string
+		for _, name := range slices.Sorted(maps.Keys(want)) {
+			if rapid.Bool().Draw(t, "has a unit") {
+				text += fmt.Sprintf("%s:\t%8d kB\n", name, want[name])
+			} else {
+				text += fmt.Sprintf("%s %d\n", name, want[name]<<10)
+			}
+			want[name] <<= 10
+		}
+
+		if got := readFigures(rootWith(texts{"file": text}), "file"); !maps.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+// FuzzReadLimits checks that no content of the files gives an impossible limit.
+func FuzzReadLimits(f *testing.F) {
+	f.Add("0::/a\n", "1000\n", "active_file 2000\n", "Max data size 5 5 bytes\n")
+	f.Add("4:memory:/../a\n", unlimitedV1, "total_rss -1\nVmRSS: 9223372036854775807 kB", "")
+	f.Add("0::\n:", "much", "MemAvailable: 0 kB\nRssFile: 9 kB", "Max address space")
+	f.Fuzz(func(t *testing.T, groups, number, figures, limits string) {
+		files := texts{
+			"proc/self/cgroup": groups, "proc/self/limits": limits,
+			"proc/self/status": figures, "proc/meminfo": figures,
+		}
+		for _, dir := range []string{"", "a/", "memory/", "memory/a/"} {
+			for _, name := range []string{"max", "high", "current", "limit_in_bytes"} {
+				files["sys/fs/cgroup/"+dir+"memory."+name] = number
+			}
+			files["sys/fs/cgroup/"+dir+"memory.stat"] = figures
+		}
+
+		for _, limit := range readLimits(rootWith(files), heapUsage{retained: mib}) {
+			if limit.Bytes <= 0 || limit.Used < 0 || limit.outsideHeap < 0 {
+				t.Errorf("impossible limit: %+v", limit)
+			}
+		}
+	})
+}
