@@ -33,6 +33,7 @@ type memoryWatch struct {
 
 	// The following fields are for metrics.
 	isRejecting atomic.Bool  // this replica leads, and rejects writes that add data
+	noRestore   atomic.Bool  // this replica's records don't fit twice
 	reserve     atomic.Int64 // this replica's reserve in bytes; 0 without a known limit
 
 	forecast memgate.Forecast // only check uses it
@@ -85,6 +86,7 @@ func (w *memoryWatch) check(context.Context) {
 	if _, isRestoring := n.store.RestoreProgress(); !isRestoring {
 		w.forecast.Update(own, records.Bytes)
 	}
+	w.noRestore.Store(w.forecast.NoRestore != "")
 	w.show(slog.LevelWarn, topicNoRestore, w.forecast.NoRestore)
 	w.show(slog.LevelWarn, topicMemoryLow, w.forecast.Low)
 
@@ -98,6 +100,13 @@ func (w *memoryWatch) check(context.Context) {
 	w.isRejecting.Store(full != "")
 	w.show(slog.LevelError, topicMemoryFull, full)
 	w.show(slog.LevelError, topicMemoryExhausted, exhausted)
+}
+
+// fillStats sets the figures of the last check.
+func (w *memoryWatch) fillStats(stats *Stats) {
+	stats.MemoryFull = w.isRejecting.Load()
+	stats.MemoryTooSmallForRestore = w.noRestore.Load()
+	stats.MemoryReserveBytes = w.reserve.Load()
 }
 
 // show keeps a warning in the cluster's status current, and logs its start and its end. An empty

@@ -73,6 +73,10 @@ func TestFullLearnerStopsData(t *testing.T) {
 		}
 		wantMemoryWarnings(t, c.node("n1"), low, "l1: the records (4 MiB) no longer fit",
 			c.leader()+": "+full)
+		stats := c.node("l1").Stats()
+		if !stats.MemoryTooSmallForRestore || stats.MemoryReserveBytes != 192<<20 {
+			t.Errorf("the figures of the learner: %+v", stats)
+		}
 
 		policy := &store.PolicyCommand{
 			Tenant: "shop", RequestID: newRequestID(t),

@@ -52,6 +52,8 @@ type Stats struct {
 	// MemoryFull means that this replica leads, and accepts at most blocking events, because the
 	// memory of a member is nearly full.
 	MemoryFull bool
+	// MemoryTooSmallForRestore means that this replica's records don't fit into its memory twice.
+	MemoryTooSmallForRestore bool
 	// MemoryReserveBytes is the part of this replica's memory limit that is kept free of new data.
 	// It is 0 if Options.Memory knows no limit.
 	MemoryReserveBytes int64
@@ -98,8 +100,7 @@ func (n *Node) Stats() Stats {
 	n.writePath.fillStats(&stats)
 	n.fillDiskStats(&stats)
 	n.fillMemberStats(&stats)
-	stats.MemoryFull = n.memory.isRejecting.Load()
-	stats.MemoryReserveBytes = n.memory.reserve.Load()
+	n.memory.fillStats(&stats)
 
 	n.warnings.Range(func(topic, _ any) bool {
 		stats.Warnings = append(stats.Warnings, fmt.Sprint(topic))

@@ -159,15 +159,12 @@ groups:
             Enlarge the disk, or delete files of other programs. With less than 256 MiB on its disk or on those of most voters,
             a leader accepts only withdrawals and other blocking events; with less than 64 MiB on its own, nothing.
 
-      # During a restore, the usage includes the second copy.
       - alert: ConsentdMemoryTooSmallForRestore
-        expr: >-
-          consentd_memory_limit_bytes - consentd_memory_used_bytes - consentd_records_bytes < consentd_memory_reserve_bytes
-          unless consentd_restore_percent >= 0
+        expr: consentd_memory_too_small_for_restore == 1
         for: 15m
         labels: {severity: warn}
         annotations:
-          summary: "{{ $labels.instance }}: the records no longer fit into memory twice, so a restore would be rejected"
+          summary: "{{ $labels.instance }}: the records no longer fit into memory twice, so a restore may be rejected"
           runbook: >-
             Raise the memory limit of all replicas, because all hold the same records (consentd_records_bytes). Restart one
             after the other. 'consentd cluster status' has the figures.

@@ -18,7 +18,7 @@ tests:
       - {series: 'consentd_memory_limit_bytes{job="consentd",instance="n1"}', values: '100x41'}
       - {series: 'consentd_memory_used_bytes{job="consentd",instance="n1"}', values: '1x20 99 1x20'}
       - {series: 'consentd_memory_reserve_bytes{job="consentd",instance="n1"}', values: '20x41'}
-      - {series: 'consentd_records_bytes{job="consentd",instance="n1"}', values: '1x41'}
+      - {series: 'consentd_memory_too_small_for_restore{job="consentd",instance="n1"}', values: '0x20 1 0x20'}
       - {series: 'consentd_memory_full{job="consentd",instance="n1"}', values: '0x20 1 0x20'}
       - {series: 'consentd_writes_refused_total{job="consentd",instance="n1",reason="NO_LEADER"}', values: '0x20 9x20'}
       - {series: 'consentd_clock_offset_seconds{job="consentd",instance="n1"}', values: '0x20 9 0x20'}
@@ -264,9 +264,8 @@ tests:
     input_series:
       - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
       - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
-      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
       - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '500x40'}
-      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '-1x40'}
+      - {series: 'consentd_memory_too_small_for_restore{job="shop",instance="n1"}', values: '0x40'}
       - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
     promql_expr_test:
       - eval_time: 18m
@@ -277,9 +276,8 @@ tests:
     input_series:
       - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
       - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
-      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
       - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '700x40'}
-      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '-1x40'}
+      - {series: 'consentd_memory_too_small_for_restore{job="shop",instance="n1"}', values: '1x40'}
       - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
     promql_expr_test:
       - eval_time: 18m
@@ -291,27 +289,13 @@ tests:
       - eval_time: 18m
         expr: 'ALERTS{alertname="ConsentdMemoryRejectsWrites", alertstate="firing"}'
         exp_samples: []
-  # A restore holds the second copy.
-  - interval: 30s
-    input_series:
-      - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
-      - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
-      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
-      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '700x40'}
-      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '50x40'}
-      - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
-    promql_expr_test:
-      - eval_time: 18m
-        expr: 'ALERTS{alertname="ConsentdMemoryTooSmallForRestore", alertstate="firing"}'
-        exp_samples: []
   # Only the reserve is left.
   - interval: 30s
     input_series:
       - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
       - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
-      - {series: 'consentd_records_bytes{job="shop",instance="n1"}', values: '300x40'}
       - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '800x40'}
-      - {series: 'consentd_restore_percent{job="shop",instance="n1"}', values: '-1x40'}
+      - {series: 'consentd_memory_too_small_for_restore{job="shop",instance="n1"}', values: '1x40'}
       - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '1x40'}
       - {series: 'consentd_warning{job="shop",instance="n1",about="memory is running low"}', values: '1x40'}
     promql_expr_test:

@@ -259,10 +259,10 @@ func TestForecast(t *testing.T) {
 		used, records  int64 // in MiB
 		noRestore, low bool
 	}{
-		{500, 332, false, false},
-		{501, 332, true, false},
-		{477, 332, true, false},
-		{476, 332, false, false},
+		{404, 332, false, false},
+		{405, 332, true, false},
+		{381, 332, true, false},
+		{380, 332, false, false},
 		{736, 4, false, false},
 		{737, 4, false, true},
 		{713, 400, true, true},

@@ -10,6 +10,14 @@ import (
 // ends. Without it, the noise of the measurements would fill the log.
 const clearShare = 8
 
+// restoreHeadroom returns the headroom that the restore of a backup of some records needs: the
+// records again, working memory, and half of the reserve. It follows the check of a restore, for a
+// typical backup whose stream is four times its records.
+func restoreHeadroom(recordBytes, reserve int64) int64 {
+	working := min(16<<20+8*recordBytes, 192<<20)
+	return recordBytes + working + reserve/2
+}
+
 // Forecast warns of a replica's own memory before writes are rejected. The zero value has no
 // warning. It isn't safe for concurrent use.
 type Forecast struct {
@@ -35,10 +43,10 @@ func (f *Forecast) Update(usage Usage, recordBytes int64) {
 	inUse := fmt.Sprintf("%s of %s are in use", mebibytes(usage.Used), mebibytes(usage.Limit))
 
 	var next Forecast
-	if lacks(recordBytes+reserve, f.NoRestore) {
+	if needed := restoreHeadroom(recordBytes, reserve); lacks(needed, f.NoRestore) {
 		next.NoRestore = fmt.Sprintf("the records (%s) no longer fit into memory twice, so a "+
-			"restore would be rejected: %s, and %s are reserved. Raise the memory limit",
-			mebibytes(recordBytes), inUse, mebibytes(reserve))
+			"restore may be rejected: %s, and it needs about %s free. Raise the memory limit",
+			mebibytes(recordBytes), inUse, mebibytes(needed))
 	}
 	if lacks(reserve+reserve/2, f.Low) {
 		next.Low = fmt.Sprintf("memory is running low: %s, and above %s the cluster writes only "+
