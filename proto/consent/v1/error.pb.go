@@ -38,7 +38,7 @@ const (
 	ErrorReason_OUTCOME_UNKNOWN ErrorReason = 2
 	// Too many calls are running. RetryInfo has the delay before the next attempt.
 	ErrorReason_OVERLOADED ErrorReason = 3
-	// The disk of the leader, or those of most voters, are nearly full, or the memory of a replica is.
+	// The disk of the leader, those of most voters, or the memory of a replica are nearly full.
 	ErrorReason_STORAGE_FULL ErrorReason = 4
 	// The request id belongs to another write.
 	ErrorReason_REQUEST_ID_REUSED ErrorReason = 5
