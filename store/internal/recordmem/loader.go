@@ -13,8 +13,13 @@ type Loader struct {
 	free   region // the rest of the allocated words
 }
 
-// loaderWords is the number of words that a loader allocates at once, at least.
-const loaderWords = 4096
+const (
+	// loaderWords is the number of words that a loader allocates at once.
+	loaderWords = 4096
+	// maxSharedWords is the longest block in such an allocation. The rest behind the last block is
+	// lost. With long blocks, a start would need more memory than the replica had before.
+	maxSharedWords = loaderWords / 64
+)
 
 // NewLoader returns a loader for a memory.
 func NewLoader(m *Memory) *Loader { return &Loader{memory: m} }
@@ -32,12 +37,15 @@ func (l *Loader) Put(key Key, words []uint64) {
 // write stores key and record in a new block.
 func (l *Loader) write(key Key, words []uint64) location {
 	n := uint64(keyWords + len(words))
+	if n > maxSharedWords {
+		return l.memory.arena.write(key, words)
+	}
+
 	at, ok := l.free.take(n)
 	if !ok {
 		l.freeSpace()
-		size := max(n, loaderWords)
-		start := l.memory.arena.alloc(size)
-		l.free = region{start, start + location(size)}
+		start := l.memory.arena.alloc(loaderWords)
+		l.free = region{start, start + loaderWords}
 		at, _ = l.free.take(n)
 	}
 

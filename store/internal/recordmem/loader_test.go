@@ -114,3 +114,22 @@ func BenchmarkLoader(b *testing.B) {
 		}
 	})
 }
+
+// TestLoaderWastesNoMemory checks that a restart fits into the memory that the puts have taken.
+func TestLoaderWastesNoMemory(t *testing.T) {
+	for _, words := range []int{100, 1400, 2100} {
+		t.Run(fmt.Sprint(words), func(t *testing.T) {
+			record := make([]uint64, words)
+			keys := sortedKeys(4 * chunkWords / words)
+			loaded, byPuts := newTestMemory(t), newTestMemory(t)
+			loadSorted(loaded, keys, func(Key) []uint64 { return record })
+			for _, key := range keys {
+				byPuts.Put(key, record)
+			}
+
+			if loaded.Bytes() > byPuts.Bytes() {
+				t.Errorf("loading takes %d bytes, and puts %d", loaded.Bytes(), byPuts.Bytes())
+			}
+		})
+	}
+}
