@@ -170,7 +170,7 @@ groups:
             after the other. 'consentd cluster status' has the figures.
 
       - alert: ConsentdMemoryLow
-        expr: consentd_memory_limit_bytes - consentd_memory_used_bytes < 1.5 * consentd_memory_reserve_bytes
+        expr: consentd_memory_free_bytes < 1.5 * consentd_memory_reserve_bytes
         for: 5m
         labels: {severity: warn}
         annotations:

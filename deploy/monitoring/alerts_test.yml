@@ -16,7 +16,7 @@ tests:
       - {series: 'consentd_storage_full{job="consentd",instance="n1"}', values: '0x20 1 0x20'}
       - {series: 'process_resident_memory_bytes{job="consentd",instance="n1"}', values: '1x20 99 1x20'}
       - {series: 'consentd_memory_limit_bytes{job="consentd",instance="n1"}', values: '100x41'}
-      - {series: 'consentd_memory_used_bytes{job="consentd",instance="n1"}', values: '1x20 99 1x20'}
+      - {series: 'consentd_memory_free_bytes{job="consentd",instance="n1"}', values: '99x20 1 99x20'}
       - {series: 'consentd_memory_reserve_bytes{job="consentd",instance="n1"}', values: '20x41'}
       - {series: 'consentd_memory_too_small_for_restore{job="consentd",instance="n1"}', values: '0x20 1 0x20'}
       - {series: 'consentd_memory_full{job="consentd",instance="n1"}', values: '0x20 1 0x20'}
@@ -264,7 +264,7 @@ tests:
     input_series:
       - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
       - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
-      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '500x40'}
+      - {series: 'consentd_memory_free_bytes{job="shop",instance="n1"}', values: '500x40'}
       - {series: 'consentd_memory_too_small_for_restore{job="shop",instance="n1"}', values: '0x40'}
       - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
     promql_expr_test:
@@ -276,7 +276,7 @@ tests:
     input_series:
       - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
       - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
-      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '700x40'}
+      - {series: 'consentd_memory_free_bytes{job="shop",instance="n1"}', values: '300x40'}
       - {series: 'consentd_memory_too_small_for_restore{job="shop",instance="n1"}', values: '1x40'}
       - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '0x40'}
     promql_expr_test:
@@ -294,7 +294,7 @@ tests:
     input_series:
       - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
       - {series: 'consentd_memory_reserve_bytes{job="shop",instance="n1"}', values: '200x40'}
-      - {series: 'consentd_memory_used_bytes{job="shop",instance="n1"}', values: '800x40'}
+      - {series: 'consentd_memory_free_bytes{job="shop",instance="n1"}', values: '200x40'}
       - {series: 'consentd_memory_too_small_for_restore{job="shop",instance="n1"}', values: '1x40'}
       - {series: 'consentd_memory_full{job="shop",instance="n1"}', values: '1x40'}
       - {series: 'consentd_warning{job="shop",instance="n1",about="memory is running low"}', values: '1x40'}

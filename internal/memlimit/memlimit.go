@@ -47,6 +47,21 @@ func Reserve(limit int64) int64 { return min(64<<20+limit/8, limit/2) }
 // Tightest returns the limit with the least headroom now. root is the root of the file system.
 func Tightest(root fs.FS) Limit { return tightest(readLimits(root, readHeap())) }
 
+// Configured returns the least limit of the process's cgroups, or else the machine's memory. Unlike
+// a Limit, it doesn't depend on other processes. It is 0 if neither can be read.
+func Configured(root fs.FS) int64 {
+	groups := readCgroups(root)
+	if len(groups) == 0 {
+		return readFigures(root, "proc/meminfo")["MemTotal"]
+	}
+
+	least := groups[0].limit
+	for _, group := range groups {
+		least = min(least, group.limit)
+	}
+	return least
+}
+
 func tightest(limits []Limit) Limit {
 	if len(limits) == 0 {
 		return Limit{}

@@ -289,3 +289,16 @@ func FuzzReadLimits(f *testing.F) {
 		}
 	})
 }
+
+func TestConfiguredIgnoresOtherProcesses(t *testing.T) {
+	machine := texts{"proc/meminfo": "MemTotal: 4194304 kB\nMemAvailable: 1024 kB\n"}
+	if got := Configured(rootWith(machine)); got != 4096*mib {
+		t.Errorf("without a cgroup: %d", got)
+	}
+
+	inPod := rootWith(machine, memberOf("0::/pod/main\n"),
+		groupV2("/pod", bytesLine(1000), 900), groupV2("/pod/main", bytesLine(2000), 100))
+	if got := Configured(inPod); got != 1000*mib {
+		t.Errorf("in a cgroup with a smaller parent: %d", got)
+	}
+}

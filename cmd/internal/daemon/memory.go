@@ -72,16 +72,17 @@ func Memory() (used, limit int64) {
 	return tightest.Used, tightest.Bytes
 }
 
-// memoryMetrics returns the figures of Memory, or none if they are unknown.
+// memoryMetrics returns the memory limit and the headroom, or nothing if they are unknown.
 func memoryMetrics() []Metric {
-	used, limit := Memory()
+	root := os.DirFS("/")
+	limit := memlimit.Configured(root)
 	if limit == 0 {
 		return nil
 	}
 	return []Metric{
-		{"memory_limit_bytes", "Memory limit of the process in bytes: that of its cgroup, its " +
-			"resource limits or the machine, whichever has the least headroom.", limit},
-		{"memory_used_bytes", "Memory that counts against consentd_memory_limit_bytes in bytes, " +
-			"without reclaimable memory.", used},
+		{"memory_limit_bytes", "Memory limit of the process in bytes: that of its cgroup, or the " +
+			"machine's memory.", limit},
+		{"memory_free_bytes", "Memory that the process may still use in bytes: the least that its " +
+			"cgroups, its resource limits and the machine leave.", memlimit.Tightest(root).Headroom()},
 	}
 }

@@ -12,7 +12,7 @@ func memoryMetrics(s cluster.Stats) []daemon.Metric {
 			"the memory of a member is nearly full (1 for yes, 0 for no).", s.MemoryFull},
 		{"memory_too_small_for_restore", "Whether the records no longer fit into memory twice, " +
 			"as a restore needs (1 for yes, 0 for no).", s.MemoryTooSmallForRestore},
-		{"memory_reserve_bytes", "Part of consentd_memory_limit_bytes that is kept free of new " +
-			"data in bytes, or 0 if the limit is unknown.", s.MemoryReserveBytes},
+		{"memory_reserve_bytes", "Value of consentd_memory_free_bytes at which writes that add " +
+			"data are rejected, or 0 if the limit is unknown.", s.MemoryReserveBytes},
 	}
 }
