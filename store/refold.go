@@ -28,6 +28,8 @@ func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
 // applyRefold folds the records of a command again. It skips records that no longer need that, so a
 // repeated command does no harm, and needs no request id.
 func (txn *entryTxn) applyRefold(command *RefoldCommand) Result {
+	txn.prefetchRefold(command.Subjects)
+
 	tenants := txn.tenantsByNumber()
 	for _, key := range command.Subjects {
 		txn.refoldOlder(key, tenants)
@@ -94,7 +96,7 @@ func (st *state) trackRules(record consent.Record) {
 	}
 }
 
-// MayNeedRefold reports whether SubjectsToRefold may find subjects.
+// MayNeedRefold reports whether there may be records that older rules folded.
 func (s *Store) MayNeedRefold() bool { return s.state.Load().mayNeedRefold.Load() }
 
 // SubjectsToRefold returns up to limit subjects with records that older rules folded.

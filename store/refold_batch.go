@@ -1,0 +1,243 @@
+package store
+
+import (
+	"context"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pacer"
+)
+
+// Checks and withdrawals wait while a RefoldCommand is applied, and the time for that depends on
+// the histories, not on the number of ids. So the leader reads the size of each history beside the
+// log, and ends a command when it has enough work. That read also loads the blocks that the entry
+// needs into the leader's cache.
+
+const (
+	// maxRefoldWork limits the folds of one command, and also its merges of linked ids. The unit is
+	// the work for one short event. BenchmarkRefold shows the resulting time of an entry.
+	maxRefoldWork = 3000
+
+	// bytesPerWorkUnit makes an event with many names count as several events.
+	bytesPerWorkUnit = 128
+)
+
+// RecordsToRefold counts the records that older rules folded. It reads all records in memory, and
+// blocks no writes. If there are none, MayNeedRefold reports false from then on.
+func (s *Store) RecordsToRefold(ctx context.Context) (count int, err error) {
+	// Under the lock, no entry is between setting the flag and publishing its record.
+	s.applying.Lock()
+	st := s.state.Load()
+	st.mayNeedRefold.Store(false)
+	s.applying.Unlock()
+
+	loop := s.options.Pacer.Loop()
+	st.memory.Each(func(_ Key, words []uint64) bool {
+		loop.Pace()
+		if record := consent.Record(words); record.NeedsRefold(consent.NewestRules) {
+			st.trackRules(record)
+			count++
+		}
+		err = ctx.Err()
+		return err == nil
+	})
+
+	if err != nil {
+		st.mayNeedRefold.Store(true) // the remaining records are unknown
+	}
+	return count, err
+}
+
+// NextRefold returns a command for the next records after a key that older rules folded. The work
+// of the command is bounded, unless a single id exceeds the bound. next is the key for the next
+// call, or nil after the last record. A command may have no subjects, because one call scans a
+// limited number of records.
+func (s *Store) NextRefold(after *Key) (command *RefoldCommand, next *Key, err error) {
+	err = s.withState(func(st *state) error {
+		pinned := st.ledger.db.NewSnapshot()
+		defer pinned.Close() //nolint:errcheck // closing a snapshot never fails
+
+		batch, err := newRefoldBatch(pinned)
+		if err != nil {
+			return err
+		}
+		next, err = batch.fill(pinned, after, s.options.Pacer.Loop())
+		command = &RefoldCommand{Subjects: batch.subjects}
+		return batch.close(err)
+	})
+	return command, next, err
+}
+
+// refoldBatch collects the subjects of one RefoldCommand, and adds up their work.
+type refoldBatch struct {
+	subjects []Key
+	folds    int // the work of folding the subjects' histories
+	merges   int // the work of merging the served records that the subjects affect
+
+	// linked has the linked subjects, and the ids that they are or were linked with.
+	linked map[Key]*linkedWork
+
+	inOrder *subjectReader // reads the subjects that the scan of the records finds
+	byLink  *subjectReader // reads the ids that their links lead to
+}
+
+// linkedWork describes a linked id within a refoldBatch.
+type linkedWork struct {
+	storedLinks
+	history   int // the work of folding its history
+	isMerged  bool
+	isSubject bool
+}
+
+func newRefoldBatch(from pebble.Reader) (_ *refoldBatch, err error) {
+	b := &refoldBatch{linked: map[Key]*linkedWork{}}
+	if b.inOrder, err = newSubjectReader(from, adjacent); err != nil {
+		return nil, err
+	}
+	if b.byLink, err = newSubjectReader(from, scattered); err != nil {
+		return nil, b.inOrder.close(err)
+	}
+	return b, nil
+}
+
+// close returns err, or else an error of closing.
+func (b *refoldBatch) close(err error) error { return b.byLink.close(b.inOrder.close(err)) }
+
+// fill adds the records after a key that need a refold, until the batch is full. It returns the key
+// of the last record that it has dealt with, or nil if no record follows.
+func (b *refoldBatch) fill(from pebble.Reader, after *Key, loop pacer.Loop) (next *Key, err error) {
+	var words []uint64
+	var last Key
+	scanned := 0
+	lower, upper := firstRecordKey(after), []byte{prefixRecord + 1}
+	err = scan(from, lower, upper, func(position, value []byte) (err error) {
+		loop.Pace()
+		if words, err = decodeRecordValue(words, position, value); err != nil {
+			return err
+		}
+
+		// A served record has the rules of the id's own record.
+		key, served := decodeKey(position[1:]), consent.Record(words)
+		hasRoom := scanned < maxRecordsScanned
+		if hasRoom && served.NeedsRefold(consent.NewestRules) {
+			if hasRoom, err = b.add(key, served.HasLinks()); err != nil {
+				return err
+			}
+		}
+		if !hasRoom {
+			next = &last
+			return errStop
+		}
+
+		last = key
+		scanned++
+		return nil
+	})
+	return next, err
+}
+
+// add adds a subject, and reports whether the batch had room for it.
+func (b *refoldBatch) add(key Key, hasLinks bool) (hasRoom bool, err error) {
+	if !hasLinks {
+		work, err := b.inOrder.historyWork(key)
+		return err == nil && b.take(key, work, 0), err
+	}
+
+	id, err := b.describe(key, b.inOrder)
+	if err != nil {
+		return false, err
+	}
+	if hasRoom, err := b.addLinked(key, id); !hasRoom {
+		return false, err
+	}
+
+	// Each refold of an id merges its whole group again, so a group is best refolded together.
+	for _, l := range id.others {
+		other := b.linked[l.Key]
+		if other == nil || !other.own.NeedsRefold(consent.NewestRules) {
+			continue
+		}
+		if _, err := b.addLinked(l.Key, other); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// addLinked is add for one linked id.
+func (b *refoldBatch) addLinked(key Key, id *linkedWork) (hasRoom bool, err error) {
+	if id.isSubject {
+		return true, nil
+	}
+
+	affected := []*linkedWork{id}
+	for _, l := range id.others {
+		other, err := b.describe(l.Key, b.byLink)
+		if err != nil {
+			return false, err
+		}
+		affected = append(affected, other)
+	}
+
+	// An entry merges each served record once. A merge may read the history for each link.
+	merges := 0
+	for _, other := range affected {
+		if !other.isMerged {
+			merges += len(other.others) * other.history
+		}
+	}
+	if !b.take(key, id.history, merges) {
+		return false, nil
+	}
+
+	id.isSubject = true
+	for _, other := range affected {
+		other.isMerged = true
+	}
+	return true, nil
+}
+
+// take adds a subject if its work fits, and reports whether it did. The first subject always fits.
+func (b *refoldBatch) take(key Key, folds, merges int) bool {
+	exceedsFolds := b.folds+folds > maxRefoldWork
+	exceedsMerges := merges > 0 && b.merges+merges > maxRefoldWork
+	if len(b.subjects) > 0 && (exceedsFolds || exceedsMerges) {
+		return false
+	}
+
+	b.subjects = append(b.subjects, key)
+	b.folds += folds
+	b.merges += merges
+	return true
+}
+
+// describe returns the description of a linked id, which it reads at the first call.
+func (b *refoldBatch) describe(key Key, from *subjectReader) (id *linkedWork, err error) {
+	if id = b.linked[key]; id != nil {
+		return id, nil
+	}
+
+	id = &linkedWork{}
+	if id.storedLinks, err = from.links(key); err != nil {
+		return nil, err
+	}
+	if id.history, err = from.historyWork(key); err != nil {
+		return nil, err
+	}
+	b.linked[key] = id
+	return id, nil
+}
+
+// historyWork returns the work of folding a subject's history. It stops counting above
+// maxRefoldWork.
+func (r *subjectReader) historyWork(subject Key) (work int, err error) {
+	work = 1 // the record
+	err = r.events(subject, func(_, value []byte) error {
+		work += 1 + len(value)/bytesPerWorkUnit
+		if work > maxRefoldWork {
+			return errStop
+		}
+		return nil
+	})
+	return work, err
+}

@@ -1,0 +1,197 @@
+package store
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// writeOld records events by the rules of the last release.
+func (f *feeder) writeOld(events []KeyedEvent) {
+	f.tb.Helper()
+	for batch := range slices.Chunk(events, 1000) {
+		f.mustApply(Command{Rules: consent.OldestRules, Write: &WriteCommand{
+			Tenant: testTenant, RequestID: f.id(), Events: batch,
+		}})
+	}
+}
+
+// grantsOf returns some consents for each of the ids from first up to end.
+func grantsOf(first, end uint64, each int) (events []KeyedEvent) {
+	for id := first; id < end; id++ {
+		for i := range each {
+			at := firstStamp - hour + consent.Time(i)
+			events = append(events, KeyedEvent{nthKey(id), granted(at, benchPermissions[i%4])})
+		}
+	}
+	return events
+}
+
+// linksOfGroups returns the events that link the ids from first up to end in groups of a size.
+func linksOfGroups(first, end, size uint64) (events []KeyedEvent) {
+	for ; first < end; first += size {
+		var group []Key
+		for id := first; id < first+size; id++ {
+			group = append(group, nthKey(id))
+		}
+
+		link := consent.Event{Kind: consent.Linked, Linked: sortedKeys(group)}
+		for _, key := range group {
+			events = append(events, KeyedEvent{key, link})
+		}
+	}
+	return events
+}
+
+// refoldInBatches refolds all records as a leader does, and returns the subjects of each command.
+func (f *feeder) refoldInBatches() (batches [][]Key) {
+	f.tb.Helper()
+	var after *Key
+	for more := true; more; more = after != nil {
+		command, next, err := f.store.NextRefold(after)
+		if err != nil {
+			f.tb.Fatal(err)
+		}
+		after = next
+
+		if len(command.Subjects) > 0 {
+			f.mustApply(Command{Refold: command})
+			batches = append(batches, command.Subjects)
+		}
+	}
+	return batches
+}
+
+func TestRefoldBatchesAreBoundedByWork(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name         string
+		ids          uint64
+		events       int    // of each id
+		group        uint64 // the size of the groups; 0 for no links
+		wantCommands int
+	}{
+		{name: "short histories", ids: 2000, events: 1, wantCommands: 2},
+		{name: "long histories", ids: 8, events: maxRefoldWork / 3, wantCommands: 4},
+		{name: "histories beyond the bound", ids: 2, events: maxRefoldWork + 1, wantCommands: 2},
+		{name: "pairs", ids: 400, events: 1, group: 2, wantCommands: 1},
+		{name: "large groups", ids: 90, events: 1, group: 30, wantCommands: 3},
+		{name: "a pair of long histories", ids: 2, events: 2000, group: 2, wantCommands: 2},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			f := newFeeder(t, openStore(t, Options{}))
+			f.writeOld(grantsOf(0, tt.ids, tt.events))
+			if tt.group > 0 {
+				f.writeOld(linksOfGroups(0, tt.ids, tt.group))
+			}
+			wantToRefold(t, f.store, int(tt.ids))
+
+			batches := f.refoldInBatches()
+			if len(batches) != tt.wantCommands {
+				t.Errorf("%d commands, want %d", len(batches), tt.wantCommands)
+			}
+			if named := len(slices.Concat(batches...)); named != int(tt.ids) {
+				t.Errorf("the commands name %d ids, want each of %d once", named, tt.ids)
+			}
+			wantToRefold(t, f.store, 0)
+		})
+	}
+}
+
+func wantToRefold(t *testing.T, s *Store, want int) {
+	t.Helper()
+	got, err := s.RecordsToRefold(t.Context())
+	if err != nil || got != want || s.MayNeedRefold() != (want > 0) {
+		t.Fatalf("%d records to refold, MayNeedRefold %t, error %v; want %d",
+			got, s.MayNeedRefold(), err, want)
+	}
+}
+
+// TestRefoldResumes begins again at the first record, as the next leader does.
+func TestRefoldResumes(t *testing.T) {
+	t.Parallel()
+	const ids = 2000
+	f := newFeeder(t, openStore(t, Options{}))
+	f.writeOld(slices.Concat(grantsOf(0, ids, 1), linksOfGroups(0, ids/2, 2)))
+
+	first, _, err := f.store.NextRefold(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.mustApply(Command{Refold: first})
+	left := ids - len(first.Subjects)
+	wantToRefold(t, f.store, left)
+
+	if named := len(slices.Concat(f.refoldInBatches()...)); left == 0 || named != left {
+		t.Errorf("the second pass names %d ids, and %d were left", named, left)
+	}
+}
+
+// TestPrefetchChangesNothing refolds in an entry whose earlier commands have changed the same ids.
+// Some ids have hashes of erased evidence.
+func TestPrefetchChangesNothing(t *testing.T) {
+	t.Parallel()
+	const ids = 12
+	f := newFeeder(t, openStore(t, Options{}))
+	f.writeOld(slices.Concat(grantsOf(0, ids, 3), linksOfGroups(0, ids/2, 2)))
+	for _, id := range []uint64{0, ids - 1} {
+		f.writeOld([]KeyedEvent{{nthKey(id), event(consent.Erased, 0)}})
+		f.writeOld(grantsOf(id, id+1, 3))
+	}
+
+	refold, _, err := f.store.NextRefold(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var commands []Command
+	for _, id := range []uint64{2, ids - 2} {
+		withdrawal := f.command(nthKey(id), event(consent.Withdrawn, 0))
+		withdrawal.Rules = consent.OldestRules
+		commands = append(commands, withdrawal)
+	}
+	f.apply(append(commands, Command{Refold: refold})...)
+
+	wantToRefold(t, f.store, 0)
+	if !f.replaysAlike() {
+		t.Error("another state than without prefetching")
+	}
+}
+
+// BenchmarkRefold refolds ids of which a third are linked in pairs. The baseline reads each history
+// when it needs it, in commands of 64 ids.
+func BenchmarkRefold(b *testing.B) {
+	const ids = 12_000
+	oldStore := func(o Options) *feeder {
+		f := newFeeder(b, openStore(b, o))
+		f.writeOld(slices.Concat(grantsOf(0, ids, 2), linksOfGroups(0, ids/3, 2)))
+		if err := f.store.state.Load().ledger.compact(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+		return f
+	}
+
+	var baseline, batched time.Duration
+	commands := 0
+	for b.Loop() {
+		f := oldStore(Options{minSummarized: unlimited})
+		began := time.Now()
+		subjects, _, err := f.store.SubjectsToRefold(nil, ids)
+		if err != nil {
+			b.Fatal(err)
+		}
+		for chunk := range slices.Chunk(subjects, 64) {
+			f.mustApply(Command{Refold: &RefoldCommand{Subjects: chunk}})
+		}
+		baseline += time.Since(began)
+
+		f = oldStore(Options{})
+		began = time.Now()
+		commands += len(f.refoldInBatches())
+		batched += time.Since(began)
+	}
+	b.ReportMetric(float64(batched)/float64(baseline), "x-baseline")
+	b.ReportMetric(batched.Seconds()*1000/float64(commands), "ms/command")
+}

@@ -1,0 +1,59 @@
+package store_test
+
+import (
+	"flag"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/randomlog"
+	"github.com/consentd/consentd/store"
+)
+
+var refoldedLogs = flag.Uint64("refolded-logs", 4, "number of random logs that are refolded")
+
+// TestRefoldOrderChangesNoFact refolds random states of the last release twice: in a leader's
+// batches, which have linked ids together, and one id at a time.
+func TestRefoldOrderChangesNoFact(t *testing.T) {
+	t.Parallel()
+	const ids = 16
+	for seed := range *refoldedLogs {
+		batched, single := oldRandomState(t, seed, ids), oldRandomState(t, seed, ids)
+
+		command, next, err := batched.Store.NextRefold(nil)
+		if err != nil || next != nil || len(command.Subjects) == 0 {
+			t.Fatalf("seed %d: the command %v is followed by %v: %v", seed, command, next, err)
+		}
+		batched.Apply(store.Command{Refold: command})
+		for id := range ids {
+			subjects := []store.Key{randomlog.Key(id)}
+			single.Apply(store.Command{Refold: &store.RefoldCommand{Subjects: subjects}})
+		}
+
+		for id := range ids {
+			got := batched.Store.Record(randomlog.Key(id), new(store.Buffer))
+			want := single.Store.Record(randomlog.Key(id), new(store.Buffer))
+			if got.NeedsRefold(consent.NewestRules) || !got.EqualExceptRevision(want) {
+				t.Errorf("seed %d, id %d: the record is\n%x, want\n%x", seed, id, got, want)
+			}
+		}
+	}
+}
+
+// oldRandomState returns a log that the last release has written, and that goes on by today's rules.
+func oldRandomState(t *testing.T, seed uint64, ids int) *randomlog.Log {
+	t.Helper()
+	s, err := randomlog.Open(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := s.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+
+	log := randomlog.New(s, seed, consent.OldestRules, ids)
+	log.Run(100)
+	log.Rules = consent.NewestRules
+	return log
+}

@@ -1,0 +1,156 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+)
+
+// prefetchRefold reads the short histories that the refold of some subjects needs, in key order.
+// The folds and merges would open several iterators for each id, which takes longer than their
+// own work. The result of the entry is the same without prefetching.
+func (txn *entryTxn) prefetchRefold(subjects []Key) {
+	// Without the cache, a transaction reads every history from the ledger when it needs it.
+	if !txn.recent.mayFill {
+		return
+	}
+
+	var linked, unlinked []Key
+	for _, key := range sortedKeys(slices.Clone(subjects)) {
+		switch served := consent.Record(txn.state.memory.Get(key, &txn.recordBuf)); {
+		case !served.NeedsRefold(txn.rules):
+			// The command skips the subject.
+		case served.HasLinks():
+			linked = append(linked, key)
+		default:
+			unlinked = append(unlinked, key)
+		}
+	}
+
+	txn.fail(txn.cacheGroups(linked))
+	txn.fail(txn.loadAdjacent(unlinked))
+}
+
+// sortedKeys sorts keys in place, and removes duplicates.
+func sortedKeys(keys []Key) []Key {
+	slices.SortFunc(keys, compareKeys)
+	return slices.Compact(keys)
+}
+
+// loadAdjacent is loadAhead for sorted subjects that are mostly neighbors in the ledger.
+func (txn *entryTxn) loadAdjacent(subjects []Key) (err error) {
+	reader, err := newSubjectReader(txn.reader, adjacent)
+	if err != nil {
+		return err
+	}
+	defer func() { err = reader.close(err) }()
+
+	for _, key := range subjects {
+		// An earlier command of the entry may have loaded the history.
+		subject := txn.subject(key)
+		if subject.loaded {
+			continue
+		}
+
+		events, isShort, err := reader.shortHistory(key, txn.minSummarized)
+		if err != nil {
+			return err
+		}
+		if isShort {
+			subject.history = withChanges(events, subject.changes)
+			subject.run.read = len(events)
+			subject.loaded = true
+		}
+	}
+
+	txn.findEvidence(subjects)
+	return nil
+}
+
+// cacheGroups caches the short histories of some sorted subjects, and of the ids that they are or
+// were linked with. The merge of a served record reads each of these histories many times.
+func (txn *entryTxn) cacheGroups(subjects []Key) (err error) {
+	reader, err := newSubjectReader(txn.reader, scattered)
+	if err != nil {
+		return err
+	}
+	defer func() { err = reader.close(err) }()
+
+	links, err := reader.linksOfGroups(subjects)
+	if err != nil {
+		return err
+	}
+	ids := slices.SortedFunc(maps.Keys(links), compareKeys)
+	hasEvidence, err := subjectsWithEvidence(txn.reader, ids)
+	if err != nil {
+		return err
+	}
+
+	for _, key := range ids {
+		// The cache may have the history already, or the index of a long one.
+		if h := txn.recent.cached(key); h != nil && h.state != counted {
+			continue
+		}
+
+		events, isShort, err := reader.shortHistory(key, txn.minSummarized)
+		if err != nil {
+			return err
+		}
+		if isShort {
+			txn.recent.put(key, &recentHistory{
+				state: decoded, asOf: txn.index - 1,
+				events: events, links: links[key], hasEvidence: hasEvidence[key],
+			})
+		}
+	}
+	return nil
+}
+
+// linksOfGroups returns the links of some subjects, and of the ids that these links lead to.
+func (r *subjectReader) linksOfGroups(subjects []Key) (_ map[Key]storedLinks, err error) {
+	links := make(map[Key]storedLinks, len(subjects))
+	var others []Key
+	for _, key := range subjects {
+		if links[key], err = r.links(key); err != nil {
+			return nil, err
+		}
+		for _, other := range links[key].others {
+			others = append(others, other.Key)
+		}
+	}
+
+	for _, key := range sortedKeys(others) {
+		if _, isRead := links[key]; isRead {
+			continue
+		}
+		if links[key], err = r.links(key); err != nil {
+			return nil, err
+		}
+	}
+	return links, nil
+}
+
+// subjectsWithEvidence reports which of some sorted subjects have hashes of erased evidence.
+func subjectsWithEvidence(from pebble.Reader, subjects []Key) (map[Key]bool, error) {
+	iter, err := from.NewIter(&pebble.IterOptions{
+		LowerBound: []byte{prefixEvidence}, UpperBound: []byte{prefixEvidence + 1},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrLedger, err)
+	}
+
+	found := map[Key]bool{}
+	var prefix []byte
+	for _, key := range subjects {
+		prefix = appendKey(append(prefix[:0], prefixEvidence), key)
+		if !iter.SeekGE(prefix) {
+			break // no later subject has hashes, or closing reports an error
+		}
+		found[key] = bytes.HasPrefix(iter.Key(), prefix)
+	}
+	return found, closeIter(iter, nil)
+}
