@@ -1,10 +1,12 @@
 package store
 
 import (
+	"cmp"
 	"context"
-	"errors"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pacer"
 )
 
 // TenantStats counts a tenant's subjects and events, and what an erasure of all would keep.
@@ -48,52 +50,111 @@ func (t *TenantStats) addKeptByErasure(
 	}
 }
 
-// TenantStats returns a tenant's figures, or ErrUnknownTenant. It reads all events.
+// TenantStats returns a tenant's figures, or ErrUnknownTenant. It reads all records, and the events
+// of the tenant.
 func (s *Store) TenantStats(ctx context.Context, tenant string) (stats TenantStats, err error) {
-	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
-		return s.countTenant(ctx, st, t, &stats)
-	})
+	var after *Key
+	for more := true; more && err == nil; more = after != nil {
+		after, err = s.AddTenantStats(ctx, &stats, tenant, after, nil)
+	}
 	return stats, err
 }
 
-// countTenant adds a tenant's subjects and events to stats.
-func (s *Store) countTenant(
-	ctx context.Context, st *state, tenant *consent.Tenant, stats *TenantStats,
-) error {
-	histories := chunkReader{from: st.ledger.db, long: minSummarized}
-	histories.handle = func(_ Key, events []storedEvent, first, end int) error {
-		stats.addKeptByErasure(events, first, end, tenant.Policy, st.head.Load().Stamp)
-		return ctx.Err()
+// maxEventsCounted limits the events that one call of AddTenantStats reads. The call still reads
+// its last history to the end.
+const maxEventsCounted = 20_000
+
+// AddTenantStats adds the figures of a page of a tenant's subjects to stats. The page begins after a
+// key, and ends with the key last at the latest; nil stands for no such bound. If the page ends
+// early, because one call reads a limited number of records and events, next is its last key.
+func (s *Store) AddTenantStats(
+	ctx context.Context, stats *TenantStats, tenant string, after, last *Key,
+) (next *Key, err error) {
+	upper := []byte{prefixRecord + 1}
+	if last != nil {
+		upper = firstRecordKey(last)
 	}
 
-	var buffer Buffer
-	var subject Key
-	inTenant := false
-	loop := s.options.Pacer.Loop()
-	err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, value []byte) error {
-		loop.Pace()
+	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
+		pinned := st.ledger.db.NewSnapshot()
+		defer pinned.Close() //nolint:errcheck // closing a snapshot never fails
 
-		// The key of an event doesn't show its tenant. Only the subject's record does.
-		if next := decodeKey(key[1:]); next != subject {
-			subject = next
-			record := consent.Record(st.memory.Get(subject, &buffer))
-			inTenant = record != nil && record.Tenant() == tenant.Number
-			if inTenant {
-				stats.Subjects++
-			}
+		subjects, err := newSubjectReader(pinned, adjacent)
+		if err != nil {
+			return err
 		}
-		if !inTenant {
+		counter := tenantCounter{
+			stats: stats, tenant: t.Number, subjects: subjects, loop: s.options.Pacer.Loop(),
+			histories: chunkReader{from: pinned, long: minSummarized},
+		}
+		now := st.head.Load().Stamp
+		counter.histories.handle = func(_ Key, events []storedEvent, first, end int) error {
+			stats.addKeptByErasure(events, first, end, t.Policy, now)
+			return ctx.Err()
+		}
+
+		next, err = counter.addPage(pinned, firstRecordKey(after), upper)
+		return subjects.close(cmp.Or(err, ctx.Err()))
+	})
+	return next, err
+}
+
+// tenantCounter adds the subjects of one tenant to its figures.
+type tenantCounter struct {
+	stats     *TenantStats
+	tenant    uint32
+	subjects  *subjectReader
+	histories chunkReader
+	loop      pacer.Loop
+}
+
+// addPage adds the subjects whose records are in a range of the ledger's keys. If it ends early, it
+// returns the key of the last record that it has read.
+func (c *tenantCounter) addPage(from pebble.Reader, lower, upper []byte) (next *Key, err error) {
+	maxEvents := c.stats.Events + maxEventsCounted
+	scanned := 0
+	var words []uint64
+	var last Key
+
+	// The key of an event doesn't show its tenant. Only the subject's record does.
+	err = scan(from, lower, upper, func(key, value []byte) (err error) {
+		if scanned == maxRecordsScanned || c.stats.Events >= maxEvents {
+			next = &last
+			return errStop
+		}
+		scanned++
+		c.loop.Pace()
+
+		if words, err = decodeRecordValue(words, key, value); err != nil {
+			return err
+		}
+		last = decodeKey(key[1:])
+		if consent.Record(words).Tenant() != c.tenant {
 			return nil
 		}
+		return c.addSubject(last)
+	})
+	return next, cmp.Or(err, c.histories.flush())
+}
+
+// addSubject adds a subject with its events. A subject without events isn't counted.
+func (c *tenantCounter) addSubject(subject Key) error {
+	eventsBefore := c.stats.Events
+	err := c.subjects.events(subject, func(key, value []byte) error {
+		c.loop.Pace()
 
 		// Evidence of an earlier erasure is counted here, because histories leaves it out.
-		stats.Events++
+		c.stats.Events++
 		if _, stored, _ := readEventHeader(value); stored.retainedUntil != 0 {
-			stats.addEvidence(stored.retainedUntil)
+			c.stats.addEvidence(stored.retainedUntil)
 		}
-		return histories.add(key, value)
+		return c.histories.add(key, value)
 	})
-	return errors.Join(err, histories.flush())
+
+	if c.stats.Events > eventsBefore {
+		c.stats.Subjects++
+	}
+	return err
 }
 
 // UnerasedSubjects returns up to limit subjects of a tenant that have events after their last

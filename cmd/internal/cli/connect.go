@@ -336,26 +336,3 @@ func AskCluster[Request, Reply any](
 	})
 	return reply, err
 }
-
-// EraseTenant erases all subjects page by page, and returns their number.
-func (c *Context) EraseTenant(ctx context.Context, tenant string) (erased uint64, err error) {
-	r := &consentv1.RemoveTenantRequest{Tenant: tenant}
-	erase := func(ctx context.Context, server *Connection) error {
-		return server.Retry(ctx, func(ctx context.Context) error {
-			reply, err := server.Cluster.RemoveTenant(ctx, r)
-			if err != nil {
-				return err
-			}
-			erased += reply.GetSubjects()
-			r.PageToken = reply.GetNextPageToken()
-			return nil
-		})
-	}
-	for more := true; more && err == nil; more = r.GetPageToken() != "" {
-		err = c.CallWithin(ctx, pageTimeout, erase)
-	}
-	return erased, err
-}
-
-// pageTimeout limits the retries for a page of subjects, for example during an election.
-const pageTimeout = time.Minute

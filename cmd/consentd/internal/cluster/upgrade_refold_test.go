@@ -28,7 +28,7 @@ func TestLeaderKilledDuringRefold(t *testing.T) {
 	t.Parallel()
 
 	c := lastReleaseCluster(t, "--max-staleness", "1m", "--election-timeout", "1s")
-	withdrawn := withdrawMany(t, c, 30_000) // so that the refold takes hundreds of commands
+	withdrawn := withdrawMany(t, c, 30_000) // so that the refold takes dozens of commands
 	epoch := epochOf(t, c.Members[0].Addr)
 
 	load := startRollingLoad(t, c.Addrs())

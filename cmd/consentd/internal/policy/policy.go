@@ -181,10 +181,8 @@ type removalOutput struct {
 
 // removeTenant shows the tenant's data, asks for confirmation and erases it.
 func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) error {
-	slow := *c
-	slow.Timeout = max(c.Timeout, countTimeout)
-	contents, err := cli.AskCluster(ctx, &slow, consentv1.ClusterServiceClient.RemoveTenant,
-		&consentv1.RemoveTenantRequest{Tenant: tenant, ValidateOnly: true})
+	// With --yes, nobody reads the figures before the erasure, which counts its pages too.
+	contents, err := c.CountTenant(ctx, tenant, yes)
 	if err != nil && cli.ReasonOf(status.Convert(err).Proto()) == "UNKNOWN_TENANT" {
 		return fmt.Errorf("unknown tenant %q, nothing was removed: check the name (UNKNOWN_TENANT)",
 			tenant)
@@ -193,31 +191,49 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 		return err
 	}
 
-	out := removalOutput{
-		Tenant: tenant, Denials: contents.GetDenials(), Evidence: contents.GetEvidence(),
+	if !contents.IsPartial {
+		fmt.Fprintf(c.Stderr, "Tenant %s has %s with %s. Removing it erases them, except what has "+
+			"to be kept:\n%sThe policy stays too. This can't be undone.\n", tenant,
+			cli.CountOf(contents.Subjects, "id"), cli.CountOf(contents.Events, "event"),
+			keptText(contents))
 	}
-	fmt.Fprintf(c.Stderr, "Tenant %s has %s with %s. Removing it erases them, except what has to "+
-		"be kept:\n  %s, such as a withdrawal, an objection or an earlier erasure (Art. "+
-		"17(3)(b), 21(3) GDPR)\n", tenant, cli.CountOf(contents.GetSubjects(), "id"),
-		cli.CountOf(contents.GetEvents(), "event"), cli.CountOf(out.Denials, "blocking event"))
-	if until := contents.GetEvidenceUntil(); until != nil {
-		day := until.AsTime().Format("2006-01-02")
-		out.EvidenceUntil = &day
-		fmt.Fprintf(c.Stderr, "  %s of consent to marketing by phone, until %s at most (Sec. 7a "+
-			"UWG)\n", cli.CountOf(out.Evidence, "proof"), day)
-	}
-	fmt.Fprint(c.Stderr, "The policy stays too. This can't be undone.\n")
 	if err := c.Confirm("Erase them?", yes); err != nil {
 		return err
 	}
 
-	if out.Subjects, err = c.EraseTenant(ctx, tenant); err != nil {
+	erased, err := c.EraseTenant(ctx, tenant)
+	if err != nil {
 		return err
+	}
+	if contents.IsPartial {
+		contents = erased
+		fmt.Fprintf(c.Stderr, "Of tenant %s, the policy stays, and what has to be kept:\n%s",
+			tenant, keptText(contents))
+	}
+	if contents.IsPartial {
+		c.Messagef("warning: these numbers are too low, because a replica of an older version " +
+			"didn't count its share")
+	}
+
+	out := removalOutput{
+		Tenant: tenant, Subjects: erased.Subjects, Denials: contents.Denials,
+		Evidence: contents.Evidence,
+	}
+	if !contents.EvidenceUntil.IsZero() {
+		out.EvidenceUntil = new(contents.EvidenceUntil.Format(time.DateOnly))
 	}
 	return c.Print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "erased %s of tenant %s\n", cli.CountOf(out.Subjects, "id"), tenant)
 	})
 }
 
-// countTimeout limits the time for counting, which reads all events of the ledger.
-const countTimeout = 10 * time.Minute
+// keptText returns a line for each kind of a tenant's data that stays after its removal.
+func keptText(contents cli.TenantData) string {
+	text := fmt.Sprintf("  %s, such as a withdrawal, an objection or an earlier erasure (Art. "+
+		"17(3)(b), 21(3) GDPR)\n", cli.CountOf(contents.Denials, "blocking event"))
+	if until := contents.EvidenceUntil; !until.IsZero() {
+		text += fmt.Sprintf("  %s of consent to marketing by phone, until %s at most (Sec. 7a "+
+			"UWG)\n", cli.CountOf(contents.Evidence, "proof"), until.Format(time.DateOnly))
+	}
+	return text
+}

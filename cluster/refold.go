@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/followers"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+const (
+	refoldInterval    = 5 * time.Second  // the time between two attempts
+	refoldLogInterval = 10 * time.Second // the time between two log lines about the progress
+
+	// refoldWarning is the topic of the progress in Node.warnings.
+	refoldWarning = "upgrade of records"
+)
+
+// refold rebuilds the records that older rules folded. It does nothing until every member knows the
+// newest rules, because an older member couldn't apply the command. Only the leader does this. An
+// error ends it. The next call, or the next leader, goes on with the records that are left.
+func (n *Node) refold(ctx context.Context) {
+	// The count reads all records, so it is skipped once the store knows that none is left.
+	if !n.leads() || !n.store.MayNeedRefold() || n.rules.allow(consent.NewestRules) != nil {
+		return
+	}
+	if n.store.Restoring() {
+		return // the restore would refuse the commands
+	}
+	total, err := n.store.RecordsToRefold(ctx)
+	if err != nil || total == 0 {
+		return
+	}
+
+	run := refoldRun{node: n, total: total, began: time.Now()}
+	defer n.warnings.Delete(refoldWarning)
+
+	switch err := run.commitAll(ctx); {
+	case err == nil:
+		n.log.Info("upgraded records of an older version",
+			"subjects", run.done, "took", time.Since(run.began).Round(time.Millisecond))
+	case ctx.Err() == nil:
+		n.log.Info("failed to upgrade records of an older version, retrying", "error", err)
+	}
+}
+
+// refoldRun is one leader's pass over the records.
+type refoldRun struct {
+	node        *Node
+	done, total int
+	began       time.Time
+	loggedAt    time.Time // zero before the first command
+}
+
+// commitAll commits one command at a time, so that a withdrawal waits for at most one of them.
+func (r *refoldRun) commitAll(ctx context.Context) error {
+	n := r.node
+	throttle := followers.NewThrottle(followerLogs{n})
+
+	var after *store.Key
+	var previous uint64 // the log index of the previous command
+	for more := true; more; more = after != nil {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if !n.leads() {
+			return ErrNotLeading
+		}
+
+		command, next, err := n.store.NextRefold(after)
+		if err != nil {
+			return err
+		}
+		after = next
+		if len(command.Subjects) == 0 {
+			continue
+		}
+
+		result, err := n.commit(ctx, store.Command{Refold: command, Rules: consent.NewestRules})
+		if err != nil {
+			return err
+		}
+		r.done += len(command.Subjects)
+		r.report()
+
+		// The followers may still apply this command while the leader prepares the next.
+		throttle.Wait(ctx, previous)
+		previous = result.Revision.Index
+	}
+	return nil
+}
+
+// report shows the progress in the cluster's status, and now and then in the log.
+func (r *refoldRun) report() {
+	// A write folds the record of its id too, so done may stay below total.
+	done := min(r.done, r.total)
+	percent := 100 * done / r.total
+	r.node.warnings.Store(refoldWarning, fmt.Sprintf(
+		"is upgrading %d records of an older version (%d %%): wait for the end before the next "+
+			"upgrade", r.total, percent))
+
+	if time.Since(r.loggedAt) < refoldLogInterval {
+		return
+	}
+	facts := []any{"done", done, "records", r.total, "percent", percent}
+
+	// One command says too little about the rate.
+	if isFirst := r.loggedAt.IsZero(); !isFirst {
+		left := float64(time.Since(r.began)) * float64(r.total-done) / float64(done)
+		facts = append(facts, "left", time.Duration(left).Round(time.Second))
+	}
+	r.node.log.Info("upgrading records of an older version", facts...)
+	r.loggedAt = time.Now()
+}
+
+// followerLogs implements followers.Cluster with the reports of the other members.
+type followerLogs struct{ node *Node }
+
+func (f followerLogs) Followers() (others []Peer) {
+	for _, server := range f.node.servers() {
+		if peer := peerOf(server); peer.ID != f.node.dir.nodeID {
+			others = append(others, peer)
+		}
+	}
+	return others
+}
+
+func (f followerLogs) Applied(ctx context.Context, of Peer) (uint64, error) {
+	report, err := f.node.peers.Report(ctx, of)
+	return report.GetApplied(), err
+}

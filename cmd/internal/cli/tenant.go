@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const (
+	// pageTimeout limits the retries for a page of erasures, for example during an election.
+	pageTimeout = time.Minute
+	// countTimeout limits a page of counts. An older server counts everything in one page.
+	countTimeout = 10 * time.Minute
+
+	// firstCountedPage is the token that asks for the counts of a tenant page by page.
+	firstCountedPage = "first"
+)
+
+// TenantData has the sums of some pages of a tenant.
+type TenantData struct {
+	Subjects      uint64 // the counted ids, or the erased ids
+	Events        uint64
+	Denials       uint64    // the blocking events, which stay
+	Evidence      uint64    // the events that stay for a limited time
+	EvidenceUntil time.Time // when the last evidence is removed; zero for none
+
+	// IsPartial means that some of the tenant's events aren't in the sums.
+	IsPartial bool
+}
+
+func (d *TenantData) add(page *consentv1.RemoveTenantResponse) {
+	d.Subjects += page.GetSubjects()
+	d.Events += page.GetEvents()
+	d.Denials += page.GetDenials()
+	d.Evidence += page.GetEvidence()
+	if until := page.GetEvidenceUntil(); until != nil && until.AsTime().After(d.EvidenceUntil) {
+		d.EvidenceUntil = until.AsTime()
+	}
+}
+
+// CountTenant counts a tenant's data page by page, or only its first page.
+func (c *Context) CountTenant(
+	ctx context.Context, tenant string, onlyFirstPage bool,
+) (data TenantData, err error) {
+	progress := c.NewProgress()
+	defer progress.Clear()
+
+	server, err := c.Connect(ctx)
+	if err != nil {
+		return data, err
+	}
+	defer server.Close()
+
+	token := firstCountedPage
+	for {
+		page, err := c.countPage(ctx, server, tenant, token)
+		if err != nil {
+			return data, err
+		}
+
+		data.add(page)
+		token = page.GetNextPageToken()
+		data.IsPartial = token != ""
+		if token == "" || onlyFirstPage {
+			return data, nil
+		}
+		progress.showPage(token, CountOf(data.Subjects, "id")+" counted")
+	}
+}
+
+// countPage returns the counts of one page. An older server ignores the token, and counts all pages.
+func (c *Context) countPage(
+	ctx context.Context, server *Connection, tenant, token string,
+) (*consentv1.RemoveTenantResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, max(c.Timeout, countTimeout))
+	defer cancel()
+	return server.Cluster.RemoveTenant(ctx,
+		&consentv1.RemoveTenantRequest{Tenant: tenant, ValidateOnly: true, PageToken: token})
+}
+
+// EraseTenant erases all subjects of a tenant page by page. After an error, it returns the sums of
+// the pages so far.
+func (c *Context) EraseTenant(ctx context.Context, tenant string) (data TenantData, err error) {
+	progress := c.NewProgress()
+	defer progress.Clear()
+
+	r := &consentv1.RemoveTenantRequest{Tenant: tenant}
+	erase := func(ctx context.Context, server *Connection) error {
+		return server.Retry(ctx, func(ctx context.Context) error {
+			page, err := server.Cluster.RemoveTenant(ctx, r)
+			if err != nil {
+				return err
+			}
+
+			// An older server doesn't count the events of the ids that it erases.
+			data.IsPartial = data.IsPartial || (page.GetSubjects() > 0 && page.GetEvents() == 0)
+			data.add(page)
+			r.PageToken = page.GetNextPageToken()
+			return nil
+		})
+	}
+	for more := true; more && err == nil; more = r.GetPageToken() != "" {
+		err = c.CallWithin(ctx, max(c.Timeout, pageTimeout), erase)
+		progress.showPage(r.GetPageToken(), CountOf(data.Subjects, "id")+" erased")
+	}
+	return data, err
+}
+
+// showPage updates the line after a page of a tenant. A page token is a pseudonym, and the pages
+// follow the order of these uniform numbers. So its first digits show the progress.
+func (p *Progress) showPage(token, text string) {
+	const digits = 6
+	done, err := strconv.ParseInt(token[:min(digits, len(token))], 16, 64)
+	if err == nil {
+		p.Renew(done, 1<<(4*digits), func() string { return text })
+	}
+}
