@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
@@ -64,30 +65,85 @@ func (n *Node) Imports(
 func (n *Node) PreviewUndo(
 	ctx context.Context, tenant string, number uint64, visit func(consent.RecordChange),
 ) error {
-	visited := map[store.Key]bool{} // several pages may concern the record of a linked id
+	_, _, err := n.SampleUndo(ctx, tenant, number, func() bool { return false }, visit)
+	return err
+}
+
+// SampleUndo is PreviewUndo for a random sample of the import's subjects, which grows until
+// shouldStop reports true. It returns the number of subjects in the sample, and its fraction of all
+// subjects: above 0, and 1 for all.
+func (n *Node) SampleUndo(
+	ctx context.Context, tenant string, number uint64, shouldStop func() bool,
+	visit func(consent.RecordChange),
+) (sampled int, fraction float64, err error) {
+	preview := undoPreview{
+		importUndo: importUndo{node: n, tenant: tenant, number: number},
+		visit:      visit,
+		outsiders:  map[store.Key]bool{},
+	}
+
 	var after *store.Key
 	for ctx.Err() == nil {
 		subjects, err := n.store.ImportedSubjects(tenant, number, after, undosPerCommand)
 		if err != nil || len(subjects) == 0 {
-			return err
+			return sampled, 1, err
 		}
-		after = &subjects[len(subjects)-1].Key
 
-		command := store.ImportCommand{Tenant: tenant, Number: number, Subjects: keysOf(subjects)}
-		records, err := n.store.PreviewUndo(command, consent.TimeOf(n.now()))
+		// Keys are uniform, so the subjects before a key are a random sample.
+		if after != nil && shouldStop() {
+			return sampled, float64(subjects[0].Key[0]) / (1 << 64), nil
+		}
+
+		if err := preview.visitPage(keysOf(subjects)); err != nil {
+			return 0, 0, err
+		}
+		sampled += len(subjects)
+		after = &subjects[len(subjects)-1].Key
+	}
+	return 0, 0, ctx.Err()
+}
+
+// undoPreview visits the records that an undo would change, page by page.
+type undoPreview struct {
+	importUndo
+	visit func(consent.RecordChange)
+	// outsiders are the visited ids that are only linked with subjects of the import.
+	outsiders map[store.Key]bool
+}
+
+// visitPage visits the changed records of some subjects, and of the outsiders linked with them.
+func (p *undoPreview) visitPage(subjects []store.Key) error {
+	n := p.node
+	command := store.ImportCommand{Tenant: p.tenant, Number: p.number, Subjects: subjects}
+	records, err := n.store.PreviewUndo(command, consent.TimeOf(n.now()))
+	if err != nil {
+		return err
+	}
+
+	// A record with the same facts afterwards answers all checks as before.
+	maps.DeleteFunc(records, func(_ store.Key, change consent.RecordChange) bool {
+		return change.Before.EqualFacts(change.After)
+	})
+	for _, key := range subjects {
+		if change, isChanged := records[key]; isChanged {
+			p.visit(change)
+			delete(records, key)
+		}
+	}
+
+	// A subject of the import is left to its own page. Otherwise each of its links would be a
+	// further chance to get into the sample.
+	for key, change := range records {
+		isImported, err := n.store.IsImported(p.number, key)
 		if err != nil {
 			return err
 		}
-
-		for key, change := range records {
-			// A record with the same facts afterwards answers all checks as before.
-			if !visited[key] && !change.Before.EqualFacts(change.After) {
-				visited[key] = true
-				visit(change)
-			}
+		if !isImported && !p.outsiders[key] {
+			p.outsiders[key] = true
+			p.visit(change)
 		}
 	}
-	return ctx.Err()
+	return nil
 }
 
 func keysOf(subjects []store.ImportedSubject) []store.Key {

@@ -18,11 +18,12 @@ import (
 
 // importsData is the data of the list of imports, and of the question whether to undo one.
 type importsData struct {
-	Imports []listedImport
-	Next    string // the token of the next page
-	Changes []answerChange
-	IsOld   bool // the replica can't list imports
-	Number  uint64
+	Imports  []listedImport
+	Next     string // the token of the next page
+	Changes  []answerChange
+	Estimate *consentv1.Estimate // nil if Changes are exact
+	IsOld    bool                // the replica can't list imports
+	Number   uint64
 }
 
 // listedImport is an import of anybody, also one by the command line.
@@ -43,7 +44,7 @@ func showImports(r *request) error {
 		consentv1.NewRecordServiceClient(r.session.client.Conn()).ListImports,
 		&consentv1.ListImportsRequest{
 			Tenant: r.console.o.Tenant, Number: data.Number, PageSize: pageSize,
-			PageToken: r.FormValue("page"),
+			PageToken: r.FormValue("page"), AllowEstimate: true,
 		})
 	data.IsOld = errors.Is(err, client.ErrUnimplemented)
 	if errors.Is(err, consent.ErrUnknownImport) || page == "list-undo" && data.Number == 0 {
@@ -54,6 +55,7 @@ func showImports(r *request) error {
 	}
 	words := r.words(0)
 	data.Next, data.Changes = reply.GetNextPageToken(), changesOf(words, reply.GetFlips())
+	data.Estimate = reply.GetEstimate()
 	for _, one := range reply.GetImports() {
 		_, u := r.console.checks.recorded(one.GetNumber())
 		data.Imports = append(data.Imports, listedImport{

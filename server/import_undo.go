@@ -172,33 +172,33 @@ func (s *recordService) ListImports(
 		return nil, err
 	}
 
-	// A single import has all of its subjects counted.
-	most := maxCounted
-	isSingle := r.GetNumber() != 0
-	if isSingle {
-		newest = r.GetNumber()
-		limit = 1
-		most = math.MaxInt - 1
+	if r.GetNumber() != 0 {
+		return s.previewUndo(ctx, lister, name, r)
 	}
 
-	// One more subject is counted to show whether there are more.
-	imports, err := lister.Imports(ctx, name, newest, limit, most+1)
+	reply, err := listImports(ctx, lister, name, newest, limit, maxCounted)
 	if err != nil {
 		return nil, err
 	}
+	if imports := reply.GetImports(); len(imports) == limit {
+		reply.NextPageToken = pageToken(importPages, imports[limit-1].GetNumber()-1)
+	}
+	return reply, nil
+}
+
+// listImports returns a reply with the result of ImportLister.Imports.
+func listImports(
+	ctx context.Context, lister ImportLister, tenant string, newest uint64, limit, most int,
+) (*consentv1.ListImportsResponse, error) {
+	// One more subject is counted to show whether there are more.
+	imports, err := lister.Imports(ctx, tenant, newest, limit, most+1)
+	if err != nil {
+		return nil, err
+	}
+
 	reply := &consentv1.ListImportsResponse{}
 	for _, listed := range imports {
 		reply.Imports = append(reply.Imports, protoListedImport(listed, most))
-	}
-
-	switch {
-	case isSingle:
-		reply.Flips, err = s.previewUndo(ctx, lister, name, r.GetNumber())
-		if err != nil {
-			return nil, err
-		}
-	case len(imports) == limit:
-		reply.NextPageToken = pageToken(importPages, imports[limit-1].Number-1)
 	}
 	return reply, nil
 }
@@ -215,10 +215,22 @@ func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedI
 	}
 }
 
-// previewUndo returns the decisions that an undo of an import would change.
+// previewUndo returns one import with the number of all its subjects, and the decisions that its
+// undo would change.
 func (s *recordService) previewUndo(
-	ctx context.Context, lister ImportLister, tenant string, number uint64,
-) ([]*consentv1.Flip, error) {
+	ctx context.Context, lister ImportLister, tenant string, r *consentv1.ListImportsRequest,
+) (*consentv1.ListImportsResponse, error) {
+	// A sampler counts the subjects on its way, so they needn't all be read twice.
+	sampler, canSample := lister.(UndoSampler)
+	most := math.MaxInt - 1
+	if canSample {
+		most = maxCounted
+	}
+	reply, err := listImports(ctx, lister, tenant, r.GetNumber(), 1, most)
+	if err != nil {
+		return nil, err
+	}
+
 	view, err := s.view(ctx, consent.Consistency{})
 	if err != nil {
 		return nil, err
@@ -227,14 +239,33 @@ func (s *recordService) previewUndo(
 	if t := view.Tenants[tenant]; t != nil {
 		policy = t.Policy
 	}
-
 	compared := comparison.New(policy, policy)
 	now := s.clusterTime(view)
-	err = lister.PreviewUndo(ctx, tenant, number, func(change consent.RecordChange) {
+	compare := func(change consent.RecordChange) {
 		compared.Add(change.Before, change.After, consent.Question{}, now)
-	})
+	}
+
+	if !canSample {
+		err := lister.PreviewUndo(ctx, tenant, r.GetNumber(), compare)
+		reply.Flips = protoFlips(compared)
+		return reply, err
+	}
+
+	end := sampleEndOf(ctx, r.GetAllowEstimate())
+	sampled, share, err := sampler.SampleUndo(ctx, tenant, r.GetNumber(), end.isReached, compare)
 	if err != nil {
 		return nil, err
 	}
-	return protoFlips(compared), nil
+	fraction := comparison.Fraction(share)
+	compared.Scale(fraction)
+	reply.Flips = protoFlips(compared)
+	reply.Estimate = protoEstimate(int64(sampled), fraction)
+
+	for _, listed := range reply.GetImports() {
+		if listed.GetMoreSubjects() {
+			listed.Subjects = uint64(fraction.Scale(int64(sampled))) //nolint:gosec // a count
+			listed.MoreSubjects = false
+		}
+	}
+	return reply, nil
 }

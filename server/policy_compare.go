@@ -22,16 +22,20 @@ const (
 	maxRefusedNames = 5
 )
 
-// countAffected is comparePolicies for a call that succeeds without the numbers. The result is
-// empty if the comparison fails, as when the time is too short.
+// countAffected is comparePolicies for a call that succeeds without the numbers. The result is an
+// estimate if the time is too short, and empty if the comparison fails.
 func (s *policyService) countAffected(
 	ctx context.Context, tenant string, before consent.PolicyVersion, to *consent.Policy,
 ) *consentv1.PutPolicyResponse {
-	ctx, cancel := withSpareTime(ctx)
+	spare := spareTime(ctx)
+	end := sampleEnd{time.Now().Add(spare)}
+
+	// The last step of the sample may take longer, but must not use up the rest of the call.
+	ctx, cancel := context.WithTimeout(ctx, spare+spare/4)
 	defer cancel()
 
 	reply := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
-	if err := s.comparePolicies(ctx, reply, before, to, consent.Question{}); err != nil {
+	if err := s.comparePolicies(ctx, reply, before, to, consent.Question{}, end); err != nil {
 		s.Logger.LogAttrs(ctx, slog.LevelWarn, "failed to count the people whom a policy allows",
 			slog.String("tenant", tenant), slog.Any("error", err))
 		reply.Reset()
@@ -40,10 +44,11 @@ func (s *policyService) countAffected(
 }
 
 // comparePolicies sets the fields of a reply that say whose decisions a policy changes. The
-// version before may be empty. It reads all records of the tenant, and blocks no writes.
+// version before may be empty. It reads the tenant's records until the end of the sample, and
+// blocks no writes.
 func (s *policyService) comparePolicies(
 	ctx context.Context, reply *consentv1.PutPolicyResponse, before consent.PolicyVersion,
-	to *consent.Policy, question consent.Question,
+	to *consent.Policy, question consent.Question, end sampleEnd,
 ) error {
 	view, err := s.view(ctx, consent.Consistency{})
 	if err != nil {
@@ -66,7 +71,8 @@ func (s *policyService) comparePolicies(
 	// optOuts counts, for each name, the newly allowed people who once opted out of that name.
 	optOuts := map[consent.NameID]int{}
 
-	err = s.Records.EachRecord(ctx, tenant, func(record consent.Record) error {
+	now := consent.TimeOf(s.Now())
+	fraction, err := s.sampleRecords(ctx, tenant, end, func(record consent.Record) error {
 		if compared.Compared%ctxCheckInterval == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -74,7 +80,7 @@ func (s *policyService) comparePolicies(
 			reply.WithoutSaleDay++
 		}
 
-		nowAllowed := compared.Add(record, record, question, consent.TimeOf(s.Now()))
+		nowAllowed := compared.Add(record, record, question, now)
 		if nowAllowed != "" {
 			for _, name := range record.OptOuts() {
 				optOuts[name]++
@@ -86,6 +92,10 @@ func (s *policyService) comparePolicies(
 		return err
 	}
 
+	reply.Estimate = protoEstimate(compared.Compared, fraction)
+	compared.Scale(fraction)
+
+	reply.WithoutSaleDay = fraction.Scale(reply.WithoutSaleDay)
 	reply.Subjects = compared.Compared
 	reply.Opened = &consentv1.PeopleCount{
 		People:       compared.Opened.Number,

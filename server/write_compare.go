@@ -16,11 +16,16 @@ const maxCompared = 10_000
 // withSpareTime returns a context for a part of a reply that the caller can do without. It has half
 // of the time that is left, or maxComparison if there is no deadline.
 func withSpareTime(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, spareTime(ctx))
+}
+
+// spareTime returns the time that a call can spend on work that it can do without.
+func spareTime(ctx context.Context) time.Duration {
 	deadline, limited := ctx.Deadline()
 	if !limited {
-		return context.WithTimeout(ctx, maxComparison)
+		return maxComparison
 	}
-	return context.WithTimeout(ctx, time.Until(deadline)/2)
+	return time.Until(deadline) / 2
 }
 
 // compare returns the answers before and after a write that isn't executed yet. It returns nil

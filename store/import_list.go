@@ -145,3 +145,15 @@ func importedSubjects(
 	})
 	return subjects, err
 }
+
+// IsImported reports whether a subject is among the ImportedSubjects of an import.
+func (s *Store) IsImported(number uint64, subject Key) (found bool, err error) {
+	prefix := appendKey(importedPrefix(number), subject)
+	err = s.withState(func(st *state) error {
+		return scanPrefix(st.ledger.db, prefix, func(_, _ []byte) error {
+			found = true
+			return errStop
+		})
+	})
+	return found, err
+}

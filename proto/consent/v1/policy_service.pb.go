@@ -47,7 +47,9 @@ type Policy struct {
 	// Unset if they weren't counted.
 	Opened *PeopleCount `protobuf:"bytes,10,opt,name=opened,proto3" json:"opened,omitempty"`
 	// With opened: the decisions that it changed at that moment. ListPolicies leaves them out.
-	Flips         []*Flip `protobuf:"bytes,11,rep,name=flips,proto3" json:"flips,omitempty"`
+	Flips []*Flip `protobuf:"bytes,11,rep,name=flips,proto3" json:"flips,omitempty"`
+	// In place of opened and flips, if the time was too short to count them exactly.
+	Estimated     *EstimatedEffects `protobuf:"bytes,12,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -159,6 +161,141 @@ func (x *Policy) GetFlips() []*Flip {
 	return nil
 }
 
+func (x *Policy) GetEstimated() *EstimatedEffects {
+	if x != nil {
+		return x.Estimated
+	}
+	return nil
+}
+
+// EstimatedEffects are the effects of a stored policy, as estimated from a sample.
+type EstimatedEffects struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Estimate *Estimate              `protobuf:"bytes,1,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	Opened   *PeopleCount           `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
+	// ListPolicies leaves them out.
+	Flips         []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EstimatedEffects) Reset() {
+	*x = EstimatedEffects{}
+	mi := &file_consent_v1_policy_service_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EstimatedEffects) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EstimatedEffects) ProtoMessage() {}
+
+func (x *EstimatedEffects) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_policy_service_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EstimatedEffects.ProtoReflect.Descriptor instead.
+func (*EstimatedEffects) Descriptor() ([]byte, []int) {
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *EstimatedEffects) GetEstimate() *Estimate {
+	if x != nil {
+		return x.Estimate
+	}
+	return nil
+}
+
+func (x *EstimatedEffects) GetOpened() *PeopleCount {
+	if x != nil {
+		return x.Opened
+	}
+	return nil
+}
+
+func (x *EstimatedEffects) GetFlips() []*Flip {
+	if x != nil {
+		return x.Flips
+	}
+	return nil
+}
+
+// Estimate says that the counts beside it are scaled up from a random sample of the ids. A count of
+// 0, or a missing flip, then doesn't mean that nobody is affected.
+type Estimate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of ids in the sample. It may be 0 for a small tenant among large ones.
+	SampledSubjects int64 `protobuf:"varint,1,opt,name=sampled_subjects,json=sampledSubjects,proto3" json:"sampled_subjects,omitempty"`
+	// The probability with which each id is in the sample: above 0, and below 1.
+	SampledFraction float64 `protobuf:"fixed64,2,opt,name=sampled_fraction,json=sampledFraction,proto3" json:"sampled_fraction,omitempty"`
+	// The sample may have missed a change that affects up to this number of ids. It shows a larger
+	// change with a probability of at least 95 %.
+	MayMiss       int64 `protobuf:"varint,3,opt,name=may_miss,json=mayMiss,proto3" json:"may_miss,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Estimate) Reset() {
+	*x = Estimate{}
+	mi := &file_consent_v1_policy_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Estimate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Estimate) ProtoMessage() {}
+
+func (x *Estimate) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_policy_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Estimate.ProtoReflect.Descriptor instead.
+func (*Estimate) Descriptor() ([]byte, []int) {
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Estimate) GetSampledSubjects() int64 {
+	if x != nil {
+		return x.SampledSubjects
+	}
+	return 0
+}
+
+func (x *Estimate) GetSampledFraction() float64 {
+	if x != nil {
+		return x.SampledFraction
+	}
+	return 0
+}
+
+func (x *Estimate) GetMayMiss() int64 {
+	if x != nil {
+		return x.MayMiss
+	}
+	return 0
+}
+
 type PutPolicyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -175,14 +312,17 @@ type PutPolicyRequest struct {
 	SubjectType  SubjectType `protobuf:"varint,6,opt,name=subject_type,json=subjectType,proto3,enum=consent.v1.SubjectType" json:"subject_type,omitempty"`
 	SimilarGoods bool        `protobuf:"varint,7,opt,name=similar_goods,json=similarGoods,proto3" json:"similar_goods,omitempty"`
 	// Why the policy changes: one line of up to 500 bytes. It is stored with a new version for good.
-	Reason        string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Return estimated counts if the deadline is too near for exact ones. Without it, validate_only
+	// then fails with DEADLINE_EXCEEDED, and the reply for a stored policy has no counts.
+	AllowEstimate bool `protobuf:"varint,9,opt,name=allow_estimate,json=allowEstimate,proto3" json:"allow_estimate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutPolicyRequest) Reset() {
 	*x = PutPolicyRequest{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[1]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -194,7 +334,7 @@ func (x *PutPolicyRequest) String() string {
 func (*PutPolicyRequest) ProtoMessage() {}
 
 func (x *PutPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[1]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -207,7 +347,7 @@ func (x *PutPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicyRequest.ProtoReflect.Descriptor instead.
 func (*PutPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{1}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PutPolicyRequest) GetTenant() string {
@@ -266,6 +406,13 @@ func (x *PutPolicyRequest) GetReason() string {
 	return ""
 }
 
+func (x *PutPolicyRequest) GetAllowEstimate() bool {
+	if x != nil {
+		return x.AllowEstimate
+	}
+	return false
+}
+
 // Flip is the number of ids with the same change of a decision.
 type Flip struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -285,7 +432,7 @@ type Flip struct {
 
 func (x *Flip) Reset() {
 	*x = Flip{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[2]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +444,7 @@ func (x *Flip) String() string {
 func (*Flip) ProtoMessage() {}
 
 func (x *Flip) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[2]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +457,7 @@ func (x *Flip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flip.ProtoReflect.Descriptor instead.
 func (*Flip) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{2}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Flip) GetPermission() string {
@@ -375,7 +522,7 @@ type Retitled struct {
 
 func (x *Retitled) Reset() {
 	*x = Retitled{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[3]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -387,7 +534,7 @@ func (x *Retitled) String() string {
 func (*Retitled) ProtoMessage() {}
 
 func (x *Retitled) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[3]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -400,7 +547,7 @@ func (x *Retitled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retitled.ProtoReflect.Descriptor instead.
 func (*Retitled) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{3}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Retitled) GetPermission() string {
@@ -436,13 +583,16 @@ type PutPolicyResponse struct {
 	// The number of people whose last sale has no known day, if the policy has customer_for. That denies
 	// marketing to existing customers, until their last_sale is recorded.
 	WithoutSaleDay int64 `protobuf:"varint,8,opt,name=without_sale_day,json=withoutSaleDay,proto3" json:"without_sale_day,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Set if all counts of this reply are estimates: see allow_estimate. retitled then also has the
+	// permissions for which the sample has nobody.
+	Estimate      *Estimate `protobuf:"bytes,9,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutPolicyResponse) Reset() {
 	*x = PutPolicyResponse{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[4]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -454,7 +604,7 @@ func (x *PutPolicyResponse) String() string {
 func (*PutPolicyResponse) ProtoMessage() {}
 
 func (x *PutPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[4]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -467,7 +617,7 @@ func (x *PutPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicyResponse.ProtoReflect.Descriptor instead.
 func (*PutPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{4}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PutPolicyResponse) GetPolicy() *Policy {
@@ -526,6 +676,13 @@ func (x *PutPolicyResponse) GetWithoutSaleDay() int64 {
 	return 0
 }
 
+func (x *PutPolicyResponse) GetEstimate() *Estimate {
+	if x != nil {
+		return x.Estimate
+	}
+	return nil
+}
+
 type GetPolicyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -533,14 +690,16 @@ type GetPolicyRequest struct {
 	Version int64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Count the people for whom this version allows something that another one denies, by today's
 	// records.
-	CompareWith   int64 `protobuf:"varint,3,opt,name=compare_with,json=compareWith,proto3" json:"compare_with,omitempty"`
+	CompareWith int64 `protobuf:"varint,3,opt,name=compare_with,json=compareWith,proto3" json:"compare_with,omitempty"`
+	// With compare_with: return an estimate if the time is too short for an exact count.
+	AllowEstimate bool `protobuf:"varint,4,opt,name=allow_estimate,json=allowEstimate,proto3" json:"allow_estimate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[5]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -552,7 +711,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[5]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -565,7 +724,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{5}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetPolicyRequest) GetTenant() string {
@@ -589,18 +748,27 @@ func (x *GetPolicyRequest) GetCompareWith() int64 {
 	return 0
 }
 
+func (x *GetPolicyRequest) GetAllowEstimate() bool {
+	if x != nil {
+		return x.AllowEstimate
+	}
+	return false
+}
+
 type GetPolicyResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Policy *Policy                `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
 	// With compare_with. Unset if the time was too short to count.
-	Opened        *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
+	Opened *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
+	// Set if opened is an estimate: see allow_estimate.
+	Estimate      *Estimate `protobuf:"bytes,3,opt,name=estimate,proto3" json:"estimate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[6]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -612,7 +780,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[6]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -625,7 +793,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{6}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetPolicyResponse) GetPolicy() *Policy {
@@ -642,6 +810,13 @@ func (x *GetPolicyResponse) GetOpened() *PeopleCount {
 	return nil
 }
 
+func (x *GetPolicyResponse) GetEstimate() *Estimate {
+	if x != nil {
+		return x.Estimate
+	}
+	return nil
+}
+
 type ListPoliciesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -654,7 +829,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +841,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +854,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{7}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListPoliciesRequest) GetTenant() string {
@@ -713,7 +888,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -725,7 +900,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -738,7 +913,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{8}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*Policy {
@@ -760,7 +935,7 @@ var File_consent_v1_policy_service_proto protoreflect.FileDescriptor
 const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"\x1fconsent/v1/policy_service.proto\x12\n" +
-	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x03\n" +
+	"consent.v1\x1a\x19consent/v1/decision.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdc\x03\n" +
 	"\x06Policy\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x03R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x03R\aversion\x12\x17\n" +
@@ -773,7 +948,16 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\x06reason\x18\t \x01(\tB\x03\xe0A\x03R\x06reason\x124\n" +
 	"\x06opened\x18\n" +
 	" \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x12+\n" +
-	"\x05flips\x18\v \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\"\xbf\x02\n" +
+	"\x05flips\x18\v \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\x12?\n" +
+	"\testimated\x18\f \x01(\v2\x1c.consent.v1.EstimatedEffectsB\x03\xe0A\x03R\testimated\"\xac\x01\n" +
+	"\x10EstimatedEffects\x125\n" +
+	"\bestimate\x18\x01 \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\x124\n" +
+	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x12+\n" +
+	"\x05flips\x18\x03 \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\"\x8a\x01\n" +
+	"\bEstimate\x12.\n" +
+	"\x10sampled_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fsampledSubjects\x12.\n" +
+	"\x10sampled_fraction\x18\x02 \x01(\x01B\x03\xe0A\x03R\x0fsampledFraction\x12\x1e\n" +
+	"\bmay_miss\x18\x03 \x01(\x03B\x03\xe0A\x03R\amayMiss\"\xeb\x02\n" +
 	"\x10PutPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1f\n" +
 	"\bdocument\x18\x02 \x01(\tB\x03\xe0A\x02R\bdocument\x12\x17\n" +
@@ -783,7 +967,8 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x05 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x12?\n" +
 	"\fsubject_type\x18\x06 \x01(\x0e2\x17.consent.v1.SubjectTypeB\x03\xe0A\x01R\vsubjectType\x12(\n" +
 	"\rsimilar_goods\x18\a \x01(\bB\x03\xe0A\x01R\fsimilarGoods\x12\x1b\n" +
-	"\x06reason\x18\b \x01(\tB\x03\xe0A\x01R\x06reason\"\xd7\x02\n" +
+	"\x06reason\x18\b \x01(\tB\x03\xe0A\x01R\x06reason\x12*\n" +
+	"\x0eallow_estimate\x18\t \x01(\bB\x03\xe0A\x01R\rallowEstimate\"\xd7\x02\n" +
 	"\x04Flip\x12#\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
@@ -800,7 +985,7 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12\x1b\n" +
-	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xee\x02\n" +
+	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xa5\x03\n" +
 	"\x11PutPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x12\x1d\n" +
 	"\achanged\x18\x02 \x01(\bB\x03\xe0A\x03R\achanged\x12+\n" +
@@ -809,14 +994,17 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\bwarnings\x18\x05 \x03(\tB\x03\xe0A\x03R\bwarnings\x124\n" +
 	"\x06opened\x18\x06 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x125\n" +
 	"\bretitled\x18\a \x03(\v2\x14.consent.v1.RetitledB\x03\xe0A\x03R\bretitled\x12-\n" +
-	"\x10without_sale_day\x18\b \x01(\x03B\x03\xe0A\x03R\x0ewithoutSaleDay\"v\n" +
+	"\x10without_sale_day\x18\b \x01(\x03B\x03\xe0A\x03R\x0ewithoutSaleDay\x125\n" +
+	"\bestimate\x18\t \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\"\xa2\x01\n" +
 	"\x10GetPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x01R\aversion\x12&\n" +
-	"\fcompare_with\x18\x03 \x01(\x03B\x03\xe0A\x01R\vcompareWith\"z\n" +
+	"\fcompare_with\x18\x03 \x01(\x03B\x03\xe0A\x01R\vcompareWith\x12*\n" +
+	"\x0eallow_estimate\x18\x04 \x01(\bB\x03\xe0A\x01R\rallowEstimate\"\xb1\x01\n" +
 	"\x11GetPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x124\n" +
-	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\"x\n" +
+	"\x06opened\x18\x02 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x125\n" +
+	"\bestimate\x18\x03 \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\"x\n" +
 	"\x13ListPoliciesRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12 \n" +
 	"\tpage_size\x18\x02 \x01(\x05B\x03\xe0A\x01R\bpageSize\x12\"\n" +
@@ -845,50 +1033,58 @@ func file_consent_v1_policy_service_proto_rawDescGZIP() []byte {
 	return file_consent_v1_policy_service_proto_rawDescData
 }
 
-var file_consent_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_consent_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_consent_v1_policy_service_proto_goTypes = []any{
 	(*Policy)(nil),                // 0: consent.v1.Policy
-	(*PutPolicyRequest)(nil),      // 1: consent.v1.PutPolicyRequest
-	(*Flip)(nil),                  // 2: consent.v1.Flip
-	(*Retitled)(nil),              // 3: consent.v1.Retitled
-	(*PutPolicyResponse)(nil),     // 4: consent.v1.PutPolicyResponse
-	(*GetPolicyRequest)(nil),      // 5: consent.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),     // 6: consent.v1.GetPolicyResponse
-	(*ListPoliciesRequest)(nil),   // 7: consent.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),  // 8: consent.v1.ListPoliciesResponse
-	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
-	(*PeopleCount)(nil),           // 10: consent.v1.PeopleCount
-	(SubjectType)(0),              // 11: consent.v1.SubjectType
-	(Decision)(0),                 // 12: consent.v1.Decision
-	(Reason)(0),                   // 13: consent.v1.Reason
+	(*EstimatedEffects)(nil),      // 1: consent.v1.EstimatedEffects
+	(*Estimate)(nil),              // 2: consent.v1.Estimate
+	(*PutPolicyRequest)(nil),      // 3: consent.v1.PutPolicyRequest
+	(*Flip)(nil),                  // 4: consent.v1.Flip
+	(*Retitled)(nil),              // 5: consent.v1.Retitled
+	(*PutPolicyResponse)(nil),     // 6: consent.v1.PutPolicyResponse
+	(*GetPolicyRequest)(nil),      // 7: consent.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),     // 8: consent.v1.GetPolicyResponse
+	(*ListPoliciesRequest)(nil),   // 9: consent.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),  // 10: consent.v1.ListPoliciesResponse
+	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*PeopleCount)(nil),           // 12: consent.v1.PeopleCount
+	(SubjectType)(0),              // 13: consent.v1.SubjectType
+	(Decision)(0),                 // 14: consent.v1.Decision
+	(Reason)(0),                   // 15: consent.v1.Reason
 }
 var file_consent_v1_policy_service_proto_depIdxs = []int32{
-	9,  // 0: consent.v1.Policy.put_at:type_name -> google.protobuf.Timestamp
-	10, // 1: consent.v1.Policy.opened:type_name -> consent.v1.PeopleCount
-	2,  // 2: consent.v1.Policy.flips:type_name -> consent.v1.Flip
-	11, // 3: consent.v1.PutPolicyRequest.subject_type:type_name -> consent.v1.SubjectType
-	12, // 4: consent.v1.Flip.from_decision:type_name -> consent.v1.Decision
-	13, // 5: consent.v1.Flip.from_reason:type_name -> consent.v1.Reason
-	12, // 6: consent.v1.Flip.to_decision:type_name -> consent.v1.Decision
-	13, // 7: consent.v1.Flip.to_reason:type_name -> consent.v1.Reason
-	0,  // 8: consent.v1.PutPolicyResponse.policy:type_name -> consent.v1.Policy
-	2,  // 9: consent.v1.PutPolicyResponse.flips:type_name -> consent.v1.Flip
-	10, // 10: consent.v1.PutPolicyResponse.opened:type_name -> consent.v1.PeopleCount
-	3,  // 11: consent.v1.PutPolicyResponse.retitled:type_name -> consent.v1.Retitled
-	0,  // 12: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
-	10, // 13: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
-	0,  // 14: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
-	1,  // 15: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
-	5,  // 16: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
-	7,  // 17: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
-	4,  // 18: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
-	6,  // 19: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
-	8,  // 20: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
-	18, // [18:21] is the sub-list for method output_type
-	15, // [15:18] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	11, // 0: consent.v1.Policy.put_at:type_name -> google.protobuf.Timestamp
+	12, // 1: consent.v1.Policy.opened:type_name -> consent.v1.PeopleCount
+	4,  // 2: consent.v1.Policy.flips:type_name -> consent.v1.Flip
+	1,  // 3: consent.v1.Policy.estimated:type_name -> consent.v1.EstimatedEffects
+	2,  // 4: consent.v1.EstimatedEffects.estimate:type_name -> consent.v1.Estimate
+	12, // 5: consent.v1.EstimatedEffects.opened:type_name -> consent.v1.PeopleCount
+	4,  // 6: consent.v1.EstimatedEffects.flips:type_name -> consent.v1.Flip
+	13, // 7: consent.v1.PutPolicyRequest.subject_type:type_name -> consent.v1.SubjectType
+	14, // 8: consent.v1.Flip.from_decision:type_name -> consent.v1.Decision
+	15, // 9: consent.v1.Flip.from_reason:type_name -> consent.v1.Reason
+	14, // 10: consent.v1.Flip.to_decision:type_name -> consent.v1.Decision
+	15, // 11: consent.v1.Flip.to_reason:type_name -> consent.v1.Reason
+	0,  // 12: consent.v1.PutPolicyResponse.policy:type_name -> consent.v1.Policy
+	4,  // 13: consent.v1.PutPolicyResponse.flips:type_name -> consent.v1.Flip
+	12, // 14: consent.v1.PutPolicyResponse.opened:type_name -> consent.v1.PeopleCount
+	5,  // 15: consent.v1.PutPolicyResponse.retitled:type_name -> consent.v1.Retitled
+	2,  // 16: consent.v1.PutPolicyResponse.estimate:type_name -> consent.v1.Estimate
+	0,  // 17: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
+	12, // 18: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
+	2,  // 19: consent.v1.GetPolicyResponse.estimate:type_name -> consent.v1.Estimate
+	0,  // 20: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
+	3,  // 21: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
+	7,  // 22: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
+	9,  // 23: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
+	6,  // 24: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
+	8,  // 25: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
+	10, // 26: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
+	24, // [24:27] is the sub-list for method output_type
+	21, // [21:24] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_policy_service_proto_init() }
@@ -903,7 +1099,7 @@ func file_consent_v1_policy_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_policy_service_proto_rawDesc), len(file_consent_v1_policy_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1903,7 +1903,9 @@ type ListImportsRequest struct {
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Return only the import with this number, and the flips of its undo. That reads the histories
 	// of all its ids.
-	Number        uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	// With a number: return estimated counts if the deadline is too near for exact ones.
+	AllowEstimate bool `protobuf:"varint,5,opt,name=allow_estimate,json=allowEstimate,proto3" json:"allow_estimate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1964,6 +1966,13 @@ func (x *ListImportsRequest) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *ListImportsRequest) GetAllowEstimate() bool {
+	if x != nil {
+		return x.AllowEstimate
+	}
+	return false
 }
 
 // ListedImport is an import that has a number. consentd doesn't store the name of its file.
@@ -2060,7 +2069,9 @@ type ListImportsResponse struct {
 	Imports       []*ListedImport        `protobuf:"bytes,1,rep,name=imports,proto3" json:"imports,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// With a number: the decisions that an undo would change now, also those of linked ids.
-	Flips         []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
+	Flips []*Flip `protobuf:"bytes,3,rep,name=flips,proto3" json:"flips,omitempty"`
+	// Set if the flips and the import's subjects are estimates: see allow_estimate.
+	Estimate      *Estimate `protobuf:"bytes,4,opt,name=estimate,proto3" json:"estimate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2112,6 +2123,13 @@ func (x *ListImportsResponse) GetNextPageToken() string {
 func (x *ListImportsResponse) GetFlips() []*Flip {
 	if x != nil {
 		return x.Flips
+	}
+	return nil
+}
+
+func (x *ListImportsResponse) GetEstimate() *Estimate {
+	if x != nil {
+		return x.Estimate
 	}
 	return nil
 }
@@ -3010,24 +3028,26 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x14CountRecordsResponse\x12$\n" +
 	"\vwith_record\x18\x01 \x01(\rB\x03\xe0A\x03R\n" +
 	"withRecord\x121\n" +
-	"\x12tenant_has_records\x18\x02 \x01(\bB\x03\xe0A\x03R\x10tenantHasRecords\"\x94\x01\n" +
+	"\x12tenant_has_records\x18\x02 \x01(\bB\x03\xe0A\x03R\x10tenantHasRecords\"\xc0\x01\n" +
 	"\x12ListImportsRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12 \n" +
 	"\tpage_size\x18\x02 \x01(\x05B\x03\xe0A\x01R\bpageSize\x12\"\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tB\x03\xe0A\x01R\tpageToken\x12\x1b\n" +
-	"\x06number\x18\x04 \x01(\x04B\x03\xe0A\x01R\x06number\"\x8d\x02\n" +
+	"\x06number\x18\x04 \x01(\x04B\x03\xe0A\x01R\x06number\x12*\n" +
+	"\x0eallow_estimate\x18\x05 \x01(\bB\x03\xe0A\x01R\rallowEstimate\"\x8d\x02\n" +
 	"\fListedImport\x12\x1b\n" +
 	"\x06number\x18\x01 \x01(\x04B\x03\xe0A\x03R\x06number\x12:\n" +
 	"\bbegan_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\abeganAt\x12<\n" +
 	"\tundone_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\bundoneAt\x12\x1b\n" +
 	"\x06caller\x18\x04 \x01(\tB\x03\xe0A\x03R\x06caller\x12\x1f\n" +
 	"\bsubjects\x18\x05 \x01(\x04B\x03\xe0A\x03R\bsubjects\x12(\n" +
-	"\rmore_subjects\x18\x06 \x01(\bB\x03\xe0A\x03R\fmoreSubjects\"\xa8\x01\n" +
+	"\rmore_subjects\x18\x06 \x01(\bB\x03\xe0A\x03R\fmoreSubjects\"\xdf\x01\n" +
 	"\x13ListImportsResponse\x127\n" +
 	"\aimports\x18\x01 \x03(\v2\x18.consent.v1.ListedImportB\x03\xe0A\x03R\aimports\x12+\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tB\x03\xe0A\x03R\rnextPageToken\x12+\n" +
-	"\x05flips\x18\x03 \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\"\x8e\x01\n" +
+	"\x05flips\x18\x03 \x03(\v2\x10.consent.v1.FlipB\x03\xe0A\x03R\x05flips\x125\n" +
+	"\bestimate\x18\x04 \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\"\x8e\x01\n" +
 	"\x10GetRecordRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\asubject\x18\x02 \x01(\tB\x03\xe0A\x02R\asubject\x12>\n" +
@@ -3193,11 +3213,12 @@ var file_consent_v1_record_service_proto_goTypes = []any{
 	(EventKind)(0),                // 44: consent.v1.EventKind
 	(*status.Status)(nil),         // 45: google.rpc.Status
 	(*Flip)(nil),                  // 46: consent.v1.Flip
-	(*Consistency)(nil),           // 47: consent.v1.Consistency
-	(ObjectionKind)(0),            // 48: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 49: consent.v1.Scope
-	(*Attributes)(nil),            // 50: consent.v1.Attributes
-	(*durationpb.Duration)(nil),   // 51: google.protobuf.Duration
+	(*Estimate)(nil),              // 47: consent.v1.Estimate
+	(*Consistency)(nil),           // 48: consent.v1.Consistency
+	(ObjectionKind)(0),            // 49: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 50: consent.v1.Scope
+	(*Attributes)(nil),            // 51: consent.v1.Attributes
+	(*durationpb.Duration)(nil),   // 52: google.protobuf.Duration
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
 	37, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
@@ -3236,60 +3257,61 @@ var file_consent_v1_record_service_proto_depIdxs = []int32{
 	39, // 33: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
 	27, // 34: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
 	46, // 35: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
-	47, // 36: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
-	1,  // 37: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	39, // 38: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	39, // 39: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	39, // 40: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	39, // 41: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	39, // 42: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	44, // 43: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	48, // 44: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	49, // 45: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	39, // 46: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	30, // 47: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	31, // 48: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	50, // 49: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	39, // 50: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	39, // 51: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	39, // 52: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	39, // 53: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	39, // 54: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	39, // 55: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	31, // 56: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	32, // 57: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	51, // 58: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	47, // 59: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	37, // 60: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	39, // 61: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	39, // 62: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	39, // 63: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	35, // 64: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
-	2,  // 65: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
-	9,  // 66: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
-	11, // 67: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
-	17, // 68: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
-	20, // 69: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
-	22, // 70: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	26, // 71: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
-	24, // 72: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
-	29, // 73: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	34, // 74: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	3,  // 75: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	10, // 76: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	13, // 77: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	19, // 78: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	21, // 79: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	23, // 80: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	28, // 81: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
-	25, // 82: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
-	33, // 83: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	36, // 84: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	75, // [75:85] is the sub-list for method output_type
-	65, // [65:75] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	47, // 36: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
+	48, // 37: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	1,  // 38: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
+	39, // 39: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	39, // 40: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	39, // 41: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	39, // 42: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	39, // 43: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	44, // 44: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	49, // 45: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	50, // 46: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	39, // 47: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	30, // 48: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	31, // 49: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	51, // 50: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	39, // 51: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	39, // 52: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	39, // 53: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	39, // 54: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	39, // 55: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	39, // 56: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	31, // 57: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	32, // 58: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	52, // 59: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	48, // 60: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	37, // 61: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	39, // 62: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	39, // 63: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	39, // 64: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	35, // 65: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	2,  // 66: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
+	9,  // 67: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
+	11, // 68: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
+	17, // 69: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
+	20, // 70: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
+	22, // 71: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
+	26, // 72: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	24, // 73: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
+	29, // 74: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	34, // 75: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	3,  // 76: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	10, // 77: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	13, // 78: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	19, // 79: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	21, // 80: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	23, // 81: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	28, // 82: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	25, // 83: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
+	33, // 84: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	36, // 85: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	76, // [76:86] is the sub-list for method output_type
+	66, // [66:76] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_record_service_proto_init() }

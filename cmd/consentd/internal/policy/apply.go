@@ -29,7 +29,10 @@ func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
 changes nothing.
 
 The output shows for how many people a decision changes. A warning says how many of them go from
-DENY to ALLOW. The version keeps these numbers. With --dry-run, nothing is written.`,
+DENY to ALLOW. The version keeps these numbers. With --dry-run, nothing is written.
+
+If --timeout is too short to examine all ids, the numbers are estimated from a random sample, and
+labeled as estimates. A sample may miss a change that affects few people.`,
 		Example: `  consentd policy apply policy.yaml --dry-run
   consentd policy apply policy.yaml`,
 		Args: cli.ExactArgs(1, "name one file, or - for standard input"),
@@ -61,6 +64,15 @@ type applyOutput struct {
 	Removed  []string           `json:"removed"` // permissions that the policy would remove
 
 	Warnings []cli.FaultOutput `json:"warnings"` // of a valid policy with a probable mistake
+
+	Estimate *estimateOutput `json:"estimate,omitzero"` // set if all counts are estimates
+}
+
+// estimateOutput describes the random sample from which the counts are scaled up.
+type estimateOutput struct {
+	SampledSubjects int64   `json:"sampled_subjects"`
+	SampledFraction float64 `json:"sampled_fraction"`
+	MayMiss         int64   `json:"may_miss"` // a change of up to this many ids may be missing
 }
 
 // retitledOutput is a permission with a changed title and the old notice.
@@ -139,7 +151,7 @@ func putPolicy(
 		request := &consentv1.PutPolicyRequest{
 			Tenant: c.NamedTenant(), Document: string(document), Etag: f.etag,
 			RequestId: id.String(), ValidateOnly: f.dryRun, SubjectType: f.SubjectType(),
-			SimilarGoods: f.SimilarGoods, Reason: f.reason,
+			SimilarGoods: f.SimilarGoods, Reason: f.reason, AllowEstimate: true,
 		}
 		return server.Retry(ctx, func(ctx context.Context) (err error) {
 			reply, err = server.Policies.PutPolicy(ctx, request)
@@ -157,21 +169,39 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 			"old, or --timeout is too short")
 	case out.Changed && out.Opened.Number > 0:
 		text := out.Opened.Opening()
+		if out.Estimate != nil {
+			text = "an estimated " + text
+		}
 		if names := reply.GetOpened().GetRefusedNames(); len(names) > 0 {
 			text += ": " + strings.Join(names, ", ")
 		}
 		c.Messagef("warning: %s", text)
+	case out.Changed && out.Estimate != nil:
+		c.Messagef("warning: nobody in the sample becomes allowed, but up to %s outside it may",
+			comparison.People{Number: out.Estimate.MayMiss})
 	}
 
 	if n := reply.GetWithoutSaleDay(); n > 0 {
 		c.Messagef("warning: %s without a known day of the last sale: customer_for denies marketing to "+
-			"them as existing customers until you record last_sale=DATE", comparison.People{Number: n})
+			"them as existing customers until you record last_sale=DATE", out.peopleText(n))
 	}
 
 	for _, r := range out.Retitled {
 		c.Messagef("warning: %s has a new title, but the same notice: what %s agreed to under "+
 			"the old title stays allowed. If the purpose has changed, raise notice.current and "+
-			"notice.min_material", r.Permission, comparison.People{Number: r.People}.String())
+			"notice.min_material", r.Permission, out.peopleText(r.People))
+	}
+}
+
+// peopleText returns a count of people, with a label if it is an estimate.
+func (out *applyOutput) peopleText(count int64) string {
+	switch {
+	case out.Estimate == nil:
+		return comparison.People{Number: count}.String()
+	case count == 0:
+		return "people outside the sample"
+	default:
+		return "an estimated " + comparison.People{Number: count}.String()
 	}
 }
 
@@ -210,6 +240,12 @@ func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput
 		Subjects: reply.GetSubjects(), Flips: []flipOutput{}, Added: []string{},
 		Removed: []string{}, Opened: cli.PeopleOutput(reply.GetOpened()),
 		Retitled: []retitledOutput{},
+	}
+	if e := reply.GetEstimate(); e != nil {
+		out.Estimate = &estimateOutput{
+			SampledSubjects: e.GetSampledSubjects(), SampledFraction: e.GetSampledFraction(),
+			MayMiss: e.GetMayMiss(),
+		}
 	}
 	for _, r := range reply.GetRetitled() {
 		out.Retitled = append(out.Retitled, retitledOutput{r.GetPermission(), r.GetPeople()})
@@ -255,19 +291,43 @@ func (out *applyOutput) table(w io.Writer) {
 			"removed permissions, which could no longer be checked: %s\n", strings.Join(out.Removed, ", "))
 	}
 
-	subjects := cli.CountOf(out.Subjects, "id")
-	if len(out.Flips) == 0 {
-		if out.DryRun {
-			fmt.Fprintf(w, "no decision would change, of %s\n", subjects)
-		}
+	if out.Estimate != nil {
+		out.printEstimate(w)
 		return
 	}
-	fmt.Fprintf(w, "changed decisions, of %s:\n\nPERMISSION\tFROM\tTO\tIDS\tWITH AN "+
-		"OPT-OUT\n", subjects)
+
+	subjects := cli.CountOf(out.Subjects, "id")
+	switch {
+	case len(out.Flips) > 0:
+		fmt.Fprintf(w, "changed decisions, of %s:\n", subjects)
+		out.flipTable(w, "")
+	case out.DryRun:
+		fmt.Fprintf(w, "no decision would change, of %s\n", subjects)
+	}
+}
+
+// printEstimate prints the sample, and the changed decisions as estimated from it.
+func (out *applyOutput) printEstimate(w io.Writer) {
+	e := out.Estimate
+	fmt.Fprintf(w, "estimate from a random sample of %s (%.3g %%): it may miss a change of up to "+
+		"%s. A longer --timeout gives exact numbers\n", cli.CountOf(e.SampledSubjects, "id"),
+		100*e.SampledFraction, cli.CountOf(e.MayMiss, "id"))
+
+	if len(out.Flips) == 0 {
+		fmt.Fprintln(w, "no decision changes in the sample")
+		return
+	}
+	fmt.Fprintf(w, "changed decisions, of about %s:\n", cli.CountOf(out.Subjects, "id"))
+	out.flipTable(w, "~")
+}
+
+// flipTable prints a row for each flip, with a mark before each number.
+func (out *applyOutput) flipTable(w io.Writer, mark string) {
+	fmt.Fprint(w, "\nPERMISSION\tFROM\tTO\tIDS\tWITH AN OPT-OUT\n")
 	for _, flip := range out.Flips {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\n", flip.Permission,
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s%d\t%s%d\n", flip.Permission,
 			decisionText(flip.From, flip.FromReason), decisionText(flip.To, flip.ToReason),
-			flip.Subjects, flip.Refused)
+			mark, flip.Subjects, mark, flip.Refused)
 	}
 }
 

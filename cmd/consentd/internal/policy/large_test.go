@@ -1,0 +1,125 @@
+package policy_test
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// samplingServer answers a policy with an estimate.
+type samplingServer struct {
+	consentv1.UnimplementedPolicyServiceServer
+	reply *consentv1.PutPolicyResponse
+}
+
+func (s samplingServer) PutPolicy(
+	ctx context.Context, r *consentv1.PutPolicyRequest,
+) (*consentv1.PutPolicyResponse, error) {
+	if !r.GetAllowEstimate() {
+		return s.UnimplementedPolicyServiceServer.PutPolicy(ctx, r)
+	}
+	return s.reply, nil
+}
+
+func TestEstimatesAreLabeled(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name   string
+		people int64
+		want   []string
+	}{
+		{"a frequent change", 400, []string{
+			"warning: an estimated 400 people become allowed", "what an estimated 400 people agreed",
+			"random sample of 250 ids (25 %)", "of about 1000 ids", "~400",
+		}},
+		{"a rare change", 0, []string{
+			"warning: nobody in the sample becomes allowed, but up to 11 people outside it may",
+			"what people outside the sample agreed", "no decision changes in the sample",
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			reply := &consentv1.PutPolicyResponse{
+				Policy: &consentv1.Policy{Version: 1}, Changed: true, Subjects: 1000,
+				Opened:   &consentv1.PeopleCount{People: tt.people},
+				Retitled: []*consentv1.Retitled{{Permission: "ads", People: tt.people}},
+				Estimate: &consentv1.Estimate{SampledSubjects: 250, SampledFraction: 0.25, MayMiss: 11},
+			}
+			if tt.people > 0 {
+				reply.Flips = []*consentv1.Flip{{Permission: "ads", Subjects: tt.people}}
+			}
+			addr := clitest.StartFake(t, func(s *grpc.Server) {
+				consentv1.RegisterPolicyServiceServer(s, samplingServer{reply: reply})
+			})
+
+			got := clitest.Ask(t, addr, "policy", "apply", clitest.ShopPolicy, "--dry-run")
+			for _, text := range tt.want {
+				if !strings.Contains(got.Stdout+got.Stderr, text) {
+					t.Errorf("%q isn't in %+v", text, got)
+				}
+			}
+			json := clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy, "-o", "json")
+			if !strings.Contains(json, `"may_miss": 11`) {
+				t.Errorf("no estimate in\n%s", json)
+			}
+		})
+	}
+}
+
+// pagedTenant has three pages with 10 ids each.
+type pagedTenant struct {
+	consentv1.UnimplementedClusterServiceServer
+	counted       *atomic.Int32
+	countsErasure bool
+}
+
+func (s pagedTenant) RemoveTenant(
+	_ context.Context, r *consentv1.RemoveTenantRequest,
+) (*consentv1.RemoveTenantResponse, error) {
+	next := map[string]string{"": "40", "first": "40", "40": "80"}
+	page := &consentv1.RemoveTenantResponse{Subjects: 10, NextPageToken: next[r.GetPageToken()]}
+	if r.GetValidateOnly() {
+		s.counted.Add(1)
+	}
+	if r.GetValidateOnly() || s.countsErasure {
+		page.Events, page.Denials = 20, 4
+	}
+	return page, nil
+}
+
+func TestRemoveLargeTenant(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name          string
+		flags         []string
+		countsErasure bool
+		wantCounted   int32
+		want          string
+	}{
+		{"confirmation", nil, true, 3, "has 30 ids with 60 events"},
+		{"yes", []string{"--yes", "-o", "json"}, true, 1, `"denials": 12`},
+		{"an older replica erases", []string{"--yes"}, false, 1, "these numbers are too low"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			server := pagedTenant{counted: new(atomic.Int32), countsErasure: tt.countsErasure}
+			addr := clitest.StartFake(t, func(s *grpc.Server) {
+				consentv1.RegisterClusterServiceServer(s, server)
+			})
+
+			got := clitest.Ask(t, addr, append([]string{"tenant", "remove", "old"}, tt.flags...)...)
+			if !strings.Contains(got.Stdout+got.Stderr, tt.want) {
+				t.Errorf("%q isn't in %+v", tt.want, got)
+			}
+			if counted := server.counted.Load(); counted != tt.wantCounted {
+				t.Errorf("%d pages were counted first, want %d", counted, tt.wantCounted)
+			}
+		})
+	}
+}
