@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -12,13 +11,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/address"
-	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -34,7 +30,8 @@ reach has no last contact, and isn't healthy.
 answer or have another view of the cluster.
 
 The exit code is 0 whatever the members' health. With --wait-healthy, it is 0 when there is a leader and
-all members are healthy, and 1 after --wait-timeout.`,
+all members are healthy. It is 1 once no replica has made progress with its start or its catch-up for a
+minute, or after --wait-timeout if that is set.`,
 		Example: `  consentd cluster status
   consentd cluster status --addr 10.0.0.1:7433,10.0.0.2:7433,10.0.0.3:7433
   consentd cluster status --wait-healthy --wait-timeout 2m && echo "the next replica may be restarted"
@@ -45,16 +42,19 @@ all members are healthy, and 1 after --wait-timeout.`,
 			case !waits && cmd.Flags().Changed("wait-timeout"):
 				return cli.UsageErrorf("--wait-timeout requires --wait-healthy")
 			case !waits:
-				wait = 0
+				return showStatus(cmd.Context(), c)
+			case wait == 0 && !cmd.Flags().Changed("wait-timeout"):
+				return waitHealthy(cmd.Context(), c, waitLimit{time: maxStall, isRenewed: true})
 			case wait <= 0:
 				return cli.UsageErrorf("--wait-timeout %s must be more than nothing", wait)
 			}
-			return showStatus(cmd.Context(), c, wait)
+			return waitHealthy(cmd.Context(), c, waitLimit{time: wait})
 		}),
 	}
 	cmd.Flags().BoolVar(&waits, "wait-healthy", false,
 		"wait until all members are healthy; exit with 1 if they aren't in time")
-	cmd.Flags().DurationVar(&wait, "wait-timeout", time.Minute, "time limit of --wait-healthy")
+	cmd.Flags().DurationVar(&wait, "wait-timeout", 0,
+		"time limit of --wait-healthy (default: 1m without progress of a replica)")
 	return cmd
 }
 
@@ -116,6 +116,8 @@ type memberOutput struct {
 	MemoryLimitBytes *int64 `json:"memory_limit_bytes"`
 	// Why it has stopped by itself. Null if it runs, or couldn't say so.
 	Stopped *stopOutput `json:"stopped"`
+
+	diskIOBytes uint64 // read and written since its start; 0 if unknown
 }
 
 type stopOutput struct {
@@ -359,12 +361,6 @@ func (out *clusterOutput) expiryTable(w io.Writer) {
 	}
 }
 
-// healthPollInterval is the time between two checks of --wait-healthy.
-const healthPollInterval = 250 * time.Millisecond
-
-// minStatusTimeout is the least time that replicas have to answer, however short --wait-timeout is.
-const minStatusTimeout = time.Second
-
 // viewOutput is one replica's view of the cluster.
 type viewOutput struct {
 	Addr      string `json:"addr"`
@@ -410,38 +406,14 @@ func (out *clusterOutput) faults() (faults []string) {
 	return append(faults, out.differences...)
 }
 
-// showStatus prints the status. With a wait, it polls until the cluster is healthy, and returns
-// an error if it isn't in time.
-func showStatus(ctx context.Context, c *cli.Context, wait time.Duration) error {
+// showStatus prints the status.
+func showStatus(ctx context.Context, c *cli.Context) error {
 	servers, err := c.Servers()
 	if err != nil {
 		return err
 	}
 
-	limited := *c
-	if wait > 0 { // a silent replica doesn't prolong the wait
-		limited.Timeout = min(c.Timeout, max(wait, minStatusTimeout))
-	}
-	waiting, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-
-	out, err := readClusterStatus(ctx, &limited, servers)
-	for wait > 0 && (err != nil || len(out.faults()) > 0) {
-		if pause.For(waiting, healthPollInterval) != nil {
-			if err != nil {
-				text, _ := limited.ErrorText(err)
-				return fmt.Errorf("the cluster isn't healthy after %s: %s", wait, text)
-			}
-			return errors.Join(c.Print(out, out.table), fmt.Errorf(
-				"the cluster isn't healthy after %s: %s", wait, strings.Join(out.faults(), "; ")))
-		}
-		next, nextErr := readClusterStatus(waiting, &limited, servers)
-		// A server may notice the end of the wait a moment earlier.
-		if waiting.Err() == nil && status.Code(nextErr) != codes.DeadlineExceeded {
-			out, err = next, nextErr
-		}
-	}
-
+	out, err := readClusterStatus(ctx, c, servers)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,215 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/pause"
+)
+
+const (
+	// healthPollInterval is the time between two checks of --wait-healthy.
+	healthPollInterval = 250 * time.Millisecond
+	// minStatusTimeout is the least time that replicas have to answer, however short the wait is.
+	minStatusTimeout = time.Second
+	// maxStall is the time without progress after which a wait without --wait-timeout ends.
+	maxStall = time.Minute
+)
+
+// waitLimit is the time limit of --wait-healthy.
+type waitLimit struct {
+	time      time.Duration
+	isRenewed bool // the time begins again whenever a replica makes progress
+}
+
+// expired returns the error after the limit, with the reason why the cluster isn't healthy.
+func (l waitLimit) expired(reason string) error {
+	if l.isRenewed {
+		return fmt.Errorf("the cluster isn't healthy after %s without progress: %s", l.time, reason)
+	}
+	return fmt.Errorf("the cluster isn't healthy after %s: %s", l.time, reason)
+}
+
+// waitHealthy polls until the cluster is healthy, and prints its status. It returns an error if the
+// cluster isn't healthy in time.
+func waitHealthy(ctx context.Context, c *cli.Context, limit waitLimit) error {
+	servers, err := c.Servers()
+	if err != nil {
+		return err
+	}
+
+	// A silent replica doesn't prolong the wait.
+	limited := *c
+	limited.Timeout = min(c.Timeout, max(limit.time, minStatusTimeout))
+
+	out, err := pollUntilHealthy(ctx, &limited, limit,
+		func(ctx context.Context) (*clusterOutput, error) {
+			return readClusterStatus(ctx, &limited, servers)
+		})
+	if out == nil {
+		return err
+	}
+	return errors.Join(c.Print(out, out.table), err)
+}
+
+// pollUntilHealthy returns the last status, which is nil if no server has answered.
+func pollUntilHealthy(
+	ctx context.Context, c *cli.Context, limit waitLimit,
+	read func(context.Context) (*clusterOutput, error),
+) (*clusterOutput, error) {
+	line := c.NewProgress()
+	defer line.Clear()
+
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(limit.time, cancel)
+	defer timer.Stop()
+
+	progress := newReplicaProgress()
+	out, err := read(ctx)
+	for err != nil || len(out.faults()) > 0 {
+		reason := unhealthyReason(c, out, err)
+		if progress.observe(out, reason) && limit.isRenewed {
+			timer.Reset(limit.time)
+		}
+		line.Renew(0, 0, func() string { return progressText(reason) })
+
+		if pause.For(waiting, healthPollInterval) != nil {
+			return out, limit.expired(reason)
+		}
+
+		// A silent server says less than the status before.
+		next, nextErr := read(waiting)
+		if waiting.Err() == nil && status.Code(nextErr) != codes.DeadlineExceeded {
+			out, err = next, nextErr
+		}
+	}
+	return out, nil
+}
+
+// unhealthyReason returns the faults of a status, or the error of reading it.
+func unhealthyReason(c *cli.Context, out *clusterOutput, err error) string {
+	if err != nil {
+		text, _ := c.ErrorText(err)
+		return text
+	}
+	return strings.Join(out.faults(), "; ")
+}
+
+// progressText returns a text for the progress line, which can't be cleared if it wraps.
+func progressText(reason string) string {
+	if figure := startFigure.FindString(reason); figure != "" {
+		return "waiting: a replica " + figure
+	}
+
+	const maxColumns = 78
+	first, _, _ := strings.Cut("waiting: "+reason, "\n")
+	return fmt.Sprintf("%.*s", maxColumns, first)
+}
+
+// startFigure matches the error of a starting replica, which can't send a report yet.
+var startFigure = regexp.MustCompile(`is starting, and has read or written (\d+) MiB`)
+
+// minDiskProgress is more than the disk I/O of an idle replica within maxStall.
+const minDiskProgress = 1 << 20
+
+// replicaProgress tells whether unhealthy replicas get closer to being healthy. Only a new best
+// value is progress, so neither a crash loop nor ordinary writes prolong a wait for ever.
+type replicaProgress struct {
+	startMiB map[startSlot]uint64 // the highest figures of the starting replicas
+	members  map[string]*catchUp
+}
+
+// startSlot is the position of a startFigure among all those in a text.
+type startSlot struct{ position, of int }
+
+// catchUp is the progress of a member that hasn't applied the whole log.
+type catchUp struct {
+	leastBacklog uint64
+	applied      uint64
+	diskIOBytes  uint64 // when applied has changed, or at the last progress since
+}
+
+func newReplicaProgress() *replicaProgress {
+	return &replicaProgress{startMiB: map[startSlot]uint64{}, members: map[string]*catchUp{}}
+}
+
+// observe reports whether a status shows progress. out is nil if no server has answered, and reason
+// is the result of unhealthyReason.
+func (p *replicaProgress) observe(out *clusterOutput, reason string) bool {
+	hasAdvanced := p.observeStarts(reason)
+	if out == nil {
+		return hasAdvanced
+	}
+
+	for i := range out.Members {
+		if m := &out.Members[i]; !m.Healthy && m.Applied != nil && p.observeMember(m) {
+			hasAdvanced = true
+		}
+	}
+	return hasAdvanced
+}
+
+// observeStarts reports whether a starting replica has read or written more than before.
+func (p *replicaProgress) observeStarts(reason string) (hasAdvanced bool) {
+	// Not every message names its replica, so the figures are told apart by their positions. These
+	// shift when a replica ends its start, so each number of figures has its own best values.
+	matches := startFigure.FindAllStringSubmatch(reason, -1)
+	for i, match := range matches {
+		slot := startSlot{position: i, of: len(matches)}
+		if mib, _ := strconv.ParseUint(match[1], 10, 64); mib > p.startMiB[slot] {
+			p.startMiB[slot] = mib
+			hasAdvanced = true
+		}
+	}
+	return hasAdvanced
+}
+
+// observeMember reports whether a member that has answered is catching up.
+func (p *replicaProgress) observeMember(m *memberOutput) bool {
+	applied, backlog := *m.Applied, m.backlog()
+	c := p.members[m.ID]
+	if c == nil {
+		// A first answer ends the member's start.
+		p.members[m.ID] = &catchUp{
+			leastBacklog: backlog, applied: applied, diskIOBytes: m.diskIOBytes,
+		}
+		return true
+	}
+
+	if applied != c.applied {
+		c.applied = applied
+		c.diskIOBytes = m.diskIOBytes
+	}
+
+	// A member applies nothing while it receives and installs a snapshot. Its backlog grows
+	// meanwhile, and the catch-up begins from there.
+	getsSnapshot := backlog > 0 && m.diskIOBytes >= c.diskIOBytes+minDiskProgress
+	if !getsSnapshot && backlog >= c.leastBacklog {
+		return false
+	}
+	c.leastBacklog = backlog
+	c.diskIOBytes = m.diskIOBytes
+	return true
+}
+
+// backlog returns the number of entries that a member that has answered has yet to apply, of the
+// leader's log or of its own.
+func (m *memberOutput) backlog() (entries uint64) {
+	if m.TrailsLeaderBy != nil {
+		entries = *m.TrailsLeaderBy
+	}
+	if m.LastIndex != nil && *m.LastIndex > *m.Applied {
+		entries = max(entries, *m.LastIndex-*m.Applied)
+	}
+	return entries
+}
