@@ -43,7 +43,8 @@ func TestTenantPagesAddUp(t *testing.T) {
 		return total
 	}
 
-	want := sums{pages: 1, subjects: subjects, events: subjects * rounds, denials: subjects * rounds}
+	const events = subjects * rounds
+	want := sums{pages: 1, subjects: subjects, events: events, denials: events}
 	if got := addUp(&consentv1.RemoveTenantRequest{ValidateOnly: true}); got != want {
 		t.Errorf("a released client counts %+v, want %+v", got, want)
 	}

@@ -10,13 +10,13 @@ import (
 )
 
 // A preview may have to read more records than fit into the deadline of its call. It then stops in
-// time, and scales up the counts of the sample that it has read. Only a caller that asks for it gets
-// such an estimate, because a client that doesn't know the label would show it as exact.
+// time, and scales up the counts of the sample that it has read. Only a caller that asks for it
+// gets such an estimate, because a client that doesn't know the label would show it as exact.
 
 // RecordSampler is a Records that can read a random sample. A replica's node is one.
 type RecordSampler interface {
-	// SampleRecords is EachRecord for a random sample, which grows until shouldStop reports true. It
-	// returns the sample's fraction of the tenant's records: above 0, and 1 for all.
+	// SampleRecords is EachRecord for a random sample, which grows until shouldStop reports true.
+	// It returns the sample's fraction of the tenant's records: above 0, and 1 for all.
 	SampleRecords(
 		ctx context.Context, t *consent.Tenant, shouldStop func() bool,
 		f func(consent.Record) error,
@@ -27,7 +27,8 @@ type RecordSampler interface {
 // one.
 type UndoSampler interface {
 	// SampleUndo is PreviewUndo for a random sample of the import's subjects, which grows until
-	// shouldStop reports true. It returns the sample's size, and its fraction as SampleRecords does.
+	// shouldStop reports true. It returns the sample's size, and its fraction as SampleRecords
+	// does.
 	SampleUndo(
 		ctx context.Context, tenant string, number uint64, shouldStop func() bool,
 		visit func(consent.RecordChange),

@@ -39,8 +39,8 @@ func (c *blockCache) resize(change, limit int) int {
 }
 
 // ResizeCache adapts the ledger's block cache to the records, and returns its size in bytes. The
-// cache has 40 MiB, and up to a tenth of the records' memory more. spareBytes is the memory that the
-// process can spare now. If it is negative, the cache shrinks. ResizeCache has to be called
+// cache has 40 MiB, and up to a tenth of the records' memory more. spareBytes is the memory that
+// the process can spare now. If it is negative, the cache shrinks. ResizeCache has to be called
 // periodically, also because a restored state begins with the smallest cache.
 func (s *Store) ResizeCache(spareBytes int) (size int, err error) {
 	err = s.withState(func(st *state) error {

@@ -36,7 +36,8 @@ func TestCacheSizeFollowsRecordsAndSpareMemory(t *testing.T) {
 // doesn't document.
 func TestPebbleCacheGrowsAndShrinks(t *testing.T) {
 	t.Parallel()
-	l, err := openLedger(vfs.NewMem(), "ledger", discardLogger, nil, func(err error) { t.Error(err) })
+	failed := func(err error) { t.Error(err) }
+	l, err := openLedger(vfs.NewMem(), "ledger", discardLogger, nil, failed)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,7 +39,8 @@ func TestRefoldOrderChangesNoFact(t *testing.T) {
 	}
 }
 
-// oldRandomState returns a log that the last release has written, and that goes on by today's rules.
+// oldRandomState returns a log that the last release has written, and that goes on by today's
+// rules.
 func oldRandomState(t *testing.T, seed uint64, ids int) *randomlog.Log {
 	t.Helper()
 	s, err := randomlog.Open(nil)

@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
-// SampleRecords is EachRecord for a caller with limited time. It calls shouldStop now and then, also
-// while it skips the records of other tenants, and ends once that reports true. It returns the
+// SampleRecords is EachRecord for a caller with limited time. It calls shouldStop now and then,
+// also while it skips the records of other tenants, and ends once that reports true. It returns the
 // probability with which each record of the tenant was passed to f. That is above 0, and 1 if all
 // records were.
 func (s *Store) SampleRecords(

@@ -64,8 +64,8 @@ func (s *Store) TenantStats(ctx context.Context, tenant string) (stats TenantSta
 // its last history to the end.
 const maxEventsCounted = 20_000
 
-// AddTenantStats adds the figures of a page of a tenant's subjects to stats. The page begins after a
-// key, and ends with the key last at the latest; nil stands for no such bound. If the page ends
+// AddTenantStats adds the figures of a page of a tenant's subjects to stats. The page begins after
+// a key, and ends with the key last at the latest; nil stands for no such bound. If the page ends
 // early, because one call reads a limited number of records and events, next is its last key.
 func (s *Store) AddTenantStats(
 	ctx context.Context, stats *TenantStats, tenant string, after, last *Key,

@@ -70,7 +70,8 @@ func (c *Context) CountTenant(
 	}
 }
 
-// countPage returns the counts of one page. An older server ignores the token, and counts all pages.
+// countPage returns the counts of one page. An older server ignores the token, and counts all
+// pages.
 func (c *Context) countPage(
 	ctx context.Context, server *Connection, tenant, token string,
 ) (*consentv1.RemoveTenantResponse, error) {

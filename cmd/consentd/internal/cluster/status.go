@@ -30,8 +30,8 @@ reach has no last contact, and isn't healthy.
 answer or have another view of the cluster.
 
 The exit code is 0 whatever the members' health. With --wait-healthy, it is 0 when there is a leader and
-all members are healthy. It is 1 once no replica has made progress with its start or its catch-up for a
-minute, or after --wait-timeout if that is set.`,
+all members are healthy. It is 1 once no replica has made progress with its start or its
+catch-up for a minute, or after --wait-timeout if that is set.`,
 		Example: `  consentd cluster status
   consentd cluster status --addr 10.0.0.1:7433,10.0.0.2:7433,10.0.0.3:7433
   consentd cluster status --wait-healthy --wait-timeout 2m && echo "the next replica may be restarted"

@@ -35,7 +35,8 @@ func TestEstimatesAreLabeled(t *testing.T) {
 		want   []string
 	}{
 		{"a frequent change", 400, []string{
-			"warning: an estimated 400 people become allowed", "what an estimated 400 people agreed",
+			"warning: an estimated 400 people become allowed",
+			"what an estimated 400 people agreed",
 			"random sample of 250 ids (25 %)", "of about 1000 ids", "~400",
 		}},
 		{"a rare change", 0, []string{
@@ -49,7 +50,9 @@ func TestEstimatesAreLabeled(t *testing.T) {
 				Policy: &consentv1.Policy{Version: 1}, Changed: true, Subjects: 1000,
 				Opened:   &consentv1.PeopleCount{People: tt.people},
 				Retitled: []*consentv1.Retitled{{Permission: "ads", People: tt.people}},
-				Estimate: &consentv1.Estimate{SampledSubjects: 250, SampledFraction: 0.25, MayMiss: 11},
+				Estimate: &consentv1.Estimate{
+					SampledSubjects: 250, SampledFraction: 0.25, MayMiss: 11,
+				},
 			}
 			if tt.people > 0 {
 				reply.Flips = []*consentv1.Flip{{Permission: "ads", Subjects: tt.people}}
