@@ -31,6 +31,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		LastIndex:         lastIndex,
 		LastTerm:          lastTerm,
 		Applied:           n.store.Applied(),
+		DiskIoBytes:       n.diskIOBytes.Load(),
 		LastContactMs:     n.lastContactMs(),
 		Ready:             n.Ready() == nil,
 		Version:           n.options.Version,

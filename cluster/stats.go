@@ -103,7 +103,9 @@ func (n *Node) Stats() Stats {
 	n.memory.fillStats(&stats)
 
 	n.warnings.Range(func(topic, _ any) bool {
-		stats.Warnings = append(stats.Warnings, fmt.Sprint(topic))
+		if topic != refoldWarning { // an upgrade is no reason for an alert
+			stats.Warnings = append(stats.Warnings, fmt.Sprint(topic))
+		}
 		return len(stats.Warnings) < maxWarningTopics
 	})
 

@@ -152,6 +152,7 @@ func (m *member) status(leader string, flaws ...string) *consentv1.Member {
 		MemoryBytes:            report.GetMemoryBytes(),
 		MemoryLimitBytes:       report.GetMemoryLimitBytes(),
 		DiskFreeBytes:          report.GetDiskFreeBytes(),
+		DiskIoBytes:            report.GetDiskIoBytes(),
 		Load:                   report.GetLoad(),
 	}
 

@@ -114,6 +114,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	workers.every(retentionInterval,
 		func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
 	workers.every(refoldInterval, n.refold)
+	workers.tryEvery(cacheInterval, "failed to resize the ledger's cache", n.resizeLedgerCache)
 	workers.every(refoldInterval, n.expireAbandonedRestore)
 	workers.every(agreementInterval, (&stateSettler{node: n}).check)
 	workers.every(settleInterval, (&boundSettler{node: n}).check)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
+	"sync"
 )
 
 // Replicas compare their states by a checksum of the data that answers checks: the sum of one hash
@@ -46,24 +47,91 @@ func (st *state) addChecksum(index uint64) {
 }
 
 // RecountChecksum computes the sum over all records anew, and reports whether the running sum was
-// right. If it wasn't, it is corrected, and the checksums so far are dropped.
-// Writes wait meanwhile, so this is for the moment when a difference between replicas is found.
+// right. If it wasn't, it is corrected, and the checksums so far are dropped. Entries are applied
+// meanwhile.
 func (s *Store) RecountChecksum() bool {
+	loop := s.options.Pacer.Loop()
+	return s.recountChecksum(loop.Pace)
+}
+
+// recountChecksum is RecountChecksum with a function that is called for each record.
+func (s *Store) recountChecksum(pace func()) bool {
+	st := s.state.Load()
+	recount := &st.recount
+	recount.running.Lock()
+	defer recount.running.Unlock()
+
+	// Between two entries, the running sum belongs to exactly the records in memory.
+	s.applying.Lock()
+	runningSum := st.recordSum.Load()
+	recount.original = map[Key]uint64{}
+	s.applying.Unlock()
+
+	var sum uint64
+	st.memory.Each(func(key Key, words []uint64) bool {
+		pace()
+		sum += recount.originalHash(key, words)
+		return true
+	})
+
 	s.applying.Lock()
 	defer s.applying.Unlock()
+	recount.original = nil
 
-	st := s.state.Load()
-	sum := st.sumRecords()
-	if st.recordSum.Swap(sum) == sum {
+	// A restored state has a new sum, and the scan of the replaced state may be incomplete.
+	if sum == runningSum || s.state.Load() != st {
 		return true
 	}
 
+	// The entries since the beginning have carried the error along unchanged.
+	st.recordSum.Add(sum - runningSum)
 	st.checksums.Store(&[]Checksum{})
 	return false
 }
 
-// sumRecords returns the sum of the hashes of all records in memory. It isn't paced, because writes
-// wait for it.
+// checksumRecount lets a scan see the records as they were when it began. An entry keeps the hash
+// of a record before it replaces the record. So a scan that reads the new record also finds that
+// hash.
+type checksumRecount struct {
+	running sync.Mutex // held during a recount
+	mu      sync.Mutex // guards the contents of original
+
+	// original has the first hash of each record that has changed during the recount. It is nil at
+	// other times. Only the running recount assigns it, under Store.applying.
+	original map[Key]uint64
+}
+
+// keep notes the hash of a record that is about to change. The caller holds Store.applying.
+func (r *checksumRecount) keep(key Key, hash uint64) {
+	if r.original == nil {
+		return
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, isKept := r.original[key]; !isKept {
+		r.original[key] = hash
+	}
+}
+
+// originalHash returns the hash that a record had at the beginning of the recount.
+func (r *checksumRecount) originalHash(key Key, current []uint64) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if hash, hasChanged := r.original[key]; hasChanged {
+		return hash
+	}
+	return hashWords(key, current)
+}
+
+// updateRecordSum accounts for a record that an entry is about to replace in memory.
+func (st *state) updateRecordSum(key Key, before, after []uint64) {
+	replaced := hashWords(key, before)
+	st.recount.keep(key, replaced)
+	st.recordSum.Add(hashWords(key, after) - replaced)
+}
+
+// sumRecords returns the sum of the hashes of all records in memory, while no entry is applied.
 func (st *state) sumRecords() (sum uint64) {
 	st.memory.Each(func(key Key, words []uint64) bool {
 		sum += hashWords(key, words)

@@ -67,3 +67,32 @@ func TestChecksum(t *testing.T) {
 		t.Error("a wrong checksum isn't corrected")
 	}
 }
+
+// TestRecountDuringWrites applies an entry after each record that the recount reads. The entries
+// change and add records, before and behind the position of the scan.
+func TestRecountDuringWrites(t *testing.T) {
+	t.Parallel()
+	const ids = 100
+	for _, offset := range []uint64{0, 1} {
+		f := newFeeder(t, openStore(t, Options{}))
+		f.writeOld(grantsOf(0, ids, 1))
+		st := f.store.state.Load()
+		st.recordSum.Add(offset)
+
+		var writes uint64
+		wasRight := f.store.recountChecksum(func() {
+			if !f.store.applying.TryLock() {
+				t.Fatal("the scan holds the apply lock")
+			}
+			f.store.applying.Unlock()
+
+			writes++
+			f.write(nthKey(mix(writes)%(2*ids)), event(consent.Withdrawn, 0))
+		})
+
+		if wasRight != (offset == 0) || st.recordSum.Load() != st.sumRecords() {
+			t.Errorf("off by %d: found right: %t; the sum is %x, want %x",
+				offset, wasRight, st.recordSum.Load(), st.sumRecords())
+		}
+	}
+}

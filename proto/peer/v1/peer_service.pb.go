@@ -565,6 +565,8 @@ type ReportResponse struct {
 	MemoryLimitBytes int64 `protobuf:"varint,25,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
 	// The free space of the disk with its data. Zero if unknown.
 	DiskFreeBytes int64 `protobuf:"varint,26,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
+	// The bytes that it has read and written in its data directory since its start.
+	DiskIoBytes uint64 `protobuf:"varint,60,opt,name=disk_io_bytes,json=diskIoBytes,proto3" json:"disk_io_bytes,omitempty"`
 	// Of a leader: since when it has found members unhealthy, in seconds since 1970, by id.
 	UnhealthySinceS map[string]int64 `protobuf:"bytes,27,rep,name=unhealthy_since_s,json=unhealthySinceS,proto3" json:"unhealthy_since_s,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Unset if it isn't known yet.
@@ -771,6 +773,13 @@ func (x *ReportResponse) GetMemoryLimitBytes() int64 {
 func (x *ReportResponse) GetDiskFreeBytes() int64 {
 	if x != nil {
 		return x.DiskFreeBytes
+	}
+	return 0
+}
+
+func (x *ReportResponse) GetDiskIoBytes() uint64 {
+	if x != nil {
+		return x.DiskIoBytes
 	}
 	return 0
 }
@@ -1569,7 +1578,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bbegan_us\x18\x02 \x01(\x03R\abeganUs\x12\x17\n" +
 	"\atook_us\x18\x03 \x01(\x03R\x06tookUs\"\x0f\n" +
-	"\rReportRequest\"\xa6\v\n" +
+	"\rReportRequest\"\xca\v\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
@@ -1595,7 +1604,8 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\rleads_since_s\x18\x17 \x01(\x03R\vleadsSinceS\x12!\n" +
 	"\fmemory_bytes\x18\x18 \x01(\x03R\vmemoryBytes\x12,\n" +
 	"\x12memory_limit_bytes\x18\x19 \x01(\x03R\x10memoryLimitBytes\x12&\n" +
-	"\x0fdisk_free_bytes\x18\x1a \x01(\x03R\rdiskFreeBytes\x12X\n" +
+	"\x0fdisk_free_bytes\x18\x1a \x01(\x03R\rdiskFreeBytes\x12\"\n" +
+	"\rdisk_io_bytes\x18< \x01(\x04R\vdiskIoBytes\x12X\n" +
 	"\x11unhealthy_since_s\x18\x1b \x03(\v2,.peer.v1.ReportResponse.UnhealthySinceSEntryR\x0funhealthySinceS\x12*\n" +
 	"\x04load\x18\x1c \x01(\v2\x16.consent.v1.MemberLoadR\x04load\x12.\n" +
 	"\x13election_timeout_ms\x18( \x01(\x03R\x11electionTimeoutMs\x12/\n" +

@@ -200,6 +200,7 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 				Commands:    append([]string{}, stop.GetCommands()...),
 				HasLastCopy: stop.GetHasLastCopy(), MissingSince: cli.OutputTime(stop.GetMissingSince()),
 			}),
+			diskIOBytes: m.GetDiskIoBytes(),
 		})
 	}
 	return out

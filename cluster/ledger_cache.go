@@ -1,0 +1,33 @@
+package cluster
+
+import (
+	"context"
+	"math"
+	"time"
+)
+
+// cacheInterval is the time between two adjustments of the ledger's cache.
+const cacheInterval = time.Second
+
+// resizeLedgerCache lets the ledger's cache grow with the records, as far as the memory allows.
+func (n *Node) resizeLedgerCache(context.Context) error {
+	var used, limit int64
+	if n.options.Memory != nil {
+		used, limit = n.options.Memory()
+	}
+
+	_, err := n.store.ResizeCache(spareForCache(used, limit))
+	return err
+}
+
+// spareForCache returns the memory that the cache may take, or has to give back if it is negative.
+// The cache is back at its smallest size before the process reaches the reserve at which writes are
+// rejected. A limit of 0 is unknown.
+func spareForCache(used, limit int64) int {
+	if limit <= 0 {
+		return math.MaxInt
+	}
+
+	const margin = 64 << 20
+	return int(limit - limit/4 - margin - used)
+}
