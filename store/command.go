@@ -399,6 +399,7 @@ func DecodeCommandBy(text []byte, known consent.Rules) (Command, error) {
 type decodedCommand struct {
 	Command
 	payload payloadHash
+	text    []byte // the encoding, which is part of the entry
 }
 
 // commandHeaders is the content of everything that precedes the fields of an encoded command.
@@ -421,7 +422,7 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	headers.read(&reader, known)
 	kind, rules := headers.kind, headers.rules
 
-	command := decodedCommand{Command: Command{Rules: rules, Writer: headers.writer}}
+	command := decodedCommand{Command: Command{Rules: rules, Writer: headers.writer}, text: text}
 	switch {
 	case reader.err != nil:
 		return command, reader.err

@@ -58,11 +58,22 @@ func Inspect(stream io.Reader) (Contents, error) {
 	return inspector.contents, snapshotError(err)
 }
 
+// importedKeyBytes is the length of the result of importedKey: its type, the import's number, and
+// the event's key without its type.
+const importedKeyBytes = 1 + 8 + (eventKeyBytes - 1)
+
 // inspector verifies the pairs of a stream. All its errors are caused by the pairs.
 type inspector struct {
 	contents Contents
 	rules    consent.RuleSet
-	words    []uint64 // scratch space for a record
+
+	// last has the decoded value of the pair that was added last, in the field for its type. A
+	// restore uses it, so that no pair is decoded twice.
+	last struct {
+		event  storedEvent
+		record consent.Record
+		links  storedLinks
+	}
 
 	// ledger is in memory. It gets the stream's metadata, tenants, names, policies and learners, so
 	// that finish can read them with the code of a start.
@@ -96,11 +107,7 @@ func (i *inspector) add(key, value []byte) error {
 	case prefixRecord:
 		return i.addRecord(key, value)
 	case prefixLinks:
-		if _, err := decodeLinksValue(key, value); err != nil {
-			return err
-		}
-		i.toggleLinked(key)
-		return nil
+		return i.addLinks(key, value)
 	case prefixEvidence:
 		i.require(consent.ThirdRules)
 		_, err := decodeEvidence(key, value)
@@ -126,7 +133,7 @@ func (i *inspector) add(key, value []byte) error {
 		}
 		return err
 	case prefixImported:
-		return checkLength(key, len(importedKey(0, make([]byte, eventKeyBytes))))
+		return checkLength(key, importedKeyBytes)
 	case prefixPolicy:
 		return i.addPolicy(key, value)
 	case prefixName, prefixTenant, prefixMeta, prefixLearner:
@@ -142,13 +149,21 @@ func (i *inspector) require(rules consent.Rules) {
 }
 
 // addEvent verifies an event, and counts it.
-func (i *inspector) addEvent(key, value []byte) error {
+func (i *inspector) addEvent(key, value []byte) (err error) {
 	i.contents.Events++
-	stored, err := decodeEventValue(key, value)
-	if err != nil {
+	if i.last.event, err = decodeEventValue(key, value); err != nil {
 		return err
 	}
-	i.require(stored.requiredRules())
+	i.require(i.last.event.requiredRules())
+	return nil
+}
+
+// addLinks verifies the links and the own record of a subject.
+func (i *inspector) addLinks(key, value []byte) (err error) {
+	if i.last.links, err = decodeLinksValue(key, value); err != nil {
+		return err
+	}
+	i.toggleLinked(key)
 	return nil
 }
 
@@ -156,11 +171,11 @@ func (i *inspector) addEvent(key, value []byte) error {
 // has links, so that finish can verify that the stream has both.
 func (i *inspector) addRecord(key, value []byte) (err error) {
 	i.contents.Subjects++
-	if i.words, err = decodeRecordValue(i.words, key, value); err != nil {
+	if i.last.record, err = decodeRecordValue(i.last.record, key, value); err != nil {
 		return err
 	}
 
-	record := consent.Record(i.words)
+	record := i.last.record
 	i.recordTenants[record.Tenant()] = struct{}{}
 	i.require(record.FoldedBy())
 	if isOutdated(record) {

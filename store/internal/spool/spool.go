@@ -1,0 +1,246 @@
+// Package spool is a queue of bytes whose writer never waits for its reader. The backlog is kept in
+// memory up to a limit, and beyond that in compressed temporary files.
+package spool
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"strconv"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/klauspost/compress/s2"
+)
+
+// ErrStopped is returned to the reader after Stop.
+var ErrStopped = errors.New("the spool was stopped")
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Options configure a spool.
+type Options struct {
+	FS vfs.FS
+	// Dir is the spool's own directory. It is created with the first file.
+	Dir string
+	// ChunkBytes is the size from which on a chunk is complete. Each file has one chunk.
+	ChunkBytes int
+	// MemoryBytes limits the complete chunks in memory.
+	MemoryBytes int
+}
+
+// Spool is a queue for one writer and one reader, which may run concurrently. A file is removed as
+// soon as it is read. Files aren't synced, because they are useless after a crash.
+type Spool struct {
+	options Options
+
+	mu          sync.Mutex
+	changed     sync.Cond
+	chunks      []chunk // the complete chunks, the oldest first
+	tail        []byte  // the bytes after the complete chunks
+	memoryBytes int     // the size of the chunks in memory
+	files       int     // the number of files so far
+	compressed  []byte  // scratch space of the writer
+	isEnded     bool
+	isStopped   bool
+	err         error // the first failure of the disk
+
+	// The fields below belong to the reader.
+	unread          []byte
+	stored, decoded []byte // scratch space
+}
+
+// chunk is in memory if it has data, and otherwise in a file.
+type chunk struct {
+	data []byte
+
+	file     int
+	size     int
+	checksum uint32
+}
+
+// New returns an empty spool. The caller must call Remove.
+func New(options Options) *Spool {
+	s := &Spool{options: options}
+	s.changed.L = &s.mu
+	return s
+}
+
+// Add appends a copy of data. It does nothing after End, Stop, or a failure of the disk, which the
+// reader and Err report.
+func (s *Spool) Add(data []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.isEnded || s.isStopped || s.err != nil {
+		return
+	}
+
+	s.tail = append(s.tail, data...)
+	if len(s.tail) >= s.options.ChunkBytes {
+		s.completeChunk()
+	}
+	s.changed.Signal()
+}
+
+// End makes the reader get io.EOF after the bytes so far.
+func (s *Spool) End() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if len(s.tail) > 0 {
+		s.completeChunk()
+	}
+	s.isEnded = true
+	s.tail, s.compressed = nil, nil
+	s.changed.Signal()
+}
+
+// completeChunk moves the tail to a chunk.
+func (s *Spool) completeChunk() {
+	if s.memoryBytes+len(s.tail) <= s.options.MemoryBytes {
+		s.memoryBytes += len(s.tail)
+		s.chunks = append(s.chunks, chunk{data: s.tail})
+		s.tail = nil
+		return
+	}
+
+	s.compressed = s2.Encode(s.compressed[:cap(s.compressed)], s.tail)
+	s.tail = s.tail[:0]
+	s.files++
+	s.chunks = append(s.chunks, chunk{
+		file: s.files, size: len(s.compressed), checksum: crc32.Checksum(s.compressed, castagnoli),
+	})
+	s.err = s.writeFile(s.files, s.compressed)
+}
+
+func (s *Spool) writeFile(number int, data []byte) error {
+	if isFirst := number == 1; isFirst {
+		if err := s.options.FS.MkdirAll(s.options.Dir, 0o700); err != nil {
+			return err
+		}
+	}
+
+	file, err := s.options.FS.Create(s.path(number), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(data)
+	return errors.Join(err, file.Close())
+}
+
+func (s *Spool) path(number int) string {
+	return s.options.FS.PathJoin(s.options.Dir, strconv.Itoa(number))
+}
+
+// Next waits for bytes, and returns those of one or more whole calls of Add. They are valid until
+// the next call. Its error is io.EOF, ErrStopped, or that of Err.
+func (s *Spool) Next() ([]byte, error) {
+	next, err := s.take()
+	if err != nil || next.data != nil {
+		return next.data, err
+	}
+
+	// The file is read without the lock, so that the writer doesn't wait for it.
+	data, err := s.readFile(next)
+	if err != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.err = cmp.Or(s.err, err)
+		return nil, err
+	}
+	return data, nil
+}
+
+// take waits for the oldest chunk, which may be incomplete, and removes it from the queue.
+func (s *Spool) take() (chunk, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for {
+		switch {
+		case s.err != nil:
+			return chunk{}, s.err
+		case s.isStopped:
+			return chunk{}, ErrStopped
+		case len(s.chunks) > 0:
+			oldest := s.chunks[0]
+			s.chunks[0] = chunk{} // the array must not keep the data alive
+			s.chunks = s.chunks[1:]
+			s.memoryBytes -= len(oldest.data)
+			return oldest, nil
+		case len(s.tail) > 0:
+			incomplete := chunk{data: s.tail}
+			s.tail = nil
+			return incomplete, nil
+		case s.isEnded:
+			return chunk{}, io.EOF
+		}
+		s.changed.Wait()
+	}
+}
+
+// readFile returns the content of a chunk's file, and removes the file.
+func (s *Spool) readFile(c chunk) ([]byte, error) {
+	path := s.path(c.file)
+	file, err := s.options.FS.Open(path)
+	if err != nil {
+		return nil, err
+	}
+
+	if cap(s.stored) < c.size {
+		s.stored = make([]byte, c.size)
+	}
+	stored := s.stored[:c.size]
+	_, err = io.ReadFull(file, stored)
+	if err := errors.Join(err, file.Close()); err != nil {
+		// The cause isn't wrapped, because a caller could take its io.EOF for the end of the queue.
+		return nil, fmt.Errorf("reading %s: %s", path, err.Error())
+	}
+	if crc32.Checksum(stored, castagnoli) != c.checksum {
+		return nil, fmt.Errorf("%s doesn't match its checksum: check the disk", path)
+	}
+
+	if s.decoded, err = s2.Decode(s.decoded, stored); err != nil {
+		return nil, fmt.Errorf("decompressing %s: %w", path, err)
+	}
+	return s.decoded, s.options.FS.Remove(path)
+}
+
+// Read implements io.Reader with Next. A reader uses only one of the two.
+func (s *Spool) Read(p []byte) (n int, err error) {
+	if len(s.unread) == 0 {
+		if s.unread, err = s.Next(); err != nil {
+			return 0, err
+		}
+	}
+
+	n = copy(p, s.unread)
+	s.unread = s.unread[n:]
+	return n, nil
+}
+
+// Err returns the first failure of the disk, or nil.
+func (s *Spool) Err() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err
+}
+
+// Stop drops the backlog, and makes the reader get ErrStopped. It leaves the files to Remove, so it
+// returns at once.
+func (s *Spool) Stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.isStopped = true
+	s.chunks, s.tail, s.compressed = nil, nil, nil
+	s.changed.Signal()
+}
+
+// Remove stops the spool, and removes its directory.
+func (s *Spool) Remove() error {
+	s.Stop()
+	return s.options.FS.RemoveAll(s.options.Dir)
+}

@@ -1,0 +1,230 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync/atomic"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store/internal/spool"
+)
+
+// A backlog of pieces or of writes is kept in memory up to spoolMemoryBytes, and beyond that in
+// files of spoolChunkBytes or more.
+const (
+	spoolChunkBytes  = 256 << 10
+	spoolMemoryBytes = 8 << 20
+)
+
+// restorePlan is what the first piece of a restore has determined.
+type restorePlan struct {
+	epoch        uint64
+	index        uint64 // the index of all content of the restored state
+	size         uint64 // the stream's size; 0 if it is unknown
+	rules        consent.Rules
+	keepsDenials bool
+	// mustBeEmpty makes the builder verify that the replaced state has only blocking events.
+	mustBeEmpty bool
+}
+
+// restoreBuilder builds the state of a restore in a goroutine of its own. It writes the ledger from
+// the pieces, adds what the restore keeps of the replaced state, and then follows the writes that
+// are accepted during the restore.
+//
+// Entries only add to its queues, which never block. The obvious way is a pipe. But the builder
+// gives way to checks, and a replica that is slower than the sender would then hold up its log,
+// with every opt-out in it. Trade-off: the backlog takes disk space. A compressed piece is about as
+// large as its part of the ledger, and is removed when that part is written.
+type restoreBuilder struct {
+	restorePlan
+	store        *Store
+	replaced     *replacedState
+	ledgerNumber uint64
+	progress     *restoreProgress
+
+	pieces *spool.Spool
+	writes *writeQueue
+
+	ctx    context.Context // ends when the restore is discarded
+	cancel context.CancelFunc
+
+	// built is closed when the fields below are valid, and few writes are left.
+	built chan struct{}
+	// state is nil after an error, and after discard. The goroutine writes to it until it ends.
+	state  atomic.Pointer[state]
+	backup *state        // has only what restoreGap and finishRestore read, from before any write
+	report RestoreReport // ReportRestore adds the people who become allowed
+	err    error
+
+	// done is closed when the goroutine has ended, and writeErr is valid.
+	done     chan struct{}
+	writeErr error
+}
+
+// startBuilder starts a builder, which closes the snapshot of the replaced state. The caller holds
+// the apply lock, and must call finish or discard.
+func (s *Store) startBuilder(replaced *replacedState, plan restorePlan) *restoreBuilder {
+	number := s.dir.nextNumber()
+
+	// The names begin like a ledger's, so the start after a crash removes the directories.
+	newSpool := func(suffix string) *spool.Spool {
+		return spool.New(spool.Options{
+			FS: s.options.FS, Dir: s.dir.ledgerPath(number) + suffix,
+			ChunkBytes: spoolChunkBytes, MemoryBytes: spoolMemoryBytes,
+		})
+	}
+
+	b := &restoreBuilder{
+		restorePlan: plan, store: s, replaced: replaced, ledgerNumber: number,
+		progress: &restoreProgress{size: plan.size},
+		pieces:   newSpool(".pieces"),
+		writes:   &writeQueue{entries: newSpool(".writes")},
+		built:    make(chan struct{}),
+		done:     make(chan struct{}),
+	}
+	b.ctx, b.cancel = context.WithCancel(context.Background())
+	go b.run()
+	return b
+}
+
+func (b *restoreBuilder) run() {
+	defer close(b.done)
+	defer b.removeSpool(b.writes.entries)
+
+	b.err = b.buildState()
+	_ = b.replaced.snapshot.Close() // it was only read
+	b.removeSpool(b.pieces)
+	if b.err != nil {
+		if b.ctx.Err() == nil {
+			b.store.options.Logger.Warn("failed to build the restored state", "error", b.err)
+		}
+		close(b.built)
+		return
+	}
+
+	// Writing the blocking events changes the stamp, at which the gap of the restore begins.
+	restored := b.state.Load()
+	b.backup = &state{meta: restored.meta, recordsRestores: restored.recordsRestores}
+
+	b.writeErr = b.writes.replay(b.ctx, b.store, restored, b.writes.hasSmallBacklog)
+	close(b.built)
+	if b.writeErr == nil {
+		b.writeErr = b.writes.replay(b.ctx, b.store, restored, func() bool { return false })
+	}
+}
+
+func (b *restoreBuilder) removeSpool(queue *spool.Spool) {
+	if err := queue.Remove(); err != nil {
+		b.store.options.Logger.Warn("failed to remove obsolete files", "error", err)
+	}
+}
+
+// buildState builds the state from the pieces, and adds the events and policies of the replaced
+// state that the restore keeps. It leaves no ledger behind after an error.
+func (b *restoreBuilder) buildState() error {
+	s := b.store
+	if b.mustBeEmpty {
+		if err := b.verifyEmpty(); err != nil {
+			return err
+		}
+	}
+
+	inspector, err := newInspector(s.options.Rules)
+	if err != nil {
+		return err
+	}
+	reindex := &reindexer{
+		index: b.index, epoch: b.epoch, inspector: inspector, progress: b.progress,
+	}
+	restored, err := s.build(b.ctx, s.dir.ledgerPath(b.ledgerNumber), b.pieces, reindex)
+	inspector.ledger.release()
+
+	// build blames the stream for an error of its reader. But only this replica's disk has failed,
+	// and refusing the restore would make this replica differ from the others.
+	if diskErr := b.pieces.Err(); diskErr != nil && err != nil {
+		return fmt.Errorf("buffering the backup: %w", diskErr)
+	}
+	if err != nil {
+		return err
+	}
+
+	keeper := s.newDenialKeeper(b.ctx, b.replaced, restored, &b.restorePlan)
+	keeper.progress = b.progress
+	if b.report, err = keeper.run(b.keepsDenials); err != nil {
+		restored.ledger.discard()
+		return err
+	}
+	b.progress.reach(finalStage, 1)
+	b.state.Store(restored)
+	return nil
+}
+
+// verifyEmpty returns ErrNotEmpty unless the replaced state has only blocking events.
+func (b *restoreBuilder) verifyEmpty() error {
+	loop := b.store.options.Pacer.Loop()
+	found, err := emptinessOf(b.replaced.tenants, b.replaced.snapshot.pinned, func() bool {
+		loop.Pace()
+		return b.ctx.Err() == nil
+	})
+	if err := errors.Join(err, b.ctx.Err()); err != nil {
+		return err
+	}
+	if found != knownEmpty {
+		return ErrNotEmpty
+	}
+	return nil
+}
+
+// isReady reports whether finish would return without much of a wait.
+func (b *restoreBuilder) isReady() bool {
+	// After a failure, the goroutine has ended, and the backlog stays as it is.
+	return isClosed(b.done) || (isClosed(b.built) && b.writes.hasSmallBacklog())
+}
+
+func isClosed(signal <-chan struct{}) bool {
+	select {
+	case <-signal:
+		return true
+	default:
+		return false
+	}
+}
+
+// finish waits until the built state has all writes. The state then belongs to the caller.
+func (b *restoreBuilder) finish() error {
+	b.writes.entries.End()
+	<-b.done
+	return b.writeErr
+}
+
+// discard stops the goroutine, and removes the state in the background.
+func (b *restoreBuilder) discard() {
+	b.cancel()
+	b.pieces.Stop()
+	b.writes.entries.Stop()
+
+	b.store.inBackground(func() error {
+		<-b.done
+		if restored := b.state.Swap(nil); restored != nil {
+			restored.ledger.discard()
+		}
+
+		// The next restore may need the memory of the records before the collector's next cycle.
+		if b.progress.hasReached(loadingRecords) {
+			runtime.GC()
+		}
+		return nil
+	})
+}
+
+// BuiltRestore returns the epoch of the pending restore once its last step no longer has to wait on
+// this replica, and otherwise 0. It may return 0 again during a burst of opt-outs, until the
+// restored state has caught up with them. It takes no lock.
+func (s *Store) BuiltRestore() uint64 {
+	if restore := s.restoring.Load(); restore != nil && restore.builder.isReady() {
+		return restore.epoch
+	}
+	return 0
+}

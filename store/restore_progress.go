@@ -1,0 +1,76 @@
+package store
+
+import (
+	"math"
+	"sync/atomic"
+)
+
+// restoreStage is a part of the builder's work, by the percentages at which it begins and ends.
+type restoreStage struct{ from, until float64 }
+
+// The stages of a restore, in order. Their shares are about those of its time. The last step takes
+// the rest.
+var (
+	writingLedger      = restoreStage{0, 48}
+	loadingRecords     = restoreStage{48, 56}
+	copyingHashes      = restoreStage{56, 58}
+	undoingImports     = restoreStage{58, 60}
+	comparingHistories = restoreStage{60, 97}
+	finalStage         = restoreStage{97, 99}
+)
+
+// restoreProgress is how far the builder of a restore is. A nil restoreProgress records nothing.
+type restoreProgress struct {
+	size    uint64 // the stream's size; 0 if it is unknown
+	written uint64 // the bytes that were written to the ledger; only the builder uses it
+	percent atomic.Int64
+}
+
+// reach records that a share of a stage is done. The progress never goes back. reach is safe for
+// concurrent use.
+func (p *restoreProgress) reach(stage restoreStage, share float64) {
+	if p == nil {
+		return
+	}
+
+	percent := int64(stage.from + (stage.until-stage.from)*min(share, 1))
+	for before := p.percent.Load(); before < percent; before = p.percent.Load() {
+		p.percent.CompareAndSwap(before, percent)
+	}
+}
+
+func (p *restoreProgress) hasReached(stage restoreStage) bool {
+	return float64(p.percent.Load()) >= stage.from
+}
+
+// reachSubject is reach for a stage that takes the subjects in key order. Pseudonyms are uniformly
+// distributed, so the current one shows the share that is done.
+func (p *restoreProgress) reachSubject(stage restoreStage, subject Key) {
+	p.reach(stage, float64(subject[0])/math.MaxUint64)
+}
+
+// addWritten records that a pair of some size was written to the ledger.
+func (p *restoreProgress) addWritten(pairBytes int) {
+	if p == nil || p.size == 0 {
+		return
+	}
+
+	const lengthBytes = 2                        // in the stream, mostly
+	p.written += uint64(pairBytes + lengthBytes) //nolint:gosec // a length
+	p.reach(writingLedger, float64(p.written)/float64(p.size))
+}
+
+// RestoreProgress reports whether a restore through the log is pending, and about how much of it is
+// done, in percent. That is 0 if a replica of an older version has begun it.
+func (s *Store) RestoreProgress() (percent int, pending bool) {
+	restore := s.restoring.Load()
+	if restore == nil {
+		return 0, false
+	}
+
+	progress := restore.builder.progress
+	if progress.size == 0 {
+		return 0, true
+	}
+	return int(progress.percent.Load()), true
+}

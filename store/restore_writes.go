@@ -1,0 +1,147 @@
+package store
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"sync/atomic"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store/internal/spool"
+)
+
+// maxBacklogAtLastStep is the number of events that the last step of a restore may have to wait
+// for, if the sender has waited for BuiltRestore.
+const maxBacklogAtLastStep = 1000
+
+// writeQueue passes the writes that are accepted during a restore on to the restored state. Anna
+// opts out while the backup is uploaded: the backup lacks her opt-out, and the restored state has
+// it. The builder replays the writes entry by entry, so the result doesn't depend on how far it is
+// when an entry arrives.
+//
+// An entry in the queue is preceded by its length, and consists of
+//
+//	index | stamp | now | due by | clocked | for each write: its command, its outcome
+//
+// The command is as it was sent, because applying it sets the times of its events.
+type writeQueue struct {
+	entries *spool.Spool
+
+	// The fields below are guarded by Store.applying.
+	current  []byte // the writes of the entry that is being applied
+	accepted int    // the number of events so far
+
+	effective atomic.Uint64 // the accepted events, without those that changed nothing
+	backlog   atomic.Int64  // the accepted events that the restored state lacks
+
+	unread []byte // the entries that the builder has taken from the spool, and not replayed yet
+}
+
+// accept adds a write of the current entry.
+func (q *writeQueue) accept(command *decodedCommand, result *outcome) {
+	q.current = appendBytes(q.current, command.text)
+	q.current = appendBytes(q.current, appendOutcome(nil, result))
+
+	q.accepted += len(command.Write.Events)
+	q.backlog.Add(int64(len(command.Write.Events)))
+	for _, effect := range result.effects {
+		if effect != consent.Unchanged {
+			q.effective.Add(1)
+		}
+	}
+}
+
+// endEntry passes the writes of the current entry on, if it has any.
+func (q *writeQueue) endEntry(index uint64, times EntryTimes, clocked bool) {
+	if len(q.current) == 0 {
+		return
+	}
+
+	entry := binary.AppendUvarint(nil, index)
+	entry = appendTime(appendTime(appendTime(entry, times.Stamp), times.Now), times.DueBy)
+	entry = append(appendBool(entry, clocked), q.current...)
+	q.entries.Add(appendBytes(nil, entry))
+	q.current = q.current[:0]
+}
+
+func (q *writeQueue) hasSmallBacklog() bool { return q.backlog.Load() <= maxBacklogAtLastStep }
+
+// replay writes entries to the restored state, and waits for more, until isEnough returns true or
+// the queue has ended. It isn't paced, because it has to be faster than the entries arrive.
+func (q *writeQueue) replay(
+	ctx context.Context, s *Store, restored *state, isEnough func() bool,
+) (err error) {
+	for !isEnough() {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if len(q.unread) == 0 {
+			q.unread, err = q.entries.Next()
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+		}
+
+		entries := fieldReader{rest: q.unread}
+		entry := entries.bytes()
+		q.unread = entries.rest
+
+		events, err := s.writeEntryAgain(restored, entry)
+		if err != nil {
+			return err
+		}
+		q.backlog.Add(-int64(events))
+	}
+	return nil
+}
+
+// writeEntryAgain applies an entry of a writeQueue to the restored state, and returns the number of
+// its events.
+func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err error) {
+	in := fieldReader{rest: entry}
+	index := in.uvarint()
+	times := EntryTimes{Stamp: in.time(), Now: in.time(), DueBy: in.time()}
+	clocked := in.bool()
+
+	// Stamps must increase, also after a backup from a cluster whose clock was ahead.
+	times.Stamp = max(times.Stamp, restored.meta.stamp+1)
+
+	txn := s.beginTxn(restored, index, times, clocked, 1)
+	defer func() { err = errors.Join(err, txn.batch.Close()) }()
+
+	// All events of the backup have the index of the entry that began the restore, with ordinals
+	// from 0 on. A write in that same entry must not get the key of such an event.
+	if index == restored.meta.applied {
+		txn.ordinal = 1 << 31
+	}
+
+	for len(in.rest) > 0 {
+		command, commandErr := decodeCommand(in.bytes(), s.options.Rules.Newest)
+		first, outcomeErr := decodeOutcome(nil, in.bytes())
+		if err := errors.Join(commandErr, outcomeErr); err != nil {
+			return 0, err
+		}
+		events += len(command.Write.Events)
+
+		txn.rules = command.Rules
+		txn.recordRestores()
+
+		// Too many tenants in the restored state are no reason to stop.
+		if _, err := txn.write(command.Write); err != nil {
+			continue
+		}
+		// A repeat of the request gets its first result in the restored state too.
+		txn.outcomes = append(txn.outcomes, executedRequest{command.Write.RequestID, first})
+	}
+	txn.fail(in.err)
+
+	if err := txn.commit(); err != nil {
+		return 0, err
+	}
+	txn.publish()
+	return events, nil
+}
