@@ -70,10 +70,11 @@ type inspector struct {
 	// last has the decoded value of the pair that was added last, in the field for its type. A
 	// restore uses it, so that no pair is decoded twice.
 	last struct {
-		event  storedEvent
+		event  *storedEvent
 		record consent.Record
 		links  storedLinks
 	}
+	borrowed borrowedEvents // the memory of last.event
 
 	// ledger is in memory. It gets the stream's metadata, tenants, names, policies and learners, so
 	// that finish can read them with the code of a start.
@@ -151,7 +152,8 @@ func (i *inspector) require(rules consent.Rules) {
 // addEvent verifies an event, and counts it.
 func (i *inspector) addEvent(key, value []byte) (err error) {
 	i.contents.Events++
-	if i.last.event, err = decodeEventValue(key, value); err != nil {
+	i.borrowed.reset()
+	if i.last.event, err = i.borrowed.add(key, value); err != nil {
 		return err
 	}
 	i.require(i.last.event.requiredRules())

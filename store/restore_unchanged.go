@@ -2,9 +2,7 @@ package store
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -12,146 +10,184 @@ import (
 )
 
 // Most histories haven't changed since the backup, and so have nothing that a restore could lose.
-// denialKeeper.merge would find that out with several iterators for each id, and a hash of each
+// denialKeeper.add would find that out with several iterators for each id, and a hash of each
 // event. So the restored ledger is read side by side with the replaced one, and equal histories are
 // recognized by their bytes.
 //
 // Skipping such an id altogether would be simpler. But the last release's replicas apply the same
-// restore, and merge leaves traces even then: it may fold the record again, and the id counts
-// towards the batch, whose end decides when linked records are merged. passUnchanged leaves the
-// same traces.
+// restore, and add leaves traces even then: it may fold the record again, and the id counts towards
+// the batch, whose end decides when linked records are merged. passUnchanged leaves the same traces.
 
-// maxComparedBytes limits the copy of a history. A longer history is merged.
-const maxComparedBytes = 1 << 20
+// maxCopiedBytes limits the copy of a history. A longer history isn't compared.
+const maxCopiedBytes = 1 << 20
 
-// encodedHistory is a copy of the times and values of a subject's events, including retained ones.
-// The indexes and ordinals are left out, because a restore changes them.
-type encodedHistory struct {
-	subject Key
-	data    []byte
+// historyCopy is a copy of the pairs of one subject's events, including retained ones.
+type historyCopy struct {
+	data []byte // each key and each value is preceded by its length
 }
 
-func (h *encodedHistory) reset(subject Key) { h.subject, h.data = subject, h.data[:0] }
+func (h *historyCopy) reset() { h.data = h.data[:0] }
 
-func (h *encodedHistory) isTooLong() bool { return len(h.data) > maxComparedBytes }
-
-// add appends the pair of an event.
-func (h *encodedHistory) add(key, value []byte) {
-	if !h.isTooLong() {
-		h.data = binary.BigEndian.AppendUint64(h.data, uint64(eventTime(key)))
-		h.data = appendBytes(h.data, value)
-	}
+func (h *historyCopy) add(key, value []byte) {
+	h.data = appendBytes(appendBytes(h.data, key), value)
 }
 
-// cursor reads the pairs of one type from a ledger, at ascending keys. It opens its iterator at the
-// first read, and doesn't see later changes until it is closed.
-type cursor struct {
-	from   pebble.Reader
-	prefix byte
-	iter   *pebble.Iterator
-}
-
-// scanPrefix is the function of that name for a prefix of the cursor's type.
-func (c *cursor) scanPrefix(prefix []byte, f func(key, value []byte) error) (err error) {
-	if c.iter == nil {
-		bounds := pebble.IterOptions{LowerBound: []byte{c.prefix}, UpperBound: []byte{c.prefix + 1}}
-		if c.iter, err = c.from.NewIter(&bounds); err != nil {
-			return fmt.Errorf("%w: %w", ErrLedger, err)
+// each calls f for the pairs in order, until f returns an error.
+func (h *historyCopy) each(f func(key, value []byte) error) error {
+	for in := (fieldReader{rest: h.data}); len(in.rest) > 0; {
+		if err := f(in.bytes(), in.bytes()); err != nil {
+			return err
 		}
 	}
-
-	return visit(c.iter, c.iter.SeekGE(prefix), func(key, value []byte) error {
-		if !bytes.HasPrefix(key, prefix) {
-			return errStop
-		}
-		return f(key, value)
-	})
+	return nil
 }
 
-// close releases the iterator. The next read opens another.
-func (c *cursor) close() error {
-	iter := c.iter
-	if iter == nil {
-		return nil
+// hasSameEvents reports whether two copies are equal, apart from the indexes and ordinals in their
+// keys, which a restore changes.
+func (h *historyCopy) hasSameEvents(other *historyCopy) bool {
+	if len(h.data) != len(other.data) {
+		return false
 	}
-	c.iter = nil
-	return closeIter(iter, nil)
+
+	a, b := fieldReader{rest: h.data}, fieldReader{rest: other.data}
+	for len(a.rest) > 0 {
+		keyA, keyB := a.bytes(), b.bytes()
+		hasSameTime := len(keyA) == eventKeyBytes && len(keyB) == eventKeyBytes &&
+			eventTime(keyA) == eventTime(keyB)
+		if !hasSameTime || !bytes.Equal(a.bytes(), b.bytes()) {
+			return false
+		}
+	}
+	return true
 }
 
-// historyMatcher compares histories of the replaced ledger with those of the restored ledger.
-type historyMatcher struct {
-	replaced, restored encodedHistory
-	positions          []eventPosition // of the restored events, without retained ones
-	events, hashes     cursor          // in the restored ledger
-	prefix             []byte          // scratch space
+// backupReader reads the restored ledger for subjects in key order.
+type backupReader struct {
+	events, hashes, links cursor
+
+	history historyCopy // the events of the subject that hasHistory has read last
+	prefix  []byte      // scratch space
 }
 
-func newHistoryMatcher(restored pebble.Reader) *historyMatcher {
-	return &historyMatcher{
+func newBackupReader(restored pebble.Reader) *backupReader {
+	return &backupReader{
 		events: cursor{from: restored, prefix: prefixEvent},
 		hashes: cursor{from: restored, prefix: prefixEvidence},
+		links:  cursor{from: restored, prefix: prefixLinks},
 	}
 }
 
-// matches reports whether the restored ledger has exactly the events of m.replaced. It then sets
-// m.positions.
-func (m *historyMatcher) matches() (bool, error) {
-	if m.replaced.isTooLong() {
-		return false, nil
-	}
+// scan calls f for the pairs of a subject that have a cursor's type.
+func (r *backupReader) scan(c *cursor, subject Key, f func(key, value []byte) error) error {
+	r.prefix = appendKey(append(r.prefix[:0], c.prefix), subject)
+	return c.scanPrefix(r.prefix, f)
+}
 
-	m.restored.reset(m.replaced.subject)
-	m.positions = m.positions[:0]
-	m.prefix = subjectPrefix(m.prefix[:0], m.replaced.subject)
-	err := m.events.scanPrefix(m.prefix, func(key, value []byte) error {
-		m.restored.add(key, value)
-		if _, stored, _ := readEventHeader(value); stored.retainedUntil == 0 {
-			m.positions = append(m.positions, positionOf(key))
-		}
-
-		if len(m.restored.data) > len(m.replaced.data) {
+// hasHistory reports whether a subject has exactly the events of a history.
+func (r *backupReader) hasHistory(subject Key, history *historyCopy) (bool, error) {
+	r.history.reset()
+	err := r.scan(&r.events, subject, func(key, value []byte) error {
+		r.history.add(key, value)
+		if len(r.history.data) > len(history.data) {
 			return errStop
 		}
 		return nil
 	})
-	return err == nil && bytes.Equal(m.restored.data, m.replaced.data), err
+	return err == nil && r.history.hasSameEvents(history), err
 }
 
-// hasHashes reports whether the restored ledger has hashes of the subject's erased evidence.
-func (m *historyMatcher) hasHashes() (found bool, err error) {
-	m.prefix = appendKey(append(m.prefix[:0], prefixEvidence), m.replaced.subject)
-	err = m.hashes.scanPrefix(m.prefix, func(_, _ []byte) error {
+// hasHashes reports whether a subject has hashes of erased evidence.
+func (r *backupReader) hasHashes(subject Key) (found bool, err error) {
+	err = r.scan(&r.hashes, subject, func(_, _ []byte) error {
 		found = true
 		return errStop
 	})
 	return found, err
 }
 
-// refresh makes the matcher see the latest changes of the restored ledger. It also has to be called
-// at the end.
-func (m *historyMatcher) refresh() error { return errors.Join(m.events.close(), m.hashes.close()) }
+// linksOf returns the links of a subject, or the zero value if it has none.
+func (r *backupReader) linksOf(subject Key) (links storedLinks, err error) {
+	err = r.scan(&r.links, subject, func(key, value []byte) (err error) {
+		links, err = decodeLinksValue(key, value)
+		return err
+	})
+	return links, err
+}
 
-// isUnchanged reports whether passUnchanged may take the place of merge for the current subject.
-// history is all its events.
-func (k *denialKeeper) isUnchanged(history []storedEvent) bool {
-	_, isInBatch := k.txn.subjects[k.subject]
-	switch {
-	case k.mergesAll:
-		return false
-	case isInBatch:
-		// A kept event of a linked id may have changed the subject, and the ledger doesn't show it.
-		return false
-	case len(k.backup) == 0, k.backup.FoldedBy() < consent.OldestRules:
-		// Loading the history of such a record may change its events: see markStamped.
-		return false
-	case mayHaveEqualEvents(history):
-		// Such an event may get the recordings of its twin.
-		return false
+// rewind makes the reader see the latest changes, and lets it begin at any subject. It also has to
+// be called at the end.
+func (r *backupReader) rewind() error {
+	return errors.Join(r.events.close(), r.hashes.close(), r.links.close())
+}
+
+// passUnchanged has the effect of add for a subject whose history equals the backup's. It returns
+// false for any other subject, and in rare cases that it leaves to add. It has changed nothing then.
+func (k *denialKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone bool, err error) {
+	if isEqual, err := k.backupReader.hasHistory(subject, copied); !isEqual {
+		return false, err
+	}
+	history, err := k.borrowEvents(copied)
+	if err != nil || len(history) == 0 || len(history) >= k.chunkLength() {
+		return false, err
 	}
 
-	matches, err := k.matcher.matches()
-	k.txn.fail(err)
-	return matches
+	txn := k.begin()
+	for i := range history {
+		if txn.isUndone(history[i].importedBy()) {
+			return false, txn.err
+		}
+	}
+
+	replaced, restored := k.recordsOf(subject)
+	survivors := survivorsIn(k.borrowed.events, replaced, restored, 0, len(history))
+	if len(survivors) == 0 && hasSameFacts(replaced, restored) {
+		return true, txn.err
+	}
+
+	_, isInBatch := txn.subjects[subject]
+	switch {
+	case isInBatch:
+		// A kept event of a linked id may have changed the subject, and the ledger doesn't show it.
+		return false, txn.err
+	case len(restored) == 0, restored.FoldedBy() < consent.OldestRules:
+		// Loading the history of such a record may change its events: see markStamped.
+		return false, txn.err
+	case mayHaveEqualEvents(history):
+		// Such an event may get the recordings of its twin.
+		return false, txn.err
+	}
+
+	s, err := k.pendingSubjectOf(subject, restored)
+	if s == nil {
+		return false, err
+	}
+	txn.subjects[subject] = s
+
+	// The commit of the batch uses the times of the last survivor.
+	if n := len(survivors); n > 0 {
+		last := &survivors[n-1]
+		k.takeTimesOf(&last.Event, &history[last.Of])
+	}
+	k.refreshRecord(subject, s, k.tenants[replaced.Tenant()], history)
+
+	if len(txn.subjects) >= k.keepBatch {
+		return true, k.commit()
+	}
+	return true, txn.err
+}
+
+// borrowEvents decodes the events of a history that aren't only retained. They are valid until the
+// next call, and only while the copy stays as it is.
+func (k *denialKeeper) borrowEvents(copied *historyCopy) ([]storedEvent, error) {
+	k.borrowed.reset()
+	err := copied.each(func(key, value []byte) error {
+		stored, err := k.borrowed.add(key, value)
+		if err == nil && stored.retainedUntil != 0 {
+			k.borrowed.removeLast()
+		}
+		return err
+	})
+	return k.borrowed.stored, err
 }
 
 // mayHaveEqualEvents reports whether two events of a history may have the same id.
@@ -176,34 +212,45 @@ func mayHaveEqualEvents(history []storedEvent) bool {
 	return false
 }
 
-// passUnchanged has the effect of merge on a subject whose history equals the backup's, and reads
-// none of its events again.
-func (k *denialKeeper) passUnchanged(
-	tenant string, history []storedEvent, survivors []consent.Survivor,
+// pendingSubjectOf returns what entryTxn.subject would add for a served record, without opening an
+// iterator for its links. It returns nil if they are missing.
+func (k *denialKeeper) pendingSubjectOf(key Key, served consent.Record) (*pendingSubject, error) {
+	served = slices.Clip(slices.Clone(served))
+	if !served.HasLinks() {
+		return &pendingSubject{before: served, record: served}, nil
+	}
+
+	stored, err := k.backupReader.linksOf(key)
+	if err != nil || stored.own == nil {
+		return nil, err
+	}
+	links := &linkState{stored: stored, others: stored.others, served: served}
+	return &pendingSubject{before: served, record: stored.own, links: links}, nil
+}
+
+// refreshRecord does to the record of an unchanged history what add does: it adds the subject's
+// hashes, and folds events without a time again.
+func (k *denialKeeper) refreshRecord(
+	key Key, s *pendingSubject, tenant string, history []storedEvent,
 ) {
 	txn := k.txn
-	s := txn.subject(k.subject)
 
 	// Each lookup of a hash opens an iterator, and most subjects have no hashes.
-	hasHashes, err := k.matcher.hasHashes()
+	hasHashes, err := k.backupReader.hasHashes(key)
 	txn.fail(err)
 	s.evidenceRead, s.evidenceFound = true, hasHashes
-	k.addLostSubmissions(s, tenant)
-
-	// The commit of the batch uses the times of the last survivor.
-	if n := len(survivors); n > 0 {
-		last := &survivors[n-1]
-		k.takeTimesOf(&last.Event, &history[last.Of])
+	if hasHashes {
+		k.addLostSubmissions(key, s, tenant)
 	}
 
+	// The transaction keeps a loaded history, so the borrowed events won't do.
 	if slices.ContainsFunc(history, lacksOwnTime) {
-		s.history = slices.Clone(history)
-		for i := range s.history {
-			s.history[i].eventPosition = k.matcher.positions[i]
-		}
-		s.run.read = len(history)
+		txn.fail(k.backupReader.history.each(func(key, value []byte) error {
+			s.run.read++
+			return txn.loadEvent(s, key, value)
+		}))
 		s.loaded = true
-		txn.redateCopies(k.subject, s)
+		txn.redateCopies(key, s)
 	}
-	s.evidenceFound = true // as in merge
+	s.evidenceFound = true
 }

@@ -1,0 +1,71 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// borrowedEvents decodes events into memory that it uses again after reset. It is for loops over a
+// whole ledger, where allocating an event takes as long as decoding it. An event may refer to the
+// value that it was decoded from.
+type borrowedEvents struct {
+	stored []storedEvent
+	events []consent.Event // the events of stored, as the fold takes them
+
+	recordings []recording // the memory for the recordings of stored
+	caller     string      // the caller of the last event, which is mostly that of the next
+}
+
+func (b *borrowedEvents) reset() {
+	b.stored, b.events, b.recordings = b.stored[:0], b.events[:0], b.recordings[:0]
+}
+
+func (b *borrowedEvents) removeLast() {
+	last := len(b.stored) - 1
+	b.stored, b.events = b.stored[:last], b.events[:last]
+}
+
+// add appends an event, and returns it. It refuses the same pairs as decodeEventValue, and has to
+// be followed by reset then.
+func (b *borrowedEvents) add(key, value []byte) (*storedEvent, error) {
+	reader, stored, header := readEventHeader(value)
+	if reader.err != nil || len(key) != eventKeyBytes {
+		_, err := decodeEventValue(key, value)
+		return nil, err
+	}
+	if b.caller != string(header.caller) {
+		b.caller = string(header.caller)
+	}
+
+	// If the array is replaced, earlier elements of stored still point into the old one.
+	b.events = slices.Grow(b.events, 1)[:len(b.events)+1]
+	stored.event = &b.events[len(b.events)-1]
+	stored.eventPosition = positionOf(key)
+	stored.caller = b.caller
+	b.stored = append(b.stored, stored)
+	added := &b.stored[len(b.stored)-1]
+
+	*added.event, reader.err = consent.DecodeEvent(reader.rest)
+	if reader.err == nil && header.recordings != nil {
+		reader.err = b.decodeRecordings(added, header)
+	}
+	return added, reader.valueError("the event", key)
+}
+
+// decodeRecordings is storedEvent.decodeRecordings. It allocates nothing for a single recording.
+func (b *borrowedEvents) decodeRecordings(e *storedEvent, header eventHeader) error {
+	in := fieldReader{rest: header.recordings}
+	first := recording{
+		imported: in.uvarint(), row: in.uvarint(), at: e.event.OccurredAt, stamp: e.stamp,
+		undated: e.event.Undated, stamped: e.event.Stamped, caller: e.caller,
+	}
+
+	isSingle := in.err == nil && first.imported != 0 && len(in.rest)+len(header.repeated) == 0
+	if !isSingle {
+		return e.decodeRecordings(header)
+	}
+	b.recordings = append(b.recordings, first)
+	e.recordings = slices.Clip(b.recordings[len(b.recordings)-1:])
+	return nil
+}

@@ -1,0 +1,297 @@
+package store
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/consent"
+)
+
+// The tests with a stalled disk run in a synctest bubble. An entry that waits for the disk is a
+// deadlock there, which fails the test at once.
+
+// stalledTarget returns a restoreTarget on a disk that stalls some operations until resume is
+// called. It also fails those for which isFailing, which may be nil, returns true.
+func stalledTarget(
+	t *testing.T, isStalled, isFailing func(errorfs.Op) bool,
+) (_ *feeder, resume func()) {
+	t.Helper()
+	resumed := make(chan struct{})
+	resume = sync.OnceFunc(func() { close(resumed) })
+	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if isStalled(op) {
+			<-resumed
+		}
+		if isFailing != nil && isFailing(op) {
+			return errorfs.ErrInjected
+		}
+		return nil
+	}))
+
+	f := restoreTarget(t, Options{FS: fs, Dir: "dir", Changes: fewChanges})
+	t.Cleanup(resume)
+	return f, resume
+}
+
+// beginsBuild reports whether an operation precedes the builder's reading of the first piece.
+func beginsBuild(op errorfs.Op) bool {
+	return op.Kind == errorfs.OpMkdirAll && strings.HasSuffix(op.Path, incomingDir)
+}
+
+func (f *feeder) mustRestoreStep(c RestoreCommand) {
+	f.tb.Helper()
+	if err := f.restoreStep(c); err != nil {
+		f.tb.Fatal(err)
+	}
+}
+
+// checkNoLeftovers closes a store, and checks its directory.
+func checkNoLeftovers(t *testing.T, s *Store) {
+	t.Helper()
+	closeStore(t, s)
+	if names, err := s.options.FS.List(s.options.Dir); err != nil || len(names) != 3 {
+		t.Errorf("the directory holds %v, %v; want a lock, a marker, and one ledger", names, err)
+	}
+}
+
+// streamBeyondMemory returns a stream that doesn't fit into the memory of a spool.
+func streamBeyondMemory(t *testing.T) []byte {
+	t.Helper()
+	from := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	from.write(nthKey(5), event(consent.Withdrawn, 0))
+
+	// The value of a due key is the only one that a restore doesn't decode.
+	key := dueKey(consent.MaxTime, eventKey(nil, nthKey(5), eventPosition{at: firstStamp}))
+	value := bytes.Repeat([]byte{1}, spoolMemoryBytes+4*spoolChunkBytes)
+	if err := from.store.state.Load().ledger.db.Set(key, value, nil); err != nil {
+		t.Fatal(err)
+	}
+	return snapshotOf(t, from.store)
+}
+
+func TestPiecesDontWaitForTheBuilder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f, resume := stalledTarget(t, beginsBuild, nil)
+		f.sendStream(streamBeyondMemory(t), 20)
+		if epoch := f.store.BuiltRestore(); epoch != 0 {
+			t.Errorf("BuiltRestore = %d before the build", epoch)
+		}
+
+		resume()
+		f.mustRestoreStep(RestoreCommand{Step: RestoreFinish})
+		if f.record(nthKey(5)) == nil {
+			t.Error("the backup's record is missing")
+		}
+		checkNoLeftovers(t, f.store)
+	})
+}
+
+// TestFailedSpoolStops checks that a replica whose disk loses pieces doesn't blame the backup. It
+// would refuse a restore that the others accept.
+func TestFailedSpoolStops(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f, resume := stalledTarget(t, beginsBuild, func(op errorfs.Op) bool {
+			return op.Kind == errorfs.OpOpen && strings.Contains(op.Path, ".pieces/")
+		})
+		f.sendStream(streamBeyondMemory(t), 20)
+		resume()
+
+		finish := Command{Restore: &RestoreCommand{Epoch: restoredEpoch, Step: RestoreFinish}}
+		entry := EncodeEntry(f.stamp+second, withRules([]Command{finish}))
+		if _, err := f.store.Apply(f.index()+1, entry); !errors.Is(err, errorfs.ErrInjected) {
+			t.Errorf("Apply = %v, want %v", err, errorfs.ErrInjected)
+		}
+	})
+}
+
+func TestAbortDoesntWaitForTheBuilder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, stream := restoreSource(t)
+		f, resume := stalledTarget(t, beginsBuild, nil)
+		f.sendStream(stream, 2)
+		synctest.Wait()
+
+		f.mustRestoreStep(RestoreCommand{Step: RestoreAbort})
+		checkEffects(t, f.write(nthKey(2), granted(0, "newsletter/email")), consent.Applied)
+		resume()
+		checkNoLeftovers(t, f.store)
+	})
+}
+
+// TestEndOfRestoreDoesntWaitForRemovals stalls the removal of the ledgers that have become obsolete.
+func TestEndOfRestoreDoesntWaitForRemovals(t *testing.T) {
+	t.Parallel()
+	for name, last := range map[string]RestoreStep{"finish": RestoreFinish, "abort": RestoreAbort} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, stream := restoreSource(t)
+				isBuilt := make(chan struct{})
+				f, resume := stalledTarget(t, func(op errorfs.Op) bool {
+					isLedger := strings.HasPrefix(op.Path, "dir/"+ledgerPrefix) &&
+						len(op.Path) == len("dir/"+ledgerName(1))
+					return op.Kind == errorfs.OpRemoveAll && isLedger && isClosed(isBuilt)
+				}, nil)
+				f.sendStream(stream, 2)
+				synctest.Wait()
+				close(isBuilt)
+
+				f.mustRestoreStep(RestoreCommand{Step: last})
+				checkEffects(t, f.write(nthKey(200), granted(0, "newsletter/email")), consent.Applied)
+				resume()
+				checkNoLeftovers(t, f.store)
+			})
+		})
+	}
+}
+
+// TestEarlyLastStepHoldsNoLock applies the last step on a replica that hasn't built the state.
+func TestEarlyLastStepHoldsNoLock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, stream := restoreSource(t)
+		f, resume := stalledTarget(t, beginsBuild, nil)
+		f.sendStream(stream, 2)
+
+		finished := make(chan error, 1)
+		go func() { finished <- f.restoreStep(RestoreCommand{Step: RestoreFinish}) }()
+		synctest.Wait()
+		if f.store.applying.TryLock() {
+			f.store.applying.Unlock()
+		} else {
+			t.Error("the last step waits with the apply lock")
+		}
+
+		resume()
+		if err := <-finished; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestBuilderFollowsOptOuts checks that opt-outs reach the restored state before the last step,
+// whether they arrive during the build or after it.
+func TestBuilderFollowsOptOuts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, stream := restoreSource(t)
+		f, resume := stalledTarget(t, beginsBuild, nil)
+		f.mustRestoreStep(RestoreCommand{Replace: true, Size: uint64(len(stream)), Piece: stream})
+		f.mustRestoreStep(RestoreCommand{
+			Step: RestoreVerify, Offset: uint64(len(stream)), Sum: sha256.Sum256(stream),
+		})
+		f.write(nthKey(200), event(consent.Withdrawn, 0))
+		if percent, _ := f.store.RestoreProgress(); percent != 0 {
+			t.Errorf("%d %% before the build", percent)
+		}
+
+		resume()
+		synctest.Wait()
+		f.write(nthKey(201), event(consent.Withdrawn, 0))
+		synctest.Wait()
+
+		builder := f.store.restoring.Load().builder
+		var buf Buffer
+		for _, key := range []Key{nthKey(200), nthKey(201)} {
+			if builder.state.Load().memory.Get(key, &buf) == nil {
+				t.Errorf("the opt-out of %v is left to the last step", key)
+			}
+		}
+		percent, _ := f.store.RestoreProgress()
+		if epoch := f.store.BuiltRestore(); epoch != restoredEpoch || percent != 99 {
+			t.Errorf("BuiltRestore = %d at %d %%, want %d at 99 %%", epoch, percent, restoredEpoch)
+		}
+
+		builder.writes.backlog.Add(maxBacklogAtLastStep + 1)
+		if epoch := f.store.BuiltRestore(); epoch != 0 {
+			t.Errorf("BuiltRestore = %d with a large backlog", epoch)
+		}
+	})
+}
+
+func TestRestoreTimeoutByRules(t *testing.T) {
+	t.Parallel()
+	for rules, timeout := range map[consent.Rules]consent.Time{
+		consent.SeventhRules: 5 * second, consent.EighthRules: 30 * second,
+	} {
+		f := restoreTarget(t, Options{Changes: fewChanges})
+		piece := &RestoreCommand{Epoch: restoredEpoch, Replace: true, Piece: []byte("half")}
+		f.mustApply(Command{Restore: piece, Rules: rules})
+
+		f.stamp += timeout - second // apply adds a second
+		f.apply()
+		wasPending := f.store.Restoring()
+		f.apply()
+		if !wasPending || f.store.Restoring() {
+			t.Errorf("rules %d: pending at the timeout: %t, and after it: %t",
+				rules, wasPending, f.store.Restoring())
+		}
+	}
+}
+
+// TestRestoreIntoManyOptOuts restores without Replace into a state that has more blocking events
+// than the first piece reads.
+func TestRestoreIntoManyOptOuts(t *testing.T) {
+	t.Parallel()
+	stream := snapshotOf(t, openStore(t, Options{Changes: fewChanges}))
+	for _, tt := range []struct {
+		name                string
+		rules               consent.Rules
+		lastEvent           consent.Event
+		wantFirst, wantLast error
+	}{
+		{"only opt-outs", consent.EighthRules, event(consent.Withdrawn, 0), nil, nil},
+		{"a consent", consent.EighthRules, granted(0, "games"), nil, ErrNotEmpty},
+		{"the last release", consent.SeventhRules, granted(0, "games"), ErrNotEmpty, ErrRestoreEnded},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+			lastKey := Key{^uint64(0)}
+			write := f.command(lastKey, tt.lastEvent)
+			for i := range uint64(maxEventsAtFirstPiece) {
+				optOut := KeyedEvent{nthKey(i), event(consent.Withdrawn, 0)}
+				write.Write.Events = append(write.Write.Events, optOut)
+			}
+			f.mustApply(write)
+
+			step := func(c RestoreCommand) error {
+				c.Epoch, c.KeepDenials = restoredEpoch, true
+				return f.apply(Command{Restore: &c, Rules: tt.rules})[0].Err
+			}
+			first := step(RestoreCommand{Piece: stream})
+			step(RestoreCommand{
+				Step: RestoreVerify, Offset: uint64(len(stream)), Sum: sha256.Sum256(stream),
+			})
+			last := step(RestoreCommand{Step: RestoreFinish})
+			if !errors.Is(first, tt.wantFirst) || !errors.Is(last, tt.wantLast) {
+				t.Errorf("the steps: %v, %v; want %v, %v", first, last, tt.wantFirst, tt.wantLast)
+			}
+			if f.record(lastKey) == nil || f.store.Restoring() {
+				t.Errorf("the record is lost, or the restore is pending: %t", f.store.Restoring())
+			}
+		})
+	}
+}
+
+// TestNewLedgerNeedsNoCompaction checks that a stream is written to the lowest level at once.
+func TestNewLedgerNeedsNoCompaction(t *testing.T) {
+	t.Parallel()
+	from, _ := restoreSource(t)
+	to := openStore(t, Options{Changes: fewChanges})
+	restore(t, to, from.store)
+
+	metrics := to.state.Load().ledger.db.Metrics()
+	lowest, all := metrics.Levels[len(metrics.Levels)-1].TablesCount, metrics.Total().TablesCount
+	if lowest == 0 || lowest != all {
+		t.Errorf("%d of %d tables are in the lowest level", lowest, all)
+	}
+}

@@ -1,0 +1,202 @@
+package store
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+	"pgregory.net/rapid"
+)
+
+// keeperFor builds the state of a stream beside a store's own, and returns a keeper between the two.
+func keeperFor(
+	ctx context.Context, tb testing.TB, s *Store, stream []byte, rules consent.Rules,
+) (_ *denialKeeper, release func()) {
+	tb.Helper()
+	plan := &restorePlan{epoch: restoredEpoch, index: s.Applied() + 1, rules: rules}
+	inspector, err := newInspector(s.options.Rules)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	defer inspector.ledger.release()
+
+	reindex := &reindexer{index: plan.index, epoch: plan.epoch, inspector: inspector}
+	dir := s.dir.ledgerPath(s.dir.nextNumber())
+	restored, err := s.build(tb.Context(), dir, bytes.NewReader(stream), reindex)
+	if err != nil {
+		tb.Fatal(err)
+	}
+
+	snapshot, err := s.LatestSnapshot()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	st := s.state.Load()
+	replaced := &replacedState{snapshot: snapshot, tenants: st.tenants(), memory: st.memory}
+	return s.newDenialKeeper(ctx, replaced, restored, plan), func() {
+		snapshot.Close()
+		restored.ledger.discard()
+	}
+}
+
+// writeRandomly applies some commands of all kinds about a few subjects.
+func (f *feeder) writeRandomly(rt *rapid.T, rules consent.Rules, most int, imports *[]uint64) {
+	drawKey := func() Key { return nthKey(rapid.Uint64Range(1, 6).Draw(rt, "subject")) }
+	for range rapid.IntRange(0, most).Draw(rt, "commands") {
+		key, fact := drawKey(), drawAnyFact(rt)
+		if rapid.Bool().Draw(rt, "has a date") {
+			fact.OccurredAt = firstStamp - minute*consent.Time(rapid.IntRange(1, 4).Draw(rt, "age"))
+		}
+
+		command := f.command(key, fact)
+		events := history(f.tb, f.store, key)
+		switch what := rapid.IntRange(0, 11).Draw(rt, "what"); {
+		case what <= 1:
+			command.Write.Events = linkEvents(fact.OccurredAt, key, drawKey())
+		case what == 2 && len(events) > 0:
+			command = f.command(key, retractionOf(0, rapid.SampledFrom(events).Draw(rt, "of").Event))
+		case what == 3:
+			*imports = append(*imports, f.beginImport())
+			command = f.importRows((*imports)[len(*imports)-1], key, fact)
+		case what == 4 && len(*imports) > 0:
+			command = f.importRows(rapid.SampledFrom(*imports).Draw(rt, "import"), key, fact)
+		case what == 5 && len(*imports) > 0:
+			// The undo reaches only one subject.
+			number := rapid.SampledFrom(*imports).Draw(rt, "undone")
+			command = Command{
+				Import: &ImportCommand{Tenant: testTenant, Number: number, Subjects: []Key{key}},
+			}
+		}
+		command.Rules = rules
+		f.apply(command)
+	}
+}
+
+// TestUnchangedHistoriesNeedNoMerge restores random backups twice: with the shortcut for unchanged
+// histories, and by merging every history. Both ways must lead to the same bytes.
+func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(rt *rapid.T) {
+		f := newFeederFor(t, rt)
+		f.putRestored(0)
+		knownRules := rapid.SampledFrom([]consent.Rules{consent.SeventhRules, consent.EighthRules})
+		writtenBy := knownRules.Draw(rt, "rules of the writes")
+		restoredBy := max(writtenBy, knownRules.Draw(rt, "rules of the restore"))
+
+		var imports []uint64
+		f.writeRandomly(rt, writtenBy, 30, &imports)
+		stream := snapshotOf(t, f.store)
+		f.writeRandomly(rt, writtenBy, 5, &imports)
+
+		batch := rapid.SampledFrom([]int{1, 2, 3, keepBatch}).Draw(rt, "batch")
+		restore := func(copiedBytes int) (pairs []byte, kept uint64) {
+			keeper, release := keeperFor(t.Context(), t, f.store, stream, restoredBy)
+			defer release()
+			keeper.keepBatch, keeper.maxCopiedBytes = batch, copiedBytes
+
+			var out bytes.Buffer
+			report, err := keeper.run(true)
+			verifyErr := keeper.to.writeVerified(&snapshotWriter{to: bufio.NewWriter(&out)})
+			if err := errors.Join(err, verifyErr); err != nil {
+				rt.Fatal(err)
+			}
+			return out.Bytes(), report.Kept
+		}
+
+		want, wantKept := restore(0)
+		got, kept := restore(rapid.SampledFrom([]int{200, maxCopiedBytes}).Draw(rt, "copied bytes"))
+		if !bytes.Equal(got, want) || kept != wantKept {
+			rt.Fatalf("the states differ; %d events are kept, want %d", kept, wantKept)
+		}
+	})
+}
+
+// iteratorCounter counts the iterators of a ledger.
+type iteratorCounter struct {
+	pebble.Reader
+	reads int
+}
+
+func (r *iteratorCounter) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
+	r.reads++
+	return r.Reader.NewIter(o)
+}
+
+// TestUnchangedHistoriesShareIterators restores a backup over the state that it was made from.
+func TestUnchangedHistoriesShareIterators(t *testing.T) {
+	t.Parallel()
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	var commands []Command
+	for i := range uint64(50) {
+		commands = append(commands, f.command(nthKey(i), event(consent.Withdrawn, 0)))
+	}
+	f.apply(commands...)
+
+	keeper, release := keeperFor(t.Context(), t, f.store, snapshotOf(t, f.store), consent.NewestRules)
+	defer release()
+	restored := &iteratorCounter{Reader: keeper.to.ledger.db}
+	keeper.backupReader = newBackupReader(restored)
+	keeper.begin().reader = restored
+
+	// One iterator is for the events, and one for the hashes.
+	if err := keeper.keepEvents(); err != nil || restored.reads != 2 {
+		t.Errorf("%d iterators, %v; want 2", restored.reads, err)
+	}
+}
+
+// TestEachStageOfKeepingStops runs each loop over subjects with a context that has ended.
+func TestEachStageOfKeepingStops(t *testing.T) {
+	t.Parallel()
+	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f.putRestored(0)
+	imported := f.beginImport()
+	f.mustApply(f.importRows(imported, nthKey(1), granted(0, "news/email")))
+	f.write(nthKey(2), event(consent.Withdrawn, 0))
+	stream := snapshotOf(t, f.store)
+	f.undoImport(imported)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	keeper, release := keeperFor(ctx, t, f.store, stream, consent.NewestRules)
+	defer release()
+	keeper.hashed = []Key{nthKey(1)}
+
+	for name, stage := range map[string]func() error{
+		"evidence": keeper.keepEvidence, "imports": keeper.keepImports,
+		"events": keeper.keepEvents, "copied hashes": keeper.applyCopiedHashes,
+	} {
+		if err := stage(); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: %v, want %v", name, err, context.Canceled)
+		}
+	}
+}
+
+// BenchmarkKeepUnchanged compares the shortcut for unchanged histories with merging each of them.
+func BenchmarkKeepUnchanged(b *testing.B) {
+	f := newFeeder(b, openStore(b, Options{}))
+	for from := uint64(0); from < 20_000; from += 1000 {
+		var commands []Command
+		for i := range uint64(1000) {
+			commands = append(commands, f.command(nthKey(from+i),
+				granted(firstStamp-hour, "news/email"), event(consent.Withdrawn, firstStamp-minute)))
+		}
+		f.apply(commands...)
+	}
+
+	keeper, release := keeperFor(b.Context(), b, f.store, snapshotOf(b, f.store), consent.NewestRules)
+	defer release()
+	for name, copiedBytes := range map[string]int{"merged": 0, "compared": maxCopiedBytes} {
+		b.Run(name, func(b *testing.B) {
+			keeper.maxCopiedBytes = copiedBytes
+			for b.Loop() {
+				if _, err := keeper.run(true); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
