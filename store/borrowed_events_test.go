@@ -13,7 +13,8 @@ import (
 func FuzzBorrowedEvents(f *testing.F) {
 	key := eventKey(nil, nthKey(1), eventPosition{at: firstStamp})
 	valueOf := func(e consent.Event, caller string, recordings ...recording) []byte {
-		return appendEventValue(nil, &storedEvent{event: &e, caller: caller, recordings: recordings})
+		stored := storedEvent{event: &e, caller: caller, recordings: recordings}
+		return appendEventValue(nil, &stored)
 	}
 	first := recording{imported: 5, row: 1, at: firstStamp}
 	full := valueOf(granted(firstStamp, "news/email", "games"), "crm", first)

@@ -22,7 +22,9 @@ func (c *cursor) scanPrefix(prefix []byte, f func(key, value []byte) error) (err
 	needsSeek := c.iter == nil || (c.iter.Valid() && bytes.Compare(c.iter.Key(), prefix) < 0)
 
 	if c.iter == nil {
-		bounds := pebble.IterOptions{LowerBound: []byte{c.prefix}, UpperBound: []byte{c.prefix + 1}}
+		bounds := pebble.IterOptions{
+			LowerBound: []byte{c.prefix}, UpperBound: []byte{c.prefix + 1},
+		}
 		if c.iter, err = c.from.NewIter(&bounds); err != nil {
 			return fmt.Errorf("%w: %w", ErrLedger, err)
 		}

@@ -8,17 +8,16 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
 )
 
-// The tests with a stalled disk run in a synctest bubble. An entry that waits for the disk is a
-// deadlock there, which fails the test at once.
-
 // stalledTarget returns a restoreTarget on a disk that stalls some operations until resume is
-// called. It also fails those for which isFailing, which may be nil, returns true.
+// called. It also fails those for which isFailing, which may be nil, returns true. The caller
+// runs in a synctest bubble, where a minute passes only if the test itself waits for the disk.
 func stalledTarget(
 	t *testing.T, isStalled, isFailing func(errorfs.Op) bool,
 ) (_ *feeder, resume func()) {
@@ -27,7 +26,11 @@ func stalledTarget(
 	resume = sync.OnceFunc(func() { close(resumed) })
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if isStalled(op) {
-			<-resumed
+			select {
+			case <-resumed:
+			case <-time.After(time.Minute):
+				t.Errorf("an entry waits for an operation on %s", op.Path)
+			}
 		}
 		if isFailing != nil && isFailing(op) {
 			return errorfs.ErrInjected
@@ -128,7 +131,7 @@ func TestAbortDoesntWaitForTheBuilder(t *testing.T) {
 	})
 }
 
-// TestEndOfRestoreDoesntWaitForRemovals stalls the removal of the ledgers that have become obsolete.
+// TestEndOfRestoreDoesntWaitForRemovals stalls the removal of obsolete ledgers.
 func TestEndOfRestoreDoesntWaitForRemovals(t *testing.T) {
 	t.Parallel()
 	for name, last := range map[string]RestoreStep{"finish": RestoreFinish, "abort": RestoreAbort} {
@@ -146,7 +149,7 @@ func TestEndOfRestoreDoesntWaitForRemovals(t *testing.T) {
 				close(isBuilt)
 
 				f.mustRestoreStep(RestoreCommand{Step: last})
-				checkEffects(t, f.write(nthKey(200), granted(0, "newsletter/email")), consent.Applied)
+				checkEffects(t, f.write(nthKey(200), granted(0, "games")), consent.Applied)
 				resume()
 				checkNoLeftovers(t, f.store)
 			})
@@ -251,7 +254,7 @@ func TestRestoreIntoManyOptOuts(t *testing.T) {
 	}{
 		{"only opt-outs", consent.EighthRules, event(consent.Withdrawn, 0), nil, nil},
 		{"a consent", consent.EighthRules, granted(0, "games"), nil, ErrNotEmpty},
-		{"the last release", consent.SeventhRules, granted(0, "games"), ErrNotEmpty, ErrRestoreEnded},
+		{"older rules", consent.SeventhRules, granted(0, "games"), ErrNotEmpty, ErrRestoreEnded},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))

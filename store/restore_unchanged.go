@@ -16,7 +16,8 @@ import (
 //
 // Skipping such an id altogether would be simpler. But the last release's replicas apply the same
 // restore, and add leaves traces even then: it may fold the record again, and the id counts towards
-// the batch, whose end decides when linked records are merged. passUnchanged leaves the same traces.
+// the batch, whose end decides when linked records are merged. passUnchanged leaves the same
+// traces.
 
 // maxCopiedBytes limits the copy of a history. A longer history isn't compared.
 const maxCopiedBytes = 1 << 20
@@ -121,7 +122,7 @@ func (r *backupReader) rewind() error {
 }
 
 // passUnchanged has the effect of add for a subject whose history equals the backup's. It returns
-// false for any other subject, and in rare cases that it leaves to add. It has changed nothing then.
+// false, and changes nothing, for any other subject and in rare cases that it leaves to add.
 func (k *denialKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone bool, err error) {
 	if isEqual, err := k.backupReader.hasHistory(subject, copied); !isEqual {
 		return false, err

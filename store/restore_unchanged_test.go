@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// keeperFor builds the state of a stream beside a store's own, and returns a keeper between the two.
+// keeperFor builds the state of a stream beside a store's own, and returns a keeper for both.
 func keeperFor(
 	ctx context.Context, tb testing.TB, s *Store, stream []byte, rules consent.Rules,
 ) (_ *denialKeeper, release func()) {
@@ -58,7 +58,8 @@ func (f *feeder) writeRandomly(rt *rapid.T, rules consent.Rules, most int, impor
 		case what <= 1:
 			command.Write.Events = linkEvents(fact.OccurredAt, key, drawKey())
 		case what == 2 && len(events) > 0:
-			command = f.command(key, retractionOf(0, rapid.SampledFrom(events).Draw(rt, "of").Event))
+			retracted := rapid.SampledFrom(events).Draw(rt, "retracted")
+			command = f.command(key, retractionOf(0, retracted.Event))
 		case what == 3:
 			*imports = append(*imports, f.beginImport())
 			command = f.importRows((*imports)[len(*imports)-1], key, fact)
@@ -136,7 +137,8 @@ func TestUnchangedHistoriesShareIterators(t *testing.T) {
 	}
 	f.apply(commands...)
 
-	keeper, release := keeperFor(t.Context(), t, f.store, snapshotOf(t, f.store), consent.NewestRules)
+	stream := snapshotOf(t, f.store)
+	keeper, release := keeperFor(t.Context(), t, f.store, stream, consent.NewestRules)
 	defer release()
 	restored := &iteratorCounter{Reader: keeper.to.ledger.db}
 	keeper.backupReader = newBackupReader(restored)
@@ -182,12 +184,13 @@ func BenchmarkKeepUnchanged(b *testing.B) {
 		var commands []Command
 		for i := range uint64(1000) {
 			commands = append(commands, f.command(nthKey(from+i),
-				granted(firstStamp-hour, "news/email"), event(consent.Withdrawn, firstStamp-minute)))
+				granted(firstStamp-hour, "games"), event(consent.Withdrawn, firstStamp-minute)))
 		}
 		f.apply(commands...)
 	}
 
-	keeper, release := keeperFor(b.Context(), b, f.store, snapshotOf(b, f.store), consent.NewestRules)
+	stream := snapshotOf(b, f.store)
+	keeper, release := keeperFor(b.Context(), b, f.store, stream, consent.NewestRules)
 	defer release()
 	for name, copiedBytes := range map[string]int{"merged": 0, "compared": maxCopiedBytes} {
 		b.Run(name, func(b *testing.B) {

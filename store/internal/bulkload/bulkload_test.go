@@ -55,8 +55,9 @@ func TestTables(t *testing.T) {
 	var want []string
 	for _, section := range sections {
 		for i := range pairs {
-			want = append(want, fmt.Sprintf("%c%d", section, i))
-			if err := tables.Add([]byte(want[len(want)-1]), make([]byte, sizeCheckBytes)); err != nil {
+			key := fmt.Sprintf("%c%d", section, i)
+			want = append(want, key)
+			if err := tables.Add([]byte(key), make([]byte, sizeCheckBytes)); err != nil {
 				t.Fatal(err)
 			}
 		}

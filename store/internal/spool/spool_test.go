@@ -31,7 +31,8 @@ func TestSpoolIsAQueue(t *testing.T) {
 				clear(data)
 			} else {
 				got := make([]byte, rapid.IntRange(1, want.Len()).Draw(t, "length"))
-				if _, err := io.ReadFull(s, got); err != nil || !bytes.Equal(got, want.Next(len(got))) {
+				_, err := io.ReadFull(s, got)
+				if err != nil || !bytes.Equal(got, want.Next(len(got))) {
 					t.Fatalf("read %x, %v", got, err)
 				}
 			}
