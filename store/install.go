@@ -1,28 +1,156 @@
 package store
 
 import (
-	"context"
+	"errors"
+	"fmt"
 	"io"
+	"runtime"
+
+	"github.com/consentd/consentd/consent"
 )
 
-// Restore replaces the state by a snapshot. The new state is built separately and fully verified,
-// on disk and in memory, before the old one changes. So after an error the old state is intact;
-// ErrSnapshot means that the stream is at fault. Readers use the old state until it is replaced at
-// once. Both states are in memory and on disk meanwhile.
+// Restore replaces the state by a snapshot. Readers use the old state until it is replaced at once.
+// After an error the old state is intact; ErrSnapshot means that the stream is at fault. The error
+// is context.Canceled after Interrupt, and if Close is called meanwhile.
+//
+// Both states are on disk meanwhile, but only one is in memory. Once the new ledger is written and
+// verified, the old records are evicted, and readers get them from the old ledger.
+//
+// Entries that are applied during the call change the old state, and are replaced with it.
 func (s *Store) Restore(stream io.Reader) error {
-	s.applying.Lock()
-	defer s.applying.Unlock()
-	if s.closed.Load() {
-		return ErrClosed
-	}
+	s.installing.Lock()
+	defer s.installing.Unlock()
 
-	// The snapshot replaces the state that a pending restore belongs to.
-	s.state.Load().pendingRestore.discard()
-
-	number := s.dir.nextNumber()
-	st, err := s.build(context.Background(), s.dir.ledgerPath(number), stream, nil)
+	old, number, err := s.beginInstall()
 	if err != nil {
 		return err
 	}
-	return s.switchTo(number, st)
+
+	// The last release removes the old ledger, which mustn't happen under Store.applying.
+	defer old.ledger.release()
+
+	restored, err := s.buildInPlaceOf(old, s.dir.ledgerPath(number), stream)
+	if err != nil {
+		return err
+	}
+
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	s.state.Load().pendingRestore.discard() // an entry may have begun a restore meanwhile
+	return s.switchTo(number, restored)
+}
+
+// Interrupt ends a call of Restore promptly, and makes later calls fail. It is for a shutdown that
+// has to wait for the caller of Restore before it calls Close.
+func (s *Store) Interrupt() { s.interrupt() }
+
+// beginInstall returns the current state with a reference to its ledger, and the number for the
+// ledger that replaces it.
+func (s *Store) beginInstall() (old *state, number uint64, err error) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+
+	old, err = s.acquire()
+	if err != nil {
+		return nil, 0, err
+	}
+
+	// The snapshot replaces the state that a pending restore belongs to.
+	old.pendingRestore.discard()
+	return old, s.dir.nextNumber(), nil
+}
+
+// buildInPlaceOf builds a state from a stream in a new directory, with the memory of an old state.
+func (s *Store) buildInPlaceOf(old *state, dir string, stream io.Reader) (_ *state, err error) {
+	ctx := s.installCtx
+	defer func() {
+		// A shutdown doesn't wait for the removal, because the next start makes up for it.
+		if err != nil && ctx.Err() == nil {
+			err = errors.Join(err, s.options.FS.RemoveAll(dir))
+		}
+	}()
+
+	if err := s.writeLedger(ctx, dir, stream, nil); err != nil {
+		return nil, err
+	}
+
+	old.memory.Evict(ledgerRecords{store: s, ledger: old.ledger})
+	restored, err := s.openState(ctx, dir)
+	if err != nil {
+		runtime.GC() // it frees the records that were loaded so far
+		return nil, errors.Join(err, old.memory.Reload(ctx, &s.applying))
+	}
+	return restored, nil
+}
+
+// errLedgerClosed is returned for an evicted record after its ledger was replaced or closed.
+var errLedgerClosed = fmt.Errorf("%w: this replica has installed a snapshot meanwhile, or is "+
+	"stopping", consent.ErrNotReady)
+
+// ledgerRecords reads the records of an evicted memory from its ledger. It implements
+// recordmem.Source.
+type ledgerRecords struct {
+	store  *Store
+	ledger *ledger
+}
+
+func (r ledgerRecords) Get(subject Key) (words []uint64, err error) {
+	err = r.read(func() error {
+		key := recordKey(nil, subject)
+		value, err := get(r.ledger.db, key)
+		if err != nil || value == nil {
+			return err
+		}
+
+		words, err = decodeRecordValue(nil, key, value)
+		return err
+	})
+	return words, err
+}
+
+func (r ledgerRecords) Scan(first, last uint64, f func(Key, []uint64)) error {
+	const firstWordEnd = 1 + keyBytes/2
+	lower := recordKey(nil, Key{first})
+	upper := prefixEnd(recordKey(nil, Key{last})[:firstWordEnd])
+
+	var words []uint64
+	return r.read(func() error {
+		return scan(r.ledger.db, lower, upper, func(key, value []byte) (err error) {
+			if words, err = decodeRecordValue(words, key, value); err != nil {
+				return err
+			}
+			f(decodeKey(key[1:]), words)
+			return nil
+		})
+	})
+}
+
+// read calls f while the ledger stays open. An error of f is fatal, because a record is lost then.
+func (r ledgerRecords) read(f func() error) error {
+	if r.store.closed.Load() || !r.ledger.acquire() {
+		return errLedgerClosed
+	}
+	defer r.ledger.release()
+
+	if err := f(); err != nil {
+		r.store.fail(err)
+		return fmt.Errorf("%w: %w", consent.ErrNotReady, err)
+	}
+	return nil
+}
+
+// shouldReread reports whether a read of a state's records has failed with an error, and a snapshot
+// has replaced that state since.
+func (s *Store) shouldReread(st *state, err error) bool {
+	return err != nil && s.state.Load() != st
+}
+
+// unreadableRecord stands in for an evicted record that can't be read, if the caller gets no error.
+// It has an opt-out of everything, whereas an absent record may allow a use.
+func unreadableRecord() consent.Record {
+	return consent.FoldHistory([]consent.Event{
+		{Kind: consent.Withdrawn, OccurredAt: 1},
+		{Kind: consent.Suppressed, OccurredAt: 2},
+		{Kind: consent.Restricted, OccurredAt: 3},
+	}, consent.FoldContext{})
 }

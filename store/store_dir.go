@@ -136,3 +136,28 @@ func (d *storeDir) close() {
 	}
 	_ = d.lock.Close()
 }
+
+// stepwiseRemoval is a file system that removes a directory file by file. A replica stops if one
+// operation on its disk takes too long, and removing a whole ledger takes time in proportion to it.
+type stepwiseRemoval struct{ vfs.FS }
+
+// RemoveAll implements vfs.FS.
+func (fs stepwiseRemoval) RemoveAll(path string) error {
+	if info, err := fs.Stat(path); err != nil || !info.IsDir() {
+		return fs.FS.RemoveAll(path)
+	}
+
+	names, err := fs.List(path)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := fs.FS.RemoveAll(fs.PathJoin(path, name)); err != nil {
+			return err
+		}
+	}
+	return fs.FS.RemoveAll(path)
+}
+
+// Unwrap implements vfs.FS.
+func (fs stepwiseRemoval) Unwrap() vfs.FS { return fs.FS }

@@ -68,6 +68,7 @@ type arena struct {
 	deadByChunk []uint32 // the number of dead words in each chunk
 	emptyChunks []int    // the numbers of the empty chunks
 	sweeping    int      // the chunk being swept, or -1
+	retired     []*chunk // the chunks from before a reset that close has to unmap
 }
 
 func newArena() *arena {
@@ -255,10 +256,32 @@ func chunkRegion(number int) region {
 
 func (a *arena) bytes() int { return len(*a.chunks.Load()) * chunkWords * 8 }
 
+// reset makes the arena empty, and returns its former chunks. They stay readable until close.
+func (a *arena) reset() []*chunk {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	chunks := *a.chunks.Swap(new([]*chunk))
+	if chunksAreMapped {
+		a.retired = append(a.retired, chunks...)
+	}
+
+	a.used.Store(0)
+	a.dead.Store(0)
+	a.chunkRest = region{}
+	a.runRest = region{}
+	a.runs = 0
+	a.deadByChunk = nil
+	a.emptyChunks = nil
+	a.sweeping = -1
+	return chunks
+}
+
 // close unmaps all chunks. No access may follow.
 func (a *arena) close() {
-	chunks := *a.chunks.Swap(new([]*chunk))
-	for _, c := range chunks {
+	a.reset()
+	for _, c := range a.retired {
 		unmapChunk(c)
 	}
+	a.retired = nil
 }

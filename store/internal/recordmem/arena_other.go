@@ -6,4 +6,9 @@ package recordmem
 // version is for systems without mmap, and for the race detector, which only sees Go's own memory.
 func mapChunk() (*chunk, error) { return new(chunk), nil }
 
+// chunksAreMapped is false, because the garbage collector frees a chunk after its last reader.
+const chunksAreMapped = false
+
+func freeChunk(*chunk) {}
+
 func unmapChunk(*chunk) {}

@@ -15,6 +15,9 @@ const (
 
 	// adviseHugePage is MADV_HUGEPAGE, which only Linux has.
 	adviseHugePage = 14
+
+	// chunksAreMapped says that a chunk needs unmapChunk.
+	chunksAreMapped = true
 )
 
 // mapChunk maps a chunk outside the Go heap. The chunk is aligned to huge pages and requests them:
@@ -51,6 +54,14 @@ func trim(at unsafe.Pointer, bytes int) error {
 		return nil
 	}
 	return unix.MunmapPtr(at, uintptr(bytes))
+}
+
+// freeChunk frees the memory of a chunk that readers may still use. It atomically replaces the
+// mapping by read-only zeros, which count neither as resident memory nor against RLIMIT_DATA.
+func freeChunk(c *chunk) {
+	// If the kernel refuses, the chunk takes its memory until unmapChunk.
+	_, _ = unix.MmapPtr(-1, 0, unsafe.Pointer(c), uintptr(chunkBytes), unix.PROT_READ,
+		unix.MAP_ANON|unix.MAP_PRIVATE|unix.MAP_FIXED)
 }
 
 func unmapChunk(c *chunk) {

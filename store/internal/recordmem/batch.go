@@ -105,6 +105,11 @@ func (m *Memory) readFound(key Key, version uint64, found slot, buf *consent.Buf
 		words = copyRecord(block[keyWords:], buf)
 	}
 
+	// An evicted memory may have the record in its source.
+	if found == 0 && m.evicted.Load() != nil {
+		return m.Get(key, buf)
+	}
+
 	// After a put into the shard, neither the copy nor the absence of a slot is certain.
 	if m.shards[shardOf(key)].version.Load() != version {
 		return m.Get(key, buf)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"unsafe"
 
 	"github.com/consentd/consentd/consent"
@@ -49,10 +50,10 @@ const (
 //     is built separately, then published by one store to the shard.
 //  2. Every publication is followed by an increment of the shard's version. Only after that are
 //     the replaced words released for reuse.
-//  3. Chunks stay mapped while the memory is reachable. A reader checks every location and length
-//     that it read from the arena against the chunks before it uses them.
+//  3. Chunks stay readable while the memory is reachable. A reader checks every location and
+//     length that it read from the arena against the chunks before it uses them.
 //  4. A subject is never removed (an erased subject keeps a record of the erasure), so a table
-//     has no tombstones, and a probe ends at the first empty slot.
+//     has no tombstones, and a probe ends at the first empty slot. Evict drops whole tables.
 //  5. Readers and writers access all words of the arena atomically.
 //  6. In a chunk that is being swept, only the lengths of dead blocks are written. The chunk
 //     becomes empty only when all of it is dead. A step of a sweep excludes puts, so every block
@@ -73,8 +74,11 @@ const (
 // only when a whole put into its shard completed while it copied a record. After maxReadTries
 // attempts it takes the mutex that the shard's writers hold.
 type Memory struct {
-	arena  *arena
-	shards [shardCount]shard
+	arena   *arena
+	evicted atomic.Pointer[eviction] // nil while all records are in the arena
+	shards  [shardCount]shard
+
+	sourceErr atomic.Pointer[error] // the result of Err
 
 	putLock sync.RWMutex // held shared by puts, exclusively by a step of a sweep
 	unswept region       // the rest of the chunk being swept
@@ -96,6 +100,11 @@ func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
 	for range maxReadTries {
 		version := s.version.Load()
 		words := m.lookup(s, key, buf)
+		if words == nil {
+			if evicted := m.evicted.Load(); evicted != nil {
+				return m.getFromSource(evicted, key)
+			}
+		}
 		if s.version.Load() == version {
 			return words
 		}
@@ -103,8 +112,14 @@ func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
 
 	// Puts have overtaken every attempt. The writers' mutex keeps them out.
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	return m.lookup(s, key, buf)
+	words := m.lookup(s, key, buf)
+	evicted := m.evicted.Load()
+	s.mu.Unlock()
+
+	if words == nil && evicted != nil {
+		return m.getFromSource(evicted, key)
+	}
+	return words
 }
 
 // Put replaces the record of key. words has 1 to 16,383 words. Puts can run concurrently with each
@@ -123,8 +138,12 @@ func (m *Memory) Put(key Key, words []uint64) {
 	m.compact(sweepWords * uint64(keyWords+len(words)))
 }
 
-// Len returns the number of subjects. During puts it is approximate.
+// Len returns the number of subjects. During puts and after Evict it is approximate.
 func (m *Memory) Len() int {
+	if evicted := m.evicted.Load(); evicted != nil {
+		return evicted.records
+	}
+
 	n := 0
 	for i := range m.shards {
 		n += int(m.shards[i].count.Load())
@@ -144,7 +163,7 @@ func (m *Memory) Each(f func(key Key, words []uint64) bool) {
 	var blocks []uint64
 	for i := range m.shards {
 		// f gets copies, so that puts needn't wait for it. Each block follows its length.
-		blocks = m.copyShard(&m.shards[i], blocks)
+		blocks = m.copyShard(i, blocks)
 		for rest := blocks; len(rest) > 0; {
 			length := rest[0]
 			block := rest[1 : 1+length]

@@ -251,25 +251,29 @@ func emptySlot(slots []uint64, key Key) int {
 	return i
 }
 
-// copyShard returns a shard's records of one moment, each behind its block's length. It reuses dst.
-func (m *Memory) copyShard(s *shard, dst []uint64) []uint64 {
+// copyShard returns the records of the shard with a number as of one moment, each behind its
+// block's length. It reuses dst.
+func (m *Memory) copyShard(number int, dst []uint64) []uint64 {
 	for range maxReadTries {
-		if blocks, ok := m.appendBlocks(dst[:0], s); ok {
+		if blocks, ok := m.appendBlocks(dst[:0], number); ok {
 			return blocks
 		}
 	}
 
 	// Puts have overtaken every attempt. The writers' mutex keeps them out.
+	s := &m.shards[number]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	blocks, _ := m.appendBlocks(dst[:0], s)
+	blocks, _ := m.appendBlocks(dst[:0], number)
 	return blocks
 }
 
 // appendBlocks appends the blocks of a shard's records, each behind its length. It returns false if
 // a put was published meanwhile. It checks the version after every block, so that it stops early in
 // a recycled table.
-func (m *Memory) appendBlocks(dst []uint64, s *shard) ([]uint64, bool) {
+func (m *Memory) appendBlocks(dst []uint64, number int) ([]uint64, bool) {
+	s := &m.shards[number]
+	start := len(dst)
 	version := s.version.Load()
 	slots := m.slotsOf(tableRef(s.table.Load()))
 	for i := range slots {
@@ -286,6 +290,10 @@ func (m *Memory) appendBlocks(dst []uint64, s *shard) ([]uint64, bool) {
 		if s.version.Load() != version {
 			return dst, false
 		}
+	}
+
+	if evicted := m.evicted.Load(); evicted != nil {
+		return m.appendFromSource(dst[:start], evicted, number), true
 	}
 	return dst, s.version.Load() == version
 }

@@ -1,0 +1,298 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/store/internal/recordmem"
+)
+
+// installTest is a store in which some subjects have opted out, and a later snapshot for it.
+type installTest struct {
+	*feeder
+	disk     *testcrash.Disk
+	tenant   *consent.Tenant
+	keys     []Key
+	records  []consent.Record
+	stream   []byte
+	old, new [32]byte // the hashes of the two states
+
+	onDisk atomic.Pointer[func()] // is called before each operation on the disk
+}
+
+func newInstallTest(t *testing.T) *installTest {
+	t.Helper()
+	it := &installTest{disk: testcrash.NewDisk()}
+	fs := errorfs.Wrap(it.disk, errorfs.InjectorFunc(func(errorfs.Op) error {
+		if f := it.onDisk.Load(); f != nil {
+			(*f)()
+		}
+		return nil
+	}))
+	it.feeder = newFeeder(t, openStore(t, Options{FS: fs, Dir: "dir"}))
+
+	for i := range uint64(20) {
+		it.write(nthKey(i), event(consent.Withdrawn, 0, "newsletter/email"))
+		it.keys = append(it.keys, nthKey(i))
+		it.records = append(it.records, slices.Clone(it.record(nthKey(i))))
+	}
+	syncStore(t, it.store)
+	it.tenant = it.store.Head().Tenants[testTenant]
+	it.old = stateHash(t, it.store)
+
+	ahead := *it.feeder
+	ahead.store = it.replay(it.index())
+	ahead.write(nthKey(100), granted(0, "newsletter/email"))
+	it.stream = snapshotOf(t, ahead.store)
+	it.new = stateHash(t, ahead.store)
+	return it
+}
+
+// restoreAnd installs the snapshot. It calls f between the eviction and the loading of the records.
+func (it *installTest) restoreAnd(f func()) error {
+	it.tb.Helper()
+	old := it.store.state.Load()
+	empty := recordmem.New().Bytes()
+
+	var wasCalled atomic.Bool
+	it.onDisk.Store(new(func() {
+		isEvicted := old.memory.Bytes() == empty && it.store.state.Load() == old
+		if isEvicted && wasCalled.CompareAndSwap(false, true) {
+			f()
+		}
+	}))
+	defer it.onDisk.Store(nil)
+
+	err := it.store.Restore(bytes.NewReader(it.stream))
+	if !wasCalled.Load() {
+		it.tb.Error("the old records stayed in memory while the new records were loaded")
+	}
+	return err
+}
+
+// checkOptOuts verifies that every kind of read returns all opt-outs.
+func (it *installTest) checkOptOuts() {
+	it.tb.Helper()
+	var block consent.Block
+	batchErr := it.store.RecordsOf(it.tenant, it.keys, &block)
+
+	for i, key := range it.keys {
+		record, err := it.store.RecordOf(it.tenant, key, new(Buffer))
+		want := it.records[i]
+		for read, got := range map[string]consent.Record{
+			"Record": it.record(key), "RecordOf": record, "RecordsOf": block.Records[i],
+		} {
+			if !slices.Equal(got, want) {
+				it.tb.Errorf("%s = %x, want %x: %v, %v", read, got, want, err, batchErr)
+			}
+		}
+		if filled := it.store.Fill(key).Record; !slices.Equal(filled, want.ForDecisions(nil)) {
+			it.tb.Errorf("Fill = %x for the record %x", filled, want)
+		}
+	}
+
+	optOuts := 0
+	err := it.store.EachRecord(it.tenant, func(record consent.Record) error {
+		if record.HasOptOut() {
+			optOuts++
+		}
+		return nil
+	})
+	if err != nil || optOuts != len(it.keys) {
+		it.tb.Errorf("EachRecord found %d of %d opt-outs: %v", optOuts, len(it.keys), err)
+	}
+}
+
+func TestRestoreHoldsOneStateInMemory(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	err := it.restoreAnd(func() {
+		it.checkOptOuts()
+		if record := it.record(nthKey(100)); record != nil {
+			t.Errorf("the old head has the record %x of the snapshot", record)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	it.checkOptOuts()
+	if stateHash(t, it.store) != it.new {
+		t.Error("the state isn't the snapshot's")
+	}
+}
+
+// TestRestoreLeavesTheApplyLockFree: the lock is free while ledgers are written, read and removed.
+func TestRestoreLeavesTheApplyLockFree(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	check := func() {
+		if !it.store.applying.TryLock() {
+			t.Error("the lock is held")
+			return
+		}
+		it.store.applying.Unlock()
+	}
+
+	if err := it.store.Restore(&crashingReader{text: it.stream, crash: check}); err != nil {
+		t.Fatal(err)
+	}
+	if err := it.restoreAnd(check); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestScanAcrossARestore: a scan that has lost its records doesn't look complete.
+func TestScanAcrossARestore(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	restore := sync.OnceValue(func() error { return it.restoreAnd(func() {}) })
+
+	err := it.store.EachRecord(it.tenant, func(consent.Record) error { return restore() })
+	if !errors.Is(err, consent.ErrNotReady) {
+		t.Errorf("EachRecord = %v, want %v", err, consent.ErrNotReady)
+	}
+}
+
+// TestRestoreOfUnloadableRecords has a stream with a valid checksum and a damaged record.
+func TestRestoreOfUnloadableRecords(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	from := it.replay(it.index())
+	err := from.state.Load().ledger.db.Set(recordKey(nil, nthKey(3)), []byte("x"), pebble.NoSync)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := it.store.Stats().RecordBytes
+
+	if err := it.store.Restore(bytes.NewReader(snapshotOf(t, from))); !errors.Is(err, ErrLedger) {
+		t.Fatalf("Restore = %v, want %v", err, ErrLedger)
+	}
+	it.checkOptOuts()
+	if stateHash(t, it.store) != it.old || it.store.Stats().RecordBytes != before {
+		t.Error("the old state isn't back in memory")
+	}
+	if names, err := it.disk.List("dir"); err != nil || len(names) != 3 {
+		t.Errorf("the directory has %v, %v; want a lock, a marker, and one ledger", names, err)
+	}
+}
+
+// TestInterruptedRestore also closes the store, whose evicted records can't be read then.
+func TestInterruptedRestore(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	if err := it.restoreAnd(it.store.Interrupt); !errors.Is(err, context.Canceled) {
+		t.Fatalf("Restore = %v, want %v", err, context.Canceled)
+	}
+	it.checkOptOuts()
+
+	closeStore(t, it.store)
+	if record := it.record(it.keys[0]); record.Validate() != nil || !record.HasOptOut() {
+		t.Errorf("Record = %x, want an opt-out", record)
+	}
+	_, err := it.store.RecordOf(it.tenant, it.keys[0], new(Buffer))
+	for read, err := range map[string]error{
+		"RecordOf":   err,
+		"RecordsOf":  it.store.RecordsOf(it.tenant, it.keys, new(consent.Block)),
+		"EachRecord": it.store.EachRecord(it.tenant, func(consent.Record) error { return nil }),
+	} {
+		if !errors.Is(err, consent.ErrNotReady) {
+			t.Errorf("%s = %v, want %v", read, err, consent.ErrNotReady)
+		}
+	}
+
+	if stateHash(t, openStore(t, Options{FS: it.disk, Dir: "dir"})) != it.old {
+		t.Error("the next start doesn't have the old state")
+	}
+}
+
+func TestCloseInterruptsRestore(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	var closing sync.WaitGroup
+	err := it.restoreAnd(func() {
+		closing.Go(func() { closeStore(t, it.store) })
+		<-it.store.installCtx.Done()
+	})
+	closing.Wait()
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("Restore = %v, want %v", err, context.Canceled)
+	}
+}
+
+func TestOpenContextEndsTheLoading(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	closeStore(t, it.store)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	o := Options{FS: it.disk, Dir: "dir"}
+	if _, err := OpenContext(ctx, o); !errors.Is(err, context.Canceled) {
+		t.Fatalf("OpenContext = %v, want %v", err, context.Canceled)
+	}
+	if stateHash(t, openStore(t, o)) != it.old {
+		t.Error("the next start has another state")
+	}
+}
+
+// TestPowerLossAtEachStepOfRestore checks that the next start finds one of the two states.
+func TestPowerLossAtEachStepOfRestore(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	random := rand.New(rand.NewPCG(5, 6))
+	var mu sync.Mutex
+	var crashes []*testcrash.Disk
+	it.onDisk.Store(new(func() {
+		mu.Lock()
+		defer mu.Unlock()
+		crashes = append(crashes, it.disk.CrashClone(testcrash.Config(random)))
+	}))
+	err := it.store.Restore(bytes.NewReader(it.stream))
+	closeStore(t, it.store)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	found := map[[32]byte]bool{}
+	for _, crash := range crashes {
+		s := openStore(t, Options{FS: crash, Dir: "dir", Changes: 1})
+		found[stateHash(t, s)] = true
+		closeStore(t, s)
+	}
+	if len(found) != 2 || !found[it.old] || !found[it.new] {
+		t.Errorf("%d starts found %d states, want the old and the new", len(crashes), len(found))
+	}
+}
+
+// TestLedgerIsRemovedFileByFile: no single operation on the disk removes more than one file.
+func TestLedgerIsRemovedFileByFile(t *testing.T) {
+	t.Parallel()
+	disk := vfs.NewMem()
+	fs := errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if names, _ := disk.List(op.Path); op.Kind == errorfs.OpRemoveAll && len(names) > 0 {
+			return fmt.Errorf("%s has %q", op.Path, names)
+		}
+		return nil
+	}))
+	s := openStore(t, Options{FS: fs, Dir: "dir"})
+	old := s.state.Load().ledger
+
+	restore(t, s, s)
+	<-old.closed
+	if _, err := disk.Stat(old.dir); err == nil || old.closeErr != nil {
+		t.Errorf("the old ledger isn't removed: %v", old.closeErr)
+	}
+}

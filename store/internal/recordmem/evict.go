@@ -1,0 +1,121 @@
+package recordmem
+
+import (
+	"context"
+	"math"
+	"sync"
+)
+
+// A replica that installs a snapshot may lack the memory for two states. So it evicts the old
+// records before it loads the new ones, and reads the old records from the disk meanwhile.
+//
+// The obvious way is to drop the memory, and to refuse reads. But an absent record may allow what
+// an opt-out forbids, so every reader would need that test. And the garbage collector would free
+// the chunks only after the slowest reader, which may be a scan of all records.
+//
+// Evict sets the source before it empties a shard, and Reload clears the source after it has filled
+// all shards. A reader that finds no record loads the source before it loads the version again. So
+// without a source, and with an unchanged version, the shard was complete.
+
+// Source has the same records as a memory. A record is in the source before it is put.
+type Source interface {
+	// Get returns a copy of key's record, or nil if there is none.
+	Get(key Key) ([]uint64, error)
+	// Scan calls f for the records whose keys begin with a word from first to last. The words are
+	// valid only during the call.
+	Scan(first, last uint64, f func(key Key, words []uint64)) error
+}
+
+// eviction is the state of a memory that reads from a source.
+type eviction struct {
+	source  Source
+	records int // the result of Len before the eviction
+}
+
+// Evict returns the memory of all records to the operating system. Reads get the records from a
+// source then, also the reads in progress. See Err for the errors of the source.
+func (m *Memory) Evict(source Source) {
+	// Freeing takes time in proportion to the records, so puts don't wait for it.
+	for _, c := range m.detachChunks(source) {
+		freeChunk(c)
+	}
+}
+
+// detachChunks empties the index and the arena. It returns the chunks that were in use.
+func (m *Memory) detachChunks(source Source) []*chunk {
+	m.putLock.Lock()
+	defer m.putLock.Unlock()
+
+	m.evicted.Store(&eviction{source: source, records: m.Len()})
+	for i := range m.shards {
+		s := &m.shards[i]
+		s.mu.Lock()
+		s.table.Store(0)
+		s.count.Store(0)
+		s.version.Add(1)
+		s.mu.Unlock()
+	}
+
+	m.unswept = region{}
+	return m.arena.reset()
+}
+
+// Reload reverses Evict. It loads one shard at a time, and holds writers meanwhile. That lock has
+// to exclude changes of the source. After an error, the memory stays evicted.
+func (m *Memory) Reload(ctx context.Context, writers sync.Locker) error {
+	evicted := m.evicted.Load()
+	for number := range shardCount {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		writers.Lock()
+		err := evicted.scanShard(number, m.Put)
+		writers.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+
+	m.evicted.Store(nil)
+	return nil
+}
+
+// Err returns the first error of the source of an evicted memory. A read may have missed records
+// then. So a caller that gets no record has to call Err before it takes the record for absent.
+func (m *Memory) Err() error {
+	if err := m.sourceErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// noteErr keeps the first error for Err. err may be nil.
+func (m *Memory) noteErr(err error) {
+	if err != nil {
+		m.sourceErr.CompareAndSwap(nil, &err)
+	}
+}
+
+// getFromSource returns key's record from the source. It takes no buffer, because a buffer that is
+// passed to an interface would escape to the heap in every Get.
+func (m *Memory) getFromSource(evicted *eviction, key Key) []uint64 {
+	words, err := evicted.source.Get(key)
+	m.noteErr(err)
+	return words
+}
+
+// appendFromSource is appendBlocks for the shard with a number of an evicted memory.
+func (m *Memory) appendFromSource(dst []uint64, evicted *eviction, number int) []uint64 {
+	m.noteErr(evicted.scanShard(number, func(key Key, words []uint64) {
+		dst = append(dst, uint64(keyWords+len(words)), key[0], key[1])
+		dst = append(dst, words...)
+	}))
+	return dst
+}
+
+// scanShard calls f for the source's records in the shard with a number.
+func (e *eviction) scanShard(number int, f func(Key, []uint64)) error {
+	first := uint64(number) << (64 - shardBits)
+	return e.source.Scan(first, first|math.MaxUint64>>shardBits, f)
+}

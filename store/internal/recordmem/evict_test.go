@@ -1,0 +1,144 @@
+package recordmem
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// shardedSource has version 1 of some records.
+type shardedSource struct {
+	keys    []Key
+	byShard [shardCount][]Key
+	err     error
+}
+
+// newSourceAndMemory returns a source and a memory with the same records.
+func newSourceAndMemory(t *testing.T, records uint64) (*shardedSource, *Memory) {
+	t.Helper()
+	source, m := &shardedSource{}, newTestMemory(t)
+	for i := range records {
+		key := nthKey(i)
+		source.keys = append(source.keys, key)
+		source.byShard[shardOf(key)] = append(source.byShard[shardOf(key)], key)
+		m.Put(key, versioned(key, 1))
+	}
+	return source, m
+}
+
+func (s *shardedSource) Get(key Key) ([]uint64, error) {
+	if s.err != nil || !slices.Contains(s.byShard[shardOf(key)], key) {
+		return nil, s.err
+	}
+	return versioned(key, 1), nil
+}
+
+func (s *shardedSource) Scan(first, last uint64, f func(Key, []uint64)) error {
+	for _, key := range s.byShard[shardOf(Key{first})] {
+		if s.err == nil && first <= key[0] && key[0] <= last {
+			f(key, versioned(key, 1))
+		}
+	}
+	return s.err
+}
+
+// missingRead returns the first kind of read that doesn't find all records, or an empty string.
+func missingRead(m *Memory, keys []Key) string {
+	var block consent.Block
+	for batch := range slices.Chunk(keys, consent.BlockSize) {
+		m.GetBatch(batch, &block)
+		for i, key := range batch {
+			if !intact(key, block.Records[i]) {
+				return "GetBatch"
+			}
+			if !intact(key, m.Get(key, &block.Buffers[i])) {
+				return "Get"
+			}
+		}
+	}
+
+	found := 0
+	m.Each(func(key Key, words []uint64) bool {
+		found++
+		return intact(key, words)
+	})
+	if found != len(keys) {
+		return "Each"
+	}
+	return ""
+}
+
+func TestEvictAndReload(t *testing.T) {
+	source, m := newSourceAndMemory(t, 3000)
+	check := func(when string) {
+		t.Helper()
+		if read := missingRead(m, source.keys); read != "" {
+			t.Errorf("%s: %s misses records", when, read)
+		}
+		if m.Len() != len(source.keys) || m.Err() != nil {
+			t.Errorf("%s: %d records, %v; want %d", when, m.Len(), m.Err(), len(source.keys))
+		}
+		checkGet(t, m, nthKey(1<<40), nil)
+	}
+
+	first := (*m.arena.chunks.Load())[0]
+	m.Evict(source)
+	if m.arena.bytes() != 0 || chunksAreMapped && *first != (chunk{}) {
+		t.Errorf("the chunks aren't freed: the arena has %d bytes", m.arena.bytes())
+	}
+	check("evicted")
+
+	m.Put(source.keys[0], versioned(source.keys[0], 1))
+	check("after a put")
+
+	if err := m.Reload(t.Context(), new(sync.Mutex)); err != nil {
+		t.Fatal(err)
+	}
+	source.err = errors.New("the source is read")
+	check("reloaded")
+}
+
+func TestReadsDuringEvictions(t *testing.T) {
+	source, m := newSourceAndMemory(t, 500)
+	var done atomic.Bool
+	var readers sync.WaitGroup
+	for range 2 {
+		readers.Go(func() {
+			for !done.Load() {
+				if read := missingRead(m, source.keys); read != "" {
+					t.Errorf("%s misses records", read)
+					return
+				}
+			}
+		})
+	}
+
+	for range 50 {
+		m.Evict(source)
+		if err := m.Reload(t.Context(), new(sync.Mutex)); err != nil {
+			t.Error(err)
+		}
+	}
+	done.Store(true)
+	readers.Wait()
+}
+
+func TestFailedSourceIsReported(t *testing.T) {
+	for name, read := range map[string]func(*Memory){
+		"Get":      func(m *Memory) { m.Get(nthKey(0), new(consent.Buffer)) },
+		"GetBatch": func(m *Memory) { m.GetBatch([]Key{nthKey(0)}, new(consent.Block)) },
+		"Each":     func(m *Memory) { m.Each(func(Key, []uint64) bool { return true }) },
+	} {
+		source, m := newSourceAndMemory(t, 1)
+		source.err = errors.New("the disk has failed")
+		m.Evict(source)
+		read(m)
+		if !errors.Is(m.Err(), source.err) {
+			t.Errorf("after %s, Err = %v", name, m.Err())
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package store
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Size returns the length of the stream that WriteTo writes. It reads the whole state, and gives
+// way to checks. It calls progress with the length so far for each pair, and stops at its error.
+func (s *Snapshot) Size(progress func(bytes int64) error) (int64, error) {
+	const endBytes = 1 + 8 + sha256.Size // the empty key, the number of pairs, the checksum
+	size := int64(len(snapshotMagic) + endBytes)
+
+	loop := s.ledger.pacer.Loop()
+	err := scanState(s.pinned, s.meta.horizon, func(key, value []byte) error {
+		size += sizeInStream(key) + sizeInStream(value)
+		loop.Pace()
+		return progress(size)
+	})
+	return size, err
+}
+
+// sizeInStream returns the size of a key or a value, with the length that precedes it.
+func sizeInStream(field []byte) int64 {
+	var length [binary.MaxVarintLen64]byte
+	return int64(binary.PutUvarint(length[:], uint64(len(field))) + len(field))
+}
+
+// bytesPerIterator is how much scanInSteps reads with one iterator.
+const bytesPerIterator = 1 << 20
+
+// scanInSteps is scan for a slow reader of a Pebble snapshot. A snapshot keeps only the values that
+// are overwritten. An iterator keeps all tables that compactions replace, so a single iterator
+// could double the ledger's disk space during a long transfer.
+func scanInSteps(from pebble.Reader, lower, upper []byte, f func(key, value []byte) error) error {
+	for {
+		var next []byte // the first key of the next step
+		read := 0
+		err := scan(from, lower, upper, func(key, value []byte) error {
+			if read >= bytesPerIterator {
+				next = bytes.Clone(key)
+				return errStop
+			}
+			read += len(key) + len(value)
+			return f(key, value)
+		})
+		if err != nil || next == nil {
+			return err
+		}
+		lower = next
+	}
+}
