@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -108,8 +109,15 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 
 // Restore reads the stream of another replica's snapshot.
 func (f *fsm) Restore(stream io.ReadCloser) error {
-	if err := snapshot.Restore(f.store, stream); err != nil {
+	err := snapshot.Restore(f.store, stream)
+	switch {
+	case errors.Is(err, context.Canceled):
+		// A shutdown is no fault. The next start installs the snapshot.
+		f.stopped = true
+		return err
+	case err != nil:
 		return f.halt(fmt.Errorf("restoring a snapshot: %w", err))
+	default:
+		return nil
 	}
-	return nil
 }

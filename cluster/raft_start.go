@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
@@ -41,6 +42,55 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	return c
 }
 
+// noSpaceTopic is the topic of the warning about a snapshot that doesn't fit on the disk.
+const noSpaceTopic = "not enough disk space for a snapshot"
+
+// openSnapshots opens the snapshots, after the log and the ledger.
+func (n *Node) openSnapshots() (err error) {
+	n.snapshots, err = snapshot.OpenStore(snapshot.Options{
+		FS:           n.dir.fs,
+		Dir:          n.dir.join(snapshotsDir),
+		Source:       n.store,
+		Logger:       n.log,
+		ReserveBytes: n.space.denialFloor,
+		RetainLog:    n.logs.RetainAfter,
+		OnBuild: func(took time.Duration, bytes int64) {
+			n.streams.observe(took)
+			n.streamBytes.Add(uint64(bytes)) //nolint:gosec // a size is never negative
+		},
+		OnReceive: func(err error) {
+			if errors.Is(err, snapshot.ErrNoSpace) {
+				n.warnings.Store(noSpaceTopic, err.Error())
+			} else if err == nil {
+				n.warnings.Delete(noSpaceTopic)
+			}
+		},
+	})
+	return err
+}
+
+// stopRaft shuts Raft down. Raft waits for its goroutines, so a snapshot that one of them sends or
+// installs is interrupted.
+func (n *Node) stopRaft() error {
+	shutdown := n.raft.Shutdown()
+	n.snapshots.Interrupt()
+	if err := shutdown.Error(); err != nil {
+		return err
+	}
+
+	// An applied entry after the snapshot is committed, so the log never loses it again.
+	newest := n.snapshots.Latest()
+	_, last := n.logs.Bounds()
+	logContinues := newest != nil && min(last, n.store.Applied()) > newest.Covers
+	if !logContinues || n.failStop.err() != nil {
+		return nil
+	}
+	if err := n.snapshots.Adopt(); err != nil {
+		n.log.Warn("failed to rewrite the marker of a received snapshot", "error", err)
+	}
+	return nil
+}
+
 // term returns Raft's durable current term.
 func (n *Node) term() (uint64, error) { return n.logs.GetUint64(raftlog.CurrentTermKey) }
 
@@ -66,15 +116,15 @@ func (n *Node) checkDatabases() error {
 	return n.scanLog(newest)
 }
 
-// bringLedgerTo restores the newest snapshot if the ledger is behind it. That happens after a crash
-// between receiving a snapshot from another replica and restoring it. A local snapshot covers only
-// what the ledger has on disk, so a ledger that is behind it has lost data.
+// bringLedgerTo restores the newest snapshot if the ledger is behind it. That happens after a stop
+// between receiving a snapshot from another replica and restoring it. A snapshot without a stream
+// covers only what the ledger has on disk, so a ledger that is behind it has lost data.
 func (n *Node) bringLedgerTo(newest *snapshot.Info) error {
 	applied := n.store.Applied()
 	if applied >= newest.Covers {
 		return nil
 	}
-	if !newest.Streamed {
+	if !n.snapshots.HasStream(newest) {
 		return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
 			"durable up to %d", n.dir.join(ledgerDir), applied, newest.Covers)
 	}

@@ -146,7 +146,7 @@ func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net
 	if err != nil || !isSnapshot {
 		return conn, err
 	}
-	return &snapshotConn{conn}, nil
+	return &snapshotConn{Conn: conn}, nil
 }
 
 // Close closes Raft's connections. Raft's own transport closes neither pooled nor accepted
@@ -157,14 +157,28 @@ func (s streamLayer) Close() error {
 	return err
 }
 
-// snapshotConn carries a snapshot. Raft sets one deadline for the whole snapshot, in proportion to
-// its size. snapshotConn replaces it by a limit for the time without progress, so that small
-// snapshots also get enough time for the remote disk.
-type snapshotConn struct{ net.Conn }
+// snapshotConn carries a snapshot. Raft sets one deadline for the transfer and the installation, in
+// proportion to the size. snapshotConn limits only the time without progress during the transfer,
+// so a link may be arbitrarily slow. The installation shows no progress to the sender, and gets all
+// of Raft's time: 8 s for each MiB.
+type snapshotConn struct {
+	net.Conn
+	installTimeout time.Duration
+}
 
-// SetDeadline extends Raft's deadline, and applies it only to the reading of the response.
+// SetDeadline keeps the time until Raft's deadline for Read. Small snapshots get more time, for the
+// remote disk.
 func (c *snapshotConn) SetDeadline(t time.Time) error {
-	return c.SetReadDeadline(t.Add(raftfix.SnapshotStall))
+	c.installTimeout = time.Until(t) + raftfix.SnapshotStall
+	return nil
+}
+
+// Read waits for the response. Raft calls it after the transfer.
+func (c *snapshotConn) Read(b []byte) (int, error) {
+	if err := c.SetReadDeadline(time.Now().Add(c.installTimeout)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Read(b)
 }
 
 // Write gives each part of the snapshot a deadline of its own.

@@ -2,6 +2,7 @@ package raftfix
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"slices"
 	"sync"
@@ -28,7 +29,8 @@ import (
 // being closed, or Raft has removed the follower or changed its address.
 type replicationBackoff struct {
 	Network
-	raft *raftRef
+	raft      *raftRef
+	transfers sync.WaitGroup // the goroutines that send snapshots
 
 	mu   sync.Mutex
 	term uint64 // the newest term in which Raft has sent a request
@@ -46,10 +48,7 @@ func (b *replicationBackoff) AppendEntries(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 	response *raft.AppendEntriesResponse,
 ) error {
-	b.mu.Lock()
-	b.term = max(b.term, request.Term)
-	b.mu.Unlock()
-
+	b.noteTerm(request.Term)
 	err := b.Network.AppendEntries(id, address, request, response)
 
 	// A failed heartbeat must not block, because only the next heartbeat can release the other
@@ -63,19 +62,70 @@ func (b *replicationBackoff) AppendEntries(
 	return err
 }
 
+// noteTerm records the term of a request that Raft sends.
+func (b *replicationBackoff) noteTerm(term uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.term = max(b.term, term)
+}
+
 // InstallSnapshot implements raft.Transport. After an error it closes the stream before it waits.
-// Otherwise the stream's file and the log after the snapshot would be kept for the whole outage.
+// Otherwise the stream's state and the log after the snapshot would be kept for the whole outage.
 func (b *replicationBackoff) InstallSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	err := b.Network.InstallSnapshot(id, address, request, response, data)
+	b.noteTerm(request.Term)
+
+	// Raft's interface doesn't tell a stream its receiver, which it needs to report its progress.
+	if stream, ok := data.(interface{ SetReceiver(id string) }); ok {
+		stream.SetReceiver(string(id))
+	}
+
+	err := b.sendSnapshot(id, address, request, response, data)
 	if err != nil {
 		if stream, ok := data.(io.Closer); ok {
 			_ = stream.Close()
 		}
 		b.waitForHeartbeat(id, address, request.Term)
 	}
+	return err
+}
+
+// errNotReplicating ends the transfer of a snapshot that is of no use any more.
+var errNotReplicating = errors.New("this replica has stopped leading, or the follower has left")
+
+// sendSnapshot sends a snapshot and waits until it is installed, as long as Raft replicates to the
+// follower. Raft itself can't cancel a transfer, and its shutdown would wait for the follower.
+func (b *replicationBackoff) sendSnapshot(
+	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
+	response *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	// The call may outlive this function, so it gets a response of its own.
+	var answer raft.InstallSnapshotResponse
+	done := make(chan error, 1)
+	b.transfers.Go(func() {
+		done <- b.Network.InstallSnapshot(id, address, request, &answer, data)
+	})
+
+	for {
+		select {
+		case err := <-done:
+			*response = answer
+			return err
+		case <-time.After(backoffPoll):
+		}
+
+		if !b.replicatesTo(id, address, request.Term) {
+			return errNotReplicating
+		}
+	}
+}
+
+// Close implements raft.WithClose. It returns when no snapshot is being sent any more.
+func (b *replicationBackoff) Close() error {
+	err := b.Network.Close()
+	b.transfers.Wait()
 	return err
 }
 

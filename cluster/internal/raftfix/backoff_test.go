@@ -1,6 +1,7 @@
 package raftfix
 
 import (
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -165,5 +166,51 @@ func TestReplicationBackoffClosesTheSnapshot(t *testing.T) {
 		if err := <-ended; err == nil {
 			t.Error("no error for a snapshot that never arrived")
 		}
+	})
+}
+
+// installingFollower is a network on which a snapshot gets no answer until installed is closed.
+type installingFollower struct {
+	Network
+	installed chan struct{}
+}
+
+func (f *installingFollower) InstallSnapshot(
+	raft.ServerID, raft.ServerAddress, *raft.InstallSnapshotRequest, *raft.InstallSnapshotResponse,
+	io.Reader,
+) error {
+	<-f.installed
+	return nil
+}
+
+// TestShutdownEndsASnapshotTransfer: a leader waits for an installation however long it takes, but
+// its shutdown doesn't.
+func TestShutdownEndsASnapshotTransfer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := openMemCluster(t, 3, testCommitTimeout)
+		defer m.close()
+		leader, others := m.leader()
+		follower := &installingFollower{installed: make(chan struct{})}
+		defer close(follower.installed)
+
+		sender := &replicationBackoff{Network: follower, raft: leader.backoff.raft}
+		stream := &closingStream{strings.NewReader(""), make(chan struct{})}
+		ended := make(chan error, 1)
+		go func() {
+			ended <- sender.InstallSnapshot(raft.ServerID(others[0].id),
+				raft.ServerAddress(others[0].id),
+				&raft.InstallSnapshotRequest{Term: leader.CurrentTerm()},
+				new(raft.InstallSnapshotResponse), stream)
+		}()
+		time.Sleep(2 * SnapshotStall)
+		if len(ended) > 0 {
+			t.Fatalf("it didn't wait: %v", <-ended)
+		}
+
+		leader.Shutdown()
+		if err := <-ended; !errors.Is(err, errNotReplicating) {
+			t.Errorf("InstallSnapshot = %v, want %v", err, errNotReplicating)
+		}
+		<-stream.closed
 	})
 }

@@ -31,6 +31,7 @@ import (
 type commitNotifier struct {
 	Network
 	raft  *raftRef
+	log   followerLog
 	sizer requestSizer
 	sends sync.WaitGroup // messages in flight
 
@@ -193,6 +194,7 @@ func (c *commitNotifier) recordResponse(
 	follower.lastAck = time.Now()
 	if match > follower.match {
 		follower.match = match
+		c.log.NoteReplicated(string(id), match, request.LeaderCommitIndex)
 		c.notify(id, follower)
 	}
 }

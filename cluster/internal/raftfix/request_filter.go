@@ -144,7 +144,9 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 	// log. So no more requests are handled.
 	newest, _ := f.snapshot()
 	if answer.Error != nil && newest.Index == snapshot.LastLogIndex {
-		if !errors.Is(answer.Error, raft.ErrRaftShutdown) {
+		// A shutdown interrupts the installation, and the next start completes it.
+		isShutdown := errors.Is(answer.Error, raft.ErrRaftShutdown) || f.raft.is(raft.Shutdown)
+		if !isShutdown {
 			f.ledger.Failed(fmt.Errorf("installing a snapshot: %w", answer.Error))
 		}
 		<-f.closed

@@ -25,6 +25,8 @@ func newMemLog(sync time.Duration) *memLog {
 
 func (*memLog) SetPhantomEntry(uint64) {}
 
+func (*memLog) NoteReplicated(string, uint64, uint64) {}
+
 func (m *memLog) SyncTime() time.Duration { return m.sync }
 
 func (m *memLog) write(f func() error) error {

@@ -18,7 +18,7 @@ import (
 // snapshot the newest and restores the state. There is no report yet: installSnapshot should copy
 // the stream on another goroutine.
 
-// SnapshotStall is how long a snapshot may make no progress while it is sent or restored.
+// SnapshotStall is how long a snapshot may make no progress while it is sent.
 const SnapshotStall = 20 * time.Second
 
 var (
@@ -51,6 +51,11 @@ func (f *requestFilter) receiveSnapshot(request raft.RPC, snapshot *raft.Install
 		err = fmt.Errorf("creating a snapshot to receive: %w", err)
 		f.answerAfterStream(request, raft.RPCResponse{Error: err})
 		return
+	}
+
+	// Raft's interface doesn't tell a sink its size, which it needs to report its progress.
+	if sized, ok := sink.(interface{ SetSize(bytes int64) }); ok {
+		sized.SetSize(snapshot.Size)
 	}
 
 	receiver := &snapshotReceiver{request: request, snapshot: snapshot, sink: sink}

@@ -30,6 +30,13 @@ type Log interface {
 	RunInTerm(term uint64, f func() bool) bool
 	// SyncTime returns how long the disk takes at present to store something.
 	SyncTime() time.Duration
+	followerLog
+}
+
+// followerLog keeps the entries that followers need. Raft truncates its log without regard to them.
+type followerLog interface {
+	// NoteReplicated is called when a follower has stored more entries. It has those up to match.
+	NoteReplicated(follower string, match, committed uint64)
 }
 
 // Transport is the transport of a Raft, with all workarounds. From Raft to the network these are
@@ -45,7 +52,9 @@ type Transport struct {
 // New returns the transport for a Raft with these stores. Call Close after the Raft's shutdown.
 func New(network Network, log Log, snapshots raft.SnapshotStore, ledger Ledger) *Transport {
 	own := &raftRef{}
-	notifier := &commitNotifier{Network: network, raft: own, sizer: requestSizer{log, own}}
+	notifier := &commitNotifier{
+		Network: network, raft: own, log: log, sizer: requestSizer{log, own},
+	}
 	backoff := &replicationBackoff{Network: notifier, raft: own}
 	elections := &electionBackoff{
 		Network: backoff, raft: own, syncTime: log.SyncTime, ledger: ledger,

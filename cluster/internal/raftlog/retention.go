@@ -1,6 +1,8 @@
 package raftlog
 
 import (
+	"maps"
+	"math"
 	"slices"
 	"sort"
 	"sync"
@@ -34,7 +36,7 @@ const (
 )
 
 // truncateAt returns the last index to remove when Raft removes lowest to highest. It spares the
-// entries that the receiver of a snapshot needs next, and the entries that retention keeps. With a
+// entries that a follower needs to catch up, and the entries that retention keeps. With a
 // result below lowest, nothing is removed. It does a binary search over the entries' ages and
 // Pebble's size estimates, so that a start doesn't have to scan the log.
 func (s *Store) truncateAt(lowest, highest uint64) uint64 {
@@ -44,7 +46,7 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 		return highest
 	}
 
-	highest = s.truncateLimit(highest)
+	highest = s.spareHeld(lowest, highest)
 	keptBytes := retention.MaxBytes
 	if keptBytes > 0 && retention.DiskLimit != nil {
 		keptBytes = retention.DiskLimit(keptBytes)
@@ -61,6 +63,24 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 		return nil
 	})
 	return highest
+}
+
+// spareHeld returns the last index up to highest that no follower needs. The entries for followers
+// are limited neither by their age nor by MaxBytes, but only by the disk.
+func (s *Store) spareHeld(lowest, highest uint64) uint64 {
+	unneeded := s.truncateLimit(highest)
+	diskLimit := s.options.Retention.DiskLimit
+	if unneeded == highest || diskLimit == nil || highest < lowest {
+		return unneeded
+	}
+
+	// If the log is closed, the result doesn't matter, because the removal fails.
+	budget := diskLimit(math.MaxInt64)
+	_ = s.use(func() error {
+		unneeded = s.firstWithin(max(lowest, unneeded+1), highest, budget) - 1
+		return nil
+	})
+	return unneeded
 }
 
 // mayBeYoung reports whether an entry is younger than retentionAge, or its age is unknown.
@@ -104,23 +124,48 @@ func searchIndex(lowest, highest uint64, holds func(index uint64) bool) uint64 {
 	}))
 }
 
-// truncationGuard keeps the log entries that a replica needs after the snapshot that it is being
-// sent. Raft truncates its log without regard to that: a snapshot taken during a long transfer
-// would remove the entries after the snapshot being sent, and the receiver would need a second
-// snapshot.
+// truncationGuard keeps the log entries that a follower needs while it receives a snapshot, and
+// while it works through a backlog. Raft truncates its log without regard to that: a snapshot taken
+// meanwhile would remove those entries, and the follower would need the whole state again.
 type truncationGuard struct {
-	mu    sync.Mutex
-	holds []*logHold
+	mu       sync.Mutex
+	holds    []*logHold         // for the receivers of snapshots
+	backlogs map[string]logHold // for the followers that are catching up, by id
 }
 
-// logHold is a stream that is being sent, or that ended less than holdGrace ago.
+// logHold keeps entries for one follower, until holdGrace after its last progress.
 type logHold struct {
 	after uint64    // entries after this index are kept
-	ended time.Time // zero while the stream is being sent
+	ended time.Time // the time of the last progress; zero while a stream is being sent
 }
 
-// holdGrace limits the time from the end of a snapshot to the first entries sent after it.
-const holdGrace = 10 * time.Second
+func (h *logHold) hasExpired() bool { return !h.ended.IsZero() && time.Since(h.ended) > holdGrace }
+
+const (
+	// holdGrace is how long a follower may store no entries before the log is truncated anyway.
+	holdGrace = 30 * time.Second
+	// minBacklog is the lag in entries from which a follower gets a hold. Raft keeps enough entries
+	// for a smaller lag, and so a healthy follower that fails leaves no hold behind.
+	minBacklog = MinTrailing / 2
+)
+
+// NoteReplicated records that a follower has advanced to the index match, while the log is
+// committed up to another index. The entries that it lacks are kept as long as it advances.
+func (g *truncationGuard) NoteReplicated(follower string, match, committed uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if match+minBacklog > committed {
+		delete(g.backlogs, follower)
+		return
+	}
+
+	// Raft reads the follower's last entry before it sends the next entry.
+	if g.backlogs == nil {
+		g.backlogs = map[string]logHold{}
+	}
+	g.backlogs[follower] = logHold{after: match - 1, ended: time.Now()}
+}
 
 // RetainAfter keeps the entries after an index for the receiver of a snapshot, until holdGrace
 // after a call of the returned function.
@@ -142,11 +187,13 @@ func (g *truncationGuard) truncateLimit(index uint64) uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.holds = slices.DeleteFunc(g.holds, func(hold *logHold) bool {
-		return !hold.ended.IsZero() && time.Since(hold.ended) > holdGrace
-	})
+	g.holds = slices.DeleteFunc(g.holds, (*logHold).hasExpired)
+	maps.DeleteFunc(g.backlogs, func(_ string, hold logHold) bool { return hold.hasExpired() })
 
 	for _, hold := range g.holds {
+		index = min(index, hold.after)
+	}
+	for _, hold := range g.backlogs {
 		index = min(index, hold.after)
 	}
 	return index

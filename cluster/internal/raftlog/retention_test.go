@@ -194,3 +194,52 @@ func TestRecentEntriesAreTheLogs(t *testing.T) {
 		}
 	})
 }
+
+// TestBacklogIsKeptWhileAFollowerAdvances: the time that a follower needs to catch up is unlimited.
+func TestBacklogIsKeptWhileAFollowerAdvances(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const committed = 10_000
+		var g truncationGuard
+		check := func(when string, want uint64) {
+			t.Helper()
+			if got := g.truncateLimit(committed); got != want {
+				t.Errorf("%s: cut up to %d, want %d", when, got, want)
+			}
+		}
+
+		for match := uint64(10); match < 1000; match++ {
+			g.NoteReplicated("slow", match, committed)
+			time.Sleep(holdGrace)
+			check("while it advances", match-1)
+		}
+		time.Sleep(1)
+		check("after it has stopped", committed)
+
+		g.NoteReplicated("slow", 2000, committed)
+		g.NoteReplicated("slow", committed-1, committed)
+		check("after it has caught up", committed)
+	})
+}
+
+// TestBacklogIsLimitedByTheDisk: a backlog is kept beyond the age and the size of the retention.
+func TestBacklogIsLimitedByTheDisk(t *testing.T) {
+	const entry = 10 << 10
+	s := openTestLog(t, vfs.NewMem())
+	for index := uint64(1); index <= 60; index++ {
+		old := time.Now().Add(-2 * retentionAge)
+		err := s.StoreLog(&raft.Log{Index: index, Data: make([]byte, entry), AppendedAt: old})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.NoteReplicated("slow", 5, 5+minBacklog)
+
+	for disk, want := range map[uint64]uint64{100 * entry: 4, 21 * entry: 40, 0: 50} {
+		s.options.Retention = Retention{
+			MaxBytes: entry, DiskLimit: func(most uint64) uint64 { return min(most, disk) },
+		}
+		if got := s.truncateAt(1, 50); got != want {
+			t.Errorf("with %d bytes of disk, the log is cut up to %d, want %d", disk, got, want)
+		}
+	}
+}

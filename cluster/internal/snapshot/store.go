@@ -3,10 +3,12 @@ package snapshot
 
 import (
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -32,12 +34,15 @@ const (
 
 // Store keeps the newest snapshot. It implements raft.SnapshotStore.
 //
-// A snapshot taken by this replica is only a marker; its stream is built when a follower needs it.
-// A snapshot from another replica is kept as a stream beside its marker, until the next snapshot.
+// A snapshot is only a marker, and a follower gets its stream straight from the ledger. A snapshot
+// from another replica also has a file with its stream, until the ledger has that state durably.
 type Store struct {
 	fs      vfs.FS
 	dir     string
 	options Options
+
+	sendCtx   context.Context // ends the sending of streams
+	interrupt context.CancelFunc
 
 	publishMu sync.Mutex           // held while a snapshot becomes the newest
 	newest    atomic.Pointer[Info] // nil for none
@@ -58,11 +63,16 @@ type Info struct {
 type Options struct {
 	FS     vfs.FS
 	Dir    string
-	Source *store.Store // the state that is sent to other replicas
+	Source *store.Store // the state that is sent and replaced; nil in tests of markers alone
+	Logger *slog.Logger // receives the progress of transfers; nil for none
+	// ReserveBytes is the disk space that has to stay free when a snapshot is installed.
+	ReserveBytes uint64
 	// RetainLog keeps the log after an index for a receiver; nil in tests of snapshots alone.
 	RetainLog func(index uint64) (release func())
-	// OnBuild is called after each stream that was built for another replica; nil for none.
+	// OnBuild is called after a stream for another replica was measured; nil for none.
 	OnBuild func(took time.Duration, bytes int64)
+	// OnReceive is called with the result of storing another replica's stream; nil for none.
+	OnReceive func(error)
 }
 
 // OpenStore opens or creates the snapshots in a directory.
@@ -76,8 +86,11 @@ func OpenStore(o Options) (*Store, error) {
 		return nil, err
 	}
 
-	// Temporary files were left by a crash.
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	ss := &Store{fs: fs, dir: dir, options: o}
+	ss.sendCtx, ss.interrupt = context.WithCancel(context.Background())
+
+	// Temporary files were left by a crash.
 	for _, name := range names {
 		if strings.HasSuffix(name, durable.TemporarySuffix) {
 			if err := fs.Remove(ss.path(name)); err != nil {
@@ -91,8 +104,19 @@ func OpenStore(o Options) (*Store, error) {
 		return nil, err
 	}
 	ss.newest.Store(newest)
-	err = ss.removeOld()
-	return ss, err
+	if err := ss.removeOld(); err != nil {
+		return nil, err
+	}
+	if err := ss.removeInstalled(newest); err != nil {
+		return nil, err
+	}
+	return ss, nil
+}
+
+// Interrupt ends the sending and the installation of snapshots for good. It is for a shutdown.
+func (ss *Store) Interrupt() {
+	ss.interrupt()
+	ss.options.Source.Interrupt()
 }
 
 // ReadLatest returns the newest snapshot in a directory, or nil. It changes no file.
@@ -170,9 +194,15 @@ func (ss *Store) List() ([]*raft.SnapshotMeta, error) {
 // Latest returns the newest snapshot, or nil.
 func (ss *Store) Latest() *Info { return ss.newest.Load() }
 
-// Open implements raft.SnapshotStore. The log is kept from the snapshot's last entry on, until the
-// stream has been sent.
+// Open implements raft.SnapshotStore. Raft calls it to install a received snapshot, and to send the
+// state to a follower. For a follower, the log is kept from the snapshot's last entry on. The
+// stream may be closed repeatedly.
 func (ss *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if info := ss.Latest(); ss.HasStream(info) && info.Meta.ID == id {
+		stream, err := ss.openReceived(info)
+		return new(info.Meta), stream, err
+	}
+
 	release := func() {}
 	if info := ss.Latest(); info != nil && ss.options.RetainLog != nil {
 		// Raft reads the snapshot's last entry before it sends the next entry.
@@ -187,69 +217,63 @@ func (ss *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return nil, nil, fmt.Errorf("snapshot %s is gone", id)
 	}
 
-	meta := info.Meta
-	path := ss.path(id + StreamSuffix)
-	remove := func() error { return nil }
-	giveUp := func(err error) error {
+	stream, err := ss.openOutgoing(info, release)
+	if err != nil {
 		release()
-		return errors.Join(err, remove())
+		return nil, nil, err
 	}
 
-	// A snapshot of this replica has no stream. It gets a temporary stream for this one transfer.
-	if !info.Streamed {
-		path = ss.path(ss.name(meta.Index, meta.Term) + StreamSuffix + durable.TemporarySuffix)
-		remove = func() error { return ss.fs.Remove(path) }
-
-		var err error
-		if meta.Size, err = ss.buildStream(path, info.Covers); err != nil {
-			return nil, nil, giveUp(err)
-		}
-	}
-
-	file, err := ss.fs.Open(path)
-	if err != nil {
-		return nil, nil, giveUp(err)
-	}
-	closeStream := sync.OnceValue(func() error {
-		defer release()
-		return errors.Join(file.Close(), remove())
-	})
-	return &meta, &openedStream{file, closeStream}, nil
+	meta := info.Meta
+	meta.Size = stream.size
+	return &meta, stream, nil
 }
 
-// openedStream is a stream that is being sent. Close may be called again.
-type openedStream struct {
-	vfs.File
-	close func() error
+// HasStream reports whether a snapshot was received, and has yet to be installed. info may be nil.
+func (ss *Store) HasStream(info *Info) bool {
+	if info == nil || !info.Streamed {
+		return false
+	}
+
+	// After any other error, opening the file reports the cause.
+	_, err := ss.fs.Stat(ss.path(info.Meta.ID + StreamSuffix))
+	return !errors.Is(err, os.ErrNotExist)
 }
 
-func (s *openedStream) Close() error { return s.close() }
+// isApplied reports whether the state covers a snapshot.
+func (ss *Store) isApplied(info *Info) bool {
+	return ss.options.Source != nil && ss.options.Source.Applied() >= info.Covers
+}
 
-// buildStream writes the stream of a snapshot that is only a marker to a file, because Raft needs
-// the exact size in advance. The stream covers at least as much as the marker.
-func (ss *Store) buildStream(path string, markerCovers uint64) (size int64, err error) {
-	file, err := ss.fs.Create(path, vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return 0, err
-	}
-
-	began := time.Now()
-	covers, err := WriteStream(ss.options.Source, &durable.Writer{File: file})
-	if err == nil && covers < markerCovers {
-		err = fmt.Errorf("the state is at index %d, but its snapshot at %d", covers, markerCovers)
-	}
-	if err := errors.Join(err, file.Close()); err != nil {
-		return 0, err
+// removeInstalled removes the stream of a received snapshot if the ledger has its state durably.
+func (ss *Store) removeInstalled(info *Info) error {
+	if !ss.HasStream(info) || !ss.isApplied(info) {
+		return nil
 	}
 
-	written, err := ss.fs.Stat(path)
-	if err != nil {
-		return 0, err
+	// If the stream was skipped, the state comes from entries that may not be synced yet.
+	synced, err := ss.options.Source.Sync()
+	if err != nil || synced < info.Covers {
+		return err
 	}
-	if ss.options.OnBuild != nil {
-		ss.options.OnBuild(time.Since(began), written.Size())
+	return ss.remove(info.Meta.ID + StreamSuffix)
+}
+
+// Adopt marks an installed snapshot as this replica's own. The caller makes sure that the log
+// continues after it. The last release needs that after a rollback: it sends a follower the stream
+// of a received snapshot, and fails if that file is gone.
+func (ss *Store) Adopt() error {
+	ss.publishMu.Lock()
+	defer ss.publishMu.Unlock()
+
+	newest := ss.Latest()
+	if newest == nil || !newest.Streamed || ss.HasStream(newest) {
+		return nil
 	}
-	return written.Size(), nil
+
+	own := *newest
+	own.Streamed = false
+	own.Meta.Size = 0
+	return ss.writeMarker(&own)
 }
 
 // ErrNewer is returned for a snapshot taken by this replica if a newer snapshot came from another
@@ -284,6 +308,11 @@ func (ss *Store) Publish(info *Info) error {
 		return nil
 	}
 
+	return ss.writeMarker(info)
+}
+
+// writeMarker durably makes a snapshot the newest. The caller holds publishMu.
+func (ss *Store) writeMarker(info *Info) error {
 	err := durable.WriteFile(ss.fs, ss.dir, info.Meta.ID+markerSuffix, info.encode())
 	if err != nil {
 		return fmt.Errorf("keeping snapshot %s: %w", info.Meta.ID, err)
@@ -308,7 +337,7 @@ func (ss *Store) removeOld() error {
 	}
 	newest := ss.Latest()
 
-	// A marker is removed before its stream, so that a crash leaves no marker without a stream.
+	// A marker is removed before its stream, so that a crash leaves no marker that lacks it.
 	slices.Sort(names)
 	for _, name := range names {
 		isNewest := newest != nil && strings.HasPrefix(name, newest.Meta.ID+".")
@@ -317,9 +346,17 @@ func (ss *Store) removeOld() error {
 		if !isMarkerOrStream || isNewest {
 			continue
 		}
-		if err := ss.fs.Remove(ss.path(name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := ss.remove(name); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// remove removes a file, unless it is gone already.
+func (ss *Store) remove(name string) error {
+	if err := ss.fs.Remove(ss.path(name)); !errors.Is(err, os.ErrNotExist) {
+		return err
 	}
 	return nil
 }

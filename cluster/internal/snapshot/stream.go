@@ -9,9 +9,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/codec"
-	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -105,11 +103,16 @@ func WriteStream(s *store.Store, w io.Writer) (covers uint64, err error) {
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
 
-	if _, err := w.Write(encodeStreamHeader(streamMagic, snapshot.Index())); err != nil {
-		return 0, err
+	return snapshot.Index(), writeState(snapshot, w)
+}
+
+// writeState writes the stream of a pinned state.
+func writeState(state *store.Snapshot, w io.Writer) error {
+	if _, err := w.Write(encodeStreamHeader(streamMagic, state.Index())); err != nil {
+		return err
 	}
-	_, err = snapshot.WriteTo(w)
-	return snapshot.Index(), err
+	_, err := state.WriteTo(w)
+	return err
 }
 
 // Restore replaces the store's state by a stream's, unless the state already covers the stream:
@@ -132,92 +135,4 @@ func Restore(s *store.Store, stream io.Reader) error {
 			applied, covers, ErrStream)
 	}
 	return nil
-}
-
-// sink writes a snapshot that Raft takes or receives. It implements raft.SnapshotSink.
-type sink struct {
-	store  *Store
-	info   Info
-	file   *durable.Writer         // the stream; nil until the first write
-	check  *store.SnapshotVerifier // verifies the stream while it is written
-	header []byte                  // the stream's first HeaderBytes
-	done   bool                    // Close or Cancel was called
-}
-
-func (s *sink) ID() string { return s.info.Meta.ID }
-
-// Write adds a part of a stream from another replica.
-func (s *sink) Write(p []byte) (int, error) {
-	if s.file == nil {
-		f, err := s.store.fs.Create(s.path(), vfs.WriteCategoryUnspecified)
-		if err != nil {
-			return 0, err
-		}
-		s.file = &durable.Writer{File: f}
-		s.check = store.NewSnapshotVerifier()
-	}
-
-	// The verifier gets only the store's part of the stream, which follows the header.
-	inHeader := min(len(p), HeaderBytes-len(s.header))
-	s.header = append(s.header, p[:inHeader]...)
-	_, _ = s.check.Write(p[inHeader:]) // Close gets the errors from Err
-
-	n, err := s.file.Write(p)
-	s.info.Meta.Size += int64(n)
-	return n, err
-}
-
-// Sync makes everything written so far durable, so that Close takes no longer for a large stream.
-func (s *sink) Sync() error {
-	if s.file == nil {
-		return nil
-	}
-	return s.file.File.Sync()
-}
-
-// Close makes the snapshot the newest, durably, if its stream is complete and undamaged: a stream
-// damaged in transit has to be sent again, and mustn't become this replica's state.
-func (s *sink) Close() error {
-	if s.done {
-		return nil
-	}
-	s.done = true
-
-	// A snapshot taken by this replica has no stream.
-	if s.file != nil {
-		if err := s.finishStream(); err != nil {
-			err = fmt.Errorf("receiving snapshot %s: %w", s.ID(), err)
-			return errors.Join(err, s.store.fs.Remove(s.path()))
-		}
-	}
-	return s.store.Publish(&s.info)
-}
-
-// finishStream verifies, syncs and closes a received stream, and reads the index that it covers.
-func (s *sink) finishStream() (err error) {
-	if err := errors.Join(s.check.Err(), s.file.File.Sync(), s.file.File.Close()); err != nil {
-		return err
-	}
-
-	s.info.Streamed = true
-	s.info.Covers, err = ReadStreamHeader(bytes.NewReader(s.header))
-	return err
-}
-
-// Cancel gives up the snapshot, and removes the part of its stream that was received.
-func (s *sink) Cancel() error {
-	if s.done {
-		return nil
-	}
-	s.done = true
-
-	if s.file == nil {
-		return nil
-	}
-	return errors.Join(s.file.File.Close(), s.store.fs.Remove(s.path()))
-}
-
-// path returns where the stream is until Publish.
-func (s *sink) path() string {
-	return s.store.path(s.ID() + StreamSuffix + durable.TemporarySuffix)
 }

@@ -1,0 +1,54 @@
+package snapshot
+
+import (
+	"log/slog"
+	"time"
+)
+
+const (
+	// progressInterval is the time between two log lines about a transfer.
+	progressInterval = 10 * time.Second
+	// progressStep is the number of bytes after which the clock is read.
+	progressStep = 64 << 10
+)
+
+// progress logs how far a stream has got. One goroutine uses it at a time.
+type progress struct {
+	log     *slog.Logger
+	message string
+	total   int64 // 0 if it is unknown
+
+	began     time.Time
+	loggedAt  time.Time
+	bytes     int64
+	checkedAt int64 // the value of bytes when the clock was last read
+}
+
+func newProgress(log *slog.Logger, message string, total int64) *progress {
+	now := time.Now()
+	return &progress{log: log, message: message, total: total, began: now, loggedAt: now}
+}
+
+// add records further bytes, and logs the progress if that is due.
+func (p *progress) add(bytes int64) {
+	p.bytes += bytes
+	if p.bytes-p.checkedAt < progressStep {
+		return
+	}
+	p.checkedAt = p.bytes
+
+	if time.Since(p.loggedAt) >= progressInterval {
+		p.report(p.message)
+	}
+}
+
+// report logs a message with the progress.
+func (p *progress) report(message string) {
+	p.loggedAt = time.Now()
+
+	figures := []any{"bytes", p.bytes}
+	if p.total > 0 {
+		figures = append(figures, "total_bytes", p.total, "percent", 100*p.bytes/p.total)
+	}
+	p.log.Info(message, append(figures, "took", time.Since(p.began).Round(time.Millisecond))...)
+}

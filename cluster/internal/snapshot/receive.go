@@ -1,0 +1,284 @@
+package snapshot
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/store"
+	"github.com/klauspost/compress/s2"
+)
+
+// The file of a received stream is compressedHeader, and then the whole stream in Snappy's format.
+// The last release takes that header for a newer version's, and refuses to start until this version
+// has installed the file. Its own files have the plain stream, and are read too.
+const (
+	compressedMagic = streamMagicPrefix + "z"
+
+	// blockBytes and the algorithm are those of the ledger, so that the two have similar sizes.
+	blockBytes = 16 << 10
+
+	// syncBytes is the amount after which the file is synced, and the free space checked. A single
+	// sync at the end could take so long that the disk counts as hanging.
+	syncBytes = 8 << 20
+
+	// ledgerPercent estimates the size of a ledger from the size of its compressed stream. It
+	// leaves room for indexes and filters.
+	ledgerPercent = 125
+)
+
+func compressedHeader() []byte { return encodeStreamHeader(compressedMagic, 0) }
+
+// ErrNoSpace is returned for a snapshot whose stream and ledger don't fit on the disk.
+var ErrNoSpace = errors.New("not enough disk space to install a snapshot")
+
+// sink writes a snapshot that Raft takes or receives. It implements raft.SnapshotSink.
+type sink struct {
+	store *Store
+	info  Info
+	size  int64 // the announced size of the stream; 0 if it is unknown
+	done  bool  // Close or Cancel was called
+
+	// The first write sets the fields below. A snapshot taken by this replica has no stream.
+	file       *streamFile
+	compressor *s2.Writer
+	check      *store.SnapshotVerifier // verifies the stream while it is written
+	header     []byte                  // the stream's first HeaderBytes
+	progress   *progress
+}
+
+func (s *sink) ID() string { return s.info.Meta.ID }
+
+// SetSize announces the size of the stream, before the first write.
+func (s *sink) SetSize(bytes int64) { s.size = bytes }
+
+// Write adds a part of a stream from another replica.
+func (s *sink) Write(p []byte) (int, error) {
+	if s.file == nil {
+		if err := s.beginStream(); err != nil {
+			return 0, s.noteResult(err)
+		}
+	}
+
+	// The verifier gets only the store's part of the stream, which follows the header.
+	inHeader := min(len(p), HeaderBytes-len(s.header))
+	s.header = append(s.header, p[:inHeader]...)
+	_, _ = s.check.Write(p[inHeader:]) // Close gets the errors from Err
+
+	n, err := s.compressor.Write(p)
+	s.info.Meta.Size += int64(n)
+	s.progress.add(int64(n))
+	if err != nil {
+		return n, s.noteResult(err)
+	}
+
+	if s.file.size-s.file.synced >= syncBytes {
+		return n, s.Sync()
+	}
+	return n, nil
+}
+
+// beginStream creates the file of the stream.
+func (s *sink) beginStream() error {
+	file, err := s.store.fs.Create(s.path(), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+
+	s.file = &streamFile{Writer: durable.Writer{File: file}}
+	s.compressor = s2.NewWriter(s.file,
+		s2.WriterSnappyCompat(), s2.WriterBlockSize(blockBytes), s2.WriterConcurrency(1))
+	s.check = store.NewSnapshotVerifier()
+	s.progress = newProgress(s.store.options.Logger, "receiving a snapshot", s.size)
+	s.progress.report(s.progress.message)
+
+	_, err = s.file.Write(compressedHeader())
+	return err
+}
+
+// Sync makes everything written so far durable, so that Close takes no longer for a large stream.
+// It returns ErrNoSpace if the disk has no space for the ledger of that much.
+func (s *sink) Sync() error {
+	if s.file == nil {
+		return nil
+	}
+	if err := s.syncStream(); err != nil {
+		return s.noteResult(err)
+	}
+	return nil
+}
+
+func (s *sink) syncStream() error {
+	if err := s.compressor.Flush(); err != nil {
+		return err
+	}
+	if err := s.file.sync(); err != nil {
+		return err
+	}
+	return s.checkSpace()
+}
+
+// checkSpace returns ErrNoSpace unless the ledger for the stream so far fits on the disk. So a
+// stream is given up before it has taken half of the free space. A test before the transfer would
+// refuse snapshots that fit, because the announced size says little about the compressed size.
+func (s *sink) checkSpace() error {
+	usage, err := s.store.fs.GetDiskUsage(s.store.dir)
+	if errors.Is(err, vfs.ErrUnsupported) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("reading the free disk space: %w", err)
+	}
+
+	stored := float64(s.file.size)
+	free := float64(usage.AvailBytes)
+	reserve := float64(s.store.options.ReserveBytes)
+	if free >= stored*ledgerPercent/100+reserve {
+		return nil
+	}
+
+	// The rest of the stream probably compresses like its beginning.
+	received := s.info.Meta.Size
+	wholeFile := stored * float64(max(s.size, received)) / float64(max(received, 1))
+	needed := wholeFile*(100+ledgerPercent)/100 + reserve
+	return fmt.Errorf("%w: it needs about %.0f MiB in %s, and %.0f MiB are free: free up space or "+
+		"enlarge the disk. The leader retries by itself", ErrNoSpace, needed/(1<<20), s.store.dir,
+		(free+stored)/(1<<20))
+}
+
+// noteResult reports how the storing of a stream has ended, and returns err.
+func (s *sink) noteResult(err error) error {
+	if err != nil {
+		s.store.options.Logger.Error("failed to receive a snapshot", "error", err)
+	}
+	if s.store.options.OnReceive != nil {
+		s.store.options.OnReceive(err)
+	}
+	return err
+}
+
+// Close makes the snapshot the newest, durably, if its stream is complete and undamaged: a stream
+// damaged in transit has to be sent again, and mustn't become this replica's state.
+func (s *sink) Close() error {
+	if s.done {
+		return nil
+	}
+	s.done = true
+
+	if s.file != nil {
+		if err := s.noteResult(s.finishStream()); err != nil {
+			err = fmt.Errorf("receiving snapshot %s: %w", s.ID(), err)
+			return errors.Join(err, s.store.fs.Remove(s.path()))
+		}
+		s.progress.report("snapshot received")
+	}
+	return s.store.Publish(&s.info)
+}
+
+// finishStream verifies, syncs and closes a received stream, and reads the index that it covers.
+func (s *sink) finishStream() (err error) {
+	err = errors.Join(s.check.Err(), s.compressor.Close(), s.file.sync(), s.file.File.Close())
+	if err != nil {
+		return err
+	}
+
+	s.info.Streamed = true
+	s.info.Covers, err = ReadStreamHeader(bytes.NewReader(s.header))
+	return err
+}
+
+// Cancel gives up the snapshot, and removes the part of its stream that was received.
+func (s *sink) Cancel() error {
+	if s.done {
+		return nil
+	}
+	s.done = true
+
+	if s.file == nil {
+		return nil
+	}
+	return errors.Join(s.file.File.Close(), s.store.fs.Remove(s.path()))
+}
+
+// path returns where the stream is until Publish.
+func (s *sink) path() string {
+	return s.store.path(s.ID() + StreamSuffix + durable.TemporarySuffix)
+}
+
+// streamFile is a file that is being written.
+type streamFile struct {
+	durable.Writer
+	size   int64
+	synced int64 // the size at the last sync
+}
+
+func (f *streamFile) Write(p []byte) (int, error) {
+	n, err := f.Writer.Write(p)
+	f.size += int64(n)
+	return n, err
+}
+
+func (f *streamFile) sync() error {
+	f.synced = f.size
+	return f.File.Sync()
+}
+
+// receivedStream reads the file of a received snapshot, for its installation.
+type receivedStream struct {
+	store    *Store
+	info     *Info
+	file     vfs.File
+	content  io.Reader
+	progress *progress
+
+	closeOnce sync.Once
+	closeErr  error
+}
+
+// openReceived opens the stream of a snapshot that has yet to be installed.
+func (ss *Store) openReceived(info *Info) (io.ReadCloser, error) {
+	file, err := ss.fs.Open(ss.path(info.Meta.ID + StreamSuffix))
+	if err != nil {
+		return nil, err
+	}
+
+	installed := newProgress(ss.options.Logger, "installing a snapshot", info.Meta.Size)
+	installed.report(installed.message)
+	return &receivedStream{
+		store: ss, info: info, file: file, content: decompressed(file), progress: installed,
+	}, nil
+}
+
+// decompressed returns the stream in a file of either format. Its reads report all errors.
+func decompressed(file io.Reader) io.Reader {
+	buffered := bufio.NewReaderSize(file, blockBytes)
+	if header, _ := buffered.Peek(HeaderBytes); !bytes.Equal(header, compressedHeader()) {
+		return buffered
+	}
+
+	_, _ = buffered.Discard(HeaderBytes) // these bytes are in the buffer
+	return s2.NewReader(buffered, s2.ReaderMaxBlockSize(blockBytes))
+}
+
+func (s *receivedStream) Read(p []byte) (int, error) {
+	n, err := s.content.Read(p)
+	s.progress.add(int64(n))
+	return n, err
+}
+
+// Close also removes the file if the snapshot was installed.
+func (s *receivedStream) Close() error {
+	s.closeOnce.Do(func() {
+		if s.store.isApplied(s.info) {
+			s.progress.report("snapshot installed")
+		}
+		s.closeErr = cmp.Or(s.file.Close(), s.store.removeInstalled(s.info))
+	})
+	return s.closeErr
+}

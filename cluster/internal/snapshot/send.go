@@ -1,0 +1,99 @@
+package snapshot
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/store"
+)
+
+// outgoingStream is the current state on its way to a follower. It takes no disk space, except for
+// the values that are overwritten while the state is pinned.
+//
+// Raft announces the size of a stream before its first byte. A temporary file would give that size
+// too, but takes more space than the ledger, for each follower. So the pinned state is read twice.
+type outgoingStream struct {
+	size     int64
+	pipe     *io.PipeReader
+	progress *progress
+
+	writer     sync.WaitGroup // the goroutine that fills the pipe, and then unpins the state
+	releaseLog func()
+}
+
+// openOutgoing pins the current state, which covers at least as much as a marker, and measures its
+// stream. The stream's Close calls releaseLog.
+func (ss *Store) openOutgoing(marker *Info, releaseLog func()) (*outgoingStream, error) {
+	state, err := ss.options.Source.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	size, err := ss.measure(state, marker)
+	if err != nil {
+		return nil, errors.Join(err, state.Close())
+	}
+
+	reader, writer := io.Pipe()
+	stream := &outgoingStream{
+		size:       size,
+		pipe:       reader,
+		progress:   newProgress(ss.options.Logger, "sending a snapshot", size),
+		releaseLog: sync.OnceFunc(releaseLog),
+	}
+
+	// The state is unpinned after the last byte, long before the follower has installed it.
+	stream.writer.Go(func() {
+		err := writeState(state, writer)
+		_ = writer.CloseWithError(errors.Join(err, state.Close())) // it never fails
+	})
+	return stream, nil
+}
+
+// measure returns the size of the stream of a state that is sent for a marker.
+func (ss *Store) measure(state *store.Snapshot, marker *Info) (int64, error) {
+	if state.Index() < marker.Covers {
+		return 0, fmt.Errorf("the state is at index %d, but its snapshot at %d",
+			state.Index(), marker.Covers)
+	}
+
+	measured := newProgress(ss.options.Logger, "measuring a snapshot for another replica", 0)
+	size, err := state.Size(func(bytes int64) error {
+		measured.add(bytes - measured.bytes)
+		return ss.sendCtx.Err()
+	})
+	if err != nil {
+		return 0, err
+	}
+	size += int64(HeaderBytes)
+
+	if ss.options.OnBuild != nil {
+		ss.options.OnBuild(time.Since(measured.began), size)
+	}
+	return size, nil
+}
+
+// SetReceiver names the follower in the log. It is called before the first Read.
+func (s *outgoingStream) SetReceiver(id string) {
+	s.progress.log = s.progress.log.With("replica", id)
+	s.progress.report(s.progress.message)
+}
+
+func (s *outgoingStream) Read(p []byte) (int, error) {
+	n, err := s.pipe.Read(p)
+	s.progress.add(int64(n))
+	if n > 0 && s.progress.bytes == s.size {
+		s.progress.report("snapshot sent")
+	}
+	return n, err
+}
+
+// Close returns when the state is unpinned. It may be called during a Read, and repeatedly.
+func (s *outgoingStream) Close() error {
+	err := s.pipe.Close()
+	s.writer.Wait()
+	s.releaseLog()
+	return err
+}
