@@ -2,6 +2,7 @@ package raftfix
 
 import (
 	"errors"
+	"io"
 	"sync"
 	"time"
 
@@ -95,6 +96,21 @@ func (c *commitNotifier) AppendEntries(
 		return err
 	}
 	c.recordResponse(id, request, response)
+	return nil
+}
+
+// InstallSnapshot implements raft.Transport. It tells the log where the follower continues.
+func (c *commitNotifier) InstallSnapshot(
+	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
+	response *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	if err := c.Network.InstallSnapshot(id, address, request, response, data); err != nil {
+		return err
+	}
+
+	if r := c.raft.Load(); r != nil && response.Success {
+		c.log.NoteReplicated(string(id), request.LastLogIndex, r.CommitIndex())
+	}
 	return nil
 }
 

@@ -133,17 +133,19 @@ type truncationGuard struct {
 	backlogs map[string]logHold // for the followers that are catching up, by id
 }
 
-// logHold keeps entries for one follower, until holdGrace after its last progress.
+// logHold keeps entries for one follower.
 type logHold struct {
-	after uint64    // entries after this index are kept
-	ended time.Time // the time of the last progress; zero while a stream is being sent
+	after   uint64    // entries after this index are kept
+	expires time.Time // zero while a stream is being sent
 }
 
-func (h *logHold) hasExpired() bool { return !h.ended.IsZero() && time.Since(h.ended) > holdGrace }
+func (h *logHold) hasExpired() bool { return !h.expires.IsZero() && time.Now().After(h.expires) }
 
 const (
-	// holdGrace is how long a follower may store no entries before the log is truncated anyway.
-	holdGrace = 30 * time.Second
+	// holdGrace keeps the hold of a stream after its end, until NoteReplicated takes over.
+	holdGrace = 10 * time.Second
+	// backlogGrace is how long a follower may store no entries before it loses its hold.
+	backlogGrace = time.Minute
 	// minBacklog is the lag in entries from which a follower gets a hold. Raft keeps enough entries
 	// for a smaller lag, and so a healthy follower that fails leaves no hold behind.
 	minBacklog = MinTrailing / 2
@@ -164,7 +166,7 @@ func (g *truncationGuard) NoteReplicated(follower string, match, committed uint6
 	if g.backlogs == nil {
 		g.backlogs = map[string]logHold{}
 	}
-	g.backlogs[follower] = logHold{after: match - 1, ended: time.Now()}
+	g.backlogs[follower] = logHold{after: match - 1, expires: time.Now().Add(backlogGrace)}
 }
 
 // RetainAfter keeps the entries after an index for the receiver of a snapshot, until holdGrace
@@ -178,7 +180,7 @@ func (g *truncationGuard) RetainAfter(index uint64) (release func()) {
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		hold.ended = time.Now()
+		hold.expires = time.Now().Add(holdGrace)
 	}
 }
 

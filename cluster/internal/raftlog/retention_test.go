@@ -209,7 +209,7 @@ func TestBacklogIsKeptWhileAFollowerAdvances(t *testing.T) {
 
 		for match := uint64(10); match < 1000; match++ {
 			g.NoteReplicated("slow", match, committed)
-			time.Sleep(holdGrace)
+			time.Sleep(backlogGrace)
 			check("while it advances", match-1)
 		}
 		time.Sleep(1)
