@@ -176,10 +176,11 @@ type installingFollower struct {
 }
 
 func (f *installingFollower) InstallSnapshot(
-	raft.ServerID, raft.ServerAddress, *raft.InstallSnapshotRequest, *raft.InstallSnapshotResponse,
-	io.Reader,
+	_ raft.ServerID, _ raft.ServerAddress, _ *raft.InstallSnapshotRequest,
+	response *raft.InstallSnapshotResponse, _ io.Reader,
 ) error {
 	<-f.installed
+	response.Success = true
 	return nil
 }
 

@@ -1,0 +1,42 @@
+package raftfix
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// notedFollowers is a followerLog that keeps the newest index of each follower.
+type notedFollowers struct{ matches sync.Map }
+
+func (f *notedFollowers) NoteReplicated(follower string, match, _ uint64) {
+	f.matches.Store(follower, match)
+}
+
+func TestLogLearnsHowFarFollowersAre(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := openMemCluster(t, 3, testCommitTimeout)
+		defer m.close()
+		leader, others := m.leader()
+		noted := leader.notifier.log.(*notedFollowers)
+		follower := others[0].id
+
+		m.apply(leader, "entry")
+		time.Sleep(time.Second)
+		if match, _ := noted.matches.Load(follower); match != leader.LastIndex() {
+			t.Errorf("after an entry, the follower is at %v, want %d", match, leader.LastIndex())
+		}
+
+		installing := &installingFollower{installed: make(chan struct{})}
+		close(installing.installed)
+		sender := &commitNotifier{Network: installing, raft: leader.notifier.raft, log: noted}
+		err := sender.InstallSnapshot(raft.ServerID(follower), "",
+			&raft.InstallSnapshotRequest{LastLogIndex: 99}, new(raft.InstallSnapshotResponse), nil)
+		if match, _ := noted.matches.Load(follower); match != uint64(99) || err != nil {
+			t.Errorf("after a snapshot, the follower is at %v, want 99: %v", match, err)
+		}
+	})
+}
