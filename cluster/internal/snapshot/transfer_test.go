@@ -234,7 +234,8 @@ func TestReceiverChecksItsDisk(t *testing.T) {
 			ss := openAt(t, 1, Options{
 				FS: disk, ReserveBytes: tt.reserve, OnReceive: func(err error) { reported = err },
 			})
-			s := must(ss.Create(raft.SnapshotVersionMax, 9, 1, raft.Configuration{}, 1, nil)).(*sink)
+			created := must(ss.Create(raft.SnapshotVersionMax, 9, 1, raft.Configuration{}, 1, nil))
+			s := created.(*sink)
 			s.SetSize(size)
 
 			var err error
