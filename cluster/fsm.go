@@ -25,6 +25,7 @@ type fsm struct {
 	store    *store.Store
 	failStop *failStop
 	progress *entryProgress // may be nil
+	timer    *applyTimer    // may be nil
 	dir      *dataDir       // the directory for slowEntryFile; may be nil
 	stopped  bool           // true after an entry that couldn't be applied
 }
@@ -57,7 +58,9 @@ func (f *fsm) Apply(entry *raft.Log) any {
 		applied := f.noteSlow(entry.Index)
 		defer applied()
 	}
+	f.timer.begin()
 	results, err := f.store.Apply(entry.Index, entry.Data)
+	f.timer.end()
 	if err != nil {
 		return f.halt(err) // the error names the index
 	}

@@ -108,6 +108,9 @@ func isRoutineMessage(level hclog.Level, msg string, args []any) bool {
 	case msg == "failed to take snapshot":
 		// The state machine refuses snapshots on purpose during a restore.
 		return strings.Contains(fmt.Sprint(args...), errRestoring.Error())
+	case msg == "failed to restore snapshot":
+		// A shutdown interrupts the installation, and the next start completes it.
+		return strings.Contains(fmt.Sprint(args...), raft.ErrRaftShutdown.Error())
 	default:
 		return false
 	}

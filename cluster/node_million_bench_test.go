@@ -241,7 +241,8 @@ func streamSnapshot(r *realReplica) error {
 	if err != nil {
 		return err
 	}
-	return stream.Close()
+	_, err = io.Copy(io.Discard, stream)
+	return errors.Join(err, stream.Close())
 }
 
 func requestSnapshot(r *realReplica) error {

@@ -19,6 +19,9 @@ type Stats struct {
 	Applied uint64 // index up to which the store has applied the log
 	// Covered is the index that the last snapshot covers. A start replays the log from there.
 	Covered uint64
+	// LongestApply is the longest time that an entry has held or waited for the apply lock within
+	// the last five to six minutes, including the entry that is being applied.
+	LongestApply time.Duration
 
 	Leads         bool          // this replica leads, and has committed the first entry of its term
 	LeadsSince    time.Time     // zero if it doesn't lead
@@ -120,6 +123,7 @@ func (n *Node) Stats() Stats {
 func (n *Node) fillStoreStats(stats *Stats) {
 	stored := n.store.Stats()
 	stats.Applied = stored.Applied
+	stats.LongestApply = n.applyTimer.longest()
 	stats.Tenants = stored.Tenants
 	stats.Subjects = stored.Subjects
 	stats.RecordBytes = stored.RecordBytes

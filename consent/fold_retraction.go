@@ -83,6 +83,10 @@ func idleRetractionEffect(history []Event, target EventID) Effect {
 
 // onlyRetractions returns the retractions in a history.
 func onlyRetractions(history []Event) []Event {
+	if !hasRetraction(history) {
+		return nil
+	}
+
 	isOther := func(e Event) bool { return e.Kind != Retracted }
 	return slices.DeleteFunc(slices.Clone(history), isOther)
 }

@@ -13,12 +13,14 @@ type borrowedEvents struct {
 	stored []storedEvent
 	events []consent.Event // the events of stored, as the fold takes them
 
+	decoder    consent.EventDecoder
 	recordings []recording // the memory for the recordings of stored
 	caller     string      // the caller of the last event, which is mostly that of the next
 }
 
 func (b *borrowedEvents) reset() {
 	b.stored, b.events, b.recordings = b.stored[:0], b.events[:0], b.recordings[:0]
+	b.decoder.Reset()
 }
 
 func (b *borrowedEvents) removeLast() {
@@ -46,7 +48,7 @@ func (b *borrowedEvents) add(key, value []byte) (*storedEvent, error) {
 	b.stored = append(b.stored, stored)
 	added := &b.stored[len(b.stored)-1]
 
-	*added.event, reader.err = consent.DecodeEvent(reader.rest)
+	reader.err = b.decoder.Decode(added.event, reader.rest)
 	if reader.err == nil && header.recordings != nil {
 		reader.err = b.decodeRecordings(added, header)
 	}

@@ -249,7 +249,8 @@ func (s *Store) WaitAfter(index uint64) (reached <-chan struct{}, cancel func())
 
 // Fill returns a copy of a subject's record for a cache, with the exact position that it belongs
 // to. The position is no older than the applied index at the time of the call. Fields that
-// decisions don't need are left out.
+// decisions don't need are left out. The result is zero if an evicted record can't be read: see
+// Restore.
 func (s *Store) Fill(key Key) consent.FillResult {
 	st := s.state.Load()
 
@@ -257,6 +258,9 @@ func (s *Store) Fill(key Key) consent.FillResult {
 	position := st.head.Load().Revision
 	var buf Buffer
 	record := consent.Record(st.memory.Get(key, &buf))
+	if record == nil && st.memory.Err() != nil {
+		return consent.FillResult{}
+	}
 
 	// An entry that is being published may have replaced the record already. It does so once for
 	// each subject, so the copy then belongs to that entry.

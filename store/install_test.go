@@ -202,6 +202,9 @@ func TestInterruptedRestore(t *testing.T) {
 	if record := it.record(it.keys[0]); record.Validate() != nil || !record.HasOptOut() {
 		t.Errorf("Record = %x, want an opt-out", record)
 	}
+	if filled := it.store.Fill(it.keys[0]); filled.Revision != (consent.Revision{}) {
+		t.Errorf("Fill has the position %v for the record %x", filled.Revision, filled.Record)
+	}
 	_, err := it.store.RecordOf(it.tenant, it.keys[0], new(Buffer))
 	for read, err := range map[string]error{
 		"RecordOf":   err,

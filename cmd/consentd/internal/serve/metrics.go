@@ -52,6 +52,8 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 			"certificate for other replicas expires. Absent without TLS.", s.CertificateExpires},
 
 		{"applied_index", "Index of the newest applied Raft entry.", s.Applied},
+		{"apply_longest_seconds", "Longest time in seconds that a Raft entry held or waited for " +
+			"the apply lock in the last 5 minutes. Writes wait that long.", s.LongestApply},
 		{"snapshot_index", "Index of the newest Raft entry in the last snapshot.", s.Covered},
 		{"fresh", "Whether the data is fresh enough to answer checks (1 for yes, 0 for no).",
 			s.Fresh},
