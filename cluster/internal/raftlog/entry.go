@@ -4,11 +4,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
+	"github.com/klauspost/compress/zstd"
 )
 
 // ErrDamaged is returned for an entry of the log that differs from the entry that was written.
@@ -28,36 +31,87 @@ var ErrDamaged = errors.New("the log is damaged")
 // entry under the index of another entry.
 const entryVersion = 1
 
+// compressedVersion is the version of an entry whose data is a zstd frame.
+const compressedVersion = 0x80 | entryVersion
+
+// maxDecodedBytes limits the memory for the data of a compressed entry. Entries are far smaller.
+const maxDecodedBytes = 256 << 20
+
+// CompressesPieces reports whether the log compresses the pieces of a restore with some rules. The
+// last release can't read compressed entries. It can't apply these rules either, so compression
+// prevents no rollback.
+func CompressesPieces(rules consent.Rules) bool { return rules >= consent.EighthRules }
+
+// entryEncoder encodes entries, and compresses those with a piece of a restore. The pieces stay in
+// the log until the restore ends, and with Pebble's Snappy they take as much space as the ledger.
+//
+// The obvious way is zstd in Pebble's options. But then each compaction compresses the pieces
+// again, and ordinary entries cost CPU time too.
+type entryEncoder struct {
+	mu   sync.Mutex
+	zstd *zstd.Encoder // nil before the first piece
+}
+
+func (e *entryEncoder) append(dst []byte, entry *raft.Log) ([]byte, error) {
+	rules, isPiece := store.LargePieceRules(entry.Data)
+	if entry.Type != raft.LogCommand || !isPiece || !CompressesPieces(rules) {
+		return appendEntry(dst, entry), nil
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.zstd == nil {
+		// The entry has a checksum of its own.
+		encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest),
+			zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20), zstd.WithEncoderCRC(false))
+		if err != nil {
+			return nil, err
+		}
+		e.zstd = encoder
+	}
+
+	start := len(dst)
+	dst = appendEntryHeader(dst, compressedVersion, entry)
+	dst = e.zstd.EncodeAll(entry.Data, dst)
+	return codec.AppendChecksum(dst, start, entry.Index), nil
+}
+
+// appendEntry appends an entry without compressing it.
 func appendEntry(dst []byte, entry *raft.Log) []byte {
+	start := len(dst)
+	dst = appendEntryHeader(dst, entryVersion, entry)
+	dst = append(dst, entry.Data...)
+	return codec.AppendChecksum(dst, start, entry.Index)
+}
+
+// appendEntryHeader appends the fields before an entry's data.
+func appendEntryHeader(dst []byte, version byte, entry *raft.Log) []byte {
 	var appendedAt int64
 	if !entry.AppendedAt.IsZero() {
 		appendedAt = entry.AppendedAt.UnixNano()
 	}
 
-	start := len(dst)
-	dst = append(dst, entryVersion, byte(entry.Type))
+	dst = append(dst, version, byte(entry.Type))
 	dst = binary.AppendUvarint(dst, entry.Term)
 	dst = binary.AppendVarint(dst, appendedAt)
 	dst = binary.AppendUvarint(dst, uint64(len(entry.Extensions)))
-	dst = append(dst, entry.Extensions...)
-	dst = append(dst, entry.Data...)
-	return codec.AppendChecksum(dst, start, entry.Index)
+	return append(dst, entry.Extensions...)
 }
 
-// decodeEntry decodes the entry of an index. Its data and extensions share the memory of encoded.
+// decodeEntry decodes the entry of an index. Its fields may share the memory of encoded.
 func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 	body, ok := codec.Verify(index, encoded)
 	if !ok {
 		return fmt.Errorf("entry %d fails its checksum: %w", index, ErrDamaged)
 	}
 	// The version is checked first, because another version may have other fields.
-	if len(body) > 0 && body[0] != entryVersion {
+	if len(body) > 0 && body[0] != entryVersion && body[0] != compressedVersion {
 		return fmt.Errorf("%w (entry %d of the log has format %d, and this version reads %d)",
 			store.ErrFormat, index, body[0], entryVersion)
 	}
 
 	r := codec.Reader{Rest: body}
-	r.Byte() // the version
+	version := r.Byte()
 	kind := r.Byte()
 	term := r.Uvarint()
 	appendedAt := r.Varint()
@@ -66,16 +120,35 @@ func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 		return fmt.Errorf("entry %d ends too early: %w", index, ErrDamaged)
 	}
 
+	data := r.Rest
+	if version == compressedVersion {
+		var err error
+		if data, err = decompress(data); err != nil {
+			return fmt.Errorf("entry %d can't be decompressed: %w: %w", index, err, ErrDamaged)
+		}
+	}
+
 	// Empty fields keep their zero values, as in the entry that Raft has stored.
 	*entry = raft.Log{Index: index, Term: term, Type: raft.LogType(kind)}
 	if len(extensions) > 0 {
 		entry.Extensions = extensions
 	}
-	if len(r.Rest) > 0 {
-		entry.Data = r.Rest
+	if len(data) > 0 {
+		entry.Data = data
 	}
 	if appendedAt != 0 {
 		entry.AppendedAt = time.Unix(0, appendedAt)
 	}
 	return nil
+}
+
+// decompress returns the content of a zstd frame.
+func decompress(frame []byte) ([]byte, error) {
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1),
+		zstd.WithDecoderMaxMemory(maxDecodedBytes))
+	if err != nil {
+		return nil, err
+	}
+	defer decoder.Close()
+	return decoder.DecodeAll(frame, nil)
 }

@@ -47,7 +47,8 @@ type Store struct {
 	beforeAck func() error // see SetBeforeAck
 	saved     uint64       // the index that SaveApplied has stored last
 
-	recent recentEntries
+	encoder entryEncoder
+	recent  recentEntries
 	truncationGuard
 	TermGuard
 
@@ -241,7 +242,10 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
 	var value []byte
 	for _, entry := range entries {
-		value = appendEntry(value[:0], entry)
+		var err error
+		if value, err = s.encoder.append(value[:0], entry); err != nil {
+			return err
+		}
 		if err := batch.Set(entryKey(entry.Index), value, nil); err != nil {
 			return err
 		}
@@ -304,6 +308,25 @@ func (s *Store) Discard(lowest, highest uint64) error {
 		return fmt.Errorf("removing log entries %d to %d: %w", lowest, highest, err)
 	}
 	return s.loadBounds()
+}
+
+// Reclaim removes the entries before an index, whatever Retention would keep, and has Pebble free
+// their space in the background. A snapshot has to cover them. The newest entry always stays.
+func (s *Store) Reclaim(before uint64) error {
+	first, last := s.Bounds()
+	before = min(before, last)
+	if before <= first {
+		return nil
+	}
+	if err := s.Discard(first, before-1); err != nil {
+		return err
+	}
+
+	// Pebble deletes tables only once the tombstone has left the memtable.
+	return s.use(func() error {
+		_, err := s.db.AsyncFlush()
+		return err
+	})
 }
 
 // Set writes a value of Raft's stable store.

@@ -1,0 +1,30 @@
+package store
+
+import "github.com/consentd/consentd/consent"
+
+// largePieceBytes is the size from which LargePieceRules looks at a command.
+const largePieceBytes = 16 << 10
+
+// LargePieceRules reports whether a log entry has a large piece of a restore, and returns the rules
+// that the piece names. It decodes only headers, and doesn't verify the entry.
+func LargePieceRules(entry []byte) (rules consent.Rules, found bool) {
+	if len(entry) < largePieceBytes {
+		return 0, false
+	}
+
+	reader := fieldReader{rest: entry[:len(entry)-checksumBytes]}
+	readEntryHeader(&reader, consent.NewestRules)
+	for len(reader.rest) > 0 && reader.err == nil {
+		command := fieldReader{rest: reader.bytes()}
+		if len(command.rest) < largePieceBytes {
+			continue
+		}
+
+		var headers commandHeaders
+		headers.read(&command, consent.NewestRules)
+		if command.err == nil && headers.kind == kindRestore {
+			return headers.rules, true
+		}
+	}
+	return 0, false
+}
