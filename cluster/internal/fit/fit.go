@@ -1,0 +1,135 @@
+// Package fit decides whether a restore fits into the memory and onto the disk of each member. A
+// member that runs out of memory during a restore does so again at each start, because it replays
+// the pieces from its log. So the decision comes before the first piece is proposed.
+//
+// Until the last step, a member holds the restored state beside its current one. In memory, these
+// are the restored records and the buffers of a second ledger. On disk, these are the second ledger
+// and the pieces in the log.
+package fit
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/memlimit"
+)
+
+const (
+	// A restore needs working memory for the memtables and the cache of the second ledger, for the
+	// newest pieces, and for garbage. A small stream doesn't fill these buffers.
+	minWorkingMemory = 16 << 20
+	maxWorkingMemory = 192 << 20
+
+	// maxWorkingDisk is for write-ahead logs, and for the input of running compactions.
+	maxWorkingDisk = 96 << 20
+
+	// reserveShare is the fraction of the memory's reserve that a restore leaves free. Only blocking
+	// events are written meanwhile, and the working memory is freed afterwards. With the whole
+	// reserve, the backup of a nearly full cluster wouldn't fit into empty replicas of the same size.
+	reserveShare = 2
+
+	// compressedPercent is the size of the pieces in a log that compresses them, relative to the
+	// ledger. Any other log takes as much as the ledger.
+	compressedPercent = 70
+)
+
+// Restore has the estimated sizes of a restore, in bytes.
+type Restore struct {
+	Stream  int64 // the uncompressed stream
+	Records int64 // its records in memory
+	Ledger  int64 // its ledger on disk
+
+	// CompressedInLog says that the members compress the pieces in their logs.
+	CompressedInLog bool
+	// IsLowerBound says that the backup hasn't been read yet, and may need much more.
+	IsLowerBound bool
+}
+
+// Member has the resources of a member, in bytes.
+type Member struct {
+	ID string
+
+	MemoryUsed  int64
+	MemoryLimit int64 // 0 if unknown
+
+	DiskKnown bool
+	DiskFree  int64 // includes the space of an upload, which is freed as its pieces are sent
+	DiskFloor int64 // the free space below which the member rejects writes
+}
+
+// Check returns nil if a restore fits every member. Otherwise it returns a consent.ErrStorageFull
+// that names each member that lacks something, the figures and the remedy.
+func Check(restore Restore, members []Member) error {
+	var faults []string
+	for _, member := range members {
+		if fault := restore.memoryFault(member); fault != "" {
+			faults = append(faults, fault)
+		}
+		if fault := restore.diskFault(member); fault != "" {
+			faults = append(faults, fault)
+		}
+	}
+
+	if len(faults) == 0 {
+		return nil
+	}
+	return apierrors.WithText(consent.ErrStorageFull,
+		"the restore doesn't fit, and has changed nothing. "+strings.Join(faults, ". "))
+}
+
+func (r Restore) memory() int64 {
+	return r.Records + min(minWorkingMemory+2*r.Stream, maxWorkingMemory)
+}
+
+func (r Restore) disk() int64 {
+	pieces := r.Ledger
+	if r.CompressedInLog {
+		pieces = r.Ledger * compressedPercent / 100
+	}
+	return r.Ledger + pieces + min(r.Stream, maxWorkingDisk)
+}
+
+// memoryFault returns a sentence about a member that lacks memory, or "".
+func (r Restore) memoryFault(m Member) string {
+	peak := m.MemoryUsed + r.memory()
+	if m.MemoryLimit <= 0 || peak <= usableMemory(m.MemoryLimit) {
+		return ""
+	}
+
+	// The reserve grows with the limit, so the limit that suffices is found by iteration.
+	enough := m.MemoryLimit
+	for usableMemory(enough) < peak {
+		enough += peak - usableMemory(enough)
+	}
+	return fmt.Sprintf("Replica %s needs %s more memory, but uses %s of %s, and keeps %s free "+
+		"for opt-outs: raise its memory limit to %s or more", m.ID, r.amount(r.memory()),
+		mebibytes(m.MemoryUsed), mebibytes(m.MemoryLimit),
+		mebibytes(m.MemoryLimit-usableMemory(m.MemoryLimit)), mebibytes(enough))
+}
+
+// usableMemory returns the part of a limit that a member may use during a restore.
+func usableMemory(limit int64) int64 { return limit - memlimit.Reserve(limit)/reserveShare }
+
+// diskFault returns a sentence about a member that lacks disk space, or "".
+func (r Restore) diskFault(m Member) string {
+	missing := r.disk() + m.DiskFloor - m.DiskFree
+	if !m.DiskKnown || missing <= 0 {
+		return ""
+	}
+	return fmt.Sprintf("Replica %s needs %s of disk space, but has %s free, and keeps %s free "+
+		"for opt-outs: free %s or more there, or enlarge its disk", m.ID, r.amount(r.disk()),
+		mebibytes(m.DiskFree), mebibytes(m.DiskFloor), mebibytes(missing))
+}
+
+// amount returns the text of an estimate.
+func (r Restore) amount(bytes int64) string {
+	if r.IsLowerBound {
+		return "at least " + mebibytes(bytes)
+	}
+	return "about " + mebibytes(bytes)
+}
+
+// mebibytes rounds up, so that a remedy suffices.
+func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", (bytes+1<<20-1)>>20) }
