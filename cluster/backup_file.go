@@ -1,15 +1,19 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"math"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/codec"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/owner"
 	"github.com/consentd/consentd/internal/pacer"
@@ -57,25 +61,58 @@ func writeBackupFile(
 	return info, durable.SyncDir(vfs.Default, filepath.Dir(target.Path))
 }
 
-// writeVerified writes a compressed backup to a file, syncs the file, and reads the backup again.
+// writeVerified writes a compressed backup to a file, and syncs the file. It decodes the compressed
+// bytes while it writes them, so reading the file again only has to compare a checksum.
 func writeVerified(
 	ctx context.Context, pace *pacer.Pacer, file *os.File, write func(io.Writer) error,
 ) (*BackupInfo, error) {
-	compressed, err := CompressBackup(&syncingFile{File: file})
-	if err != nil {
+	var info *BackupInfo
+	var inspectErr error
+	var inspecting sync.WaitGroup
+	inspected, pipe := io.Pipe()
+	inspecting.Go(func() {
+		info, inspectErr = inspect(inspected, pace)
+		_ = inspected.CloseWithError(inspectErr) // it never fails, and ends the writing
+	})
+
+	written := crc32.New(codec.Castagnoli)
+	err := writeCompressed(io.MultiWriter(&syncingFile{File: file}, written, pipe), write)
+	_ = pipe.CloseWithError(err) // it never fails
+	inspecting.Wait()
+
+	// The inspection has the error of the writing, unless it has found a fault before.
+	if err := cmp.Or(inspectErr, err); err != nil {
 		return nil, err
 	}
-	if err := write(compressed); err != nil {
-		_ = compressed.Close() // the caller removes the file
-		return nil, err
-	}
-	if err := errors.Join(compressed.Close(), file.Sync()); err != nil {
+	if err := file.Sync(); err != nil {
 		return nil, fmt.Errorf("the backup can't be written: %w", err)
 	}
 
+	stored := crc32.New(codec.Castagnoli)
 	fromStart := io.NewSectionReader(file, 0, math.MaxInt64)
-	info, _, err := inspect(&guardedReader{ctx, fromStart}, pace)
-	return info, errors.Join(err, ctx.Err())
+	if _, err := io.Copy(stored, &guardedReader{ctx, fromStart}); err != nil {
+		return nil, err
+	}
+	if stored.Sum32() != written.Sum32() {
+		return nil, backupError(fmt.Errorf("%s differs from the data that was written to it: "+
+			"check its disk", file.Name()))
+	}
+	return info, nil
+}
+
+// writeCompressed compresses the output of write. After an error, the output lacks its end.
+func writeCompressed(to io.Writer, write func(io.Writer) error) error {
+	compressed, err := CompressBackup(to)
+	if err != nil {
+		return err
+	}
+	if err := write(compressed); err != nil {
+		return err
+	}
+	if err := compressed.Close(); err != nil {
+		return fmt.Errorf("the backup can't be written: %w", err)
+	}
+	return nil
 }
 
 // createBackupFile creates a temporary file, or empties the file that an interrupted backup has

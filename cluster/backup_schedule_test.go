@@ -184,12 +184,9 @@ func TestOldBackupVanishes(t *testing.T) {
 			t.Fatalf("after 4.5 s there are %q", names)
 		}
 
-		s := backupScheduler{
-			BackupSchedule: BackupSchedule{Dir: dir, Keep: 3},
-			node:           n, verified: map[string]os.FileInfo{},
-		}
+		s := backupScheduler{BackupSchedule: BackupSchedule{Dir: dir, Keep: 3}, node: n}
 		ctx := deletingContext{t.Context(), filepath.Join(dir, names[2])}
-		if err := s.deleteOld(ctx, names[4]); err != nil {
+		if _, err := s.deleteOld(ctx, names[4]); err != nil {
 			t.Error(err)
 		}
 		want := []string{names[1], names[3], names[4]}

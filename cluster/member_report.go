@@ -44,6 +44,8 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		FirstStart:        n.dir.firstStart(),
 		LastBackupS:       unixSeconds(n.lastBackup()),
 		DiskFreeBytes:     max(n.space.free.Load(), 0),
+		DiskFloorBytes:    max(n.options.MinFreeBytes, 0),
+		Restore:           n.restoreState(),
 		UnhealthySinceS:   *n.promoter.unhealthy.Load(),
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
@@ -55,6 +57,15 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 	// The clock is read last, so that its time is as recent as possible when the caller gets it.
 	report.ClockUs = n.options.Now().UnixMicro()
 	return report, nil
+}
+
+// restoreState returns how far this replica is with the pending restore, if there is one.
+func (n *Node) restoreState() *peerv1.RestoreState {
+	percent, _ := n.store.RestoreProgress()
+	return &peerv1.RestoreState{
+		Percent:    uint32(percent), //nolint:gosec // up to 100
+		BuiltEpoch: n.store.BuiltRestore(),
+	}
 }
 
 // lastLogPosition returns the position of the newest entry that is in the log, or that a snapshot

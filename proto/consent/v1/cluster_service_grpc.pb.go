@@ -63,8 +63,9 @@ type ClusterServiceClient interface {
 	// BackUp streams a consistent copy of the whole state, which includes every write acknowledged
 	// before the call. The concatenated chunks are the file.
 	BackUp(ctx context.Context, in *BackUpRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackUpResponse], error)
-	// Restore replaces the whole state by a backup, and starts a new epoch. An incomplete file
-	// changes nothing.
+	// Restore replaces the whole state by a backup, and starts a new epoch. The file may be
+	// compressed. An incomplete file changes nothing. Neither does a backup that doesn't fit into the
+	// memory or onto the disk of a replica, which is rejected with STORAGE_FULL.
 	Restore(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[RestoreRequest, RestoreResponse], error)
 	// RemoveTenant erases the people of a tenant, one page per call, like an erased event for each.
 	// Data that the law requires to be kept stays.
@@ -230,8 +231,9 @@ type ClusterServiceServer interface {
 	// BackUp streams a consistent copy of the whole state, which includes every write acknowledged
 	// before the call. The concatenated chunks are the file.
 	BackUp(*BackUpRequest, grpc.ServerStreamingServer[BackUpResponse]) error
-	// Restore replaces the whole state by a backup, and starts a new epoch. An incomplete file
-	// changes nothing.
+	// Restore replaces the whole state by a backup, and starts a new epoch. The file may be
+	// compressed. An incomplete file changes nothing. Neither does a backup that doesn't fit into the
+	// memory or onto the disk of a replica, which is rejected with STORAGE_FULL.
 	Restore(grpc.ClientStreamingServer[RestoreRequest, RestoreResponse]) error
 	// RemoveTenant erases the people of a tenant, one page per call, like an erased event for each.
 	// Data that the law requires to be kept stays.

@@ -581,7 +581,11 @@ type ReportResponse struct {
 	Warnings []string `protobuf:"bytes,42,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The number of the first start of its data, which identifies its data directory. Empty if the
 	// replica doesn't report it.
-	FirstStart    []byte `protobuf:"bytes,44,opt,name=first_start,json=firstStart,proto3" json:"first_start,omitempty"`
+	FirstStart []byte `protobuf:"bytes,44,opt,name=first_start,json=firstStart,proto3" json:"first_start,omitempty"`
+	// The free space below which it rejects writes. Zero if unknown.
+	DiskFloorBytes int64 `protobuf:"varint,50,opt,name=disk_floor_bytes,json=diskFloorBytes,proto3" json:"disk_floor_bytes,omitempty"`
+	// Set even while no restore is pending. Unset if the replica's version doesn't report it.
+	Restore       *RestoreState `protobuf:"bytes,51,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -833,6 +837,75 @@ func (x *ReportResponse) GetFirstStart() []byte {
 	return nil
 }
 
+func (x *ReportResponse) GetDiskFloorBytes() int64 {
+	if x != nil {
+		return x.DiskFloorBytes
+	}
+	return 0
+}
+
+func (x *ReportResponse) GetRestore() *RestoreState {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+// RestoreState says how far a replica is with the pending restore. Both fields are zero if none is
+// pending.
+type RestoreState struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Percent uint32                 `protobuf:"varint,1,opt,name=percent,proto3" json:"percent,omitempty"`
+	// The epoch of the restore once the replica has built the new state. Zero before.
+	BuiltEpoch    uint64 `protobuf:"fixed64,2,opt,name=built_epoch,json=builtEpoch,proto3" json:"built_epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreState) Reset() {
+	*x = RestoreState{}
+	mi := &file_peer_v1_peer_service_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreState) ProtoMessage() {}
+
+func (x *RestoreState) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_peer_service_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreState.ProtoReflect.Descriptor instead.
+func (*RestoreState) Descriptor() ([]byte, []int) {
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RestoreState) GetPercent() uint32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
+func (x *RestoreState) GetBuiltEpoch() uint64 {
+	if x != nil {
+		return x.BuiltEpoch
+	}
+	return 0
+}
+
 // StoppedMember is what a replica remembers about a member that has stopped by itself. Replicas
 // exchange these notes. Of two about the same member, the newer one is used.
 type StoppedMember struct {
@@ -867,7 +940,7 @@ type StoppedMember struct {
 
 func (x *StoppedMember) Reset() {
 	*x = StoppedMember{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[9]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +952,7 @@ func (x *StoppedMember) String() string {
 func (*StoppedMember) ProtoMessage() {}
 
 func (x *StoppedMember) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[9]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +965,7 @@ func (x *StoppedMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoppedMember.ProtoReflect.Descriptor instead.
 func (*StoppedMember) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StoppedMember) GetNodeId() string {
@@ -990,7 +1063,7 @@ type StateChecksum struct {
 
 func (x *StateChecksum) Reset() {
 	*x = StateChecksum{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[10]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1075,7 @@ func (x *StateChecksum) String() string {
 func (*StateChecksum) ProtoMessage() {}
 
 func (x *StateChecksum) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[10]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1088,7 @@ func (x *StateChecksum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateChecksum.ProtoReflect.Descriptor instead.
 func (*StateChecksum) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StateChecksum) GetIndex() uint64 {
@@ -1059,7 +1132,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[11]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1144,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[11]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1157,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ChangeMembershipRequest) GetChange() MembershipChange {
@@ -1158,7 +1231,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[12]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1243,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[12]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1256,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{13}
 }
 
 type IntroduceRequest struct {
@@ -1194,7 +1267,7 @@ type IntroduceRequest struct {
 
 func (x *IntroduceRequest) Reset() {
 	*x = IntroduceRequest{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[13]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1279,7 @@ func (x *IntroduceRequest) String() string {
 func (*IntroduceRequest) ProtoMessage() {}
 
 func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[13]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1292,7 @@ func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceRequest.ProtoReflect.Descriptor instead.
 func (*IntroduceRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{14}
 }
 
 type IntroduceResponse struct {
@@ -1243,7 +1316,7 @@ type IntroduceResponse struct {
 
 func (x *IntroduceResponse) Reset() {
 	*x = IntroduceResponse{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[14]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1328,7 @@ func (x *IntroduceResponse) String() string {
 func (*IntroduceResponse) ProtoMessage() {}
 
 func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[14]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1341,7 @@ func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceResponse.ProtoReflect.Descriptor instead.
 func (*IntroduceResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *IntroduceResponse) GetNodeId() string {
@@ -1340,7 +1413,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[15]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +1425,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[15]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +1438,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PromiseRequest) GetFounderId() string {
@@ -1397,7 +1470,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[16]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1482,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[16]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1495,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{17}
 }
 
 type EnrolRequest struct {
@@ -1442,7 +1515,7 @@ type EnrolRequest struct {
 
 func (x *EnrolRequest) Reset() {
 	*x = EnrolRequest{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[17]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1527,7 @@ func (x *EnrolRequest) String() string {
 func (*EnrolRequest) ProtoMessage() {}
 
 func (x *EnrolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[17]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1540,7 @@ func (x *EnrolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolRequest.ProtoReflect.Descriptor instead.
 func (*EnrolRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EnrolRequest) GetNodeId() string {
@@ -1521,7 +1594,7 @@ type EnrolResponse struct {
 
 func (x *EnrolResponse) Reset() {
 	*x = EnrolResponse{}
-	mi := &file_peer_v1_peer_service_proto_msgTypes[18]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1533,7 +1606,7 @@ func (x *EnrolResponse) String() string {
 func (*EnrolResponse) ProtoMessage() {}
 
 func (x *EnrolResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_peer_service_proto_msgTypes[18]
+	mi := &file_peer_v1_peer_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1546,7 +1619,7 @@ func (x *EnrolResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolResponse.ProtoReflect.Descriptor instead.
 func (*EnrolResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_peer_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *EnrolResponse) GetClusterId() string {
@@ -1578,7 +1651,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bbegan_us\x18\x02 \x01(\x03R\abeganUs\x12\x17\n" +
 	"\atook_us\x18\x03 \x01(\x03R\x06tookUs\"\x0f\n" +
-	"\rReportRequest\"\xca\v\n" +
+	"\rReportRequest\"\xa5\f\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
@@ -1613,7 +1686,9 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\astopped\x18\x1d \x03(\v2\x16.peer.v1.StoppedMemberR\astopped\x12\x1a\n" +
 	"\bwarnings\x18* \x03(\tR\bwarnings\x12\x1f\n" +
 	"\vfirst_start\x18, \x01(\fR\n" +
-	"firstStart\x1a@\n" +
+	"firstStart\x12(\n" +
+	"\x10disk_floor_bytes\x182 \x01(\x03R\x0ediskFloorBytes\x12/\n" +
+	"\arestore\x183 \x01(\v2\x15.peer.v1.RestoreStateR\arestore\x1a@\n" +
 	"\x12OthersAppliedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a@\n" +
@@ -1622,7 +1697,11 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aB\n" +
 	"\x14UnhealthySinceSEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe0\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"I\n" +
+	"\fRestoreState\x12\x18\n" +
+	"\apercent\x18\x01 \x01(\rR\apercent\x12\x1f\n" +
+	"\vbuilt_epoch\x18\x02 \x01(\x06R\n" +
+	"builtEpoch\"\xe0\x02\n" +
 	"\rStoppedMember\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\bnoted_us\x18\x02 \x01(\x03R\anotedUs\x12*\n" +
@@ -1720,7 +1799,7 @@ func file_peer_v1_peer_service_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_peer_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_peer_v1_peer_service_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_peer_v1_peer_service_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_peer_v1_peer_service_proto_goTypes = []any{
 	(MembershipChange)(0),            // 0: peer.v1.MembershipChange
 	(NodeState)(0),                   // 1: peer.v1.NodeState
@@ -1733,55 +1812,57 @@ var file_peer_v1_peer_service_proto_goTypes = []any{
 	(*WriteStep)(nil),                // 8: peer.v1.WriteStep
 	(*ReportRequest)(nil),            // 9: peer.v1.ReportRequest
 	(*ReportResponse)(nil),           // 10: peer.v1.ReportResponse
-	(*StoppedMember)(nil),            // 11: peer.v1.StoppedMember
-	(*StateChecksum)(nil),            // 12: peer.v1.StateChecksum
-	(*ChangeMembershipRequest)(nil),  // 13: peer.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil), // 14: peer.v1.ChangeMembershipResponse
-	(*IntroduceRequest)(nil),         // 15: peer.v1.IntroduceRequest
-	(*IntroduceResponse)(nil),        // 16: peer.v1.IntroduceResponse
-	(*PromiseRequest)(nil),           // 17: peer.v1.PromiseRequest
-	(*PromiseResponse)(nil),          // 18: peer.v1.PromiseResponse
-	(*EnrolRequest)(nil),             // 19: peer.v1.EnrolRequest
-	(*EnrolResponse)(nil),            // 20: peer.v1.EnrolResponse
-	nil,                              // 21: peer.v1.ReportResponse.OthersAppliedEntry
-	nil,                              // 22: peer.v1.ReportResponse.OthersStartedEntry
-	nil,                              // 23: peer.v1.ReportResponse.UnhealthySinceSEntry
-	(*v1.MemberLoad)(nil),            // 24: consent.v1.MemberLoad
-	(*v1.MemberStop)(nil),            // 25: consent.v1.MemberStop
+	(*RestoreState)(nil),             // 11: peer.v1.RestoreState
+	(*StoppedMember)(nil),            // 12: peer.v1.StoppedMember
+	(*StateChecksum)(nil),            // 13: peer.v1.StateChecksum
+	(*ChangeMembershipRequest)(nil),  // 14: peer.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil), // 15: peer.v1.ChangeMembershipResponse
+	(*IntroduceRequest)(nil),         // 16: peer.v1.IntroduceRequest
+	(*IntroduceResponse)(nil),        // 17: peer.v1.IntroduceResponse
+	(*PromiseRequest)(nil),           // 18: peer.v1.PromiseRequest
+	(*PromiseResponse)(nil),          // 19: peer.v1.PromiseResponse
+	(*EnrolRequest)(nil),             // 20: peer.v1.EnrolRequest
+	(*EnrolResponse)(nil),            // 21: peer.v1.EnrolResponse
+	nil,                              // 22: peer.v1.ReportResponse.OthersAppliedEntry
+	nil,                              // 23: peer.v1.ReportResponse.OthersStartedEntry
+	nil,                              // 24: peer.v1.ReportResponse.UnhealthySinceSEntry
+	(*v1.MemberLoad)(nil),            // 25: consent.v1.MemberLoad
+	(*v1.MemberStop)(nil),            // 26: consent.v1.MemberStop
 }
 var file_peer_v1_peer_service_proto_depIdxs = []int32{
 	8,  // 0: peer.v1.ProposeResponse.steps:type_name -> peer.v1.WriteStep
-	12, // 1: peer.v1.ReportResponse.checksums:type_name -> peer.v1.StateChecksum
-	21, // 2: peer.v1.ReportResponse.others_applied:type_name -> peer.v1.ReportResponse.OthersAppliedEntry
-	22, // 3: peer.v1.ReportResponse.others_started:type_name -> peer.v1.ReportResponse.OthersStartedEntry
-	23, // 4: peer.v1.ReportResponse.unhealthy_since_s:type_name -> peer.v1.ReportResponse.UnhealthySinceSEntry
-	24, // 5: peer.v1.ReportResponse.load:type_name -> consent.v1.MemberLoad
-	11, // 6: peer.v1.ReportResponse.stopped:type_name -> peer.v1.StoppedMember
-	25, // 7: peer.v1.StoppedMember.stop:type_name -> consent.v1.MemberStop
-	0,  // 8: peer.v1.ChangeMembershipRequest.change:type_name -> peer.v1.MembershipChange
-	11, // 9: peer.v1.ChangeMembershipRequest.stopped:type_name -> peer.v1.StoppedMember
-	1,  // 10: peer.v1.IntroduceResponse.state:type_name -> peer.v1.NodeState
-	2,  // 11: peer.v1.PeerService.Term:input_type -> peer.v1.TermRequest
-	4,  // 12: peer.v1.PeerService.Cover:input_type -> peer.v1.CoverRequest
-	6,  // 13: peer.v1.PeerService.Propose:input_type -> peer.v1.ProposeRequest
-	9,  // 14: peer.v1.PeerService.Report:input_type -> peer.v1.ReportRequest
-	13, // 15: peer.v1.PeerService.ChangeMembership:input_type -> peer.v1.ChangeMembershipRequest
-	15, // 16: peer.v1.DiscoveryService.Introduce:input_type -> peer.v1.IntroduceRequest
-	17, // 17: peer.v1.DiscoveryService.Promise:input_type -> peer.v1.PromiseRequest
-	19, // 18: peer.v1.DiscoveryService.Enrol:input_type -> peer.v1.EnrolRequest
-	3,  // 19: peer.v1.PeerService.Term:output_type -> peer.v1.TermResponse
-	5,  // 20: peer.v1.PeerService.Cover:output_type -> peer.v1.CoverResponse
-	7,  // 21: peer.v1.PeerService.Propose:output_type -> peer.v1.ProposeResponse
-	10, // 22: peer.v1.PeerService.Report:output_type -> peer.v1.ReportResponse
-	14, // 23: peer.v1.PeerService.ChangeMembership:output_type -> peer.v1.ChangeMembershipResponse
-	16, // 24: peer.v1.DiscoveryService.Introduce:output_type -> peer.v1.IntroduceResponse
-	18, // 25: peer.v1.DiscoveryService.Promise:output_type -> peer.v1.PromiseResponse
-	20, // 26: peer.v1.DiscoveryService.Enrol:output_type -> peer.v1.EnrolResponse
-	19, // [19:27] is the sub-list for method output_type
-	11, // [11:19] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	13, // 1: peer.v1.ReportResponse.checksums:type_name -> peer.v1.StateChecksum
+	22, // 2: peer.v1.ReportResponse.others_applied:type_name -> peer.v1.ReportResponse.OthersAppliedEntry
+	23, // 3: peer.v1.ReportResponse.others_started:type_name -> peer.v1.ReportResponse.OthersStartedEntry
+	24, // 4: peer.v1.ReportResponse.unhealthy_since_s:type_name -> peer.v1.ReportResponse.UnhealthySinceSEntry
+	25, // 5: peer.v1.ReportResponse.load:type_name -> consent.v1.MemberLoad
+	12, // 6: peer.v1.ReportResponse.stopped:type_name -> peer.v1.StoppedMember
+	11, // 7: peer.v1.ReportResponse.restore:type_name -> peer.v1.RestoreState
+	26, // 8: peer.v1.StoppedMember.stop:type_name -> consent.v1.MemberStop
+	0,  // 9: peer.v1.ChangeMembershipRequest.change:type_name -> peer.v1.MembershipChange
+	12, // 10: peer.v1.ChangeMembershipRequest.stopped:type_name -> peer.v1.StoppedMember
+	1,  // 11: peer.v1.IntroduceResponse.state:type_name -> peer.v1.NodeState
+	2,  // 12: peer.v1.PeerService.Term:input_type -> peer.v1.TermRequest
+	4,  // 13: peer.v1.PeerService.Cover:input_type -> peer.v1.CoverRequest
+	6,  // 14: peer.v1.PeerService.Propose:input_type -> peer.v1.ProposeRequest
+	9,  // 15: peer.v1.PeerService.Report:input_type -> peer.v1.ReportRequest
+	14, // 16: peer.v1.PeerService.ChangeMembership:input_type -> peer.v1.ChangeMembershipRequest
+	16, // 17: peer.v1.DiscoveryService.Introduce:input_type -> peer.v1.IntroduceRequest
+	18, // 18: peer.v1.DiscoveryService.Promise:input_type -> peer.v1.PromiseRequest
+	20, // 19: peer.v1.DiscoveryService.Enrol:input_type -> peer.v1.EnrolRequest
+	3,  // 20: peer.v1.PeerService.Term:output_type -> peer.v1.TermResponse
+	5,  // 21: peer.v1.PeerService.Cover:output_type -> peer.v1.CoverResponse
+	7,  // 22: peer.v1.PeerService.Propose:output_type -> peer.v1.ProposeResponse
+	10, // 23: peer.v1.PeerService.Report:output_type -> peer.v1.ReportResponse
+	15, // 24: peer.v1.PeerService.ChangeMembership:output_type -> peer.v1.ChangeMembershipResponse
+	17, // 25: peer.v1.DiscoveryService.Introduce:output_type -> peer.v1.IntroduceResponse
+	19, // 26: peer.v1.DiscoveryService.Promise:output_type -> peer.v1.PromiseResponse
+	21, // 27: peer.v1.DiscoveryService.Enrol:output_type -> peer.v1.EnrolResponse
+	20, // [20:28] is the sub-list for method output_type
+	12, // [12:20] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_peer_service_proto_init() }
@@ -1795,7 +1876,7 @@ func file_peer_v1_peer_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_peer_service_proto_rawDesc), len(file_peer_v1_peer_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

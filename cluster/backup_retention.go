@@ -1,0 +1,379 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/consent"
+)
+
+// Only intact backups of this cluster count as kept, and only they are deleted. The obvious way to
+// know them is to read them all. But that takes as long as making them, and would be repeated after
+// each restart and failover.
+//
+// So a verified file gets a mark: its modification time is set to the time in its name. Any later
+// write removes the mark, and every replica that shares the directory can see it. Files of older
+// releases, copies and changed files have no mark. A few of them are read with each backup, the
+// newest first. The rest is judged by the header, unless the directory is known to have damage.
+//
+// Trade-off: damage that the file system doesn't notice, such as a flipped bit, stays unknown.
+
+const (
+	// readsPerBackup is the number of files without a mark that are read after each backup.
+	readsPerBackup = 2
+	// headerReadBytes is the size of the reads of a header. It saves reading the data behind it.
+	headerReadBytes = 1 << 10
+	// shortageTopic is the topic of the warning about a volume that holds too few backups.
+	shortageTopic = "backup space"
+)
+
+// backupState is what is known about a file with the name of a scheduled backup.
+type backupState int
+
+const (
+	backupUnread   backupState = iota // its header is of this cluster
+	backupVerified                    // it was read to its end, and hasn't changed since
+	backupDamaged
+	backupForeign // it is a backup of another cluster
+)
+
+// checkedBackup is the state of a file, which holds as long as the file doesn't change.
+type checkedBackup struct {
+	file  os.FileInfo
+	state backupState
+}
+
+// deleteOld deletes backups beyond the number to keep, and returns the number of kept backups.
+func (s *backupScheduler) deleteOld(ctx context.Context, justMade string) (kept int, err error) {
+	names, err := s.list()
+	if err != nil || len(names) <= s.Keep {
+		return len(names), err
+	}
+
+	// The backup that was just made stays, even if a wrong clock has given others later dates.
+	names = slices.DeleteFunc(names, func(name string) bool { return name == justMade })
+	intact, err := s.intactBackups(ctx, names)
+	if err != nil {
+		return 0, err
+	}
+
+	surplus := max(len(intact)+1-s.Keep, 0)
+	for _, name := range intact[:surplus] {
+		if err := s.remove(name); err != nil {
+			return 0, err
+		}
+		s.node.log.Info("deleted an old backup", "file", filepath.Join(s.Dir, name))
+	}
+	return len(intact) + 1 - surplus, nil
+}
+
+// intactBackups returns the names that count as backups, in their order.
+func (s *backupScheduler) intactBackups(ctx context.Context, names []string) ([]string, error) {
+	states := map[string]backupState{}
+	readsLeft := readsPerBackup
+	hasDamage := false
+	for _, name := range slices.Backward(names) {
+		state, err := s.stateOf(ctx, name)
+		if err == nil && state == backupUnread && readsLeft > 0 {
+			readsLeft--
+			state, err = s.verify(ctx, name)
+		}
+
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			// An operator, or another leader in a shared directory, has deleted the file meanwhile.
+		case err != nil:
+			return nil, err
+		default:
+			states[name] = state
+			hasDamage = hasDamage || state == backupDamaged
+		}
+	}
+
+	// Whatever has damaged one file may have damaged the unread ones too.
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		state, exists := states[name]
+		isTrusted := state == backupVerified || state == backupUnread && !hasDamage
+		return !exists || !isTrusted
+	}), nil
+}
+
+// stateOf returns the state of a file. It reads at most the header.
+func (s *backupScheduler) stateOf(ctx context.Context, name string) (backupState, error) {
+	if err := ctx.Err(); err != nil {
+		return 0, err
+	}
+	file, err := os.Stat(filepath.Join(s.Dir, name))
+	if err != nil {
+		return 0, err
+	}
+
+	if file.ModTime().Equal(s.timeOf(name)) {
+		return backupVerified, nil
+	}
+	if known, ok := s.checked[name]; ok && isUnchangedFile(known.file, file) {
+		return known.state, nil
+	}
+
+	return s.read(ctx, name, backupUnread, func(r io.Reader) (clusterID string, err error) {
+		counted := &countingReader{from: shortReader{r}}
+		head, err := readBackupHeader(UncompressBackup(counted))
+		if err != nil {
+			return "", counted.orElse(err)
+		}
+		clusterID, _, _ = strings.Cut(head.clusterID, "/")
+		return clusterID, nil
+	})
+}
+
+// verify reads a whole file, and returns its state.
+func (s *backupScheduler) verify(ctx context.Context, name string) (backupState, error) {
+	return s.read(ctx, name, backupVerified, func(r io.Reader) (clusterID string, err error) {
+		info, err := inspect(r, s.node.pacer)
+		if err != nil {
+			return "", err
+		}
+		return info.ClusterID, nil
+	})
+}
+
+// read decodes a file, and records and returns its state. That is passed if decode finds this
+// cluster's id.
+func (s *backupScheduler) read(
+	ctx context.Context, name string, passed backupState,
+	decode func(io.Reader) (clusterID string, err error),
+) (backupState, error) {
+	path := filepath.Join(s.Dir, name)
+	opened, err := os.Open(path) //nolint:gosec // in the operator's directory
+	if err != nil {
+		return 0, err
+	}
+	defer opened.Close() //nolint:errcheck // it was only read
+
+	file, err := opened.Stat()
+	if err != nil {
+		return 0, err
+	}
+
+	state := passed
+	clusterID, err := decode(&guardedReader{ctx, opened})
+	switch {
+	case errors.Is(err, consent.ErrBackup):
+		state = backupDamaged
+		s.node.log.Warn("ignoring a damaged backup", "file", path, "error", err)
+	case err != nil:
+		return 0, err
+	case clusterID != s.node.dir.binding().clusterID:
+		state = backupForeign
+		s.node.log.Warn("ignoring a backup of another cluster", "file", path, "cluster", clusterID)
+	}
+
+	if state == backupVerified {
+		s.markVerified(file)
+	} else {
+		s.remember(file, state)
+	}
+	return state, nil
+}
+
+// markVerified marks a file that was read to its end. Where the modification time can't be set,
+// only this process remembers the file.
+func (s *backupScheduler) markVerified(file os.FileInfo) {
+	path := filepath.Join(s.Dir, file.Name())
+	mark := s.timeOf(file.Name())
+
+	// The file is looked at again, because some file systems ignore the time, or round it.
+	if err := os.Chtimes(path, time.Time{}, mark); err == nil {
+		if marked, err := os.Stat(path); err == nil {
+			file = marked
+		}
+	}
+	if file.ModTime().Equal(mark) {
+		delete(s.checked, file.Name())
+	} else {
+		s.remember(file, backupVerified)
+	}
+}
+
+func (s *backupScheduler) remember(file os.FileInfo, state backupState) {
+	if s.checked == nil {
+		s.checked = map[string]checkedBackup{}
+	}
+	s.checked[file.Name()] = checkedBackup{file, state}
+}
+
+func isUnchangedFile(before, now os.FileInfo) bool {
+	return os.SameFile(before, now) && before.Size() == now.Size() &&
+		before.ModTime().Equal(now.ModTime())
+}
+
+// remove deletes a file of the directory, which may be gone already.
+func (s *backupScheduler) remove(name string) error {
+	err := os.Remove(filepath.Join(s.Dir, name))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("an old backup can't be deleted: %w", err)
+	}
+	delete(s.checked, name)
+	return nil
+}
+
+// shortReader reads at most headerReadBytes at a time.
+type shortReader struct{ from io.Reader }
+
+func (r shortReader) Read(p []byte) (int, error) {
+	return r.from.Read(p[:min(len(p), headerReadBytes)])
+}
+
+func isVolumeFull(err error) bool { return isAny(err, syscall.ENOSPC, syscall.EDQUOT) }
+
+// writeWithRoom calls write, which makes a backup. While the volume is full, it deletes the oldest
+// backups and retries: a recent backup has opt-outs that all older ones lack.
+func (s *backupScheduler) writeWithRoom(
+	ctx context.Context, now time.Time, write func() error,
+) error {
+	// A backup fails only near its end, so a volume that was full gets its room beforehand.
+	if s.isShortOfSpace && s.lacksRoom() {
+		if _, err := s.makeRoom(ctx, now, 1); err != nil {
+			return err
+		}
+	}
+
+	// The number doubles, because many small old backups may have to go for a large new one.
+	for count := 1; ; count *= 2 {
+		writeErr := write()
+		if !isVolumeFull(writeErr) {
+			return writeErr
+		}
+
+		s.isShortOfSpace = true
+		deleted, err := s.makeRoom(ctx, now, count)
+		if err != nil || deleted == 0 {
+			return errors.Join(writeErr, err)
+		}
+	}
+}
+
+// lacksRoom reports whether the volume has less free space than the newest backup takes.
+func (s *backupScheduler) lacksRoom() bool {
+	names, err := s.list()
+	if err != nil || len(names) == 0 {
+		return false
+	}
+	newest, err := os.Stat(filepath.Join(s.Dir, names[len(names)-1]))
+	return err == nil && !s.hasRoom(newest.Size())
+}
+
+// hasRoom reports whether the volume is known to have some free bytes.
+func (s *backupScheduler) hasRoom(bytes int64) bool {
+	usage, err := vfs.Default.GetDiskUsage(s.Dir)
+	return err == nil && usage.AvailBytes >= uint64(max(bytes, 0))
+}
+
+// makeRoom deletes up to count files, and returns their number.
+func (s *backupScheduler) makeRoom(ctx context.Context, now time.Time, count int) (int, error) {
+	names, err := s.expendable(ctx, now)
+	if err != nil {
+		return 0, err
+	}
+
+	names = names[:min(count, len(names))]
+	for _, name := range names {
+		if err := s.remove(name); err != nil {
+			return 0, err
+		}
+		s.node.log.Warn("deleted an old backup to make room", "file", filepath.Join(s.Dir, name),
+			"hint", "enlarge the volume, or lower --backup-keep")
+	}
+	return len(names), nil
+}
+
+// expendable returns the files that may be deleted to make room, the least useful first: unfinished
+// files of former leaders, and then the backups before the newest verified one.
+func (s *backupScheduler) expendable(ctx context.Context, now time.Time) ([]string, error) {
+	entries, err := os.ReadDir(s.Dir)
+	if err != nil {
+		return nil, err
+	}
+	var expendable []string
+	for _, entry := range entries {
+		name := entry.Name()
+		isPart := strings.HasPrefix(name, s.prefix()) && strings.HasSuffix(name, partSuffix)
+		if isPart && entry.Type().IsRegular() {
+			expendable = append(expendable, name)
+		}
+	}
+
+	older, err := s.beforeNewestVerified(ctx, now)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range older {
+		state, err := s.stateOf(ctx, name)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return nil, err
+		case state == backupVerified, state == backupUnread:
+			expendable = append(expendable, name)
+		}
+	}
+	return expendable, nil
+}
+
+// beforeNewestVerified returns the names before the newest verified backup, the oldest first. It
+// reads as many files as it takes to find that backup.
+func (s *backupScheduler) beforeNewestVerified(
+	ctx context.Context, now time.Time,
+) ([]string, error) {
+	names, err := s.list()
+	if err != nil {
+		return nil, err
+	}
+
+	for i, name := range slices.Backward(names) {
+		// A wrong clock has named this file, which may be older than all others.
+		if s.timeOf(name).After(now.Add(backupPoll)) {
+			continue
+		}
+
+		state, err := s.stateOf(ctx, name)
+		if err == nil && state == backupUnread {
+			state, err = s.verify(ctx, name)
+		}
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return nil, err
+		case state == backupVerified:
+			return names[:i], nil
+		}
+	}
+	return nil, nil
+}
+
+// reportShortage shows in the cluster's status whether the volume holds fewer backups than it
+// should. size is the size of the newest backup.
+func (s *backupScheduler) reportShortage(kept int, size int64) {
+	if kept >= s.Keep {
+		s.isShortOfSpace = false
+	}
+
+	// A new backup is written before the oldest is deleted, so the volume needs room for one more.
+	if !s.isShortOfSpace || s.hasRoom(int64(s.Keep+1-kept)*size) {
+		s.node.warnings.Delete(shortageTopic)
+		return
+	}
+	s.node.warnings.Store(shortageTopic, fmt.Sprintf("%s is full, and keeps only %d of %d "+
+		"backups: enlarge its volume to %d MiB or more, or lower --backup-keep", s.Dir, kept, s.Keep,
+		int64(s.Keep+1)*size>>20+1))
+}

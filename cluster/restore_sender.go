@@ -1,0 +1,242 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/barrier"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// restoreChunk is the size of the log entries that carry a backup: well below the maximum of an
+	// entry, and large enough that the cost per entry doesn't matter.
+	restoreChunk = 512 << 10
+	// restoreWindow is the number of committed pieces that a member may have yet to apply. Its
+	// checks lag by the time that it needs for them.
+	restoreWindow = 4
+	// restoreKeepAlive is how often the sender of a restore confirms it while there is no data.
+	restoreKeepAlive = time.Second
+	// restoreStepTimeout limits one step. It is longer than an election.
+	restoreStepTimeout = 30 * time.Second
+)
+
+// restoreSender sends a stream through the log, at the pace of the slowest member. Each step can be
+// repeated.
+type restoreSender struct {
+	node    *Node
+	rules   consent.Rules        // the rules by which the restore is applied
+	command store.RestoreCommand // the template of the next command
+	members *barrier.Barrier
+	began   time.Time
+
+	report store.RestoreReport // set once the new state is built
+}
+
+// newRestoreSender returns a sender, which the caller must close.
+func newRestoreSender(
+	ctx context.Context, n *Node, rules consent.Rules, command store.RestoreCommand,
+) *restoreSender {
+	return &restoreSender{
+		node:    n,
+		rules:   rules,
+		command: command,
+		members: barrier.New(ctx, restoreMembers{n}),
+		began:   time.Now(),
+	}
+}
+
+func (s *restoreSender) close() { s.members.Close() }
+
+// send sends a stream whose checksum is in the command, and replaces the state by it.
+func (s *restoreSender) send(ctx context.Context, stream io.Reader) (consent.Revision, error) {
+	if err := s.sendPieces(ctx, stream); err != nil {
+		return consent.Revision{}, err
+	}
+	return s.finish(ctx)
+}
+
+// sendPieces sends a stream in entries of restoreChunk bytes. The last entry may be shorter.
+func (s *restoreSender) sendPieces(ctx context.Context, stream io.Reader) error {
+	var window [restoreWindow]uint64 // the indexes of the newest pieces, as a ring
+	for count := 0; ; count++ {
+		piece, err := readPiece(stream)
+		if err != nil || len(piece) == 0 {
+			return err
+		}
+
+		oldest := &window[count%restoreWindow]
+		if count >= restoreWindow {
+			err := s.keepAlive(ctx, func(ctx context.Context) error {
+				return s.members.WaitApplied(ctx, *oldest)
+			})
+			if err != nil {
+				return err
+			}
+		}
+
+		revision, err := s.step(ctx, store.RestorePiece, piece)
+		if err != nil {
+			return err
+		}
+		*oldest = revision.Index
+		s.command.Offset += uint64(len(piece))
+	}
+}
+
+// readPiece returns the next piece of a stream, or an empty piece at its end.
+func readPiece(stream io.Reader) ([]byte, error) {
+	piece := make([]byte, restoreChunk) // Raft keeps each piece, so none is used again
+	n, err := io.ReadFull(stream, piece)
+
+	// The error for a truncated backup wraps io.ErrUnexpectedEOF too.
+	isEnd := isAny(err, io.EOF, io.ErrUnexpectedEOF) && !errors.Is(err, consent.ErrBackup)
+	if err != nil && !isEnd {
+		return nil, err
+	}
+	return piece[:n:n], nil
+}
+
+// finish replaces the state by the pieces that were sent. It proposes the last step once the
+// members have built the new state, so that none of them has to wait in its apply loop.
+func (s *restoreSender) finish(ctx context.Context) (consent.Revision, error) {
+	verified, err := s.step(ctx, store.RestoreVerify, nil)
+	if err != nil {
+		return consent.Revision{}, err
+	}
+
+	err = s.keepAlive(ctx, func(ctx context.Context) error {
+		return s.prepareFinish(ctx, verified.Index)
+	})
+	if err != nil {
+		return consent.Revision{}, err
+	}
+	return s.step(ctx, store.RestoreFinish, nil)
+}
+
+// prepareFinish waits for the members, and sets s.report. index is the entry that completes the
+// stream.
+func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err error) {
+	build := barrier.Build{Epoch: s.command.Epoch, Index: index, Unreported: s.unreportedBuildTime()}
+	if _, err := s.waitBuilt(ctx, build); err != nil {
+		return err
+	}
+	if s.report, err = s.node.store.ReportRestore(ctx, build.Epoch); err != nil {
+		return err
+	}
+
+	// The report has scanned all records, and a member may have fallen behind meanwhile.
+	build.Unreported = 0
+	stragglers, err := s.waitBuilt(ctx, build)
+	for _, member := range stragglers {
+		s.node.log.Warn("finishing the restore without waiting for a member", "member", member.ID,
+			"answers", !member.IsDown, "hint", "it answers no check until it has caught up")
+	}
+	return err
+}
+
+// unreportedBuildTime estimates how long a member of the last release needs after the last piece.
+// The pieces were sent at its pace. Loading the records takes less time than the pieces, and
+// comparing the two states more.
+func (s *restoreSender) unreportedBuildTime() time.Duration {
+	sending := time.Since(s.began)
+	if s.command.KeepDenials {
+		return 2 * sending
+	}
+	return sending / 2
+}
+
+// waitBuilt returns once the members have built the new state, and returns the members that are
+// down or stalled instead. It returns an error if the restore can't end without one of them.
+func (s *restoreSender) waitBuilt(
+	ctx context.Context, build barrier.Build,
+) ([]barrier.Straggler, error) {
+	stragglers, err := s.members.WaitBuilt(ctx, build)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, member := range stragglers {
+		// All opt-outs would wait for the leader, and the report needs this replica's state. A
+		// leader that is down has a successor, or else the last step fails.
+		isEssential := member.ID == s.node.dir.nodeID || member.Leads && !member.IsDown
+		if isEssential {
+			return nil, apierrors.WithText(consent.ErrNotWritten, fmt.Sprintf("the restore was "+
+				"aborted and has changed nothing, because replica %s has stopped making progress: "+
+				"check its log and its disk, restart it, and restore again", member.ID))
+		}
+	}
+	return stragglers, nil
+}
+
+// keepAlive calls wait, and meanwhile sends empty pieces, which keep the restore from expiring.
+func (s *restoreSender) keepAlive(ctx context.Context, wait func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	done := make(chan error, 1)
+	go func() { done <- wait(ctx) }()
+
+	due := time.Tick(restoreKeepAlive)
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-due:
+			if _, err := s.step(ctx, store.RestorePiece, nil); err != nil {
+				cancel()
+				<-done // its error is only the cancellation
+				return err
+			}
+		}
+	}
+}
+
+// abort lets writes continue at once, even if the context has ended. If it fails, the restore
+// expires by itself.
+func (s *restoreSender) abort(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreKeepAlive)
+	defer cancel()
+	_, _ = s.step(ctx, store.RestoreAbort, nil)
+}
+
+// step commits one command of the restore, and returns its revision.
+func (s *restoreSender) step(
+	ctx context.Context, step store.RestoreStep, piece []byte,
+) (consent.Revision, error) {
+	ctx, cancel := context.WithTimeout(ctx, restoreStepTimeout)
+	defer cancel()
+
+	command := s.command
+	command.Step = step
+	command.Piece = piece
+	result, err := s.node.commit(ctx, store.Command{Restore: &command, Rules: s.rules})
+	return result.Revision, err
+}
+
+// restoreMembers implements barrier.Cluster, so that Node needn't export these methods.
+type restoreMembers struct{ node *Node }
+
+func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }
+
+func (m restoreMembers) MemberReport(
+	ctx context.Context, member raft.Server,
+) (*peerv1.ReportResponse, error) {
+	return m.node.memberReport(ctx, peerOf(member))
+}
+
+func (m restoreMembers) Awaiting(ids []string) {
+	stage := ""
+	if len(ids) > 0 {
+		stage = "waiting for " + strings.Join(ids, ", ")
+	}
+	m.node.restoreActivity.setStage(stage)
+}

@@ -1,0 +1,164 @@
+package cluster
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/fit"
+	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/internal/pause"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// fitReportTimeout is how long a member may take to report its resources. It is longer than
+	// reportTimeout, because a busy member is the most likely to lack some.
+	fitReportTimeout = 2 * time.Second
+	// unreportedDiskFloor is assumed for a member whose version doesn't report its floor.
+	unreportedDiskFloor = 256 << 20
+	// reclaimInterval is the time after which a replica looks whether a restore has ended.
+	reclaimInterval = 500 * time.Millisecond
+)
+
+// admitRestore returns consent.ErrStorageFull unless a restore fits every member that answers.
+// stored is the size of the upload on this replica's disk.
+//
+// A member that doesn't answer is only named in the log. Rejecting the restore would let one dead
+// machine block a disaster recovery. Trade-off: that member may run out of memory when it returns.
+func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int64) error {
+	unchecked, err := n.checkFit(ctx, restore, stored)
+	if err != nil {
+		// A migration or an aborted restore may have just freed its space. The members measure
+		// their disks at intervals.
+		if err := pause.For(ctx, 2*spaceInterval); err != nil {
+			return err
+		}
+		unchecked, err = n.checkFit(ctx, restore, stored)
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, id := range unchecked {
+		n.log.Warn("restoring without checking the memory and disk of a member", "member", id,
+			"hint", "it doesn't answer: give it as much as the other replicas before it starts")
+	}
+	return nil
+}
+
+// checkFit is one attempt of admitRestore. It also returns the members that haven't answered.
+func (n *Node) checkFit(
+	ctx context.Context, restore fit.Restore, stored int64,
+) (unchecked []string, err error) {
+	servers := n.servers()
+	reports := n.reportsOf(ctx, servers, fitReportTimeout)
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+
+	var members []fit.Member
+	for i, report := range reports {
+		id := string(servers[i].ID)
+		if report == nil {
+			unchecked = append(unchecked, id)
+			continue
+		}
+
+		member := resourcesOf(id, report)
+		if id == n.dir.nodeID {
+			member.DiskFree += stored
+		}
+		members = append(members, member)
+	}
+
+	restore.CompressedInLog = raftlog.CompressesPieces(n.rules.newestKnown())
+	return unchecked, fit.Check(restore, members)
+}
+
+// resourcesOf returns the memory and the disk space in a member's report.
+func resourcesOf(id string, report *peerv1.ReportResponse) fit.Member {
+	member := fit.Member{
+		ID:          id,
+		MemoryUsed:  report.GetMemoryBytes(),
+		MemoryLimit: report.GetMemoryLimitBytes(),
+		DiskKnown:   report.GetDiskFreeBytes() > 0 || report.GetStorageFull(),
+		DiskFree:    report.GetDiskFreeBytes(),
+		DiskFloor:   report.GetDiskFloorBytes(),
+	}
+	if member.DiskFloor == 0 {
+		member.DiskFloor = unreportedDiskFloor
+	}
+	return member
+}
+
+// reportsOf returns the report of each server, or nil for a server that doesn't answer in time.
+func (n *Node) reportsOf(
+	ctx context.Context, servers []raft.Server, timeout time.Duration,
+) []*peerv1.ReportResponse {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	return askAll(servers, func(server raft.Server) *peerv1.ReportResponse {
+		report, err := n.memberReport(ctx, peerOf(server))
+		if err != nil {
+			return nil
+		}
+		return report
+	})
+}
+
+// logReclaimer removes the pieces of a restore from this replica's log once the restore has ended.
+// Raft's next snapshot may be hours away in an idle cluster, and the log retains entries beyond it.
+type logReclaimer struct {
+	node       *Node
+	wasPending bool   // a restore was pending at the last check
+	endedBy    uint64 // an index by which the restore had ended; 0 if there is nothing to reclaim
+}
+
+// check notices the end of a restore, and reclaims the log in the next call. By then the other
+// members have applied the end too.
+func (r *logReclaimer) check(ctx context.Context) error {
+	_, isPending := r.node.store.RestoreProgress()
+	wasPending := r.wasPending
+	r.wasPending = isPending
+
+	switch {
+	case isPending:
+		return nil
+	case wasPending:
+		r.endedBy = r.node.store.Applied()
+		return nil
+	case r.endedBy == 0:
+		return nil
+	}
+
+	// After an error, Raft's next snapshot truncates the log.
+	endedBy := r.endedBy
+	r.endedBy = 0
+	return r.reclaim(ctx, endedBy)
+}
+
+// reclaim takes a snapshot, and removes the entries before an index that no member needs. The log
+// keeps the rest as long as its retention allows.
+func (r *logReclaimer) reclaim(ctx context.Context, before uint64) error {
+	n := r.node
+	if _, err := n.TakeSnapshot(ctx); err != nil {
+		return err
+	}
+	if snapshot := n.snapshots.Latest(); snapshot != nil {
+		return n.logs.Reclaim(min(before, snapshot.Meta.Index, r.storedByAll(ctx)))
+	}
+	return nil
+}
+
+// storedByAll returns the index up to which every member has the log, or 0 if one doesn't answer.
+func (r *logReclaimer) storedByAll(ctx context.Context) uint64 {
+	stored := uint64(math.MaxUint64)
+	for _, report := range r.node.reportsOf(ctx, r.node.servers(), fitReportTimeout) {
+		// Entries that aren't applied may be replaced. A snapshot may be applied beyond its index.
+		stored = min(stored, report.GetApplied(), report.GetLastIndex())
+	}
+	return stored
+}

@@ -1,0 +1,242 @@
+package cluster
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/fit"
+	"github.com/consentd/consentd/cluster/internal/spool"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/store"
+)
+
+// storedBackup is a verified backup that waits on this replica's disk for its restore.
+type storedBackup struct {
+	file *spool.Spool // compressed
+	info *BackupInfo
+	size fit.Restore
+	// sum is the SHA-256 of the stream that was verified. The members compare it with the pieces,
+	// because the disk may return other data.
+	sum [sha256.Size]byte
+}
+
+// discard removes what is left of the file. After an error, the next start does.
+func (b *storedBackup) discard() { _ = b.file.Close() }
+
+// prepareBackup stores and verifies an upload, and checks that it fits every member. It migrates a
+// backup of an older release: if each replica did, replicas of two versions would come to different
+// states. The caller must discard the result.
+func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBackup, error) {
+	defer n.restoreActivity.setStage("")
+
+	announced := announcedSize(upload)
+	buffered := bufio.NewReader(n.whileSpace(ctx, upload))
+	magic, err := buffered.Peek(len(zstdMagic))
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	isCompressed := bytes.Equal(magic, zstdMagic)
+
+	// This check spares the upload if the restore can't fit, whatever the backup contains. A ledger
+	// is compressed less than a backup.
+	least := fit.Restore{Stream: announced, IsLowerBound: true}
+	if isCompressed {
+		least.Ledger = announced
+	}
+	if _, err := n.checkFit(ctx, least, 0); err != nil {
+		return nil, err
+	}
+
+	n.restoreActivity.setStage("verifying the backup")
+	backup, err := n.storeBackup(buffered, isCompressed)
+	if err != nil {
+		return nil, err
+	}
+
+	// A migration builds the state on this replica, and so needs no more than the restore.
+	if err := n.admitRestore(ctx, backup.size, backup.file.Size()); err != nil {
+		backup.discard()
+		return nil, err
+	}
+	if backup.info.Outdated == 0 {
+		return backup, nil
+	}
+
+	defer backup.discard()
+	n.restoreActivity.setStage("migrating the backup of an older version")
+	migrated, err := n.migrateBackup(ctx, backup)
+	if err != nil {
+		return nil, fmt.Errorf("migrating the backup of an older version: %w", err)
+	}
+
+	// The migration may have taken long, and has changed the records.
+	runtime.GC() // frees the records of the migration
+	if err := n.admitRestore(ctx, migrated.size, migrated.file.Size()); err != nil {
+		migrated.discard()
+		return nil, err
+	}
+	return migrated, nil
+}
+
+// announcedSize returns the size of an upload in bytes, or 0 if its reader doesn't know it.
+func announcedSize(upload io.Reader) int64 {
+	if sized, ok := upload.(interface{ Size() int64 }); ok {
+		return max(sized.Size(), 0)
+	}
+	return 0
+}
+
+// whileSpace returns a reader that fails once the context ends, or the disk is nearly full.
+func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
+	return &guardedReader{ctx, &guardedReader{n.space, r}}
+}
+
+// storeBackup verifies a backup while it stores it, compressed.
+func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
+	prefix := n.dir.fs.PathJoin(n.dir.join(snapshotsDir), fmt.Sprintf("backup-%016x", randomEpoch()))
+	backup := &storedBackup{file: spool.New(n.dir.fs, prefix)}
+	defer func() {
+		if err != nil {
+			backup.discard()
+		}
+	}()
+
+	if isCompressed {
+		return backup, n.verifyUpload(io.TeeReader(from, backup.file), backup)
+	}
+
+	compressed, err := CompressBackup(backup.file)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.verifyUpload(io.TeeReader(from, compressed), backup); err != nil {
+		return nil, err
+	}
+	return backup, compressed.Close()
+}
+
+// verifyUpload reads a backup to its end, and describes it in backup if this cluster can restore it.
+func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
+	counted := &countingReader{from: upload}
+	plain := UncompressBackup(counted)
+	head, err := readBackupHeader(plain)
+	if err != nil {
+		return counted.orElse(err)
+	}
+	if head.keyCheck != n.pseudonyms.CheckValue() {
+		return backupError(errors.New("the backup is from a cluster with another pseudonym key: " +
+			"restore it into a new cluster that uses the key file of the old one"))
+	}
+
+	sum := sha256.New()
+	var meter fit.Meter
+	stream := io.TeeReader(plain, io.MultiWriter(sum, &meter, &n.restoreActivity))
+	content, err := inspectStream(&head, stream, n.pacer)
+	if err != nil {
+		return counted.orElse(err)
+	}
+
+	backup.info = describeBackup(&head, &content, counted.bytes)
+	backup.sum = [sha256.Size]byte(sum.Sum(nil))
+	backup.size = fit.Restore{
+		Stream: meter.Stream(), Records: content.RecordBytes, Ledger: meter.Ledger(),
+	}
+	return nil
+}
+
+// migrateBackup consumes a backup, and returns a copy without outdated records.
+func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBackup, error) {
+	// After a kill, the next start removes offlineDir.
+	scratch := n.dir.fs.PathJoin(n.dir.join(offlineDir), fmt.Sprintf("restore-%016x", randomEpoch()))
+	defer func() { _ = n.dir.fs.RemoveAll(scratch) }()
+
+	// Between its input and its output, only the store's disk access shows the progress.
+	options := n.storeOptions(scratch)
+	options.FS = activeFS{options.FS, &n.restoreActivity}
+
+	migrated, pipe := io.Pipe()
+	var migrating sync.WaitGroup
+	migrating.Go(func() {
+		// The header is copied as it is read.
+		in := UncompressBackup(n.whileSpace(ctx, old.file))
+		_, err := readBackupHeader(io.TeeReader(in, pipe))
+		if err == nil {
+			err = store.MigrateStream(options, in, pipe)
+		}
+		_ = pipe.CloseWithError(err) // it never fails
+	})
+	defer migrating.Wait()
+	defer migrated.Close() //nolint:errcheck // it never fails, and ends the writing
+
+	return n.storeBackup(n.whileSpace(ctx, migrated), false)
+}
+
+// restoreActivity shows in the cluster's status what this replica does for a restore that it has
+// received. The caller of the restore gives up if the work stops.
+type restoreActivity struct {
+	stage atomic.Pointer[string]
+	work  atomic.Uint64 // the bytes that were verified, read or written before the first step
+}
+
+// setStage describes the current work. The empty string stands for none.
+func (a *restoreActivity) setStage(stage string) { a.stage.Store(&stage) }
+
+// Write counts bytes as work. It never fails.
+func (a *restoreActivity) Write(p []byte) (int, error) {
+	a.work.Add(uint64(len(p)))
+	return len(p), nil
+}
+
+func (a *restoreActivity) fillStatus(status *consentv1.GetClusterStatusResponse) {
+	status.RestoreWork = a.work.Load()
+	if stage := a.stage.Load(); stage != nil {
+		status.RestoreStage = *stage
+	}
+}
+
+// activeFS counts the access to its files as work for a restore.
+type activeFS struct {
+	vfs.FS
+	activity *restoreActivity
+}
+
+func (fs activeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := fs.FS.Create(name, category)
+	if err != nil {
+		return nil, err
+	}
+	return activeFile{file, fs.activity}, nil
+}
+
+func (fs activeFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	file, err := fs.FS.Open(name, options...)
+	if err != nil {
+		return nil, err
+	}
+	return activeFile{file, fs.activity}, nil
+}
+
+// activeFile is a file of an activeFS.
+type activeFile struct {
+	vfs.File
+	activity *restoreActivity
+}
+
+func (f activeFile) Write(p []byte) (int, error) {
+	f.activity.work.Add(uint64(len(p)))
+	return f.File.Write(p)
+}
+
+func (f activeFile) ReadAt(p []byte, offset int64) (int, error) {
+	f.activity.work.Add(uint64(len(p)))
+	return f.File.ReadAt(p, offset)
+}
