@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -14,7 +16,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -111,12 +115,107 @@ func TestStalledRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer server.Close()
-	var why error
-	watchRestore(t.Context(), c, server, time.Millisecond, c.NewProgress(), func(err error) {
-		why = err
-	})
+	watch := restoreWatch{limit: time.Millisecond}
+	why := watch.run(t.Context(), c, server, c.NewProgress())
 	if why == nil || !strings.Contains(why.Error(), "no progress for 1ms") {
 		t.Errorf("given up for %v", why)
+	}
+}
+
+// TestRestoreWatch: only the end of the progress ends a restore, in whichever phase.
+func TestRestoreWatch(t *testing.T) {
+	type reply = consentv1.GetClusterStatusResponse
+	applying := func(index uint64, percent *uint32) *reply {
+		return &reply{
+			NodeId: "n1", RestorePercent: percent,
+			Members: []*consentv1.Member{{Id: "n1", Applied: index}},
+		}
+	}
+
+	const never = 1000
+	for name, tt := range map[string]struct {
+		at      func(second uint64) *reply
+		endedAt uint64
+	}{
+		"a long migration": {func(s uint64) *reply { return &reply{RestoreWork: s} }, never},
+		"a hanging migration": {
+			func(s uint64) *reply { return &reply{RestoreWork: min(s, 500)} }, 511,
+		},
+		"a long restore": {func(s uint64) *reply { return applying(s, new(uint32)) }, never},
+		"a hanging restore": {
+			func(s uint64) *reply { return applying(min(s, 500), new(uint32)) }, 511,
+		},
+		"only other writes": {func(s uint64) *reply { return applying(s, nil) }, 111},
+		"no answer":         {func(uint64) *reply { return nil }, 111},
+	} {
+		now := time.Unix(0, 0)
+		watch := restoreWatch{limit: 10 * time.Second, unseenVerify: 100 * time.Second, movedAt: now}
+		second := uint64(0)
+		for second < never && watch.observe(tt.at(second), now) == nil {
+			second++
+			now = now.Add(time.Second)
+		}
+		if second != tt.endedAt {
+			t.Errorf("%s: ended after %d s, want %d s", name, second, tt.endedAt)
+		}
+	}
+}
+
+// recordingRestore keeps the messages of a restore.
+type recordingRestore struct {
+	consentv1.UnimplementedClusterServiceServer
+	rules    consent.Rules
+	received chan *consentv1.RestoreRequest
+}
+
+func (r *recordingRestore) GetClusterStatus(
+	context.Context, *consentv1.GetClusterStatusRequest,
+) (*consentv1.GetClusterStatusResponse, error) {
+	return &consentv1.GetClusterStatusResponse{Rules: uint32(r.rules)}, nil
+}
+
+func (r *recordingRestore) Restore(
+	stream grpc.ClientStreamingServer[consentv1.RestoreRequest, consentv1.RestoreResponse],
+) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	r.received <- first
+	return stream.SendAndClose(&consentv1.RestoreResponse{})
+}
+
+// TestUploadStaysCompressed: only a server before the last release gets an uncompressed backup.
+func TestUploadStaysCompressed(t *testing.T) {
+	t.Parallel()
+	const plain = "a backup"
+	var compressed strings.Builder
+	w, err := cluster.CompressBackup(&compressed)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.WriteString(w, plain); errors.Join(err, w.Close()) != nil {
+		t.Fatal(err)
+	}
+	file := clitest.WriteFile(t, "backup", compressed.String())
+
+	for rules, want := range map[consent.Rules]struct {
+		chunk string
+		size  int
+	}{
+		consent.SixthRules:   {plain, 0},
+		consent.SeventhRules: {compressed.String(), compressed.Len()},
+	} {
+		fake := &recordingRestore{rules: rules, received: make(chan *consentv1.RestoreRequest, 1)}
+		addr := clitest.StartFake(t, func(s *grpc.Server) {
+			consentv1.RegisterClusterServiceServer(s, fake)
+		})
+		clitest.Must(t, addr, "cluster", "restore", file)
+
+		got := <-fake.received
+		if string(got.GetChunk()) != want.chunk || got.GetSizeBytes() != int64(want.size) {
+			t.Errorf("rules %d: the server got %v, want %+v", rules, got, want)
+		}
 	}
 }
 

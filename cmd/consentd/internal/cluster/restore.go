@@ -29,7 +29,8 @@ func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
 		Use: "restore FILE", Short: "Restore a backup into a cluster",
 		Long: `Restore a backup from a file, or from standard input with -, into a running cluster that is empty, or has
 only blocking events, which stay. The cluster needs the pseudonym key of the backup. A damaged file, or
-one with another key, changes nothing.
+one with another key, changes nothing. Neither does a backup that doesn't fit into the memory or onto the
+disk of a replica.
 
 With --replace, the cluster may contain data. Everything written since the backup is lost, except for what
 restricts: opt-outs, birth dates, countries, ended contracts and newer policies. So opt-outs still
@@ -86,7 +87,18 @@ func restore(
 		return err
 	}
 	defer in.Close() //nolint:errcheck // it was only read
-	reply, err := sendBackup(ctx, c, in, size, first)
+	progress := c.NewProgress()
+
+	// Servers before the last release may read only uncompressed backups.
+	file := &backupInput{from: in, size: size, progress: progress}
+	var upload io.Reader = file
+	if now.GetRules() < uint32(consent.SeventhRules) {
+		upload = cluster.UncompressBackup(file)
+	} else {
+		first.SizeBytes = size
+	}
+	reply, err := sendBackup(ctx, c, upload, first, progress)
+	progress.Clear()
 	if err != nil {
 		return err
 	}
@@ -155,7 +167,8 @@ func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 // sendBackup uploads a backup. --timeout limits each message; after that, the restore may take as
 // long as it makes progress.
 func sendBackup(
-	ctx context.Context, c *cli.Context, in io.Reader, size int64, first *consentv1.RestoreRequest,
+	ctx context.Context, c *cli.Context, upload io.Reader, first *consentv1.RestoreRequest,
+	progress *cli.Progress,
 ) (*consentv1.RestoreResponse, error) {
 	server, err := c.Connect(ctx)
 	if err != nil {
@@ -168,13 +181,10 @@ func sendBackup(
 	if err != nil {
 		return nil, err
 	}
-	progress := c.NewProgress()
-	defer progress.Clear()
-	sent, file := int64(0), &countingReader{from: in}
-	err = sendChunks(cluster.UncompressBackup(file), first, func(r *consentv1.RestoreRequest) error {
+	sent := int64(0)
+	err = sendChunks(upload, first, func(r *consentv1.RestoreRequest) error {
 		defer time.AfterFunc(c.Timeout, func() { cancel(context.DeadlineExceeded) }).Stop()
 		sent += int64(len(r.GetChunk()))
-		progress.ShowBytes(file.bytes, size)
 		return stream.Send(r)
 	})
 	// io.EOF means that the server ended the call: CloseAndRecv returns the reason.
@@ -188,11 +198,13 @@ func sendBackup(
 	watched, stop := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		watchRestore(
-			watched, c, server,
-			c.Timeout+restoreStallTimeout+time.Duration(sent/verifyBytesPerSecond)*time.Second,
-			progress, cancel,
-		)
+		watch := restoreWatch{
+			limit:        c.Timeout + restoreStallTimeout,
+			unseenVerify: time.Duration(sent/unseenBytesPerSecond) * time.Second,
+		}
+		if err := watch.run(watched, c, server, progress); err != nil {
+			cancel(err)
+		}
 	})
 	reply, err := stream.CloseAndRecv()
 	stop()
@@ -222,63 +234,106 @@ func lostConnection(err error, addr string, isUploaded bool) error {
 const (
 	// restoreStallTimeout limits the time without progress: a server retries each step for 30 s.
 	restoreStallTimeout = 45 * time.Second
-	// verifyBytesPerSecond is the least speed of verifying a backup, which shows no progress.
-	verifyBytesPerSecond = 8 << 20
+	// unseenBytesPerSecond is the least speed at which a server of the last release verifies and
+	// migrates a compressed backup. It shows no progress meanwhile.
+	unseenBytesPerSecond = 256 << 10
 	restorePollInterval  = time.Second
 	// restoreLineInterval is the time between two lines about the progress without a terminal.
 	restoreLineInterval = 10 * time.Second
 )
 
-// watchRestore cancels a restore without progress. A restore goes through the Raft log, so the
-// applied index of the replica shows its progress.
-func watchRestore(
-	ctx context.Context, c *cli.Context, server *cli.Connection, limit time.Duration,
-	progress *cli.Progress, giveUp context.CancelCauseFunc,
-) {
-	var applied uint64
-	movedAt := time.Now()
-	printedAt := movedAt
+// restoreWatch follows an uploaded restore in the status of the replica that has received it.
+type restoreWatch struct {
+	limit time.Duration // the longest time without progress
+	// unseenVerify is added to the limit until the replica has shown any work for the restore.
+	unseenVerify time.Duration
+
+	work, applied uint64
+	movedAt       time.Time
+}
+
+// run shows the progress until the context ends. It returns an error once the progress has stopped.
+func (w *restoreWatch) run(
+	ctx context.Context, c *cli.Context, server *cli.Connection, progress *cli.Progress,
+) error {
+	w.movedAt = time.Now()
+	printedAt := time.Now()
 	for pause.For(ctx, restorePollInterval) == nil {
 		// A failed call leaves the reply nil, which is a poll without progress.
 		asking, cancel := context.WithTimeout(ctx, 5*restorePollInterval)
 		reply, _ := server.Cluster.GetClusterStatus(asking, &consentv1.GetClusterStatusRequest{})
 		cancel()
-
-		for _, member := range reply.GetMembers() {
-			if member.GetId() == reply.GetNodeId() && member.GetApplied() > applied {
-				applied = member.GetApplied()
-				movedAt = time.Now()
-			}
+		if err := w.observe(reply, time.Now()); err != nil {
+			return err
 		}
 
-		if reply != nil && reply.RestorePercent != nil {
+		stage := reply.GetRestoreStage()
+		switch {
+		case isRestorePending(reply):
 			percent := reply.GetRestorePercent()
-			progress.Renew(int64(percent), 100, func() string { return "restoring" })
+			text := "restoring"
+			if stage != "" {
+				text += " (" + stage + ")"
+			}
+			progress.Renew(int64(percent), 100, func() string { return text })
 			if !c.OnTerminal() && time.Since(printedAt) >= restoreLineInterval {
 				printedAt = time.Now()
 				c.Messagef("restoring, %d %%", percent)
 			}
-		}
-
-		if time.Since(movedAt) > limit {
-			giveUp(fmt.Errorf("the restore has made no progress for %s, and whether it will still "+
-				"finish isn't known: look at 'consentd cluster status' and the replicas' logs, and "+
-				"restore again with --replace", limit))
-			return
+		case stage != "":
+			progress.Wait(stage)
 		}
 	}
+	return nil
 }
 
-// countingReader counts the bytes read from a file, which may be compressed.
-type countingReader struct {
-	from  io.Reader
-	bytes int64
+// observe notes the progress in a status, which may be nil. It returns an error if there has been
+// none for too long.
+//
+// While the restore is in the log, the replica's applied index shows that it goes on. The replica
+// itself aborts a restore whose members make no progress.
+func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now time.Time) error {
+	if work := status.GetRestoreWork(); work > 0 && work != w.work {
+		w.work = work
+		w.movedAt = now
+		w.unseenVerify = 0
+	}
+
+	// Without a pending restore, the index rises only by other writes.
+	for _, member := range status.GetMembers() {
+		isReceiver := member.GetId() == status.GetNodeId()
+		if isReceiver && isRestorePending(status) && member.GetApplied() > w.applied {
+			w.applied = member.GetApplied()
+			w.movedAt = now
+			w.unseenVerify = 0
+		}
+	}
+
+	if limit := w.limit + w.unseenVerify; now.Sub(w.movedAt) > limit {
+		return fmt.Errorf("the restore has made no progress for %s, and whether it will still "+
+			"finish isn't known: look at 'consentd cluster status' and the replicas' logs, and "+
+			"restore again with --replace", limit)
+	}
+	return nil
+}
+
+func isRestorePending(status *consentv1.GetClusterStatusResponse) bool {
+	return status != nil && status.RestorePercent != nil
+}
+
+// backupInput is a backup file that shows how much of it was read.
+type backupInput struct {
+	from     io.Reader
+	size     int64 // 0 if unknown
+	read     int64
+	progress *cli.Progress
 }
 
 // Read implements io.Reader.
-func (r *countingReader) Read(p []byte) (int, error) {
-	n, err := r.from.Read(p)
-	r.bytes += int64(n)
+func (f *backupInput) Read(p []byte) (int, error) {
+	n, err := f.from.Read(p)
+	f.read += int64(n)
+	f.progress.ShowBytes(f.read, f.size)
 	return n, err
 }
 
