@@ -373,7 +373,9 @@ func (s *backupScheduler) reportShortage(kept int, size int64) {
 		s.node.warnings.Delete(shortageTopic)
 		return
 	}
+
+	neededMiB := (int64(s.Keep+1)*size)>>20 + 1
 	s.node.warnings.Store(shortageTopic, fmt.Sprintf("%s is full, and keeps only %d of %d "+
-		"backups: enlarge its volume to %d MiB or more, or lower --backup-keep", s.Dir, kept, s.Keep,
-		int64(s.Keep+1)*size>>20+1))
+		"backups: enlarge its volume to %d MiB or more, or lower --backup-keep",
+		s.Dir, kept, s.Keep, neededMiB))
 }

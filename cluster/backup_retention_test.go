@@ -141,11 +141,13 @@ func TestFullVolume(t *testing.T) {
 		left    []int
 		isFull  bool
 	}{
-		"enough room":            {room: 6, left: []int{0, 1, 2, 3, 4}},
-		"one too many":           {room: 5, left: []int{1, 2, 3, 4}},
-		"room for two":           {room: 2, left: []int{4}},
-		"room for one":           {room: 1, left: []int{4}, isFull: true},
-		"the newest are damaged": {room: 1, damaged: []int{3, 4}, left: []int{2, 3, 4}, isFull: true},
+		"enough room":  {room: 6, left: []int{0, 1, 2, 3, 4}},
+		"one too many": {room: 5, left: []int{1, 2, 3, 4}},
+		"room for two": {room: 2, left: []int{4}},
+		"room for one": {room: 1, left: []int{4}, isFull: true},
+		"the newest are damaged": {
+			room: 1, damaged: []int{3, 4}, left: []int{2, 3, 4}, isFull: true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newBackupDir(t, 5)

@@ -125,7 +125,8 @@ func (s *restoreSender) finish(ctx context.Context) (consent.Revision, error) {
 // prepareFinish waits for the members, and sets s.report. index is the entry that completes the
 // stream.
 func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err error) {
-	build := barrier.Build{Epoch: s.command.Epoch, Index: index, Unreported: s.unreportedBuildTime()}
+	build := barrier.Build{Epoch: s.command.Epoch, Index: index}
+	build.Unreported = s.unreportedBuildTime()
 	if _, err := s.waitBuilt(ctx, build); err != nil {
 		return err
 	}

@@ -63,7 +63,7 @@ func TestRestoreWaitsForTheSlowestBuild(t *testing.T) {
 				var editor reportEditor
 				c := newCluster(t, 3, 0, func(o *Options) {
 					editor.install(o)
-					o.tuning.electionTimeout = 500 * time.Millisecond // fewer heartbeats in a minute
+					o.tuning.electionTimeout = 500 * time.Millisecond // fewer heartbeats
 					o.tuning.commitTimeout = 500 * time.Millisecond
 				})
 				file := makeBackup(t, c.keyPath(), 5)
@@ -80,7 +80,9 @@ func TestRestoreWaitsForTheSlowestBuild(t *testing.T) {
 
 				var restoring sync.WaitGroup
 				var err error
-				restoring.Go(func() { _, err = n.Restore(t.Context(), true, bytes.NewReader(file)) })
+				restoring.Go(func() {
+					_, err = n.Restore(t.Context(), true, bytes.NewReader(file))
+				})
 				time.Sleep(7 * time.Second) // virtual
 				status, statusErr := n.Status(t.Context())
 				if stage := status.GetRestoreStage(); stage != "waiting for "+slow {
@@ -89,7 +91,8 @@ func TestRestoreWaitsForTheSlowestBuild(t *testing.T) {
 				mustWrite(t, n, withdrawal(t, "anna"))
 				restoring.Wait()
 
-				if (err != nil) != tt.isAborted || err != nil && !strings.Contains(err.Error(), slow) {
+				if (err != nil) != tt.isAborted ||
+					err != nil && !strings.Contains(err.Error(), slow) {
 					t.Errorf("Restore = %v", err)
 				}
 				mustWrite(t, n, grant(t, "berta"))

@@ -38,10 +38,14 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 
 		// Of this limit, a restore may use 928 MiB. The smallest restore needs 16 MiB.
 		using := func(used int64) func(*peerv1.ReportResponse) {
-			return func(r *peerv1.ReportResponse) { r.MemoryBytes, r.MemoryLimitBytes = used, 1024*mib }
+			return func(r *peerv1.ReportResponse) {
+				r.MemoryBytes, r.MemoryLimitBytes = used, 1024*mib
+			}
 		}
 		free := func(bytes int64) func(*peerv1.ReportResponse) {
-			return func(r *peerv1.ReportResponse) { r.DiskFreeBytes = r.GetDiskFloorBytes() + bytes }
+			return func(r *peerv1.ReportResponse) {
+				r.DiskFreeBytes = r.GetDiskFloorBytes() + bytes
+			}
 		}
 		for name, tt := range map[string]struct {
 			edit      func(*peerv1.ReportResponse)
@@ -52,9 +56,11 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 			"memory for all but the records": {
 				edit: using(912*mib - 2*int64(len(plain)) - 1250*30), want: "memory",
 			},
-			"no memory":      {edit: using(920 * mib), want: "memory", isEarly: true},
-			"little disk":    {edit: free(mib), want: "disk"},
-			"a large backup": {edit: free(1000 * mib), announced: 600 * mib, want: "disk", isEarly: true},
+			"no memory":   {edit: using(920 * mib), want: "memory", isEarly: true},
+			"little disk": {edit: free(mib), want: "disk"},
+			"a large backup": {
+				edit: free(1000 * mib), announced: 600 * mib, want: "disk", isEarly: true,
+			},
 			"an older member": {
 				edit: func(r *peerv1.ReportResponse) {
 					r.DiskFreeBytes, r.DiskFloorBytes, r.Restore = 257*mib, 0, nil
@@ -66,7 +72,8 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 			last := n.Stats().Last
 			upload := announcingReader{bytes.NewReader(file), tt.announced}
 			_, err := n.Restore(t.Context(), true, upload)
-			if !errors.Is(err, consent.ErrStorageFull) || !strings.Contains(err.Error(), "Replica l1") ||
+			if !errors.Is(err, consent.ErrStorageFull) ||
+				!strings.Contains(err.Error(), "Replica l1") ||
 				!strings.Contains(err.Error(), tt.want) {
 				t.Fatalf("%s: %v", name, err)
 			}
@@ -98,7 +105,8 @@ func TestSettlingThatDoesNotFit(t *testing.T) {
 		}
 
 		testwait.For(t, "a warning", func() bool {
-			return strings.Contains(strings.Join(c.node("n1").reportedWarnings(), " "), "Replica n3")
+			warnings := strings.Join(c.node("n1").reportedWarnings(), " ")
+			return strings.Contains(warnings, "Replica n3")
 		})
 		used.Store(0)
 		c.waitSettled()
@@ -133,8 +141,9 @@ func TestLogIsReclaimedAfterRestore(t *testing.T) {
 			for _, id := range c.running() {
 				first, _ := c.node(id).logs.Bounds()
 				snapshot := c.node(id).snapshots.Latest()
-				if snapshot == nil || snapshot.Meta.Index <= piece || (first <= piece) != isMemberDown {
-					t.Errorf("%s, with a member down: %t: the log begins at %d, the piece is at %d, "+
+				if snapshot == nil || snapshot.Meta.Index <= piece ||
+					(first <= piece) != isMemberDown {
+					t.Errorf("%s, member down: %t: the log begins at %d, the piece is at %d, "+
 						"and the snapshot is %+v", id, isMemberDown, first, piece, snapshot)
 				}
 			}

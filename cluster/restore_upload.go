@@ -102,7 +102,8 @@ func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
 
 // storeBackup verifies a backup while it stores it, compressed.
 func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
-	prefix := n.dir.fs.PathJoin(n.dir.join(snapshotsDir), fmt.Sprintf("backup-%016x", randomEpoch()))
+	name := fmt.Sprintf("backup-%016x", randomEpoch())
+	prefix := n.dir.fs.PathJoin(n.dir.join(snapshotsDir), name)
 	backup := &storedBackup{file: spool.New(n.dir.fs, prefix)}
 	defer func() {
 		if err != nil {
@@ -124,7 +125,7 @@ func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, 
 	return backup, compressed.Close()
 }
 
-// verifyUpload reads a backup to its end, and describes it in backup if this cluster can restore it.
+// verifyUpload reads an upload to its end, and describes it in backup if it can be restored here.
 func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 	counted := &countingReader{from: upload}
 	plain := UncompressBackup(counted)
@@ -156,7 +157,8 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 // migrateBackup consumes a backup, and returns a copy without outdated records.
 func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBackup, error) {
 	// After a kill, the next start removes offlineDir.
-	scratch := n.dir.fs.PathJoin(n.dir.join(offlineDir), fmt.Sprintf("restore-%016x", randomEpoch()))
+	name := fmt.Sprintf("restore-%016x", randomEpoch())
+	scratch := n.dir.fs.PathJoin(n.dir.join(offlineDir), name)
 	defer func() { _ = n.dir.fs.RemoveAll(scratch) }()
 
 	// Between its input and its output, only the store's disk access shows the progress.

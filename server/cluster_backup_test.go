@@ -83,6 +83,32 @@ func TestBackupRoundTrip(t *testing.T) {
 	})
 }
 
+// sizeRecorder is a Cluster whose restores report the announced size of the backup.
+type sizeRecorder struct{ Cluster }
+
+func (sizeRecorder) Restore(
+	_ context.Context, _ bool, r io.Reader,
+) (*consentv1.RestoreResponse, error) {
+	sized, ok := r.(interface{ Size() int64 })
+	if !ok {
+		return nil, errors.New("the backup has no size")
+	}
+	return &consentv1.RestoreResponse{Revision: fmt.Sprint(sized.Size())}, nil
+}
+
+func TestRestoreAnnouncesSize(t *testing.T) {
+	r := newRig(t)
+	r.server.shared.Cluster = sizeRecorder{r.server.shared.Cluster}
+	stream := must[consentv1.ClusterService_RestoreClient](t)(r.cluster.Restore(background(t)))
+	if err := stream.Send(&consentv1.RestoreRequest{SizeBytes: 77}); err != nil {
+		t.Fatal(err)
+	}
+	reply := must[*consentv1.RestoreResponse](t)(stream.CloseAndRecv())
+	if got := reply.GetRevision(); got != "77" {
+		t.Errorf("the cluster got the size %s, want 77", got)
+	}
+}
+
 // TestInterruptedBackup: an incomplete backup always ends with an error.
 func TestInterruptedBackup(t *testing.T) {
 	r := newRig(t)

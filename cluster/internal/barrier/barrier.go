@@ -32,7 +32,7 @@ const (
 	// minBuildPatience is the least time that a member gets for the next percent of its build.
 	minBuildPatience = time.Minute
 
-	// The pause between two requests to a member is a tenth of the wait so far, within these limits.
+	// The pause between two requests is a tenth of the wait so far, within these limits.
 	minPause = 2 * time.Millisecond
 	maxPause = 200 * time.Millisecond
 )
@@ -252,12 +252,16 @@ func (b *Barrier) record(a answer, g goal) {
 	m.failingSince = time.Time{}
 	m.isDown = false
 
-	if g.hasProgressed(m.report, a.report) || g.isReached(a.report) {
-		m.progressAt = time.Now()
-		m.isStalled = false
-	}
+	// A member that doesn't report its build only waits for its time, and so can't stall.
+	isUnreported := a.report.GetRestore() == nil && a.report.GetApplied() >= g.index
+	isFine := g.hasProgressed(m.report, a.report) || g.isReached(a.report) || isUnreported
 	m.report = a.report
 	m.reportWait = a.wait
+	if isFine {
+		m.progressAt = time.Now()
+		m.isStalled = false
+		return
+	}
 
 	// Before the wait, the member may have had nothing to do.
 	idle := min(time.Since(m.progressAt), time.Since(g.since))
@@ -268,16 +272,12 @@ func (b *Barrier) record(a answer, g goal) {
 
 // patience returns how long a member may make no progress towards a goal.
 func (b *Barrier) patience(m *member, g goal) time.Duration {
-	switch {
-	case g.build == nil || m.report.GetApplied() < g.index:
+	if m.report.GetApplied() < g.index {
 		return applyPatience
-	case m.report.GetRestore() == nil:
-		// The member shows no progress, and reaches the goal after this time.
-		return g.build.Unreported
-	default:
-		// The time for a percent grows with the data, so a fixed limit would limit its size.
-		return max(minBuildPatience, 2*m.progressAt.Sub(b.began))
 	}
+
+	// The time for a percent grows with the data, so a fixed patience would limit its size.
+	return max(minBuildPatience, 2*m.progressAt.Sub(b.began))
 }
 
 // awaited returns the sorted ids of the members that work towards a goal.

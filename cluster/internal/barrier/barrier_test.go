@@ -117,9 +117,11 @@ func TestWaitBuilt(t *testing.T) {
 			},
 			minBuildPatience, stalled,
 		},
-		"applies nothing": {func(time.Duration) *report { return &report{} }, applyPatience, stalled},
-		"down":            {silent, reportTimeout, down},
-		"dies":            {until(time.Second, hanging, silent), time.Second + 2*reportTimeout, down},
+		"applies nothing": {
+			func(time.Duration) *report { return &report{} }, applyPatience, stalled,
+		},
+		"down": {silent, reportTimeout, down},
+		"dies": {until(time.Second, hanging, silent), time.Second + 2*reportTimeout, down},
 		"restarts and replays": {
 			other: until(time.Second, hanging, until(2*time.Second, silent,
 				until(index*time.Second, func(at time.Duration) *report {
@@ -201,4 +203,15 @@ func TestWaitEndsWithItsContext(t *testing.T) {
 			t.Errorf("%v, want %v", err, context.DeadlineExceeded)
 		}
 	})
+}
+
+// TestOlderMemberIsNoStraggler: the answer to an earlier wait arrives when the member's time is
+// over. It runs in real time, which passes between two readings of the clock.
+func TestOlderMemberIsNoStraggler(t *testing.T) {
+	b := newBarrier(t, func(time.Duration) *report { return &report{Applied: index} })
+	b.askAll()
+	got, err := b.WaitBuilt(t.Context(), Build{Epoch: epoch, Index: index})
+	if len(got) > 0 || err != nil {
+		t.Errorf("stragglers %v: %v", got, err)
+	}
 }

@@ -25,9 +25,9 @@ const (
 	// maxWorkingDisk is for write-ahead logs, and for the input of running compactions.
 	maxWorkingDisk = 96 << 20
 
-	// reserveShare is the fraction of the memory's reserve that a restore leaves free. Only blocking
-	// events are written meanwhile, and the working memory is freed afterwards. With the whole
-	// reserve, the backup of a nearly full cluster wouldn't fit into empty replicas of the same size.
+	// reserveShare is the fraction of the memory's reserve that a restore leaves free. Only
+	// blocking events are written meanwhile, and the working memory is freed afterwards. With the
+	// whole reserve, a nearly full cluster's backup wouldn't fit into replicas of the same size.
 	reserveShare = 2
 
 	// compressedPercent is the size of the pieces in a log that compresses them, relative to the
@@ -103,8 +103,10 @@ func (r Restore) memoryFault(m Member) string {
 	for usableMemory(enough) < peak {
 		enough += peak - usableMemory(enough)
 	}
+	enough += enough / 10 // the usage varies from one attempt to the next
+
 	return fmt.Sprintf("Replica %s needs %s more memory, but uses %s of %s, and keeps %s free "+
-		"for opt-outs: raise its memory limit to %s or more", m.ID, r.amount(r.memory()),
+		"for opt-outs: raise its memory limit to %s", m.ID, r.amount(r.memory()),
 		mebibytes(m.MemoryUsed), mebibytes(m.MemoryLimit),
 		mebibytes(m.MemoryLimit-usableMemory(m.MemoryLimit)), mebibytes(enough))
 }

@@ -18,7 +18,8 @@ const mib = 1 << 20
 
 func TestCheck(t *testing.T) {
 	// It needs 292 MiB of memory, and 300 + 210 + 96 MiB of disk space.
-	restore := Restore{Stream: 400 * mib, Records: 100 * mib, Ledger: 300 * mib, CompressedInLog: true}
+	restore := Restore{Stream: 400 * mib, Records: 100 * mib, Ledger: 300 * mib}
+	restore.CompressedInLog = true
 	memory := func(id string, used int64) Member {
 		return Member{ID: id, MemoryUsed: used * mib, MemoryLimit: 1024 * mib}
 	}
@@ -35,12 +36,12 @@ func TestCheck(t *testing.T) {
 		"just enough disk":   {members: []Member{disk("n1", 862)}},
 		"into the reserve": {[]Member{memory("n1", 0), memory("n2", 637)}, []string{
 			"Replica n2 needs about 292 MiB more memory, but uses 637 MiB of 1024 MiB",
-			"keeps 96 MiB free", "raise its memory limit to 1026 MiB",
+			"keeps 96 MiB free", "raise its memory limit to 1128 MiB",
 		}},
 		"below the floor": {[]Member{disk("n1", 861)}, []string{
 			"Replica n1 needs about 606 MiB of disk space, but has 861 MiB free", "free 1 MiB",
 		}},
-		"several": {[]Member{memory("n1", 900), disk("n2", 0)}, []string{"Replica n1", "Replica n2"}},
+		"several": {[]Member{memory("n1", 900), disk("n2", 0)}, []string{"n1 needs", "n2 needs"}},
 	} {
 		err := Check(restore, tt.members)
 		if errors.Is(err, consent.ErrStorageFull) != (tt.want != nil) {

@@ -28,14 +28,15 @@ func pieceBy(rules consent.Rules) store.Command {
 
 // TestOnlyNewPiecesAreCompressed: an entry that the last release can apply stays in its format.
 func TestOnlyNewPiecesAreCompressed(t *testing.T) {
-	refold := &store.RefoldCommand{Subjects: make([]store.Key, 5000)}
+	refold := store.Command{Rules: consent.EighthRules}
+	refold.Refold = &store.RefoldCommand{Subjects: make([]store.Key, 5000)}
 	for name, tt := range map[string]struct {
 		command      store.Command
 		isCompressed bool
 	}{
-		"a piece":                     {pieceBy(consent.EighthRules), true},
-		"a piece in a mixed cluster":  {pieceBy(consent.SeventhRules), false},
-		"another command of its size": {store.Command{Rules: consent.EighthRules, Refold: refold}, false},
+		"a piece":                    {pieceBy(consent.EighthRules), true},
+		"a piece in a mixed cluster": {pieceBy(consent.SeventhRules), false},
+		"another large command":      {refold, false},
 	} {
 		s := openTestLog(t, vfs.NewMem())
 		want := entryWith(1, tt.command)
@@ -96,7 +97,7 @@ func TestReclaim(t *testing.T) {
 			t.Fatal(err)
 		}
 		if first, last := s.Bounds(); first != tt.first || last != 10 {
-			t.Errorf("before %d: the log has %d to %d, want %d to 10", tt.before, first, last, tt.first)
+			t.Errorf("before %d: entries %d to %d, want %d to 10", tt.before, first, last, tt.first)
 		}
 	}
 }
