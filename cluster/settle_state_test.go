@@ -122,7 +122,9 @@ func TestSenderOfAStateIsKilled(t *testing.T) {
 		mustWrite(t, next, withdrawal(t, "carl"))
 		wantError(t, next.Migrating(), consent.ErrStale, "upgraded")
 		c.waitSettled()
-		if took := time.Since(killed); took > 15*time.Second {
+
+		// The next attempt waits until the restore of the killed replica has expired.
+		if took := time.Since(killed); took > restoreStepTimeout+10*time.Second {
 			t.Errorf("no check was answered for %s", took)
 		}
 
