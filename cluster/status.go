@@ -51,6 +51,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	}
 	status.LastBackup = timestampOf(lastBackup)
 
+	n.restoreActivity.fillStatus(status)
 	if percent, pending := n.store.RestoreProgress(); pending {
 		status.RestorePercent = proto.Uint32(uint32(percent)) //nolint:gosec // up to 100
 	}

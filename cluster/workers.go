@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"log/slog"
-	"os"
 	"sync"
 	"time"
 
@@ -96,15 +95,13 @@ func (n *Node) startDiskWorkers(workers workerGroup) {
 		func(context.Context) error { return n.space.check() })
 	workers.tryEvery(shrinkInterval, "failed to shrink the Raft log on a nearly full disk",
 		n.shrinkLogIfFull)
+	workers.tryEvery(reclaimInterval, "failed to shrink the Raft log after a restore",
+		(&logReclaimer{node: n}).check)
 	workers.tryEvery(appliedInterval, "failed to store how far the log is applied",
 		func(context.Context) error { return n.logs.SaveApplied() })
 
 	if schedule := n.options.Backups; schedule.Dir != "" {
-		scheduler := &backupScheduler{
-			BackupSchedule: schedule,
-			node:           n,
-			verified:       map[string]os.FileInfo{},
-		}
+		scheduler := &backupScheduler{BackupSchedule: schedule, node: n}
 		workers.run(scheduler.run)
 	}
 }

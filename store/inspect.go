@@ -27,7 +27,12 @@ type Contents struct {
 	Policies int           // all versions of all tenants
 	Rules    consent.Rules // the rules that a replica must know to restore the stream
 	Outdated int           // the number of records of outdated rules: see MigrateStream
+
+	RecordBytes int64 // about the memory that the records and their index take
 }
+
+// recordOverheadBytes is the memory for a record's key, and for its part of the index.
+const recordOverheadBytes = 16 + 12
 
 // TenantContents describes a tenant in a snapshot stream.
 type TenantContents struct {
@@ -179,6 +184,7 @@ func (i *inspector) addRecord(key, value []byte) (err error) {
 
 	record := i.last.record
 	i.recordTenants[record.Tenant()] = struct{}{}
+	i.contents.RecordBytes += recordOverheadBytes + 8*int64(len(record))
 	i.require(record.FoldedBy())
 	if isOutdated(record) {
 		i.contents.Outdated++
