@@ -28,17 +28,6 @@ func TestSnapshotSize(t *testing.T) {
 	}
 }
 
-// iteratorCounter counts the iterators of a database.
-type iteratorCounter struct {
-	pebble.Reader
-	iterators int
-}
-
-func (c *iteratorCounter) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
-	c.iterators++
-	return c.Reader.NewIter(o)
-}
-
 func TestScanInSteps(t *testing.T) {
 	t.Parallel()
 	db := openStore(t, Options{}).state.Load().ledger.db
@@ -54,7 +43,7 @@ func TestScanInSteps(t *testing.T) {
 		keys = append(keys, key...)
 		return nil
 	})
-	if err != nil || !slices.Equal(keys, []byte("123456")) || from.iterators != 3 {
-		t.Errorf("read %q with %d iterators, want 1 to 6 with 3: %v", keys, from.iterators, err)
+	if err != nil || !slices.Equal(keys, []byte("123456")) || from.reads != 3 {
+		t.Errorf("read %q with %d iterators, want 1 to 6 with 3: %v", keys, from.reads, err)
 	}
 }
