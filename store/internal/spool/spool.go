@@ -89,7 +89,8 @@ func (s *Spool) End() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if len(s.tail) > 0 {
+	// After a failure, a file that is written well would overwrite the error.
+	if len(s.tail) > 0 && s.err == nil {
 		s.completeChunk()
 	}
 	s.isEnded = true

@@ -107,3 +107,20 @@ func TestDiskFailures(t *testing.T) {
 		check(name, s)
 	}
 }
+
+// TestEndKeepsAFailure ends a spool whose reader has failed, and whose last chunk needs a file.
+func TestEndKeepsAFailure(t *testing.T) {
+	fs := vfs.NewMem()
+	s := New(Options{FS: fs, Dir: "spool", ChunkBytes: 4})
+	s.Add([]byte("lost"))
+	s.Add([]byte("end"))
+	if err := fs.Remove(s.path(1)); err != nil {
+		t.Fatal(err)
+	}
+	_, failure := s.Next()
+
+	s.End()
+	if data, err := s.Next(); failure == nil || !errors.Is(err, failure) || s.Err() == nil {
+		t.Errorf("after %v: read %q, %v; Err = %v", failure, data, err, s.Err())
+	}
+}
