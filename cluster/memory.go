@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/memgate"
 	"github.com/consentd/consentd/internal/memlimit"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -61,6 +62,21 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 func (w *memoryWatch) records() memgate.Records {
 	bytes, at := w.node.store.RecordMemory()
 	return memgate.Records{Bytes: bytes, At: at}
+}
+
+// usageOf returns the memory in another member's report.
+func usageOf(report *peerv1.ReportResponse) memgate.Usage {
+	usage := memgate.Usage{Applied: report.GetApplied()}
+
+	// The last release reports its resident memory, which garbage may fill far into the reserve.
+	// Its figures would stop writes during a rolling upgrade, so its limit stays unknown.
+	if isLastRelease := report.GetRestore() == nil; isLastRelease {
+		return usage
+	}
+
+	usage.Used = report.GetMemoryBytes()
+	usage.Limit = report.GetMemoryLimitBytes()
+	return usage
 }
 
 // check measures this replica's memory, and updates the gate and the warnings.

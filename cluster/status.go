@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/memgate"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"google.golang.org/protobuf/proto"
@@ -191,10 +190,6 @@ func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportRespons
 	}
 
 	n.notes.record(of, report)
-	n.memory.gate.Observe(of.ID, memgate.Usage{
-		Used:    report.GetMemoryBytes(),
-		Limit:   report.GetMemoryLimitBytes(),
-		Applied: report.GetApplied(),
-	})
+	n.memory.gate.Observe(of.ID, usageOf(report))
 	return report, nil
 }
