@@ -79,6 +79,9 @@ func Check(restore Restore, members []Member) error {
 		"the restore doesn't fit, and has changed nothing. "+strings.Join(faults, ". "))
 }
 
+// Headroom returns the free memory that a member with a memory limit needs for the restore.
+func (r Restore) Headroom(limit int64) int64 { return r.memory() + limit - usableMemory(limit) }
+
 func (r Restore) memory() int64 {
 	return r.Records + min(minWorkingMemory+2*r.Stream, maxWorkingMemory)
 }

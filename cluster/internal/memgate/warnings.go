@@ -3,6 +3,7 @@ package memgate
 import (
 	"fmt"
 
+	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/internal/memlimit"
 )
 
@@ -10,13 +11,8 @@ import (
 // ends. Without it, the noise of the measurements would fill the log.
 const clearShare = 8
 
-// restoreHeadroom returns the headroom that the restore of a backup of some records needs: the
-// records again, working memory, and half of the reserve. It follows the check of a restore, for a
-// typical backup whose stream is four times its records.
-func restoreHeadroom(recordBytes, reserve int64) int64 {
-	working := min(16<<20+8*recordBytes, 192<<20)
-	return recordBytes + working + reserve/2
-}
+// streamPerRecordByte is the size of a typical backup's stream, relative to its records.
+const streamPerRecordByte = 4
 
 // Forecast warns of a replica's own memory before writes are rejected. The zero value has no
 // warning. It isn't safe for concurrent use.
@@ -43,7 +39,8 @@ func (f *Forecast) Update(usage Usage, recordBytes int64) {
 	inUse := fmt.Sprintf("%s of %s are in use", mebibytes(usage.Used), mebibytes(usage.Limit))
 
 	var next Forecast
-	if needed := restoreHeadroom(recordBytes, reserve); lacks(needed, f.NoRestore) {
+	restore := fit.Restore{Stream: streamPerRecordByte * recordBytes, Records: recordBytes}
+	if needed := restore.Headroom(usage.Limit); lacks(needed, f.NoRestore) {
 		next.NoRestore = fmt.Sprintf("the records (%s) no longer fit into memory twice, so a "+
 			"restore may be rejected: %s, and it needs about %s free. Raise the memory limit",
 			mebibytes(recordBytes), inUse, mebibytes(needed))
