@@ -78,8 +78,8 @@ func (s *Store) recountChecksum(pace func()) bool {
 	defer s.applying.Unlock()
 	recount.original = nil
 
-	// A restored state has a new sum, and the scan of the replaced state may be incomplete.
-	if sum == runningSum || s.state.Load() != st {
+	// A restored state has a new sum. A scan of evicted records may be incomplete.
+	if sum == runningSum || s.state.Load() != st || st.memory.Err() != nil {
 		return true
 	}
 

@@ -26,8 +26,8 @@ func (s *Store) Restore(stream io.Reader) error {
 		return err
 	}
 
-	// The last release removes the old ledger, which mustn't happen under Store.applying.
-	defer old.ledger.release()
+	// The last release removes the old ledger, and the entries after the snapshot mustn't wait.
+	defer old.ledger.releaseInBackground()
 
 	restored, err := s.buildInPlaceOf(old, s.dir.ledgerPath(number), stream)
 	if err != nil {
@@ -130,7 +130,7 @@ func (r ledgerRecords) read(f func() error) error {
 	if r.store.closed.Load() || !r.ledger.acquire() {
 		return errLedgerClosed
 	}
-	defer r.ledger.release()
+	defer r.ledger.releaseInBackground() // the caller may be a check
 
 	if err := f(); err != nil {
 		r.store.fail(err)

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -146,9 +148,13 @@ func TestRestoreLeavesTheApplyLockFree(t *testing.T) {
 		it.store.applying.Unlock()
 	}
 
+	first := it.store.state.Load().ledger
 	if err := it.store.Restore(&crashingReader{text: it.stream, crash: check}); err != nil {
 		t.Fatal(err)
 	}
+
+	// The removal of the first ledger would call check from another goroutine, at any time.
+	<-first.closed
 	if err := it.restoreAnd(check); err != nil {
 		t.Fatal(err)
 	}
@@ -205,11 +211,18 @@ func TestInterruptedRestore(t *testing.T) {
 	if filled := it.store.Fill(it.keys[0]); filled.Revision != (consent.Revision{}) {
 		t.Errorf("Fill has the position %v for the record %x", filled.Revision, filled.Record)
 	}
+	if !it.store.RecountChecksum() {
+		t.Error("RecountChecksum takes unreadable records for a wrong checksum")
+	}
+
+	ignore := func(consent.Record) error { return nil }
 	_, err := it.store.RecordOf(it.tenant, it.keys[0], new(Buffer))
+	_, sampleErr := it.store.SampleRecords(it.tenant, func() bool { return false }, ignore)
 	for read, err := range map[string]error{
-		"RecordOf":   err,
-		"RecordsOf":  it.store.RecordsOf(it.tenant, it.keys, new(consent.Block)),
-		"EachRecord": it.store.EachRecord(it.tenant, func(consent.Record) error { return nil }),
+		"RecordOf":      err,
+		"RecordsOf":     it.store.RecordsOf(it.tenant, it.keys, new(consent.Block)),
+		"EachRecord":    it.store.EachRecord(it.tenant, ignore),
+		"SampleRecords": sampleErr,
 	} {
 		if !errors.Is(err, consent.ErrNotReady) {
 			t.Errorf("%s = %v, want %v", read, err, consent.ErrNotReady)
@@ -219,6 +232,79 @@ func TestInterruptedRestore(t *testing.T) {
 	if stateHash(t, openStore(t, Options{FS: it.disk, Dir: "dir"})) != it.old {
 		t.Error("the next start doesn't have the old state")
 	}
+}
+
+// unreadableSource is the source of an evicted memory on a disk that has failed.
+type unreadableSource struct{}
+
+func (unreadableSource) Get(Key) ([]uint64, error) { return nil, errorfs.ErrInjected }
+
+func (unreadableSource) Scan(_, _ uint64, _ func(Key, []uint64)) error {
+	return errorfs.ErrInjected
+}
+
+// TestEntryNeedsEvictedRecord: an entry that took an unreadable record for absent would replace it
+// in the ledger by a record without its opt-out.
+func TestEntryNeedsEvictedRecord(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	it.store.state.Load().memory.Evict(unreadableSource{})
+
+	write := it.command(it.keys[0], granted(0, "games"))
+	entry := EncodeEntry(it.stamp+second, withRules([]Command{write}))
+	if _, err := it.store.Apply(it.index()+1, entry); !errors.Is(err, errorfs.ErrInjected) {
+		t.Errorf("Apply = %v, want %v", err, errorfs.ErrInjected)
+	}
+
+	closeStore(t, it.store)
+	restarted := openStore(t, Options{FS: it.disk, Dir: "dir"})
+	if record := restarted.Record(it.keys[0], new(Buffer)); !record.HasOptOut() {
+		t.Errorf("the next start has the record %x, want %x", record, it.records[0])
+	}
+}
+
+// TestRestoreNeedsEvictedRecords: a restore through the log can't keep the opt-outs of a subject
+// whose record is unreadable.
+func TestRestoreNeedsEvictedRecords(t *testing.T) {
+	t.Parallel()
+	it := newInstallTest(t)
+	it.store.state.Load().memory.Evict(unreadableSource{})
+
+	stream := snapshotOf(t, openStore(t, Options{Changes: fewChanges}))
+	it.mustRestoreStep(RestoreCommand{Replace: true, KeepDenials: true, Piece: stream})
+	it.mustRestoreStep(RestoreCommand{
+		Step: RestoreVerify, Offset: uint64(len(stream)), Sum: sha256.Sum256(stream),
+	})
+
+	finish := Command{Restore: &RestoreCommand{Epoch: restoredEpoch, Step: RestoreFinish}}
+	entry := EncodeEntry(it.stamp+second, withRules([]Command{finish}))
+	if _, err := it.store.Apply(it.index()+1, entry); !errors.Is(err, errorfs.ErrInjected) {
+		t.Errorf("Apply = %v, want %v", err, errorfs.ErrInjected)
+	}
+}
+
+// TestCheckDoesntRemoveTheLedger has a read of an evicted record that ends after the installation,
+// and so has the last reference to the old ledger.
+func TestCheckDoesntRemoveTheLedger(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, stream := restoreSource(t)
+		f, resume := stalledTarget(t, func(op errorfs.Op) bool {
+			return op.Kind == errorfs.OpRemoveAll && op.Path == "dir/"+ledgerName(1)
+		}, nil)
+
+		source := ledgerRecords{store: f.store, ledger: f.store.state.Load().ledger}
+		err := source.read(func() error {
+			defer synctest.Wait()
+			return f.store.Restore(bytes.NewReader(stream))
+		})
+		if err != nil {
+			t.Error(err)
+		}
+
+		resume()
+		checkNoLeftovers(t, f.store)
+	})
 }
 
 func TestCloseInterruptsRestore(t *testing.T) {

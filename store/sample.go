@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/consentd/consentd/consent"
@@ -39,6 +40,7 @@ func (s *Store) SampleRecords(
 		return err == nil
 	})
 
+	err = cmp.Or(err, st.memory.Err())
 	if err == nil && s.state.Load() != st {
 		err = fmt.Errorf("%w: the records were replaced during the scan", consent.ErrNotReady)
 	}
