@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 )
 
@@ -104,7 +105,37 @@ func TestMigratedReplicasSettle(t *testing.T) {
 	})
 }
 
-// TestSenderOfAStateIsKilled writes opt-outs before and after the kill. They survive the next attempt.
+// TestWaitingSenderOfAStateGoesOn: a sender that waits for a slow member isn't taken for silent.
+func TestWaitingSenderOfAStateGoesOn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newMigratedCluster(t)
+		var editor reportEditor
+		began := time.Now()
+		editor.edit.Store(new(func(_ string, report *peerv1.ReportResponse) {
+			if time.Since(began) < 2*minSenderPatience {
+				report.Restore.BuiltEpoch = 0
+			}
+		}))
+		for _, id := range c.ids {
+			editor.install(&c.replicas[id].o)
+			c.start(id)
+		}
+
+		sender := c.node(c.waitSender())
+		first, _ := sender.store.RestoreActivity()
+		c.waitSettled()
+		if took := time.Since(began); took < 2*minSenderPatience {
+			t.Errorf("the sender has waited only %s", took)
+		}
+		if sender.store.Head().Revision.Epoch != first.Epoch {
+			t.Error("the first attempt was aborted")
+		}
+	})
+}
+
+// TestSenderOfAStateIsKilled writes opt-outs before and after the kill. They survive the next
+// attempt.
 func TestSenderOfAStateIsKilled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -122,9 +153,7 @@ func TestSenderOfAStateIsKilled(t *testing.T) {
 		mustWrite(t, next, withdrawal(t, "carl"))
 		wantError(t, next.Migrating(), consent.ErrStale, "upgraded")
 		c.waitSettled()
-
-		// The next attempt waits until the restore of the killed replica has expired.
-		if took := time.Since(killed); took > restoreStepTimeout+10*time.Second {
+		if took := time.Since(killed); took > 15*time.Second {
 			t.Errorf("no check was answered for %s", took)
 		}
 

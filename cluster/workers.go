@@ -114,6 +114,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	workers.tryEvery(cacheInterval, "failed to resize the ledger's cache", n.resizeLedgerCache)
 	workers.every(refoldInterval, n.expireAbandonedRestore)
 	workers.every(agreementInterval, (&stateSettler{node: n}).check)
+	workers.every(agreementInterval, (&senderWatch{node: n, patience: minSenderPatience}).check)
 	workers.every(settleInterval, (&boundSettler{node: n}).check)
 	workers.every(24*time.Hour, n.writePath.clearWarnings)
 

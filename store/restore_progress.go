@@ -3,6 +3,8 @@ package store
 import (
 	"math"
 	"sync/atomic"
+
+	"github.com/consentd/consentd/consent"
 )
 
 // restoreStage is a part of the builder's work, by the percentages at which it begins and ends.
@@ -73,4 +75,22 @@ func (s *Store) RestoreProgress() (percent int, pending bool) {
 		return 0, true
 	}
 	return int(progress.percent.Load()), true
+}
+
+// RestoreActivity identifies the newest step of a pending restore.
+type RestoreActivity struct {
+	Epoch    uint64
+	LastStep consent.Time
+}
+
+// RestoreActivity returns the newest step of the pending restore, if there is one.
+func (s *Store) RestoreActivity() (activity RestoreActivity, pending bool) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+
+	restore := s.state.Load().pendingRestore
+	if restore == nil {
+		return RestoreActivity{}, false
+	}
+	return RestoreActivity{Epoch: restore.epoch, LastStep: restore.lastStep}, true
 }
