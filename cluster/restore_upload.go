@@ -14,6 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/fit"
+	"github.com/consentd/consentd/cluster/internal/readahead"
 	"github.com/consentd/consentd/cluster/internal/spool"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
@@ -140,8 +141,12 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 
 	sum := sha256.New()
 	var meter fit.Meter
-	stream := io.TeeReader(plain, io.MultiWriter(sum, &meter, &n.restoreActivity))
+	hashed := io.TeeReader(plain, io.MultiWriter(sum, &meter, &n.restoreActivity))
+
+	// Decompressing and hashing take about as long as decoding, so they run beside it.
+	stream := readahead.New(hashed)
 	content, err := inspectStream(&head, stream, n.pacer)
+	stream.Close()
 	if err != nil {
 		return counted.orElse(err)
 	}

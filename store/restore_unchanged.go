@@ -14,10 +14,9 @@ import (
 // event. So the restored ledger is read side by side with the replaced one, and equal histories are
 // recognized by their bytes.
 //
-// Skipping such an id altogether would be simpler. But the last release's replicas apply the same
-// restore, and add leaves traces even then: it may fold the record again, and the id counts towards
-// the batch, whose end decides when linked records are merged. passUnchanged leaves the same
-// traces.
+// Such an id is skipped. But the last release's replicas apply the restores of their rules too, and
+// there add leaves traces even then: it may fold the record again, and the id counts towards the
+// batch, whose end decides when linked records are merged. passUnchanged leaves the same traces.
 
 // maxCopiedBytes limits the copy of a history. A longer history isn't compared.
 const maxCopiedBytes = 1 << 20
@@ -127,6 +126,10 @@ func (k *denialKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone b
 	if isEqual, err := k.backupReader.hasHistory(subject, copied); !isEqual {
 		return false, err
 	}
+	if isSkipped, err := k.maySkip(subject); isSkipped || err != nil {
+		return isSkipped, err
+	}
+
 	history, err := k.borrowEvents(copied)
 	if err != nil || len(history) == 0 || len(history) >= k.chunkLength() {
 		return false, err
@@ -175,6 +178,23 @@ func (k *denialKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone b
 		return true, k.commit()
 	}
 	return true, txn.err
+}
+
+// maySkip reports whether a subject with an unchanged history needs nothing from the restore.
+func (k *denialKeeper) maySkip(subject Key) (bool, error) {
+	if k.rules < consent.EighthRules {
+		return false, nil
+	}
+
+	replaced, restored := k.recordsOf(subject)
+	isCurrent := len(restored) > 0 && restored.FoldedBy() >= consent.OldestRules
+	if !isCurrent || !hasSameFacts(replaced, restored) {
+		return false, nil
+	}
+
+	// Hashes of erased evidence may have been copied, and they change what events mean.
+	hasHashes, err := k.backupReader.hasHashes(subject)
+	return !hasHashes && err == nil, err
 }
 
 // borrowEvents decodes the events of a history that aren't only retained. They are valid until the

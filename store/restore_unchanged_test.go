@@ -105,6 +105,11 @@ func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
 			if err := errors.Join(err, verifyErr); err != nil {
 				rt.Fatal(err)
 			}
+
+			// Without the shortcut, some records get the newer rules before the refold reaches them.
+			if writtenBy < restoredBy {
+				return withoutRecords(out.Bytes()), report.Kept
+			}
 			return out.Bytes(), report.Kept
 		}
 
@@ -125,6 +130,18 @@ type iteratorCounter struct {
 func (r *iteratorCounter) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
 	r.reads++
 	return r.Reader.NewIter(o)
+}
+
+// withoutRecords returns the output of writeVerified without served and own records.
+func withoutRecords(state []byte) []byte {
+	in := fieldReader{rest: state}
+	kept := appendBytes(nil, in.bytes()) // the metadata
+	for len(in.rest) > 0 {
+		if key, value := in.bytes(), in.bytes(); key[0] != prefixRecord && key[0] != prefixLinks {
+			kept = appendBytes(appendBytes(kept, key), value)
+		}
+	}
+	return kept
 }
 
 // TestUnchangedHistoriesShareIterators restores a backup over the state that it was made from.

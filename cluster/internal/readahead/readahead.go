@@ -1,0 +1,79 @@
+// Package readahead reads a stream in a goroutine of its own, so that an expensive reader and an
+// expensive consumer run in parallel.
+package readahead
+
+import "io"
+
+// The goroutine is at most 1 MiB ahead, so a paced consumer paces it too.
+const (
+	bufferBytes = 256 << 10
+	buffers     = 4
+)
+
+// Reader returns the bytes and the error of another reader. It is for one goroutine.
+type Reader struct {
+	filled chan []byte // closed after err is set
+	empty  chan []byte
+	stop   chan struct{}
+	err    error
+
+	current []byte // the buffer that is being consumed
+	unread  []byte // its rest
+}
+
+// New starts reading. The caller must call Close, and must not use from until then.
+func New(from io.Reader) *Reader {
+	r := &Reader{
+		filled: make(chan []byte, buffers),
+		empty:  make(chan []byte, buffers),
+		stop:   make(chan struct{}),
+	}
+	for range buffers {
+		r.empty <- make([]byte, bufferBytes)
+	}
+
+	go r.fill(from)
+	return r
+}
+
+func (r *Reader) fill(from io.Reader) {
+	defer close(r.filled)
+
+	for r.err == nil {
+		select {
+		case buffer := <-r.empty:
+			// One read for each buffer, so that the bytes of a slow upload aren't held back.
+			var n int
+			n, r.err = from.Read(buffer[:cap(buffer)])
+			r.filled <- buffer[:n] // it has room for all buffers
+		case <-r.stop:
+			r.err = io.ErrClosedPipe
+		}
+	}
+}
+
+// Read implements io.Reader.
+func (r *Reader) Read(p []byte) (int, error) {
+	for len(r.unread) == 0 {
+		if r.current != nil {
+			r.empty <- r.current
+		}
+
+		var isOpen bool
+		if r.current, isOpen = <-r.filled; !isOpen {
+			return 0, r.err
+		}
+		r.unread = r.current
+	}
+
+	n := copy(p, r.unread)
+	r.unread = r.unread[n:]
+	return n, nil
+}
+
+// Close stops the goroutine. It waits for a read in progress.
+func (r *Reader) Close() {
+	close(r.stop)
+	for range r.filled { //nolint:revive // the channel is closed when the goroutine ends
+	}
+}
