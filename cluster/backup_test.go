@@ -5,10 +5,12 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -101,6 +103,10 @@ func TestCompressedBackup(t *testing.T) {
 		if !errors.Is(err, consent.ErrBackup) {
 			t.Errorf("%s: restored: %v, want %v", name, err, consent.ErrBackup)
 		}
+	}
+	_, err := Inspect(bytes.NewReader(file[:len(file)-1]))
+	if strings.Count(fmt.Sprint(err), "use another copy") != 1 {
+		t.Errorf("the error must have its remedy once: %v", err)
 	}
 	broken := errors.New("the disk fails")
 	half := io.MultiReader(bytes.NewReader(file[:len(file)/2]), iotest.ErrReader(broken))

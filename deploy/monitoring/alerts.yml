@@ -159,6 +159,16 @@ groups:
             Enlarge the disk, or delete files of other programs. With less than 256 MiB on its disk or on those of most voters,
             a leader accepts only withdrawals and other blocking events; with less than 64 MiB on its own, nothing.
 
+      - alert: ConsentdSlowApply
+        expr: consentd_apply_longest_seconds > 1
+        for: 2m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} took {{ $value | humanizeDuration }} to apply one entry, and withdrawals waited for it"
+          runbook: >-
+            Above the staleness bound, checks are STALE meanwhile. Check the replica's disk and CPU, and look in
+            'consentd cluster status' for an id with a very long history.
+
       - alert: ConsentdMemoryTooSmallForRestore
         expr: consentd_memory_too_small_for_restore == 1
         for: 15m

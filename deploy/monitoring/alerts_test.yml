@@ -503,3 +503,11 @@ tests:
       - eval_time: 5m
         expr: 'ALERTS{alertname="ConsentdReplicaStopped", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdReplicaStopped", alertstate="firing", job="shop", member="n4", severity="page"}', value: 1}]
+  - interval: 30s
+    input_series:
+      - {series: 'consentd_apply_longest_seconds{job="shop",instance="n1"}', values: '3x10 0.05x10'}
+      - {series: 'consentd_apply_longest_seconds{job="shop",instance="n2"}', values: '0.05x20'}
+    promql_expr_test:
+      - eval_time: 4m
+        expr: 'ALERTS{alertname="ConsentdSlowApply", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdSlowApply", alertstate="firing", instance="n1", job="shop", severity="warn"}', value: 1}]

@@ -26,17 +26,22 @@ func readHeap() heapUsage {
 
 	// Objects that are newer than the last collection count as garbage until the next one.
 	garbage := max(0, objects-live)
+	if hasCollected := live > 0; !hasCollected {
+		garbage = 0
+	}
+
 	retained := total - released
 	return heapUsage{mapped: total, retained: retained, needed: retained - free - garbage}
 }
 
 // residentLimit returns a limit on resident memory, of which usage bytes are in use.
 func (h heapUsage) residentLimit(source Source, usage, limit int64) Limit {
-	reclaimable := h.retained - h.needed
+	// The runtime also counts pages that it has never touched, and that aren't resident.
+	reclaimable := min(h.retained-h.needed, max(0, usage-h.needed))
 	return Limit{
 		Source:      source,
 		Bytes:       limit,
-		Used:        max(0, usage-reclaimable),
+		Used:        usage - reclaimable,
 		outsideHeap: max(0, usage-h.retained),
 	}
 }

@@ -179,6 +179,12 @@ func TestGarbageIsNoUsage(t *testing.T) {
 	if got := tightest(readLimits(root, heap)).Used / mib; got != 250 {
 		t.Errorf("%d MiB are used, want 250", got)
 	}
+
+	// Most of this heap's free pages can't be resident.
+	heap = heapUsage{mapped: 900 * mib, retained: 900 * mib, needed: 50 * mib}
+	if got := tightest(readLimits(root, heap)).Used / mib; got != 50 {
+		t.Errorf("%d MiB are used beside untouched pages, want 50", got)
+	}
 }
 
 var allocated []byte

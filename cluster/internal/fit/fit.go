@@ -22,6 +22,10 @@ const (
 	minWorkingMemory = 16 << 20
 	maxWorkingMemory = 192 << 20
 
+	// remedyMargin is added to a recommended limit, with a tenth of that limit. The usage varies
+	// between attempts, and the heap takes more under a higher limit.
+	remedyMargin = 128 << 20
+
 	// maxWorkingDisk is for write-ahead logs, and for the input of running compactions.
 	maxWorkingDisk = 96 << 20
 
@@ -106,12 +110,17 @@ func (r Restore) memoryFault(m Member) string {
 	for usableMemory(enough) < peak {
 		enough += peak - usableMemory(enough)
 	}
-	enough += enough / 10 // the usage varies from one attempt to the next
+	enough += enough/10 + remedyMargin
+
+	remedy := mebibytes(enough)
+	if r.IsLowerBound {
+		remedy += " or more, depending on the backup's contents"
+	}
 
 	return fmt.Sprintf("Replica %s needs %s more memory, but uses %s of %s, and keeps %s free "+
 		"for opt-outs: raise its memory limit to %s", m.ID, r.amount(r.memory()),
 		mebibytes(m.MemoryUsed), mebibytes(m.MemoryLimit),
-		mebibytes(m.MemoryLimit-usableMemory(m.MemoryLimit)), mebibytes(enough))
+		mebibytes(m.MemoryLimit-usableMemory(m.MemoryLimit)), remedy)
 }
 
 // usableMemory returns the part of a limit that a member may use during a restore.

@@ -36,7 +36,7 @@ func TestCheck(t *testing.T) {
 		"just enough disk":   {members: []Member{disk("n1", 862)}},
 		"into the reserve": {[]Member{memory("n1", 0), memory("n2", 637)}, []string{
 			"Replica n2 needs about 292 MiB more memory, but uses 637 MiB of 1024 MiB",
-			"keeps 96 MiB free", "raise its memory limit to 1128 MiB",
+			"keeps 96 MiB free", "raise its memory limit to 1256 MiB",
 		}},
 		"below the floor": {[]Member{disk("n1", 861)}, []string{
 			"Replica n1 needs about 606 MiB of disk space, but has 861 MiB free", "free 1 MiB",

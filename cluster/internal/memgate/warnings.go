@@ -41,8 +41,9 @@ func (f *Forecast) Update(usage Usage, recordBytes int64) {
 	var next Forecast
 	restore := fit.Restore{Stream: streamPerRecordByte * recordBytes, Records: recordBytes}
 	if needed := restore.Headroom(usage.Limit); lacks(needed, f.NoRestore) {
-		next.NoRestore = fmt.Sprintf("the records (%s) no longer fit into memory twice, so a "+
-			"restore may be rejected: %s, and it needs about %s free. Raise the memory limit",
+		next.NoRestore = fmt.Sprintf("the records (%s) no longer fit into memory twice "+
+			"with the buffers of a restore, so a restore may be rejected: %s, and it needs about "+
+			"%s free. Raise the memory limit",
 			mebibytes(recordBytes), inUse, mebibytes(needed))
 	}
 	if lacks(reserve+reserve/2, f.Low) {

@@ -100,6 +100,10 @@ func restore(
 	reply, err := sendBackup(ctx, c, upload, first, progress)
 	progress.Clear()
 	if err != nil {
+		if isInterrupted := ctx.Err() != nil; isInterrupted {
+			c.Messagef("consentd: the restore is canceled, and changes nothing unless its last " +
+				"step had begun. The log of the replica then says \"restored a backup\"")
+		}
 		return err
 	}
 	out := restoreOutput{

@@ -74,7 +74,7 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 
 		{"raft_log_sync_seconds", "Duration of syncs of the Raft log to disk in seconds.",
 			daemon.Histogram(s.LogSyncs)},
-		{"snapshot_stream_seconds", "Duration of creating a snapshot for another replica in " +
+		{"snapshot_stream_seconds", "Duration of preparing a snapshot for another replica in " +
 			"seconds.", daemon.Histogram(s.Streams)},
 		{"snapshot_stream_bytes_total", "Total number of bytes in snapshots for other replicas.",
 			s.StreamBytes},
