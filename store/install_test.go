@@ -164,7 +164,14 @@ func TestRestoreLeavesTheApplyLockFree(t *testing.T) {
 func TestScanAcrossARestore(t *testing.T) {
 	t.Parallel()
 	it := newInstallTest(t)
-	restore := sync.OnceValue(func() error { return it.restoreAnd(func() {}) })
+	old := it.store.state.Load().ledger
+	restore := sync.OnceValue(func() error {
+		if err := it.restoreAnd(func() {}); err != nil {
+			return err
+		}
+		<-old.closed // until then, the scan can still read the old records there
+		return nil
+	})
 
 	err := it.store.EachRecord(it.tenant, func(consent.Record) error { return restore() })
 	if !errors.Is(err, consent.ErrNotReady) {
