@@ -82,7 +82,8 @@ func (n *Node) stopRaft() error {
 	newest := n.snapshots.Latest()
 	_, last := n.logs.Bounds()
 	logContinues := newest != nil && min(last, n.store.Applied()) > newest.Covers
-	if !logContinues || n.failStop.err() != nil {
+	hasFault := n.failStop.err() != nil
+	if !logContinues || hasFault {
 		return nil
 	}
 	if err := n.snapshots.Adopt(); err != nil {

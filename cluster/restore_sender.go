@@ -183,14 +183,18 @@ func (s *restoreSender) keepAlive(ctx context.Context, wait func(context.Context
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	done := make(chan error, 1)
-	go func() { done <- wait(ctx) }()
+	var waitErr error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		waitErr = wait(ctx)
+	}()
 
 	due := time.Tick(restoreKeepAlive)
 	for {
 		select {
-		case err := <-done:
-			return err
+		case <-done:
+			return waitErr
 		case <-due:
 			if _, err := s.step(ctx, store.RestorePiece, nil); err != nil {
 				cancel()

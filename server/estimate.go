@@ -51,12 +51,12 @@ func sampleEndOf(ctx context.Context, allowsEstimate bool) sampleEnd {
 func (e sampleEnd) isReached() bool { return !e.at.IsZero() && !time.Now().Before(e.at) }
 
 // sampleRecords calls f for a tenant's records until the end of the sample.
-func (s *sharedState) sampleRecords(
+func (c *sharedState) sampleRecords(
 	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
 ) (comparison.Fraction, error) {
-	sampler, can := s.Records.(RecordSampler)
+	sampler, can := c.Records.(RecordSampler)
 	if !can {
-		return 1, s.Records.EachRecord(ctx, t, f)
+		return 1, c.Records.EachRecord(ctx, t, f)
 	}
 	fraction, err := sampler.SampleRecords(ctx, t, end.isReached, f)
 	return comparison.Fraction(fraction), err

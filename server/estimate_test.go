@@ -56,7 +56,7 @@ func TestSampleEnd(t *testing.T) {
 		if allowed.isReached() {
 			t.Error("the sample ends before three quarters of the time")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if !allowed.isReached() || notAllowed.isReached() || unlimited.isReached() {
 			t.Error("only the sample of a caller with a deadline who allows it has to end now")
 		}

@@ -213,8 +213,8 @@ func (b *refoldBatch) take(key Key, folds, merges int) bool {
 
 // describe returns the description of a linked id, which it reads at the first call.
 func (b *refoldBatch) describe(key Key, from *subjectReader) (id *linkedWork, err error) {
-	if id = b.linked[key]; id != nil {
-		return id, nil
+	if known := b.linked[key]; known != nil {
+		return known, nil
 	}
 
 	id = &linkedWork{}

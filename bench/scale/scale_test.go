@@ -32,7 +32,6 @@ func TestMain(m *testing.M) {
 }
 
 var buildProgram = sync.OnceValues(func() ([]byte, error) {
-	//nolint:noctx // it belongs to no single test
 	return exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-w",
 		"-o", programDir, "../../cmd/consentd").CombinedOutput()
 })

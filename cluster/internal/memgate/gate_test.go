@@ -31,6 +31,7 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T) *cluster {
+	t.Helper()
 	c := &cluster{
 		t:       t,
 		members: map[string]bool{"n1": true, "n2": true, "n3": true, "l1": false},

@@ -212,7 +212,7 @@ func TestBacklogIsKeptWhileAFollowerAdvances(t *testing.T) {
 			time.Sleep(backlogGrace)
 			check("while it advances", match-1)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		check("after it has stopped", committed)
 
 		g.NoteReplicated("slow", 2000, committed)

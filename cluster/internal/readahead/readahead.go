@@ -74,6 +74,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 // Close stops the goroutine. It waits for a read in progress.
 func (r *Reader) Close() {
 	close(r.stop)
-	for range r.filled { //nolint:revive // the channel is closed when the goroutine ends
+	for range r.filled {
+		// The channel is closed when the goroutine ends.
 	}
 }

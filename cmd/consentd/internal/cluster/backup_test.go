@@ -195,7 +195,8 @@ func TestUploadStaysCompressed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.WriteString(w, plain); errors.Join(err, w.Close()) != nil {
+	_, err = io.WriteString(w, plain)
+	if err := errors.Join(err, w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	file := clitest.WriteFile(t, "backup", compressed.String())
