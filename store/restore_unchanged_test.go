@@ -106,7 +106,8 @@ func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
 				rt.Fatal(err)
 			}
 
-			// Without the shortcut, some records get the newer rules before the refold reaches them.
+			// Without the shortcut, some records get the newer rules before the refold reaches
+			// them.
 			if writtenBy < restoredBy {
 				return withoutRecords(out.Bytes()), report.Kept
 			}

@@ -140,8 +140,10 @@ func (b *benchmark) run(ctx context.Context, op operation) (result, error) {
 	took := time.Since(began)
 
 	// Compactions and snapshots that follow are part of the operation's cost.
-	if err := meter.waitUntilQuiet(ctx); err != nil {
-		return result{}, err
+	if !op.startsNext {
+		if err := meter.waitUntilQuiet(ctx); err != nil {
+			return result{}, err
+		}
 	}
 	measured := result{
 		name: op.name, note: note, took: took,

@@ -31,6 +31,9 @@ type operation struct {
 	name    string
 	prepare func(context.Context) error                    // not measured; may be nil
 	run     func(context.Context) (note string, err error) // measured
+
+	// startsNext means that the next operation follows by itself, so the replicas don't get quiet.
+	startsNext bool
 }
 
 // operations returns the selected operations in order, and those that they depend on.
@@ -43,8 +46,9 @@ func (b *benchmark) operations() []operation {
 	}
 
 	// A single replica is enough to begin the refold, so the others join after it.
-	add(operation{name: "start alone", run: b.startFirst}, true)
-	if b.earlier != "" {
+	hasRefold := b.earlier != ""
+	add(operation{name: "start alone", run: b.startFirst, startsNext: hasRefold}, true)
+	if hasRefold {
 		add(operation{name: refoldName, run: b.refold}, true)
 	}
 	for _, member := range b.members[1:] {

@@ -58,8 +58,8 @@ func TestEveryOperationIsMeasured(t *testing.T) {
 	for _, name := range []string{
 		"add a replica", "load only", "start", "backup", "policy change", canceledName, restoreName,
 	} {
-		withPeaks := regexp.MustCompile(`(?m)^` + name + ` +[\d.]+ +[\d.]+ +[1-9]\d*/[1-9]\d* +\d+/\d+ `)
-		if !withPeaks.MatchString(out.String()) {
+		const timesAndPeaks = ` +[\d.]+ +[\d.]+ +[1-9]\d*/[1-9]\d* +\d+/\d+ `
+		if !regexp.MustCompile(`(?m)^` + name + timesAndPeaks).MatchString(out.String()) {
 			t.Errorf("no result for %s:\n%s", name, &out)
 		}
 	}
@@ -149,7 +149,9 @@ func TestUnansweredCallsAreFailures(t *testing.T) {
 
 	var out strings.Builder
 	(&report{out: &out}).printResult(result{name: "start", calls: got})
-	for _, want := range []string{"2 of 2", "1 checks failed, first on absent", "1 withdrawals failed"} {
+	for _, want := range []string{
+		"2 of 2", "1 checks failed, first on absent", "1 withdrawals failed",
+	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the report lacks %q:\n%s", want, &out)
 		}

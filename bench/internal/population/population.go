@@ -49,7 +49,10 @@ func Policy(measurementExpiry string) string {
     expires_after: 13mo
     channels: {web: }
   recommendations: {bases: [consent], terminal_equipment: true, expires_after: 13mo}
-  measurement: {bases: [consent], terminal_equipment: true, expires_after: ` + measurementExpiry + `}
+  measurement:
+    bases: [consent]
+    terminal_equipment: true
+    expires_after: ` + measurementExpiry + `
   newsletter:
     bases: [consent]
     direct_marketing: true

@@ -19,7 +19,8 @@ func TestBytesAndErrorArriveInOrder(t *testing.T) {
 		}
 
 		for _, end := range []error{io.EOF, failure} {
-			source := io.MultiReader(iotest.HalfReader(bytes.NewReader(want)), iotest.ErrReader(end))
+			data := iotest.HalfReader(bytes.NewReader(want))
+			source := io.MultiReader(data, iotest.ErrReader(end))
 			r := New(iotest.DataErrReader(source))
 			got, _ := io.ReadAll(r)
 			_, err := r.Read(make([]byte, 1))

@@ -79,10 +79,12 @@ func memoryMetrics() []Metric {
 	if limit == 0 {
 		return nil
 	}
+
+	free := memlimit.Tightest(root).Headroom()
 	return []Metric{
 		{"memory_limit_bytes", "Memory limit of the process in bytes: that of its cgroup, or the " +
 			"machine's memory.", limit},
-		{"memory_free_bytes", "Memory that the process may still use in bytes: the least that its " +
-			"cgroups, its resource limits and the machine leave.", memlimit.Tightest(root).Headroom()},
+		{"memory_free_bytes", "Memory that the process may still use in bytes: the least that " +
+			"its cgroups, its resource limits and the machine leave.", free},
 	}
 }
