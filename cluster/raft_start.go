@@ -82,12 +82,10 @@ func (n *Node) stopRaft() error {
 	newest := n.snapshots.Latest()
 	_, last := n.logs.Bounds()
 	logContinues := newest != nil && min(last, n.store.Applied()) > newest.Covers
-	hasFault := n.failStop.err() != nil
-	if !logContinues || hasFault {
-		return nil
-	}
-	if err := n.snapshots.Adopt(); err != nil {
-		n.log.Warn("failed to rewrite the marker of a received snapshot", "error", err)
+	if logContinues && n.failStop.err() == nil {
+		if err := n.snapshots.Adopt(); err != nil {
+			n.log.Warn("failed to rewrite the marker of a received snapshot", "error", err)
+		}
 	}
 	return nil
 }
