@@ -511,3 +511,6 @@ tests:
       - eval_time: 4m
         expr: 'ALERTS{alertname="ConsentdSlowApply", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdSlowApply", alertstate="firing", instance="n1", job="shop", severity="warn"}', value: 1}]
+      - eval_time: 8m
+        expr: 'ALERTS{alertname="ConsentdSlowApply", alertstate="firing"}'
+        exp_samples: []
