@@ -37,7 +37,7 @@ const (
 	shortageTopic = "backup space"
 )
 
-// backupState is what is known about a file with the name of a scheduled backup.
+// backupState is the verification status of a file with the name of a scheduled backup.
 type backupState int
 
 const (

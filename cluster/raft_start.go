@@ -59,9 +59,10 @@ func (n *Node) openSnapshots() (err error) {
 			n.streamBytes.Add(uint64(bytes)) //nolint:gosec // a size is never negative
 		},
 		OnReceive: func(err error) {
-			if errors.Is(err, snapshot.ErrNoSpace) {
+			switch {
+			case errors.Is(err, snapshot.ErrNoSpace):
 				n.warnings.Store(noSpaceTopic, err.Error())
-			} else if err == nil {
+			case err == nil:
 				n.warnings.Delete(noSpaceTopic)
 			}
 		},

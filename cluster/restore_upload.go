@@ -175,11 +175,11 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	migrating.Go(func() {
 		// The header is copied as it is read.
 		in := UncompressBackup(n.whileSpace(ctx, old.file))
-		_, err := readBackupHeader(io.TeeReader(in, pipe))
-		if err == nil {
-			err = store.MigrateStream(options, in, pipe)
+		if _, err := readBackupHeader(io.TeeReader(in, pipe)); err != nil {
+			_ = pipe.CloseWithError(err) // it never fails
+			return
 		}
-		_ = pipe.CloseWithError(err) // it never fails
+		_ = pipe.CloseWithError(store.MigrateStream(options, in, pipe))
 	})
 	defer migrating.Wait()
 	defer migrated.Close() //nolint:errcheck // it never fails, and ends the writing

@@ -34,7 +34,7 @@ type restorePlan struct {
 // are accepted during the restore.
 //
 // Entries only add to its queues, which never block. The obvious way is a pipe. But the builder
-// gives way to checks, and a replica that is slower than the sender would then hold up its log,
+// has a low priority, and a replica that is slower than the sender would then hold up its log,
 // with every opt-out in it. Trade-off: the backlog takes disk space. A compressed piece is about as
 // large as its part of the ledger, and is removed when that part is written.
 type restoreBuilder struct {

@@ -47,7 +47,7 @@ const (
 	// silentAfter is the age of a report after which its member no longer counts for a quorum.
 	silentAfter = 5 * time.Second
 	// forgetAfter is the age after which a report is ignored. Until then its member may be
-	// restarting, and has to find room for what was written meanwhile. A dead member mustn't block
+	// restarting, and has to find room for the records added meanwhile. A dead member mustn't block
 	// writes for good.
 	forgetAfter = 5 * time.Minute
 
