@@ -151,7 +151,7 @@ var topKeys = map[string]Rules{"tcf": SecondRules, marketingKey: ThirdRules}
 var noteKeys = map[string]Rules{
 	"title": ThirdRules, "public_description": ThirdRules, "ask_again_after": ThirdRules,
 	"keep_proof_for": ThirdRules, "recipients": FifthRules, "storage_period": FifthRules,
-	"origin": FifthRules, "controller": SixthRules,
+	"origin": FifthRules, "controller": SixthRules, "forget_after": EighthRules,
 }
 
 // withoutNotes returns a document without the noteKeys and the texts of notices that a reader

@@ -1,0 +1,50 @@
+package retention
+
+import "github.com/consentd/consentd/consent"
+
+const (
+	// maxStep is the longest time between two readings that a Clock follows. The leader reads it at
+	// least daily.
+	maxStep = 2 * day
+	// probation is how long the cluster's clock has to run steadily before a jump is believed.
+	probation = 30 * day
+)
+
+// Clock is the time by which a tenant's records expire. A deletion is final, and a single replica
+// has no other clock to compare its own with. So a Clock skips a jump ahead, and lags by that much
+// until the jump has lasted for a month.
+//
+// Trade-off: a long downtime or the restore of an old backup looks like a jump, so records stay
+// longer for that month.
+type Clock struct {
+	Trusted     consent.Time // a time that has certainly passed
+	LastReading consent.Time // the cluster's clock at the last call of Advance
+	SteadySince consent.Time // the cluster's clock after its last jump
+}
+
+// StartClock returns a clock that trusts the cluster's current time.
+func StartClock(now consent.Time) Clock {
+	return Clock{Trusted: now, LastReading: now, SteadySince: now}
+}
+
+// Advance returns the clock after a reading of the cluster's clock.
+func (c Clock) Advance(now consent.Time) Clock {
+	step := now - c.LastReading
+	c.LastReading = now
+
+	switch {
+	case step.Abs() > maxStep:
+		c.SteadySince = now
+	case now-c.SteadySince >= probation:
+		c.Trusted = now
+	default:
+		c.Trusted += step
+	}
+
+	// A clock that is set back was ahead before.
+	c.Trusted = min(c.Trusted, now)
+	return c
+}
+
+// Lag returns how far the trusted time is behind the cluster's clock.
+func (c Clock) Lag() consent.Time { return c.LastReading - c.Trusted }

@@ -1,0 +1,27 @@
+// Package retention decides which records a cluster may delete, for the policy key forget_after and
+// for the purge of a tenant. It does no I/O and reads no clock, so all replicas decide alike.
+// Package store deletes the records, and the leader schedules the passes.
+//
+// # The invariant
+//
+// Deleting a record never turns a DENY into an ALLOW. An absent record denies a permission that
+// rests on consent alone, so the risk is in what happens beside the record, or later:
+//
+//	risk                                       guard
+//	the record denies another permission       [Rules] follows each opt-out to all permissions
+//	it denies a TC string or unproven consent  [Rules] keeps such opt-outs
+//	it dates or ends a consent of an alias     [Scan] holds it until that consent has expired
+//	an old consent is replayed with its time   it has expired, or else [Tenant.Rejects] it
+//	an old consent is replayed without one     [NeedsOwnTime] and [Tenant.Rejects]
+//	a later policy allows without consent      [Tenant.CheckPolicy] refuses the policy
+//	a restore brings the consent back          it has expired, and [Tenant.Merge] keeps the traces
+//	the clock jumps ahead                      [Clock] doesn't follow it
+//	an opt-out races with the deletion         the log entry tests the record again
+//
+// Nothing is stored per deleted id. A tenant has one [Trace] for each permission or purpose.
+//
+// # Why not a due time for each id
+//
+// An index by due time would save the daily scan of the memory. But it costs a key for each id, a
+// write for each event, and a full scan after each change of the policy anyway.
+package retention

@@ -1,0 +1,97 @@
+package retention
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"go.yaml.in/yaml/v3"
+)
+
+// CheckPolicy returns a *consent.PolicyError if a tenant's next policy could allow somebody whom a
+// deleted record would have denied. next has that policy, bound to its names, and document is its
+// text. current is the policy before, and may be nil.
+func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *consent.Policy) error {
+	if len(t.Traces) == 0 {
+		return nil
+	}
+
+	var faults []consent.Fault
+	var purposes []string // the purpose of each fault
+	for _, trace := range t.Traces {
+		id := next.Names.ID(trace.Kind, trace.Name)
+		if id == 0 {
+			continue // the backup of a restore lacks the name, and so does its policy
+		}
+
+		for _, p := range affectedBy(next.Policy, subjectOfRule{id, trace.IsOptOut}) {
+			fault := consent.Fault{
+				Path: "purposes." + p.Purpose, Message: t.conflict(trace, p, current),
+			}
+			if fault.Message != "" && !slices.Contains(faults, fault) {
+				faults = append(faults, fault)
+				purposes = append(purposes, p.Purpose)
+			}
+		}
+	}
+	if len(faults) == 0 {
+		return nil
+	}
+
+	const maxFaults = 100 // as in a policy that can't be parsed
+	faults = faults[:min(len(faults), maxFaults)]
+	lines := purposeLines(document)
+	for i := range faults {
+		faults[i].Line, faults[i].Column = max(lines[purposes[i]], 1), 1
+	}
+	slices.SortStableFunc(faults, func(a, b consent.Fault) int { return a.Line - b.Line })
+	return &consent.PolicyError{Faults: faults}
+}
+
+// conflict says why the settings of a permission need the records behind a trace, or returns "".
+func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Policy) string {
+	because := fmt.Sprintf("forget_after has deleted the records of %s", trace.Name)
+	ofOptOuts := fmt.Sprintf("forget_after has deleted opt-outs of %s", trace.Name)
+
+	// A period that isn't longer than before revives nothing, whatever the clock says.
+	before := current.Permission(p.Name)
+	isLonger := before == nil || before.ForgetAfter == 0 || p.ExpiresAfter > before.ExpiresAfter
+	expiredFrom := trace.Newest + lifetime(p)
+
+	switch {
+	case !slices.Equal(p.Bases, []consent.Basis{consent.BasisConsent}):
+		return fmt.Sprintf("%s can only rest on consent, because %s. Another basis would allow "+
+			"people who had opted out: remove it", p.Name, because)
+	case p.ForgetAfter == 0:
+		return fmt.Sprintf("%s has to keep forget_after, because %s. To stop deleting, set it "+
+			"to 100y", p.Name, because)
+	case trace.IsOptOut && p.TCF != 0:
+		return fmt.Sprintf("%s can't have tcf, because %s, and a TC string would override "+
+			"them: use tcf in a new purpose", p.Name, ofOptOuts)
+	case trace.IsOptOut && !p.ProofRequired:
+		return fmt.Sprintf("%s has to require proof, because %s, and a consent without proof "+
+			"would override them: remove proof_required", p.Name, ofOptOuts)
+	case isLonger && expiredFrom > t.Clock.Trusted:
+		return fmt.Sprintf("this expires_after would revive consents to %s up to %s, and %s. Raise "+
+			"only forget_after now, and expires_after from %s on", p.Name,
+			dateOf(trace.Newest), because, dateOf(expiredFrom+2*day))
+	default:
+		return ""
+	}
+}
+
+func dateOf(at consent.Time) string { return at.Std().UTC().Format(time.DateOnly) }
+
+// purposeLines returns the line of each purpose in a valid policy.
+func purposeLines(document []byte) map[string]int {
+	var root struct{ Purposes yaml.Node }
+	_ = yaml.Unmarshal(document, &root) // without lines, the faults still name their purposes
+
+	lines := map[string]int{}
+	for i := 0; i < len(root.Purposes.Content); i += 2 {
+		key := root.Purposes.Content[i]
+		lines[key.Value] = key.Line
+	}
+	return lines
+}

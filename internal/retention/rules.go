@@ -1,0 +1,204 @@
+package retention
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/signals"
+)
+
+const day = consent.Time(24 * 60 * 60 * 1000)
+
+// never is the retention period of a name under which records have to stay.
+const never = consent.MaxTime
+
+// Rules tests the records of one tenant by its policy. It isn't safe for concurrent use.
+type Rules struct {
+	tenant *consent.Tenant
+	now    consent.Time
+
+	shortest  consent.Time // no record is deleted sooner after its last event
+	periods   map[subjectOfRule]consent.Time
+	footprint consent.Footprint
+}
+
+// subjectOfRule is a name in a record, and whether the record has an opt-out under it.
+type subjectOfRule struct {
+	name     consent.NameID
+	isOptOut bool
+}
+
+// IsEnabled reports whether any permission of a policy has forget_after. The policy may be nil.
+func IsEnabled(p *consent.Policy) bool { return ShortestPeriod(p) != 0 }
+
+// ShortestPeriod returns the shortest forget_after of a policy, which may be nil, or zero for none.
+func ShortestPeriod(p *consent.Policy) (shortest consent.Time) {
+	if p == nil {
+		return 0
+	}
+
+	for i := range p.Permissions {
+		period := consent.Time(p.Permissions[i].ForgetAfter)
+		if period != 0 && (shortest == 0 || period < shortest) {
+			shortest = period
+		}
+	}
+	return shortest
+}
+
+// NewRules returns the rules of a tenant with a bound policy, as of a time that has certainly
+// passed.
+func NewRules(tenant *consent.Tenant, now consent.Time) *Rules {
+	return &Rules{
+		tenant: tenant, now: now, shortest: ShortestPeriod(tenant.Policy),
+		periods: map[subjectOfRule]consent.Time{},
+	}
+}
+
+// Expired returns the footprint of a record that no answer of the policy depends on any more, or
+// nil. The footprint is valid until the next call. It doesn't consider the records of aliases: see
+// Scan.
+func (r *Rules) Expired(record consent.Record) *consent.Footprint {
+	// Most records are too young, which their header shows.
+	age := r.now - record.Newest()
+	if r.shortest == 0 || age < r.shortest {
+		return nil
+	}
+
+	// A replayed string may come with a new time, so the string itself has to be over.
+	f := &r.footprint
+	if !record.Footprint(r.tenant, f) || f.StringsEnd > r.now {
+		return nil
+	}
+
+	for _, name := range f.Consents {
+		if age < r.period(subjectOfRule{name: name}) {
+			return nil
+		}
+	}
+	for _, name := range f.OptOuts {
+		if age < r.period(subjectOfRule{name: name, isOptOut: true}) {
+			return nil
+		}
+	}
+	return f
+}
+
+// period returns how long after its last event a record stays because of one of its names.
+func (r *Rules) period(of subjectOfRule) consent.Time {
+	if period, isKnown := r.periods[of]; isKnown {
+		return period
+	}
+
+	// A name that the policy doesn't declare has no forget_after, and a later policy may need it.
+	period := never
+	if affected := affectedBy(r.tenant.Policy, of); len(affected) > 0 {
+		period = 0
+		for _, p := range affected {
+			period = max(period, periodOf(p, of.isOptOut))
+		}
+	}
+	r.periods[of] = period
+	return period
+}
+
+// affectedBy returns the permissions whose answers may depend on the events under a name.
+func affectedBy(policy *consent.Policy, of subjectOfRule) (affected []*consent.Permission) {
+	isName := func(s consent.ScopeID) bool { return s.ID == of.name }
+	for i := range policy.Permissions {
+		p := &policy.Permissions[i]
+
+		// An opt-out also applies to a renamed permission, and to other advertising at the address.
+		reaches := p.PurposeID == of.name || slices.ContainsFunc(p.Former, isName) ||
+			slices.ContainsFunc(p.SameAddress, isName)
+		if p.ID == of.name || (of.isOptOut && reaches) {
+			affected = append(affected, p)
+		}
+	}
+	return affected
+}
+
+// periodOf returns how long a permission needs a record after its last event.
+func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
+	if p.ForgetAfter == 0 || (hasOptOut && needsOldOptOuts(p)) {
+		return never
+	}
+	return max(consent.Time(p.ForgetAfter), lifetime(p), consent.Time(p.AskAgainAfter),
+		proofPeriod(p))
+}
+
+// needsOldOptOuts reports whether an opt-out still denies a permission after all earlier consents
+// have expired. A TC string in a request never overrides a recorded opt-out, and a consent without
+// proof doesn't override a refusal.
+func needsOldOptOuts(p *consent.Permission) bool { return p.TCF != 0 || !p.ProofRequired }
+
+// lifetime returns how long after its recorded time a consent may allow. A consent from a clock
+// that is a little ahead is recorded with the time of its arrival, and replayed with its own.
+func lifetime(p *consent.Permission) consent.Time {
+	return consent.Time(p.ExpiresAfter) + consent.MaxClockSkew
+}
+
+// proofPeriod returns how long the proof of a consent has to be kept after its last use.
+func proofPeriod(p *consent.Permission) consent.Time {
+	switch {
+	case p.KeepProofFor != 0:
+		return max(consent.Time(p.KeepProofFor), 0) // consent.ProofNotKept is negative
+	case p.DirectMarketing && p.Kind == consent.KindPhone:
+		return consent.RetentionYears * 366 * day // Sec. 7a UWG
+	default:
+		return 0
+	}
+}
+
+// IsPlain reports whether a footprint covers all that an event can do. Any other event keeps its
+// id, even if the record doesn't show it: a retracted objection, for example, can apply again.
+func IsPlain(e *consent.Event) bool {
+	switch e.Kind {
+	case consent.Granted:
+		return !e.IsDenial()
+	case consent.Requested, consent.Confirmed, consent.EvidenceAdded, consent.Used,
+		consent.Refused, consent.Withdrawn:
+		return true
+	default:
+		return false
+	}
+}
+
+// NeedsOwnTime returns a permission with forget_after for which an event lacks a time of its own,
+// or "" if there is none. Only an id's history can show that such an event is a replay, and the
+// history may be gone. The policy may be nil.
+func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) {
+	if !isUntimed(e) {
+		return ""
+	}
+
+	for _, name := range e.Scope.Permissions {
+		if p := policy.Permission(name); p != nil && p.ForgetAfter != 0 {
+			return name
+		}
+	}
+	return ""
+}
+
+// givesConsent reports whether an event gives a consent, or completes one.
+func givesConsent(e *consent.Event) bool {
+	isPart := e.Kind == consent.Granted || e.Kind == consent.Confirmed ||
+		e.Kind == consent.EvidenceAdded
+	return isPart && !e.IsDenial()
+}
+
+// isUntimed reports whether an event gives consent, and its replay would look newer than it is.
+func isUntimed(e *consent.Event) bool {
+	switch {
+	case !givesConsent(e):
+		return false
+	case e.OccurredAt == 0:
+		return true
+	case strings.HasPrefix(e.Evidence.Source, signals.SourceTCF) && e.Terms.ExpiresAt != 0:
+		// The consent in a TC string ends by the string's date, whenever it arrives.
+		return false
+	default:
+		return e.Stamped || e.Undated
+	}
+}

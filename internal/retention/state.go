@@ -1,0 +1,77 @@
+package retention
+
+import (
+	"maps"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// State is the replicated state of retention, by the numbers of the tenants. It is immutable once
+// it is published. The zero value is the state of a cluster that doesn't use retention.
+type State struct {
+	// Tenants has the tenants that have forget_after, or have had records deleted by it.
+	Tenants map[uint32]Tenant
+	// Purged has each purged tenant, so that its number isn't used again. The value is its name
+	// while records are left, and "" afterwards.
+	Purged map[uint32]string
+}
+
+// Clone returns a copy that can be changed.
+func (s *State) Clone() *State {
+	clone := &State{Tenants: map[uint32]Tenant{}, Purged: map[uint32]string{}}
+	maps.Copy(clone.Tenants, s.Tenants)
+	maps.Copy(clone.Purged, s.Purged)
+	return clone
+}
+
+// IsPurged reports whether the purge of a tenant has begun.
+func (s *State) IsPurged(tenant uint32) bool {
+	_, isPurged := s.Purged[tenant]
+	return isPurged
+}
+
+// Purging returns the names of the tenants that have records left to purge, by their numbers.
+func (s *State) Purging() map[uint32]string {
+	purging := maps.Clone(s.Purged)
+	maps.DeleteFunc(purging, func(_ uint32, name string) bool { return name == "" })
+	return purging
+}
+
+// IsPurging reports whether a tenant of some name has records left to purge. A new tenant of that
+// name would have the same pseudonyms, so it has to wait.
+func (s *State) IsPurging(name string) bool {
+	for _, purging := range s.Purged {
+		if purging != "" && purging == name {
+			return true
+		}
+	}
+	return false
+}
+
+// Step is the kind of a Command. The numbers are part of the log's format.
+type Step uint8
+
+// The steps of a pass of retention, and those of a purge.
+const (
+	Tick          Step = iota // advances the clocks of all tenants
+	DeleteExpired             // deletes those subjects that Rules still finds expired
+	BeginPurge                // removes the tenant and its policies
+	PurgeSubjects             // deletes the subjects of a removed tenant
+	EndPurge                  // frees the tenant's name, once no subject is left
+	Steps                     // the number of steps
+)
+
+// Command is one step of retention or of a purge in the log. Every step is idempotent, and has no
+// effect in another epoch, so it needs no request id.
+type Command struct {
+	Step   Step
+	Epoch  uint64
+	Tenant uint32
+
+	// Policy is the version by which the subjects of DeleteExpired were chosen, and Floor is the
+	// result of Scan.NewestExpired.
+	Policy int64
+	Floor  consent.Time
+
+	Subjects []consent.Pseudonym // in ascending order
+}

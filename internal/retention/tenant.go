@@ -1,0 +1,140 @@
+package retention
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// Tenant is the replicated state of one tenant's retention. Its methods return changed copies, so
+// a published value can be read without a lock.
+type Tenant struct {
+	Clock Clock
+	// FirstDeletion and LastDeletion are the times of log entries, or zero before any deletion.
+	FirstDeletion, LastDeletion consent.Time
+	// Traces is sorted by compareTraces.
+	Traces []Trace
+}
+
+// Trace is all that is left of the deleted records that had one name. It has the name's text,
+// because a restore changes the numbers.
+type Trace struct {
+	Kind     consent.NameKind
+	Name     string
+	IsOptOut bool         // the records had an opt-out under the name, and not a consent
+	Newest   consent.Time // no consent up to this time may allow again
+}
+
+func compareTraces(a, b Trace) int {
+	order := cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
+	switch {
+	case order != 0 || a.IsOptOut == b.IsOptOut:
+		return order
+	case a.IsOptOut:
+		return 1
+	default:
+		return -1
+	}
+}
+
+// Equal reports whether two states are the same.
+func (t Tenant) Equal(other Tenant) bool {
+	hasSameTimes := t.FirstDeletion == other.FirstDeletion && t.LastDeletion == other.LastDeletion
+	return t.Clock == other.Clock && hasSameTimes && slices.Equal(t.Traces, other.Traces)
+}
+
+// WithDeleted returns the state after a log entry at a time has deleted a record. floor is the
+// result of Scan.NewestExpired.
+func (t Tenant) WithDeleted(
+	f *consent.Footprint, names *consent.Names, floor, now consent.Time,
+) Tenant {
+	t.FirstDeletion = cmp.Or(t.FirstDeletion, now)
+	t.LastDeletion = max(t.LastDeletion, now)
+
+	add := func(ids []consent.NameID, isOptOut bool) {
+		for _, id := range ids {
+			kind, name := names.Name(id)
+			t.Traces = withTrace(t.Traces, Trace{kind, name, isOptOut, max(f.Newest, floor)})
+		}
+	}
+	add(f.Consents, false)
+	add(f.OptOuts, true)
+	return t
+}
+
+// withTrace returns a list with a trace added. It copies the list if that changes it.
+func withTrace(traces []Trace, added Trace) []Trace {
+	i, isKnown := slices.BinarySearchFunc(traces, added, compareTraces)
+	switch {
+	case !isKnown:
+		return slices.Insert(slices.Clone(traces), i, added)
+	case traces[i].Newest < added.Newest:
+		traces = slices.Clone(traces)
+		traces[i] = added
+	}
+	return traces
+}
+
+// Merge returns the state of a restored tenant. t is the state that the restore replaces: the
+// backup may have consents whose opt-outs were deleted since. t has the more recent clock too.
+func (t Tenant) Merge(backup Tenant) Tenant {
+	if backup.FirstDeletion != 0 {
+		t.FirstDeletion = min(cmp.Or(t.FirstDeletion, consent.MaxTime), backup.FirstDeletion)
+	}
+	t.LastDeletion = max(t.LastDeletion, backup.LastDeletion)
+
+	for _, trace := range backup.Traces {
+		t.Traces = withTrace(t.Traces, trace)
+	}
+	return t
+}
+
+// Rejects reports whether an event must not be recorded, because it may be the replay of a consent
+// that a deleted opt-out had ended. The policy may be nil.
+func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Time) bool {
+	if !givesConsent(e) {
+		return false
+	}
+
+	// An event from the future gets the time of its arrival, so it has none of its own either.
+	isAhead := e.OccurredAt > now+consent.MaxClockSkew
+	lacksTime := isUntimed(e) || isAhead
+	for _, name := range e.Scope.Permissions {
+		p := policy.Permission(name)
+		deletedUpTo := t.newestAbout(name)
+		mayBeDeleted := deletedUpTo != 0 || (p != nil && p.ForgetAfter != 0)
+		if lacksTime && mayBeDeleted {
+			return true
+		}
+
+		// A consent that old has expired, unless the clock was ahead when the records were deleted.
+		isThatOld := deletedUpTo != 0 && e.OccurredAt <= deletedUpTo+consent.MaxClockSkew
+		if isThatOld && (p == nil || e.OccurredAt+consent.Time(p.ExpiresAfter) > now) {
+			return true
+		}
+	}
+	return false
+}
+
+// newestAbout returns the newest time in the traces of a permission and of its purpose, or zero.
+func (t Tenant) newestAbout(permission string) (newest consent.Time) {
+	purpose, _ := consent.SplitPermission(permission)
+	for i := range t.Traces {
+		trace := &t.Traces[i]
+		if trace.Name == permission || (trace.IsOptOut && trace.Name == purpose) {
+			newest = max(newest, trace.Newest)
+		}
+	}
+	return newest
+}
+
+// KnownFrom returns the time from which the past of an id is known, or zero if all of it is.
+// firstRecorded is when its oldest remaining event was recorded, or consent.MaxTime without one.
+// Nothing shows whether the id had an earlier record that was deleted.
+func (t Tenant) KnownFrom(firstRecorded consent.Time) consent.Time {
+	if firstRecorded < t.FirstDeletion {
+		return 0
+	}
+	return min(firstRecorded, t.LastDeletion)
+}
