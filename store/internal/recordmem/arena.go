@@ -60,13 +60,15 @@ type arena struct {
 	chunks atomic.Pointer[[]*chunk]
 	used   atomic.Uint64 // words in chunks that aren't empty
 	dead   atomic.Uint64 // dead words among them
+	// trimmed is the number of empty chunks whose pages were returned to the operating system.
+	trimmed atomic.Int64
 
 	mu          sync.Mutex
 	chunkRest   region   // the free rest of the chunk being filled
 	runRest     region   // the free rest of the current run
 	runs        location // the first run in the list
 	deadByChunk []uint32 // the number of dead words in each chunk
-	emptyChunks []int    // the numbers of the empty chunks
+	emptyChunks []int    // the numbers of the empty chunks, the trimmed ones first
 	sweeping    int      // the chunk being swept, or -1
 	retired     []*chunk // the chunks from before a reset that close has to unmap
 }
@@ -218,6 +220,7 @@ func (a *arena) takeChunk() region {
 	number := a.emptyChunks[last]
 	a.emptyChunks = a.emptyChunks[:last]
 	a.used.Add(chunkWords)
+	a.trimmed.Store(min(a.trimmed.Load(), int64(last)))
 
 	// Location 0 means none, so it is never allocated.
 	r := chunkRegion(number)
@@ -254,7 +257,24 @@ func chunkRegion(number int) region {
 	return region{location(number) << chunkBits, location(number+1) << chunkBits}
 }
 
-func (a *arena) bytes() int { return len(*a.chunks.Load()) * chunkWords * 8 }
+// spareChunks is the number of empty chunks that stay resident. Puts alone empty a chunk about as
+// often as they take one, and shouldn't pay for page faults each time.
+const spareChunks = 2
+
+// trim returns the pages of the empty chunks beyond spareChunks to the operating system. Otherwise
+// a replica that has deleted records would still refuse writes for lack of memory. The caller holds
+// a.mu.
+func (a *arena) trim() {
+	chunks := *a.chunks.Load()
+	for int(a.trimmed.Load()) < len(a.emptyChunks)-spareChunks {
+		trimChunk(chunks[a.emptyChunks[a.trimmed.Load()]])
+		a.trimmed.Add(1)
+	}
+}
+
+func (a *arena) bytes() int {
+	return max(0, len(*a.chunks.Load())-int(a.trimmed.Load())) * chunkWords * 8
+}
 
 // reset makes the arena empty, and returns its former chunks. They stay readable until close.
 func (a *arena) reset() []*chunk {
@@ -268,6 +288,7 @@ func (a *arena) reset() []*chunk {
 
 	a.used.Store(0)
 	a.dead.Store(0)
+	a.trimmed.Store(0)
 	a.chunkRest = region{}
 	a.runRest = region{}
 	a.runs = 0

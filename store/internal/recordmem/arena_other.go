@@ -11,4 +11,6 @@ const chunksAreMapped = false
 
 func freeChunk(*chunk) {}
 
+func trimChunk(*chunk) {}
+
 func unmapChunk(*chunk) {}

@@ -64,6 +64,13 @@ func freeChunk(c *chunk) {
 		unix.MAP_ANON|unix.MAP_PRIVATE|unix.MAP_FIXED)
 }
 
+// trimChunk returns the pages of an empty chunk, which stays readable and writable. A reader that
+// was overtaken may see any content, as in a chunk that is reused.
+func trimChunk(c *chunk) {
+	// If the kernel refuses, the pages stay resident until they are reused.
+	_ = unix.Madvise(unsafe.Slice((*byte)(unsafe.Pointer(c)), chunkBytes), unix.MADV_DONTNEED)
+}
+
 func unmapChunk(c *chunk) {
 	// Munmap fails only for an address that was never mapped.
 	_ = unix.MunmapPtr(unsafe.Pointer(c), uintptr(chunkBytes))

@@ -30,14 +30,14 @@ func (m *Memory) GetBatch(keys []Key, into *consent.Block) {
 	)
 	keys = keys[:min(len(keys), consent.BlockSize)]
 	for i := range keys {
-		versions[i] = m.shards[shardOf(keys[i])].version.Load()
+		versions[i] = m.shards[ShardOf(keys[i])].version.Load()
 	}
 
 	// The slots are prefetched. Many probes continue in the next cache line, and would wait for it
 	// separately, so that line is prefetched too.
 	words := space[:0]
 	for i := range keys {
-		table := tableRef(m.shards[shardOf(keys[i])].table.Load())
+		table := tableRef(m.shards[ShardOf(keys[i])].table.Load())
 		if slots := m.slotsOf(table); len(slots) > 0 {
 			first := home(keys[i], len(slots))
 			further := min(first+lineWords-1, len(slots)-1)
@@ -72,7 +72,7 @@ func prefetch(words []*uint64) {
 
 // probe returns the first slot of a key's probe that has its tag, or 0 if there is none.
 func (m *Memory) probe(key Key) slot {
-	slots := m.slotsOf(tableRef(m.shards[shardOf(key)].table.Load()))
+	slots := m.slotsOf(tableRef(m.shards[ShardOf(key)].table.Load()))
 	if len(slots) == 0 {
 		return 0
 	}
@@ -111,7 +111,7 @@ func (m *Memory) readFound(key Key, version uint64, found slot, buf *consent.Buf
 	}
 
 	// After a put into the shard, neither the copy nor the absence of a slot is certain.
-	if m.shards[shardOf(key)].version.Load() != version {
+	if m.shards[ShardOf(key)].version.Load() != version {
 		return m.Get(key, buf)
 	}
 	return words

@@ -86,7 +86,7 @@ func TestBatchIsWholeAndNew(t *testing.T) {
 func TestBatchRetriesAfterPut(t *testing.T) {
 	m := newTestMemory(t)
 	key, words := nthKey(1), versioned(nthKey(1), 1)
-	before := m.shards[shardOf(key)].version.Load()
+	before := m.shards[ShardOf(key)].version.Load()
 	m.Put(key, words)
 	other := versioned(key, 2)
 	for name, found := range map[string]slot{
@@ -105,7 +105,7 @@ func TestBatchFallsBackToTheMutex(t *testing.T) {
 	m := newTestMemory(t)
 	words := versioned(nthKey(1), 1)
 	m.Put(nthKey(1), words)
-	s := &m.shards[shardOf(nthKey(1))]
+	s := &m.shards[ShardOf(nthKey(1))]
 	var read atomic.Bool
 	var writer sync.WaitGroup
 	writer.Go(func() {

@@ -64,7 +64,7 @@ func (m *Memory) detachChunks(source Source) []*chunk {
 // to exclude changes of the source. After an error, the memory stays evicted.
 func (m *Memory) Reload(ctx context.Context, writers sync.Locker) error {
 	evicted := m.evicted.Load()
-	for number := range shardCount {
+	for number := range Shards {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 // shardedSource has version 1 of some records.
 type shardedSource struct {
 	keys    []Key
-	byShard [shardCount][]Key
+	byShard [Shards][]Key
 	err     error
 }
 
@@ -24,21 +24,21 @@ func newSourceAndMemory(t *testing.T, records uint64) (*shardedSource, *Memory) 
 	for i := range records {
 		key := nthKey(i)
 		source.keys = append(source.keys, key)
-		source.byShard[shardOf(key)] = append(source.byShard[shardOf(key)], key)
+		source.byShard[ShardOf(key)] = append(source.byShard[ShardOf(key)], key)
 		m.Put(key, versioned(key, 1))
 	}
 	return source, m
 }
 
 func (s *shardedSource) Get(key Key) ([]uint64, error) {
-	if s.err != nil || !slices.Contains(s.byShard[shardOf(key)], key) {
+	if s.err != nil || !slices.Contains(s.byShard[ShardOf(key)], key) {
 		return nil, s.err
 	}
 	return versioned(key, 1), nil
 }
 
 func (s *shardedSource) Scan(first, last uint64, f func(Key, []uint64)) error {
-	for _, key := range s.byShard[shardOf(Key{first})] {
+	for _, key := range s.byShard[ShardOf(Key{first})] {
 		if s.err == nil && first <= key[0] && key[0] <= last {
 			f(key, versioned(key, 1))
 		}

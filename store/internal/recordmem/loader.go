@@ -26,7 +26,7 @@ func NewLoader(m *Memory) *Loader { return &Loader{memory: m} }
 
 // Put adds a record. Its key must be greater than the previous one.
 func (l *Loader) Put(key Key, words []uint64) {
-	if n := shardOf(key); n != l.shard {
+	if n := ShardOf(key); n != l.shard {
 		l.finishShard()
 		l.shard = n
 	}

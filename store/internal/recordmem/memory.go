@@ -4,6 +4,7 @@ package recordmem
 
 import (
 	"fmt"
+	"iter"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -52,8 +53,8 @@ const (
 //     the replaced words released for reuse.
 //  3. Chunks stay readable while the memory is reachable. A reader checks every location and
 //     length that it read from the arena against the chunks before it uses them.
-//  4. A subject is never removed (an erased subject keeps a record of the erasure), so a table
-//     has no tombstones, and a probe ends at the first empty slot. Evict drops whole tables.
+//  4. Remove and Evict replace whole tables. So a table has no tombstones, and a probe ends at the
+//     first empty slot.
 //  5. Readers and writers access all words of the arena atomically.
 //  6. In a chunk that is being swept, only the lengths of dead blocks are written. The chunk
 //     becomes empty only when all of it is dead. A step of a sweep excludes puts, so every block
@@ -76,7 +77,7 @@ const (
 type Memory struct {
 	arena   *arena
 	evicted atomic.Pointer[eviction] // nil while all records are in the arena
-	shards  [shardCount]shard
+	shards  [Shards]shard
 
 	sourceErr atomic.Pointer[error] // the result of Err
 
@@ -96,7 +97,7 @@ func New() *Memory {
 // Get returns key's record, or nil if there is none. The words are a copy for the caller. They are
 // in buf, or allocated if the record is longer.
 func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
-	s := &m.shards[shardOf(key)]
+	s := &m.shards[ShardOf(key)]
 	for range maxReadTries {
 		version := s.version.Load()
 		words := m.lookup(s, key, buf)
@@ -151,7 +152,7 @@ func (m *Memory) Len() int {
 	return n
 }
 
-// Bytes returns the memory in use, including free space in the arena.
+// Bytes returns the resident memory, including free space in the arena.
 func (m *Memory) Bytes() int {
 	return m.arena.bytes() + int(unsafe.Sizeof(*m)) + int(unsafe.Sizeof(*m.arena))
 }
@@ -160,16 +161,37 @@ func (m *Memory) Bytes() int {
 // The records of one shard are from the same moment; a subject that is put meanwhile may be missed.
 // f may call Get and Put.
 func (m *Memory) Each(f func(key Key, words []uint64) bool) {
-	var blocks []uint64
-	for i := range m.shards {
-		// f gets copies, so that puts needn't wait for it. Each block follows its length.
-		blocks = m.copyShard(i, blocks)
-		for rest := blocks; len(rest) > 0; {
+	scanner := m.NewScanner()
+	for number := range Shards {
+		for key, words := range scanner.Shard(number) {
+			if !f(key, words) {
+				return
+			}
+		}
+	}
+}
+
+// Scanner reads one shard at a time into a buffer of its own, so that puts needn't wait for its
+// caller.
+type Scanner struct {
+	memory *Memory
+	blocks []uint64 // each block follows its length
+}
+
+// NewScanner returns a scanner for one goroutine.
+func (m *Memory) NewScanner() *Scanner { return &Scanner{memory: m} }
+
+// Shard returns the records that the shard with a number has at one moment of the call, in no
+// particular order. They are valid until the next call.
+func (s *Scanner) Shard(number int) iter.Seq2[Key, []uint64] {
+	s.blocks = s.memory.copyShard(number, s.blocks)
+	return func(yield func(Key, []uint64) bool) {
+		for rest := s.blocks; len(rest) > 0; {
 			length := rest[0]
 			block := rest[1 : 1+length]
 			rest = rest[1+length:]
 
-			if !f(Key{block[0], block[1]}, block[keyWords:]) {
+			if !yield(Key{block[0], block[1]}, block[keyWords:]) {
 				return
 			}
 		}

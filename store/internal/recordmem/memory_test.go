@@ -139,7 +139,7 @@ func TestMemoryGrows(t *testing.T) {
 func TestGrowthIsAPublication(t *testing.T) {
 	m := newTestMemory(t)
 	m.Put(nthKey(1), []uint64{1})
-	number := shardOf(nthKey(1))
+	number := ShardOf(nthKey(1))
 	s := &m.shards[number]
 	before := s.version.Load()
 	m.grow(s, tableRef(s.table.Load()), number)
@@ -152,8 +152,8 @@ func TestGrowthIsAPublication(t *testing.T) {
 func TestShardsFollowKeyOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := drawKey(t), drawKey(t)
-		if inOrder(a, b) && shardOf(a) > shardOf(b) {
-			t.Fatalf("%x comes before %x, its shard %d after %d", a, b, shardOf(a), shardOf(b))
+		if inOrder(a, b) && ShardOf(a) > ShardOf(b) {
+			t.Fatalf("%x comes before %x, its shard %d after %d", a, b, ShardOf(a), ShardOf(b))
 		}
 	})
 }
@@ -314,7 +314,7 @@ func TestParallelLoad(t *testing.T) {
 		worker func(key Key, workers int) int
 	}{
 		{"each worker its shards", func(key Key, workers int) int {
-			return shardOf(key) * workers / shardCount
+			return ShardOf(key) * workers / Shards
 		}},
 		{"all workers all shards", func(key Key, workers int) int {
 			return int(key[1] % uint64(workers))
@@ -365,7 +365,7 @@ func TestHostileSlots(t *testing.T) {
 	}
 	for i, word := range hostile {
 		key := nthKey(uint64(i % 1000))
-		slots := m.slotsOf(tableRef(m.shards[shardOf(key)].table.Load()))
+		slots := m.slotsOf(tableRef(m.shards[ShardOf(key)].table.Load()))
 		slots[home(key, len(slots))] = withTag(key, word)
 		m.GetBatch([]Key{key}, block)
 	}
@@ -378,7 +378,7 @@ func TestHostileSlots(t *testing.T) {
 		s.table.Store(word)
 		m.lookup(&s, key, &buf)
 		m.readFound(key, 0, slot(word), &buf)
-		m.shards[shardOf(key)].table.Store(word)
+		m.shards[ShardOf(key)].table.Store(word)
 		m.GetBatch([]Key{key}, block)
 	}
 }
@@ -389,7 +389,7 @@ func TestReadersNeedNoMutex(t *testing.T) {
 	m := newTestMemory(t)
 	key := nthKey(1)
 	m.Put(key, []uint64{1})
-	s := &m.shards[shardOf(key)]
+	s := &m.shards[ShardOf(key)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	checkGet(t, m, key, []uint64{1})
@@ -404,7 +404,7 @@ func TestReadersFallBackToTheMutex(t *testing.T) {
 	m := newTestMemory(t)
 	words := make([]uint64, MaxRecordWords)
 	m.Put(nthKey(1), words)
-	s := &m.shards[shardOf(nthKey(1))]
+	s := &m.shards[ShardOf(nthKey(1))]
 	var read atomic.Bool
 	var writer sync.WaitGroup
 	writer.Go(func() {

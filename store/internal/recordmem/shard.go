@@ -9,9 +9,11 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
+// Shards is the number of parts of the index.
+const Shards = 1 << shardBits
+
 const (
-	shardBits  = 12
-	shardCount = 1 << shardBits
+	shardBits = 12
 
 	lengthBits = 14
 	tagBits    = 64 - lengthBits - locationBits
@@ -33,9 +35,9 @@ type shard struct {
 	_       [32]byte
 }
 
-// shardOf returns the index of key's shard: the key's top bits. Keys in ascending big-endian byte
+// ShardOf returns the index of key's shard: the key's top bits. Keys in ascending big-endian byte
 // order have ascending shards.
-func shardOf(key Key) int { return int(key[0] >> (64 - shardBits)) }
+func ShardOf(key Key) int { return int(key[0] >> (64 - shardBits)) }
 
 // home returns the slot where the probe for key starts in a table of n slots. It scales the key
 // bits below the shard's bits to the table, so n doesn't have to be a power of two.
@@ -44,7 +46,7 @@ func home(key Key, n int) int {
 	return int(hi)
 }
 
-// tag returns the key bits that a slot stores, which neither shardOf nor home uses.
+// tag returns the key bits that a slot stores, which neither ShardOf nor home uses.
 func tag(key Key) uint64 { return key[1] % (1 << tagBits) }
 
 // slot is an entry of a table: tag, record length in words, and location of the block. A record has
@@ -163,7 +165,7 @@ func copyRecord(record []uint64, buf *consent.Buffer) []uint64 {
 
 // publish makes a written block the record of key.
 func (m *Memory) publish(key Key, entry slot) {
-	s := &m.shards[shardOf(key)]
+	s := &m.shards[ShardOf(key)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -174,7 +176,7 @@ func (m *Memory) publish(key Key, entry slot) {
 	}
 
 	if t := tableRef(s.table.Load()); t.shouldGrow(s.count.Load()) {
-		slots = m.grow(s, t, shardOf(key))
+		slots = m.grow(s, t, ShardOf(key))
 	}
 
 	atomic.StoreUint64(&slots[emptySlot(slots, key)], uint64(entry))
@@ -195,12 +197,9 @@ func (m *Memory) replace(s *shard, target *uint64, entry slot) {
 func (m *Memory) grow(s *shard, old tableRef, number int) []uint64 {
 	next, slots := m.newTable(number, old.grownSize(number))
 
-	// A slot lacks the bits of the key that determine its position, so they come from the block.
 	for _, entry := range m.slotsOf(old) {
 		if entry != 0 {
-			block := m.arena.words(slot(entry).block())
-			key := Key{block[0], block[1]}
-			atomic.StoreUint64(&slots[emptySlot(slots, key)], entry)
+			m.insertEntry(slots, slot(entry))
 		}
 	}
 

@@ -80,6 +80,7 @@ func (a *arena) endSweep() {
 	a.deadByChunk[a.sweeping] = 0
 	a.emptyChunks = append(a.emptyChunks, a.sweeping)
 	a.sweeping = -1
+	a.trim()
 
 	const minusChunk = ^uint64(chunkWords - 1) // adding it subtracts chunkWords
 	a.used.Add(minusChunk)
@@ -136,7 +137,7 @@ func (m *Memory) evacuate(at location) uint64 {
 
 	// Otherwise the first word is the length, and in a table the second is the shard's number.
 	length := key[0]
-	if number := head[1]; number < shardCount {
+	if number := head[1]; number < Shards {
 		m.moveTable(int(number), at)
 	}
 	if length == 0 || length > remaining {
@@ -148,7 +149,7 @@ func (m *Memory) evacuate(at location) uint64 {
 
 // moveRecord moves key's record and returns its block's length, or 0 if it isn't at the location.
 func (m *Memory) moveRecord(key Key, from location) uint64 {
-	s := &m.shards[shardOf(key)]
+	s := &m.shards[ShardOf(key)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

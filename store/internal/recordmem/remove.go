@@ -1,0 +1,74 @@
+package recordmem
+
+import (
+	"sync/atomic"
+)
+
+// Remove removes the records of some keys, which are in ascending order. Keys without a record are
+// ignored.
+//
+// It builds a new table for each of their shards, as growing does. So tables need no tombstones,
+// and readers need no further test. Trade-off: the time depends on the size of these shards, so a
+// caller should pass all keys of a shard at once.
+func (m *Memory) Remove(keys []Key) {
+	for len(keys) > 0 {
+		end := 1
+		for end < len(keys) && ShardOf(keys[end]) == ShardOf(keys[0]) {
+			end++
+		}
+
+		// A removal does its share of the sweeping, like a put.
+		m.compact(sweepWords * m.removeFromShard(keys[:end]))
+		keys = keys[end:]
+	}
+}
+
+// removeFromShard removes keys of one shard, and returns the number of words that became dead.
+func (m *Memory) removeFromShard(keys []Key) (dead uint64) {
+	m.putLock.RLock()
+	defer m.putLock.RUnlock()
+
+	number := ShardOf(keys[0])
+	s := &m.shards[number]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	old := m.slotsOf(tableRef(s.table.Load()))
+	removed := make(map[slot]bool, len(keys))
+	for _, key := range keys {
+		if position, block := m.find(old, key); block != nil {
+			removed[slot(old[position])] = true
+		}
+	}
+	if len(removed) == 0 {
+		return 0
+	}
+
+	// A table that would be more than half empty shrinks.
+	left := s.count.Load() - uint64(len(removed))
+	size := min(len(old), max(minTable, 2*int(left))) //nolint:gosec // a table fits into a chunk
+	next, slots := m.newTable(number, size)
+	for _, entry := range old {
+		if entry != 0 && !removed[slot(entry)] {
+			m.insertEntry(slots, slot(entry))
+		}
+	}
+	s.count.Store(left)
+	m.replaceTable(s, next)
+
+	// The version has changed, so the blocks may be reused.
+	dead = uint64(len(old))
+	for entry := range removed {
+		at, words := entry.block()
+		m.arena.release(at, words)
+		dead += words
+	}
+	return dead
+}
+
+// insertEntry adds the slot of a published record to a table that isn't published yet. A slot lacks
+// the bits of the key that determine its position, so they come from the block.
+func (m *Memory) insertEntry(slots []uint64, entry slot) {
+	block := m.arena.words(entry.block())
+	atomic.StoreUint64(&slots[emptySlot(slots, Key{block[0], block[1]})], uint64(entry))
+}
