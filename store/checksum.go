@@ -4,9 +4,12 @@ import (
 	"bufio"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"math/bits"
 	"slices"
 	"sync"
+
+	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
 // Replicas compare their states by a checksum of the data that answers checks: the sum of one hash
@@ -64,15 +67,20 @@ func (s *Store) recountChecksum(pace func()) bool {
 	// Between two entries, the running sum belongs to exactly the records in memory.
 	s.applying.Lock()
 	runningSum := st.recordSum.Load()
-	recount.original = map[Key]uint64{}
+	recount.original = map[int]map[Key]uint64{}
 	s.applying.Unlock()
 
 	var sum uint64
-	st.memory.Each(func(key Key, words []uint64) bool {
-		pace()
-		sum += recount.originalHash(key, words)
-		return true
-	})
+	hashes := map[Key]uint64{}
+	scanner := st.memory.NewScanner()
+	for shard := range recordmem.Shards {
+		clear(hashes)
+		for key, words := range scanner.Shard(shard) {
+			pace()
+			hashes[key] = hashWords(key, words)
+		}
+		sum += recount.originalSum(shard, hashes)
+	}
 
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -90,15 +98,15 @@ func (s *Store) recountChecksum(pace func()) bool {
 }
 
 // checksumRecount lets a scan see the records as they were when it began. An entry keeps the hash
-// of a record before it replaces the record. So a scan that reads the new record also finds that
-// hash.
+// of a record before it replaces or deletes the record. So a scan that sees the change also finds
+// that hash.
 type checksumRecount struct {
 	running sync.Mutex // held during a recount
 	mu      sync.Mutex // guards the contents of original
 
-	// original has the first hash of each record that has changed during the recount. It is nil at
-	// other times. Only the running recount assigns it, under Store.applying.
-	original map[Key]uint64
+	// original has the first hash of each record that has changed during the recount, by shard. It
+	// is nil at other times. Only the running recount assigns it, under Store.applying.
+	original map[int]map[Key]uint64
 }
 
 // keep notes the hash of a record that is about to change. The caller holds Store.applying.
@@ -109,22 +117,30 @@ func (r *checksumRecount) keep(key Key, hash uint64) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, isKept := r.original[key]; !isKept {
-		r.original[key] = hash
+
+	shard := recordmem.ShardOf(key)
+	if r.original[shard] == nil {
+		r.original[shard] = map[Key]uint64{}
+	}
+	if _, isKept := r.original[shard][key]; !isKept {
+		r.original[shard][key] = hash
 	}
 }
 
-// originalHash returns the hash that a record had at the beginning of the recount.
-func (r *checksumRecount) originalHash(key Key, current []uint64) uint64 {
+// originalSum returns the sum that a shard had at the beginning of the recount. It changes current,
+// which has the hashes of the shard's records as the scan has read them.
+func (r *checksumRecount) originalSum(shard int, current map[Key]uint64) (sum uint64) {
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	if hash, hasChanged := r.original[key]; hasChanged {
-		return hash
+	maps.Copy(current, r.original[shard])
+	r.mu.Unlock()
+
+	for _, hash := range current {
+		sum += hash
 	}
-	return hashWords(key, current)
+	return sum
 }
 
-// updateRecordSum accounts for a record that an entry is about to replace in memory.
+// updateRecordSum accounts for a record that an entry is about to replace or delete.
 func (st *state) updateRecordSum(key Key, before, after []uint64) {
 	replaced := hashWords(key, before)
 	st.recount.keep(key, replaced)

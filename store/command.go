@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
 )
 
 // Command is one change of the replicated state. Exactly one of its pointers is set.
@@ -20,6 +21,8 @@ type Command struct {
 	Refold    *RefoldCommand
 	Import    *ImportCommand
 	Bound     *BoundCommand
+	// Retention is made only by the methods that take a Committer.
+	Retention *retention.Command
 
 	// Rules are the rules by which the command is applied.
 	Rules consent.Rules
@@ -47,6 +50,8 @@ func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
 		return max(c.Rules, consent.FourthRules), nil
 	case c.Bound != nil:
 		return max(c.Rules, consent.FifthRules), nil
+	case c.Retention != nil:
+		return max(c.Rules, consent.EighthRules), nil
 	default:
 		// The first release knows all other kinds.
 		return c.Rules, nil
@@ -191,6 +196,7 @@ const (
 	kindUndo      = 11 // an ImportCommand
 	kindBound     = 12
 	kindNoted     = 13
+	kindRetention = 14
 )
 
 // EncodeCommand returns the encoding of one command, as EntryOf and ClockedEntryOf take it.
@@ -228,6 +234,8 @@ func appendKindAndFields(dst []byte, c *Command) []byte {
 		return appendImportCommand(append(dst, kindUndo), c.Import)
 	case c.Bound != nil:
 		return appendBoundCommand(append(dst, kindBound), c.Bound)
+	case c.Retention != nil:
+		return appendRetentionCommand(append(dst, kindRetention), c.Retention)
 	case c.Policy != nil:
 		if len(c.Policy.Note) > 0 {
 			dst = appendBytes(append(dst, kindNoted), c.Policy.Note)
@@ -453,6 +461,8 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 		}
 	case kind == kindBound && rules >= consent.FifthRules:
 		command.Bound = &BoundCommand{Bound: reader.milliseconds(), LoweredAt: reader.uint64()}
+	case kind == kindRetention && rules >= consent.EighthRules:
+		command.Retention = decodeRetentionCommand(&reader)
 	default:
 		return command, fmt.Errorf("kind %d is unknown: upgrade", kind)
 	}

@@ -42,6 +42,10 @@ var (
 	// ErrRestored is returned for a tenant from before a restore: its numbers are outdated.
 	ErrRestored = fmt.Errorf("%w: a backup was restored meanwhile", consent.ErrNotReady)
 
+	// errRetentionRestored ends a pass of retention, or a purge, whose state was replaced.
+	errRetentionRestored = fmt.Errorf("%w: a backup was restored meanwhile, and nothing more was "+
+		"deleted", consent.ErrBackup)
+
 	// ErrPseudonymKey is the result of a term start with the check value of another pseudonym key.
 	ErrPseudonymKey = errors.New("this isn't the cluster's pseudonym key: copy the key file from " +
 		"another replica")

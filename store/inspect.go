@@ -142,6 +142,9 @@ func (i *inspector) add(key, value []byte) error {
 		return checkLength(key, importedKeyBytes)
 	case prefixPolicy:
 		return i.addPolicy(key, value)
+	case prefixRetention, prefixPurged:
+		i.require(consent.EighthRules)
+		return i.ledger.db.Set(key, value, pebble.NoSync)
 	case prefixName, prefixTenant, prefixMeta, prefixLearner:
 		return i.ledger.db.Set(key, value, pebble.NoSync) // finish verifies these pairs
 	default:
@@ -275,6 +278,15 @@ func (i *inspector) listTenants(epoch uint64) error {
 			listed.Policy = tenant.Policy.Version
 		}
 		i.contents.Tenants = append(i.contents.Tenants, listed)
+	}
+
+	// A purge deletes the records after their tenant.
+	retained, err := readRetention(i.ledger.db)
+	if err != nil {
+		return err
+	}
+	for number := range retained.Purging() {
+		delete(i.recordTenants, number)
 	}
 
 	if len(i.recordTenants) > 0 {

@@ -1,0 +1,102 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+)
+
+// A purge deletes a tenant completely. Its first entry removes the tenant with its policies, so
+// every check fails closed before an opt-out is gone. The leader then deletes the records, as it
+// does for retention. Only the tenant's number stays, because it must never get another meaning.
+
+// TenantRef identifies a tenant. A new tenant with the same name has another.
+type TenantRef struct {
+	Epoch  uint64
+	Number uint32
+}
+
+// FindTenant returns a tenant that exists or is being purged, or consent.ErrUnknownTenant.
+func (s *Store) FindTenant(name string) (TenantRef, error) {
+	st := s.state.Load()
+	head := st.head.Load()
+	if tenant := head.Tenants[name]; tenant != nil {
+		return TenantRef{head.Revision.Epoch, tenant.Number}, nil
+	}
+
+	for number, purging := range st.retention.Load().Purging() {
+		if purging == name {
+			return TenantRef{head.Revision.Epoch, number}, nil
+		}
+	}
+	return TenantRef{}, consent.ErrUnknownTenant
+}
+
+// CountRecords returns the number of a tenant's records. It reads all records in memory.
+func (s *Store) CountRecords(ctx context.Context, tenant TenantRef) (count int, err error) {
+	memory := s.state.Load().memory
+	loop := s.options.Pacer.Loop()
+	memory.Each(func(_ Key, words []uint64) bool {
+		loop.Pace()
+		if consent.Record(words).Tenant() == tenant.Number {
+			count++
+		}
+		return ctx.Err() == nil
+	})
+	return count, cmp.Or(ctx.Err(), memory.Err())
+}
+
+// BeginPurge removes a tenant, unless its purge has begun already. Any replica may call it.
+func (s *Store) BeginPurge(tenant TenantRef, commit Committer) error {
+	if hasBegun, _ := s.purgeOf(tenant); hasBegun {
+		return nil
+	}
+	return commit(Command{Retention: &retention.Command{
+		Step: retention.BeginPurge, Epoch: tenant.Epoch, Tenant: tenant.Number,
+	}})
+}
+
+// IsPurged reports whether the purge of a tenant has ended.
+func (s *Store) IsPurged(tenant TenantRef) bool {
+	_, hasEnded := s.purgeOf(tenant)
+	return hasEnded
+}
+
+func (s *Store) purgeOf(tenant TenantRef) (hasBegun, hasEnded bool) {
+	st := s.state.Load()
+	name, isListed := st.retention.Load().Purged[tenant.Number]
+	hasBegun = isListed && st.head.Load().Revision.Epoch == tenant.Epoch
+	return hasBegun, hasBegun && name == ""
+}
+
+// FinishPurges deletes the records of all tenants whose purge has begun. It is for the leader, and
+// is paced.
+func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
+	return s.withState(func(st *state) error {
+		commands := map[uint32]retention.Command{}
+		for number := range st.retention.Load().Purging() {
+			commands[number] = retention.Command{Step: retention.PurgeSubjects, Tenant: number}
+		}
+		if len(commands) == 0 {
+			return nil
+		}
+
+		// No record is added to these tenants any more, so one pass finds all of them.
+		pass := s.newDeletionPass(ctx, st, commit)
+		if err := pass.run(commands, func(consent.Record) bool { return true }); err != nil {
+			return err
+		}
+
+		for _, number := range slices.Sorted(maps.Keys(commands)) {
+			err := pass.send(retention.Command{Step: retention.EndPurge, Tenant: number})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,348 @@
+package store
+
+import (
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+)
+
+// Package retention decides which records may be deleted, and retention_pass.go finds them. This
+// file applies the commands.
+//
+// They run after the entry's other commands, and their deletions come last in its batch. So no
+// other code meets a subject or a tenant that is half deleted.
+
+// retentionChanges holds an entry's changes of the retention state, and what the entry deletes.
+type retentionChanges struct {
+	// State includes the changes so far. It is the published state until edit copies it.
+	*retention.State
+	isCopied bool
+
+	deleted map[Key]*deletedSubject
+	purged  []consent.Tenant // the tenants whose purge begins
+}
+
+// edit returns the state, which the caller may change.
+func (r *retentionChanges) edit() *retention.State {
+	if !r.isCopied {
+		r.State, r.isCopied = r.Clone(), true
+	}
+	return r.State
+}
+
+// apply executes one step. A step that no longer applies succeeds, and changes nothing.
+func (r *retentionChanges) apply(txn *entryTxn, c *retention.Command) Result {
+	// In another epoch, the number may be another tenant's.
+	if c.Epoch != txn.meta.epoch {
+		return Result{Err: errRetentionRestored}
+	}
+
+	isPurging := r.Purged[c.Tenant] != ""
+	switch {
+	case c.Step == retention.Tick:
+		r.tick(txn.dueBy)
+	case c.Step == retention.DeleteExpired:
+		r.deleteExpired(txn, c)
+	case c.Step == retention.BeginPurge:
+		r.beginPurge(txn, c.Tenant)
+	case c.Step == retention.PurgeSubjects && isPurging:
+		r.purgeSubjects(txn, c)
+	case c.Step == retention.EndPurge && isPurging:
+		r.edit().Purged[c.Tenant] = ""
+	}
+	return Result{Revision: txn.revision(), Stamp: txn.now}
+}
+
+func (r *retentionChanges) tick(now consent.Time) {
+	tenants := r.edit().Tenants
+	for number, t := range tenants {
+		t.Clock = t.Clock.Advance(now)
+		tenants[number] = t
+	}
+}
+
+// deleteExpired deletes the subjects that are still expired. The leader has chosen them beside the
+// log, so an opt-out may have arrived since.
+func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
+	// Under another policy, other consents of aliases may depend on the subjects.
+	tenant := txn.tenantsByNumber()[c.Tenant]
+	state, hasState := r.Tenants[c.Tenant]
+	if !hasState || tenant == nil || tenant.Policy == nil || tenant.Policy.Version != c.Policy {
+		return
+	}
+	rules := retention.NewRules(tenant, state.Clock.Trusted)
+
+	r.eachSubject(txn, c, func(subject *deletedSubject) bool {
+		// The ledger lacks the entry's own events.
+		if _, isWritten := txn.subjects[subject.key]; isWritten || !subject.isPlain {
+			return false
+		}
+
+		footprint := rules.Expired(subject.record)
+		if footprint != nil {
+			state = state.WithDeleted(footprint, tenant.Names, c.Floor, txn.now)
+		}
+		return footprint != nil
+	})
+	r.edit().Tenants[c.Tenant] = state
+}
+
+// beginPurge removes a tenant. From then on, checks fail and writes are refused, so its records can
+// be deleted in any order.
+func (r *retentionChanges) beginPurge(txn *entryTxn, number uint32) {
+	tenant := txn.tenantsByNumber()[number]
+	if tenant == nil || r.IsPurged(number) {
+		return
+	}
+
+	state := r.edit()
+	state.Purged[number] = tenant.Name
+	delete(state.Tenants, number)
+	r.purged = append(r.purged, consent.Tenant{
+		Name: tenant.Name, Number: number, Epoch: txn.meta.epoch,
+	})
+}
+
+func (r *retentionChanges) purgeSubjects(txn *entryTxn, c *retention.Command) {
+	// Until the entry that begins the purge has ended, its writes may still change the subjects.
+	if txn.state.retention.Load().IsPurged(c.Tenant) {
+		r.eachSubject(txn, c, func(*deletedSubject) bool { return true })
+	}
+}
+
+// eachSubject reads the subjects of a command that have a record of its tenant, and deletes those
+// that shouldDelete chooses.
+func (r *retentionChanges) eachSubject(
+	txn *entryTxn, c *retention.Command, shouldDelete func(*deletedSubject) bool,
+) {
+	reader, err := newDeletionReader(txn.reader)
+	if err != nil {
+		txn.fail(err)
+		return
+	}
+	defer func() { txn.fail(reader.close()) }()
+
+	if r.deleted == nil {
+		r.deleted = map[Key]*deletedSubject{}
+	}
+	for _, key := range slices.Compact(slices.SortedFunc(slices.Values(c.Subjects), compareKeys)) {
+		var buf Buffer
+		record := consent.Record(txn.state.memory.Get(key, &buf))
+		txn.fail(txn.state.memory.Err()) // an evicted record may be unreadable instead of absent
+		if len(record) == 0 || record.Tenant() != c.Tenant {
+			continue
+		}
+
+		subject, err := reader.read(key, slices.Clone(record))
+		txn.fail(err)
+		if err == nil && shouldDelete(subject) {
+			r.deleted[key] = subject
+		}
+	}
+}
+
+// write adds the changes to the entry's batch, after all other changes.
+func (r *retentionChanges) write(txn *entryTxn) {
+	for _, subject := range r.deleted {
+		txn.fail(subject.deleteFrom(txn.batch))
+	}
+	for i := range r.purged {
+		deleteTenant(txn, &r.purged[i])
+	}
+	if !r.isCopied {
+		return
+	}
+
+	before := txn.state.retention.Load()
+	for number := range before.Tenants {
+		if _, stays := r.Tenants[number]; !stays {
+			txn.fail(txn.batch.Delete(tenantKey(prefixRetention, number), nil))
+		}
+	}
+	for number, t := range r.Tenants {
+		if old, found := before.Tenants[number]; !found || !old.Equal(t) {
+			txn.set(tenantKey(prefixRetention, number), encodeRetention(&t))
+		}
+	}
+	for number, name := range r.Purged {
+		if old, found := before.Purged[number]; !found || old != name {
+			txn.set(tenantKey(prefixPurged, number), purgedValue(name))
+		}
+	}
+}
+
+// deleteTenant deletes all keys of a tenant that don't belong to a subject.
+func deleteTenant(txn *entryTxn, tenant *consent.Tenant) {
+	for _, prefix := range []byte{prefixTenant, prefixName, prefixPolicy} {
+		txn.fail(deletePrefix(txn.batch, tenantKey(prefix, tenant.Number)))
+	}
+
+	deleteImport := func(number uint64) {
+		txn.fail(txn.batch.Delete(importKey(number), nil))
+		txn.fail(deletePrefix(txn.batch, importedPrefix(number)))
+	}
+	for number, imported := range txn.imports {
+		if imported != nil && imported.tenant == tenant.Name {
+			deleteImport(number)
+		}
+	}
+	txn.fail(scanPrefix(txn.reader, []byte{prefixImport}, func(key, value []byte) error {
+		imported, err := decodeImport(key, value)
+		if err == nil && imported.tenant == tenant.Name {
+			deleteImport(binary.BigEndian.Uint64(key[1:]))
+		}
+		return err
+	}))
+}
+
+// publishRecords publishes the retention state, and then removes the deleted records from memory.
+// So a reader that misses a record sees that its tenant is purged.
+func (r *retentionChanges) publishRecords(st *state, index uint64) {
+	if r.isCopied {
+		st.retention.Store(r.State)
+	}
+	if len(r.deleted) == 0 {
+		return
+	}
+
+	keys := slices.SortedFunc(maps.Keys(r.deleted), compareKeys)
+	for _, key := range keys {
+		record := r.deleted[key].record
+		st.updateRecordSum(key, record, nil)
+		st.changes.record(index, record.Tenant(), key)
+	}
+	st.histories.drop(keys)
+	st.memory.Remove(keys)
+	st.deletions.add(len(keys))
+}
+
+// withoutPurged removes the tenants whose purge begins from a head and its changes. Subscribers get
+// each of them without a policy, for which all releases fail closed.
+func (r *retentionChanges) withoutPurged(head *consent.Head, changes []tenantChange) []tenantChange {
+	if len(r.purged) == 0 {
+		return changes
+	}
+
+	head.Tenants = maps.Clone(head.Tenants)
+	changes = slices.DeleteFunc(changes, func(c tenantChange) bool {
+		return r.IsPurged(c.tenant.Number)
+	})
+	for i := range r.purged {
+		delete(head.Tenants, r.purged[i].Name)
+		changes = append(changes, tenantChange{head.Revision.Index, &r.purged[i]})
+	}
+	return changes
+}
+
+// checkName returns an error while a tenant of some name is being purged. The caller retries, and
+// then creates a new tenant.
+func (r *retentionChanges) checkName(tenant string) error {
+	if r.IsPurging(tenant) {
+		return fmt.Errorf("%w: tenant %s is being purged: try again when that has ended",
+			consent.ErrNotWritten, tenant)
+	}
+	return nil
+}
+
+// acceptPolicy returns an error if a tenant's next policy needs records that are deleted. Otherwise
+// it starts or stops the tenant's retention.
+func (r *retentionChanges) acceptPolicy(
+	next *consent.Tenant, document []byte, current *consent.Policy, now consent.Time,
+) error {
+	state, hasState := r.Tenants[next.Number]
+	if err := state.CheckPolicy(next, document, current); err != nil {
+		return err
+	}
+
+	isEnabled := retention.IsEnabled(next.Policy)
+	switch {
+	case isEnabled && !hasState:
+		r.edit().Tenants[next.Number] = retention.Tenant{Clock: retention.StartClock(now)}
+	case !isEnabled && hasState && state.LastDeletion == 0:
+		delete(r.edit().Tenants, next.Number)
+	}
+	return nil
+}
+
+// writeNew is entryTxn.write for a caller's write. It leaves out the consents that may be replays
+// from a deleted record, with the effect Superseded. Refusing the write would lose its opt-outs.
+func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
+	if len(r.Tenants) == 0 {
+		return txn.write(write)
+	}
+	tenant := txn.tenant(write.Tenant)
+	state, hasState := r.Tenants[tenant.Number]
+	isRejected := func(e KeyedEvent) bool { return state.Rejects(&e.Event, tenant.Policy, txn.now) }
+	if !hasState || !slices.ContainsFunc(write.Events, isRejected) {
+		return txn.write(write)
+	}
+
+	accepted := *write
+	accepted.Events, accepted.Rows = nil, nil
+	var positions []int // the position of each accepted event in the write
+	for i, event := range write.Events {
+		if !isRejected(event) {
+			accepted.Events = append(accepted.Events, event)
+			accepted.Rows = append(accepted.Rows, write.row(i))
+			positions = append(positions, i)
+		}
+	}
+
+	written, err := txn.write(&accepted)
+	if err != nil {
+		return nil, err
+	}
+	effects := slices.Repeat([]consent.Effect{consent.Superseded}, len(write.Events))
+	for i, effect := range written {
+		effects[positions[i]] = effect
+	}
+	return effects, nil
+}
+
+// CheckPolicy returns the *consent.PolicyError with which a tenant would refuse a parsed policy,
+// because forget_after has deleted records that the policy needs. Otherwise it returns nil.
+func (s *Store) CheckPolicy(tenant string, policy *consent.Policy, document []byte) (err error) {
+	st := s.state.Load()
+	current := st.tenants()[tenant]
+	if current == nil {
+		return nil
+	}
+
+	next := *current
+	next.Policy, next.Names, err = policy.Replacing(current.Policy).Bind(0, current.Names)
+	if err != nil {
+		return err
+	}
+	return st.retention.Load().Tenants[next.Number].CheckPolicy(&next, document, current.Policy)
+}
+
+// CheckPastKnown returns consent.ErrPastUnknown if retention may have deleted a record that an id
+// had at a time. The keys are the spellings of the id. It reads the disk.
+func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) error {
+	return s.withState(func(st *state) error {
+		state := st.retention.Load().Tenants[t.Number]
+		if at >= state.LastDeletion {
+			return nil
+		}
+
+		firstRecorded := consent.MaxTime
+		err := scanSubjects(st.ledger.db, keys, func(_ int, _, value []byte) error {
+			header, stored, _ := readEventHeader(value)
+			firstRecorded = min(firstRecorded, stored.stamp)
+			if header.err == nil && at >= state.KnownFrom(firstRecorded) {
+				return errStop
+			}
+			return header.err
+		})
+		if knownFrom := state.KnownFrom(firstRecorded); err == nil && at < knownFrom {
+			return fmt.Errorf("%w: this id has no event that was recorded by then, but forget_after "+
+				"may have deleted its record. Ask for a time from %s on",
+				consent.ErrPastUnknown, knownFrom)
+		}
+		return err
+	})
+}

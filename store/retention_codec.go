@@ -1,0 +1,108 @@
+package store
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+)
+
+// tenantKey returns the key of a type that a tenant's number follows.
+func tenantKey(prefix byte, tenant uint32) []byte {
+	return binary.BigEndian.AppendUint32([]byte{prefix}, tenant)
+}
+
+// encodeRetention returns the value of a tenant's retention state:
+//
+//	valueFormat | three times of the clock | first deletion | last deletion | traces
+//
+// A trace has the kind of its name, the name, whether it is of opt-outs, and its time.
+func encodeRetention(t *retention.Tenant) []byte {
+	value := []byte{valueFormat}
+	for _, at := range []consent.Time{
+		t.Clock.Trusted, t.Clock.LastReading, t.Clock.SteadySince, t.FirstDeletion, t.LastDeletion,
+	} {
+		value = appendTime(value, at)
+	}
+
+	for _, trace := range t.Traces {
+		value = appendBytes(append(value, byte(trace.Kind)), []byte(trace.Name))
+		value = appendTime(appendBool(value, trace.IsOptOut), trace.Newest)
+	}
+	return value
+}
+
+// decodeRetention decodes the result of encodeRetention, or returns ErrLedger.
+func decodeRetention(key, value []byte) (retention.Tenant, error) {
+	in := readValue(value)
+	t := retention.Tenant{
+		Clock: retention.Clock{
+			Trusted: in.time(), LastReading: in.time(), SteadySince: in.time(),
+		},
+		FirstDeletion: in.time(), LastDeletion: in.time(),
+	}
+
+	for in.err == nil && len(in.rest) > 0 {
+		t.Traces = append(t.Traces, retention.Trace{
+			Kind: consent.NameKind(in.byte()), Name: string(in.bytes()),
+			IsOptOut: in.bool(), Newest: in.time(),
+		})
+	}
+	return t, in.valueError("the retention state", key)
+}
+
+// purgedValue returns the value of a purged tenant. The name is empty once the purge has ended.
+func purgedValue(name string) []byte { return append([]byte{valueFormat}, name...) }
+
+// readRetention returns the retention state in a ledger.
+func readRetention(from pebble.Reader) (*retention.State, error) {
+	state := new(retention.State).Clone()
+	eachTenant := func(prefix byte, add func(tenant uint32, key, value []byte) error) error {
+		return scanPrefix(from, []byte{prefix}, func(key, value []byte) error {
+			if err := checkLength(key, len(tenantKey(prefix, 0))); err != nil {
+				return err
+			}
+			return add(binary.BigEndian.Uint32(key[1:]), key, value)
+		})
+	}
+
+	err := eachTenant(prefixRetention, func(tenant uint32, key, value []byte) (err error) {
+		state.Tenants[tenant], err = decodeRetention(key, value)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	err = eachTenant(prefixPurged, func(tenant uint32, key, value []byte) error {
+		in := readValue(value)
+		state.Purged[tenant] = string(in.takeRest())
+		return in.valueError("the purged tenant", key)
+	})
+	return state, err
+}
+
+func appendRetentionCommand(dst []byte, c *retention.Command) []byte {
+	dst = append(dst, byte(c.Step))
+	dst = binary.LittleEndian.AppendUint64(dst, c.Epoch)
+	dst = binary.AppendUvarint(dst, uint64(c.Tenant))
+	dst = binary.AppendVarint(dst, c.Policy)
+	return appendKeys(appendTime(dst, c.Floor), c.Subjects)
+}
+
+// decodeRetentionCommand decodes a step of retention after its kind.
+func decodeRetentionCommand(in *fieldReader) *retention.Command {
+	step := retention.Step(in.byte())
+	epoch := in.uint64()
+	tenant := in.uvarint()
+	if step >= retention.Steps || tenant > consent.MaxTenant {
+		in.fail(fmt.Errorf("step %d of retention for tenant %d is unknown: upgrade", step, tenant))
+	}
+
+	return &retention.Command{
+		Step: step, Epoch: epoch, Tenant: uint32(tenant), //nolint:gosec // checked above
+		Policy: in.varint(), Floor: in.time(), Subjects: in.remainingKeys(),
+	}
+}

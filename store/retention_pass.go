@@ -1,0 +1,281 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/store/internal/recordmem"
+)
+
+// The leader finds the records to delete in its memory, beside the log. A pass has no cursor: the
+// next leader starts again, and finds the records that are left.
+
+// A command ends at one of these limits, so that an opt-out behind it waits for a few milliseconds.
+const (
+	// maxKeysPerDeletion limits the ledger's keys that a command deletes. Its last subject may
+	// exceed it.
+	maxKeysPerDeletion = 512
+	// maxSlotsPerDeletion limits the records in the shards whose index a command rebuilds. Its last
+	// shard may exceed it.
+	maxSlotsPerDeletion = 8192
+)
+
+// Committer commits a command through the log, and returns when this store has applied it.
+type Committer func(Command) error
+
+// RetentionPlan says what a leader has to delete.
+type RetentionPlan struct {
+	// Policies has the newest version of each tenant that uses retention, by name.
+	Policies map[string]int64
+	Epoch    uint64
+	// Shortest is the shortest forget_after in milliseconds, or zero for none.
+	Shortest int64
+	// Lag is how far retention lags in milliseconds, because the cluster's clock has jumped.
+	Lag int64
+}
+
+// RetentionPlan returns the current plan. It takes no lock.
+func (s *Store) RetentionPlan() RetentionPlan {
+	st := s.state.Load()
+	head, state := st.head.Load(), st.retention.Load()
+	plan := RetentionPlan{Epoch: head.Revision.Epoch}
+	if len(state.Tenants) == 0 {
+		return plan
+	}
+
+	plan.Policies = map[string]int64{}
+	for name, tenant := range head.Tenants {
+		t, usesRetention := state.Tenants[tenant.Number]
+		if !usesRetention || tenant.Policy == nil {
+			continue
+		}
+
+		plan.Policies[name] = tenant.Policy.Version
+		plan.Lag = max(plan.Lag, int64(t.Clock.Lag()))
+		period := int64(retention.ShortestPeriod(tenant.Policy))
+		if period != 0 && (plan.Shortest == 0 || period < plan.Shortest) {
+			plan.Shortest = period
+		}
+	}
+	return plan
+}
+
+// DeleteExpired makes one pass over the records, and deletes those that forget_after has released.
+// It returns their number. It is for the leader, and is paced.
+func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted int, err error) {
+	err = s.withState(func(st *state) error {
+		pass := s.newDeletionPass(ctx, st, commit)
+		if err := pass.send(retention.Command{Step: retention.Tick}); err != nil {
+			return err
+		}
+
+		scans := map[uint32]*retention.Scan{}
+		commands := map[uint32]retention.Command{}
+		states := st.retention.Load().Tenants
+		for _, tenant := range st.tenants() {
+			if state, found := states[tenant.Number]; found && retention.IsEnabled(tenant.Policy) {
+				scans[tenant.Number] = retention.NewScan(tenant, state.Clock.Trusted)
+				commands[tenant.Number] = retention.Command{
+					Step: retention.DeleteExpired, Tenant: tenant.Number,
+					Policy: tenant.Policy.Version,
+				}
+			}
+		}
+		if len(scans) == 0 {
+			return nil
+		}
+
+		if err := pass.observe(scans); err != nil {
+			return err
+		}
+		for number, command := range commands {
+			command.Floor = scans[number].NewestExpired()
+			commands[number] = command
+		}
+
+		defer func() { deleted = pass.proposed }()
+		return pass.run(commands, func(record consent.Record) bool {
+			return scans[record.Tenant()].MayDelete(record)
+		})
+	})
+	return deleted, err
+}
+
+// deletionPass proposes the deletions in one state.
+type deletionPass struct {
+	ctx    context.Context
+	store  *Store
+	state  *state
+	commit Committer
+	loop   pacer.Loop
+
+	proposed int // the subjects in its commands so far
+}
+
+func (s *Store) newDeletionPass(ctx context.Context, st *state, commit Committer) *deletionPass {
+	return &deletionPass{
+		ctx: ctx, store: s, state: st, commit: commit, loop: s.options.Pacer.Loop(),
+	}
+}
+
+// send commits a command, unless the pass may have missed records.
+func (p *deletionPass) send(command retention.Command) error {
+	if err := p.check(); err != nil {
+		return err
+	}
+	command.Epoch = p.state.head.Load().Revision.Epoch
+	return p.commit(Command{Retention: &command})
+}
+
+// check returns an error if the pass has to end.
+func (p *deletionPass) check() error {
+	switch {
+	case p.store.state.Load() != p.state:
+		return errRetentionRestored
+	case p.ctx.Err() != nil:
+		return p.ctx.Err()
+	default:
+		return p.state.memory.Err()
+	}
+}
+
+// observe passes all records to the scans of their tenants.
+func (p *deletionPass) observe(scans map[uint32]*retention.Scan) error {
+	p.state.memory.Each(func(_ Key, words []uint64) bool {
+		p.loop.Pace()
+		if scan := scans[consent.Record(words).Tenant()]; scan != nil {
+			scan.Observe(words)
+		}
+		return p.ctx.Err() == nil
+	})
+	return p.check()
+}
+
+// deletionBatch is a tenant's next command while it is filled.
+type deletionBatch struct {
+	command retention.Command
+	keys    int // the ledger's keys of its subjects
+	slots   int // the records in its shards
+	shard   int // the shard of its last subject
+}
+
+// run deletes the records that isChosen reports. commands has an empty command for each tenant.
+func (p *deletionPass) run(
+	commands map[uint32]retention.Command, isChosen func(consent.Record) bool,
+) error {
+	batches := map[uint32]*deletionBatch{}
+	for number, command := range commands {
+		batches[number] = &deletionBatch{command: command}
+	}
+
+	scanner := p.state.memory.NewScanner()
+	for shard := range recordmem.Shards {
+		chosen := map[Key]consent.Record{}
+		size := 0
+		for key, words := range scanner.Shard(shard) {
+			p.loop.Pace()
+			size++
+			if record := consent.Record(words); batches[record.Tenant()] != nil && isChosen(record) {
+				chosen[key] = record
+			}
+		}
+
+		if err := p.check(); err != nil {
+			return err
+		}
+		if err := p.addShard(batches, chosen, shard, size); err != nil {
+			return err
+		}
+	}
+
+	for _, number := range slices.Sorted(maps.Keys(batches)) {
+		if err := p.flush(batches[number]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addShard adds the chosen records of a shard to their tenants' batches, and commits the batches
+// that are full. It reads their histories, which tells the size of a command, and brings them into
+// the block cache before the entry needs them.
+func (p *deletionPass) addShard(
+	batches map[uint32]*deletionBatch, chosen map[Key]consent.Record, shard, size int,
+) error {
+	subjects, err := p.read(chosen)
+	if err != nil {
+		return err
+	}
+
+	for _, subject := range subjects {
+		batch := batches[subject.record.Tenant()]
+		if batch.command.Step == retention.DeleteExpired && !subject.isPlain {
+			continue
+		}
+
+		beginsShard := len(batch.command.Subjects) == 0 || batch.shard != shard
+		if batch.keys >= maxKeysPerDeletion || (beginsShard && batch.slots >= maxSlotsPerDeletion) {
+			if err := p.flush(batch); err != nil {
+				return err
+			}
+			beginsShard = true
+		}
+
+		if beginsShard {
+			batch.shard = shard
+			batch.slots += size
+		}
+		batch.keys += subject.keys
+		batch.command.Subjects = append(batch.command.Subjects, subject.key)
+	}
+	return nil
+}
+
+// chosenSubject is what a pass keeps of a deletedSubject.
+type chosenSubject struct {
+	key     Key
+	record  consent.Record
+	keys    int
+	isPlain bool
+}
+
+// read returns the subjects with some records, in ascending order.
+func (p *deletionPass) read(records map[Key]consent.Record) (list []chosenSubject, err error) {
+	if len(records) == 0 {
+		return nil, nil
+	}
+	reader, err := newDeletionReader(p.state.ledger.db)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = cmp.Or(err, reader.close()) }()
+
+	for _, key := range slices.SortedFunc(maps.Keys(records), compareKeys) {
+		p.loop.Pace()
+		subject, err := reader.read(key, records[key])
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, chosenSubject{key, subject.record, len(subject.keys), subject.isPlain})
+	}
+	return list, nil
+}
+
+// flush commits a batch, and empties it.
+func (p *deletionPass) flush(batch *deletionBatch) error {
+	command := batch.command
+	if len(command.Subjects) == 0 {
+		return nil
+	}
+	batch.command.Subjects, batch.keys, batch.slots = nil, 0, 0
+	p.proposed += len(command.Subjects)
+
+	// The entry itself isn't paced, because it may have an opt-out. So the pass rests for it.
+	defer p.loop.Rest()
+	return p.send(command)
+}

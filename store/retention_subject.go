@@ -1,0 +1,167 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+)
+
+// maxDeletedKeys is the number of keys of one type up to which a subject's keys are read and
+// deleted one by one. Retention keeps a subject with more, and a purge deletes them as a range.
+// Ranges for all subjects would be simpler, but each range slows down reads until it is compacted.
+const maxDeletedKeys = MaxUntestedEvents
+
+// deletedSubject has everything that the ledger has of a subject that may be deleted.
+type deletedSubject struct {
+	key    Key
+	record consent.Record // the served record
+
+	keys     [][]byte // the ledger's keys, including those in the indexes of imports and due times
+	prefixes [][]byte // the prefixes under which there are more than maxDeletedKeys
+
+	// isPlain means that the history has no effect beyond the footprint of the record.
+	isPlain bool
+}
+
+// deleteFrom adds the deletion of the subject to a batch.
+func (s *deletedSubject) deleteFrom(batch *pebble.Batch) (err error) {
+	for _, key := range s.keys {
+		err = cmp.Or(err, batch.Delete(key, nil))
+	}
+	for _, prefix := range s.prefixes {
+		err = cmp.Or(err, deletePrefix(batch, prefix))
+	}
+	return err
+}
+
+func deletePrefix(batch *pebble.Batch, prefix []byte) error {
+	return batch.DeleteRange(prefix, prefixEnd(prefix), nil)
+}
+
+// deletionReader reads the keys of subjects, in ascending order of the subjects. It keeps its
+// iterators, because opening one takes longer than reading a short history.
+type deletionReader struct {
+	events, hashes, gaps *pebble.Iterator
+	borrowed             borrowedEvents
+}
+
+// newDeletionReader returns a reader that the caller must close.
+func newDeletionReader(from pebble.Reader) (*deletionReader, error) {
+	r := &deletionReader{}
+	iterators := map[byte]**pebble.Iterator{
+		prefixEvent: &r.events, prefixEvidence: &r.hashes, prefixGap: &r.gaps,
+	}
+	for prefix, iter := range iterators {
+		var err error
+		*iter, err = from.NewIter(&pebble.IterOptions{
+			LowerBound: []byte{prefix}, UpperBound: []byte{prefix + 1},
+		})
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("%w: %w", ErrLedger, err), r.close())
+		}
+	}
+	return r, nil
+}
+
+func (r *deletionReader) close() (err error) {
+	for _, iter := range []*pebble.Iterator{r.events, r.hashes, r.gaps} {
+		if iter != nil {
+			err = closeIter(iter, err)
+		}
+	}
+	return err
+}
+
+// read returns the keys of a subject that has a record.
+func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, error) {
+	s := &deletedSubject{key: key, record: record, keys: [][]byte{recordKey(nil, key)}, isPlain: true}
+	if record.HasLinks() {
+		s.keys = append(s.keys, linksKey(nil, key))
+	}
+
+	var times []evidenceTime // of each event: when it applies, and when it was recorded
+	err := s.addKeys(r.events, subjectPrefix(nil, key), func(key, value []byte) error {
+		r.borrowed.reset()
+		stored, err := r.borrowed.add(key, value)
+		if err != nil {
+			return err
+		}
+		s.addEvent(key, stored)
+		times = append(times, evidenceTime{stored.at, stored.stamp})
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// An event from a clock that is a little ahead leaves a hash with its own times. Any other hash
+	// is of an event that an undo or a restore has removed, and may be about any permission.
+	hashPrefix := appendKey([]byte{prefixEvidence}, key)
+	err = s.addKeys(r.hashes, hashPrefix, func(key, value []byte) error {
+		noted, err := decodeEvidence(key, value)
+		s.isPlain = s.isPlain && len(noted) == 1 && slices.Contains(times, noted[0])
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return s, s.addKeys(r.gaps, subjectGapPrefix(key), func(_, _ []byte) error { return nil })
+}
+
+// addKeys adds the keys with a prefix, and calls f for each of them as scan does.
+func (s *deletedSubject) addKeys(
+	iter *pebble.Iterator, prefix []byte, f func(key, value []byte) error,
+) error {
+	// A bound keeps the iterator from stepping over the tombstones of the following subjects.
+	iter.SetBounds(prefix, prefixEnd(prefix))
+
+	count := 0
+	return visit(iter, iter.SeekGE(prefix), func(key, value []byte) error {
+		if count++; count > maxDeletedKeys {
+			s.prefixes = append(s.prefixes, prefix)
+			s.isPlain = false
+			return errStop
+		}
+		s.keys = append(s.keys, bytes.Clone(key))
+		return f(key, value)
+	})
+}
+
+// addEvent adds the keys that refer to an event.
+func (s *deletedSubject) addEvent(key []byte, stored *storedEvent) {
+	if number := stored.importedBy(); number != 0 {
+		s.keys = append(s.keys, importedKey(number, key))
+	}
+
+	isRetained := stored.retainedUntil != 0
+	if isRetained {
+		s.keys = append(s.keys, dueKey(stored.retainedUntil, key))
+	}
+
+	// The age of a record is that of its newest event, even if that event changed no fact.
+	isCovered := retention.IsPlain(stored.event) && stored.at <= s.record.Newest()
+	s.isPlain = s.isPlain && isCovered && !isRetained
+}
+
+// drop forgets the histories of deleted subjects.
+func (c *historyCache) drop(subjects []Key) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, key := range subjects {
+		c.forget(key)
+		delete(c.shared, key)
+		delete(c.lengths, key)
+		c.recent.cache.Delete(key)
+		if c.building != nil && c.building.key == key {
+			c.building = nil
+		}
+	}
+}
