@@ -46,6 +46,12 @@ type Stats struct {
 	RecordBytes int    // memory of records and their index
 	LedgerBytes uint64 // disk space of the ledger
 
+	// DeletedSubjects counts the ids that retention and purges have deleted since the start, or
+	// since the last snapshot or restore that replaced the state.
+	DeletedSubjects uint64
+	// LastRetentionPass is when this leader last completed a pass of retention, or zero.
+	LastRetentionPass time.Time
+
 	Waiting     int    // commands waiting to be proposed or forwarded to the leader
 	Entries     uint64 // log entries proposed since the start
 	Commands    uint64 // commands in those entries
@@ -128,6 +134,8 @@ func (n *Node) fillStoreStats(stats *Stats) {
 	stats.Subjects = stored.Subjects
 	stats.RecordBytes = stored.RecordBytes
 	stats.LedgerBytes = stored.DiskBytes
+	stats.DeletedSubjects = stored.Deleted
+	stats.LastRetentionPass = n.reaper.LastPass()
 
 	stats.RestorePercent = -1
 	if percent, pending := n.store.RestoreProgress(); pending {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/reaper"
 	"github.com/consentd/consentd/internal/pause"
 )
 
@@ -54,6 +55,7 @@ func (n *Node) startWorkers() {
 	})
 
 	workers := workerGroup{ctx: ctx, running: &n.workers, log: n.log}
+	n.reaper = reaper.New(deleter{n}, n.log)
 	n.memory.check(ctx) // before the first write
 	workers.every(memoryInterval, n.memory.check)
 	n.startClusterWorkers(workers)
@@ -111,6 +113,9 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	workers.every(retentionInterval,
 		func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
 	workers.every(refoldInterval, n.refold)
+	workers.every(reapInterval, n.reaper.Check)
+	workers.every(purgeInterval, deleter{n}.finishPurges)
+	workers.tryEvery(reclaimDiskInterval, "failed to compact the ledger", n.store.ReclaimDisk)
 	workers.tryEvery(cacheInterval, "failed to resize the ledger's cache", n.resizeLedgerCache)
 	workers.every(refoldInterval, n.expireAbandonedRestore)
 	workers.every(agreementInterval, (&stateSettler{node: n}).check)

@@ -216,16 +216,20 @@ func (s *clusterService) RemoveTenant(
 	if !ok {
 		return nil, rpcerror.ErrUnimplemented
 	}
-
-	// Other calls take "" for the default tenant. Here a forgotten field would erase that tenant.
-	if r.GetTenant() == "" {
-		return nil, rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",
-			defaultTenant)
-	}
-	if _, err := tenantName(r.GetTenant()); err != nil {
+	if err := checkRemovedTenant(r.GetTenant()); err != nil {
 		return nil, err
 	}
 
 	reply, err := remover.RemoveTenant(ctx, r)
 	return reply, rpcerror.Public(err)
+}
+
+// checkRemovedTenant refuses an invalid name, and a missing one. Other calls take "" for the default
+// tenant, but here a forgotten field would erase that tenant.
+func checkRemovedTenant(name string) error {
+	if name == "" {
+		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s", defaultTenant)
+	}
+	_, err := tenantName(name)
+	return err
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/retention"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -72,12 +73,20 @@ func (s *policyService) comparePolicies(
 	optOuts := map[consent.NameID]int{}
 
 	now := consent.TimeOf(s.Now())
+	var deletions *retention.Counter
+	if retention.IsEnabled(to) {
+		deletions = retention.NewCounter(&consent.Tenant{Policy: to, Names: tenant.Names}, now)
+	}
+
 	fraction, err := s.sampleRecords(ctx, tenant, end, func(record consent.Record) error {
 		if compared.Compared%ctxCheckInterval == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if needsSaleDay && record.LacksSaleDay() {
 			reply.WithoutSaleDay++
+		}
+		if deletions != nil {
+			deletions.Add(record)
 		}
 
 		nowAllowed := compared.Add(record, record, question, now)
@@ -96,6 +105,9 @@ func (s *policyService) comparePolicies(
 	compared.Scale(fraction)
 
 	reply.WithoutSaleDay = fraction.Scale(reply.WithoutSaleDay)
+	if deletions != nil {
+		reply.Retention = protoRetention(deletions.Counts(), fraction)
+	}
 	reply.Subjects = compared.Compared
 	reply.Opened = &consentv1.PeopleCount{
 		People:       compared.Opened.Number,

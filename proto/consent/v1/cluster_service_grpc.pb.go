@@ -32,6 +32,7 @@ const (
 	ClusterService_BackUp_FullMethodName             = "/consent.v1.ClusterService/BackUp"
 	ClusterService_Restore_FullMethodName            = "/consent.v1.ClusterService/Restore"
 	ClusterService_RemoveTenant_FullMethodName       = "/consent.v1.ClusterService/RemoveTenant"
+	ClusterService_PurgeTenant_FullMethodName        = "/consent.v1.ClusterService/PurgeTenant"
 )
 
 // ClusterServiceClient is the client API for ClusterService service.
@@ -70,6 +71,10 @@ type ClusterServiceClient interface {
 	// RemoveTenant erases the people of a tenant, one page per call, like an erased event for each.
 	// Data that the law requires to be kept stays.
 	RemoveTenant(ctx context.Context, in *RemoveTenantRequest, opts ...grpc.CallOption) (*RemoveTenantResponse, error)
+	// PurgeTenant deletes a tenant completely: its records, opt-outs, retained proofs, imports and
+	// policies. Checks fail with UNKNOWN_TENANT from the first call on. The leader then deletes the
+	// records in the background. Repeat the call with its token until done is true.
+	PurgeTenant(ctx context.Context, in *PurgeTenantRequest, opts ...grpc.CallOption) (*PurgeTenantResponse, error)
 }
 
 type clusterServiceClient struct {
@@ -202,6 +207,16 @@ func (c *clusterServiceClient) RemoveTenant(ctx context.Context, in *RemoveTenan
 	return out, nil
 }
 
+func (c *clusterServiceClient) PurgeTenant(ctx context.Context, in *PurgeTenantRequest, opts ...grpc.CallOption) (*PurgeTenantResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PurgeTenantResponse)
+	err := c.cc.Invoke(ctx, ClusterService_PurgeTenant_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServiceServer is the server API for ClusterService service.
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
@@ -238,6 +253,10 @@ type ClusterServiceServer interface {
 	// RemoveTenant erases the people of a tenant, one page per call, like an erased event for each.
 	// Data that the law requires to be kept stays.
 	RemoveTenant(context.Context, *RemoveTenantRequest) (*RemoveTenantResponse, error)
+	// PurgeTenant deletes a tenant completely: its records, opt-outs, retained proofs, imports and
+	// policies. Checks fail with UNKNOWN_TENANT from the first call on. The leader then deletes the
+	// records in the background. Repeat the call with its token until done is true.
+	PurgeTenant(context.Context, *PurgeTenantRequest) (*PurgeTenantResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }
 
@@ -280,6 +299,9 @@ func (UnimplementedClusterServiceServer) Restore(grpc.ClientStreamingServer[Rest
 }
 func (UnimplementedClusterServiceServer) RemoveTenant(context.Context, *RemoveTenantRequest) (*RemoveTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveTenant not implemented")
+}
+func (UnimplementedClusterServiceServer) PurgeTenant(context.Context, *PurgeTenantRequest) (*PurgeTenantResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PurgeTenant not implemented")
 }
 func (UnimplementedClusterServiceServer) mustEmbedUnimplementedClusterServiceServer() {}
 func (UnimplementedClusterServiceServer) testEmbeddedByValue()                        {}
@@ -482,6 +504,24 @@ func _ClusterService_RemoveTenant_Handler(srv interface{}, ctx context.Context, 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_PurgeTenant_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PurgeTenantRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).PurgeTenant(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_PurgeTenant_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).PurgeTenant(ctx, req.(*PurgeTenantRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ClusterService_ServiceDesc is the grpc.ServiceDesc for ClusterService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -524,6 +564,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveTenant",
 			Handler:    _ClusterService_RemoveTenant_Handler,
+		},
+		{
+			MethodName: "PurgeTenant",
+			Handler:    _ClusterService_PurgeTenant_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

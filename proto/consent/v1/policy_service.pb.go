@@ -585,7 +585,9 @@ type PutPolicyResponse struct {
 	WithoutSaleDay int64 `protobuf:"varint,8,opt,name=without_sale_day,json=withoutSaleDay,proto3" json:"without_sale_day,omitempty"`
 	// Set if all counts of this reply are estimates: see allow_estimate. retitled then also has the
 	// permissions for which the sample has nobody.
-	Estimate      *Estimate `protobuf:"bytes,9,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	Estimate *Estimate `protobuf:"bytes,9,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	// Set if the policy has forget_after.
+	Retention     *RetentionEffects `protobuf:"bytes,10,opt,name=retention,proto3" json:"retention,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -683,6 +685,86 @@ func (x *PutPolicyResponse) GetEstimate() *Estimate {
 	return nil
 }
 
+func (x *PutPolicyResponse) GetRetention() *RetentionEffects {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+// RetentionEffects counts the ids that a policy's forget_after would delete now.
+type RetentionEffects struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An upper bound: it includes ids that stay because of their history, such as a retraction.
+	DeletedSubjects int64 `protobuf:"varint,1,opt,name=deleted_subjects,json=deletedSubjects,proto3" json:"deleted_subjects,omitempty"`
+	// The number of valid consents that were recorded without a time of their own.
+	UntimedConsents int64 `protobuf:"varint,2,opt,name=untimed_consents,json=untimedConsents,proto3" json:"untimed_consents,omitempty"`
+	// The ids that stay for now, because as an alias they could end one of these consents.
+	HeldSubjects int64 `protobuf:"varint,3,opt,name=held_subjects,json=heldSubjects,proto3" json:"held_subjects,omitempty"`
+	// When the last of these consents expires.
+	HeldUntil     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetentionEffects) Reset() {
+	*x = RetentionEffects{}
+	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetentionEffects) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetentionEffects) ProtoMessage() {}
+
+func (x *RetentionEffects) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetentionEffects.ProtoReflect.Descriptor instead.
+func (*RetentionEffects) Descriptor() ([]byte, []int) {
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RetentionEffects) GetDeletedSubjects() int64 {
+	if x != nil {
+		return x.DeletedSubjects
+	}
+	return 0
+}
+
+func (x *RetentionEffects) GetUntimedConsents() int64 {
+	if x != nil {
+		return x.UntimedConsents
+	}
+	return 0
+}
+
+func (x *RetentionEffects) GetHeldSubjects() int64 {
+	if x != nil {
+		return x.HeldSubjects
+	}
+	return 0
+}
+
+func (x *RetentionEffects) GetHeldUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.HeldUntil
+	}
+	return nil
+}
+
 type GetPolicyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -699,7 +781,7 @@ type GetPolicyRequest struct {
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -711,7 +793,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[7]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -724,7 +806,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{7}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetPolicyRequest) GetTenant() string {
@@ -768,7 +850,7 @@ type GetPolicyResponse struct {
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +862,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[8]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +875,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{8}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetPolicyResponse) GetPolicy() *Policy {
@@ -829,7 +911,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[9]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +923,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[9]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +936,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{9}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListPoliciesRequest) GetTenant() string {
@@ -888,7 +970,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_consent_v1_policy_service_proto_msgTypes[10]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +982,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_policy_service_proto_msgTypes[10]
+	mi := &file_consent_v1_policy_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -913,7 +995,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{10}
+	return file_consent_v1_policy_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*Policy {
@@ -985,7 +1067,7 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12\x1b\n" +
-	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xa5\x03\n" +
+	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xe6\x03\n" +
 	"\x11PutPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x12\x1d\n" +
 	"\achanged\x18\x02 \x01(\bB\x03\xe0A\x03R\achanged\x12+\n" +
@@ -995,7 +1077,15 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\x06opened\x18\x06 \x01(\v2\x17.consent.v1.PeopleCountB\x03\xe0A\x03R\x06opened\x125\n" +
 	"\bretitled\x18\a \x03(\v2\x14.consent.v1.RetitledB\x03\xe0A\x03R\bretitled\x12-\n" +
 	"\x10without_sale_day\x18\b \x01(\x03B\x03\xe0A\x03R\x0ewithoutSaleDay\x125\n" +
-	"\bestimate\x18\t \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\"\xa2\x01\n" +
+	"\bestimate\x18\t \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\x12?\n" +
+	"\tretention\x18\n" +
+	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\"\xdc\x01\n" +
+	"\x10RetentionEffects\x12.\n" +
+	"\x10deleted_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fdeletedSubjects\x12.\n" +
+	"\x10untimed_consents\x18\x02 \x01(\x03B\x03\xe0A\x03R\x0funtimedConsents\x12(\n" +
+	"\rheld_subjects\x18\x03 \x01(\x03B\x03\xe0A\x03R\fheldSubjects\x12>\n" +
+	"\n" +
+	"held_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\theldUntil\"\xa2\x01\n" +
 	"\x10GetPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x01R\aversion\x12&\n" +
@@ -1033,7 +1123,7 @@ func file_consent_v1_policy_service_proto_rawDescGZIP() []byte {
 	return file_consent_v1_policy_service_proto_rawDescData
 }
 
-var file_consent_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_consent_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_consent_v1_policy_service_proto_goTypes = []any{
 	(*Policy)(nil),                // 0: consent.v1.Policy
 	(*EstimatedEffects)(nil),      // 1: consent.v1.EstimatedEffects
@@ -1042,49 +1132,52 @@ var file_consent_v1_policy_service_proto_goTypes = []any{
 	(*Flip)(nil),                  // 4: consent.v1.Flip
 	(*Retitled)(nil),              // 5: consent.v1.Retitled
 	(*PutPolicyResponse)(nil),     // 6: consent.v1.PutPolicyResponse
-	(*GetPolicyRequest)(nil),      // 7: consent.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),     // 8: consent.v1.GetPolicyResponse
-	(*ListPoliciesRequest)(nil),   // 9: consent.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),  // 10: consent.v1.ListPoliciesResponse
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
-	(*PeopleCount)(nil),           // 12: consent.v1.PeopleCount
-	(SubjectType)(0),              // 13: consent.v1.SubjectType
-	(Decision)(0),                 // 14: consent.v1.Decision
-	(Reason)(0),                   // 15: consent.v1.Reason
+	(*RetentionEffects)(nil),      // 7: consent.v1.RetentionEffects
+	(*GetPolicyRequest)(nil),      // 8: consent.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),     // 9: consent.v1.GetPolicyResponse
+	(*ListPoliciesRequest)(nil),   // 10: consent.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),  // 11: consent.v1.ListPoliciesResponse
+	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
+	(*PeopleCount)(nil),           // 13: consent.v1.PeopleCount
+	(SubjectType)(0),              // 14: consent.v1.SubjectType
+	(Decision)(0),                 // 15: consent.v1.Decision
+	(Reason)(0),                   // 16: consent.v1.Reason
 }
 var file_consent_v1_policy_service_proto_depIdxs = []int32{
-	11, // 0: consent.v1.Policy.put_at:type_name -> google.protobuf.Timestamp
-	12, // 1: consent.v1.Policy.opened:type_name -> consent.v1.PeopleCount
+	12, // 0: consent.v1.Policy.put_at:type_name -> google.protobuf.Timestamp
+	13, // 1: consent.v1.Policy.opened:type_name -> consent.v1.PeopleCount
 	4,  // 2: consent.v1.Policy.flips:type_name -> consent.v1.Flip
 	1,  // 3: consent.v1.Policy.estimated:type_name -> consent.v1.EstimatedEffects
 	2,  // 4: consent.v1.EstimatedEffects.estimate:type_name -> consent.v1.Estimate
-	12, // 5: consent.v1.EstimatedEffects.opened:type_name -> consent.v1.PeopleCount
+	13, // 5: consent.v1.EstimatedEffects.opened:type_name -> consent.v1.PeopleCount
 	4,  // 6: consent.v1.EstimatedEffects.flips:type_name -> consent.v1.Flip
-	13, // 7: consent.v1.PutPolicyRequest.subject_type:type_name -> consent.v1.SubjectType
-	14, // 8: consent.v1.Flip.from_decision:type_name -> consent.v1.Decision
-	15, // 9: consent.v1.Flip.from_reason:type_name -> consent.v1.Reason
-	14, // 10: consent.v1.Flip.to_decision:type_name -> consent.v1.Decision
-	15, // 11: consent.v1.Flip.to_reason:type_name -> consent.v1.Reason
+	14, // 7: consent.v1.PutPolicyRequest.subject_type:type_name -> consent.v1.SubjectType
+	15, // 8: consent.v1.Flip.from_decision:type_name -> consent.v1.Decision
+	16, // 9: consent.v1.Flip.from_reason:type_name -> consent.v1.Reason
+	15, // 10: consent.v1.Flip.to_decision:type_name -> consent.v1.Decision
+	16, // 11: consent.v1.Flip.to_reason:type_name -> consent.v1.Reason
 	0,  // 12: consent.v1.PutPolicyResponse.policy:type_name -> consent.v1.Policy
 	4,  // 13: consent.v1.PutPolicyResponse.flips:type_name -> consent.v1.Flip
-	12, // 14: consent.v1.PutPolicyResponse.opened:type_name -> consent.v1.PeopleCount
+	13, // 14: consent.v1.PutPolicyResponse.opened:type_name -> consent.v1.PeopleCount
 	5,  // 15: consent.v1.PutPolicyResponse.retitled:type_name -> consent.v1.Retitled
 	2,  // 16: consent.v1.PutPolicyResponse.estimate:type_name -> consent.v1.Estimate
-	0,  // 17: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
-	12, // 18: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
-	2,  // 19: consent.v1.GetPolicyResponse.estimate:type_name -> consent.v1.Estimate
-	0,  // 20: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
-	3,  // 21: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
-	7,  // 22: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
-	9,  // 23: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
-	6,  // 24: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
-	8,  // 25: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
-	10, // 26: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
-	24, // [24:27] is the sub-list for method output_type
-	21, // [21:24] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	7,  // 17: consent.v1.PutPolicyResponse.retention:type_name -> consent.v1.RetentionEffects
+	12, // 18: consent.v1.RetentionEffects.held_until:type_name -> google.protobuf.Timestamp
+	0,  // 19: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
+	13, // 20: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
+	2,  // 21: consent.v1.GetPolicyResponse.estimate:type_name -> consent.v1.Estimate
+	0,  // 22: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
+	3,  // 23: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
+	8,  // 24: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
+	10, // 25: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
+	6,  // 26: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
+	9,  // 27: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
+	11, // 28: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
+	26, // [26:29] is the sub-list for method output_type
+	23, // [23:26] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_policy_service_proto_init() }
@@ -1099,7 +1192,7 @@ func file_consent_v1_policy_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_policy_service_proto_rawDesc), len(file_consent_v1_policy_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

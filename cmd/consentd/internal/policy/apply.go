@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
@@ -66,6 +67,16 @@ type applyOutput struct {
 	Warnings []cli.FaultOutput `json:"warnings"` // of a valid policy with a probable mistake
 
 	Estimate *estimateOutput `json:"estimate,omitzero"` // set if all counts are estimates
+
+	Retention *retentionOutput `json:"retention,omitzero"` // set if the policy has forget_after
+}
+
+// retentionOutput has the fields of consentv1.RetentionEffects.
+type retentionOutput struct {
+	DeletedSubjects int64      `json:"deleted_subjects"`
+	UntimedConsents int64      `json:"untimed_consents"`
+	HeldSubjects    int64      `json:"held_subjects"`
+	HeldUntil       *time.Time `json:"held_until"`
 }
 
 // estimateOutput describes the random sample from which the counts are scaled up.
@@ -186,6 +197,12 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 			"them as existing customers until you record last_sale=DATE", out.peopleText(n))
 	}
 
+	if r := out.Retention; r != nil && r.UntimedConsents > 0 {
+		c.Messagef("warning: %s came without a time. forget_after refuses such consents, so make "+
+			"your applications send the time of the answer first",
+			out.countText(r.UntimedConsents, "valid consent"))
+	}
+
 	for _, r := range out.Retitled {
 		c.Messagef("warning: %s has a new title, but the same notice: what %s agreed to under "+
 			"the old title stays allowed. If the purpose has changed, raise notice.current and "+
@@ -202,6 +219,34 @@ func (out *applyOutput) peopleText(count int64) string {
 		return "people outside the sample"
 	default:
 		return "an estimated " + comparison.People{Number: count}.String()
+	}
+}
+
+// countText returns a count with its noun, and a label if it is an estimate.
+func (out *applyOutput) countText(count int64, noun string) string {
+	if out.Estimate != nil {
+		return "an estimated " + cli.CountOf(count, noun)
+	}
+	return cli.CountOf(count, noun)
+}
+
+// printRetention prints how many ids forget_after deletes at once.
+func (out *applyOutput) printRetention(w io.Writer) {
+	r := out.Retention
+	if r == nil {
+		return
+	}
+
+	verb := "deletes"
+	if out.DryRun {
+		verb = "would delete"
+	}
+	fmt.Fprintf(w, "forget_after %s %s now\n", verb, out.countText(r.DeletedSubjects, "id"))
+
+	if r.HeldSubjects > 0 && r.HeldUntil != nil {
+		fmt.Fprintf(w, "it keeps %s until %s at most, because they may be aliases of people whose "+
+			"consent has no time\n", out.countText(r.HeldSubjects, "expired id"),
+			r.HeldUntil.Format(time.DateOnly))
 	}
 }
 
@@ -247,6 +292,15 @@ func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput
 			MayMiss: e.GetMayMiss(),
 		}
 	}
+	if r := reply.GetRetention(); r != nil {
+		out.Retention = &retentionOutput{
+			DeletedSubjects: r.GetDeletedSubjects(), UntimedConsents: r.GetUntimedConsents(),
+			HeldSubjects: r.GetHeldSubjects(),
+		}
+		if until := r.GetHeldUntil(); until != nil {
+			out.Retention.HeldUntil = new(until.AsTime())
+		}
+	}
 	for _, r := range reply.GetRetitled() {
 		out.Retitled = append(out.Retitled, retitledOutput{r.GetPermission(), r.GetPeople()})
 	}
@@ -290,6 +344,8 @@ func (out *applyOutput) table(w io.Writer) {
 		fmt.Fprintf(w,
 			"removed permissions, which could no longer be checked: %s\n", strings.Join(out.Removed, ", "))
 	}
+
+	out.printRetention(w)
 
 	if out.Estimate != nil {
 		out.printEstimate(w)

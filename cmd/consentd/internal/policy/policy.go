@@ -147,7 +147,7 @@ func newPolicyListCommand(c *cli.Context) *cobra.Command {
 
 // NewTenantCommand returns the command tenant.
 func NewTenantCommand(c *cli.Context) *cobra.Command {
-	var yes bool
+	var yes, purge bool
 	cmd := &cobra.Command{
 		Use: "remove NAME", Short: "Erase all people of a tenant",
 		Long: `Erase all people of a tenant, as 'consentd record erase' does for one. The command
@@ -156,18 +156,27 @@ can't be undone: make a backup first.
 
 Opt-outs stay, so that these people aren't contacted again. Proofs of consent stay until their
 retention period ends. The policy stays too. Stop the tenant's applications first, because data that
-they write meanwhile may stay. If the removal is interrupted, run it again.`,
+they write meanwhile may stay. If the removal is interrupted, run it again.
+
+With --purge, nothing stays: not the opt-outs, the proofs or the policy. Use it for test data, or when
+no application will ever ask about these people again. It needs the role operate.`,
 		Example: `  consentd tenant remove old_shop
-  consentd tenant remove old_shop --yes`,
+  consentd tenant remove old_shop --yes
+  consentd tenant remove staging --purge`,
 		Args: cli.ExactArgs(1, "expected one tenant"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("tenant") {
 				return cli.UsageErrorf("set the tenant as an argument, without --tenant")
 			}
+			if purge {
+				return purgeTenant(cmd.Context(), c, args[0], yes)
+			}
 			return removeTenant(cmd.Context(), c, args[0], yes)
 		}),
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
+	cmd.Flags().BoolVar(&purge, "purge", false,
+		"delete the tenant completely, including its opt-outs and its policy")
 	return cli.NewGroup("tenant", "Remove the people of a tenant", cmd)
 }
 
@@ -177,18 +186,15 @@ type removalOutput struct {
 	Denials       uint64  `json:"denials"`  // events that remain, and remain in effect
 	Evidence      uint64  `json:"evidence"` // events that remain for a limited time
 	EvidenceUntil *string `json:"evidence_until"`
+	Purged        bool    `json:"purged,omitzero"`
 }
 
 // removeTenant shows the tenant's data, asks for confirmation and erases it.
 func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) error {
 	// With --yes, nobody reads the figures before the erasure, which counts its pages too.
 	contents, err := c.CountTenant(ctx, tenant, yes)
-	if err != nil && cli.ReasonOf(status.Convert(err).Proto()) == "UNKNOWN_TENANT" {
-		return fmt.Errorf("unknown tenant %q, nothing was removed: check the name (UNKNOWN_TENANT)",
-			tenant)
-	}
 	if err != nil {
-		return err
+		return explainUnknownTenant(err, tenant)
 	}
 
 	if !contents.IsPartial {
@@ -225,6 +231,37 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 	return c.Print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "erased %s of tenant %s\n", cli.CountOf(out.Subjects, "id"), tenant)
 	})
+}
+
+// explainUnknownTenant rewords an error that says that the tenant to remove doesn't exist.
+func explainUnknownTenant(err error, tenant string) error {
+	if cli.ReasonOf(status.Convert(err).Proto()) != "UNKNOWN_TENANT" {
+		return err
+	}
+	return fmt.Errorf("unknown tenant %q, nothing was removed: check the name (UNKNOWN_TENANT)",
+		tenant)
+}
+
+// purgeTenant shows the tenant's size, asks for confirmation and deletes it completely.
+func purgeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) error {
+	purge, err := c.PreparePurge(ctx, tenant)
+	if err != nil {
+		return explainUnknownTenant(err, tenant)
+	}
+
+	ids := cli.CountOf(purge.Subjects, "id")
+	fmt.Fprintf(c.Stderr, "Tenant %s has %s. Purging deletes them with their opt-outs and proofs, "+
+		"and all versions of the policy.\nIf you create the tenant again, people who opted out "+
+		"count as never asked. This can't be undone.\n", tenant, ids)
+	if err := c.Confirm("Purge the tenant?", yes); err != nil {
+		return err
+	}
+	if err := c.Purge(ctx, purge); err != nil {
+		return err
+	}
+
+	out := removalOutput{Tenant: tenant, Subjects: purge.Subjects, Purged: true}
+	return c.Print(out, func(w io.Writer) { fmt.Fprintf(w, "purged tenant %s with %s\n", tenant, ids) })
 }
 
 // keptText returns a line for each kind of a tenant's data that stays after its removal.

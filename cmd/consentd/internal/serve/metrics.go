@@ -66,6 +66,10 @@ func nodeMetrics(s cluster.Stats) []daemon.Metric {
 
 		{"tenants", "Number of tenants.", s.Tenants},
 		{"subjects", "Number of ids with a record.", s.Subjects},
+		{"subjects_deleted_total", "Total number of ids that forget_after and purges have deleted.",
+			s.DeletedSubjects},
+		{"retention_pass_timestamp_seconds", "Unix time in seconds at which this leader last " +
+			"completed a pass of forget_after. Absent on other replicas.", s.LastRetentionPass},
 		{"records_bytes", "Memory used by records and their index in bytes.", s.RecordBytes},
 		{"ledger_bytes", "Size of the ledger on disk in bytes.", s.LedgerBytes},
 		{"disk_free_bytes", "Free disk space in bytes. Absent if consentd doesn't monitor it.",

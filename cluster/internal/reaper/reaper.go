@@ -1,0 +1,111 @@
+// Package reaper schedules the leader's passes over the records that forget_after releases. It
+// keeps no state that the next leader needs: a new leader begins with a pass of its own.
+package reaper
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/store"
+)
+
+const (
+	// maxInterval is the longest time between the starts of two passes. The clock of retention
+	// takes a gap of more than twice that for a jump.
+	maxInterval = 24 * time.Hour
+	// minInterval is the time before a retry, and the interval for the shortest forget_after.
+	minInterval = time.Minute
+	// restFactor keeps frequent changes of policies from making the passes continuous.
+	restFactor = 10
+)
+
+// Leader is the replica that a Reaper works on.
+type Leader interface {
+	Leads() bool
+	Plan() store.RetentionPlan
+	// DeleteExpired makes one pass, and returns the number of deleted ids.
+	DeleteExpired(context.Context) (deleted int, err error)
+}
+
+// Reaper starts a pass after a change of the leader or of a policy, and at least daily.
+type Reaper struct {
+	leader Leader
+	log    *slog.Logger
+
+	lastPlan store.RetentionPlan // the plan of the last complete pass of this term
+	earliest time.Time           // no pass starts before this time
+	due      time.Time           // a pass starts at this time, even if nothing has changed
+
+	lastPass atomic.Pointer[time.Time]
+}
+
+// New returns a reaper. The caller calls Check every second or so, from one goroutine.
+func New(leader Leader, log *slog.Logger) *Reaper { return &Reaper{leader: leader, log: log} }
+
+// LastPass returns when this replica last completed a pass, or zero if it doesn't lead, or hasn't
+// completed any. It is safe for concurrent use.
+func (r *Reaper) LastPass() time.Time {
+	if at := r.lastPass.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
+// Check makes a pass if one is due.
+func (r *Reaper) Check(ctx context.Context) {
+	var plan store.RetentionPlan
+	if r.leader.Leads() {
+		plan = r.leader.Plan()
+	}
+	if len(plan.Policies) == 0 {
+		r.earliest, r.due = time.Time{}, time.Time{}
+		r.lastPass.Store(nil)
+		return
+	}
+
+	began := time.Now()
+	hasChanged := plan.Epoch != r.lastPlan.Epoch || !maps.Equal(plan.Policies, r.lastPlan.Policies)
+	if began.Before(r.earliest) || (!hasChanged && began.Before(r.due)) {
+		return
+	}
+
+	deleted, err := r.leader.DeleteExpired(ctx)
+	ended := time.Now()
+	if err != nil {
+		r.earliest, r.due = ended.Add(minInterval), time.Time{}
+		if ctx.Err() == nil && r.leader.Leads() {
+			r.log.Warn("failed to delete expired records, retrying", "error", err)
+		}
+		return
+	}
+
+	took := ended.Sub(began)
+	r.lastPlan = plan
+	r.due = began.Add(intervalFor(plan))
+	r.earliest = began.Add(min(restFactor*took, maxInterval))
+	r.lastPass.Store(&ended)
+	r.report(deleted, took)
+}
+
+// intervalFor returns the time between two passes, by which a record may outlive forget_after.
+func intervalFor(plan store.RetentionPlan) time.Duration {
+	if plan.Shortest == 0 {
+		return maxInterval
+	}
+	return min(max(time.Duration(plan.Shortest)*time.Millisecond/4, minInterval), maxInterval)
+}
+
+func (r *Reaper) report(deleted int, took time.Duration) {
+	if deleted > 0 {
+		r.log.Info("deleted expired records",
+			"subjects", deleted, "took", took.Round(time.Millisecond))
+	}
+	if lag := time.Duration(r.leader.Plan().Lag) * time.Millisecond; lag > maxInterval {
+		r.log.Warn("clock has jumped ahead, so expired records stay longer for 30 days",
+			"jump", lag.Round(time.Hour),
+			"hint", "check the clock; this is expected after a long downtime or a restore")
+	}
+}

@@ -1,0 +1,154 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/followers"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/pause"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/store"
+)
+
+const (
+	reapInterval  = time.Second            // the time between two checks whether a pass is due
+	purgeInterval = 250 * time.Millisecond // the time between two checks for purges
+
+	// reclaimDiskInterval is how long no record has to be deleted before the ledger is compacted.
+	reclaimDiskInterval = 5 * time.Second
+
+	// maxPurgeWait is how long one call of PurgeTenant waits for the end of the purge.
+	maxPurgeWait = 5 * time.Second
+)
+
+// deleter commits the leader's deletions. It implements reaper.Leader.
+type deleter struct{ node *Node }
+
+func (d deleter) Leads() bool { return d.node.leads() }
+
+func (d deleter) Plan() store.RetentionPlan { return d.node.store.RetentionPlan() }
+
+func (d deleter) DeleteExpired(ctx context.Context) (int, error) {
+	return d.node.store.DeleteExpired(ctx, d.committer(ctx))
+}
+
+// finishPurges deletes the records of purged tenants. After an error, the next call or the next
+// leader goes on with the records that are left.
+func (d deleter) finishPurges(ctx context.Context) {
+	if !d.Leads() {
+		return
+	}
+
+	err := d.node.store.FinishPurges(ctx, d.committer(ctx))
+	if err != nil && ctx.Err() == nil && d.Leads() {
+		d.node.log.Warn("failed to purge a tenant, retrying", "error", err)
+		_ = pause.For(ctx, maxPurgeWait) // a lasting fault must not cause continuous scans
+	}
+}
+
+// committer returns a function that commits one command at a time, so that a withdrawal waits for
+// at most one of them. It also waits for followers that fall behind.
+func (d deleter) committer(ctx context.Context) store.Committer {
+	throttle := followers.NewThrottle(followerLogs{d.node})
+	var previous uint64 // the log index of the previous command
+
+	return func(command store.Command) error {
+		// Only a leader's own store shows the result of a command at once.
+		command.Rules = consent.EighthRules
+		command.Writer = d.node.options.Version
+		if err := d.node.proposeLocal(ctx, command); err != nil {
+			return err
+		}
+
+		throttle.Wait(ctx, previous)
+		previous = d.node.store.Applied()
+		return nil
+	}
+}
+
+// CheckPolicy returns the *consent.PolicyError with which PutPolicy would refuse a parsed policy,
+// because forget_after has deleted records that the policy needs. Otherwise it returns nil.
+func (n *Node) CheckPolicy(tenant string, policy *consent.Policy, document []byte) error {
+	return n.store.CheckPolicy(tenant, policy, document)
+}
+
+// PurgeTenant deletes a tenant with all its data, or with ValidateOnly counts its records. The
+// tenant is gone with the first call. The leader then deletes its records, even if the caller gives
+// up, and each call waits a few seconds for the end.
+func (n *Node) PurgeTenant(
+	ctx context.Context, r *consentv1.PurgeTenantRequest,
+) (*consentv1.PurgeTenantResponse, error) {
+	if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
+		return nil, err
+	}
+	tenant, err := n.tenantToPurge(r)
+	if err != nil {
+		return nil, err
+	}
+	reply := &consentv1.PurgeTenantResponse{Token: purgeToken(tenant)}
+
+	if r.GetValidateOnly() {
+		// The caller has to learn of an older replica before it asks for a confirmation.
+		if err := n.allowAfterReport(ctx, consent.EighthRules); err != nil {
+			return nil, err
+		}
+		count, err := n.store.CountRecords(ctx, tenant)
+		reply.Subjects = uint64(count) //nolint:gosec // a count
+		return reply, err
+	}
+
+	err = n.store.BeginPurge(tenant, func(command store.Command) error {
+		_, err := n.commit(ctx, command)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	reply.Done = n.waitPurged(ctx, tenant)
+	return reply, nil
+}
+
+// waitPurged reports whether a purge ends within maxPurgeWait, and in time for a reply.
+func (n *Node) waitPurged(ctx context.Context, tenant store.TenantRef) bool {
+	ctx, cancel := freshness.WithReplyMargin(ctx, maxPurgeWait)
+	defer cancel()
+	ctx, stop := context.WithTimeout(ctx, maxPurgeWait)
+	defer stop()
+
+	for {
+		applied := n.store.Applied()
+		if n.store.IsPurged(tenant) {
+			return true
+		}
+		if n.store.WaitApplied(ctx, applied+1) != nil {
+			return false
+		}
+	}
+}
+
+// tenantToPurge returns the tenant of a request. With a token, that is never a newer tenant of the
+// same name, which an application may have created meanwhile.
+func (n *Node) tenantToPurge(r *consentv1.PurgeTenantRequest) (store.TenantRef, error) {
+	current, err := n.store.FindTenant(r.GetTenant())
+	if r.GetToken() == "" || (err == nil && r.GetToken() == purgeToken(current)) {
+		return current, err
+	}
+
+	var earlier store.TenantRef
+	_, err = fmt.Sscanf(r.GetToken(), "%x-%x", &earlier.Epoch, &earlier.Number)
+	if err != nil || !n.store.IsPurged(earlier) {
+		return earlier, &consent.EventError{
+			Field: "token", Message: "it isn't of this tenant, or a backup was restored since: " +
+				"begin again without a token",
+		}
+	}
+	return earlier, nil
+}
+
+func purgeToken(tenant store.TenantRef) string {
+	return fmt.Sprintf("%x-%x", tenant.Epoch, tenant.Number)
+}

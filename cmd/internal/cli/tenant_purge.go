@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// Purge is a tenant that is about to be deleted completely.
+type Purge struct {
+	Subjects uint64 // the number of its ids
+
+	tenant, token string
+}
+
+// PreparePurge counts a tenant's ids, and changes nothing. It fails if the caller may not purge, or
+// a replica is too old.
+func (c *Context) PreparePurge(ctx context.Context, tenant string) (Purge, error) {
+	request := &consentv1.PurgeTenantRequest{Tenant: tenant, ValidateOnly: true}
+	var reply *consentv1.PurgeTenantResponse
+	err := c.CallWithin(ctx, max(c.Timeout, countTimeout),
+		func(ctx context.Context, server *Connection) (err error) {
+			reply, err = server.Cluster.PurgeTenant(ctx, request)
+			return err
+		})
+	return Purge{Subjects: reply.GetSubjects(), tenant: tenant, token: reply.GetToken()}, err
+}
+
+// Purge deletes a tenant, and waits until the leader has deleted all its records.
+func (c *Context) Purge(ctx context.Context, purge Purge) error {
+	request := &consentv1.PurgeTenantRequest{Tenant: purge.tenant, Token: purge.token}
+	var reply *consentv1.PurgeTenantResponse
+	wait := func(ctx context.Context, server *Connection) error {
+		return server.Retry(ctx, func(ctx context.Context) (err error) {
+			reply, err = server.Cluster.PurgeTenant(ctx, request)
+			return err
+		})
+	}
+
+	for isFirst := true; !reply.GetDone(); isFirst = false {
+		if err := c.CallWithin(ctx, max(c.Timeout, pageTimeout), wait); err != nil {
+			return err
+		}
+		if isFirst && !reply.GetDone() {
+			c.Messagef("the tenant is removed, and the leader is deleting its ids. That goes on " +
+				"if you interrupt this command")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/retention"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// tenantPurger is a Cluster that can purge tenants. A replica's node is one.
+type tenantPurger interface {
+	PurgeTenant(
+		ctx context.Context, r *consentv1.PurgeTenantRequest,
+	) (*consentv1.PurgeTenantResponse, error)
+}
+
+// PurgeTenant deletes a tenant completely, or counts its records.
+func (s *clusterService) PurgeTenant(
+	ctx context.Context, r *consentv1.PurgeTenantRequest,
+) (*consentv1.PurgeTenantResponse, error) {
+	purger, ok := s.Cluster.(tenantPurger)
+	if !ok {
+		return nil, rpcerror.ErrUnimplemented
+	}
+	if err := checkRemovedTenant(r.GetTenant()); err != nil {
+		return nil, err
+	}
+
+	reply, err := purger.PurgeTenant(ctx, r)
+	return reply, rpcerror.Public(err)
+}
+
+// policyChecker is a Policies that knows which records retention has deleted. A replica's node is
+// one.
+type policyChecker interface {
+	CheckPolicy(tenant string, policy *consent.Policy, document []byte) error
+}
+
+// checkRetention returns the error with which the state would refuse a policy.
+func (s *policyService) checkRetention(put consent.PolicyPut, policy *consent.Policy) error {
+	if checker, ok := s.Policies.(policyChecker); ok {
+		return checker.CheckPolicy(put.Tenant, policy, put.Document)
+	}
+	return nil
+}
+
+// protoRetention returns the counts of a sample, scaled up to all records.
+func protoRetention(
+	counts retention.Counts, fraction comparison.Fraction,
+) *consentv1.RetentionEffects {
+	return &consentv1.RetentionEffects{
+		DeletedSubjects: fraction.Scale(counts.Deleted),
+		HeldSubjects:    fraction.Scale(counts.Held),
+		UntimedConsents: fraction.Scale(counts.Untimed),
+		HeldUntil:       timestamp(counts.HoldsUntil),
+	}
+}
+
+// checkOwnTimes refuses consents without a time of their own to permissions with forget_after.
+// Beside a blocking event they pass, so that it isn't lost. The store then leaves them out.
+func checkOwnTimes(events []consent.SubjectEvent, t *consent.Tenant) error {
+	if t == nil {
+		return nil
+	}
+
+	var bad rpcerror.InvalidError
+	for i := range events {
+		event := &events[i].Event
+		if event.IsDenial() {
+			return nil
+		}
+
+		if permission := retention.NeedsOwnTime(event, t.Policy); permission != "" {
+			bad.Add(fmt.Sprintf("events[%d]", i), rpcerror.Invalid("occurred_at",
+				"%s has forget_after, so a replay of this event couldn't be recognized. Set the "+
+					"time at which the person answered (--at), and neither stamped nor undated",
+				permission))
+		}
+	}
+
+	if bad.HasViolations() {
+		return &bad
+	}
+	return nil
+}
