@@ -1,0 +1,78 @@
+// Package client is the Go SDK of consentd. It asks whether a person's data may be used for a
+// permission now, and records consents and opt-outs.
+//
+// # Usage
+//
+// Dial one [Client], and share it between all goroutines. The target is a sidecar's socket, or a
+// list of replicas:
+//
+//	c, err := client.Dial(ctx, "unix:///run/consentd-sidecar/consentd.sock")
+//	if err != nil {
+//		return err
+//	}
+//	defer c.Close()
+//
+//	if c.Allowed(ctx, userID, "recommendations/web") {
+//		personalize(page)
+//	}
+//
+// [Client.Check] also returns the reason and the obligations. [Client.CheckAll] asks for several
+// permissions of one person, and [Client.CheckSegment] for one permission of any number of people.
+// [Client.Withdraw], [Client.Grant] and [Client.Write] record events.
+//
+// # Failing closed
+//
+// A denial is an answer, and an unknown answer is an error. Both mean that the data must not be
+// used: the zero [Answer] denies, and Allowed is false on every error. A call about several
+// permissions or people that fails returns a denial for each, because callers test whether all are
+// allowed, which is true for an empty list.
+//
+// Only an ALLOW for this very question is a permission. A response that doesn't match the question,
+// or that ignores one of its aliases or signals, is an error. Every error of a check is an [*Error]
+// with a reason.
+//
+// # Where a check is answered
+//
+//	Check ─▶ in-process cache, if there is one ─▶ decision in this process
+//	   └─▶ one stream, shared by all callers ─▶ sidecar or replica
+//	          └─▶ unary call, if no stream accepts the question
+//
+// With [WithNearCache], the client follows a replica's change feed, and decides from cached records.
+// The cache holds records and not answers, so it needs no expiry: a change invalidates its record.
+// [WithFallback] adds servers for the time in which a sidecar restarts or hangs. No caller waits for
+// another caller's context, deadline or slow answer.
+//
+// # Consistency
+//
+// An answer may lag behind the newest events by at most the cluster's staleness bound. If a server
+// or the cache can't prove that, the check fails with STALE. [Answer.Age] includes the time of the
+// call, and [Answer.CacheFor] is what is left of the bound.
+//
+// A client reads its own writes, and its answers never go back in time: it sends the revision of its
+// last write and of its cache as a session token. With fallbacks, it sends the revision of every
+// answer, because a sidecar ensures monotonic reads only for the callers that stay with it. To read
+// another process's write, pass its revision in [Question.Consistency].
+//
+// A client uses the replicas of one cluster at a time. Another cluster would lack opt-outs.
+//
+// # Retries
+//
+// Checks are retried after STALE, NOT_READY, NO_LEADER, OVERLOADED and broken connections: eight
+// attempts in about a second, or three under overload, within a retry budget. They fail at once
+// while no replica is reachable, if their deadline is too near to outlast an outage, or while the
+// circuit breaker is open. A chunk of a segment is retried until its deadline, so that the restart
+// of a server doesn't end a job.
+//
+// A write has its request id before the first attempt, so its retries are idempotent. Once an
+// attempt may have succeeded, the outcome is unknown until another attempt succeeds. An event that
+// can allow something and has no time gets the time of that id. Otherwise it would override a later
+// opt-out if it arrived late.
+//
+// An opt-out returns at its caller's deadline, and the write goes on in the background. Its outcome
+// is unknown then, even if nothing was sent yet. So store an opt-out in an outbox before you confirm
+// it to the person, and retry until it is acknowledged.
+//
+// # Testing
+//
+// Package consenttest starts a real server inside a test.
+package client
