@@ -3,15 +3,12 @@
 import json
 import os
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._calls import Ids, Signals, Subject, known_of
-from ._client import RareLog, log, run
+from ._client import Client, RareLog, log, run
 from ._ids import id_of
 from ._replies import ConsentdError, read_comparisons
-
-if TYPE_CHECKING:
-    from ._http import Consentd
 
 _WAITING = 10_000
 _SENT = 256  # in a request
@@ -36,8 +33,14 @@ class Comparisons:
             log.warning("comparisons got no answer: %s", error)
 
 
+class ComparingClient(Client):
+    """A client whose calls block, so that a thread of its own can send comparisons."""
+
+    _comparisons: dict[int, Comparisons]  # by process
+
+
 def compare(
-    client: "Consentd", /, subject: Subject, permission: str, own: bool, *, also_known_as: Ids = (),
+    client: ComparingClient, /, subject: Subject, permission: str, own: bool, *, also_known_as: Ids = (),
     signals: Signals | None = None, similar_goods: bool = False,
 ) -> None:
     """Asks consentd how it would have decided, for an application that decides by itself.
@@ -67,7 +70,7 @@ def compare(
         comparisons.fail(1, error)
 
 
-def _send(client: "Consentd", comparisons: Comparisons) -> None:
+def _send(client: ComparingClient, comparisons: Comparisons) -> None:
     while True:
         with comparisons.lock:
             batch, comparisons.waiting = comparisons.waiting[:_SENT], comparisons.waiting[_SENT:]
