@@ -21,6 +21,7 @@ purposes:
         terminal_equipment: true # reads a cookie or a device's id
         bases: [consent]
         expires_after: 13mo # 390 days
+        #forget_after: 13mo # deletes ids for good, and needs consents with a time: docs/retention.md
         #tcf: [1, 3, 4] # access to the device, profiles for ads, ads chosen by profiles
         #profiled_ads_online: true # on an online platform, minors get no such ads (Art. 28 DSA)
       #us: # most states allow targeted ads until the person opts out
