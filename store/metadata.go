@@ -168,7 +168,8 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 	// A cluster that continues from one replica may lack the newest writes. If the ledger records
 	// no restores yet, the ended epoch shows that there was one.
 	if st.recordsRestores {
-		key := gapKey([]byte{prefixRestore}, st.restoreGap(consent.TimeOf(time.Now())))
+		lost := restoreGap(&st.meta, st.recordsRestores, consent.TimeOf(time.Now()))
+		key := gapKey([]byte{prefixRestore}, lost)
 		if err := st.ledger.db.Set(key, gapValue(0), pebble.NoSync); err != nil {
 			return err
 		}

@@ -54,9 +54,11 @@ type restoreBuilder struct {
 	built chan struct{}
 	// state is nil after an error, and after discard. The goroutine writes to it until it ends.
 	state  atomic.Pointer[state]
-	backup *state        // has only what restoreGap and finishRestore read, from before any write
 	report RestoreReport // ReportRestore adds the people who become allowed
 	err    error
+	// These two values are the backup's own, from before any write to the state.
+	backupMeta            meta
+	backupRecordsRestores bool
 
 	// done is closed when the goroutine has ended, and writeErr is valid.
 	done     chan struct{}
@@ -106,7 +108,7 @@ func (b *restoreBuilder) run() {
 
 	// Writing the blocking events changes the stamp, at which the gap of the restore begins.
 	restored := b.state.Load()
-	b.backup = &state{meta: restored.meta, recordsRestores: restored.recordsRestores}
+	b.backupMeta, b.backupRecordsRestores = restored.meta, restored.recordsRestores
 
 	b.writeErr = b.writes.replay(b.ctx, b.store, restored, b.writes.hasSmallBacklog)
 	close(b.built)

@@ -1,0 +1,93 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store/internal/linkgraph"
+)
+
+// pendingSubject is a subject with the changes of the current entry.
+type pendingSubject struct {
+	before  consent.Record // the published record
+	record  consent.Record // the subject's own record, with the changes
+	links   *linkState     // nil if the subject isn't linked and wasn't before
+	changes []eventChange
+
+	// A loaded history has the events to fold: the ledger's in order, and then the entry's.
+	history []storedEvent
+	loaded  bool
+	run     duplicateRun
+	// consents has the consents in the ledger, once a use has needed them.
+	consents *[]storedEvent
+
+	pendingSummary
+
+	erased        map[Key]evidenceTime // the hashes that the entry adds: see eraseEvidence
+	erasedChanges int                  // the number of first changes that continue an erasure
+	erasing       consent.Time         // if set, later entries remove erased events from then on
+	removed       removedEvents        // removed events that past answers would need
+	// evidenceFound says whether the ledger has hashes of erased evidence, if evidenceRead is set.
+	evidenceRead, evidenceFound bool
+}
+
+// eventChange is an event to be written to the ledger, or to be removed from it.
+type eventChange struct {
+	event   storedEvent
+	removed bool
+	indexed bool // the index of its import has the event already
+}
+
+// served returns the record that checks read after the entry.
+func (s *pendingSubject) served() consent.Record {
+	if s.links != nil {
+		return s.links.served
+	}
+	return s.record
+}
+
+func (s *pendingSubject) changed() bool { return !slices.Equal(s.before, s.served()) }
+
+// refold folds the history again. An unchanged record keeps its revision.
+func (s *pendingSubject) refold(history []consent.Event, foldCtx consent.FoldContext) {
+	before := s.record
+	s.summary = nil
+
+	s.record = consent.EmptyRecord(foldCtx)
+	if len(history) > 0 {
+		s.record = consent.FoldHistory(history, foldCtx)
+	}
+	if s.record.EqualFacts(before) {
+		s.record.SetIndex(before.Index())
+	}
+}
+
+// remove removes an event that neither the record nor the summary depends on.
+func (s *pendingSubject) remove(h *storedEvent) {
+	s.changes = append(s.changes, eventChange{event: *h, removed: true})
+	s.summarizedChanges++
+	delete(s.eventsByTime, h.at)
+	s.history = slices.DeleteFunc(s.history, func(other storedEvent) bool {
+		return other.eventPosition == h.eventPosition
+	})
+}
+
+// changesLinksValue reports whether linksAfter differs from the value before the entry.
+func (s *pendingSubject) changesLinksValue() bool {
+	if s.links == nil {
+		return false
+	}
+	before, after := s.links.stored, s.linksAfter()
+	return !slices.Equal(after.own, before.own) || !slices.Equal(after.others, before.others)
+}
+
+// linksAfter returns the ledger's value for a linked subject after the entry. It is zero if the
+// subject has lost its last link.
+func (s *pendingSubject) linksAfter() storedLinks {
+	if !s.record.HasLinks() {
+		return storedLinks{}
+	}
+	return storedLinks{s.links.others, s.record}
+}
+
+func compareKeys(a, b Key) int { return linkgraph.CompareKeys(a, b) }

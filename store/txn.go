@@ -1,0 +1,205 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pacer"
+)
+
+// entryTxn is the transaction that applies one log entry. It first collects all changes. They
+// become visible only after the ledger's batch is committed: records first, then the head.
+type entryTxn struct {
+	// The reader shows the ledger before the entry. It also holds the transaction's first error,
+	// after which the entry must not be committed.
+	eventReader
+
+	store *Store
+	state *state
+	loop  pacer.Loop // see Store.loopFor
+	// isPreview means that the transaction is never committed. preview.go lists what differs.
+	isPreview bool
+	// minSummarized is the length from which on a history gets a summary, or unlimited.
+	minSummarized int
+
+	// The position and the times of the entry.
+	index   uint64
+	stamp   consent.Time
+	now     consent.Time // the cluster's clock
+	dueBy   consent.Time // retained evidence that is due by this time may be removed
+	clocked bool         // the entry has the cluster's clock; otherwise all three times are equal
+
+	rules    consent.Rules            // the rules of the current command
+	ordinal  uint32                   // the number of the next event within the entry
+	retracts map[consent.EventID]bool // the events that the entry's retractions name
+
+	// While a restore writes an event again, these fields say which writes had recorded the event,
+	// and when. They are zero for new events.
+	restoredRecordings []recording
+	restoredAt         consent.Time
+
+	// The state with the entry's changes so far.
+	meta          meta
+	agreement     Agreement
+	nextDue       consent.Time
+	learners      learners
+	tenantsBefore map[string]*consent.Tenant // all tenants before the entry, by name
+	tenants       map[string]*consent.Tenant // new or changed tenants, by name
+	nextTenant    uint32                     // the number for the next new tenant
+	policies      map[policyRef]consent.PolicyVersion
+	outcomes      []executedRequest
+	outcomeAt     map[consent.RequestID]int // indexes in outcomes
+	subjects      map[Key]*pendingSubject
+	imports       map[uint64]*importState // imports by number; nil if the number is unknown
+
+	batch *pebble.Batch
+
+	// Scratch space.
+	keyBuf, valueBuf []byte
+	wordBuf          []uint64
+	linkBuf          []consent.Event
+	recordBuf        Buffer
+}
+
+// beginTxn returns a transaction that can be committed to a state. commands is the expected number
+// of commands. The caller must close the transaction's batch.
+func (s *Store) beginTxn(
+	st *state, index uint64, times EntryTimes, clocked bool, commands int,
+) *entryTxn {
+	txn := newEntryTxn(st, index, times, clocked, commands)
+	txn.store = s
+	txn.minSummarized = s.options.minSummarized
+	txn.batch = st.ledger.db.NewBatch()
+	return txn
+}
+
+// newEntryTxn returns a transaction that reads a state, without a store or a batch: see beginTxn
+// and beginPreview.
+func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, commands int) *entryTxn {
+	txn := &entryTxn{
+		eventReader: eventReader{reader: st.ledger.db},
+		state:       st,
+
+		index:   index,
+		stamp:   times.Stamp,
+		now:     times.Now,
+		dueBy:   times.DueBy,
+		clocked: clocked,
+		rules:   consent.OldestRules,
+
+		meta:          st.meta,
+		agreement:     st.agreement,
+		nextDue:       st.nextDue,
+		learners:      st.settings.Load().learners,
+		tenantsBefore: st.tenants(),
+		tenants:       map[string]*consent.Tenant{},
+		nextTenant:    uint32(len(st.tenants()) + 1),
+		policies:      map[policyRef]consent.PolicyVersion{},
+		outcomes:      make([]executedRequest, 0, commands),
+		outcomeAt:     make(map[consent.RequestID]int, commands),
+		subjects:      make(map[Key]*pendingSubject, commands),
+		imports:       map[uint64]*importState{},
+	}
+	txn.meta.applied = index
+	txn.meta.stamp = times.Stamp
+
+	if clocked {
+		// An entry with the cluster's clock only lowers the horizon. A horizon from a clock that
+		// was ahead would refuse all requests until that time. The lower limit of now keeps the
+		// subtraction from wrapping around.
+		now := uint64(max(times.Now, (horizonLag+1)*second)) / second
+		txn.meta.horizon = min(txn.meta.horizon, now-horizonLag)
+	} else {
+		// Without the cluster's clock, requests expire by the stamp.
+		txn.meta.horizon = max(txn.meta.horizon, horizonAt(times.Stamp))
+	}
+	return txn
+}
+
+func (txn *entryTxn) revision() consent.Revision {
+	return consent.Revision{Epoch: txn.meta.epoch, Index: txn.index}
+}
+
+// subject returns a subject with the entry's changes so far.
+func (txn *entryTxn) subject(key Key) *pendingSubject {
+	if s, found := txn.subjects[key]; found {
+		return s
+	}
+
+	var words []uint64
+	if txn.isPreview { // the memory may have a newer record
+		txn.keyBuf = recordKey(txn.keyBuf[:0], key)
+		value, err := get(txn.reader, txn.keyBuf)
+		if err == nil && value != nil {
+			words, err = decodeRecordValue(nil, txn.keyBuf, value)
+		}
+		txn.fail(err)
+	} else {
+		words = txn.state.memory.Get(key, &txn.recordBuf)
+		txn.fail(txn.state.memory.Err()) // an evicted record may be unreadable instead of absent
+	}
+
+	// The next subject reuses recordBuf. A record that doesn't fit into it is a copy already.
+	record := consent.Record(slices.Clip(words))
+	if len(words) <= len(txn.recordBuf) {
+		from := len(txn.wordBuf)
+		txn.wordBuf = append(txn.wordBuf, words...)
+		record = slices.Clip(txn.wordBuf[from:])
+	}
+
+	s := &pendingSubject{before: record, record: record}
+	s.summary, s.summaryLinks = txn.state.histories.summaryBefore(txn.index, key)
+	txn.subjects[key] = s
+
+	// Memory has only the served record of a linked id. Events are folded onto its own record.
+	if record.HasLinks() {
+		stored, err := txn.storedLinks(key)
+		txn.fail(err)
+		s.record = stored.own
+		s.links = &linkState{stored: stored, others: stored.others, served: s.before}
+	}
+	return s
+}
+
+// historyOf returns the events of some kinds in a subject's history, with those of the entry.
+func (txn *entryTxn) historyOf(
+	key Key, s *pendingSubject, kinds ...consent.EventKind,
+) []storedEvent {
+	isWanted := func(kind consent.EventKind) bool { return slices.Contains(kinds, kind) }
+	all := s.history
+	if !s.loaded {
+		all = withChanges(txn.eventsOfKind(key, isWanted), s.changes)
+	}
+	return ofKinds(all, isWanted)
+}
+
+// eachEventAfterChanges calls visit for a subject's events of some kinds from a time on, as they
+// are after the entry's changes. It visits the ledger's unchanged events in order, until visit
+// returns false. Then it visits all changed events.
+func (txn *entryTxn) eachEventAfterChanges(
+	key Key, from consent.Time, isWanted func(consent.EventKind) bool,
+	visit func(*storedEvent) bool,
+) {
+	changes := txn.subject(key).changes
+	isChanged := map[eventPosition]bool{}
+	for i := range changes {
+		isChanged[changes[i].event.eventPosition] = true
+	}
+
+	txn.eachEventFrom(key, from, isWanted, func(stored storedEvent) error {
+		if !isChanged[stored.eventPosition] && !visit(&stored) {
+			return errStop
+		}
+		return nil
+	})
+
+	for _, stored := range withChanges(nil, changes) {
+		if stored.at >= from && isWanted(stored.event.Kind) {
+			visit(&stored)
+		}
+	}
+}
+
+// set adds a pair to the entry's batch. The transaction keeps an error.
+func (txn *entryTxn) set(key, value []byte) { txn.fail(txn.batch.Set(key, value, nil)) }

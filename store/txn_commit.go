@@ -1,0 +1,201 @@
+package store
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/consentd/consentd/consent"
+)
+
+// commit writes all changes of the entry to the ledger. It doesn't sync, because Raft's log has the
+// entry after a crash.
+func (txn *entryTxn) commit() error {
+	txn.mergeLinkedRecords()
+
+	txn.writeSubjects()
+	txn.writeTenants()
+	for ref, version := range txn.policies {
+		txn.set(policyKey(ref.tenant, ref.version), appendPolicy(nil, &version))
+	}
+	txn.writeOutcomes()
+	for number, imported := range txn.imports {
+		if imported != nil && imported.changed {
+			txn.set(importKey(number), imported.encode())
+		}
+	}
+	if txn.agreement != txn.state.agreement {
+		txn.fail(writeAgreement(txn.batch, txn.agreement))
+	}
+	txn.set([]byte{prefixMeta}, txn.meta.encode())
+
+	if txn.err != nil {
+		return txn.err
+	}
+	return txn.batch.Commit(pebble.NoSync)
+}
+
+// writeSubjects writes all subjects to the batch, in key order: Pebble then inserts faster.
+func (txn *entryTxn) writeSubjects() {
+	keys := slices.SortedFunc(maps.Keys(txn.subjects), compareKeys)
+	for _, key := range keys {
+		txn.loop.Pace()
+		txn.writeHistory(key, txn.subjects[key])
+	}
+
+	for _, key := range keys {
+		txn.writeLinks(key, txn.subjects[key])
+	}
+
+	for _, key := range keys {
+		if s := txn.subjects[key]; s.changed() {
+			txn.keyBuf = recordKey(txn.keyBuf[:0], key)
+			txn.valueBuf = appendRecordValue(txn.valueBuf[:0], txn.keyBuf, s.served())
+			txn.set(txn.keyBuf, txn.valueBuf)
+		}
+	}
+}
+
+// writeHistory writes a subject's changed events, and the traces of its removed events.
+func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
+	for i := range s.changes {
+		txn.writeChange(key, &s.changes[i])
+	}
+
+	if s.erasing != 0 {
+		txn.eraseLater(eventKey(nil, key, eventPosition{at: s.erasing}))
+	}
+	txn.writeEvidence(key, s)
+
+	// Answers for the past times at which the removed events applied can't be given any more.
+	// Events that weren't recorded before now have decided no past answer, and leave no gap.
+	if g := (gap{s.removed.first, txn.now}); g.from != 0 && g.from < g.until {
+		txn.set(gapKey(subjectGapPrefix(key), g), gapValue(s.removed.imported))
+	}
+}
+
+// writeChange writes or removes one event, with its keys in the indexes of imports and due times.
+func (txn *entryTxn) writeChange(key Key, change *eventChange) {
+	stored := &change.event
+	txn.keyBuf = eventKey(txn.keyBuf[:0], key, stored.eventPosition)
+	if change.removed || !change.indexed {
+		txn.writeImported(change)
+	}
+	if change.removed {
+		txn.fail(txn.batch.Delete(txn.keyBuf, nil))
+		return
+	}
+
+	// An event that is retained as evidence no longer applies, so there is nothing to undo.
+	isRetained := stored.retainedUntil != 0
+	if isRetained {
+		stored.recordings = nil
+	}
+	txn.valueBuf = appendEventValue(txn.valueBuf[:0], stored)
+	txn.set(txn.keyBuf, txn.valueBuf)
+
+	if isRetained {
+		txn.nextDue = min(txn.nextDue, stored.retainedUntil)
+		txn.set(dueKey(stored.retainedUntil, txn.keyBuf), nil)
+	}
+}
+
+// writeImported adds an event to its import's index, or removes it from there. The event's key has
+// to be in keyBuf.
+func (txn *entryTxn) writeImported(c *eventChange) {
+	number := c.event.importedBy()
+	if number == 0 {
+		return
+	}
+
+	key := importedKey(number, txn.keyBuf)
+
+	// An event that is only retained as evidence no longer applies, so an undo needn't find it.
+	if c.removed || c.event.retainedUntil != 0 {
+		txn.fail(txn.batch.Delete(key, nil))
+		return
+	}
+	txn.set(key, binary.AppendUvarint(nil, c.event.recordings[0].row))
+}
+
+// writeLinks writes the links and the own record of a subject, or removes them with its last link.
+func (txn *entryTxn) writeLinks(key Key, s *pendingSubject) {
+	if !s.changesLinksValue() {
+		return
+	}
+
+	after := s.linksAfter()
+	txn.keyBuf = linksKey(txn.keyBuf[:0], key)
+	if after.own == nil {
+		txn.fail(txn.batch.Delete(txn.keyBuf, nil))
+		return
+	}
+	txn.valueBuf = appendLinksValue(txn.valueBuf[:0], txn.keyBuf, after)
+	txn.set(txn.keyBuf, txn.valueBuf)
+}
+
+// publish makes the committed changes visible: the records first, the head last.
+func (txn *entryTxn) publish() {
+	st := txn.state
+	st.histories.publish(txn.index, txn.subjects)
+	st.histories.recent.publish(txn.index, txn.subjects)
+	txn.publishRecords()
+
+	head := txn.meta.withBounds(consent.Head{
+		Revision: txn.revision(), Stamp: txn.stamp, Now: txn.now, DueBy: txn.dueBy,
+		Tenants: txn.tenantsAfter(),
+	})
+
+	// Near caches may still have records from before a migration, which was no change in the log.
+	beginsTerm := txn.meta.term != st.meta.term
+	if beginsTerm && txn.agreement != Settled {
+		st.changes.forgetBefore(head)
+	}
+
+	st.meta = txn.meta
+	st.agreement = txn.agreement
+	st.nextDue = txn.nextDue
+
+	// Subscribers are told of new tenants and new policies. New names alone aren't reported. If
+	// they matter to the policy, the tenant has a new Policy too: see consent.Policy.WithNames.
+	var changed []tenantChange
+	for name, tenant := range txn.tenants {
+		if old, found := txn.tenantsBefore[name]; !found || old.Policy != tenant.Policy {
+			changed = append(changed, tenantChange{txn.index, tenant})
+		}
+	}
+	st.changes.publish(head, changed)
+	st.head.Store(head)
+	st.publishSettings(txn.learners)
+}
+
+// publishRecords puts the changed records into memory, where checks read them.
+func (txn *entryTxn) publishRecords() {
+	for key, subject := range txn.subjects {
+		txn.loop.Pace()
+		if !subject.changed() {
+			continue
+		}
+
+		record := subject.served()
+		txn.state.replaceRecord(key, subject.before, record)
+
+		// A record with an older index has the same facts as before, so caches may keep it.
+		if record.Index() == txn.index {
+			txn.state.changes.record(txn.index, record.Tenant(), key)
+		}
+	}
+}
+
+// replaceRecord puts a record into memory, and updates what the state derives from its records.
+func (st *state) replaceRecord(key Key, before, record consent.Record) {
+	st.trackRules(record)
+
+	// A restore compares its backup with the records as they were when it began.
+	if st.pendingRestore != nil {
+		st.pendingRestore.replaced.keep(key, before)
+	}
+	st.updateRecordSum(key, before, record)
+	st.memory.Put(key, record)
+}
