@@ -85,7 +85,7 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 }
 
 // deviate records that other replicas may get another result from the transaction's commands.
-func (txn *entryTxn) deviate() {
+func deviate(txn *entryTxn) {
 	txn.agreement = max(txn.agreement, Deviating)
 
 	// A write during a restore is repeated on the restored state, which may then differ too.

@@ -33,7 +33,7 @@ func TestErasedForms(t *testing.T) {
 				lost.Evidence.Reference = fmt.Sprint("form-", rapid.IntRange(0, 63).Draw(t, "form"))
 			}
 			known := in.ErasedForms()
-			e.keepSubmissionHashes(nthKey(1), subject, &lost, e.now)
+			keepSubmissionHashes(e, nthKey(1), subject, &lost, e.now)
 			if !slices.Equal(in.ErasedForms(), known) {
 				want = want.WithErasedForms(in)
 			}

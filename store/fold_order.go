@@ -10,20 +10,19 @@ import (
 // does. An event is cheap if the timeline has it after all others, and may take the whole history
 // otherwise. This file chooses the order. The ledger numbers the events as they were sent.
 
-// foldEvents folds all events of a write, and returns their effects. linkExists is from checkLinks,
-// or nil.
-func (txn *entryTxn) foldEvents(
-	w *WriteCommand, tenant *consent.Tenant, linkExists []bool,
-) []consent.Effect {
-	txn.loadShort(w)
-	effects := make([]consent.Effect, len(w.Events))
+// foldEvents folds all events of the write, and returns their effects. linkExists is
+// linkResolver.exists, or nil.
+func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
+	txn, events := w.txn, w.write.Events
+	txn.loadShort(w.write.WriteCommand)
+	effects := make([]consent.Effect, len(events))
 
-	folds := make([]eventFold, len(w.Events))
-	for i := range w.Events {
-		keyed := &w.Events[i]
-		txn.completeEvent(keyed)
+	folds := make([]eventFold, len(events))
+	for i := range events {
+		keyed := &events[i]
+		completeEvent(txn, keyed, w.write.isRestored())
 		folds[i] = eventFold{
-			write: w, position: i, ordinal: txn.ordinal, sentAt: keyed.Event.OccurredAt,
+			write: w.write, position: i, ordinal: txn.ordinal, sentAt: keyed.Event.OccurredAt,
 			key: keyed.Key,
 		}
 
@@ -37,14 +36,14 @@ func (txn *entryTxn) foldEvents(
 	}
 
 	// A restore writes each event again as it was recorded.
-	if !txn.isLastRelease() && txn.restoredAt == 0 {
-		txn.foldOldEvents(w, folds, tenant, effects)
+	if !txn.isLastRelease() && !w.write.isRestored() {
+		w.foldOldEvents(folds, effects)
 		putConsentsFirst(folds)
 	}
 	for i := 0; i < len(folds) && txn.err == nil; i++ {
 		if f := &folds[i]; effects[f.position] == 0 {
 			txn.loop.Pace()
-			effects[f.position] = txn.fold(f, tenant)
+			effects[f.position] = w.fold(f)
 		}
 	}
 

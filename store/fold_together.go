@@ -50,26 +50,25 @@ func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 
 // foldOldEvents folds the old events and the retractions of each subject that has many old events,
 // and sets their effects. The effects of all other events stay zero.
-func (txn *entryTxn) foldOldEvents(
-	w *WriteCommand, folds []eventFold, tenant *consent.Tenant, effects []consent.Effect,
-) {
-	bySubject := w.oldEvents(txn.now)
-	for i := 0; i < len(w.Events) && txn.err == nil; i++ {
-		positions := bySubject[w.Events[i].Key]
+func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect) {
+	txn, events := w.txn, w.write.Events
+	bySubject := w.write.oldEvents(txn.now)
+	for i := 0; i < len(events) && txn.err == nil; i++ {
+		positions := bySubject[events[i].Key]
 		isFirst := len(positions) > 0 && positions[0] == i
-		if !isFirst || !txn.isBackfill(w, positions) {
+		if !isFirst || !w.isBackfill(positions) {
 			continue
 		}
 
 		// A retraction may decide whether the old events are erased.
 		for j := range folds {
-			if f := &folds[j]; f.key == w.Events[i].Key && f.event().Kind == consent.Retracted {
-				effects[j] = txn.fold(f, tenant)
+			if f := &folds[j]; f.key == events[i].Key && f.event().Kind == consent.Retracted {
+				effects[j] = w.fold(f)
 			}
 		}
 
 		txn.loop.Pace()
-		batch := backfill{txn: txn, key: w.Events[i].Key, tenant: tenant}
+		batch := backfill{writer: w, key: events[i].Key}
 		for _, position := range positions {
 			batch.folds = append(batch.folds, &folds[position])
 		}
@@ -78,11 +77,11 @@ func (txn *entryTxn) foldOldEvents(
 }
 
 // isBackfill reports whether the old events of one subject are folded together.
-func (txn *entryTxn) isBackfill(w *WriteCommand, positions []int) bool {
-	key := w.Events[positions[0]].Key
+func (w *eventWriter) isBackfill(positions []int) bool {
+	txn, key := w.txn, w.write.Events[positions[0]].Key
 	s := txn.subject(key)
 	isFew := len(positions) <= maxSeparate
-	if isFew && w.countLate(positions, s.record.Newest()) < minTogether {
+	if isFew && w.write.countLate(positions, s.record.Newest()) < minTogether {
 		return false
 	}
 
@@ -105,7 +104,7 @@ func (txn *entryTxn) isBackfill(w *WriteCommand, positions []int) bool {
 		newest = max(newest, stored.at)
 		return true
 	})
-	return w.countLate(positions, newest) >= minTogether
+	return w.write.countLate(positions, newest) >= minTogether
 }
 
 // countLate counts the events at some positions that don't follow a history's newest event, or that
@@ -124,24 +123,23 @@ func (w *WriteCommand) countLate(positions []int, newest consent.Time) (late int
 
 // backfill is the old events of one subject in a write.
 type backfill struct {
-	txn    *entryTxn
+	writer *eventWriter
 	key    Key
-	tenant *consent.Tenant
 	folds  []*eventFold
 }
 
 // fold adds the events to the subject's history, folds it, and sets their effects.
 func (b *backfill) fold(effects []consent.Effect) {
-	txn, key, folds := b.txn, b.key, b.folds
+	txn, key, folds := b.writer.txn, b.key, b.folds
 	s := txn.subject(key)
 	if txn.loadWhole(key, s) != nil {
 		return
 	}
 	for _, f := range folds {
-		txn.prepareEvent(f, s, b.tenant)
+		b.writer.prepareEvent(f, s)
 	}
 
-	foldCtx := txn.foldContext(key, s, b.tenant)
+	foldCtx := txn.foldContext(key, s, &b.writer.tenant)
 	history := txn.plainEvents(s.history)
 	b.markDormantUses(history, foldCtx)
 
@@ -168,7 +166,7 @@ func (b *backfill) fold(effects []consent.Effect) {
 // record adds the events that the ledger needs to the entry's changes, and notes the others as
 // dropEvent does.
 func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
-	txn, key, folds := b.txn, b.key, b.folds
+	txn, key, folds := b.writer.txn, b.key, b.folds
 
 	// inHistory has the index in the subject's history of each event that FoldTogether has seen.
 	inHistory := make([]int, len(s.history), len(s.history)+len(folds))
@@ -180,7 +178,7 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 		inHistory = append(inHistory, -1)
 		if outcomes[i].Keep {
 			inHistory[len(inHistory)-1] = len(s.history)
-			txn.addToLedger(folds[i], s)
+			b.writer.addToLedger(folds[i], s)
 			extendsErasure = extendsErasure || mayExtendErasure(folds[i].event(), s.record)
 		}
 	}
@@ -190,23 +188,23 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 			continue
 		}
 		if event := folds[i].event(); event.OccurredAt <= s.record.ErasedAt() {
-			txn.eraseEvidence(key, s, event, nil)
+			eraseEvidence(txn, key, s, event, nil)
 		}
 		if first := outcomes[i].DuplicateOf; first >= 0 && inHistory[first] >= 0 {
-			recordings := txn.recordings(folds[i].write, folds[i].position)
-			txn.recordAgain(s, &s.history[inHistory[first]], recordings...)
+			recordings := folds[i].write.recordings(folds[i].position, txn.now)
+			s.recordAgain(&s.history[inHistory[first]], recordings...)
 		}
 	}
 
 	if extendsErasure {
-		txn.applyErasure(key, s, b.tenant.Policy, consent.AttributesSet, s.record.ErasedAt())
+		eraser{txn: txn, key: key, subject: s, policy: b.writer.tenant.Policy}.extend()
 	}
 }
 
 // markDormantUses notes in each new use which consents were dormant at its time. That takes the
 // record of that time, so the history and the new events are replayed in order.
 func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.FoldContext) {
-	policy := b.tenant.Policy
+	policy := b.writer.tenant.Policy
 	canBeDormant := func(name string) bool {
 		permission := policy.Permission(name)
 		return permission != nil && permission.DormantAfter != 0

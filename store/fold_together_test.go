@@ -150,7 +150,7 @@ func TestLateEventsTakeOneFold(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer txn.endPreview()
-		if _, err := txn.write(write); err != nil || txn.err != nil {
+		if _, err := writeEvents(txn, write); err != nil || txn.err != nil {
 			t.Fatal(err, txn.err)
 		}
 		return txn.budget.spent

@@ -12,13 +12,13 @@ import (
 
 // relinkDirectly applies a write's only change of links to the stored links, and reports whether it
 // could. changed has the events that change links.
-func (txn *entryTxn) relinkDirectly(changed []*KeyedEvent) bool {
+func (r *linkResolver) relinkDirectly(changed []*KeyedEvent) bool {
 	switch {
 	case len(changed) == 1 && changed[0].Event.Kind == consent.Unlinked:
-		return txn.leaveGroup(changed[0].Key, &changed[0].Event)
+		return r.leaveGroup(changed[0].Key, &changed[0].Event)
 	case len(changed) == 2 && isLinkOf(changed[0], changed[1]):
 		a, b := changed[0], changed[1]
-		return txn.joinGroup(a, b) || txn.joinGroup(b, a)
+		return r.joinGroup(a, b) || r.joinGroup(b, a)
 	default:
 		return false
 	}
@@ -44,9 +44,9 @@ func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 
 // leaveGroup ends the links of a subject at an unlink that follows its history. The other ids stay
 // together.
-func (txn *entryTxn) leaveGroup(key Key, unlink *consent.Event) bool {
+func (r *linkResolver) leaveGroup(key Key, unlink *consent.Event) bool {
 	// An unlink of an older release names its id less often, and shares nothing.
-	s := txn.subject(key)
+	s := r.txn.subject(key)
 	if s.links == nil || len(unlink.Linked) < 2 || !s.isOnlyChange(unlink) {
 		return false
 	}
@@ -56,7 +56,7 @@ func (txn *entryTxn) leaveGroup(key Key, unlink *consent.Event) bool {
 	for i := range links {
 		if links[i].Until > at {
 			links[i].Until = at
-			txn.subject(links[i].Key).links.set(link{Key: key, Until: at}, at)
+			r.txn.subject(links[i].Key).links.set(link{Key: key, Until: at}, at)
 		}
 	}
 
@@ -67,8 +67,8 @@ func (txn *entryTxn) leaveGroup(key Key, unlink *consent.Event) bool {
 
 // joinGroup links a new id with a member of a group, and with all of the member's links. That takes
 // a member that has never left a group, because its stored links are then those of one group.
-func (txn *entryTxn) joinGroup(added, member *KeyedEvent) bool {
-	s, known := txn.subject(added.Key), txn.subject(member.Key)
+func (r *linkResolver) joinGroup(added, member *KeyedEvent) bool {
+	s, known := r.txn.subject(added.Key), r.txn.subject(member.Key)
 	isNew := len(s.before) == 0 && s.isOnlyChange(&added.Event)
 	if !isNew || known.links == nil || !known.isOnlyChange(&member.Event) {
 		return false
@@ -78,7 +78,7 @@ func (txn *entryTxn) joinGroup(added, member *KeyedEvent) bool {
 	isEnd := func(kind consent.EventKind) bool {
 		return kind == consent.Unlinked || kind == consent.Retracted
 	}
-	txn.eachEventAfterChanges(member.Key, consent.MinTime, isEnd, func(*storedEvent) bool {
+	r.txn.eachEventAfterChanges(member.Key, consent.MinTime, isEnd, func(*storedEvent) bool {
 		hasLeft = true
 		return false
 	})
@@ -93,7 +93,7 @@ func (txn *entryTxn) joinGroup(added, member *KeyedEvent) bool {
 	s.links.replace(links, at)
 
 	for _, l := range links {
-		txn.subject(l.Key).links.set(link{Key: added.Key, Until: l.Until}, at)
+		r.txn.subject(l.Key).links.set(link{Key: added.Key, Until: l.Until}, at)
 	}
 	return true
 }

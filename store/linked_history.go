@@ -22,11 +22,6 @@ type sharedHistory struct {
 	link
 }
 
-// historyBy returns the history that an id shares by a link.
-func (txn *entryTxn) historyBy(sharing link) *sharedHistory {
-	return &sharedHistory{txn: txn, subject: txn.subject(sharing.Key), link: sharing}
-}
-
 func (h *sharedHistory) EventsAt(at consent.Time) []*consent.Event {
 	return h.shared(h.txn.eventsAt(h.Key, h.subject.changes, at), nil)
 }

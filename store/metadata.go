@@ -239,7 +239,7 @@ func (s *Store) LoweredBound() uint64 {
 }
 
 // applyBound changes the staleness bound, or drops the former bound: see BoundCommand.
-func (txn *entryTxn) applyBound(c *BoundCommand) Result {
+func applyBound(txn *entryTxn, c *BoundCommand) Result {
 	m := &txn.meta
 	switch {
 	case c.Bound == 0 && c.LoweredAt == m.formerBound.loweredAt:
@@ -291,7 +291,7 @@ func (s *Store) Learners() []string {
 }
 
 // applyMember records whether a member stays a learner.
-func (txn *entryTxn) applyMember(c *MemberCommand) Result {
+func applyMember(txn *entryTxn, c *MemberCommand) Result {
 	_, isListed := txn.learners[c.ID]
 	staysLearner := c.StaysLearner && !c.Removed
 

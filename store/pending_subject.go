@@ -62,13 +62,19 @@ func (s *pendingSubject) refold(history []consent.Event, foldCtx consent.FoldCon
 	}
 }
 
-// remove removes an event that neither the record nor the summary depends on.
-func (s *pendingSubject) remove(h *storedEvent) {
-	s.changes = append(s.changes, eventChange{event: *h, removed: true})
+// addNeutralChange adds a change that affects neither the record nor the summary. A summary is
+// dropped unless it accounts for each change, so the change is counted as summarized.
+func (s *pendingSubject) addNeutralChange(change eventChange) {
+	s.changes = append(s.changes, change)
 	s.summarizedChanges++
-	delete(s.eventsByTime, h.at)
+}
+
+// removeReplay removes a replay that adds nothing to the other events of the history.
+func (s *pendingSubject) removeReplay(replay *storedEvent) {
+	s.addNeutralChange(eventChange{event: *replay, removed: true})
+	delete(s.eventsByTime, replay.at)
 	s.history = slices.DeleteFunc(s.history, func(other storedEvent) bool {
-		return other.eventPosition == h.eventPosition
+		return other.eventPosition == replay.eventPosition
 	})
 }
 

@@ -27,19 +27,19 @@ func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
 
 // applyRefold folds the records of a command again. It skips records that no longer need that, so a
 // repeated command does no harm, and needs no request id.
-func (txn *entryTxn) applyRefold(command *RefoldCommand) Result {
-	txn.prefetchRefold(command.Subjects)
+func applyRefold(txn *entryTxn, command *RefoldCommand) Result {
+	prefetchRefold(txn, command.Subjects)
 
 	tenants := txn.tenantsByNumber()
 	for _, key := range command.Subjects {
-		txn.refoldOlder(key, tenants)
+		refoldOlder(txn, key, tenants)
 	}
 	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
 // refoldOlder folds a subject's history again if older rules folded its record, and reports whether
 // it did.
-func (txn *entryTxn) refoldOlder(key Key, tenants map[uint32]*consent.Tenant) bool {
+func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) bool {
 	// A subject without a record has no tenant.
 	subject := txn.subject(key)
 	tenant, hasTenant := tenants[subject.record.Tenant()]
@@ -48,7 +48,7 @@ func (txn *entryTxn) refoldOlder(key Key, tenants map[uint32]*consent.Tenant) bo
 	}
 
 	foldCtx := txn.foldContext(key, subject, tenant)
-	if txn.refoldLong(key, subject, foldCtx) {
+	if refoldLong(txn, key, subject, foldCtx) {
 		return true
 	}
 
@@ -63,8 +63,8 @@ func (txn *entryTxn) refoldOlder(key Key, tenants map[uint32]*consent.Tenant) bo
 
 // refoldLong folds a history one event after the other, if all events together would take much
 // memory. It reports whether it did. Otherwise the caller has to fold the history as a whole.
-func (txn *entryTxn) refoldLong(
-	key Key, subject *pendingSubject, foldCtx consent.FoldContext,
+func refoldLong(
+	txn *entryTxn, key Key, subject *pendingSubject, foldCtx consent.FoldContext,
 ) bool {
 	// A loaded history takes its memory already. Erased evidence changes what earlier events mean,
 	// so such a history can't be folded one event after the other.

@@ -13,7 +13,7 @@ import (
 // prefetchRefold reads the short histories that the refold of some subjects needs, in key order.
 // The folds and merges would open several iterators for each id, which takes longer than their
 // own work. The result of the entry is the same without prefetching.
-func (txn *entryTxn) prefetchRefold(subjects []Key) {
+func prefetchRefold(txn *entryTxn, subjects []Key) {
 	// Without the cache, a transaction reads every history from the ledger when it needs it.
 	if !txn.recent.mayFill {
 		return
@@ -31,8 +31,8 @@ func (txn *entryTxn) prefetchRefold(subjects []Key) {
 		}
 	}
 
-	txn.fail(txn.cacheGroups(linked))
-	txn.fail(txn.loadAdjacent(unlinked))
+	txn.fail(cacheGroups(txn, linked))
+	txn.fail(prefetchAdjacent(txn, unlinked))
 }
 
 // sortedKeys sorts keys in place, and removes duplicates.
@@ -41,8 +41,8 @@ func sortedKeys(keys []Key) []Key {
 	return slices.Compact(keys)
 }
 
-// loadAdjacent is loadAhead for sorted subjects that are mostly neighbors in the ledger.
-func (txn *entryTxn) loadAdjacent(subjects []Key) (err error) {
+// prefetchAdjacent is loadAhead for sorted subjects that are mostly neighbors in the ledger.
+func prefetchAdjacent(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, adjacent)
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (txn *entryTxn) loadAdjacent(subjects []Key) (err error) {
 
 // cacheGroups caches the short histories of some sorted subjects, and of the ids that they are or
 // were linked with. The merge of a served record reads each of these histories many times.
-func (txn *entryTxn) cacheGroups(subjects []Key) (err error) {
+func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, scattered)
 	if err != nil {
 		return err

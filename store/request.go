@@ -159,8 +159,8 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 
 // firstOutcome returns the outcome of the earlier command with the same request id, and whether
 // there was one. An error is the command's result.
-func (txn *entryTxn) firstOutcome(
-	id consent.RequestID, payload payloadHash,
+func firstOutcome(
+	txn *entryTxn, id consent.RequestID, payload payloadHash,
 ) (first outcome, found bool, err error) {
 	switch {
 	case !id.HasTime():

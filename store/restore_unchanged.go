@@ -271,7 +271,7 @@ func (k *denialKeeper) refreshRecord(
 			return txn.loadEvent(s, key, value)
 		}))
 		s.loaded = true
-		txn.redateCopies(key, s)
+		redateReplays(txn, key, s)
 	}
 	s.evidenceFound = true
 }

@@ -128,10 +128,10 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 		events += len(command.Write.Events)
 
 		txn.rules = command.Rules
-		txn.recordRestores()
+		recordRestores(txn)
 
 		// Too many tenants in the restored state are no reason to stop.
-		if _, err := txn.write(command.Write); err != nil {
+		if _, err := writeEvents(txn, command.Write); err != nil {
 			continue
 		}
 		// A repeat of the request gets its first result in the restored state too.
@@ -139,9 +139,8 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 	}
 	txn.fail(in.err)
 
-	if err := txn.commit(); err != nil {
+	if err := mergeAndCommit(txn); err != nil {
 		return 0, err
 	}
-	txn.publish()
 	return events, nil
 }

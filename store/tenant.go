@@ -28,7 +28,7 @@ func (txn *entryTxn) putTenant(tenant consent.Tenant) {
 
 // tenantWithNames returns the tenant of a write, with a number for each name in the write's events.
 // It adds a new or changed tenant to the transaction.
-func (txn *entryTxn) tenantWithNames(write *WriteCommand) (consent.Tenant, error) {
+func tenantWithNames(txn *entryTxn, write *WriteCommand) (consent.Tenant, error) {
 	tenant := txn.tenant(write.Tenant)
 	if tenant.Number > consent.MaxTenant {
 		return consent.Tenant{}, ErrTooManyTenants

@@ -8,8 +8,12 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// entryTxn is the transaction that applies one log entry. It first collects all changes. They
-// become visible only after the ledger's batch is committed: records first, then the head.
+// entryTxn is the transaction of one log entry. It collects the entry's changes, and its reads
+// include them. The changes become visible only after the ledger's batch is committed: records
+// first, then the head.
+//
+// The transaction decides nothing about events, links or restores. Such a rule is a function or a
+// type that takes a transaction, so a preview, a restore and a migration share it with an entry.
 type entryTxn struct {
 	// The reader shows the ledger before the entry. It also holds the transaction's first error,
 	// after which the entry must not be committed.
@@ -29,15 +33,13 @@ type entryTxn struct {
 	now     consent.Time // the cluster's clock
 	dueBy   consent.Time // retained evidence that is due by this time may be removed
 	clocked bool         // the entry has the cluster's clock; otherwise all three times are equal
+	// recordedAt is the time of recording that new events and hashes get. It equals now, except for
+	// the events that a restore keeps.
+	recordedAt consent.Time
 
 	rules    consent.Rules            // the rules of the current command
 	ordinal  uint32                   // the number of the next event within the entry
 	retracts map[consent.EventID]bool // the events that the entry's retractions name
-
-	// While a restore writes an event again, these fields say which writes had recorded the event,
-	// and when. They are zero for new events.
-	restoredRecordings []recording
-	restoredAt         consent.Time
 
 	// The state with the entry's changes so far.
 	meta          meta
@@ -81,12 +83,13 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 		eventReader: eventReader{reader: st.ledger.db},
 		state:       st,
 
-		index:   index,
-		stamp:   times.Stamp,
-		now:     times.Now,
-		dueBy:   times.DueBy,
-		clocked: clocked,
-		rules:   consent.OldestRules,
+		index:      index,
+		stamp:      times.Stamp,
+		now:        times.Now,
+		dueBy:      times.DueBy,
+		clocked:    clocked,
+		recordedAt: times.Now,
+		rules:      consent.OldestRules,
 
 		meta:          st.meta,
 		agreement:     st.agreement,

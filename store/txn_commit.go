@@ -10,10 +10,8 @@ import (
 )
 
 // commit writes all changes of the entry to the ledger. It doesn't sync, because Raft's log has the
-// entry after a crash.
+// entry after a crash. The served records have to be merged already: see mergeAndCommit.
 func (txn *entryTxn) commit() error {
-	txn.mergeLinkedRecords()
-
 	txn.writeSubjects()
 	txn.writeTenants()
 	for ref, version := range txn.policies {
@@ -73,6 +71,14 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 	if g := (gap{s.removed.first, txn.now}); g.from != 0 && g.from < g.until {
 		txn.set(gapKey(subjectGapPrefix(key), g), gapValue(s.removed.imported))
 	}
+}
+
+// eraseLater makes later entries remove a subject's erased events, from the key of an event on. It
+// writes a due key with a value. The due keys of retained evidence have none.
+func (txn *entryTxn) eraseLater(from []byte) {
+	due := max(txn.dueBy-60*second, consent.MinTime) // a time that every clock has passed
+	txn.nextDue = min(txn.nextDue, due)
+	txn.set(dueKey(due, from), []byte{valueFormat})
 }
 
 // writeChange writes or removes one event, with its keys in the indexes of imports and due times.

@@ -1,0 +1,273 @@
+package store
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store/internal/linkgraph"
+)
+
+// linkResolver updates the groups of linked ids for one write. It works in two steps: check runs
+// before the events are folded and may refuse the write, and resolve runs after them.
+//
+// The resolver only sets which ids are linked. mergeLinkedRecords computes the served records from
+// that, once for all writes of an entry.
+type linkResolver struct {
+	txn        *entryTxn
+	events     []KeyedEvent
+	isRestored bool // see pendingWrite.isRestored
+
+	// exists says for each event whether it is a link that exists already, as at each login. check
+	// sets it.
+	exists []bool
+}
+
+// maxLinked is the number of subjects that a group can have. Each new blocking event computes the
+// served records of the whole group.
+const maxLinked = 100
+
+// check finds the links that exist already. It returns consent.ErrTooManyLinks if a group would
+// become too large. It changes nothing in the transaction.
+func (r *linkResolver) check() error {
+	txn, events := r.txn, r.events
+
+	// A retraction may take back another retraction, or an Unlinked, and so restore links.
+	histories := r.linkEventsWithRetractions()
+	periods := map[Key][]consent.LinkPeriod{}
+	for key, history := range histories {
+		periods[key] = txn.subject(key).record.LinkPeriods(history)
+	}
+	graph := linkGraph(txn, periods)
+
+	added := map[Key][]Key{} // the ids that the write may link each subject with
+	for key := range histories {
+		added[key] = membersOf(graph.AppendLinks(nil, key))
+	}
+
+	r.exists = r.existingLinks(graph)
+	unlinkedAt := r.oldUnlinks()
+	for i := range events {
+		key, event := events[i].Key, &events[i].Event
+
+		// Besides a retraction, only a new link can enlarge a group, unless the write also ends it.
+		isEnded := func(id Key) bool {
+			return isOldEvent(event, txn.now) && event.OccurredAt < unlinkedAt[id]
+		}
+		if event.Kind != consent.Linked || r.exists[i] || isEnded(key) {
+			continue
+		}
+		for _, other := range event.Linked {
+			if !isEnded(other) {
+				added[key] = append(added[key], other)
+			}
+		}
+	}
+	return r.checkGroupSizes(added)
+}
+
+// oldUnlinks returns the time of each subject's latest unlink in the write, of those that are
+// certain to keep their times. A backfill has years of tokens that were linked and unlinked.
+func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
+	if r.txn.isLastRelease() {
+		return nil
+	}
+
+	unlinkedAt = map[Key]consent.Time{}
+	for i := range r.events {
+		key, event := r.events[i].Key, &r.events[i].Event
+		if event.Kind != consent.Unlinked || !isOldEvent(event, r.txn.now) || event.MayRepeat() {
+			continue
+		}
+
+		// An unlink that was retracted stays so if it is sent again.
+		if len(r.txn.historyOf(key, r.txn.subject(key), consent.Retracted)) == 0 {
+			unlinkedAt[key] = max(unlinkedAt[key], event.OccurredAt)
+		}
+	}
+	return unlinkedAt
+}
+
+// linkEventsWithRetractions returns the link events of each subject for which the write has
+// retractions, followed by these retractions.
+func (r *linkResolver) linkEventsWithRetractions() map[Key][]consent.Event {
+	histories := map[Key][]consent.Event{}
+	for i := range r.events {
+		key, event := r.events[i].Key, &r.events[i].Event
+		if event.Kind != consent.Retracted {
+			continue
+		}
+
+		if histories[key] == nil {
+			r.txn.loadHistory(key, r.txn.subject(key))
+			histories[key] = linkEventsOf(r.txn, key)
+		}
+		histories[key] = append(histories[key], *event)
+	}
+	return histories
+}
+
+// existingLinks reports for each event whether it is a link that exists already.
+func (r *linkResolver) existingLinks(graph *linkgraph.Graph) []bool {
+	exists := make([]bool, len(r.events))
+
+	// The write itself may end a link, and at equal times the new link has to win. A restore writes
+	// each link, or the next restore would lose an Unlinked.
+	mayEndLinks := slices.ContainsFunc(r.events, func(keyed KeyedEvent) bool {
+		return keyed.Event.Kind == consent.Retracted || keyed.Event.Kind == consent.Unlinked
+	})
+	if mayEndLinks || r.isRestored {
+		return exists
+	}
+
+	for i := range r.events {
+		key, event := r.events[i].Key, &r.events[i].Event
+		if event.Kind != consent.Linked || !r.isGroup(key, event.Linked) {
+			continue
+		}
+		// A link of an id with itself is never new. A link is new if only other ids connect its
+		// ends, because these ids may be unlinked later.
+		exists[i] = len(event.Linked) < 2 || graph.IsLinked(key, event.Linked)
+	}
+	return exists
+}
+
+// checkGroupSizes returns consent.ErrTooManyLinks if added links would make a group too large.
+func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
+	counted := map[Key]bool{}
+	for i := range r.events {
+		key := r.events[i].Key
+
+		// Each group is counted once, and only if the write may enlarge it.
+		if counted[key] || len(added[key]) == 0 {
+			continue
+		}
+
+		// A breadth-first search finds the group over old and new links.
+		group := []Key{key}
+		counted[key] = true
+		isListed := map[Key]bool{} // the id is in a list of members that the search has followed
+		for next := 0; next < len(group); next++ {
+			id := group[next]
+
+			// All members of a group list each other, so one list is enough.
+			var members []Key
+			if !isListed[id] {
+				members = r.txn.subject(id).links.group()
+			}
+			for _, member := range members {
+				isListed[member] = true
+			}
+
+			for _, other := range append(members, added[id]...) {
+				if !counted[other] {
+					counted[other] = true
+					group = append(group, other)
+				}
+			}
+		}
+
+		if len(group) > maxLinked {
+			return fmt.Errorf("%w (they would be %d)", consent.ErrTooManyLinks, len(group))
+		}
+	}
+	return nil
+}
+
+// isGroup reports whether all of some subjects are in the group of the subject with a key.
+func (r *linkResolver) isGroup(key Key, subjects []Key) bool {
+	var others []link
+	if links := r.txn.subject(key).links; links != nil {
+		others = links.others
+	}
+	return !slices.ContainsFunc(subjects, func(subject Key) bool {
+		return subject != key && !hasCurrentLink(others, subject)
+	})
+}
+
+// resolve computes the groups after the write, and sets the effects of its new links.
+func (r *linkResolver) resolve(effects []consent.Effect) {
+	var changed []*KeyedEvent
+	for i := range r.events {
+		key, event := r.events[i].Key, &r.events[i].Event
+
+		// A link that exists changes nothing, unless it is late: it may then belong to the time
+		// before an unlink.
+		isLate := event.OccurredAt < r.txn.subject(key).record.Newest()
+		if event.Kind.ChangesLinks() && (!r.exists[i] || isLate) {
+			changed = append(changed, &r.events[i])
+		}
+	}
+
+	// A restore writes the ends of a link one by one.
+	mayUseStored := !r.txn.isLastRelease() && !r.isRestored
+	if len(changed) > 0 && (!mayUseStored || !r.relinkDirectly(changed)) {
+		subjects, from := r.subjectsOf(changed)
+		regroupFrom(r.txn, subjects, from)
+	}
+
+	for i := range r.events {
+		key, event := r.events[i].Key, &r.events[i].Event
+
+		// Only the new groups show whether a new link applies. A link that existed keeps the effect
+		// that it has.
+		if event.Kind != consent.Linked || r.exists[i] {
+			continue
+		}
+		if r.isGroup(key, event.Linked) {
+			effects[i] = consent.Applied
+		} else {
+			effects[i] = consent.Superseded // a later Unlinked has ended the link
+		}
+	}
+}
+
+// subjectsOf returns the arguments of regroupFrom for some events that change links.
+func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from consent.Time) {
+	from = consent.MaxTime
+	for _, keyed := range changed {
+		subjects = append(subjects, keyed.Key)
+		from = min(from, keyed.Event.OccurredAt)
+
+		// A retraction may also concern ids that the subject has left before.
+		if keyed.Event.Kind == consent.Retracted {
+			from = consent.MinTime
+			for _, earlier := range linkEventsOf(r.txn, keyed.Key) {
+				subjects = append(subjects, earlier.Linked...)
+			}
+		}
+	}
+	return subjects, from
+}
+
+// regroupFrom computes the links of subjects with changed histories, and of all ids that they are
+// or were linked with. No changed event is older than from.
+func regroupFrom(txn *entryTxn, changed []Key, from consent.Time) {
+	graph := linkGraph(txn, nil)
+	concerned := map[Key]bool{}
+	for _, key := range slices.Compact(slices.SortedFunc(slices.Values(changed), compareKeys)) {
+		for _, other := range graph.Connected(key) {
+			concerned[other] = true
+		}
+
+		// The search doesn't find an id whose link was just taken back.
+		if before := txn.subject(key).links; before != nil {
+			for _, other := range before.others {
+				concerned[other.Key] = true
+			}
+		}
+	}
+
+	for key := range concerned {
+		// A subject that neither was nor is linked needs no served record of its own.
+		s := txn.subject(key)
+		if s.links == nil && !s.record.HasLinks() {
+			continue
+		}
+
+		s.links = cmp.Or(s.links, &linkState{served: s.before})
+		others := make([]link, 0, len(s.links.others)+1)
+		s.links.replace(graph.AppendLinks(others, key), from)
+	}
+}

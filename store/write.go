@@ -1,0 +1,122 @@
+package store
+
+import "github.com/consentd/consentd/consent"
+
+// applyWrite writes events, unless the same request has already written them.
+func applyWrite(txn *entryTxn, command *decodedCommand) Result {
+	write, payload := command.Write, command.payload
+	first, found, err := firstOutcome(txn, write.RequestID, payload)
+	if err != nil {
+		return Result{Err: err}
+	}
+	if found {
+		return writeResult(txn, first)
+	}
+
+	restore := txn.state.pendingRestore
+	if err := restore.refusal(write); err != nil {
+		return Result{Err: err}
+	}
+
+	recordRestores(txn)
+	effects, err := writeEvents(txn, write)
+	if err != nil {
+		return Result{Err: err}
+	}
+	written := txn.recordOutcome(write.RequestID, outcome{payload: payload, effects: effects})
+
+	if restore != nil {
+		restore.writes.accept(command, &written)
+	}
+	return writeResult(txn, written)
+}
+
+// writeResult returns the result of a write, given its outcome from this entry or an earlier one.
+func writeResult(txn *entryTxn, o outcome) Result {
+	revision := consent.Revision{Epoch: txn.meta.epoch, Index: o.index}
+	return Result{Revision: revision, Stamp: o.stamp, Effects: o.effects}
+}
+
+// pendingWrite is a write that is being applied.
+type pendingWrite struct {
+	*WriteCommand
+
+	// original is nil unless a restore writes an event of the replaced state again. The write then
+	// has only that event, which keeps its recordings and its marks.
+	original *storedEvent
+}
+
+// isRestored reports whether a restore writes the event again as it was recorded. An original
+// without a time of recording is written like a new event, as the last release's replicas do.
+func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.stamp != 0 }
+
+// writeEvents folds the events of a write into their subjects, all or none, and sets the events'
+// times. It returns the effect of each event, or the reason why the write is refused.
+func writeEvents(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
+	return pendingWrite{WriteCommand: write}.apply(txn)
+}
+
+// apply is writeEvents for a write of any origin. Everything that can refuse the write comes before
+// the first event is folded.
+func (w pendingWrite) apply(txn *entryTxn) (_ []consent.Effect, err error) {
+	if w.WriteCommand, err = admitImported(txn, w.WriteCommand); err != nil {
+		return nil, err
+	}
+
+	changesLinks := w.changesLinks()
+	links := linkResolver{txn: txn, events: w.Events, isRestored: w.isRestored()}
+	if changesLinks {
+		if err := links.check(); err != nil {
+			return nil, err
+		}
+	}
+
+	tenant, err := tenantWithNames(txn, w.WriteCommand)
+	if err != nil {
+		return nil, err
+	}
+
+	// Nothing refuses the write from here on.
+	writer := eventWriter{txn: txn, write: w, tenant: tenant}
+	effects := writer.foldEvents(links.exists)
+	if changesLinks {
+		links.resolve(effects)
+	}
+	return effects, nil
+}
+
+// admitImported returns a write as the state of its import allows it, or consent.ErrImportUndone.
+func admitImported(txn *entryTxn, write *WriteCommand) (*WriteCommand, error) {
+	if write.ImportNumber == 0 {
+		return write, nil
+	}
+
+	switch imported := txn.importOf(write.ImportNumber); {
+	case imported == nil:
+		// A restore has removed the import, which is still running. It is entered again, because an
+		// undo refuses an unknown number.
+		txn.imports[write.ImportNumber] = &importState{tenant: write.Tenant, changed: true}
+		return write, nil
+	case imported.undone == 0:
+		return write, nil
+	case !write.OnlyDenies():
+		return nil, consent.ErrImportUndone
+	default:
+		// Blocking events are never refused. They are written outside the import, because its undo
+		// may have passed their subjects already.
+		plain := *write
+		plain.ImportNumber = 0
+		plain.Rows = nil
+		return &plain, nil
+	}
+}
+
+// changesLinks reports whether any event of the write may change which ids are linked.
+func (w *WriteCommand) changesLinks() bool {
+	for i := range w.Events {
+		if w.Events[i].Event.Kind.ChangesLinks() {
+			return true
+		}
+	}
+	return false
+}
