@@ -88,7 +88,7 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 func deviate(txn *entryTxn) {
 	txn.agreement = max(txn.agreement, Deviating)
 
-	// A write during a restore is repeated on the restored state, which may then differ too.
+	// A write during a restore is also applied to the restored state, which may then differ too.
 	if restore := txn.state.pendingRestore; restore != nil {
 		restore.settles = false
 	}

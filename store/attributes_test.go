@@ -7,10 +7,10 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestCorrectedFact sets facts about a person, corrects them under another source, and sends the
-// old ones again without a date. They return only if their own source has said something else
+// TestCorrectedAttribute sets facts about a person, corrects them under another source, and sends
+// the old ones again without a date. They return only if their own source has said something else
 // since, or if they take permissions away.
-func TestCorrectedFact(t *testing.T) {
+func TestCorrectedAttribute(t *testing.T) {
 	t.Parallel()
 	yes, no, germany, poland := true, false, "DE", "PL"
 	adult, child := consent.Date{Year: 1993, Month: 5, Day: 2}, consent.Date{Year: 2023, Month: 5, Day: 2}

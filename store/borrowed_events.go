@@ -59,11 +59,12 @@ func (b *borrowedEvents) add(key, value []byte) (*storedEvent, error) {
 func (b *borrowedEvents) decodeRecordings(e *storedEvent, header eventHeader) error {
 	in := fieldReader{rest: header.recordings}
 	first := recording{
-		imported: in.uvarint(), row: in.uvarint(), at: e.event.OccurredAt, stamp: e.stamp,
+		importNumber: in.uvarint(), row: in.uvarint(),
+		at: e.event.OccurredAt, recordedAt: e.recordedAt,
 		undated: e.event.Undated, stamped: e.event.Stamped, caller: e.caller,
 	}
 
-	isSingle := in.err == nil && first.imported != 0 && len(in.rest)+len(header.repeated) == 0
+	isSingle := in.err == nil && first.importNumber != 0 && len(in.rest)+len(header.replayed) == 0
 	if !isSingle {
 		return e.decodeRecordings(header)
 	}

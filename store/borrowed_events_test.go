@@ -16,7 +16,7 @@ func FuzzBorrowedEvents(f *testing.F) {
 		stored := storedEvent{event: &e, caller: caller, recordings: recordings}
 		return appendEventValue(nil, &stored)
 	}
-	first := recording{imported: 5, row: 1, at: firstStamp}
+	first := recording{importNumber: 5, row: 1, at: firstStamp}
 	full := valueOf(granted(firstStamp, "news/email", "games"), "crm", first)
 
 	f.Add(key, full)
@@ -25,7 +25,7 @@ func FuzzBorrowedEvents(f *testing.F) {
 	f.Add(key, []byte{})
 	f.Add(key, valueOf(event(consent.Withdrawn, firstStamp), ""))
 	f.Add(key, valueOf(event(consent.Withdrawn, firstStamp), "", recording{row: 1}))
-	f.Add(key, valueOf(granted(firstStamp, "bills"), "", first, first.repeatedBy(6, false)))
+	f.Add(key, valueOf(granted(firstStamp, "bills"), "", first, first.replayedBy(6, false)))
 	f.Add(key, valueOf(granted(firstStamp, "bills"), "shop", first, recording{at: firstStamp}))
 
 	f.Fuzz(func(t *testing.T, otherKey, value []byte) {

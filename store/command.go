@@ -176,7 +176,7 @@ type BoundCommand struct {
 //
 //	kindNoted | length and note | policy
 //
-// All of these headers come before the payload, whose hash recognizes a repeated request.
+// All of these headers come before the payload, whose hash recognizes a retry.
 const (
 	kindWrite     = 1
 	kindPolicy    = 2
@@ -394,7 +394,7 @@ func DecodeCommandBy(text []byte, known consent.Rules) (Command, error) {
 	return c.Command, nil
 }
 
-// decodedCommand is a command and the hash of its payload. The hash distinguishes a repeated
+// decodedCommand is a command and the hash of its payload. The hash distinguishes a retried
 // request from a reused request id.
 type decodedCommand struct {
 	Command

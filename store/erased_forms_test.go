@@ -43,8 +43,8 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 	for name, events := range map[string][]consent.Event{
 		"a form without a time":           {granted(0, email), erasure},
 		"a consent without a reference":   {withoutReference, erasure},
-		"a form with a later copy":        {original, granted(0, email), lateErasure},
-		"a form with an ignored copy":     {original, objection, ignored, lateErasure},
+		"a form with a later replay":      {original, granted(0, email), lateErasure},
+		"a form with an ignored replay":   {original, objection, ignored, lateErasure},
 		"a form that follows its erasure": {lateErasure, objection, ignored, original},
 	} {
 		for _, atOnce := range []int{1, MaxUntestedEvents} {
@@ -65,9 +65,9 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 	}
 }
 
-// The copy of a form that was erased under another id has the time of that form, also once the copy
-// is erased too.
-func TestErasedCopyKeepsFirstTime(t *testing.T) {
+// The replay of a form that was erased under another id has the time of that form, also once the
+// replay is erased too.
+func TestErasedReplayKeepsFirstTime(t *testing.T) {
 	t.Parallel()
 	const email = "newsletter/email"
 	customer, address := nthKey(1), nthKey(2)
@@ -82,7 +82,7 @@ func TestErasedCopyKeepsFirstTime(t *testing.T) {
 }
 
 // Anna consents after a backup, and two restores of that backup lose her consent. Her opt-out and a
-// copy of the consent then arrive in one write. The copy is as old as the lost consent.
+// replay of the consent then arrive in one write. The replay is as old as the lost consent.
 func TestSecondRestoreKeepsForms(t *testing.T) {
 	t.Parallel()
 	const email = "newsletter/email"

@@ -115,19 +115,19 @@ func (d *eventDater) needsLaterTime() bool {
 	})
 }
 
-// dateRepeat marks an event without a time of its own. It also finds the original of an event where
+// dateReplay marks an event without a time of its own. It also finds the original of an event where
 // the subject's own history doesn't show it.
 //
 // It reports whether events with the same evidence now apply from an earlier time.
-func (d *eventDater) dateRepeat() (isEarlier bool) {
+func (d *eventDater) dateReplay() (isEarlier bool) {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 	event.Stamped = event.Stamped || d.sentAt == 0
 
 	// An event with a date of its own may have been sent before, when that date was still ahead.
 	// Only an event that may allow something could undo an opt-out by looking newer. The releases
-	// that recorded copies didn't look for such a repeat.
+	// that recorded replays didn't look for such an original.
 	if !event.Stamped && event.MayAllow() && !recordsReplays(txn.rules) {
-		d.dateRepeatFromAhead()
+		d.dateReplayOfFutureEvent()
 	}
 
 	// The rest is for an event without a time whose original may be under a linked id.
@@ -142,7 +142,7 @@ func (d *eventDater) dateRepeat() (isEarlier bool) {
 		noted := txn.erasedAt(key, s)(&submission)
 
 		// The earlier time is kept as a hash, as for erased evidence, so each later fold finds it.
-		// If the subject has noted that time or an earlier one, its copies don't move.
+		// If the subject has noted that time or an earlier one, its replays don't move.
 		if first < submission.OccurredAt && (noted == 0 || first < noted) {
 			s.keepEvidence(txn.state.pseudonyms.hashForm(key, &submission), first, txn.recordedAt)
 			isEarlier = true
@@ -151,10 +151,10 @@ func (d *eventDater) dateRepeat() (isEarlier bool) {
 	return isEarlier
 }
 
-// dateRepeatFromAhead gives an event that was first sent with a date in the future the time that it
-// got then. On Monday the CRM sends Anna's consent with Friday's date, and it applies from Monday.
-// On Tuesday she opts out. On Saturday the same event would look newer than her opt-out.
-func (d *eventDater) dateRepeatFromAhead() {
+// dateReplayOfFutureEvent gives an event that was first sent with a date in the future the time
+// that it got then. On Monday the CRM sends Anna's consent with Friday's date, and it applies from
+// Monday. On Tuesday she opts out. On Saturday the same event would look newer than her opt-out.
+func (d *eventDater) dateReplayOfFutureEvent() {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 
 	// The reference stands for the whole event as it was sent. A caller's reference can't equal it,
@@ -164,8 +164,8 @@ func (d *eventDater) dateRepeatFromAhead() {
 	id := asSent.ID()
 	asSent.Evidence.Reference = "\xff" + string(id[:])
 
-	// A repeat gets the time that was noted for the first copy. A first copy is noted only if the
-	// store has replaced its date. Otherwise a repeat has the same time anyway.
+	// A replay gets the time that was noted for its original. An original is noted only if the
+	// store has replaced its date. Otherwise a replay has the same time anyway.
 	if first := txn.erasedAt(key, s)(&asSent); first != 0 {
 		event.OccurredAt = first
 		event.Stamped = true
@@ -204,16 +204,16 @@ func (d *eventDater) firstOfPerson(event *consent.Event) consent.Time {
 }
 
 // makeDistinctFromRetracted changes the time of a blocking event until it equals no retracted
-// event. Otherwise the old retraction would take back the new statement too.
-func makeDistinctFromRetracted(denial *consent.Event, history []consent.Event) {
+// event. Otherwise the old retraction would take back the new event too.
+func makeDistinctFromRetracted(blocking *consent.Event, history []consent.Event) {
 	retracted := map[consent.EventID]bool{}
 	for i, by := range consent.Retractions(history) {
-		if by >= 0 && history[i].Kind == denial.Kind {
+		if by >= 0 && history[i].Kind == blocking.Kind {
 			retracted[history[i].ID()] = true
 		}
 	}
 
-	for len(retracted) > 0 && retracted[denial.ID()] {
-		denial.OccurredAt++
+	for len(retracted) > 0 && retracted[blocking.ID()] {
+		blocking.OccurredAt++
 	}
 }

@@ -202,7 +202,7 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 }
 
 // markDormantUses notes in each new use which consents were dormant at its time. That takes the
-// record of that time, so the history and the new events are replayed in order.
+// record of that time, so the history and the new events are folded in order.
 func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.FoldContext) {
 	policy := b.writer.tenant.Policy
 	canBeDormant := func(name string) bool {

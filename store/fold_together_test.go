@@ -184,8 +184,8 @@ func TestBackfillBeforeErasure(t *testing.T) {
 	}
 }
 
-// TestUndoKeepsBackfilledDuplicate undoes an import whose events a later write has sent too.
-func TestUndoKeepsBackfilledDuplicate(t *testing.T) {
+// TestUndoKeepsBackfilledReplay undoes an import whose events a later write has sent too.
+func TestUndoKeepsBackfilledReplay(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))

@@ -46,7 +46,7 @@ func listImports(
 
 		imports = append(imports, consent.ListedImport{
 			Number:   binary.BigEndian.Uint64(iter.Key()[1:]),
-			UndoneAt: stored.undone,
+			UndoneAt: stored.undoneAt,
 			Caller:   stored.caller,
 		})
 		if err := describeImport(from, &imports[len(imports)-1], maxSubjects); err != nil {

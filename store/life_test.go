@@ -77,7 +77,7 @@ var habits = []struct {
 		l.click()
 		l.logOut(l.nextToken())
 	}},
-	{"handover", 100, func(l *life) {
+	{"reassignment", 100, func(l *life) {
 		l.logIn(l.app())
 		l.send(KeyedEvent{l.app(), event(consent.Invalidated, 0)})
 		l.logOut(l.app())

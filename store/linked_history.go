@@ -55,7 +55,7 @@ func (h *sharedHistory) shared(
 	return events
 }
 
-// isOfFormerOwner reports whether an event is from before its id was given up, and a link from
+// isOfFormerOwner reports whether an event is from before its id was reassigned, and a link from
 // after that. own is the id's record.
 func isOfFormerOwner(event *consent.Event, l link, own consent.Record) bool {
 	return event.OccurredAt <= own.ReassignedAt() && l.Until > own.ReassignedAt()

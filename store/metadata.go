@@ -191,22 +191,22 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 
 // settings are immutable replicated values that are read without a lock.
 type settings struct {
-	keyCheck  [16]byte
-	keyed     bool
-	learners  learners
-	nextDue   consent.Time
-	agreement Agreement
+	keyCheck    [16]byte
+	hasKeyCheck bool
+	learners    learners
+	nextDue     consent.Time
+	agreement   Agreement
 }
 
 // publishSettings publishes the state's settings if they have changed. The learners are passed,
 // because only the settings hold them.
 func (st *state) publishSettings(learners learners) {
 	next := &settings{
-		keyCheck:  st.meta.keyCheck,
-		keyed:     st.meta.hasKeyCheck,
-		learners:  learners,
-		nextDue:   st.nextDue,
-		agreement: st.agreement,
+		keyCheck:    st.meta.keyCheck,
+		hasKeyCheck: st.meta.hasKeyCheck,
+		learners:    learners,
+		nextDue:     st.nextDue,
+		agreement:   st.agreement,
 	}
 	if old := st.settings.Load(); old == nil || !old.equal(next) {
 		st.settings.Store(next)
@@ -215,7 +215,7 @@ func (st *state) publishSettings(learners learners) {
 
 // equal doesn't compare the check values, because a check value never changes once it is set.
 func (s *settings) equal(other *settings) bool {
-	return s.keyed == other.keyed && s.nextDue == other.nextDue &&
+	return s.hasKeyCheck == other.hasKeyCheck && s.nextDue == other.nextDue &&
 		s.agreement == other.agreement && maps.Equal(s.learners, other.learners)
 }
 
@@ -264,7 +264,7 @@ func applyBound(txn *entryTxn, c *BoundCommand) Result {
 // term start sets it. KeyCheck takes no lock.
 func (s *Store) KeyCheck() ([16]byte, bool) {
 	current := s.state.Load().settings.Load()
-	return current.keyCheck, current.keyed
+	return current.keyCheck, current.hasKeyCheck
 }
 
 // NextDue returns the time at which the next retained evidence is due. The first entry with that

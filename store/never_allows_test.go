@@ -24,8 +24,8 @@ func TestAllowsNothing(t *testing.T) {
 	}
 	customer := from("desk", set(consent.Attributes{Relationship: consent.RelationshipCustomer}))
 	objected, lifted := event(consent.Objected, 0, post), event(consent.ObjectionLifted, 0, post)
-	ownNo := event(consent.Objected, firstStamp+4*second, post)
-	ownNo.Evidence.Source = "crm"
+	ownOptOut := event(consent.Objected, firstStamp+4*second, post)
+	ownOptOut.Evidence.Source = "crm"
 	a, b := nthKey(1), nthKey(2)
 	form := KeyedEvent{b, granted(0, "web")}
 	for name, tt := range map[string]struct {
@@ -57,7 +57,8 @@ func TestAllowsNothing(t *testing.T) {
 			{from("crm", event(consent.ObjectionLifted, 0, other, post))},
 		}},
 		"lifted again, after a retracted no": {post, a, [][]KeyedEvent{
-			{customer}, {from("crm", lifted)}, {from("crm", ownNo)}, {{a, retractionOf(0, ownNo)}},
+			{customer}, {from("crm", lifted)}, {from("crm", ownOptOut)},
+			{{a, retractionOf(0, ownOptOut)}},
 			{from("desk", objected)}, {from("crm", lifted)},
 		}},
 		"a customer again, after a retracted end": {post, a, [][]KeyedEvent{
@@ -74,11 +75,11 @@ func TestAllowsNothing(t *testing.T) {
 			{from("desk", set(consent.Attributes{Business: &yes}))},
 			{from("crm", set(consent.Attributes{Business: &no}))},
 		}},
-		"a copied form, and the end of the link": {"web", b, [][]KeyedEvent{
+		"a replayed form, and the end of the link": {"web", b, [][]KeyedEvent{
 			{{a, form.Event}}, linkEvents(0, a, b), {{a, event(consent.Withdrawn, 0, "web")}}, {form},
 			{{b, event(consent.Unlinked, 0)}},
 		}},
-		"a copied form after the end of the link": {"web", b, [][]KeyedEvent{
+		"a replayed form after the end of the link": {"web", b, [][]KeyedEvent{
 			{{a, form.Event}}, linkEvents(0, a, b), {{a, event(consent.Withdrawn, 0, "web")}},
 			{{b, event(consent.Unlinked, 0)}}, {form},
 		}},

@@ -23,11 +23,14 @@ type pendingSubject struct {
 
 	pendingSummary
 
-	erased        map[Key]evidenceTime // the hashes that the entry adds: see eraseEvidence
-	erasedChanges int                  // the number of first changes that continue an erasure
-	erasing       consent.Time         // if set, later entries remove erased events from then on
-	removed       removedEvents        // removed events that past answers would need
-	// evidenceFound says whether the ledger has hashes of erased evidence, if evidenceRead is set.
+	erasedChanges int           // the number of first changes that continue an erasure
+	eraseFrom     consent.Time  // if set, later entries remove erased events from then on
+	removed       removedEvents // removed events that past answers would need
+
+	// erased has the hashes that the entry adds, each with the time of an original: see
+	// evidence.go.
+	erased map[Key]evidenceTime
+	// evidenceFound says whether the ledger may have hashes of the subject, if evidenceRead is set.
 	evidenceRead, evidenceFound bool
 }
 

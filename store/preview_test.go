@@ -10,7 +10,7 @@ func TestPreviewFindsRedundantWrites(t *testing.T) {
 	t.Parallel()
 	key := nthKey(2)
 	objection := event(consent.Objected, firstStamp, "ads")
-	recordThenRepeat := func(f *feeder) Command {
+	recordThenReplay := func(f *feeder) Command {
 		f.write(key, objection)
 		return f.command(key, objection)
 	}
@@ -20,7 +20,7 @@ func TestPreviewFindsRedundantWrites(t *testing.T) {
 		prepare func(f *feeder) Command
 		want    bool
 	}{
-		{"recorded", recordThenRepeat, true},
+		{"recorded", recordThenReplay, true},
 		{"new", func(f *feeder) Command { return f.command(key, objection) }, false},
 		{"new only to the history", func(f *feeder) Command {
 			f.write(key, event(consent.Objected, firstStamp+1, "ads"))
@@ -36,7 +36,7 @@ func TestPreviewFindsRedundantWrites(t *testing.T) {
 			return command
 		}, false},
 		{"during a restore", func(f *feeder) Command {
-			command := recordThenRepeat(f)
+			command := recordThenReplay(f)
 			f.sendStream(snapshotOf(t, f.store), 1)
 			return command
 		}, false},

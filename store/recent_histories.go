@@ -9,11 +9,11 @@ import (
 	"github.com/consentd/consentd/store/internal/lru"
 )
 
-// A write looks at a history several times: for its links, its length, its liftings, and the forms
-// of linked ids. Each scan of the ledger decodes the events again, and steps over the tombstones of
-// replaced links and facts. So a replica keeps the decoded histories of the ids that were written
-// lately. Like a summary, this cache only saves time: an eventReader returns the same events with
-// and without it.
+// A write looks at a history several times: for its links, its length, its revocations, and the
+// forms of linked ids. Each scan of the ledger decodes the events again, and steps over the
+// tombstones of replaced links and attributes. So a replica keeps the decoded histories of the ids
+// that were written lately. Like a summary, this cache only saves time: an eventReader returns the
+// same events with and without it.
 //
 // A history is decoded only after some reads. So an import or a single withdrawal neither pays for
 // decoding whole histories, nor evicts those of active people.

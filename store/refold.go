@@ -26,7 +26,7 @@ func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
 }
 
 // applyRefold folds the records of a command again. It skips records that no longer need that, so a
-// repeated command does no harm, and needs no request id.
+// retried command does no harm, and needs no request id.
 func applyRefold(txn *entryTxn, command *RefoldCommand) Result {
 	prefetchRefold(txn, command.Subjects)
 

@@ -15,9 +15,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestReplicasAgreeOnRepetitions applies a log full of repetitions to replicas that differ in their
+// TestReplicasAgreeOnReplays applies a log full of replays to replicas that differ in their
 // summaries. Effects and states must be equal, and each record must be the fold of its history.
-func TestReplicasAgreeOnRepetitions(t *testing.T) {
+func TestReplicasAgreeOnReplays(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		c := newReplicaSet(t, rt)
@@ -48,9 +48,9 @@ func TestReplicasAgreeDuringUpgrade(t *testing.T) {
 	})
 }
 
-// TestSummaryIsEnoughForRepetitions compares the two folds without a store, and so for many more
+// TestSummaryIsEnoughForReplays compares the two folds without a store, and so for many more
 // histories.
-func TestSummaryIsEnoughForRepetitions(t *testing.T) {
+func TestSummaryIsEnoughForReplays(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	f.mustPutPolicy([]byte(restoredPolicies[0]), "")

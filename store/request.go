@@ -16,7 +16,7 @@ const (
 	purgeInterval = 60        // seconds; expired outcomes leave the ledger by the minute
 )
 
-// payloadHash tells a repeated request from another request that reuses its id.
+// payloadHash tells a retry from another request that reuses its id.
 type payloadHash [16]byte
 
 func hashPayload(payload []byte) payloadHash {
@@ -33,7 +33,7 @@ func requestTime(id consent.RequestID) consent.Time {
 func requestSecond(id consent.RequestID) uint64 { return uint64(requestTime(id)) / second }
 
 // requestSet holds the ids of executed requests that haven't expired. Their outcomes are in the
-// ledger, because only repeats need them.
+// ledger, because only retries need them.
 //
 // An id expires by its own time, not by its time of arrival. One number, the horizon, then
 // describes all expired ids: an id after the horizon that isn't in the set was never executed, so

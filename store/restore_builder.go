@@ -110,10 +110,10 @@ func (b *restoreBuilder) run() {
 	restored := b.state.Load()
 	b.backupMeta, b.backupRecordsRestores = restored.meta, restored.recordsRestores
 
-	b.writeErr = b.writes.replay(b.ctx, b.store, restored, b.writes.hasSmallBacklog)
+	b.writeErr = b.writes.applyTo(b.ctx, b.store, restored, b.writes.hasSmallBacklog)
 	close(b.built)
 	if b.writeErr == nil {
-		b.writeErr = b.writes.replay(b.ctx, b.store, restored, func() bool { return false })
+		b.writeErr = b.writes.applyTo(b.ctx, b.store, restored, func() bool { return false })
 	}
 }
 
@@ -152,7 +152,7 @@ func (b *restoreBuilder) buildState() error {
 		return err
 	}
 
-	keeper := s.newDenialKeeper(b.ctx, b.replaced, restored, &b.restorePlan)
+	keeper := s.newSurvivorKeeper(b.ctx, b.replaced, restored, &b.restorePlan)
 	keeper.progress = b.progress
 	if b.report, err = keeper.run(b.keepsDenials); err != nil {
 		restored.ledger.discard()

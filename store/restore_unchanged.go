@@ -10,7 +10,7 @@ import (
 )
 
 // Most histories haven't changed since the backup, and so have nothing that a restore could lose.
-// denialKeeper.add would find that out with several iterators for each id, and a hash of each
+// survivorKeeper.add would find that out with several iterators for each id, and a hash of each
 // event. So the restored ledger is read side by side with the replaced one, and equal histories are
 // recognized by their bytes.
 //
@@ -122,7 +122,7 @@ func (r *backupReader) rewind() error {
 
 // passUnchanged has the effect of add for a subject whose history equals the backup's. It returns
 // false, and changes nothing, for any other subject and in rare cases that it leaves to add.
-func (k *denialKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone bool, err error) {
+func (k *survivorKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone bool, err error) {
 	if isEqual, err := k.backupReader.hasHistory(subject, copied); !isEqual {
 		return false, err
 	}
@@ -181,7 +181,7 @@ func (k *denialKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone b
 }
 
 // maySkip reports whether a subject with an unchanged history needs nothing from the restore.
-func (k *denialKeeper) maySkip(subject Key) (bool, error) {
+func (k *survivorKeeper) maySkip(subject Key) (bool, error) {
 	if k.rules < consent.EighthRules {
 		return false, nil
 	}
@@ -199,7 +199,7 @@ func (k *denialKeeper) maySkip(subject Key) (bool, error) {
 
 // borrowEvents decodes the events of a history that aren't only retained. They are valid until the
 // next call, and only while the copy stays as it is.
-func (k *denialKeeper) borrowEvents(copied *historyCopy) ([]storedEvent, error) {
+func (k *survivorKeeper) borrowEvents(copied *historyCopy) ([]storedEvent, error) {
 	k.borrowed.reset()
 	err := copied.each(func(key, value []byte) error {
 		stored, err := k.borrowed.add(key, value)
@@ -235,7 +235,7 @@ func mayHaveEqualEvents(history []storedEvent) bool {
 
 // pendingSubjectOf returns what entryTxn.subject would add for a served record, without opening an
 // iterator for its links. It returns nil if they are missing.
-func (k *denialKeeper) pendingSubjectOf(key Key, served consent.Record) (*pendingSubject, error) {
+func (k *survivorKeeper) pendingSubjectOf(key Key, served consent.Record) (*pendingSubject, error) {
 	served = slices.Clip(slices.Clone(served))
 	if !served.HasLinks() {
 		return &pendingSubject{before: served, record: served}, nil
@@ -251,7 +251,7 @@ func (k *denialKeeper) pendingSubjectOf(key Key, served consent.Record) (*pendin
 
 // refreshRecord does to the record of an unchanged history what add does: it adds the subject's
 // hashes, and folds events without a time again.
-func (k *denialKeeper) refreshRecord(
+func (k *survivorKeeper) refreshRecord(
 	key Key, s *pendingSubject, tenant string, history []storedEvent,
 ) {
 	txn := k.txn
@@ -273,5 +273,5 @@ func (k *denialKeeper) refreshRecord(
 		s.loaded = true
 		redateReplays(txn, key, s)
 	}
-	s.evidenceFound = true
+	s.assumeHashes()
 }

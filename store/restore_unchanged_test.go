@@ -15,7 +15,7 @@ import (
 // keeperFor builds the state of a stream beside a store's own, and returns a keeper for both.
 func keeperFor(
 	ctx context.Context, tb testing.TB, s *Store, stream []byte, rules consent.Rules,
-) (_ *denialKeeper, release func()) {
+) (_ *survivorKeeper, release func()) {
 	tb.Helper()
 	plan := &restorePlan{epoch: restoredEpoch, index: s.Applied() + 1, rules: rules}
 	inspector, err := newInspector(s.options.Rules)
@@ -37,7 +37,7 @@ func keeperFor(
 	}
 	st := s.state.Load()
 	replaced := &replacedState{snapshot: snapshot, tenants: st.tenants(), memory: st.memory}
-	return s.newDenialKeeper(ctx, replaced, restored, plan), func() {
+	return s.newSurvivorKeeper(ctx, replaced, restored, plan), func() {
 		snapshot.Close()
 		restored.ledger.discard()
 	}

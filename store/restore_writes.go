@@ -17,7 +17,7 @@ const maxBacklogAtLastStep = 1000
 
 // writeQueue passes the writes that are accepted during a restore on to the restored state. Anna
 // opts out while the backup is uploaded: the backup lacks her opt-out, and the restored state has
-// it. The builder replays the writes entry by entry, so the result doesn't depend on how far it is
+// it. The builder applies the writes entry by entry, so the result doesn't depend on how far it is
 // when an entry arrives.
 //
 // An entry in the queue is preceded by its length, and consists of
@@ -35,7 +35,7 @@ type writeQueue struct {
 	effective atomic.Uint64 // the accepted events, without those that changed nothing
 	backlog   atomic.Int64  // the accepted events that the restored state lacks
 
-	unread []byte // the entries that the builder has taken from the spool, and not replayed yet
+	unread []byte // the entries that the builder has taken from the spool, and not applied yet
 }
 
 // accept adds a write of the current entry.
@@ -67,9 +67,9 @@ func (q *writeQueue) endEntry(index uint64, times EntryTimes, clocked bool) {
 
 func (q *writeQueue) hasSmallBacklog() bool { return q.backlog.Load() <= maxBacklogAtLastStep }
 
-// replay writes entries to the restored state, and waits for more, until isEnough returns true or
+// applyTo writes entries to the restored state, and waits for more, until isEnough returns true or
 // the queue has ended. It isn't paced, because it has to be faster than the entries arrive.
-func (q *writeQueue) replay(
+func (q *writeQueue) applyTo(
 	ctx context.Context, s *Store, restored *state, isEnough func() bool,
 ) (err error) {
 	for !isEnough() {
@@ -134,7 +134,7 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 		if _, err := writeEvents(txn, command.Write); err != nil {
 			continue
 		}
-		// A repeat of the request gets its first result in the restored state too.
+		// A retry of the request gets its first result in the restored state too.
 		txn.outcomes = append(txn.outcomes, executedRequest{command.Write.RequestID, first})
 	}
 	txn.fail(in.err)

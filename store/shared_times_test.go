@@ -38,15 +38,15 @@ func (f *feeder) link(keys ...Key) {
 	f.mustApply(c)
 }
 
-// The CRM sends a proof and a lifting under Anna's address. She opts out, and the CRM sends both
+// The CRM sends a proof and a revocation under Anna's address. She opts out, and the CRM sends both
 // again under her customer number.
-func TestLongHistoriesDateCopies(t *testing.T) {
+func TestLongHistoriesDateReplays(t *testing.T) {
 	t.Parallel()
 	address, number := nthKey(1), nthKey(2)
 	proof := granted(0, "stock")
 	proof.Kind = consent.EvidenceAdded
-	lifting := event(consent.ObjectionLifted, 0, "games")
-	lifting.Evidence.Source = "crm"
+	revocation := event(consent.ObjectionLifted, 0, "games")
+	revocation.Evidence.Source = "crm"
 
 	for i, long := range []Key{address, number} {
 		t.Run(fmt.Sprint("id ", i), func(t *testing.T) {
@@ -56,15 +56,15 @@ func TestLongHistoriesDateCopies(t *testing.T) {
 			f.lengthen(long)
 			say := func(key Key, events ...consent.Event) { f.mustApply(f.command(key, events...)) }
 
-			say(address, proof, lifting)
+			say(address, proof, revocation)
 			say(address, event(consent.Withdrawn, 0, "stock"), event(consent.Objected, 0, "games"))
 			say(number, event(consent.Granted, f.stamp+1, "stock"))
 			say(number, proof)
 			f.link(address, number)
-			say(number, lifting)
+			say(number, revocation)
 			for _, permission := range []string{"stock", "games"} {
 				if f.allows(number, permission) {
-					t.Errorf("a copy allows %s", permission)
+					t.Errorf("a replay allows %s", permission)
 				}
 			}
 
@@ -80,15 +80,16 @@ func TestLongHistoriesDateCopies(t *testing.T) {
 	}
 }
 
-// Anna's lifting is copied to the number that she has given up. It isn't the next owner's word.
-func TestFormerOwnersLiftingStaysOld(t *testing.T) {
+// Anna's revocation is replayed under her former number. It doesn't revoke the next owner's
+// opt-out.
+func TestFormerOwnersRevocationStaysOld(t *testing.T) {
 	t.Parallel()
-	lifting := event(consent.ObjectionLifted, 0, "games")
-	lifting.Evidence.Reference = "ticket-1"
+	revocation := event(consent.ObjectionLifted, 0, "games")
+	revocation.Evidence.Reference = "ticket-1"
 
-	h := newHandover(t)
-	h.mustApply(h.command(h.customer, lifting))
+	h := newReassignment(t)
+	h.mustApply(h.command(h.customer, revocation))
 	h.say(event(consent.Linked, 0), event(consent.Invalidated, 0), event(consent.Unlinked, 0))
-	h.say(event(consent.Objected, 0, "games"), lifting)
+	h.say(event(consent.Objected, 0, "games"), revocation)
 	h.check(false, false)
 }

@@ -61,15 +61,15 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 		txn.writeChange(key, &s.changes[i])
 	}
 
-	if s.erasing != 0 {
-		txn.eraseLater(eventKey(nil, key, eventPosition{at: s.erasing}))
+	if s.eraseFrom != 0 {
+		txn.eraseLater(eventKey(nil, key, eventPosition{at: s.eraseFrom}))
 	}
 	txn.writeEvidence(key, s)
 
 	// Answers for the past times at which the removed events applied can't be given any more.
 	// Events that weren't recorded before now have decided no past answer, and leave no gap.
 	if g := (gap{s.removed.first, txn.now}); g.from != 0 && g.from < g.until {
-		txn.set(gapKey(subjectGapPrefix(key), g), gapValue(s.removed.imported))
+		txn.set(gapKey(subjectGapPrefix(key), g), gapValue(s.removed.importNumber))
 	}
 }
 

@@ -48,7 +48,7 @@ type pendingWrite struct {
 
 // isRestored reports whether a restore writes the event again as it was recorded. An original
 // without a time of recording is written like a new event, as the last release's replicas do.
-func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.stamp != 0 }
+func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.recordedAt != 0 }
 
 // writeEvents folds the events of a write into their subjects, all or none, and sets the events'
 // times. It returns the effect of each event, or the reason why the write is refused.
@@ -97,7 +97,7 @@ func admitImported(txn *entryTxn, write *WriteCommand) (*WriteCommand, error) {
 		// undo refuses an unknown number.
 		txn.imports[write.ImportNumber] = &importState{tenant: write.Tenant, changed: true}
 		return write, nil
-	case imported.undone == 0:
+	case imported.undoneAt == 0:
 		return write, nil
 	case !write.OnlyDenies():
 		return nil, consent.ErrImportUndone

@@ -218,7 +218,7 @@ func (b *batch) preview(person int, told story) (records, bool) {
 // asChecked returns the records that checks decide by.
 func (b *batch) asChecked(r records) records {
 	if b.has("also") {
-		r[0], r[1] = b.replica.withFurtherID(r[0], r[1]), b.replica.withFurtherID(r[1], r[0])
+		r[0], r[1] = b.replica.withAlias(r[0], r[1]), b.replica.withAlias(r[1], r[0])
 	}
 	return r
 }

@@ -13,13 +13,13 @@ import (
 type bug string
 
 const (
-	repeatIsNew      bug = "an event that is sent again gets a new reference"
+	replayIsNew      bug = "an event that is sent again gets a new reference"
 	erasureKeepsAge  bug = "an erasure keeps a child's age"
-	liftingIsLost    bug = "the lifting of an objection is lost"
+	revocationIsLost bug = "the revocation of an objection is lost"
 	retractionIsLost bug = "a retraction is lost"
 	datesAreIgnored  bug = "events apply in the order of arrival"
 	restartIsStale   bug = "a restart loses the last write"
-	consentIsShared  bug = "the consent of a further id allows"
+	consentIsShared  bug = "the consent of an alias allows"
 	pastIsToday      bug = "a past answer is today's"
 	previewIsEmpty   bug = "a preview changes nothing"
 	snapshotIsStale  bug = "a snapshot lacks the last write"
@@ -32,10 +32,10 @@ var bugs = map[string]struct {
 	bug  bug
 	want string
 }{
-	"reason":     {repeatIsNew, "grant a; withdraw a; nightly#1"},
+	"reason":     {replayIsNew, "grant a; withdraw a; nightly#1"},
 	"consent":    {erasureKeepsAge, "child a; erase a; grant a"},
-	"basis":      {liftingIsLost, "sale a; object a; lift a"},
-	"harmless":   {repeatIsNew, "lift a; object a; nightly#1"},
+	"basis":      {revocationIsLost, "sale a; object a; lift a"},
+	"harmless":   {replayIsNew, "lift a; object a; nightly#1"},
 	"correction": {retractionIsLost, "grant a; retract#1"},
 	"order":      {datesAreIgnored, "withdraw a dated; grant a before#1"},
 	"operation":  {restartIsStale, "grant a; restart"},
@@ -99,13 +99,13 @@ func (r *buggyReplica) alter(now consent.Time, w *store.WriteCommand) {
 
 	for i := range w.Events {
 		switch e := &w.Events[i].Event; {
-		case r.bug == repeatIsNew, r.bug == summaryForgets && r.summarizes:
+		case r.bug == replayIsNew, r.bug == summaryForgets && r.summarizes:
 			e.Evidence.Reference = timeText(now)
 		case r.bug == datesAreIgnored:
 			e.OccurredAt = 0
 		case r.bug == erasureKeepsAge && e.Kind == consent.Erased:
 			e.Kind = consent.Withdrawn
-		case r.bug == liftingIsLost && e.Kind == consent.ObjectionLifted,
+		case r.bug == revocationIsLost && e.Kind == consent.ObjectionLifted,
 			r.bug == retractionIsLost && e.Kind == consent.Retracted:
 			*e = consent.Event{Kind: consent.Unrestricted} // which changes nothing
 		}
@@ -130,11 +130,11 @@ func (r *buggyReplica) preview(now consent.Time, w store.WriteCommand) store.Res
 	return r.replica.preview(now, w)
 }
 
-func (r *buggyReplica) withFurtherID(own, further consent.Record) consent.Record {
+func (r *buggyReplica) withAlias(own, alias consent.Record) consent.Record {
 	if r.bug == consentIsShared && len(own) == 0 {
-		return further
+		return alias
 	}
-	return r.replica.withFurtherID(own, further)
+	return r.replica.withAlias(own, alias)
 }
 
 func (r *buggyReplica) pastRecord(key store.Key, at consent.Time) (consent.Record, bool) {

@@ -87,12 +87,12 @@ func bornIn(year uint16) consent.Attributes {
 	return consent.Attributes{BirthDate: &consent.Date{Year: year, Month: 1, Day: 1}}
 }
 
-// isRepeat reports whether a letter sends an earlier event again: with its date (again#), without
+// isReplay reports whether a letter sends an earlier event again: with its date (again#), without
 // its date (nightly#), or without its date under another id (copy#).
-func (l *letter) isRepeat() bool { return l.is("again", "nightly", "copy") }
+func (l *letter) isReplay() bool { return l.is("again", "nightly", "copy") }
 
-// isLifting reports whether a letter takes a blocking event back for all ids of the person.
-func (l *letter) isLifting() bool { return l.is("lift", "unsuppress", "unrestrict") }
+// isRevocation reports whether a letter takes a blocking event back for all ids of the person.
+func (l *letter) isRevocation() bool { return l.is("lift", "unsuppress", "unrestrict") }
 
 // isOperation reports whether a letter concerns the whole store. undo# undoes the import of a step,
 // and restore# returns to a backup from just before a step.
@@ -115,7 +115,7 @@ const (
 	noReference
 	imported // it is a row of an import of its own
 	tcString // it is an event that the server makes of a consent string
-	synced   // an opt-out comes from the system that sends the liftings
+	synced   // an opt-out comes from the system that sends the revocations
 	byPhone  // its method
 	login    // a retraction is of a link that was sent again
 
@@ -198,11 +198,11 @@ func parseLetter(text, permission string) (*letter, error) {
 }
 
 func (l *letter) validate() error {
-	needsTarget := l.isRepeat() || l.is("retract", "undo", "restore") ||
+	needsTarget := l.isReplay() || l.is("retract", "undo", "restore") ||
 		l.has(before|sameAt|after|sameForm)
 
 	switch {
-	case l.event.Kind == 0 && !l.isRepeat() && !l.isOperation():
+	case l.event.Kind == 0 && !l.isReplay() && !l.isOperation():
 		return fmt.Errorf("unknown verb in %q", l.text)
 	case needsTarget != l.hasTarget:
 		return fmt.Errorf("missing or needless # in %q", l.text)

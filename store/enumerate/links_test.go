@@ -9,12 +9,12 @@ import (
 
 // links says which ids are one person, by docs/ids.md.
 type links struct {
-	linkedUntil [maxIDs][maxIDs]consent.Time // zero if two ids never were linked
-	everLinked  persons                      // as if there were no unlink
-	givenUpAt   [maxIDs]consent.Time         // when an id got a new owner
-	formerOwner [maxIDs][maxIDs]consent.Time // linkedUntil of an id when it was given up
-	wasLinked   [maxSteps]bool               // of an invalidation: another id was linked then
-	lastUnlink  consent.Time
+	linkedUntil  [maxIDs][maxIDs]consent.Time // zero if two ids never were linked
+	everLinked   persons                      // as if there were no unlink
+	reassignedAt [maxIDs]consent.Time         // when an id got a new owner
+	formerOwner  [maxIDs][maxIDs]consent.Time // linkedUntil of an id when it was reassigned
+	wasLinked    [maxSteps]bool               // of an invalidation: another id was linked then
+	lastUnlink   consent.Time
 }
 
 // persons has the same number for all ids of one person.
@@ -72,7 +72,7 @@ func (v *view) readLinks() {
 			current[s.id] = maxIDs + s.index
 			v.lastUnlink = s.at
 			if linkedSince[s.id] != 0 && v.leavesOptOutsBehind(s, linkedSince[s.id]) {
-				v.givenUpAt[s.id] = s.at
+				v.reassignedAt[s.id] = s.at
 				v.formerOwner[s.id] = v.linkedUntil[s.id]
 			}
 			if !v.isLost(s) {
@@ -93,15 +93,15 @@ func (l *links) noteLinked(p persons, until consent.Time) {
 	}
 }
 
-// givesUp reports whether an unlink is the second of the commands for an id that is given up:
+// reassigns reports whether an unlink is the second of the commands for an id that is reassigned:
 // "invalidate NUMBER --all, and within five minutes unlink NUMBER".
-func givesUp(invalidation, unlink *step) bool {
+func reassigns(invalidation, unlink *step) bool {
 	delay := unlink.at - invalidation.at
 	return invalidation.is("invalidate") && invalidation.has(everything) && unlink.is("unlink") &&
 		invalidation.id == unlink.id && 0 <= delay && delay <= clockSkew
 }
 
-// leavesOptOutsBehind reports whether an unlink gives an id up, and the person has said nothing
+// leavesOptOutsBehind reports whether an unlink reassigns an id, and the person has said nothing
 // under it since the invalidation. The id then begins anew, if it was linked then: "opt-outs stay
 // with the person's other ids, or with this id if it had no link at the invalidation".
 func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool {
@@ -110,9 +110,9 @@ func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool 
 	})
 
 	return v.some(func(invalidation *step) bool {
-		isNew := invalidation.at > max(v.givenUpAt[unlink.id], linkedSince)
+		isNew := invalidation.at > max(v.reassignedAt[unlink.id], linkedSince)
 		wasLinked := v.wasLinked[invalidation.index] || isLinkedAgain
-		return isNew && wasLinked && givesUp(invalidation, unlink) && !v.some(func(s *step) bool {
+		return isNew && wasLinked && reassigns(invalidation, unlink) && !v.some(func(s *step) bool {
 			isOfPerson := s.is("grant", "use") || s.isBlocking && !s.is("invalidate", "bounce")
 			isBetween := invalidation.at < v.since(s) && s.at < unlink.at
 			return isOfPerson && s.id == unlink.id && isBetween
@@ -120,12 +120,12 @@ func (v *view) leavesOptOutsBehind(unlink *step, linkedSince consent.Time) bool 
 	})
 }
 
-// isOfFormerOwner reports whether a sale or a contract is from before its id was given up.
+// isOfFormerOwner reports whether a sale or a contract is from before its id was reassigned.
 func (v *view) isOfFormerOwner(fact *step) bool {
 	return v.some(func(unlink *step) bool {
 		return unlink.id == fact.id && v.some(func(invalidation *step) bool {
-			isPair := givesUp(invalidation, unlink) ||
-				givesUpByDate(invalidation, unlink) && !v.isLostBefore(unlink, invalidation)
+			isPair := reassigns(invalidation, unlink) ||
+				reassignsByDate(invalidation, unlink) && !v.isLostBefore(unlink, invalidation)
 			return isPair && max(invalidation.at, unlink.at) >= v.since(fact)
 		})
 	})
@@ -144,28 +144,29 @@ func (v *view) isLostBefore(unlink, later *step) bool {
 	return v.isLost(unlink) && later.index > v.restore.index
 }
 
-// awaitsUnlinkAgain reports whether a restore has lost an unlink, and an id is given up afterwards.
-// The ids are linked again then, and the manual says to record the unlink once more.
+// awaitsUnlinkAgain reports whether a restore has lost an unlink, and an id is reassigned
+// afterwards. The ids are linked again then, and the manual says to record the unlink once more.
 func (v *view) awaitsUnlinkAgain() bool {
 	return v.some(func(unlink *step) bool {
 		return v.some(func(s *step) bool {
-			isHandover := givesUpByDate(s, unlink) || s.is("unlink") && v.givenUpAt[s.id] == s.at
-			return unlink.is("unlink") && isHandover && v.isLostBefore(unlink, s)
+			isReassignment := reassignsByDate(s, unlink) ||
+				s.is("unlink") && v.reassignedAt[s.id] == s.at
+			return unlink.is("unlink") && isReassignment && v.isLostBefore(unlink, s)
 		})
 	})
 }
 
-// givesUpByDate reports whether the two commands may have had the same day or minute: the
+// reassignsByDate reports whether the two commands may have had the same day or minute: the
 // unlink applies from its start, and the invalidation from its end.
-func givesUpByDate(invalidation, unlink *step) bool {
+func reassignsByDate(invalidation, unlink *step) bool {
 	lead := invalidation.at - unlink.at
 	isSameDate := unlink.has(bareDate) && lead <= day || unlink.hasTime && lead <= clockSkew
 	return invalidation.is("invalidate") && invalidation.has(everything) && unlink.is("unlink") &&
 		invalidation.id == unlink.id && 0 < lead && isSameDate
 }
 
-// nameFurtherID gives the ids a and b each other's opt-outs, as a check with --also does.
-func (l *links) nameFurtherID() {
+// nameAlias gives the ids a and b each other's opt-outs, as a check with --also does.
+func (l *links) nameAlias() {
 	for id := range maxIDs {
 		until := max(l.linkedUntil[0][id], l.linkedUntil[1][id])
 		l.linkedUntil[0][id] = until
@@ -174,26 +175,26 @@ func (l *links) nameFurtherID() {
 	l.everLinked.join([]int{0, 1})
 }
 
-func (l *links) hasNewOwner() bool { return l.givenUpAt != [maxIDs]consent.Time{} }
+func (l *links) hasNewOwner() bool { return l.reassignedAt != [maxIDs]consent.Time{} }
 
 func (l *links) areLinked(x, y int) bool { return l.shares(x, y, consent.MaxTime) }
 
 // shares reports whether what was said under y at a time applies to x: the two were linked then,
 // or at any later time.
 func (l *links) shares(x, y int, at consent.Time) bool {
-	return x == y || l.givenUpAt[x] <= at && at <= l.linkedUntil[x][y]
+	return x == y || l.reassignedAt[x] <= at && at <= l.linkedUntil[x][y]
 }
 
 // reaches reports whether an opt-out applies to today's owner of the id in a question.
 func (l *links) reaches(q question, optOut *step) bool {
-	if optOut.at < l.givenUpAt[optOut.id] && !l.knowsFormerOwner(q.id, optOut) {
+	if optOut.at < l.reassignedAt[optOut.id] && !l.knowsFormerOwner(q.id, optOut) {
 		return false
 	}
-	return l.shares(q.id, optOut.id, optOut.at) && optOut.at >= l.givenUpAt[q.id]
+	return l.shares(q.id, optOut.id, optOut.at) && optOut.at >= l.reassignedAt[q.id]
 }
 
 // knowsFormerOwner reports whether an id is linked with any id that an opt-out has stayed with,
-// when its own id was given up.
+// when its own id was reassigned.
 func (l *links) knowsFormerOwner(id int, optOut *step) bool {
 	for kept, until := range l.formerOwner[optOut.id] {
 		if kept != optOut.id && optOut.at <= until && l.shares(id, kept, optOut.at) {

@@ -196,7 +196,7 @@ func (v *view) mayHaveBasis(q question) bool {
 }
 
 // isRecent reports whether the day of a sale is that of the last step. Only "for a person's first
-// sale" is a day assumed, so no repetition renews it, and "any last_sale replaces that day".
+// sale" is a day assumed, so no replay renews it, and "any last_sale replaces that day".
 func (v *view) isRecent(sale *step) bool {
 	isFirst := !v.some(func(s *step) bool { return s != sale && s.is("sale") && s.id == sale.id })
 	isOfLastStep := sale.saleDay() == v.story[len(v.story)-1].arrived
@@ -254,10 +254,11 @@ func (v *view) rulesOutBasis(q question, s *step) bool {
 }
 
 // isBlocked reports whether a blocking event applies that no consent overrides.
-func (v *view) isBlocked(q question, verb, liftingVerb string) bool {
+func (v *view) isBlocked(q question, verb, revocationVerb string) bool {
 	return v.some(func(s *step) bool {
 		isOtherAddress := s.is("bounce") && s.id != q.id
-		return s.is(verb) && !isOtherAddress && v.reaches(q, s) && !v.mayBeLifted(q, s, liftingVerb)
+		return s.is(verb) && !isOtherAddress && v.reaches(q, s) &&
+			!v.mayBeLifted(q, s, revocationVerb)
 	})
 }
 
@@ -269,8 +270,8 @@ func (v *view) mayBeLifted(q question, blocking *step, verb string) bool {
 	}
 
 	return v.some(func(s *step) bool {
-		// A further id brings only the opt-outs that still apply to it.
-		isInCheck := s.id == q.id || v.hasFurtherID && s.id <= 1 && blocking.id > 1
+		// An alias brings only the opt-outs that still apply to it.
+		isInCheck := s.id == q.id || v.hasAlias && s.id <= 1 && blocking.id > 1
 		hasFittingID := s.id == blocking.id || isInCheck || s.is("guardian")
 		isInScope := !s.has(offers) || blocking.has(offers)
 		return s.is(verb) && hasFittingID && isInScope && v.since(s) > at

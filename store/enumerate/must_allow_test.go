@@ -55,19 +55,19 @@ func (v *view) mayApply(q question, s *step) bool {
 	outlivesUndo := v.isUndone(s) && !v.isRetracted(s) && v.ever(func(r *step) bool {
 		return r.is("retract") && r.target == s.index
 	})
-	mayBeNew := s.written.isRepeat() && !v.isRetractedRow(s)
+	mayBeNew := s.written.isReplay() && !v.isRetractedRow(s)
 	mayRemain := v.applies(s) || outlivesUndo || s.is("erase") || v.restore != nil || mayBeNew
 	return mayRemain && v.mayShare(q.id, s.id, s.at)
 }
 
 // isRetractedRow reports whether a second list has an opt-out that was retracted in the first list.
 // "The same event stays retracted if it arrives again, as from another import".
-func (v *view) isRetractedRow(repeat *step) bool {
-	first := v.story[repeat.target]
+func (v *view) isRetractedRow(replay *step) bool {
+	first := v.story[replay.target]
 	isRetractedInTime := v.ever(func(r *step) bool {
 		return r.is("retract") && r.target == first.index && !v.story[:r.index].isUndone(first)
 	})
-	areRows := repeat.isUndatedRow() && first.isUndatedRow()
+	areRows := replay.isUndatedRow() && first.isUndatedRow()
 	return areRows && isRetractedInTime && v.isRetracted(first)
 }
 
@@ -189,16 +189,16 @@ func (v *view) isLifted(blocking *step, verb string) bool {
 	})
 }
 
-// takesOwnOptOutBack reports whether a lifting is new because its source has sent the opt-out, even
-// if the lifting has no reference.
-func (v *view) takesOwnOptOutBack(lifting, optOut *step) bool {
+// takesOwnOptOutBack reports whether a revocation is new because its source has sent the opt-out,
+// even if the revocation has no reference.
+func (v *view) takesOwnOptOutBack(revocation, optOut *step) bool {
 	isCorrected := v.ever(func(s *step) bool { return s.is("retract", "undo", "restore") })
 
-	// A lifting in between may be the one that this lifting repeats.
-	isFirst := !v.story[:lifting.index].ever(func(s *step) bool {
-		return s.verb == lifting.verb && s.index > optOut.index
+	// A revocation in between may be the one that this revocation replays.
+	isFirst := !v.story[:revocation.index].ever(func(s *step) bool {
+		return s.verb == revocation.verb && s.index > optOut.index
 	})
-	return optOut.has(synced) && lifting.form == 0 && isFirst && !isCorrected
+	return optOut.has(synced) && revocation.form == 0 && isFirst && !isCorrected
 }
 
 // isCertain reports whether a step that allows is new, and no correction can have removed it.

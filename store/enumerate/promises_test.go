@@ -44,10 +44,10 @@ var promises = []*promise{
 	},
 	{
 		name: "harmless",
-		sentence: "A blocking event, a repetition, a link, a use, a request or a restore allows " +
+		sentence: "A blocking event, a replay, a link, a use, a request or a restore allows " +
 			"nothing, at once or later. The exceptions are an erasure that removes a child's " +
 			"age, and an opt-out that its own source lifts afterwards.",
-		// Anna once took an objection back. The CRM repeats that after her next objection.
+		// Anna once took an objection back. The CRM replays that after her next objection.
 		example: "interest: lift a; object a; nightly#1 => DENY",
 		brokenBy: func(t *trial) (broken questionSet) {
 			for _, s := range t.view.story {
@@ -95,7 +95,7 @@ var promises = []*promise{
 	},
 	{
 		name:     "also",
-		sentence: "A further id in a check can only take permissions away.",
+		sentence: "An alias in a check can only take permissions away.",
 		// Somebody has consented on the tablet that Anna uses.
 		example:  "consent also: grant b => DENY",
 		brokenBy: func(t *trial) questionSet { return t.allowed &^ t.allowedAlone },
@@ -160,8 +160,8 @@ func (v *view) isHarmless(s *step, q question) bool {
 		return false
 	case s.is("link") && v.some(isSameLink): // the other link takes its place, at another time
 		return false
-	case s.has(synced) && !s.has(offers) && v.story[s.index:].ever((*step).isLifting):
-		return false // the lifting is new, because its source has sent the opt-out
+	case s.has(synced) && !s.has(offers) && v.story[s.index:].ever((*step).isRevocation):
+		return false // the revocation is new, because its source has sent the opt-out
 	case s.written.is("again", "nightly"): // a lost event can be recorded again
 		return !hasLostEvents && v.restore == nil && v.isRecognizable(s)
 	case s.written.is("copy"):
@@ -174,30 +174,30 @@ func (v *view) isHarmless(s *step, q question) bool {
 	}
 }
 
-// addsNothing reports whether a copy under another id says nothing that this id lacks. A consent, a
-// proof or a fact is the id's own. A lifting isn't, if no opt-out is older than the original.
+// addsNothing reports whether a replay under another id says nothing that this id lacks. A consent,
+// a proof or a fact is the id's own. A revocation isn't, if no opt-out is older than the original.
 func (v *view) addsNothing(copied *step) bool {
 	original := v.story[copied.target]
 	isOlder := func(s *step) bool { return s.isBlocking && s.at <= original.at }
-	return copied.isLifting() && v.areLinked(copied.id, original.id) && !v.ever(isOlder)
+	return copied.isRevocation() && v.areLinked(copied.id, original.id) && !v.ever(isOlder)
 }
 
-// isRecognizable reports whether the store can tell a repetition from a new event.
-func (v *view) isRecognizable(repeat *step) bool {
+// isRecognizable reports whether the store can tell a replay from a new event.
+func (v *view) isRecognizable(replay *step) bool {
 	switch {
-	case repeat.is("confirm") && repeat.form == 0:
+	case replay.is("confirm") && replay.form == 0:
 		return false
-	case repeat.form == 0 && v.isBlockedBetween(v.story[repeat.target], repeat):
+	case replay.form == 0 && v.isBlockedBetween(v.story[replay.target], replay):
 		return false
-	case repeat.isUndatedRow() && repeat.onlyRestricts: // it dates the same row of later imports
+	case replay.isUndatedRow() && replay.onlyRestricts: // it dates the same row of later imports
 		return false
 	}
 
-	first := v.story[repeat.target]
+	first := v.story[replay.target]
 	if first.is("germany") && v.mayBeErased(first) { // "until you record these again"
 		return false
 	}
-	staysRetracted := v.story[:repeat.index].isRetracted(first) && v.isRetracted(first)
+	staysRetracted := v.story[:replay.index].isRetracted(first) && v.isRetracted(first)
 	return v.applies(first) || staysRetracted
 }
 

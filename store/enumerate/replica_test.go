@@ -23,7 +23,7 @@ type replica interface {
 
 	tenant() *consent.Tenant
 	record(key store.Key) consent.Record
-	withFurtherID(own, further consent.Record) consent.Record
+	withAlias(own, alias consent.Record) consent.Record
 	pastRecord(key store.Key, at consent.Time) (r consent.Record, isKnown bool)
 	history(key store.Key) []consent.RecordedEvent
 	imported(number uint64) []store.Key
@@ -82,9 +82,9 @@ func (r *realReplica) record(key store.Key) consent.Record {
 	return slices.Clone(r.store.Record(key, &r.buffer))
 }
 
-// withFurtherID joins two records as the server does for a check with --also.
-func (r *realReplica) withFurtherID(own, further consent.Record) consent.Record {
-	return own.WithFurtherIDs([]consent.Record{further}, r.tenant())
+// withAlias joins two records as the server does for a check with --also.
+func (r *realReplica) withAlias(own, alias consent.Record) consent.Record {
+	return own.WithFurtherIDs([]consent.Record{alias}, r.tenant())
 }
 
 func (r *realReplica) pastRecord(key store.Key, at consent.Time) (consent.Record, bool) {

@@ -24,7 +24,7 @@ type story []*step
 
 // step is a letter with everything that follows from its place in a history.
 type step struct {
-	*letter         // what is said; of a repetition, the letter of the repeated step
+	*letter         // what is said; of a replay, the letter of the replayed step
 	written *letter // the step's own letter
 
 	index  int
@@ -34,7 +34,7 @@ type step struct {
 
 	arrived consent.Time
 	at      consent.Time // its own time, or else that of its arrival
-	firstAt consent.Time // of a repetition, the time of the repeated step; otherwise at
+	firstAt consent.Time // of a replay, the time of the replayed step; otherwise at
 	hasTime bool
 }
 
@@ -114,13 +114,13 @@ func (told story) admits(s *step) bool {
 	case target.is("retract", "never"):
 		return false
 	default:
-		return !s.isRepeat() || s.canRepeat(target)
+		return !s.isReplay() || s.canReplay(target)
 	}
 }
 
-func (s *step) canRepeat(target *step) bool {
+func (s *step) canReplay(target *step) bool {
 	switch {
-	case target.written.isRepeat():
+	case target.written.isReplay():
 		return false
 	case s.is("again"):
 		return target.hasTime

@@ -11,7 +11,7 @@ type topicSpec struct {
 
 var options = []string{
 	"later",   // each question is asked again years later
-	"also",    // a check of the id a names b as a further id, and a check of b names a
+	"also",    // a check of the id a names b as an alias, and a check of b names a
 	"seconds", // steps are two seconds apart, instead of 32 days
 	"instant", // all steps are one write
 	"apart",   // the pseudonyms of a person are far apart, and in reverse order
@@ -82,7 +82,7 @@ var topics = []topicSpec{
 	{"newterms", 5, "customer later", `
 		grant a dated ended, grant a ends, grant a starts, grant a preticked form#, sale a, lift a`},
 
-	// An expired form comes again with a new date after a lifting.
+	// An expired form comes again with a new date after a revocation.
 	{"oldterms", 6, "customer later", `
 		sale a, grant a dated ended, grant a dated form#, lift a, invalidate a`},
 
@@ -160,7 +160,7 @@ var topics = []topicSpec{
 		erase b before#, confirm a noref, sale a, withdraw b offers, lift a, unlink b, copy# a,
 		retract#`},
 
-	// Copies of consents that lack something.
+	// Replays of consents that lack something.
 	{"shared", 4, "consent doi customer either once strict later", `
 		link a b, grant b ends, grant b, grant b oldnotice, grant b noproof, copy# a,
 		withdraw b, invalidate b, grant b preticked form#, lift a, sale a, confirm a form#,
@@ -191,29 +191,30 @@ var topics = []topicSpec{
 		restrict a, restrict b, unrestrict a, grant a overriding, grant a overriding noref,
 		grant a overriding import, link a b, nightly#`},
 
-	// Blocking events that arrive after their lifting.
+	// Blocking events that arrive after their revocation.
 	{"late", 4, "consent doi customer either interest", `
 		grant a confirmed, grant a noref hash confirmed, lift a, lift a noref,
 		unsuppress a noref, unrestrict a noref, deliver a noref, sale a, withdraw a before#,
 		object a before#, suppress a before#, restrict a before#, bounce a before#,
 		erase a before#, nightly#`},
 
-	// Liftings without a reference in other words, beside opt-outs of their own source.
+	// Revocations without a reference in other words, beside opt-outs of their own source.
 	{"synced", 4, "interest", `
 		lift a noref, lift a noref all, lift a noref offers, lift a noref phone, object a,
 		object a synced, withdraw a offers synced`},
 
-	// Liftings without a reference that a sync sends to both ids.
+	// Revocations without a reference that a sync sends to both ids.
 	{"bothids", 4, "interest past", `
 		link a b, lift a noref, unsuppress a noref, unrestrict a noref, object a,
 		object a synced, suppress a, restrict a, copy# b`},
 
-	// The same under an id that a check only names. Such a copy still lifts its own id's opt-outs.
+	// The same under an id that a check only names. Such a replay still revokes the
+	// opt-outs of its own id.
 	{"namedids", 4, "interest also", `
 		lift a noref, unsuppress a noref, unrestrict a noref, withdraw a, object a, suppress a,
 		restrict a, copy# b`},
 
-	// Such liftings under linked ids, beside an opt-out of their own source.
+	// Such revocations under linked ids, beside an opt-out of their own source.
 	{"resynced", 5, "interest", `
 		link a b, lift a noref, lift b noref, object a, object b synced`},
 
@@ -240,24 +241,24 @@ var topics = []topicSpec{
 		sale a noref, sale a noref assumed, contract a noref, cancel a, erase a, unsuppress a,
 		nightly#, retract#`},
 
-	// A phone number that is given up.
+	// A phone number that is reassigned.
 	{"newowner", 5, "consent interest seconds", `
 		link a b, withdraw a, withdraw b, invalidate b all, grant b, unlink b`},
 
-	// The sale and the contract of a number that is given up.
+	// The sale and the contract of a number that is reassigned.
 	{"nextowner", 5, "customer contract seconds", `
 		link a b, sale a, contract a, withdraw a offers, invalidate a all, unlink a, nightly#`},
 
-	// A number that is given up with a bare date, or before a restore.
+	// A number that is reassigned with a bare date, or before a restore.
 	{"formerowner", 5, "contract interest seconds", `
 		link a b dated old, contract a dated, object a dated, invalidate a all dated,
 		unlink a dated, unlink a date, restore#`},
 
-	// A number that is given up twice, around a restore.
+	// A number that is reassigned twice, around a restore.
 	{"twice", 6, "interest seconds", `
 		link a b, invalidate a all, object a, unlink a, restore#`},
 
-	// A number that is given up after the person's other id has left.
+	// A number that is reassigned after the person's other id has left.
 	{"lastid", 5, "interest seconds", `
 		link a b, unlink a, unlink a before#, never a b, object b, invalidate b all, unlink b`},
 
@@ -265,7 +266,7 @@ var topics = []topicSpec{
 	{"nextlink", 6, "interest seconds", `
 		link a b, unlink a, object b, invalidate b all, link b c, unlink b`},
 
-	// A number that is given up at one instant.
+	// A number that is reassigned at one instant.
 	{"handover", 4, "consent customer interest summaries", `
 		link a b dated, sale a dated, sale a at#, object a dated, invalidate a all dated,
 		invalidate a all at#, unlink a dated, unlink a at#, retract#`},
@@ -302,7 +303,7 @@ var topics = []topicSpec{
 		refuse a string before#, gpc a, gpc b, grant a, withdraw a before#, withdraw b, lift a,
 		erase a, retract#`},
 
-	// A further id in the check.
+	// An alias in the check.
 	{"cookies", 4, "consent customer either interest once also", `
 		grant a, grant b, sale a, withdraw b, object b, erase b, child b, lift a, lift b,
 		use b form#, link b c, withdraw c, copy# a, retract#`},

@@ -14,7 +14,7 @@ type trial struct {
 	view    view
 
 	allowed      questionSet
-	allowedAlone questionSet // without a further id in the check
+	allowedAlone questionSet // without an alias in the check
 	previewed    questionSet // by the preview of the last step, if there was one
 
 	note string // what a predicate adds to the report of a failure
@@ -119,7 +119,7 @@ type arrival struct {
 
 // inFirstOrder returns the answers of the first history with the same dated events.
 func (t *trial) inFirstOrder() questionSet {
-	lacksOwnTime := func(s *step) bool { return !s.hasTime || s.written.isRepeat() || s.has(after) }
+	lacksOwnTime := func(s *step) bool { return !s.hasTime || s.written.isReplay() || s.has(after) }
 	if t.pause <= clockSkew || t.view.ever(lacksOwnTime) {
 		return t.allowed
 	}

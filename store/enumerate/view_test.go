@@ -14,11 +14,11 @@ type view struct {
 	applying [maxSteps]bool
 	restore  *step // nil if there is none
 
-	hasFurtherID bool // checks name the ids a and b together
+	hasAlias bool // checks name the ids a and b together
 }
 
-func (v *view) read(told story, hasFurtherID bool) {
-	*v = view{story: told, hasFurtherID: hasFurtherID}
+func (v *view) read(told story, hasAlias bool) {
+	*v = view{story: told, hasAlias: hasAlias}
 	for _, s := range told {
 		if s.is("restore") {
 			v.restore = s
@@ -26,13 +26,13 @@ func (v *view) read(told story, hasFurtherID bool) {
 	}
 
 	for i, s := range told {
-		isCorrected := v.isRetracted(s) || v.isUndone(s) || v.repeatsRetracted(s)
+		isCorrected := v.isRetracted(s) || v.isUndone(s) || v.replaysRetracted(s)
 		v.applying[i] = !isCorrected && !v.isDropped(s)
 	}
 
 	v.readLinks()
-	if hasFurtherID {
-		v.nameFurtherID()
+	if hasAlias {
+		v.nameAlias()
 	}
 }
 
@@ -63,15 +63,15 @@ func (v *view) isDropped(s *step) bool {
 		s.is("lift", "unsuppress", "unrestrict", "deliver", "confirm")
 }
 
-// repeatsRetracted reports whether a step sends a retracted event again, which stays retracted.
-func (v *view) repeatsRetracted(s *step) bool {
+// replaysRetracted reports whether a step sends a retracted event again, which stays retracted.
+func (v *view) replaysRetracted(s *step) bool {
 	switch s.written.verb {
 	case "again", "nightly":
 		isSameEvent := s.hasTime || s.written.has(imported) || !s.onlyRestricts && s.form != 0
 		return isSameEvent && (v.isRetracted(v.story[s.target]) || v.ever(func(twin *step) bool {
 			return s.onlyRestricts && isTwin(s, twin) && v.isRetracted(twin)
 		}))
-	case "copy": // a second copy repeats the first copy
+	case "copy": // a second replay has the first as its original
 		return s.event.Kind != consent.AttributesSet && v.story[:s.index].ever(func(c *step) bool {
 			return c.written == s.written && c.target == s.target && v.isRetracted(c)
 		})
@@ -84,12 +84,12 @@ func (v *view) repeatsRetracted(s *step) bool {
 	}
 }
 
-// isTwin reports whether two steps repeat one event alike, with its date or in a list. The history
+// isTwin reports whether two steps replay one event alike, with its date or in a list. The history
 // has one event for both, and "the same event stays retracted if it arrives again".
 func isTwin(s, other *step) bool {
-	bothRepeat := s != other && s.written.isRepeat() && other.written.isRepeat()
+	bothReplay := s != other && s.written.isReplay() && other.written.isReplay()
 	isAlike := s.hasTime && other.hasTime || s.isUndatedRow() && other.isUndatedRow()
-	return bothRepeat && isAlike && s.target == other.target
+	return bothReplay && isAlike && s.target == other.target
 }
 
 // since returns the time from which a step that allows something applies. Without a time of its
@@ -120,7 +120,7 @@ func (v *view) saysTheSame(s, other *step) bool {
 	switch {
 	case s.form != other.form || s.verb != other.verb:
 		return false
-	case s.form == 0 && s.isLifting():
+	case s.form == 0 && s.isRevocation():
 		isOfPerson := s.id == other.id || v.shares(s.id, other.id, other.at)
 		return isOfPerson && !other.has(offers) && !v.isBlockedBetween(other, s)
 	case s.form == 0 && s.is("sale") && !s.has(assumed) && s.saleDay() != other.saleDay():
@@ -134,8 +134,8 @@ func (v *view) saysTheSame(s, other *step) bool {
 	}
 }
 
-// isBlockedBetween reports whether the source of two liftings has sent an opt-out from news/email
-// between them. The second lifting is then new.
+// isBlockedBetween reports whether the source of two revocations has sent an opt-out from
+// news/email between them. The second revocation is then new.
 func (v *view) isBlockedBetween(first, second *step) bool {
 	return v.story[:second.index].ever(func(s *step) bool {
 		return s.has(synced) && !s.has(offers) && s.at >= first.at

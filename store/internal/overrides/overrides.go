@@ -2,9 +2,9 @@
 //
 // A cookie sends Global Privacy Control on Monday, a customer consents on Tuesday, and the cookie
 // sends the signal again on Wednesday. Only a later check or link shows that the two are one
-// person, and Wednesday's signal then has to end the consent. So the repeat has to be written, even
+// person, and Wednesday's signal then has to end the consent. So the replay has to be written, even
 // if the customer turns out to be a stranger. Without an overriding event of anybody since Monday,
-// the repeat adds nothing.
+// the replay adds nothing.
 //
 // The watermarks are upper bounds, and no replicated state. A watermark that is too late costs a
 // write. A watermark that is too early loses an opt-out.
@@ -29,18 +29,18 @@ type Watermarks struct {
 type key struct {
 	tenant     string
 	class      class
-	permission string // empty for liftings, which are rare and may have any scope
+	permission string // empty for revocations, which are rare and may have any scope
 }
 
 // class is a group of events that override the same opt-outs.
 type class uint8
 
 const (
-	stringConsent     class = iota // a consent from a TC string
-	undatedConsent                 // a consent with only its list's time or its string's day
-	otherConsent                   // any other consent
-	processingLifting              // a lifting of only the objection to processing
-	otherLifting                   // any other lifting of an objection, and overriding grounds
+	stringConsent        class = iota // a consent from a TC string
+	undatedConsent                    // a consent with only its list's time or its string's day
+	otherConsent                      // any other consent
+	processingRevocation              // a revocation of only the objection to processing
+	otherRevocation                   // any other revoked objection, and overriding grounds
 )
 
 // New returns the watermarks of a state that may have any event up to a time.
@@ -58,9 +58,9 @@ func (w *Watermarks) Observe(tenant string, e *consent.Event) {
 			w.raise(key{tenant, classOfConsent(e), permission}, e.OccurredAt)
 		}
 	case e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionProcessing:
-		w.raise(key{tenant, processingLifting, ""}, e.OccurredAt)
+		w.raise(key{tenant, processingRevocation, ""}, e.OccurredAt)
 	case e.Kind == consent.ObjectionLifted, e.Kind == consent.GroundsRecorded:
-		w.raise(key{tenant, otherLifting, ""}, e.OccurredAt)
+		w.raise(key{tenant, otherRevocation, ""}, e.OccurredAt)
 	}
 }
 
@@ -100,13 +100,13 @@ func (w *Watermarks) Last(
 	include := func(c class, permission string) {
 		last = max(last, w.latest[key{t.Name, c, permission}])
 	}
-	include(otherLifting, "")
+	include(otherRevocation, "")
 
-	// The objection to marketing outlasts a lifting of the objection to processing.
+	// The objection to marketing outlasts a revocation of the objection to processing.
 	isObjection := optOut == consent.Objected
 	objectsToMarketing := isObjection && (p.DirectMarketing || p.ProfilingForMarketing)
 	if !objectsToMarketing {
-		include(processingLifting, "")
+		include(processingRevocation, "")
 	}
 
 	for i := range t.Policy.Permissions {

@@ -43,10 +43,10 @@ purposes:
     overriding_grounds: fraud
 `
 
-// The times of the recorded opt-out and of its repeat.
+// The times of the recorded opt-out and of its replay.
 var (
 	first  = consent.TimeOf(time.Date(2026, time.May, 4, 9, 0, 0, 0, time.UTC))
-	repeat = first + 1000
+	replay = first + 1000
 )
 
 func newTenant(t *testing.T) *consent.Tenant {
@@ -78,7 +78,7 @@ func stringConsentOf(at consent.Time, permission string) consent.Event {
 	return e
 }
 
-func liftingOf(kind consent.ObjectionKind, at consent.Time, permission string) consent.Event {
+func revocationOf(kind consent.ObjectionKind, at consent.Time, permission string) consent.Event {
 	e := eventOf(consent.ObjectionLifted, at, permission)
 	e.Objection = kind
 	return e
@@ -94,7 +94,7 @@ func TestLast(t *testing.T) {
 	undatedString := stringConsentOf(at, "ads/eu")
 	undatedString.Undated = true
 	undatedWithEnd := undated
-	undatedWithEnd.Terms.ExpiresAt = repeat + 1000
+	undatedWithEnd.Terms.ExpiresAt = replay + 1000
 	attributes := consent.Event{Kind: consent.AttributesSet, OccurredAt: at}
 
 	for _, tt := range []struct {
@@ -106,9 +106,9 @@ func TestLast(t *testing.T) {
 		{"consent", "shop", eventOf(consent.Granted, at, "ads/eu"), true, true},
 		{"same address", "shop", eventOf(consent.Granted, at, "offers/us"), true, true},
 		{"undated at the same address", "shop", undatedOffers, true, true},
-		{"lifting", "shop", liftingOf(consent.ObjectionUnclear, at, "ads"), true, true},
+		{"revocation", "shop", revocationOf(consent.ObjectionUnclear, at, "ads"), true, true},
 		{"string", "shop", stringConsentOf(at, "ads/eu"), true, false},
-		{"processing", "shop", liftingOf(consent.ObjectionProcessing, at, "ads"), true, false},
+		{"processing", "shop", revocationOf(consent.ObjectionProcessing, at, "ads"), true, false},
 		{"other tenant", "bank", eventOf(consent.Granted, at, "ads/eu"), false, false},
 		{"newsletter", "shop", eventOf(consent.Granted, at, "newsletter/email"), false, false},
 		{"undated", "shop", undated, false, false},
@@ -147,12 +147,12 @@ func drawEvent(t *rapid.T, tenant *consent.Tenant) consent.Event {
 	undatedString := stringConsentOf(at, permission)
 	undatedString.Undated = true
 	undatedWithEnd := undated
-	undatedWithEnd.Terms.ExpiresAt = repeat + 1000
+	undatedWithEnd.Terms.ExpiresAt = replay + 1000
 
 	return rapid.SampledFrom([]consent.Event{
 		eventOf(consent.Granted, at, permission),
 		stringConsentOf(at, permission),
-		liftingOf(objection, at, permission),
+		revocationOf(objection, at, permission),
 		undated,
 		undatedString,
 		undatedWithEnd,
@@ -181,9 +181,9 @@ func signalEvents(optOut consent.EventKind, at consent.Time, permission string) 
 	return []consent.Event{profiling, e}
 }
 
-// TestSkippedRepeatDeniesNoLess compares the watermarks with Decide. If they ask for no renewal, a
+// TestSkippedReplayDeniesNoLess compares the watermarks with Decide. If they ask for no renewal, a
 // check of a customer with a cookie denies all that it would deny after a renewal.
-func TestSkippedRepeatDeniesNoLess(t *testing.T) {
+func TestSkippedReplayDeniesNoLess(t *testing.T) {
 	tenant := newTenant(t)
 	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names}
 	optOuts := []consent.EventKind{consent.Refused, consent.Objected}
@@ -213,13 +213,13 @@ func TestSkippedRepeatDeniesNoLess(t *testing.T) {
 				return
 			}
 			skipped = append(skipped, signalEvents(optOut, first, p.Name)...)
-			renewed = append(renewed, signalEvents(optOut, repeat, p.Name)...)
+			renewed = append(renewed, signalEvents(optOut, replay, p.Name)...)
 		}
 
 		allows := func(p *consent.Permission, cookie []consent.Event) bool {
 			record := consent.FoldHistory(customer, fold).
 				WithDenialsOf(consent.FoldHistory(cookie, fold), tenant)
-			return consent.Decide(p, record, consent.Question{}, repeat+1).Allowed
+			return consent.Decide(p, record, consent.Question{}, replay+1).Allowed
 		}
 		for i := range tenant.Policy.Permissions {
 			if p := &tenant.Policy.Permissions[i]; allows(p, skipped) && !allows(p, renewed) {

@@ -13,18 +13,18 @@ purposes:
   bills: {bases: [contract], necessary_for_contract: true}
 `
 
-// handover is a store with Anna's phone number, which has a contract and an objection to games.
-type handover struct {
+// reassignment is a store with Anna's phone number, which has a contract and an objection to games.
+type reassignment struct {
 	*feeder
 	number, customer Key
 }
 
-func newHandover(t *testing.T) handover {
+func newReassignment(t *testing.T) reassignment {
 	t.Helper()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}.WithSummariesFrom(2)))
 	f.mustPutPolicy([]byte(newOwnerPolicy), "")
 
-	h := handover{f, nthKey(1), nthKey(2)}
+	h := reassignment{f, nthKey(1), nthKey(2)}
 	h.say(contractSince(firstStamp-100*hour), event(consent.Objected, firstStamp-99*hour, "games"))
 	return h
 }
@@ -34,7 +34,7 @@ func contractSince(at consent.Time) consent.Event {
 }
 
 // say writes each event of the number in an entry of its own. A link is with the customer.
-func (h handover) say(events ...consent.Event) {
+func (h reassignment) say(events ...consent.Event) {
 	h.tb.Helper()
 	for _, e := range events {
 		c := h.command(h.number, e)
@@ -51,7 +51,7 @@ func (f *feeder) allows(key Key, permission string) bool {
 	return decideAll(tenant, f.record(key), f.stamp+1)[permission].Allowed
 }
 
-func (h handover) check(wantGames, wantBills bool) {
+func (h reassignment) check(wantGames, wantBills bool) {
 	h.tb.Helper()
 	if got := h.allows(h.number, "games"); got != wantGames {
 		h.tb.Errorf("games: allowed %t", got)
@@ -64,7 +64,7 @@ func (h handover) check(wantGames, wantBills bool) {
 	}
 }
 
-func TestWhatStaysWithIDThatIsGivenUp(t *testing.T) {
+func TestWhatStaysWithReassignedID(t *testing.T) {
 	t.Parallel()
 	link, unlink := event(consent.Linked, 0), event(consent.Unlinked, 0)
 	invalidate := event(consent.Invalidated, 0)
@@ -121,7 +121,7 @@ func TestWhatStaysWithIDThatIsGivenUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := newHandover(t)
+			h := newReassignment(t)
 			h.say(tt.events...)
 			h.check(tt.games, tt.bills)
 		})
@@ -129,7 +129,7 @@ func TestWhatStaysWithIDThatIsGivenUp(t *testing.T) {
 }
 
 // A restore links the number again, which brings the objection back, but not the contract.
-func TestRestoreKeepsIDGivenUp(t *testing.T) {
+func TestRestoreKeepsReassignment(t *testing.T) {
 	t.Parallel()
 	type events = []consent.Event
 	for name, pair := range map[string]events{
@@ -144,7 +144,7 @@ func TestRestoreKeepsIDGivenUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for inBackup := range pair {
-				h := newHandover(t)
+				h := newReassignment(t)
 				h.say(event(consent.Linked, firstStamp-98*hour))
 				h.say(pair[:inBackup]...)
 				backup := snapshotOf(t, h.store)
@@ -162,7 +162,7 @@ func TestRestoreKeepsIDGivenUp(t *testing.T) {
 // The stand-in for a lost unlink ends neither a consent nor an opt-out from after the invalidation.
 func TestRestoreKeepsEventsAfterInvalidation(t *testing.T) {
 	t.Parallel()
-	h := newHandover(t)
+	h := newReassignment(t)
 	h.say(event(consent.Linked, 0), event(consent.Invalidated, 0), granted(0, "polls"))
 	backup := snapshotOf(t, h.store)
 	h.say(event(consent.Unlinked, 0))
@@ -177,11 +177,11 @@ func TestRestoreKeepsEventsAfterInvalidation(t *testing.T) {
 
 // A loaded history lacks the middle of a run of equal invalidations. An unlink that arrives late
 // may follow any of them.
-func TestLateUnlinkAmongRepeatedInvalidations(t *testing.T) {
+func TestLateUnlinkAmongReplayedInvalidations(t *testing.T) {
 	t.Parallel()
 	const first = firstStamp - 50*hour
 
-	h := newHandover(t)
+	h := newReassignment(t)
 	h.say(event(consent.Linked, first-hour))
 	for n := range consent.Time(5) {
 		h.say(event(consent.Invalidated, first+n*hour))
@@ -190,15 +190,15 @@ func TestLateUnlinkAmongRepeatedInvalidations(t *testing.T) {
 	h.check(true, false)
 }
 
-// The customer number leaves before the phone number is given up. No other id has the objection.
+// The customer number leaves before the phone number is reassigned. No other id has the objection.
 func TestLastIDKeepsOptOuts(t *testing.T) {
 	t.Parallel()
-	const givenUpAt = firstStamp - 10*hour
+	const reassignedAt = firstStamp - 10*hour
 	left := event(consent.Unlinked, firstStamp-100*hour)
 
-	h := newHandover(t)
+	h := newReassignment(t)
 	h.say(event(consent.Linked, firstStamp-101*hour))
-	h.say(event(consent.Invalidated, givenUpAt), event(consent.Unlinked, givenUpAt+minute))
+	h.say(event(consent.Invalidated, reassignedAt), event(consent.Unlinked, reassignedAt+minute))
 	h.check(true, false)
 	backup := snapshotOf(t, h.store)
 
@@ -214,13 +214,13 @@ func TestLastIDKeepsOptOuts(t *testing.T) {
 }
 
 // The second invalidation was a mistake, so the link between the two came after the invalidation.
-func TestRetractedInvalidationDatesNoHandover(t *testing.T) {
+func TestRetractedInvalidationDatesNoReassignment(t *testing.T) {
 	t.Parallel()
 	const at = firstStamp - 10*hour
 	mistake := event(consent.Invalidated, at+2*second)
 	next := nthKey(3)
 
-	h := newHandover(t)
+	h := newReassignment(t)
 	h.say(event(consent.Linked, firstStamp-101*hour), event(consent.Invalidated, at), mistake)
 	h.mustApply(h.command(h.customer, event(consent.Unlinked, firstStamp-100*hour)))
 	link := h.command(next)
@@ -234,11 +234,11 @@ func TestRetractedInvalidationDatesNoHandover(t *testing.T) {
 }
 
 // A link is folded before an invalidation of its instant, and so follows the middle of a run.
-func TestLinkAtEndOfRepeatedInvalidations(t *testing.T) {
+func TestLinkAtEndOfReplayedInvalidations(t *testing.T) {
 	t.Parallel()
 	const first = firstStamp - 50*hour
 
-	h := newHandover(t)
+	h := newReassignment(t)
 	h.say(event(consent.Linked, first-hour))
 	for n := range consent.Time(3) {
 		h.say(event(consent.Invalidated, first+n*minute))

@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// A restore keeps every fact that the replaced state has and the backup lacks, if losing it could
+// A restore keeps every event that the replaced state has and the backup lacks, if losing it could
 // turn a denial into a permission: see consent.Survivors. It also keeps newer policies,
 // because an older one may allow more. All that is written to the restored state before it replaces
 // the other one, so no check is answered without it.
@@ -23,11 +23,11 @@ import (
 // the events through the log instead would take a second pass, and a leader that dies in between
 // would leave a state without them.
 //
-// Events that lift a blocking event aren't kept, even if that blocking event is. Somebody who
-// restores a backup wants to undo something, and that may be a mass of lifted objections.
+// Revocations aren't kept, even if their blocking events are. Somebody who restores a backup wants
+// to undo something, and that may be a mass of revoked objections.
 
-// denialKeeper copies the events that may deny from the replaced state to the restored state.
-type denialKeeper struct {
+// survivorKeeper copies the events that may deny from the replaced state to the restored state.
+type survivorKeeper struct {
 	from     *replacedState
 	to       *state
 	store    *Store
@@ -66,11 +66,11 @@ const (
 	hashBatchBytes = 4 << 20
 )
 
-// newDenialKeeper returns a keeper that writes to a state that isn't in use yet.
-func (s *Store) newDenialKeeper(
+// newSurvivorKeeper returns a keeper that writes to a state that isn't in use yet.
+func (s *Store) newSurvivorKeeper(
 	ctx context.Context, from *replacedState, to *state, plan *restorePlan,
-) *denialKeeper {
-	k := &denialKeeper{
+) *survivorKeeper {
+	k := &survivorKeeper{
 		from: from, to: to, store: s, index: plan.index, rules: plan.rules,
 		ctx: ctx, loop: s.options.Pacer.Loop(),
 		backupReader: newBackupReader(to.ledger.db),
@@ -85,7 +85,7 @@ func (s *Store) newDenialKeeper(
 
 // run writes the events and policies that the replaced state has and the restored state lacks, and
 // that may deny. Without keep, it only compares the policies.
-func (k *denialKeeper) run(keep bool) (report RestoreReport, err error) {
+func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	defer func() {
 		// An evicted record that was unreadable has looked absent.
 		err = errors.Join(err, k.backupReader.rewind(), k.from.memory.Err())
@@ -110,14 +110,14 @@ func (k *denialKeeper) run(keep bool) (report RestoreReport, err error) {
 }
 
 // pace yields the CPU to checks, and returns the context's error. Each loop over subjects calls it.
-func (k *denialKeeper) pace(stage restoreStage, current Key) error {
+func (k *survivorKeeper) pace(stage restoreStage, current Key) error {
 	k.loop.Pace()
 	k.progress.reachSubject(stage, current)
 	return k.ctx.Err()
 }
 
 // keepEvents compares all histories of the replaced state with the backup's, in one ordered pass.
-func (k *denialKeeper) keepEvents() error {
+func (k *survivorKeeper) keepEvents() error {
 	histories := chunkReader{from: k.from.snapshot.pinned, long: k.chunkLength(), handle: k.add}
 
 	// A history is copied until its end shows whether it is unchanged. A long history goes on to
@@ -173,7 +173,7 @@ func (k *denialKeeper) keepEvents() error {
 
 // applyCopiedHashes updates the records of the subjects whose hashes were copied. The comparison of
 // the histories misses a subject without events, as an earlier restore or an undo leaves it.
-func (k *denialKeeper) applyCopiedHashes() error {
+func (k *survivorKeeper) applyCopiedHashes() error {
 	for _, subject := range k.hashed {
 		if err := k.pace(finalStage, subject); err != nil {
 			return err
@@ -188,7 +188,7 @@ func (k *denialKeeper) applyCopiedHashes() error {
 
 		txn := k.begin()
 		s := txn.subject(subject)
-		s.evidenceRead, s.evidenceFound = true, true
+		s.assumeHashes()
 		foldCtx := txn.foldContext(subject, s, tenant)
 
 		// Without a record, the next write wouldn't look for the hashes.
@@ -217,10 +217,10 @@ func (k *denialKeeper) applyCopiedHashes() error {
 }
 
 // chunkLength returns the number of events from which on a history comes in several chunks.
-func (k *denialKeeper) chunkLength() int { return keepBatch * k.store.options.minSummarized }
+func (k *survivorKeeper) chunkLength() int { return keepBatch * k.store.options.minSummarized }
 
 // add writes what has to be kept of a chunk of a subject's history: see chunkReader.handle.
-func (k *denialKeeper) add(subject Key, history []storedEvent, first, end int) error {
+func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int) error {
 	txn := k.begin()
 	chunk := history[first:end]
 	plain := k.blankUndone(history)
@@ -243,16 +243,16 @@ func (k *denialKeeper) add(subject Key, history []storedEvent, first, end int) e
 
 	// keepEvidence may have copied hashes for the subject, even if it has no record.
 	s := txn.subject(subject)
-	s.evidenceRead, s.evidenceFound = true, true
+	s.assumeHashes()
 
-	// The hashes of lost events stay, so that a copy of such an event doesn't look new.
+	// The hashes of lost events stay, so that a replay of such an event doesn't look new.
 	inBackup := k.restoredEventsDuring(chunk)
 	named := retractionsIn(history)
 	for i := range chunk {
 		event := chunk[i].event
 		if _, found := inBackup[event.ID()]; !found {
 			why := consent.Removal{HasRetraction: named.has(event)}
-			keepHashes(txn, subject, s, event, why, chunk[i].stamp)
+			keepHashes(txn, subject, s, event, why, chunk[i].recordedAt)
 		}
 	}
 	tenant := k.tenants[replaced.Tenant()]
@@ -277,7 +277,7 @@ func (k *denialKeeper) add(subject Key, history []storedEvent, first, end int) e
 }
 
 // recordsOf returns the records of a subject in both states. They are valid until the next call.
-func (k *denialKeeper) recordsOf(subject Key) (replaced, restored consent.Record) {
+func (k *survivorKeeper) recordsOf(subject Key) (replaced, restored consent.Record) {
 	replaced = k.from.recordOf(subject, k.from.memory.Get(subject, &k.replacedBuf))
 	return replaced, k.to.memory.Get(subject, &k.restoredBuf)
 }
@@ -291,17 +291,17 @@ func hasSameFacts(replaced, restored consent.Record) bool {
 // blankUndone takes undone imports out of a history, because their undo may not have reached it
 // yet. An empty event takes the place of a removed one, so indexes stay valid. blankUndone returns
 // the events without their metadata.
-func (k *denialKeeper) blankUndone(history []storedEvent) []consent.Event {
+func (k *survivorKeeper) blankUndone(history []storedEvent) []consent.Event {
 	named := retractionsIn(history)
 	plain := make([]consent.Event, len(history))
 	for i := range history {
 		stored, isRecorded := withoutUndone(k.txn, history[i])
-		isNamedDenial := history[i].event.IsDenial() && named.has(history[i].event)
+		isNamedBlocking := history[i].event.IsDenial() && named.has(history[i].event)
 
 		switch {
 		case !isRecorded:
 			stored.event = &consent.Event{}
-		case isNamedDenial:
+		case isNamedBlocking:
 			// A retracted blocking event stays retracted, as in removeUndone.
 			stored.keepIdentityOf(&history[i])
 		}
@@ -313,7 +313,7 @@ func (k *denialKeeper) blankUndone(history []storedEvent) []consent.Event {
 
 // readNextOrdinal finds the ordinal for the current subject's next event. Positions have to be
 // unique within a subject, also if an undone import has left gaps.
-func (k *denialKeeper) readNextOrdinal() {
+func (k *survivorKeeper) readNextOrdinal() {
 	k.next = 0
 	first := subjectPrefix(nil, k.subject)
 	k.txn.fail(scanEvents(k.txn.reader, first, func(key, _ []byte) error {
@@ -338,7 +338,7 @@ func survivorsIn(
 
 // restoredEventsDuring returns the current subject's events in the restored state, from the
 // earliest to the latest time of a chunk.
-func (k *denialKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.EventID]storedEvent {
+func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.EventID]storedEvent {
 	byTime := func(a, b storedEvent) int { return cmp.Compare(a.at, b.at) }
 	first := eventKey(nil, k.subject, eventPosition{at: slices.MinFunc(chunk, byTime).at})
 	until := slices.MaxFunc(chunk, byTime).at
@@ -355,7 +355,7 @@ func (k *denialKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.Eve
 }
 
 // addLostSubmissions adds the hashes of lost consents to a subject's record.
-func (k *denialKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantName string) {
+func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantName string) {
 	foldCtx := consent.FoldContext{
 		Index: k.index, Rules: k.txn.rulesOf(s), ErasedForms: k.txn.erasedForms(key, s),
 	}
@@ -373,7 +373,7 @@ func (k *denialKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantName
 
 // writeSurvivor writes an event of the current subject, as it was recorded in the replaced state.
 // If the backup has the original, that only gets the newer recordings.
-func (k *denialKeeper) writeSurvivor(
+func (k *survivorKeeper) writeSurvivor(
 	tenant string, event consent.Event, original *storedEvent,
 	inBackup map[consent.EventID]storedEvent,
 ) {
@@ -399,10 +399,10 @@ func (k *denialKeeper) writeSurvivor(
 }
 
 // takeTimesOf gives the transaction the times of a survivor's original.
-func (k *denialKeeper) takeTimesOf(event *consent.Event, original *storedEvent) {
+func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent) {
 	// The event would get another time if the write's clock were behind it.
-	k.txn.now = max(original.stamp, original.at, event.OccurredAt)
-	k.txn.recordedAt = cmp.Or(original.stamp, k.txn.now)
+	k.txn.now = max(original.recordedAt, original.at, event.OccurredAt)
+	k.txn.recordedAt = cmp.Or(original.recordedAt, k.txn.now)
 }
 
 // lacksOwnTime reports whether an event was sent without a time.
@@ -456,7 +456,7 @@ type ReplacedPolicy struct {
 
 // comparePolicies returns the tenants with another policy in the backup. If keep is set, it adds
 // the versions that are newer than the backup's.
-func (k *denialKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err error) {
+func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err error) {
 	for _, name := range slices.Sorted(maps.Keys(k.from.tenants)) {
 		tenant := k.from.tenants[name]
 		if tenant.Policy == nil {
@@ -488,7 +488,7 @@ func (k *denialKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err er
 
 // backupPolicy returns the backup's newest policy for a tenant of the replaced state, or the zero
 // version. diverges is true if the replaced state doesn't have that version among its own.
-func (k *denialKeeper) backupPolicy(
+func (k *survivorKeeper) backupPolicy(
 	name string, tenant *consent.Tenant,
 ) (backup consent.PolicyVersion, diverges bool, err error) {
 	restored := k.to.tenants()[name]
@@ -511,7 +511,7 @@ func (k *denialKeeper) backupPolicy(
 // keepPolicies adds a tenant's versions that follow the backup's, and returns the newest version in
 // the restored state. If the two series of versions diverge, it adds only the tenant's newest
 // version, and only if that is a later and different document.
-func (k *denialKeeper) keepPolicies(
+func (k *survivorKeeper) keepPolicies(
 	name string, tenant *consent.Tenant, backup *consent.PolicyVersion, diverges bool,
 ) (newest int64, err error) {
 	first := backup.Version + 1
@@ -525,8 +525,8 @@ func (k *denialKeeper) keepPolicies(
 		if err != nil {
 			return 0, err
 		}
-		isNews := policy.PutAt > backup.PutAt && !bytes.Equal(policy.Document, backup.Document)
-		if diverges && !isNews {
+		isNewer := policy.PutAt > backup.PutAt && !bytes.Equal(policy.Document, backup.Document)
+		if diverges && !isNewer {
 			continue
 		}
 
@@ -540,7 +540,7 @@ func (k *denialKeeper) keepPolicies(
 }
 
 // keepImports copies the imports, and undoes what was undone since the backup.
-func (k *denialKeeper) keepImports() error {
+func (k *survivorKeeper) keepImports() error {
 	var undone []uint64
 	err := scanPrefix(k.from.snapshot.pinned, []byte{prefixImport}, func(key, value []byte) error {
 		replaced, err := decodeImport(key, value)
@@ -553,7 +553,7 @@ func (k *denialKeeper) keepImports() error {
 		restored := txn.importOf(number)
 
 		// The backup may lack the import, or only its undo.
-		if restored == nil || (restored.undone == 0 && replaced.undone != 0) {
+		if restored == nil || (restored.undoneAt == 0 && replaced.undoneAt != 0) {
 			replaced.changed = true
 			txn.imports[number] = replaced
 		}
@@ -580,7 +580,7 @@ func (k *denialKeeper) keepImports() error {
 }
 
 // undoImport removes the events of an undone import from the restored state, in batches.
-func (k *denialKeeper) undoImport(number uint64) error {
+func (k *survivorKeeper) undoImport(number uint64) error {
 	var after *Key
 	for {
 		subjects, err := importedSubjects(k.to.ledger.db, number, after, keepBatch)
@@ -605,7 +605,7 @@ func (k *denialKeeper) undoImport(number uint64) error {
 }
 
 // begin returns the transaction for the next events, and opens it if need be.
-func (k *denialKeeper) begin() *entryTxn {
+func (k *survivorKeeper) begin() *entryTxn {
 	if k.txn != nil {
 		return k.txn
 	}
@@ -621,7 +621,7 @@ func (k *denialKeeper) begin() *entryTxn {
 }
 
 // commit writes the events collected so far.
-func (k *denialKeeper) commit() error {
+func (k *survivorKeeper) commit() error {
 	txn := k.txn
 	if txn == nil {
 		return nil
@@ -640,7 +640,7 @@ func (k *denialKeeper) commit() error {
 
 // keepEvidence copies the hashes of erased evidence, unless the backup has them with a time that is
 // as early.
-func (k *denialKeeper) keepEvidence() error {
+func (k *survivorKeeper) keepEvidence() error {
 	from := k.from.snapshot.pinned
 	err := scanPrefix(from, []byte{prefixEvidence}, func(key, value []byte) error {
 		replaced, err := decodeEvidence(key, value)

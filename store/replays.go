@@ -48,14 +48,14 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	}
 	previous := &candidates[i]
 
-	// A link that has ended since shares the previous copy, but not the added one.
+	// A link that has ended since shares the previous renewal, but not the added one.
 	endedSince := func(l link) bool { return previous.at <= l.Until && l.Until < added.at }
 	if s.links != nil && slices.ContainsFunc(s.links.others, endedSince) {
 		return
 	}
 
-	// Without the previous copy, another event since the copy before it might mean something else.
-	// A retraction may name the previous copy, or the copy that has to stand for it.
+	// Without the previous renewal, another event since the opt-out before it might mean something
+	// else. A retraction may name the previous renewal, or the opt-out that takes its place.
 	isInterrupted := false
 	interrupts := func(kind consent.EventKind) bool {
 		isRoutine := kind == consent.Linked || kind == consent.Used || kind == consent.AttributesSet
@@ -75,18 +75,18 @@ func (p *replayPruner) replaceRenewedOptOut() {
 func (p *replayPruner) mayReplaceReplay() bool {
 	s, added := p.subject, &p.added
 
-	// A new subject has no copy in the ledger, so its history isn't searched.
+	// A new subject has no original in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
 
-	// Outdated rules kept each copy, so a retraction in the same log may name any of them.
+	// Outdated rules kept each replay, so a retraction in the same log may name any of them.
 	if p.txn.isOutdated() {
 		return false
 	}
 
-	// Late facts are left alone. A link may replace a copy although other events are newer.
-	hasLateFacts := added.at < s.record.Newest() && added.event.Kind != consent.Linked
+	// Late attributes are left alone. A link may replace a replay although other events are newer.
+	hasLateAttributes := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 
-	return added.event.CanBeReplaced() && !isNewSubject && !hasLateFacts
+	return added.event.CanBeReplaced() && !isNewSubject && !hasLateAttributes
 }
 
 // replaceReplay removes the previous replay of the added link or attributes. The original stays. So
@@ -102,7 +102,7 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 		return
 	}
 
-	// A copy can go only between the first event and the new one, which makes three.
+	// A replay can go only between the original and the new event, which makes three.
 	history := sinceLastUnlink(txn.historyOf(key, s, added.event.InterruptingKinds()...), added)
 	if len(history) < 3 {
 		return
@@ -116,9 +116,9 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 		// other.
 		isAsLasting := (previous.importedBy() == 0) == (added.importedBy() == 0)
 
-		// The first event may have arrived late. A copy that was recorded before it has decided the
-		// answers in between, so past answers need that copy.
-		hasDecidedPast := previous.stamp < first.stamp
+		// The original may have arrived late. A replay that was recorded before it has decided the
+		// answers in between, so past answers need that replay.
+		hasDecidedPast := previous.recordedAt < first.recordedAt
 		if !isAsLasting || hasDecidedPast {
 			continue
 		}
@@ -139,8 +139,8 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 	}
 }
 
-// sinceLastUnlink returns the part of a history in which an added event may have copies to replace.
-// An unlink ends each run of links. A retraction has to be found at any time.
+// sinceLastUnlink returns the part of a history in which an added event may have replays to
+// replace. An unlink ends each run of links. A retraction has to be found at any time.
 func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	var unlinkedAt consent.Time
 	for i := range history {
@@ -154,8 +154,8 @@ func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	return slices.DeleteFunc(history, func(h storedEvent) bool { return h.at < unlinkedAt })
 }
 
-// isNeededRefusal reports whether the copy at an index of a history is a guardian's refusal whose
-// own time matters, given the index of the copy before it.
+// isNeededRefusal reports whether the replay at an index of a history is a guardian's refusal whose
+// own time matters, given the index of the equal event before it.
 func (p *replayPruner) isNeededRefusal(
 	history []storedEvent, before, index int, foldCtx consent.FoldContext,
 ) bool {
@@ -173,16 +173,16 @@ func (p *replayPruner) isNeededRefusal(
 		return true
 	}
 
-	// The guardian may have authorised under a linked id since the copy before. This refusal has
+	// The guardian may have authorised under a linked id since the refusal before. This refusal has
 	// then ended that authorisation.
 	isEnded := func(h storedEvent) bool {
 		answer := h.event.Attributes.GuardianAuthorised
 		isAuthorisation := answer != nil && *answer
-		isBetweenCopies := history[before].at <= h.at && h.at <= refusal.at
-		return isAuthorisation && isBetweenCopies
+		isBetweenReplays := history[before].at <= h.at && h.at <= refusal.at
+		return isAuthorisation && isBetweenReplays
 	}
 	return s.links != nil && slices.ContainsFunc(s.links.others, func(l link) bool {
-		facts := txn.historyOf(l.Key, txn.subject(l.Key), consent.AttributesSet)
-		return slices.ContainsFunc(facts, isEnded)
+		attributes := txn.historyOf(l.Key, txn.subject(l.Key), consent.AttributesSet)
+		return slices.ContainsFunc(attributes, isEnded)
 	})
 }

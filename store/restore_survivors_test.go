@@ -57,9 +57,9 @@ func (f *feeder) replace(
 	return report
 }
 
-// TestRestoreAllowsNobodyWhoSaidNo restores a backup over random later states. Whoever said no in
-// between has to be denied, also if the "no" was lifted since.
-func TestRestoreAllowsNobodyWhoSaidNo(t *testing.T) {
+// TestRestoreAllowsNobodyWhoOptedOut restores a backup over random later states. A person who opted
+// out in between has to be denied, also if the opt-out was revoked since.
+func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 	t.Parallel()
 	const subjects = 4
 	runs := 0
@@ -84,8 +84,8 @@ func TestRestoreAllowsNobodyWhoSaidNo(t *testing.T) {
 				"newsletter/email": e.Objection == consent.ObjectionProfiling,
 				"games":            e.Kind == consent.Suppressed,
 			} {
-				isNo := e.IsDenial() || isPause && !isOverridden(e, permission, sent[key])
-				if inBetween && isNo && e.Covers(permission) && !notBy {
+				isBlocking := e.IsDenial() || isPause && !isOverridden(e, permission, sent[key])
+				if inBetween && isBlocking && e.Covers(permission) && !notBy {
 					if said[key] == nil {
 						said[key] = map[string]bool{}
 					}
@@ -109,7 +109,8 @@ func TestRestoreAllowsNobodyWhoSaidNo(t *testing.T) {
 				d := consent.Decide(tenant.Policy.Permission(name), record,
 					consent.Question{SimilarGoods: true}, f.stamp+1)
 				if d.Allowed {
-					rt.Fatalf("%x said no to %s after the backup, and is allowed: %+v", key, name, d)
+					rt.Fatalf("%x opted out of %s after the backup, and is allowed: %+v",
+						key, name, d)
 				}
 			}
 		}
@@ -120,8 +121,8 @@ func TestRestoreAllowsNobodyWhoSaidNo(t *testing.T) {
 }
 
 // isOverridden reports whether a pause comes too late, given all events of its id. A pause applies
-// from the first time of its form. So a newer form overrides it, and so does a lifting since then,
-// although the person asked for the pause afterwards.
+// from the first time of its form. So a newer form overrides it, and so does a revocation since
+// then, although the person asked for the pause afterwards.
 func isOverridden(pause consent.Event, permission string, sent []consent.Event) bool {
 	known := map[string]bool{}
 	for _, e := range sent {
@@ -164,8 +165,8 @@ func drawFact(t *rapid.T) consent.Event {
 	return e
 }
 
-// TestRestoreKeepsDenials restores a backup over fixed later events.
-func TestRestoreKeepsDenials(t *testing.T) {
+// TestRestoreKeepsBlockingEvents restores a backup over fixed later events.
+func TestRestoreKeepsBlockingEvents(t *testing.T) {
 	t.Parallel()
 	const games = "games"
 	lift := event(consent.ObjectionLifted, 0, games)

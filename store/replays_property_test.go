@@ -13,9 +13,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// repeatedPolicy also has what no other test of the store needs: proof, and grounds that override an
+// replayPolicy also has what no other test of the store needs: proof, and grounds that override an
 // objection.
-var repeatedPolicy = strings.Replace(restoredPolicies[0], "once: true", "proof_required: true", 1) + `
+var replayPolicy = strings.Replace(restoredPolicies[0], "once: true", "proof_required: true", 1) + `
   games:
     direct_marketing: false
     bases: [legitimate_interest]
@@ -24,17 +24,17 @@ var repeatedPolicy = strings.Replace(restoredPolicies[0], "once: true", "proof_r
     overriding_grounds: fraud
 `
 
-// repeatedHistories is the number of histories in one check: a store takes longer to open.
-const repeatedHistories = 10
+// replayedHistories is the number of histories in one check: a store takes longer to open.
+const replayedHistories = 10
 
-// TestRepeatedAtNight sends an event of a random history again without a date, as its source does
+// TestNightlyReplay sends an event of a random history again without a date, as its source does
 // at night. That allows nothing that was denied, unless the source has said something else since.
 // A denial has the effect of a new one.
 //
 // A retracted erasure is left out, because what it removed counts again once it is sent again.
 // Confirmations always name their form here. Without a reference, they confirm all that the person
 // has sent since: see unclear_confirmations.
-func TestRepeatedAtNight(t *testing.T) {
+func TestNightlyReplay(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{Logger: discardLogger})
@@ -44,17 +44,17 @@ func TestRepeatedAtNight(t *testing.T) {
 		defer closeStore(t, s)
 		f := newFeeder(t, s)
 		if r := f.apply(Command{Policy: &PolicyCommand{
-			Tenant: testTenant, RequestID: f.id(), Document: []byte(repeatedPolicy),
+			Tenant: testTenant, RequestID: f.id(), Document: []byte(replayPolicy),
 		}})[0]; r.Err != nil {
 			rt.Fatal(r.Err)
 		}
-		for n := range uint64(repeatedHistories) {
-			f.repeatOne(rt, nthKey(n))
+		for n := range uint64(replayedHistories) {
+			f.replayOne(rt, nthKey(n))
 		}
 	})
 }
 
-func (f *feeder) repeatOne(rt *rapid.T, key Key) {
+func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	yes := true
 	f.apply(f.command(key, granted(0, "news/email", "stock/email"), consent.Event{
 		Kind: consent.AttributesSet, Evidence: consent.Evidence{Source: "shop"},

@@ -80,7 +80,7 @@ func TestAssumedSaleDay(t *testing.T) {
 		want  consent.Date
 	}{
 		"alone":               {[]consent.Event{assumed}, firstDay},
-		"repeated":            {[]consent.Event{assumed, assumed, assumed, elsewhere}, firstDay},
+		"replayed":            {[]consent.Event{assumed, assumed, assumed, elsewhere}, firstDay},
 		"after a stated day":  {[]consent.Event{stated, assumed}, longAgo},
 		"before a stated day": {[]consent.Event{assumed, stated, assumed}, longAgo},
 	} {
@@ -99,9 +99,9 @@ func TestAssumedSaleDay(t *testing.T) {
 	}
 }
 
-// The second copy states all facts of its time, and the third doesn't. The history then drops the
-// second, which must leave no trace in the record.
-func TestReplacedFactsLeaveNoTrace(t *testing.T) {
+// The second event states all attributes of its time, and the third doesn't. The history then
+// drops the second, which must leave no trace in the record.
+func TestReplacedAttributesLeaveNoTrace(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	f.mustPutPolicy([]byte(newOwnerPolicy), "")
