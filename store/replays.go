@@ -8,8 +8,7 @@ import (
 
 // Attributes, links and the opt-outs of signals are stored as they were sent, even if they are
 // replays. Each replay then replaces the replay before it, so a history has only the original and
-// the newest replay. Dropping a replay on arrival would be cheaper, but a late unlink or a
-// retraction may change what it means.
+// the newest replay. DESIGN.md says why a replay isn't dropped on arrival.
 
 // replayPruner removes the earlier replay that a new event of a subject makes unnecessary.
 type replayPruner struct {

@@ -1,0 +1,161 @@
+// Package store is the replicated state machine of consentd. It applies log entries in order, and
+// holds the state that all replicas share: events, records, policies and the outcomes of requests.
+// Equal entries in the same order produce equal state.
+//
+// The store knows neither Raft nor the network. Package cluster owns the log and calls the store.
+// Package consent has the rules: it folds events into a record, and decides from that record.
+//
+// # Usage
+//
+// [Open] opens a directory and loads all records into memory:
+//
+//	pseudonyms := store.NewPseudonymizer(secretKey)
+//	s, err := store.Open(store.Options{Dir: dir, Pseudonyms: pseudonyms})
+//
+// The state contains no ids. A [Pseudonymizer] turns a tenant and an id into a [Key], and the code
+// calls the id behind a key a subject.
+//
+// Each change is a [Command] in a log entry. The leader encodes the entry with its time, and every
+// replica passes the committed entry to [Store.Apply]:
+//
+//	anna := pseudonyms.Of("shop", "anna@example.com")
+//	entry := store.EncodeEntry(now, []store.Command{{Write: &store.WriteCommand{
+//		Tenant:    "shop",
+//		RequestID: requestID,
+//		Events:    []store.KeyedEvent{{Key: anna, Event: consent.Event{Kind: consent.Withdrawn}}},
+//	}}})
+//	results, err := s.Apply(index, entry)
+//
+// There are two kinds of errors. [Result.Err] refuses one command, and is the same on every
+// replica. An error from Apply means that this replica can't continue.
+//
+// A check reads the head, which has the tenants and their policies, and then the record:
+//
+//	tenant := s.Head().Tenants["shop"]
+//	var buf store.Buffer
+//	record, err := s.RecordOf(tenant, anna, &buf)
+//
+// These reads take no lock, don't touch the disk and don't allocate, except while a snapshot is
+// loaded or for a record that exceeds the buffer. An entry publishes its head last, so a record
+// that is read after a head is at least as new.
+//
+// The owner of the log has four duties:
+//
+//  1. Pass the entries to Apply in order, and the index of any other entry to [Store.Advance].
+//  2. After a start, deliver the entries after [Store.Applied] again. Apply doesn't sync, so the
+//     log is the only durable copy of the newest changes. Apply skips entries that it already has.
+//  3. Call [Store.Sync] before truncating the log, and keep the entries after the returned index.
+//     A replica that needs older entries gets a [Store.Snapshot], and loads it with
+//     [Store.Restore].
+//  4. End the process after an error from Apply or [Store.Failed]. Other replicas may have applied
+//     the entry, so this replica would answer from a state that lacks an opt-out.
+//
+// A cache gets a record from [Store.Fill], and learns from [Store.Changes] when it is outdated.
+//
+// # State
+//
+// The ledger is a Pebble database with the whole state. It has the history of each subject: its
+// events, in the order of their times. Memory has only the current records. A record is the fold of
+// a history, and has all that a decision needs. Decisions are never stored.
+//
+// Applying reads no clock and no random number. The times come from the entry: see [EntryTimes].
+// Each command also names the rules by which it is applied, so replicas of two releases reach the
+// same state during a rolling upgrade.
+//
+// # The write path
+//
+// Apply runs each entry in one transaction, an entryTxn. The transaction collects the changes, and
+// its reads include them. It contains no rule of the domain: each rule is a function or a type that
+// takes the transaction.
+//
+//	Store.Apply                  decodes the entry, and verifies its checksum
+//	  entryApplier               runs the commands
+//	    restorer                 executes the steps of a restore
+//	    removeDue                removes due evidence, and continues long erasures
+//	    applyWrite               answers a retry with its first outcome, or else:
+//	      linkResolver.check     refuses a group of linked ids that would be too large
+//	      tenantWithNames        assigns numbers to new names, or refuses
+//	      eventWriter            folds each event into the record of its subject
+//	        eventDater           sets the time from which the event applies
+//	        replayPruner         removes an earlier replay of the event
+//	        eraser               removes the events that an erasure covers
+//	      linkResolver.resolve   updates the groups of linked ids
+//	  mergeLinkedRecords         shares blocking events between linked ids
+//	  entryTxn.commit            writes one batch to the ledger, without a sync
+//	  entryTxn.publish           updates the records, the change log and the head
+//
+// An event that is newer than the record of its subject is usually folded onto that record. A late
+// event or a retraction needs the history from the ledger.
+//
+// [Store.Preview] runs a write with the same code on a snapshot of the ledger, and never commits.
+// The leader's dry run, [Store.FitToBudget], is a preview with a limited budget.
+//
+// # Retries and replays
+//
+// A retry is a request that arrives again with the same request id. It gets the outcome of the
+// first attempt, and changes nothing.
+//
+// A replay is an event that is sent again in a new request, as by a nightly sync. Anna consents on
+// Monday, and opts out on Tuesday. On Wednesday the CRM sends her consent again, without a time.
+// The replay applies from the time of its original, so the opt-out still wins. If an erasure, an
+// undo or a restore removes the original, a keyed hash of its evidence stays, with its time.
+//
+// # Linked ids
+//
+// The ids of one person can be linked into a group. A linked id has two records. Its own record is
+// folded from its own history. Its served record also has the blocking events of the whole group.
+// Memory, caches and sidecars have only the served record, so a check reads one record however many
+// ids the person has.
+//
+// After an unlink, each side keeps the blocking events that the other side had until then. A
+// reassigned id, such as a phone number with a new owner, begins a new record.
+//
+// # Snapshots and restores
+//
+// Two operations replace the whole state. Both build a new ledger beside the current one, and
+// switch to it atomically.
+//
+// [Store.Restore] installs the snapshot of another replica of the same cluster.
+//
+// A backup goes through the log instead, as a series of [RestoreCommand] steps, so that all
+// replicas switch at the same index. Blocking events are still accepted meanwhile, and reach the
+// restored state too. With [RestoreCommand.KeepDenials], that state also keeps the blocking events
+// that the backup lacks. The restored state has a new epoch, which invalidates all earlier
+// revisions.
+//
+// # Invariants
+//
+//  1. One batch holds all changes of an entry and its applied index. After a crash the ledger has
+//     the complete state of some index, and Raft's log has the rest.
+//  2. When Apply returns, memory and ledger have the same records.
+//  3. Folding the history of an id from the beginning gives its own record.
+//  4. A command applies completely or not at all. Its result depends only on the state and the
+//     command.
+//  5. Stamps increase with every entry. An event without a time of its own follows the newest event
+//     of its id, so a withdrawal wins over a consent from a clock that was ahead.
+//  6. No request is executed twice. Request ids expire by the time within them, and expired ids are
+//     refused.
+//  7. Within an epoch, the number of a tenant or name never changes its meaning. An epoch never
+//     begins again.
+//  8. During a restore through the log, a start opens the ledger as it was before the restore.
+//  9. A ledger is closed after its last reference is released. The records of a state stay readable
+//     until no reader can reach them, but an eviction frees their pages.
+//  10. A command is folded by the rules that it names. If these rules are outdated, the same batch
+//     records that the state is [Deviating].
+//  11. The decisions of a served record depend only on the histories of its current and former
+//     links. Its hashes of forms also depend on the order of the entries. A version with another
+//     result of [consent.LinkedID.Served] has to bring new rules.
+//  12. The ledger has a list of links for exactly those ids whose served record says that they are
+//     linked, or share blocking events with former links.
+//  13. An undo removes an event only if the event has recordings, and all of them are undone. If an
+//     event has to forget a recording, an undo keeps a blocking event, and may remove a consent.
+//  14. Summaries and cached histories change no result. Every choice that does depends only on the
+//     entry and the ledger.
+//  15. A blocking event is never refused. If a tenant has no number left for a name, the event
+//     applies to everything.
+//  16. Nothing proportional to the data set runs under the apply lock, or is awaited there. While
+//     that lock is held, no opt-out is acknowledged.
+//
+// DESIGN.md has the mechanisms behind these guarantees, their trade-offs and limits, and the
+// exceptions to the last invariant.
+package store
