@@ -233,7 +233,7 @@ func TestDryRunEndsAnywhere(t *testing.T) {
 				again := *commands[0].Write
 				again.Events, e.budget.isLimited, e.budget.spent = slices.Clone(again.Events), true, maxCost-left
 				e.collectRetractions(&again)
-				_, _ = e.write(&again)
+				_, _ = writeEvents(e, &again)
 				e.mergeLinkedRecords()
 			}
 		}
