@@ -158,7 +158,7 @@ func (b *backfill) fold(effects []consent.Effect) {
 
 	// Events that aren't kept may still have given others an earlier time.
 	b.record(s, outcomes)
-	if hadOlderRules || len(s.erased) > 0 {
+	if hadOlderRules || len(s.newHashes) > 0 {
 		s.refold(txn.plainEvents(s.history), foldCtx)
 	}
 }

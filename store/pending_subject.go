@@ -27,11 +27,11 @@ type pendingSubject struct {
 	eraseFrom     consent.Time  // if set, later entries remove erased events from then on
 	removed       removedEvents // removed events that past answers would need
 
-	// erased has the hashes that the entry adds, each with the time of an original: see
+	// newHashes has the hashes that the entry adds, each with its time: see
 	// evidence.go.
-	erased map[Key]evidenceTime
-	// evidenceFound says whether the ledger may have hashes of the subject, if evidenceRead is set.
-	evidenceRead, evidenceFound bool
+	newHashes map[Key]evidenceTime
+	// hashesFound says whether the ledger may have hashes of the subject, if hashesRead is set.
+	hashesRead, hashesFound bool
 }
 
 // eventChange is an event to be written to the ledger, or to be removed from it.

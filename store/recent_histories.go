@@ -50,9 +50,9 @@ type recentHistory struct {
 	reads int    // only entries use it
 
 	// These fields are set if the history is decoded.
-	events      []storedEvent // in the order of the ledger
-	links       storedLinks   // zero if the id has none
-	hasEvidence bool
+	events    []storedEvent // in the order of the ledger
+	links     storedLinks   // zero if the id has none
+	hasHashes bool
 
 	// references is set if the history is indexed.
 	references *referenceIndex
@@ -142,7 +142,7 @@ func (r *eventReader) decode(key Key) *recentHistory {
 		return failed
 	}
 
-	if h.hasEvidence, err = hasEvidenceIn(r.reader, key); err != nil {
+	if h.hasHashes, err = hasHashesIn(r.reader, key); err != nil {
 		return failed
 	}
 	if h.links, _, err = findLinks(r.reader, key); err != nil {
@@ -159,7 +159,7 @@ func (c recentHistories) publish(index uint64, subjects map[Key]*pendingSubject)
 			continue
 		}
 
-		if len(s.changes) == 0 && len(s.erased) == 0 && !s.changesLinksValue() {
+		if len(s.changes) == 0 && len(s.newHashes) == 0 && !s.changesLinksValue() {
 			continue
 		}
 
@@ -184,7 +184,7 @@ func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentH
 		return &next
 	}
 
-	next.hasEvidence = h.hasEvidence || len(s.erased) > 0
+	next.hasHashes = h.hasHashes || len(s.newHashes) > 0
 	if s.links != nil {
 		next.links = s.linksAfter()
 	}

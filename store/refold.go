@@ -68,7 +68,7 @@ func refoldLong(
 ) bool {
 	// A loaded history takes its memory already. Erased evidence changes what earlier events mean,
 	// so such a history can't be folded one event after the other.
-	if subject.loaded || txn.hasEvidence(key, subject) {
+	if subject.loaded || txn.hasHashes(key, subject) {
 		return false
 	}
 

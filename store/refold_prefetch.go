@@ -67,7 +67,7 @@ func prefetchAdjacent(txn *entryTxn, subjects []Key) (err error) {
 		}
 	}
 
-	txn.findEvidence(subjects)
+	txn.findHashes(subjects)
 	return nil
 }
 
@@ -85,7 +85,7 @@ func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 		return err
 	}
 	ids := slices.SortedFunc(maps.Keys(links), compareKeys)
-	hasEvidence, err := subjectsWithEvidence(txn.reader, ids)
+	hasHashes, err := subjectsWithHashes(txn.reader, ids)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 		if isShort {
 			txn.recent.put(key, &recentHistory{
 				state: decoded, asOf: txn.index - 1,
-				events: events, links: links[key], hasEvidence: hasEvidence[key],
+				events: events, links: links[key], hasHashes: hasHashes[key],
 			})
 		}
 	}
@@ -134,8 +134,8 @@ func (r *subjectReader) linksOfGroups(subjects []Key) (_ map[Key]storedLinks, er
 	return links, nil
 }
 
-// subjectsWithEvidence reports which of some sorted subjects have hashes of erased evidence.
-func subjectsWithEvidence(from pebble.Reader, subjects []Key) (map[Key]bool, error) {
+// subjectsWithHashes reports which of some sorted subjects have hashes of erased evidence.
+func subjectsWithHashes(from pebble.Reader, subjects []Key) (map[Key]bool, error) {
 	iter, err := from.NewIter(&pebble.IterOptions{
 		LowerBound: []byte{prefixEvidence}, UpperBound: []byte{prefixEvidence + 1},
 	})

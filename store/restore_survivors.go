@@ -360,10 +360,10 @@ func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantNa
 		Index: k.index, Rules: k.txn.rulesOf(s), ErasedForms: k.txn.erasedForms(key, s),
 	}
 
-	// The backup may lack the subject. It then gets an empty record, because hasEvidence doesn't
+	// The backup may lack the subject. It then gets an empty record, because hasHashes doesn't
 	// look for the hashes of a subject without a record.
 	if tenant := k.to.tenants()[tenantName]; tenant != nil && len(s.record) == 0 {
-		if len(s.erased) > 0 || len(foldCtx.ErasedForms()) > 0 {
+		if len(s.newHashes) > 0 || len(foldCtx.ErasedForms()) > 0 {
 			foldCtx.Tenant = tenant.Number
 			s.record = consent.EmptyRecord(foldCtx)
 		}

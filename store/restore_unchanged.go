@@ -259,7 +259,7 @@ func (k *survivorKeeper) refreshRecord(
 	// Each lookup of a hash opens an iterator, and most subjects have no hashes.
 	hasHashes, err := k.backupReader.hasHashes(key)
 	txn.fail(err)
-	s.evidenceRead, s.evidenceFound = true, hasHashes
+	s.hashesRead, s.hashesFound = true, hasHashes
 	if hasHashes {
 		k.addLostSubmissions(key, s, tenant)
 	}

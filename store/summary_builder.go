@@ -64,7 +64,7 @@ func (txn *entryTxn) loadOrSummarize(
 
 	// A short history is loaded now. Erased events and hashes of evidence rule a summary out.
 	txn.loadTogether(4*txn.minSummarized, key)
-	if s.loaded || len(s.erased) > 0 || txn.hasEvidence(key, s) {
+	if s.loaded || len(s.newHashes) > 0 || txn.hasHashes(key, s) {
 		return
 	}
 
@@ -268,7 +268,7 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	ok := false
 	needsSummary := tenant != nil && subject.summary == nil
 	hasKnownRules := subject.record.FoldedBy() >= consent.OldestRules
-	if needsSummary && hasKnownRules && !txn.hasEvidence(key, subject) {
+	if needsSummary && hasKnownRules && !txn.hasHashes(key, subject) {
 		foldCtx := txn.foldContext(key, subject, tenant)
 		ok, more = builder.read(txn, subject, foldCtx, summarizedAtOnce)
 	}
