@@ -234,7 +234,7 @@ func TestDryRunEndsAnywhere(t *testing.T) {
 				again.Events, e.budget.isLimited, e.budget.spent = slices.Clone(again.Events), true, maxCost-left
 				e.collectRetractions(&again)
 				_, _ = writeEvents(e, &again)
-				e.mergeLinkedRecords()
+				mergeLinkedRecords(e)
 			}
 		}
 		if !f.replaysAlike() {
