@@ -85,10 +85,10 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 }
 
 // deviate records that other replicas may get another result from the transaction's commands.
-func (txn *entryTxn) deviate() {
+func deviate(txn *entryTxn) {
 	txn.agreement = max(txn.agreement, Deviating)
 
-	// A write during a restore is repeated on the restored state, which may then differ too.
+	// A write during a restore is also applied to the restored state, which may then differ too.
 	if restore := txn.state.pendingRestore; restore != nil {
 		restore.settles = false
 	}

@@ -233,8 +233,8 @@ func TestDryRunEndsAnywhere(t *testing.T) {
 				again := *commands[0].Write
 				again.Events, e.budget.isLimited, e.budget.spent = slices.Clone(again.Events), true, maxCost-left
 				e.collectRetractions(&again)
-				_, _ = e.write(&again)
-				e.mergeLinkedRecords()
+				_, _ = writeEvents(e, &again)
+				mergeLinkedRecords(e)
 			}
 		}
 		if !f.replaysAlike() {

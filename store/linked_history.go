@@ -22,11 +22,6 @@ type sharedHistory struct {
 	link
 }
 
-// historyBy returns the history that an id shares by a link.
-func (txn *entryTxn) historyBy(sharing link) *sharedHistory {
-	return &sharedHistory{txn: txn, subject: txn.subject(sharing.Key), link: sharing}
-}
-
 func (h *sharedHistory) EventsAt(at consent.Time) []*consent.Event {
 	return h.shared(h.txn.eventsAt(h.Key, h.subject.changes, at), nil)
 }
@@ -60,7 +55,7 @@ func (h *sharedHistory) shared(
 	return events
 }
 
-// isOfFormerOwner reports whether an event is from before its id was given up, and a link from
+// isOfFormerOwner reports whether an event is from before its id was reassigned, and a link from
 // after that. own is the id's record.
 func isOfFormerOwner(event *consent.Event, l link, own consent.Record) bool {
 	return event.OccurredAt <= own.ReassignedAt() && l.Until > own.ReassignedAt()

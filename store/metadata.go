@@ -168,7 +168,8 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 	// A cluster that continues from one replica may lack the newest writes. If the ledger records
 	// no restores yet, the ended epoch shows that there was one.
 	if st.recordsRestores {
-		key := gapKey([]byte{prefixRestore}, st.restoreGap(consent.TimeOf(time.Now())))
+		lost := restoreGap(&st.meta, st.recordsRestores, consent.TimeOf(time.Now()))
+		key := gapKey([]byte{prefixRestore}, lost)
 		if err := st.ledger.db.Set(key, gapValue(0), pebble.NoSync); err != nil {
 			return err
 		}
@@ -190,22 +191,22 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 
 // settings are immutable replicated values that are read without a lock.
 type settings struct {
-	keyCheck  [16]byte
-	keyed     bool
-	learners  learners
-	nextDue   consent.Time
-	agreement Agreement
+	keyCheck    [16]byte
+	hasKeyCheck bool
+	learners    learners
+	nextDue     consent.Time
+	agreement   Agreement
 }
 
 // publishSettings publishes the state's settings if they have changed. The learners are passed,
 // because only the settings hold them.
 func (st *state) publishSettings(learners learners) {
 	next := &settings{
-		keyCheck:  st.meta.keyCheck,
-		keyed:     st.meta.hasKeyCheck,
-		learners:  learners,
-		nextDue:   st.nextDue,
-		agreement: st.agreement,
+		keyCheck:    st.meta.keyCheck,
+		hasKeyCheck: st.meta.hasKeyCheck,
+		learners:    learners,
+		nextDue:     st.nextDue,
+		agreement:   st.agreement,
 	}
 	if old := st.settings.Load(); old == nil || !old.equal(next) {
 		st.settings.Store(next)
@@ -214,7 +215,7 @@ func (st *state) publishSettings(learners learners) {
 
 // equal doesn't compare the check values, because a check value never changes once it is set.
 func (s *settings) equal(other *settings) bool {
-	return s.keyed == other.keyed && s.nextDue == other.nextDue &&
+	return s.hasKeyCheck == other.hasKeyCheck && s.nextDue == other.nextDue &&
 		s.agreement == other.agreement && maps.Equal(s.learners, other.learners)
 }
 
@@ -238,7 +239,7 @@ func (s *Store) LoweredBound() uint64 {
 }
 
 // applyBound changes the staleness bound, or drops the former bound: see BoundCommand.
-func (txn *entryTxn) applyBound(c *BoundCommand) Result {
+func applyBound(txn *entryTxn, c *BoundCommand) Result {
 	m := &txn.meta
 	switch {
 	case c.Bound == 0 && c.LoweredAt == m.formerBound.loweredAt:
@@ -263,7 +264,7 @@ func (txn *entryTxn) applyBound(c *BoundCommand) Result {
 // term start sets it. KeyCheck takes no lock.
 func (s *Store) KeyCheck() ([16]byte, bool) {
 	current := s.state.Load().settings.Load()
-	return current.keyCheck, current.keyed
+	return current.keyCheck, current.hasKeyCheck
 }
 
 // NextDue returns the time at which the next retained evidence is due. The first entry with that
@@ -290,7 +291,7 @@ func (s *Store) Learners() []string {
 }
 
 // applyMember records whether a member stays a learner.
-func (txn *entryTxn) applyMember(c *MemberCommand) Result {
+func applyMember(txn *entryTxn, c *MemberCommand) Result {
 	_, isListed := txn.learners[c.ID]
 	staysLearner := c.StaysLearner && !c.Removed
 

@@ -9,11 +9,11 @@ import (
 	"github.com/consentd/consentd/store/internal/lru"
 )
 
-// A write looks at a history several times: for its links, its length, its liftings, and the forms
-// of linked ids. Each scan of the ledger decodes the events again, and steps over the tombstones of
-// replaced links and facts. So a replica keeps the decoded histories of the ids that were written
-// lately. Like a summary, this cache only saves time: an eventReader returns the same events with
-// and without it.
+// A write looks at a history several times: for its links, its length, its revocations, and the
+// forms of linked ids. Each scan of the ledger decodes the events again, and steps over the
+// tombstones of replaced links and attributes. So a replica keeps the decoded histories of the ids
+// that were written lately. Like a summary, this cache only saves time: an eventReader returns the
+// same events with and without it.
 //
 // A history is decoded only after some reads. So an import or a single withdrawal neither pays for
 // decoding whole histories, nor evicts those of active people.
@@ -50,9 +50,9 @@ type recentHistory struct {
 	reads int    // only entries use it
 
 	// These fields are set if the history is decoded.
-	events      []storedEvent // in the order of the ledger
-	links       storedLinks   // zero if the id has none
-	hasEvidence bool
+	events    []storedEvent // in the order of the ledger
+	links     storedLinks   // zero if the id has none
+	hasHashes bool
 
 	// references is set if the history is indexed.
 	references *referenceIndex
@@ -142,7 +142,7 @@ func (r *eventReader) decode(key Key) *recentHistory {
 		return failed
 	}
 
-	if h.hasEvidence, err = hasEvidenceIn(r.reader, key); err != nil {
+	if h.hasHashes, err = hasHashesIn(r.reader, key); err != nil {
 		return failed
 	}
 	if h.links, _, err = findLinks(r.reader, key); err != nil {
@@ -159,7 +159,7 @@ func (c recentHistories) publish(index uint64, subjects map[Key]*pendingSubject)
 			continue
 		}
 
-		if len(s.changes) == 0 && len(s.erased) == 0 && !s.changesLinksValue() {
+		if len(s.changes) == 0 && len(s.newHashes) == 0 && !s.changesLinksValue() {
 			continue
 		}
 
@@ -184,7 +184,7 @@ func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentH
 		return &next
 	}
 
-	next.hasEvidence = h.hasEvidence || len(s.erased) > 0
+	next.hasHashes = h.hasHashes || len(s.newHashes) > 0
 	if s.links != nil {
 		next.links = s.linksAfter()
 	}

@@ -13,7 +13,7 @@ import (
 // prefetchRefold reads the short histories that the refold of some subjects needs, in key order.
 // The folds and merges would open several iterators for each id, which takes longer than their
 // own work. The result of the entry is the same without prefetching.
-func (txn *entryTxn) prefetchRefold(subjects []Key) {
+func prefetchRefold(txn *entryTxn, subjects []Key) {
 	// Without the cache, a transaction reads every history from the ledger when it needs it.
 	if !txn.recent.mayFill {
 		return
@@ -31,8 +31,8 @@ func (txn *entryTxn) prefetchRefold(subjects []Key) {
 		}
 	}
 
-	txn.fail(txn.cacheGroups(linked))
-	txn.fail(txn.loadAdjacent(unlinked))
+	txn.fail(cacheGroups(txn, linked))
+	txn.fail(prefetchAdjacent(txn, unlinked))
 }
 
 // sortedKeys sorts keys in place, and removes duplicates.
@@ -41,8 +41,8 @@ func sortedKeys(keys []Key) []Key {
 	return slices.Compact(keys)
 }
 
-// loadAdjacent is loadAhead for sorted subjects that are mostly neighbors in the ledger.
-func (txn *entryTxn) loadAdjacent(subjects []Key) (err error) {
+// prefetchAdjacent is loadAhead for sorted subjects that are mostly neighbors in the ledger.
+func prefetchAdjacent(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, adjacent)
 	if err != nil {
 		return err
@@ -67,13 +67,13 @@ func (txn *entryTxn) loadAdjacent(subjects []Key) (err error) {
 		}
 	}
 
-	txn.findEvidence(subjects)
+	txn.findHashes(subjects)
 	return nil
 }
 
 // cacheGroups caches the short histories of some sorted subjects, and of the ids that they are or
 // were linked with. The merge of a served record reads each of these histories many times.
-func (txn *entryTxn) cacheGroups(subjects []Key) (err error) {
+func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, scattered)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (txn *entryTxn) cacheGroups(subjects []Key) (err error) {
 		return err
 	}
 	ids := slices.SortedFunc(maps.Keys(links), compareKeys)
-	hasEvidence, err := subjectsWithEvidence(txn.reader, ids)
+	hasHashes, err := subjectsWithHashes(txn.reader, ids)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (txn *entryTxn) cacheGroups(subjects []Key) (err error) {
 		if isShort {
 			txn.recent.put(key, &recentHistory{
 				state: decoded, asOf: txn.index - 1,
-				events: events, links: links[key], hasEvidence: hasEvidence[key],
+				events: events, links: links[key], hasHashes: hasHashes[key],
 			})
 		}
 	}
@@ -134,8 +134,8 @@ func (r *subjectReader) linksOfGroups(subjects []Key) (_ map[Key]storedLinks, er
 	return links, nil
 }
 
-// subjectsWithEvidence reports which of some sorted subjects have hashes of erased evidence.
-func subjectsWithEvidence(from pebble.Reader, subjects []Key) (map[Key]bool, error) {
+// subjectsWithHashes reports which of some sorted subjects have hashes of erased evidence.
+func subjectsWithHashes(from pebble.Reader, subjects []Key) (map[Key]bool, error) {
 	iter, err := from.NewIter(&pebble.IterOptions{
 		LowerBound: []byte{prefixEvidence}, UpperBound: []byte{prefixEvidence + 1},
 	})

@@ -268,17 +268,17 @@ func (r *retentionChanges) acceptPolicy(
 	return nil
 }
 
-// writeNew is entryTxn.write for a caller's write. It leaves out the consents that may be replays
+// writeNew is writeEvents for a caller's write. It leaves out the consents that may be replays
 // from a deleted record, with the effect Superseded. Refusing the write would lose its opt-outs.
 func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
 	if len(r.Tenants) == 0 {
-		return txn.write(write)
+		return writeEvents(txn, write)
 	}
 	tenant := txn.tenant(write.Tenant)
 	state, hasState := r.Tenants[tenant.Number]
 	isRejected := func(e KeyedEvent) bool { return state.Rejects(&e.Event, tenant.Policy, txn.now) }
 	if !hasState || !slices.ContainsFunc(write.Events, isRejected) {
-		return txn.write(write)
+		return writeEvents(txn, write)
 	}
 
 	accepted := *write
@@ -292,7 +292,7 @@ func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]conse
 		}
 	}
 
-	written, err := txn.write(&accepted)
+	written, err := writeEvents(txn, &accepted)
 	if err != nil {
 		return nil, err
 	}
@@ -332,7 +332,7 @@ func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) e
 		firstRecorded := consent.MaxTime
 		err := scanSubjects(st.ledger.db, keys, func(_ int, _, value []byte) error {
 			header, stored, _ := readEventHeader(value)
-			firstRecorded = min(firstRecorded, stored.stamp)
+			firstRecorded = min(firstRecorded, stored.recordedAt)
 			if header.err == nil && at >= state.KnownFrom(firstRecorded) {
 				return errStop
 			}

@@ -93,7 +93,7 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 			return err
 		}
 		s.addEvent(key, stored)
-		times = append(times, evidenceTime{stored.at, stored.stamp})
+		times = append(times, evidenceTime{stored.at, stored.recordedAt})
 		return nil
 	})
 	if err != nil {
