@@ -14,23 +14,14 @@ func (c *FoldContext) ErasedSales(facts []Event, previous, erasedAt Time) (keys 
 
 	for i := range facts {
 		if day := facts[i].Attributes.LastSale; day != nil {
-			keys = append(keys, saleKey(*day))
+			keys = append(keys, saleKey(*day).exported(0))
 		}
 	}
-	return append(keys, allSalesKey(erasedAt))
-}
-
-func saleKey(day Date) Event {
-	return new(Event).keyed(AttributesSet, [2]int64{int64(day.reaches(0, [2]byte{}))}, "erased sale")
-}
-
-// allSalesKey returns the key that says that each sale before an erasure has its saleKey.
-func allSalesKey(erasedAt Time) Event {
-	return new(Event).keyed(Erased, [2]int64{int64(erasedAt)}, "erased sales")
+	return append(keys, allSalesKey(erasedAt).exported(0))
 }
 
 func (c *FoldContext) knowsSalesBefore(erasedAt Time) bool {
-	return c.Erased != nil && c.Erased(new(allSalesKey(erasedAt))) != 0
+	return c.traceTime(allSalesKey(erasedAt)) != 0
 }
 
 // hasSaleSinceErasure reports whether the event states a sale that can't be one of the erased
@@ -47,5 +38,5 @@ func (f *foldState) hasSaleSinceErasure(event *Event) bool {
 
 	// A sync or a list may know of old sales that were never recorded. An order has a reference.
 	isOrder := event.Evidence.Reference != "" && !event.Undated
-	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.Erased(new(saleKey(*day))) == 0
+	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.traceTime(saleKey(*day)) == 0
 }

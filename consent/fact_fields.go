@@ -142,19 +142,13 @@ func (e *Event) mayOmit(field factField) bool {
 	return e.Verbatim || e.Attributes.onlyAllows(field)
 }
 
-// factStatement returns the key of one field, under the event's reference or under none.
-func (e *Event) factStatement(field factField, reference string) Event {
-	numbers := [2]int64{int64(field), int64(e.Attributes.value(field))}
-	return e.keyed(e.Kind, numbers, e.Scope.text(), e.Evidence.Source, reference)
-}
-
-// factStatements returns the keys under which the event's facts may be sent again. Only a new
+// attributeKeys returns the keys under which the event's facts may be sent again. Only a new
 // reference makes a fact new, so a fact with a reference is also repeated by one without any.
-func (e *Event) factStatements() (keys []Event) {
+func (e *Event) attributeKeys() (keys []lookupKey) {
 	for field := range e.Attributes.fields().each {
-		keys = append(keys, e.factStatement(field, ""))
+		keys = append(keys, e.attributeKey(field, ""))
 		if e.Evidence.Reference != "" {
-			keys = append(keys, e.factStatement(field, e.Evidence.Reference))
+			keys = append(keys, e.attributeKey(field, e.Evidence.Reference))
 		}
 	}
 	return keys
@@ -163,7 +157,7 @@ func (e *Event) factStatements() (keys []Event) {
 // omitOldFacts removes the facts from an event that are no news. Support corrects Anna's birth date
 // on Monday, and the CRM's old date must not return with the next nightly list. omitOldFacts
 // reports whether the record has another value for one of the omitted facts.
-func (f *foldState) omitOldFacts(event *Event, restated *restatement) (isSuperseded bool) {
+func (f *foldState) omitOldFacts(event *Event, restated *attributeReplay) (isSuperseded bool) {
 	recorded := f.record.currentAttributes()
 	sent := &event.Attributes
 
@@ -181,7 +175,7 @@ func (f *foldState) omitOldFacts(event *Event, restated *restatement) (isSuperse
 
 // isOldFact reports whether one field of an event without a time is ignored as no news.
 func (f *foldState) isOldFact(
-	event *Event, field factField, restated *restatement, recorded *Attributes,
+	event *Event, field factField, restated *attributeReplay, recorded *Attributes,
 ) bool {
 	sent := &event.Attributes
 	overwrites := recorded.value(field) != 0 && recorded.value(field) != sent.value(field)

@@ -7,6 +7,19 @@ import "slices"
 // at the desk, and leaves the newsletter in the CRM. The next night's lifting is then new for the
 // newsletter, and old for the profiling.
 
+// liftingReplay says which earlier liftings a lifting without time and reference replays.
+type liftingReplay struct {
+	// origin is the first of the liftings that the source has replayed since.
+	origin origin
+	// last is the index of the source's latest event about the same thing if that is a lifting, or
+	// -1.
+	last int
+	// isContradicted is set if that latest event blocks all that the lifting names.
+	isContradicted bool
+	// renewals are the parts of the lifting that its source has blocked since the origin.
+	renewals []renewal
+}
+
 // renewal is a part of a repeated lifting that applies from a later time than the rest.
 type renewal struct {
 	at        Time
@@ -15,11 +28,11 @@ type renewal struct {
 }
 
 // restatedLifting finds the origin of a lifting without time and reference.
-func (s *sources) restatedLifting(index int) *restatement {
+func (s *sources) restatedLifting(index int) *liftingReplay {
 	lifting := &s.events[index]
-	statement := lifting.statement()
+	key := lifting.statementKey()
 	related := s.relatedTo(lifting)
-	found := &restatement{origin: s.own(index), last: -1}
+	found := &liftingReplay{origin: s.own(index), last: -1}
 
 	// The source's last word shows whether the lifting may be a mere duplicate of that word, or
 	// follows a blocking event for all that it names.
@@ -41,7 +54,7 @@ func (s *sources) restatedLifting(index int) *restatement {
 		first := s.originOfLifting(i)
 
 		// A lifting with another scope may be the correction of a retracted lifting.
-		if s.events[i].statement().Evidence != statement.Evidence {
+		if s.events[i].statementKey() != key {
 			first.retractedAt = 0
 		}
 		found.origin = origin{at: min(found.origin.at, first.at), retractedAt: first.retractedAt}
@@ -50,7 +63,7 @@ func (s *sources) restatedLifting(index int) *restatement {
 
 	// It may also repeat a lifting that is gone, unless the history has a later word about all of
 	// it.
-	removed := s.removed(&statement)
+	removed := s.removed(key, s.c.traceTime(key))
 	isEarlier := removed.at != 0 && removed.at <= found.origin.at
 	if isEarlier && !s.isSettledSince(lifting, related, removed.at) {
 		found.origin = removed
@@ -95,7 +108,7 @@ func (s *sources) relatedTo(lifting *Event) (related []int) {
 // originOfLifting returns the origin of a lifting that the sources have noted.
 func (s *sources) originOfLifting(index int) origin {
 	first := s.own(index)
-	if chain := s.found[index]; chain != nil {
+	if chain := s.found.liftings[index]; chain != nil {
 		first.at = chain.origin.at
 		first.retractedAt = max(first.retractedAt, chain.origin.retractedAt)
 	}

@@ -8,13 +8,12 @@ import "slices"
 //
 // So the rule of fold_statements.go is also applied to the histories of all ids together. Where
 // that gives an event an earlier time, the store keeps the time under a key of the event, and the
-// fold of the id finds it by FoldContext.Erased. Such a time isn't final: it is computed again if a
+// fold of the id finds it by FoldContext.SharedTime. Such a time isn't final: it is computed again if a
 // link is taken back, or an opt-out arrives late.
 
 // SharedTime is the time that an event has by the histories of all ids of the person.
 type SharedTime struct {
-	// Key is the event under which FoldContext.Erased has to return At. It has the event's own
-	// time.
+	// Key is the key under which FoldContext.SharedTime has to return At. It is no event to fold. Its OccurredAt is the event's own time.
 	Key Event
 	At  Time
 }
@@ -60,34 +59,25 @@ func (k EventKind) DecidesSharedTimes() bool {
 	}
 }
 
-// sharedKey returns the key of one of the event's shared times. The event has to be a result of
-// SplitByPermission.
-func (e *Event) sharedKey(part sharedPart) Event {
-	numbers := [2]int64{int64(e.OccurredAt), int64(part)}
-	return e.keyed(Linked, numbers, e.Kind.rule().name, e.statement().Evidence.Reference)
+func (e *Event) newSharedTime(part sharedPart, at Time) SharedTime {
+	return SharedTime{Key: e.sharedKey(part).exported(e.OccurredAt), At: at}
 }
 
 // sharedTime returns one of the event's shared times, or its own time if it has none.
 func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
-	if c.Erased == nil || !event.HasSharedTime() {
+	if !event.HasSharedTime() {
 		return event.OccurredAt
 	}
-	return earlier(event.OccurredAt, c.Erased(new(event.sharedKey(part))))
+	return c.sharedTimeOr(event.OccurredAt, event.sharedKey(part))
 }
 
 // SharedTimes returns the times of an id's events that HasSharedTime, given the events of the
 // person's other ids. erased is FoldContext.Erased for all ids together.
 func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedTime) {
-	// The shared times that are stored must not decide the new times. Their keys have the kind
-	// Linked: see sharedKey.
-	c := FoldContext{Erased: func(key *Event) Time {
-		if key.Kind == Linked {
-			return 0
-		}
-		return erased(key)
-	}}
+	// The shared times that are stored must not decide the new times.
+	c := FoldContext{Erased: erased, SharedTime: func(*Event) Time { return 0 }}
 	s := c.statementsOf(slices.Concat(own, others))
-	restated := s.restatements()
+	restated := s.restatements().liftings
 
 	for i := range own {
 		event := &own[i]
@@ -95,8 +85,7 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 		case !event.HasSharedTime():
 		case event.Kind == EvidenceAdded:
 			for _, proof := range event.SplitByPermission() {
-				key := proof.sharedKey(sharedOrigin)
-				times = append(times, SharedTime{key, s.timeOfProof(&proof)})
+				times = append(times, proof.newSharedTime(sharedOrigin, s.timeOfProof(&proof)))
 			}
 		default:
 			// The event is a lifting. It gets the time of its origin, and of its latest renewal.
@@ -106,8 +95,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 				latest = max(latest, part.at)
 			}
 			times = append(times,
-				SharedTime{event.sharedKey(sharedOrigin), first},
-				SharedTime{event.sharedKey(sharedRenewal), latest})
+				event.newSharedTime(sharedOrigin, first),
+				event.newSharedTime(sharedRenewal, latest))
 		}
 	}
 	return times

@@ -145,12 +145,6 @@ func (r Record) hasGrant(g grant) bool {
 // form is an event behind a grant: a consent, as its part for the grant's permission.
 type form = *Event
 
-// grantKey identifies the grants of one permission and instant.
-type grantKey struct {
-	permission NameID
-	at         Time
-}
-
 // ownForms finds the events behind the grants of the id that others are merged into.
 type ownForms struct {
 	LinkedID
@@ -167,7 +161,7 @@ func newOwnForms(id LinkedID, names *Names) *ownForms {
 // of returns the forms behind a grant. There are several only if the id got several forms for one
 // permission at the same instant, and the grant doesn't show which of them it is.
 func (o *ownForms) of(g grant) []form {
-	forms := o.at(grantKey{g.permission, g.at})
+	forms := o.at(g.key())
 	if len(forms) < 2 || g.confirmedAt != 0 {
 		return forms
 	}
@@ -346,7 +340,7 @@ func wasUndated(f form, at Time, events []*Event, history LinkedHistory) bool {
 	}
 
 	// The replay of a consent string is a string too, and so is undated by itself.
-	listedAt := history.Erased(new(f.flagged(undatedFlag)))
+	listedAt := history.Erased(new(f.evidenceKey().undatedKey().exported(0)))
 	return listedAt != 0 && listedAt <= at && !f.isFromString()
 }
 

@@ -5,77 +5,84 @@ import (
 	"slices"
 )
 
-// A record keeps no evidence, so it can't show that an event is a repeat. The history can, but a
+// A record keeps no evidence, so it can't show that an event is a replay. The history can, but a
 // long history is slow to read. A summary takes its place: it maps each reference to a few flags
 // and times. This file builds summaries, and summary_fold.go folds events with them.
 //
-// A summary has these kinds of key:
-//
-//   - The empty key stands for the whole history.
-//   - A submission's key has the kind Granted, a permission and a reference. A consent without a
-//     reference has its method and source there instead.
-//   - A lifting or a guardian's authorisation has a key with its kind and its reference.
-//   - A content key has only the hash of a whole event without its time.
-//   - lastNonLinkKey has the time of the newest event that is no link.
-//   - A source's keys have the times at which it last spoke: see summary_sources.go.
+// A summary has several kinds of entry. The key decides the kind, and each kind has its own set of
+// flags below. The sets share their bits, because the released SummaryFlags has only eight. The
+// entries of sources are in summary_sources.go.
 
-// SummaryKey names something that an event says, and that a later event may repeat or refer to. The
-// empty key stands for the whole history.
+// SummaryKey identifies an entry of a summary. Callers only compare, hash and store keys.
 type SummaryKey struct {
-	// Kind is Granted for all events that name a submission.
 	Kind                          EventKind
 	Method                        Method
 	Source, Reference, Permission string
-	// Content is the hash of a whole event without its time. A key with it has no other field.
-	Content EventID
+	Content                       EventID
 }
 
-// lastNonLinkKey returns the key whose entry has the time of the newest event that is no link.
-func lastNonLinkKey() SummaryKey { return SummaryKey{Kind: ofSource | Linked} }
-
-// SummaryEntry is the entry of a summary under one key.
+// SummaryEntry is the entry of a summary under one key. Callers only store entries.
 type SummaryEntry struct {
-	Flags SummaryFlags
-	// At is the time from which a submission applies, or the first time of an event with the same
-	// content. Under the empty key, it is the newest time of an event that depends on consents.
-	At Time
-	// ValidFrom and ExpiresAt are the narrowest dates that a submission was sent with.
+	Flags                SummaryFlags
+	At                   Time
 	ValidFrom, ExpiresAt Time
 }
 
-// SummaryFlags say which events have named a key.
+// SummaryFlags say which events an entry has seen.
 type SummaryFlags uint8
-
-// The flags of a summary's entry.
-const (
-	// SummarySeen means that an event had the key. For a submission, and under the empty key, that
-	// event was a consent.
-	SummarySeen SummaryFlags = 1 << iota
-	// SummaryUndated means that an undated event had the key, or that a submission has several
-	// times.
-	SummaryUndated
-	// SummaryRetracted means that the first event with the key was retracted. For a submission, a
-	// source and the whole history, it means that any event was.
-	SummaryRetracted
-	// SummaryConfirmed means that a confirmation named the submission.
-	SummaryConfirmed
-	// SummaryNamed means that a confirmation, a proof or a use named the submission.
-	SummaryNamed
-	// SummaryInvalid means that the submission was sent as an invalid consent.
-	SummaryInvalid
-	// SummaryLimited is for the empty key. The history has more than consents without start and end
-	// dates, uses and blocking events.
-	SummaryLimited
-	// SummarySeveral means under the empty key that the history has several consents. For a source,
-	// it means that the latest event may not be the source's last word.
-	SummarySeveral
-)
 
 // has reports whether the entry has any of some flags.
 func (s SummaryEntry) has(flags SummaryFlags) bool { return s.Flags&flags != 0 }
 
+// The flags of the entry for the whole history. Its At is the time of the newest event that
+// dependsOnConsents.
+const (
+	historyHasConsent    SummaryFlags = 1 << 0
+	historyHasRetraction SummaryFlags = 1 << 2
+	// historyIsNotPlain means that the history has more than consents without start and end dates,
+	// uses and blocking events.
+	historyIsNotPlain         SummaryFlags = 1 << 6
+	historyHasSeveralConsents SummaryFlags = 1 << 7
+)
+
+// The flags of a submission's entry. Its At is the time from which the submission applies, and its
+// ValidFrom and ExpiresAt are the narrowest dates that the submission was sent with.
+const (
+	submissionHasConsent SummaryFlags = 1 << 0
+	// submissionHasUnclearTime means that At isn't enough to date a replay. The consent was
+	// undated, or was sent again with a time of its own.
+	submissionHasUnclearTime SummaryFlags = 1 << 1
+	submissionHasRetraction  SummaryFlags = 1 << 2 // an event that names it was retracted
+	submissionIsConfirmed    SummaryFlags = 1 << 3
+	submissionIsNamed        SummaryFlags = 1 << 4 // by a confirmation, a proof or a use
+	submissionIsInvalid      SummaryFlags = 1 << 5 // it was sent as an invalid consent
+)
+
+// The flags of the entry for other evidence: a consent without a reference, a lifting with a
+// reference, or a guardian's authorisation. The entry has no times.
+const (
+	evidenceIsSeen      SummaryFlags = 1 << 0
+	evidenceIsRetracted SummaryFlags = 1 << 2 // the original was retracted
+)
+
+// The flags of the entry for the content of an event. Its At is the time of the original.
+const (
+	contentIsSeen      SummaryFlags = 1 << 0
+	contentHasUndated  SummaryFlags = 1 << 1 // an undated event had this content
+	contentIsRetracted SummaryFlags = 1 << 2 // the original was retracted
+)
+
+// historyKey returns the key of the entry for the whole history.
+func historyKey() SummaryKey { return SummaryKey{} }
+
+// lastNonLinkKey returns the key whose entry has the time of the newest event that is no link.
+func lastNonLinkKey() SummaryKey { return SummaryKey{Kind: ofSource | Linked} }
+
 // namesSubmission reports whether the key is the key of a submission.
 func (k *SummaryKey) namesSubmission() bool { return k.Kind == Granted && k.Reference != "" }
+
+// namesAuthorisation reports whether the key is the key of a guardian's authorisation.
+func (k *SummaryKey) namesAuthorisation() bool { return k.Kind == AttributesSet }
 
 // Summarize returns the summary of a history, and its record.
 func Summarize(history []Event, c FoldContext) (map[SummaryKey]SummaryEntry, Record) {
@@ -88,23 +95,36 @@ func Summarize(history []Event, c FoldContext) (map[SummaryKey]SummaryEntry, Rec
 	retractedBy := Retractions(history)
 	for i := range history {
 		event := &history[i]
-		f.updateSummary(event, event.evidenceKeys(), summary, isRetractedAt(retractedBy, i))
+		f.updateSummary(event, event.entryKeys(), summary, isRetractedAt(retractedBy, i))
 	}
 	return summary, f.record
 }
 
 // SummaryKeys returns the keys of all entries that folding the event reads or changes.
 func (e *Event) SummaryKeys() []SummaryKey {
-	return slices.Concat(
-		e.evidenceKeys(), e.sourceKeys(), e.dependentKeys(), []SummaryKey{lastNonLinkKey()})
+	own := e.entryKeys()
+	keys := append(slices.Clip(own.named), historyKey())
+	if own.hasContent {
+		keys = append(keys, own.content)
+	}
+	return slices.Concat(keys, e.sourceKeys(), e.dependentKeys(), []SummaryKey{lastNonLinkKey()})
 }
 
-// evidenceKeys returns the namedKeys, the empty key, and the content key if the event has one, in
-// this order.
-func (e *Event) evidenceKeys() []SummaryKey {
-	keys := append(e.namedKeys(), SummaryKey{})
-	if content, canRepeat := e.contentKey(); canRepeat {
-		keys = append(keys, content)
+// entryKeys are the keys of an event's evidence and content. They are computed once for each
+// event, because the content key takes a hash.
+type entryKeys struct {
+	named []SummaryKey // see namedKeys
+
+	// content has the hash of the whole event without its time. Only an event that may be an exact
+	// replay at another time has this key: see FoldContext.IndexOfDuplicate.
+	content    SummaryKey
+	hasContent bool
+}
+
+func (e *Event) entryKeys() entryKeys {
+	keys := entryKeys{named: e.namedKeys(), hasContent: e.CanRepeat() || e.matchesAtAnyTime()}
+	if keys.hasContent {
+		keys.content.Content = e.contentID()
 	}
 	return keys
 }
@@ -128,15 +148,6 @@ func (e *Event) namedKeys() (keys []SummaryKey) {
 		keys = append(keys, SummaryKey{Kind: e.Kind, Reference: reference})
 	}
 	return keys
-}
-
-// contentKey returns the key of the event's content, if an equal event with another time may be a
-// duplicate: see FoldContext.IndexOfDuplicate.
-func (e *Event) contentKey() (key SummaryKey, canRepeat bool) {
-	if !e.CanRepeat() && !e.matchesAtAnyTime() {
-		return key, false
-	}
-	return SummaryKey{Content: e.contentID()}, true
 }
 
 // isAboutConsent reports whether the event is a consent, or its confirmation, proof or use.
@@ -163,60 +174,59 @@ func (e *Event) dependsOnConsents() bool {
 	}
 }
 
-// updateSummary adds an event to a summary, given its evidenceKeys. The state has folded the event
-// already, so it has the times and dates of the event's submissions.
+// updateSummary adds an event to a summary. The state has folded the event already, so it has the
+// times and dates of the event's submissions.
 func (f *foldState) updateSummary(
-	event *Event, keys []SummaryKey, summary map[SummaryKey]SummaryEntry, isRetracted bool,
+	event *Event, keys entryKeys, summary map[SummaryKey]SummaryEntry, isRetracted bool,
 ) {
+	summary[historyKey()] = nextHistoryEntry(event, summary[historyKey()])
 	event.updateSourceEntries(summary, isRetracted)
 	if event.Kind != Linked {
 		newest := max(summary[lastNonLinkKey()].At, event.OccurredAt)
 		summary[lastNonLinkKey()] = SummaryEntry{At: newest}
 	}
+	if keys.hasContent {
+		summary[keys.content] = nextContentEntry(event, summary[keys.content], isRetracted)
+	}
 
-	for _, key := range keys {
+	for _, key := range keys.named {
 		entry := summary[key]
 		switch {
-		case key == SummaryKey{}:
-			entry = nextHistoryEntry(event, entry)
-		case key.Kind == AttributesSet:
+		case key.namesSubmission():
+			entry = f.nextSubmissionEntry(event, &key, entry, isRetracted)
+		case key.namesAuthorisation():
 			// The fold knows the reference of a guardian's authorisation unless it was retracted.
 			// A retracted authorisation was never given.
 			if f.references[key.Reference] {
-				entry.Flags = SummarySeen
+				entry.Flags = evidenceIsSeen
 			}
+		case isRetracted && !entry.has(evidenceIsSeen):
+			entry.Flags = evidenceIsSeen | evidenceIsRetracted
 		default:
-			// A repeat is retracted if its original is, which is the first event with the key. The
-			// time and dates of a submission may come from any of its events, so each retraction
-			// matters there.
-			isFirst := !entry.has(SummarySeen)
-			entry = f.nextEntry(event, &key, entry)
-			if isRetracted && (isFirst || key.namesSubmission()) {
-				entry.Flags |= SummaryRetracted
-			}
+			entry.Flags |= evidenceIsSeen
 		}
 		summary[key] = entry
 	}
 }
 
-// nextHistoryEntry returns the entry under the empty key after one more event.
+// nextHistoryEntry returns the entry for the whole history after one more event.
 func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 	if event.Kind == Retracted {
-		entry.Flags |= SummaryRetracted
+		entry.Flags |= historyHasRetraction
 	}
 
 	// A late use can be folded onto the record after later consents only if the history has nothing
 	// but these plain events: see orderOfUseMatters.
 	isPlainKind := event.Kind == Granted || event.Kind == Used || event.IsDenial()
 	if event.Terms.isLimited() || !isPlainKind {
-		entry.Flags |= SummaryLimited
+		entry.Flags |= historyIsNotPlain
 	}
 
 	if event.Kind == Granted {
-		if entry.has(SummarySeen) {
-			entry.Flags |= SummarySeveral
+		if entry.has(historyHasConsent) {
+			entry.Flags |= historyHasSeveralConsents
 		}
-		entry.Flags |= SummarySeen
+		entry.Flags |= historyHasConsent
 	}
 
 	if event.dependsOnConsents() {
@@ -225,34 +235,42 @@ func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 	return entry
 }
 
-// nextEntry returns the entry under a content key or one of the namedKeys after one more event.
-func (f *foldState) nextEntry(event *Event, key *SummaryKey, entry SummaryEntry) SummaryEntry {
-	if isContentKey := key.Kind == 0; isContentKey {
-		entry.At = cmp.Or(entry.At, event.OccurredAt)
-		if event.Undated {
-			entry.Flags |= SummaryUndated
-		}
+// nextContentEntry returns the entry for an event's content after that event.
+func nextContentEntry(event *Event, entry SummaryEntry, isRetracted bool) SummaryEntry {
+	// A replay is retracted if its original is, so only the first event decides that.
+	if isRetracted && !entry.has(contentIsSeen) {
+		entry.Flags |= contentIsRetracted
+	}
+	if event.Undated {
+		entry.Flags |= contentHasUndated
 	}
 
-	// Only the entry of a submission has further flags and dates, because only a submission is
-	// confirmed, used or narrowed by later events.
-	if !key.namesSubmission() {
-		entry.Flags |= SummarySeen
-		return entry
-	}
+	entry.Flags |= contentIsSeen
+	entry.At = cmp.Or(entry.At, event.OccurredAt)
+	return entry
+}
 
-	// A submission that comes again with a time of its own applies from that time, but its copies
+// nextSubmissionEntry returns the entry of a submission after one more event that names it.
+func (f *foldState) nextSubmissionEntry(
+	event *Event, key *SummaryKey, entry SummaryEntry, isRetracted bool,
+) SummaryEntry {
+	// A submission that comes again with a time of its own applies from that time, but its replays
 	// apply from the first time. One entry can't hold both times.
-	if entry.has(SummarySeen) && event.Kind == Granted && !event.MayRepeat() {
-		entry.Flags |= SummaryUndated
+	if entry.has(submissionHasConsent) && event.Kind == Granted && !event.MayRepeat() {
+		entry.Flags |= submissionHasUnclearTime
+	}
+
+	// The time and the dates may come from any event of the submission, so each retraction matters.
+	if isRetracted {
+		entry.Flags |= submissionHasRetraction
 	}
 	entry.Flags |= event.submissionFlags()
 
 	// The entry takes the submission's time and dates from the fold. A fold without submissions
 	// hasn't changed them: see FoldWithSummary.
-	if entry.has(SummarySeen) && f.submissions != nil {
+	if entry.has(submissionHasConsent) && f.submissions != nil {
 		id := f.c.Names.ID(PermissionName, key.Permission)
-		folded := f.submissions[submissionKey{id, key.Reference, 0}]
+		folded := f.submissions[submissionKey{id, key.Reference}]
 		entry.At, entry.ValidFrom, entry.ExpiresAt = folded.at, folded.validFrom, folded.expiresAt
 	}
 	return entry
@@ -262,26 +280,17 @@ func (f *foldState) nextEntry(event *Event, key *SummaryKey, entry SummaryEntry)
 func (e *Event) submissionFlags() SummaryFlags {
 	switch {
 	case e.Kind == Confirmed:
-		return SummaryConfirmed | SummaryNamed
+		return submissionIsConfirmed | submissionIsNamed
 	case e.Kind != Granted:
-		// A proof or a use may come before its consent, so it doesn't set SummarySeen.
-		return SummaryNamed
+		// A proof or a use may come before its consent.
+		return submissionIsNamed
 	case e.isUndated():
-		// An undated consent that is also invalid needs no SummaryInvalid. Either flag makes a copy
-		// read the history: see hasUnclearOriginal.
-		return SummarySeen | SummaryUndated
+		// An undated consent that is also invalid needs no submissionIsInvalid. Either flag makes a
+		// replay read the history: see hasUnclearOriginal.
+		return submissionHasConsent | submissionHasUnclearTime
 	case e.IsDenial():
-		return SummarySeen | SummaryInvalid
+		return submissionHasConsent | submissionIsInvalid
 	default:
-		return SummarySeen
+		return submissionHasConsent
 	}
-}
-
-// EqualExceptRevision reports whether two records have the same words, apart from the word with the
-// revision and the tenant.
-func (r Record) EqualExceptRevision(other Record) bool {
-	if len(r) != len(other) || len(r) < headerWords {
-		return false
-	}
-	return r[0] == other[0] && slices.Equal(r[headerWords:], other[headerWords:])
 }

@@ -1,0 +1,160 @@
+package consent
+
+import (
+	"encoding/binary"
+	"strings"
+)
+
+// The fold looks times up by key: in the history, and among the times that the store keeps beside
+// the history. This file has all keys, and the only calls of the context's lookup functions that
+// take a key. The store keeps hashes of the keys, so their encodings never change.
+
+// lookupKey identifies a statement, a flag of a statement, or a shared time.
+type lookupKey struct {
+	kind       EventKind
+	permission string
+	// id distinguishes the keys of one kind and permission. It is a caller's reference, or comes
+	// from encodeKey.
+	id string
+
+	// method and source identify a statement without an id.
+	method Method
+	source string
+}
+
+// encodeKey returns a key for something that no reference identifies. The first byte of its id is
+// invalid in UTF-8, so no caller's reference equals the id.
+func encodeKey(kind EventKind, numbers [2]int64, texts ...string) lookupKey {
+	id := append(make([]byte, 0, 128), 0xff)
+	for _, number := range numbers {
+		id = binary.AppendVarint(id, number)
+	}
+	for _, text := range texts {
+		id = append(binary.AppendUvarint(id, uint64(len(text))), text...)
+	}
+	return lookupKey{kind: kind, id: string(id)}
+}
+
+// text returns the scope as a part of a key.
+func (s *Scope) text() string {
+	return strings.Join(s.Permissions, ",") + ";" + strings.Join(s.Purposes, ",") + ";" +
+		strings.Join(s.Channels, ",")
+}
+
+// evidenceKey returns the key of the event's evidence: the kind, the permission and the reference.
+// Without a reference, method and source take its place.
+func (e *Event) evidenceKey() lookupKey {
+	key := lookupKey{kind: e.Kind, permission: e.FormPermission(), id: e.Evidence.Reference}
+	if key.id == "" {
+		key.method, key.source = e.Evidence.Method, e.Evidence.Source
+	}
+	return key
+}
+
+// hasEncodedKey reports whether the event's statementKey differs from its evidenceKey.
+func (e *Event) hasEncodedKey() bool { return e.Kind == EvidenceAdded || e.isBareLifting() }
+
+// statementKey returns the key that the event shares with its replays. The event has to be a result
+// of SplitByPermission.
+func (e *Event) statementKey() lookupKey {
+	switch evidence := &e.Evidence; {
+	case !e.hasEncodedKey():
+		return e.evidenceKey()
+	case e.Kind != EvidenceAdded:
+		// The method is left out, or a nightly lifting would look new with another method.
+		return encodeKey(e.Kind, [2]int64{int64(e.Objection)}, e.Scope.text(), evidence.Source)
+	case evidence.Reference != "":
+		// One document may prove several consents, so the time of the proven consent is part of the
+		// key.
+		return encodeKey(e.Kind, [2]int64{int64(e.GrantAt)}, e.FormPermission(), evidence.Reference)
+	default:
+		// Without a reference, the other parts of the proof have to tell it from other proofs.
+		numbers := [2]int64{int64(e.GrantAt), int64(evidence.Method)}
+		return encodeKey(e.Kind, numbers, e.FormPermission(), evidence.Source, evidence.NoticeHash)
+	}
+}
+
+// attributeKey returns the key of one attribute, under the event's reference or under none.
+func (e *Event) attributeKey(field factField, reference string) lookupKey {
+	numbers := [2]int64{int64(field), int64(e.Attributes.value(field))}
+	return encodeKey(e.Kind, numbers, e.Scope.text(), e.Evidence.Source, reference)
+}
+
+// undatedKey returns the key of the flag that says that a removed consent had only the time of its
+// list.
+func (k lookupKey) undatedKey() lookupKey { return k.flagKey("undated") }
+
+// retractedKey returns the key of the flag that says that a retraction names a removed statement.
+// The key has the id of the retracted event, so that the retraction can still be taken back.
+func (k lookupKey) retractedKey(retracted EventID) lookupKey {
+	return k.flagKey(string(retracted[:]))
+}
+
+func (k lookupKey) flagKey(flag string) lookupKey {
+	numbers := [2]int64{int64(k.kind), int64(k.method)}
+	return encodeKey(Retracted, numbers, flag, k.permission, k.id, k.source)
+}
+
+// sharedKey returns the key of one of the event's shared times. The event has to be a result of
+// SplitByPermission.
+func (e *Event) sharedKey(part sharedPart) lookupKey {
+	numbers := [2]int64{int64(e.OccurredAt), int64(part)}
+	return encodeKey(Linked, numbers, e.Kind.rule().name, e.statementKey().id)
+}
+
+// unlinkKey returns the key of the shared time of an unlink.
+func unlinkKey(unlinkedAt Time) lookupKey {
+	return encodeKey(Unlinked, [2]int64{int64(unlinkedAt)})
+}
+
+// saleKey returns the key of the day of an erased sale.
+func saleKey(day Date) lookupKey {
+	return encodeKey(AttributesSet, [2]int64{int64(day.reaches(0, [2]byte{}))}, "erased sale")
+}
+
+// allSalesKey returns the key that says that each sale before an erasure has its saleKey.
+func allSalesKey(erasedAt Time) lookupKey {
+	return encodeKey(Erased, [2]int64{int64(erasedAt)}, "erased sales")
+}
+
+// exported returns a result of encodeKey in the type that the released API has for keys: an Event
+// with nothing but a kind, a reference and a time. Such a value is never folded or stored.
+func (k lookupKey) exported(at Time) Event {
+	return Event{Kind: k.kind, OccurredAt: at, Evidence: Evidence{Reference: k.id}}
+}
+
+// traceTime returns the time of the trace under a result of encodeKey, or zero: see Event.Traces.
+func (c *FoldContext) traceTime(key lookupKey) Time {
+	if c.Erased == nil {
+		return 0
+	}
+	return c.Erased(new(key.exported(0)))
+}
+
+// missingOriginalTime returns the time of an original that the history lacks, or zero. The event
+// has to be a result of SplitByPermission.
+func (c *FoldContext) missingOriginalTime(part *Event) Time {
+	switch {
+	case c.Erased == nil:
+		return 0
+	case part.hasEncodedKey():
+		return c.traceTime(part.statementKey())
+	default:
+		// The lookup gets the whole event. The hashes of early releases cover the method and the
+		// source even beside a reference.
+		return c.Erased(part)
+	}
+}
+
+// sharedTimeOr returns the shared time under a key, or the event's own time if that is earlier or
+// there is no shared time.
+func (c *FoldContext) sharedTimeOr(own Time, key lookupKey) Time {
+	lookup := c.SharedTime
+	if lookup == nil {
+		lookup = c.Erased // as the programs expect that predate SharedTime
+	}
+	if lookup == nil {
+		return own
+	}
+	return earlier(own, lookup(new(key.exported(own))))
+}

@@ -1,0 +1,24 @@
+package unlinkmode
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// TestStoredFormat pins the lists that the ledgers of all releases hold.
+func TestStoredFormat(t *testing.T) {
+	stored := map[Mode][]string{Dissolve: nil, Leave: {"anna"}, LeaveAndShare: {"anna", "anna"}}
+	for mode, ids := range stored {
+		if diff := cmp.Diff(ids, Encode(mode, "anna")); diff != "" {
+			t.Errorf("Encode(%d) (-want +got):\n%s", mode, diff)
+		}
+		if got := Decode(ids); got != mode {
+			t.Errorf("Decode(%q) = %d, want %d", ids, got, mode)
+		}
+	}
+
+	if got := Decode(make([]string, 3)); got != LeaveAndShare {
+		t.Errorf("Decode of a longer list = %d, want %d", got, LeaveAndShare)
+	}
+}
