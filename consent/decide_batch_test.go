@@ -98,7 +98,7 @@ func TestBatchDeciderKeepsCustomersApart(t *testing.T) {
 }
 
 // TestBatchDeciderSeesErasureOfOtherID decides an unknown subject, and then one whose only fact is
-// that a further id was erased. The suppression of that erasure has been lifted.
+// that an alias was erased. The suppression of that erasure has been lifted.
 func TestBatchDeciderSeesErasureOfOtherID(t *testing.T) {
 	w := newFixture(t, `
 format: 1

@@ -89,7 +89,7 @@ func checkMissing(t *rapid.T) {
 		}
 		i := rapid.IntRange(0, len(s.history)-1).Draw(t, "event")
 		name := rapid.SampledFrom(names).Draw(t, "detail")
-		if name == "reference" && hasLimitedCopy(s.history, i) {
+		if name == "reference" && hasLimitedReplay(s.history, i) {
 			continue
 		}
 		if name == "time" && mayEvictBesideDates(s.history) {
@@ -110,9 +110,9 @@ func checkMissing(t *rapid.T) {
 	}
 }
 
-// hasLimitedCopy reports whether another event gives the form of an event a start or an end.
+// hasLimitedReplay reports whether another event gives the form of an event a start or an end.
 // Without its reference, the event is a new consent that has neither.
-func hasLimitedCopy(history []Event, index int) bool {
+func hasLimitedReplay(history []Event, index int) bool {
 	others := slices.Delete(slices.Clone(history), index, index+1)
 	return slices.ContainsFunc(others, func(e Event) bool {
 		return e.Evidence.Reference == history[index].Evidence.Reference && e.Terms.isLimited()

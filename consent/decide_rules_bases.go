@@ -35,7 +35,7 @@ var basisRules = [ruleCount]rule{
 					"it applies to email alone."
 			}
 
-			// The record has all facts, and only the question lacks similar_goods.
+			// The record has all attributes, and only the question lacks similar_goods.
 			if len(e.missingCustomerConditions()) == 1 && !e.question.SimilarGoods {
 				return RemedyRecordSale, "If you advertise goods similar to those bought, check " +
 					"with similar_goods (--similar-goods)."

@@ -5,15 +5,15 @@ package consent
 // keyed hash of each day of a sale. An order of any other day is none of the erased orders.
 
 // ErasedSales returns the keys that FoldContext.Erased has to know after an erasure without a time,
-// given the id's facts before it. previous is the time of the erasure before, or zero. If that one
-// has left no keys, the sales before it are unknown, and there are none now either.
-func (c *FoldContext) ErasedSales(facts []Event, previous, erasedAt Time) (keys []Event) {
+// given the id's attributes before it. previous is the time of the erasure before, or zero. If that
+// one has left no keys, the sales before it are unknown, and there are none now either.
+func (c *FoldContext) ErasedSales(attributes []Event, previous, erasedAt Time) (keys []Event) {
 	if previous != 0 && !c.knowsSalesBefore(previous) {
 		return nil
 	}
 
-	for i := range facts {
-		if day := facts[i].Attributes.LastSale; day != nil {
+	for i := range attributes {
+		if day := attributes[i].Attributes.LastSale; day != nil {
 			keys = append(keys, saleKey(*day).exported(0))
 		}
 	}

@@ -10,12 +10,13 @@ const (
 	// Nothing may be done: the person opted out, or the law forbids it.
 	RemedyDontContact Remedy = 1
 	RemedyAttachProof Remedy = 2 // of the consent, if there is one (EvidenceAdded)
-	RemedyRecordSale  Remedy = 3 // the facts of an existing customer, if true (AttributesSet)
+	RemedyRecordSale  Remedy = 3 // the attributes of a customer, if true (AttributesSet)
 	// Use an allowed channel, or the person's next visit; never this one.
 	RemedyUseAnotherChannel  Remedy = 4
 	RemedyRecordConfirmation Remedy = 5 // if it came in time (Confirmed)
 	RemedyMendPolicy         Remedy = 6 // document the interest, name the statute or ground
-	// Record the missing fact, if true: relationship, contract, guardian, birth date, business.
+	// Record the missing attribute, if true: relationship, contract, guardian, birth date,
+	// business.
 	RemedyRecordFacts Remedy = 7
 	RemedyWait        Remedy = 8 // until NextChange
 	RemedyLift        Remedy = 9 // a restriction, or an undeliverable address, that no longer holds

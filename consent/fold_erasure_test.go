@@ -113,9 +113,9 @@ func TestErasureEffects(t *testing.T) {
 	}
 }
 
-// TestRepeatOfErasedConsent records a form without its date after an erasure, and learns only then
+// TestReplayOfErasedConsent records a form without its date after an erasure, and learns only then
 // that the form is from before.
-func TestRepeatOfErasedConsent(t *testing.T) {
+func TestReplayOfErasedConsent(t *testing.T) {
 	c := foldContext(t)
 	first, again := granted(10), granted(30)
 	again.Stamped, again.Evidence = true, first.Evidence
@@ -126,9 +126,9 @@ func TestRepeatOfErasedConsent(t *testing.T) {
 	}
 }
 
-// TestRepeatedRelationshipAfterErasure sends a customer's attributes again after an erasure. They
+// TestReplayedRelationshipAfterErasure sends a customer's attributes again after an erasure. They
 // allow nothing until another sale, also if the policy exempts the purpose from erasure.
-func TestRepeatedRelationshipAfterErasure(t *testing.T) {
+func TestReplayedRelationshipAfterErasure(t *testing.T) {
 	p := boundPermission(genContext.Names, "crm")
 	p.Bases, p.ErasureExemption = []Basis{BasisLegitimateInterest}, "legal claims"
 	p.NoticeAtCollect, p.Assessment, p.Relationships = true, "LIA", 1<<RelationshipCustomer

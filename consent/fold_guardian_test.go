@@ -21,11 +21,11 @@ func TestGuardianRefusalIsFound(t *testing.T) {
 			said(1, no, nil), retractionOf(onDay(2), said(1, no, nil)), said(1, no, &adult),
 			eventOn(Erased, 3), grantOn(5, permission),
 		}},
-		"repeated after a yes under another id, for a child": {
+		"replayed after a yes under another id, for a child": {
 			events: []Event{said(1, nil, &child), grantOn(2, permission), said(3, yes, nil)},
 			other:  []Event{said(1, nil, &child), said(2, no, nil), said(4, no, nil)},
 		},
-		"repeated after a yes under another id, for an adult": {
+		"replayed after a yes under another id, for an adult": {
 			events: []Event{said(1, nil, &adult), grantOn(2, permission), said(3, yes, nil)},
 			other:  []Event{said(1, nil, &adult), said(2, no, nil), said(4, no, nil)},
 		},
@@ -48,8 +48,8 @@ func TestGuardianRefusalIsFound(t *testing.T) {
 	}
 }
 
-// TestGuardianRefusalEndsWithChildhood repeats the "no" to a child after the 18th birthday on day 10.
-// It doesn't become one to an adult, also if the birth date comes only now.
+// TestGuardianRefusalEndsWithChildhood replays the "no" to a child after the 18th birthday on day
+// 10. It doesn't become one to an adult, also if the birth date comes only now.
 func TestGuardianRefusalEndsWithChildhood(t *testing.T) {
 	const permission = "newsletter/email"
 	p := boundPermission(genContext.Names, permission)
@@ -60,9 +60,9 @@ func TestGuardianRefusalEndsWithChildhood(t *testing.T) {
 	for name, said := range map[string][2]Attributes{
 		"with the first": {both, no}, "with the second": {no, both}, "with each": {both, both},
 	} {
-		repeated := attributesOn(12, said[1])
-		repeated.Stamped = true
-		r := FoldHistory([]Event{attributesOn(7, said[0]), repeated, grantOn(17, permission)},
+		replayed := attributesOn(12, said[1])
+		replayed.Stamped = true
+		r := FoldHistory([]Event{attributesOn(7, said[0]), replayed, grantOn(17, permission)},
 			genContext)
 		if d := Decide(p, r, Question{}, onDay(20)); d.Reason != ReasonConsent {
 			t.Errorf("the birth date %s: %+v", name, d)

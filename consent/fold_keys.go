@@ -6,8 +6,8 @@ import (
 )
 
 // The fold looks times up by key: in the history, and among the times that the store keeps beside
-// the history. This file has all keys, and the only calls of the context's lookup functions that
-// take a key. The store keeps hashes of the keys, so their encodings never change.
+// the history. This file has all keys, and converts them for the lookup functions of FoldContext.
+// The store keeps hashes of the keys, so their encodings never change.
 
 // lookupKey identifies a statement, a flag of a statement, or a shared time.
 type lookupKey struct {
@@ -75,7 +75,7 @@ func (e *Event) statementKey() lookupKey {
 }
 
 // attributeKey returns the key of one attribute, under the event's reference or under none.
-func (e *Event) attributeKey(field factField, reference string) lookupKey {
+func (e *Event) attributeKey(field attributeField, reference string) lookupKey {
 	numbers := [2]int64{int64(field), int64(e.Attributes.value(field))}
 	return encodeKey(e.Kind, numbers, e.Scope.text(), e.Evidence.Source, reference)
 }

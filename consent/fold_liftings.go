@@ -9,32 +9,32 @@ import "slices"
 
 // liftingReplay says which earlier liftings a lifting without time and reference replays.
 type liftingReplay struct {
-	// origin is the first of the liftings that the source has replayed since.
-	origin origin
+	// original is the first of the liftings that the source has replayed since.
+	original original
 	// last is the index of the source's latest event about the same thing if that is a lifting, or
 	// -1.
 	last int
 	// isContradicted is set if that latest event blocks all that the lifting names.
 	isContradicted bool
-	// renewals are the parts of the lifting that its source has blocked since the origin.
+	// renewals are the parts of the lifting that its source has blocked since the original.
 	renewals []renewal
 }
 
-// renewal is a part of a repeated lifting that applies from a later time than the rest.
+// renewal is a part of a replayed lifting that applies from a later time than the rest.
 type renewal struct {
 	at        Time
 	scope     Scope
 	objection ObjectionKind
 }
 
-// restatedLifting finds the origin of a lifting without time and reference.
-func (s *sources) restatedLifting(index int) *liftingReplay {
+// findLiftingReplay finds the original of a lifting without time and reference.
+func (s *sources) findLiftingReplay(index int) *liftingReplay {
 	lifting := &s.events[index]
 	key := lifting.statementKey()
 	related := s.relatedTo(lifting)
-	found := &liftingReplay{origin: s.own(index), last: -1}
+	found := &liftingReplay{original: s.own(index), last: -1}
 
-	// The source's last word shows whether the lifting may be a mere duplicate of that word, or
+	// The source's latest event shows whether the lifting may be an exact replay of that event, or
 	// follows a blocking event for all that it names.
 	if len(related) > 0 {
 		last := &s.events[related[0]]
@@ -44,41 +44,42 @@ func (s *sources) restatedLifting(index int) *liftingReplay {
 		found.isContradicted = last.Kind != lifting.Kind && last.includes(lifting)
 	}
 
-	// The lifting repeats the earlier liftings, which may be repeats themselves. The oldest of them
-	// comes last, and decides whether the origin is retracted.
-	isRepeat := false
+	// The lifting replays the earlier liftings, which may be replays themselves. The oldest of them
+	// comes last, and decides whether the original is retracted.
+	isReplay := false
 	for _, i := range related {
 		if s.events[i].Kind != lifting.Kind {
 			continue
 		}
-		first := s.originOfLifting(i)
+		first := s.originalOfLifting(i)
 
 		// A lifting with another scope may be the correction of a retracted lifting.
 		if s.events[i].statementKey() != key {
 			first.retractedAt = 0
 		}
-		found.origin = origin{at: min(found.origin.at, first.at), retractedAt: first.retractedAt}
-		isRepeat = true
+		at := min(found.original.at, first.at)
+		found.original = original{at: at, retractedAt: first.retractedAt}
+		isReplay = true
 	}
 
-	// It may also repeat a lifting that is gone, unless the history has a later word about all of
+	// It may also replay a lifting that is gone, unless the history has a later event about all of
 	// it.
 	removed := s.removed(key, s.c.traceTime(key))
-	isEarlier := removed.at != 0 && removed.at <= found.origin.at
+	isEarlier := removed.at != 0 && removed.at <= found.original.at
 	if isEarlier && !s.isSettledSince(lifting, related, removed.at) {
-		found.origin = removed
-		isRepeat = true
+		found.original = removed
+		isReplay = true
 	}
 
 	// Another id of the person may have had it earlier: see fold_person.go.
-	if shared := s.c.sharedTime(lifting, sharedOrigin); shared < found.origin.at {
-		found.origin.at = shared
-		isRepeat = true
+	if shared := s.c.sharedTime(lifting, sharedOriginal); shared < found.original.at {
+		found.original.at = shared
+		isReplay = true
 	}
 
 	// A new lifting applies from its own time as a whole, so it needs no renewals.
-	if isRepeat {
-		found.renewals = s.renewals(lifting, related, found.origin.at)
+	if isReplay {
+		found.renewals = s.renewals(lifting, related, found.original.at)
 	}
 	return found
 }
@@ -90,7 +91,7 @@ func (s *sources) relatedTo(lifting *Event) (related []int) {
 		previous := &s.events[i]
 
 		// A blocking event that arrived after the lifting doesn't make the lifting new. Its source
-		// sent the lifting without knowing of it. An earlier lifting is an origin whenever it has
+		// sent the lifting without knowing of it. An earlier lifting is an original whenever it has
 		// arrived.
 		cameLate := previous.Kind != lifting.Kind && previous.Recorded.isLaterThan(lifting.Recorded)
 		if cameLate || !lifting.overlaps(previous) {
@@ -105,20 +106,20 @@ func (s *sources) relatedTo(lifting *Event) (related []int) {
 	return related
 }
 
-// originOfLifting returns the origin of a lifting that the sources have noted.
-func (s *sources) originOfLifting(index int) origin {
+// originalOfLifting returns the original of a lifting that the sources have noted.
+func (s *sources) originalOfLifting(index int) original {
 	first := s.own(index)
 	if chain := s.found.liftings[index]; chain != nil {
-		first.at = chain.origin.at
-		first.retractedAt = max(first.retractedAt, chain.origin.retractedAt)
+		first.at = chain.original.at
+		first.retractedAt = max(first.retractedAt, chain.original.retractedAt)
 	}
 	return first
 }
 
-// isSettledSince reports whether the history alone decides the origin of a lifting, whether or not
-// a removed lifting was sent at a time. The oldest related event has to be about the whole lifting.
-// If it is a blocking event since that time, it has made the lifting new. If it is another lifting,
-// its origin applies.
+// isSettledSince reports whether the history alone decides the original of a lifting, whether or
+// not a removed lifting was sent at a time. The oldest related event has to be about the whole
+// lifting. If it is a blocking event since that time, it has made the lifting new. If it is another
+// lifting, its original applies.
 func (s *sources) isSettledSince(lifting *Event, related []int, at Time) bool {
 	if len(related) == 0 {
 		return false
@@ -139,7 +140,7 @@ func (s *sources) renewals(lifting *Event, related []int, since Time) (renewals 
 			continue
 		}
 		if event.OccurredAt < since {
-			// The lifting applies from its origin anyway, which is after this blocking event.
+			// The lifting applies from its original anyway, which is after this blocking event.
 			break
 		}
 

@@ -3,13 +3,13 @@ package consent
 import "slices"
 
 // A history keeps the first and the newest of the links that each login sends. The newest stands
-// for the copy that it has replaced, too: see Event.Replaces. Anna's ids are linked in January,
+// for the replay that it has replaced, too: see Event.Replaces. Anna's ids are linked in January,
 // March and June. The link of June is retracted, and an unlink of February arrives late. The ids
 // are still linked since March.
 
 // replacedLink returns the link that a retracted link has replaced, and whether it applies. The
 // history no longer shows the replaced link, so nobody can retract it by itself. Instead it applies
-// only while the history has an earlier copy that isn't retracted.
+// only while the history has an earlier equal link that isn't retracted.
 func replacedLink(history []Event, retractedBy []int, index int) (replaced Event, applies bool) {
 	link := &history[index]
 	if link.Replaces == 0 || !isRetractedAt(retractedBy, index) {
@@ -20,9 +20,9 @@ func replacedLink(history []Event, retractedBy []int, index int) (replaced Event
 	replaced.OccurredAt = link.Replaces
 	replaced.Replaces = 0
 	for i := range history {
-		isEarlierCopy := history[i].Kind == Linked && history[i].isCopyOf(link) &&
+		isEarlierLink := history[i].Kind == Linked && history[i].differsOnlyInTime(link) &&
 			history[i].OccurredAt <= replaced.OccurredAt
-		if isEarlierCopy && isEffective(history, retractedBy, i) {
+		if isEarlierLink && isEffective(history, retractedBy, i) {
 			return replaced, true
 		}
 	}

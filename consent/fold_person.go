@@ -4,16 +4,18 @@ import "slices"
 
 // A system may send a statement under several ids of a person. Each night the CRM sends "no
 // objection" under Anna's address. She objects at the desk, and the CRM then begins to send the
-// same under her customer number. That is no news, although the number's own history can't show it.
+// same under her customer number. That is a replay, although the number's own history can't show
+// it.
 //
 // So the rule of fold_statements.go is also applied to the histories of all ids together. Where
 // that gives an event an earlier time, the store keeps the time under a key of the event, and the
-// fold of the id finds it by FoldContext.SharedTime. Such a time isn't final: it is computed again if a
-// link is taken back, or an opt-out arrives late.
+// fold of the id finds it by FoldContext.SharedTime. Such a time isn't final: it is computed again
+// if a link is taken back, or an opt-out arrives late.
 
 // SharedTime is the time that an event has by the histories of all ids of the person.
 type SharedTime struct {
-	// Key is the key under which FoldContext.SharedTime has to return At. It is no event to fold. Its OccurredAt is the event's own time.
+	// Key is the key under which FoldContext.SharedTime has to return At. It is no event to fold.
+	// Its OccurredAt is the event's own time.
 	Key Event
 	At  Time
 }
@@ -22,8 +24,8 @@ type SharedTime struct {
 type sharedPart int64
 
 const (
-	// sharedOrigin is the time from which all of the event applies.
-	sharedOrigin sharedPart = iota
+	// sharedOriginal is the time from which all of the event applies.
+	sharedOriginal sharedPart = iota
 	// sharedRenewal is the latest time from which any part of a lifting applies.
 	sharedRenewal
 )
@@ -32,8 +34,8 @@ const (
 // is the case for a lifting without a reference, and for a proof of "the latest consent".
 //
 // A lifting or a consent with a reference is found under other ids by that reference: see
-// record_liftings.go and record_copies.go. A proof that names the time of its consent can't reach a
-// newer consent.
+// record_liftings.go and record_replays.go. A proof that names the time of its consent can't reach
+// a newer consent.
 func (e *Event) HasSharedTime() bool {
 	// A bounce concerns one id, and so does its end.
 	isLifting := e.isBareLifting() && e.Kind != Deliverable
@@ -45,7 +47,7 @@ func (e *Event) HasSharedTime() bool {
 func (k EventKind) DecidesSharedTimes() bool {
 	switch {
 	case k.lifts(), k == EvidenceAdded:
-		// These events get the shared times, and are the origins of each other.
+		// These events get the shared times, and are the originals of each other.
 		return true
 	case k.IsDenial():
 		// A blocking event may make a lifting new, or a proof old.
@@ -77,7 +79,7 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 	// The shared times that are stored must not decide the new times.
 	c := FoldContext{Erased: erased, SharedTime: func(*Event) Time { return 0 }}
 	s := c.statementsOf(slices.Concat(own, others))
-	restated := s.restatements().liftings
+	replays := s.findSourceReplays().liftings
 
 	for i := range own {
 		event := &own[i]
@@ -85,17 +87,17 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 		case !event.HasSharedTime():
 		case event.Kind == EvidenceAdded:
 			for _, proof := range event.SplitByPermission() {
-				times = append(times, proof.newSharedTime(sharedOrigin, s.timeOfProof(&proof)))
+				times = append(times, proof.newSharedTime(sharedOriginal, s.timeOfProof(&proof)))
 			}
 		default:
-			// The event is a lifting. It gets the time of its origin, and of its latest renewal.
-			first := restated[i].origin.at
+			// The event is a lifting. It gets the time of its original, and of its latest renewal.
+			first := replays[i].original.at
 			latest := first
-			for _, part := range restated[i].renewals {
+			for _, part := range replays[i].renewals {
 				latest = max(latest, part.at)
 			}
 			times = append(times,
-				event.newSharedTime(sharedOrigin, first),
+				event.newSharedTime(sharedOriginal, first),
 				event.newSharedTime(sharedRenewal, latest))
 		}
 	}
@@ -107,7 +109,7 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 // between. Other blocking events don't make it old: an invalidation or a bounce concerns one id,
 // and a restriction ends no consent.
 func (s *statements) timeOfProof(proof *Event) Time {
-	first := s.originOf(proof).at
+	first := s.originalOf(proof).at
 	for i := range s.events {
 		event := &s.events[i]
 		isBetween := first <= event.OccurredAt && event.OccurredAt <= proof.OccurredAt

@@ -15,7 +15,7 @@ func TestUndatedConsentOverridesNoRestriction(t *testing.T) {
 	newForm := grantOn(2, email, overriding, stamped)
 	row := grantOn(2, email, overriding, fromList, anotherForm)
 	unidentified := grantOn(2, email, overriding, stamped, noReference)
-	copyOfRow := grantOn(3, email, overriding, stamped, anotherForm)
+	replayOfRow := grantOn(3, email, overriding, stamped, anotherForm)
 
 	for name, tt := range map[string]struct {
 		own, other []Event
@@ -25,10 +25,10 @@ func TestUndatedConsentOverridesNoRestriction(t *testing.T) {
 		"with a new reference": {[]Event{restricted, newForm}, nil, ReasonConsent},
 		"with neither":         {[]Event{restricted, unidentified}, nil, ReasonRestricted},
 		"from a list":          {[]Event{restricted, row}, nil, ReasonRestricted},
-		"a copy of a row":      {[]Event{restricted, row, copyOfRow}, nil, ReasonRestricted},
+		"a replay of a row":    {[]Event{restricted, row, replayOfRow}, nil, ReasonRestricted},
 
 		"restricted elsewhere": {[]Event{row}, []Event{restricted}, ReasonRestricted},
-		"a row elsewhere":      {[]Event{restricted, copyOfRow}, []Event{row}, ReasonRestricted},
+		"a row elsewhere":      {[]Event{restricted, replayOfRow}, []Event{row}, ReasonRestricted},
 	} {
 		other := FoldHistory(tt.other, genContext)
 		r := FoldHistory(tt.own, genContext).WithDenialsOf(other, genTenant(true))

@@ -8,16 +8,16 @@ import (
 // LateOutcome is the result of FoldTogether for one event.
 type LateOutcome struct {
 	Effect Effect
-	// Keep is set if the ledger needs the event: it is no duplicate, and no erasure covers it.
+	// Keep is set if the ledger needs the event: it is no exact replay, and no erasure covers it.
 	Keep bool
-	// DuplicateOf is the index of the event of which this event is a duplicate, or -1. The index is
-	// into the history, followed by the new events.
-	DuplicateOf int
+	// ReplayOf is the index of the event of which this event is an exact replay, or -1. The index
+	// is into the history, followed by the new events.
+	ReplayOf int
 }
 
 // FoldsTogether reports whether FoldTogether takes the event. An erasure and a retraction change
-// which other events apply. A lifting without time and reference is a duplicate only by the order
-// of its source's events.
+// which other events apply. A lifting without time and reference is an exact replay only by the
+// order of its source's events.
 func (e *Event) FoldsTogether() bool {
 	removesEvents := e.Kind == Erased || e.Kind == Retracted
 	dependsOnOrder := e.isBareLifting() && e.lacksTime()
@@ -34,9 +34,9 @@ func FoldTogether(
 	r Record, history, events []Event, c FoldContext,
 ) (next Record, outcomes []LateOutcome) {
 	all := slices.Concat(history, events)
-	outcomes = c.findDuplicates(all, len(history))
+	outcomes = c.findExactReplays(all, len(history))
 
-	// The fold gets the history and the events that are no duplicates.
+	// The fold gets the history and the events that are no exact replays.
 	folded := slices.Clip(history)
 	for i := range events {
 		if outcomes[i].Keep {
@@ -57,19 +57,19 @@ func FoldTogether(
 
 	retractions := onlyRetractions(history)
 	for i := range outcomes {
-		if first := outcomes[i].DuplicateOf; first >= 0 {
+		if first := outcomes[i].ReplayOf; first >= 0 {
 			withOriginal := append(slices.Clip(retractions), all[first])
-			outcomes[i].Effect = c.duplicateEffect(next, withOriginal, len(retractions))
+			outcomes[i].Effect = c.exactReplayEffect(next, withOriginal, len(retractions))
 		}
 	}
 	return next, outcomes
 }
 
-// findDuplicates returns an outcome for each event from an index on, which only says whether the
-// event is a duplicate.
-func (c *FoldContext) findDuplicates(all []Event, from int) []LateOutcome {
-	// Duplicates have the same content, so an event is compared only with those. Most of them also
-	// need the same time.
+// findExactReplays returns an outcome for each event from an index on, which only says whether the
+// event is an exact replay.
+func (c *FoldContext) findExactReplays(all []Event, from int) []LateOutcome {
+	// An exact replay has the content of its original, so an event is compared only with the events
+	// of that content. Most replays also need the same time.
 	type timedContent struct {
 		content EventID
 		at      Time
@@ -103,16 +103,16 @@ func (c *FoldContext) findDuplicates(all []Event, from int) []LateOutcome {
 		event := &all[from+i]
 		content := event.contentID()
 		candidates := byTime[timedContent{content, event.OccurredAt}]
-		if c.mayRepeat(event) || event.matchesAtAnyTime() {
+		if c.mayBeReplay(event) || event.matchesAtAnyTime() {
 			candidates = byContent[content]
 		}
 
-		equals := func(j int) bool { return c.IndexOfDuplicate(all[j:j+1], *event) == 0 }
+		equals := func(j int) bool { return c.IndexOfOriginal(all[j:j+1], *event) == 0 }
 		if found := slices.IndexFunc(candidates, equals); found >= 0 {
-			outcomes[i].DuplicateOf = candidates[found]
+			outcomes[i].ReplayOf = candidates[found]
 			continue
 		}
-		outcomes[i] = LateOutcome{Keep: true, DuplicateOf: -1}
+		outcomes[i] = LateOutcome{Keep: true, ReplayOf: -1}
 		add(from+i, content)
 	}
 	return outcomes
@@ -136,7 +136,7 @@ func setEffects(
 		isLate := event.OccurredAt < newest
 		newest = max(newest, event.OccurredAt)
 		switch {
-		case atItsTime.omitsFacts:
+		case atItsTime.omitsAttributes:
 			outcomes[i].Effect = Superseded
 		case isLate && (isUnchanged || !after.shows(event, names)):
 			outcomes[i].Effect = atItsTime.effect.onUnchangedRecord()
@@ -169,7 +169,7 @@ func (r Record) shows(event *Event, names *Names) bool {
 	// The times of submissions and liftings stay in the record when their events no longer apply.
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
-		return Time(at) == event.OccurredAt && (kind != factSubject || id < lastFormFacts)
+		return Time(at) == event.OccurredAt && (kind != factSubject || id < lastSubmissionFacts)
 	})
 }
 

@@ -28,7 +28,7 @@ func TestFoldTogetherIsFoldLate(t *testing.T) {
 		if len(added) == 0 {
 			return
 		}
-		added = append(added, rapid.SampledFrom(added).Draw(t, "duplicate"))
+		added = append(added, rapid.SampledFrom(added).Draw(t, "exact replay"))
 		added = rapid.Permutation(added).Draw(t, "order")
 
 		before := FoldHistory(history, genContext)

@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestNoOperationAllowsAgain repeats, links, moves, clears and erases facts about a person. None of that
-// turns a DENY into an ALLOW: that takes a new fact, a deliberate correction, a date or a new
+// TestNoOperationAllowsAgain replays, links, moves, clears and erases facts about a person. None of
+// that turns a DENY into an ALLOW: that takes a new fact, a deliberate correction, a date or a new
 // policy.
 func TestNoOperationAllowsAgain(t *testing.T) { rapid.Check(t, checkOpening) }
 
@@ -158,7 +158,7 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		o.linked[i] = true
 		return o.ids[i].history
 	},
-	"repeat": func(t *rapid.T, s scenario, o *openPerson) any {
+	"replay": func(t *rapid.T, s scenario, o *openPerson) any {
 		i, under := rapid.IntRange(0, 2).Draw(t, "of"), rapid.IntRange(0, 2).Draw(t, "under")
 		l := &o.ids[under]
 		events := o.ids[i].history

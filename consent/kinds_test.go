@@ -2,11 +2,12 @@ package consent
 
 import "testing"
 
-// TestBlockingKindsNeverAllow: a kind that can only deny neither opens anything nor ends another denial.
-// TestDenialNeverAllows tests what its events do.
+// TestBlockingKindsNeverAllow: a kind that can only deny neither allows anything nor ends another
+// denial. TestDenialNeverAllows tests what its events do.
 func TestBlockingKindsNeverAllow(t *testing.T) {
 	for kind := range EventKind(len(kinds)) {
-		if rule := kind.rule(); kind.IsDenial() && (rule.opens || rule.endsDenial || rule.by == byNobody) {
+		rule := kind.rule()
+		if kind.IsDenial() && (rule.allows || rule.endsDenial || rule.by == byNobody) {
 			t.Errorf("%s is a denial, and has the rules of other events: %+v", kind, *rule)
 		}
 	}

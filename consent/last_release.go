@@ -7,9 +7,9 @@ package consent
 // isLastRelease reports whether the context folds by the rules of the last release.
 func (c *FoldContext) isLastRelease() bool { return c.Rules == SeventhRules }
 
-// guessedOriginal returns the time that the last release gives a form that the record doesn't know,
-// or zero. A record with no room for further hashes may have forgotten the form, so that release
-// takes it to be as old as the oldest hash.
+// guessedOriginal returns the time that the last release gives a submission that the record doesn't
+// know, or zero. A record with no room for further hashes may have forgotten the submission, so
+// that release takes it to be as old as the oldest hash.
 func (r Record) guessedOriginal() Time {
 	submissions := r.submissionTimes()
 	if r.FoldedBy() > SeventhRules || len(submissions) < maxSubmissions {

@@ -29,7 +29,7 @@ func (r Reason) Source() string { return decisions.rules[r.explainingRule()].sou
 
 // Events returns the kinds of events that the sentences about a reason are about, the best first.
 // Other events of the same answer may have ruled out another basis. If there are no kinds, the
-// sentences are about facts of the person or about the policy.
+// sentences are about attributes of the person or about the policy.
 func (r Reason) Events() []EventKind { return ruleSentences[r.explainingRule()].about }
 
 // explainingRule returns the rule that has the sentences about a reason, or ruleNone.

@@ -32,16 +32,16 @@ func drawUndated(t *rapid.T, history []Event) []Event {
 	return history
 }
 
-// TestFurtherIDNeverAllows adds the denials of another id, and of a third one. No DENY may become
-// an ALLOW, and a near cache decides like a replica.
+// TestAliasNeverAllows adds the denials of another id, and of a third one. No DENY may become an
+// ALLOW, and a near cache decides like a replica.
 //
 // Records with a consent that is later than the decision are left out, since no write makes them: a
 // denial may end the terms of the consent before it.
-func TestFurtherIDNeverAllows(t *testing.T) { rapid.Check(t, checkFurtherID) }
+func TestAliasNeverAllows(t *testing.T) { rapid.Check(t, checkAlias) }
 
-func FuzzFurtherIDNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkFurtherID)) }
+func FuzzAliasNeverAllows(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkAlias)) }
 
-func checkFurtherID(t *rapid.T) {
+func checkAlias(t *rapid.T) {
 	replica, near := genTenant(true), genTenant(false)
 	for range historiesPerCheck {
 		s := drawScenario(t)
@@ -77,9 +77,9 @@ func hasLaterGrant(r Record, now Time) bool {
 	return false
 }
 
-// TestFurtherIDKeepsTerms refuses under another id, and records overriding grounds after it. They
-// don't override the terms that the subject had set for the consent before.
-func TestFurtherIDKeepsTerms(t *testing.T) {
+// TestAliasKeepsTerms refuses under another id, and records overriding grounds after it. They don't
+// override the terms that the subject had set for the consent before.
+func TestAliasKeepsTerms(t *testing.T) {
 	const permission = "newsletter/post"
 	p := boundPermission(genContext.Names, permission)
 	p.Bases, p.OverridingGround = []Basis{BasisPublicTask}, "court order"
@@ -103,9 +103,9 @@ func TestFurtherIDKeepsTerms(t *testing.T) {
 	}
 }
 
-// TestFurtherIDAppliesAsRecorded compares the record with a fold of both histories' events: the
+// TestAliasAppliesAsRecorded compares the record with a fold of both histories' events: the
 // subject's own, and the denials of the other id that still stand.
-func TestFurtherIDAppliesAsRecorded(t *testing.T) {
+func TestAliasAppliesAsRecorded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tenant := genTenant(true)
 		for range historiesPerCheck {
@@ -170,8 +170,8 @@ func liftingsByName(r Record) (events []Event) {
 	return events
 }
 
-// withOtherForms renames the forms of a history, so that another one has no copies of them. None of
-// the hashes are equal.
+// withOtherForms renames the forms of a history, so that another one has no replays of them. None
+// of the hashes are equal.
 func withOtherForms(history []Event) []Event {
 	for i := range history {
 		if e := &history[i]; e.Evidence.Reference != "" {
@@ -192,7 +192,7 @@ func hasForgottenStart(own, denials []Event, p *Permission) bool {
 
 // isRefusedAnew reports whether a guardian's "no" under another id counts for more than the same
 // event under this one. The record can't tell whether this guardian's authorisation of the
-// permission is older, or whether an erasure removed a later one. And an event would only repeat
+// permission is older, or whether an erasure removed a later one. And an event would only replay
 // this guardian's "no", which may have been to a child.
 func isRefusedAnew(own, other Record, p *Permission) bool {
 	return other.guardianRefusal() != nil &&

@@ -30,7 +30,7 @@ func TestBorrowedLiftingLiftsNothingElse(t *testing.T) {
 
 // Grounds are recorded under Anna's address, and she objects. Then a sync sends the same grounds
 // under her customer number.
-func TestCopiedGroundsKeepTheirTime(t *testing.T) {
+func TestReplayedGroundsKeepTheirTime(t *testing.T) {
 	const name = "fraud"
 	w := newFixture(t, "purposes: {fraud: {bases: [legitimate_interest], assessment: LIA-1, "+
 		"notice_at_collection: true, overriding_grounds: theft}}")

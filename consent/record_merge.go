@@ -69,7 +69,7 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 		// The earlier time is the stricter one. A guardian's refusal is the lowest value.
 		value = min(known, value)
 	case kind == factSubject && id >= liftingFacts && id < residenceFacts:
-		// These are first times. A later time would make a copy look newer than an opt-out.
+		// These are first times. A later time would make a replay look newer than an opt-out.
 		value = min(known, value)
 	default:
 		// The other facts are mostly the latest time of a kind of event, as marks are.

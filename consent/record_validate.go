@@ -154,7 +154,7 @@ func validSubjectFact(id NameID, isPast bool) bool {
 		// The time isn't tested, because a residence that still applies ends at MaxTime.
 		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
-	case id >= lastFormFacts:
+	case id >= lastSubmissionFacts:
 		// The times of liftings and references may be those of events that are gone.
 		return true
 	default:

@@ -80,7 +80,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 	for i, e := range history {
 		first := e
 		first.OccurredAt = min(refProofTime(p, e, history), refLiftingTime(i, history))
-		mayRepeat := e.Kind == Granted && !refIsDenial(e) || e.Evidence.Reference != "" &&
+		mayBeReplay := e.Kind == Granted && !refIsDenial(e) || e.Evidence.Reference != "" &&
 			slices.Contains([]EventKind{Confirmed, ObjectionLifted, Unsuppressed, Unrestricted,
 				Deliverable, GroundsRecorded}, e.Kind)
 		names := func(e Event) bool {
@@ -91,7 +91,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 			a, b := e.Evidence, other.Evidence
 			isSame := a.Reference == b.Reference && (a.Reference != "" ||
 				a.Method == b.Method && a.Source == b.Source)
-			if !mayRepeat || !e.Stamped && !e.Undated || !names(e) || !names(other) || !isSame {
+			if !mayBeReplay || !e.Stamped && !e.Undated || !names(e) || !names(other) || !isSame {
 				continue
 			}
 			isDated := e.Kind == Granted && !refIsDenial(other) && !other.Stamped && !other.Undated
@@ -101,7 +101,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 			}
 		}
 		for _, proof := range history { // may have named the form before
-			if e.Kind == Granted && mayRepeat && (e.Stamped || e.Undated) && !hasTime &&
+			if e.Kind == Granted && mayBeReplay && (e.Stamped || e.Undated) && !hasTime &&
 				proof.Kind == EvidenceAdded && names(proof) && proof.Evidence.Reference != "" &&
 				proof.Evidence.Reference == e.Evidence.Reference {
 				first.OccurredAt = min(first.OccurredAt, proof.OccurredAt)
@@ -118,7 +118,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 		if steps[i].OccurredAt != steps[j].OccurredAt {
 			return steps[i].OccurredAt < steps[j].OccurredAt
 		}
-		rank := func(step refStep) int { // a form has the rank of its copy with terms
+		rank := func(step refStep) int { // a form has the rank of its replay with terms
 			highest := refRank(step.Event)
 			for _, other := range steps {
 				if step.Kind == Granted && !refIsDenial(step.Event) && other.Kind == Granted &&
@@ -325,7 +325,7 @@ func (f *refFacts) markObjection(e Event, prefix string, mark func(string)) {
 	}
 }
 
-// recordNo records when a contract ended, and when a guardian refused. Repeated answers count once,
+// recordNo records when a contract ended, and when a guardian refused. Replayed answers count once,
 // except that a guardian's "no" is renewed. After the 18th birthday, that needs a time or a
 // reference.
 func (f *refFacts) recordNo(e Event) {

@@ -110,19 +110,19 @@ func (e *Event) SummaryKeys() []SummaryKey {
 	return slices.Concat(keys, e.sourceKeys(), e.dependentKeys(), []SummaryKey{lastNonLinkKey()})
 }
 
-// entryKeys are the keys of an event's evidence and content. They are computed once for each
-// event, because the content key takes a hash.
+// entryKeys are the keys of an event's evidence and content. They are computed once for each event,
+// because the content key takes a hash.
 type entryKeys struct {
 	named []SummaryKey // see namedKeys
 
 	// content has the hash of the whole event without its time. Only an event that may be an exact
-	// replay at another time has this key: see FoldContext.IndexOfDuplicate.
+	// replay at another time has this key: see FoldContext.IndexOfOriginal.
 	content    SummaryKey
 	hasContent bool
 }
 
 func (e *Event) entryKeys() entryKeys {
-	keys := entryKeys{named: e.namedKeys(), hasContent: e.CanRepeat() || e.matchesAtAnyTime()}
+	keys := entryKeys{named: e.namedKeys(), hasContent: e.IsReplayable() || e.matchesAtAnyTime()}
 	if keys.hasContent {
 		keys.content.Content = e.contentID()
 	}
@@ -144,7 +144,7 @@ func (e *Event) namedKeys() (keys []SummaryKey) {
 			}
 			keys = append(keys, key)
 		}
-	case e.CanRepeat() || e.mayRepeatAuthorisation():
+	case e.IsReplayable() || e.mayReplayAuthorisation():
 		keys = append(keys, SummaryKey{Kind: e.Kind, Reference: reference})
 	}
 	return keys
@@ -256,7 +256,7 @@ func (f *foldState) nextSubmissionEntry(
 ) SummaryEntry {
 	// A submission that comes again with a time of its own applies from that time, but its replays
 	// apply from the first time. One entry can't hold both times.
-	if entry.has(submissionHasConsent) && event.Kind == Granted && !event.MayRepeat() {
+	if entry.has(submissionHasConsent) && event.Kind == Granted && !event.MayBeReplay() {
 		entry.Flags |= submissionHasUnclearTime
 	}
 

@@ -18,7 +18,7 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 		l := testLedger{c: c}
 		known := map[SummaryKey]SummaryEntry{}
 		for at := Time(10); at < 250; at += 10 {
-			e := drawRepeat(t, l.history, at)
+			e := drawReplay(t, l.history, at)
 			e.Recorded.Index = uint64(at)
 			before, history := slices.Clone(l.record), slices.Clone(l.history)
 			l.c.Erased = func(e *Event) Time { return l.erased[e.evidenceKey()] }
@@ -58,9 +58,10 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 					e, history, effect, wantEffect, recorded, wantKeep, []uint64(got), []uint64(wantRecord),
 					cmp.Diff(wantRecord.Expand(c.Names), got.Expand(c.Names)))
 			}
-			if at := l.c.IndexOfDuplicate(history, e); at >= 0 && history[at].OccurredAt != recorded {
+			original := l.c.IndexOfOriginal(history, e)
+			if original >= 0 && history[original].OccurredAt != recorded {
 				t.Fatalf("%+v\nafter %+v\nis recorded at %d, not %d", e, history,
-					history[at].OccurredAt, recorded)
+					history[original].OccurredAt, recorded)
 			}
 			if again, _ := Summarize(l.history, l.c); !maps.Equal(again, known) {
 				t.Fatalf("%+v\nafter %+v\nknown (-history +got): %s", e, history, cmp.Diff(again, known))
@@ -72,10 +73,10 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 	}
 }
 
-// drawRepeat draws an event that may repeat one of a history, refer to it, or be late.
-func drawRepeat(t *rapid.T, history []Event, at Time) Event {
+// drawReplay draws an event that may replay one of a history, refer to it, or be late.
+func drawReplay(t *rapid.T, history []Event, at Time) Event {
 	e := drawEvent(t, at)
-	if e.isAboutConsent() || e.Kind.rule().repeats == byReference ||
+	if e.isAboutConsent() || e.Kind.rule().replays == byReference ||
 		e.Attributes.GuardianAuthorised != nil {
 		e.Evidence.Reference = rapid.SampledFrom([]string{"", "a", "b", "c"}).Draw(t, "reference")
 	}

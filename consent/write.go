@@ -2,8 +2,8 @@ package consent
 
 import "context"
 
-// RequestID identifies a write, so that a repeated request isn't written twice. It is a UUIDv7, or
-// any other UUID if all events of the write are safe to repeat. Repeats with another UUID are
+// RequestID identifies a write, so that a retried request isn't written twice. It is a UUIDv7, or
+// any other UUID if all events of the write are safe to retry. Retries with another UUID are
 // written again.
 type RequestID [16]byte
 
@@ -29,7 +29,7 @@ type Write struct {
 	Tenant    string
 	RequestID RequestID
 	Events    []SubjectEvent
-	Compared  []string // further ids to name in the records of a preview, normalized
+	Compared  []string // aliases to name in the records of a preview, normalized
 	// Import says that the events come from a list and keep their dates: see
 	// Event.CorrectClockSkew.
 	Import bool
@@ -55,7 +55,7 @@ type ListedImport struct {
 	Subjects int    // the subjects with events that the import recorded first, and that remain
 }
 
-// WriteResult is the result of a write. A repeated request gets the first result.
+// WriteResult is the result of a write. A retry gets the first result.
 type WriteResult struct {
 	Revision Revision
 	Stamp    Time     // the leader's time, which events without a time got

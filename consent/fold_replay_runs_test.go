@@ -8,10 +8,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-// withoutDuplicateRuns returns a history with only the first and the newest event of each run of
-// equal events, as IsEncodedRepeat defines them. It keeps the events of one time, and retracted events.
+// withoutReplayRuns returns a history with only the first and the newest event of each run of equal
+// events, as IsEncodedRepeat defines them. It keeps the events of one time, and retracted events.
 // That time splits a run in two, as a late event does in the store.
-func withoutDuplicateRuns(history []Event, at Time) (short []Event) {
+func withoutReplayRuns(history []Event, at Time) (short []Event) {
 	retracted := map[EventID]bool{}
 	for i := range history {
 		retracted[history[i].Retraction.Of] = true
@@ -35,9 +35,9 @@ func withoutDuplicateRuns(history []Event, at Time) (short []Event) {
 	return short
 }
 
-// TestDuplicateRunsChangeNothing folds an event of any time onto histories with and without the middle of
-// their rows.
-func TestDuplicateRunsChangeNothing(t *testing.T) {
+// TestReplayRunsChangeNothing folds an event of any time onto histories with and without the middle
+// of their rows.
+func TestReplayRunsChangeNothing(t *testing.T) {
 	c := foldContext(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var all []Event
@@ -58,7 +58,7 @@ func TestDuplicateRunsChangeNothing(t *testing.T) {
 				e.OccurredAt += 7
 			}
 		}
-		e := rapid.SampledFrom(all).Draw(t, "repeated")
+		e := rapid.SampledFrom(all).Draw(t, "replayed")
 		if e.Kind == Retracted || rapid.Bool().Draw(t, "new") {
 			e = drawEvent(t, 1)
 		}
@@ -67,7 +67,7 @@ func TestDuplicateRunsChangeNothing(t *testing.T) {
 		e.Terms.ValidFrom, e.Terms.ExpiresAt = 0, 0
 		e.Recorded.Index = 2
 		e.Stamped = !e.IsDenial() && rapid.Bool().Draw(t, "stamped")
-		short, r := withoutDuplicateRuns(all, e.OccurredAt), FoldHistory(all, c)
+		short, r := withoutReplayRuns(all, e.OccurredAt), FoldHistory(all, c)
 		if got := FoldHistory(short, c); !slices.Equal(r, got) {
 			t.Fatalf("of %+v (-all +short): %s", short, cmp.Diff(r.Expand(c.Names), got.Expand(c.Names)))
 		}

@@ -7,7 +7,7 @@ import (
 
 // Two systems rarely agree on more than the reference of a form that a person has sent. So a
 // consent is identified by its permission and its reference, and the pair is called a submission.
-// Sending a submission again adds nothing to it: see foldState.absorbRepeat.
+// Sending a submission again adds nothing to it: see foldState.absorbReplay.
 
 // isSubmission reports whether the event is a consent with a reference. It may be invalid.
 func (e *Event) isSubmission() bool { return e.Kind == Granted && e.Evidence.Reference != "" }
@@ -37,11 +37,11 @@ func (e *Event) SplitByPermission() []Event {
 	return parts
 }
 
-// RepeatableParts returns the parts of the event that later events may repeat, one for each
+// ReplayableParts returns the parts of the event that later events may replay, one for each
 // permission. A proof with a reference stands for the consent that it proves.
-func (e *Event) RepeatableParts() []Event {
+func (e *Event) ReplayableParts() []Event {
 	// An invalid consent is included, so that it stays invalid if it is sent again as a valid one.
-	if e.CanRepeat() || e.Kind == Granted {
+	if e.IsReplayable() || e.Kind == Granted {
 		return e.SplitByPermission()
 	}
 	if e.Kind != EvidenceAdded || e.Evidence.Reference == "" {
@@ -53,50 +53,51 @@ func (e *Event) RepeatableParts() []Event {
 	return proven.SplitByPermission()
 }
 
-// CanRepeat reports whether the event is known by its evidence: an event with the same evidence and
-// without a time of its own repeats it.
+// IsReplayable reports whether the event is known by its evidence: an event with the same evidence
+// and without a time of its own replays it.
 //
 // A blocking event is new each time, because an earlier time could let a consent override it. That
 // includes an invalid consent.
-func (e *Event) CanRepeat() bool {
-	repeats := e.Kind.rule().repeats
-	isIdentified := repeats == byEvidence || (repeats == byReference && e.Evidence.Reference != "")
+func (e *Event) IsReplayable() bool {
+	replays := e.Kind.rule().replays
+	isIdentified := replays == byEvidence || (replays == byReference && e.Evidence.Reference != "")
 	return isIdentified && !e.IsDenial()
 }
 
-// MayRepeat reports whether the event may be an earlier event that was sent again: it CanRepeat,
-// and has no time of its own.
-func (e *Event) MayRepeat() bool { return e.lacksTime() && e.CanRepeat() }
+// MayBeReplay reports whether the event may be an earlier event that was sent again: it
+// IsReplayable, and has no time of its own.
+func (e *Event) MayBeReplay() bool { return e.lacksTime() && e.IsReplayable() }
 
-// IsRepeatOf reports whether the event has the evidence of an original. It then repeats the
+// IsReplayOf reports whether the event has the evidence of an original. It then replays the
 // original if it has no time of its own. The event has to be a result of SplitByPermission.
-func (e *Event) IsRepeatOf(original *Event) bool {
-	return e.CanRepeat() && slices.ContainsFunc(original.RepeatableParts(), func(known Event) bool {
-		return known.evidenceKey() == e.evidenceKey()
-	})
+func (e *Event) IsReplayOf(original *Event) bool {
+	hasSameKey := func(known Event) bool { return known.evidenceKey() == e.evidenceKey() }
+	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
 }
 
 // RestatedKinds returns the kinds of the earlier events that show whether an event without a date
-// says something new. It is nil if that makes no difference, or if the reference shows it.
+// is new, or a replay of its source. It is nil if that makes no difference, or if the reference
+// shows it.
 func (e *Event) RestatedKinds() []EventKind {
-	if e.CanRepeat() {
+	if e.IsReplayable() {
 		return nil
 	}
-	return restatedKinds[e.Kind]
+	return comparedKinds[e.Kind]
 }
 
 // Restates reports whether an earlier event of the same source is about the same thing as this
-// event, whether it says the same or the opposite.
+// event, whether it says the same or the opposite. That event decides whether this event is a
+// replay.
 //
-// The newest rules compare facts in lastValue, and liftings in overlaps, where the method makes no
-// difference.
+// The newest rules compare attributes in lastValue, and liftings in overlaps, where the method
+// makes no difference.
 func (e *Event) Restates(previous *Event) bool {
 	sharesName := e.sharesName(previous)
 
 	switch {
 	case e.Kind == AttributesSet:
-		// Facts with a reference are compared only with the facts under that reference. A
-		// guardian's answer about other permissions is another fact, so the scopes have to be
+		// Attributes with a reference are compared only with the attributes under that reference. A
+		// guardian's answer about other permissions is another attribute, so the scopes have to be
 		// equal.
 		reference := e.Evidence.Reference
 		isSameRecord := reference == "" || previous.Evidence.Reference == reference
@@ -131,7 +132,7 @@ func (s *Scope) probeNames() []string {
 // objection. An unclear kind matches marketing and processing, but not profiling alone.
 //
 // A lifting for profiling alone doesn't end an unclear objection, which has no mark for profiling.
-// An unclear lifting does end an objection to profiling. But that objection doesn't make a repeat
+// An unclear lifting does end an objection to profiling. But that objection doesn't make a replay
 // of the lifting new, which can only deny.
 func objectionsMatch(a, b ObjectionKind) bool {
 	isUnclear := a == ObjectionUnclear || b == ObjectionUnclear
@@ -148,12 +149,12 @@ func (e *Event) DependsOnHistory(r Record) bool {
 		// that was imported before.
 		return true
 	case len(r) == 0:
-		// The id has no earlier events that this event could repeat or name.
+		// The id has no earlier events that this event could replay or name.
 		return false
-	case e.MayRepeat(), e.mayRepeatAuthorisation():
-		// Only the history has the evidence that shows a repeat.
+	case e.MayBeReplay(), e.mayReplayAuthorisation():
+		// Only the history has the evidence that shows a replay.
 		return true
-	case e.mayRestate(), e.Kind == EvidenceAdded && e.lacksTime():
+	case e.mayReplaySource(), e.Kind == EvidenceAdded && e.lacksTime():
 		return true
 	case e.Evidence.Reference == "":
 		// The remaining cases need the history only to look up a reference.
@@ -189,60 +190,60 @@ type referencedGrant struct {
 	reference string
 }
 
-// submission is what a fold remembers of a consent with a reference.
-type submission struct {
+// submissionState is what a fold remembers of a consent with a reference.
+type submissionState struct {
 	// at is the time from which the submission applies, or zero if it hasn't applied yet.
 	at Time
 	// validFrom and expiresAt are the narrowest dates that the submission was sent with.
 	validFrom, expiresAt Time
 }
 
-// absorbRepeat compares a new grant with the earlier copies of its submission, and reports whether
-// it adds nothing to the permission's list of grants. Such a repeat can only narrow the dates of
-// its original in the list. A copy with another time of its own is a new consent, but absorbRepeat
-// narrows it to the submission's old dates.
-func (f *foldState) absorbRepeat(list []limitedGrant, added *limitedGrant, event *Event) bool {
+// absorbReplay compares a new grant with the earlier consents of its submission, and reports
+// whether it adds nothing to the permission's list of grants. Such a replay can only narrow the
+// dates of its original in the list. A consent with another time of its own is new, but
+// absorbReplay narrows it to the submission's old dates.
+func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event *Event) bool {
 	reference := event.Evidence.Reference
 	key := submissionKey{permission: added.permission, reference: reference}
 	original := f.submissions[key]
 
 	// Without a reference and a time, the consent may be any of the person's consents.
-	if reference == "" && event.MayRepeat() {
+	if reference == "" && event.MayBeReplay() {
 		for _, known := range list {
 			added.limit(known.validFrom, known.expiresAt)
 		}
 	}
 	added.limit(original.validFrom, original.expiresAt)
 
-	// A copy merges into an original that no blocking event has followed. Otherwise the submission
-	// applies from the time of this grant. A restriction and an objection to profiling are added to
-	// the events of deniedAt, because a later consent may override them too.
+	// A replay merges into an original that no blocking event has followed. Otherwise the
+	// submission applies from the time of this grant. A restriction and an objection to profiling
+	// are added to the events of deniedAt, because a later consent may override them too.
 	blockedAt := max(f.deniedAt(added.permission), f.record.RestrictedAt(),
 		f.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling, added.permission))
-	isCopy := event.MayRepeat() || added.at == original.at
-	isRepeat := isCopy && original.at != 0 && blockedAt < original.at
+	hasNoNewTime := event.MayBeReplay() || added.at == original.at
+	isReplay := hasNoNewTime && original.at != 0 && blockedAt < original.at
 	appliesFrom := added.at
-	if isRepeat {
+	if isReplay {
 		appliesFrom = original.at
 	}
 
-	// Later copies, confirmations and uses look the submission up by its reference.
+	// Later replays, confirmations and uses look the submission up by its reference.
 	if f.submissions != nil {
 		if reference != "" {
-			f.submissions[key] = submission{appliesFrom, added.validFrom, added.expiresAt}
+			f.submissions[key] = submissionState{appliesFrom, added.validFrom, added.expiresAt}
 		}
 		f.grantReferences[referencedGrant{added.key(), reference}] = true
 	}
 
 	// A grant of the same instant that has everything absorbs the new grant, too.
 	for i := range list {
-		if list[i].at == appliesFrom && (isRepeat || list[i].replaces(*added)) {
+		if list[i].at == appliesFrom && (isReplay || list[i].replaces(*added)) {
 			list[i].limit(added.validFrom, added.expiresAt)
 			limitEarlier(list, false)
-			isRepeat = true
+			isReplay = true
 		}
 	}
-	return isRepeat
+	return isReplay
 }
 
 // namedSubmission reports whether the reference of a confirmation or a use names a submission, and
@@ -266,28 +267,30 @@ func (f *foldState) namedSubmission(id NameID, event *Event) (at Time, named boo
 // namedSubmission. Two systems may have sent one submission with different times, and the use then
 // names both grants.
 func (f *foldState) isNamedBy(g grant, use *Event, submittedAt Time) bool {
-	return g.at == submittedAt || f.grantReferences[referencedGrant{g.key(), use.Evidence.Reference}]
+	hasReference := f.grantReferences[referencedGrant{g.key(), use.Evidence.Reference}]
+	return g.at == submittedAt || hasReference
 }
 
-// matchesAtAnyTime reports whether the event is from a list, and is a duplicate of an equal event
-// from any other list. Facts never are, because they can change, and change back.
+// matchesAtAnyTime reports whether the event is from a list, and is an exact replay of an equal
+// event from any other list. Attributes never are, because they can change, and change back.
 func (e *Event) matchesAtAnyTime() bool { return e.Undated && e.Kind != AttributesSet }
 
-// IndexOfDuplicate returns the index of the event in the history of which a new event is a
-// duplicate, or -1. An event without a time of its own equals an event that differs only in
-// OccurredAt, Undated and Stamped.
-func (c *FoldContext) IndexOfDuplicate(history []Event, event Event) int {
-	// A lifting without time and reference is a duplicate if it equals its source's last word. The
-	// loop below can't tell that, because the source may have blocked something in between.
+// IndexOfOriginal returns the index of the event in the history of which a new event is an exact
+// replay, or -1. The ledger needn't keep an exact replay. An event without a time of its own equals
+// an event that differs only in OccurredAt, Undated and Stamped.
+func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
+	// A lifting without time and reference is an exact replay if it equals its source's latest
+	// event. The loop below can't tell that, because the source may have blocked something in
+	// between.
 	if event.isBareLifting() && event.lacksTime() {
 		s := c.statementsOf(append(slices.Clip(history), event))
-		last := s.restatements().liftings[len(history)].last
+		last := s.findSourceReplays().liftings[len(history)].last
 		if last >= 0 && history[last].contentID() == event.contentID() {
 			return last
 		}
 	}
 
-	mayRepeat := c.mayRepeat(&event)
+	mayBeReplay := c.mayBeReplay(&event)
 	anyTime := event.matchesAtAnyTime()
 	encoded := AppendEvent(nil, event.withoutNotes())
 	var encodedOld []byte
@@ -300,8 +303,9 @@ func (c *FoldContext) IndexOfDuplicate(history []Event, event Event) int {
 		// Where the times may differ, the old event gets the new time for the comparison.
 		old := history[i].withoutNotes()
 		switch {
-		case mayRepeat && old.OccurredAt <= event.OccurredAt:
-			// A copy from before the old event isn't matched here, because it may be the origin.
+		case mayBeReplay && old.OccurredAt <= event.OccurredAt:
+			// A new event from before the old event isn't matched here, because it may be the
+			// original.
 			old.OccurredAt, old.Undated = event.OccurredAt, event.Undated
 		case anyTime && old.Undated:
 			// Both events have only the times of their lists. An old event with a time of its own
@@ -319,10 +323,10 @@ func (c *FoldContext) IndexOfDuplicate(history []Event, event Event) int {
 	return -1
 }
 
-// duplicateEffect returns the effect of an event that the history has already, at an index. It is
+// exactReplayEffect returns the effect of an event that the history has already, at an index. It is
 // Superseded if the original no longer applies, so that the caller learns that nothing is allowed
 // again.
-func (c *FoldContext) duplicateEffect(r Record, history []Event, index int) Effect {
+func (c *FoldContext) exactReplayEffect(r Record, history []Event, index int) Effect {
 	original := &history[index]
 	hasNoGrant := func(permission string) bool {
 		first, end := r.grantsOf(c.Names.ID(PermissionName, permission))
@@ -331,7 +335,7 @@ func (c *FoldContext) duplicateEffect(r Record, history []Event, index int) Effe
 	isLaterOpposite := func(word uint64) bool {
 		kind, _, at := factOf(word)
 		return factEvents[kind].IsDenial() && Time(at) > original.OccurredAt &&
-			slices.Contains(restatedKinds[original.Kind], factEvents[kind])
+			slices.Contains(comparedKinds[original.Kind], factEvents[kind])
 	}
 
 	// An invalid consent has no grant, but still applies as a blocking event.

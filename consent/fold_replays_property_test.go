@@ -7,17 +7,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestRepeatsNeverAllow sends an event again: with its date, or without it if the event is a
+// TestReplaysNeverAllow sends an event again: with its date, or without it if the event is a
 // consent or an attribute that still has its value. That turns no DENY into ALLOW. Nor does it once
-// a denial arrives that came between the event and its repetition. A birth date is true whenever it
-// is sent: it may show again that somebody is of age, after an erasure had removed it. A guardian's
+// a denial arrives that came between the event and its replay. A birth date is true whenever it is
+// sent: it may show again that somebody is of age, after an erasure had removed it. A guardian's
 // "yes" that an erasure has forgotten is left out: sent again, it ends an older "no" that came
 // late.
-func TestRepeatsNeverAllow(t *testing.T) { rapid.Check(t, checkRepeat) }
+func TestReplaysNeverAllow(t *testing.T) { rapid.Check(t, checkReplay) }
 
-func FuzzRepeatsNeverAllow(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkRepeat)) }
+func FuzzReplaysNeverAllow(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkReplay)) }
 
-func checkRepeat(t *rapid.T) {
+func checkReplay(t *rapid.T) {
 	for range historiesPerCheck {
 		s := drawScenario(t)
 		if len(s.history) == 0 {

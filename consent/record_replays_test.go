@@ -7,8 +7,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestCopiedForms sends forms without a date under one id that another id of the person had before.
-func TestCopiedForms(t *testing.T) {
+// TestReplayedSubmissions sends forms without a date under one id that another id of the person had
+// before.
+func TestReplayedSubmissions(t *testing.T) {
 	const name = "newsletter/email"
 	form := func(day int, reference string, change ...func(*Event)) Event {
 		e := grantOn(day, name, change...)
@@ -46,7 +47,7 @@ func TestCopiedForms(t *testing.T) {
 			ReasonConsent, ReasonConsent},
 		{"a form that was given there after the no", []Event{first, no, form(8, "form-2")},
 			[]Event{form(10, "form-2", stamped)}, ReasonConsent, ReasonConsent},
-		{"a form that was copied from here", []Event{no, form(11, "form-2", stamped)},
+		{"a form that was first sent here", []Event{no, form(11, "form-2", stamped)},
 			[]Event{form(10, "form-2", stamped)}, ReasonConsent, ReasonConsent},
 		{"no reference", []Event{no}, []Event{form(10, "", stamped)},
 			ReasonWithdrawn, ReasonConsent},
@@ -90,7 +91,7 @@ func TestUsesOutlastOtherIDs(t *testing.T) {
 		reference string
 		there     Event
 	}{
-		"it copies a form":        {"form-1", form},
+		"it replays a form":       {"form-1", form},
 		"it may be older than no": {"", eventOn(Withdrawn, 0, email)},
 	} {
 		third := grantOn(3, email, noProof)

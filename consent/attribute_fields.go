@@ -1,13 +1,13 @@
 package consent
 
-// factField is one field of Attributes. Each field is a statement of its own: see
+// attributeField is one field of Attributes. Each field is a statement of its own: see
 // fold_statements.go.
-type factField uint8
+type attributeField uint8
 
 // The fields. The first five are in the order of Attributes.answers. Stored hashes have these
 // numbers, so they never change.
 const (
-	fieldGuardian factField = iota
+	fieldGuardian attributeField = iota
 	fieldAddressFromSale
 	fieldOptOutNotice
 	fieldContract
@@ -16,19 +16,19 @@ const (
 	fieldBirthDate
 	fieldCountry
 	fieldLastSale
-	factFieldCount
+	attributeFieldCount
 )
 
-// factFields is a set of fields.
-type factFields uint16
+// attributeFields is a set of fields.
+type attributeFields uint16
 
-func (s factFields) has(field factField) bool { return s>>field&1 != 0 }
+func (s attributeFields) has(field attributeField) bool { return s>>field&1 != 0 }
 
-func (s *factFields) add(field factField) { *s |= 1 << field }
+func (s *attributeFields) add(field attributeField) { *s |= 1 << field }
 
 // each iterates over the fields in the set.
-func (s factFields) each(yield func(factField) bool) {
-	for field := range factFieldCount {
+func (s attributeFields) each(yield func(attributeField) bool) {
+	for field := range attributeFieldCount {
 		if s.has(field) && !yield(field) {
 			return
 		}
@@ -36,8 +36,8 @@ func (s factFields) each(yield func(factField) bool) {
 }
 
 // fields returns the fields with a value.
-func (a *Attributes) fields() (set factFields) {
-	for field := range factFieldCount {
+func (a *Attributes) fields() (set attributeFields) {
+	for field := range attributeFieldCount {
 		if a.value(field) != 0 {
 			set.add(field)
 		}
@@ -46,7 +46,7 @@ func (a *Attributes) fields() (set factFields) {
 }
 
 // value returns a field's value as a number, or zero for none. A later day is a higher number.
-func (a *Attributes) value(field factField) int {
+func (a *Attributes) value(field attributeField) int {
 	switch field {
 	case fieldRelationship:
 		return int(a.Relationship)
@@ -94,7 +94,7 @@ func answerValue(answer *bool) int {
 }
 
 // omit removes some fields.
-func (a *Attributes) omit(fields factFields) {
+func (a *Attributes) omit(fields attributeFields) {
 	for field := range fields.each {
 		switch field {
 		case fieldRelationship:
@@ -114,15 +114,16 @@ func (a *Attributes) omit(fields factFields) {
 // onlyAllows reports whether a field's value can't take a permission away. That is true of a
 // customer, and of "yes" in the fields before fieldBusiness. It is never true of a country or of a
 // business, because the law for them may be stricter.
-func (a *Attributes) onlyAllows(field factField) bool {
+func (a *Attributes) onlyAllows(field attributeField) bool {
 	if field == fieldRelationship {
 		return a.Relationship == RelationshipCustomer
 	}
 	return field < fieldBusiness && a.value(field) == valueTrue
 }
 
-// limits reports whether a field's value can only take permissions away, given the record's facts.
-func (a *Attributes) limits(field factField, recorded *Attributes) bool {
+// limits reports whether a field's value can only take permissions away, given the record's
+// attributes.
+func (a *Attributes) limits(field attributeField, recorded *Attributes) bool {
 	switch field {
 	case fieldBirthDate:
 		// Born later means younger, and an unknown birth date means an adult.
@@ -135,15 +136,16 @@ func (a *Attributes) limits(field factField, recorded *Attributes) bool {
 	}
 }
 
-// mayOmit reports whether the fold may take a field for a repeat. An event that isn't Verbatim is
-// from an earlier release, which has removed the repeats on arrival. The remaining fields are taken
-// for news, except for a value that only allows: a mistake about that value would allow too much.
-func (e *Event) mayOmit(field factField) bool {
+// mayOmit reports whether the fold may take a field for a replay. An event that isn't Verbatim is
+// from an earlier release, which has removed the replays on arrival. The remaining fields are taken
+// as new, except for a value that only allows: a mistake about that value would allow too much.
+func (e *Event) mayOmit(field attributeField) bool {
 	return e.Verbatim || e.Attributes.onlyAllows(field)
 }
 
-// attributeKeys returns the keys under which the event's facts may be sent again. Only a new
-// reference makes a fact new, so a fact with a reference is also repeated by one without any.
+// attributeKeys returns the keys under which the event's attributes may be sent again. Only a new
+// reference makes an attribute new, so an attribute with a reference is also replayed by one
+// without any.
 func (e *Event) attributeKeys() (keys []lookupKey) {
 	for field := range e.Attributes.fields().each {
 		keys = append(keys, e.attributeKey(field, ""))
@@ -154,16 +156,16 @@ func (e *Event) attributeKeys() (keys []lookupKey) {
 	return keys
 }
 
-// omitOldFacts removes the facts from an event that are no news. Support corrects Anna's birth date
-// on Monday, and the CRM's old date must not return with the next nightly list. omitOldFacts
-// reports whether the record has another value for one of the omitted facts.
-func (f *foldState) omitOldFacts(event *Event, restated *attributeReplay) (isSuperseded bool) {
+// omitOldAttributes removes the attributes from an event that aren't new. Support corrects Anna's
+// birth date on Monday, and the CRM's old date must not return with the next nightly list.
+// omitOldAttributes reports whether the record has another value for one of the omitted attributes.
+func (f *foldState) omitOldAttributes(event *Event, replay *attributeReplay) (isSuperseded bool) {
 	recorded := f.record.currentAttributes()
 	sent := &event.Attributes
 
-	var old factFields
+	var old attributeFields
 	for field := range sent.fields().each {
-		if f.isOldFact(event, field, restated, &recorded) {
+		if f.isOldAttribute(event, field, replay, &recorded) {
 			old.add(field)
 			isSuperseded = isSuperseded || recorded.value(field) != sent.value(field)
 		}
@@ -173,52 +175,52 @@ func (f *foldState) omitOldFacts(event *Event, restated *attributeReplay) (isSup
 	return isSuperseded
 }
 
-// isOldFact reports whether one field of an event without a time is ignored as no news.
-func (f *foldState) isOldFact(
-	event *Event, field factField, restated *attributeReplay, recorded *Attributes,
+// isOldAttribute reports whether one field of an event without a time is ignored as old.
+func (f *foldState) isOldAttribute(
+	event *Event, field attributeField, replay *attributeReplay, recorded *Attributes,
 ) bool {
 	sent := &event.Attributes
 	overwrites := recorded.value(field) != 0 && recorded.value(field) != sent.value(field)
 
 	switch {
 	case sent.limits(field, recorded):
-		// A fact that takes permissions away always applies.
+		// An attribute that takes permissions away always applies.
 		return false
-	case restated.repeated.has(field):
-		// The source only repeats its last value. But a contract that was taken for an erased one
+	case replay.replayed.has(field):
+		// The source only replays its last value. But a contract that was taken for an erased one
 		// applies together with a new sale.
 		wasDropped := field == fieldContract && recorded.value(field) == 0 && f.mayBeErased(field)
-		isNewSale := !restated.repeated.has(fieldLastSale) && f.hasSaleSinceErasure(event)
+		isNewSale := !replay.replayed.has(fieldLastSale) && f.hasSaleSinceErasure(event)
 		return !wasDropped || !isNewSale
 	case !overwrites:
 		// The remaining cases protect another value in the record, and there is none.
 		return false
-	case restated.weak.has(field):
+	case replay.weak.has(field):
 		// The value was retracted later, so it may fill a gap, but replaces no other value.
 		return true
 	case !event.Verbatim:
 		// An earlier release has decided the remaining cases on arrival: see mayOmit.
 		return false
-	case restated.unheard.has(field) && f.mayBeErased(field):
+	case replay.unnamed.has(field) && f.mayBeErased(field):
 		// The source seems never to have sent the field, but an erasure may have removed that
 		// event.
 		return !f.hasSaleSinceErasure(event)
 	default:
-		// The value is news from its source, and replaces the recorded value. Only for sales does
+		// The value is new from its source, and replaces the recorded value. Only for sales does
 		// the latest day apply, instead of the latest event.
 		return field == fieldLastSale && f.hasLaterSale(sent, recorded)
 	}
 }
 
-// mayBeErased reports whether a fact is taken for the repeat of an erased event, of which no trace
-// is left. A retracted erasure has removed its events too.
-func (f *foldState) mayBeErased(field factField) bool {
+// mayBeErased reports whether an attribute is taken for the replay of an erased event, of which no
+// trace is left. A retracted erasure has removed its events too.
+func (f *foldState) mayBeErased(field attributeField) bool {
 	erasedAt := max(f.record.ErasedAt(), f.record.subjectTime(erasureRetracted))
 	switch {
 	case erasedAt == 0:
 		return false
 	case field == fieldCountry:
-		// The country may be news, and its law may be stricter.
+		// The country may be new, and its law may be stricter.
 		return false
 	case field == fieldLastSale:
 		// The latest sale applies anyway.

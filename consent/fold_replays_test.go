@@ -2,9 +2,9 @@ package consent
 
 import "testing"
 
-// TestWhatIsSentAgain folds events of which one comes twice, the second time without its date. None
-// opens anything.
-func TestWhatIsSentAgain(t *testing.T) {
+// TestReplayedEvents folds events of which one comes twice, the second time without its date. No
+// replay allows anything.
+func TestReplayedEvents(t *testing.T) {
 	w := newFixture(t, `
 format: 1
 purposes:

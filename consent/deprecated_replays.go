@@ -6,9 +6,9 @@ import (
 )
 
 // WithoutRepeated returns an event with attributes that came without a date, less the attributes
-// that only repeat their source's last word, although the record has another value by now. So a
-// fact that somebody corrected doesn't return with the next nightly list. A fact that takes
-// permissions away stays.
+// that only replay their source's latest value, although the record has another value by now. So an
+// attribute that somebody corrected doesn't return with the next nightly list. An attribute that
+// takes permissions away stays.
 //
 // before has the events in which the source set attributes earlier, the newest first. Retracted
 // events among them have a Retraction.
@@ -37,22 +37,22 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 		isCountry := value == any(sent.Country)
 		isBirthDate := value == any(sent.BirthDate)
 
-		// Another value isn't the source's last word if it was retracted. Nor is it without a
-		// source, because nobody knows who corrected a birth date or a country.
+		// Another value isn't the source's latest if it was retracted. Nor is it without a source,
+		// because nobody knows who corrected a birth date or a country.
 		hidesCorrector := e.Evidence.Source == "" && (isBirthDate || isCountry)
 		last := slices.IndexFunc(before, func(previous Event) bool {
 			needsSameValue := hidesCorrector || previous.Retraction != (Retraction{})
 			isNamed := !fieldOf(&previous.Attributes).IsZero()
 			return isNamed && (!needsSameValue || isSame(&previous.Attributes))
 		})
-		isRepeat := last >= 0 && isSame(&before[last].Attributes)
+		isReplay := last >= 0 && isSame(&before[last].Attributes)
 
-		// An erasure may have removed the source's last word. A country applies anyway, because its
-		// law may be stricter.
+		// An erasure may have removed the source's latest value. A country applies anyway, because
+		// its law may be stricter.
 		overwrites := !fieldOf(&sent).IsZero() && !fieldOf(&recorded).IsZero()
 		mayBeErased := last < 0 && r.ErasedAt() != 0 && !isCountry && overwrites
 
-		isOld := isRepeat || mayBeErased
+		isOld := isReplay || mayBeErased
 		if isOld && !isSame(&recorded) && !valueLimits(value, &sent, &recorded) {
 			fieldOf(&e.Attributes).SetZero()
 		}

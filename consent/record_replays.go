@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// A copy is a consent without a time of its own whose reference another id of the person had
-// earlier. A merge gives it the time of that original. The merge of linked ids finds the original
-// in the histories, with a formMatcher. Without one, it has only the hashes in the records: see
-// record_submissions.go.
+// A consent may be replayed under another id: it has no time of its own, and another id of the
+// person had its reference earlier. A merge gives it the time of that original. The merge of linked
+// ids finds the original in the histories, with a submissionMatcher. Without one, it has only the
+// hashes in the records: see record_submissions.go.
 
-// original is what another id knows about the submission that a grant copies.
-type original struct {
-	// at is the time from which the copy applies. It is zero if the grant is no copy.
+// otherOriginal is what another id knows about the submission that a grant replays.
+type otherOriginal struct {
+	// at is the time from which the replay applies. It is zero if the grant is no replay.
 	at Time
 	// index is the index of the original among the other id's grants, or -1 if it is no grant.
 	index int
@@ -20,8 +20,8 @@ type original struct {
 	isUndated bool
 }
 
-// findOriginal finds the original of a copy that arrived at a time under another id. It returns the
-// time from which the copy applies, or zero if the record has no original.
+// findOriginal finds the original of a replay that arrived at a time under another id. It returns
+// the time from which the replay applies, or zero if the record has no original.
 //
 // The original is the latest grant of the submission until then, and index is its index. If the
 // permission has no such grant, the time is the first time of the submission, and index is -1.
@@ -43,10 +43,10 @@ func (r Record) findOriginal(
 		}
 	}
 	if at == 0 {
-		at = cmp.Or(r.lastFormAt(permission, hash), r.guessedOriginal())
+		at = cmp.Or(r.lastSubmissionAt(permission, hash), r.guessedOriginal())
 	}
 
-	// A submission that this id got after the copy had arrived can't be its original.
+	// A submission that this id got after the replay had arrived can't be its original.
 	if at > arrived {
 		return 0, -1
 	}
@@ -68,42 +68,42 @@ func (r Record) isOfSubmission(g grant, hash referenceHash) bool {
 	return false
 }
 
-// originalIn returns the original of the grant at an index under another id. forms may be nil.
-func (r Record) originalIn(other Record, i int, forms *formMatcher) original {
+// originalIn returns the original of the grant at an index under another id. matcher may be nil.
+func (r Record) originalIn(other Record, i int, matcher *submissionMatcher) otherOriginal {
 	g := r.grant(i)
-	if forms != nil {
-		return forms.originalOf(g, other)
+	if matcher != nil {
+		return matcher.originalOf(g, other)
 	}
 
 	hash := r.referenceHashOf(g)
 	hasOwnTime := hash&hashLacksTime == 0
 	hasReference := hash&hashMask != 0
 	if hasOwnTime || !hasReference {
-		return original{}
+		return otherOriginal{}
 	}
 
 	at, index := other.findOriginal(g.permission, hash, g.at)
 	if at == 0 {
-		return original{}
+		return otherOriginal{}
 	}
 	isUndated := other.wasUndated(hash, at)
 
 	// If both ids have the submission at the same time, there is nothing to backdate. But the store
-	// may have given the copy the time of a removed original, without noting that it was undated.
+	// may have given the replay the time of a removed original, without noting that it was undated.
 	if at == g.at && (!isUndated || r.wasUndated(hash, at)) {
-		return original{}
+		return otherOriginal{}
 	}
-	return original{at: at, index: index, isUndated: isUndated}
+	return otherOriginal{at: at, index: index, isUndated: isUndated}
 }
 
-// hasCopyOf reports whether the record has a copy of one of the other id's submissions.
-func (r Record) hasCopyOf(other Record, forms *formMatcher) bool {
+// hasReplayOf reports whether the record has a replay of one of the other id's submissions.
+func (r Record) hasReplayOf(other Record, matcher *submissionMatcher) bool {
 	if len(other) <= headerWords {
 		return false
 	}
 
 	for i := range r.grantCount() {
-		if r.originalIn(other, i, forms).at != 0 {
+		if r.originalIn(other, i, matcher).at != 0 {
 			return true
 		}
 	}
@@ -111,7 +111,7 @@ func (r Record) hasCopyOf(other Record, forms *formMatcher) bool {
 }
 
 // hasSameOriginals reports whether both records would give the same times, dates and uses to the
-// copies under another id of the person.
+// replays under another id of the person.
 func (r Record) hasSameOriginals(other Record) bool {
 	return slices.Equal(r.grantWords(), other.grantWords()) &&
 		slices.Equal(r.submissionTimes(), other.submissionTimes()) &&
@@ -124,27 +124,27 @@ func (r Record) termFacts() []uint64 {
 	return r.factsFrom(factKey(factValidFrom, 0), factKey(factAttributes, 0))
 }
 
-// backdateCopies gives the copies of the other id's submissions the time, the confirmation and the
-// dates that they have there.
-func (m *denialMerger) backdateCopies(other Record) {
+// backdateReplays gives the replays of the other id's submissions the time, the confirmation and
+// the dates that they have there.
+func (m *denialMerger) backdateReplays(other Record) {
 	// The loop runs backwards, so that a removal doesn't move the grants that are still to come.
 	for end := m.record.grantCount(); end > 0; {
 		id := m.record.grant(end - 1).permission
 		first, _ := m.record.grantsOf(id)
 
 		hasFacts := len(m.record.facts()) > 0 || len(other.facts()) > 0
-		if end-first == 1 && !hasFacts && m.forms == nil {
-			m.backdatePlainCopy(first, other)
+		if end-first == 1 && !hasFacts && m.matcher == nil {
+			m.backdatePlainReplay(first, other)
 		} else {
-			m.backdateCopiesOf(id, other)
+			m.backdateReplaysOf(id, other)
 		}
 		end = first
 	}
 }
 
-// backdatePlainCopy is the short way for most people: the grant at the index is its permission's
+// backdatePlainReplay is the short way for most people: the grant at the index is its permission's
 // only grant, and neither record has a fact. So there are no dates, and the original is a grant.
-func (m *denialMerger) backdatePlainCopy(i int, other Record) {
+func (m *denialMerger) backdatePlainReplay(i int, other Record) {
 	first := m.record.originalIn(other, i, nil)
 	if first.at == 0 {
 		return
@@ -157,18 +157,18 @@ func (m *denialMerger) backdatePlainCopy(i int, other Record) {
 	m.record[offset], m.record[offset+1] = g.words()
 }
 
-// backdateCopiesOf backdates the copies among the grants of one permission. That may change the
+// backdateReplaysOf backdates the replays among the grants of one permission. That may change the
 // order of the grants, which must not widen the dates of any of them.
-func (m *denialMerger) backdateCopiesOf(id NameID, other Record) {
+func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 	var space, otherSpace grantBuffer
 	before := m.record.limitedGrants(space[:0], id)
 	first, _ := m.record.grantsOf(id)
 	otherGrants := other.limitedGrants(otherSpace[:0], id)
 	otherFirst, _ := other.grantsOf(id)
 
-	var copies, rest []limitedGrant
+	var replays, rest []limitedGrant
 	for i, g := range before {
-		found := m.record.originalIn(other, first+i, m.forms)
+		found := m.record.originalIn(other, first+i, m.matcher)
 		if found.at == 0 {
 			rest = append(rest, g)
 			continue
@@ -180,39 +180,39 @@ func (m *denialMerger) backdateCopiesOf(id NameID, other Record) {
 		}
 		backdated := m.backdate(g, found, other, fromOriginal)
 
-		// The dates of the first consent may rule out other bases. So a copy that becomes the first
-		// takes the dates of all consents. A copy at position 0 was the first already, and replaces
-		// no other grant in that role.
-		passesCopies := limitOvertaken(copies, g, backdated.at)
+		// The dates of the first consent may rule out other bases. So a replay that becomes the
+		// first takes the dates of all consents. A replay at position 0 was the first already, and
+		// replaces no other grant in that role.
+		passesReplays := limitOvertaken(replays, g, backdated.at)
 		passesRest := limitOvertaken(rest, g, backdated.at)
-		if i > 0 && passesCopies && passesRest {
+		if i > 0 && passesReplays && passesRest {
 			for _, old := range before {
 				backdated.limit(old.validFrom, old.expiresAt)
 			}
 		}
-		copies = append(copies, backdated)
+		replays = append(replays, backdated)
 	}
-	if len(copies) == 0 {
+	if len(replays) == 0 {
 		return
 	}
 
-	// At equal times the copies come first, so that the dates of this id's own consents apply.
-	list := slices.Concat(copies, rest)
+	// At equal times the replays come first, so that the dates of this id's own consents apply.
+	list := slices.Concat(replays, rest)
 	slices.SortStableFunc(list, func(a, b limitedGrant) int { return cmp.Compare(a.at, b.at) })
 	limitEarlier(list, false)
 	moveUses(list, before)
 	m.setGrants(id, joinEqualGrants(list))
 }
 
-// limitOvertaken narrows the grants that a copy moves in front of, when it gets an earlier time.
-// The copy has limited them as the later consent, and they stay limited. limitOvertaken reports
-// whether the copy moves in front of all grants in the list.
-func limitOvertaken(list []limitedGrant, copied limitedGrant, at Time) (overtakesAll bool) {
+// limitOvertaken narrows the grants that a replay moves in front of, when it gets an earlier time.
+// The replay has limited them as the later consent, and they stay limited. limitOvertaken reports
+// whether the replay moves in front of all grants in the list.
+func limitOvertaken(list []limitedGrant, replay limitedGrant, at Time) (overtakesAll bool) {
 	overtakesAll = true
 	for i := range list {
-		// At equal times the copy comes first: see backdateCopiesOf.
+		// At equal times the replay comes first: see backdateReplaysOf.
 		if list[i].at >= at {
-			list[i].limit(copied.validFrom, copied.expiresAt)
+			list[i].limit(replay.validFrom, replay.expiresAt)
 		} else {
 			overtakesAll = false
 		}
@@ -221,7 +221,7 @@ func limitOvertaken(list []limitedGrant, copied limitedGrant, at Time) (overtake
 }
 
 // joinEqualGrants joins neighbours that differ at most in the hash of their reference, as a
-// submission and its backdated copy do. A valid record has no such pair.
+// submission and its backdated replay do. A valid record has no such pair.
 func joinEqualGrants(list []limitedGrant) []limitedGrant {
 	for i := len(list) - 1; i > 0; i-- {
 		kept, next := &list[i-1], list[i]
@@ -238,70 +238,70 @@ func joinEqualGrants(list []limitedGrant) []limitedGrant {
 	return list
 }
 
-// backdate returns a copy as of the time of its original. fromOriginal has the other id's grants of
-// the permission from the original on. It is empty if the original is no longer a grant there.
+// backdate returns a replay as of the time of its original. fromOriginal has the other id's grants
+// of the permission from the original on. It is empty if the original is no longer a grant there.
 func (m *denialMerger) backdate(
-	copied limitedGrant, found original, other Record, fromOriginal []limitedGrant,
+	replay limitedGrant, found otherOriginal, other Record, fromOriginal []limitedGrant,
 ) limitedGrant {
-	id := copied.permission
+	id := replay.permission
 	purpose, channel := m.t.parts(id)
-	arrived := copied.at
+	arrived := replay.at
 	at := found.at
 
-	// Ids don't share invalidations, but the copy of an invalid consent is invalid too. An invalid
-	// submission that left other consents in force has a mark without a time: see invalidate. So
-	// any submission that is no longer a grant may be the invalid one.
+	// Ids don't share invalidations, but the replay of an invalid consent is invalid too. An
+	// invalid submission that left other consents in force has a mark without a time: see
+	// invalidate. So any submission that is no longer a grant may be the invalid one.
 	invalidatedAt := other.mark(MarkInvalidated, id, purpose, channel)
 	isInvalid := at <= invalidatedAt || (invalidatedAt != 0 && len(fromOriginal) == 0)
 
 	// A lifted objection takes back the dates of earlier consents, but not dates that were sent
-	// after it. So a copy with dates stays after the lifting, unless an opt-out ends its original.
-	// The later time could then move the copy past that opt-out. The copy never gets a time after
-	// its arrival.
+	// after it. So a replay with dates stays after the lifting, unless an opt-out ends its
+	// original. The later time could then move the replay past that opt-out. The replay never gets
+	// a time after its arrival.
 	liftedAt := m.record.lastLifted(MarkWithdrawn, ScopeID{id, purpose})
-	hasDates := copied.validFrom != 0 || copied.expiresAt != 0
+	hasDates := replay.validFrom != 0 || replay.expiresAt != 0
 	if hasDates && liftedAt > at && m.endedAt(id) < at {
 		at = min(arrived, liftedAt+1)
 	}
 
-	// A guardian's authorisation of all from before the copy arrived doesn't apply to it, because
-	// the guardian can't be shown to have known the copy. If the earlier time would bring the copy
-	// under that authorisation, the authorisation ends just before it, as in authoriseAll.
+	// A guardian's authorisation of all from before the replay arrived doesn't apply to it, because
+	// the guardian can't be shown to have known the replay. If the earlier time would bring the
+	// replay under that authorisation, the authorisation ends just before it, as in authoriseAll.
 	if until := Time(m.record.fact(factAuthorised, 0)); at <= until && until < arrived {
 		m.set(factAuthorised, 0, uint64(max(at-1, MinTime)))
 	}
 
 	// The hash of a confirmed grant is found by the grant's time, so its fact moves along.
-	if copied.confirmedAt != 0 {
-		m.rememberSubmission(m.record.referenceHashOf(copied.grant), at)
+	if replay.confirmedAt != 0 {
+		m.rememberSubmission(m.record.referenceHashOf(replay.grant), at)
 	}
-	if m.forms != nil {
-		m.forms.own.move(copied.grant, at)
+	if m.matcher != nil {
+		m.matcher.own.move(replay.grant, at)
 	}
-	copied.at = at
+	replay.at = at
 	if len(fromOriginal) > 0 {
-		copied.limitToOriginal(fromOriginal)
+		replay.limitToOriginal(fromOriginal)
 	}
 
-	// The copy overrides a restriction only if its original does, which may be undated: see
+	// The replay overrides a restriction only if its original does, which may be undated: see
 	// addGrant.
 	mayOverride := len(fromOriginal) > 0 && fromOriginal[0].flags&grantOverridesRestriction != 0
 	if !mayOverride {
-		copied.flags &^= grantOverridesRestriction
+		replay.flags &^= grantOverridesRestriction
 	}
 
 	// The time of a list doesn't show that the consent is newer than a blocking event before it.
 	// The flag lets dropUndated apply the blocking events of other ids. Without room for the flag,
-	// the copy is invalid.
+	// the replay is invalid.
 	if found.isUndated {
-		copied.undated = m.fits(1)
-		isInvalid = isInvalid || !copied.undated || m.followsDenial(copied.grant)
+		replay.undated = m.fits(1)
+		isInvalid = isInvalid || !replay.undated || m.followsDenial(replay.grant)
 	}
 
 	if isInvalid {
 		m.invalid = append(m.invalid, grantKey{id, at})
 	}
-	return copied
+	return replay
 }
 
 // followsDenial reports whether the record has a blocking event from before a grant that an undated
@@ -312,14 +312,14 @@ func (m *denialMerger) followsDenial(g grant) bool {
 	return (endedAt != 0 && endedAt < g.at) || m.isDeniedBefore(g, m.record.facts(), firstReplaced)
 }
 
-// limitToOriginal gives a backdated copy no newer notice and no wider dates than its original has,
-// and the time of the original's confirmation. The original is the first grant in the list.
+// limitToOriginal gives a backdated replay no newer notice and no wider dates than its original
+// has, and the time of the original's confirmation. The original is the first grant in the list.
 func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 	original := &fromOriginal[0]
 	g.notice = min(g.notice, original.notice)
 
-	// An unconfirmed copy stays unconfirmed, because a further id must not turn DENY into ALLOW. If
-	// only the copy is confirmed, that confirmation is its own, and keeps its time.
+	// An unconfirmed replay stays unconfirmed, because an alias must not turn DENY into ALLOW. If
+	// only the replay is confirmed, that confirmation is its own, and keeps its time.
 	if g.confirmedAt != 0 && original.confirmedAt != 0 {
 		g.confirmedAt = max(g.at, original.confirmedAt)
 	}
@@ -333,8 +333,8 @@ func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 	}
 }
 
-// dropInvalidCopies removes the copies of submissions that are invalid under the other id.
-func (m *denialMerger) dropInvalidCopies() {
+// dropInvalidReplays removes the replays of submissions that are invalid under the other id.
+func (m *denialMerger) dropInvalidReplays() {
 	if len(m.invalid) == 0 {
 		return
 	}

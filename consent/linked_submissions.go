@@ -7,7 +7,7 @@ import "slices"
 // has their histories. So this file answers the same questions exactly, from the references
 // themselves:
 //
-//   - Which of an id's consents are replays of a form that another id had earlier?
+//   - Which of an id's consents are replays of a submission that another id had earlier?
 //   - Which of them were used under another id?
 //
 // Only the consents in the record are looked up, so the number of lookups doesn't depend on the
@@ -36,23 +36,23 @@ type LinkedHistory interface {
 }
 
 // Served returns the record that is served for the id, given the ids that it is linked with. It is
-// Record.LinkedWith, but finds replays in the histories. So neither the number of other forms nor
-// an equal hash changes a decision.
+// Record.LinkedWith, but finds replays in the histories. So neither the number of other submissions
+// nor an equal hash changes a decision.
 func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 	r := slices.Clone(id.Record)
-	own := newOwnForms(id, t.Names)
+	own := newOwnSubmissions(id, t.Names)
 	records := make([]Record, len(others), len(others)+1)
 	for i, other := range others {
-		r = r.withDenialsOf(other.Record, t, newFormMatcher(own, other))
+		r = r.withDenialsOf(other.Record, t, newSubmissionMatcher(own, other))
 		records[i] = other.Record
 	}
 
 	// The submissions come last, because they may push the id's own submissions out of the record.
 	r = r.withSubmissionsOf(records...)
 	if len(r.submissionTimes()) < maxSubmissions {
-		return r // no form is forgotten
+		return r // no submission is forgotten
 	}
-	return r.withLastFormsOf(append(records, id.Record), t)
+	return r.withLastSubmissionsOf(append(records, id.Record), t)
 }
 
 // IsAffectedBy reports whether a change of another id may change a decision of this id, given its
@@ -61,7 +61,7 @@ func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 // events that the record shows.
 //
 // Anna accepts a banner under her customer number. That affects none of her other ids, so their
-// served records needn't be merged again: see Record.WithFormsOf.
+// served records needn't be merged again: see Record.WithNewSubmissionsOf.
 func (id LinkedID) IsAffectedBy(served, before Record, other LinkedID, t *Tenant) bool {
 	after := other.Record
 	if !after.blocksLike(before, t) {
@@ -74,20 +74,20 @@ func (id LinkedID) IsAffectedBy(served, before Record, other LinkedID, t *Tenant
 		return false
 	}
 
-	forms := newFormMatcher(newOwnForms(id, t.Names), other)
+	consents := newSubmissionMatcher(newOwnSubmissions(id, t.Names), other)
 	for i := range id.Record.grantCount() {
 		g := id.Record.grant(i)
 		isUsed := before.mayBeUsedWithoutConsent(g) || after.mayBeUsedWithoutConsent(g)
-		if isUsed || slices.ContainsFunc(forms.of(g), forms.isKnown) {
+		if isUsed || slices.ContainsFunc(consents.of(g), consents.isKnown) {
 			return true
 		}
 	}
 	return false
 }
 
-// WithFormsOf returns a served record with the hashes of the forms that a linked id has got between
-// two of its records. It returns r itself if there are none.
-func (r Record) WithFormsOf(before, after Record) Record {
+// WithNewSubmissionsOf returns a served record with the hashes of the submissions that a linked id
+// has got between two of its records. It returns r itself if there are none.
+func (r Record) WithNewSubmissionsOf(before, after Record) Record {
 	return r.withSubmissionsOf(after.submissionsSince(before))
 }
 
@@ -99,7 +99,7 @@ func (r Record) hasSameGrants(other Record) bool {
 }
 
 // blocksLike reports whether two records give another id the same blocking events, liftings and
-// limits. An invalidation isn't shared, but ends the copies of a consent.
+// limits. An invalidation isn't shared, but ends the replays of a consent.
 func (r Record) blocksLike(other Record, t *Tenant) bool {
 	const invalidations = factKind(MarkInvalidated)
 	return slices.Equal(r.sharedDenials(nil, t), other.sharedDenials(nil, t)) &&
@@ -142,69 +142,71 @@ func (r Record) hasGrant(g grant) bool {
 	return false
 }
 
-// form is an event behind a grant: a consent, as its part for the grant's permission.
-type form = *Event
+// consentEvent is an event behind a grant: a consent, as its part for the grant's permission.
+type consentEvent = *Event
 
-// ownForms finds the events behind the grants of the id that others are merged into.
-type ownForms struct {
+// ownSubmissions finds the events behind the grants of the id that others are merged into.
+type ownSubmissions struct {
 	LinkedID
 	names *Names
 
-	byGrant    map[grantKey][]form
+	byGrant    map[grantKey][]consentEvent
 	references []string // of all grants; nil until the first lookup needs them
 }
 
-func newOwnForms(id LinkedID, names *Names) *ownForms {
-	return &ownForms{LinkedID: id, names: names}
+func newOwnSubmissions(id LinkedID, names *Names) *ownSubmissions {
+	return &ownSubmissions{LinkedID: id, names: names}
 }
 
-// of returns the forms behind a grant. There are several only if the id got several forms for one
-// permission at the same instant, and the grant doesn't show which of them it is.
-func (o *ownForms) of(g grant) []form {
-	forms := o.at(g.key())
-	if len(forms) < 2 || g.confirmedAt != 0 {
-		return forms
+// of returns the submissions behind a grant. There are several only if the id got several
+// submissions for one permission at the same instant, and the grant doesn't show which of them it
+// is.
+func (o *ownSubmissions) of(g grant) []consentEvent {
+	consents := o.at(g.key())
+	if len(consents) < 2 || g.confirmedAt != 0 {
+		return consents
 	}
-	return slices.DeleteFunc(slices.Clone(forms), func(f form) bool {
-		return hashOfText(f.Evidence.Reference) != g.hash&hashMask
+	return slices.DeleteFunc(slices.Clone(consents), func(c consentEvent) bool {
+		return hashOfText(c.Evidence.Reference) != g.hash&hashMask
 	})
 }
 
-// at returns the forms that apply to a permission from a time. It reads the history once for each.
-func (o *ownForms) at(key grantKey) []form {
-	if forms, found := o.byGrant[key]; found {
-		return forms
+// at returns the submissions that apply to a permission from a time. It reads the history once for
+// each.
+func (o *ownSubmissions) at(key grantKey) []consentEvent {
+	if consents, found := o.byGrant[key]; found {
+		return consents
 	}
 	if o.byGrant == nil {
-		o.byGrant = map[grantKey][]form{}
+		o.byGrant = map[grantKey][]consentEvent{}
 	}
 
 	_, permission := o.names.Name(key.permission)
-	var forms []form
+	var consents []consentEvent
 	for _, event := range o.History.EventsAt(key.at) {
 		if event.submits(permission) {
-			forms = append(forms, event.asForm(permission))
+			consents = append(consents, event.asConsent(permission))
 		}
 	}
 
 	// A replay applies from the time of its original, even if that event is gone.
-	if len(forms) == 0 {
+	if len(consents) == 0 {
 		for _, event := range o.History.EventsOfKind(Granted) {
 			if !event.submits(permission) {
 				continue
 			}
-			if replay := event.asForm(permission); o.History.Erased(replay) == key.at {
-				forms = append(forms, replay)
+			if replay := event.asConsent(permission); o.History.Erased(replay) == key.at {
+				consents = append(consents, replay)
 			}
 		}
 	}
 
-	o.byGrant[key] = forms
-	return forms
+	o.byGrant[key] = consents
+	return consents
 }
 
 // move notes that a merge gives a grant an earlier time.
-func (o *ownForms) move(g grant, to Time) {
+func (o *ownSubmissions) move(g grant, to Time) {
 	if to != g.at {
 		key := grantKey{g.permission, to}
 		o.byGrant[key] = slices.Concat(o.byGrant[key], o.of(g))
@@ -212,16 +214,16 @@ func (o *ownForms) move(g grant, to Time) {
 }
 
 // allReferences returns the references of the id's grants.
-func (o *ownForms) allReferences() []string {
+func (o *ownSubmissions) allReferences() []string {
 	if o.references != nil {
 		return o.references
 	}
 
 	o.references = []string{}
 	for i := range o.Record.grantCount() {
-		for _, f := range o.of(o.Record.grant(i)) {
-			if f.Evidence.Reference != "" {
-				o.references = append(o.references, f.Evidence.Reference)
+		for _, c := range o.of(o.Record.grant(i)) {
+			if c.Evidence.Reference != "" {
+				o.references = append(o.references, c.Evidence.Reference)
 			}
 		}
 	}
@@ -231,14 +233,14 @@ func (o *ownForms) allReferences() []string {
 }
 
 // submits reports whether the event is a consent to a permission, or a proof that stands for one:
-// see RepeatableParts.
+// see ReplayableParts.
 func (e *Event) submits(permission string) bool {
 	isProof := e.Kind == EvidenceAdded && e.Evidence.Reference != ""
 	return (e.Kind == Granted || isProof) && slices.Contains(e.Scope.Permissions, permission)
 }
 
-// asForm returns the consent to one permission that the event submits.
-func (e *Event) asForm(permission string) form {
+// asConsent returns the consent to one permission that the event submits.
+func (e *Event) asConsent(permission string) consentEvent {
 	part := *e
 	part.Scope = Scope{Permissions: []string{permission}}
 
@@ -250,41 +252,41 @@ func (e *Event) asForm(permission string) form {
 	return &part
 }
 
-// formMatcher compares the grants of one id with the history of another id.
-type formMatcher struct {
-	own   *ownForms
+// submissionMatcher compares the grants of one id with the history of another id.
+type submissionMatcher struct {
+	own   *ownSubmissions
 	other LinkedHistory
-	// hasForms is false if the other id has never had an event with a form.
-	hasForms bool
+	// hasSubmissions is false if the other id has never had an event with a submission.
+	hasSubmissions bool
 
 	// theirs has the other id's events with the references of own, once isRead is set.
 	theirs map[string][]*Event
 	isRead bool
 }
 
-func newFormMatcher(own *ownForms, other LinkedID) *formMatcher {
-	// A record forgets a form only for a newer one.
-	hasForms := other.Record.grantCount() > 0 || len(other.Record.submissionTimes()) > 0
-	return &formMatcher{own: own, other: other.History, hasForms: hasForms}
+func newSubmissionMatcher(own *ownSubmissions, other LinkedID) *submissionMatcher {
+	// A record forgets a submission only for a newer one.
+	hasSubmissions := other.Record.grantCount() > 0 || len(other.Record.submissionTimes()) > 0
+	return &submissionMatcher{own: own, other: other.History, hasSubmissions: hasSubmissions}
 }
 
-// of returns the forms behind a grant that the other id may have too.
-func (m *formMatcher) of(g grant) []form {
-	if !m.hasForms {
+// of returns the submissions behind a grant that the other id may have too.
+func (m *submissionMatcher) of(g grant) []consentEvent {
+	if !m.hasSubmissions {
 		return nil
 	}
 	return m.own.of(g)
 }
 
-// eventsOf returns the other id's events with the reference of a form.
-func (m *formMatcher) eventsOf(f form) []*Event {
+// eventsOf returns the other id's events with the reference of a submission.
+func (m *submissionMatcher) eventsOf(c consentEvent) []*Event {
 	if !m.isRead {
 		m.isRead = true
 		if references := m.own.allReferences(); len(references) > 0 {
 			m.theirs = groupByReference(m.other.EventsWith(references))
 		}
 	}
-	return m.theirs[f.Evidence.Reference]
+	return m.theirs[c.Evidence.Reference]
 }
 
 func groupByReference(events []*Event) (grouped map[string][]*Event) {
@@ -297,57 +299,59 @@ func groupByReference(events []*Event) (grouped map[string][]*Event) {
 	return grouped
 }
 
-// isKnown reports whether the other id has or had any event with the reference of a form.
-func (m *formMatcher) isKnown(f form) bool {
-	return f.Evidence.Reference != "" && (len(m.eventsOf(f)) > 0 || m.other.Erased(f) != 0)
+// isKnown reports whether the other id has or had any event with the reference of a submission.
+func (m *submissionMatcher) isKnown(c consentEvent) bool {
+	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.Erased(c) != 0)
 }
 
 // originalOf is Record.originalIn for a grant.
-func (m *formMatcher) originalOf(g grant, other Record) (found original) {
-	for _, f := range m.of(g) {
-		if !f.MayRepeat() || !m.isKnown(f) {
+func (m *submissionMatcher) originalOf(g grant, other Record) (found otherOriginal) {
+	for _, c := range m.of(g) {
+		if !c.MayBeReplay() || !m.isKnown(c) {
 			continue
 		}
 
-		at, index := m.findOriginal(f, g, other)
-		isUndated := wasUndated(f, at, m.eventsOf(f), m.other)
+		at, index := m.findOriginal(c, g, other)
+		isUndated := wasUndated(c, at, m.eventsOf(c), m.other)
 
-		// If both ids have the form at the same time, there is nothing to backdate. But the store
-		// may have given the replay the time of a removed original, without noting that it was
-		// undated.
-		if at == g.at && (!isUndated || m.isUndatedHere(f, at)) {
+		// If both ids have the submission at the same time, there is nothing to backdate. But the
+		// store may have given the replay the time of a removed original, without noting that it
+		// was undated.
+		if at == g.at && (!isUndated || m.isUndatedHere(c, at)) {
 			continue
 		}
 		if at != 0 && (found.at == 0 || at < found.at) {
-			found = original{at: at, index: index, isUndated: isUndated}
+			found = otherOriginal{at: at, index: index, isUndated: isUndated}
 		}
 	}
 	return found
 }
 
-// isUndatedHere reports whether the id's own history shows that a form was undated.
-func (m *formMatcher) isUndatedHere(f form, at Time) bool {
+// isUndatedHere reports whether the id's own history shows that a submission was undated.
+func (m *submissionMatcher) isUndatedHere(c consentEvent, at Time) bool {
 	history := m.own.History
-	return wasUndated(f, at, history.EventsWith([]string{f.Evidence.Reference}), history)
+	return wasUndated(c, at, history.EventsWith([]string{c.Evidence.Reference}), history)
 }
 
-// wasUndated reports whether a list had a form without a date, at a time or earlier. events are
-// the events of a history that have the form's reference.
-func wasUndated(f form, at Time, events []*Event, history LinkedHistory) bool {
+// wasUndated reports whether a list had a submission without a date, at a time or earlier. events
+// are the events of a history that have the submission's reference.
+func wasUndated(c consentEvent, at Time, events []*Event, history LinkedHistory) bool {
 	isFromList := func(e *Event) bool { return e.UndatedFormHash() != 0 && e.OccurredAt <= at }
 	if slices.ContainsFunc(events, isFromList) {
 		return true
 	}
 
 	// The replay of a consent string is a string too, and so is undated by itself.
-	listedAt := history.Erased(new(f.evidenceKey().undatedKey().exported(0)))
-	return listedAt != 0 && listedAt <= at && !f.isFromString()
+	listedAt := history.Erased(new(c.evidenceKey().undatedKey().exported(0)))
+	return listedAt != 0 && listedAt <= at && !c.isFromString()
 }
 
-// findOriginal is Record.findOriginal for the form behind a grant.
-func (m *formMatcher) findOriginal(f form, g grant, other Record) (at Time, index int) {
+// findOriginal is Record.findOriginal for the submission behind a grant.
+func (m *submissionMatcher) findOriginal(
+	c consentEvent, g grant, other Record,
+) (at Time, index int) {
 	for i, end := other.grantsOf(g.permission); i < end; i++ {
-		if theirs := other.grant(i); theirs.at <= g.at && m.isBehind(f, theirs) {
+		if theirs := other.grant(i); theirs.at <= g.at && m.isBehind(c, theirs) {
 			at, index = theirs.at, i
 		}
 	}
@@ -355,73 +359,75 @@ func (m *formMatcher) findOriginal(f form, g grant, other Record) (at Time, inde
 		return at, index
 	}
 
-	// The form may have been about other permissions, or its grant is gone.
-	at = m.other.Erased(f)
-	for _, event := range m.eventsOf(f) {
+	// The submission may have been about other permissions, or its grant is gone.
+	at = m.other.Erased(c)
+	for _, event := range m.eventsOf(c) {
 		if event.Kind == Granted || event.Kind == EvidenceAdded {
 			at = earlier(at, event.OccurredAt)
 		}
 	}
 
-	// A form that the other id got later can't be the original.
+	// A submission that the other id got later can't be the original.
 	if at > g.at {
 		return 0, -1
 	}
 	return at, -1
 }
 
-// isBehind reports whether a grant of the other id comes from a form.
-func (m *formMatcher) isBehind(f form, theirs grant) bool {
-	// The hash can only rule a grant out: another form of the same instant is behind it then.
-	if theirs.confirmedAt == 0 && theirs.hash&hashMask != hashOfText(f.Evidence.Reference) {
+// isBehind reports whether a grant of the other id comes from a submission.
+func (m *submissionMatcher) isBehind(c consentEvent, theirs grant) bool {
+	// The hash can only rule a grant out: another submission of the same instant is behind it then.
+	if theirs.confirmedAt == 0 && theirs.hash&hashMask != hashOfText(c.Evidence.Reference) {
 		return false
 	}
 
 	isSubmitted := func(e *Event) bool {
-		return e.OccurredAt == theirs.at && e.submits(f.FormPermission())
+		return e.OccurredAt == theirs.at && e.submits(c.FormPermission())
 	}
-	return slices.ContainsFunc(m.eventsOf(f), isSubmitted) || m.other.Erased(f) == theirs.at
+	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) || m.other.Erased(c) == theirs.at
 }
 
 // isUnidentified reports whether a grant's consent came with neither a time nor a reference.
-func (o *ownForms) isUnidentified(g grant) bool {
+func (o *ownSubmissions) isUnidentified(g grant) bool {
 	if g.confirmedAt == 0 {
 		return g.hash == hashLacksTime
 	}
 
-	forms := o.of(g)
-	isIdentified := func(f form) bool { return f.Evidence.Reference != "" || !f.MayRepeat() }
-	return len(forms) > 0 && !slices.ContainsFunc(forms, isIdentified)
+	consents := o.of(g)
+	isIdentified := func(c consentEvent) bool {
+		return c.Evidence.Reference != "" || !c.MayBeReplay()
+	}
+	return len(consents) > 0 && !slices.ContainsFunc(consents, isIdentified)
 }
 
 // isUsed is Record.isUsedUnder for the grant at an index of a record.
-func (m *formMatcher) isUsed(r, other Record, index int) bool {
+func (m *submissionMatcher) isUsed(r, other Record, index int) bool {
 	g := r.grant(index)
 	if other.mayBeUsedWithoutConsent(g) && !m.isLastUseNamed(g, other) {
 		return true
 	}
 
-	return slices.ContainsFunc(m.of(g), func(f form) bool {
-		if !m.isKnown(f) {
+	return slices.ContainsFunc(m.of(g), func(c consentEvent) bool {
+		if !m.isKnown(c) {
 			return false
 		}
-		return m.hasUseNaming(f, g, other) || m.hasUsedOriginal(f, g, other) ||
-			m.hasUsedReplay(f, r, other, index)
+		return m.hasUseNaming(c, g, other) || m.hasUsedOriginal(c, g, other) ||
+			m.hasUsedReplay(c, r, other, index)
 	})
 }
 
 // isLastUseNamed reports whether the other id's last use of a grant's permission has a reference.
-func (m *formMatcher) isLastUseNamed(g grant, other Record) bool {
+func (m *submissionMatcher) isLastUseNamed(g grant, other Record) bool {
 	usedAt := Time(other.fact(factLastUsed, g.permission))
 	return slices.ContainsFunc(m.other.EventsAt(usedAt), func(e *Event) bool {
 		return e.Kind == Used && e.Evidence.Reference != ""
 	})
 }
 
-// hasUseNaming reports whether a use under the other id names a form, and has no grant there that
-// it could have ended.
-func (m *formMatcher) hasUseNaming(f form, g grant, other Record) bool {
-	events := m.eventsOf(f)
+// hasUseNaming reports whether a use under the other id names a submission, and has no grant there
+// that it could have ended.
+func (m *submissionMatcher) hasUseNaming(c consentEvent, g grant, other Record) bool {
+	events := m.eventsOf(c)
 	isSubmitted := func(permission string) bool {
 		return slices.ContainsFunc(events, func(e *Event) bool {
 			return e.Kind == Granted && e.submits(permission)
@@ -432,7 +438,7 @@ func (m *formMatcher) hasUseNaming(f form, g grant, other Record) bool {
 	return slices.ContainsFunc(events, func(use *Event) bool {
 		hadGrant := first < end && other.grant(first).at <= use.OccurredAt
 		lacksGrant := func(permission string) bool {
-			return (permission == f.FormPermission() && !hadGrant) || !isSubmitted(permission)
+			return (permission == c.FormPermission() && !hadGrant) || !isSubmitted(permission)
 		}
 		return use.Kind == Used && slices.ContainsFunc(use.Scope.Permissions, lacksGrant) &&
 			!m.isRetracted(use)
@@ -440,7 +446,7 @@ func (m *formMatcher) hasUseNaming(f form, g grant, other Record) bool {
 }
 
 // isRetracted reports whether an event of the other id is retracted.
-func (m *formMatcher) isRetracted(event *Event) bool {
+func (m *submissionMatcher) isRetracted(event *Event) bool {
 	history := []Event{*event}
 	for _, retraction := range m.other.EventsOfKind(Retracted) {
 		history = append(history, *retraction)
@@ -448,32 +454,32 @@ func (m *formMatcher) isRetracted(event *Event) bool {
 	return isRetractedAt(Retractions(history), 0)
 }
 
-// hasUsedOriginal is Record.hasUsedOriginal for the form behind a grant.
-func (m *formMatcher) hasUsedOriginal(f form, g grant, other Record) bool {
-	at, index := m.findOriginal(f, g, other)
-	isOriginal := at == g.at || (at != 0 && f.MayRepeat())
+// hasUsedOriginal is Record.hasUsedOriginal for the submission behind a grant.
+func (m *submissionMatcher) hasUsedOriginal(c consentEvent, g grant, other Record) bool {
+	at, index := m.findOriginal(c, g, other)
+	isOriginal := at == g.at || (at != 0 && c.MayBeReplay())
 	return isOriginal && other.isOriginalUsed(g.permission, at, index)
 }
 
-// hasUsedReplay is Record.isCopyUsedUnder for the form behind the grant at an index.
-func (m *formMatcher) hasUsedReplay(f form, r, other Record, index int) bool {
+// hasUsedReplay is Record.isReplayUsedUnder for the submission behind the grant at an index.
+func (m *submissionMatcher) hasUsedReplay(c consentEvent, r, other Record, index int) bool {
 	g := r.grant(index)
 	_, ownEnd := r.grantsOf(g.permission)
-	hasSameReference := func(later form) bool {
-		return later.Evidence.Reference == f.Evidence.Reference
+	hasSameReference := func(later consentEvent) bool {
+		return later.Evidence.Reference == c.Evidence.Reference
 	}
 
 	for i, end := other.grantsOf(g.permission); i < end; i++ {
 		theirs := other.grant(i)
 		isReplay := func(e *Event) bool {
-			return e.OccurredAt == theirs.at && e.MayRepeat() && e.submits(f.FormPermission())
+			return e.OccurredAt == theirs.at && e.MayBeReplay() && e.submits(c.FormPermission())
 		}
-		if theirs.at <= g.at || !other.isUsed(i) || !slices.ContainsFunc(m.eventsOf(f), isReplay) {
+		if theirs.at <= g.at || !other.isUsed(i) || !slices.ContainsFunc(m.eventsOf(c), isReplay) {
 			continue
 		}
 
 		// This id may have several consents with that reference. The latest is the original.
-		isOriginal := m.isBehind(f, theirs)
+		isOriginal := m.isBehind(c, theirs)
 		for j := index + 1; j < ownEnd && r.grant(j).at <= theirs.at; j++ {
 			isOriginal = isOriginal && !slices.ContainsFunc(m.own.of(r.grant(j)), hasSameReference)
 		}

@@ -8,7 +8,7 @@ import (
 
 // The reference's rules for the proofs, liftings and facts that are sent again.
 
-// refProofTime returns the time of the first proof that an event repeats, or its own.
+// refProofTime returns the time of the first proof that an event replays, or its own.
 func refProofTime(p *Permission, e Event, history []Event) Time {
 	at := e.OccurredAt
 	if e.Kind != EvidenceAdded || !e.lacksTime() {
@@ -66,7 +66,7 @@ func refLiftingTime(index int, history []Event) Time {
 	return at
 }
 
-// refRenewals returns a lifting for each part of a repeated lifting that its source has blocked
+// refRenewals returns a lifting for each part of a replayed lifting that its source has blocked
 // since.
 func refRenewals(index int, history []Event) (steps []refStep) {
 	e, words := history[index], refLiftingWords(index, history)
@@ -101,7 +101,7 @@ type refFact struct {
 	field, source, reference string
 	permissions              []string
 	value                    any
-	isRepeated               bool
+	isReplayed               bool
 }
 
 // news returns the facts of an event without those that are ignored as old.
@@ -115,10 +115,10 @@ func (f *refFacts) news(e Event) Attributes {
 			permissions: e.Scope.Permissions, value: reflect.Indirect(value).Interface(),
 		}
 		last := f.lastSaid(fact)
-		fact.isRepeated = e.lacksTime() && last == fact.value && (e.Verbatim || fact.onlyAllows())
+		fact.isReplayed = e.lacksTime() && last == fact.value && (e.Verbatim || fact.onlyAllows())
 		f.said = append(f.said, fact)
 
-		isOld := fact.isRepeated || e.Verbatim && f.isOutdated(fact, last != nil)
+		isOld := fact.isReplayed || e.Verbatim && f.isOutdated(fact, last != nil)
 		if isOld && !f.isLimitedBy(fact) {
 			value.SetZero()
 		}
@@ -133,7 +133,7 @@ func (f *refFacts) lastSaid(fact refFact) any {
 		switch {
 		case said.field != fact.field, said.source != fact.source:
 		case !slices.Equal(said.permissions, fact.permissions):
-		case said.reference != fact.reference && (fact.reference != "" || said.isRepeated):
+		case said.reference != fact.reference && (fact.reference != "" || said.isReplayed):
 		case said.value != fact.value && hidesCorrector:
 		default:
 			return said.value
@@ -165,7 +165,7 @@ func (f *refFacts) isLimitedBy(fact refFact) bool {
 	}
 }
 
-// isOutdated reports whether a fact is an earlier sale, or may repeat an erased fact against a
+// isOutdated reports whether a fact is an earlier sale, or may replay an erased fact against a
 // newer value.
 func (f *refFacts) isOutdated(fact refFact, isHeard bool) bool {
 	if day, _ := fact.value.(Date); fact.field == "LastSale" {
