@@ -1,0 +1,84 @@
+package consent
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// TestKeyEncodings pins the keys whose hashes the ledgers of all releases hold. With another
+// encoding, the replay of a removed event would look new.
+func TestKeyEncodings(t *testing.T) {
+	fromCRM := func(kind EventKind, reference string) Event {
+		return Event{
+			Kind: kind, OccurredAt: 10, Undated: true, Scope: Scope{Permissions: []string{"a"}},
+			Evidence: Evidence{Method: MethodPaper, Source: "crm", Reference: reference},
+		}
+	}
+	consent, lifting := fromCRM(Granted, "r"), fromCRM(ObjectionLifted, "")
+	proof, bareProof := fromCRM(EvidenceAdded, "r"), fromCRM(EvidenceAdded, "")
+	sale := fromCRM(AttributesSet, "")
+	sale.Attributes.LastSale = &Date{1970, 1, 2}
+	shared := SharedTimes([]Event{lifting}, nil, func(*Event) Time { return 0 })
+
+	var got []string
+	for _, keys := range [][]Event{
+		consent.Traces(Removal{}), lifting.Traces(Removal{}), proof.Traces(Removal{}),
+		bareProof.Traces(Removal{}), sale.Traces(Removal{}),
+		{shared[0].Key, shared[1].Key, LastSharedTime(10, 5).Key},
+		new(FoldContext).ErasedSales([]Event{sale}, 0, 10),
+	} {
+		for _, key := range keys {
+			id := key.Evidence.Reference
+			got = append(got, fmt.Sprintf("%s %d %q", key.Kind, key.OccurredAt, id))
+		}
+	}
+
+	want := []string{
+		`retracted 10 "\xff\x02\x00\aundated\x01a\x01r\x00"`,
+		`objection_lifted 10 "\xff\x00\x00\x03a;;\x03crm"`,
+		`evidence_added 10 "\xff\x00\x00\x01a\x01r"`,
+		`evidence_added 10 "\xff\x00\f\x01a\x03crm\x00"`,
+		`attributes_set 10 "\xff\x10\x86\x84\x90{\x03a;;\x03crm\x00"`,
+		`linked 10 "\xff\x14\x00\x10objection_lifted\v\xff\x00\x00\x03a;;\x03crm"`,
+		`linked 10 "\xff\x14\x02\x10objection_lifted\v\xff\x00\x00\x03a;;\x03crm"`,
+		`unlinked 10 "\xff\x14\x00"`,
+		`attributes_set 0 "\xff\x80\xf0\xb2R\x00\verased sale"`,
+		`erased 0 "\xff\x14\x00\ferased sales"`,
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("keys (-want +got):\n%s", diff)
+	}
+}
+
+// TestSharedTimeLookup folds a lifting that a linked id got before an objection. The objection
+// stays in force only if the fold finds that shared time.
+func TestSharedTimeLookup(t *testing.T) {
+	lifting := Event{Kind: ObjectionLifted, OccurredAt: 30, Stamped: true}
+	underOtherID := lifting
+	underOtherID.OccurredAt = 10
+	objection := Event{Kind: Objected, OccurredAt: 20, Evidence: Evidence{Source: "desk"}}
+	history := []Event{objection, lifting}
+
+	none := func(*Event) Time { return 0 }
+	stored := map[lookupKey]Time{}
+	for _, shared := range SharedTimes(history, []Event{underOtherID}, none) {
+		stored[shared.Key.evidenceKey()] = shared.At
+	}
+	lookup := func(key *Event) Time { return stored[key.evidenceKey()] }
+
+	for name, tt := range map[string]struct {
+		c    FoldContext
+		want Time
+	}{
+		"no lookups":               {FoldContext{}, 30},
+		"SharedTime":               {FoldContext{SharedTime: lookup}, 10},
+		"only Erased":              {FoldContext{Erased: lookup}, 10},
+		"Erased beside SharedTime": {FoldContext{Erased: lookup, SharedTime: none}, 30},
+	} {
+		if got := FoldHistory(history, tt.c).mark(MarkLiftedMarketing, 0, 0, 0); got != tt.want {
+			t.Errorf("%s: the lifting applies from %d, want %d", name, got, tt.want)
+		}
+	}
+}
