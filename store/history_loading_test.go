@@ -105,9 +105,9 @@ func TestErasedInSteps(t *testing.T) {
 	})
 }
 
-// TestRepeatedNo is about a program that is stuck and repeats one withdrawal. Whatever happens to
-// the same id afterwards may not take the memory that all of these events need.
-func TestRepeatedNo(t *testing.T) {
+// TestReplayedOptOut is about a program that is stuck and replays one withdrawal. Whatever happens
+// to the same id afterwards may not take the memory that all of these events need.
+func TestReplayedOptOut(t *testing.T) {
 	// A history of all events takes four times as much. The ledger's own work needs memory too.
 	const events, batch, most = 100_000, 500, 100 << 20
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir(), FS: vfs.Default}))
@@ -116,13 +116,13 @@ func TestRepeatedNo(t *testing.T) {
 		return f.apply(f.command(nthKey(1), events...))[0]
 	}
 	write(granted(0, "newsletter/email"))
-	var repeated consent.Event
+	var replayed consent.Event
 	for range events / batch {
 		equal := make([]consent.Event, batch)
 		for i := range equal {
 			equal[i] = event(consent.Withdrawn, f.stamp+1+consent.Time(i), "newsletter/email")
 		}
-		repeated = equal[batch/2]
+		replayed = equal[batch/2]
 		write(equal...)
 		f.log[len(f.log)-1] = nil
 	}
@@ -141,8 +141,8 @@ func TestRepeatedNo(t *testing.T) {
 	again := granted(0, "newsletter/email")
 	again.Evidence.Reference = "form-2"
 	for _, e := range []consent.Event{
-		again, event(consent.Withdrawn, f.stamp-5, "newsletter/email"), repeated,
-		event(consent.Used, 0, "newsletter/email"), retractionOf(0, repeated),
+		again, event(consent.Withdrawn, f.stamp-5, "newsletter/email"), replayed,
+		event(consent.Used, 0, "newsletter/email"), retractionOf(0, replayed),
 		event(consent.Erased, 0), again,
 	} {
 		w := f.command(nthKey(1), e).Write

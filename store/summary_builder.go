@@ -140,7 +140,7 @@ func (b *summaryBuilder) add(
 
 	// A retraction and the event that it takes back are folded without their effect.
 	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
-		// A retracted link may bring back the copy that it has replaced. Only the whole history
+		// A retracted link may bring back the link that it has replaced. Only the whole history
 		// shows whether it does: see consent/fold_links.go.
 		if event.Replaces != 0 {
 			return false
@@ -164,7 +164,7 @@ func (b *summaryBuilder) add(
 	b.newest = append(b.newest, *event)
 	pseudonyms.putEntries(b.entries, entries)
 
-	// FoldWithSummary drops a duplicate, but this event is in the history, so the summary would
+	// FoldWithSummary drops an exact replay, but this event is in the history, so the summary would
 	// lack it.
 	return ok && originalAt == 0
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-func TestRestoreDatesCopiesInBackup(t *testing.T) {
+func TestRestoreDatesReplaysInBackup(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
@@ -20,7 +20,7 @@ func TestRestoreDatesCopiesInBackup(t *testing.T) {
 	f.replace(t, 1, backup)
 
 	if f.record(anna).RestrictedAt() == 0 {
-		t.Error("the copy of an old lifting ends the restriction")
+		t.Error("the replay of an old lifting ends the restriction")
 	}
 }
 
@@ -37,8 +37,8 @@ func TestSummaryIsNotEnough(t *testing.T) {
 	unproven.Evidence.Source = ""
 	preTicked := granted(day(3), stock)
 	preTicked.Evidence = consent.Evidence{Method: consent.MethodPreTicked, Reference: "form-2"}
-	inOtherWords := granted(0, stock)
-	inOtherWords.Evidence.Source = "crm"
+	fromOtherSource := granted(0, stock)
+	fromOtherSource.Evidence.Source = "crm"
 	authorised := factsFrom("desk", day(3), consent.Attributes{GuardianAuthorised: new(true)})
 	link := event(consent.Linked, day(1))
 	link.Linked = linkEvents(0, nthKey(1), nthKey(2))[0].Event.Linked
@@ -46,12 +46,12 @@ func TestSummaryIsNotEnough(t *testing.T) {
 
 	for name, entries := range map[string][][]consent.Event{
 		"a use names the earlier time of a form": {{granted(day(1), stock), unproven, preTicked}, {use}},
-		"a late invalidation gives an id up": {
+		"a late invalidation reassigns an id": {
 			{link}, {event(consent.Unlinked, day(2))}, {event(consent.Invalidated, day(2)-second)},
 		},
-		"a form of the former owner is sent again": {
+		"a form of the former owner is replayed": {
 			{link}, {granted(day(2), stock), event(consent.Invalidated, day(3))},
-			{event(consent.Unlinked, day(3)+second)}, {inOtherWords},
+			{event(consent.Unlinked, day(3)+second)}, {fromOtherSource},
 		},
 		"a late withdrawal precedes an authorisation": {
 			{authorised}, {granted(day(1), stock)}, {event(consent.Withdrawn, day(2), "news/email")},
