@@ -192,7 +192,7 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 		if event := folds[i].event(); event.OccurredAt <= s.record.ErasedAt() {
 			txn.eraseEvidence(key, s, event, nil)
 		}
-		if first := outcomes[i].DuplicateOf; first >= 0 && inHistory[first] >= 0 {
+		if first := outcomes[i].ReplayOf; first >= 0 && inHistory[first] >= 0 {
 			recordings := txn.recordings(folds[i].write, folds[i].position)
 			txn.recordAgain(s, &s.history[inHistory[first]], recordings...)
 		}
