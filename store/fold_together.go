@@ -247,7 +247,7 @@ func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.Fold
 			// A replay applies at the time of its original, and wakes no consent.
 			if part.Kind == consent.Granted {
 				form := [2]string{part.FormPermission(), part.Evidence.Reference}
-				if isSent[form] && part.MayRepeat() {
+				if isSent[form] && part.MayBeReplay() {
 					continue
 				}
 				isSent[form] = true
