@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/unlinkmode"
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
@@ -45,9 +46,10 @@ func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 // leaveGroup ends the links of a subject at an unlink that follows its history. The other ids stay
 // together.
 func (txn *entryTxn) leaveGroup(key Key, unlink *consent.Event) bool {
-	// An unlink of an older release names its id less often, and shares nothing.
+	// An unlink of an older release shares nothing.
 	s := txn.subject(key)
-	if s.links == nil || len(unlink.Linked) < 2 || !s.isOnlyChange(unlink) {
+	keepsSharing := unlinkmode.Decode(unlink.Linked) == unlinkmode.LeaveAndShare
+	if s.links == nil || !keepsSharing || !s.isOnlyChange(unlink) {
 		return false
 	}
 
