@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -126,4 +127,44 @@ func TestSummaryOfLoadedHistory(t *testing.T) {
 		consents[i] = form(i, 0)
 	}
 	l.checkAccepted("a call with 100 consents", consents...)
+}
+
+// BenchmarkSummaryCost reports what a dry run charges for reading and folding in one write, with a
+// summary and without. The cost is a count, so one iteration is enough.
+func BenchmarkSummaryCost(b *testing.B) {
+	sync := fromCRM(consent.AttributesSet, "")
+	sync.Attributes.ContractActive = new(true)
+
+	for _, uses := range []int{100, 1000, 9000, 30_000, 40_000} {
+		b.Run(fmt.Sprint(uses), func(b *testing.B) {
+			with := newLongID(b, Options{}, "uses", 0, 0)
+			without := newLongID(b, Options{minSummarized: unlimited}, "uses", 0, 0)
+			for _, l := range []*longID{with, without} {
+				l.mustApply(l.command(nthKey(1), sync))
+				l.addUses(uses)
+			}
+			with.mustSummarize()
+
+			for b.Loop() {
+				b.ReportMetric(with.costOf(form(1, 0)), "consent")
+				b.ReportMetric(with.costOf(sync), "sync")
+				b.ReportMetric(without.costOf(form(1, 0)), "consent-without")
+				b.ReportMetric(without.costOf(sync), "sync-without")
+			}
+		})
+	}
+}
+
+// costOf returns what a dry run charges for an event, before the changes are written.
+func (l *longID) costOf(e consent.Event) float64 {
+	l.tb.Helper()
+	txn, err := l.store.beginDryRun(l.stamp+second, consent.NewestRules)
+	if err != nil {
+		l.tb.Fatal(err)
+	}
+	defer txn.endPreview()
+
+	write := l.command(nthKey(1), e).Write
+	txn.writeLongHistories(*write, Cost{Long: map[Key]bool{nthKey(1): true}})
+	return float64(txn.budget.spent)
 }
