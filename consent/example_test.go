@@ -43,6 +43,59 @@ func noonOf(day int) consent.Time {
 	return consent.TimeOf(time.Date(2026, time.May, day, 12, 0, 0, 0, time.UTC))
 }
 
+// Anna consents, and withdraws. Then a CRM replays her consent without its date.
+func Example() {
+	policy, err := consent.ParsePolicy([]byte("purposes: {newsletter: {bases: [consent]}}"))
+	if err != nil {
+		panic(err)
+	}
+	policy, names, err := policy.Bind(1, nil)
+	if err != nil {
+		panic(err)
+	}
+
+	var history []consent.Event
+	var record consent.Record
+	write := func(event consent.Event, now consent.Time) {
+		if err := consent.ValidateEvent(event); err != nil {
+			panic(err)
+		}
+		event = event.Clamped(now)
+		if names, err = names.AddScope(event.Scope); err != nil {
+			panic(err)
+		}
+		c := consent.FoldContext{Names: names}
+
+		keep := true
+		if event.DependsOnHistory(record) {
+			record, _, keep = consent.FoldLate(record, history, event, c)
+		} else {
+			record, _ = consent.Fold(record, event, c)
+		}
+		if keep {
+			history = append(history, event)
+		}
+
+		decision := consent.Decide(policy.Permission("newsletter"), record, consent.Question{}, now)
+		fmt.Println(event.Kind, decision.Allowed, decision.Reason)
+	}
+
+	newsletter := consent.Scope{Permissions: []string{"newsletter"}}
+	proof := consent.Evidence{
+		NoticeVersion: 1, Method: consent.MethodWebForm, Source: "checkout", Reference: "form-1",
+	}
+	signUp := consent.Event{
+		Kind: consent.Granted, Scope: newsletter, Evidence: proof, Stamped: true,
+	}
+	write(signUp, noonOf(4))
+	write(consent.Event{Kind: consent.Withdrawn, Scope: newsletter}, noonOf(5))
+	write(signUp, noonOf(6))
+	// Output:
+	// granted true CONSENT
+	// withdrawn false WITHDRAWN
+	// granted false WITHDRAWN
+}
+
 func ExampleDecide() {
 	permission, record := shop()
 	for _, question := range []consent.Question{{}, {SimilarGoods: true}} {
