@@ -228,10 +228,10 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event
 	}
 
 	// Later replays, confirmations and uses look the submission up by its reference.
-	if f.submissions != nil {
-		if reference != "" {
-			f.submissions[key] = submissionState{appliesFrom, added.validFrom, added.expiresAt}
-		}
+	if f.submissions != nil && reference != "" {
+		f.submissions[key] = submissionState{appliesFrom, added.validFrom, added.expiresAt}
+	}
+	if f.grantReferences != nil {
 		f.grantReferences[referencedGrant{added.key(), reference}] = true
 	}
 
