@@ -4,17 +4,18 @@ import "slices"
 
 // A system may send a statement under several ids of a person. Each night the CRM sends "no
 // objection" under Anna's address. She objects at the desk, and the CRM then begins to send the
-// same under her customer number. That is no news, although the number's own history can't show it.
+// same under her customer number. That is a replay, although the number's own history can't show
+// it.
 //
 // So the rule of fold_statements.go is also applied to the histories of all ids together. Where
 // that gives an event an earlier time, the store keeps the time under a key of the event, and the
-// fold of the id finds it by FoldContext.Erased. Such a time isn't final: it is computed again if a
-// link is taken back, or an opt-out arrives late.
+// fold of the id finds it by FoldContext.SharedTime. Such a time isn't final: it is computed again
+// if a link is taken back, or an opt-out arrives late.
 
 // SharedTime is the time that an event has by the histories of all ids of the person.
 type SharedTime struct {
-	// Key is the event under which FoldContext.Erased has to return At. It has the event's own
-	// time.
+	// Key is the key under which FoldContext.SharedTime has to return At. It is no event to fold.
+	// Its OccurredAt is the event's own time.
 	Key Event
 	At  Time
 }
@@ -23,8 +24,8 @@ type SharedTime struct {
 type sharedPart int64
 
 const (
-	// sharedOrigin is the time from which all of the event applies.
-	sharedOrigin sharedPart = iota
+	// sharedOriginal is the time from which all of the event applies.
+	sharedOriginal sharedPart = iota
 	// sharedRenewal is the latest time from which any part of a lifting applies.
 	sharedRenewal
 )
@@ -33,8 +34,8 @@ const (
 // is the case for a lifting without a reference, and for a proof of "the latest consent".
 //
 // A lifting or a consent with a reference is found under other ids by that reference: see
-// record_liftings.go and record_copies.go. A proof that names the time of its consent can't reach a
-// newer consent.
+// record_liftings.go and record_replays.go. A proof that names the time of its consent can't reach
+// a newer consent.
 func (e *Event) HasSharedTime() bool {
 	// A bounce concerns one id, and so does its end.
 	isLifting := e.isBareLifting() && e.Kind != Deliverable
@@ -46,7 +47,7 @@ func (e *Event) HasSharedTime() bool {
 func (k EventKind) DecidesSharedTimes() bool {
 	switch {
 	case k.lifts(), k == EvidenceAdded:
-		// These events get the shared times, and are the origins of each other.
+		// These events get the shared times, and are the originals of each other.
 		return true
 	case k.IsDenial():
 		// A blocking event may make a lifting new, or a proof old.
@@ -60,34 +61,25 @@ func (k EventKind) DecidesSharedTimes() bool {
 	}
 }
 
-// sharedKey returns the key of one of the event's shared times. The event has to be a result of
-// SplitByPermission.
-func (e *Event) sharedKey(part sharedPart) Event {
-	numbers := [2]int64{int64(e.OccurredAt), int64(part)}
-	return e.keyed(Linked, numbers, e.Kind.rule().name, e.statement().Evidence.Reference)
+func (e *Event) newSharedTime(part sharedPart, at Time) SharedTime {
+	return SharedTime{Key: e.sharedKey(part).exported(e.OccurredAt), At: at}
 }
 
 // sharedTime returns one of the event's shared times, or its own time if it has none.
 func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
-	if c.Erased == nil || !event.HasSharedTime() {
+	if !event.HasSharedTime() {
 		return event.OccurredAt
 	}
-	return earlier(event.OccurredAt, c.Erased(new(event.sharedKey(part))))
+	return c.sharedTimeOr(event.OccurredAt, event.sharedKey(part))
 }
 
 // SharedTimes returns the times of an id's events that HasSharedTime, given the events of the
 // person's other ids. erased is FoldContext.Erased for all ids together.
 func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedTime) {
-	// The shared times that are stored must not decide the new times. Their keys have the kind
-	// Linked: see sharedKey.
-	c := FoldContext{Erased: func(key *Event) Time {
-		if key.Kind == Linked {
-			return 0
-		}
-		return erased(key)
-	}}
+	// The shared times that are stored must not decide the new times.
+	c := FoldContext{Erased: erased, SharedTime: func(*Event) Time { return 0 }}
 	s := c.statementsOf(slices.Concat(own, others))
-	restated := s.restatements()
+	replays := s.findSourceReplays().liftings
 
 	for i := range own {
 		event := &own[i]
@@ -95,19 +87,18 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 		case !event.HasSharedTime():
 		case event.Kind == EvidenceAdded:
 			for _, proof := range event.SplitByPermission() {
-				key := proof.sharedKey(sharedOrigin)
-				times = append(times, SharedTime{key, s.timeOfProof(&proof)})
+				times = append(times, proof.newSharedTime(sharedOriginal, s.timeOfProof(&proof)))
 			}
 		default:
-			// The event is a lifting. It gets the time of its origin, and of its latest renewal.
-			first := restated[i].origin.at
+			// The event is a lifting. It gets the time of its original, and of its latest renewal.
+			first := replays[i].original.at
 			latest := first
-			for _, part := range restated[i].renewals {
+			for _, part := range replays[i].renewals {
 				latest = max(latest, part.at)
 			}
 			times = append(times,
-				SharedTime{event.sharedKey(sharedOrigin), first},
-				SharedTime{event.sharedKey(sharedRenewal), latest})
+				event.newSharedTime(sharedOriginal, first),
+				event.newSharedTime(sharedRenewal, latest))
 		}
 	}
 	return times
@@ -118,7 +109,7 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 // between. Other blocking events don't make it old: an invalidation or a bounce concerns one id,
 // and a restriction ends no consent.
 func (s *statements) timeOfProof(proof *Event) Time {
-	first := s.originOf(proof).at
+	first := s.originalOf(proof).at
 	for i := range s.events {
 		event := &s.events[i]
 		isBetween := first <= event.OccurredAt && event.OccurredAt <= proof.OccurredAt

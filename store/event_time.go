@@ -131,7 +131,7 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 	}
 
 	// The rest is for an event without a time whose original may be under a linked id.
-	if !event.Stamped || !event.CanRepeat() || s.links == nil {
+	if !event.Stamped || !event.IsReplayable() || s.links == nil {
 		return false
 	}
 
@@ -190,7 +190,7 @@ func (d *eventDater) firstOfPerson(event *consent.Event) consent.Time {
 		if needsHistory {
 			txn.loadHistory(key, other)
 			for j := range other.history {
-				if original := other.history[j].event; event.IsRepeatOf(original) {
+				if original := other.history[j].event; event.IsReplayOf(original) {
 					first = min(first, original.OccurredAt)
 				}
 			}

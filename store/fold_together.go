@@ -190,7 +190,7 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 		if event := folds[i].event(); event.OccurredAt <= s.record.ErasedAt() {
 			eraseEvidence(txn, key, s, event, nil)
 		}
-		if first := outcomes[i].DuplicateOf; first >= 0 && inHistory[first] >= 0 {
+		if first := outcomes[i].ReplayOf; first >= 0 && inHistory[first] >= 0 {
 			recordings := folds[i].write.recordings(folds[i].position, txn.now)
 			s.recordAgain(&s.history[inHistory[first]], recordings...)
 		}
@@ -245,7 +245,7 @@ func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.Fold
 			// A replay applies at the time of its original, and wakes no consent.
 			if part.Kind == consent.Granted {
 				form := [2]string{part.FormPermission(), part.Evidence.Reference}
-				if isSent[form] && part.MayRepeat() {
+				if isSent[form] && part.MayBeReplay() {
 					continue
 				}
 				isSent[form] = true

@@ -77,7 +77,7 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 	unlinkedAt = map[Key]consent.Time{}
 	for i := range r.events {
 		key, event := r.events[i].Key, &r.events[i].Event
-		if event.Kind != consent.Unlinked || !isOldEvent(event, r.txn.now) || event.MayRepeat() {
+		if event.Kind != consent.Unlinked || !isOldEvent(event, r.txn.now) || event.MayBeReplay() {
 			continue
 		}
 
