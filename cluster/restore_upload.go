@@ -15,14 +15,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/cluster/internal/readahead"
-	"github.com/consentd/consentd/cluster/internal/spool"
+	"github.com/consentd/consentd/cluster/internal/readonce"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 )
 
 // storedBackup is a verified backup that waits on this replica's disk for its restore.
 type storedBackup struct {
-	file *spool.Spool // compressed
+	file *readonce.File // compressed
 	info *BackupInfo
 	size fit.Restore
 	// sum is the SHA-256 of the stream that was verified. The members compare it with the pieces,
@@ -105,7 +105,7 @@ func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
 func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
 	name := fmt.Sprintf("backup-%016x", randomEpoch())
 	prefix := n.dir.fs.PathJoin(n.dir.join(snapshotsDir), name)
-	backup := &storedBackup{file: spool.New(n.dir.fs, prefix)}
+	backup := &storedBackup{file: readonce.New(n.dir.fs, prefix)}
 	defer func() {
 		if err != nil {
 			backup.discard()

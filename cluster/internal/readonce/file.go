@@ -1,7 +1,7 @@
-// Package spool stores a stream on disk until it has been read once. The stream is split into
+// Package readonce stores a stream on disk until it has been read once. The stream is split into
 // segments, and each segment is removed as soon as it is read. So a stream that is copied elsewhere
 // on the same disk never takes its space twice.
-package spool
+package readonce
 
 import (
 	"errors"
@@ -15,9 +15,9 @@ import (
 // segmentBytes is the size of each segment but the last.
 const segmentBytes = 4 << 20
 
-// Spool is written to its end, and then read. It isn't safe for concurrent use. Its files aren't
+// File is written to its end, and then read. It isn't safe for concurrent use. Its segments aren't
 // synced, and end with durable.TemporarySuffix, because they are useless after a crash.
-type Spool struct {
+type File struct {
 	fs           vfs.FS
 	prefix       string
 	segmentBytes int64
@@ -30,28 +30,29 @@ type Spool struct {
 	reading vfs.File       // the first segment that isn't removed, or nil
 }
 
-// New returns an empty spool whose paths begin with a prefix. The caller must close it.
-func New(fs vfs.FS, prefix string) *Spool {
-	return &Spool{fs: fs, prefix: prefix, segmentBytes: segmentBytes}
+// New returns an empty file whose segments have paths that begin with a prefix. The caller must
+// close it.
+func New(fs vfs.FS, prefix string) *File {
+	return &File{fs: fs, prefix: prefix, segmentBytes: segmentBytes}
 }
 
 // Size returns the number of bytes that were written.
-func (s *Spool) Size() int64 { return s.size }
+func (f *File) Size() int64 { return f.size }
 
 // Write implements io.Writer. It must not be called after Read.
-func (s *Spool) Write(p []byte) (written int, err error) {
+func (f *File) Write(p []byte) (written int, err error) {
 	for written < len(p) {
-		if s.size == int64(s.created)*s.segmentBytes {
-			if err := s.createSegment(); err != nil {
+		if f.size == int64(f.created)*f.segmentBytes {
+			if err := f.createSegment(); err != nil {
 				return written, err
 			}
 		}
 
-		room := int64(s.created)*s.segmentBytes - s.size
+		room := int64(f.created)*f.segmentBytes - f.size
 		rest := p[written:]
-		n, err := s.writing.Write(rest[:min(room, int64(len(rest)))])
+		n, err := f.writing.Write(rest[:min(room, int64(len(rest)))])
 		written += n
-		s.size += int64(n)
+		f.size += int64(n)
 		if err != nil {
 			return written, err
 		}
@@ -59,40 +60,40 @@ func (s *Spool) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-func (s *Spool) createSegment() error {
-	if err := closeFile(&s.writing.File); err != nil {
+func (f *File) createSegment() error {
+	if err := closeFile(&f.writing.File); err != nil {
 		return err
 	}
 
-	file, err := s.fs.Create(s.path(s.created), vfs.WriteCategoryUnspecified)
+	file, err := f.fs.Create(f.path(f.created), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
-	s.writing.File = file
-	s.created++
+	f.writing.File = file
+	f.created++
 	return nil
 }
 
 // Read implements io.Reader.
-func (s *Spool) Read(p []byte) (int, error) {
-	if err := closeFile(&s.writing.File); err != nil {
+func (f *File) Read(p []byte) (int, error) {
+	if err := closeFile(&f.writing.File); err != nil {
 		return 0, err
 	}
 
-	for s.removed < s.created {
-		if s.reading == nil {
-			file, err := s.fs.Open(s.path(s.removed))
+	for f.removed < f.created {
+		if f.reading == nil {
+			file, err := f.fs.Open(f.path(f.removed))
 			if err != nil {
 				return 0, err
 			}
-			s.reading = file
+			f.reading = file
 		}
 
-		n, err := s.reading.Read(p)
+		n, err := f.reading.Read(p)
 		if !errors.Is(err, io.EOF) {
 			return n, err
 		}
-		if err := s.removeSegment(); err != nil || n > 0 {
+		if err := f.removeSegment(); err != nil || n > 0 {
 			return n, err
 		}
 	}
@@ -100,23 +101,23 @@ func (s *Spool) Read(p []byte) (int, error) {
 }
 
 // removeSegment removes the first segment that is left.
-func (s *Spool) removeSegment() error {
-	err := errors.Join(closeFile(&s.reading), s.fs.Remove(s.path(s.removed)))
-	s.removed++
+func (f *File) removeSegment() error {
+	err := errors.Join(closeFile(&f.reading), f.fs.Remove(f.path(f.removed)))
+	f.removed++
 	return err
 }
 
 // Close removes the segments that weren't read.
-func (s *Spool) Close() error {
-	err := closeFile(&s.writing.File)
-	for s.removed < s.created {
-		err = errors.Join(err, s.removeSegment())
+func (f *File) Close() error {
+	err := closeFile(&f.writing.File)
+	for f.removed < f.created {
+		err = errors.Join(err, f.removeSegment())
 	}
 	return err
 }
 
-func (s *Spool) path(segment int) string {
-	return fmt.Sprintf("%s-%06d%s", s.prefix, segment, durable.TemporarySuffix)
+func (f *File) path(segment int) string {
+	return fmt.Sprintf("%s-%06d%s", f.prefix, segment, durable.TemporarySuffix)
 }
 
 // closeFile closes a file unless it is nil, and sets it to nil.
