@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -73,7 +74,7 @@ func (k *addressKeeper) check(ctx context.Context) {
 // needsRegistration reports whether the leader may have a wrong address of this replica.
 func (k *addressKeeper) needsRegistration() bool {
 	n := k.node
-	self, _ := splitMembers(n.servers(), n.dir.nodeID)
+	self, _ := raftconf.Split(n.servers(), n.dir.nodeID)
 	// A replica that has just started has had no contact yet, so its silence begins at the start.
 	silence := min(time.Since(n.raft.LastContact()), time.Since(k.startedAt))
 
@@ -129,10 +130,10 @@ func (n *Node) register(ctx context.Context) error {
 	}
 
 	err := errors.New("no other replica is known")
-	_, others := splitMembers(n.servers(), n.dir.nodeID)
+	_, others := raftconf.Split(n.servers(), n.dir.nodeID)
 	for _, other := range others {
 		memberCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
-		err = n.peers.ChangeMembership(memberCtx, peerOf(other), change)
+		err = n.peers.ChangeMembership(memberCtx, raftconf.PeerOf(other), change)
 		cancel()
 
 		// Only a leader accepts the change, or knows that there is no such member. After any other

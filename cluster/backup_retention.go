@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 )
 
@@ -234,7 +235,7 @@ func (r shortReader) Read(p []byte) (int, error) {
 	return r.from.Read(p[:min(len(p), headerReadBytes)])
 }
 
-func isVolumeFull(err error) bool { return isAny(err, syscall.ENOSPC, syscall.EDQUOT) }
+func isVolumeFull(err error) bool { return nodeerr.IsAny(err, syscall.ENOSPC, syscall.EDQUOT) }
 
 // writeWithRoom calls write, which makes a backup. While the volume is full, it deletes the oldest
 // backups and retries: a recent backup has opt-outs that all older ones lack.
@@ -370,12 +371,12 @@ func (s *backupScheduler) reportShortage(kept int, size int64) {
 
 	// A new backup is written before the oldest is deleted, so the volume needs room for one more.
 	if !s.isShortOfSpace || s.hasRoom(int64(s.Keep+1-kept)*size) {
-		s.node.warnings.Delete(shortageTopic)
+		s.node.warnings.End(shortageTopic)
 		return
 	}
 
 	neededMiB := (int64(s.Keep+1)*size)>>20 + 1
-	s.node.warnings.Store(shortageTopic, fmt.Sprintf("%s is full, and keeps only %d of %d "+
+	s.node.warnings.Show(shortageTopic, fmt.Sprintf("%s is full, and keeps only %d of %d "+
 		"backups: enlarge its volume to %d MiB or more, or lower --backup-keep",
 		s.Dir, kept, s.Keep, neededMiB))
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/consentd/consentd/store"
@@ -319,7 +320,7 @@ func classifyRaftError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
 		return notWritten(ErrNotLeading)
-	case isAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
+	case nodeerr.IsAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
 		// Raft returns these errors before it appends the entry.
 		return notWritten(err)
 	default:

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/store"
@@ -100,7 +101,7 @@ func dataDirLockError(path string, err error) error {
 	case failedToOpen:
 		// The lock wasn't even tried, so this is a fault of the disk or of permissions.
 		return dataDirError(err)
-	case isAny(err, syscall.ENOLCK, errors.ErrUnsupported):
+	case nodeerr.IsAny(err, syscall.ENOLCK, errors.ErrUnsupported):
 		return fmt.Errorf("%w: the file system of %s can't lock files (%w), so a second "+
 			"process could damage the data: use a local disk, or mount it with locks (for NFS, "+
 			"without nolock and with rpc.statd running)", ErrDataDir, path, err)
@@ -366,10 +367,10 @@ type binding struct {
 // refuseOther returns consent.ErrMembership for a replica that should be bound to another cluster.
 func (b binding) refuseOther(id string) error {
 	if b.founder != "" {
-		return refuse("%s is bound to cluster %s, which %s founds: if that one is lost, start %s "+
+		return nodeerr.Refuse("%s is bound to cluster %s, which %s founds: if that one is lost, start %s "+
 			"with an empty data directory", id, b.clusterID, b.founder, id)
 	}
-	return refuse("%s belongs to cluster %s: to have it in another one, remove it there, and "+
+	return nodeerr.Refuse("%s belongs to cluster %s: to have it in another one, remove it there, and "+
 		"start it with an empty data directory", id, b.clusterID)
 }
 
@@ -422,23 +423,23 @@ var errDamaged = errors.New(repairAdvice)
 // repairHint returns the kind of a file system error, and the advice for the operator.
 func repairHint(err error) (fault, advice string) {
 	switch {
-	case isAny(err, syscall.ENOSPC, syscall.EDQUOT):
+	case nodeerr.IsAny(err, syscall.ENOSPC, syscall.EDQUOT):
 		return "the disk is full",
 			"make space and start this replica again: nothing acknowledged is lost, and a " +
 				"replica of a cluster catches up"
-	case isAny(err, syscall.EMFILE, syscall.ENFILE):
+	case nodeerr.IsAny(err, syscall.EMFILE, syscall.ENFILE):
 		return "there are too many open files",
 			"raise the limit (ulimit -n, or LimitNOFILE of the unit) and start this replica " +
 				"again: nothing acknowledged is lost"
-	case isAny(err, syscall.EACCES, syscall.EPERM):
+	case nodeerr.IsAny(err, syscall.EACCES, syscall.EPERM):
 		return "the data directory can't be used", "let the user that consentd runs as read and " +
 			"write all that is in it"
-	case isAny(err, syscall.EROFS):
+	case nodeerr.IsAny(err, syscall.EROFS):
 		return "the disk is read-only",
 			"it may be failing, so first back up its data with 'consentd cluster backup FILE " +
 				"--data-dir DIR --pseudonym-key-file KEY', which needs no writable disk. Then " +
 				"repair or replace it"
-	case isAny(err, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
+	case nodeerr.IsAny(err, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
 		return "the data directory is damaged", repairAdvice
 	default:
 		return "the disk fails",

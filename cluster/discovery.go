@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
@@ -49,7 +50,7 @@ func (n *Node) probe(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	return askAll(addresses, func(address string) peerInfo {
+	return async.Map(addresses, func(address string) peerInfo {
 		info, err := n.peers.Introduce(ctx, address)
 		answer := peerInfo{address, info, err}
 		if err == nil && isEnough(answer) {

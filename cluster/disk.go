@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 )
 
@@ -168,7 +169,7 @@ func (d *diskSpace) createBallast() error {
 	// Some file systems can't reserve space, like NFS before 4.2 and many on FUSE. POSIX allows
 	// EINVAL for it. Then the file stays empty, and only the floor applies.
 	reserveErr := file.Preallocate(0, int64(d.ballast))
-	if isAny(reserveErr, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
+	if nodeerr.IsAny(reserveErr, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
 		reserveErr = nil
 	}
 

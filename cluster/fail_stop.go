@@ -7,13 +7,13 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/internal/logs"
 )
 
@@ -119,12 +119,7 @@ func (s *failStopFS) checkRead(operation, path string, err error) error {
 
 // isHarmless reports whether a result is one that a healthy disk gives too.
 func isHarmless(err error) bool {
-	return isAny(err, nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, vfs.ErrUnsupported)
-}
-
-// isAny reports whether an error is one of several.
-func isAny(err error, targets ...error) bool {
-	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	return nodeerr.IsAny(err, nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, vfs.ErrUnsupported)
 }
 
 // diskError adds the operation, the path and advice to an error.

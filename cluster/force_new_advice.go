@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
@@ -35,7 +36,7 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 		}
 	}
 
-	majority := quorumSize(len(h.voters()))
+	majority := raftconf.QuorumSize(len(h.voters()))
 	if len(answering) == 0 || len(answering) >= majority {
 		return forceNewAdvice{}
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/logs"
@@ -266,7 +267,7 @@ func (n *Node) waitLeaderEpoch(ctx context.Context) (*leaderEpoch, error) {
 		}
 
 		select {
-		case <-epoch.ended.Done():
+		case <-epoch.Ended().Done():
 			if epoch.closing {
 				return nil, consent.ErrNotReady
 			}
@@ -283,7 +284,7 @@ func (n *Node) readIndexOf(ctx context.Context, epoch *leaderEpoch) (uint64, err
 	}
 
 	// The call ends when the leader changes, because only the new leader can answer it.
-	ctx, cancel := epoch.limit(ctx)
+	ctx, cancel := epoch.Limit(ctx)
 	defer cancel()
 	return n.peers.Cover(ctx, epoch.remote)
 }
@@ -378,7 +379,7 @@ func confirmTerm(
 		}
 
 		go func() {
-			current, err := askTerm(ctx, peerOf(server))
+			current, err := askTerm(ctx, raftconf.PeerOf(server))
 			switch {
 			case err != nil:
 				replies <- err
@@ -391,7 +392,7 @@ func confirmTerm(
 	}
 
 	lastErr := ErrNotLeading
-	for outstanding := voters - confirmed; confirmed < quorumSize(voters); outstanding-- {
+	for outstanding := voters - confirmed; confirmed < raftconf.QuorumSize(voters); outstanding-- {
 		if outstanding == 0 {
 			return fmt.Errorf("%d of %d voters are known to be at term %d: %w",
 				confirmed, voters, term, lastErr)

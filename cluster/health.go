@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -51,8 +52,8 @@ func collectHealth(
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
-	members := askAll(servers, func(server raft.Server) member {
-		m := member{Peer: peerOf(server), voter: server.Suffrage == raft.Voter}
+	members := async.Map(servers, func(server raft.Server) member {
+		m := member{Peer: raftconf.PeerOf(server), voter: server.Suffrage == raft.Voter}
 		report, err := requestReport(ctx, m.Peer)
 		switch {
 		case err == nil:
@@ -80,17 +81,6 @@ func mapped[T, R any](all []T, f func(T) R) []R {
 		results[i] = f(all[i])
 	}
 	return results
-}
-
-// askAll calls ask for all targets in parallel, and returns the answers in the same order.
-func askAll[T, A any](targets []T, ask func(T) A) []A {
-	answers := make([]A, len(targets))
-	var asking sync.WaitGroup
-	for i, target := range targets {
-		asking.Go(func() { answers[i] = ask(target) })
-	}
-	asking.Wait()
-	return answers
 }
 
 // certificateFault returns the reason of a failed connection, for the end of a sentence, if it is
@@ -184,7 +174,7 @@ func (h *health) failuresTolerated() int {
 		return 0
 	}
 	voters := h.voters()
-	return max(0, countHealthy(voters)-quorumSize(len(voters)))
+	return max(0, countHealthy(voters)-raftconf.QuorumSize(len(voters)))
 }
 
 // whyNoSpace returns why no majority of the voters has disk space, or nil if a majority has. A
@@ -205,7 +195,7 @@ func (h *health) whyNoSpace() *string {
 	}
 
 	// Without a full disk, a missing majority isn't a matter of space.
-	if !anyFull || withSpace >= quorumSize(len(others)+1) {
+	if !anyFull || withSpace >= raftconf.QuorumSize(len(others)+1) {
 		return nil
 	}
 	why := "no majority of the voters has space" + unhealthyMembers(others)
@@ -274,9 +264,6 @@ func (h *health) fasterDisks(than *member) []member {
 	})
 }
 
-// quorumSize returns the size of the smallest majority of a number of voters.
-func quorumSize(voters int) int { return voters/2 + 1 }
-
 func countHealthy(members []member) (healthy int) {
 	for _, m := range members {
 		if m.unhealthy == "" {
@@ -296,7 +283,7 @@ func checkVoters(voters []member) error {
 	}
 
 	healthy := countHealthy(voters)
-	needed := quorumSize(len(voters))
+	needed := raftconf.QuorumSize(len(voters))
 	if healthy < needed {
 		return fmt.Errorf("%w: of the remaining %d voters, %d would be healthy, but writes need "+
 			"%d%s: repair or remove the unhealthy ones first", consent.ErrMembership, len(voters),

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -18,13 +20,13 @@ import (
 // reason if the cluster refuses, and consent.ErrNoLeader if no leader can be reached.
 func (n *Node) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
 	if n.options.isolated() {
-		return "", refuse("%s can't be reached by other replicas: start it with --raft-listen",
+		return "", nodeerr.Refuse("%s can't be reached by other replicas: start it with --raft-listen",
 			n.dir.nodeID)
 	}
 
 	seen, err := n.discover(ctx, addresses)
 	if err != nil {
-		return "", refuse("%w", err)
+		return "", nodeerr.Refuse("%w", err)
 	}
 	members := seen.inState(peerv1.NodeState_NODE_STATE_MEMBER)
 	if len(members) == 0 {
@@ -34,7 +36,7 @@ func (n *Node) Join(ctx context.Context, addresses []string) (clusterID string, 
 
 	step, err := joinAction(members)
 	if err != nil {
-		return "", refuse("%w", err)
+		return "", nodeerr.Refuse("%w", err)
 	}
 	return n.joinVia(ctx, step.join)
 }
@@ -57,7 +59,7 @@ func (n *Node) joinVia(ctx context.Context, members []peerInfo) (clusterID strin
 		return Peer{ID: m.GetNodeId(), Address: m.GetAddress()}
 	})
 	if err := n.refuseOutdatedPeers(ctx, clusterID, peers); err != nil {
-		return "", refuse("%w", err)
+		return "", nodeerr.Refuse("%w", err)
 	}
 
 	// The cluster adds the replica first. After a refusal it is still new, and may join another.
@@ -93,7 +95,7 @@ func (n *Node) registerVia(ctx context.Context, members []peerInfo, boundTo stri
 		case err == nil:
 			// The address has led to another replica than during the discovery.
 			err = fmt.Errorf("%s answered for cluster %s", m, reply.GetClusterId())
-		case isAny(err, consent.ErrMembership, consent.ErrUnknownMember):
+		case nodeerr.IsAny(err, consent.ErrMembership, consent.ErrUnknownMember):
 			return err // another member would answer the same
 		}
 		failures = errors.Join(failures, err)
@@ -130,7 +132,7 @@ func (n *Node) checkEnrol(e *peerv1.EnrolRequest) error {
 
 	switch {
 	case n.options.isolated():
-		return refuse("%s can't be reached by other replicas: restart it with --raft-listen",
+		return nodeerr.Refuse("%s can't be reached by other replicas: restart it with --raft-listen",
 			n.dir.nodeID)
 	case binding.state != stateMember:
 		// This is no refusal, so the caller tries another member, or tries again.
@@ -138,13 +140,13 @@ func (n *Node) checkEnrol(e *peerv1.EnrolRequest) error {
 			n.dir.nodeID)
 	case e.GetClusterId() != "" && e.GetClusterId() != binding.clusterID:
 		// A new replica names no cluster, and may join this one.
-		return refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
+		return nodeerr.Refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
 			e.GetNodeId(), e.GetClusterId(), n.dir.nodeID, binding.clusterID)
 	case e.GetNodeId() == n.dir.nodeID:
-		return refuse("two replicas call themselves %s: give one of them another node id",
+		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
 			n.dir.nodeID)
 	case !bytes.Equal(e.GetKeyCheck(), keyCheck[:]):
-		return refuse("%s has another pseudonym key than the cluster: copy %s of %s to the file "+
+		return nodeerr.Refuse("%s has another pseudonym key than the cluster: copy %s of %s to the file "+
 			"that its --pseudonym-key-file names, and restart it", e.GetNodeId(),
 			n.options.PseudonymKeyFile, n.dir.nodeID)
 	}
@@ -179,10 +181,10 @@ func checkAdd(existing *member, add *peerv1.ChangeMembershipRequest) error {
 		// The request comes from the running member itself.
 		return nil
 	case existing.report != nil:
-		return refuse("two replicas call themselves %s: the one at %s belongs to the cluster, so "+
+		return nodeerr.Refuse("two replicas call themselves %s: the one at %s belongs to the cluster, so "+
 			"give the one at %s another node id", existing.ID, existing.Address, add.GetAddress())
 	case existing.voter && !add.GetBound():
-		return refuse("%s is a voter, and the replica at %s that calls itself so has an empty "+
+		return nodeerr.Refuse("%s is a voter, and the replica at %s that calls itself so has an empty "+
 			"data directory. If the data of %s is lost, run 'consentd cluster remove %s' on "+
 			"another replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
 			existing.ID)
@@ -200,8 +202,8 @@ const clusterCheckTimeout = time.Second
 // for example because an option was missing at the first start. They aren't errors, so that the
 // same options can be used for every start.
 func (n *Node) warnIgnoredOptions(ctx context.Context) {
-	self, _ := splitMembers(n.servers(), n.dir.nodeID)
-	if n.options.Learner && isListedVoter(self) {
+	self, _ := raftconf.Split(n.servers(), n.dir.nodeID)
+	if n.options.Learner && raftconf.IsVoter(self) {
 		n.log.Warn("ignoring --learner: this replica votes already", "hint",
 			"consentd cluster demote "+n.dir.nodeID)
 	}

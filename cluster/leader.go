@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/store"
@@ -31,40 +33,19 @@ type leaderEpoch struct {
 	local   *leadership // set while this replica leads
 	remote  Peer        // the other replica that leads, if it has an id
 	closing bool        // the node is being closed
-	period
+	async.Period
 
 	// notesAsOf is the time when the last successful fetchNotes began, or nil.
 	notesAsOf atomic.Pointer[time.Time]
 }
 
 func newLeaderEpoch(local *leadership, remote Peer) *leaderEpoch {
-	return &leaderEpoch{local: local, remote: remote, period: newPeriod()}
+	return &leaderEpoch{local: local, remote: remote, Period: async.NewPeriod()}
 }
 
 func (e *leaderEpoch) isRemote() bool { return e.remote.ID != "" }
 
 func (e *leaderEpoch) noLeader() bool { return e.local == nil && !e.isRemote() }
-
-// period is a span of time whose end cancels the calls that depend on it.
-type period struct {
-	ended context.Context // done after end
-	end   context.CancelFunc
-}
-
-func newPeriod() (p period) {
-	p.ended, p.end = context.WithCancel(context.Background())
-	return p
-}
-
-// limit returns a context that also ends with the period.
-func (p *period) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(p.ended, cancel)
-	return ctx, func() {
-		stop()
-		cancel()
-	}
-}
 
 // leaderTracker follows Raft's notifications of won and lost leadership, and starts each term with
 // a command. Only when that is applied has this replica applied everything that earlier leaders
@@ -167,7 +148,7 @@ func (t *leaderTracker) run(ctx context.Context) {
 			last := newLeaderEpoch(nil, Peer{})
 			last.closing = true
 			t.setLeader(last)
-			last.end()
+			last.End()
 			return
 		}
 	}
@@ -176,7 +157,7 @@ func (t *leaderTracker) run(ctx context.Context) {
 // setLeader starts an epoch, and ends the previous epoch.
 func (t *leaderTracker) setLeader(next *leaderEpoch) {
 	previous := t.current.Swap(next)
-	previous.end()
+	previous.End()
 
 	if !next.noLeader() {
 		t.changes.Add(1)
@@ -209,7 +190,7 @@ func (t *leaderTracker) beginTerm(ctx context.Context, notification int, started
 	t.starts.Go(func() { t.resignWhileLate(starting) })
 
 	term, err := t.replica.startTerm(ctx)
-	for isAny(err, ErrClock, raft.ErrLeadershipTransferInProgress) {
+	for nodeerr.IsAny(err, ErrClock, raft.ErrLeadershipTransferInProgress) {
 		if pause.For(ctx, termStartRetry) != nil {
 			return
 		}

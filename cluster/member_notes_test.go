@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/durable"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -83,7 +84,7 @@ func TestMemberNotes(t *testing.T) {
 // remembered returns what a replica's reports say about the data of the voter n1.
 func remembered(notes *memberNotes) (applied uint64, start string) {
 	report := new(peerv1.ReportResponse)
-	notes.fillReport(report, []raft.Server{newVoter("n1", "n1")})
+	notes.fillReport(report, []raft.Server{raftconf.Voter("n1", "n1")})
 	return report.GetOthersApplied()["n1"], string(report.GetOthersStarted()["n1"])
 }
 

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -87,10 +86,9 @@ func (n *Node) lastLogPosition() (index, term uint64, err error) {
 // reportedWarnings returns this replica's warnings for the cluster's status, sorted.
 func (n *Node) reportedWarnings() []string {
 	var warnings []string
-	n.warnings.Range(func(_, text any) bool {
-		warnings = append(warnings, fmt.Sprint(text))
-		return true
-	})
+	for _, text := range n.warnings.All() {
+		warnings = append(warnings, text)
+	}
 	if warning := n.agreementWarning(); warning != "" {
 		warnings = append(warnings, warning)
 	}

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
@@ -69,28 +71,9 @@ func (p *startProgress) record(others []member, remembering []string) {
 	}
 
 	p.unaware.Store(&unaware)
-	if awareVoters >= quorumSize(voters) {
+	if awareVoters >= raftconf.QuorumSize(voters) {
 		p.confirmed.Store(true)
 	}
-}
-
-// splitMembers returns a member's entry in a configuration, and all other entries. The entry is
-// zero if the configuration lacks the id.
-func splitMembers(members []raft.Server, id string) (entry raft.Server, others []raft.Server) {
-	for _, m := range members {
-		if string(m.ID) == id {
-			entry = m
-		} else {
-			others = append(others, m)
-		}
-	}
-	return entry, others
-}
-
-// isListedVoter reports whether an entry from splitMembers is a voter. The zero entry has the
-// suffrage raft.Voter too.
-func isListedVoter(entry raft.Server) bool {
-	return entry.ID != "" && entry.Suffrage == raft.Voter
 }
 
 // keepConfirming calls confirmStart until the replica stops.
@@ -113,12 +96,12 @@ func (n *Node) keepConfirming(ctx context.Context) {
 // confirmStart compares this replica's data with what the other members remember, and asks them to
 // remember this start. An error means that the data is a copy.
 func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
-	self, others := splitMembers(members, n.dir.nodeID)
+	self, others := raftconf.Split(members, n.dir.nodeID)
 
 	// Every replica announces its start, because a learner may be a clone too. But only a voter
 	// goes on comparing afterwards: the other members remember nothing of a learner, except perhaps
 	// the data of a removed voter with the same id.
-	if n.startProgress.confirmed.Load() && !isListedVoter(self) {
+	if n.startProgress.confirmed.Load() && !raftconf.IsVoter(self) {
 		return nil
 	}
 
@@ -153,7 +136,7 @@ func (n *Node) checkCopy(ctx context.Context, others *health) error {
 
 	// A witness alone doesn't stop a replica that a majority has accepted. If the witness has
 	// applied writes that are lost, it finds that by itself: see raftfix.ErrCommittedLost.
-	if witness == "" || accepting >= quorumSize(len(others.voters())+1) {
+	if witness == "" || accepting >= raftconf.QuorumSize(len(others.voters())+1) {
 		return nil
 	}
 
@@ -206,7 +189,7 @@ func (n *Node) announceStart(
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 
-	answers := askAll(others.members, func(m member) error {
+	answers := async.Map(others.members, func(m member) error {
 		return n.announceStartTo(ctx, m, start)
 	})
 	for i, err := range answers {
@@ -254,7 +237,7 @@ func (n *Node) cloneError(refusal error) error {
 // or that has another address.
 func (n *Node) noteStart(ctx context.Context, notice *peerv1.ChangeMembershipRequest) error {
 	id := notice.GetNodeId()
-	listed, _ := splitMembers(n.servers(), id)
+	listed, _ := raftconf.Split(n.servers(), id)
 	if listed.ID == "" {
 		return nil // this replica knows no such member, and has nothing to compare
 	}
@@ -277,7 +260,7 @@ func (n *Node) noteStart(ctx context.Context, notice *peerv1.ChangeMembershipReq
 	// The known address comes first, because the original may run there, or be starting. An
 	// original that is starting answers consent.ErrNotReady. Only without an original is a caller
 	// at another address taken for a member that has moved.
-	report, err := n.callBack(ctx, peerOf(listed))
+	report, err := n.callBack(ctx, raftconf.PeerOf(listed))
 	originalIsDown := err != nil && !errors.Is(err, consent.ErrNotReady)
 	if moved && originalIsDown {
 		report, err = n.callBack(ctx, Peer{ID: id, Address: notice.GetAddress()})
@@ -302,7 +285,7 @@ func (n *Node) noteStart(ctx context.Context, notice *peerv1.ChangeMembershipReq
 
 	// The report comes first, so that the index of a former directory isn't taken for an index of
 	// the directory with this start.
-	n.notes.record(peerOf(listed), report)
+	n.notes.record(raftconf.PeerOf(listed), report)
 	return n.notes.noteStart(id, string(notice.GetStart()))
 }
 
@@ -320,8 +303,8 @@ func (n *Node) callBack(ctx context.Context, peer Peer) (*peerv1.ReportResponse,
 
 	// A connection fails at once during its backoff, although the member may have started since.
 	// Only a new connection shows that the member is down, so the old connection is closed.
-	_, others := splitMembers(n.servers(), peer.ID)
-	n.peers.Keep(mapped(others, peerOf))
+	_, others := raftconf.Split(n.servers(), peer.ID)
+	n.peers.Keep(mapped(others, raftconf.PeerOf))
 	return n.peers.Report(ctx, peer)
 }
 
@@ -329,7 +312,7 @@ func (n *Node) callBack(ctx context.Context, peer Peer) (*peerv1.ReportResponse,
 func (n *Node) refuseClone(notice *peerv1.ChangeMembershipRequest, originalAddress string) error {
 	text := fmt.Sprintf("%s is at %s, and a replica that advertises %s has a copy of its data",
 		notice.GetNodeId(), originalAddress, notice.GetAddress())
-	n.warnings.Store(copyWarning, "refused at "+n.now().UTC().Format(time.RFC3339)+": "+text)
+	n.warnings.Show(copyWarning, "refused at "+n.now().UTC().Format(time.RFC3339)+": "+text)
 	n.log.Error("refused a replica", "error", text)
 	return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
 }
@@ -337,8 +320,7 @@ func (n *Node) refuseClone(notice *peerv1.ChangeMembershipRequest, originalAddre
 // endCloneWarning removes the warning about a clone at an address where a member was accepted. The
 // text of the warning is the only record of that address.
 func (n *Node) endCloneWarning(address string) {
-	warning, _ := n.warnings.Load(copyWarning)
-	if strings.Contains(fmt.Sprint(warning), "advertises "+address+" ") {
-		n.warnings.Delete(copyWarning)
+	if strings.Contains(n.warnings.Text(copyWarning), "advertises "+address+" ") {
+		n.warnings.End(copyWarning)
 	}
 }

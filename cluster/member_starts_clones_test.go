@@ -82,7 +82,7 @@ func TestWarningOfACopyEnds(t *testing.T) {
 	original.wantReady(original.start())
 	warns := func() bool {
 		return slices.ContainsFunc([]*realReplica{leader, followers[1]}, func(r *realReplica) bool {
-			_, found := r.warnings.Load(copyWarning)
+			found := r.warnings.Text(copyWarning) != ""
 			return found
 		})
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -109,7 +111,7 @@ func (m *membership) change(ctx context.Context, request *peerv1.ChangeMembershi
 		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_DEMOTE:
 			return m.demote(ctx, all, target)
 		default:
-			return refuse("%s, which leads, doesn't know the change %s: upgrade it first", m.self,
+			return nodeerr.Refuse("%s, which leads, doesn't know the change %s: upgrade it first", m.self,
 				kind)
 		}
 	})
@@ -171,7 +173,7 @@ func (m *membership) exclusively(ctx context.Context, change func(*health) error
 	case m.changing <- struct{}{}:
 		defer func() { <-m.changing }()
 	case <-ctx.Done():
-		return refuse("another change is still being made: try again when it is done")
+		return nodeerr.Refuse("another change is still being made: try again when it is done")
 	}
 
 	all := m.waitHealthy(ctx)
@@ -229,7 +231,7 @@ func (m *membership) add(
 func (m *membership) admit(existing *member, request *peerv1.ChangeMembershipRequest) error {
 	id := request.GetNodeId()
 	if !peernet.ValidNodeID(id) || request.GetAddress() == "" {
-		return refuse("a member needs an id of 1 to 64 letters, digits, dots, hyphens and "+
+		return nodeerr.Refuse("a member needs an id of 1 to 64 letters, digits, dots, hyphens and "+
 			"underscores, and an address; not %q at %q", id, request.GetAddress())
 	}
 
@@ -281,7 +283,7 @@ func (m *membership) freeAddress(ctx context.Context, all *health, claimant Peer
 	// A new replica can't be called before it is in the cluster, so nothing would show that the
 	// holder has left the address.
 	if all.find(claimant.ID) == nil || !m.node.answersAt(ctx, claimant) {
-		return refuse("%s is the address of %s: give each replica its own --advertise, or "+
+		return nodeerr.Refuse("%s is the address of %s: give each replica its own --advertise, or "+
 			"remove %s if this one takes its place", address, holder.ID, holder.ID)
 	}
 
@@ -324,7 +326,7 @@ func (m *membership) promote(ctx context.Context, all *health, target *member) e
 	}
 
 	if target.unhealthy != "" {
-		return refuse("%s %s: a voter has to be healthy and to have caught up; wait, and look "+
+		return nodeerr.Refuse("%s %s: a voter has to be healthy and to have caught up; wait, and look "+
 			"at the cluster's status", target.ID, target.unhealthy)
 	}
 	if err := checkVoters(append(all.voters(), *target)); err != nil {
@@ -369,12 +371,12 @@ func (m *membership) transfer(ctx context.Context, to *member) error {
 	case to.ID == m.self:
 		return nil
 	case !to.voter:
-		return refuse("%s is a learner, and only a voter can lead: promote it first", to.ID)
+		return nodeerr.Refuse("%s is a learner, and only a voter can lead: promote it first", to.ID)
 	case to.unhealthy != "":
-		return refuse("%s %s: only a healthy voter can lead", to.ID, to.unhealthy)
+		return nodeerr.Refuse("%s %s: only a healthy voter can lead", to.ID, to.unhealthy)
 	case m.node.unresponsive(to.ID):
 		// Raft would refuse writes until the transfer times out.
-		return refuse("%s doesn't answer Raft: only a healthy voter can lead", to.ID)
+		return nodeerr.Refuse("%s doesn't answer Raft: only a healthy voter can lead", to.ID)
 	}
 
 	return m.waitRaft(ctx, "handing leadership over to "+to.ID, func() error {
@@ -390,14 +392,14 @@ func (m *membership) setLearnerPreference(ctx context.Context, id string, staysL
 
 	command := store.MemberCommand{ID: id, StaysLearner: staysLearner}
 	if err := m.node.setMember(ctx, command); err != nil {
-		return refuse("it couldn't be recorded whether %s stays a learner (%w): try again", id, err)
+		return nodeerr.Refuse("it couldn't be recorded whether %s stays a learner (%w): try again", id, err)
 	}
 	return nil
 }
 
 // waitRaft waits for a configuration change or leadership transfer of Raft, and logs the result.
 func (m *membership) waitRaft(ctx context.Context, description string, wait func() error) error {
-	err := waitUntil(ctx, wait)
+	err := async.Wait(ctx, wait)
 	if err == nil {
 		m.log.Info("changed the members", "change", description)
 		return nil
@@ -405,33 +407,15 @@ func (m *membership) waitRaft(ctx context.Context, description string, wait func
 	m.log.Warn("failed to change the members", "change", description, "error", err)
 
 	switch {
-	case isAny(err, raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress):
+	case nodeerr.IsAny(err, raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress):
 		// Raft hasn't begun the change, so the caller may repeat it with the next leader.
 		return fmt.Errorf("%w (%s: %w)", consent.ErrNoLeader, description, err)
-	case isAny(err, raft.ErrLeadershipLost, raft.ErrRaftShutdown), ctx.Err() != nil:
+	case nodeerr.IsAny(err, raft.ErrLeadershipLost, raft.ErrRaftShutdown), ctx.Err() != nil:
 		// The change may be in the log, and may still be committed.
-		return refuse("%s may or may not have happened (%w): look at the cluster's status",
+		return nodeerr.Refuse("%s may or may not have happened (%w): look at the cluster's status",
 			description, err)
 	default:
-		return refuse("%s failed (%w): try again, and look at the leader's log if it fails again",
+		return nodeerr.Refuse("%s failed (%w): try again, and look at the leader's log if it fails again",
 			description, err)
 	}
-}
-
-// waitUntil returns the result of f, or the context's error if the context ends first. In that
-// case f goes on in the background.
-func waitUntil(ctx context.Context, f func() error) error {
-	done := make(chan error, 1)
-	go func() { done <- f() }()
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// refuse returns a consent.ErrMembership with a reason.
-func refuse(format string, args ...any) error {
-	return fmt.Errorf("%w: "+format, append([]any{consent.ErrMembership}, args...)...)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -111,7 +112,7 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string
 	// A transfer only starts an election, which another voter may win. Without an id, any new
 	// leader will do.
 	if id != "" && leader != id {
-		return leader, refuse("%s was elected instead of %s: try again", leader, id)
+		return leader, nodeerr.Refuse("%s was elected instead of %s: try again", leader, id)
 	}
 	return leader, nil
 }
@@ -205,14 +206,14 @@ func (n *Node) sendChange(
 
 	err := n.peers.ChangeMembership(ctx, epoch.remote, request)
 	switch {
-	case isAny(err, nil, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
+	case nodeerr.IsAny(err, nil, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
 		// This is the leader's own answer.
 		return err
 	case errors.Is(err, consent.ErrUnreached):
 		// The request can't have arrived.
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, err)
 	default:
-		return refuse("the leader, %s, hasn't said whether it was done (%w): look at the "+
+		return nodeerr.Refuse("the leader, %s, hasn't said whether it was done (%w): look at the "+
 			"cluster's status", epoch.remote.ID, err)
 	}
 }

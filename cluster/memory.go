@@ -130,13 +130,13 @@ func (w *memoryWatch) fillStats(stats *Stats) {
 func (w *memoryWatch) show(level slog.Level, topic, text string) {
 	n := w.node
 	if text == "" {
-		if _, wasShown := n.warnings.LoadAndDelete(topic); wasShown {
+		if wasShown := n.warnings.End(topic); wasShown {
 			n.log.Info("memory warning ended", "warning", topic)
 		}
 		return
 	}
 
-	if _, wasShown := n.warnings.Swap(topic, text); !wasShown {
+	if isNew := n.warnings.Show(topic, text); isNew {
 		n.log.Log(context.Background(), level, topic, "hint", text)
 	}
 }

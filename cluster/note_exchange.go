@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
 	"github.com/hashicorp/raft"
@@ -49,7 +50,7 @@ func (n *Node) requireRecentNotes(ctx context.Context, epoch *leaderEpoch) error
 		}
 	}
 
-	ctx, cancel := epoch.limit(ctx)
+	ctx, cancel := epoch.Limit(ctx)
 	defer cancel()
 	return n.fetchNotes(ctx, epoch)
 }
@@ -65,7 +66,7 @@ func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
 	results := make(chan bool, len(sources))
 	for _, source := range sources {
 		go func() {
-			_, err := n.memberReport(ctx, peerOf(source))
+			_, err := n.memberReport(ctx, raftconf.PeerOf(source))
 			results <- err == nil && source.Suffrage == raft.Voter
 		}()
 	}
@@ -92,16 +93,16 @@ func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
 // noteSources returns the members to ask for their notes, and how many voters have to answer.
 func (n *Node) noteSources(epoch *leaderEpoch) (sources []raft.Server, needed int) {
 	if epoch.isRemote() {
-		leader := newVoter(epoch.remote.ID, raft.ServerAddress(epoch.remote.Address))
+		leader := raftconf.Voter(epoch.remote.ID, raft.ServerAddress(epoch.remote.Address))
 		return []raft.Server{leader}, 1
 	}
 
-	_, others := splitMembers(n.servers(), n.dir.nodeID)
+	_, others := raftconf.Split(n.servers(), n.dir.nodeID)
 	voters := 1 // this replica, which leads
 	for _, m := range others {
 		if m.Suffrage == raft.Voter {
 			voters++
 		}
 	}
-	return others, quorumSize(voters) - 1 // this replica is a part of the majority
+	return others, raftconf.QuorumSize(voters) - 1 // this replica is a part of the majority
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/hashicorp/raft"
 )
 
 // Peer is another replica in the cluster's configuration. It is an alias of an unnamed struct, so
@@ -16,8 +15,6 @@ type Peer = struct {
 	ID      string
 	Address string // the host:port of its peer port
 }
-
-func peerOf(s raft.Server) Peer { return Peer{ID: string(s.ID), Address: string(s.Address)} }
 
 // Peers calls the other replicas, for everything but Raft itself. The package server implements it
 // over gRPC, on connections of Options.Wire. On the other side the methods of Node with the same

@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/cluster/internal/raftlogger"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/hashicorp/raft"
 )
@@ -16,7 +17,7 @@ import (
 func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(nodeID)
-	c.Logger = newRaftLogger(o.Logger)
+	c.Logger = raftlogger.New(o.Logger, errRestoring)
 	c.NotifyCh = notices
 	c.NoLegacyTelemetry = true
 
@@ -61,9 +62,9 @@ func (n *Node) openSnapshots() (err error) {
 		OnReceive: func(err error) {
 			switch {
 			case errors.Is(err, snapshot.ErrNoSpace):
-				n.warnings.Store(noSpaceTopic, err.Error())
+				n.warnings.Show(noSpaceTopic, err.Error())
 			case err == nil:
-				n.warnings.Delete(noSpaceTopic)
+				n.warnings.End(noSpaceTopic)
 			}
 		},
 	})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/followers"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 )
@@ -35,7 +36,7 @@ func (n *Node) refold(ctx context.Context) {
 	}
 
 	run := refoldRun{node: n, total: total, began: time.Now()}
-	defer n.warnings.Delete(refoldWarning)
+	defer n.warnings.End(refoldWarning)
 
 	switch err := run.commitAll(ctx); {
 	case err == nil:
@@ -97,7 +98,7 @@ func (r *refoldRun) report() {
 	// A write folds the record of its id too, so done may stay below total.
 	done := min(r.done, r.total)
 	percent := 100 * done / r.total
-	r.node.warnings.Store(refoldWarning, fmt.Sprintf(
+	r.node.warnings.Show(refoldWarning, fmt.Sprintf(
 		"is upgrading %d records of an older version (%d %%): wait for the end before the next "+
 			"upgrade", r.total, percent))
 
@@ -120,7 +121,7 @@ type followerLogs struct{ node *Node }
 
 func (f followerLogs) Followers() (others []Peer) {
 	for _, server := range f.node.servers() {
-		if peer := peerOf(server); peer.ID != f.node.dir.nodeID {
+		if peer := raftconf.PeerOf(server); peer.ID != f.node.dir.nodeID {
 			others = append(others, peer)
 		}
 	}

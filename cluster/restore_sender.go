@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/barrier"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -98,7 +100,7 @@ func readPiece(stream io.Reader) ([]byte, error) {
 	n, err := io.ReadFull(stream, piece)
 
 	// The error for a truncated backup wraps io.ErrUnexpectedEOF too.
-	isEnd := isAny(err, io.EOF, io.ErrUnexpectedEOF) && !errors.Is(err, consent.ErrBackup)
+	isEnd := nodeerr.IsAny(err, io.EOF, io.ErrUnexpectedEOF) && !errors.Is(err, consent.ErrBackup)
 	if err != nil && !isEnd {
 		return nil, err
 	}
@@ -235,7 +237,7 @@ func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }
 func (m restoreMembers) MemberReport(
 	ctx context.Context, member raft.Server,
 ) (*peerv1.ReportResponse, error) {
-	return m.node.memberReport(ctx, peerOf(member))
+	return m.node.memberReport(ctx, raftconf.PeerOf(member))
 }
 
 func (m restoreMembers) Awaiting(ids []string) {

@@ -5,7 +5,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/fit"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -100,8 +102,8 @@ func (n *Node) reportsOf(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	return askAll(servers, func(server raft.Server) *peerv1.ReportResponse {
-		report, err := n.memberReport(ctx, peerOf(server))
+	return async.Map(servers, func(server raft.Server) *peerv1.ReportResponse {
+		report, err := n.memberReport(ctx, raftconf.PeerOf(server))
 		if err != nil {
 			return nil
 		}

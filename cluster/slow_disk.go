@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/hashicorp/raft"
 )
@@ -67,7 +69,7 @@ func (h *slowDiskHandover) check(ctx context.Context, all *health) {
 // a member. With fewer of them, every write waits for a slow disk, whoever leads, and so does every
 // vote.
 func (h *health) majorityFaster(than *member) bool {
-	return countHealthy(h.fasterDisks(than)) >= quorumSize(len(h.voters()))
+	return countHealthy(h.fasterDisks(than)) >= raftconf.QuorumSize(len(h.voters()))
 }
 
 const (
@@ -124,18 +126,18 @@ func (n *Node) logSyncHangs() bool { return n.logs.SyncTime() >= n.options.tunin
 // deadlines. So would writes: some need the newest policy before the leader gets them.
 type stallCanceller struct {
 	// current is the last period in which newer state could arrive. It has ended during a stall.
-	current atomic.Pointer[period]
+	current atomic.Pointer[async.Period]
 }
 
 // set says whether newer state can arrive. It is called from one goroutine.
 func (c *stallCanceller) set(possible bool) {
 	current := c.current.Load()
-	isOpen := current != nil && current.ended.Err() == nil
+	isOpen := current != nil && current.Ended().Err() == nil
 	switch {
 	case isOpen && !possible:
-		current.end()
+		current.End()
 	case !isOpen && possible:
-		c.current.Store(new(newPeriod()))
+		c.current.Store(new(async.NewPeriod()))
 	}
 }
 
@@ -149,7 +151,7 @@ func (c *stallCanceller) whilePossible(
 		return wait(ctx) // the disk hasn't been checked yet
 	}
 
-	waitCtx, cancel := current.limit(ctx)
+	waitCtx, cancel := current.Limit(ctx)
 	defer cancel()
 	err := wait(waitCtx)
 

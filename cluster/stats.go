@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -105,12 +104,12 @@ func (n *Node) Stats() Stats {
 	n.fillMemberStats(&stats)
 	n.memory.fillStats(&stats)
 
-	n.warnings.Range(func(topic, _ any) bool {
-		if topic != refoldWarning { // an upgrade is no reason for an alert
-			stats.Warnings = append(stats.Warnings, fmt.Sprint(topic))
+	for topic := range n.warnings.All() {
+		isAlert := topic != refoldWarning // an upgrade is no reason for an alert
+		if isAlert && len(stats.Warnings) < maxWarningTopics {
+			stats.Warnings = append(stats.Warnings, topic)
 		}
-		return len(stats.Warnings) < maxWarningTopics
-	})
+	}
 
 	stats.Fresh = n.Ready() == nil && n.LostWrites() == nil && n.Migrating() == nil
 	stats.Age = -time.Second

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"google.golang.org/protobuf/proto"
@@ -169,7 +170,7 @@ func (n *Node) clusterHealth(ctx context.Context) health {
 	servers := n.servers()
 
 	// The connections to removed and moved members are closed on this occasion.
-	n.peers.Keep(mapped(servers, peerOf))
+	n.peers.Keep(mapped(servers, raftconf.PeerOf))
 
 	// This is the lowest staleness bound that the election timeout allows. An election fits into
 	// it, so an ordinary change of the leader doesn't make a member unhealthy by its silence.

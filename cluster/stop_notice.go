@@ -10,6 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
@@ -204,7 +207,7 @@ func (n *Node) announceStop(err error) {
 	}
 	// A removed replica or a clone doesn't speak for a member. A replica that refuses an outdated
 	// peer has nothing wrong with it.
-	if isAny(err, ErrRemoved, ErrOutdatedPeer) {
+	if nodeerr.IsAny(err, ErrRemoved, ErrOutdatedPeer) {
 		return
 	}
 	note := n.stopNote(err)
@@ -222,7 +225,7 @@ func (n *Node) announceStop(err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopNoticeTimeout)
 	defer cancel()
-	_ = waitUntil(ctx, func() error { return n.sendStopNotice(ctx, note) }) // all may be dead
+	_ = async.Wait(ctx, func() error { return n.sendStopNotice(ctx, note) }) // all may be dead
 }
 
 // stopNote returns the note that tells the other members about this replica's fatal error.
@@ -254,7 +257,7 @@ func (n *Node) announceLoss(note *peerv1.StoppedMember) {
 
 	for {
 		attempt, cancelAttempt := context.WithTimeout(ctx, discoveryTimeout)
-		err := waitUntil(ctx, func() error { return n.sendStopNotice(attempt, note) })
+		err := async.Wait(ctx, func() error { return n.sendStopNotice(attempt, note) })
 		cancelAttempt()
 		if err == nil || pause.For(ctx, maxBackoff) != nil {
 			return
@@ -269,7 +272,7 @@ func (n *Node) sendStopNotice(ctx context.Context, note *peerv1.StoppedMember) e
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.nodeID,
 		Stopped: note,
 	}
-	answers := askAll(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {
+	answers := async.Map(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {
 		return n.peers.ChangeMembership(ctx, peer, notice)
 	})
 	if slices.Contains(answers, nil) {
@@ -286,7 +289,7 @@ func (n *Node) sendStopNotice(ctx context.Context, note *peerv1.StoppedMember) e
 func (n *Node) noteStop(notice *peerv1.StoppedMember) error {
 	id := notice.GetNodeId()
 	stop := notice.GetStop()
-	listed, _ := splitMembers(n.servers(), id)
+	listed, _ := raftconf.Split(n.servers(), id)
 
 	// A notice without a stop would erase the known note. A replica that isn't a member mustn't
 	// stop the checks of this cluster.

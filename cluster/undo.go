@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/store"
@@ -43,7 +44,7 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 
 	// The import goes on without a number, because its list may have opt-outs, which must not get
 	// lost.
-	if isAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
+	if nodeerr.IsAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
 		return 0, nil
 	}
 	return uint64(result.Stamp), err //nolint:gosec // a stamp is never negative

@@ -65,7 +65,7 @@ func (p *writePath) warnOfEvents(
 		"%q. Look for a program that repeats itself. The id has the pseudonym %s",
 		caller, events, newest.Event.Kind, newest.Key)
 
-	p.warnings.Store(fmt.Sprintf("events of the pseudonym %s from %s", newest.Key, caller), text)
+	p.warnings.Show(fmt.Sprintf("events of the pseudonym %s from %s", newest.Key, caller), text)
 	p.log.Warn("one id has very many events", "tenant", tenant, "hint", text)
 }
 
@@ -144,8 +144,7 @@ func (p *writePath) warnOfNames(ctx context.Context, tenant string, names int) {
 		"from %s: have it send only names of the policy. From %d on, an opt-out with a new name "+
 		"applies to everything", tenant, names, describeCaller(ctx), maxEventNames)
 
-	_, wasShown := p.warnings.Swap("names of "+tenant, text)
-	if !wasShown {
+	if isNew := p.warnings.Show("names of "+tenant, text); isNew {
 		p.log.Warn("events use up the names of a tenant", "tenant", tenant, "hint", text)
 	}
 }

@@ -80,7 +80,7 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 	workers.run(func(ctx context.Context) {
 		n.promoter.run(ctx, func() (isLeader bool, changed <-chan struct{}) {
 			epoch := n.leader.current.Load()
-			return epoch.local != nil, epoch.ended.Done()
+			return epoch.local != nil, epoch.Ended().Done()
 		})
 	})
 }

@@ -1,0 +1,59 @@
+// Package async runs calls concurrently, and cancels them.
+package async
+
+import (
+	"context"
+	"sync"
+)
+
+// Map calls ask for all targets in parallel, and returns the answers in the same order.
+func Map[T, A any](targets []T, ask func(T) A) []A {
+	answers := make([]A, len(targets))
+	var asking sync.WaitGroup
+	for i, target := range targets {
+		asking.Go(func() { answers[i] = ask(target) })
+	}
+	asking.Wait()
+	return answers
+}
+
+// Wait returns the result of f, or the context's error if the context ends first. In that
+// case f goes on in the background.
+func Wait(ctx context.Context, f func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Period is a span of time whose end cancels the calls that depend on it.
+type Period struct {
+	ended context.Context // done after End
+	end   context.CancelFunc
+}
+
+// NewPeriod returns a period that begins now.
+func NewPeriod() (p Period) {
+	p.ended, p.end = context.WithCancel(context.Background())
+	return p
+}
+
+// End ends the period. Further calls have no effect.
+func (p *Period) End() { p.end() }
+
+// Ended returns a context that is done after End.
+func (p *Period) Ended() context.Context { return p.ended }
+
+// Limit returns a context that also ends with the period.
+func (p *Period) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(p.ended, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}

@@ -1,0 +1,59 @@
+package async
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestMapRunsInParallel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		got := Map([]time.Duration{3, 1, 2}, func(seconds time.Duration) time.Duration {
+			time.Sleep(seconds * time.Second)
+			return seconds
+		})
+		took := time.Since(began)
+		if !slices.Equal(got, []time.Duration{3, 1, 2}) || took != 3*time.Second {
+			t.Errorf("got %d after %s, want the order of the targets after 3s", got, took)
+		}
+	})
+}
+
+func TestWaitEndsWithTheContext(t *testing.T) {
+	if err := Wait(t.Context(), func() error { return io.EOF }); !errors.Is(err, io.EOF) {
+		t.Errorf("got %v, want the result of the function", err)
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	err := Wait(ctx, func() error {
+		cancel()
+		<-t.Context().Done()
+		return nil
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want the error of the context", err)
+	}
+}
+
+func TestPeriodCancelsItsCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		period := NewPeriod()
+		ctx, cancel := period.Limit(t.Context())
+		defer cancel()
+		synctest.Wait()
+		if ctx.Err() != nil {
+			t.Fatal("the call is canceled before the end of the period")
+		}
+
+		period.End()
+		synctest.Wait()
+		if ctx.Err() == nil || period.Ended().Err() == nil {
+			t.Error("the call outlives the period")
+		}
+	})
+}

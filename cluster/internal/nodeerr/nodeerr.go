@@ -1,0 +1,20 @@
+// Package nodeerr has the error helpers that the components of a replica share.
+package nodeerr
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// IsAny reports whether an error is one of several.
+func IsAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
+// Refuse returns a consent.ErrMembership with a reason: the refusal of a membership change.
+func Refuse(format string, args ...any) error {
+	return fmt.Errorf("%w: "+format, append([]any{consent.ErrMembership}, args...)...)
+}

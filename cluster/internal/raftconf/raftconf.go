@@ -1,0 +1,41 @@
+// Package raftconf reads Raft's configuration: the list of members, with their addresses and votes.
+package raftconf
+
+import "github.com/hashicorp/raft"
+
+// Peer is a member's id and address. It is an alias of an unnamed struct, and so is the same type
+// as cluster.Peer.
+type Peer = struct {
+	ID      string
+	Address string
+}
+
+// PeerOf returns the id and address of a server.
+func PeerOf(s raft.Server) Peer { return Peer{ID: string(s.ID), Address: string(s.Address)} }
+
+// Voter returns the entry of a voter.
+func Voter(id string, address raft.ServerAddress) raft.Server {
+	return raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: address}
+}
+
+// Split returns a member's entry in a configuration, and all other entries. The entry is
+// zero if the configuration lacks the id.
+func Split(members []raft.Server, id string) (entry raft.Server, others []raft.Server) {
+	for _, m := range members {
+		if string(m.ID) == id {
+			entry = m
+		} else {
+			others = append(others, m)
+		}
+	}
+	return entry, others
+}
+
+// IsVoter reports whether an entry from Split is a voter. The zero entry has the
+// suffrage raft.Voter too.
+func IsVoter(entry raft.Server) bool {
+	return entry.ID != "" && entry.Suffrage == raft.Voter
+}
+
+// QuorumSize returns the size of the smallest majority of a number of voters.
+func QuorumSize(voters int) int { return voters/2 + 1 }

@@ -1,0 +1,29 @@
+package raftconf
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// TestMissingMemberIsNoVoter: the zero entry has the suffrage of a voter.
+func TestMissingMemberIsNoVoter(t *testing.T) {
+	servers := []raft.Server{Voter("n1", "a"), {ID: "l1", Suffrage: raft.Nonvoter}}
+	for id, want := range map[string]struct {
+		isVoter bool
+		others  int
+	}{"n1": {true, 1}, "l1": {false, 1}, "n9": {false, 2}} {
+		entry, others := Split(servers, id)
+		if IsVoter(entry) != want.isVoter || len(others) != want.others {
+			t.Errorf("%s: got %v and %v, want %+v", id, entry, others, want)
+		}
+	}
+}
+
+func TestQuorumsOverlap(t *testing.T) {
+	for voters := 1; voters < 10; voters++ {
+		if size := QuorumSize(voters); 2*size <= voters || 2*(size-1) > voters {
+			t.Errorf("%d isn't the smallest majority of %d", size, voters)
+		}
+	}
+}

@@ -1,0 +1,172 @@
+// Package raftlogger passes Raft's messages on to slog, at levels that suit an operator.
+//
+// Raft warns at every election and leadership transfer. The replica logs leader changes itself,
+// this package explains elections, and the other messages of this kind have level debug. For an
+// unreachable replica Raft logs several errors a second, which become one warning per replica and
+// 10 s. Other errors stay errors, with the same limit.
+package raftlogger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/internal/logs"
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+)
+
+// logger implements hclog.Logger.
+type logger struct {
+	hclog.Logger // a null logger, which supplies the remaining methods
+	log          *slog.Logger
+	limiter      *logs.Limiter
+	refusal      error // see New
+}
+
+// New returns a logger for Raft. snapshotRefusal is the error with which the state machine refuses
+// a snapshot on purpose, which is no reason for an error in the log.
+func New(log *slog.Logger, snapshotRefusal error) hclog.Logger {
+	return &logger{
+		Logger: hclog.NewNullLogger(), log: log.With("component", "raft"),
+		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now), refusal: snapshotRefusal,
+	}
+}
+
+var (
+	// routineMessages are warnings and errors that Raft logs at ordinary starts, elections,
+	// leadership transfers and shutdowns.
+	routineMessages = []string{
+		"Election timeout reached, restarting election", "new leader elected, stepping down",
+		"failed to contact",
+		"peer has newer term, stopping replication",
+		"peer sees incorrect leader", "appendEntries rejected, sending older logs",
+		"failed to get previous log", "previous log term mis-match",
+		"clearing log suffix", "no known peers, aborting election",
+		"failed to decode incoming command", "failed to flush response",
+	}
+	// unreachableMessages are errors that Raft logs while a replica doesn't answer.
+	unreachableMessages = []string{
+		"failed to heartbeat to", "failed to appendEntries to", "failed to pipeline appendEntries",
+		"failed to start pipeline replication to",
+		"failed to make requestVote RPC",
+	}
+)
+
+// Log implements hclog.Logger.
+func (l *logger) Log(level hclog.Level, msg string, args ...any) {
+	const advice = " within the election timeout; if this happens often on busy machines, raise " +
+		"--election-timeout"
+
+	switch {
+	case msg == "heartbeat timeout reached, starting election":
+		if namesLastLeader(args) {
+			l.write(slog.LevelWarn, "starting an election: no heartbeat from the leader"+advice,
+				args)
+		} else {
+			// No leader was lost: the replica has just started, or its last candidacy has failed.
+			l.write(slog.LevelInfo, "starting an election: no leader known", args)
+		}
+	case msg == "failed to contact quorum of nodes, stepping down":
+		l.write(slog.LevelWarn, "stopped leading: no answer from most voters"+advice, args)
+	case l.isRoutineMessage(level, msg, args):
+		l.write(slog.LevelDebug, msg, args)
+	case slices.Contains(unreachableMessages, msg):
+		if l.limiter.Allow(peerAddress(args)) {
+			l.write(slog.LevelWarn, "failed to reach a replica", append(args, "doing", msg))
+		}
+	case level == hclog.Error:
+		if l.limiter.Allow(msg + peerAddress(args)) {
+			l.write(slog.LevelError, msg, args)
+		}
+	case level == hclog.Warn:
+		// A warning in this log asks for an operator. Raft's remaining warnings don't: a learner
+		// starts no election, a request for a vote came twice, or a request was refused and will be
+		// sent again. Their causes that need an operator, such as a failed disk, have messages of
+		// their own.
+		l.write(slog.LevelInfo, msg, args)
+	default:
+		// The lower levels are about single votes and heartbeats, and are dropped.
+	}
+}
+
+// namesLastLeader reports whether the arguments of Raft's message have the id of a lost leader.
+func namesLastLeader(args []any) bool {
+	key := slices.Index(args, any("last-leader-id"))
+	hasValue := key >= 0 && key+1 < len(args)
+	return hasValue && fmt.Sprint(args[key+1]) != ""
+}
+
+// isRoutineMessage reports whether Raft logs a message while nothing needs an operator.
+func (l *logger) isRoutineMessage(level hclog.Level, msg string, args []any) bool {
+	switch {
+	case level == hclog.Info, slices.Contains(routineMessages, msg):
+		return true
+	case level == hclog.Warn && strings.HasPrefix(msg, "rejecting "):
+		// A voter rejects requests for its vote in ordinary elections.
+		return true
+	case msg == "failed to take snapshot":
+		// The state machine refuses snapshots on purpose during a restore.
+		return strings.Contains(fmt.Sprint(args...), l.refusal.Error())
+	case msg == "failed to restore snapshot":
+		// A shutdown interrupts the installation, and the next start completes it.
+		return strings.Contains(fmt.Sprint(args...), raft.ErrRaftShutdown.Error())
+	default:
+		return false
+	}
+}
+
+// write logs a message. It gives Raft's keys and values the form that other messages use.
+func (l *logger) write(level slog.Level, msg string, args []any) {
+	if !l.log.Enabled(context.Background(), level) {
+		return
+	}
+
+	for i, arg := range args {
+		switch arg := arg.(type) {
+		case string:
+			if i%2 == 0 { // a key, such as last-leader-id or "backoff time"
+				args[i] = strings.NewReplacer("-", "_", " ", "_").Replace(arg)
+			}
+		case hclog.Format:
+			args[i] = fmt.Sprintf(arg[0].(string), arg[1:]...) //nolint:errcheck // always a string
+		case error:
+			// Raft's decoder reports a lost connection as a decode error at some position.
+			var decoding interface{ Cause() error }
+			if errors.As(arg, &decoding) && decoding.Cause() != nil {
+				args[i] = fmt.Errorf("the message broke off: %w", decoding.Cause())
+			}
+		case raft.Server:
+			args[i] = fmt.Sprintf("%s at %s", arg.ID, arg.Address)
+		}
+	}
+	l.log.Log(context.Background(), level, msg, args...)
+}
+
+func (l *logger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
+
+func (l *logger) Warn(msg string, args ...any) { l.Log(hclog.Warn, msg, args...) }
+
+func (l *logger) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...) }
+
+func (l *logger) With(args ...any) hclog.Logger {
+	return &logger{Logger: l.Logger, log: l.log.With(args...), limiter: l.limiter, refusal: l.refusal}
+}
+
+// peerAddress returns the address of the replica that one of Raft's messages is about.
+func peerAddress(args []any) string {
+	for i := 0; i+1 < len(args); i += 2 {
+		if args[i] != "peer" && args[i] != "target" {
+			continue
+		}
+		if s, ok := args[i+1].(raft.Server); ok {
+			return string(s.Address)
+		}
+		return fmt.Sprint(args[i+1])
+	}
+	return ""
+}

@@ -1,0 +1,69 @@
+package raftlogger
+
+import (
+	"errors"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/test/logtest"
+	"github.com/hashicorp/raft"
+)
+
+var errRefused = errors.New("refused")
+
+// TestRaftErrorsAreLimited logs Raft's errors about two unreachable members, which come several
+// times a second.
+func TestRaftErrorsAreLimited(t *testing.T) {
+	var book logtest.Recorder
+	log := New(book.Logger(), errRefused)
+	for range 10 {
+		log.Error("failed to heartbeat to", "peer", "a", "error", "no route")
+		log.With("of", "raft").Error("failed to heartbeat to", "peer", "b", "error", "no route")
+	}
+	log.Error("failed to make requestVote RPC", "target", raft.Server{ID: "n1", Address: "a"},
+		"error", "no route")
+	if lines := book.Lines("level=WARN msg=\"failed to reach a replica\""); len(lines) != 2 {
+		t.Errorf("%d complaints about two members, want 2: %q", len(lines), lines)
+	}
+}
+
+// codecError resembles the error of Raft's codec after a lost connection.
+type codecError struct{ cause error }
+
+func (e codecError) Error() string { return "msgpack decode error [pos 1615]: " + e.cause.Error() }
+
+func (e codecError) Cause() error { return e.cause }
+
+func TestDecodeErrorMessage(t *testing.T) {
+	var book logtest.Recorder
+	New(book.Logger(), errRefused).Error("failed to appendEntries to", "peer", "a", "error",
+		codecError{net.ErrClosed})
+	if lines := book.Warnings(); len(lines) != 1 ||
+		!strings.Contains(lines[0],
+			`error="the message broke off: use of closed network connection"`) {
+		t.Errorf("%q", lines)
+	}
+}
+
+// TestRoutineRaftMessages: Raft's messages about a leadership transfer aren't logged as warnings.
+func TestRoutineRaftMessages(t *testing.T) {
+	var book logtest.Recorder
+	log := New(book.Logger(), errRefused)
+	log.Error("failed to take snapshot", "error", errRefused)
+	log.Warn("failed to contact", "server-id", raft.ServerID("n1"))
+	log.Warn("rejecting vote request since we have a leader", "from", "a")
+	log.Error("peer has newer term, stopping replication", "peer",
+		raft.Server{ID: "n1", Address: "a"})
+	for _, level := range []string{"INFO", "WARN", "ERROR"} {
+		if lines := book.Lines("level=" + level); len(lines) > 0 {
+			t.Errorf("%q", lines)
+		}
+	}
+	log.Error("failed to take snapshot", "error", "of the disk")
+	log.Error("failed to send snapshot to", "peer", raft.Server{ID: "n1", Address: "a"})
+	if lines := book.Lines("level=ERROR"); len(lines) != 2 ||
+		!strings.Contains(lines[1], `peer="n1 at a"`) {
+		t.Errorf("%q", lines)
+	}
+}
