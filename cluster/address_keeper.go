@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -53,7 +54,7 @@ func (k *addressKeeper) check(ctx context.Context) {
 
 	// A copy of a member's data must not take over the address of its original.
 	if err := n.confirmStart(ctx, n.servers()); err != nil {
-		n.failStop.report(err)
+		n.failStop.Report(err)
 		return
 	}
 
@@ -62,7 +63,7 @@ func (k *addressKeeper) check(ctx context.Context) {
 	case errors.Is(err, consent.ErrUnknownMember):
 		k.unknownAnswers++
 		if k.unknownAnswers == maxUnknownAnswers {
-			n.failStop.report(k.removedError())
+			n.failStop.Report(k.removedError())
 		}
 	case err != nil && ctx.Err() == nil:
 		k.logWait(err)
@@ -74,7 +75,7 @@ func (k *addressKeeper) check(ctx context.Context) {
 // needsRegistration reports whether the leader may have a wrong address of this replica.
 func (k *addressKeeper) needsRegistration() bool {
 	n := k.node
-	self, _ := raftconf.Split(n.servers(), n.dir.nodeID)
+	self, _ := raftconf.Split(n.servers(), n.dir.NodeID())
 	// A replica that has just started has had no contact yet, so its silence begins at the start.
 	silence := min(time.Since(n.raft.LastContact()), time.Since(k.startedAt))
 
@@ -93,29 +94,29 @@ func (k *addressKeeper) needsRegistration() bool {
 
 // logWait logs the reason why this replica waits, after a registration has failed.
 func (k *addressKeeper) logWait(cause error) {
-	binding := k.node.dir.binding()
+	binding := k.node.dir.Binding()
 
 	var reason string
 	var fields []any
 	switch {
-	case binding.founder != "":
+	case binding.Founder != "":
 		reason = "waiting for a replica to create the cluster"
 		fields = []any{
-			"replica", binding.founder,
+			"replica", binding.Founder,
 			"hint", "if it is lost, empty the data directories of all replicas, and start again",
 		}
-	case binding.state == stateJoining:
+	case binding.State == datadir.StateJoining:
 		reason = "waiting for the cluster's leader"
 	default:
 		reason = "looking for the cluster's leader"
 	}
-	k.waitLog.waiting(reason, append(fields, "cluster", binding.clusterID, "error", cause)...)
+	k.waitLog.waiting(reason, append(fields, "cluster", binding.ClusterID, "error", cause)...)
 }
 
 func (k *addressKeeper) removedError() error {
 	n := k.node
 	return fmt.Errorf("%w: cluster %s has no replica %s, or removed it. To add it again, start "+
-		"it with an empty data directory", ErrRemoved, n.dir.binding().clusterID, n.dir.nodeID)
+		"it with an empty data directory", ErrRemoved, n.dir.Binding().ClusterID, n.dir.NodeID())
 }
 
 // register makes the leader check that the configuration contains this replica with its address. It
@@ -124,13 +125,13 @@ func (k *addressKeeper) removedError() error {
 func (n *Node) register(ctx context.Context) error {
 	const isBound = true // the replica has its data, and isn't asking to be added as a new member
 	address := string(n.address())
-	change := addRequest(n.dir.nodeID, address, n.options.Learner, isBound, n.instance[:])
+	change := addRequest(n.dir.NodeID(), address, n.options.Learner, isBound, n.instance[:])
 	if n.raft.State() == raft.Leader {
 		return n.ChangeMembership(ctx, change)
 	}
 
 	err := errors.New("no other replica is known")
-	_, others := raftconf.Split(n.servers(), n.dir.nodeID)
+	_, others := raftconf.Split(n.servers(), n.dir.NodeID())
 	for _, other := range others {
 		memberCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 		err = n.peers.ChangeMembership(memberCtx, raftconf.PeerOf(other), change)
@@ -157,7 +158,7 @@ func (n *Node) registerAtJoinAddresses(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	clusterID := n.dir.binding().clusterID
+	clusterID := n.dir.Binding().ClusterID
 	members := ofCluster(seen.inState(peerv1.NodeState_NODE_STATE_MEMBER), clusterID)
 	if len(members) == 0 {
 		return fmt.Errorf("no member of the cluster answers%s", seen.probeErrors())
@@ -177,7 +178,7 @@ func (n *Node) registerAtJoinAddresses(ctx context.Context) error {
 
 // answersAt reports whether the member with the peer's id can be reached at the peer's address.
 func (n *Node) answersAt(ctx context.Context, peer Peer) bool {
-	if peer.ID == n.dir.nodeID {
+	if peer.ID == n.dir.NodeID() {
 		return peer.Address == string(n.address())
 	}
 

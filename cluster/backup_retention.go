@@ -174,7 +174,7 @@ func (s *backupScheduler) read(
 		s.node.log.Warn("ignoring a damaged backup", "file", path, "error", err)
 	case err != nil:
 		return 0, err
-	case clusterID != s.node.dir.binding().clusterID:
+	case clusterID != s.node.dir.Binding().ClusterID:
 		state = backupForeign
 		s.node.log.Warn("ignoring a backup of another cluster", "file", path, "cluster", clusterID)
 	}

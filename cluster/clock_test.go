@@ -183,7 +183,7 @@ func checkTimes(t *testing.T, n *Node) {
 	times := view.Interval(n.options.Now())
 	after := consent.TimeOf(time.Now())
 	if times.Earliest > after || times.Latest < before || times.Latest-times.Earliest > 2*maxAhead {
-		t.Errorf("%s decides by %s to %s at %s", n.dir.nodeID, times.Earliest, times.Latest, before)
+		t.Errorf("%s decides by %s to %s at %s", n.dir.NodeID(), times.Earliest, times.Latest, before)
 	}
 }
 
@@ -194,7 +194,7 @@ func checkReportedClock(t *testing.T, n *Node, want string) {
 	var last *consentv1.GetClusterStatusResponse
 	defer func() {
 		if t.Failed() {
-			t.Logf("%s said at last: %v", n.dir.nodeID, last)
+			t.Logf("%s said at last: %v", n.dir.NodeID(), last)
 		}
 	}()
 	testwait.For(t, "the status to blame only the clock of \""+want+"\"", func() bool {
@@ -207,8 +207,8 @@ func checkReportedClock(t *testing.T, n *Node, want string) {
 			return named != (m.GetId() == want) || m.GetHealthy() == named
 		})
 	})
-	if off := n.Stats().ClockOffset.Abs() > warnOffset; off != (n.dir.nodeID == want) {
-		t.Errorf("%s is off by %s", n.dir.nodeID, n.Stats().ClockOffset)
+	if off := n.Stats().ClockOffset.Abs() > warnOffset; off != (n.dir.NodeID() == want) {
+		t.Errorf("%s is off by %s", n.dir.NodeID(), n.Stats().ClockOffset)
 	}
 }
 

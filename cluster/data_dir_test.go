@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/test/testcrash"
@@ -25,20 +25,20 @@ import (
 // directory. The start has to report that another version wrote it, and never advise to move
 // anything away. With the original number, it succeeds.
 func TestNewerFormatsAreNamed(t *testing.T) {
-	ledger := "data/" + ledgerDir + "/ledger-000001"
+	ledger := "data/" + datadir.LedgerDir + "/ledger-000001"
 	tests := []struct {
 		name string
 		path func(t *testing.T, fs vfs.FS) string // of the file with the number
 		to   func(path string, contents []byte) (string, []byte)
 	}{
 		{"FORMAT", file("data", formatFile), replaced("format "+format, "format 3")},
-		{"the log's database", file("data/"+logDir, "marker.format-version."), renamed},
+		{"the log's database", file("data/"+datadir.LogDir, "marker.format-version."), renamed},
 		{"the ledger's database", file(ledger, "marker.format-version."), renamed},
 		{
 			"the order of the ledger's keys", file(ledger, "OPTIONS-"),
 			replaced("consentd.ledger.1", "consentd.ledger.2"),
 		},
-		{"the marker of a snapshot", file("data/"+snapshotsDir, ""), raisedMarker},
+		{"the marker of a snapshot", file("data/"+datadir.SnapshotsDir, ""), raisedMarker},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestLostFormatFile(t *testing.T) {
 // joiningNode returns a node bound to a cluster, with the parts that exist before Raft runs.
 func joiningNode(t *testing.T, fs vfs.FS) *Node {
 	t.Helper()
-	d, err := openDataDir(fs, "data", "n1")
+	d, err := datadir.Open(fs, "data", "n1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +162,7 @@ func joiningNode(t *testing.T, fs vfs.FS) *Node {
 			t.Error(err)
 		}
 	})
-	if err := d.bind("7c9e6679-7425-40de-944b-e07fc1f90ae7", ""); err != nil {
+	if err := d.Bind("7c9e6679-7425-40de-944b-e07fc1f90ae7", ""); err != nil {
 		t.Fatal(err)
 	}
 	n := &Node{
@@ -179,23 +179,23 @@ func TestFirstWriteMakesAMember(t *testing.T) {
 	tests := []struct {
 		name  string
 		write func(*raftlog.Store) error
-		want  nodeState
+		want  datadir.State
 	}{
 		{"a term", func(s *raftlog.Store) error {
 			return s.SetUint64(raftlog.CurrentTermKey, 1)
-		}, stateMember},
+		}, datadir.StateMember},
 		{"a vote", func(s *raftlog.Store) error {
 			return s.Set([]byte("LastVoteCand"), []byte("n2"))
-		}, stateMember},
+		}, datadir.StateMember},
 		{"a vote's term", func(s *raftlog.Store) error {
 			return s.SetUint64([]byte("LastVoteTerm"), 1)
-		}, stateMember},
+		}, datadir.StateMember},
 		{"an entry", func(s *raftlog.Store) error {
 			return s.StoreLog(&raft.Log{Index: 1, Term: 1})
-		}, stateMember},
+		}, datadir.StateMember},
 		{"no term yet", func(s *raftlog.Store) error {
 			return s.SetUint64(raftlog.CurrentTermKey, 0)
-		}, stateJoining},
+		}, datadir.StateJoining},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -203,7 +203,7 @@ func TestFirstWriteMakesAMember(t *testing.T) {
 			if err := tt.write(n.logs); err != nil {
 				t.Fatal(err)
 			}
-			if got := n.dir.binding().state; got != tt.want {
+			if got := n.dir.Binding().State; got != tt.want {
 				t.Errorf("the replica is %s, want %s", got, tt.want)
 			}
 		})
@@ -225,14 +225,14 @@ func TestFailedStepToMemberIsFinal(t *testing.T) {
 	if err := n.logs.SetUint64(raftlog.CurrentTermKey, 1); !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("the first term: %v", err)
 	}
-	if err := n.failStop.err(); !errors.Is(err, errorfs.ErrInjected) {
+	if err := n.failStop.Err(); !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("the failure is %v", err)
 	}
 	fails.Store(false)
 	if err := n.logs.StoreLog(&raft.Log{Index: 1, Term: 1}); !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("an entry after it: %v", err)
 	}
-	if got := n.dir.binding().state; got != stateJoining {
+	if got := n.dir.Binding().State; got != datadir.StateJoining {
 		t.Errorf("the replica is %s", got)
 	}
 }
@@ -268,7 +268,7 @@ func TestLogLostAfterPowerLoss(t *testing.T) {
 	}
 	after := fs.CrashClone(vfs.CrashCloneCfg{})
 	closeNode(t, n)
-	if err := after.RemoveAll("data/" + logDir); err != nil {
+	if err := after.RemoveAll("data/" + datadir.LogDir); err != nil {
 		t.Fatal(err)
 	}
 	o.FS = after
@@ -300,26 +300,12 @@ func TestOlderLog(t *testing.T) {
 			fs := vfs.NewMem()
 			o := memoryOptions(t, fs)
 			useDataDir(t, o)
-			logs := openTestLog(t, fs, "data/"+logDir)
+			logs := openTestLog(t, fs, "data/"+datadir.LogDir)
 			if err := errors.Join(tt.damage(logs), logs.Close()); err != nil {
 				t.Fatal(err)
 			}
 			wantLostLog(t, o, tt.message)
 		})
-	}
-}
-
-// TestFileSystemWithoutLocks names the file system, because there is no other process to stop.
-func TestFileSystemWithoutLocks(t *testing.T) {
-	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if op.Kind == errorfs.OpLock {
-			return syscall.ENOLCK
-		}
-		return nil
-	}))
-	_, err := openDataDir(disk, "data", "n1")
-	if !errors.Is(err, ErrDataDir) || !strings.Contains(err.Error(), "can't lock files") {
-		t.Errorf("the error is %v", err)
 	}
 }
 
@@ -337,7 +323,7 @@ func TestClosedDirectoryIsNotWritten(t *testing.T) {
 	before := fs.String()
 	for name, err := range map[string]error{
 		"a start of a member": n.notes.noteStart("n2", "start"),
-		"a binding":           n.dir.bind("7c9e6679-7425-40de-944b-e07fc1f90ae7", ""),
+		"a binding":           n.dir.Bind("7c9e6679-7425-40de-944b-e07fc1f90ae7", ""),
 		"a note of a policy":  n.NotePolicy("shop", PolicyNote{Version: 1}),
 	} {
 		if !errors.Is(err, os.ErrClosed) {

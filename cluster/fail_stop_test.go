@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -19,44 +18,28 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/failstop"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 )
 
-func newTestFailStop() *failStop {
-	log := slog.New(slog.DiscardHandler)
-	return newFailStop(log, newReadIndexLoop(nil, log))
+func newTestFailStop() *failstop.Guard {
+	return failstop.New(slog.New(slog.DiscardHandler), func(error) {})
 }
 
-// unfailing returns a failStop for a test that expects no fatal error.
-func unfailing(tb testing.TB) *failStop {
+// unfailing returns a failstop.Guard for a test that expects no fatal error.
+func unfailing(tb testing.TB) *failstop.Guard {
 	tb.Helper()
 	f := newTestFailStop()
 	tb.Cleanup(func() {
-		if err := f.err(); err != nil {
+		if err := f.Err(); err != nil {
 			tb.Error(err)
 		}
 	})
 	return f
-}
-
-func TestRepeatedFatalErrorIsLoggedOnce(t *testing.T) {
-	var log bytes.Buffer
-	f := newTestFailStop()
-	f.log = slog.New(slog.NewTextHandler(&log, nil))
-	for range 1000 {
-		f.report(errors.New("no space"))
-	}
-	f.report(errors.New("another"))
-	if n := strings.Count(log.String(), "\n"); n != 2 {
-		t.Errorf("two faults, one of them a thousand times, were logged %d times", n)
-	}
-	if err := <-f.fatal; !f.proofs.closed || err.Error() != "no space" {
-		t.Errorf("%v was told, and the proofs ended: %t, want the first fault and an end", err,
-			f.proofs.closed)
-	}
 }
 
 // diskFaultsEnv is set for the process that TestDiskFaults starts. It contains a directory for
@@ -139,7 +122,7 @@ func runDiskFaults() {
 	slots := make(chan struct{}, 4)
 	for when, kinds := range operationsOf {
 		for i, kind := range kinds {
-			for j, part := range []string{logDir, ledgerDir} {
+			for j, part := range []string{datadir.LogDir, datadir.LedgerDir} {
 				slots <- struct{}{}
 				workers.Go(func() {
 					defer func() { <-slots }()
@@ -346,26 +329,4 @@ func (f *fault) checkRecovery() error {
 		}
 	}
 	return n.Close()
-}
-
-// TestDiskErrorAdvice checks the advice for each kind of error. Only some of them mean that the
-// disk has failed.
-func TestDiskErrorAdvice(t *testing.T) {
-	for cause, words := range map[syscall.Errno][2]string{
-		syscall.EIO:     {"the disk fails", "look at the disk"},
-		syscall.EROFS:   {"the disk is read-only", "cluster backup"},
-		syscall.ENOSPC:  {"the disk is full", "make space"},
-		syscall.EMFILE:  {"too many open files", "LimitNOFILE"},
-		syscall.EACCES:  {"can't be used", "read and write"},
-		syscall.EISDIR:  {"is damaged", "consentd cluster restore"},
-		syscall.ENOTDIR: {"is damaged", "consentd cluster restore"},
-	} {
-		got := diskError("reading", "data/log/000001.log",
-			&os.PathError{Op: "read", Path: "data/log/000001.log", Err: cause}).Error()
-		for _, want := range append(words[:], "reading data/log/000001.log", cause.Error()) {
-			if !strings.Contains(got, want) {
-				t.Errorf("%v: no %q in %q", cause, want, got)
-			}
-		}
-	}
 }

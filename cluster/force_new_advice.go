@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -47,7 +48,7 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 	})
 
 	flags := "--data-dir DIR --pseudonym-key-file FILE"
-	if survivor.ID == n.dir.nodeID {
+	if survivor.ID == n.dir.NodeID() {
 		flags = n.offlineFlags()
 	}
 
@@ -80,7 +81,7 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 // is left out if it is the default.
 func offlineFlags(dataDir, keyPath string) string {
 	flags := "--data-dir " + absolutePath(dataDir)
-	if keyPath == "" || keyPath == filepath.Join(dataDir, keyFile) {
+	if keyPath == "" || keyPath == filepath.Join(dataDir, datadir.KeyFile) {
 		return flags
 	}
 	return flags + " --pseudonym-key-file " + absolutePath(keyPath)

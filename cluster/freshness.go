@@ -306,7 +306,7 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	}
 	epoch := n.leader.current.Load()
 	// A failed replica may still lead in Raft, but answers nothing more.
-	if n.failStop.err() != nil {
+	if n.failStop.Err() != nil {
 		return 0, consent.ErrNotReady
 	}
 	if epoch.local == nil {
@@ -324,7 +324,7 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 // confirmLeadership returns nil if this replica's leadership in an epoch has lasted beyond the
 // call.
 func (n *Node) confirmLeadership(ctx context.Context, epoch *leaderEpoch) error {
-	self := raft.ServerID(n.dir.nodeID)
+	self := raft.ServerID(n.dir.NodeID())
 	if err := confirmTerm(ctx, epoch.local.term, self, n.servers(), n.peers.Term); err != nil {
 		return err
 	}

@@ -7,6 +7,8 @@ import (
 	"io"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/failstop"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -23,10 +25,10 @@ var errRestoring = errors.New("a backup is being restored: take the snapshot aft
 // fsm applies the log to the store. Raft calls it from one goroutine.
 type fsm struct {
 	store    *store.Store
-	failStop *failStop
+	failStop *failstop.Guard
 	progress *entryProgress // may be nil
 	timer    *applyTimer    // may be nil
-	dir      *dataDir       // the directory for slowEntryFile; may be nil
+	dir      *datadir.Dir   // the directory for slowEntryFile; may be nil
 	stopped  bool           // true after an entry that couldn't be applied
 }
 
@@ -78,14 +80,14 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 		if id := f.store.LastHistoryRead(); id != nil {
 			text += fmt.Sprintf(", for which it read the history of the pseudonym %s", id)
 		}
-		_ = f.dir.write(slowEntryFile, text)
+		_ = f.dir.Write(slowEntryFile, text)
 	})
 
 	return func() {
 		wasInTime := timer.Stop()
 		if !wasInTime {
 			<-written
-			_ = f.dir.fs.Remove(f.dir.join(slowEntryFile))
+			_ = f.dir.Remove(slowEntryFile)
 		}
 	}
 }
@@ -93,7 +95,7 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 // halt stops applying entries for good. The log isn't truncated any more.
 func (f *fsm) halt(err error) error {
 	f.stopped = true
-	f.failStop.report(err)
+	f.failStop.Report(err)
 	return err
 }
 

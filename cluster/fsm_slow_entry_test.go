@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
@@ -24,7 +25,7 @@ func (s *slowHistory) wrap(fs vfs.FS) vfs.FS {
 	return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		blocked := s.blocked.Load()
 		if blocked != nil && op.Kind == errorfs.OpFileReadAt &&
-			strings.Contains(op.Path, ledgerDir) {
+			strings.Contains(op.Path, datadir.LedgerDir) {
 			<-*blocked
 		}
 		return nil
@@ -60,7 +61,7 @@ func TestKilledWhileApplying(t *testing.T) {
 		})
 		written.Go(func() { _, _ = n.writePath.proposer.do(t.Context(), command, nil) })
 		testwait.For(t, "the note about the slow entry", func() bool {
-			_, err := c.replicas["n1"].fs.Stat(n.dir.join(slowEntryFile))
+			_, err := c.replicas["n1"].fs.Stat(n.dir.Join(slowEntryFile))
 			return err == nil
 		})
 		if isKill {

@@ -43,7 +43,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 		}
 
 		all := n.clusterHealth(ctx)
-		if len(all.answering(n.dir.nodeID)) == 0 {
+		if len(all.answering(n.dir.NodeID())) == 0 {
 			return nil
 		}
 		successor, err := all.successor()
@@ -76,7 +76,7 @@ func (n *Node) resign() error {
 	defer cancel()
 
 	all := n.clusterHealth(ctx)
-	others := all.answering(n.dir.nodeID)
+	others := all.answering(n.dir.NodeID())
 	slices.SortFunc(others, func(a, b member) int { return cmp.Compare(a.lag, b.lag) })
 
 	err := errors.New("no other voter answers")
@@ -144,12 +144,12 @@ const passOnInterval = 5 * time.Minute
 
 // check transfers leadership if this replica leads with a nearly full disk.
 func (h *spaceHandover) check(ctx context.Context) {
-	if h.node.leads() && h.node.space.full.Load() {
+	if h.node.leads() && h.node.space.IsFull() {
 		h.handOver(ctx)
 		return
 	}
 
-	h.node.space.noSuccessor.Store(nil)
+	h.node.space.SetNoSuccessor(nil)
 	h.fullSince = time.Time{}
 }
 
@@ -170,14 +170,14 @@ func (h *spaceHandover) handOver(ctx context.Context) {
 	if next == nil && h.mayPassOn() {
 		h.passedOn = time.Now()
 		all = n.membership.waitHealthy(ctx) // the next voter may need a moment after an election
-		next = all.nextWithFullDisk(n.dir.nodeID)
+		next = all.nextWithFullDisk(n.dir.NodeID())
 	}
 
 	var err error
 	if next != nil {
 		err = n.membership.transfer(ctx, next)
 	} else {
-		err = errors.New("no other voter can lead" + unhealthyMembers(all.voters(n.dir.nodeID)))
+		err = errors.New("no other voter can lead" + unhealthyMembers(all.voters(n.dir.NodeID())))
 	}
 	if err == nil {
 		h.cooldown.start()
@@ -187,7 +187,7 @@ func (h *spaceHandover) handOver(ctx context.Context) {
 
 	// Right after an election all members may be unhealthy for a moment. So if another voter has
 	// space, writes wait for the next attempts, until the members have had time to settle.
-	otherHasSpace := slices.ContainsFunc(all.answering(n.dir.nodeID), func(m member) bool {
+	otherHasSpace := slices.ContainsFunc(all.answering(n.dir.NodeID()), func(m member) bool {
 		return !m.report.GetStorageFull()
 	})
 	if !otherHasSpace || time.Since(h.fullSince) > n.membership.settleTimeout {
@@ -198,7 +198,7 @@ func (h *spaceHandover) handOver(ctx context.Context) {
 // mayPassOn reports whether leadership may go to a voter whose disk is nearly full too. That helps
 // only if this replica can't take blocking events.
 func (h *spaceHandover) mayPassOn() bool {
-	return h.node.space.exhausted.Load() && time.Since(h.passedOn) > passOnInterval
+	return h.node.space.IsExhausted() && time.Since(h.passedOn) > passOnInterval
 }
 
 // nextWithFullDisk returns the next voter after an id that lacks nothing but disk space, or nil.
@@ -223,7 +223,7 @@ func (h *health) nextWithFullDisk(after string) *member {
 // for then fail with that reason, instead of waiting for a transfer.
 func (h *spaceHandover) keepLeading(reason error) {
 	why := reason.Error()
-	previous := h.node.space.noSuccessor.Swap(&why)
+	previous := h.node.space.SetNoSuccessor(&why)
 	// The attempt is repeated while the disk is full, and only the first failure is logged.
 	if previous == nil {
 		h.node.log.Warn("leading with a nearly full disk, because no other replica "+

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/internal/test/testcrash"
 )
 
@@ -37,7 +38,7 @@ func (r *chaosRun) fillDisk(*rand.Rand) func() {
 	}
 	r.disks[id].full.Store(true)
 	return func() {
-		if n := r.c.replicas[id].Node; n != nil && n.space.full.Load() {
+		if n := r.c.replicas[id].Node; n != nil && n.space.IsFull() {
 			r.countEffect()
 		}
 		r.disks[id].full.Store(false)
@@ -153,7 +154,7 @@ type chaosFS struct {
 }
 
 func (f chaosFS) wrap(fs vfs.FS) vfs.FS {
-	hooked := testcrash.BeforeCommits(fs, "data/"+logDir, func() {
+	hooked := testcrash.BeforeCommits(fs, "data/"+datadir.LogDir, func() {
 		if hook := f.disk.beforeLogWrite.Load(); hook != nil {
 			(*hook)()
 		}

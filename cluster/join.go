@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
@@ -21,7 +22,7 @@ import (
 func (n *Node) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
 	if n.options.isolated() {
 		return "", nodeerr.Refuse("%s can't be reached by other replicas: start it with --raft-listen",
-			n.dir.nodeID)
+			n.dir.NodeID())
 	}
 
 	seen, err := n.discover(ctx, addresses)
@@ -48,11 +49,11 @@ func (n *Node) joinVia(ctx context.Context, members []peerInfo) (clusterID strin
 	defer n.bindMu.Unlock()
 
 	clusterID = members[0].GetClusterId()
-	switch binding := n.dir.binding(); {
-	case binding.clusterID == clusterID:
+	switch binding := n.dir.Binding(); {
+	case binding.ClusterID == clusterID:
 		return clusterID, nil
-	case binding.state != stateNew:
-		return "", binding.refuseOther(n.dir.nodeID)
+	case binding.State != datadir.StateNew:
+		return "", binding.RefuseOther(n.dir.NodeID())
 	}
 
 	peers := mapped(members, func(m peerInfo) Peer {
@@ -79,7 +80,7 @@ func (n *Node) joinVia(ctx context.Context, members []peerInfo) (clusterID strin
 func (n *Node) registerVia(ctx context.Context, members []peerInfo, boundTo string) error {
 	keyCheck := n.pseudonyms.CheckValue()
 	request := &peerv1.EnrolRequest{
-		NodeId: n.dir.nodeID, Address: string(n.address()), KeyCheck: keyCheck[:],
+		NodeId: n.dir.NodeID(), Address: string(n.address()), KeyCheck: keyCheck[:],
 		Learner: n.options.Learner, ClusterId: boundTo, Instance: n.instance[:],
 	}
 
@@ -122,33 +123,33 @@ func (n *Node) Enrol(ctx context.Context, e *peerv1.EnrolRequest) (*peerv1.Enrol
 	if _, err := n.change(ctx, add); err != nil {
 		return nil, err
 	}
-	return &peerv1.EnrolResponse{ClusterId: n.dir.binding().clusterID}, nil
+	return &peerv1.EnrolResponse{ClusterId: n.dir.Binding().ClusterID}, nil
 }
 
 // checkEnrol makes the checks of Enrol that need no leader.
 func (n *Node) checkEnrol(e *peerv1.EnrolRequest) error {
 	keyCheck := n.pseudonyms.CheckValue()
-	binding := n.dir.binding()
+	binding := n.dir.Binding()
 
 	switch {
 	case n.options.isolated():
 		return nodeerr.Refuse("%s can't be reached by other replicas: restart it with --raft-listen",
-			n.dir.nodeID)
-	case binding.state != stateMember:
+			n.dir.NodeID())
+	case binding.State != datadir.StateMember:
 		// This is no refusal, so the caller tries another member, or tries again.
 		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
-			n.dir.nodeID)
-	case e.GetClusterId() != "" && e.GetClusterId() != binding.clusterID:
+			n.dir.NodeID())
+	case e.GetClusterId() != "" && e.GetClusterId() != binding.ClusterID:
 		// A new replica names no cluster, and may join this one.
 		return nodeerr.Refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
-			e.GetNodeId(), e.GetClusterId(), n.dir.nodeID, binding.clusterID)
-	case e.GetNodeId() == n.dir.nodeID:
+			e.GetNodeId(), e.GetClusterId(), n.dir.NodeID(), binding.ClusterID)
+	case e.GetNodeId() == n.dir.NodeID():
 		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
-			n.dir.nodeID)
+			n.dir.NodeID())
 	case !bytes.Equal(e.GetKeyCheck(), keyCheck[:]):
 		return nodeerr.Refuse("%s has another pseudonym key than the cluster: copy %s of %s to the file "+
 			"that its --pseudonym-key-file names, and restart it", e.GetNodeId(),
-			n.options.PseudonymKeyFile, n.dir.nodeID)
+			n.options.PseudonymKeyFile, n.dir.NodeID())
 	}
 	return nil
 }
@@ -202,10 +203,10 @@ const clusterCheckTimeout = time.Second
 // for example because an option was missing at the first start. They aren't errors, so that the
 // same options can be used for every start.
 func (n *Node) warnIgnoredOptions(ctx context.Context) {
-	self, _ := raftconf.Split(n.servers(), n.dir.nodeID)
+	self, _ := raftconf.Split(n.servers(), n.dir.NodeID())
 	if n.options.Learner && raftconf.IsVoter(self) {
 		n.log.Warn("ignoring --learner: this replica votes already", "hint",
-			"consentd cluster demote "+n.dir.nodeID)
+			"consentd cluster demote "+n.dir.NodeID())
 	}
 
 	if len(n.options.Join) == 0 {
@@ -217,7 +218,7 @@ func (n *Node) warnIgnoredOptions(ctx context.Context) {
 		return
 	}
 
-	own := n.dir.binding().clusterID
+	own := n.dir.Binding().ClusterID
 	for _, other := range seen.others {
 		// A replica without a cluster id is new, and may still join this cluster.
 		if other.GetClusterId() != "" && other.GetClusterId() != own {
@@ -233,7 +234,7 @@ func (n *Node) warnIgnoredOptions(ctx context.Context) {
 // the intended cluster. If a replica of its own cluster answers too, the address is wrong and not
 // the directory; without any answer nothing is known. Neither case may keep a member from starting.
 func (n *Node) checkClusterID(ctx context.Context) error {
-	own := n.dir.binding().clusterID
+	own := n.dir.Binding().ClusterID
 	isOtherOfOwnCluster := func(answer peerInfo) bool {
 		// Options.Join may include this replica, whose own answer proves nothing.
 		isSelf := bytes.Equal(answer.GetInstance(), n.instance[:])
@@ -255,6 +256,6 @@ func (n *Node) checkClusterID(ctx context.Context) error {
 	return fmt.Errorf("%w: %s is that of a replica of cluster %s, and the one to join at %s "+
 		"belongs to cluster %s: move the directory away to join that cluster with an empty one, "+
 		"or name the addresses of this directory's own cluster. If that one was made by 'consentd "+
-		"cluster force-new', stop what still runs of the one before it", ErrDataDir, n.dir.path,
+		"cluster force-new', stop what still runs of the one before it", ErrDataDir, n.dir.Path(),
 		own, foreign.api, foreign.GetClusterId())
 }

@@ -226,7 +226,7 @@ func (n *Node) startTerm(ctx context.Context) (uint64, error) {
 	}
 	term, err := n.term()
 	if err != nil {
-		n.failStop.report(fmt.Errorf("reading Raft's term: %w", err))
+		n.failStop.Report(fmt.Errorf("reading Raft's term: %w", err))
 		return 0, err
 	}
 	times, err := n.entryClock.Next()
@@ -248,7 +248,7 @@ func (n *Node) startTerm(ctx context.Context) (uint64, error) {
 	// A refusal is fatal, as for a replica with the pseudonym key of another cluster.
 	if err := results[0].Err; err != nil {
 		err = fmt.Errorf("beginning term %d: %w", term, err)
-		n.failStop.report(err)
+		n.failStop.Report(err)
 		return 0, err
 	}
 	return term, nil

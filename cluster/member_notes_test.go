@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/durable"
@@ -20,8 +21,8 @@ import (
 // newTestNotes returns the notes of a replica that hasn't heard of others.
 func newTestNotes(tb testing.TB, nodeID string) *memberNotes {
 	tb.Helper()
-	d := &dataDir{fs: vfs.NewMem(), path: "data", nodeID: nodeID}
-	if err := durable.MakeDir(d.fs, d.path, 0o750); err != nil {
+	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
+	if err != nil {
 		tb.Fatal(err)
 	}
 	return openMemberNotes(d, slog.New(slog.DiscardHandler))
@@ -64,16 +65,16 @@ func TestMemberNotes(t *testing.T) {
 		t.Error("the stop of n1 is forgotten")
 	}
 
-	text, err := durable.ReadFile(d.fs, d.join(memberNotesFile))
+	text, err := durable.ReadFile(d.FS(), d.Join(datadir.NotesFile))
 	if err != nil {
 		t.Fatal(err)
 	}
-	lines, _ := cutChecksum(string(text))
+	lines, _ := d.ReadChecked(datadir.NotesFile)
 	if got := readByRelease(lines); got != `n-2 1 "devel \"x\" (a b)";n1 1 "v0.2.0";stopped 1 "";` {
 		t.Errorf("released versions read %s", got)
 	}
 	text[3] ^= 1
-	if err := durable.WriteFile(d.fs, d.path, memberNotesFile, text); err != nil {
+	if err := durable.WriteFile(d.FS(), d.Path(), datadir.NotesFile, text); err != nil {
 		t.Fatal(err)
 	}
 	if again := openMemberNotes(d, notes.log); len(again.reported)+len(again.stopped) != 0 {
@@ -111,7 +112,9 @@ func TestStartIsRememberedOnDiskFirst(t *testing.T) {
 	if err := notes.noteStart("n1", "first"); err != nil {
 		t.Fatal(err)
 	}
-	notes.dir.closed = true
+	if err := notes.dir.Close(); err != nil {
+		t.Fatal(err)
+	}
 	if err := notes.noteStart("n1", "second"); err == nil {
 		t.Fatal("a closed directory is written")
 	}

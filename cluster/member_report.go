@@ -13,7 +13,7 @@ import (
 // Report returns the state of this replica for the health checks of other replicas. A LastContactMs
 // of -1 means that it has never heard from a leader.
 func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
-	if err := cmp.Or(n.failStop.err(), n.checkRunning()); err != nil {
+	if err := cmp.Or(n.failStop.Err(), n.checkRunning()); err != nil {
 		return nil, err
 	}
 	term, err := n.term()
@@ -36,13 +36,13 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		Version:           n.options.Version,
 		Listen:            n.options.Listen,
 		Instance:          n.instance[:],
-		StorageFull:       n.space.full.Load(),
+		StorageFull:       n.space.IsFull(),
 		Rules:             uint32(n.rules.newest),
 		LogSyncUs:         n.logs.SyncTime().Microseconds(),
 		Checksums:         n.states.checksums(),
-		FirstStart:        n.dir.firstStart(),
+		FirstStart:        n.dir.FirstStart(),
 		LastBackupS:       unixSeconds(n.lastBackup()),
-		DiskFreeBytes:     max(n.space.free.Load(), 0),
+		DiskFreeBytes:     max(n.space.Free(), 0),
 		DiskFloorBytes:    max(n.options.MinFreeBytes, 0),
 		Restore:           n.restoreState(),
 		UnhealthySinceS:   *n.promoter.unhealthy.Load(),

@@ -81,7 +81,7 @@ func (n *Node) keepConfirming(ctx context.Context) {
 	wait := minBackoff
 	for pause.For(ctx, wait) == nil {
 		if err := n.confirmStart(ctx, n.servers()); err != nil {
-			n.failStop.report(err)
+			n.failStop.Report(err)
 			return
 		}
 
@@ -96,7 +96,7 @@ func (n *Node) keepConfirming(ctx context.Context) {
 // confirmStart compares this replica's data with what the other members remember, and asks them to
 // remember this start. An error means that the data is a copy.
 func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
-	self, others := raftconf.Split(members, n.dir.nodeID)
+	self, others := raftconf.Split(members, n.dir.NodeID())
 
 	// Every replica announces its start, because a learner may be a clone too. But only a voter
 	// goes on comparing afterwards: the other members remember nothing of a learner, except perhaps
@@ -111,7 +111,7 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 		return err
 	}
 
-	remembering, err := n.announceStart(ctx, &reports, n.dir.start())
+	remembering, err := n.announceStart(ctx, &reports, n.dir.Start())
 	if err != nil {
 		return n.refuseForGood(err)
 	}
@@ -125,7 +125,7 @@ func (n *Node) checkCopy(ctx context.Context, others *health) error {
 	witness := ""  // the id of a member that remembers newer data
 	accepting := 1 // the voters that remember this start, and this replica
 	for _, m := range others.members {
-		remembersStart := bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], n.dir.start())
+		remembersStart := bytes.Equal(m.report.GetOthersStarted()[n.dir.NodeID()], n.dir.Start())
 		switch {
 		case n.lacksMemoryOf(m.report):
 			witness = m.ID
@@ -145,7 +145,7 @@ func (n *Node) checkCopy(ctx context.Context, others *health) error {
 		return n.refuseForGood(err)
 	}
 
-	why := fmt.Sprintf("%s remembers newer data of %s", witness, n.dir.nodeID)
+	why := fmt.Sprintf("%s remembers newer data of %s", witness, n.dir.NodeID())
 	if !n.startProgress.confirmed.Load() {
 		// No majority has accepted the copy yet, so it is only replaced, and no backup of it is
 		// asked for.
@@ -154,27 +154,27 @@ func (n *Node) checkCopy(ctx context.Context, others *health) error {
 
 	// The copy has taken part, so it may have writes that the other members lack.
 	n.stopWithLastCopy(n.lostError(fmt.Errorf("%w: %s", raftfix.ErrCommittedLost, why)))
-	return n.failStop.err()
+	return n.failStop.Err()
 }
 
 // lacksMemoryOf reports whether another member's report has a start or an entry of this replica
 // that its data lacks.
 func (n *Node) lacksMemoryOf(report *peerv1.ReportResponse) bool {
-	start := report.GetOthersStarted()[n.dir.nodeID]
-	if n.dir.lacks(start) {
+	start := report.GetOthersStarted()[n.dir.NodeID()]
+	if n.dir.Lacks(start) {
 		return true
 	}
 
 	// A member that has missed this replica's replacement remembers the index of the former data
 	// directory. Once a majority has accepted the new directory, that index proves nothing.
-	isOfThisDir := bytes.HasPrefix(start, n.dir.firstStart())
+	isOfThisDir := bytes.HasPrefix(start, n.dir.FirstStart())
 	if n.startProgress.confirmed.Load() && !isOfThisDir {
 		return false
 	}
 
 	_, last := n.logs.Bounds()
 	last = max(last, n.store.Applied()) // a received snapshot may be ahead of the log
-	return report.GetOthersApplied()[n.dir.nodeID] > last
+	return report.GetOthersApplied()[n.dir.NodeID()] > last
 }
 
 // announceTimeout leaves a member time to call back at two addresses.
@@ -211,13 +211,13 @@ func (n *Node) announceStartTo(ctx context.Context, m member, start []byte) erro
 	case m.report == nil:
 		// checkCopy hasn't seen what this member remembers, and the new start would overwrite it.
 		return consent.ErrUnreached
-	case start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.nodeID], start):
+	case start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.NodeID()], start):
 		// The member remembers the start already. An empty start is a question, and is always sent.
 		return nil
 	}
 
 	return n.peers.ChangeMembership(ctx, m.Peer, &peerv1.ChangeMembershipRequest{
-		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED, NodeId: n.dir.nodeID,
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED, NodeId: n.dir.NodeID(),
 		Address: string(n.address()), Instance: n.instance[:], Start: start,
 	})
 }
@@ -229,7 +229,7 @@ func (n *Node) cloneError(refusal error) error {
 		"%s', start with an empty data directory and without --join and "+
 		"--bootstrap-expect, and restore FILE. If this is the original, stop the other "+
 		"one, run 'consentd cluster remove %s', and start with an empty data directory",
-		ErrRemoved, why, n.offlineFlags(), n.dir.nodeID)
+		ErrRemoved, why, n.offlineFlags(), n.dir.NodeID())
 }
 
 // noteStart remembers the start of another member, if the calling process answers at the address

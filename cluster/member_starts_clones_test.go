@@ -24,7 +24,7 @@ func (c *testCluster) waitRemembered(id string) {
 	for _, other := range c.running() {
 		testwait.For(c.tb, other+" to remember the start of "+id, func() bool {
 			report, _ := c.node(other).Report(c.tb.Context())
-			return other == id || bytes.Equal(report.GetOthersStarted()[id], c.node(id).dir.start())
+			return other == id || bytes.Equal(report.GetOthersStarted()[id], c.node(id).dir.Start())
 		})
 	}
 }
@@ -147,7 +147,7 @@ func TestReplacedVoterReportsNoLoss(t *testing.T) {
 		n := c.node("n3")
 		testwait.For(t, "n3 to be confirmed", n.startProgress.confirmed.Load)
 
-		for start, want := range map[string]bool{"another": false, string(n.dir.start()): true} {
+		for start, want := range map[string]bool{"another": false, string(n.dir.Start()): true} {
 			lacks := n.lacksMemoryOf(&peerv1.ReportResponse{
 				OthersStarted: map[string][]byte{"n3": []byte(start)},
 				OthersApplied: map[string]uint64{"n3": 1 << 20},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
@@ -39,7 +40,7 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			for _, id := range []string{"n2", "n3"} {
 				c.stop(id)
 				old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
-				if err := old[id].Remove("data/" + memberNotesFile); err != nil { // as with 0.2
+				if err := old[id].Remove("data/" + datadir.NotesFile); err != nil { // as with 0.2
 					t.Fatal(err)
 				}
 				c.start(id)
@@ -67,8 +68,8 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			}
 			c.heal()
 			kept := c.node("n1")
-			testwait.For(t, "n1 to stop", func() bool { return kept.failStop.err() != nil })
-			if err := kept.failStop.err(); !errors.Is(err, raftfix.ErrCommittedLost) {
+			testwait.For(t, "n1 to stop", func() bool { return kept.failStop.Err() != nil })
+			if err := kept.failStop.Err(); !errors.Is(err, raftfix.ErrCommittedLost) {
 				t.Errorf("n1 stopped because of %v", err)
 			}
 			if _, err := kept.View(t.Context(), consent.Consistency{}); err == nil {
@@ -115,7 +116,7 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 			c.stop(id)
 			old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
 			// A file of d1179e6f has no addresses, and the first release has no file.
-			if err := old[id].Remove("data/" + memberNotesFile); err != nil {
+			if err := old[id].Remove("data/" + datadir.NotesFile); err != nil {
 				t.Fatal(err)
 			}
 			c.start(id)
@@ -139,8 +140,8 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 		c.cut("n3", "n2")
 		c.start("n1")
 		for _, id := range []string{"n2", "n3"} {
-			testwait.For(t, id+" to stop", func() bool { return c.node(id).failStop.err() != nil })
-			if err := c.node(id).failStop.err(); !errors.Is(err, raftfix.ErrCommittedLost) {
+			testwait.For(t, id+" to stop", func() bool { return c.node(id).failStop.Err() != nil })
+			if err := c.node(id).failStop.Err(); !errors.Is(err, raftfix.ErrCommittedLost) {
 				t.Errorf("%s stopped because of %v", id, err)
 			}
 			c.stop(id)
@@ -384,7 +385,7 @@ func TestTermUsedTwice(t *testing.T) {
 			old := map[string]*testcrash.Disk{}
 			for _, id := range []string{"n2", "n3"} {
 				old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
-				_ = old[id].Remove("data/" + memberNotesFile) // if it was synced
+				_ = old[id].Remove("data/" + datadir.NotesFile) // if it was synced
 			}
 			for range how.lacked {
 				mustWrite(t, c.node("n2"), withdrawal(t, "carl"))
@@ -418,7 +419,7 @@ func TestTermUsedTwice(t *testing.T) {
 			if _, err := c.node(leader).Write(ctx, withdrawal(t, "anna")); err == nil {
 				t.Errorf("%+v: n1 acknowledged a withdrawal", how)
 			}
-			if err := c.node("n1").failStop.err(); how.trailing != 1 && how.lacked > 0 &&
+			if err := c.node("n1").failStop.Err(); how.trailing != 1 && how.lacked > 0 &&
 				!errors.Is(err, raftfix.ErrCommittedLost) {
 				t.Errorf("%+v: n1 reports %v", how, err)
 			}

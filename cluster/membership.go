@@ -60,7 +60,7 @@ func newMembership(
 	n memberNode, notes *memberNotes, r *raft.Raft, electionTimeout time.Duration,
 ) *membership {
 	return &membership{
-		self: notes.dir.nodeID, node: n, raft: r, notes: notes, log: notes.log,
+		self: notes.dir.NodeID(), node: n, raft: r, notes: notes, log: notes.log,
 		settleTimeout: electionsPerBound * electionTimeout, changing: make(chan struct{}, 1),
 	}
 }

@@ -153,7 +153,7 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	}
 
 	// The change takes this replica's vote away, so the next leader has to make it.
-	if _, err := n.waitNextLeader(ctx, n.dir.nodeID); err != nil {
+	if _, err := n.waitNextLeader(ctx, n.dir.NodeID()); err != nil {
 		return err
 	}
 	_, err = n.forwardChange(ctx, c)
@@ -240,7 +240,7 @@ func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error
 // leaderID returns the id of an epoch's leader, or an empty string if there is none.
 func (n *Node) leaderID(epoch *leaderEpoch) string {
 	if epoch.local != nil {
-		return n.dir.nodeID
+		return n.dir.NodeID()
 	}
 	return epoch.remote.ID
 }

@@ -88,7 +88,7 @@ func (w *memoryWatch) check(context.Context) {
 	if n.options.Memory != nil {
 		own.Used, own.Limit = n.options.Memory()
 	}
-	w.gate.Observe(n.dir.nodeID, own)
+	w.gate.Observe(n.dir.NodeID(), own)
 	w.reserve.Store(memlimit.Reserve(own.Limit))
 
 	voters := map[string]bool{}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/chaos"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -121,7 +122,7 @@ func (p *powerLossTest) cutPowerBeforeLogWrite(n int64) {
 	var writes atomic.Int64
 	cut := make(chan *testcrash.Disk, 1)
 	o := p.o
-	o.FS = testcrash.BeforeCommits(p.fs, p.fs.PathJoin(o.DataDir, logDir), func() {
+	o.FS = testcrash.BeforeCommits(p.fs, p.fs.PathJoin(o.DataDir, datadir.LogDir), func() {
 		if writes.Add(1) == n {
 			cut <- p.cutPower()
 		}

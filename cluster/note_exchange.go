@@ -97,7 +97,7 @@ func (n *Node) noteSources(epoch *leaderEpoch) (sources []raft.Server, needed in
 		return []raft.Server{leader}, 1
 	}
 
-	_, others := raftconf.Split(n.servers(), n.dir.nodeID)
+	_, others := raftconf.Split(n.servers(), n.dir.NodeID())
 	voters := 1 // this replica, which leads
 	for _, m := range others {
 		if m.Suffrage == raft.Voter {

@@ -2,16 +2,9 @@ package cluster
 
 import (
 	"crypto/sha256"
-	"fmt"
-	"maps"
-	"slices"
-	"strings"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
 )
-
-// policyNotesFile is in the data directory. Versions that don't know the file ignore it.
-const policyNotesFile = "policy-files"
-
-const policyNotesTitle = "consentd policy files, format 1\n"
 
 // PolicyNote records the policy file with which a replica last started, for one tenant.
 type PolicyNote struct {
@@ -22,65 +15,11 @@ type PolicyNote struct {
 // PolicyNote returns the record of the last start for a tenant. found is false if there is none, as
 // in a data directory of an earlier version. It returns an error if the file can't be read.
 func (n *Node) PolicyNote(tenant string) (note PolicyNote, found bool, err error) {
-	notes, err := n.dir.policyNotes()
-	note, found = notes[tenant]
-	return note, found, err
+	stored, found, err := n.dir.PolicyNote(tenant)
+	return PolicyNote(stored), found, err
 }
 
 // NotePolicy replaces the record for a tenant durably. It must not be called concurrently.
 func (n *Node) NotePolicy(tenant string, note PolicyNote) error {
-	notes, _ := n.dir.policyNotes() // a damaged file is replaced
-	if notes[tenant] == note {
-		return nil
-	}
-
-	notes[tenant] = note
-	return n.dir.write(policyNotesFile, string(formatPolicyNotes(notes)))
-}
-
-// policyNotes returns the notes by tenant. The map is empty, and not nil, if the file is missing or
-// if there is an error.
-func (d *dataDir) policyNotes() (map[string]PolicyNote, error) {
-	text, err := d.read(policyNotesFile)
-	if text == "" {
-		return map[string]PolicyNote{}, err
-	}
-
-	notes, ok := parsePolicyNotes(text)
-	if !ok {
-		return map[string]PolicyNote{}, fmt.Errorf("%s is damaged", d.join(policyNotesFile))
-	}
-	return notes, nil
-}
-
-// formatPolicyNotes returns a line for each tenant, and a checksum.
-func formatPolicyNotes(notes map[string]PolicyNote) []byte {
-	text := policyNotesTitle
-	for _, tenant := range slices.Sorted(maps.Keys(notes)) {
-		note := notes[tenant]
-		text += fmt.Sprintf("%x %d %q\n", note.Sum, note.Version, tenant)
-	}
-	return []byte(text + checksumLine(text))
-}
-
-// parsePolicyNotes is the inverse of formatPolicyNotes. ok is false for any other text.
-func parsePolicyNotes(text string) (notes map[string]PolicyNote, ok bool) {
-	text, isIntact := cutChecksum(text)
-	lines, hasTitle := strings.CutPrefix(text, policyNotesTitle)
-	if !isIntact || !hasTitle {
-		return nil, false
-	}
-
-	notes = map[string]PolicyNote{}
-	for line := range strings.Lines(lines) {
-		var sum []byte
-		var version int64
-		var tenant string
-		_, err := fmt.Sscanf(line, "%x %d %q", &sum, &version, &tenant)
-		if err != nil || len(sum) != sha256.Size {
-			return nil, false
-		}
-		notes[tenant] = PolicyNote{Sum: [sha256.Size]byte(sum), Version: version}
-	}
-	return notes, true
+	return n.dir.NotePolicy(tenant, datadir.PolicyNote(note))
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/cluster/internal/raftlogger"
@@ -49,11 +50,11 @@ const noSpaceTopic = "not enough disk space for a snapshot"
 // openSnapshots opens the snapshots, after the log and the ledger.
 func (n *Node) openSnapshots() (err error) {
 	n.snapshots, err = snapshot.OpenStore(snapshot.Options{
-		FS:           n.dir.fs,
-		Dir:          n.dir.join(snapshotsDir),
+		FS:           n.dir.FS(),
+		Dir:          n.dir.Join(datadir.SnapshotsDir),
 		Source:       n.store,
 		Logger:       n.log,
-		ReserveBytes: n.space.denialFloor,
+		ReserveBytes: n.space.BlockingFloor(),
 		RetainLog:    n.logs.RetainAfter,
 		OnBuild: func(took time.Duration, bytes int64) {
 			n.streams.observe(took)
@@ -84,7 +85,7 @@ func (n *Node) stopRaft() error {
 	newest := n.snapshots.Latest()
 	_, last := n.logs.Bounds()
 	logContinues := newest != nil && min(last, n.store.Applied()) > newest.Covers
-	if logContinues && n.failStop.err() == nil {
+	if logContinues && n.failStop.Err() == nil {
 		if err := n.snapshots.Adopt(); err != nil {
 			n.log.Warn("failed to rewrite the marker of a received snapshot", "error", err)
 		}
@@ -127,7 +128,7 @@ func (n *Node) bringLedgerTo(newest *snapshot.Info) error {
 	}
 	if !n.snapshots.HasStream(newest) {
 		return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
-			"durable up to %d", n.dir.join(ledgerDir), applied, newest.Covers)
+			"durable up to %d", n.dir.Join(datadir.LedgerDir), applied, newest.Covers)
 	}
 
 	_, stream, err := n.snapshots.Open(newest.Meta.ID)
@@ -146,12 +147,12 @@ func (n *Node) checkLogBounds(newest *snapshot.Info) error {
 	case last != 0 && first > newest.Meta.Index+1:
 		// An empty log has no gap. It is normal after a snapshot from another replica.
 		return fmt.Errorf("the Raft log in %s begins at %d, and the snapshot ends at %d",
-			n.dir.join(logDir), first, newest.Meta.Index)
+			n.dir.Join(datadir.LogDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
 		// The stream of a received snapshot may cover more than the snapshot's index, so the ledger
 		// may be at Covers without any entry in the log.
 		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
-			"entries after %d", applied, n.dir.join(logDir), last)
+			"entries after %d", applied, n.dir.Join(datadir.LogDir), last)
 	default:
 		return nil
 	}
@@ -186,13 +187,13 @@ func (n *Node) scanLog(newest *snapshot.Info) error {
 // it acknowledged after the snapshot.
 func (n *Node) checkLog(newest *snapshot.Info) error {
 	// Only a member has acknowledged anything.
-	if n.dir.binding().state != stateMember {
+	if n.dir.Binding().State != datadir.StateMember {
 		return nil
 	}
 
 	term, err := n.term()
 	if err != nil {
-		return fmt.Errorf("reading Raft's term in %s: %w", n.dir.join(logDir), err)
+		return fmt.Errorf("reading Raft's term in %s: %w", n.dir.Join(datadir.LogDir), err)
 	}
 
 	var lastEntry raft.Log
@@ -223,7 +224,7 @@ func (n *Node) checkLog(newest *snapshot.Info) error {
 	}
 	return fmt.Errorf("the Raft log in %s %s. A replica without its log must not go on under its "+
 		"old name: it may vote twice, and lack what it has acknowledged. Put the log back if you "+
-		"have moved it; if it is lost, this directory is too", n.dir.join(logDir), lost)
+		"have moved it; if it is lost, this directory is too", n.dir.Join(datadir.LogDir), lost)
 }
 
 // dropReplaced deletes the log if the newest snapshot was received from another replica and

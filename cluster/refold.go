@@ -121,7 +121,7 @@ type followerLogs struct{ node *Node }
 
 func (f followerLogs) Followers() (others []Peer) {
 	for _, server := range f.node.servers() {
-		if peer := raftconf.PeerOf(server); peer.ID != f.node.dir.nodeID {
+		if peer := raftconf.PeerOf(server); peer.ID != f.node.dir.NodeID() {
 			others = append(others, peer)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
@@ -34,7 +35,7 @@ func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int
 	if err != nil {
 		// A migration or an aborted restore may have just freed its space. The members measure
 		// their disks at intervals.
-		if err := pause.For(ctx, 2*spaceInterval); err != nil {
+		if err := pause.For(ctx, 2*diskwatch.CheckInterval); err != nil {
 			return err
 		}
 		unchecked, err = n.checkFit(ctx, restore, stored)
@@ -69,7 +70,7 @@ func (n *Node) checkFit(
 		}
 
 		member := resourcesOf(id, report)
-		if id == n.dir.nodeID {
+		if id == n.dir.NodeID() {
 			member.DiskFree += stored
 		}
 		members = append(members, member)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -81,7 +82,7 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 				t.Errorf("%s: %d bytes are unread, and the log has grown by %d", name, upload.Len(),
 					n.Stats().Last-last)
 			}
-			if names, err := n.dir.fs.List(n.dir.join(snapshotsDir)); err != nil || len(names) > 0 {
+			if names, err := n.dir.FS().List(n.dir.Join(datadir.SnapshotsDir)); err != nil || len(names) > 0 {
 				t.Errorf("%s: left behind: %q, %v", name, names, err)
 			}
 		}

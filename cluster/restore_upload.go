@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/cluster/internal/readahead"
 	"github.com/consentd/consentd/cluster/internal/readonce"
@@ -104,8 +105,8 @@ func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
 // storeBackup verifies a backup while it stores it, compressed.
 func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
 	name := fmt.Sprintf("backup-%016x", randomEpoch())
-	prefix := n.dir.fs.PathJoin(n.dir.join(snapshotsDir), name)
-	backup := &storedBackup{file: readonce.New(n.dir.fs, prefix)}
+	prefix := n.dir.FS().PathJoin(n.dir.Join(datadir.SnapshotsDir), name)
+	backup := &storedBackup{file: readonce.New(n.dir.FS(), prefix)}
 	defer func() {
 		if err != nil {
 			backup.discard()
@@ -161,10 +162,10 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 
 // migrateBackup consumes a backup, and returns a copy without outdated records.
 func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBackup, error) {
-	// After a kill, the next start removes offlineDir.
+	// After a kill, the next start removes datadir.OfflineDir.
 	name := fmt.Sprintf("restore-%016x", randomEpoch())
-	scratch := n.dir.fs.PathJoin(n.dir.join(offlineDir), name)
-	defer func() { _ = n.dir.fs.RemoveAll(scratch) }()
+	scratch := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
+	defer func() { _ = n.dir.FS().RemoveAll(scratch) }()
 
 	// Between its input and its output, only the store's disk access shows the progress.
 	options := n.storeOptions(scratch)

@@ -29,7 +29,7 @@ func (g *rulesGate) allow(rules consent.Rules) error {
 		return nil // no member may be older: see refuseOutdatedPeers
 	}
 	if rules > g.newest {
-		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.notes.dir.nodeID)
+		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.notes.dir.NodeID())
 	}
 
 	older := g.notes.olderThan(rules, g.members.servers())

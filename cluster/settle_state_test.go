@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -35,7 +36,7 @@ func newMigratedCluster(t *testing.T) *testCluster {
 	for _, id := range append(c.followers(), c.leader()) {
 		c.stop(id)
 		fs := c.replicas[id].fs
-		for _, name := range []string{startsFile, memberNotesFile} {
+		for _, name := range []string{startsFile, datadir.NotesFile} {
 			if err := fs.Remove(fs.PathJoin("data", name)); err != nil {
 				t.Fatal(err)
 			}

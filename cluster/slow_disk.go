@@ -108,7 +108,7 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 
 	// Each write needs the disks of a majority, so another leader helps only if they are faster.
 	all := n.clusterHealth(ctx)
-	self := all.find(n.dir.nodeID)
+	self := all.find(n.dir.NodeID())
 	if self == nil || !all.majorityFaster(self) {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -75,8 +76,8 @@ func TestStopDuringAnInstallation(t *testing.T) {
 		n := c.node("l1")
 		<-installing
 		c.stop("l1")
-		if n.store.Applied() >= n.snapshots.Latest().Covers || n.failStop.err() != nil {
-			t.Fatalf("stopped at index %d with the fault %v", n.store.Applied(), n.failStop.err())
+		if n.store.Applied() >= n.snapshots.Latest().Covers || n.failStop.Err() != nil {
+			t.Fatalf("stopped at index %d with the fault %v", n.store.Applied(), n.failStop.Err())
 		}
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -100,7 +101,7 @@ func TestStopDuringAnInstallation(t *testing.T) {
 
 		// The last release can send a snapshot without a stream only if it is the replica's own.
 		c.stop("l1")
-		marker, err := snapshot.ReadLatest(c.replicas["l1"].fs, n.dir.join(snapshotsDir))
+		marker, err := snapshot.ReadLatest(c.replicas["l1"].fs, n.dir.Join(datadir.SnapshotsDir))
 		if err != nil || marker.Streamed {
 			t.Errorf("the marker after a stop is %+v, %v", marker, err)
 		}

@@ -94,7 +94,7 @@ const maxWarningTopics = 20
 
 // Stats returns the node's figures.
 func (n *Node) Stats() Stats {
-	stats := Stats{NodeID: n.dir.nodeID}
+	stats := Stats{NodeID: n.dir.NodeID()}
 
 	// The applied index is read before Raft's indexes, so that it doesn't overtake them.
 	n.fillStoreStats(&stats)
@@ -156,8 +156,8 @@ func (n *Node) fillRaftStats(stats *Stats) {
 
 // fillDiskStats sets the figures of the disk, the log, snapshots and backups.
 func (n *Node) fillDiskStats(stats *Stats) {
-	stats.StorageFull = n.space.full.Load()
-	stats.FreeBytes = n.space.free.Load()
+	stats.StorageFull = n.space.IsFull()
+	stats.FreeBytes = n.space.Free()
 	stats.LogBytes = n.logs.Size()
 	stats.LogSyncs = n.logSyncs.read()
 

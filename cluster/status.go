@@ -26,8 +26,8 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 		Leader:            cluster.leader,
 		Term:              cluster.term,
 		FailuresTolerated: uint32(cluster.failuresTolerated()), //nolint:gosec // voters are few
-		NodeId:            n.dir.nodeID,
-		ClusterId:         n.dir.binding().clusterID,
+		NodeId:            n.dir.NodeID(),
+		ClusterId:         n.dir.Binding().ClusterID,
 		MaxStaleness:      durationpb.New(n.stalenessBound()),
 		Rules:             uint32(n.rules.newestKnown()),
 	}
@@ -181,7 +181,7 @@ func (n *Node) clusterHealth(ctx context.Context) health {
 // memberReport returns the report of a member, which may be this replica. It records the reports of
 // other members in the notes, and their memory in the gate.
 func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
-	if of.ID == n.dir.nodeID {
+	if of.ID == n.dir.NodeID() {
 		return n.Report(ctx)
 	}
 

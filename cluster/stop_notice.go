@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
@@ -76,7 +77,7 @@ func withoutRemoval(commands []string) []string { return commands[:max(0, len(co
 // replaceError returns the error of a replica that has to be replaced, after the given commands.
 func (n *Node) replaceError(cause error, commands ...string) *stopError {
 	return &stopError{cause, &peerv1.StoppedMember{Stop: &consentv1.MemberStop{
-		Error: cause.Error(), Commands: append(commands, n.command("remove "+n.dir.nodeID)),
+		Error: cause.Error(), Commands: append(commands, n.command("remove "+n.dir.NodeID())),
 	}}}
 }
 
@@ -106,13 +107,13 @@ func (n *Node) lastCopyError(cause error, commands ...string) *stopError {
 	return stop
 }
 
-// lastCopyFile marks a data directory that may have the last copy of acknowledged writes, or that
-// is itself a copy. It contains the error. Start refuses the directory: the newest entry may not be
-// known as applied after a restart, and then an entry of the leader would replace it.
-const lastCopyFile = "DIFFERS"
+// The file datadir.LastCopyFile marks a data directory that may have the last copy of acknowledged
+// writes, or that is itself a copy. It contains the error. Start refuses the directory: the newest
+// entry may not be known as applied after a restart, and then an entry of the leader would replace
+// it.
 
-// positionLine follows the error of a last copy in lastCopyFile, for the notices of later starts.
-// Version 0.4.0 doesn't write it, and skips it.
+// positionLine follows the error of a last copy in datadir.LastCopyFile, for the notices of later
+// starts. Version 0.4.0 doesn't write it, and skips it.
 const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 
 // stopWithLastCopy ends this replica for good. It adds the position of the last applied entry to
@@ -128,21 +129,21 @@ func (n *Node) stopWithLastCopy(stop *stopError) {
 	}
 
 	position := fmt.Sprintf(positionLine, note.GetApplied(), note.GetTerm(), note.GetWrittenUs())
-	writeErr := n.dir.write(lastCopyFile, stop.Error()+position)
-	n.failStop.report(errors.Join(stop, writeErr))
+	writeErr := n.dir.Write(datadir.LastCopyFile, stop.Error()+position)
+	n.failStop.Report(errors.Join(stop, writeErr))
 }
 
 // refuseForGood records an error that all later starts return too, and returns it.
 func (n *Node) refuseForGood(err error) error {
-	return errors.Join(err, n.dir.write(lastCopyFile, err.Error()))
+	return errors.Join(err, n.dir.Write(datadir.LastCopyFile, err.Error()))
 }
 
 // checkLastCopy returns ErrDataDir or ErrRemoved if this replica has stopped for good. It rebuilds
-// the error from the text of lastCopyFile, with commands that fit the current options.
+// the error from the text of datadir.LastCopyFile, with commands that fit the current options.
 func (n *Node) checkLastCopy() error {
-	text, err := n.dir.read(lastCopyFile)
+	text, err := n.dir.Read(datadir.LastCopyFile)
 	if text == "" {
-		return dataDirError(err)
+		return datadir.Explain(err)
 	}
 	reason, _, _ := strings.Cut(text, ". ") // the commands follow
 
@@ -201,7 +202,7 @@ func (n *Node) isOwnAPIAddress(address string) bool {
 func (n *Node) announceStop(err error) {
 	// The directory is nil if New has failed to open it. A replica that isn't a member yet has
 	// acknowledged nothing that the other members could miss.
-	isMember := n.dir != nil && n.dir.binding().state == stateMember
+	isMember := n.dir != nil && n.dir.Binding().State == datadir.StateMember
 	if !isMember {
 		return
 	}
@@ -214,7 +215,7 @@ func (n *Node) announceStop(err error) {
 
 	// A start may fail before the mux has the identity that its connections need.
 	if wire := n.options.Wire; wire != nil {
-		if err := wire.SetIdentity(n.dir.binding().clusterID, n.dir.nodeID); err != nil {
+		if err := wire.SetIdentity(n.dir.Binding().ClusterID, n.dir.NodeID()); err != nil {
 			return
 		}
 	}
@@ -234,7 +235,7 @@ func (n *Node) stopNote(err error) *peerv1.StoppedMember {
 	switch stop, hasCommands := errors.AsType[*stopError](err); {
 	case hasCommands:
 		note = stop.note
-	case errors.Is(err, errDamaged):
+	case errors.Is(err, datadir.ErrDamaged):
 		// A damaged directory doesn't recover, so the replica has to be replaced.
 		note = n.replaceError(err).note
 	default:
@@ -242,9 +243,9 @@ func (n *Node) stopNote(err error) *peerv1.StoppedMember {
 		note = &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
 	}
 
-	note.NodeId = n.dir.nodeID
+	note.NodeId = n.dir.NodeID()
 	note.Stop.Time = timestamppb.New(n.now())
-	note.Start = n.dir.start()
+	note.Start = n.dir.Start()
 	note.Rules = uint32(n.options.tuning.rules.Newest)
 	note.Version = n.options.Version
 	return note
@@ -269,7 +270,7 @@ func (n *Node) announceLoss(note *peerv1.StoppedMember) {
 // note, and another attempt may help.
 func (n *Node) sendStopNotice(ctx context.Context, note *peerv1.StoppedMember) error {
 	notice := &peerv1.ChangeMembershipRequest{
-		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.nodeID,
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.NodeID(),
 		Stopped: note,
 	}
 	answers := async.Map(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {

@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"bytes"
-	"errors"
 	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -19,25 +17,6 @@ func (linklessFS) Link(from, to string) error {
 }
 
 func (linklessFS) wrap(fs vfs.FS) vfs.FS { return linklessFS{fs} }
-
-func TestKeyFileWithoutHardLinks(t *testing.T) {
-	t.Parallel()
-	dir, key := t.TempDir(), [16]byte{1}
-	path := filepath.Join(dir, "key")
-	if err := writeKey(linklessFS{vfs.Default}, path, key); err != nil {
-		t.Fatal(err)
-	}
-	if err := writeKey(linklessFS{vfs.Default}, path, [16]byte{2}); !errors.Is(err, os.ErrExist) {
-		t.Errorf("a second key returned %v", err)
-	}
-	text, _ := os.ReadFile(path)
-	if got, err := parseKey(path, string(text)); err != nil || got != key {
-		t.Errorf("the file has %x, %v", got, err)
-	}
-	if files, _ := os.ReadDir(dir); len(files) != 1 {
-		t.Errorf("the directory has %v", files)
-	}
-}
 
 // A restore keeps the replaced state as a checkpoint, for which Pebble links its tables.
 func TestRestoreWithoutHardLinks(t *testing.T) {

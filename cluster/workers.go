@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/internal/pause"
 )
 
@@ -91,8 +93,8 @@ func (n *Node) startDiskWorkers(workers workerGroup) {
 	workers.every(diskCheckInterval, n.checkLeaderDisk)
 	workers.every(diskCheckInterval, (&spaceHandover{node: n}).check)
 
-	workers.tryEvery(spaceInterval, "failed to read the free disk space",
-		func(context.Context) error { return n.space.check() })
+	workers.tryEvery(diskwatch.CheckInterval, "failed to read the free disk space",
+		func(context.Context) error { return n.space.Check() })
 	workers.tryEvery(shrinkInterval, "failed to shrink the Raft log on a nearly full disk",
 		n.shrinkLogIfFull)
 	workers.tryEvery(reclaimInterval, "failed to shrink the Raft log after a restore",
@@ -138,13 +140,13 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 func (n *Node) stopOnStoreFailure(ctx context.Context) {
 	select {
 	case err := <-n.store.Failed():
-		n.failStop.report(dataDirError(err))
+		n.failStop.Report(datadir.Explain(err))
 	case <-ctx.Done():
 	}
 }
 
 func (n *Node) shrinkLogIfFull(ctx context.Context) error {
-	if !n.space.full.Load() {
+	if !n.space.IsFull() {
 		return nil
 	}
 	return n.shrinkLog(ctx, fullLogBytes)

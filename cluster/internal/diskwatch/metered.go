@@ -1,26 +1,16 @@
-package cluster
+package diskwatch
 
 import (
-	"fmt"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A replica applies no entries while it loads its records or installs a snapshot. Its disk I/O then
-// shows whether it makes progress: see 'consentd cluster status --wait-healthy'.
+// CountBytes returns a file system that adds to bytes what is read from opened files, and written
+// to created files.
+func CountBytes(fs vfs.FS, bytes *atomic.Uint64) vfs.FS { return meteredFS{FS: fs, bytes: bytes} }
 
-// loadingText returns the end of the sentence "this replica is starting". The command line
-// parses it, because a starting replica sends no report.
-func (n *Node) loadingText() string {
-	mib := n.diskIOBytes.Load() >> 20
-	if mib == 0 {
-		return ""
-	}
-	return fmt.Sprintf(", and has read or written %d MiB", mib)
-}
-
-// meteredFS counts the bytes that are read from opened files, and written to created files.
+// meteredFS implements CountBytes.
 type meteredFS struct {
 	vfs.FS
 	bytes *atomic.Uint64
@@ -52,7 +42,8 @@ type meteredFile struct {
 	bytes *atomic.Uint64
 }
 
-func (f *meteredFile) Read(p []byte) (int, error)  { return f.count(f.File.Read(p)) }
+func (f *meteredFile) Read(p []byte) (int, error) { return f.count(f.File.Read(p)) }
+
 func (f *meteredFile) Write(p []byte) (int, error) { return f.count(f.File.Write(p)) }
 
 func (f *meteredFile) ReadAt(p []byte, offset int64) (int, error) {

@@ -1,9 +1,10 @@
-package cluster
+package keyfile
 
 import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -36,4 +37,30 @@ func TestFailedKeyFileLeavesNothing(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestKeyFileWithoutHardLinks(t *testing.T) {
+	t.Parallel()
+	dir, key := t.TempDir(), [16]byte{1}
+	path := filepath.Join(dir, "key")
+	if err := writeKey(linklessFS{vfs.Default}, path, key); err != nil {
+		t.Fatal(err)
+	}
+	if err := writeKey(linklessFS{vfs.Default}, path, [16]byte{2}); !errors.Is(err, os.ErrExist) {
+		t.Errorf("a second key returned %v", err)
+	}
+	text, _ := os.ReadFile(path)
+	if got, err := Parse(path, string(text)); err != nil || got != key {
+		t.Errorf("the file has %x, %v", got, err)
+	}
+	if files, _ := os.ReadDir(dir); len(files) != 1 {
+		t.Errorf("the directory has %v", files)
+	}
+}
+
+// linklessFS refuses hard links, as Linux does on FAT and on many network file systems.
+type linklessFS struct{ vfs.FS }
+
+func (linklessFS) Link(from, to string) error {
+	return &os.LinkError{Op: "link", Old: from, New: to, Err: syscall.EPERM}
 }

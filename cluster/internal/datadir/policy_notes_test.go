@@ -1,12 +1,9 @@
-package cluster
+package datadir
 
 import (
 	"bytes"
-	"errors"
-	"io"
 	"maps"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/internal/durable"
@@ -16,12 +13,8 @@ import (
 // TestPolicyNotes records policy files by tenant, and reads them after a power loss.
 func TestPolicyNotes(t *testing.T) {
 	disk := testcrash.NewDisk()
-	d, err := openDataDir(disk, "data", "n1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := &Node{dir: d}
-	if _, found, err := n.PolicyNote("shop"); found || err != nil {
+	d := openTestDir(t, disk)
+	if _, found, err := d.PolicyNote("shop"); found || err != nil {
 		t.Errorf("a new directory has a note: %t, %v", found, err)
 	}
 	want := map[string]PolicyNote{
@@ -30,12 +23,12 @@ func TestPolicyNotes(t *testing.T) {
 	}
 	for tenant, note := range want {
 		for _, noted := range []PolicyNote{{Version: 3}, note} {
-			if err := n.NotePolicy(tenant, noted); err != nil {
+			if err := d.NotePolicy(tenant, noted); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	after := &Node{dir: &dataDir{fs: disk.CrashClone(vfs.CrashCloneCfg{}), path: "data"}}
+	after := openTestDir(t, disk.CrashClone(vfs.CrashCloneCfg{}))
 	for tenant, note := range want {
 		if got, found, err := after.PolicyNote(tenant); got != note || !found || err != nil {
 			t.Errorf("%q after a loss of power: %v, %t, %v, want %v", tenant, got, found, err, note)
@@ -54,17 +47,17 @@ func TestDamagedPolicyNotes(t *testing.T) {
 			t.Fatalf("byte %d is damaged, and the notes are %v", at, notes)
 		}
 	}
-	n := openNode(t, memoryOptions(t, vfs.NewMem()))
-	if err := durable.WriteFile(n.dir.fs, n.dir.path, policyNotesFile, whole[:20]); err != nil {
+	d := openTestDir(t, vfs.NewMem())
+	if err := durable.WriteFile(d.fs, d.path, policyNotesFile, whole[:20]); err != nil {
 		t.Fatal(err)
 	}
-	if _, found, err := n.PolicyNote("shop"); found || err == nil {
+	if _, found, err := d.PolicyNote("shop"); found || err == nil {
 		t.Errorf("damaged notes are read: %t, %v", found, err)
 	}
-	if err := n.NotePolicy("shop", PolicyNote{Version: 8}); err != nil {
+	if err := d.NotePolicy("shop", PolicyNote{Version: 8}); err != nil {
 		t.Fatal(err)
 	}
-	if note, found, err := n.PolicyNote("shop"); note.Version != 8 || !found || err != nil {
+	if note, found, err := d.PolicyNote("shop"); note.Version != 8 || !found || err != nil {
 		t.Errorf("the note written over damaged ones is %v, %t, %v", note, found, err)
 	}
 }
@@ -87,28 +80,3 @@ func FuzzParsePolicyNotes(f *testing.F) {
 		}
 	})
 }
-
-// TestLastBackup checks that only complete backups count, and that the time survives a restart.
-func TestLastBackup(t *testing.T) {
-	o := memoryOptions(t, vfs.NewMem())
-	n := openNode(t, o)
-	if err := n.BackUp(t.Context(), failingWriter{}); err == nil || !n.Stats().LastBackup.IsZero() {
-		t.Errorf("after a backup that failed with %v: %s", err, n.Stats().LastBackup)
-	}
-	before := time.Now().Truncate(time.Second)
-	if err := n.BackUp(t.Context(), io.Discard); err != nil {
-		t.Fatal(err)
-	}
-	if at := n.Stats().LastBackup; at.Before(before) {
-		t.Errorf("the last backup is said to be of %s, and was made after %s", at, before)
-	}
-	closeNode(t, n)
-	if at := openNode(t, o).Stats().LastBackup; at.Before(before) {
-		t.Errorf("after a restart, the last backup is of %s, and was made after %s", at, before)
-	}
-}
-
-type failingWriter struct{}
-
-// Write implements io.Writer.
-func (failingWriter) Write([]byte) (int, error) { return 0, errors.New("the receiver is gone") }

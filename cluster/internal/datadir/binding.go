@@ -1,0 +1,128 @@
+package datadir
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+)
+
+// State is the progress of a replica towards membership. It only moves forward.
+type State string
+
+// The states of a replica, in their order.
+const (
+	StateNew State = "new" // not bound to a cluster
+	// StateJoining is the state of a replica that is bound to a cluster and has acknowledged
+	// nothing in it. It may run Raft, and its log may be empty.
+	StateJoining State = "joining"
+	// StateMember is the state of a replica that has acknowledged something, if only a vote. If it
+	// loses its log, its node id can't be used again.
+	StateMember State = "member"
+)
+
+// Binding records the cluster that a replica is bound to. It is stored in the file FORMAT.
+type Binding struct {
+	State     State
+	ClusterID string // empty in StateNew
+	Founder   string // in StateJoining, the replica that is still founding the cluster
+}
+
+// RefuseOther returns consent.ErrMembership for a replica that should be bound to another cluster.
+func (b Binding) RefuseOther(id string) error {
+	if b.Founder != "" {
+		return nodeerr.Refuse("%s is bound to cluster %s, which %s founds: if that one is lost, start %s "+
+			"with an empty data directory", id, b.ClusterID, b.Founder, id)
+	}
+	return nodeerr.Refuse("%s belongs to cluster %s: to have it in another one, remove it there, and "+
+		"start it with an empty data directory", id, b.ClusterID)
+}
+
+// encode returns the lines of FORMAT that hold the binding.
+func (b Binding) encode() string {
+	text := fmt.Sprintf("state: %s\n", b.State)
+	if b.ClusterID != "" {
+		text += fmt.Sprintf("cluster: %s\n", b.ClusterID)
+	}
+	if b.Founder != "" {
+		text += fmt.Sprintf("founder: %s\n", b.Founder)
+	}
+	return text
+}
+
+// parseBinding is the inverse of encode. ok is false unless encode can have written the lines.
+func parseBinding(lines string) (b Binding, ok bool) {
+	values := map[string]string{}
+	for line := range strings.Lines(lines) {
+		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
+		values[name] = value
+	}
+	b = Binding{
+		State: State(values["state"]), ClusterID: values["cluster"], Founder: values["founder"],
+	}
+	if b.encode() != lines {
+		return b, false
+	}
+
+	// Bind records the cluster together with the first state after "new".
+	switch b.State {
+	case StateNew:
+		return b, b.ClusterID == ""
+	case StateJoining, StateMember:
+		return b, b.ClusterID != ""
+	default:
+		return b, false
+	}
+}
+
+// Binding returns the current binding, which is durable.
+func (d *Dir) Binding() Binding {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.bound
+}
+
+// Bind binds a new replica to a cluster, and returns once that is durable. The founder is set while
+// the cluster isn't bootstrapped yet. It does nothing if the replica has the same binding already,
+// and returns consent.ErrMembership if it has another.
+func (d *Dir) Bind(clusterID, founder string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	wanted := Binding{State: StateJoining, ClusterID: clusterID, Founder: founder}
+	switch {
+	case d.bound.State == StateNew:
+		return d.setBinding(wanted)
+	case d.bound == wanted:
+		// A founder retries its request until all replicas have promised.
+		return nil
+	default:
+		return d.bound.RefuseOther(d.nodeID)
+	}
+}
+
+// BecomeMember records durably that this replica is about to acknowledge something.
+func (d *Dir) BecomeMember() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.bound.State == StateMember {
+		return nil
+	}
+	return d.setBinding(Binding{State: StateMember, ClusterID: d.bound.ClusterID})
+}
+
+// setBinding writes a binding durably before it takes effect. After a failure it returns the same
+// error for ever: the state on disk is unknown, and a later successful sync would prove nothing.
+// The caller holds d.mu.
+func (d *Dir) setBinding(to Binding) error {
+	if d.saveErr != nil {
+		return d.saveErr
+	}
+	if err := d.save(format, to); err != nil {
+		d.saveErr = err
+		return err
+	}
+
+	d.bound = to
+	return nil
+}

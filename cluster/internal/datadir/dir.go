@@ -1,0 +1,290 @@
+// Package datadir owns the data directory of a replica: its lock, its layout, and the small files
+// beside the databases.
+//
+// The file FORMAT has the node id, and the [Binding] of the replica to its cluster. Each change of
+// the binding is durable before it takes effect, so a replica belongs to one cluster for ever. The
+// file "starts" has a random number for each start, by which other members detect a copy of the
+// directory.
+//
+// Offline operations work on a copy of the databases ([Dir.OfflineCopy]), which can replace the
+// originals atomically ([Dir.Exchange]).
+package datadir
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/peernet"
+	"github.com/consentd/consentd/internal/durable"
+)
+
+// Names in a data directory that other components use.
+const (
+	LogDir       = "log"           // Raft's log, term and vote
+	LedgerDir    = "ledger"        // the store
+	SnapshotsDir = "snapshots"     // markers and streams of snapshots, and uploaded backups
+	KeyFile      = "pseudonym.key" // the default place of the pseudonym key
+
+	// NotesFile and LastCopyFile are about the replica's cluster, and don't survive an Exchange.
+	NotesFile    = "members.rules"
+	LastCopyFile = "DIFFERS"
+)
+
+const (
+	formatFile = "FORMAT"
+	lockFile   = "LOCK"
+	startsFile = "starts"
+)
+
+const (
+	startBytes = 16      // the size of the random number that identifies a start
+	maxStarts  = 1 << 12 // how many starts a data directory remembers
+)
+
+// checksumName begins the last line of FORMAT, and of each file of WriteChecked.
+const checksumName = "checksum: "
+
+// formatTitle is the beginning of FORMAT. The number of the format follows.
+const (
+	formatTitle = "consentd data directory, format "
+	format      = "2"
+)
+
+// Dir is an open data directory. Its lock keeps other processes out. It is safe for concurrent use.
+type Dir struct {
+	fs     vfs.FS
+	path   string
+	lock   io.Closer
+	nodeID string
+
+	// starts holds the random numbers of the first start and of the newest starts, in that order.
+	// startsMu is needed because a stop notice may read them while AddStart runs.
+	starts   []byte
+	startsMu sync.Mutex
+
+	// exchanging is true while the databases are being replaced by their copies in OfflineDir.
+	exchanging bool
+
+	// Writes of small files share this lock, and Close holds it alone to set closed.
+	writes sync.RWMutex
+	closed bool
+
+	mu      sync.Mutex // held while the binding is written
+	bound   Binding
+	saveErr error // error of the first failed write of a binding
+}
+
+// Open opens or creates a data directory. An empty nodeID stands for the recorded one, or
+// for a random one in a new directory.
+func Open(fs vfs.FS, path, nodeID string) (*Dir, error) {
+	fs = durable.KeepOwner(fs, path)
+	if err := durable.MakeDir(fs, path, 0o750); err != nil {
+		return nil, fmt.Errorf("%w: creating it: %w", ErrUnusable, err)
+	}
+
+	lock, err := fs.Lock(fs.PathJoin(path, lockFile))
+	if err != nil {
+		return nil, lockError(path, err)
+	}
+
+	d := &Dir{fs: fs, path: path, lock: lock, bound: Binding{State: StateNew}}
+	if err := d.load(nodeID); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return d, nil
+}
+
+// lockError explains why a data directory can't be locked.
+func lockError(path string, err error) error {
+	_, failedToOpen := errors.AsType[*os.PathError](err)
+	switch {
+	case failedToOpen:
+		// The lock wasn't even tried, so the cause is the disk or the permissions.
+		return Explain(err)
+	case nodeerr.IsAny(err, syscall.ENOLCK, errors.ErrUnsupported):
+		return fmt.Errorf("%w: the file system of %s can't lock files (%w), so a second "+
+			"process could damage the data: use a local disk, or mount it with locks (for NFS, "+
+			"without nolock and with rpc.statd running)", ErrUnusable, path, err)
+	default:
+		return fmt.Errorf("%w: %s is in use (%w): stop the other consentd process, or "+
+			"choose another directory", ErrUnusable, path, err)
+	}
+}
+
+// Close unlocks the directory. Calls of other replicas may outlive it, and then write nothing.
+func (d *Dir) Close() error {
+	d.writes.Lock()
+	defer d.writes.Unlock()
+	d.closed = true
+	return d.lock.Close()
+}
+
+// NodeID returns the id of the replica that the directory belongs to.
+func (d *Dir) NodeID() string { return d.nodeID }
+
+// FS returns the file system of the directory. It keeps the directory's owner for new files.
+func (d *Dir) FS() vfs.FS { return d.fs }
+
+// Path returns the path of the directory.
+func (d *Dir) Path() string { return d.path }
+
+// Join returns the path of a file or directory in the data directory.
+func (d *Dir) Join(name string) string { return d.fs.PathJoin(d.path, name) }
+
+// Read returns the content of a small file. A missing file is empty.
+func (d *Dir) Read(name string) (string, error) {
+	text, err := durable.ReadFile(d.fs, d.Join(name))
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	return string(text), err
+}
+
+// Write replaces a small file atomically and durably.
+func (d *Dir) Write(name, text string) error {
+	d.writes.RLock()
+	defer d.writes.RUnlock()
+	if d.closed {
+		return fmt.Errorf("writing %s: %w", d.Join(name), os.ErrClosed)
+	}
+	return durable.WriteFile(d.fs, d.path, name, []byte(text))
+}
+
+// Remove removes a small file. The removal isn't synced.
+func (d *Dir) Remove(name string) error { return d.fs.Remove(d.Join(name)) }
+
+// WriteChecked is like Write, and adds a line with a checksum.
+func (d *Dir) WriteChecked(name, lines string) error {
+	return d.Write(name, lines+checksumLine(lines))
+}
+
+// ReadChecked returns the lines that WriteChecked has written. ok is false if the file is missing,
+// unreadable or damaged.
+func (d *Dir) ReadChecked(name string) (lines string, ok bool) {
+	text, err := d.Read(name)
+	lines, isIntact := cutChecksum(text)
+	if err != nil || !isIntact {
+		return "", false
+	}
+	return lines, true
+}
+
+// load reads FORMAT, or creates it in an empty directory. It also cleans up after an offline
+// operation that was interrupted.
+func (d *Dir) load(nodeID string) error {
+	text, err := durable.ReadFile(d.fs, d.Join(formatFile))
+	if errors.Is(err, os.ErrNotExist) {
+		return d.create(nodeID)
+	}
+	if err != nil {
+		return Explain(err)
+	}
+
+	if err := d.parseFormatFile(string(text)); err != nil {
+		return err
+	}
+	if nodeID != "" && nodeID != d.nodeID {
+		return fmt.Errorf("%w: %s belongs to node %q, not to %q: omit --node-id, or choose "+
+			"another directory", ErrUnusable, d.path, d.nodeID, nodeID)
+	}
+
+	if d.exchanging {
+		return Explain(d.finishExchange())
+	}
+	return Explain(d.RemoveOffline())
+}
+
+// parseFormatFile sets nodeID, bound and exchanging from the text that save has written.
+func (d *Dir) parseFormatFile(text string) error {
+	// The format's number is checked first, because the other lines may differ in another format.
+	title, _, _ := strings.Cut(text, "\n")
+	number, hasTitle := strings.CutPrefix(title, formatTitle)
+	_, numberErr := strconv.ParseUint(number, 10, 16)
+	isSupported := number == format || number == exchangeFormat
+	// A title without a number is damage, and is reported below.
+	if hasTitle && numberErr == nil && !isSupported {
+		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
+			"version that wrote it", ErrUnusable, d.Join(formatFile), number, format)
+	}
+
+	lines, isIntact := cutChecksum(text)
+	nodeLine, bindingLines, _ := strings.Cut(strings.TrimPrefix(lines, title+"\n"), "\n")
+	nodeID, hasNode := strings.CutPrefix(nodeLine, "node: ")
+	bound, hasBinding := parseBinding(bindingLines)
+	isComplete := hasNode && peernet.ValidNodeID(nodeID) && hasBinding
+	if !isSupported || !isIntact || !isComplete {
+		return Explain(fmt.Errorf("%s is damaged", d.Join(formatFile)))
+	}
+
+	d.nodeID = nodeID
+	d.bound = bound
+	d.exchanging = number == exchangeFormat
+	return nil
+}
+
+// create writes FORMAT, unless the directory has files that don't exist before the first start.
+func (d *Dir) create(nodeID string) error {
+	names, err := d.fs.List(d.path)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnusable, err)
+	}
+
+	// Databases are looked for first, because their error is more exact than the next one.
+	for _, name := range names {
+		if slices.Contains(databases, name) {
+			return Explain(fmt.Errorf("%s is missing, but %s exists: if you moved it, move "+
+				"it back. If it is lost, this data directory can't be used any more",
+				d.Join(formatFile), d.Join(name)))
+		}
+	}
+
+	// Open has just created the lock, and a crash may have left the temporary FORMAT. An
+	// operator may bring the key, and the root of a file system has lost+found.
+	expected := []string{lockFile, formatFile + durable.TemporarySuffix, KeyFile, "lost+found"}
+	for _, name := range names {
+		if !slices.Contains(expected, name) {
+			return fmt.Errorf("%w: %s has a file %q but no %s, so it isn't consentd's data "+
+				"directory: choose an empty directory", ErrUnusable, d.path, name, formatFile)
+		}
+	}
+
+	var random [6]byte
+	rand.Read(random[:])
+	d.nodeID = cmp.Or(nodeID, "node-"+hex.EncodeToString(random[:]))
+	return d.save(format, d.bound)
+}
+
+// save writes FORMAT, with the number of a format and a binding.
+func (d *Dir) save(format string, b Binding) error {
+	lines := fmt.Sprintf("%s%s\nnode: %s\n%s", formatTitle, format, d.nodeID, b.encode())
+	if err := d.WriteChecked(formatFile, lines); err != nil {
+		return fmt.Errorf("%w: %w", ErrUnusable, err)
+	}
+	return nil
+}
+
+// checksumLine returns the line that follows the other lines of a file. Without it, a flipped bit
+// in an id of FORMAT would bind the replica to another cluster, for which it would wait for ever.
+func checksumLine(lines string) string {
+	return fmt.Sprintf("%s%08x\n", checksumName, crc32.Checksum([]byte(lines), codec.Castagnoli))
+}
+
+// cutChecksum returns a text without its last line, and whether that is its checksumLine.
+func cutChecksum(text string) (lines string, isIntact bool) {
+	end := max(strings.LastIndex(text, checksumName), 0)
+	return text[:end], text[end:] == checksumLine(text[:end])
+}

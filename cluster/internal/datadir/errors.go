@@ -1,0 +1,81 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+
+	"github.com/consentd/consentd/cluster/internal/keyfile"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/store"
+)
+
+// ErrUnusable is returned when a data directory belongs to another program or node, is in use, or
+// is damaged.
+var ErrUnusable = errors.New("the data directory can't be used")
+
+// repairAdvice is the advice for a damaged data directory.
+const repairAdvice = "move the data directory away, and keep its pseudonym.key. A replica of " +
+	"several is removed by 'consentd cluster remove' and starts again with an empty one, and the " +
+	"others fill it; one that is alone starts with an empty one that has that key, and " +
+	"'consentd cluster restore' brings the newest backup back"
+
+// ErrDamaged marks the errors of a damaged data directory. Its text is the advice.
+var ErrDamaged = errors.New(repairAdvice)
+
+// repairHint returns the kind of a file system error, and the advice for the operator.
+func repairHint(err error) (failure, advice string) {
+	switch {
+	case nodeerr.IsAny(err, syscall.ENOSPC, syscall.EDQUOT):
+		return "the disk is full",
+			"make space and start this replica again: nothing acknowledged is lost, and a " +
+				"replica of a cluster catches up"
+	case nodeerr.IsAny(err, syscall.EMFILE, syscall.ENFILE):
+		return "there are too many open files",
+			"raise the limit (ulimit -n, or LimitNOFILE of the unit) and start this replica " +
+				"again: nothing acknowledged is lost"
+	case nodeerr.IsAny(err, syscall.EACCES, syscall.EPERM):
+		return "the data directory can't be used", "let the user that consentd runs as read and " +
+			"write all that is in it"
+	case nodeerr.IsAny(err, syscall.EROFS):
+		return "the disk is read-only",
+			"it may be failing, so first back up its data with 'consentd cluster backup FILE " +
+				"--data-dir DIR --pseudonym-key-file KEY', which needs no writable disk. Then " +
+				"repair or replace it"
+	case nodeerr.IsAny(err, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
+		return "the data directory is damaged", repairAdvice
+	default:
+		return "the disk fails",
+			"look at the disk and how it is mounted, and start this replica again: nothing " +
+				"acknowledged is lost. If the disk is, replace it"
+	}
+}
+
+// Explain wraps an error in the data directory as ErrUnusable and adds advice. An error that
+// doesn't come from the file system is treated as damage.
+func Explain(err error) error {
+	_, isFromSystem := errors.AsType[syscall.Errno](err)
+	switch {
+	case err == nil, errors.Is(err, ErrUnusable), errors.Is(err, keyfile.ErrUnusable):
+		// These errors have their advice already, and nil needs none.
+		return err
+	case errors.Is(err, store.ErrFormat):
+		// The data is intact, and another version can read it.
+		return fmt.Errorf("%w: %w", ErrUnusable, err)
+	case isFromSystem:
+		_, advice := repairHint(err)
+		return fmt.Errorf("%w: %w: %s", ErrUnusable, err, advice)
+	default:
+		return fmt.Errorf("%w: %w: %w", ErrUnusable, err, ErrDamaged)
+	}
+}
+
+// ExplainIO adds the operation, the path and advice to the error of a file operation.
+func ExplainIO(operation, path string, err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err // the operation and path would be repeated
+	}
+	failure, advice := repairHint(err)
+	return fmt.Errorf("%s: %s %s: %w: %s", failure, operation, path, err, advice)
+}

@@ -1,0 +1,86 @@
+package datadir
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// policyNotesFile is in the data directory. Versions that don't know the file ignore it.
+const policyNotesFile = "policy-files"
+
+const policyNotesTitle = "consentd policy files, format 1\n"
+
+// PolicyNote records the policy file with which a replica last started, for one tenant.
+type PolicyNote struct {
+	Sum     [sha256.Size]byte // SHA-256 of the file
+	Version int64             // the tenant's newest policy version at the end of that start
+}
+
+// PolicyNote returns the note of the last start for a tenant. found is false if there is none, as
+// in a data directory of an earlier version. It returns an error if the file can't be read.
+func (d *Dir) PolicyNote(tenant string) (note PolicyNote, found bool, err error) {
+	notes, err := d.policyNotes()
+	note, found = notes[tenant]
+	return note, found, err
+}
+
+// NotePolicy replaces the note for a tenant durably. It must not be called concurrently.
+func (d *Dir) NotePolicy(tenant string, note PolicyNote) error {
+	notes, _ := d.policyNotes() // a damaged file is replaced
+	if notes[tenant] == note {
+		return nil
+	}
+
+	notes[tenant] = note
+	return d.Write(policyNotesFile, string(formatPolicyNotes(notes)))
+}
+
+// policyNotes returns the notes by tenant. The map is empty, and not nil, if the file is missing or
+// if there is an error.
+func (d *Dir) policyNotes() (map[string]PolicyNote, error) {
+	text, err := d.Read(policyNotesFile)
+	if text == "" {
+		return map[string]PolicyNote{}, err
+	}
+
+	notes, ok := parsePolicyNotes(text)
+	if !ok {
+		return map[string]PolicyNote{}, fmt.Errorf("%s is damaged", d.Join(policyNotesFile))
+	}
+	return notes, nil
+}
+
+// formatPolicyNotes returns a line for each tenant, and a checksum.
+func formatPolicyNotes(notes map[string]PolicyNote) []byte {
+	text := policyNotesTitle
+	for _, tenant := range slices.Sorted(maps.Keys(notes)) {
+		note := notes[tenant]
+		text += fmt.Sprintf("%x %d %q\n", note.Sum, note.Version, tenant)
+	}
+	return []byte(text + checksumLine(text))
+}
+
+// parsePolicyNotes is the inverse of formatPolicyNotes. ok is false for any other text.
+func parsePolicyNotes(text string) (notes map[string]PolicyNote, ok bool) {
+	text, isIntact := cutChecksum(text)
+	lines, hasTitle := strings.CutPrefix(text, policyNotesTitle)
+	if !isIntact || !hasTitle {
+		return nil, false
+	}
+
+	notes = map[string]PolicyNote{}
+	for line := range strings.Lines(lines) {
+		var sum []byte
+		var version int64
+		var tenant string
+		_, err := fmt.Sscanf(line, "%x %d %q", &sum, &version, &tenant)
+		if err != nil || len(sum) != sha256.Size {
+			return nil, false
+		}
+		notes[tenant] = PolicyNote{Sum: [sha256.Size]byte(sum), Version: version}
+	}
+	return notes, true
+}

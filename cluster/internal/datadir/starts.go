@@ -1,0 +1,60 @@
+package datadir
+
+import (
+	"bytes"
+	"slices"
+)
+
+// LoadStarts reads the numbers of the earlier starts.
+func (d *Dir) LoadStarts() error {
+	text, err := d.Read(startsFile)
+
+	d.startsMu.Lock()
+	defer d.startsMu.Unlock()
+
+	// A damaged file may end within a number. That rest would shift each number that AddStart adds.
+	incomplete := len(text) % startBytes
+	d.starts = []byte(text[:len(text)-incomplete])
+	return Explain(err)
+}
+
+// AddStart records the number of a start durably, after LoadStarts.
+func (d *Dir) AddStart(number []byte) error {
+	d.startsMu.Lock()
+	d.starts = append(d.starts, number...)
+	if len(d.starts) > maxStarts*startBytes {
+		// The second start goes, because the first identifies the directory.
+		d.starts = slices.Delete(d.starts, startBytes, 2*startBytes)
+	}
+	d.startsMu.Unlock()
+
+	return Explain(d.Write(startsFile, string(d.starts)))
+}
+
+// FirstStart returns the number of the first start, which identifies the directory.
+func (d *Dir) FirstStart() []byte { return d.starts[:startBytes] }
+
+// Start returns the numbers of the first and of the newest start, or nil before the first.
+func (d *Dir) Start() []byte {
+	d.startsMu.Lock()
+	defer d.startsMu.Unlock()
+	if len(d.starts) == 0 {
+		return nil
+	}
+	return slices.Concat(d.FirstStart(), d.starts[len(d.starts)-startBytes:])
+}
+
+// Lacks reports whether another replica remembers a start of this directory that it doesn't have.
+// The remembered value is a result of Start.
+func (d *Dir) Lacks(remembered []byte) bool {
+	// A start of a former directory with the same node id says nothing about this directory.
+	newest, isOfThisDir := bytes.CutPrefix(remembered, d.FirstStart())
+	return isOfThisDir && !bytes.Contains(d.starts, newest)
+}
+
+// LacksStarts reports whether only releases before 0.4.0 have run in a member's directory. Those
+// releases recorded no starts. This version records one before a replica becomes a member, so a
+// founder that has lost power isn't mistaken for them.
+func (d *Dir) LacksStarts() bool {
+	return d.Binding().State == StateMember && d.Start() == nil
+}

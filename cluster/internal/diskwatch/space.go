@@ -1,0 +1,211 @@
+// Package diskwatch monitors the disk of a replica: its free space, operations that hang, and the
+// bytes that are read and written.
+package diskwatch
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/consent"
+)
+
+// Space refuses writes before the disk is full. Pebble can't compact on a full disk. With some
+// free space the replica can still be read, and accepts writes again once there is enough.
+//
+// If Anna's opt-out is refused, she goes on getting the newsletter. So the space below the floor is
+// reserved for blocking events, and only below blockingFloor are they refused too. The rest is for
+// compactions.
+//
+// The ballast is a file that only reserves space. If the disk fills up anyway, it is deleted, so
+// that blocking events, compactions or the next start have room. It is created again when there is
+// enough space.
+//
+// The zero Space has no limit. Only Check isn't safe for concurrent use.
+type Space struct {
+	fs            vfs.FS
+	dir           string
+	floor         uint64 // minimum free bytes
+	blockingFloor uint64 // minimum free bytes for blocking events
+	ballast       uint64 // size of the ballast file in bytes
+	log           *slog.Logger
+
+	full       atomic.Bool  // less than the floor is free
+	exhausted  atomic.Bool  // less than blockingFloor is free
+	free       atomic.Int64 // free bytes at the last check; -1 before the first
+	hasBallast bool         // the ballast file exists
+
+	noSuccessor atomic.Pointer[string] // why no other replica can lead; nil if unknown
+}
+
+// CheckInterval is the time between two calls of Space.Check.
+const CheckInterval = time.Second
+
+const (
+	ballastFile      = "ballast"
+	ballastShare     = 4 // the ballast is this fraction of the floor
+	blockingShare    = 4 // blockingFloor is this fraction of the floor, and at most maxBlockingFloor
+	maxBlockingFloor = 64 << 20
+)
+
+// OpenSpace checks the disk for the first time. A floor of 0 or less disables the limit.
+func OpenSpace(fs vfs.FS, dir string, floor int64, log *slog.Logger) (*Space, error) {
+	s := &Space{fs: fs, dir: dir, floor: uint64(max(floor, 0)), log: log}
+	s.ballast = s.floor / ballastShare
+	s.blockingFloor = min(s.floor/blockingShare, maxBlockingFloor)
+	s.free.Store(-1)
+
+	_, err := s.fs.Stat(s.ballastPath())
+	s.hasBallast = err == nil
+
+	err = s.Check()
+	return s, err
+}
+
+// Check compares the free space with the limits, and adjusts the ballast to it.
+func (s *Space) Check() error {
+	if s.floor == 0 {
+		return nil
+	}
+
+	free, err := s.measure()
+	if errors.Is(err, vfs.ErrUnsupported) {
+		return nil // this file system can't report its free space, so no limit applies
+	}
+	if err != nil {
+		return err
+	}
+
+	// A deleted ballast has made space. With the old measurement, blocking events would be refused.
+	adjusted, ballastErr := s.adjustBallast(free)
+	if adjusted {
+		free, err = s.measure()
+		if err != nil {
+			return err
+		}
+	}
+
+	s.publish(free)
+	return ballastErr
+}
+
+// publish sets the flags by which writes are refused, and logs if they change.
+func (s *Space) publish(free uint64) {
+	s.free.Store(int64(min(free, math.MaxInt64)))
+	full := free < s.floor
+	exhausted := free < s.blockingFloor
+	wasFull := s.full.Swap(full)
+	wasExhausted := s.exhausted.Swap(exhausted)
+	if full == wasFull && exhausted == wasExhausted {
+		return
+	}
+
+	switch {
+	case exhausted:
+		// Another replica may still take blocking events, so the leader looks for one again.
+		s.noSuccessor.Store(nil)
+		s.log.Error("disk nearly full, refusing all writes", "free_bytes", free,
+			"needed_bytes", s.floor, "needed_bytes_for_denials", s.blockingFloor)
+	case full:
+		s.log.Error("disk nearly full, accepting only blocking events", "free_bytes", free,
+			"needed_bytes", s.floor)
+	default:
+		s.log.Info("disk has space again, accepting all writes", "free_bytes", free)
+	}
+}
+
+// Err returns consent.ErrStorageFull while less than the floor is free.
+func (s *Space) Err() error {
+	if s.full.Load() {
+		return consent.ErrStorageFull
+	}
+	return nil
+}
+
+// IsFull reports whether less than the floor is free, so that only blocking events are accepted.
+func (s *Space) IsFull() bool { return s.full.Load() }
+
+// IsExhausted reports whether too little is free even for blocking events.
+func (s *Space) IsExhausted() bool { return s.exhausted.Load() }
+
+// Free returns the free bytes at the last check, or -1 if they aren't monitored.
+func (s *Space) Free() int64 { return s.free.Load() }
+
+// Floor returns the free bytes below which the disk is full.
+func (s *Space) Floor() uint64 { return s.floor }
+
+// BlockingFloor returns the free bytes below which the disk is exhausted.
+func (s *Space) BlockingFloor() uint64 { return s.blockingFloor }
+
+// NoSuccessor returns why no other replica can take over from this full disk, or nil if that isn't
+// known. Check forgets the reason when the disk becomes exhausted.
+func (s *Space) NoSuccessor() *string { return s.noSuccessor.Load() }
+
+// SetNoSuccessor replaces the result of NoSuccessor, and returns the previous result.
+func (s *Space) SetNoSuccessor(reason *string) (previous *string) {
+	return s.noSuccessor.Swap(reason)
+}
+
+// measure returns the number of free bytes.
+func (s *Space) measure() (uint64, error) {
+	usage, err := s.fs.GetDiskUsage(s.dir)
+	if err != nil {
+		return 0, fmt.Errorf("reading the free disk space of %s: %w", s.dir, err)
+	}
+	return usage.AvailBytes, nil
+}
+
+// adjustBallast deletes or creates the ballast file, depending on the free space. After an error,
+// the next check tries again.
+func (s *Space) adjustBallast(free uint64) (adjusted bool, err error) {
+	switch {
+	case s.hasBallast && free < s.ballast:
+		// This limit is far below the limit for creating the file, so the two don't alternate.
+		if err := s.fs.Remove(s.ballastPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return false, fmt.Errorf("removing the ballast file: %w", err)
+		}
+		s.hasBallast = false
+		s.log.Warn("deleted the ballast file to make space for compactions", "bytes", s.ballast)
+		return true, nil
+
+	case !s.hasBallast && free >= s.floor+s.ballast:
+		// The floor stays free, so the ballast itself makes no write fail.
+		if err := s.createBallast(); err != nil {
+			return false, fmt.Errorf("creating the ballast file: %w", err)
+		}
+		s.hasBallast = true
+		return true, nil
+
+	default:
+		return false, nil
+	}
+}
+
+// createBallast creates the ballast file. It removes a file whose space it has failed to reserve.
+func (s *Space) createBallast() error {
+	file, err := s.fs.Create(s.ballastPath(), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+
+	// Some file systems can't reserve space, like NFS before 4.2 and many on FUSE. POSIX allows
+	// EINVAL for it. Then the file stays empty, and only the floor applies.
+	reserveErr := file.Preallocate(0, int64(s.ballast))
+	if nodeerr.IsAny(reserveErr, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
+		reserveErr = nil
+	}
+
+	if err := errors.Join(reserveErr, file.Sync(), file.Close()); err != nil {
+		return errors.Join(err, s.fs.Remove(s.ballastPath()))
+	}
+	return nil
+}
+
+func (s *Space) ballastPath() string { return s.fs.PathJoin(s.dir, ballastFile) }

@@ -1,0 +1,61 @@
+// Package failstop stops a replica at its first fatal error. An error is fatal if the replica could
+// return wrong answers after it. Nothing may be written or answered between that error and the end
+// of the process.
+package failstop
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/internal/logs"
+)
+
+// Guard keeps the first fatal error of a replica. It is safe for concurrent use.
+type Guard struct {
+	log  *slog.Logger
+	stop func(error) // see New
+
+	first   atomic.Pointer[error]
+	stopped chan struct{} // closed once stop has returned
+	fatal   chan error    // receives the first error
+
+	// limiter is needed because a failing database retries, and fails, without a delay.
+	limiter *logs.Limiter
+}
+
+// New returns a guard that calls stop once, with the first fatal error. stop has to end all
+// answers, and may tell the other replicas.
+func New(log *slog.Logger, stop func(error)) *Guard {
+	return &Guard{
+		log: log, stop: stop, stopped: make(chan struct{}), fatal: make(chan error, 1),
+		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now),
+	}
+}
+
+// Report records a fatal error, and stops the replica. Later errors are only logged, each message
+// at most once per 10 s. All calls return after the stop, because the process may end then.
+func (g *Guard) Report(err error) {
+	if g.first.CompareAndSwap(nil, &err) {
+		g.stop(err)
+		g.fatal <- err
+		close(g.stopped)
+	}
+	<-g.stopped
+
+	// Logging comes last, because the log may be on the disk that hangs.
+	if g.limiter.Allow(err.Error()) {
+		g.log.Error("replica failed, stopping", "error", err)
+	}
+}
+
+// Err returns the first fatal error, or nil.
+func (g *Guard) Err() error {
+	if err := g.first.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Fatal returns a channel that receives the first fatal error, after the stop.
+func (g *Guard) Fatal() <-chan error { return g.fatal }
