@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -125,7 +126,7 @@ func (k *addressKeeper) removedError() error {
 func (n *Node) register(ctx context.Context) error {
 	const isBound = true // the replica has its data, and isn't asking to be added as a new member
 	address := string(n.address())
-	change := addRequest(n.dir.NodeID(), address, n.options.Learner, isBound, n.instance[:])
+	change := membership.AddRequest(n.dir.NodeID(), address, n.options.Learner, isBound, n.instance[:])
 	if n.raft.State() == raft.Leader {
 		return n.ChangeMembership(ctx, change)
 	}
@@ -174,27 +175,4 @@ func (n *Node) registerAtJoinAddresses(ctx context.Context) error {
 		}
 	}
 	return n.registerVia(ctx, members, clusterID)
-}
-
-// answersAt reports whether the member with the peer's id can be reached at the peer's address.
-func (n *Node) answersAt(ctx context.Context, peer Peer) bool {
-	if peer.ID == n.dir.NodeID() {
-		return peer.Address == string(n.address())
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	_, err := n.peers.Report(ctx, peer)
-	return err == nil
-}
-
-// movedAddress returns a placeholder for the address of a member that has moved, and whose old
-// address belongs to another member now. The cluster's configuration has the placeholder until the
-// member registers its new address. Meanwhile a redirection lets this replica reach the member.
-func (n *Node) movedAddress(peer Peer) string {
-	placeholder := peer.ID + " moved"
-	if wire := n.options.Wire; wire != nil {
-		wire.Redirect(peer.ID, placeholder, wire.AddressOf(peer.ID, peer.Address))
-	}
-	return placeholder
 }

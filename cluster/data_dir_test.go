@@ -322,7 +322,7 @@ func TestClosedDirectoryIsNotWritten(t *testing.T) {
 	}
 	before := fs.String()
 	for name, err := range map[string]error{
-		"a start of a member": n.notes.noteStart("n2", "start"),
+		"a start of a member": n.notes.NoteStart("n2", "start"),
 		"a binding":           n.dir.Bind("7c9e6679-7425-40de-944b-e07fc1f90ae7", ""),
 		"a note of a policy":  n.NotePolicy("shop", PolicyNote{Version: 1}),
 	} {

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -24,27 +26,27 @@ type forceNewAdvice struct {
 // adviseForceNew names the answering voter with the newest log, if too few voters answer. Voters
 // that have stopped for good can't return and follow that log: each side may have an opt-out that
 // the other lacks.
-func (n *Node) adviseForceNew(h *health) forceNewAdvice {
-	var answering, silent, stoppedForGood []member
-	for _, m := range h.voters() {
+func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
+	var answering, silent, stoppedForGood []health.Member
+	for _, m := range h.Voters() {
 		switch {
-		case m.report != nil:
+		case m.Report != nil:
 			answering = append(answering, m)
-		case needsReplacement(n.notes.stopOf(m.ID)):
+		case membernotes.NeedsReplacement(n.notes.StopOf(m.ID)):
 			stoppedForGood = append(stoppedForGood, m)
 		default:
 			silent = append(silent, m)
 		}
 	}
 
-	majority := raftconf.QuorumSize(len(h.voters()))
+	majority := raftconf.QuorumSize(len(h.Voters()))
 	if len(answering) == 0 || len(answering) >= majority {
 		return forceNewAdvice{}
 	}
 
 	// Applied indexes would mislead: after a crash they are low until there is a leader.
-	survivor := slices.MaxFunc(answering, func(a, b member) int {
-		return compareLogs(a.report, b.report)
+	survivor := slices.MaxFunc(answering, func(a, b health.Member) int {
+		return compareLogs(a.Report, b.Report)
 	})
 
 	flags := "--data-dir DIR --pseudonym-key-file FILE"
@@ -63,13 +65,13 @@ func (n *Node) adviseForceNew(h *health) forceNewAdvice {
 		// Even the return of all silent voters would make no majority.
 		return forceNewAdvice{
 			survivor: survivor.ID, onlyWay: true,
-			text: fmt.Sprintf("%s %s. First %s", newest, idsOf(stoppedForGood, " and "), steps),
+			text: fmt.Sprintf("%s %s. First %s", newest, health.JoinIDs(stoppedForGood, " and "), steps),
 		}
-	case h.leader == "":
+	case h.Leader == "":
 		return forceNewAdvice{
 			survivor: survivor.ID,
 			text: fmt.Sprintf("%s %s. Bring a majority back if you can. Only if the data is lost "+
-				"for good, %s", newest, idsOf(silent, " or "), steps),
+				"for good, %s", newest, health.JoinIDs(silent, " or "), steps),
 		}
 	default:
 		// There is a leader, so it reaches the voters that this replica doesn't.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
@@ -86,7 +87,7 @@ func (n *Node) registerVia(ctx context.Context, members []peerInfo, boundTo stri
 
 	var failures error
 	for _, m := range members {
-		enrolCtx, cancel := context.WithTimeout(ctx, changeTimeout)
+		enrolCtx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
 		reply, err := n.options.Peers.Enrol(enrolCtx, m.api, request)
 		cancel()
 
@@ -119,7 +120,7 @@ func (n *Node) Enrol(ctx context.Context, e *peerv1.EnrolRequest) (*peerv1.Enrol
 	}
 
 	isBound := e.GetClusterId() != ""
-	add := addRequest(e.GetNodeId(), e.GetAddress(), e.GetLearner(), isBound, e.GetInstance())
+	add := membership.AddRequest(e.GetNodeId(), e.GetAddress(), e.GetLearner(), isBound, e.GetInstance())
 	if _, err := n.change(ctx, add); err != nil {
 		return nil, err
 	}
@@ -152,47 +153,6 @@ func (n *Node) checkEnrol(e *peerv1.EnrolRequest) error {
 			n.options.PseudonymKeyFile, n.dir.NodeID())
 	}
 	return nil
-}
-
-// addRequest returns the change that adds a replica, or updates its address. bound is true if the
-// replica's data directory belongs to the cluster already.
-func addRequest(
-	id, address string, learner, bound bool, instance []byte,
-) *peerv1.ChangeMembershipRequest {
-	return &peerv1.ChangeMembershipRequest{
-		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD,
-		NodeId: id, Address: address, Learner: learner, Bound: bound, Instance: instance,
-	}
-}
-
-// checkAdd returns nil if a replica may be added. existing is the member with the same id, or nil.
-//
-// A voter that has lost its data may not return under its id: it has forgotten its votes, and could
-// vote twice in a term. A member's id without its cluster id (Bound) shows that the data was lost,
-// even at the member's old address. A learner may return without its data, because candidates don't
-// ask it for votes.
-func checkAdd(existing *member, add *peerv1.ChangeMembershipRequest) error {
-	switch {
-	case existing == nil && add.GetBound():
-		return fmt.Errorf("%w (%s isn't in the cluster, or was removed)", consent.ErrUnknownMember,
-			add.GetNodeId())
-	case existing == nil:
-		return nil
-	case existing.report != nil && bytes.Equal(existing.report.GetInstance(), add.GetInstance()):
-		// The request comes from the running member itself.
-		return nil
-	case existing.report != nil:
-		return nodeerr.Refuse("two replicas call themselves %s: the one at %s belongs to the cluster, so "+
-			"give the one at %s another node id", existing.ID, existing.Address, add.GetAddress())
-	case existing.voter && !add.GetBound():
-		return nodeerr.Refuse("%s is a voter, and the replica at %s that calls itself so has an empty "+
-			"data directory. If the data of %s is lost, run 'consentd cluster remove %s' on "+
-			"another replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
-			existing.ID)
-	default:
-		// The member doesn't answer at its known address. It has moved, or is a learner.
-		return nil
-	}
 }
 
 // clusterCheckTimeout limits how long a start waits for the replicas in Options.Join. The first

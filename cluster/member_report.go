@@ -37,7 +37,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		Listen:            n.options.Listen,
 		Instance:          n.instance[:],
 		StorageFull:       n.space.IsFull(),
-		Rules:             uint32(n.rules.newest),
+		Rules:             uint32(n.options.tuning.rules.Newest),
 		LogSyncUs:         n.logs.SyncTime().Microseconds(),
 		Checksums:         n.states.checksums(),
 		FirstStart:        n.dir.FirstStart(),
@@ -45,11 +45,11 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		DiskFreeBytes:     max(n.space.Free(), 0),
 		DiskFloorBytes:    max(n.options.MinFreeBytes, 0),
 		Restore:           n.restoreState(),
-		UnhealthySinceS:   *n.promoter.unhealthy.Load(),
+		UnhealthySinceS:   n.promoter.UnhealthySince(),
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
 	}
-	n.notes.fillReport(report, n.servers())
+	n.notes.FillReport(report, n.servers())
 	report.Warnings = n.reportedWarnings()
 	n.addOptionalFigures(report)
 

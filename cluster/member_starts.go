@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
@@ -54,7 +55,7 @@ func (p *startProgress) mayVote(with raft.ServerID) bool {
 }
 
 // record records which of the other members remember the start.
-func (p *startProgress) record(others []member, remembering []string) {
+func (p *startProgress) record(others []health.Member, remembering []string) {
 	var unaware []string
 	voters, awareVoters := 1, 1 // both include this replica
 	for _, m := range others {
@@ -62,10 +63,10 @@ func (p *startProgress) record(others []member, remembering []string) {
 		if !remembers {
 			unaware = append(unaware, m.ID)
 		}
-		if m.voter {
+		if m.Voter {
 			voters++
 		}
-		if m.voter && remembers {
+		if m.Voter && remembers {
 			awareVoters++
 		}
 	}
@@ -106,7 +107,7 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	}
 
 	// Only the reports are needed, so the leader and its silence don't matter.
-	reports := collectHealth(ctx, others, "", 0, n.memberReport)
+	reports := health.Collect(ctx, others, "", 0, n.memberReport)
 	if err := n.checkCopy(ctx, &reports); err != nil {
 		return err
 	}
@@ -115,28 +116,28 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	if err != nil {
 		return n.refuseForGood(err)
 	}
-	n.startProgress.record(reports.members, remembering)
+	n.startProgress.record(reports.Members, remembering)
 	return nil
 }
 
 // checkCopy returns an error if another member remembers newer data of this replica, unless a
 // majority has accepted this start already.
-func (n *Node) checkCopy(ctx context.Context, others *health) error {
+func (n *Node) checkCopy(ctx context.Context, others *health.Cluster) error {
 	witness := ""  // the id of a member that remembers newer data
 	accepting := 1 // the voters that remember this start, and this replica
-	for _, m := range others.members {
-		remembersStart := bytes.Equal(m.report.GetOthersStarted()[n.dir.NodeID()], n.dir.Start())
+	for _, m := range others.Members {
+		remembersStart := bytes.Equal(m.Report.GetOthersStarted()[n.dir.NodeID()], n.dir.Start())
 		switch {
-		case n.lacksMemoryOf(m.report):
+		case n.lacksMemoryOf(m.Report):
 			witness = m.ID
-		case m.voter && remembersStart:
+		case m.Voter && remembersStart:
 			accepting++
 		}
 	}
 
 	// A witness alone doesn't stop a replica that a majority has accepted. If the witness has
 	// applied writes that are lost, it finds that by itself: see raftfix.ErrCommittedLost.
-	if witness == "" || accepting >= raftconf.QuorumSize(len(others.voters())+1) {
+	if witness == "" || accepting >= raftconf.QuorumSize(len(others.Voters())+1) {
 		return nil
 	}
 
@@ -178,24 +179,24 @@ func (n *Node) lacksMemoryOf(report *peerv1.ReportResponse) bool {
 }
 
 // announceTimeout leaves a member time to call back at two addresses.
-const announceTimeout = 3 * reportTimeout
+const announceTimeout = 3 * health.ReportTimeout
 
 // announceStart asks the other members that have reported to remember a start, and returns the ids
 // of the members that do. An empty start says that this replica is a copy. It returns ErrRemoved if
 // a member knows the original at another address.
 func (n *Node) announceStart(
-	ctx context.Context, others *health, start []byte,
+	ctx context.Context, others *health.Cluster, start []byte,
 ) (remembering []string, refusal error) {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 
-	answers := async.Map(others.members, func(m member) error {
+	answers := async.Map(others.Members, func(m health.Member) error {
 		return n.announceStartTo(ctx, m, start)
 	})
 	for i, err := range answers {
 		switch {
 		case err == nil:
-			remembering = append(remembering, others.members[i].ID)
+			remembering = append(remembering, others.Members[i].ID)
 		case errors.Is(err, consent.ErrUnknownMember):
 			// Only this error says that the replica is a clone. After any other error, the next
 			// round asks again.
@@ -206,12 +207,12 @@ func (n *Node) announceStart(
 }
 
 // announceStartTo asks one member to remember a start, and returns nil if it does.
-func (n *Node) announceStartTo(ctx context.Context, m member, start []byte) error {
+func (n *Node) announceStartTo(ctx context.Context, m health.Member, start []byte) error {
 	switch {
-	case m.report == nil:
+	case m.Report == nil:
 		// checkCopy hasn't seen what this member remembers, and the new start would overwrite it.
 		return consent.ErrUnreached
-	case start != nil && bytes.Equal(m.report.GetOthersStarted()[n.dir.NodeID()], start):
+	case start != nil && bytes.Equal(m.Report.GetOthersStarted()[n.dir.NodeID()], start):
 		// The member remembers the start already. An empty start is a question, and is always sent.
 		return nil
 	}
@@ -232,7 +233,7 @@ func (n *Node) cloneError(refusal error) error {
 		ErrRemoved, why, n.offlineFlags(), n.dir.NodeID())
 }
 
-// noteStart remembers the start of another member, if the calling process answers at the address
+// NoteStart remembers the start of another member, if the calling process answers at the address
 // that it names. It returns consent.ErrUnknownMember if the caller is a copy of a member that runs,
 // or that has another address.
 func (n *Node) noteStart(ctx context.Context, notice *peerv1.ChangeMembershipRequest) error {
@@ -285,13 +286,13 @@ func (n *Node) noteStart(ctx context.Context, notice *peerv1.ChangeMembershipReq
 
 	// The report comes first, so that the index of a former directory isn't taken for an index of
 	// the directory with this start.
-	n.notes.record(raftconf.PeerOf(listed), report)
-	return n.notes.noteStart(id, string(notice.GetStart()))
+	n.notes.Record(raftconf.PeerOf(listed), report)
+	return n.notes.NoteStart(id, string(notice.GetStart()))
 }
 
 // callBack returns the report of the process that answers for a member at an address.
 func (n *Node) callBack(ctx context.Context, peer Peer) (*peerv1.ReportResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	ctx, cancel := context.WithTimeout(ctx, health.ReportTimeout)
 	defer cancel()
 
 	report, err := n.peers.Report(ctx, peer)

@@ -45,7 +45,7 @@ func TestCloneWithTheSameAddress(t *testing.T) {
 		}
 		clone := openWithoutWaiting(t, o)
 		time.Sleep(5 * time.Second)
-		if clone.notes.lastReport("n1") == nil {
+		if clone.notes.LastReport("n1") == nil {
 			t.Fatal("the clone hasn't reached n1")
 		}
 		if clone.startProgress.mayVote("n1") {

@@ -196,7 +196,7 @@ func (c *testCluster) wantLastCopy(id string, longLogs bool) {
 		}
 		var stop *consentv1.MemberStop
 		testwait.For(c.tb, other+" to know why "+id+" has stopped", func() bool {
-			stop = c.node(other).notes.stopOf(id)
+			stop = c.node(other).notes.StopOf(id)
 			return stop != nil
 		})
 		remove := "consentd cluster remove " + id
@@ -226,7 +226,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 			c.waitReady(id)
 			mustWrite(t, c.node("n1"), withdrawal(t, "anna"))
 			remembered := func() bool {
-				return c.node("n1").notes.lastReport("n3").GetApplied() ==
+				return c.node("n1").notes.LastReport("n3").GetApplied() ==
 					c.node("n1").store.Applied()
 			}
 			testwait.For(t, "n1 to know what n3 has", remembered)
@@ -247,7 +247,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 				!strings.Contains(err.Error(), "'consentd cluster remove n3'") {
 				t.Errorf("a start with an old copy returned %v", err)
 			}
-			stop := c.node("n1").notes.stopOf("n3")
+			stop := c.node("n1").notes.StopOf("n3")
 			if stop.GetHasLastCopy() || !slices.Equal(stop.GetCommands(),
 				[]string{"consentd cluster remove n3"}) {
 				t.Errorf("n1 knows of n3: %v", stop)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -334,7 +335,7 @@ func TestStatusOfADeadMember(t *testing.T) {
 		c.isolate(dead)
 		began := time.Now()
 		s := status(t, c.node(c.leader()))
-		if took := time.Since(began); took > reportTimeout+100*time.Millisecond {
+		if took := time.Since(began); took > health.ReportTimeout+100*time.Millisecond {
 			t.Errorf("it took %s", took)
 		}
 		for _, m := range s.GetMembers() {

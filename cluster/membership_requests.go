@@ -4,21 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
-
-// Any replica accepts a request to change the members, and forwards it to the leader. The leader's
-// membership then makes the change.
-
-// changeTimeout is how long a membership change may take if the caller's context has no deadline. A
-// change that removes the leader's own vote also needs an election.
-const changeTimeout = 15 * time.Second
 
 // maxLeaderlessElections is how many election timeouts a membership change waits for a leader.
 // An election takes less time, and the caller should learn of a longer absence.
@@ -54,11 +48,11 @@ func (n *Node) remove(
 	// but the caller has to be told which writes it gives up, and the leader's reply doesn't say
 	// that.
 	n.clusterHealth(ctx)
-	if err := n.notes.checkLastCopy(id); err != nil {
+	if err := n.notes.CheckLastCopy(id); err != nil {
 		if !goneForGood {
 			return nil, err
 		}
-		lost = n.notes.stopOf(id)
+		lost = n.notes.StopOf(id)
 	}
 
 	_, err = n.change(ctx, &peerv1.ChangeMembershipRequest{
@@ -68,7 +62,7 @@ func (n *Node) remove(
 
 	// Only lost writes keep the members from answering checks, so only then is there an end to wait
 	// for.
-	if err == nil && isLoss(lost) {
+	if err == nil && membernotes.IsLoss(lost) {
 		n.waitRepairKnown(ctx, id)
 	}
 	return lost, err
@@ -135,7 +129,7 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	if !n.leads() {
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, ErrNotLeading)
 	}
-	ctx, cancel := freshness.WithReplyMargin(ctx, changeTimeout)
+	ctx, cancel := freshness.WithReplyMargin(ctx, membership.ChangeTimeout)
 	defer cancel()
 
 	// A replica without data must not build its state from the entries of an older version.
@@ -147,8 +141,8 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 		}
 	}
 
-	err := n.membership.change(ctx, c)
-	if !errors.Is(err, errTransferred) {
+	err := n.changer.Change(ctx, c)
+	if !errors.Is(err, membership.ErrTransferred) {
 		return err
 	}
 
@@ -168,7 +162,7 @@ func (n *Node) change(
 		return "", err
 	}
 
-	ctx, cancel := freshness.WithReplyMargin(ctx, changeTimeout)
+	ctx, cancel := freshness.WithReplyMargin(ctx, membership.ChangeTimeout)
 	defer cancel()
 	return n.forwardChange(ctx, request)
 }

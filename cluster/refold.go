@@ -24,7 +24,7 @@ const (
 // error ends it. The next call, or the next leader, goes on with the records that are left.
 func (n *Node) refold(ctx context.Context) {
 	// The count reads all records, so it is skipped once the store knows that none is left.
-	if !n.leads() || !n.store.MayNeedRefold() || n.rules.allow(consent.NewestRules) != nil {
+	if !n.leads() || !n.store.MayNeedRefold() || n.rules.Allow(consent.NewestRules) != nil {
 		return
 	}
 	if n.store.Restoring() {

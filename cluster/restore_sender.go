@@ -10,12 +10,9 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/barrier"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
-	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
-	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
-	"github.com/hashicorp/raft"
 )
 
 const (
@@ -51,7 +48,7 @@ func newRestoreSender(
 		node:    n,
 		rules:   rules,
 		command: command,
-		members: barrier.New(ctx, restoreMembers{n}),
+		members: barrier.New(ctx, restoreMembers{components{n}}),
 		began:   time.Now(),
 	}
 }
@@ -229,21 +226,13 @@ func (s *restoreSender) step(
 	return result.Revision, err
 }
 
-// restoreMembers implements barrier.Cluster, so that Node needn't export these methods.
-type restoreMembers struct{ node *Node }
-
-func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }
-
-func (m restoreMembers) MemberReport(
-	ctx context.Context, member raft.Server,
-) (*peerv1.ReportResponse, error) {
-	return m.node.memberReport(ctx, raftconf.PeerOf(member))
-}
+// restoreMembers implements barrier.Cluster.
+type restoreMembers struct{ components }
 
 func (m restoreMembers) Awaiting(ids []string) {
 	stage := ""
 	if len(ids) > 0 {
 		stage = "waiting for " + strings.Join(ids, ", ")
 	}
-	m.node.restoreActivity.setStage(stage)
+	m.restoreActivity.setStage(stage)
 }

@@ -17,7 +17,7 @@ import (
 
 const (
 	// fitReportTimeout is how long a member may take to report its resources. It is longer than
-	// reportTimeout, because a busy member is the most likely to lack some.
+	// health.ReportTimeout, because a busy member is the most likely to lack some.
 	fitReportTimeout = 2 * time.Second
 	// unreportedDiskFloor is assumed for a member whose version doesn't report its floor.
 	unreportedDiskFloor = 256 << 20
@@ -76,7 +76,7 @@ func (n *Node) checkFit(
 		members = append(members, member)
 	}
 
-	restore.CompressedInLog = raftlog.CompressesPieces(n.rules.newestKnown())
+	restore.CompressedInLog = raftlog.CompressesPieces(n.rules.NewestKnown())
 	return unchecked, fit.Check(restore, members)
 }
 

@@ -2,63 +2,20 @@ package cluster
 
 import (
 	"context"
-	"fmt"
-	"strings"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
-	"github.com/hashicorp/raft"
 )
 
-// rulesGate keeps entries out of the log that a member couldn't apply, because such an entry stops
-// that replica.
-//
-// It remembers the last report of each member, including dead ones: a dead member returns with the
-// same version, or a newer one. If it is started with an older version, its first error explains
-// that.
-type rulesGate struct {
-	newest  consent.Rules // the newest rules that this replica knows
-	members interface{ servers() []raft.Server }
-	notes   *memberNotes // the last reports of the members
-}
-
-// allow returns nil if every member, including learners, can apply an entry that needs these rules.
-// Otherwise it returns consent.ErrUpgrade with the members that can't.
-func (g *rulesGate) allow(rules consent.Rules) error {
-	if rules <= consent.OldestRules {
-		return nil // no member may be older: see refuseOutdatedPeers
-	}
-	if rules > g.newest {
-		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.notes.dir.NodeID())
-	}
-
-	older := g.notes.olderThan(rules, g.members.servers())
-	if len(older) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w: %s: upgrade these replicas, or remove those that are gone for good",
-		consent.ErrUpgrade, strings.Join(older, "; "))
-}
-
-// newestKnown returns the newest rules that every member knows.
-func (g *rulesGate) newestKnown() consent.Rules {
-	// The loop ends at consent.OldestRules, which are always allowed.
-	rules := min(g.newest, consent.NewestRules)
-	for g.allow(rules) != nil {
-		rules--
-	}
-	return rules
-}
-
-// allowAfterReport is like rulesGate.allow, but asks the members for new reports before it refuses.
-// A member may have been upgraded since its last report.
+// allowAfterReport is like membership.RulesGate.allow, but asks the members for new reports before
+// it refuses. A member may have been upgraded since its last report.
 func (n *Node) allowAfterReport(ctx context.Context, rules consent.Rules) error {
-	if n.rules.allow(rules) == nil {
+	if n.rules.Allow(rules) == nil {
 		return nil
 	}
 
 	n.clusterHealth(ctx) // records the reports in n.notes
-	return n.rules.allow(rules)
+	return n.rules.Allow(rules)
 }
 
 // encodeForMembers encodes a command for the log. sent is its encoding if another replica has sent
@@ -69,7 +26,7 @@ func (p *writePath) encodeForMembers(
 ) []byte {
 	rules := command.Rules
 	if usesNewestRules(&command) {
-		rules = max(rules, p.rules.newestKnown())
+		rules = max(rules, p.rules.NewestKnown())
 	}
 
 	caller := ""

@@ -179,7 +179,7 @@ func (n *Node) fillMemberStats(stats *Stats) {
 	stats.LastCopy = map[string]bool{}
 	for _, server := range n.servers() {
 		id := string(server.ID)
-		stats.Stopped[id] = n.notes.stopOf(id) != nil
+		stats.Stopped[id] = n.notes.StopOf(id) != nil
 		stats.LastCopy[id] = false
 		stats.Members++
 		if server.Suffrage == raft.Voter {
@@ -188,11 +188,11 @@ func (n *Node) fillMemberStats(stats *Stats) {
 	}
 
 	// After force-new, the holder of a last copy is no member.
-	for _, id := range n.notes.lastCopies() {
+	for _, id := range n.notes.LastCopies() {
 		stats.LastCopy[id] = true
 	}
 
-	stats.FailuresTolerated = int(n.promoter.failuresTolerated.Load())
+	stats.FailuresTolerated = n.promoter.FailuresTolerated()
 	stats.StateDifferences = n.states.found.Load()
 	stats.ClockOffset = n.clockMonitor.Offset()
 	if n.options.Wire != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
@@ -26,8 +27,9 @@ import (
 
 // A replica that stops by itself tells the other members why, before its process ends. Otherwise
 // only its own log would have the reason, and a replica with the last copy of acknowledged writes
-// would look like any dead replica. The other members remember the reason (memberNotes), show it in
-// the cluster's status, and don't remove such a replica until a backup of its data was restored.
+// would look like any dead replica. The other members remember the reason (membernotes.Notes), show
+// it in the cluster's status, and don't remove such a replica until a backup of its data was
+// restored.
 
 // stopNoticeTimeout limits how long the other members may delay the end of a process.
 const stopNoticeTimeout = 300 * time.Millisecond
@@ -42,34 +44,9 @@ type stopError struct {
 	note  *peerv1.StoppedMember
 }
 
-func (e *stopError) Error() string { return describeStop(e.note.GetStop()) }
+func (e *stopError) Error() string { return membernotes.DescribeStop(e.note.GetStop()) }
 
 func (e *stopError) Unwrap() error { return e.cause }
-
-// describeStop returns the cause of a stop and the remedy.
-func describeStop(s *consentv1.MemberStop) string {
-	text := s.GetError()
-	if s.GetHasLastCopy() {
-		text += ". This replica may have the last copy of acknowledged writes, withdrawals too"
-		if since := s.GetMissingSince(); since != nil {
-			text += ", since " + since.AsTime().Format(time.RFC3339)
-		}
-	}
-
-	if commands := s.GetCommands(); len(commands) > 0 {
-		text += ". Run '" + strings.Join(commands, "', then '") + "' on its machine, and " +
-			"start it with an empty data directory and the same pseudonym key"
-		if s.GetHasLastCopy() {
-			text += ". Don't repeat the restore later: it would undo consents given since"
-		}
-		text += ". If nobody leads, first do what 'consentd cluster status' says about that"
-	}
-	return text
-}
-
-// needsReplacement reports whether a member has stopped for good: it can only return with an empty
-// data directory. The last of its commands removes it.
-func needsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()) > 0 }
 
 // withoutRemoval returns the commands of a stop that save its data.
 func withoutRemoval(commands []string) []string { return commands[:max(0, len(commands)-1)] }
@@ -138,7 +115,7 @@ func (n *Node) refuseForGood(err error) error {
 	return errors.Join(err, n.dir.Write(datadir.LastCopyFile, err.Error()))
 }
 
-// checkLastCopy returns ErrDataDir or ErrRemoved if this replica has stopped for good. It rebuilds
+// CheckLastCopy returns ErrDataDir or ErrRemoved if this replica has stopped for good. It rebuilds
 // the error from the text of datadir.LastCopyFile, with commands that fit the current options.
 func (n *Node) checkLastCopy() error {
 	text, err := n.dir.Read(datadir.LastCopyFile)
@@ -220,7 +197,7 @@ func (n *Node) announceStop(err error) {
 		}
 	}
 
-	if isLoss(note.GetStop()) {
+	if membernotes.IsLoss(note.GetStop()) {
 		n.announceLoss(note)
 		return
 	}
@@ -273,7 +250,7 @@ func (n *Node) sendStopNotice(ctx context.Context, note *peerv1.StoppedMember) e
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.NodeID(),
 		Stopped: note,
 	}
-	answers := async.Map(n.notes.peers(*n.lastMembers.Load()), func(peer Peer) error {
+	answers := async.Map(n.notes.Peers(*n.lastMembers.Load()), func(peer Peer) error {
 		return n.peers.ChangeMembership(ctx, peer, notice)
 	})
 	if slices.Contains(answers, nil) {
@@ -297,34 +274,28 @@ func (n *Node) noteStop(notice *peerv1.StoppedMember) error {
 	if stop == nil || listed.ID == "" {
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
-	if n.notes.isRetired(notice) {
+	if n.notes.IsRetired(notice) {
 		return fmt.Errorf("%w: the writes of this data directory of %s were restored or given up",
 			consent.ErrUnknownMember, id)
 	}
-	n.log.Error("another replica has stopped", "replica", id, "error", describeStop(stop))
+	n.log.Error("another replica has stopped", "replica", id, "error", membernotes.DescribeStop(stop))
 
 	// A service manager may start the replica again, which then repeats its notice. The first note
 	// stays, with its time: a newer note would replace the note about a restore that this replica
 	// hasn't seen yet.
-	if n.notes.stopOf(id).GetHasLastCopy() {
+	if n.notes.StopOf(id).GetHasLastCopy() {
 		return nil
 	}
 
 	// The operator needs to know since when writes are missing. After a loss, this replica's log
 	// may show that. A replica with different records has the same log, so only its own
 	// stateChecker can know the time.
-	if isLoss(stop) && stop.GetMissingSince() == nil {
+	if membernotes.IsLoss(stop) && stop.GetMissingSince() == nil {
 		stop = proto.CloneOf(stop)
 		stop.MissingSince = n.lastCommonTime(notice)
 	}
 
-	n.notes.update(id, func(note *peerv1.StoppedMember) {
-		note.Stop = stop
-		note.Rules = notice.GetRules()
-		note.Version = notice.GetVersion()
-		note.Applied = max(notice.GetApplied(), note.GetApplied())
-		note.Start = notice.GetStart()
-	})
+	n.notes.NoteStop(notice, stop)
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
+	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/internal/pause"
 )
 
@@ -80,7 +81,7 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 	}
 
 	workers.run(func(ctx context.Context) {
-		n.promoter.run(ctx, func() (isLeader bool, changed <-chan struct{}) {
+		n.promoter.Run(ctx, func() (isLeader bool, changed <-chan struct{}) {
 			epoch := n.leader.current.Load()
 			return epoch.local != nil, epoch.Ended().Done()
 		})
@@ -91,7 +92,8 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 func (n *Node) startDiskWorkers(workers workerGroup) {
 	workers.run(n.stopOnStoreFailure)
 	workers.every(diskCheckInterval, n.checkLeaderDisk)
-	workers.every(diskCheckInterval, (&spaceHandover{node: n}).check)
+	handover := membership.NewSpaceHandover(n.changer, n.space)
+	workers.every(diskCheckInterval, func(ctx context.Context) { handover.Check(ctx, n.leads()) })
 
 	workers.tryEvery(diskwatch.CheckInterval, "failed to read the free disk space",
 		func(context.Context) error { return n.space.Check() })

@@ -12,12 +12,12 @@ import (
 	"testing/synctest"
 
 	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
-	"github.com/hashicorp/raft"
 )
 
 // recordedCallers returns the callers in a subject's history.
@@ -37,7 +37,7 @@ func TestCallersInHistory(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		leader := c.node(c.leader())
 		testwait.For(t, "all versions to be known", func() bool {
-			return leader.rules.allow(consent.NewestRules) == nil
+			return leader.rules.Allow(consent.NewestRules) == nil
 		})
 		const writes = 60
 		caller := func(i int) string { return [...]string{"", "crm", "shop-web"}[i%3] }
@@ -101,7 +101,7 @@ func TestCallerOfPolicy(t *testing.T) {
 // TestCallerBesideAnUnknownMember encodes a write before a member has said which version it runs.
 // The name must not change the command for the next attempt.
 func TestCallerBesideAnUnknownMember(t *testing.T) {
-	gate := newTestRulesGate(t, raft.Server{ID: "n1"}, raft.Server{ID: "n2"})
+	gate := membership.NewRulesGate("n1", consent.OldestRules, nil, nil)
 	n := &Node{writePath: &writePath{rules: gate, version: "v2"}}
 	ctx := consent.WithCaller(t.Context(), "crm")
 	command := store.Command{Write: n.pseudonymize(grant(t, "anna")), Writer: "v1"}
@@ -191,8 +191,8 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 
 	first.wantReady(first.start())
 	testwait.For(t, "the upgrade to be known", func() bool {
-		return newer[0].rules.allow(consent.NewestRules) == nil &&
-			newer[1].rules.allow(consent.NewestRules) == nil
+		return newer[0].rules.Allow(consent.NewestRules) == nil &&
+			newer[1].rules.Allow(consent.NewestRules) == nil
 	})
 	newer = c.replicas
 	write("after the upgrade", "crm", "crm", "crm")

@@ -1,4 +1,4 @@
-package cluster
+package health
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/google/go-cmp/cmp"
@@ -19,7 +20,7 @@ import (
 // reports are the reports of members by id. Other members are unreachable.
 type reports map[string]*peerv1.ReportResponse
 
-func (r reports) report(_ context.Context, of Peer) (*peerv1.ReportResponse, error) {
+func (r reports) report(_ context.Context, of raftconf.Peer) (*peerv1.ReportResponse, error) {
 	if answer := r[of.ID]; answer != nil {
 		return answer, nil
 	}
@@ -47,9 +48,9 @@ func serversOf(ids ...string) []raft.Server {
 	return servers
 }
 
-func collect(tb testing.TB, answers reports, ids ...string) health {
+func collect(tb testing.TB, answers reports, ids ...string) Cluster {
 	tb.Helper()
-	return collectHealth(tb.Context(), serversOf(ids...), "n1", time.Second, answers.report)
+	return Collect(tb.Context(), serversOf(ids...), "n1", time.Second, answers.report)
 }
 
 func TestMemberHealth(t *testing.T) {
@@ -78,11 +79,11 @@ func TestMemberHealth(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			r := collect(t, reports{"n1": healthyReport(1000), "n2": test.report}, "n2", "n1")
-			if got := r.find("n2").unhealthy; got != test.ill {
+			if got := r.Find("n2").Unhealthy; got != test.ill {
 				t.Errorf("n2 %q, want %q", got, test.ill)
 			}
-			if r.members[0].ID != "n1" || r.term != 4 {
-				t.Errorf("got %v at term %d, want n1 first and term 4", r.members, r.term)
+			if r.Members[0].ID != "n1" || r.Term != 4 {
+				t.Errorf("got %v at term %d, want n1 first and term 4", r.Members, r.Term)
 			}
 		})
 	}
@@ -92,11 +93,11 @@ func TestHealthWithoutLeader(t *testing.T) {
 	t.Parallel()
 	late := healthyReport(300)
 	late.Term = 3
-	r := collectHealth(t.Context(), serversOf("n1", "n2"), "", time.Second,
+	r := Collect(t.Context(), serversOf("n1", "n2"), "", time.Second,
 		reports{"n1": healthyReport(1000), "n2": late}.report)
-	if r.term != 4 || r.find("n2").lag != 700 {
+	if r.Term != 4 || r.Find("n2").Lag != 700 {
 		t.Errorf("got term %d, n2 trailing by %d; want the newest term and the longest state, 4 "+
-			"and 700", r.term, r.find("n2").lag)
+			"and 700", r.Term, r.Find("n2").Lag)
 	}
 }
 
@@ -105,19 +106,19 @@ func TestHealthTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		r := collectHealth(t.Context(), serversOf("n1", "n2", "n3"), "n1", time.Second,
-			func(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+		r := Collect(t.Context(), serversOf("n1", "n2", "n3"), "n1", time.Second,
+			func(ctx context.Context, of raftconf.Peer) (*peerv1.ReportResponse, error) {
 				if of.ID == "n1" {
 					return healthyReport(1), nil
 				}
 				<-ctx.Done()
 				return nil, ctx.Err()
 			})
-		if took := time.Since(began); took != reportTimeout {
-			t.Errorf("it took %s, want %s", took, reportTimeout)
+		if took := time.Since(began); took != ReportTimeout {
+			t.Errorf("it took %s, want %s", took, ReportTimeout)
 		}
-		if countHealthy(r.members) != 1 || r.find("n3").unhealthy != "doesn't answer" {
-			t.Errorf("got %v, want n1 alone healthy, and the others not answering", r.members)
+		if CountHealthy(r.Members) != 1 || r.Find("n3").Unhealthy != "doesn't answer" {
+			t.Errorf("got %v, want n1 alone healthy, and the others not answering", r.Members)
 		}
 	})
 }
@@ -144,7 +145,7 @@ func TestFailuresTolerated(t *testing.T) {
 		{[]string{"n1", "n2", "n3", "n4", "n5"}, []string{"n4"}, 1},
 	} {
 		r := collect(t, without(all, test.dead), test.ids...)
-		if got := r.failuresTolerated(); got != test.want {
+		if got := r.FailuresTolerated(); got != test.want {
 			t.Errorf("%v without %v tolerate %d failures, want %d", test.ids, test.dead, got,
 				test.want)
 		}
@@ -164,7 +165,7 @@ func TestFullDiskToleratesLess(t *testing.T) {
 		}
 		all[id] = full
 		r := collect(t, all, "n1", "n2", "n3", "n4", "n5")
-		if got := r.failuresTolerated(); got != want {
+		if got := r.FailuresTolerated(); got != want {
 			t.Errorf("with the disk of %s full %d failures are tolerated, want %d", id, got, want)
 		}
 	}
@@ -192,7 +193,7 @@ func TestSpaceless(t *testing.T) {
 			all[id].StorageFull = slices.Contains(test.full, id)
 		}
 		r := collect(t, without(all, test.dead), "n1", "n2", "n3", "n4", "n5", "n6?")
-		got := r.whyNoSpace()
+		got := r.WhyNoSpace()
 		if (got != nil) != (test.want != "") || got != nil && !strings.Contains(*got, test.want) {
 			t.Errorf("%s: got %v, want %q", test.name, got, test.want)
 		}
@@ -231,7 +232,7 @@ func TestCheckVoters(t *testing.T) {
 		{[]string{"n1", "n2?"}, nil, "n1", false},
 	} {
 		r := collect(t, without(all, test.dead), test.ids...)
-		err := checkVoters(r.voters(test.removed))
+		err := CheckVoters(r.Voters(test.removed))
 		if (err == nil) != test.fit || err != nil && !errors.Is(err, consent.ErrMembership) {
 			t.Errorf("%v with %v dead, without %s: %v, want it fit: %t", test.ids, test.dead,
 				test.removed, err, test.fit)
@@ -244,7 +245,7 @@ func TestCheckVotersMessage(t *testing.T) {
 	r := collect(t, reports{"n1": healthyReport(1), "n2": healthyReport(1)}, "n1", "n2", "n3")
 	want := "this change of the members isn't possible: of the remaining 2 voters, 1 would be " +
 		"healthy, but writes need 2 (n3 can't be reached): repair or remove the unhealthy ones first"
-	if diff := cmp.Diff(want, checkVoters(r.voters("n2")).Error()); diff != "" {
+	if diff := cmp.Diff(want, CheckVoters(r.Voters("n2")).Error()); diff != "" {
 		t.Errorf("the refusal (-want +got):\n%s", diff)
 	}
 }
@@ -259,13 +260,13 @@ func TestSuccessor(t *testing.T) {
 			"n4": idle, "n5": healthyReport(1000),
 		},
 		"n1", "n2", "n3", "n4", "n5?")
-	next, err := r.successor()
+	next, err := r.Successor()
 	if err != nil || next.ID != "n3" {
 		t.Errorf("got %v, %v; want n3, which is healthy, votes, and has the newest log", next, err)
 	}
 	r = collect(t, reports{"n1": healthyReport(1000), "n2": healthyReport(1000), "n4": idle}, "n1",
 		"n2?", "n4")
-	if next, err := r.successor(); !errors.Is(err, consent.ErrMembership) ||
+	if next, err := r.Successor(); !errors.Is(err, consent.ErrMembership) ||
 		!strings.Contains(err.Error(), "n4 doesn't answer checks") {
 		t.Errorf("got %v, %v; want a refusal that says why it can't be n4", next, err)
 	}
@@ -282,6 +283,149 @@ func TestCertificateFault(t *testing.T) {
 	} {
 		if got := certificateFault(errors.New(text)); got != want {
 			t.Errorf("%s\ngot %q, want %q", text, got, want)
+		}
+	}
+}
+
+// membersWithDisks returns the health of voters n1, n2 and so on, of which n1 leads. Their disks
+// take the given times to store entries.
+func membersWithDisks(tb testing.TB, syncs ...time.Duration) *Cluster {
+	tb.Helper()
+	answers, ids := reports{}, []string{}
+	for i, sync := range syncs {
+		id := "n" + string(rune('1'+i))
+		ids = append(ids, id)
+		answers[id] = healthyReport(1000)
+		answers[id].LogSyncUs = sync.Microseconds()
+	}
+	h := collect(tb, answers, ids...)
+	return &h
+}
+
+func TestFasterDisk(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for _, test := range []struct {
+		name   string
+		syncs  []time.Duration
+		faster string // than the disk of n1
+		next   string // successor of n1
+		gives  bool   // n1 gives up its leadership
+		named  string // the slow disk of n1 in the status
+	}{
+		{"all fast", []time.Duration{ms, ms, ms}, "", "n2", false, ""},
+		{"not slow yet", []time.Duration{99 * ms, ms, ms}, "", "n2", false, ""},
+		{"slow", []time.Duration{100 * ms, 20 * ms, 20 * ms}, "n2", "n2", true, "100ms, and n2 20ms"},
+		{"another is as slow", []time.Duration{1500 * ms, 1500 * ms, ms}, "n3", "n3", false,
+			"1.5s, and n3 1ms"},
+		{"all slow", []time.Duration{1500 * ms, 1500 * ms, 400 * ms}, "", "n2", false, "1.5s"},
+		{"all a little slow", []time.Duration{500 * ms, 500 * ms, 400 * ms}, "", "n2", false, ""},
+		{"only another is slow", []time.Duration{ms, 1500 * ms, ms}, "", "n3", false, ""},
+		{"others of an older version", []time.Duration{1500 * ms, 0, 0}, "", "n2", false, "1.5s"},
+		{"alone", []time.Duration{1500 * ms}, "", "", false, "1.5s"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			h := membersWithDisks(t, test.syncs...)
+			idOf := func(m *Member) string {
+				if m == nil {
+					return ""
+				}
+				return m.ID
+			}
+			if got := idOf(h.FasterDisk(h.Find("n1"))); got != test.faster {
+				t.Errorf("%q has a faster disk, want %q", got, test.faster)
+			}
+			if next, _ := h.Successor(); idOf(next) != test.next {
+				t.Errorf("the successor is %q, want %q", idOf(next), test.next)
+			}
+			if gives := h.MajorityFaster(h.Find("n1")); gives != test.gives {
+				t.Errorf("n1 gives up its leadership: %t, want %t", gives, test.gives)
+			}
+			for i := range h.Members { // as without a leader
+				h.Members[i].Unhealthy = "doesn't answer checks"
+			}
+			named, _ := strings.CutPrefix(h.SlowDisk(h.Find("n1")),
+				"has a slow disk: storing a log entry takes it ")
+			if named != test.named {
+				t.Errorf("the status says %q, want %q", named, test.named)
+			}
+		})
+	}
+}
+
+// sumReport returns the report of a healthy member with checksums after the entries 10, 20 and so
+// on. Zero stands for none.
+func sumReport(version string, sums ...uint64) *peerv1.ReportResponse {
+	report := healthyReport(1000)
+	report.Version = version
+	for i, sum := range sums {
+		if sum != 0 {
+			report.Checksums = append(report.Checksums,
+				&peerv1.StateChecksum{Index: uint64(10 * (i + 1)), Sum: sum})
+		}
+	}
+	return report
+}
+
+func TestDifferentStates(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name    string
+		members []*peerv1.ReportResponse
+		want    string // descriptions of all members
+	}{
+		{"equal", []*peerv1.ReportResponse{
+			sumReport("1", 5, 6), sumReport("1", 5, 6), sumReport("1", 5, 6),
+		}, ""},
+		{"one is behind", []*peerv1.ReportResponse{
+			sumReport("1", 5, 6), sumReport("1", 5), sumReport("1", 0, 6),
+		}, ""},
+		{"another version", []*peerv1.ReportResponse{
+			sumReport("1", 5, 6), sumReport("2", 5, 7), sumReport("1", 5, 6),
+		}, ""},
+		{"no longer different", []*peerv1.ReportResponse{
+			sumReport("1", 5, 6), sumReport("1", 4, 6), sumReport("1", 5, 6),
+		}, ""},
+		{"one of three differs", []*peerv1.ReportResponse{
+			sumReport("1", 5, 6), sumReport("1", 5, 6), sumReport("1", 5, 7),
+		}, "n3 has other records than n1 and n2 after entry 20"},
+		{"one of two that answer differs", []*peerv1.ReportResponse{
+			sumReport("1", 5, 6), nil, sumReport("1", 5, 7),
+		}, "n1 has other records than n3 after entry 20; " +
+			"n3 has other records than n1 after entry 20"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			answers := reports{}
+			for i, id := range []string{"n1", "n2", "n3"} {
+				if test.members[i] != nil {
+					answers[id] = test.members[i]
+				}
+			}
+			h := collect(t, answers, "n1", "n2", "n3")
+			var got []string
+			for i := range h.Members {
+				if text := h.DifferentState(&h.Members[i]); text != "" {
+					got = append(got, h.Members[i].ID+" "+text)
+				}
+			}
+			if text := strings.Join(got, "; "); text != test.want {
+				t.Errorf("got %q, want %q", text, test.want)
+			}
+		})
+	}
+}
+
+// TestOnlyAQuorumOutvotesAMember: a learner has no say in which records are right.
+func TestOnlyAQuorumOutvotesAMember(t *testing.T) {
+	t.Parallel()
+	answers := reports{"n1": sumReport("1", 7), "n2": sumReport("1", 5), "n3": sumReport("1", 5)}
+	for third, want := range map[string]string{"n3": "n2 n3", "n3?": ""} {
+		all := collect(t, answers, "n1", "n2", third)
+		got := all.CompareStates(all.Find("n1"))
+		if len(got.Differing) != 2 || got.Index != 10 || JoinIDs(got.Majority, " ") != want {
+			t.Errorf("with %s: got %+v, want the majority %q", third, got, want)
 		}
 	}
 }

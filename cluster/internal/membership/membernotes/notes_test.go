@@ -1,4 +1,4 @@
-package cluster
+package membernotes
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/durable"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -19,13 +20,13 @@ import (
 )
 
 // newTestNotes returns the notes of a replica that hasn't heard of others.
-func newTestNotes(tb testing.TB, nodeID string) *memberNotes {
+func newTestNotes(tb testing.TB, nodeID string) *Notes {
 	tb.Helper()
 	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return openMemberNotes(d, slog.New(slog.DiscardHandler))
+	return Open(d, slog.New(slog.DiscardHandler))
 }
 
 // readByRelease reads the notes as the releases up to d1179e6f do.
@@ -46,7 +47,7 @@ func TestMemberNotes(t *testing.T) {
 		t.Errorf("without a file, %v and %v are noted", notes.reported, notes.stopped)
 	}
 	for id, version := range map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""} {
-		notes.record(Peer{ID: id, Address: id + ":7435"}, &peerv1.ReportResponse{
+		notes.Record(raftconf.Peer{ID: id, Address: id + ":7435"}, &peerv1.ReportResponse{
 			Rules: uint32(consent.SecondRules), Version: version,
 		})
 	}
@@ -54,14 +55,14 @@ func TestMemberNotes(t *testing.T) {
 		note.Stop = &consentv1.MemberStop{Error: "the disk\nis full"}
 	})
 	d := notes.dir
-	again := openMemberNotes(d, notes.log)
+	again := Open(d, notes.log)
 	if diff := cmp.Diff(notes.reported, again.reported, cmp.AllowUnexported(memberFacts{})); diff != "" {
 		t.Errorf("reports before and after a restart: %s", diff)
 	}
 	if diff := cmp.Diff(notes.stopped, again.stopped, protocmp.Transform()); diff != "" {
 		t.Errorf("stops before and after a restart: %s", diff)
 	}
-	if again.stopOf("n1") == nil {
+	if again.StopOf("n1") == nil {
 		t.Error("the stop of n1 is forgotten")
 	}
 
@@ -77,15 +78,15 @@ func TestMemberNotes(t *testing.T) {
 	if err := durable.WriteFile(d.FS(), d.Path(), datadir.NotesFile, text); err != nil {
 		t.Fatal(err)
 	}
-	if again := openMemberNotes(d, notes.log); len(again.reported)+len(again.stopped) != 0 {
+	if again := Open(d, notes.log); len(again.reported)+len(again.stopped) != 0 {
 		t.Errorf("of a damaged file, %v and %v are taken", again.reported, again.stopped)
 	}
 }
 
 // remembered returns what a replica's reports say about the data of the voter n1.
-func remembered(notes *memberNotes) (applied uint64, start string) {
+func remembered(notes *Notes) (applied uint64, start string) {
 	report := new(peerv1.ReportResponse)
-	notes.fillReport(report, []raft.Server{raftconf.Voter("n1", "n1")})
+	notes.FillReport(report, []raft.Server{raftconf.Voter("n1", "n1")})
 	return report.GetOthersApplied()["n1"], string(report.GetOthersStarted()["n1"])
 }
 
@@ -97,7 +98,7 @@ func TestWitnessKeepsTheHighestIndex(t *testing.T) {
 		dir           string
 		applied, want uint64
 	}{{"a", 50, 50}, {"a", 0, 50}, {"a", 60, 60}, {"b", 5, 5}, {"", 9, 9}, {"", 3, 3}} {
-		notes.record(Peer{ID: "n1"}, &peerv1.ReportResponse{
+		notes.Record(raftconf.Peer{ID: "n1"}, &peerv1.ReportResponse{
 			FirstStart: []byte(step.dir), Applied: step.applied,
 		})
 		if got, _ := remembered(notes); got != step.want {
@@ -109,16 +110,46 @@ func TestWitnessKeepsTheHighestIndex(t *testing.T) {
 // TestStartIsRememberedOnDiskFirst: a voter takes its start in a report for a durable one.
 func TestStartIsRememberedOnDiskFirst(t *testing.T) {
 	notes := newTestNotes(t, "n9")
-	if err := notes.noteStart("n1", "first"); err != nil {
+	if err := notes.NoteStart("n1", "first"); err != nil {
 		t.Fatal(err)
 	}
 	if err := notes.dir.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := notes.noteStart("n1", "second"); err == nil {
+	if err := notes.NoteStart("n1", "second"); err == nil {
 		t.Fatal("a closed directory is written")
 	}
 	if _, start := remembered(notes); start != "first" {
 		t.Errorf("reports have the start %q", start)
+	}
+}
+
+// TestLossesOfTheFifthRelease has the errors that 0.4.0 sends at its stop, and at later starts. A
+// ready replica with the same id doesn't end the loss.
+func TestLossesOfTheFifthRelease(t *testing.T) {
+	for _, text := range []string{
+		"the cluster has lost acknowledged writes: n2 remembers newer data of n1",
+		"the data directory can't be used: the cluster has lost acknowledged writes: entry 9",
+	} {
+		notes := newTestNotes(t, "n2")
+		notes.update("n1", func(note *peerv1.StoppedMember) {
+			note.Stop = &consentv1.MemberStop{Error: text, HasLastCopy: true}
+		})
+		notes.Record(raftconf.Peer{ID: "n1"}, &peerv1.ReportResponse{Ready: true, Applied: 100})
+		if Open(notes.dir, notes.log).Loss() == nil {
+			t.Errorf("%q isn't taken for a loss", text)
+		}
+	}
+}
+
+// TestLossUnderOwnID: other data with this replica's id has stopped with the lost writes.
+func TestLossUnderOwnID(t *testing.T) {
+	notes := newTestNotes(t, "n1")
+	notes.Record(raftconf.Peer{ID: "n2"}, &peerv1.ReportResponse{Stopped: []*peerv1.StoppedMember{{
+		NodeId: "n1", NotedUs: 1,
+		Stop: &consentv1.MemberStop{Error: raftfix.ErrCommittedLost.Error(), HasLastCopy: true},
+	}}})
+	if notes.Loss() == nil {
+		t.Error("the loss is ignored")
 	}
 }

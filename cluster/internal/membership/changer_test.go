@@ -1,4 +1,4 @@
-package cluster
+package membership
 
 import (
 	"context"
@@ -12,12 +12,29 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
+
+// testTimeout is the election timeout, and the interval of promotions.
+const testTimeout = 20 * time.Millisecond
+
+func newTestChanger(tb testing.TB, id string, replica Replica, r *raft.Raft) *Changer {
+	tb.Helper()
+	return NewChanger(Options{
+		Self: id, Replica: replica, Raft: r, Notes: newTestNotes(tb, id),
+		Logger: slog.New(slog.DiscardHandler), SettleTimeout: 4 * testTimeout,
+	})
+}
 
 // raftCluster is a cluster of in-memory Raft nodes without stores, for tests of membership changes.
 // It keeps the learner preferences itself. The health reports are derived from Raft, unless a test
@@ -31,39 +48,44 @@ type raftCluster struct {
 }
 
 type raftClusterNode struct {
-	*membership
+	*Changer
 	raft      *raft.Raft
 	transport *raft.InmemTransport
 }
 
-// raftMemberNode is the memberNode of a raftClusterNode.
+// raftMemberNode is the Replica of a raftClusterNode.
 type raftMemberNode struct {
 	*raftCluster
 	raft *raft.Raft
 }
 
-func (n raftMemberNode) clusterHealth(ctx context.Context) health {
+func (n raftMemberNode) Health(ctx context.Context) health.Cluster {
 	_, leader := n.raft.LeaderWithID()
-	return collectHealth(ctx, n.raft.GetConfiguration().Configuration().Servers, string(leader),
+	return health.Collect(ctx, n.raft.GetConfiguration().Configuration().Servers, string(leader),
 		time.Second, n.report)
 }
 
-func (n raftMemberNode) transferTo(to Peer) error {
+func (n raftMemberNode) TransferTo(to raftconf.Peer) error {
 	return n.raft.LeadershipTransferToServer(raft.ServerID(to.ID),
 		raft.ServerAddress(to.Address)).Error()
 }
 
-func (raftMemberNode) unresponsive(string) bool             { return false }
-func (raftMemberNode) answersAt(context.Context, Peer) bool { return false }
-func (raftMemberNode) movedAddress(Peer) string             { return "" }
-func (raftMemberNode) probeDisks()                          {}
+func (raftMemberNode) Unresponsive(string) bool { return false }
+
+func (raftMemberNode) AnswersAt(context.Context, raftconf.Peer) bool { return false }
+
+func (raftMemberNode) MovedAddress(raftconf.Peer) string { return "" }
+
+func (raftMemberNode) ProbeDisks() {}
 
 // noopFSM ignores all entries.
 type noopFSM struct{}
 
-func (noopFSM) Apply(*raft.Log) any                 { return nil }
+func (noopFSM) Apply(*raft.Log) any { return nil }
+
 func (noopFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("no snapshots here") }
-func (noopFSM) Restore(io.ReadCloser) error         { return errors.New("no snapshots here") }
+
+func (noopFSM) Restore(io.ReadCloser) error { return errors.New("no snapshots here") }
 
 // newRaftCluster starts voters, and waits until one leads and the others follow.
 func newRaftCluster(tb testing.TB, voters ...string) *raftCluster {
@@ -87,15 +109,17 @@ func newRaftCluster(tb testing.TB, voters ...string) *raftCluster {
 // start starts a node that waits to be added to the cluster.
 func (c *raftCluster) start(id string) {
 	c.tb.Helper()
-	o := Options{Logger: slog.New(slog.DiscardHandler), tuning: nodeTuning}.withDefaults()
-	config := raftConfig(o, id, make(chan bool, 64))
+	config := raft.DefaultConfig()
+	config.LocalID, config.Logger = raft.ServerID(id), hclog.NewNullLogger()
+	config.HeartbeatTimeout, config.ElectionTimeout = testTimeout, testTimeout
+	config.LeaderLeaseTimeout = testTimeout
+	config.ShutdownOnRemove = false
 	logs := raft.NewInmemStore()
 	address, transport := raft.NewInmemTransport(raft.ServerAddress(id + ":7444"))
 	for _, other := range c.nodes {
 		transport.Connect(other.transport.LocalAddr(), other.transport)
 		other.transport.Connect(address, transport)
 	}
-	config.BatchApplyCh = false
 	r, err := raft.NewRaft(config, noopFSM{}, logs, logs, raft.NewDiscardSnapshotStore(), transport)
 	if err != nil {
 		c.tb.Fatal(err)
@@ -106,8 +130,7 @@ func (c *raftCluster) start(id string) {
 		}
 	})
 	n := &raftClusterNode{raft: r, transport: transport}
-	n.membership = newMembership(raftMemberNode{c, r}, newTestNotes(c.tb, id), r,
-		nodeTuning.electionTimeout)
+	n.Changer = newTestChanger(c.tb, id, raftMemberNode{c, r}, r)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes[id] = n
@@ -129,7 +152,7 @@ func (c *raftCluster) leader() *raftClusterNode {
 	return leads
 }
 
-func (c *raftCluster) report(_ context.Context, of Peer) (*peerv1.ReportResponse, error) {
+func (c *raftCluster) report(_ context.Context, of raftconf.Peer) (*peerv1.ReportResponse, error) {
 	c.mu.Lock()
 	n := c.nodes[of.ID]
 	c.mu.Unlock()
@@ -155,14 +178,14 @@ func (c *raftCluster) alter(id string, f func(*peerv1.ReportResponse) error) {
 	c.altered[id] = f
 }
 
-func (c *raftCluster) setMember(_ context.Context, m store.MemberCommand) error {
+func (c *raftCluster) SetMember(_ context.Context, m store.MemberCommand) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.learners[m.ID] = m.StaysLearner && !m.Removed
 	return nil
 }
 
-func (c *raftCluster) staysLearner(id string) bool {
+func (c *raftCluster) StaysLearner(id string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.learners[id]
@@ -172,8 +195,8 @@ func (c *raftCluster) staysLearner(id string) bool {
 func (c *raftCluster) waitHealthy() {
 	c.tb.Helper()
 	testwait.For(c.tb, "all to be healthy", func() bool {
-		r := c.leader().node.clusterHealth(c.tb.Context())
-		return countHealthy(r.members) == len(r.members)
+		r := c.leader().replica.Health(c.tb.Context())
+		return health.CountHealthy(r.Members) == len(r.Members)
 	})
 }
 
@@ -187,7 +210,7 @@ func (c *raftCluster) change(what string, id string) error {
 	if what == "ADD" {
 		change.Address = change.GetNodeId() + ":7444"
 	}
-	return c.leader().change(c.tb.Context(), change)
+	return c.leader().Change(c.tb.Context(), change)
 }
 
 // must makes allowed changes, and retries after elections.
@@ -208,8 +231,8 @@ func (c *raftCluster) must(what string, ids ...string) {
 func (c *raftCluster) members() string {
 	c.tb.Helper()
 	var ids []string
-	for _, m := range c.leader().node.clusterHealth(c.tb.Context()).members {
-		if m.voter {
+	for _, m := range c.leader().replica.Health(c.tb.Context()).Members {
+		if m.Voter {
 			ids = append(ids, m.ID)
 		} else {
 			ids = append(ids, m.ID+"?")
@@ -222,8 +245,8 @@ func (c *raftCluster) members() string {
 func (c *raftCluster) followers() []string {
 	c.tb.Helper()
 	var ids []string
-	r := c.leader().node.clusterHealth(c.tb.Context())
-	for _, m := range r.voters(r.leader) {
+	r := c.leader().replica.Health(c.tb.Context())
+	for _, m := range r.Voters(r.Leader) {
 		ids = append(ids, m.ID)
 	}
 	return ids
@@ -244,23 +267,23 @@ func TestMembershipChanges(t *testing.T) {
 		c.start("n3")
 		c.must("ADD", "n2", "n3?", "n2") // repeating a change has no effect
 		c.expect("n1 n2? n3?")
-		if c.staysLearner("n2") || !c.staysLearner("n3") {
+		if c.StaysLearner("n2") || !c.StaysLearner("n3") {
 			t.Error("n3 alone was to stay a learner")
 		}
 		c.waitHealthy()
 		c.must("PROMOTE", "n2", "n3", "n3")
 		c.expect("n1 n2 n3")
-		if c.staysLearner("n3") {
+		if c.StaysLearner("n3") {
 			t.Error("n3 still is to stay a learner")
 		}
 		gone, demoted := c.followers()[0], c.followers()[1]
 		c.must("DEMOTE", demoted, demoted)
-		if !c.staysLearner(demoted) {
+		if !c.StaysLearner(demoted) {
 			t.Errorf("%s isn't to stay a learner", demoted)
 		}
 		c.must("REMOVE", gone, demoted)
 		c.expect(c.leader().self)
-		if c.staysLearner(demoted) {
+		if c.StaysLearner(demoted) {
 			t.Errorf("something is still wished of %s", demoted)
 		}
 	})
@@ -275,15 +298,15 @@ func TestMemberAddressChange(t *testing.T) {
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: moved,
 			Address: "elsewhere:7444", Learner: true,
 		}
-		if err := c.leader().change(t.Context(), move); err != nil {
+		if err := c.leader().Change(t.Context(), move); err != nil {
 			t.Fatal(err)
 		}
 		c.expect("n1 n2 n3")
-		r := c.leader().node.clusterHealth(t.Context())
-		if got := r.find(moved).Address; got != "elsewhere:7444" {
+		r := c.leader().replica.Health(t.Context())
+		if got := r.Find(moved).Address; got != "elsewhere:7444" {
 			t.Errorf("%s is at %s", moved, got)
 		}
-		if c.staysLearner(moved) {
+		if c.StaysLearner(moved) {
 			t.Error("a change of address changed what is wished of a voter")
 		}
 	})
@@ -368,7 +391,7 @@ func TestDuplicateAddressIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newRaftCluster(t, "n1")
-		err := c.leader().change(t.Context(), &peerv1.ChangeMembershipRequest{
+		err := c.leader().Change(t.Context(), &peerv1.ChangeMembershipRequest{
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: "n2", Address: "n1:7444",
 		})
 		if !errors.Is(err, consent.ErrMembership) ||
@@ -386,8 +409,8 @@ func TestLeaderTransfersBeforeLosingVote(t *testing.T) {
 		for _, what := range []string{"REMOVE", "DEMOTE"} {
 			c := newRaftCluster(t, "n1", "n2", "n3")
 			old := c.leader().self
-			if err := c.change(what, old); !errors.Is(err, errTransferred) {
-				t.Fatalf("%s: %v, want %v", what, err, errTransferred)
+			if err := c.change(what, old); !errors.Is(err, ErrTransferred) {
+				t.Fatalf("%s: %v, want %v", what, err, ErrTransferred)
 			}
 			testwait.For(t, "another leader", func() bool { return c.leader().self != old })
 			c.expect("n1 n2 n3")
@@ -425,12 +448,12 @@ func TestOneChangeAtATime(t *testing.T) {
 		add := &peerv1.ChangeMembershipRequest{
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: "n2", Address: "n2:7444",
 		}
-		if err := leader.change(ctx, add); !errors.Is(err, consent.ErrMembership) ||
+		if err := leader.Change(ctx, add); !errors.Is(err, consent.ErrMembership) ||
 			!strings.Contains(err.Error(), "another change") {
 			t.Errorf("got %v, want a refusal because of another change", err)
 		}
 		<-leader.changing
-		if err := leader.change(t.Context(), add); err != nil {
+		if err := leader.Change(t.Context(), add); err != nil {
 			t.Error(err)
 		}
 	})
@@ -441,7 +464,7 @@ func TestFollowerRefusesChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newRaftCluster(t, "n1", "n2")
 		follower := c.nodes[c.followers()[0]]
-		err := follower.change(t.Context(), &peerv1.ChangeMembershipRequest{
+		err := follower.Change(t.Context(), &peerv1.ChangeMembershipRequest{
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: "n3", Address: "n3:7444",
 		})
 		if !errors.Is(err, consent.ErrNoLeader) {
@@ -450,7 +473,7 @@ func TestFollowerRefusesChanges(t *testing.T) {
 	})
 }
 
-// runPromoters runs a promoter on every node, as the node package does while a node leads.
+// runPromoters runs a promoter on every node, as package cluster does while a node leads.
 func (c *raftCluster) runPromoters() {
 	for _, n := range c.nodes {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -460,7 +483,7 @@ func (c *raftCluster) runPromoters() {
 			return n.raft.State() == raft.Leader, soon.Done()
 		}
 		var running sync.WaitGroup
-		running.Go(func() { newPromoter(n.membership, nodeTuning.promotionInterval).run(ctx, leads) })
+		running.Go(func() { NewPromoter(n.Changer, testTimeout).Run(ctx, leads) })
 		c.tb.Cleanup(func() { cancel(); running.Wait() })
 	}
 }
@@ -512,4 +535,28 @@ func TestAutoPromoteChecksAgain(t *testing.T) {
 			return err == nil && c.members() == "fit ill? n1 n2 n3 wished?"
 		})
 	})
+}
+
+// newTestNotes returns the notes of a replica that hasn't heard of others.
+func newTestNotes(tb testing.TB, nodeID string) *membernotes.Notes {
+	tb.Helper()
+	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return membernotes.Open(d, slog.New(slog.DiscardHandler))
+}
+
+// serversOf returns a configuration of voters, and of learners with a trailing question mark.
+func serversOf(ids ...string) []raft.Server {
+	var servers []raft.Server
+	for _, id := range ids {
+		id, learner := strings.CutSuffix(id, "?")
+		s := raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id + ":7444")}
+		if learner {
+			s.Suffrage = raft.Nonvoter
+		}
+		servers = append(servers, s)
+	}
+	return servers
 }

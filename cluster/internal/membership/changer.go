@@ -1,0 +1,471 @@
+// Package membership changes the members of a cluster, and decides which of them should lead.
+//
+// The [Changer] adds, removes, promotes and demotes members, and transfers leadership. The
+// [Promoter] promotes learners that have caught up, and moves leadership away from a slow disk.
+// [SpaceHandover] moves it away from a full disk. All three act on the leader only. The [RulesGate]
+// keeps commands out of the log that a member couldn't apply.
+//
+// The packages below this one know the members: health evaluates their reports, membernotes
+// remembers them while they are down, and bootstrap makes a new replica one of them.
+package membership
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/peernet"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// Changer changes the cluster's members, on the leader. Changes are made one at a time, each
+// checked against the health of the members at that moment. Automatic promotions are no exception.
+// Raft's prevIndex can't make a change conditional on the checked configuration, because
+// raft.GetConfiguration returns no index.
+//
+// The preference that a member stays a learner is written to the log before the change that it
+// belongs to. So the promoter can't undo a demotion. If the change itself fails, the remaining
+// preference has no effect on a voter.
+type Changer struct {
+	self          string
+	replica       Replica
+	raft          *raft.Raft
+	notes         *membernotes.Notes
+	log           *slog.Logger
+	settleTimeout time.Duration
+	changing      chan struct{} // semaphore, held during a change
+}
+
+// Replica is the replica on which a Changer runs.
+type Replica interface {
+	// Health collects the health of all members.
+	Health(context.Context) health.Cluster
+	// StaysLearner reports whether a member isn't to be promoted.
+	StaysLearner(id string) bool
+	// SetMember executes a command about a member, as the leader.
+	SetMember(context.Context, store.MemberCommand) error
+	// Unresponsive reports whether a member doesn't answer Raft.
+	Unresponsive(id string) bool
+	// AnswersAt reports whether a member can be reached at an address.
+	AnswersAt(context.Context, raftconf.Peer) bool
+	// MovedAddress returns a placeholder for the address of a member that has moved.
+	MovedAddress(raftconf.Peer) string
+	// TransferTo makes another voter the leader.
+	TransferTo(raftconf.Peer) error
+	// ProbeDisks has all disks store an entry.
+	ProbeDisks()
+}
+
+// Options configure a Changer. All fields are required.
+type Options struct {
+	Self    string // the id of this replica
+	Replica Replica
+	Raft    *raft.Raft
+	Notes   *membernotes.Notes
+	Logger  *slog.Logger
+
+	// SettleTimeout is how long after an election members may be reported unhealthy.
+	SettleTimeout time.Duration
+}
+
+// NewChanger returns the Changer of a replica whose Raft is running.
+func NewChanger(o Options) *Changer {
+	return &Changer{
+		self: o.Self, replica: o.Replica, raft: o.Raft, notes: o.Notes, log: o.Logger,
+		settleTimeout: o.SettleTimeout, changing: make(chan struct{}, 1),
+	}
+}
+
+// ErrTransferred is returned by Change when this replica has transferred its leadership, so that
+// the next leader can make the change.
+var ErrTransferred = errors.New("leadership was transferred")
+
+// Change makes a membership change, or returns the reason why it can't. Before the leader removes
+// or demotes itself, it transfers its leadership.
+func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRequest) error {
+	return c.exclusively(ctx, func(all *health.Cluster) error {
+		kind := request.GetChange()
+		id := request.GetNodeId()
+		target := all.Find(id)
+
+		// These changes need no member with the id.
+		switch kind {
+		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD:
+			return c.add(ctx, all, request)
+		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_TRANSFER:
+			if id == "" {
+				return c.transferToBest(ctx, all)
+			}
+		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE:
+			// A former member may have left a note, which blocks checks if it is about lost writes.
+			// So it can be removed too.
+			if target != nil || c.notes.StopOf(id) != nil {
+				return c.remove(ctx, all, request)
+			}
+		}
+
+		if target == nil {
+			return fmt.Errorf("%w: the members are %s, not %q", consent.ErrUnknownMember,
+				health.JoinIDs(all.Members, ", "), id)
+		}
+		switch kind {
+		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_TRANSFER:
+			return c.Transfer(ctx, target)
+		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_PROMOTE:
+			return c.promote(ctx, all, target)
+		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_DEMOTE:
+			return c.demote(ctx, all, target)
+		default:
+			return nodeerr.Refuse("%s, which leads, doesn't know the change %s: upgrade it first", c.self,
+				kind)
+		}
+	})
+}
+
+// remove removes a member, and the note about its stop. After force-new, or after a leader has
+// failed halfway, only the note is left to remove.
+func (c *Changer) remove(
+	ctx context.Context, all *health.Cluster, request *peerv1.ChangeMembershipRequest,
+) error {
+	id := request.GetNodeId()
+	if !request.GetGoneForGood() {
+		// The removal forgets a last copy, so the operator has to say that its data is lost.
+		if err := c.notes.CheckLastCopy(id); err != nil {
+			return err
+		}
+	}
+
+	if target := all.Find(id); target != nil {
+		if err := c.releaseVoter(ctx, all, target); err != nil {
+			return err
+		}
+		removal := c.raft.RemoveServer(raft.ServerID(id), 0, 0)
+		if err := c.waitRaft(ctx, "removing "+id, removal.Error); err != nil {
+			return err
+		}
+	}
+
+	c.notes.Forget(id)
+	if err := c.replica.SetMember(ctx, store.MemberCommand{ID: id, Removed: true}); err != nil {
+		c.log.Warn("failed to delete the settings of a removed replica, which is harmless",
+			"replica", id, "error", err)
+	}
+	return nil
+}
+
+// autoPromote promotes a learner that the promoter has found healthy, if it still is.
+func (c *Changer) autoPromote(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
+	defer cancel()
+
+	return c.exclusively(ctx, func(all *health.Cluster) error {
+		target := all.Find(id)
+		if target == nil || !c.isPromotable(target) {
+			return nil
+		}
+		return c.promote(ctx, all, target)
+	})
+}
+
+// isPromotable reports whether a member is a healthy learner that isn't meant to stay a learner.
+func (c *Changer) isPromotable(target *health.Member) bool {
+	return !target.Voter && target.Unhealthy == "" && !c.replica.StaysLearner(target.ID)
+}
+
+// exclusively calls change with the members' health while no other change is being made.
+func (c *Changer) exclusively(ctx context.Context, change func(*health.Cluster) error) error {
+	select {
+	case c.changing <- struct{}{}:
+		defer func() { <-c.changing }()
+	case <-ctx.Done():
+		return nodeerr.Refuse("another change is still being made: try again when it is done")
+	}
+
+	all := c.waitHealthy(ctx)
+	return change(&all)
+}
+
+// waitHealthy returns the members' health. While a member is unhealthy, it repeats the collection
+// for up to settleTimeout, because members have different terms right after an election.
+func (c *Changer) waitHealthy(ctx context.Context) health.Cluster {
+	began := time.Now()
+	for {
+		all := c.replica.Health(ctx)
+		if health.CountHealthy(all.Members) == len(all.Members) || time.Since(began) >= c.settleTimeout {
+			return all
+		}
+		time.Sleep(c.settleTimeout / 20)
+	}
+}
+
+// add adds a learner, or updates the address of a member.
+func (c *Changer) add(
+	ctx context.Context, all *health.Cluster, request *peerv1.ChangeMembershipRequest,
+) error {
+	id := request.GetNodeId()
+	address := request.GetAddress()
+	existing := all.Find(id)
+	if err := c.admit(existing, request); err != nil {
+		return err
+	}
+
+	// A retry, or a learner that returns empty at its address, changes nothing.
+	if existing != nil && existing.Address == address {
+		return nil
+	}
+
+	if err := c.freeAddress(ctx, all, raftconf.Peer{ID: id, Address: address}); err != nil {
+		return err
+	}
+	if existing != nil {
+		return c.setAddress(ctx, "moving "+id+" to "+address, raftconf.Peer{ID: id, Address: address})
+	}
+
+	// A note under this id is about a former member.
+	if c.notes.StopOf(id) != nil {
+		c.notes.Forget(id)
+	}
+	if err := c.setLearnerPreference(ctx, id, request.GetLearner()); err != nil {
+		return err
+	}
+	return c.setAddress(ctx, "adding "+id+" at "+address, raftconf.Peer{ID: id, Address: address})
+}
+
+// admit returns nil if a replica may be in the cluster under the id that it asks for. existing is
+// the member with that id, or nil.
+func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershipRequest) error {
+	id := request.GetNodeId()
+	if !peernet.ValidNodeID(id) || request.GetAddress() == "" {
+		return nodeerr.Refuse("a member needs an id of 1 to 64 letters, digits, dots, hyphens and "+
+			"underscores, and an address; not %q at %q", id, request.GetAddress())
+	}
+
+	hasNoData := !request.GetBound() // its data directory is new, or was emptied
+	if err := checkAdd(existing, request); err != nil {
+		// checkAdd refuses the id of a silent member only for an emptied voter. If the member
+		// answers, it hasn't stopped, and another replica has claimed its id.
+		if existing != nil && existing.Report == nil && hasNoData {
+			c.notes.NoteEmptiedVoter(id)
+		}
+		return err
+	}
+
+	// An empty replica must not take the place of a last copy of acknowledged writes.
+	if hasNoData {
+		return c.notes.CheckLastCopy(id)
+	}
+	return nil
+}
+
+// freeAddress makes sure that no other member has the address that a replica claims. Raft allows
+// each address only once in its configuration.
+//
+// If the claimant is a member and answers at the address, the address was reassigned, as happens
+// with containers. The former holder then gets a placeholder. Any other claimant is refused.
+func (c *Changer) freeAddress(ctx context.Context, all *health.Cluster, claimant raftconf.Peer) error {
+	address := claimant.Address
+	i := slices.IndexFunc(all.Members, func(other health.Member) bool { return other.Address == address })
+	if i < 0 {
+		return nil
+	}
+	holder := all.Members[i].Peer
+
+	// A new replica can't be called before it is in the cluster, so nothing would show that the
+	// holder has left the address.
+	if all.Find(claimant.ID) == nil || !c.replica.AnswersAt(ctx, claimant) {
+		return nodeerr.Refuse("%s is the address of %s: give each replica its own --advertise, or "+
+			"remove %s if this one takes its place", address, holder.ID, holder.ID)
+	}
+
+	moved := raftconf.Peer{ID: holder.ID, Address: c.replica.MovedAddress(holder)}
+	return c.setAddress(ctx, holder.ID+" is no longer at "+address, moved)
+}
+
+// setAddress writes a replica's address to the configuration. A replica that is missing there
+// becomes a learner. A voter keeps its vote, in spite of the name AddNonvoter.
+func (c *Changer) setAddress(ctx context.Context, description string, replica raftconf.Peer) error {
+	addition := c.raft.AddNonvoter(
+		raft.ServerID(replica.ID), raft.ServerAddress(replica.Address), 0, 0)
+	return c.waitRaft(ctx, description, addition.Error)
+}
+
+// releaseVoter returns nil if the remaining voters can go on without a member. If the member is
+// this replica, releaseVoter transfers leadership first and returns ErrTransferred.
+func (c *Changer) releaseVoter(ctx context.Context, all *health.Cluster, target *health.Member) error {
+	if !target.Voter {
+		return nil // a learner belongs to no majority, and never leads
+	}
+	if err := health.CheckVoters(all.Voters(target.ID)); err != nil {
+		return err
+	}
+	if target.ID != c.self {
+		return nil
+	}
+
+	if err := c.transferToBest(ctx, all); err != nil {
+		return err
+	}
+	return ErrTransferred
+}
+
+// promote makes a learner a voter, and deletes its learner preference.
+func (c *Changer) promote(ctx context.Context, all *health.Cluster, target *health.Member) error {
+	if target.Voter {
+		// A demotion that has failed halfway may have left the preference.
+		return c.setLearnerPreference(ctx, target.ID, false)
+	}
+
+	if target.Unhealthy != "" {
+		return nodeerr.Refuse("%s %s: a voter has to be healthy and to have caught up; wait, and look "+
+			"at the cluster's status", target.ID, target.Unhealthy)
+	}
+	if err := health.CheckVoters(append(all.Voters(), *target)); err != nil {
+		return err
+	}
+
+	if err := c.setLearnerPreference(ctx, target.ID, false); err != nil {
+		return err
+	}
+	promotion := c.raft.AddVoter(raft.ServerID(target.ID), raft.ServerAddress(target.Address), 0, 0)
+	return c.waitRaft(ctx, "promoting "+target.ID, promotion.Error)
+}
+
+// demote makes a member a learner, and keeps the promoter from promoting it.
+func (c *Changer) demote(ctx context.Context, all *health.Cluster, target *health.Member) error {
+	if err := c.releaseVoter(ctx, all, target); err != nil {
+		return err
+	}
+	if err := c.setLearnerPreference(ctx, target.ID, true); err != nil {
+		return err
+	}
+	if !target.Voter {
+		return nil // the preference alone keeps a learner from being promoted
+	}
+
+	demotion := c.raft.DemoteVoter(raft.ServerID(target.ID), 0, 0)
+	return c.waitRaft(ctx, "demoting "+target.ID, demotion.Error)
+}
+
+// transferToBest makes the most suitable other voter the leader.
+func (c *Changer) transferToBest(ctx context.Context, all *health.Cluster) error {
+	next, err := all.Successor()
+	if err != nil {
+		return err
+	}
+	return c.Transfer(ctx, next)
+}
+
+// Transfer makes a member the leader, if it is fit to lead.
+func (c *Changer) Transfer(ctx context.Context, to *health.Member) error {
+	switch {
+	case to.ID == c.self:
+		return nil
+	case !to.Voter:
+		return nodeerr.Refuse("%s is a learner, and only a voter can lead: promote it first", to.ID)
+	case to.Unhealthy != "":
+		return nodeerr.Refuse("%s %s: only a healthy voter can lead", to.ID, to.Unhealthy)
+	case c.replica.Unresponsive(to.ID):
+		// Raft would refuse writes until the transfer times out.
+		return nodeerr.Refuse("%s doesn't answer Raft: only a healthy voter can lead", to.ID)
+	}
+
+	return c.waitRaft(ctx, "handing leadership over to "+to.ID, func() error {
+		return c.replica.TransferTo(to.Peer)
+	})
+}
+
+// setLearnerPreference records whether a member stays a learner.
+func (c *Changer) setLearnerPreference(ctx context.Context, id string, staysLearner bool) error {
+	if c.replica.StaysLearner(id) == staysLearner {
+		return nil
+	}
+
+	command := store.MemberCommand{ID: id, StaysLearner: staysLearner}
+	if err := c.replica.SetMember(ctx, command); err != nil {
+		return nodeerr.Refuse("it couldn't be recorded whether %s stays a learner (%w): try again", id, err)
+	}
+	return nil
+}
+
+// waitRaft waits for a configuration change or leadership transfer of Raft, and logs the result.
+func (c *Changer) waitRaft(ctx context.Context, description string, wait func() error) error {
+	err := async.Wait(ctx, wait)
+	if err == nil {
+		c.log.Info("changed the members", "change", description)
+		return nil
+	}
+	c.log.Warn("failed to change the members", "change", description, "error", err)
+
+	switch {
+	case nodeerr.IsAny(err, raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress):
+		// Raft hasn't begun the change, so the caller may retry it with the next leader.
+		return fmt.Errorf("%w (%s: %w)", consent.ErrNoLeader, description, err)
+	case nodeerr.IsAny(err, raft.ErrLeadershipLost, raft.ErrRaftShutdown), ctx.Err() != nil:
+		// The change may be in the log, and may still be committed.
+		return nodeerr.Refuse("%s may or may not have happened (%w): look at the cluster's status",
+			description, err)
+	default:
+		return nodeerr.Refuse("%s failed (%w): try again, and look at the leader's log if it fails again",
+			description, err)
+	}
+}
+
+// AddRequest returns the change that adds a replica, or updates its address. bound is true if the
+// replica's data directory belongs to the cluster already.
+func AddRequest(
+	id, address string, learner, bound bool, instance []byte,
+) *peerv1.ChangeMembershipRequest {
+	return &peerv1.ChangeMembershipRequest{
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD,
+		NodeId: id, Address: address, Learner: learner, Bound: bound, Instance: instance,
+	}
+}
+
+// checkAdd returns nil if a replica may be added. existing is the member with the same id, or nil.
+//
+// A voter that has lost its data may not return under its id: it has forgotten its votes, and could
+// vote twice in a term. A member's id without its cluster id (Bound) shows that the data was lost,
+// even at the member's old address. A learner may return without its data, because candidates don't
+// ask it for votes.
+func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) error {
+	switch {
+	case existing == nil && add.GetBound():
+		return fmt.Errorf("%w (%s isn't in the cluster, or was removed)", consent.ErrUnknownMember,
+			add.GetNodeId())
+	case existing == nil:
+		return nil
+	case existing.Report != nil && bytes.Equal(existing.Report.GetInstance(), add.GetInstance()):
+		// The request comes from the running member itself.
+		return nil
+	case existing.Report != nil:
+		return nodeerr.Refuse("two replicas call themselves %s: the one at %s belongs to the cluster, so "+
+			"give the one at %s another node id", existing.ID, existing.Address, add.GetAddress())
+	case existing.Voter && !add.GetBound():
+		return nodeerr.Refuse("%s is a voter, and the replica at %s that calls itself so has an empty "+
+			"data directory. If the data of %s is lost, run 'consentd cluster remove %s' on "+
+			"another replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
+			existing.ID)
+	default:
+		// The member doesn't answer at its known address. It has moved, or is a learner.
+		return nil
+	}
+}
+
+// Any replica accepts a request to change the members, and forwards it to the leader. The leader's
+// membership then makes the change.
+
+// ChangeTimeout is how long a membership change may take if the caller's context has no deadline. A
+// change that removes the leader's own vote also needs an election.
+const ChangeTimeout = 15 * time.Second

@@ -1,0 +1,197 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/diskwatch"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+)
+
+// HandOverTimeout limits how long a replica tries to hand over its leadership. An election
+// takes no longer.
+const HandOverTimeout = 3 * time.Second
+
+// SpaceHandover transfers leadership when the leader's disk is nearly full.
+//
+// A leader with a nearly full disk takes only blocking events, although other voters may have
+// space. So it transfers its leadership to one of them, and retries as long as it leads without
+// space. Elections ignore disk space: a replica without space that wins one transfers its
+// leadership as soon as its term has begun.
+//
+// Other writes wait during the transfer, as in an election. They fail once no other voter can take
+// over.
+//
+// If no voter has space, and the leader's disk is too full even for blocking events, another voter
+// may still take these events. Reports don't say which voter, because they only have one bit for
+// the disk. So the leader transfers its leadership to the next voter in the order of ids, which
+// does the same if it can't take blocking events either. Each voter does this once in
+// passOnInterval, so leadership ends its round where it began.
+type SpaceHandover struct {
+	changer *Changer
+	space   *diskwatch.Space
+
+	fullSince time.Time // when this replica was first found leading without space
+	cooldown  cooldown
+	passedOn  time.Time // last attempt to transfer leadership to a voter without space
+}
+
+// NewSpaceHandover returns the SpaceHandover for a replica's disk.
+func NewSpaceHandover(c *Changer, space *diskwatch.Space) *SpaceHandover {
+	return &SpaceHandover{changer: c, space: space}
+}
+
+// passOnInterval is the minimum time between two attempts of a voter that can't take blocking
+// events to transfer its leadership to another one without space.
+const passOnInterval = 5 * time.Minute
+
+// Check transfers leadership if this replica leads with a nearly full disk. It is called
+// from one goroutine.
+func (h *SpaceHandover) Check(ctx context.Context, leads bool) {
+	if leads && h.space.IsFull() {
+		h.handOver(ctx)
+		return
+	}
+
+	h.space.SetNoSuccessor(nil)
+	h.fullSince = time.Time{}
+}
+
+// handOver transfers leadership to a voter with space, or records why there is none.
+func (h *SpaceHandover) handOver(ctx context.Context) {
+	c := h.changer
+	ctx, cancel := context.WithTimeout(ctx, HandOverTimeout)
+	defer cancel()
+
+	h.fullSince = cmp.Or(h.fullSince, time.Now())
+	if !h.cooldown.over() {
+		h.keepLeading(errors.New("it transferred leadership a moment ago, and became leader again"))
+		return
+	}
+
+	all := c.replica.Health(ctx)
+	next, _ := all.Successor() // its error has advice for membership changes, and doesn't fit
+	if next == nil && h.mayPassOn() {
+		h.passedOn = time.Now()
+		all = c.waitHealthy(ctx) // the next voter may need a moment after an election
+		next = all.NextWithFullDisk(c.self)
+	}
+
+	var err error
+	if next != nil {
+		err = c.Transfer(ctx, next)
+	} else {
+		err = errors.New("no other voter can lead" + health.DescribeUnhealthy(all.Voters(c.self)))
+	}
+	if err == nil {
+		h.cooldown.start()
+		c.log.Warn("transferred leadership, because the disk is nearly full", "replica", next.ID)
+		return
+	}
+
+	// Right after an election all members may be unhealthy for a moment. So if another voter has
+	// space, writes wait for the next attempts, until the members have had time to settle.
+	otherHasSpace := slices.ContainsFunc(all.Answering(c.self), func(m health.Member) bool {
+		return !m.Report.GetStorageFull()
+	})
+	if !otherHasSpace || time.Since(h.fullSince) > c.settleTimeout {
+		h.keepLeading(err)
+	}
+}
+
+// mayPassOn reports whether leadership may go to a voter whose disk is nearly full too. That helps
+// only if this replica can't take blocking events.
+func (h *SpaceHandover) mayPassOn() bool {
+	return h.space.IsExhausted() && time.Since(h.passedOn) > passOnInterval
+}
+
+// keepLeading records why leadership can't be transferred. Writes that this replica has no space
+// for then fail with that reason, instead of waiting for a transfer.
+func (h *SpaceHandover) keepLeading(reason error) {
+	why := reason.Error()
+	previous := h.space.SetNoSuccessor(&why)
+	// The attempt is retried while the disk is full, and only the first failure is logged.
+	if previous == nil {
+		h.changer.log.Warn("leading with a nearly full disk, because no other replica "+
+			"can take over", "error", reason)
+	}
+}
+
+// slowDiskHandover transfers leadership to another voter when the leader's disk is much slower.
+// Every write waits for that disk, and Raft doesn't notice: it sends heartbeats while its log waits
+// (hashicorp/raft issue 503). A slow disk of another voter delays nothing as long as a majority is
+// fast, so the former leader stays a voter.
+type slowDiskHandover struct {
+	changer  *Changer
+	slow     int // consecutive checks that found the leader's disk slow
+	cooldown cooldown
+}
+
+// slowDiskChecks is how many consecutive checks have to find the leader's disk slow. The checks are
+// a second apart, and each has an entry stored. A disk is rated by the median of its last syncs,
+// which is low again after three fast syncs. So a short hiccup doesn't change the leader.
+const slowDiskChecks = 4
+
+// check is called on the leader with the health of all members. While any disk is slow, it has an
+// entry stored: without writes, the measurements would stay as they are.
+func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
+	if slices.ContainsFunc(all.Members, func(m health.Member) bool { return all.SlowDisk(&m) != "" }) {
+		h.changer.replica.ProbeDisks()
+	}
+
+	leader := all.Find(all.Leader)
+	if leader == nil {
+		return // the leadership has ended meanwhile
+	}
+	if !all.MajorityFaster(leader) {
+		h.slow = 0
+		return
+	}
+	h.slow++
+	if h.slow < slowDiskChecks || !h.cooldown.over() {
+		return
+	}
+
+	// The cooldown also follows a failure, because writes wait during each attempt.
+	h.slow = 0
+	h.cooldown.start()
+
+	next := all.FasterDisk(leader)
+	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
+	defer cancel()
+	if err := h.changer.Transfer(ctx, next); err != nil {
+		h.changer.log.Warn("leading with a slow disk: failed to transfer leadership", "replica",
+			next.ID, "log_sync", leader.LogSync(), "error", err)
+		return
+	}
+	h.changer.log.Warn("transferred leadership, because the disk is slow", "replica", next.ID,
+		"log_sync", leader.LogSync(), "replica_log_sync", next.LogSync())
+}
+
+// cooldown limits how often a replica transfers its leadership for the same reason. Two voters with
+// free space close to the floor, or with disks that are slow in turn, would pass leadership back
+// and forth. So the time between two transfers doubles, up to maxCooldown.
+type cooldown struct {
+	last time.Time     // last transfer
+	wait time.Duration // minimum time between the last transfer and the next one
+}
+
+const minCooldown, maxCooldown = time.Second, time.Minute
+
+// over reports whether leadership may be transferred again.
+func (c *cooldown) over() bool {
+	since := time.Since(c.last)
+	if since > maxCooldown {
+		c.wait = 0 // a quiet period ends the doubling
+	}
+	return since >= c.wait
+}
+
+// start begins the wait after a transfer.
+func (c *cooldown) start() {
+	c.last = time.Now()
+	c.wait = min(max(2*c.wait, minCooldown), maxCooldown)
+}

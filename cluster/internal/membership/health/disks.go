@@ -1,0 +1,65 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+)
+
+// A disk is slow if it takes at least slowSync to store log entries, and slowSyncRatio times as
+// long as another disk, or if it takes at least verySlowSync. If all disks are equally slow, no
+// change of the leader would help.
+const (
+	slowSync      = 100 * time.Millisecond
+	slowSyncRatio = 5
+	verySlowSync  = time.Second
+)
+
+// LogSync returns how long the member's disk takes to store log entries, or 0 if that is unknown.
+func (m *Member) LogSync() time.Duration {
+	return time.Duration(m.Report.GetLogSyncUs()) * time.Microsecond
+}
+
+// FasterDisk returns the healthy voter with the newest log among fasterDisks, or nil.
+func (c *Cluster) FasterDisk(than *Member) *Member {
+	return newestLog(withoutUnhealthy(c.fasterDisks(than)))
+}
+
+// fasterDisks returns the voters whose disks are much faster than a member's. There are none if
+// that member's disk isn't slow.
+func (c *Cluster) fasterDisks(than *Member) []Member {
+	if than.LogSync() < slowSync {
+		return nil
+	}
+	return slices.DeleteFunc(c.Voters(than.ID), func(m Member) bool {
+		isUnknown := m.LogSync() == 0
+		return isUnknown || m.LogSync() > than.LogSync()/slowSyncRatio
+	})
+}
+
+// MajorityFaster reports whether a majority of the voters is healthy and has much faster disks than
+// a member. With fewer of them, every write waits for a slow disk, whoever leads, and so does every
+// vote.
+func (c *Cluster) MajorityFaster(than *Member) bool {
+	return CountHealthy(c.fasterDisks(than)) >= raftconf.QuorumSize(len(c.Voters()))
+}
+
+// SlowDisk describes a member's slow disk as the end of a sentence about the member, or returns an
+// empty text if the disk isn't slow. It needs no leader.
+func (c *Cluster) SlowDisk(m *Member) string {
+	const precision = 100 * time.Microsecond
+	slow := fmt.Sprintf("has a slow disk: storing a log entry takes it %s",
+		m.LogSync().Round(precision))
+
+	switch faster := newestLog(c.fasterDisks(m)); {
+	case faster != nil:
+		return fmt.Sprintf("%s, and %s %s", slow, faster.ID, faster.LogSync().Round(precision))
+	case m.LogSync() >= verySlowSync:
+		// No other disk is much faster, but this disk is slow by any measure.
+		return slow
+	default:
+		return ""
+	}
+}

@@ -1,0 +1,298 @@
+// Package health evaluates the reports of a cluster's members. [Collect] asks all members in
+// parallel, and returns a [Cluster]: a plain value that says which members are healthy, which may
+// lead next, whose disk is slow, and whose records differ. Only Collect does I/O.
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+// Cluster is the state of all members, as one replica has collected it.
+type Cluster struct {
+	Leader  string   // id of the leader; empty if unknown
+	Term    uint64   // term of the leader, or the newest reported one
+	Members []Member // sorted by id
+}
+
+// Member is the state of one member.
+type Member struct {
+	raftconf.Peer
+	Voter  bool
+	Report *peerv1.ReportResponse // nil if the member didn't answer
+	Lag    uint64                 // entries that the leader has applied and this member hasn't
+
+	// Unhealthy says why the member is unhealthy, as the end of a sentence that begins with its id.
+	// It is empty for a healthy member.
+	Unhealthy string
+}
+
+// maxLag is the maximum lag of a healthy member behind the leader, in log entries. An entry takes
+// at least a millisecond, so that such a member catches up within moments.
+const maxLag = 256
+
+// ReportTimeout is how long a member may take to report. Reports are requested in parallel, so that
+// unreachable members delay the whole collection by this time once.
+const ReportTimeout = 500 * time.Millisecond
+
+// Collect requests the reports of all members in parallel. A member that hasn't heard from
+// the leader for longer than maxSilence is unhealthy.
+func Collect(
+	ctx context.Context, servers []raft.Server, leader string, maxSilence time.Duration,
+	requestReport func(context.Context, raftconf.Peer) (*peerv1.ReportResponse, error),
+) Cluster {
+	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
+	defer cancel()
+
+	members := async.Map(servers, func(server raft.Server) Member {
+		m := Member{Peer: raftconf.PeerOf(server), Voter: server.Suffrage == raft.Voter}
+		report, err := requestReport(ctx, m.Peer)
+		switch {
+		case err == nil:
+			m.Report = report
+		case errors.Is(err, consent.ErrUnreached):
+			m.Unhealthy = "can't be reached" + certificateFault(err)
+		case ctx.Err() != nil:
+			m.Unhealthy = "doesn't answer"
+		default:
+			m.Unhealthy = fmt.Sprintf("can't be asked (%s)", err)
+		}
+		return m
+	})
+	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+
+	all := Cluster{Leader: leader, Members: members}
+	all.evaluate(maxSilence)
+	return all
+}
+
+// certificateFault returns the reason of a failed connection, for the end of a sentence, if it is
+// about certificates. Other reasons, such as a refused connection, say nothing new.
+func certificateFault(err error) string {
+	// The reason follows the node and its address in the text of the error.
+	_, reason, _ := strings.Cut(err.Error(), "connecting to node ")
+	_, reason, _ = strings.Cut(reason, ": ")
+	if !strings.Contains(reason, "certificate") {
+		return ""
+	}
+	return ": " + strings.TrimRight(reason, `")`)
+}
+
+// evaluate sets the term, and the lag and health of each member.
+func (c *Cluster) evaluate(maxSilence time.Duration) {
+	// Members are compared with the leader. Without its report, the highest values take its place.
+	var applied uint64
+	for _, m := range c.Members {
+		c.Term = max(c.Term, m.Report.GetTerm())
+		applied = max(applied, m.Report.GetApplied())
+	}
+	if leader := c.Find(c.Leader); leader != nil && leader.Report != nil {
+		c.Term = leader.Report.GetTerm()
+		applied = leader.Report.GetApplied()
+	}
+
+	for i := range c.Members {
+		m := &c.Members[i]
+		if m.Report == nil {
+			continue // Collect has set the reason
+		}
+
+		// A member that has reported later than the leader may be ahead.
+		m.Lag = applied - min(applied, m.Report.GetApplied())
+		m.Unhealthy = m.whyUnhealthy(c.Term, maxSilence)
+	}
+}
+
+// whyUnhealthy returns the value of the field Unhealthy for a member that has reported.
+func (m *Member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
+	silence := time.Duration(m.Report.GetLastContactMs()) * time.Millisecond
+	switch {
+	case m.Report.GetTerm() != term:
+		return fmt.Sprintf("is at term %d while the cluster is at %d", m.Report.GetTerm(), term)
+	case silence < 0:
+		// A report has -1 for no contact: see cluster.Node.Report.
+		return "has never heard of the leader"
+	case silence > maxSilence:
+		return fmt.Sprintf("last heard of the leader %s ago", silence)
+	case m.Lag > maxLag:
+		return fmt.Sprintf("trails the leader by %d entries", m.Lag)
+	case !m.Report.GetReady():
+		return "doesn't answer checks"
+	case m.Report.GetStorageFull():
+		// The disk comes last, so that fullDisk means that nothing else is wrong.
+		return fullDisk
+	default:
+		return ""
+	}
+}
+
+// fullDisk is the reason given for an unhealthy member that lacks nothing but disk space.
+const fullDisk = "has a nearly full disk"
+
+// Find returns the member with an id, or nil.
+func (c *Cluster) Find(id string) *Member {
+	i := slices.IndexFunc(c.Members, func(m Member) bool { return m.ID == id })
+	if i < 0 {
+		return nil
+	}
+	return &c.Members[i]
+}
+
+// Voters returns copies of the voters, except the voters with the given ids.
+func (c *Cluster) Voters(except ...string) []Member {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool {
+		return !m.Voter || slices.Contains(except, m.ID)
+	})
+}
+
+// Answering returns the voters that have reported, except the voter with an id.
+func (c *Cluster) Answering(except string) []Member {
+	return slices.DeleteFunc(c.Voters(except), func(m Member) bool { return m.Report == nil })
+}
+
+// FailuresTolerated returns how many more voters may fail before writes stop. It is 0 if the leader
+// takes only blocking events already.
+func (c *Cluster) FailuresTolerated() int {
+	if leader := c.Find(c.Leader); leader != nil && leader.Report.GetStorageFull() {
+		return 0
+	}
+	voters := c.Voters()
+	return max(0, CountHealthy(voters)-raftconf.QuorumSize(len(voters)))
+}
+
+// WhyNoSpace returns why no majority of the voters has disk space, or nil if a majority has. A
+// voter that doesn't answer stores nothing, and so is counted as without space. The leader's disk
+// is ignored: each write checks it.
+func (c *Cluster) WhyNoSpace() *string {
+	others := c.Voters(c.Leader)
+	withSpace := 1 // the leader
+	anyFull := false
+	for _, m := range others {
+		switch {
+		case m.Report.GetStorageFull():
+			anyFull = true
+		case m.Report != nil:
+			// Older versions don't report a full disk, and are taken to have space.
+			withSpace++
+		}
+	}
+
+	// Without a full disk, a missing majority isn't a matter of space.
+	if !anyFull || withSpace >= raftconf.QuorumSize(len(others)+1) {
+		return nil
+	}
+	why := "no majority of the voters has space" + DescribeUnhealthy(others)
+	return &why
+}
+
+// Successor returns the most suitable next leader: the healthy voter with the newest log. A voter
+// with a slow disk is chosen only if there is no other.
+func (c *Cluster) Successor() (*Member, error) {
+	healthy := withoutUnhealthy(c.Voters(c.Leader))
+	if len(healthy) == 0 {
+		return nil, fmt.Errorf("%w: no other voter can lead%s: repair or promote one first",
+			consent.ErrMembership, DescribeUnhealthy(c.Voters(c.Leader)))
+	}
+
+	hasSlowDisk := func(m Member) bool { return c.FasterDisk(&m) != nil }
+	if fast := slices.DeleteFunc(slices.Clone(healthy), hasSlowDisk); len(fast) > 0 {
+		return newestLog(fast), nil
+	}
+	return newestLog(healthy), nil
+}
+
+// withoutUnhealthy removes the unhealthy members from a slice.
+func withoutUnhealthy(members []Member) []Member {
+	return slices.DeleteFunc(members, func(m Member) bool { return m.Unhealthy != "" })
+}
+
+// newestLog returns the member with the newest log, or nil if there are no members.
+func newestLog(members []Member) (newest *Member) {
+	for _, m := range members {
+		if newest == nil || m.Report.GetLastIndex() > newest.Report.GetLastIndex() {
+			newest = &m
+		}
+	}
+	return newest
+}
+
+// CountHealthy returns the number of healthy members.
+func CountHealthy(members []Member) (healthy int) {
+	for _, m := range members {
+		if m.Unhealthy == "" {
+			healthy++
+		}
+	}
+	return healthy
+}
+
+// CheckVoters returns nil if the cluster can go on with these voters alone. A majority of them has
+// to be healthy after a change, not before it. That refuses the removal of the last voter, and of a
+// healthy voter beside a dead one in a cluster of three, but nothing that repairs a cluster.
+func CheckVoters(voters []Member) error {
+	if len(voters) == 0 {
+		return fmt.Errorf("%w: it is the last voter: add a replica or promote a learner first",
+			consent.ErrMembership)
+	}
+
+	healthy := CountHealthy(voters)
+	needed := raftconf.QuorumSize(len(voters))
+	if healthy < needed {
+		return fmt.Errorf("%w: of the remaining %d voters, %d would be healthy, but writes need "+
+			"%d%s: repair or remove the unhealthy ones first", consent.ErrMembership, len(voters),
+			healthy, needed, DescribeUnhealthy(voters))
+	}
+	return nil
+}
+
+// DescribeUnhealthy lists the unhealthy members and the reasons in brackets, for messages.
+func DescribeUnhealthy(members []Member) string {
+	var reasons []string
+	for _, m := range members {
+		if m.Unhealthy != "" {
+			reasons = append(reasons, m.ID+" "+m.Unhealthy)
+		}
+	}
+	if len(reasons) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(reasons, "; ") + ")"
+}
+
+// JoinIDs lists the ids of members for a message.
+func JoinIDs(members []Member, separator string) string {
+	ids := make([]string, len(members))
+	for i, m := range members {
+		ids[i] = m.ID
+	}
+	return strings.Join(ids, separator)
+}
+
+// NextWithFullDisk returns the next voter after an id that lacks nothing but disk space, or nil.
+// After the highest id comes the lowest.
+func (c *Cluster) NextWithFullDisk(after string) *Member {
+	candidates := slices.DeleteFunc(c.Voters(after), func(m Member) bool {
+		return m.Unhealthy != fullDisk
+	})
+	if len(candidates) == 0 {
+		return nil
+	}
+
+	next := candidates[0]
+	if i := slices.IndexFunc(candidates, func(m Member) bool { return m.ID > after }); i >= 0 {
+		next = candidates[i]
+	}
+	next.Unhealthy = "" // a transfer would refuse an unhealthy voter
+	return &next
+}

@@ -1,0 +1,119 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+)
+
+// StateComparison is the result of comparing a member's records with the records of the others.
+type StateComparison struct {
+	Differing []Member // the members with other records
+	Index     uint64   // the newest entry after which a difference was found
+	Compared  uint64   // the newest entry after which any records were compared; 0 for none
+
+	// Majority holds the differing voters that agree with each other, if they are a quorum.
+	Majority []Member
+}
+
+// CompareStates compares a member's checksums with those of all members of the same version.
+func (c *Cluster) CompareStates(of *Member) StateComparison {
+	result := StateComparison{Compared: c.newestCompared(of)}
+	result.Differing, result.Index = c.otherStates(of)
+
+	opponents := c.agreeingVoters(result.Differing, result.Index)
+	if len(opponents) >= raftconf.QuorumSize(len(c.Voters())) {
+		result.Majority = opponents
+	}
+	return result
+}
+
+// otherStates returns the members whose state differs from a member's state, and the index of the
+// newest entry after which it has found a difference.
+func (c *Cluster) otherStates(than *Member) (differing []Member, index uint64) {
+	for _, m := range c.Members {
+		if m.Report.GetVersion() != than.Report.GetVersion() {
+			// Versions may rightly differ in their records.
+			continue
+		}
+		if after, differs := m.differsFrom(than); differs {
+			differing = append(differing, m)
+			index = max(index, after)
+		}
+	}
+	return differing, index
+}
+
+// newestCompared returns the index of the newest entry after which otherStates compares a member's
+// state with the state of another member, or 0 if it compares nothing.
+func (c *Cluster) newestCompared(than *Member) (index uint64) {
+	for _, m := range c.Members {
+		if m.ID != than.ID && m.Report.GetVersion() == than.Report.GetVersion() {
+			after, _ := m.differsFrom(than)
+			index = max(index, after)
+		}
+	}
+	return index
+}
+
+// differsFrom compares the states of two members after the newest entry for which both have a
+// checksum, and returns that entry's index. Without such an entry they don't differ.
+func (m *Member) differsFrom(other *Member) (index uint64, differs bool) {
+	for _, own := range slices.Backward(m.Report.GetChecksums()) {
+		if sum, ok := other.checksumAt(own.GetIndex()); ok {
+			return own.GetIndex(), sum != own.GetSum()
+		}
+	}
+	return 0, false
+}
+
+// agreeingVoters returns the largest group of voters with equal states after an entry.
+func (c *Cluster) agreeingVoters(among []Member, index uint64) (largest []Member) {
+	bySum := map[uint64][]Member{}
+	for _, m := range among {
+		sum, ok := m.checksumAt(index)
+		if !ok || !m.Voter {
+			// A learner has no say in which state is right, as it has none in what is committed.
+			continue
+		}
+
+		bySum[sum] = append(bySum[sum], m)
+		if len(bySum[sum]) > len(largest) {
+			largest = bySum[sum]
+		}
+	}
+	return largest
+}
+
+// checksumAt returns the checksum of the member's state after an entry, if its report has it.
+func (m *Member) checksumAt(index uint64) (sum uint64, ok bool) {
+	for _, s := range m.Report.GetChecksums() {
+		if s.GetIndex() == index {
+			return s.GetSum(), true
+		}
+	}
+	return 0, false
+}
+
+// DifferentState describes a member whose state differs from the state of other members, as the end
+// of a sentence about the member. It returns an empty text for a member with the state of most
+// voters.
+func (c *Cluster) DifferentState(m *Member) string {
+	differing, index := c.otherStates(m)
+	if len(differing) == 0 {
+		return ""
+	}
+
+	// Without a majority for one state, all members that differ are shown, because any of them may
+	// be wrong.
+	largest := c.agreeingVoters(c.Members, index)
+	if len(largest) >= raftconf.QuorumSize(len(c.Voters())) {
+		sum, _ := m.checksumAt(index)
+		majoritySum, _ := largest[0].checksumAt(index)
+		if sum == majoritySum {
+			return ""
+		}
+	}
+	return fmt.Sprintf("has other records than %s after entry %d", JoinIDs(differing, " and "), index)
+}

@@ -1,0 +1,63 @@
+package health
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// Status converts a member to its API message. Flaws, such as a slow disk or a wrong clock, make a
+// member unhealthy only here: it can still vote and lead. Empty flaws are ignored.
+func (m *Member) Status(leader string, flaws ...string) *consentv1.Member {
+	reasons := append([]string{m.Unhealthy}, flaws...)
+	reasons = slices.DeleteFunc(reasons, func(reason string) bool { return reason == "" })
+
+	role := consentv1.MemberRole_MEMBER_ROLE_LEARNER
+	switch {
+	case m.ID == leader:
+		role = consentv1.MemberRole_MEMBER_ROLE_LEADER
+	case m.Voter:
+		role = consentv1.MemberRole_MEMBER_ROLE_VOTER
+	}
+
+	report := m.Report // nil if the member hasn't answered
+	status := &consentv1.Member{
+		Id:                     m.ID,
+		Address:                m.Address,
+		Role:                   role,
+		TrailsLeaderBy:         m.Lag,
+		Healthy:                len(reasons) == 0,
+		UnhealthyBecause:       strings.Join(reasons, ", and "),
+		Answered:               report != nil,
+		Applied:                report.GetApplied(),
+		LastTerm:               report.GetLastTerm(),
+		LastIndex:              report.GetLastIndex(),
+		Version:                report.GetVersion(),
+		Listen:                 report.GetListen(),
+		CertificateExpires:     Timestamp(report.GetCertificateExpiresS()),
+		PeerCertificateExpires: Timestamp(report.GetPeerCertificateExpiresS()),
+		MemoryBytes:            report.GetMemoryBytes(),
+		MemoryLimitBytes:       report.GetMemoryLimitBytes(),
+		DiskFreeBytes:          report.GetDiskFreeBytes(),
+		DiskIoBytes:            report.GetDiskIoBytes(),
+		Load:                   report.GetLoad(),
+	}
+
+	// A negative time means that the member has had no contact with a leader.
+	if ms := report.GetLastContactMs(); report != nil && ms >= 0 {
+		status.LastContact = durationpb.New(time.Duration(ms) * time.Millisecond)
+	}
+	return status
+}
+
+// Timestamp converts seconds since 1970. It returns nil for 0, which stands for no time.
+func Timestamp(seconds int64) *timestamppb.Timestamp {
+	if seconds == 0 {
+		return nil
+	}
+	return &timestamppb.Timestamp{Seconds: seconds}
+}

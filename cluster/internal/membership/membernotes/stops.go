@@ -1,0 +1,119 @@
+package membernotes
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+// DescribeStop returns the cause of a stop and the remedy.
+func DescribeStop(s *consentv1.MemberStop) string {
+	text := s.GetError()
+	if s.GetHasLastCopy() {
+		text += ". This replica may have the last copy of acknowledged writes, withdrawals too"
+		if since := s.GetMissingSince(); since != nil {
+			text += ", since " + since.AsTime().Format(time.RFC3339)
+		}
+	}
+
+	if commands := s.GetCommands(); len(commands) > 0 {
+		text += ". Run '" + strings.Join(commands, "', then '") + "' on its machine, and " +
+			"start it with an empty data directory and the same pseudonym key"
+		if s.GetHasLastCopy() {
+			text += ". Don't repeat the restore later: it would undo consents given since"
+		}
+		text += ". If nobody leads, first do what 'consentd cluster status' says about that"
+	}
+	return text
+}
+
+// NeedsReplacement reports whether a member has stopped for good: it can only return with an empty
+// data directory. The last of its commands removes it.
+func NeedsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()) > 0 }
+
+// A replica that finds acknowledged writes missing in the leader's log stops, and tells the others.
+// Any of these writes may be a withdrawal, so from then on every ALLOW may be wrong. The cluster
+// answers no check until an operator has restored the writes, or has given them up.
+//
+// The knowledge is the note about the stopped member (Notes). It isn't in the log, because
+// the log itself has failed, and there may be no leader. Notes are on disk, travel with reports
+// (note_exchange.go), and outlive force-new.
+//
+// A replica with such a note returns views with a bound of zero, which are never fresh. So each
+// decision fails as it does on stale data. The proofs of freshness and the readiness go on, because
+// opt-outs, backups and the repair need them.
+
+// IsLoss reports whether a member has stopped with writes that the cluster has lost and hasn't got
+// back. A member that has stopped because its records differ has a last copy too, but in that case
+// the majority is probably right.
+//
+// The error's text tells the two cases apart. It is the same in the notes that version 0.4.0 sends.
+func IsLoss(stop *consentv1.MemberStop) bool {
+	return stop.GetHasLastCopy() &&
+		strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
+}
+
+// lossError returns the error of checks while a note reports a loss, or else nil. The error has the
+// steps for one member only, so that it fits into a status. After these steps, it has the steps for
+// the next member.
+func lossError(stopped map[string]*peerv1.StoppedMember) error {
+	for _, id := range slices.Sorted(maps.Keys(stopped)) {
+		if stop := stopped[id].GetStop(); IsLoss(stop) {
+			return apierrors.WithText(consent.ErrLostWrites, describeLoss(id, stop))
+		}
+	}
+	return nil
+}
+
+// describeLoss returns the text of lossError for a stopped member.
+func describeLoss(id string, stop *consentv1.MemberStop) string {
+	commands := stop.GetCommands()
+	removal := "consentd cluster remove " + id
+	if len(commands) > 0 {
+		// The member's own command for its removal has the addresses of the other replicas.
+		removal = commands[len(commands)-1]
+	}
+
+	since := ""
+	if stop.GetMissingSince() != nil {
+		since = " since " + stop.GetMissingSince().AsTime().Format(time.RFC3339)
+	}
+
+	return fmt.Sprintf("%s, and answers no check until they are restored or given up. Stop the "+
+		"service of %s, and run once on its machine '%s'. If its data is gone, first record the "+
+		"withdrawals%s again, and then run '%s --gone-for-good'. These commands need a leader",
+		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
+}
+
+// CarryLosses writes the notes that a cluster made by force-new inherits from the former cluster.
+// The new cluster lacks the same writes, except for the writes of the survivor, whose data it is
+// made of. from is the survivor's directory, and to is its copy.
+func CarryLosses(from, to *datadir.Dir) error {
+	_, stopped := readFile(from)
+	maps.DeleteFunc(stopped, func(id string, note *peerv1.StoppedMember) bool {
+		return !IsLoss(note.GetStop()) || id == from.NodeID()
+	})
+
+	// NoteRestore recognizes a member's backup by this id. So the oldest id stays.
+	for _, note := range stopped {
+		note.FormerClusterId = cmp.Or(note.GetFormerClusterId(), from.Binding().ClusterID)
+	}
+	return writeFile(to, nil, stopped)
+}
+
+// ReadStops returns the notes about stopped members in the directory of a stopped replica, by id.
+// Unlike Open, it logs no loss.
+func ReadStops(dir *datadir.Dir) map[string]*peerv1.StoppedMember {
+	_, stopped := readFile(dir)
+	return stopped
+}

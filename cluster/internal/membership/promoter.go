@@ -1,0 +1,128 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+)
+
+// Promoter promotes learners that stay healthy, unless they are to stay learners. It never removes
+// a dead member, because it can't distinguish a dead member from an unreachable member.
+//
+// It is the leader's regular check of the members' health. So it also publishes statistics about
+// that health, and looks for a slow disk.
+type Promoter struct {
+	changer  *Changer
+	interval time.Duration // the time between two checks of the members' health
+	slowDisk slowDiskHandover
+
+	// These are the results of FailuresTolerated and WhyNoSpace of health.Cluster at the last
+	// check. They are -1 and nil while this replica doesn't lead.
+	failuresTolerated atomic.Int64
+	whyNoSpace        atomic.Pointer[string]
+
+	// unhealthy maps the ids of unhealthy members to the time since which they are so, in seconds
+	// since 1970. The map is nil while this replica doesn't lead.
+	unhealthy atomic.Pointer[map[string]int64]
+}
+
+// NewPromoter returns a Promoter that checks the members' health at an interval.
+func NewPromoter(c *Changer, interval time.Duration) *Promoter {
+	p := &Promoter{changer: c, interval: interval, slowDisk: slowDiskHandover{changer: c}}
+	p.clear()
+	return p
+}
+
+// Run promotes learners while this replica leads, until the context ends. leads reports whether it
+// does, and returns a channel that is closed when this may have changed.
+func (p *Promoter) Run(ctx context.Context, leads func() (isLeader bool, changed <-chan struct{})) {
+	ticks := time.Tick(p.interval)
+	var healthyLearners []string
+	wasLeader := false
+	for {
+		// A new leader checks at once, and ignores the results of an earlier term.
+		isLeader, changed := leads()
+		if isLeader && !wasLeader {
+			healthyLearners = p.check(ctx, nil)
+		}
+		wasLeader = isLeader
+
+		due := ticks
+		if !isLeader {
+			due = nil
+			p.clear()
+		}
+
+		select {
+		case <-due:
+			healthyLearners = p.check(ctx, healthyLearners)
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// FailuresTolerated returns how many more voters could fail at the last check, or -1 if this
+// replica doesn't lead.
+func (p *Promoter) FailuresTolerated() int { return int(p.failuresTolerated.Load()) }
+
+// WhyNoSpace returns why no majority of the voters had disk space at the last check, or nil.
+func (p *Promoter) WhyNoSpace() *string { return p.whyNoSpace.Load() }
+
+// UnhealthySince returns since when each unhealthy member is so, in seconds since 1970. It is nil
+// if this replica doesn't lead. The caller must not change the map.
+func (p *Promoter) UnhealthySince() map[string]int64 { return *p.unhealthy.Load() }
+
+// check returns the healthy learners that may vote. It promotes a learner that was healthy in the
+// previous check too: a learner that is healthy only now and then would be a poor voter.
+// autoPromote checks again, because meanwhile a learner may have been removed or demoted.
+func (p *Promoter) check(ctx context.Context, wereHealthy []string) []string {
+	all := p.changer.replica.Health(ctx)
+	p.publish(&all)
+	p.slowDisk.check(ctx, &all)
+
+	var healthy []string
+	for _, m := range all.Members {
+		if !p.changer.isPromotable(&m) {
+			continue
+		}
+		healthy = append(healthy, m.ID)
+
+		if !slices.Contains(wereHealthy, m.ID) {
+			continue
+		}
+		if err := p.changer.autoPromote(ctx, m.ID); err != nil && ctx.Err() == nil {
+			p.changer.log.Warn("failed to promote a learner, retrying", "replica", m.ID,
+				"error", err)
+		}
+	}
+	return healthy
+}
+
+// publish stores the results of a check for other goroutines.
+func (p *Promoter) publish(all *health.Cluster) {
+	p.failuresTolerated.Store(int64(all.FailuresTolerated()))
+	p.whyNoSpace.Store(all.WhyNoSpace())
+
+	// A member keeps its time while it stays unhealthy, and loses it as soon as it is healthy.
+	before := *p.unhealthy.Load()
+	since := map[string]int64{}
+	for _, m := range all.Members {
+		if m.Unhealthy != "" {
+			since[m.ID] = cmp.Or(before[m.ID], time.Now().Unix())
+		}
+	}
+	p.unhealthy.Store(&since)
+}
+
+// clear stores the results of a replica that doesn't lead.
+func (p *Promoter) clear() {
+	p.failuresTolerated.Store(-1)
+	p.whyNoSpace.Store(nil)
+	p.unhealthy.Store(new(map[string]int64))
+}

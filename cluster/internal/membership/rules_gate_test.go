@@ -1,0 +1,89 @@
+package membership
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+const nextRules = consent.NewestRules + 1
+
+// memberList is the configuration of a cluster.
+type memberList []raft.Server
+
+func (l memberList) Servers() []raft.Server { return l }
+
+// newTestRulesGate returns the RulesGate of a replica n1.
+func newTestRulesGate(tb testing.TB, members ...raft.Server) *RulesGate {
+	tb.Helper()
+	return NewRulesGate("n1", nextRules, memberList(members), newTestNotes(tb, "n1"))
+}
+
+func TestRulesGate(t *testing.T) {
+	reported := func(id, version string, rules consent.Rules) health.Member {
+		report := &peerv1.ReportResponse{Version: version, Rules: uint32(rules)}
+		return health.Member{Peer: raftconf.Peer{ID: id}, Report: report}
+	}
+	newN2, newN3 := reported("n2", "v2", nextRules),
+		reported("n3", "v2", nextRules)
+	oldN2, oldN3 := reported("n2", "v1", consent.OldestRules),
+		reported("n3", "v1", consent.OldestRules)
+	silent := health.Member{Peer: raftconf.Peer{ID: "n3"}}
+	servers := []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3", Suffrage: raft.Nonvoter}}
+	tests := []struct {
+		name     string
+		reports  [][]health.Member // one after the other
+		needs    consent.Rules
+		messages []string // none: it is allowed
+	}{
+		{"the last release, and nothing is known", nil, consent.OldestRules, nil},
+		{
+			"nothing is known", nil, nextRules,
+			[]string{"n2 hasn't said", "n3 hasn't said", "remove"},
+		},
+		{"all are new", [][]health.Member{{newN2, newN3}}, nextRules, nil},
+		{
+			"a learner is old", [][]health.Member{{newN2, oldN3}},
+			nextRules, []string{"n3 runs consentd v1", "upgrade"},
+		},
+		{
+			"one is dead that was new", [][]health.Member{{newN2, newN3}, {silent}},
+			nextRules, nil,
+		},
+		{
+			"one went back", [][]health.Member{{newN2, newN3}, {oldN2}},
+			nextRules, []string{"n2 runs consentd v1"},
+		},
+		{
+			"this replica is too old itself", nil, nextRules + 1,
+			[]string{"n1 is too old"},
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			g := newTestRulesGate(t, servers...)
+			for _, m := range slices.Concat(tt.reports...) {
+				if m.Report != nil {
+					g.notes.Record(m.Peer, m.Report)
+				}
+			}
+			err := g.Allow(tt.needs)
+			if (err != nil) != (tt.messages != nil) ||
+				err != nil && !errors.Is(err, consent.ErrUpgrade) {
+				t.Fatalf("error %v, want one that says %q", err, tt.messages)
+			}
+			for _, part := range tt.messages {
+				if !strings.Contains(err.Error(), part) {
+					t.Errorf("error %v, want one that says %q", err, part)
+				}
+			}
+		})
+	}
+}
