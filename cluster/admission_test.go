@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
@@ -21,8 +22,8 @@ func newestCluster(t *testing.T) (c *testCluster, leader, follower *Node) {
 	c = newCluster(t, 3, 0, nil)
 	leader, follower = c.node(c.leader()), c.node(c.followers()[0])
 	testwait.For(t, "all versions to be known", func() bool {
-		return leader.allowAfterReport(t.Context(), consent.NewestRules) == nil &&
-			follower.allowAfterReport(t.Context(), consent.NewestRules) == nil
+		return components{leader}.AllowAfterReport(t.Context(), consent.NewestRules) == nil &&
+			components{follower}.AllowAfterReport(t.Context(), consent.NewestRules) == nil
 	})
 	return c, leader, follower
 }
@@ -78,9 +79,15 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 		_, leader, follower := newestCluster(t)
 		writeUses(t, leader, "bot", store.MaxUntestedEvents, 0)
 		mustWrite(t, leader, grant(t, "anna"))
-		if !leader.writePath.admission.long.TryAcquire(admittedEvents) {
-			t.Fatal("a write that is applied still has its turn")
+
+		// A late consent reads the long history, and keeps the turn because it is never released.
+		reader := grant(t, "bot")
+		reader.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-2 * time.Hour))
+		command := store.Command{Write: leader.pseudonymize(reader)}
+		if _, _, err := leader.proposals.Admit(t.Context(), command, time.Now()); err != nil {
+			t.Fatalf("a write that is applied still has its turn: %v", err)
 		}
+
 		for _, n := range []*Node{leader, follower} {
 			late := withdrawal(t, "bot")
 			late.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-2 * time.Hour))
@@ -88,8 +95,8 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 				write consent.Write
 				most  time.Duration
 			}{
-				{grant(t, "anna"), forwardedAdmissionWait / 2},
-				{withdrawal(t, "bot"), 2 * admissionWait},
+				{grant(t, "anna"), proposal.ForwardedAdmissionWait / 2},
+				{withdrawal(t, "bot"), 2 * time.Second},
 				{late, 4 * time.Second},
 			} {
 				began := time.Now()
@@ -123,7 +130,7 @@ func TestUndoOfLongHistories(t *testing.T) {
 			page, _, err = follower.UndoImport(t.Context(), "shop", number, page, 100,
 				func(consent.UndoneSubject) {})
 		}
-		if took := time.Since(began); took > defaultWriteTimeout/2 {
+		if took := time.Since(began); took > proposal.DefaultTimeout/2 {
 			t.Errorf("the follower took %s to believe a refusal", took)
 		}
 		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "except for ids") {

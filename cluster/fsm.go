@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/failstop"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -26,10 +27,10 @@ var errRestoring = errors.New("a backup is being restored: take the snapshot aft
 type fsm struct {
 	store    *store.Store
 	failStop *failstop.Guard
-	progress *entryProgress // may be nil
-	timer    *applyTimer    // may be nil
-	dir      *datadir.Dir   // the directory for slowEntryFile; may be nil
-	stopped  bool           // true after an entry that couldn't be applied
+	progress *proposal.Progress // may be nil
+	timer    *applyTimer        // may be nil
+	dir      *datadir.Dir       // the directory for slowEntryFile; may be nil
+	stopped  bool               // true after an entry that couldn't be applied
 }
 
 // slowEntryFile describes the entry that is being applied, if that takes longer than slowEntry. So
@@ -47,7 +48,7 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	if f.stopped {
 		return errStopped
 	}
-	f.progress.noteCommitted(entry.Index)
+	f.progress.NoteCommitted(entry.Index)
 
 	// A change of the membership has no commands. But a read index may name it, so the store's
 	// applied index has to reach it.

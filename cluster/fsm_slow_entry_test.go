@@ -59,7 +59,7 @@ func TestKilledWhileApplying(t *testing.T) {
 		command := store.EncodeCommand(store.Command{ // its admission would read the history first
 			Write: n.pseudonymize(grant(t, "anna")), Rules: consent.NewestRules,
 		})
-		written.Go(func() { _, _ = n.writePath.proposer.do(t.Context(), command, nil) })
+		written.Go(func() { _, _ = n.proposals.ProposeEntry(command) })
 		testwait.For(t, "the note about the slow entry", func() bool {
 			_, err := c.replicas["n1"].fs.Stat(n.dir.Join(slowEntryFile))
 			return err == nil

@@ -3,13 +3,11 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/consent"
 	"github.com/hashicorp/raft"
 )
@@ -30,9 +28,9 @@ func (n *Node) HandOver(ctx context.Context) error {
 	defer cancel()
 
 	transferred := false
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		epoch := n.leader.current.Load()
-		if epoch.isRemote() {
+	for backoff := election.MinBackoff; ; backoff = min(2*backoff, election.MaxBackoff) {
+		epoch := n.leader.Current()
+		if epoch.IsRemote() {
 			return nil
 		}
 		// After a transfer this replica doesn't lead either, but waits to know its successor.
@@ -46,7 +44,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 		}
 		successor, err := all.Successor()
 		// A replica that hasn't started its term, or has transferred already, only waits.
-		if err == nil && epoch.local != nil {
+		if err == nil && epoch.Local() != nil {
 			err = n.changer.Transfer(ctx, successor)
 			transferred = err == nil
 		}
@@ -55,24 +53,4 @@ func (n *Node) HandOver(ctx context.Context) error {
 			return fmt.Errorf("transferring leadership: %w", cmp.Or(err, consent.ErrNoLeader))
 		}
 	}
-}
-
-// resign makes another voter the leader, because this replica can't start its term. No member is
-// healthy then, since none can prove to be fresh. So resign tries all voters that answer, and
-// begins with the newest state.
-func (n *Node) resign() error {
-	ctx, cancel := context.WithTimeout(context.Background(), membership.HandOverTimeout)
-	defer cancel()
-
-	all := n.clusterHealth(ctx)
-	others := all.Answering(n.dir.NodeID())
-	slices.SortFunc(others, func(a, b health.Member) int { return cmp.Compare(a.Lag, b.Lag) })
-
-	err := errors.New("no other voter answers")
-	for _, m := range others {
-		if err = n.transfer.To(m.ID, m.Address); err == nil {
-			return nil
-		}
-	}
-	return err
 }

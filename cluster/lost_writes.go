@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
 	"github.com/consentd/consentd/internal/freshness"
@@ -37,7 +38,7 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 		})
 	}
 	for slices.ContainsFunc(n.clusterHealth(ctx).Members, reportsLoss) {
-		if pause.For(ctx, maxBackoff) != nil {
+		if pause.For(ctx, election.MaxBackoff) != nil {
 			return
 		}
 	}

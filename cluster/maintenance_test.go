@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
@@ -26,9 +27,12 @@ func TestRetention(t *testing.T) {
 	if next := n.store.NextDue(); next <= consent.MaxTime {
 		t.Errorf("where nothing is due, the next is at %s", next)
 	}
-	due = 1
-	n.leader.current.Store(newLeaderEpoch(nil, Peer{ID: "another"}))
-	if n.removeDue(t.Context(), nextDue); due != 1 {
-		t.Error("a replica that doesn't lead has proposed something")
-	}
+
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0, nil)
+		due = 1
+		if c.node(c.followers()[0]).removeDue(t.Context(), nextDue); due != 1 {
+			t.Error("a replica that doesn't lead has proposed something")
+		}
+	})
 }

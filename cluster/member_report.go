@@ -111,8 +111,8 @@ func (n *Node) addOptionalFigures(report *peerv1.ReportResponse) {
 	if n.options.Memory != nil {
 		report.MemoryBytes, report.MemoryLimitBytes = n.options.Memory()
 	}
-	if lead := n.leader.current.Load().local; lead != nil {
-		report.LeadsSinceS = unixSeconds(lead.since)
+	if lead := n.leader.Current().Local(); lead != nil {
+		report.LeadsSinceS = unixSeconds(lead.Since)
 	}
 }
 

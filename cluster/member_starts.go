@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
@@ -79,7 +80,7 @@ func (p *startProgress) record(others []health.Member, remembering []string) {
 
 // keepConfirming calls confirmStart until the replica stops.
 func (n *Node) keepConfirming(ctx context.Context) {
-	wait := minBackoff
+	wait := election.MinBackoff
 	for pause.For(ctx, wait) == nil {
 		if err := n.confirmStart(ctx, n.servers()); err != nil {
 			n.failStop.Report(err)
@@ -87,7 +88,7 @@ func (n *Node) keepConfirming(ctx context.Context) {
 		}
 
 		// Elections may depend on the confirmation, so the attempts are frequent until then.
-		wait = maxBackoff
+		wait = election.MaxBackoff
 		if n.startProgress.confirmed.Load() {
 			wait = n.options.tuning.registerInterval
 		}

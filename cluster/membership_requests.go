@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
@@ -177,8 +178,8 @@ func (n *Node) forwardChange(
 		maxLeaderlessElections*n.options.tuning.electionTimeout)
 	defer cancel()
 
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		epoch := n.leader.current.Load()
+	for backoff := election.MinBackoff; ; backoff = min(2*backoff, election.MaxBackoff) {
+		epoch := n.leader.Current()
 		err := n.sendChange(ctx, epoch, request)
 		if !errors.Is(err, consent.ErrNoLeader) || !n.waitRetry(retryCtx, epoch, backoff) {
 			return n.leaderID(epoch), err
@@ -189,16 +190,16 @@ func (n *Node) forwardChange(
 // sendChange makes one attempt to have an epoch's leader make a change. After consent.ErrNoLeader
 // the attempt may be repeated.
 func (n *Node) sendChange(
-	ctx context.Context, epoch *leaderEpoch, request *peerv1.ChangeMembershipRequest,
+	ctx context.Context, epoch *election.Epoch, request *peerv1.ChangeMembershipRequest,
 ) error {
-	if epoch.local != nil {
+	if epoch.Local() != nil {
 		return n.ChangeMembership(ctx, request)
 	}
-	if !epoch.isRemote() {
+	if !epoch.IsRemote() {
 		return consent.ErrNoLeader
 	}
 
-	err := n.peers.ChangeMembership(ctx, epoch.remote, request)
+	err := n.peers.ChangeMembership(ctx, epoch.Remote(), request)
 	switch {
 	case nodeerr.IsAny(err, nil, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
 		// This is the leader's own answer.
@@ -208,23 +209,23 @@ func (n *Node) sendChange(
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, err)
 	default:
 		return nodeerr.Refuse("the leader, %s, hasn't said whether it was done (%w): look at the "+
-			"cluster's status", epoch.remote.ID, err)
+			"cluster's status", epoch.Remote().ID, err)
 	}
 }
 
 // waitNextLeader waits until another replica than former leads, and returns its id.
 func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error) {
 	// This replica stores the new term before it knows the new leader, so a slow disk adds time.
-	election := n.options.tuning.electionTimeout + n.logs.SyncTime()
-	ctx, cancel := context.WithTimeout(ctx, maxLeaderlessElections*election)
+	perElection := n.options.tuning.electionTimeout + n.logs.SyncTime()
+	ctx, cancel := context.WithTimeout(ctx, maxLeaderlessElections*perElection)
 	defer cancel()
 
 	for {
-		epoch := n.leader.current.Load()
+		epoch := n.leader.Current()
 		if leader := n.leaderID(epoch); leader != "" && leader != former {
 			return leader, nil
 		}
-		if !n.waitRetry(ctx, epoch, maxBackoff) {
+		if !n.waitRetry(ctx, epoch, election.MaxBackoff) {
 			return "", fmt.Errorf("%w (%s gave up leadership, and no other replica became leader)",
 				consent.ErrNoLeader, former)
 		}
@@ -232,9 +233,9 @@ func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error
 }
 
 // leaderID returns the id of an epoch's leader, or an empty string if there is none.
-func (n *Node) leaderID(epoch *leaderEpoch) string {
-	if epoch.local != nil {
+func (n *Node) leaderID(epoch *election.Epoch) string {
+	if epoch.Local() != nil {
 		return n.dir.NodeID()
 	}
-	return epoch.remote.ID
+	return epoch.Remote().ID
 }

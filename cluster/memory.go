@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/memgate"
+	"github.com/consentd/consentd/cluster/internal/outcome"
 	"github.com/consentd/consentd/internal/memlimit"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
@@ -54,7 +55,7 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 		HasBlocking:  write.HasDenials(),
 	}, w.records())
 	if errors.Is(err, memgate.ErrBusy) {
-		return nil, notWritten(err) // makes commit retry, also on a replica that forwards
+		return nil, outcome.NotWritten(err) // makes commit retry, also on a replica that forwards
 	}
 	return release, err
 }

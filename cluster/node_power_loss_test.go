@@ -87,7 +87,7 @@ func (p *powerLossTest) open() *Node {
 func (p *powerLossTest) openLeading() *Node {
 	p.t.Helper()
 	n := p.open()
-	testwait.For(p.t, "leadership", func() bool { return n.leader.current.Load().local != nil })
+	testwait.For(p.t, "leadership", func() bool { return n.leader.Current().Local() != nil })
 	return n
 }
 

@@ -2,6 +2,9 @@ package cluster
 
 import (
 	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -11,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/cluster/internal/raftlogger"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
+	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 
@@ -254,4 +258,44 @@ func (n *Node) dropReplaced(newest *snapshot.Info) error {
 	n.log.Info("deleting Raft log entries that a snapshot replaced", "first", first,
 		"last", last, "snapshot", end.Index)
 	return n.logs.DeleteRange(first, last)
+}
+
+// startTerm applies the first command of this replica's term. It bypasses the queue of proposals,
+// which accepts commands only once the term has started.
+func (n *Node) startTerm(ctx context.Context) (uint64, error) {
+	// The clocks of the members date the entry.
+	if err := n.clockMonitor.Wait(ctx); err != nil {
+		return 0, err
+	}
+	term, err := n.term()
+	if err != nil {
+		n.failStop.Report(fmt.Errorf("reading Raft's term: %w", err))
+		return 0, err
+	}
+
+	command := store.EncodeCommand(store.Command{TermStart: &store.TermStart{
+		Term:       term,
+		Epoch:      randomEpoch(),
+		CheckValue: n.pseudonyms.CheckValue(),
+		Bound:      cmp.Or(n.options.MaxStaleness, defaultMaxStaleness),
+	}})
+	results, err := n.proposals.ProposeEntry(command)
+	if err != nil {
+		return 0, err
+	}
+
+	// A refusal is fatal, as for a replica with the pseudonym key of another cluster.
+	if err := results[0].Err; err != nil {
+		err = fmt.Errorf("beginning term %d: %w", term, err)
+		n.failStop.Report(err)
+		return 0, err
+	}
+	return term, nil
+}
+
+// randomEpoch returns an epoch for a cluster. It isn't 0, which stands for none.
+func randomEpoch() uint64 {
+	var b [8]byte
+	rand.Read(b[:])
+	return binary.BigEndian.Uint64(b[:]) | 1
 }

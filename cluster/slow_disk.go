@@ -9,7 +9,6 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/consent"
-	"github.com/hashicorp/raft"
 )
 
 const (
@@ -25,24 +24,21 @@ const (
 // hangs, unless a majority is as slow. slowDiskHandover can't do it: it needs Raft, which waits for
 // the disk.
 func (n *Node) checkLeaderDisk(ctx context.Context) {
-	epoch := n.leader.current.Load()
+	epoch := n.leader.Current()
 
 	// A follower whose disk hangs can't store what its leader sends. Its callers are sent away only
 	// while another replica leads, because only then is there a better replica to ask.
-	isStalled := epoch.isRemote() && n.logSyncHangs()
+	isStalled := epoch.IsRemote() && n.logSyncHangs()
 	n.stallCanceller.set(!isStalled)
 
-	// Raft doesn't announce the next leader before the disk answers, so the leaderTracker is woken
-	// here. This replica then forwards its writes to that leader.
-	if next := n.otherLeader(); next.ID != "" && next != epoch.remote {
-		select {
-		case n.leader.observations <- raft.Observation{}:
-		default: // the leaderTracker has yet to read an earlier observation
-		}
+	// Raft doesn't announce the next leader before the disk answers, so the election.Tracker is
+	// woken here. This replica then forwards its writes to that leader.
+	if next := n.otherLeader(); next.ID != "" && next != epoch.Remote() {
+		n.leader.Recheck()
 	}
 
 	// Only a leader's hanging disk holds up all writes.
-	if epoch.local == nil || !n.logSyncHangs() {
+	if epoch.Local() == nil || !n.logSyncHangs() {
 		return
 	}
 
@@ -53,7 +49,7 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 		return
 	}
 
-	if n.transport.Abdicate(epoch.local.term) {
+	if n.transport.Abdicate(epoch.Local().Term) {
 		n.log.Warn("gave up leadership, because the disk hangs", "log_sync", self.LogSync())
 	}
 }

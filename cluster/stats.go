@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/hashicorp/raft"
 )
 
@@ -99,7 +100,7 @@ func (n *Node) Stats() Stats {
 	// The applied index is read before Raft's indexes, so that it doesn't overtake them.
 	n.fillStoreStats(&stats)
 	n.fillRaftStats(&stats)
-	n.writePath.fillStats(&stats)
+	stats.setProposals(n.proposals.Stats())
 	n.fillDiskStats(&stats)
 	n.fillMemberStats(&stats)
 	n.memory.fillStats(&stats)
@@ -113,10 +114,17 @@ func (n *Node) Stats() Stats {
 
 	stats.Fresh = n.Ready() == nil && n.LostWrites() == nil && n.Migrating() == nil
 	stats.Age = -time.Second
-	if proof := n.freshness.proof.Load(); proof != nil {
-		stats.Age = n.now().Sub(proof.asOf)
+	if proof := n.freshness.Proof(); proof != nil {
+		stats.Age = n.now().Sub(proof.AsOf())
 	}
 	return stats
+}
+
+func (s *Stats) setProposals(counts proposal.Stats) {
+	s.Waiting = counts.Waiting
+	s.Entries = counts.Entries
+	s.Commands = counts.Commands
+	s.Forwarded = counts.Forwarded
 }
 
 func (n *Node) fillStoreStats(stats *Stats) {
@@ -140,12 +148,12 @@ func (n *Node) fillRaftStats(stats *Stats) {
 	stats.Last = n.raft.LastIndex()
 	stats.Commit = n.raft.CommitIndex()
 
-	epoch := n.leader.current.Load()
-	stats.LeaderKnown = !epoch.noLeader()
-	stats.LeaderChanges = n.leader.changes.Load()
-	if epoch.local != nil {
+	epoch := n.leader.Current()
+	stats.LeaderKnown = !epoch.NoLeader()
+	stats.LeaderChanges = n.leader.Changes()
+	if epoch.Local() != nil {
 		stats.Leads = true
-		stats.LeadsSince = epoch.local.since
+		stats.LeadsSince = epoch.Local().Since
 	}
 
 	stats.LastContact = -time.Second

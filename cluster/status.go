@@ -112,7 +112,7 @@ func (n *Node) ReportLoad(load func() *consentv1.MemberLoad) { n.load.Store(&loa
 
 // clusterHealth collects the health of all members in this replica's configuration.
 func (n *Node) clusterHealth(ctx context.Context) health.Cluster {
-	leader := n.leaderID(n.leader.current.Load())
+	leader := n.leaderID(n.leader.Current())
 	servers := n.servers()
 
 	// The connections to removed and moved members are closed on this occasion.

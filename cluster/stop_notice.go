@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
@@ -237,7 +238,7 @@ func (n *Node) announceLoss(note *peerv1.StoppedMember) {
 		attempt, cancelAttempt := context.WithTimeout(ctx, discoveryTimeout)
 		err := async.Wait(ctx, func() error { return n.sendStopNotice(attempt, note) })
 		cancelAttempt()
-		if err == nil || pause.For(ctx, maxBackoff) != nil {
+		if err == nil || pause.For(ctx, election.MaxBackoff) != nil {
 			return
 		}
 	}

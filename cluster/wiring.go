@@ -1,11 +1,18 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -67,4 +74,93 @@ func (n components) MovedAddress(peer Peer) string {
 		wire.Redirect(peer.ID, placeholder, wire.AddressOf(peer.ID, peer.Address))
 	}
 	return placeholder
+}
+
+// The following methods are for package election.
+
+func (n components) OtherLeader() Peer { return n.otherLeader() }
+
+func (n components) StartTerm(ctx context.Context) (uint64, error) { return n.startTerm(ctx) }
+
+// Resign makes another voter the leader, because this replica can't start its term. No member is
+// healthy then, since none can prove to be fresh. So Resign tries all voters that answer, and
+// begins with the newest state.
+func (n components) Resign() error {
+	ctx, cancel := context.WithTimeout(context.Background(), membership.HandOverTimeout)
+	defer cancel()
+
+	all := n.clusterHealth(ctx)
+	others := all.Answering(n.dir.NodeID())
+	slices.SortFunc(others, func(a, b health.Member) int { return cmp.Compare(a.Lag, b.Lag) })
+
+	err := errors.New("no other voter answers")
+	for _, m := range others {
+		if err = n.transfer.To(m.ID, m.Address); err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// The following methods are for package readindex.
+
+func (n components) CheckRunning() error { return n.checkRunning() }
+
+func (n components) StalenessBound() time.Duration { return n.stalenessBound() }
+
+func (n components) IsMigrating() bool { return n.isMigrating() }
+
+func (n components) StoredTerm() (uint64, error) { return n.term() }
+
+func (n components) Applied() uint64 { return n.store.Applied() }
+
+func (n components) WaitApplied(ctx context.Context, index uint64) error {
+	return n.store.WaitApplied(ctx, index)
+}
+
+// ProofIndex also waits until the clocks have been compared, because decisions follow the proof.
+func (n components) ProofIndex(ctx context.Context) (uint64, error) {
+	index, err := n.readIndex.Query(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return index, n.clockMonitor.Wait(ctx)
+}
+
+// WarnHigherBound warns if Options.MaxStaleness has no effect.
+func (n components) WarnHigherBound() {
+	own := n.options.MaxStaleness
+	clusterBound := n.store.Bound()
+	if own > clusterBound {
+		hint := fmt.Sprintf("change it with 'consentd cluster set --max-staleness %s'", own)
+		n.log.Warn("--max-staleness is higher than the cluster's bound, using the cluster's",
+			"hint", hint, "configured", own, "effective", clusterBound)
+	}
+}
+
+// The following methods are for package proposal.
+
+func (n components) NewestKnownRules() consent.Rules { return n.rules.NewestKnown() }
+
+// AllowAfterReport is like membership.RulesGate.allow, but asks the members for new reports before
+// it refuses. A member may have been upgraded since its last report.
+func (n components) AllowAfterReport(ctx context.Context, rules consent.Rules) error {
+	if n.rules.Allow(rules) == nil {
+		return nil
+	}
+
+	n.clusterHealth(ctx) // records the reports in n.notes
+	return n.rules.Allow(rules)
+}
+
+func (n components) CheckSpace(write *store.WriteCommand) error { return n.checkSpace(write) }
+
+func (n components) AdmitMemory(write *store.WriteCommand) (release func(), err error) {
+	return n.memory.admit(write)
+}
+
+func (n components) WaitRetry(
+	ctx context.Context, epoch *election.Epoch, backoff time.Duration,
+) bool {
+	return n.waitRetry(ctx, epoch, backoff)
 }

@@ -50,7 +50,7 @@ func (g workerGroup) tryEvery(
 func (n *Node) startWorkers() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.onClose(func() error {
-		n.writePath.close()
+		n.proposals.Close()
 		cancel()
 		n.workers.Wait()
 		return nil
@@ -60,7 +60,7 @@ func (n *Node) startWorkers() {
 	n.memory.check(ctx) // before the first write
 	workers.every(memoryInterval, n.memory.check)
 	n.startClusterWorkers(workers)
-	n.writePath.start(&n.workers)
+	n.proposals.Start(&n.workers)
 	n.startDiskWorkers(workers)
 	n.startStateWorkers(workers)
 }
@@ -68,9 +68,9 @@ func (n *Node) startWorkers() {
 // startClusterWorkers starts the workers that follow the leader and the other members.
 func (n *Node) startClusterWorkers(workers workerGroup) {
 	workers.run(n.keepConfirming)
-	workers.run(n.exchangeNotes)
-	workers.run(n.leader.run)
-	workers.run(n.freshness.run)
+	workers.run(n.readIndex.ExchangeNotes)
+	workers.run(n.leader.Run)
+	workers.run(n.freshness.Run)
 	workers.run(n.clockMonitor.Run)
 
 	// Without a peer port, the replica has no address to register, and no cluster to join.
@@ -82,8 +82,8 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 
 	workers.run(func(ctx context.Context) {
 		n.promoter.Run(ctx, func() (isLeader bool, changed <-chan struct{}) {
-			epoch := n.leader.current.Load()
-			return epoch.local != nil, epoch.Ended().Done()
+			epoch := n.leader.Current()
+			return epoch.Local() != nil, epoch.Ended().Done()
 		})
 	})
 }
@@ -120,7 +120,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	workers.every(agreementInterval, (&stateSettler{node: n}).check)
 	workers.every(agreementInterval, (&senderWatch{node: n, patience: minSenderPatience}).check)
 	workers.every(settleInterval, (&boundSettler{node: n}).check)
-	workers.every(24*time.Hour, n.writePath.clearWarnings)
+	workers.every(24*time.Hour, n.proposals.ClearWarnings)
 
 	// Without a summary, the next event of an id would wait until its long history is read.
 	if !n.options.tuning.skipSummaries {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,11 +11,9 @@ import (
 	"testing/synctest"
 
 	"github.com/consentd/consentd/cluster/chaos/released"
-	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -96,29 +93,6 @@ func TestCallerOfPolicy(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestCallerBesideAnUnknownMember encodes a write before a member has said which version it runs.
-// The name must not change the command for the next attempt.
-func TestCallerBesideAnUnknownMember(t *testing.T) {
-	gate := membership.NewRulesGate("n1", consent.OldestRules, nil, nil)
-	n := &Node{writePath: &writePath{rules: gate, version: "v2"}}
-	ctx := consent.WithCaller(t.Context(), "crm")
-	command := store.Command{Write: n.pseudonymize(grant(t, "anna")), Writer: "v1"}
-
-	encoded := n.writePath.encodeForMembers(ctx, command, nil)
-	got, err := store.DecodeCommand(encoded)
-	if err != nil || got.Rules != consent.OldestRules || got.Write.Caller != "crm" {
-		t.Errorf("got %+v, %v, want the oldest rules and the caller", got, err)
-	}
-	if command.Write.Caller != "" {
-		t.Error("the command was changed")
-	}
-
-	forwarded := n.writePath.encodeForMembers(ctx, command, store.EncodeCommand(command))
-	if !bytes.Equal(encoded, forwarded) {
-		t.Errorf("forwarded, it is %x, want %x", forwarded, encoded)
-	}
 }
 
 // TestCallersBesideTheLastRelease adds two replicas to one of the last release, and then upgrades

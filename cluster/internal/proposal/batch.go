@@ -1,4 +1,4 @@
-package cluster
+package proposal
 
 import (
 	"context"
@@ -9,11 +9,26 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/outcome"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
+)
+
+// Limits of batching. A batch of commands is one log entry on the leader, and one Propose call on
+// other replicas. The last command of a batch may exceed maxBatchBytes. Two entries are in flight,
+// because with one the disk would be idle while the entry is applied. More make the batches smaller
+// and the writes no faster: with 256 writers, an entry carries 129 writes with one in flight, 80
+// with two, 69 with three and 59 with four.
+const (
+	maxBatchBytes      = 1 << 20
+	maxBatchCommands   = 4096
+	maxInflightEntries = 2 // one entry is synced to disk while the next entry fills
+	maxInflightCalls   = 2
+	maxQueuedBytes     = 64 << 20
 )
 
 // batcher sends commands in batches, where single commands would be expensive: in entries of the
@@ -29,11 +44,11 @@ import (
 type batcher struct {
 	// submit starts a batch, and returns a function that waits for the result of each command.
 	// Batches are submitted one after the other.
-	submit func(batch []*pendingCommand) (wait func() ([]store.Result, error))
+	submit func(batch []*Pending) (wait func() ([]store.Result, error))
 	// throttle waits until a batch may be submitted. It is called before the batch is collected.
 	throttle func()
 
-	queue       chan *pendingCommand
+	queue       chan *Pending
 	queuedBytes atomic.Int64
 	slots       chan struct{}  // has an element for each batch in flight
 	inflight    sync.WaitGroup // counts the same batches, so that run can wait for all
@@ -44,8 +59,8 @@ type batcher struct {
 	batches, commands atomic.Uint64 // the numbers submitted so far
 }
 
-// pendingCommand is a command in a batcher.
-type pendingCommand struct {
+// Pending is a queued command, whose result the sender has yet to wait for.
+type Pending struct {
 	ctx     context.Context
 	encoded []byte
 	command *store.Command    // nil unless the command is forwarded
@@ -68,7 +83,7 @@ const (
 func newBatcher(maxQueued, maxInflight int) *batcher {
 	return &batcher{
 		throttle: func() {},
-		queue:    make(chan *pendingCommand, maxQueued),
+		queue:    make(chan *Pending, maxQueued),
 		slots:    make(chan struct{}, maxInflight),
 	}
 }
@@ -81,25 +96,25 @@ func (b *batcher) do(
 	if err != nil {
 		return store.Result{}, err
 	}
-	return pending.wait(nil)
+	return pending.Wait(nil)
 }
 
 // enqueue queues a command without waiting. It returns consent.ErrOverloaded if the queue is full.
 // The batcher calls release later, unless enqueue returns an error.
 func (b *batcher) enqueue(
 	ctx context.Context, encoded []byte, command *store.Command, release func(),
-) (*pendingCommand, error) {
+) (*Pending, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, notWritten(err)
+		return nil, outcome.NotWritten(err)
 	}
 
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	if b.closed {
-		return nil, notWritten(consent.ErrNotReady)
+		return nil, outcome.NotWritten(consent.ErrNotReady)
 	}
 
-	pending := &pendingCommand{
+	pending := &Pending{
 		ctx:     ctx,
 		encoded: encoded,
 		command: command,
@@ -129,9 +144,9 @@ func (b *batcher) enqueue(
 // Raft answers all commands at once then, unless it still waits for the disk.
 const lastResults = 100 * time.Millisecond
 
-// wait returns the command's result. It gives up when the context ends, or lastResults after
+// Wait returns the command's result. It gives up when the context ends, or lastResults after
 // leadershipEnded is closed. leadershipEnded may be nil.
-func (c *pendingCommand) wait(leadershipEnded <-chan struct{}) (store.Result, error) {
+func (c *Pending) Wait(leadershipEnded <-chan struct{}) (store.Result, error) {
 	select {
 	case result := <-c.done:
 		return result, result.Err
@@ -144,15 +159,15 @@ func (c *pendingCommand) wait(leadershipEnded <-chan struct{}) (store.Result, er
 	case result := <-c.done:
 		return result, result.Err
 	case <-time.After(lastResults):
-		return c.giveUp(ErrNotLeading)
+		return c.giveUp(election.ErrNotLeading)
 	}
 }
 
 // giveUp ends the wait for a result. The error is ErrNotWritten for a command that is still queued,
 // and ErrOutcomeUnknown for a command that was submitted.
-func (c *pendingCommand) giveUp(cause error) (store.Result, error) {
+func (c *Pending) giveUp(cause error) (store.Result, error) {
 	if c.state.CompareAndSwap(commandQueued, commandAbandoned) {
-		return store.Result{}, notWritten(cause)
+		return store.Result{}, outcome.NotWritten(cause)
 	}
 
 	select {
@@ -160,7 +175,7 @@ func (c *pendingCommand) giveUp(cause error) (store.Result, error) {
 		// The result has arrived at the same moment.
 		return result, result.Err
 	default:
-		return store.Result{}, outcomeUnknown(cause)
+		return store.Result{}, outcome.Unknown(cause)
 	}
 }
 
@@ -193,7 +208,7 @@ func (b *batcher) run() {
 }
 
 // deliverResults gives each command of a batch its result, or else the error of the whole batch.
-func deliverResults(batch []*pendingCommand, results []store.Result, err error) {
+func deliverResults(batch []*Pending, results []store.Result, err error) {
 	for i, pending := range batch {
 		pending.release()
 		if err != nil {
@@ -214,8 +229,8 @@ func (b *batcher) close() {
 
 // collect returns the first command and the commands queued after it, as many as fit in a batch. It
 // drops the commands whose senders have given up.
-func (b *batcher) collect(first *pendingCommand) []*pendingCommand {
-	var batch []*pendingCommand
+func (b *batcher) collect(first *Pending) []*Pending {
+	var batch []*Pending
 	bytes := 0
 	for next := first; next != nil; next = b.poll() {
 		b.queuedBytes.Add(-int64(len(next.encoded)))
@@ -234,7 +249,7 @@ func (b *batcher) collect(first *pendingCommand) []*pendingCommand {
 }
 
 // poll takes the next command from the queue without waiting. It returns nil if there is none.
-func (b *batcher) poll() *pendingCommand {
+func (b *batcher) poll() *Pending {
 	select {
 	case next := <-b.queue: // nil once the queue is closed and empty
 		return next
@@ -244,13 +259,17 @@ func (b *batcher) poll() *pendingCommand {
 }
 
 // markSubmitted takes a queued command for a batch. It returns false if the sender has given up.
-func (c *pendingCommand) markSubmitted() bool {
+func (c *Pending) markSubmitted() bool {
 	return c.ctx.Err() == nil && c.state.CompareAndSwap(commandQueued, commandSubmitted)
 }
 
 // commandsOf returns the encoded commands of a batch.
-func commandsOf(batch []*pendingCommand) [][]byte {
-	return mapped(batch, func(c *pendingCommand) []byte { return c.encoded })
+func commandsOf(batch []*Pending) [][]byte {
+	commands := make([][]byte, len(batch))
+	for i, pending := range batch {
+		commands[i] = pending.encoded
+	}
+	return commands
 }
 
 // proposer batches commands into log entries, each of which costs a disk sync on every replica.
@@ -258,7 +277,7 @@ type proposer struct {
 	*batcher
 	apply      func(entry []byte) raft.ApplyFuture
 	entryClock *clock.EntryClock
-	progress   *entryProgress
+	progress   *Progress
 }
 
 func newProposer(
@@ -275,10 +294,10 @@ func newProposer(
 }
 
 // submitEntry passes a batch to Raft as one entry. Without a valid time there is no entry.
-func (p *proposer) submitEntry(batch []*pendingCommand) (wait func() ([]store.Result, error)) {
+func (p *proposer) submitEntry(batch []*Pending) (wait func() ([]store.Result, error)) {
 	times, err := p.entryClock.Next()
 	if err != nil {
-		return func() ([]store.Result, error) { return nil, notWritten(err) }
+		return func() ([]store.Result, error) { return nil, outcome.NotWritten(err) }
 	}
 
 	trace := traceBatch(batch)
@@ -304,14 +323,14 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 	case []store.Result:
 		if len(response) != commands {
 			err := fmt.Errorf("%d results for %d commands", len(response), commands)
-			return nil, outcomeUnknown(err)
+			return nil, outcome.Unknown(err)
 		}
 		return response, nil
 	case error:
 		// The entry is in the log, but this replica has stopped before applying it.
-		return nil, outcomeUnknown(response)
+		return nil, outcome.Unknown(response)
 	default:
-		return nil, outcomeUnknown(fmt.Errorf("the state machine answered %T", response))
+		return nil, outcome.Unknown(fmt.Errorf("the state machine answered %T", response))
 	}
 }
 
@@ -319,22 +338,14 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 func classifyRaftError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
-		return notWritten(ErrNotLeading)
+		return outcome.NotWritten(election.ErrNotLeading)
 	case nodeerr.IsAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
 		// Raft returns these errors before it appends the entry.
-		return notWritten(err)
+		return outcome.NotWritten(err)
 	default:
 		// The error is mostly ErrLeadershipLost or ErrRaftShutdown: another leader may have the
 		// entry or not. Raft returns ErrRaftShutdown both for entries that it never queued and for
 		// committed entries.
-		return outcomeUnknown(err)
+		return outcome.Unknown(err)
 	}
-}
-
-// notWritten returns the error of a command that can't be in any log.
-func notWritten(cause error) error { return fmt.Errorf("%w (%w)", consent.ErrNotWritten, cause) }
-
-// outcomeUnknown returns the error of a command that may have been executed, or may still be.
-func outcomeUnknown(cause error) error {
-	return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, cause)
 }

@@ -1,9 +1,10 @@
-package cluster
+package readindex
 
 import (
 	"context"
 	"fmt"
 
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
@@ -21,16 +22,16 @@ import (
 // proof needs notes that are no older than two of these intervals.
 const exchangesPerBound = 4
 
-// exchangeNotes keeps the notes recent until the context ends.
-func (n *Node) exchangeNotes(ctx context.Context) {
+// ExchangeNotes keeps the notes recent until the context ends.
+func (q *Querier) ExchangeNotes(ctx context.Context) {
 	for ctx.Err() == nil {
-		interval := n.stalenessBound() / exchangesPerBound
+		interval := q.member.StalenessBound() / exchangesPerBound
 		round, cancel := context.WithTimeout(ctx, interval)
 
 		// An epoch's first exchange belongs to its first proof. Only then is a new leader known to
 		// have the notes of a majority.
-		if epoch := n.leader.current.Load(); epoch.notesAsOf.Load() != nil {
-			_ = n.fetchNotes(round, epoch) // after an error, the next proof tries itself
+		if epoch := q.leader.Current(); epoch.NotesAsOf() != nil {
+			_ = q.fetchNotes(round, epoch) // after an error, the next proof tries itself
 		}
 
 		_ = pause.For(round, interval) // members beyond the majority may answer meanwhile
@@ -40,33 +41,33 @@ func (n *Node) exchangeNotes(ctx context.Context) {
 
 // requireRecentNotes returns nil once this replica has recent notes of an epoch's leader. The
 // leader itself needs recent notes of a majority.
-func (n *Node) requireRecentNotes(ctx context.Context, epoch *leaderEpoch) error {
-	if asOf := epoch.notesAsOf.Load(); asOf != nil {
+func (q *Querier) requireRecentNotes(ctx context.Context, epoch *election.Epoch) error {
+	if asOf := epoch.NotesAsOf(); asOf != nil {
 		// A view measures the age, so that notes grow old in the same way as proofs.
-		maxAge := 2 * n.stalenessBound() / exchangesPerBound
-		notes := consent.View{Head: n.store.Head(), FreshAsOf: *asOf, Bound: maxAge}
-		if _, recent := notes.Age(n.now()); recent {
+		maxAge := 2 * q.member.StalenessBound() / exchangesPerBound
+		notes := consent.View{Head: &consent.Head{}, FreshAsOf: *asOf, Bound: maxAge}
+		if _, recent := notes.Age(q.member.Now()); recent {
 			return nil
 		}
 	}
 
 	ctx, cancel := epoch.Limit(ctx)
 	defer cancel()
-	return n.fetchNotes(ctx, epoch)
+	return q.fetchNotes(ctx, epoch)
 }
 
 // fetchNotes asks for the reports of the noteSources, which carry their notes. It returns once
 // enough voters have answered. The other calls go on until the context ends.
-func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
-	began := n.now()
-	sources, needed := n.noteSources(epoch)
+func (q *Querier) fetchNotes(ctx context.Context, epoch *election.Epoch) error {
+	began := q.member.Now()
+	sources, needed := q.noteSources(epoch)
 
 	// Each call sends whether it has got the report of a voter. A learner's notes are merged too,
 	// but a learner is no part of the majority that a proof rests on.
 	results := make(chan bool, len(sources))
 	for _, source := range sources {
 		go func() {
-			_, err := n.memberReport(ctx, raftconf.PeerOf(source))
+			_, err := q.member.MemberReport(ctx, source)
 			results <- err == nil && source.Suffrage == raft.Voter
 		}()
 	}
@@ -86,18 +87,18 @@ func (n *Node) fetchNotes(ctx context.Context, epoch *leaderEpoch) error {
 		}
 	}
 
-	epoch.notesAsOf.Store(&began)
+	epoch.SetNotesAsOf(began)
 	return nil
 }
 
 // noteSources returns the members to ask for their notes, and how many voters have to answer.
-func (n *Node) noteSources(epoch *leaderEpoch) (sources []raft.Server, needed int) {
-	if epoch.isRemote() {
-		leader := raftconf.Voter(epoch.remote.ID, raft.ServerAddress(epoch.remote.Address))
+func (q *Querier) noteSources(epoch *election.Epoch) (sources []raft.Server, needed int) {
+	if epoch.IsRemote() {
+		leader := raftconf.Voter(epoch.Remote().ID, raft.ServerAddress(epoch.Remote().Address))
 		return []raft.Server{leader}, 1
 	}
 
-	_, others := raftconf.Split(n.servers(), n.dir.NodeID())
+	_, others := raftconf.Split(q.member.Servers(), q.self)
 	voters := 1 // this replica, which leads
 	for _, m := range others {
 		if m.Suffrage == raft.Voter {

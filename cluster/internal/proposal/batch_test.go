@@ -1,18 +1,14 @@
-package cluster
+package proposal
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"path/filepath"
-	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -36,7 +32,9 @@ func (f *entryFuture) Error() error {
 	<-f.answered
 	return f.err
 }
+
 func (f *entryFuture) Response() any { return f.response }
+
 func (f *entryFuture) Index() uint64 { return 1 }
 
 func (f *entryFuture) answer(response any, err error) {
@@ -239,7 +237,7 @@ func TestOutcomes(t *testing.T) {
 		{"shut down on the way", nil, raft.ErrRaftShutdown, consent.ErrOutcomeUnknown},
 		{"aborted by a restore", nil, raft.ErrAbortedByRestore, consent.ErrOutcomeUnknown},
 		{"the log failed", nil, disk, consent.ErrOutcomeUnknown},
-		{"the state machine stopped", errStopped, nil, consent.ErrOutcomeUnknown},
+		{"the state machine stopped", errors.New("stopped"), nil, consent.ErrOutcomeUnknown},
 		{"skipped by the state machine", []store.Result(nil), nil, consent.ErrOutcomeUnknown},
 		{"no answer at all", nil, nil, consent.ErrOutcomeUnknown},
 	}
@@ -286,60 +284,15 @@ func TestProposerCloses(t *testing.T) {
 	}
 }
 
-// Concurrent writers share entries.
-func TestWritersShareEntries(t *testing.T) {
-	n := openNode(t, Options{DataDir: filepath.Join(t.TempDir(), "data"), tuning: nodeTuning})
-	const writers, each = 100, 10
-	var writing sync.WaitGroup
-	for w := range writers {
-		writing.Go(func() {
-			for range each {
-				if _, err := n.Write(t.Context(), grant(t, fmt.Sprint(w))); err != nil {
-					t.Error(err)
-				}
-			}
-		})
-	}
-	writing.Wait()
-	s := n.Stats()
-	if s.Commands != writers*each {
-		t.Errorf("%d commands, want %d", s.Commands, writers*each)
-	}
-	if s.Entries > s.Commands/5 {
-		t.Errorf("%d commands took %d entries", s.Commands, s.Entries)
-	}
-	t.Logf("%d commands in %d entries", s.Commands, s.Entries)
-}
-
-func BenchmarkWrite(b *testing.B) {
-	for _, writers := range []int{2, 16, 256} {
-		b.Run(fmt.Sprintf("writers=%d", writers), func(b *testing.B) {
-			n := openNode(b, Options{
-				DataDir: filepath.Join(b.TempDir(), "data"), FS: vfs.Default, tuning: nodeTuning,
-			})
-			before := n.Stats()
-			b.SetParallelism(max(1, writers/runtime.GOMAXPROCS(0)))
-			b.ResetTimer()
-			b.RunParallel(func(pb *testing.PB) {
-				for pb.Next() {
-					if _, err := n.Write(context.Background(), grant(b, "anna")); err != nil {
-						b.Error(err)
-					}
-				}
-			})
-			s := n.Stats()
-			b.ReportMetric(float64(s.Commands-before.Commands)/float64(s.Entries-before.Entries),
-				"writes/entry")
-		})
-	}
-}
-
 // loneClock is the clock of a single replica that has applied nothing.
 type loneClock struct{}
 
-func (loneClock) Time() time.Time     { return time.Now() }
-func (loneClock) Agreed() bool        { return false }
-func (loneClock) Slowest() time.Time  { return time.Now() }
+func (loneClock) Time() time.Time { return time.Now() }
+
+func (loneClock) Agreed() bool { return false }
+
+func (loneClock) Slowest() time.Time { return time.Now() }
+
 func (loneClock) Head() *consent.Head { return new(consent.Head) }
 
 func newTestEntryClock() *clock.EntryClock {

@@ -1,4 +1,4 @@
-package cluster
+package outcome
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/store"
@@ -47,7 +49,7 @@ func TestOutcomeRoundTrip(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := decodeOutcome(encodeOutcome(tt.result, nil), &tt.command)
+			got, err := Decode(Encode(tt.result, nil), &tt.command)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -73,7 +75,7 @@ func TestErrorRoundTrip(t *testing.T) {
 	all := sentErrors()
 	for _, sentinel := range all {
 		err := fmt.Errorf("%w (%w)", consent.ErrNotWritten, sentinel)
-		_, got := decodeOutcome(encodeOutcome(store.Result{}, err), &aWrite)
+		_, got := Decode(Encode(store.Result{}, err), &aWrite)
 		if got == nil || got.Error() != err.Error() {
 			t.Errorf("%v arrived as %v", err, got)
 		}
@@ -89,7 +91,7 @@ func TestErrorRoundTrip(t *testing.T) {
 			{Line: 3, Column: 4, Path: "purposes", Message: "is missing: add it"},
 		},
 	}
-	_, err := decodeOutcome(encodeOutcome(store.Result{}, faulty), &aPut)
+	_, err := Decode(Encode(store.Result{}, faulty), &aPut)
 	var got *consent.PolicyError
 	if !errors.As(err, &got) || !cmp.Equal(got, faulty) {
 		t.Errorf("the faults of a policy arrived as %v", err)
@@ -100,19 +102,19 @@ func TestErrorRoundTrip(t *testing.T) {
 // the outcome unknown.
 func TestInconclusiveOutcomes(t *testing.T) {
 	at := consent.Revision{Epoch: 300, Index: 300}
-	write := encodeOutcome(store.Result{Revision: at, Stamp: 300}, nil)
-	policy := encodeOutcome(store.Result{Policy: &consent.PolicyVersion{}}, nil)
+	write := Encode(store.Result{Revision: at, Stamp: 300}, nil)
+	policy := Encode(store.Result{Policy: &consent.PolicyVersion{}}, nil)
 	for name, text := range map[string][]byte{
 		"nothing":                 nil,
 		"another format":          {outcomeFormat + 1, outcomeWrite, 0, 0, 0},
 		"another kind":            {outcomeFormat, 77},
 		"cut short":               write[:len(write)-1],
 		"a policy's for a write":  policy,
-		"an error without number": encodeOutcome(store.Result{}, errors.New("the moon is full")),
-		"a reason alone":          encodeOutcome(store.Result{}, consent.ErrNotReady),
+		"an error without number": Encode(store.Result{}, errors.New("the moon is full")),
+		"a reason alone":          Encode(store.Result{}, consent.ErrNotReady),
 		"a later version's error": {outcomeFormat, outcomeError, 1, 31, 0, 'h', 'm'},
 	} {
-		if _, err := decodeOutcome(text, &aWrite); !errors.Is(err, consent.ErrOutcomeUnknown) ||
+		if _, err := Decode(text, &aWrite); !errors.Is(err, consent.ErrOutcomeUnknown) ||
 			errors.Is(err, consent.ErrNotWritten) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -125,23 +127,23 @@ func FuzzDecodeOutcome(f *testing.F) {
 	}
 	policy := store.Result{Policy: &consent.PolicyVersion{Version: 1, ETag: "1-a"}}
 	faulty := &consent.PolicyError{Faults: []consent.Fault{{Line: 1, Message: "m"}}}
-	f.Add(encodeOutcome(write, nil), false)
-	f.Add(encodeOutcome(policy, nil), true)
-	f.Add(encodeOutcome(store.Result{}, notWritten(ErrNotLeading)), false)
-	f.Add(encodeOutcome(store.Result{}, faulty), true)
+	f.Add(Encode(write, nil), false)
+	f.Add(Encode(policy, nil), true)
+	f.Add(Encode(store.Result{}, NotWritten(election.ErrNotLeading)), false)
+	f.Add(Encode(store.Result{}, faulty), true)
 	f.Fuzz(func(t *testing.T, text []byte, policy bool) {
 		command := aWrite
 		if policy {
 			command = aPut
 		}
-		result, err := decodeOutcome(text, &command)
+		result, err := Decode(text, &command)
 		if err != nil {
 			if result.Policy != nil || result.Effects != nil {
 				t.Errorf("an error with a result: %+v, %v", result, err)
 			}
 			return
 		}
-		again, err := decodeOutcome(encodeOutcome(result, nil), &command)
+		again, err := Decode(Encode(result, nil), &command)
 		if err != nil || !cmp.Equal(result, again) {
 			t.Errorf("%+v became %+v, %v", result, again, err)
 		}
@@ -161,7 +163,7 @@ func TestErrorCodesAreStable(t *testing.T) {
 		13: store.ErrSnapshot, 14: store.ErrPseudonymKey, 15: consent.ErrUpgrade,
 		16: consent.ErrTooManyLinks, 17: consent.ErrUnknownImport, 18: consent.ErrImportUndone,
 
-		firstReasonCode: ErrNotLeading, 33: ErrClock, 34: consent.ErrNotReady,
+		firstReasonCode: election.ErrNotLeading, 33: clock.ErrWrong, 34: consent.ErrNotReady,
 		35: raft.ErrLeadershipLost, 36: raft.ErrLeadershipTransferInProgress,
 		37: context.DeadlineExceeded, 38: context.Canceled,
 	} {

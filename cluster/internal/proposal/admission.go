@@ -1,10 +1,12 @@
-package cluster
+package proposal
 
 import (
 	"context"
 	"errors"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/cluster/internal/requestid"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 	"golang.org/x/sync/semaphore"
@@ -28,13 +30,13 @@ const (
 
 	// admissionWait is how long a command waits for its turn before it is sent again.
 	admissionWait = time.Second
-	// forwardedAdmissionWait replaces admissionWait for a command from another replica. It is
-	// shorter, because the command delays the rest of its batch.
-	forwardedAdmissionWait = 100 * time.Millisecond
+	// ForwardedAdmissionWait is that time for a command from another replica. It is shorter,
+	// because the command delays the rest of its batch.
+	ForwardedAdmissionWait = 100 * time.Millisecond
 
-	// denialWait is the age of a request after which its blocking events skip the queue, and are
+	// blockingWait is the age of a request after which its blocking events skip the queue, and are
 	// dated by their arrival. An import keeps waiting.
-	denialWait = consent.Time(2 * time.Second / time.Millisecond)
+	blockingWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
 var errBusy = errors.New("other calls about ids with many events came first")
@@ -57,19 +59,19 @@ func (p permit) release() {
 	p.admission.ordinary.Release(p.ordinary)
 }
 
-// admit waits until a command may be in flight. It returns the command, whose write it may have
+// Admit waits until a command may be in flight. It returns the command, whose write it may have
 // changed to fit the store's budget. until ends the wait for its turn at long histories. The caller
 // calls release once the command is applied or dropped.
-func (p *writePath) admit(
+func (p *Pipeline) Admit(
 	ctx context.Context, command store.Command, until time.Time,
 ) (admitted store.Command, release func(), err error) {
 	// The cost depends on the rules with which the command will be applied: see encodeForMembers.
 	asApplied := command
-	asApplied.Rules = max(command.Rules, p.rules.NewestKnown())
+	asApplied.Rules = max(command.Rules, p.replica.NewestKnownRules())
 
 	cost, err := p.store.EstimateCost(&asApplied)
 	if err != nil {
-		return command, nil, notWritten(err)
+		return command, nil, outcome.NotWritten(err)
 	}
 	if cost.Events == 0 && len(cost.Long) == 0 {
 		// Most commands read no history.
@@ -95,19 +97,19 @@ func (p *writePath) admit(
 		return command, nil, err
 	}
 	if err != nil {
-		return command, nil, notWritten(err)
+		return command, nil, outcome.NotWritten(err)
 	}
 
 	held.ordinary, err = acquire(ctx, p.admission.ordinary, cost.Events)
 	if err != nil {
-		return command, nil, notWritten(err)
+		return command, nil, outcome.NotWritten(err)
 	}
 	return command, held.release, nil
 }
 
 // admitLong waits for a command's turn at long histories, and sets held.long. It returns the write
 // to propose, which is nil if the command is an undo.
-func (p *writePath) admitLong(
+func (p *Pipeline) admitLong(
 	ctx context.Context, command store.Command, cost store.Cost, until time.Time, held *permit,
 ) (write *store.WriteCommand, err error) {
 	ctx, cancel := context.WithDeadline(ctx, until)
@@ -147,7 +149,7 @@ func longWeight(cost store.Cost) int {
 // the same. An opt-out mustn't wait without end behind other calls. write may be nil.
 func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) bool {
 	switch {
-	case !onlyBlocks(write):
+	case !OnlyBlocks(write):
 		return false
 	case !cost.ReadsLong:
 		// The events have no dates to lose.
@@ -157,7 +159,7 @@ func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) 
 		return false
 	default:
 		// The events would lose their dates, so the write first tries for a while to keep them.
-		return (now - requestTime(write.RequestID)).Abs() >= denialWait
+		return (now - requestid.Time(write.RequestID)).Abs() >= blockingWait
 	}
 }
 

@@ -1,38 +1,39 @@
-package cluster
+package proposal
 
 import (
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/hashicorp/raft"
 )
 
-// entryProgress remembers when the newest log entries were stored and committed here, for the
+// Progress remembers when the newest log entries were stored and committed here, for the
 // traces of writes. Raft reports neither time. It is a ring with a slot for each log index.
-type entryProgress [4 * maxInflightEntries]struct {
+type Progress [4 * maxInflightEntries]struct {
 	index             atomic.Uint64
 	stored, committed atomic.Int64 // nanoseconds since 1970
 }
 
 // noteStored records that an entry has reached this replica's disk now.
-func (p *entryProgress) noteStored(index uint64) {
+func (p *Progress) noteStored(index uint64) {
 	slot := &p[index%uint64(len(p))]
 	slot.stored.Store(time.Now().UnixNano())
 	slot.index.Store(index)
 }
 
-// noteCommitted records that an entry has reached the state machine now. p may be nil.
-func (p *entryProgress) noteCommitted(index uint64) {
+// NoteCommitted records that an entry has reached the state machine now. p may be nil.
+func (p *Progress) NoteCommitted(index uint64) {
 	if p != nil {
 		p[index%uint64(len(p))].committed.Store(time.Now().UnixNano())
 	}
 }
 
 // timesOf returns the times of an applied entry. ok is false if a newer entry has taken its slot.
-func (p *entryProgress) timesOf(index uint64) (stored, committed time.Time, ok bool) {
+func (p *Progress) timesOf(index uint64) (stored, committed time.Time, ok bool) {
 	slot := &p[index%uint64(len(p))]
 	stored = time.Unix(0, slot.stored.Load())
 	committed = time.Unix(0, slot.committed.Load())
@@ -41,10 +42,13 @@ func (p *entryProgress) timesOf(index uint64) (stored, committed time.Time, ok b
 	return stored, committed, slot.index.Load() == index && !committed.Before(stored)
 }
 
-// timedLog is a Raft log that records when its entries were stored.
+// Watch returns a Raft log that records in p when its entries were stored.
+func (p *Progress) Watch(log *raftlog.Store) raftfix.Log { return timedLog{Store: log, progress: p} }
+
+// timedLog implements Progress.Watch.
 type timedLog struct {
 	*raftlog.Store
-	progress *entryProgress
+	progress *Progress
 }
 
 // StoreLogs implements raft.LogStore.
@@ -65,7 +69,7 @@ type batchTrace struct {
 
 // traceBatch begins the trace of a batch that is being submitted. Its first step is the time that
 // each traced command has spent in the queue.
-func traceBatch(batch []*pendingCommand) (trace batchTrace) {
+func traceBatch(batch []*Pending) (trace batchTrace) {
 	for _, pending := range batch {
 		if pending.steps == nil || slices.Contains(trace.recorders, pending.steps) {
 			continue
@@ -83,7 +87,7 @@ func traceBatch(batch []*pendingCommand) (trace batchTrace) {
 func (t *batchTrace) isTraced() bool { return len(t.recorders) > 0 }
 
 // addEntry records the steps of the batch's log entry, which has just been applied.
-func (t *batchTrace) addEntry(progress *entryProgress, index uint64) {
+func (t *batchTrace) addEntry(progress *Progress, index uint64) {
 	applied := time.Now()
 	stored, committed, ok := progress.timesOf(index)
 	if !ok {

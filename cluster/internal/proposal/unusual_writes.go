@@ -1,4 +1,4 @@
-package cluster
+package proposal
 
 import (
 	"cmp"
@@ -27,9 +27,9 @@ type busySubjects struct {
 	events map[store.Key]int
 }
 
-// clearWarnings removes the counts of events and all warnings of the last day. Lasting faults renew
+// ClearWarnings removes the counts of events and all warnings of the last day. Lasting faults renew
 // their warnings.
-func (p *writePath) clearWarnings(context.Context) {
+func (p *Pipeline) ClearWarnings(context.Context) {
 	p.busy.mu.Lock()
 	defer p.busy.mu.Unlock()
 	clear(p.busy.events)
@@ -38,7 +38,7 @@ func (p *writePath) clearWarnings(context.Context) {
 
 // countEvents counts the events of a write on the leader. It warns each time that a subject has got
 // another manyEvents.
-func (p *writePath) countEvents(ctx context.Context, write *store.WriteCommand) {
+func (p *Pipeline) countEvents(ctx context.Context, write *store.WriteCommand) {
 	p.busy.mu.Lock()
 	defer p.busy.mu.Unlock()
 
@@ -57,7 +57,7 @@ func (p *writePath) countEvents(ctx context.Context, write *store.WriteCommand) 
 }
 
 // warnOfEvents logs that one id has got very many events, and shows it in the cluster's status.
-func (p *writePath) warnOfEvents(
+func (p *Pipeline) warnOfEvents(
 	ctx context.Context, tenant string, newest *store.KeyedEvent, events int,
 ) {
 	caller := describeCaller(ctx)
@@ -87,7 +87,7 @@ const (
 // of all versions get the same state from the same entry.
 //
 // The write may be nil. It is returned itself if nothing changes, and is never modified.
-func (p *writePath) limitNames(
+func (p *Pipeline) limitNames(
 	ctx context.Context, write *store.WriteCommand,
 ) (*store.WriteCommand, error) {
 	if write == nil {
@@ -139,7 +139,7 @@ func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent
 
 // warnOfNames shows in the cluster's status that events use up a tenant's names. It logs that only
 // if the status had no such warning.
-func (p *writePath) warnOfNames(ctx context.Context, tenant string, names int) {
+func (p *Pipeline) warnOfNames(ctx context.Context, tenant string, names int) {
 	text := fmt.Sprintf("tenant %s has %d names of permissions, purposes and channels, the newest "+
 		"from %s: have it send only names of the policy. From %d on, an opt-out with a new name "+
 		"applies to everything", tenant, names, describeCaller(ctx), maxEventNames)

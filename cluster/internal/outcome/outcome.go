@@ -1,4 +1,9 @@
-package cluster
+// Package outcome says what is known of a command's fate, and encodes that for another replica.
+//
+// A command has a result, was refused, is certainly not written ([NotWritten]), or has an unknown
+// outcome ([Unknown]). An uncertain outcome is never reported as certain: a response that can't be
+// decoded is unknown.
+package outcome
 
 import (
 	"encoding/binary"
@@ -6,13 +11,23 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
+
+// NotWritten returns the error of a command that can't be in any log.
+func NotWritten(cause error) error { return fmt.Errorf("%w (%w)", consent.ErrNotWritten, cause) }
+
+// Unknown returns the error of a command that may have been executed, or may still be.
+func Unknown(cause error) error {
+	return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, cause)
+}
 
 // The encoding in which a leader returns the outcome of a command to another replica:
 //
@@ -41,8 +56,8 @@ var peerErrors = map[uint64]error{
 	13: store.ErrSnapshot,
 	14: store.ErrPseudonymKey,
 
-	32: ErrNotLeading,
-	33: ErrClock,
+	32: election.ErrNotLeading,
+	33: clock.ErrWrong,
 	35: raft.ErrLeadershipLost,
 	36: raft.ErrLeadershipTransferInProgress,
 }
@@ -83,8 +98,8 @@ func errorCodes(err error) []uint64 {
 	return slices.Compact(codes)
 }
 
-// encodeOutcome encodes the error of a command, or its result if err is nil.
-func encodeOutcome(result store.Result, err error) []byte {
+// Encode encodes the error of a command, or its result if err is nil.
+func Encode(result store.Result, err error) []byte {
 	dst := []byte{outcomeFormat}
 	switch {
 	case err != nil:
@@ -153,13 +168,13 @@ func appendText(dst []byte, text string) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(text))), text...)
 }
 
-// decodeOutcome decodes the leader's response to a command. A response that can't be decoded, or an
+// Decode decodes the leader's response to a command. A response that can't be decoded, or an
 // error that this version doesn't know, becomes consent.ErrOutcomeUnknown: the command did reach
 // the leader.
-func decodeOutcome(encoded []byte, command *store.Command) (store.Result, error) {
+func Decode(encoded []byte, command *store.Command) (store.Result, error) {
 	reader := outcomeReader{codec.Reader{Rest: encoded}}
 	if format := reader.Byte(); format != outcomeFormat {
-		return store.Result{}, outcomeUnknown(fmt.Errorf("the leader's answer has format %d, and "+
+		return store.Result{}, Unknown(fmt.Errorf("the leader's answer has format %d, and "+
 			"this version knows %d", format, outcomeFormat))
 	}
 
@@ -173,20 +188,20 @@ func decodeOutcome(encoded []byte, command *store.Command) (store.Result, error)
 	case outcomeError:
 		remoteErr = reader.error()
 	default:
-		return store.Result{}, outcomeUnknown(fmt.Errorf("the leader's answer is of kind %d, "+
+		return store.Result{}, Unknown(fmt.Errorf("the leader's answer is of kind %d, "+
 			"which this version doesn't know", kind))
 	}
 
 	isPolicy := command.Policy != nil
 	switch {
 	case reader.Short:
-		return store.Result{}, outcomeUnknown(errWrongOutcome)
+		return store.Result{}, Unknown(errWrongOutcome)
 	case remoteErr != nil:
 		return store.Result{}, remoteErr
 	case isPolicy != (result.Policy != nil):
 		// A result has to be of its command's kind: PutPolicy relies on result.Policy. An error
 		// fits any command.
-		return store.Result{}, outcomeUnknown(errWrongOutcome)
+		return store.Result{}, Unknown(errWrongOutcome)
 	}
 
 	if isPolicy {
@@ -256,7 +271,7 @@ func (r *outcomeReader) error() error {
 
 	err := apierrors.WithText(errors.Join(known...), string(r.Rest))
 	if !isDecisive {
-		return outcomeUnknown(err)
+		return Unknown(err)
 	}
 	return err
 }

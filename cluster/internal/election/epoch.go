@@ -1,0 +1,75 @@
+package election
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+)
+
+// ErrNotLeading is the cause of a failed request that only the leader can answer.
+var ErrNotLeading = errors.New("this replica doesn't lead the cluster")
+
+// Leadership is this replica's leadership in one Raft term. It starts when the replica has applied
+// its own term start.
+type Leadership struct {
+	Term  uint64
+	Since time.Time
+}
+
+// Epoch is the current leader as known to this replica, until that changes. With neither
+// local nor remote set there is no leader: an election is running, or this replica has won one and
+// hasn't started its term yet.
+type Epoch struct {
+	local   *Leadership   // set while this replica leads
+	remote  raftconf.Peer // the other replica that leads, if it has an id
+	closing bool          // the node is being closed
+	period  async.Period
+
+	notesAsOf atomic.Pointer[time.Time]
+}
+
+func newEpoch(local *Leadership, remote raftconf.Peer) *Epoch {
+	return &Epoch{local: local, remote: remote, period: async.NewPeriod()}
+}
+
+// Local returns this replica's leadership, or nil if it doesn't lead.
+func (e *Epoch) Local() *Leadership { return e.local }
+
+// Remote returns the other replica that leads, or the zero Peer.
+func (e *Epoch) Remote() raftconf.Peer { return e.remote }
+
+// IsRemote reports whether another replica leads.
+func (e *Epoch) IsRemote() bool { return e.remote.ID != "" }
+
+// NoLeader reports whether no leader is known.
+func (e *Epoch) NoLeader() bool { return e.local == nil && !e.IsRemote() }
+
+// IsClosing reports whether this is the last epoch, after which no leader follows.
+func (e *Epoch) IsClosing() bool { return e.closing }
+
+// Ended returns a context that is done once the epoch has ended.
+func (e *Epoch) Ended() context.Context { return e.period.Ended() }
+
+// Limit returns a context that also ends with the epoch.
+func (e *Epoch) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	return e.period.Limit(ctx)
+}
+
+// NotesAsOf returns the time of the last SetNotesAsOf, or nil. Each epoch begins without one, so a
+// new leader's notes are always fetched anew.
+func (e *Epoch) NotesAsOf() *time.Time { return e.notesAsOf.Load() }
+
+// SetNotesAsOf records that this replica has the notes that the epoch's leader had at a time. If
+// this replica leads, they are the notes of a quorum.
+func (e *Epoch) SetNotesAsOf(at time.Time) { e.notesAsOf.Store(&at) }
+
+// MinBackoff and MaxBackoff limit the pause before the retry of a request that no leader executed.
+// The pause doubles each time, and a change of leader ends it.
+const (
+	MinBackoff = 5 * time.Millisecond
+	MaxBackoff = 100 * time.Millisecond
+)

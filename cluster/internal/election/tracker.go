@@ -1,0 +1,232 @@
+// Package election follows the results of Raft's elections, and starts this replica's terms.
+//
+// The time with one leader, or without any, is an [Epoch]. A caller loads the current epoch from
+// the [Tracker] and sends its request to that epoch's leader. The end of the epoch cancels the
+// request, and tells the caller to retry.
+package election
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
+	"github.com/hashicorp/raft"
+)
+
+// Tracker follows Raft's notifications of won and lost leadership, and starts each term with
+// a command. Only when that is applied has this replica applied everything that earlier leaders
+// acknowledged: Raft's own first entry, a no-op, never reaches the state machine.
+//
+// When this replica loses leadership, Raft clears the leader without an observation. Only the
+// notification reports that.
+type Tracker struct {
+	replica       Replica
+	notifications chan bool // true for won leadership; Raft blocks until it is read
+	proofs        Prover
+	log           *slog.Logger
+
+	observations chan raft.Observation // signals that OtherLeader may have changed
+	current      atomic.Pointer[Epoch] // never nil after NewTracker
+	starts       sync.WaitGroup        // the running term starts
+	changes      atomic.Uint64         // the number of epochs with a leader
+}
+
+// Replica is the replica of a Tracker.
+type Replica interface {
+	// OtherLeader returns the other replica that Raft takes for the leader, or the zero Peer.
+	OtherLeader() raftconf.Peer
+	// StartTerm applies the first command of the term that this replica was elected for.
+	StartTerm(context.Context) (term uint64, err error)
+	// Resign makes another replica the leader.
+	Resign() error
+}
+
+// Prover proves that the replica's state is fresh.
+type Prover interface {
+	// Request asks for a new proof soon, and doesn't wait for it.
+	Request()
+}
+
+// NewTracker returns a tracker without a leader. notifications is Raft's NotifyCh.
+func NewTracker(
+	replica Replica, notifications chan bool, proofs Prover, log *slog.Logger,
+) *Tracker {
+	t := &Tracker{
+		replica:       replica,
+		notifications: notifications,
+		proofs:        proofs,
+		log:           log,
+		observations:  make(chan raft.Observation, 1),
+	}
+	t.current.Store(newEpoch(nil, raftconf.Peer{}))
+	return t
+}
+
+// Observe has Raft signal each change of its leader. Raft may drop a signal while an earlier signal
+// is waiting, because Run then asks for the current leader anyway.
+func (t *Tracker) Observe(r *raft.Raft) {
+	isAboutLeader := func(observation *raft.Observation) bool {
+		_, ok := observation.Data.(raft.LeaderObservation)
+		return ok
+	}
+	const blocking = false
+	r.RegisterObserver(raft.NewObserver(t.observations, blocking, isAboutLeader))
+}
+
+// Recheck makes the tracker ask for the current leader, without a signal from Raft.
+func (t *Tracker) Recheck() {
+	select {
+	case t.observations <- raft.Observation{}:
+	default: // Run has yet to read an earlier signal
+	}
+}
+
+// Current returns the current epoch. It takes no lock.
+func (t *Tracker) Current() *Epoch { return t.current.Load() }
+
+// Changes returns the number of epochs with a leader so far.
+func (t *Tracker) Changes() uint64 { return t.changes.Load() }
+
+// WaitLeader returns the current epoch once it has a leader. It returns consent.ErrNoLeader when
+// the context ends, and consent.ErrNotReady when the tracker has stopped.
+func (t *Tracker) WaitLeader(ctx context.Context) (*Epoch, error) {
+	for {
+		epoch := t.Current()
+		if !epoch.NoLeader() {
+			return epoch, nil
+		}
+
+		select {
+		case <-epoch.Ended().Done():
+			if epoch.closing {
+				return nil, consent.ErrNotReady
+			}
+		case <-ctx.Done():
+			return nil, consent.ErrNoLeader
+		}
+	}
+}
+
+// termStart is the outcome of a term start, with the number of the notification that caused it.
+type termStart struct {
+	notification int
+	term         uint64
+	err          error
+}
+
+// Run tracks the leader until the context ends. It returns when Raft has answered all term starts.
+func (t *Tracker) Run(ctx context.Context) {
+	defer t.starts.Wait()
+
+	started := make(chan termStart, 1)
+	notification := 0    // the number of Raft's last notification
+	var lead *Leadership // nil unless this replica leads
+	for {
+		// Raft may name another leader before it notifies this replica of the lost leadership.
+		remote := t.replica.OtherLeader()
+		if remote.ID != "" {
+			lead = nil
+		}
+		if epoch := t.current.Load(); epoch.local != lead || epoch.remote != remote {
+			t.setLeader(newEpoch(lead, remote))
+		}
+
+		select {
+		case isElected := <-t.notifications:
+			// Even after an election, this replica leads only once its term start is applied.
+			notification++
+			lead = nil
+			if isElected {
+				number := notification // the variable changes later
+				t.starts.Go(func() { t.beginTerm(ctx, number, started) })
+			}
+
+		case <-t.observations:
+			// The next iteration asks for the new leader.
+
+		case start := <-started:
+			// A term start is void if Raft has sent another notification since.
+			if start.err == nil && start.notification == notification {
+				lead = &Leadership{Term: start.term, Since: time.Now()}
+			}
+
+		case <-ctx.Done():
+			// The last epoch ends at once, so that no call waits for another leader.
+			last := newEpoch(nil, raftconf.Peer{})
+			last.closing = true
+			t.setLeader(last)
+			last.period.End()
+			return
+		}
+	}
+}
+
+// setLeader starts an epoch, and ends the previous epoch.
+func (t *Tracker) setLeader(next *Epoch) {
+	previous := t.current.Swap(next)
+	previous.period.End()
+
+	if !next.NoLeader() {
+		t.changes.Add(1)
+		t.proofs.Request() // the last proof has aged while there was no leader
+	}
+
+	switch {
+	case next.local != nil:
+		t.log.Info("became leader", "term", next.local.Term)
+	case next.IsRemote():
+		t.log.Info("following a new leader", "replica", next.remote.ID)
+	case !next.closing:
+		// The last epoch has no leader either, but a shutdown is no reason for a warning.
+		t.log.Warn("no leader known, writes fail")
+	}
+}
+
+// termStartRetry is the pause before a term start that couldn't be proposed is tried again.
+const termStartRetry = 50 * time.Millisecond
+
+// termStartTimeout is how long a leader may take to start its term. Writes wait for it.
+const termStartTimeout = 10 * time.Second
+
+// beginTerm starts this replica's term and sends the outcome to started. Raft sends no new
+// notification when the clock is set, or when a leadership transfer fails that was requested before
+// the term had started. So the term start is retried until then, or until another replica leads.
+func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<- termStart) {
+	starting, finish := context.WithCancel(ctx)
+	defer finish()
+	t.starts.Go(func() { t.resignWhileLate(starting) })
+
+	term, err := t.replica.StartTerm(ctx)
+	for nodeerr.IsAny(err, clock.ErrWrong, raft.ErrLeadershipTransferInProgress) {
+		if pause.For(ctx, termStartRetry) != nil {
+			return
+		}
+		term, err = t.replica.StartTerm(ctx)
+	}
+
+	select {
+	case started <- termStart{notification: notification, term: term, err: err}:
+	case <-ctx.Done():
+	}
+}
+
+// resignWhileLate tries to transfer the leadership after each termStartTimeout, until the context
+// of the term start ends. Another replica has to lead if this replica can't start its term, as with
+// a wrong clock.
+func (t *Tracker) resignWhileLate(starting context.Context) {
+	for pause.For(starting, termStartTimeout) == nil {
+		if err := t.replica.Resign(); err != nil {
+			t.log.Warn("elected, but failed to start the term and to transfer leadership; "+
+				"writes fail", "error", err)
+		} else {
+			t.log.Warn("elected, but failed to start the term; transferred leadership")
+		}
+	}
+}

@@ -1,0 +1,257 @@
+// Package readindex proves how fresh a replica's state is, by the ReadIndex protocol of Raft's
+// thesis (6.4).
+//
+// The [Loop] runs in the background, and publishes a [Proof] that the state has every write that
+// was acknowledged before a certain time. A check only loads that proof, and never waits for the
+// leader. The [Querier] gets the read index for each round of the loop, and answers such queries
+// while this replica leads.
+//
+// Raft's leader lease would save the round trip, but a suspended process doesn't notice that its
+// timer has expired.
+package readindex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/pause"
+)
+
+// Loop proves how fresh this replica's state is, in rounds.
+//
+// A round starts at a time t of this machine's clock. It first obtains a read index: a log index
+// that covers every write acknowledged before t. Once that index is applied here, the state is
+// fresh as of t. The read index rests on evidence gathered after t; responses that were in flight
+// before are ignored. So a fully consistent read can join a round that hasn't started yet, and
+// never a round that has. All waiting reads share the next round.
+//
+// The proof is published after the state that it covers, and read before it: a reader that loads
+// the proof and then the head sees a head at least as new as proven. No clock of another machine is
+// read anywhere, or compared with this machine's.
+type Loop struct {
+	replica Replica
+	log     *slog.Logger
+	proof   atomic.Pointer[Proof] // nil before the first proof, and after Close
+	rounds  *freshness.Rounds
+
+	mu     sync.Mutex // keeps publish from storing a proof after Close
+	closed bool
+}
+
+// Proof proves that this replica's state has every write acknowledged before asOf. It is
+// valid for the staleness bound of its time, or for a higher bound since: a lower bound applies
+// from the next proof on, and is promised to nobody before the former bound has passed.
+type Proof struct {
+	asOf  time.Time
+	bound time.Duration
+	// duringLoss is true if lost writes were known at asOf. Their restore may be later than asOf,
+	// so the proof doesn't show that this replica has applied it.
+	duringLoss bool
+	// migrating is true if the replicas had yet to agree on one state after an upgrade.
+	migrating bool
+}
+
+// AsOf returns the time before which the state has every acknowledged write.
+func (p *Proof) AsOf() time.Time { return p.asOf }
+
+// Bound returns the maximum age of the proof under the current staleness bound. It is zero for a
+// state that may lack opt-outs, so that no check is answered from it. The end of a loss or of a
+// migration applies only with a later proof, which shows that this replica has the repaired state.
+func (p *Proof) Bound(current time.Duration) time.Duration {
+	if p.duringLoss || p.migrating {
+		return 0
+	}
+	return max(p.bound, current)
+}
+
+// A proof is renewed roundsPerBound times within the staleness bound, and a query for the read
+// index ends after 1/queryFraction of the bound. So a failed round, or a lost query, makes no check
+// stale. Applying the index may take longer, since a later round would have to wait as long.
+const (
+	roundsPerBound = 8
+	queryFraction  = 4
+)
+
+// retryDelay is the pause between a failed round and the next one.
+const retryDelay = 25 * time.Millisecond
+
+// Replica is the replica that a Loop proves fresh.
+type Replica interface {
+	// Now reads this machine's clock.
+	Now() time.Time
+	// StalenessBound returns the maximum age of a proof.
+	StalenessBound() time.Duration
+	// ProofIndex returns a log index that covers every write acknowledged before the call.
+	ProofIndex(context.Context) (uint64, error)
+	// WaitApplied waits until the store has applied an index.
+	WaitApplied(context.Context, uint64) error
+	// LostWrites returns why the cluster lacks acknowledged writes, or nil.
+	LostWrites() error
+	// IsMigrating reports whether the replicas have yet to agree on one state after an upgrade.
+	IsMigrating() bool
+	// WarnHigherBound is called after the first proof, when the cluster's bound is known.
+	WarnHigherBound()
+}
+
+// NewLoop returns a loop without a proof. It calls the replica only after Run has begun.
+func NewLoop(replica Replica, log *slog.Logger) *Loop {
+	return &Loop{replica: replica, log: log, rounds: freshness.NewRounds()}
+}
+
+// Proof returns the newest proof, or nil before the first proof and after Close. It takes no lock.
+// The caller loads the proof before the state that it answers from.
+func (l *Loop) Proof() *Proof { return l.proof.Load() }
+
+// Request asks for a round soon, and doesn't wait for it.
+func (l *Loop) Request() { l.rounds.Request() }
+
+// Run runs rounds one after the other until the context ends: on request, often enough that no
+// proof becomes too old, and soon after a failed round.
+func (l *Loop) Run(ctx context.Context) {
+	renew := time.NewTimer(l.replica.StalenessBound() / roundsPerBound)
+	defer renew.Stop()
+	staleLog := logs.NewStale(l.log, "no proof of fresh data, answering checks with STALE",
+		l.replica.Now)
+
+	var roundErr error // the error of the last round
+	for {
+		select {
+		case <-renew.C:
+		case <-l.rounds.Requested:
+		case <-ctx.Done():
+			return
+		}
+
+		// The proof may have expired since the last round, if the process was suspended.
+		l.logStaleness(staleLog, roundErr)
+		roundErr = l.runRound(ctx)
+		l.logStaleness(staleLog, roundErr)
+
+		if roundErr == nil {
+			renew.Reset(l.replica.StalenessBound() / roundsPerBound)
+			continue
+		}
+
+		// The pause isn't left to the timer, because a request would cut that short.
+		if pause.For(ctx, retryDelay) != nil {
+			return
+		}
+		renew.Reset(0)
+	}
+}
+
+// errNoRound explains a proof that became too old without a failed round.
+var errNoRound = errors.New("no contact with the other replicas in time: this process was " +
+	"suspended, or the machine is overloaded")
+
+// logStaleness logs whether checks are STALE. roundErr is the error of the last round, or nil.
+func (l *Loop) logStaleness(log *logs.Stale, roundErr error) {
+	err := l.Ready()
+	if err == nil {
+		log.Update(nil, time.Time{})
+		return
+	}
+
+	// A replica without a proof is starting or stopping, and not stale.
+	if proof := l.proof.Load(); proof != nil && errors.Is(err, consent.ErrStale) {
+		staleSince := proof.asOf.Add(l.replica.StalenessBound())
+		log.Update(cmp.Or(roundErr, errNoRound), staleSince)
+	}
+}
+
+// runRound runs the next round, and returns an error if it proves nothing.
+func (l *Loop) runRound(ctx context.Context) error {
+	// The round begins before any evidence is requested. Later reads wait for the next round.
+	round := l.rounds.Begin()
+	err := l.prove(ctx)
+	round.End(err)
+	return err
+}
+
+// prove publishes a proof that the state is fresh as of the time of the call.
+func (l *Loop) prove(ctx context.Context) error {
+	began := l.replica.Now()
+	bound := l.replica.StalenessBound()
+	duringLoss := l.replica.LostWrites() != nil
+
+	// A proof that takes longer than the bound is too old when it is complete.
+	ctx, cancel := context.WithTimeout(ctx, bound)
+	defer cancel()
+
+	queryCtx, endQuery := context.WithTimeout(ctx, bound/queryFraction)
+	index, err := l.replica.ProofIndex(queryCtx)
+	endQuery()
+	if err != nil {
+		return err
+	}
+	if err := l.replica.WaitApplied(ctx, index); err != nil {
+		return err
+	}
+
+	// The bound is read again, as the applied entries may have changed it. It is no newer than the
+	// state that the readers of the proof see.
+	return l.publish(Proof{
+		asOf:       began,
+		bound:      l.replica.StalenessBound(),
+		duringLoss: duringLoss,
+		migrating:  l.replica.IsMigrating(),
+	})
+}
+
+// publish makes a proof the basis of checks, unless the loop is closed.
+func (l *Loop) publish(proof Proof) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return consent.ErrNotReady
+	}
+
+	previous := l.proof.Swap(&proof)
+	if previous == nil {
+		l.replica.WarnHigherBound()
+	}
+	return nil
+}
+
+// Close withdraws the proof for good, so that this replica makes no more decisions. It also ends
+// the wait for a round.
+func (l *Loop) Close() {
+	l.mu.Lock()
+	l.closed = true
+	l.proof.Store(nil)
+	l.mu.Unlock()
+
+	l.rounds.End()
+}
+
+// WaitForProof returns nil once a round that started after the call has proven the state fresh.
+func (l *Loop) WaitForProof(ctx context.Context) error {
+	return l.rounds.Wait(ctx, func() bool { return l.proof.Load() != nil })
+}
+
+// Ready returns nil while decisions may be given, and otherwise the reason against it.
+func (l *Loop) Ready() error {
+	proof := l.proof.Load()
+	if proof == nil {
+		return fmt.Errorf("%w: no proof of fresh data yet", consent.ErrNotReady)
+	}
+
+	// A view computes the age, so that readiness and checks use the same rule.
+	// A lowered bound applies from the next proof on: see Proof.
+	bound := max(proof.bound, l.replica.StalenessBound())
+	view := consent.View{Head: &consent.Head{}, FreshAsOf: proof.asOf, Bound: bound}
+	if age, fresh := view.Age(l.replica.Now()); !fresh {
+		return fmt.Errorf("%w: last proof of fresh data %s ago, allowed are %s", consent.ErrStale,
+			age.Round(time.Millisecond), bound)
+	}
+	return nil
+}

@@ -1,0 +1,101 @@
+package proposal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/store"
+)
+
+// submitRemote sends a batch of commands to the replica that leads. It is the forwarder's submit.
+func (p *Pipeline) submitRemote(batch []*Pending) (wait func() ([]store.Result, error)) {
+	epoch := p.leader.Current()
+	if !epoch.IsRemote() {
+		// The leader has changed while the commands were queued.
+		return func() ([]store.Result, error) { return nil, outcome.NotWritten(consent.ErrNoLeader) }
+	}
+
+	trace := traceBatch(batch)
+	return func() ([]store.Result, error) { return p.proposeRemote(epoch, batch, &trace) }
+}
+
+// proposeRemote has another replica execute a batch, and returns the result of each command. The
+// call ends early when that replica stops leading, or when no caller waits any more.
+func (p *Pipeline) proposeRemote(
+	epoch *election.Epoch, batch []*Pending, trace *batchTrace,
+) ([]store.Result, error) {
+	ctx, cancel := context.WithDeadline(epoch.Ended(), latestDeadline(batch))
+	defer cancel()
+
+	if callers := callersOf(batch); callers != nil {
+		ctx = consent.WithCallers(ctx, callers)
+	}
+	if trace.isTraced() {
+		leaderSteps := new(steps.Recorder)
+		defer trace.addForward(leaderSteps)
+		ctx = steps.With(ctx, leaderSteps)
+	}
+
+	leader := epoch.Remote()
+	outcomes, err := p.peers.Propose(ctx, leader, commandsOf(batch))
+	switch {
+	case errors.Is(err, consent.ErrUnreached):
+		return nil, outcome.NotWritten(err)
+	case err != nil:
+		//nolint:errorlint // as text, because the wrapped error is about the call, not the commands
+		return nil, outcome.Unknown(fmt.Errorf("asking %s: %v", leader.ID, err))
+	case len(outcomes) != len(batch):
+		return nil, outcome.Unknown(fmt.Errorf("%s answered %d of %d commands",
+			leader.ID, len(outcomes), len(batch)))
+	}
+
+	results := make([]store.Result, len(batch))
+	for i, pending := range batch {
+		results[i], err = outcome.Decode(outcomes[i], pending.command)
+		if err != nil {
+			results[i].Err = fmt.Errorf("%s answered: %w", leader.ID, err)
+		}
+	}
+	return results, nil
+}
+
+// latestDeadline returns when the last caller of a batch stops waiting. That is at most
+// DefaultTimeout from now.
+func latestDeadline(batch []*Pending) time.Time {
+	limit := time.Now().Add(DefaultTimeout)
+
+	var latest time.Time
+	for _, pending := range batch {
+		deadline, hasDeadline := pending.ctx.Deadline()
+		if !hasDeadline || deadline.After(limit) {
+			return limit
+		}
+		if deadline.After(latest) {
+			latest = deadline
+		}
+	}
+	return latest
+}
+
+// callersOf returns the name of each command's caller, or nil if no command has a named caller.
+func callersOf(batch []*Pending) []string {
+	var callers []string
+	for i, pending := range batch {
+		name := consent.CallerOf(pending.ctx)
+		if name == "" {
+			continue
+		}
+
+		if callers == nil {
+			callers = make([]string, len(batch))
+		}
+		callers[i] = name
+	}
+	return callers
+}

@@ -1,0 +1,504 @@
+// Package proposal takes commands into the Raft log.
+//
+// [Pipeline.Commit] sends a command to the leader, and retries until the outcome is certain. On the
+// leader, [Pipeline.Propose] admits the command, checks the members' rules, disk space and memory,
+// and queues it. All queued commands share the next log entry. On other replicas, they share the
+// next call to the leader.
+package proposal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/failstop"
+	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/requestid"
+	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// Pipeline takes commands into the log: through its proposer while this replica leads, and through
+// its forwarder while another replica does.
+//
+// The leader executes all commands. It may be another replica, and may change while a command is in
+// flight. So a command is sent again, with the same request id, to the current leader until its
+// outcome is certain: the state machine executes a request once, and answers a retry with the
+// first result.
+//
+// An uncertain outcome is never reported as certain. An attempt whose response was lost may be in a
+// log already, or get there later. After such an attempt, only a success is certain. A refusal
+// isn't, since the state machine doesn't remember refusals: the lost attempt may be applied later,
+// and not be refused.
+type Pipeline struct {
+	proposer  *proposer // batches commands into log entries
+	forwarder *batcher  // batches commands into calls to the leader
+	admission admission
+	busy      busySubjects
+
+	// The following fields are shared with the rest of the replica: see Options.
+	replica      Replica
+	store        *store.Store
+	leader       *election.Tracker
+	clockMonitor Clock
+	failStop     *failstop.Guard
+	peers        Peers
+	warnings     *warning.Set
+	log          *slog.Logger
+	version      string
+	ruleSet      consent.RuleSet
+}
+
+// Replica is the replica of a Pipeline. It answers the questions that concern the other
+// members, the disks, the memory and a shutdown.
+type Replica interface {
+	// NewestKnownRules returns the newest rules that every member knows.
+	NewestKnownRules() consent.Rules
+	// AllowAfterReport returns nil if every member can apply a command that needs these rules.
+	AllowAfterReport(context.Context, consent.Rules) error
+	// CheckSpace returns nil if the disks have room for a command. The write may be nil.
+	CheckSpace(*store.WriteCommand) error
+	// AdmitMemory returns nil if the members have memory for a command. The write may be nil.
+	// release
+	// is nil, or has to be called once the command is applied or dropped.
+	AdmitMemory(*store.WriteCommand) (release func(), err error)
+	// WaitRetry pauses after a failed attempt, and reports whether another attempt may follow.
+	WaitRetry(ctx context.Context, epoch *election.Epoch, backoff time.Duration) bool
+}
+
+// DefaultTimeout limits a command without a deadline.
+const DefaultTimeout = 10 * time.Second
+
+// Clock is the time that the members' clocks agree on.
+type Clock interface {
+	// Time returns the time of most clocks.
+	Time() time.Time
+	// Agreed reports whether a majority of the clocks agrees.
+	Agreed() bool
+}
+
+// Peers calls the other replicas.
+type Peers interface {
+	// Propose sends encoded commands to the leader, and returns their encoded outcomes.
+	// consent.ErrUnreached means that the call can't have arrived.
+	Propose(ctx context.Context, leader raftconf.Peer, commands [][]byte) ([][]byte, error)
+}
+
+// Options configure a Pipeline. All fields are required.
+type Options struct {
+	Replica  Replica
+	Store    *store.Store
+	Leader   *election.Tracker
+	Peers    Peers
+	FailStop *failstop.Guard
+	Warnings *warning.Set
+	Logger   *slog.Logger
+
+	Apply      func(entry []byte) raft.ApplyFuture // passes an entry to Raft
+	Progress   *Progress
+	Clock      Clock
+	EntryClock *clock.EntryClock
+
+	Version    string          // the version of the program
+	Rules      consent.RuleSet // the rules that this version knows
+	MaxWaiting int             // the number of commands that each queue holds
+}
+
+// New returns the pipeline of a replica whose Raft is running.
+func New(o Options) *Pipeline {
+	p := &Pipeline{
+		proposer:  newProposer(o.Apply, o.EntryClock, o.MaxWaiting),
+		forwarder: newBatcher(o.MaxWaiting, maxInflightCalls),
+		admission: newAdmission(),
+		busy:      busySubjects{events: map[store.Key]int{}},
+
+		replica:      o.Replica,
+		store:        o.Store,
+		leader:       o.Leader,
+		clockMonitor: o.Clock,
+		failStop:     o.FailStop,
+		peers:        o.Peers,
+		warnings:     o.Warnings,
+		log:          o.Logger,
+		version:      o.Version,
+		ruleSet:      o.Rules,
+	}
+	p.proposer.progress = o.Progress
+	p.forwarder.submit = p.submitRemote
+	return p
+}
+
+// Start runs the proposer and the forwarder until Close.
+func (p *Pipeline) Start(workers *sync.WaitGroup) {
+	workers.Go(p.proposer.run)
+	workers.Go(p.forwarder.run)
+}
+
+// Close refuses further commands. Queued commands still get their results.
+func (p *Pipeline) Close() {
+	p.proposer.close()
+	p.forwarder.close()
+}
+
+// Stats counts the work of a Pipeline since its start.
+type Stats struct {
+	Waiting   int    // commands that wait to be proposed or forwarded now
+	Entries   uint64 // proposed log entries
+	Commands  uint64 // commands in those entries
+	Forwarded uint64 // commands sent to the leader, with retries
+}
+
+// Stats returns the current counts.
+func (p *Pipeline) Stats() Stats {
+	return Stats{
+		Waiting:   len(p.proposer.queue) + len(p.forwarder.queue),
+		Entries:   p.proposer.batches.Load(),
+		Commands:  p.proposer.commands.Load(),
+		Forwarded: p.forwarder.commands.Load(),
+	}
+}
+
+// ProposeEntry passes encoded commands to Raft as an entry of their own, and waits until it is
+// applied. It bypasses the queue and all checks, so it also works before this replica's term has
+// started. Without commands, the entry only advances the time of the state.
+func (p *Pipeline) ProposeEntry(commands ...[]byte) ([]store.Result, error) {
+	times, err := p.proposer.entryClock.Next()
+	if err != nil {
+		return nil, err
+	}
+	return waitResults(p.proposer.apply(times.Encode(commands)), len(commands))
+}
+
+// Commit has the leader execute a command, and returns its result. It retries until the outcome is
+// certain, or until the context ends.
+func (p *Pipeline) Commit(ctx context.Context, command store.Command) (store.Result, error) {
+	ctx, cancel := freshness.WithReplyMargin(ctx, DefaultTimeout)
+	defer cancel()
+
+	rules, err := command.Needs(p.ruleSet)
+	if err != nil {
+		return store.Result{}, err
+	}
+	command.Rules = rules
+	command.Writer = p.version
+
+	var encoded []byte  // the command for another replica, encoded once for all attempts
+	var uncertain error // the error of an attempt that may have been executed, or may still be
+	for backoff := election.MinBackoff; ; backoff = min(2*backoff, election.MaxBackoff) {
+		epoch := p.leader.Current()
+		if epoch.IsRemote() && encoded == nil {
+			encoded = store.EncodeCommand(command)
+		}
+		result, err := p.sendToLeader(ctx, epoch, command, encoded)
+		if err == nil {
+			return result, nil
+		}
+
+		if errors.Is(err, consent.ErrOutcomeUnknown) {
+			uncertain = err
+		}
+		if errors.Is(err, consent.ErrRestoring) {
+			err = p.explainRestoring(err, command.Write)
+		}
+
+		retryable := isRetryable(err, command.Write, uncertain != nil)
+		if !retryable || !p.replica.WaitRetry(ctx, epoch, backoff) {
+			// A refusal doesn't show that an earlier, lost attempt won't be applied.
+			return store.Result{}, cmp.Or(uncertain, err)
+		}
+	}
+}
+
+// sendToLeader makes one attempt to have an epoch's leader execute a command. encoded is the
+// command's encoding, which only a remote leader needs.
+func (p *Pipeline) sendToLeader(
+	ctx context.Context, epoch *election.Epoch, command store.Command, encoded []byte,
+) (store.Result, error) {
+	switch {
+	case epoch.Local() != nil:
+		return p.ProposeLocal(ctx, command)
+	case epoch.IsRemote():
+		// The leader may be too old to decode the command.
+		if err := p.replica.AllowAfterReport(ctx, command.Rules); err != nil {
+			return store.Result{}, err
+		}
+		return p.forwarder.do(ctx, encoded, new(command))
+	default:
+		return store.Result{}, outcome.NotWritten(consent.ErrNoLeader)
+	}
+}
+
+// isRetryable reports whether a command is sent again after an attempt has failed with err. write
+// is nil unless the command is a write. isUncertain says whether any attempt had no known outcome.
+func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
+	switch {
+	case errors.Is(err, consent.ErrOutcomeUnknown):
+		// Only a retry can tell the outcome.
+		return true
+	case errors.Is(err, consent.ErrRestoring):
+		// A restore may take long, so most callers are told at once. Blocking events must not get
+		// lost, and wait. A command with an uncertain outcome has no certain answer to give yet.
+		return OnlyBlocks(write) || isUncertain
+	case errors.Is(err, clock.ErrWrong):
+		// A wrong clock stays wrong until somebody sets it.
+		return false
+	default:
+		// "Not written" may end by itself, or with another leader. All other errors are final, such
+		// as a refusal of the state machine, or an overload that a retry would add to.
+		return errors.Is(err, consent.ErrNotWritten)
+	}
+}
+
+// OnlyBlocks reports whether a write has nothing but blocking events. It is false for nil.
+func OnlyBlocks(write *store.WriteCommand) bool { return write != nil && write.OnlyDenies() }
+
+// explainRestoring adds the progress of a restore to its refusal of a command, and what the caller
+// can do. write is nil unless the command is a write.
+func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) error {
+	// A restore refuses blocking events only if it has got too many of them.
+	if OnlyBlocks(write) {
+		return p.withRestoreProgress(refusal, "nothing more is written")
+	}
+
+	err := p.withRestoreProgress(refusal, "only blocking events such as withdrawals are written")
+	if !write.HasDenials() {
+		return err
+	}
+	return apierrors.WithText(err, err.Error()+
+		". Meanwhile, send the blocking events of this write by themselves")
+}
+
+// withRestoreProgress rewords a restore's refusal. accepted says what is written until its end.
+func (p *Pipeline) withRestoreProgress(refusal error, accepted string) error {
+	percent, pending := p.store.RestoreProgress()
+	if !pending {
+		// The restore has just ended, or this replica is behind the leader.
+		return refusal
+	}
+
+	cause := fmt.Sprintf("a backup is being restored (%d %%)", percent)
+	if p.store.Agreement() != store.Settled {
+		// Replicas settle by a restore too, which no operator has asked for.
+		cause = "a replica is sending its records to the others after an upgrade"
+	}
+	return apierrors.WithText(refusal,
+		fmt.Sprintf("%s: until it has ended, %s. Try again then", cause, accepted))
+}
+
+// ProposeLocal executes a command on this replica, which leads, and returns its result.
+func (p *Pipeline) ProposeLocal(ctx context.Context, command store.Command) (store.Result, error) {
+	epoch := p.leader.Current()
+	queued, err := p.Propose(ctx, command, nil, time.Now().Add(admissionWait))
+	if err != nil {
+		return store.Result{}, err
+	}
+	return queued.Wait(epoch.Ended().Done())
+}
+
+// Propose queues a command for the next log entry, or returns why this replica can't execute it.
+// sent is the command's encoding if another replica has sent it. until ends the wait for admission.
+func (p *Pipeline) Propose(
+	ctx context.Context, command store.Command, sent []byte, until time.Time,
+) (*Pending, error) {
+	if p.failStop.Err() != nil {
+		// The cause is in this replica's log, and is of no use to the caller.
+		return nil, outcome.NotWritten(consent.ErrNotReady)
+	}
+	if p.leader.Current().Local() == nil {
+		return nil, outcome.NotWritten(election.ErrNotLeading)
+	}
+
+	original := command.Write
+	command, release, err := p.Admit(ctx, command, until)
+	if err != nil {
+		return nil, err
+	}
+
+	// Once the command is queued, the proposer calls release.
+	isQueued := false
+	defer func() {
+		if !isQueued {
+			release()
+		}
+	}()
+
+	command.Write, err = p.limitNames(ctx, command.Write)
+	if err != nil {
+		return nil, err
+	}
+	if command.Write != original {
+		// Admission or the limit of names has changed the write, so it is encoded again.
+		sent = nil
+	}
+
+	if err := p.replica.AllowAfterReport(ctx, command.Rules); err != nil {
+		return nil, err
+	}
+	encoded := p.encodeForMembers(ctx, command, sent)
+
+	// These checks come last, because the reports of the members may have taken a while.
+	if err := p.replica.CheckSpace(command.Write); err != nil {
+		return nil, err
+	}
+	if err := p.checkReplay(&command); err != nil {
+		return nil, err
+	}
+	releaseMemory, err := p.replica.AdmitMemory(command.Write)
+	if err != nil {
+		return nil, err
+	}
+	if releaseMemory != nil {
+		release = inSequence(release, releaseMemory)
+	}
+
+	if command.Write != nil {
+		p.countEvents(ctx, command.Write)
+	}
+	queued, err := p.proposer.enqueue(ctx, encoded, nil, release)
+	isQueued = err == nil
+	return queued, err
+}
+
+// inSequence returns a function that calls two functions.
+func inSequence(first, second func()) func() {
+	return func() {
+		first()
+		second()
+	}
+}
+
+// Preview returns the result that an admitted write would have now. It changes and refuses the
+// write for the other members as Commit would, and writes nothing.
+func (p *Pipeline) Preview(ctx context.Context, write *store.WriteCommand) (store.Result, error) {
+	write, err := p.limitNames(ctx, write)
+	if err != nil {
+		return store.Result{}, err
+	}
+
+	command := store.Command{Write: write}
+	rules, err := command.Needs(p.ruleSet)
+	if err != nil {
+		return store.Result{}, err
+	}
+	if err := p.replica.AllowAfterReport(ctx, rules); err != nil {
+		return store.Result{}, err
+	}
+
+	times, err := p.proposer.entryClock.Peek()
+	if err != nil {
+		return store.Result{}, fmt.Errorf("%w (%w)", consent.ErrNotReady, err)
+	}
+	result, err := p.store.Preview(*write, times.Now)
+	return result, cmp.Or(err, result.Err)
+}
+
+// encodeForMembers encodes a command for the log. sent is its encoding if another replica has sent
+// it. A write, a policy, and a step of a restore or an undo get the newest rules that every member
+// knows. A write or a policy also gets the name of its caller, from the context.
+func (p *Pipeline) encodeForMembers(
+	ctx context.Context, command store.Command, sent []byte,
+) []byte {
+	rules := command.Rules
+	if usesNewestRules(&command) {
+		rules = max(rules, p.replica.NewestKnownRules())
+	}
+
+	caller := ""
+	// A write that names its caller keeps that name. Other commands record no caller.
+	isUnnamedWrite := command.Write != nil && command.Write.Caller == ""
+	if isUnnamedWrite || command.Policy != nil {
+		caller = consent.CallerOf(ctx)
+	}
+
+	// The bytes from another replica are only wrapped, which saves encoding the command again.
+	switch {
+	case sent == nil:
+		command.Rules = rules
+		command.Writer = p.version
+		return encodeWithCaller(command, caller)
+	case caller != "":
+		// WithCaller replaces the rules too, so this case includes the next one.
+		return store.WithCaller(sent, caller, rules, p.version)
+	case rules > command.Rules:
+		return store.WithRules(sent, rules, p.version)
+	default:
+		return sent
+	}
+}
+
+// usesNewestRules reports whether a command is applied by the newest rules that every member knows,
+// in place of the oldest rules that it needs.
+func usesNewestRules(command *store.Command) bool {
+	return command.Write != nil ||
+		command.Policy != nil ||
+		command.Restore != nil ||
+		command.Import != nil
+}
+
+// encodeWithCaller encodes a command. caller is empty unless the command is a write or a policy.
+func encodeWithCaller(command store.Command, caller string) []byte {
+	switch {
+	case caller == "":
+		return store.EncodeCommand(command)
+	case command.Policy != nil:
+		// The encoding of a policy has no field for the caller, so the command is wrapped.
+		return store.WithCaller(store.EncodeCommand(command), caller, command.Rules, command.Writer)
+	}
+
+	// The write is copied, because it may be sent again, to another leader.
+	named := *command.Write
+	named.Caller = caller
+	command.Write = &named
+	return store.EncodeCommand(command)
+}
+
+// maxRequestSkew is how far a request id may be from a clock that may be slow. Callers give up
+// sooner.
+const maxRequestSkew = consent.Time(10 * time.Second / time.Millisecond)
+
+// checkReplay returns an error for a command that may have been executed and forgotten.
+//
+// Stamps that are far ahead of the clock mean that the clock is slow, or that an earlier clock was
+// ahead. If no majority of clocks decides which, a slow clock may make old ids look new. The replay
+// of an old consent would then be applied after a later blocking event, so only new requests are
+// accepted.
+func (p *Pipeline) checkReplay(command *store.Command) error {
+	var id consent.RequestID
+	switch {
+	case command.Write != nil && !requestid.IsSafeToReplay(command.Write):
+		id = command.Write.RequestID
+	case command.Policy != nil:
+		id = command.Policy.RequestID
+	default:
+		// The command is safe to replay, or has no request id.
+		return nil
+	}
+
+	// With agreeing clocks, the state machine refuses an old id by itself. If the id can't have
+	// been forgotten, the state machine recognizes a replay.
+	if p.clockMonitor.Agreed() || !p.store.MayHaveForgotten(id) {
+		return nil
+	}
+
+	// Only an id that was made within moments of the present time counts as a new request.
+	ahead := requestid.Time(id) - consent.TimeOf(p.clockMonitor.Time())
+	switch {
+	case ahead > maxRequestSkew:
+		return consent.ErrRequestFuture
+	case ahead < -maxRequestSkew:
+		return consent.ErrRequestExpired
+	default:
+		return nil
+	}
+}

@@ -1,0 +1,406 @@
+package proposal
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/requestid"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// scriptedPeers answers each call with the next response, for all of its commands, and repeats the
+// last one for further calls.
+type scriptedPeers struct {
+	responses []func(context.Context) ([]byte, error)
+	calls     atomic.Int64
+}
+
+func (p *scriptedPeers) Propose(ctx context.Context, _ raftconf.Peer, commands [][]byte) ([][]byte, error) {
+	i := int(p.calls.Add(1)) - 1
+	outcome, err := p.responses[min(i, len(p.responses)-1)](ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Repeat([][]byte{outcome}, len(commands)), nil
+}
+
+// testFollower is the pipeline of a replica that never leads.
+type testFollower struct {
+	*Pipeline
+	followed atomic.Pointer[raftconf.Peer]
+}
+
+// newFollower returns a follower of a leader that responds by a script.
+func newFollower(
+	t *testing.T, answers ...func(context.Context) ([]byte, error),
+) (*testFollower, *scriptedPeers) {
+	t.Helper()
+	p := &scriptedPeers{responses: answers}
+	return newFollowerWith(t, p), p
+}
+
+// newFollowerWith returns a follower of a leader that p reaches.
+func newFollowerWith(t *testing.T, p Peers) *testFollower {
+	t.Helper()
+	log := slog.New(slog.DiscardHandler)
+	f := new(testFollower)
+	f.followed.Store(&raftconf.Peer{ID: "another"})
+	tracker := election.NewTracker(f, nil, freshness.NewRounds(), log)
+	f.Pipeline = New(Options{
+		Replica: f, Leader: tracker, Peers: p, Logger: log, EntryClock: newTestEntryClock(),
+		Version: "v2", Rules: consent.KnownRules(), MaxWaiting: 100,
+	})
+
+	var workers sync.WaitGroup
+	workers.Go(func() { tracker.Run(t.Context()) })
+	f.Start(&workers)
+	t.Cleanup(func() {
+		f.Close()
+		workers.Wait()
+	})
+	if _, err := tracker.WaitLeader(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+// follow ends the current epoch. An empty id stands for no leader.
+func (f *testFollower) follow(id string) {
+	previous := f.leader.Current()
+	f.followed.Store(&raftconf.Peer{ID: id})
+	f.leader.Recheck()
+	<-previous.Ended().Done()
+}
+
+func (f *testFollower) OtherLeader() raftconf.Peer { return *f.followed.Load() }
+
+func (*testFollower) StartTerm(context.Context) (uint64, error)             { return 0, raft.ErrNotLeader }
+func (*testFollower) Resign() error                                         { return nil }
+func (*testFollower) NewestKnownRules() consent.Rules                       { return consent.OldestRules }
+func (*testFollower) AllowAfterReport(context.Context, consent.Rules) error { return nil }
+func (*testFollower) CheckSpace(*store.WriteCommand) error                  { return nil }
+func (*testFollower) AdmitMemory(*store.WriteCommand) (func(), error)       { return nil, nil }
+
+func (*testFollower) WaitRetry(ctx context.Context, _ *election.Epoch, backoff time.Duration) bool {
+	return pause.For(ctx, backoff) == nil
+}
+
+// newWrite returns a write with a request id of its own.
+func newWrite(t *testing.T) store.Command {
+	t.Helper()
+	id, err := requestid.New(consent.TimeOf(time.Now()))
+	if err != nil {
+		t.Error(err)
+	}
+	return store.Command{Write: &store.WriteCommand{
+		Tenant: "shop", RequestID: id,
+		Events: []store.KeyedEvent{{Event: consent.Event{Kind: consent.Withdrawn}}},
+	}}
+}
+
+func respond(result store.Result, err error) func(context.Context) ([]byte, error) {
+	return func(context.Context) ([]byte, error) { return outcome.Encode(result, err), nil }
+}
+
+func failWith(err error) func(context.Context) ([]byte, error) {
+	return func(context.Context) ([]byte, error) { return nil, err }
+}
+
+// An uncertain outcome of a command is never reported as certain.
+func TestOutcomesOfForwardedCommands(t *testing.T) {
+	at := consent.Revision{Epoch: 1, Index: 7}
+	done, lost := respond(store.Result{Revision: at}, nil), failWith(errors.New("connection reset"))
+	refused, unreached := respond(store.Result{}, consent.ErrETag), failWith(consent.ErrUnreached)
+	notLeading := respond(store.Result{}, outcome.NotWritten(election.ErrNotLeading))
+	tests := []struct {
+		name    string
+		answers []func(context.Context) ([]byte, error)
+		want    error
+		asked   int64 // 0: often, until the deadline
+	}{
+		{"at once", []func(context.Context) ([]byte, error){done}, nil, 1},
+		{"after one that got lost", []func(context.Context) ([]byte, error){lost, done}, nil, 2},
+		{
+			"after one that didn't get there",
+			[]func(context.Context) ([]byte, error){unreached, done}, nil, 2,
+		},
+		{
+			"after one to whom doesn't lead",
+			[]func(context.Context) ([]byte, error){notLeading, notLeading, done}, nil, 3,
+		},
+		{"refused", []func(context.Context) ([]byte, error){refused}, consent.ErrETag, 1},
+		{
+			"refused after one that didn't get there",
+			[]func(context.Context) ([]byte, error){unreached, refused}, consent.ErrETag, 2,
+		},
+		{
+			"refused after one that got lost",
+			[]func(context.Context) ([]byte, error){lost, refused}, consent.ErrOutcomeUnknown, 2,
+		},
+		{"the leader has too much to do",
+			[]func(context.Context) ([]byte, error){respond(store.Result{}, consent.ErrOverloaded)},
+			consent.ErrOverloaded, 1},
+		{"the leader's disk is full",
+			[]func(context.Context) ([]byte, error){
+				respond(store.Result{}, consent.ErrStorageFull),
+			},
+			consent.ErrStorageFull, 1},
+		{"the same after one that got lost",
+			[]func(context.Context) ([]byte, error){
+				lost, respond(store.Result{}, consent.ErrStorageFull),
+			},
+			consent.ErrOutcomeUnknown, 2},
+		{
+			"the leader's clock is wrong",
+			[]func(context.Context) ([]byte, error){respond(store.Result{}, outcome.NotWritten(clock.ErrWrong))},
+			clock.ErrWrong, 1,
+		},
+		{
+			"nobody gets there", []func(context.Context) ([]byte, error){unreached},
+			consent.ErrNotWritten, 0,
+		},
+		{"nobody leads", []func(context.Context) ([]byte, error){notLeading}, election.ErrNotLeading, 0},
+		{
+			"all get lost", []func(context.Context) ([]byte, error){lost},
+			consent.ErrOutcomeUnknown, 0,
+		},
+		{"one got lost, and nobody gets there any more",
+			[]func(context.Context) ([]byte, error){lost, unreached},
+			consent.ErrOutcomeUnknown, 0},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n, p := newFollower(t, tt.answers...)
+				ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+				defer cancel()
+				result, err := n.Commit(ctx, newWrite(t))
+				if !errors.Is(err, tt.want) || err == nil && result.Revision != at {
+					t.Errorf("%+v, %v, want %v", result, err, tt.want)
+				}
+				if ctx.Err() != nil {
+					t.Error("the answer comes after the caller's deadline")
+				}
+				if errors.Is(err, consent.ErrNotWritten) &&
+					errors.Is(err, consent.ErrOutcomeUnknown) {
+					t.Errorf("%v is both certain and unknown", err)
+				}
+				if asked := p.calls.Load(); asked != tt.asked && (tt.asked != 0 || asked < 3) {
+					t.Errorf("asked %d times, want %d", asked, tt.asked)
+				}
+			})
+		})
+	}
+}
+
+// A call without a response ends when another replica leads, and has the caller's deadline.
+func TestForwardedCallEndsWithTheLeader(t *testing.T) {
+	silent := func(ctx context.Context) ([]byte, error) {
+		if deadline, limited := ctx.Deadline(); !limited ||
+			time.Until(deadline) > DefaultTimeout {
+			t.Errorf("the leader has until %s, limited: %t", deadline, limited)
+		}
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	n, p := newFollower(t, silent, respond(store.Result{Stamp: 5}, nil))
+	go func() {
+		for p.calls.Load() == 0 {
+			<-time.After(time.Millisecond)
+		}
+		n.follow("a third")
+	}()
+	if r, err := n.Commit(t.Context(), newWrite(t)); err != nil || r.Stamp != 5 {
+		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+// Commands that arrive while calls are in flight share the next call, and each gets its own
+// outcome. A caller that gives up waiting learns that its command wasn't sent.
+func TestForwardedCommandsShareCalls(t *testing.T) {
+	p := &heldPeers{calls: make(chan heldCall)}
+	n := newFollowerWith(t, p)
+	const writers = 50
+	var writing sync.WaitGroup
+	write := func() {
+		writing.Go(func() {
+			w := newWrite(t)
+			if r, err := n.Commit(t.Context(), w); err != nil ||
+				r.Stamp != derivedStamp(w.Write.RequestID) {
+				t.Errorf("%+v, %v", r, err)
+			}
+		})
+	}
+	var inflight []heldCall
+	for range maxInflightCalls {
+		write()
+		inflight = append(inflight, <-p.calls)
+	}
+	write() // taken from the queue, waiting for a call to end
+	testwait.For(t, "it to be taken", func() bool { return len(n.forwarder.queue) == 0 })
+	for range writers {
+		write()
+	}
+	testwait.For(t, "all to wait", func() bool { return len(n.forwarder.queue) == writers })
+	ctx, cancel := context.WithCancel(t.Context())
+	left := make(chan error, 1)
+	go func() {
+		_, err := n.Commit(ctx, newWrite(t))
+		left <- err
+	}()
+	testwait.For(t, "the last to wait", func() bool { return len(n.forwarder.queue) == writers+1 })
+	cancel()
+	if err := <-left; !errors.Is(err, consent.ErrNotWritten) {
+		t.Errorf("who gave up is told %v", err)
+	}
+	for _, call := range inflight {
+		call.answer()
+	}
+	call := <-p.calls
+	if len(call.commands) != 1+writers {
+		t.Errorf("%d commands in the call, want %d", len(call.commands), 1+writers)
+	}
+	call.answer()
+	writing.Wait()
+	calls, commands := n.forwarder.batches.Load(), n.Stats().Forwarded
+	if calls != maxInflightCalls+1 || commands != maxInflightCalls+1+writers {
+		t.Errorf("%d commands went in %d calls", commands, calls)
+	}
+}
+
+// A call without a response blocks no caller longer than its own deadline, and ends with the last
+// caller.
+func TestDeadlinesOfASharedCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &heldPeers{calls: make(chan heldCall)}
+		n := newFollowerWith(t, p)
+		outcome := func(within time.Duration) <-chan error {
+			ctx, cancel := context.WithTimeout(t.Context(), within)
+			t.Cleanup(cancel)
+			result := make(chan error, 1)
+			go func() {
+				_, err := n.Commit(ctx, newWrite(t))
+				if ctx.Err() != nil {
+					t.Errorf("the answer comes after the deadline of %s", within)
+				}
+				result <- err
+			}()
+			return result
+		}
+		var waiting []<-chan error
+		var blockers []heldCall
+		for range maxInflightCalls {
+			waiting = append(waiting, outcome(time.Minute))
+			blockers = append(blockers, <-p.calls)
+		}
+		// taken from the queue, waiting for a call to end
+		waiting = append(waiting, outcome(time.Minute))
+		testwait.For(t, "it to be taken", func() bool { return len(n.forwarder.queue) == 0 })
+		short, long := outcome(400*time.Millisecond), outcome(time.Second)
+		testwait.For(t, "both to wait", func() bool { return len(n.forwarder.queue) == 2 })
+		blockers[0].answer()
+		shared := <-p.calls
+		if len(shared.commands) != 3 {
+			t.Fatalf("%d commands in the call, want 3", len(shared.commands))
+		}
+		for name, result := range map[string]<-chan error{"short": short, "long": long} {
+			if err := <-result; !errors.Is(err, consent.ErrOutcomeUnknown) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		n.follow("")
+		<-shared.ctx.Done()
+		<-blockers[1].ctx.Done()
+		n.follow("a third")
+		for _, result := range waiting { // sent again, or for the first time
+			for answered := false; !answered; {
+				select {
+				case call := <-p.calls:
+					call.answer()
+				case err := <-result:
+					if answered = true; err != nil {
+						t.Error(err)
+					}
+				}
+			}
+		}
+	})
+}
+
+// heldPeers blocks calls until the test releases them.
+type heldPeers struct {
+	calls chan heldCall
+}
+
+type heldCall struct {
+	ctx      context.Context
+	commands [][]byte
+	done     chan struct{}
+}
+
+func (c heldCall) answer() { close(c.done) }
+
+// Propose gives each command a stamp derived from its request id.
+func (p *heldPeers) Propose(ctx context.Context, _ raftconf.Peer, commands [][]byte) ([][]byte, error) {
+	call := heldCall{ctx, commands, make(chan struct{})}
+	p.calls <- call
+	select {
+	case <-call.done:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	var outcomes [][]byte
+	for _, text := range commands {
+		c, err := store.DecodeCommand(text)
+		if err != nil {
+			return nil, err
+		}
+		outcomes = append(outcomes,
+			outcome.Encode(store.Result{Stamp: derivedStamp(c.Write.RequestID)}, nil))
+	}
+	return outcomes, nil
+}
+
+func derivedStamp(id consent.RequestID) consent.Time {
+	return consent.Time(id[14])<<8 | consent.Time(id[15])
+}
+
+// TestCallerBesideAnUnknownMember encodes a write before a member has said which version it runs.
+// The name must not change the command for the next attempt.
+func TestCallerBesideAnUnknownMember(t *testing.T) {
+	n, _ := newFollower(t)
+	ctx := consent.WithCaller(t.Context(), "crm")
+	command := newWrite(t)
+	command.Writer = "v1"
+
+	encoded := n.encodeForMembers(ctx, command, nil)
+	got, err := store.DecodeCommand(encoded)
+	if err != nil || got.Rules != consent.OldestRules || got.Write.Caller != "crm" {
+		t.Errorf("got %+v, %v, want the oldest rules and the caller", got, err)
+	}
+	if command.Write.Caller != "" {
+		t.Error("the command was changed")
+	}
+
+	forwarded := n.encodeForMembers(ctx, command, store.EncodeCommand(command))
+	if !bytes.Equal(encoded, forwarded) {
+		t.Errorf("forwarded, it is %x, want %x", forwarded, encoded)
+	}
+}
