@@ -83,7 +83,7 @@ func TestNoDenialWaitsForEver(t *testing.T) {
 		// A late consent reads the long history, and keeps the turn because it is never released.
 		reader := grant(t, "bot")
 		reader.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-2 * time.Hour))
-		command := store.Command{Write: leader.pseudonymize(reader)}
+		command := store.Command{Write: leader.spellings.Command(reader)}
 		if _, _, err := leader.proposals.Admit(t.Context(), command, time.Now()); err != nil {
 			t.Fatalf("a write that is applied still has its turn: %v", err)
 		}

@@ -2,13 +2,10 @@ package cluster
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -23,8 +20,8 @@ import (
 func backupTimes(t *testing.T, dir string) (times []time.Time) {
 	t.Helper()
 	for _, name := range fileNames(t, dir) {
-		text := strings.TrimSuffix(name[strings.LastIndex(name, "-")+1:], backupSuffix)
-		at, err := time.Parse(backupTimeFormat, text)
+		text := strings.TrimSuffix(name[strings.LastIndex(name, "-")+1:], ".backup")
+		at, err := time.Parse("20060102T150405Z", text)
 		if err != nil {
 			t.Errorf("%s isn't the name of a backup: %v", name, err)
 		}
@@ -118,7 +115,7 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := scheduledNode(t, dir, 3, io.Discard)
 		time.Sleep(2500 * time.Millisecond)
-		s := backupScheduler{node: n}
+		prefix := "consentd-" + n.ClusterID()[:8] + "-"
 		own := fileNames(t, dir)
 		if len(own) != 3 {
 			t.Fatalf("after 2.5 s there are %q", own)
@@ -130,12 +127,12 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 		o := memoryOptions(t, vfs.NewMem())
 		foreign := compress(t, makeBackup(t, o.PseudonymKeyFile, 1))
 		others := map[string][]byte{
-			s.prefix() + "20000101T000000Z.backup": foreign,
-			s.prefix() + "20000102T000000Z.backup": whole[:len(whole)-1],
-			s.prefix() + "20990101T000000Z.backup": whole[:len(whole)/2],
-			s.prefix() + "20000103.backup":         whole,
-			"consentd-20000101T000000Z.backup":     whole,
-			"before-the-upgrade.backup":            whole,
+			prefix + "20000101T000000Z.backup": foreign,
+			prefix + "20000102T000000Z.backup": whole[:len(whole)-1],
+			prefix + "20990101T000000Z.backup": whole[:len(whole)/2],
+			prefix + "20000103.backup":         whole,
+			"consentd-20000101T000000Z.backup": whole,
+			"before-the-upgrade.backup":        whole,
 		}
 		for name, text := range others {
 			if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
@@ -154,44 +151,6 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 		}
 		if len(made) != 3 || slices.Contains(made, own[2]) {
 			t.Errorf("the backups %q are left, want the three newest", made)
-		}
-	})
-}
-
-// deletingContext deletes a file as soon as a backup is read.
-type deletingContext struct {
-	context.Context
-	path string
-}
-
-func (c deletingContext) Err() error {
-	if err := os.RemoveAll(c.path); err != nil {
-		return err
-	}
-	return c.Context.Err()
-}
-
-// TestOldBackupVanishes deletes a backup after the directory was listed, as another leader or an
-// operator may. That is no failure, and the file isn't among those that are kept.
-func TestOldBackupVanishes(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
-		n := scheduledNode(t, dir, 100, io.Discard)
-		time.Sleep(4500 * time.Millisecond)
-		names := fileNames(t, dir)
-		if len(names) != 5 {
-			t.Fatalf("after 4.5 s there are %q", names)
-		}
-
-		s := backupScheduler{BackupSchedule: BackupSchedule{Dir: dir, Keep: 3}, node: n}
-		ctx := deletingContext{t.Context(), filepath.Join(dir, names[2])}
-		if _, err := s.deleteOld(ctx, names[4]); err != nil {
-			t.Error(err)
-		}
-		want := []string{names[1], names[3], names[4]}
-		if got := fileNames(t, dir); !slices.Equal(got, want) {
-			t.Errorf("the backups %q are left, want %q", got, want)
 		}
 	})
 }
@@ -241,68 +200,5 @@ func wantWarning(t *testing.T, n *Node, texts ...string) {
 		if !strings.Contains(got[0], text) {
 			t.Errorf("the status has the warning %q, want one with %q", got[0], text)
 		}
-	}
-}
-
-// TestHangingBackup has a check in a system call that doesn't return. It is one fault, and a slow
-// check is none.
-func TestHangingBackup(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		o := memoryOptions(t, vfs.NewMem())
-		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		n := openNode(t, o)
-		s := backupScheduler{BackupSchedule: BackupSchedule{Dir: "/backup"}, node: n}
-		hangTimer := time.AfterFunc(backupPoll, s.warnHang) // a check begins
-		slow := ctxWriter{progressContext{t.Context(), hangTimer}, io.Discard}
-		for range 5 {
-			time.Sleep(backupPoll - time.Second)
-			if _, err := slow.Write(nil); err != nil {
-				t.Fatal(err)
-			}
-		}
-		wantWarning(t, n)
-		time.Sleep(5 * backupPoll)
-		wantWarning(t, n, "backup to /backup failed", "no progress for a minute")
-		if lines := strings.Count(log.String(), "scheduled backup failed"); lines != 1 {
-			t.Errorf("%d lines about it, want one:\n%s", lines, log.String())
-		}
-	})
-}
-
-// TestFailedBackupLeavesNoFile also keeps the file that it would have replaced.
-func TestFailedBackupLeavesNoFile(t *testing.T) {
-	dir := t.TempDir()
-	path := filepath.Join(dir, "new.backup")
-	if err := os.WriteFile(path, []byte("before"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	broken := errors.New("the replica has gone")
-	for name, write := range map[string]func(io.Writer) error{
-		"interrupted": func(w io.Writer) error {
-			_, err := w.Write([]byte(backupMagic))
-			return errors.Join(err, broken)
-		},
-		"incomplete": func(w io.Writer) error {
-			_, err := w.Write(someHead.encode())
-			return err
-		},
-	} {
-		if _, err := WriteBackupFile(t.Context(), path, path+".part", write); err == nil {
-			t.Errorf("%s: no error", name)
-		}
-		text, err := os.ReadFile(path)
-		if names := fileNames(t, dir); len(names) != 1 || string(text) != "before" || err != nil {
-			t.Errorf("%s: the directory has %q, with %q: %v", name, names, text, err)
-		}
-	}
-}
-
-func TestIsSameDisk(t *testing.T) {
-	if dir := t.TempDir(); !isSameDisk(dir, filepath.Dir(dir)) {
-		t.Error("a directory and its parent are on different disks")
-	} else if runtime.GOOS == "linux" && isSameDisk(dir, "/proc") {
-		t.Error("a directory is on the disk of /proc")
 	}
 }

@@ -3,10 +3,8 @@ package cluster
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"os"
 	"path/filepath"
@@ -17,45 +15,9 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/cluster/internal/backups"
 	"github.com/consentd/consentd/consent"
-	"github.com/google/go-cmp/cmp"
 )
-
-var someHead = backupHeader{
-	madeAt: time.UnixMilli(1_800_000_000_123), epoch: 7, index: 1 << 40, keyCheck: [16]byte{1, 2},
-	clusterID: "0190-a cluster",
-}
-
-func TestBackupHeadRoundTrip(t *testing.T) {
-	got, err := readBackupHeader(bytes.NewReader(someHead.encode()))
-	if diff := cmp.Diff(someHead, got, cmp.AllowUnexported(backupHeader{})); diff != "" ||
-		err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
-	}
-}
-
-// FuzzReadBackupHead decodes any input, also with a valid checksum. It must not panic, and an
-// accepted header must encode to the same bytes.
-func FuzzReadBackupHead(f *testing.F) {
-	f.Add(someHead.encode())
-	f.Add([]byte(backupMagic))
-	f.Add((&backupHeader{}).encode())
-	f.Fuzz(func(t *testing.T, text []byte) {
-		sealed := binary.BigEndian.AppendUint32(
-			bytes.Clone(text), crc32.Checksum(text, codec.Castagnoli),
-		)
-		for _, file := range [][]byte{text, sealed} {
-			head, err := readBackupHeader(bytes.NewReader(file))
-			if err != nil && !errors.Is(err, consent.ErrBackup) {
-				t.Fatalf("%v, want %v", err, consent.ErrBackup)
-			}
-			if err == nil && !bytes.HasPrefix(file, head.encode()) {
-				t.Fatalf("%x was read as %+v", file, head)
-			}
-		}
-	})
-}
 
 func compress(tb testing.TB, plain []byte) []byte {
 	tb.Helper()
@@ -156,21 +118,6 @@ func TestBackupOfFirstVersion(t *testing.T) {
 	}
 }
 
-// FuzzUncompressBackup checks that every decoding error is reported as a damaged backup.
-func FuzzUncompressBackup(f *testing.F) {
-	f.Add(compress(f, []byte(backupMagic)))
-	f.Add([]byte(backupMagic))
-	f.Add(zstdMagic)
-	f.Fuzz(func(t *testing.T, file []byte) {
-		const enough = 1 << 20 // a few bytes can encode an endless sequence of zeros
-		plain := io.LimitReader(UncompressBackup(bytes.NewReader(file)), enough)
-		_, err := io.Copy(io.Discard, plain)
-		if err != nil && !errors.Is(err, consent.ErrBackup) {
-			t.Errorf("%v, want %v", err, consent.ErrBackup)
-		}
-	})
-}
-
 // TestRevisionOfAnUnknownRestore: a replica that lags behind a restore can't tell that a revision
 // after it is of another epoch. It answers STALE, so that the caller keeps the revision and asks
 // another replica.
@@ -230,3 +177,13 @@ type failingWriter struct{}
 
 // Write implements io.Writer.
 func (failingWriter) Write([]byte) (int, error) { return 0, errors.New("the receiver is gone") }
+
+// splitBackup returns the header and the stream of an uncompressed backup.
+func splitBackup(t *testing.T, file []byte) (header, stream []byte) {
+	t.Helper()
+	rest := bytes.NewBuffer(file)
+	if err := backups.SkipHeader(rest); err != nil {
+		t.Fatal(err)
+	}
+	return file[:len(file)-rest.Len()], rest.Bytes()
+}

@@ -25,7 +25,11 @@ func TestDiskIOIsReported(t *testing.T) {
 	}
 
 	// The command line parses this text.
-	var starting Node
+	starting, err := New(memoryOptions(t, vfs.NewMem()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeNode(t, starting)
 	starting.diskIOBytes.Store(3 << 20)
 	if err := starting.checkRunning(); !strings.Contains(
 		err.Error(), "is starting, and has read or written 3 MiB") {

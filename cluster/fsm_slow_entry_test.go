@@ -57,7 +57,7 @@ func TestKilledWhileApplying(t *testing.T) {
 		disk.block()
 		var written sync.WaitGroup
 		command := store.EncodeCommand(store.Command{ // its admission would read the history first
-			Write: n.pseudonymize(grant(t, "anna")), Rules: consent.NewestRules,
+			Write: n.spellings.Command(grant(t, "anna")), Rules: consent.NewestRules,
 		})
 		written.Go(func() { _, _ = n.proposals.ProposeEntry(command) })
 		testwait.For(t, "the note about the slow entry", func() bool {

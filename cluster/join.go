@@ -1,108 +1,29 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
-	"errors"
-	"fmt"
-	"slices"
-	"strings"
-	"time"
 
-	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/cluster/internal/nodeerr"
-	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
+
+// Introduce returns the identity and bootstrap state of this replica (the RPC is an Identify).
+func (n *Node) Introduce(context.Context) (*peerv1.IntroduceResponse, error) {
+	return n.bootstrap.Introduce(), nil
+}
+
+// Promise binds this replica to a cluster that another replica is founding, and returns once that
+// is durable (the RPC is a PreBootstrap). It returns consent.ErrMembership with the reason if it
+// refuses.
+func (n *Node) Promise(_ context.Context, p *peerv1.PromiseRequest) error {
+	return n.bootstrap.Promise(p)
+}
 
 // Join makes a new replica join the cluster of a member at one of the addresses. It returns the
 // cluster's id once the replica is bound to the cluster. It returns consent.ErrMembership with the
 // reason if the cluster refuses, and consent.ErrNoLeader if no leader can be reached.
 func (n *Node) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
-	if n.options.isolated() {
-		return "", nodeerr.Refuse("%s can't be reached by other replicas: start it with --raft-listen",
-			n.dir.NodeID())
-	}
-
-	seen, err := n.discover(ctx, addresses)
-	if err != nil {
-		return "", nodeerr.Refuse("%w", err)
-	}
-	members := seen.inState(peerv1.NodeState_NODE_STATE_MEMBER)
-	if len(members) == 0 {
-		return "", fmt.Errorf("%w (no member of a cluster answers at %s%s)", consent.ErrNoLeader,
-			strings.Join(addresses, ", "), seen.probeErrors())
-	}
-
-	step, err := joinAction(members)
-	if err != nil {
-		return "", nodeerr.Refuse("%w", err)
-	}
-	return n.joinVia(ctx, step.join)
-}
-
-// joinVia asks the members of a cluster, one after the other, to add this replica, and binds it to
-// that cluster. It does nothing if the replica is bound to the cluster already.
-func (n *Node) joinVia(ctx context.Context, members []peerInfo) (clusterID string, err error) {
-	n.bindMu.Lock()
-	defer n.bindMu.Unlock()
-
-	clusterID = members[0].GetClusterId()
-	switch binding := n.dir.Binding(); {
-	case binding.ClusterID == clusterID:
-		return clusterID, nil
-	case binding.State != datadir.StateNew:
-		return "", binding.RefuseOther(n.dir.NodeID())
-	}
-
-	peers := mapped(members, func(m peerInfo) Peer {
-		return Peer{ID: m.GetNodeId(), Address: m.GetAddress()}
-	})
-	if err := n.refuseOutdatedPeers(ctx, clusterID, peers); err != nil {
-		return "", nodeerr.Refuse("%w", err)
-	}
-
-	// The cluster adds the replica first. After a refusal it is still new, and may join another.
-	if err := n.registerVia(ctx, members, ""); err != nil {
-		return "", err
-	}
-	if err := n.bind(clusterID, ""); err != nil {
-		return "", err
-	}
-
-	n.log.Info("joined a cluster", "cluster", clusterID, "replica", members[0].String())
-	return clusterID, nil
-}
-
-// registerVia asks members, one after the other, to add this replica with its address to their
-// cluster. boundTo is the id of this replica's cluster, and empty for a new replica.
-func (n *Node) registerVia(ctx context.Context, members []peerInfo, boundTo string) error {
-	keyCheck := n.pseudonyms.CheckValue()
-	request := &peerv1.EnrolRequest{
-		NodeId: n.dir.NodeID(), Address: string(n.address()), KeyCheck: keyCheck[:],
-		Learner: n.options.Learner, ClusterId: boundTo, Instance: n.instance[:],
-	}
-
-	var failures error
-	for _, m := range members {
-		enrolCtx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
-		reply, err := n.options.Peers.Enrol(enrolCtx, m.api, request)
-		cancel()
-
-		switch {
-		case err == nil && reply.GetClusterId() == m.GetClusterId():
-			return nil
-		case err == nil:
-			// The address has led to another replica than during the discovery.
-			err = fmt.Errorf("%s answered for cluster %s", m, reply.GetClusterId())
-		case nodeerr.IsAny(err, consent.ErrMembership, consent.ErrUnknownMember):
-			return err // another member would answer the same
-		}
-		failures = errors.Join(failures, err)
-	}
-	return failures
+	return n.bootstrap.Join(ctx, addresses)
 }
 
 // Enrol adds a replica to this one's cluster as a learner, or updates the address of a member (the
@@ -113,7 +34,7 @@ func (n *Node) Enrol(ctx context.Context, e *peerv1.EnrolRequest) (*peerv1.Enrol
 	if err := n.checkRunning(); err != nil {
 		return nil, err
 	}
-	if err := n.checkEnrol(e); err != nil {
+	if err := n.bootstrap.CheckEnrol(e); err != nil {
 		n.log.Warn("refused to add a replica to the cluster", "replica", e.GetNodeId(),
 			"address", e.GetAddress(), "error", err)
 		return nil, err
@@ -125,97 +46,4 @@ func (n *Node) Enrol(ctx context.Context, e *peerv1.EnrolRequest) (*peerv1.Enrol
 		return nil, err
 	}
 	return &peerv1.EnrolResponse{ClusterId: n.dir.Binding().ClusterID}, nil
-}
-
-// checkEnrol makes the checks of Enrol that need no leader.
-func (n *Node) checkEnrol(e *peerv1.EnrolRequest) error {
-	keyCheck := n.pseudonyms.CheckValue()
-	binding := n.dir.Binding()
-
-	switch {
-	case n.options.isolated():
-		return nodeerr.Refuse("%s can't be reached by other replicas: restart it with --raft-listen",
-			n.dir.NodeID())
-	case binding.State != datadir.StateMember:
-		// This is no refusal, so the caller tries another member, or tries again.
-		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
-			n.dir.NodeID())
-	case e.GetClusterId() != "" && e.GetClusterId() != binding.ClusterID:
-		// A new replica names no cluster, and may join this one.
-		return nodeerr.Refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
-			e.GetNodeId(), e.GetClusterId(), n.dir.NodeID(), binding.ClusterID)
-	case e.GetNodeId() == n.dir.NodeID():
-		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
-			n.dir.NodeID())
-	case !bytes.Equal(e.GetKeyCheck(), keyCheck[:]):
-		return nodeerr.Refuse("%s has another pseudonym key than the cluster: copy %s of %s to the file "+
-			"that its --pseudonym-key-file names, and restart it", e.GetNodeId(),
-			n.options.PseudonymKeyFile, n.dir.NodeID())
-	}
-	return nil
-}
-
-// clusterCheckTimeout limits how long a start waits for the replicas in Options.Join. The first
-// answer from a replica of the same cluster ends the wait.
-const clusterCheckTimeout = time.Second
-
-// warnIgnoredOptions logs options that are ignored on a member and differ from its actual state,
-// for example because an option was missing at the first start. They aren't errors, so that the
-// same options can be used for every start.
-func (n *Node) warnIgnoredOptions(ctx context.Context) {
-	self, _ := raftconf.Split(n.servers(), n.dir.NodeID())
-	if n.options.Learner && raftconf.IsVoter(self) {
-		n.log.Warn("ignoring --learner: this replica votes already", "hint",
-			"consentd cluster demote "+n.dir.NodeID())
-	}
-
-	if len(n.options.Join) == 0 {
-		return
-	}
-	seen, err := n.discover(ctx, n.options.Join)
-	if err != nil {
-		n.log.Warn("invalid addresses in --join", "error", err)
-		return
-	}
-
-	own := n.dir.Binding().ClusterID
-	for _, other := range seen.others {
-		// A replica without a cluster id is new, and may still join this cluster.
-		if other.GetClusterId() != "" && other.GetClusterId() != own {
-			n.log.Warn("replica in --join belongs to another cluster", "hint",
-				"remove its address from --join", "cluster", own, "replica", other.String(),
-				"other_cluster", other.GetClusterId())
-		}
-	}
-}
-
-// checkClusterID returns ErrDataDir if this replica is bound to one cluster, and Options.Join names
-// members of another. The data directory is then the wrong one, and writes to it would never reach
-// the intended cluster. If a replica of its own cluster answers too, the address is wrong and not
-// the directory; without any answer nothing is known. Neither case may keep a member from starting.
-func (n *Node) checkClusterID(ctx context.Context) error {
-	own := n.dir.Binding().ClusterID
-	isOtherOfOwnCluster := func(answer peerInfo) bool {
-		// Options.Join may include this replica, whose own answer proves nothing.
-		isSelf := bytes.Equal(answer.GetInstance(), n.instance[:])
-		return answer.err == nil && answer.GetClusterId() == own && !isSelf
-	}
-	isForeignMember := func(answer peerInfo) bool {
-		// A replica that is only joining doesn't show that its cluster exists.
-		isMember := answer.GetState() == peerv1.NodeState_NODE_STATE_MEMBER
-		return answer.err == nil && isMember && answer.GetClusterId() != own
-	}
-
-	answers := n.probe(ctx, clusterCheckTimeout, n.options.Join, isOtherOfOwnCluster)
-	i := slices.IndexFunc(answers, isForeignMember)
-	if i < 0 || slices.ContainsFunc(answers, isOtherOfOwnCluster) {
-		return nil
-	}
-
-	foreign := answers[i]
-	return fmt.Errorf("%w: %s is that of a replica of cluster %s, and the one to join at %s "+
-		"belongs to cluster %s: move the directory away to join that cluster with an empty one, "+
-		"or name the addresses of this directory's own cluster. If that one was made by 'consentd "+
-		"cluster force-new', stop what still runs of the one before it", ErrDataDir, n.dir.Path(),
-		own, foreign.api, foreign.GetClusterId())
 }

@@ -41,7 +41,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		LogSyncUs:         n.logs.SyncTime().Microseconds(),
 		Checksums:         n.states.checksums(),
 		FirstStart:        n.dir.FirstStart(),
-		LastBackupS:       unixSeconds(n.lastBackup()),
+		LastBackupS:       unixSeconds(n.backedUp.last()),
 		DiskFreeBytes:     max(n.space.Free(), 0),
 		DiskFloorBytes:    max(n.options.MinFreeBytes, 0),
 		Restore:           n.restoreState(),

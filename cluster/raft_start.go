@@ -28,7 +28,7 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 
 	// A leader that loses its vote may stay in the cluster as a learner, and has to go on
 	// following: with ShutdownOnRemove, Raft would shut down without an error. A removed replica is
-	// stopped by its addressKeeper instead.
+	// stopped by its bootstrap.AddressKeeper instead.
 	c.ShutdownOnRemove = false
 
 	c.HeartbeatTimeout = o.tuning.electionTimeout

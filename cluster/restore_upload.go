@@ -2,10 +2,8 @@ package cluster
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"runtime"
@@ -13,10 +11,11 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/backups"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/fit"
-	"github.com/consentd/consentd/cluster/internal/readahead"
 	"github.com/consentd/consentd/cluster/internal/readonce"
+	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 )
@@ -42,11 +41,10 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 
 	announced := announcedSize(upload)
 	buffered := bufio.NewReader(n.whileSpace(ctx, upload))
-	magic, err := buffered.Peek(len(zstdMagic))
-	if err != nil && !errors.Is(err, io.EOF) {
+	isCompressed, err := backups.IsCompressed(buffered)
+	if err != nil {
 		return nil, err
 	}
-	isCompressed := bytes.Equal(magic, zstdMagic)
 
 	// This check spares the upload if the restore can't fit, whatever the backup contains. A ledger
 	// is compressed less than a backup.
@@ -99,7 +97,7 @@ func announcedSize(upload io.Reader) int64 {
 
 // whileSpace returns a reader that fails once the context ends, or the disk is nearly full.
 func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
-	return &guardedReader{ctx, &guardedReader{n.space, r}}
+	return backups.GuardReader(ctx, backups.GuardReader(n.space, r))
 }
 
 // storeBackup verifies a backup while it stores it, compressed.
@@ -129,33 +127,26 @@ func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, 
 
 // verifyUpload reads an upload to its end, and describes it in backup if it can be restored here.
 func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
-	counted := &countingReader{from: upload}
-	plain := UncompressBackup(counted)
-	head, err := readBackupHeader(plain)
+	reader, err := backups.NewReader(upload)
 	if err != nil {
-		return counted.orElse(err)
+		return err
 	}
-	if head.keyCheck != n.pseudonyms.CheckValue() {
-		return backupError(errors.New("the backup is from a cluster with another pseudonym key: " +
-			"restore it into a new cluster that uses the key file of the old one"))
+	if reader.Origin().KeyCheck != n.pseudonyms.CheckValue() {
+		return fmt.Errorf("%w: the backup is from a cluster with another pseudonym key: restore it "+
+			"into a new cluster that uses the key file of the old one", consent.ErrBackup)
 	}
 
 	sum := sha256.New()
 	var meter fit.Meter
-	hashed := io.TeeReader(plain, io.MultiWriter(sum, &meter, &n.restoreActivity))
-
-	// Decompressing and hashing take about as long as decoding, so they run beside it.
-	stream := readahead.New(hashed)
-	content, err := inspectStream(&head, stream, n.pacer)
-	stream.Close()
+	info, err := reader.Verify(io.MultiWriter(sum, &meter, &n.restoreActivity), n.pacer)
 	if err != nil {
-		return counted.orElse(err)
+		return err
 	}
 
-	backup.info = describeBackup(&head, &content, counted.bytes)
+	backup.info = backupInfoOf(info)
 	backup.sum = [sha256.Size]byte(sum.Sum(nil))
 	backup.size = fit.Restore{
-		Stream: meter.Stream(), Records: content.RecordBytes, Ledger: meter.Ledger(),
+		Stream: meter.Stream(), Records: info.Contents.RecordBytes, Ledger: meter.Ledger(),
 	}
 	return nil
 }
@@ -176,7 +167,7 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	migrating.Go(func() {
 		// The header is copied as it is read.
 		in := UncompressBackup(n.whileSpace(ctx, old.file))
-		if _, err := readBackupHeader(io.TeeReader(in, pipe)); err != nil {
+		if err := backups.SkipHeader(io.TeeReader(in, pipe)); err != nil {
 			_ = pipe.CloseWithError(err) // it never fails
 			return
 		}

@@ -24,7 +24,7 @@ func newMigratedCluster(t *testing.T) *testCluster {
 
 	for _, id := range c.followers() {
 		n := c.node(id)
-		own := store.Command{Rules: consent.OldestRules, Write: n.pseudonymize(grant(t, id))}
+		own := store.Command{Rules: consent.OldestRules, Write: n.spellings.Command(grant(t, id))}
 		entry := store.EncodeEntry(n.store.Head().Stamp+1, []store.Command{own})
 		if _, err := n.store.Apply(n.store.Applied()+1, entry); err != nil {
 			t.Fatal(err)

@@ -175,7 +175,7 @@ func (n *Node) fillDiskStats(stats *Stats) {
 		stats.Covered = newest.Covers
 	}
 
-	stats.LastBackup = n.lastBackup()
+	stats.LastBackup = n.backedUp.last()
 	if n.options.Backups.Dir != "" {
 		stats.BackupInterval = n.options.Backups.Every
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
 	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
@@ -235,7 +236,7 @@ func (n *Node) announceLoss(note *peerv1.StoppedMember) {
 	defer cancel()
 
 	for {
-		attempt, cancelAttempt := context.WithTimeout(ctx, discoveryTimeout)
+		attempt, cancelAttempt := context.WithTimeout(ctx, bootstrap.DiscoveryTimeout)
 		err := async.Wait(ctx, func() error { return n.sendStopNotice(attempt, note) })
 		cancelAttempt()
 		if err == nil || pause.For(ctx, election.MaxBackoff) != nil {

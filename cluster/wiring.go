@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -164,3 +165,48 @@ func (n components) WaitRetry(
 ) bool {
 	return n.waitRetry(ctx, epoch, backoff)
 }
+
+// The following methods are for package bootstrap.
+
+func (n components) HasEntries() bool {
+	_, last := n.logs.Bounds()
+	return last != 0
+}
+
+func (n components) WriteFirstEntry(members []raft.Server) error {
+	// Raft writes the term before the first entry, and refuses to bootstrap if there is a term. A
+	// crash may have interrupted an earlier attempt between the two.
+	if err := n.logs.ResetTerm(); err != nil {
+		return err
+	}
+
+	all := raft.Configuration{Servers: members}
+	if n.options.tuning.members != nil {
+		all.Servers = n.options.tuning.members
+	}
+	config := raftConfig(n.options, n.dir.NodeID(), nil)
+
+	if err := raft.BootstrapCluster(config, n.logs, n.logs, n.snapshots, nil, all); err != nil {
+		return fmt.Errorf("bootstrapping a cluster of %d: %w", len(all.Servers), err)
+	}
+	n.log.Info("created a cluster", "cluster", n.ClusterID(), "members", len(all.Servers))
+	return nil
+}
+
+func (n components) RefuseOutdatedPeers(ctx context.Context, clusterID string, peers []Peer) error {
+	return n.refuseOutdatedPeers(ctx, clusterID, peers)
+}
+
+func (n components) ConfirmStart(ctx context.Context) error {
+	return n.confirmStart(ctx, n.servers())
+}
+
+// The following methods are for package backups.
+
+func (n components) ClusterTime() time.Time { return n.clusterTime() }
+
+func (n components) WriteBackup(ctx context.Context, madeAt time.Time, w io.Writer) error {
+	return n.writeBackup(ctx, madeAt, consent.NewestRules, w)
+}
+
+func (n components) NoteBackup(madeAt time.Time) { n.backedUp.record(madeAt) }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/backups"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/membership"
@@ -75,9 +76,10 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 
 	// Without a peer port, the replica has no address to register, and no cluster to join.
 	if n.options.Wire != nil {
-		keeper := addressKeeper{node: n, waitLog: waitLogger{log: n.log}, startedAt: time.Now()}
-		workers.every(n.options.tuning.registerInterval, keeper.check)
-		workers.run(n.warnIgnoredOptions)
+		keeper := n.bootstrap.NewAddressKeeper(
+			components{n}, n.raft, n.options.Wire, n.options.tuning.electionTimeout)
+		workers.every(n.options.tuning.registerInterval, keeper.Check)
+		workers.run(func(ctx context.Context) { n.bootstrap.WarnIgnoredOptions(ctx, n.servers()) })
 	}
 
 	workers.run(func(ctx context.Context) {
@@ -105,8 +107,12 @@ func (n *Node) startDiskWorkers(workers workerGroup) {
 		func(context.Context) error { return n.logs.SaveApplied() })
 
 	if schedule := n.options.Backups; schedule.Dir != "" {
-		scheduler := &backupScheduler{BackupSchedule: schedule, node: n}
-		workers.run(scheduler.run)
+		scheduler := backups.NewScheduler(backups.SchedulerOptions{
+			Dir: schedule.Dir, Every: schedule.Every, Keep: schedule.Keep,
+			DataDir: n.options.DataDir, Replica: components{n}, Leader: n.leader,
+			Pacer: n.pacer, Warnings: &n.warnings, Logger: n.log,
+		})
+		workers.run(scheduler.Run)
 	}
 }
 

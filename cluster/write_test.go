@@ -20,7 +20,7 @@ func TestProposalsOfOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		n := c.node(c.followers()[0])
-		write := store.EncodeCommand(store.Command{Write: n.pseudonymize(grant(t, "anna"))})
+		write := store.EncodeCommand(store.Command{Write: n.spellings.Command(grant(t, "anna"))})
 		propose := func(n *Node, command []byte) error {
 			t.Helper()
 			outcomes, err := n.Propose(t.Context(), [][]byte{command})
@@ -60,7 +60,7 @@ func TestProposalsOfOthers(t *testing.T) {
 func TestOneCommandOfACallCantBeRead(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	text := func(subject string) []byte {
-		return store.EncodeCommand(store.Command{Write: n.pseudonymize(grant(t, subject))})
+		return store.EncodeCommand(store.Command{Write: n.spellings.Command(grant(t, subject))})
 	}
 	outcomes, err := n.Propose(t.Context(), [][]byte{
 		text("anna"), []byte("garbage"), text("berta"),

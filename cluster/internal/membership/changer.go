@@ -88,6 +88,9 @@ func NewChanger(o Options) *Changer {
 	}
 }
 
+// ErrRemoved is the fatal error of a replica that isn't a member of its cluster.
+var ErrRemoved = errors.New("this replica doesn't belong to its cluster")
+
 // ErrTransferred is returned by Change when this replica has transferred its leadership, so that
 // the next leader can make the change.
 var ErrTransferred = errors.New("leadership was transferred")

@@ -1,4 +1,4 @@
-package cluster
+package bootstrap
 
 import (
 	"context"
@@ -8,13 +8,14 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
 
-// addressKeeper keeps this replica's address in the cluster's configuration up to date. It
+// AddressKeeper keeps this replica's address in the cluster's configuration up to date. It
 // registers the replica again while the configuration has another address, or while the leader is
 // silent, because the leader may be sending to an old address. This is also how a removed replica
 // learns of its removal: Raft doesn't notify it, and its leader just falls silent.
@@ -22,10 +23,14 @@ import (
 // If a majority of the members change their addresses at once, the configuration leads to none of
 // them, and no leader can be elected that would update it. So a replica that hears of no leader
 // looks the members up at Options.Join, and reaches them by id.
-type addressKeeper struct {
-	node      *Node
-	waitLog   waitLogger
-	startedAt time.Time
+type AddressKeeper struct {
+	bootstrap  *Bootstrapper
+	member     Member
+	raft       *raft.Raft
+	mux        *peernet.Mux
+	maxSilence time.Duration // see maxSilentElections
+	waitLog    waitLogger
+	startedAt  time.Time
 
 	// unknownAnswers counts the ErrUnknownMember answers since the last contact with the cluster.
 	unknownAnswers int
@@ -42,10 +47,31 @@ const (
 	maxUnknownAnswers = 2
 )
 
-// check registers this replica again if necessary, and stops it if it was removed. Raft's state
-// shows no removal, not even of a leader: see ShutdownOnRemove in raftConfig.
-func (k *addressKeeper) check(ctx context.Context) {
-	n := k.node
+// Member is the running replica of an AddressKeeper.
+type Member interface {
+	// Servers returns the members in Raft's latest configuration.
+	Servers() []raft.Server
+	// ConfirmStart returns an error if this replica's data is a copy.
+	ConfirmStart(context.Context) error
+	// ChangeMembership makes a change while this replica leads.
+	ChangeMembership(context.Context, *peerv1.ChangeMembershipRequest) error
+}
+
+// NewAddressKeeper returns the AddressKeeper of a replica whose Raft has just started.
+func (b *Bootstrapper) NewAddressKeeper(
+	member Member, r *raft.Raft, mux *peernet.Mux, electionTimeout time.Duration,
+) *AddressKeeper {
+	return &AddressKeeper{
+		bootstrap: b, member: member, raft: r, mux: mux,
+		maxSilence: maxSilentElections * electionTimeout,
+		waitLog:    waitLogger{log: b.log}, startedAt: time.Now(),
+	}
+}
+
+// Check registers this replica again if necessary, and stops it if it was removed. Raft's state
+// shows no removal, not even of a leader: ShutdownOnRemove is off.
+func (k *AddressKeeper) Check(ctx context.Context) {
+	b := k.bootstrap
 
 	if !k.needsRegistration() {
 		k.unknownAnswers = 0
@@ -54,17 +80,17 @@ func (k *addressKeeper) check(ctx context.Context) {
 	}
 
 	// A copy of a member's data must not take over the address of its original.
-	if err := n.confirmStart(ctx, n.servers()); err != nil {
-		n.failStop.Report(err)
+	if err := k.member.ConfirmStart(ctx); err != nil {
+		b.failStop.Report(err)
 		return
 	}
 
-	err := n.register(ctx)
+	err := k.register(ctx)
 	switch {
 	case errors.Is(err, consent.ErrUnknownMember):
 		k.unknownAnswers++
 		if k.unknownAnswers == maxUnknownAnswers {
-			n.failStop.Report(k.removedError())
+			b.failStop.Report(k.removedError())
 		}
 	case err != nil && ctx.Err() == nil:
 		k.logWait(err)
@@ -74,28 +100,28 @@ func (k *addressKeeper) check(ctx context.Context) {
 }
 
 // needsRegistration reports whether the leader may have a wrong address of this replica.
-func (k *addressKeeper) needsRegistration() bool {
-	n := k.node
-	self, _ := raftconf.Split(n.servers(), n.dir.NodeID())
+func (k *AddressKeeper) needsRegistration() bool {
+	b := k.bootstrap
+	self, _ := raftconf.Split(k.member.Servers(), b.dir.NodeID())
 	// A replica that has just started has had no contact yet, so its silence begins at the start.
-	silence := min(time.Since(n.raft.LastContact()), time.Since(k.startedAt))
+	silence := min(time.Since(k.raft.LastContact()), time.Since(k.startedAt))
 
 	switch {
-	case self.ID != "" && self.Address != n.address():
+	case self.ID != "" && self.Address != b.options.Address:
 		// The zero entry has no address to compare. A replica that the configuration lacks has yet
 		// to receive it, or was removed, and only the silence shows a removal.
 		return true
-	case n.raft.State() == raft.Leader:
+	case k.raft.State() == raft.Leader:
 		// A leader gets no heartbeats, so the silence means nothing.
 		return false
 	default:
-		return silence >= maxSilentElections*n.options.tuning.electionTimeout
+		return silence >= k.maxSilence
 	}
 }
 
 // logWait logs the reason why this replica waits, after a registration has failed.
-func (k *addressKeeper) logWait(cause error) {
-	binding := k.node.dir.Binding()
+func (k *AddressKeeper) logWait(cause error) {
+	binding := k.bootstrap.dir.Binding()
 
 	var reason string
 	var fields []any
@@ -114,28 +140,29 @@ func (k *addressKeeper) logWait(cause error) {
 	k.waitLog.waiting(reason, append(fields, "cluster", binding.ClusterID, "error", cause)...)
 }
 
-func (k *addressKeeper) removedError() error {
-	n := k.node
+func (k *AddressKeeper) removedError() error {
+	b := k.bootstrap
 	return fmt.Errorf("%w: cluster %s has no replica %s, or removed it. To add it again, start "+
-		"it with an empty data directory", ErrRemoved, n.dir.Binding().ClusterID, n.dir.NodeID())
+		"it with an empty data directory", membership.ErrRemoved, b.dir.Binding().ClusterID, b.dir.NodeID())
 }
 
 // register makes the leader check that the configuration contains this replica with its address. It
 // tries the other members in this replica's configuration, one of which may lead. Then it tries the
 // members that answer at the addresses in Options.Join.
-func (n *Node) register(ctx context.Context) error {
+func (k *AddressKeeper) register(ctx context.Context) error {
+	b := k.bootstrap
 	const isBound = true // the replica has its data, and isn't asking to be added as a new member
-	address := string(n.address())
-	change := membership.AddRequest(n.dir.NodeID(), address, n.options.Learner, isBound, n.instance[:])
-	if n.raft.State() == raft.Leader {
-		return n.ChangeMembership(ctx, change)
+	address := string(b.options.Address)
+	change := membership.AddRequest(b.dir.NodeID(), address, b.options.Learner, isBound, b.options.Instance)
+	if k.raft.State() == raft.Leader {
+		return k.member.ChangeMembership(ctx, change)
 	}
 
 	err := errors.New("no other replica is known")
-	_, others := raftconf.Split(n.servers(), n.dir.NodeID())
+	_, others := raftconf.Split(k.member.Servers(), b.dir.NodeID())
 	for _, other := range others {
-		memberCtx, cancel := context.WithTimeout(ctx, discoveryTimeout)
-		err = n.peers.ChangeMembership(memberCtx, raftconf.PeerOf(other), change)
+		memberCtx, cancel := context.WithTimeout(ctx, DiscoveryTimeout)
+		err = b.peers.ChangeMembership(memberCtx, raftconf.PeerOf(other), change)
 		cancel()
 
 		// Only a leader accepts the change, or knows that there is no such member. After any other
@@ -146,20 +173,21 @@ func (n *Node) register(ctx context.Context) error {
 		}
 	}
 
-	if len(n.options.Join) == 0 {
+	if len(b.options.Join) == 0 {
 		return err
 	}
-	return n.registerAtJoinAddresses(ctx)
+	return k.registerAtJoinAddresses(ctx)
 }
 
 // registerAtJoinAddresses registers this replica through the members of its cluster that answer at
 // the addresses in Options.Join.
-func (n *Node) registerAtJoinAddresses(ctx context.Context) error {
-	seen, err := n.discover(ctx, n.options.Join)
+func (k *AddressKeeper) registerAtJoinAddresses(ctx context.Context) error {
+	b := k.bootstrap
+	seen, err := b.discover(ctx, b.options.Join)
 	if err != nil {
 		return err
 	}
-	clusterID := n.dir.Binding().ClusterID
+	clusterID := b.dir.Binding().ClusterID
 	members := ofCluster(seen.inState(peerv1.NodeState_NODE_STATE_MEMBER), clusterID)
 	if len(members) == 0 {
 		return fmt.Errorf("no member of the cluster answers%s", seen.probeErrors())
@@ -167,12 +195,12 @@ func (n *Node) registerAtJoinAddresses(ctx context.Context) error {
 
 	// These members may have moved too. Raft needs their new addresses to elect a leader, and only
 	// a leader can update the configuration.
-	for _, listed := range n.servers() {
+	for _, listed := range k.member.Servers() {
 		for _, found := range members {
 			if id := found.GetNodeId(); id == string(listed.ID) {
-				n.options.Wire.Redirect(id, string(listed.Address), found.GetAddress())
+				k.mux.Redirect(id, string(listed.Address), found.GetAddress())
 			}
 		}
 	}
-	return n.registerVia(ctx, members, clusterID)
+	return b.registerVia(ctx, members, clusterID)
 }

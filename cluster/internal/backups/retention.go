@@ -1,4 +1,4 @@
-package cluster
+package backups
 
 import (
 	"context"
@@ -55,9 +55,9 @@ type checkedBackup struct {
 }
 
 // deleteOld deletes backups beyond the number to keep, and returns the number of kept backups.
-func (s *backupScheduler) deleteOld(ctx context.Context, justMade string) (kept int, err error) {
+func (s *Scheduler) deleteOld(ctx context.Context, justMade string) (kept int, err error) {
 	names, err := s.list()
-	if err != nil || len(names) <= s.Keep {
+	if err != nil || len(names) <= s.keep {
 		return len(names), err
 	}
 
@@ -68,18 +68,18 @@ func (s *backupScheduler) deleteOld(ctx context.Context, justMade string) (kept 
 		return 0, err
 	}
 
-	surplus := max(len(intact)+1-s.Keep, 0)
+	surplus := max(len(intact)+1-s.keep, 0)
 	for _, name := range intact[:surplus] {
 		if err := s.remove(name); err != nil {
 			return 0, err
 		}
-		s.node.log.Info("deleted an old backup", "file", filepath.Join(s.Dir, name))
+		s.log.Info("deleted an old backup", "file", filepath.Join(s.dir, name))
 	}
 	return len(intact) + 1 - surplus, nil
 }
 
 // intactBackups returns the names that count as backups, in their order.
-func (s *backupScheduler) intactBackups(ctx context.Context, names []string) ([]string, error) {
+func (s *Scheduler) intactBackups(ctx context.Context, names []string) ([]string, error) {
 	states := map[string]backupState{}
 	readsLeft := readsPerBackup
 	hasDamage := false
@@ -110,11 +110,11 @@ func (s *backupScheduler) intactBackups(ctx context.Context, names []string) ([]
 }
 
 // stateOf returns the state of a file. It reads at most the header.
-func (s *backupScheduler) stateOf(ctx context.Context, name string) (backupState, error) {
+func (s *Scheduler) stateOf(ctx context.Context, name string) (backupState, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	file, err := os.Stat(filepath.Join(s.Dir, name))
+	file, err := os.Stat(filepath.Join(s.dir, name))
 	if err != nil {
 		return 0, err
 	}
@@ -127,20 +127,18 @@ func (s *backupScheduler) stateOf(ctx context.Context, name string) (backupState
 	}
 
 	return s.read(ctx, name, backupUnread, func(r io.Reader) (clusterID string, err error) {
-		counted := &countingReader{from: shortReader{r}}
-		head, err := readBackupHeader(UncompressBackup(counted))
+		backup, err := NewReader(shortReader{r})
 		if err != nil {
-			return "", counted.orElse(err)
+			return "", err
 		}
-		clusterID, _, _ = strings.Cut(head.clusterID, "/")
-		return clusterID, nil
+		return backup.Origin().ClusterID, nil
 	})
 }
 
 // verify reads a whole file, and returns its state.
-func (s *backupScheduler) verify(ctx context.Context, name string) (backupState, error) {
+func (s *Scheduler) verify(ctx context.Context, name string) (backupState, error) {
 	return s.read(ctx, name, backupVerified, func(r io.Reader) (clusterID string, err error) {
-		info, err := inspect(r, s.node.pacer)
+		info, err := Inspect(r, s.pacer)
 		if err != nil {
 			return "", err
 		}
@@ -150,11 +148,11 @@ func (s *backupScheduler) verify(ctx context.Context, name string) (backupState,
 
 // read decodes a file, and records and returns its state. That is passed if decode finds this
 // cluster's id.
-func (s *backupScheduler) read(
+func (s *Scheduler) read(
 	ctx context.Context, name string, passed backupState,
 	decode func(io.Reader) (clusterID string, err error),
 ) (backupState, error) {
-	path := filepath.Join(s.Dir, name)
+	path := filepath.Join(s.dir, name)
 	opened, err := os.Open(path) //nolint:gosec // in the operator's directory
 	if err != nil {
 		return 0, err
@@ -171,12 +169,12 @@ func (s *backupScheduler) read(
 	switch {
 	case errors.Is(err, consent.ErrBackup):
 		state = backupDamaged
-		s.node.log.Warn("ignoring a damaged backup", "file", path, "error", err)
+		s.log.Warn("ignoring a damaged backup", "file", path, "error", err)
 	case err != nil:
 		return 0, err
-	case clusterID != s.node.dir.Binding().ClusterID:
+	case clusterID != s.replica.ClusterID():
 		state = backupForeign
-		s.node.log.Warn("ignoring a backup of another cluster", "file", path, "cluster", clusterID)
+		s.log.Warn("ignoring a backup of another cluster", "file", path, "cluster", clusterID)
 	}
 
 	if state == backupVerified {
@@ -189,8 +187,8 @@ func (s *backupScheduler) read(
 
 // markVerified marks a file that was read to its end. Where the modification time can't be set,
 // only this process remembers the file.
-func (s *backupScheduler) markVerified(file os.FileInfo) {
-	path := filepath.Join(s.Dir, file.Name())
+func (s *Scheduler) markVerified(file os.FileInfo) {
+	path := filepath.Join(s.dir, file.Name())
 	mark := s.timeOf(file.Name())
 
 	// The file is looked at again, because some file systems ignore the time, or round it.
@@ -206,7 +204,7 @@ func (s *backupScheduler) markVerified(file os.FileInfo) {
 	}
 }
 
-func (s *backupScheduler) remember(file os.FileInfo, state backupState) {
+func (s *Scheduler) remember(file os.FileInfo, state backupState) {
 	if s.checked == nil {
 		s.checked = map[string]checkedBackup{}
 	}
@@ -219,8 +217,8 @@ func isUnchangedFile(before, now os.FileInfo) bool {
 }
 
 // remove deletes a file of the directory, which may be gone already.
-func (s *backupScheduler) remove(name string) error {
-	err := os.Remove(filepath.Join(s.Dir, name))
+func (s *Scheduler) remove(name string) error {
+	err := os.Remove(filepath.Join(s.dir, name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("an old backup can't be deleted: %w", err)
 	}
@@ -239,7 +237,7 @@ func isVolumeFull(err error) bool { return nodeerr.IsAny(err, syscall.ENOSPC, sy
 
 // writeWithRoom calls write, which makes a backup. While the volume is full, it deletes the oldest
 // backups and retries: a recent backup has opt-outs that all older ones lack.
-func (s *backupScheduler) writeWithRoom(
+func (s *Scheduler) writeWithRoom(
 	ctx context.Context, now time.Time, write func() error,
 ) error {
 	// A backup fails only near its end, so a volume that was full gets its room beforehand.
@@ -265,23 +263,23 @@ func (s *backupScheduler) writeWithRoom(
 }
 
 // lacksRoom reports whether the volume has less free space than the newest backup takes.
-func (s *backupScheduler) lacksRoom() bool {
+func (s *Scheduler) lacksRoom() bool {
 	names, err := s.list()
 	if err != nil || len(names) == 0 {
 		return false
 	}
-	newest, err := os.Stat(filepath.Join(s.Dir, names[len(names)-1]))
+	newest, err := os.Stat(filepath.Join(s.dir, names[len(names)-1]))
 	return err == nil && !s.hasRoom(newest.Size())
 }
 
 // hasRoom reports whether the volume is known to have some free bytes.
-func (s *backupScheduler) hasRoom(bytes int64) bool {
-	usage, err := vfs.Default.GetDiskUsage(s.Dir)
+func (s *Scheduler) hasRoom(bytes int64) bool {
+	usage, err := vfs.Default.GetDiskUsage(s.dir)
 	return err == nil && usage.AvailBytes >= uint64(max(bytes, 0))
 }
 
 // makeRoom deletes up to count files, and returns their number.
-func (s *backupScheduler) makeRoom(ctx context.Context, now time.Time, count int) (int, error) {
+func (s *Scheduler) makeRoom(ctx context.Context, now time.Time, count int) (int, error) {
 	names, err := s.expendable(ctx, now)
 	if err != nil {
 		return 0, err
@@ -292,7 +290,7 @@ func (s *backupScheduler) makeRoom(ctx context.Context, now time.Time, count int
 		if err := s.remove(name); err != nil {
 			return 0, err
 		}
-		s.node.log.Warn("deleted an old backup to make room", "file", filepath.Join(s.Dir, name),
+		s.log.Warn("deleted an old backup to make room", "file", filepath.Join(s.dir, name),
 			"hint", "enlarge the volume, or lower --backup-keep")
 	}
 	return len(names), nil
@@ -300,8 +298,8 @@ func (s *backupScheduler) makeRoom(ctx context.Context, now time.Time, count int
 
 // expendable returns the files that may be deleted to make room, the least useful first: unfinished
 // files of former leaders, and then the backups before the newest verified one.
-func (s *backupScheduler) expendable(ctx context.Context, now time.Time) ([]string, error) {
-	entries, err := os.ReadDir(s.Dir)
+func (s *Scheduler) expendable(ctx context.Context, now time.Time) ([]string, error) {
+	entries, err := os.ReadDir(s.dir)
 	if err != nil {
 		return nil, err
 	}
@@ -333,7 +331,7 @@ func (s *backupScheduler) expendable(ctx context.Context, now time.Time) ([]stri
 
 // beforeNewestVerified returns the names before the newest verified backup, the oldest first. It
 // reads as many files as it takes to find that backup.
-func (s *backupScheduler) beforeNewestVerified(
+func (s *Scheduler) beforeNewestVerified(
 	ctx context.Context, now time.Time,
 ) ([]string, error) {
 	names, err := s.list()
@@ -364,19 +362,19 @@ func (s *backupScheduler) beforeNewestVerified(
 
 // reportShortage shows in the cluster's status whether the volume holds fewer backups than it
 // should. size is the size of the newest backup.
-func (s *backupScheduler) reportShortage(kept int, size int64) {
-	if kept >= s.Keep {
+func (s *Scheduler) reportShortage(kept int, size int64) {
+	if kept >= s.keep {
 		s.isShortOfSpace = false
 	}
 
 	// A new backup is written before the oldest is deleted, so the volume needs room for one more.
-	if !s.isShortOfSpace || s.hasRoom(int64(s.Keep+1-kept)*size) {
-		s.node.warnings.End(shortageTopic)
+	if !s.isShortOfSpace || s.hasRoom(int64(s.keep+1-kept)*size) {
+		s.warnings.End(shortageTopic)
 		return
 	}
 
-	neededMiB := (int64(s.Keep+1)*size)>>20 + 1
-	s.node.warnings.Show(shortageTopic, fmt.Sprintf("%s is full, and keeps only %d of %d "+
+	neededMiB := (int64(s.keep+1)*size)>>20 + 1
+	s.warnings.Show(shortageTopic, fmt.Sprintf("%s is full, and keeps only %d of %d "+
 		"backups: enlarge its volume to %d MiB or more, or lower --backup-keep",
-		s.Dir, kept, s.Keep, neededMiB))
+		s.dir, kept, s.keep, neededMiB))
 }

@@ -1,4 +1,4 @@
-package cluster
+package bootstrap
 
 import (
 	"bytes"
@@ -13,8 +13,8 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// discoveryTimeout limits a discovery. Replicas that haven't answered by then are unreachable.
-const discoveryTimeout = 2 * time.Second
+// DiscoveryTimeout limits a discovery. Replicas that haven't answered by then are unreachable.
+const DiscoveryTimeout = 2 * time.Second
 
 // peerInfo is the answer of one address to the discovery probe.
 type peerInfo struct {
@@ -36,22 +36,22 @@ type discovery struct {
 
 // discover probes all addresses in parallel. Addresses of this replica itself are only counted;
 // another replica with the same id is an error.
-func (n *Node) discover(ctx context.Context, addresses []string) (discovery, error) {
+func (b *Bootstrapper) discover(ctx context.Context, addresses []string) (discovery, error) {
 	neverEnough := func(peerInfo) bool { return false }
-	answers := n.probe(ctx, discoveryTimeout, addresses, neverEnough)
-	return newDiscovery(n.selfInfo(), answers)
+	answers := b.probe(ctx, DiscoveryTimeout, addresses, neverEnough)
+	return newDiscovery(b.Introduce(), answers)
 }
 
 // probe returns the answers of all addresses. It stops at the timeout or as soon as an answer
 // satisfies isEnough; the remaining addresses then have an error.
-func (n *Node) probe(
+func (b *Bootstrapper) probe(
 	ctx context.Context, timeout time.Duration, addresses []string, isEnough func(peerInfo) bool,
 ) []peerInfo {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	return async.Map(addresses, func(address string) peerInfo {
-		info, err := n.peers.Introduce(ctx, address)
+		info, err := b.peers.Introduce(ctx, address)
 		answer := peerInfo{address, info, err}
 		if err == nil && isEnough(answer) {
 			cancel()
@@ -108,10 +108,11 @@ func ofCluster(replicas []peerInfo, clusterID string) []peerInfo {
 func (d *discovery) logFields() []any {
 	var fields []any
 	if len(d.others) > 0 {
-		states := mapped(d.others, func(other peerInfo) string {
+		states := make([]string, len(d.others))
+		for i, other := range d.others {
 			state := strings.TrimPrefix(other.GetState().String(), "NODE_STATE_")
-			return fmt.Sprintf("%s is %s", other, strings.ToLower(state))
-		})
+			states[i] = fmt.Sprintf("%s is %s", other, strings.ToLower(state))
+		}
 		fields = append(fields, "found", strings.Join(states, ", "))
 	}
 
@@ -137,5 +138,9 @@ func (d *discovery) probeErrors() (text string) {
 
 // joinNames lists replicas for a message.
 func joinNames(replicas []peerInfo) string {
-	return strings.Join(mapped(replicas, peerInfo.String), ", ")
+	names := make([]string, len(replicas))
+	for i, replica := range replicas {
+		names[i] = replica.String()
+	}
+	return strings.Join(names, ", ")
 }

@@ -1,4 +1,4 @@
-package cluster
+package backups
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,16 +16,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/election"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/internal/pacer"
 )
-
-// BackupSchedule has the leader back up the cluster to files in a directory. All replicas should
-// have the same schedule. The directory may be shared by them, or local to each.
-type BackupSchedule struct {
-	Dir   string        // has to exist; empty for no backups
-	Every time.Duration // time between two backups
-	Keep  int           // number of backups to keep; older backups are deleted
-}
 
 const (
 	backupPrefix     = "consentd-"
@@ -39,12 +33,20 @@ const (
 	maxBackupDoublings = 8
 )
 
-// backupScheduler runs a BackupSchedule. At most one replica leads, so the leader makes the
+// Scheduler makes backups at an interval. At most one replica leads, so the leader makes the
 // backups, and stops when it loses its leadership. The next leader finds out from the names of the
 // files whether its directory lacks a backup.
-type backupScheduler struct {
-	BackupSchedule
-	node *Node
+type Scheduler struct {
+	dir     string
+	every   time.Duration
+	keep    int
+	dataDir string
+
+	replica  Replica
+	leader   *election.Tracker
+	pacer    *pacer.Pacer
+	warnings *warning.Set
+	log      *slog.Logger
 
 	// checked holds what this process has found out about the files without a mark, by name.
 	checked map[string]checkedBackup
@@ -55,18 +57,54 @@ type backupScheduler struct {
 	hangTimer *time.Timer
 }
 
+// Replica is the replica of a Scheduler.
+type Replica interface {
+	// ID returns the node id.
+	ID() string
+	// ClusterID returns the id of the cluster.
+	ClusterID() string
+	// ClusterTime returns the local time, or the nearest time that most clocks allow.
+	ClusterTime() time.Time
+	// WriteBackup writes a backup with all writes that were acknowledged before the call.
+	WriteBackup(ctx context.Context, madeAt time.Time, w io.Writer) error
+	// NoteBackup is called after each complete backup.
+	NoteBackup(madeAt time.Time)
+}
+
+// SchedulerOptions configure a Scheduler.
+type SchedulerOptions struct {
+	Dir     string        // the directory of the backups
+	Every   time.Duration // the time between two backups
+	Keep    int           // the number of backups to keep
+	DataDir string        // the replica's data directory, which should be on another disk
+
+	Replica  Replica
+	Leader   *election.Tracker
+	Pacer    *pacer.Pacer
+	Warnings *warning.Set
+	Logger   *slog.Logger
+}
+
+// NewScheduler returns a Scheduler that makes no backup before Run.
+func NewScheduler(o SchedulerOptions) *Scheduler {
+	return &Scheduler{
+		dir: o.Dir, every: o.Every, keep: o.Keep, dataDir: o.DataDir,
+		replica: o.Replica, leader: o.Leader, pacer: o.Pacer, warnings: o.Warnings, log: o.Logger,
+	}
+}
+
 // warnHang reports a system call that hangs. Such a call returns no error, and can't be canceled,
 // so only a timer notices it.
-func (s *backupScheduler) warnHang() {
+func (s *Scheduler) warnHang() {
 	s.warn("no progress for a minute", "check the disk or mount of the directory")
 }
 
 // warn adds a failure to the log and to the status of the cluster.
-func (s *backupScheduler) warn(failure, hint string, more ...any) {
-	s.node.log.Error("scheduled backup failed",
-		append([]any{"directory", s.Dir, "error", failure, "hint", hint}, more...)...)
-	s.node.warnings.Show("backup",
-		fmt.Sprintf("scheduled backup to %s failed: %s: %s", s.Dir, failure, hint))
+func (s *Scheduler) warn(failure, hint string, more ...any) {
+	s.log.Error("scheduled backup failed",
+		append([]any{"directory", s.dir, "error", failure, "hint", hint}, more...)...)
+	s.warnings.Show("backup",
+		fmt.Sprintf("scheduled backup to %s failed: %s: %s", s.dir, failure, hint))
 }
 
 // progressContext restarts a timer before each read and write of a backup, which call Err.
@@ -84,12 +122,12 @@ func (c progressContext) Err() error {
 	return nil
 }
 
-// run makes the backups that are due, until the context ends.
-func (s *backupScheduler) run(ctx context.Context) {
+// Run makes the backups that are due, until the context ends.
+func (s *Scheduler) Run(ctx context.Context) {
 	failures := 0 // in a row
 	diskCompared := false
 	for {
-		epoch := s.node.leader.Current()
+		epoch := s.leader.Current()
 		s.hangTimer = time.AfterFunc(backupPoll, s.warnHang)
 		untilDue, err := s.check(ctx, epoch)
 		s.hangTimer.Stop()
@@ -97,7 +135,7 @@ func (s *backupScheduler) run(ctx context.Context) {
 			return
 		}
 
-		// After a failure, leaderChanged stays nil. An election doesn't mend this replica's
+		// After a failure, leaderChanged stays nil. An election doesn't fix this replica's
 		// directory, so it doesn't end the pause.
 		var pause time.Duration
 		var leaderChanged <-chan struct{}
@@ -111,9 +149,9 @@ func (s *backupScheduler) run(ctx context.Context) {
 				s.warnIfSameDisk()
 				diskCompared = true
 			}
-			s.node.warnings.End("backup")
+			s.warnings.End("backup")
 		} else {
-			pause = min(backupPoll<<failures, maxBackupPause, s.Every)
+			pause = min(backupPoll<<failures, maxBackupPause, s.every)
 			failures = min(failures+1, maxBackupDoublings)
 			s.warn(err.Error(), backupRemedy(err), "retry_in", pause)
 		}
@@ -127,10 +165,10 @@ func (s *backupScheduler) run(ctx context.Context) {
 	}
 }
 
-func (s *backupScheduler) warnIfSameDisk() {
-	if isSameDisk(s.Dir, s.node.options.DataDir) {
-		s.node.log.Warn("backups are on the same disk as the data, and would be lost with it",
-			"directory", s.Dir, "hint", "use another disk, or copy the backups elsewhere")
+func (s *Scheduler) warnIfSameDisk() {
+	if isSameDisk(s.dir, s.dataDir) {
+		s.log.Warn("backups are on the same disk as the data, and would be lost with it",
+			"directory", s.dir, "hint", "use another disk, or copy the backups elsewhere")
 	}
 }
 
@@ -150,26 +188,26 @@ func backupRemedy(err error) string {
 }
 
 // check makes a backup if this replica leads and a backup is due. Other replicas only find out
-// whether they could write to the directory, so that a fault shows before they lead. It returns the
-// time until the next backup.
-func (s *backupScheduler) check(
+// whether they could write to the directory, so that a problem shows before they lead. It returns
+// the time until the next backup.
+func (s *Scheduler) check(
 	ctx context.Context, epoch *election.Epoch,
 ) (untilDue time.Duration, err error) {
-	part := filepath.Join(s.Dir, s.prefix()+s.node.dir.NodeID()+partSuffix)
+	part := filepath.Join(s.dir, s.prefix()+s.replica.ID()+partSuffix)
 	if epoch.Local() == nil {
-		s.node.warnings.End(shortageTopic) // only the leader keeps it current
-		file, err := createBackupFile(part)
+		s.warnings.End(shortageTopic) // only the leader keeps it current
+		file, err := createPart(part)
 		if err != nil {
 			return 0, err
 		}
-		return s.Every, errors.Join(file.Close(), os.Remove(part))
+		return s.every, errors.Join(file.Close(), os.Remove(part))
 	}
 
 	names, err := s.list()
 	if err != nil {
 		return 0, err
 	}
-	now := s.node.clusterTime()
+	now := s.replica.ClusterTime()
 	if wait := s.timeUntilDue(names, now); wait > 0 {
 		return wait, nil
 	}
@@ -178,14 +216,14 @@ func (s *backupScheduler) check(
 
 // timeUntilDue returns the time until the next backup, or 0 if it is due. names lists the
 // existing backups, the oldest first.
-func (s *backupScheduler) timeUntilDue(names []string, now time.Time) time.Duration {
+func (s *Scheduler) timeUntilDue(names []string, now time.Time) time.Duration {
 	for _, name := range slices.Backward(names) {
 		age := now.Sub(s.timeOf(name))
 
 		// A backup from the future was named by a wrong clock, and must not delay the next one.
 		// The tolerance is for the clock of an earlier leader, which may be a little ahead.
 		if age > -backupPoll {
-			return max(s.Every-age, 0)
+			return max(s.every-age, 0)
 		}
 	}
 	return 0
@@ -193,7 +231,7 @@ func (s *backupScheduler) timeUntilDue(names []string, now time.Time) time.Durat
 
 // backUp makes a backup by way of the temporary file part, and deletes old backups. It gives up
 // when the epoch ends. It returns the time until the next backup.
-func (s *backupScheduler) backUp(
+func (s *Scheduler) backUp(
 	ctx context.Context, epoch *election.Epoch, now time.Time, part string,
 ) (untilDue time.Duration, err error) {
 	ctx, cancel := epoch.Limit(ctx)
@@ -201,11 +239,11 @@ func (s *backupScheduler) backUp(
 	ctx = progressContext{ctx, s.hangTimer}
 
 	name := s.prefix() + now.Format(backupTimeFormat) + backupSuffix
-	path := filepath.Join(s.Dir, name)
-	var info *BackupInfo
+	path := filepath.Join(s.dir, name)
+	var info *Info
 	err = s.writeWithRoom(ctx, now, func() (err error) {
-		info, err = writeBackupFile(ctx, s.node.pacer, path, part, func(w io.Writer) error {
-			return s.node.writeBackup(ctx, now, consent.NewestRules, w)
+		info, err = WriteFile(ctx, s.pacer, path, part, func(w io.Writer) error {
+			return s.replica.WriteBackup(ctx, now, w)
 		})
 		return err
 	})
@@ -215,10 +253,10 @@ func (s *backupScheduler) backUp(
 	case err != nil:
 		return 0, err
 	}
-	s.node.setLastBackup(now)
-	s.node.log.Info("backup made", "file", path, "bytes", info.Bytes, "subjects", info.Subjects)
+	s.replica.NoteBackup(now)
+	s.log.Info("backup made", "file", path, "bytes", info.Bytes, "subjects", info.Contents.Subjects)
 
-	// writeBackupFile has verified the file, so no process needs to read it again.
+	// WriteFile has verified the file, so no process needs to read it again.
 	file, err := os.Stat(path)
 	if err != nil {
 		return 0, err
@@ -230,18 +268,18 @@ func (s *backupScheduler) backUp(
 		return 0, err
 	}
 	s.reportShortage(kept, info.Bytes)
-	return s.Every, nil
+	return s.every, nil
 }
 
 // prefix begins the names of this cluster's backups. Several clusters may share a directory.
-func (s *backupScheduler) prefix() string {
-	id := s.node.dir.Binding().ClusterID
+func (s *Scheduler) prefix() string {
+	id := s.replica.ClusterID()
 	return backupPrefix + id[:min(8, len(id))] + "-"
 }
 
 // list returns the names that a schedule of this cluster gives to its backups, the oldest first.
-func (s *backupScheduler) list() (names []string, err error) {
-	entries, err := os.ReadDir(s.Dir)
+func (s *Scheduler) list() (names []string, err error) {
+	entries, err := os.ReadDir(s.dir)
 	for _, entry := range entries {
 		if entry.Type().IsRegular() && !s.timeOf(entry.Name()).IsZero() {
 			names = append(names, entry.Name())
@@ -251,7 +289,7 @@ func (s *backupScheduler) list() (names []string, err error) {
 }
 
 // timeOf returns the time in the name of a backup, or the zero time for another name.
-func (s *backupScheduler) timeOf(name string) time.Time {
+func (s *Scheduler) timeOf(name string) time.Time {
 	text, isOwn := strings.CutPrefix(name, s.prefix())
 	text, isBackup := strings.CutSuffix(text, backupSuffix)
 	at, err := time.Parse(backupTimeFormat, text)

@@ -1,4 +1,4 @@
-package cluster
+package backups
 
 import (
 	"cmp"
@@ -20,20 +20,12 @@ import (
 	"github.com/consentd/consentd/internal/userpath"
 )
 
-// WriteBackupFile writes a backup to the file part, compressed, syncs it, verifies it, and renames
-// it to path. The verification may read the operating system's cache, and not the disk. It replaces
-// existing files, follows a symbolic link at path, and refuses devices and pipes. After an error,
-// it has removed part and left path alone.
-func WriteBackupFile(
-	ctx context.Context, path, part string, write func(io.Writer) error,
-) (*BackupInfo, error) {
-	return writeBackupFile(ctx, nil, path, part, write)
-}
-
-// writeBackupFile implements WriteBackupFile. A replica passes its pacer, and other programs nil.
-func writeBackupFile(
+// WriteFile writes a backup to the file part, compressed, syncs it, verifies it, and renames it to
+// path. After an error, it has removed part and left path alone. A replica passes its pacer, and
+// other programs nil.
+func WriteFile(
 	ctx context.Context, pace *pacer.Pacer, path, part string, write func(io.Writer) error,
-) (*BackupInfo, error) {
+) (*Info, error) {
 	target, err := userpath.Resolve(path)
 	if err != nil {
 		return nil, fmt.Errorf("the backup can't be written: %w", err)
@@ -42,7 +34,7 @@ func writeBackupFile(
 		return nil, fmt.Errorf("%s isn't a regular file: choose another name", path)
 	}
 
-	file, err := createBackupFile(part)
+	file, err := createPart(part)
 	if err != nil {
 		return nil, err
 	}
@@ -65,13 +57,13 @@ func writeBackupFile(
 // bytes while it writes them, so reading the file again only has to compare a checksum.
 func writeVerified(
 	ctx context.Context, pace *pacer.Pacer, file *os.File, write func(io.Writer) error,
-) (*BackupInfo, error) {
-	var info *BackupInfo
+) (*Info, error) {
+	var info *Info
 	var inspectErr error
 	var inspecting sync.WaitGroup
 	inspected, pipe := io.Pipe()
 	inspecting.Go(func() {
-		info, inspectErr = inspect(inspected, pace)
+		info, inspectErr = Inspect(inspected, pace)
 		_ = inspected.CloseWithError(inspectErr) // it never fails, and ends the writing
 	})
 
@@ -80,7 +72,7 @@ func writeVerified(
 	_ = pipe.CloseWithError(err) // it never fails
 	inspecting.Wait()
 
-	// The inspection has the error of the writing, unless it has found a fault before.
+	// The inspection has the error of the writing, unless it has found damage before.
 	if err := cmp.Or(inspectErr, err); err != nil {
 		return nil, err
 	}
@@ -102,7 +94,7 @@ func writeVerified(
 
 // writeCompressed compresses the output of write. After an error, the output lacks its end.
 func writeCompressed(to io.Writer, write func(io.Writer) error) error {
-	compressed, err := CompressBackup(to)
+	compressed, err := Compress(to)
 	if err != nil {
 		return err
 	}
@@ -115,9 +107,9 @@ func writeCompressed(to io.Writer, write func(io.Writer) error) error {
 	return nil
 }
 
-// createBackupFile creates a temporary file, or empties the file that an interrupted backup has
+// createPart creates a temporary file, or empties the file that an interrupted backup has
 // left.
-func createBackupFile(path string) (*os.File, error) {
+func createPart(path string) (*os.File, error) {
 	// Opening a symbolic link would empty its target, and a pipe or device is no file to rename.
 	if existing, err := os.Lstat(path); err == nil && !existing.Mode().IsRegular() {
 		return nil, fmt.Errorf("the backup needs %s for a temporary file: move what is there, or "+
@@ -153,7 +145,13 @@ func (f *syncingFile) Write(p []byte) (int, error) {
 	return n, f.Sync()
 }
 
-// guardedReader is an io.Reader that fails once a context ends, or a disk is full.
+// GuardReader returns a reader that fails once a guard has an error, such as a context that has
+// ended or a disk that is full.
+func GuardReader(guard interface{ Err() error }, r io.Reader) io.Reader {
+	return &guardedReader{guard, r}
+}
+
+// guardedReader implements GuardReader.
 type guardedReader struct {
 	guard interface{ Err() error }
 	from  io.Reader

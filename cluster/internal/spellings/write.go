@@ -1,90 +1,13 @@
-package cluster
+package spellings
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/store"
 )
-
-// One id may have records under several spellings, for three reasons.
-//
-// The first release kept one record for each spelling of an international address. New events go to
-// the record of the normalized spelling. The records and histories of the other spellings are
-// merged on reading. Blocking events, and the events that revoke them, are also written to the
-// other records, so that an erasure applies to all of them and a suppression can be lifted.
-//
-// An id with text around an address, such as "Bo Li <bo@example.com>", has its own record too. It
-// is read together with the record of the address. Blocking events, links and restricting
-// attributes are written to both. Nothing else is, since the text may name another person. Checks
-// refuse such an id, so no cache has to follow two records.
-//
-// An id that a tool has changed, such as 16.0, has its own record as well, and released versions
-// have written there. It is read together with the record of 16. Events are written to both,
-// because older sidecars and replicas read only the spelling of the request. Caches don't keep such
-// an id.
-
-// mergeSpellings merges a subject's record with the records of its other spellings.
-func (n *Node) mergeSpellings(
-	tenant *consent.Tenant, subject string, record consent.Record,
-) (consent.Record, error) {
-	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
-		var buffer consent.Buffer
-		other, err := n.store.RecordOf(tenant, n.pseudonyms.Of(tenant.Name, spelling), &buffer)
-		if err != nil {
-			return nil, err
-		}
-		record = mergeSpelling(tenant, subject, record, other)
-	}
-	return record, nil
-}
-
-// mergeSpelling merges a subject's record with the record of one other spelling.
-func mergeSpelling(
-	tenant *consent.Tenant, subject string, record, other consent.Record,
-) consent.Record {
-	bothExist := len(record) > 0 && len(other) > 0
-	if bothExist && subjectid.RestoredForm(subject) != "" {
-		// A consent that is sent again under 16.0 mustn't undo an opt-out under 16, or the reverse.
-		// Only a changed id needs this: the spellings of the first release get no new consents, and
-		// checks refuse an id with text around its address.
-		record, other = record.WithDenialsOf(other, tenant), other.WithDenialsOf(record, tenant)
-	}
-	return record.Merge(other, tenant.Names)
-}
-
-// allSpellings returns a subject's id, followed by its other spellings.
-func allSpellings(tenant *consent.Tenant, subject string) []string {
-	return append([]string{subject}, subjectid.OtherForms(subject, tenant.KeepsCase())...)
-}
-
-// changeOfAllSpellings returns what a previewed write does to the merged records of a subject and
-// its other spellings. changed has the records that the write concerns.
-func (n *Node) changeOfAllSpellings(
-	tenant *consent.Tenant, subject string, changed map[store.Key]consent.RecordChange,
-) (consent.RecordChange, error) {
-	change := changed[n.pseudonyms.Of(tenant.Name, subject)]
-	change.Subject = subject
-
-	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
-		key := n.pseudonyms.Of(tenant.Name, spelling)
-		other, isChanged := changed[key]
-		if !isChanged {
-			// A check reads this record too, although the write leaves it as it is.
-			var buffer consent.Buffer
-			record, err := n.store.RecordOf(tenant, key, &buffer)
-			if err != nil {
-				return consent.RecordChange{}, err
-			}
-			other.Before, other.After = record, record
-		}
-
-		change.Before = mergeSpelling(tenant, subject, change.Before, other.Before)
-		change.After = mergeSpelling(tenant, subject, change.After, other.After)
-	}
-	return change, nil
-}
 
 // copying says which consents of a changed id, such as 16.0, are copied to the original id, 16.
 type copying int
@@ -96,20 +19,96 @@ const (
 	copyAllConsents
 )
 
-// commandOf converts a write to a store command for all spellings of its subjects. The copies for
+// Command converts a write to a store command for all spellings of its subjects. The copies for
 // other spellings follow the caller's events.
-func (n *Node) commandOf(w consent.Write, copies copying) *store.WriteCommand {
-	write := n.pseudonymize(w)
-	tenant := n.store.Head().Tenants[w.Tenant] // nil before the first write
+func (m *Mapper) Command(w consent.Write) *store.WriteCommand { return m.commandOf(w, copyNewConsents) }
+
+// RetryCommand is Command for a request that may have been executed before. It also has the copies
+// of consents that Command leaves out because of an opt-out. The caller may only send it under a
+// request id that the store has reported as used.
+func (m *Mapper) RetryCommand(w consent.Write) *store.WriteCommand {
+	return m.commandOf(w, copyAllConsents)
+}
+
+func (m *Mapper) commandOf(w consent.Write, copies copying) *store.WriteCommand {
+	write := m.pseudonymize(w)
+	tenant := m.store.Head().Tenants[w.Tenant] // nil before the first write
 	for i := range w.Events {
-		n.copyToSpellings(write, tenant, w.Events[i].Subject, &w.Events[i].Event, copies)
+		m.copyToSpellings(write, tenant, w.Events[i].Subject, &w.Events[i].Event, copies)
 	}
 	return write
 }
 
+// pseudonymize converts a write to a store command, with pseudonyms in place of the subjects' ids.
+// The command begins with the caller's events, in their order.
+func (m *Mapper) pseudonymize(w consent.Write) *store.WriteCommand {
+	write := &store.WriteCommand{
+		Tenant:       w.Tenant,
+		RequestID:    w.RequestID,
+		Import:       w.Import,
+		ImportNumber: w.ImportNumber,
+		Rows:         w.Rows,
+		Events:       make([]store.KeyedEvent, len(w.Events)),
+	}
+	for i := range w.Events {
+		key := m.pseudonyms.Of(w.Tenant, w.Events[i].Subject)
+		write.Events[i] = store.KeyedEvent{Key: key, Event: w.Events[i].Event}
+	}
+
+	// A link applies only if it is in the histories of both ends. So each of its ids gets the
+	// event.
+	for i := range w.Events {
+		if w.Events[i].Event.Kind != consent.Linked {
+			continue
+		}
+
+		linked := m.linkedPseudonyms(w.Tenant, &w.Events[i])
+		write.Events[i].Event.Linked = linked
+		for _, key := range linked {
+			if key != write.Events[i].Key {
+				copied := store.KeyedEvent{Key: key, Event: write.Events[i].Event}
+				write.Events = append(write.Events, copied)
+			}
+		}
+	}
+	return write
+}
+
+// linkedPseudonyms returns the pseudonyms of all ids of a link and of their spellings, sorted and
+// without duplicates.
+func (m *Mapper) linkedPseudonyms(tenant string, link *consent.SubjectEvent) []store.Key {
+	keys := m.pseudonymsOf(tenant, link.Subject)
+	for _, other := range link.Linked {
+		keys = append(keys, m.pseudonymsOf(tenant, other)...)
+	}
+
+	slices.SortFunc(keys, compareKeys)
+	return slices.Compact(keys)
+}
+
+// pseudonymsOf returns the pseudonyms under which a subject's events may be. The first is its own.
+// The address in its text, or the id before a tool changed it, is always included. Other spellings
+// of an address are included if they have a record, which may have blocking events of the first
+// release.
+func (m *Mapper) pseudonymsOf(tenantName, subject string) []store.Key {
+	keys := []store.Key{m.pseudonyms.Of(tenantName, subject)}
+
+	tenant := m.store.Head().Tenants[tenantName] // nil before the first write
+	containsID := subjectid.AddressesIn(subject, tenant.KeepsCase()) != nil ||
+		subjectid.RestoredForm(subject) != ""
+	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
+		if key := m.pseudonyms.Of(tenantName, spelling); containsID || m.hasRecord(key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func compareKeys(a, b store.Key) int { return slices.Compare(a[:], b[:]) }
+
 // copyToSpellings extends a write by the copies of an event that the other spellings of its subject
-// get. The comment at the top of this file has the rules.
-func (n *Node) copyToSpellings(
+// get. The package comment has the rules.
+func (m *Mapper) copyToSpellings(
 	write *store.WriteCommand, tenant *consent.Tenant, subject string, event *consent.Event,
 	copies copying,
 ) {
@@ -118,18 +117,18 @@ func (n *Node) copyToSpellings(
 		return
 	}
 	if original := subjectid.RestoredForm(subject); original != "" {
-		n.copyToOriginalID(write, original, event, copies)
+		m.copyToOriginalID(write, original, event, copies)
 		return
 	}
 
 	// A tool may have sent the id under changed spellings. Their records hold copies of its events,
 	// which would live on after a retraction or an erasure.
 	if event.Kind == consent.Retracted || event.Kind == consent.Erased {
-		n.copyToExisting(write, subjectid.CommonChanges(subject), event)
+		m.copyToExisting(write, subjectid.CommonChanges(subject), event)
 	}
 
 	if addresses := subjectid.AddressesIn(subject, tenant.KeepsCase()); len(addresses) > 0 {
-		n.copyRestrictingPart(write, addresses, event)
+		m.copyRestrictingPart(write, addresses, event)
 		return
 	}
 
@@ -137,7 +136,7 @@ func (n *Node) copyToSpellings(
 	// the changes of links. Only the first release has created records under these spellings, so a
 	// spelling without a record needs no copy.
 	if event.OutlivesErasure() {
-		n.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), event)
+		m.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), event)
 	}
 }
 
@@ -145,10 +144,10 @@ func (n *Node) copyToSpellings(
 //
 // A shop sends Anna's consent under 16.0 each night, without its date. She has opted out under 16.
 // That record has never seen the consent, and would take it for a new consent. So it isn't copied.
-func (n *Node) copyToOriginalID(
+func (m *Mapper) copyToOriginalID(
 	write *store.WriteCommand, original string, event *consent.Event, copies copying,
 ) {
-	key := n.pseudonyms.Of(write.Tenant, original)
+	key := m.pseudonyms.Of(write.Tenant, original)
 
 	// An invalid consent, as from a pre-ticked box, is a blocking event, and is always copied. So
 	// is a consent with a date of its own, which the record can order before or after the opt-out.
@@ -158,7 +157,7 @@ func (n *Node) copyToOriginalID(
 	lacksOwnDate := event.OccurredAt == 0 || event.Stamped
 	if isConsent && lacksOwnDate && copies == copyNewConsents {
 		var buffer consent.Buffer
-		if n.store.Record(key, &buffer).HasOptOut() {
+		if m.store.Record(key, &buffer).HasOptOut() {
 			return
 		}
 	}
@@ -166,29 +165,29 @@ func (n *Node) copyToOriginalID(
 }
 
 // copyToExisting extends a write by a copy of an event for each spelling that has a record.
-func (n *Node) copyToExisting(write *store.WriteCommand, spellings []string, event *consent.Event) {
+func (m *Mapper) copyToExisting(write *store.WriteCommand, spellings []string, event *consent.Event) {
 	for _, spelling := range spellings {
-		if key := n.pseudonyms.Of(write.Tenant, spelling); n.hasRecord(key) {
+		if key := m.pseudonyms.Of(write.Tenant, spelling); m.hasRecord(key) {
 			write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *event})
 		}
 	}
 }
 
-func (n *Node) hasRecord(key store.Key) bool {
+func (m *Mapper) hasRecord(key store.Key) bool {
 	var buffer consent.Buffer
-	return n.store.Record(key, &buffer) != nil
+	return m.store.Record(key, &buffer) != nil
 }
 
 // copyRestrictingPart extends a write by the restricting part of an event, for each address in the
 // event's id. The address needs no record yet: an opt-out of "Bo Li <bo@example.com>" has to reach
 // later checks of bo@example.com.
-func (n *Node) copyRestrictingPart(
+func (m *Mapper) copyRestrictingPart(
 	write *store.WriteCommand, addresses []string, event *consent.Event,
 ) {
 	for _, address := range addresses {
 		var buffer consent.Buffer
-		key := n.pseudonyms.Of(write.Tenant, address)
-		if part, found := restrictingPart(*event, n.store.Record(key, &buffer)); found {
+		key := m.pseudonyms.Of(write.Tenant, address)
+		if part, found := restrictingPart(*event, m.store.Record(key, &buffer)); found {
 			write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: part})
 		}
 	}
@@ -196,7 +195,7 @@ func (n *Node) copyRestrictingPart(
 
 // restrictingPart returns the part of an event that takes permissions away from the subject of a
 // record, or false if there is none. The result stays the same once the record has it, because a
-// repeated request must have the same events.
+// retry must have the same events.
 func restrictingPart(event consent.Event, record consent.Record) (consent.Event, bool) {
 	// Only attributes can both allow and restrict. Any other event is copied whole if it is a
 	// blocking event, and else not at all.
@@ -270,22 +269,4 @@ func relationshipRestricts(stated, known consent.Relationship) bool {
 		// the first attempt of this request.
 		return stated == known
 	}
-}
-
-// pseudonymsOf returns the pseudonyms under which a subject's events may be. The first is its own.
-// The address in its text, or the id before a tool changed it, is always included. Other spellings
-// of an address are included if they have a record, which may have blocking events of the first
-// release.
-func (n *Node) pseudonymsOf(tenantName, subject string) []store.Key {
-	keys := []store.Key{n.pseudonyms.Of(tenantName, subject)}
-
-	tenant := n.store.Head().Tenants[tenantName] // nil before the first write
-	containsID := subjectid.AddressesIn(subject, tenant.KeepsCase()) != nil ||
-		subjectid.RestoredForm(subject) != ""
-	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
-		if key := n.pseudonyms.Of(tenantName, spelling); containsID || n.hasRecord(key) {
-			keys = append(keys, key)
-		}
-	}
-	return keys
 }

@@ -1,10 +1,12 @@
-package cluster
+package backups
 
 import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,24 +14,67 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/requestid"
+	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
 )
 
-// backupDir is a directory with hourly backups of a node, the oldest first.
+// backupDir is a directory with hourly backups of a cluster, the oldest first. It is also the
+// replica of their schedulers.
 type backupDir struct {
+	Replica
 	t     *testing.T
-	node  *Node
 	path  string
 	names []string
 	file  []byte // the content of each
 }
 
+func (*backupDir) ClusterID() string { return testClusterID }
+
+const testClusterID = "7c9e6679-7425-40de-944b-e07fc1f90ae7"
+
+// makeBackup returns an uncompressed backup of a store with some subjects.
+func makeBackup(t *testing.T, subjects int) []byte {
+	t.Helper()
+	s, err := store.Open(store.Options{Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+
+	now := consent.TimeOf(time.Now())
+	id, err := requestid.New(now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var pseudonyms store.Pseudonymizer
+	write := &store.WriteCommand{Tenant: "shop", RequestID: id}
+	for i := range subjects {
+		write.Events = append(write.Events, store.KeyedEvent{
+			Key: pseudonyms.Of("shop", fmt.Sprint(i)), Event: consent.Event{Kind: consent.Withdrawn},
+		})
+	}
+	origin := Origin{ClusterID: testClusterID, KeyCheck: pseudonyms.CheckValue()}
+	entry := store.EncodeEntry(now, []store.Command{
+		{TermStart: &store.TermStart{Term: 1, Epoch: 1, CheckValue: origin.KeyCheck}},
+		{Write: write, Rules: consent.NewestRules},
+	})
+	if results, err := s.Apply(1, entry); err != nil || results[1].Err != nil {
+		t.Fatal(results, err)
+	}
+
+	var file bytes.Buffer
+	if err := Write(t.Context(), s, origin, consent.NewestRules, &file); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
+}
+
 // newBackupDir creates backups without a mark, as the last release does.
 func newBackupDir(t *testing.T, count int) *backupDir {
 	t.Helper()
-	n := openNode(t, memoryOptions(t, vfs.NewMem()))
-	mustWrite(t, n, grants(t, "anna", 500))
-	d := &backupDir{t: t, node: n, path: t.TempDir(), file: compress(t, backupOf(t, n))}
+	d := &backupDir{t: t, path: t.TempDir(), file: compress(t, makeBackup(t, 500))}
 
 	for age := count; age > 0; age-- {
 		at := time.Now().UTC().Add(-time.Duration(age) * time.Hour)
@@ -41,8 +86,11 @@ func newBackupDir(t *testing.T, count int) *backupDir {
 }
 
 // scheduler returns the scheduler of a new process.
-func (d *backupDir) scheduler(keep int) *backupScheduler {
-	return &backupScheduler{BackupSchedule: BackupSchedule{Dir: d.path, Keep: keep}, node: d.node}
+func (d *backupDir) scheduler(keep int) *Scheduler {
+	return NewScheduler(SchedulerOptions{
+		Dir: d.path, Keep: keep, Replica: d, Warnings: new(warning.Set),
+		Logger: slog.New(slog.DiscardHandler),
+	})
 }
 
 func (d *backupDir) write(name string, content []byte) {
@@ -62,7 +110,7 @@ func (d *backupDir) verifyAll() {
 }
 
 // deleteOld runs after the newest backup was made. It returns the number of reads from files.
-func (d *backupDir) deleteOld(s *backupScheduler) (reads int) {
+func (d *backupDir) deleteOld(s *Scheduler) (reads int) {
 	d.t.Helper()
 	ctx := &countingContext{Context: d.t.Context()}
 	files := len(fileNames(d.t, d.path))
@@ -75,7 +123,10 @@ func (d *backupDir) deleteOld(s *backupScheduler) (reads int) {
 // wantLeft compares the directory with some of d.names.
 func (d *backupDir) wantLeft(indexes ...int) {
 	d.t.Helper()
-	want := mapped(indexes, func(i int) string { return d.names[i] })
+	var want []string
+	for _, i := range indexes {
+		want = append(want, d.names[i])
+	}
 	if got := fileNames(d.t, d.path); !slices.Equal(got, want) {
 		d.t.Errorf("the files %q are left, want %q", got, want)
 	}
@@ -187,24 +238,51 @@ func TestShortageWarning(t *testing.T) {
 	d := newBackupDir(t, 0)
 	s := d.scheduler(72)
 	s.reportShortage(1, huge) // a new cluster has few backups
-	wantWarning(t, d.node)
+	wantWarning(t, s)
 
 	s.isShortOfSpace = true
 	s.reportShortage(10, huge)
-	wantWarning(t, d.node, "keeps only 10 of 72 backups", "--backup-keep")
+	wantWarning(t, s, "keeps only 10 of 72 backups", "--backup-keep")
 	s.reportShortage(10, small) // the volume has room again
-	wantWarning(t, d.node)
+	wantWarning(t, s)
 }
 
 // TestBackupFileKeepsTheWritersError: a full volume isn't mistaken for a damaged backup.
 func TestBackupFileKeepsTheWritersError(t *testing.T) {
 	d := newBackupDir(t, 0)
 	path := filepath.Join(d.path, "backup")
-	_, err := WriteBackupFile(t.Context(), path, path+partSuffix, func(w io.Writer) error {
-		_, err := io.CopyN(w, UncompressBackup(bytes.NewReader(d.file)), 2*firstBlockBytes)
+	_, err := WriteFile(t.Context(), nil, path, path+partSuffix, func(w io.Writer) error {
+		_, err := io.CopyN(w, Uncompress(bytes.NewReader(d.file)), 2*firstBlockBytes)
 		return errors.Join(err, syscall.ENOSPC)
 	})
 	if !isVolumeFull(err) {
 		t.Errorf("%v, want %v", err, syscall.ENOSPC)
 	}
+}
+
+// deletingContext deletes a file as soon as a backup is read.
+type deletingContext struct {
+	context.Context
+	path string
+}
+
+func (c deletingContext) Err() error {
+	if err := os.RemoveAll(c.path); err != nil {
+		return err
+	}
+	return c.Context.Err()
+}
+
+// TestOldBackupVanishes deletes a backup after the directory was listed, as another leader or an
+// operator may. That is no failure, and the file isn't among those that are kept.
+func TestOldBackupVanishes(t *testing.T) {
+	t.Parallel()
+	d := newBackupDir(t, 5)
+	d.verifyAll()
+
+	ctx := deletingContext{t.Context(), filepath.Join(d.path, d.names[2])}
+	if _, err := d.scheduler(3).deleteOld(ctx, d.names[4]); err != nil {
+		t.Error(err)
+	}
+	d.wantLeft(1, 3, 4)
 }

@@ -1,0 +1,397 @@
+// Package bootstrap makes a replica a member of a cluster, and keeps its address there current.
+//
+// A new replica probes the addresses that it was given. From the answers it decides to join an
+// existing cluster, to found one, or to wait. That decision is a pure function of the answers.
+//
+// A founder first gets a durable promise from each expected replica, and only then writes the first
+// log entry. A replica promises once, so two clusters never form from the same replicas.
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/failstop"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/peernet"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/google/uuid"
+	"github.com/hashicorp/raft"
+)
+
+var (
+	// ErrForming is returned when a replica can neither bootstrap a cluster with the replicas that
+	// it finds nor join theirs.
+	ErrForming = errors.New("no cluster can be formed")
+	// ErrOutdatedPeer is returned when a running member is older than the last release.
+	ErrOutdatedPeer = errors.New("a running member is too old for this version")
+)
+
+// Bootstrapper binds a replica to a cluster, and answers other replicas that look for one. It is
+// safe for concurrent use, but Run is called once.
+type Bootstrapper struct {
+	options  Options
+	replica  Replica
+	peers    Peers
+	dir      *datadir.Dir
+	failStop *failstop.Guard
+	log      *slog.Logger
+
+	bindMu     sync.Mutex             // held while this replica is being bound to a cluster
+	wake       chan struct{}          // ends a pause of Run; has room for one
+	waitReason atomic.Pointer[string] // the reason why Run waits, or nil
+
+	// Only Run uses the following fields.
+	waitLog      waitLogger
+	refusedSince time.Time // time of the first refusal in a row; zero if there is none
+}
+
+// Replica is the replica of a Bootstrapper.
+type Replica interface {
+	// HasEntries reports whether the Raft log has an entry.
+	HasEntries() bool
+	// WriteFirstEntry writes a configuration with these members to the empty Raft log.
+	WriteFirstEntry(members []raft.Server) error
+	// RefuseOutdatedPeers returns ErrOutdatedPeer if a member of a cluster answers, and is too old.
+	RefuseOutdatedPeers(ctx context.Context, clusterID string, members []raftconf.Peer) error
+}
+
+// Peers calls the other replicas. The methods with an address use the API port, because they are
+// called before the cluster is known.
+type Peers interface {
+	Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error)
+	Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error
+	Enrol(
+		ctx context.Context, address string, enrol *peerv1.EnrolRequest,
+	) (*peerv1.EnrolResponse, error)
+	ChangeMembership(context.Context, raftconf.Peer, *peerv1.ChangeMembershipRequest) error
+}
+
+// Options configure a Bootstrapper.
+type Options struct {
+	Replica  Replica
+	Peers    Peers
+	Dir      *datadir.Dir
+	FailStop *failstop.Guard
+	Logger   *slog.Logger
+
+	// The following fields describe this replica to the others.
+	Address  raft.ServerAddress // the address of its peer port
+	Version  string
+	Instance []byte   // distinguishes two processes with the same node id
+	KeyCheck [16]byte // the check value of its pseudonym key
+	KeyFile  string   // the file of that key, for messages
+
+	// The following fields say how a new replica gets a cluster.
+	Join     []string // API addresses of replicas, which may include this replica's own
+	Expect   int      // the number of replicas that found the cluster; 0 if this one only joins
+	Alone    bool     // it founds a cluster of one
+	Learner  bool     // it is never promoted
+	Isolated bool     // it has no peer port
+
+	DiscoveryDelay time.Duration // the first pause between two discoveries; it doubles
+}
+
+// New returns the Bootstrapper of a replica whose data directory is open.
+func New(o Options) *Bootstrapper {
+	return &Bootstrapper{
+		options: o, replica: o.Replica, peers: o.Peers, dir: o.Dir, failStop: o.FailStop,
+		log: o.Logger, wake: make(chan struct{}, 1), waitLog: waitLogger{log: o.Logger},
+	}
+}
+
+// WaitReason returns why Run waits, or an empty string if it doesn't.
+func (b *Bootstrapper) WaitReason() string {
+	if reason := b.waitReason.Load(); reason != nil {
+		return *reason
+	}
+	return ""
+}
+
+const (
+	maxDiscoveryDelay = time.Second // maximum delay between two discoveries
+
+	// refusalTimeout is how long a replica retries after a cluster has refused it. Temporary
+	// reasons disappear within this time.
+	refusalTimeout = 5 * time.Second
+)
+
+// Run returns once this replica is bound to a cluster, so that Raft can start. The
+// replica bootstraps a cluster alone, bootstraps one with others, promises to belong to one that
+// another replica bootstraps, or joins an existing one. Each step is durable before the next one,
+// so that a start after a crash continues where the last one ended.
+func (b *Bootstrapper) Run(ctx context.Context) error {
+	defer b.waitReason.Store(nil)
+
+	delay := b.options.DiscoveryDelay
+
+	for {
+		if done, err := b.next(ctx); done || err != nil {
+			return err
+		}
+
+		select {
+		case <-time.After(delay):
+		case <-b.wake: // bound by another replica or by an operator
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		delay = min(2*delay, max(maxDiscoveryDelay, b.options.DiscoveryDelay))
+	}
+}
+
+// next performs the next step, and returns whether the replica is bound.
+func (b *Bootstrapper) next(ctx context.Context) (done bool, err error) {
+	// Another goroutine may have failed to write a promise to the disk.
+	if err := b.failStop.Err(); err != nil {
+		return false, err
+	}
+
+	binding := b.dir.Binding()
+	isFounder := binding.Founder == b.dir.NodeID()
+	switch {
+	case binding.State != datadir.StateNew && !isFounder:
+		// The replica is a member, or has nothing left to do but to wait for its leader.
+		return true, nil
+	case isFounder && b.replica.HasEntries():
+		// A crash came after the first entry of the log, and before the state "member".
+		return true, b.bootstrapRaft(nil)
+	case b.options.Alone:
+		return true, b.bootstrapAlone()
+	default:
+		return b.discoverAndAct(ctx)
+	}
+}
+
+// discoverAndAct probes the addresses in Options.Join, and bootstraps or joins a cluster with the
+// replicas that it finds. If this replica has to wait instead, it publishes the reason.
+func (b *Bootstrapper) discoverAndAct(ctx context.Context) (done bool, err error) {
+	seen, err := b.discover(ctx, b.options.Join)
+	if err != nil {
+		return false, err
+	}
+	step, err := seen.next()
+	if err != nil {
+		return false, err
+	}
+
+	wait := step.wait
+	switch {
+	case len(step.bootstrap) > 0:
+		wait, err = b.bootstrapWith(ctx, step.bootstrap)
+	case len(step.join) > 0:
+		wait, err = b.join(ctx, step.join)
+	case len(b.options.Join) == 0:
+		// Without addresses, no discovery can end the wait.
+		wait += ", or to be told by 'consentd cluster join' where one is"
+	}
+	if err != nil {
+		return false, err
+	}
+	if wait == "" {
+		return true, nil
+	}
+
+	reason := wait + seen.probeErrors()
+	b.waitReason.Store(&reason)
+	b.waitLog.waiting(wait, seen.logFields()...)
+	return false, nil
+}
+
+// join asks members to add this replica to their cluster, or returns why it has to wait.
+func (b *Bootstrapper) join(ctx context.Context, members []peerInfo) (wait string, err error) {
+	_, err = b.joinVia(ctx, members)
+	switch {
+	case err == nil:
+		return "", nil
+	case b.failStop.Err() != nil, errors.Is(err, ErrOutdatedPeer):
+		// Waiting doesn't help against a failed disk, or against a member that needs an upgrade.
+		return "", err
+	case !errors.Is(err, consent.ErrMembership):
+		// The cluster hasn't refused. It may have no leader, and that may last for any time.
+		b.refusedSince = time.Time{}
+	case b.refusedSince.IsZero():
+		// A first refusal may be temporary: see refusalTimeout.
+		b.refusedSince = time.Now()
+	case time.Since(b.refusedSince) > refusalTimeout:
+		return "", fmt.Errorf("%w: %w", ErrForming, err)
+	}
+
+	clusterID := members[0].GetClusterId()
+	return fmt.Sprintf("waiting to be taken into cluster %s: %s", clusterID, err), nil
+}
+
+// bind binds this replica to a cluster durably, and wakes Run. The caller holds
+// b.bindMu.
+func (b *Bootstrapper) bind(clusterID, founder string) error {
+	if err := b.dir.Bind(clusterID, founder); err != nil {
+		// Each error but a refusal is a failed write, after which the state on disk is unknown.
+		if !errors.Is(err, consent.ErrMembership) {
+			b.failStop.Report(err)
+		}
+		return err
+	}
+
+	select {
+	case b.wake <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// Introduce returns the identity and bootstrap state of this replica.
+func (b *Bootstrapper) Introduce() *peerv1.IntroduceResponse {
+	binding := b.dir.Binding()
+	return &peerv1.IntroduceResponse{
+		NodeId:          b.dir.NodeID(),
+		Address:         string(b.options.Address),
+		State:           protoStates[binding.State],
+		ClusterId:       binding.ClusterID,
+		FounderId:       binding.Founder,
+		BootstrapExpect: uint32(b.options.Expect),
+		Version:         b.options.Version,
+		Instance:        b.options.Instance,
+	}
+}
+
+var protoStates = map[datadir.State]peerv1.NodeState{
+	datadir.StateNew:     peerv1.NodeState_NODE_STATE_NEW,
+	datadir.StateJoining: peerv1.NodeState_NODE_STATE_JOINING,
+	datadir.StateMember:  peerv1.NodeState_NODE_STATE_MEMBER,
+}
+
+// becomeFounder records that this replica founds a cluster, unless that is recorded already. It
+// returns false if Join or Promise has bound the replica since the bootstrap's step began. The
+// bootstrap is done then: it must not found a second cluster with the id of the first.
+func (b *Bootstrapper) becomeFounder() (isFounder bool, err error) {
+	// A Join in progress ends first, because its cluster may have added this replica already.
+	b.bindMu.Lock()
+	defer b.bindMu.Unlock()
+
+	if binding := b.dir.Binding(); binding.State != datadir.StateNew {
+		return binding.Founder == b.dir.NodeID(), nil
+	}
+	if err := b.dir.Bind(uuid.NewString(), b.dir.NodeID()); err != nil {
+		return false, err
+	}
+	return true, nil
+}
+
+// bootstrapAlone bootstraps a cluster of one, unless this replica is bound to another cluster.
+func (b *Bootstrapper) bootstrapAlone() error {
+	if isFounder, err := b.becomeFounder(); err != nil || !isFounder {
+		return err
+	}
+	return b.bootstrapRaft(nil)
+}
+
+// bootstrapRaft writes the first log entry, the configuration of this replica and the others, and
+// records this replica as a member. A crash may have interrupted an earlier attempt after the
+// entry.
+func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
+	if !b.replica.HasEntries() {
+		self := raftconf.Voter(b.dir.NodeID(), b.options.Address)
+		if err := b.replica.WriteFirstEntry(append([]raft.Server{self}, others...)); err != nil {
+			return err
+		}
+	}
+
+	// A member without a start would be taken for an outdated release: see Dir.LacksStarts. Only a
+	// founder becomes a member before the start of Raft has recorded its start.
+	if b.dir.Start() == nil {
+		if err := b.dir.AddStart(b.options.Instance); err != nil {
+			return err
+		}
+	}
+	return b.dir.BecomeMember()
+}
+
+// bootstrapWith bootstraps a cluster with other replicas, or returns why it has to wait. It writes
+// to the log only after all of them have promised durably to belong to this cluster and no other,
+// so that there is never a second one. The others elect this replica before they have received the
+// configuration, because Raft grants votes while its configuration is empty.
+func (b *Bootstrapper) bootstrapWith(ctx context.Context, others []peerInfo) (wait string, err error) {
+	if isFounder, err := b.becomeFounder(); err != nil || !isFounder {
+		return "", err
+	}
+
+	promise := &peerv1.PromiseRequest{
+		FounderId: b.dir.NodeID(), ClusterId: b.dir.Binding().ClusterID, KeyCheck: b.options.KeyCheck[:],
+	}
+	promiseCtx, cancel := context.WithTimeout(ctx, DiscoveryTimeout)
+	defer cancel()
+	answers := async.Map(others, func(other peerInfo) error {
+		return b.peers.Promise(promiseCtx, other.api, promise)
+	})
+
+	var refusals []string
+	for i, err := range answers {
+		if err != nil {
+			refusals = append(refusals, fmt.Sprintf("%s: %s", others[i].GetNodeId(), err))
+		}
+	}
+	if len(refusals) > 0 {
+		return "waiting for all expected replicas to promise that they take part: " +
+			strings.Join(refusals, "; "), nil
+	}
+
+	voters := make([]raft.Server, len(others))
+	for i, other := range others {
+		voters[i] = raftconf.Voter(other.GetNodeId(), raft.ServerAddress(other.GetAddress()))
+	}
+	return "", b.bootstrapRaft(voters)
+}
+
+// Promise binds this replica to a cluster that another replica is founding, and returns once that
+// is durable. It returns consent.ErrMembership with the reason if it
+// refuses.
+func (b *Bootstrapper) Promise(p *peerv1.PromiseRequest) error {
+	if err := b.checkPromise(p); err != nil {
+		b.log.Warn("refused to create a cluster with another replica",
+			"founder", p.GetFounderId(), "error", err)
+		return err
+	}
+
+	b.bindMu.Lock()
+	defer b.bindMu.Unlock()
+	was := b.dir.Binding()
+	err := b.bind(p.GetClusterId(), p.GetFounderId())
+
+	// The founder retries its request until all replicas have promised. Only the first is logged.
+	if err == nil && was.State == datadir.StateNew {
+		b.log.Info("agreed to create a cluster", "founder", p.GetFounderId(),
+			"cluster", p.GetClusterId())
+	}
+	return err
+}
+
+// checkPromise returns consent.ErrMembership if this replica can't be part of a founder's cluster.
+func (b *Bootstrapper) checkPromise(p *peerv1.PromiseRequest) error {
+	self := b.dir.NodeID()
+	founder := p.GetFounderId()
+
+	switch {
+	case uuid.Validate(p.GetClusterId()) != nil || !peernet.ValidNodeID(founder):
+		return nodeerr.Refuse("%q of %q is no cluster", p.GetClusterId(), founder)
+	case founder == self:
+		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id", self)
+	case b.options.Expect < 2:
+		return nodeerr.Refuse("%s isn't to found a cluster with others: start it with the same "+
+			"--bootstrap-expect", self)
+	case !bytes.Equal(p.GetKeyCheck(), b.options.KeyCheck[:]):
+		return nodeerr.Refuse("%s has another pseudonym key than %s: copy the key file of %s to %s on %s, "+
+			"and restart it", self, founder, founder, b.options.KeyFile, self)
+	}
+	return nil
+}

@@ -1,0 +1,143 @@
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/failstop"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+// TestBoundReplicaFoundsNothing has a replica join a cluster, or promise to, during the discovery
+// that makes it a founder. It must not found a second cluster with the id of the first.
+func TestBoundReplicaFoundsNothing(t *testing.T) {
+	t.Parallel()
+	for name, founder := range map[string]string{"joined": "", "promised": "c"} {
+		t.Run(name, func(t *testing.T) {
+			all := newTestNetwork(t, "a", "b", "c")
+			a, b := all.replicas["a"], all.replicas["b"]
+			if err := a.dir.Bind("01234567-89ab-4def-8123-456789abcdef", founder); err != nil {
+				t.Fatal(err)
+			}
+
+			others := []peerInfo{{api: "b", IntroduceResponse: b.Introduce()}, {api: "c"}}
+			if wait, err := a.bootstrapWith(t.Context(), others); wait != "" || err != nil {
+				t.Errorf("bootstrapWith returned %q, %v", wait, err)
+			}
+			if got := b.dir.Binding(); got.State != datadir.StateNew {
+				t.Errorf("b is bound: %+v", got)
+			}
+		})
+	}
+}
+
+// TestFounderWaitsForAllPromises: the first entry is written only after every replica has promised.
+func TestFounderWaitsForAllPromises(t *testing.T) {
+	t.Parallel()
+	all := newTestNetwork(t, "a", "b", "c")
+	a, c := all.replicas["a"], all.replicas["c"]
+
+	c.options.KeyCheck[0]++
+	if done, err := a.next(t.Context()); done || err != nil || all.HasEntries() {
+		t.Fatalf("without the promise of c: done %t, %v, members %v", done, err, all.firstEntry)
+	}
+	if reason := a.WaitReason(); !strings.Contains(reason, "c has another pseudonym key") {
+		t.Errorf("a waits because %q", reason)
+	}
+
+	c.options.KeyCheck[0]--
+	if err := a.Run(t.Context()); err != nil || len(all.firstEntry) != 3 {
+		t.Fatalf("with all promises: %v, members %v", err, all.firstEntry)
+	}
+	for id, replica := range all.replicas {
+		if got, want := replica.dir.Binding(), a.dir.Binding(); got.ClusterID != want.ClusterID {
+			t.Errorf("%s has the binding %+v, and a has %+v", id, got, want)
+		}
+	}
+}
+
+// testNetwork connects new replicas, whose ids are their addresses. They share one Raft log.
+type testNetwork struct {
+	Peers
+	Replica
+	replicas   map[string]*Bootstrapper
+	firstEntry []raft.Server
+}
+
+func newTestNetwork(t *testing.T, ids ...string) *testNetwork {
+	t.Helper()
+	log := slog.New(slog.DiscardHandler)
+	all := &testNetwork{replicas: map[string]*Bootstrapper{}}
+	for _, id := range ids {
+		dir, err := datadir.Open(vfs.NewMem(), "data", id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.replicas[id] = New(Options{
+			Replica: all, Peers: all, Dir: dir, FailStop: failstop.New(log, func(error) {}),
+			Logger: log, Address: raft.ServerAddress(id), Instance: fmt.Appendf(nil, "%16s", id),
+			Join: ids, Expect: len(ids),
+		})
+	}
+	return all
+}
+
+func (n *testNetwork) HasEntries() bool { return n.firstEntry != nil }
+
+func (n *testNetwork) WriteFirstEntry(members []raft.Server) error {
+	n.firstEntry = members
+	return nil
+}
+
+func (n *testNetwork) Introduce(_ context.Context, id string) (*peerv1.IntroduceResponse, error) {
+	return n.replicas[id].Introduce(), nil
+}
+
+func (n *testNetwork) Promise(_ context.Context, id string, p *peerv1.PromiseRequest) error {
+	return n.replicas[id].Promise(p)
+}
+
+// TestWaitLogger: a long wait becomes a warning, and the next wait starts again at level info.
+func TestWaitLogger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		l := waitLogger{log: slog.New(slog.NewTextHandler(&log, nil))}
+		for range 20 {
+			l.waiting("waiting")
+			time.Sleep(time.Second)
+		}
+		if lines := strings.Count(log.String(), "level=INFO"); lines < 5 || lines > 7 ||
+			strings.Contains(log.String(), "WARN") {
+			t.Errorf("in 20 s:\n%s", log.String())
+		}
+		time.Sleep(waitWarnAfter)
+		if l.waiting("waiting"); !strings.Contains(log.String(), "level=WARN msg=waiting waited=50s") {
+			t.Errorf("after long:\n%s", log.String())
+		}
+		l.since = time.Time{}
+		log.Reset()
+		time.Sleep(waitLogInterval)
+		if l.waiting("waiting"); !strings.Contains(log.String(), "level=INFO msg=waiting\n") {
+			t.Errorf("the next time:\n%s", log.String())
+		}
+	})
+}
+
+// TestDiscoveryOfOwnAddressOnly: the log names the likely cause if a replica finds only itself.
+func TestDiscoveryOfOwnAddressOnly(t *testing.T) {
+	self := &peerv1.IntroduceResponse{NodeId: "a", Instance: []byte("a")}
+	seen, err := newDiscovery(self, []peerInfo{{api: "api-a", IntroduceResponse: self}})
+	if got := fmt.Sprint(seen.logFields()...); err != nil ||
+		!strings.Contains(got, "addresses of the other replicas to --join") {
+		t.Errorf("%s, %v", got, err)
+	}
+}

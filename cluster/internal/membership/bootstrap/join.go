@@ -1,0 +1,201 @@
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+// Join makes a new replica join the cluster of a member at one of the addresses. It returns the
+// cluster's id once the replica is bound to the cluster. It returns consent.ErrMembership with the
+// reason if the cluster refuses, and consent.ErrNoLeader if no leader can be reached.
+func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
+	if b.options.Isolated {
+		return "", nodeerr.Refuse("%s can't be reached by other replicas: start it with --raft-listen",
+			b.dir.NodeID())
+	}
+
+	seen, err := b.discover(ctx, addresses)
+	if err != nil {
+		return "", nodeerr.Refuse("%w", err)
+	}
+	members := seen.inState(peerv1.NodeState_NODE_STATE_MEMBER)
+	if len(members) == 0 {
+		return "", fmt.Errorf("%w (no member of a cluster answers at %s%s)", consent.ErrNoLeader,
+			strings.Join(addresses, ", "), seen.probeErrors())
+	}
+
+	step, err := joinAction(members)
+	if err != nil {
+		return "", nodeerr.Refuse("%w", err)
+	}
+	return b.joinVia(ctx, step.join)
+}
+
+// joinVia asks the members of a cluster, one after the other, to add this replica, and binds it to
+// that cluster. It does nothing if the replica is bound to the cluster already.
+func (b *Bootstrapper) joinVia(ctx context.Context, members []peerInfo) (clusterID string, err error) {
+	b.bindMu.Lock()
+	defer b.bindMu.Unlock()
+
+	clusterID = members[0].GetClusterId()
+	switch binding := b.dir.Binding(); {
+	case binding.ClusterID == clusterID:
+		return clusterID, nil
+	case binding.State != datadir.StateNew:
+		return "", binding.RefuseOther(b.dir.NodeID())
+	}
+
+	peers := make([]raftconf.Peer, len(members))
+	for i, m := range members {
+		peers[i] = raftconf.Peer{ID: m.GetNodeId(), Address: m.GetAddress()}
+	}
+	if err := b.replica.RefuseOutdatedPeers(ctx, clusterID, peers); err != nil {
+		return "", nodeerr.Refuse("%w", err)
+	}
+
+	// The cluster adds the replica first. After a refusal it is still new, and may join another.
+	if err := b.registerVia(ctx, members, ""); err != nil {
+		return "", err
+	}
+	if err := b.bind(clusterID, ""); err != nil {
+		return "", err
+	}
+
+	b.log.Info("joined a cluster", "cluster", clusterID, "replica", members[0].String())
+	return clusterID, nil
+}
+
+// registerVia asks members, one after the other, to add this replica with its address to their
+// cluster. boundTo is the id of this replica's cluster, and empty for a new replica.
+func (b *Bootstrapper) registerVia(ctx context.Context, members []peerInfo, boundTo string) error {
+	request := &peerv1.EnrolRequest{
+		NodeId: b.dir.NodeID(), Address: string(b.options.Address), KeyCheck: b.options.KeyCheck[:],
+		Learner: b.options.Learner, ClusterId: boundTo, Instance: b.options.Instance,
+	}
+
+	var failures error
+	for _, m := range members {
+		enrolCtx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
+		reply, err := b.peers.Enrol(enrolCtx, m.api, request)
+		cancel()
+
+		switch {
+		case err == nil && reply.GetClusterId() == m.GetClusterId():
+			return nil
+		case err == nil:
+			// The address has led to another replica than during the discovery.
+			err = fmt.Errorf("%s answered for cluster %s", m, reply.GetClusterId())
+		case nodeerr.IsAny(err, consent.ErrMembership, consent.ErrUnknownMember):
+			return err // another member would answer the same
+		}
+		failures = errors.Join(failures, err)
+	}
+	return failures
+}
+
+// CheckEnrol returns nil if another replica may ask to join this replica's cluster. It makes the
+// checks that need no leader.
+func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
+	binding := b.dir.Binding()
+
+	switch {
+	case b.options.Isolated:
+		return nodeerr.Refuse("%s can't be reached by other replicas: restart it with --raft-listen",
+			b.dir.NodeID())
+	case binding.State != datadir.StateMember:
+		// This is no refusal, so the caller tries another member, or tries again.
+		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
+			b.dir.NodeID())
+	case e.GetClusterId() != "" && e.GetClusterId() != binding.ClusterID:
+		// A new replica names no cluster, and may join this one.
+		return nodeerr.Refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
+			e.GetNodeId(), e.GetClusterId(), b.dir.NodeID(), binding.ClusterID)
+	case e.GetNodeId() == b.dir.NodeID():
+		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
+			b.dir.NodeID())
+	case !bytes.Equal(e.GetKeyCheck(), b.options.KeyCheck[:]):
+		return nodeerr.Refuse("%s has another pseudonym key than the cluster: copy %s of %s to the file "+
+			"that its --pseudonym-key-file names, and restart it", e.GetNodeId(),
+			b.options.KeyFile, b.dir.NodeID())
+	}
+	return nil
+}
+
+// clusterCheckTimeout limits how long a start waits for the replicas in Options.Join. The first
+// answer from a replica of the same cluster ends the wait.
+const clusterCheckTimeout = time.Second
+
+// WarnIgnoredOptions logs options that are ignored on a member and differ from its actual state,
+// for example because an option was missing at the first start. They aren't errors, so that the
+// same options can be used for every start.
+func (b *Bootstrapper) WarnIgnoredOptions(ctx context.Context, members []raft.Server) {
+	self, _ := raftconf.Split(members, b.dir.NodeID())
+	if b.options.Learner && raftconf.IsVoter(self) {
+		b.log.Warn("ignoring --learner: this replica votes already", "hint",
+			"consentd cluster demote "+b.dir.NodeID())
+	}
+
+	if len(b.options.Join) == 0 {
+		return
+	}
+	seen, err := b.discover(ctx, b.options.Join)
+	if err != nil {
+		b.log.Warn("invalid addresses in --join", "error", err)
+		return
+	}
+
+	own := b.dir.Binding().ClusterID
+	for _, other := range seen.others {
+		// A replica without a cluster id is new, and may still join this cluster.
+		if other.GetClusterId() != "" && other.GetClusterId() != own {
+			b.log.Warn("replica in --join belongs to another cluster", "hint",
+				"remove its address from --join", "cluster", own, "replica", other.String(),
+				"other_cluster", other.GetClusterId())
+		}
+	}
+}
+
+// CheckClusterID returns datadir.ErrUnusable if this replica is bound to one cluster, and
+// Options.Join names members of another. The data directory is then the wrong one, and writes to it
+// would never reach the intended cluster. If a replica of its own cluster answers too, the address
+// is wrong and not the directory; without any answer nothing is known. Neither case may keep a
+// member from starting.
+func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
+	own := b.dir.Binding().ClusterID
+	isOtherOfOwnCluster := func(answer peerInfo) bool {
+		// Options.Join may include this replica, whose own answer proves nothing.
+		isSelf := bytes.Equal(answer.GetInstance(), b.options.Instance)
+		return answer.err == nil && answer.GetClusterId() == own && !isSelf
+	}
+	isForeignMember := func(answer peerInfo) bool {
+		// A replica that is only joining doesn't show that its cluster exists.
+		isMember := answer.GetState() == peerv1.NodeState_NODE_STATE_MEMBER
+		return answer.err == nil && isMember && answer.GetClusterId() != own
+	}
+
+	answers := b.probe(ctx, clusterCheckTimeout, b.options.Join, isOtherOfOwnCluster)
+	i := slices.IndexFunc(answers, isForeignMember)
+	if i < 0 || slices.ContainsFunc(answers, isOtherOfOwnCluster) {
+		return nil
+	}
+
+	foreign := answers[i]
+	return fmt.Errorf("%w: %s is that of a replica of cluster %s, and the one to join at %s "+
+		"belongs to cluster %s: move the directory away to join that cluster with an empty one, "+
+		"or name the addresses of this directory's own cluster. If that one was made by 'consentd "+
+		"cluster force-new', stop what still runs of the one before it", datadir.ErrUnusable, b.dir.Path(),
+		own, foreign.api, foreign.GetClusterId())
+}

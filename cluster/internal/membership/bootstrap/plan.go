@@ -1,0 +1,160 @@
+package bootstrap
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+// action is the next step of the bootstrap after a discovery. Exactly one field is set.
+type action struct {
+	bootstrap []peerInfo // bootstrap a cluster with these replicas
+	join      []peerInfo // join the cluster of these members
+	wait      string     // wait, for this reason
+}
+
+// next returns the next action of a replica that is new, or has begun to found a cluster.
+func (d *discovery) next() (action, error) {
+	self := d.self.GetNodeId()
+	isFounder := d.self.GetFounderId() == self
+	expectsOthers := d.self.GetBootstrapExpect() >= 2
+	members := d.inState(peerv1.NodeState_NODE_STATE_MEMBER)
+
+	switch {
+	case isFounder && len(members) > 0:
+		// A founder is bound to its own cluster, and can't join another.
+		return action{}, formingError("%s started to create cluster %s, but %s belong to a "+
+			"cluster already: start %s with an empty data directory", self, d.self.GetClusterId(),
+			joinNames(members), self)
+	case len(members) > 0:
+		// An existing cluster is preferred to a new one, whatever --bootstrap-expect says.
+		return joinAction(members)
+	case isFounder && !expectsOthers:
+		// The founder has lost its --bootstrap-expect, so it can't tell when enough have promised.
+		return action{}, formingError("%s started to create cluster %s with other replicas: start "+
+			"it with the same flags as then, or with an empty data directory", self,
+			d.self.GetClusterId())
+	case !expectsOthers:
+		return action{wait: "waiting for a replica that belongs to a cluster"}, nil
+	default:
+		return d.foundingAction(isFounder)
+	}
+}
+
+// foundingAction returns the next action of a replica that expects to bootstrap a cluster with
+// others, and has found no member of an existing cluster.
+func (d *discovery) foundingAction(isFounder bool) (action, error) {
+	self := d.self.GetNodeId()
+	expected := int(d.self.GetBootstrapExpect())
+	cofounders, err := d.newCofounders()
+	if err != nil {
+		return action{}, err
+	}
+
+	bound := d.inState(peerv1.NodeState_NODE_STATE_JOINING)
+	switch {
+	case isFounder:
+		// An earlier attempt may have got promises. These replicas can't join any other cluster,
+		// so they come first. If they are enough, new replicas join later.
+		promised := ofCluster(bound, d.self.GetClusterId())
+		if len(promised) >= expected-1 {
+			return bootstrapAction(d.self, promised[:expected-1])
+		}
+		cofounders = slices.Concat(promised, cofounders)
+	case len(bound) > 0:
+		return d.waitForFounder(bound)
+	}
+
+	missing := expected - 1 - len(cofounders)
+	switch {
+	case missing < 0:
+		// With extra replicas, two groups could each found a cluster.
+		return action{}, formingError("--bootstrap-expect is %d, but there are %d new replicas: "+
+			"%s, %s. Stop the extra ones, and start them again once the cluster exists", expected,
+			len(cofounders)+1, self, joinNames(cofounders))
+	case missing > 0:
+		wait := fmt.Sprintf("waiting for %d of %d expected replicas", missing, expected)
+		return action{wait: wait}, nil
+	case !isFounder && cofounders[0].GetNodeId() < self:
+		// The replica with the lowest id becomes the founder. A replica that is the founder already
+		// goes on, because it is bound to its own cluster.
+		return action{wait: fmt.Sprintf("waiting for %s to found the cluster", cofounders[0])}, nil
+	default:
+		return bootstrapAction(d.self, cofounders)
+	}
+}
+
+// newCofounders returns the new replicas that expect as many replicas as this one, sorted by id.
+// Replicas that only join expect none, and are left out. Any other number is an error.
+func (d *discovery) newCofounders() ([]peerInfo, error) {
+	expected := d.self.GetBootstrapExpect()
+
+	var cofounders []peerInfo
+	for _, other := range d.inState(peerv1.NodeState_NODE_STATE_NEW) {
+		switch theirs := other.GetBootstrapExpect(); {
+		case theirs == expected:
+			cofounders = append(cofounders, other)
+		case theirs > 1:
+			return nil, formingError("%s expects %d replicas, and %s expects %d: start both "+
+				"with the same --bootstrap-expect", d.self.GetNodeId(), expected, other, theirs)
+		}
+	}
+	return cofounders, nil
+}
+
+// waitForFounder returns the action of a new replica that finds others bound to a cluster already.
+// It waits for that cluster, and founds no second one.
+func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
+	founder := bound[0].GetFounderId()
+	if founder == d.self.GetNodeId() {
+		// This replica was the founder, and has forgotten it. The wait would never end.
+		return action{}, formingError("%s agreed to join cluster %s, which %s started to "+
+			"create before its data directory was emptied: empty their data directories too, "+
+			"and start again", joinNames(bound), bound[0].GetClusterId(), founder)
+	}
+
+	founder = cmp.Or(founder, "another replica")
+	return action{wait: "waiting for the cluster that " + founder + " is founding"}, nil
+}
+
+// bootstrapAction returns the action to bootstrap a cluster with other replicas, unless two of the
+// replicas have the same id or address.
+func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
+	for i, replica := range others {
+		// newDiscovery has refused this replica's own id. Other replicas with equal ids end their
+		// own bootstrap in the same way if they find each other, so this replica only waits.
+		hasID := func(other peerInfo) bool { return other.GetNodeId() == replica.GetNodeId() }
+		if first := slices.IndexFunc(others, hasID); first < i {
+			return action{wait: fmt.Sprintf("waiting until only one of %s and %s has its node id",
+				others[first], replica)}, nil
+		}
+
+		address := replica.GetAddress()
+		hasAddress := func(other peerInfo) bool { return other.GetAddress() == address }
+		if address == self.GetAddress() || slices.ContainsFunc(others[:i], hasAddress) {
+			return action{}, formingError("%s has the address %s, and so has another replica: set "+
+				"a different --advertise on each", replica, address)
+		}
+	}
+	return action{bootstrap: others}, nil
+}
+
+// joinAction returns the action to join the cluster of some members, if they belong to one cluster.
+func joinAction(members []peerInfo) (action, error) {
+	first := members[0]
+	for _, other := range members[1:] {
+		if other.GetClusterId() != first.GetClusterId() {
+			return action{}, formingError("%s belongs to cluster %s, but %s to cluster %s: set "+
+				"--join to addresses of one cluster", first, first.GetClusterId(), other,
+				other.GetClusterId())
+		}
+	}
+	return action{join: members}, nil
+}
+
+// formingError returns an ErrForming with a reason.
+func formingError(format string, args ...any) error {
+	return fmt.Errorf("%w: "+format, append([]any{ErrForming}, args...)...)
+}
