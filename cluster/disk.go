@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 )
 
@@ -46,17 +45,4 @@ func (n *Node) shrinkLog(ctx context.Context, maxBytes uint64) error {
 	}
 	_, err := n.TakeSnapshot(ctx)
 	return errors.Join(err, n.transport.SetTrailingLogs(usual), n.logs.Flush())
-}
-
-// loadingText returns the end of the sentence "this replica is starting". The command line
-// parses it, because a starting replica sends no report.
-//
-// A replica applies no entries while it loads its records or installs a snapshot. Its disk I/O then
-// shows whether it makes progress: see 'consentd cluster status --wait-healthy'.
-func (n *Node) loadingText() string {
-	mib := n.diskIOBytes.Load() >> 20
-	if mib == 0 {
-		return ""
-	}
-	return fmt.Sprintf(", and has read or written %d MiB", mib)
 }

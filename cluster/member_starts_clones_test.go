@@ -48,7 +48,7 @@ func TestCloneWithTheSameAddress(t *testing.T) {
 		if clone.notes.LastReport("n1") == nil {
 			t.Fatal("the clone hasn't reached n1")
 		}
-		if clone.startProgress.mayVote("n1") {
+		if clone.copies.MayVote("n1") {
 			t.Error("the clone may vote")
 		}
 		closeNode(t, clone)
@@ -82,7 +82,7 @@ func TestWarningOfACopyEnds(t *testing.T) {
 	original.wantReady(original.start())
 	warns := func() bool {
 		return slices.ContainsFunc([]*realReplica{leader, followers[1]}, func(r *realReplica) bool {
-			found := r.warnings.Text(copyWarning) != ""
+			found := r.warnings.Text("a copy of a replica") != ""
 			return found
 		})
 	}
@@ -134,27 +134,5 @@ func TestCloneBesideRestartedOriginal(t *testing.T) {
 			Address: "elsewhere", Instance: []byte("clone"), Start: []byte("start"),
 		})
 		wantError(t, err, consent.ErrUnknownMember, "has a copy of its data")
-	})
-}
-
-// TestReplacedVoterReportsNoLoss: a member that has missed the replacement of a voter remembers a
-// higher index of the former data directory.
-func TestReplacedVoterReportsNoLoss(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 0, nil)
-		c.waitRemembered("n3")
-		n := c.node("n3")
-		testwait.For(t, "n3 to be confirmed", n.startProgress.confirmed.Load)
-
-		for start, want := range map[string]bool{"another": false, string(n.dir.Start()): true} {
-			lacks := n.lacksMemoryOf(&peerv1.ReportResponse{
-				OthersStarted: map[string][]byte{"n3": []byte(start)},
-				OthersApplied: map[string]uint64{"n3": 1 << 20},
-			})
-			if lacks != want {
-				t.Errorf("with the start %q, the index is taken as missing: %t", start, lacks)
-			}
-		}
 	})
 }

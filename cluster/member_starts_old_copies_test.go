@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership/copies"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
@@ -282,7 +283,7 @@ func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 		}
 		c.stop("n1")
 		c.stop("n2")
-		if _, err := Open(t.Context(), o); !errors.Is(err, errOldCopy) {
+		if _, err := Open(t.Context(), o); !errors.Is(err, copies.ErrOldCopy) {
 			t.Errorf("its next start, without the others, returned %v", err)
 		}
 		c.start("n2")
@@ -349,7 +350,7 @@ func TestUnconfirmedStartsLockNobodyOut(t *testing.T) {
 			}
 			c.crash("n5", vfs.CrashCloneCfg{})
 			c.start("n5")
-			if c.node("n5").startProgress.confirmed.Load() {
+			if c.node("n5").copies.IsConfirmed() {
 				t.Errorf("a majority remembers the start of n5 while only %v run", c.running())
 			}
 		}

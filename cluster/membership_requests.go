@@ -122,9 +122,9 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	}
 	switch c.GetChange() {
 	case peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED:
-		return n.noteStop(c.GetStopped())
+		return n.stops.Receive(c.GetStopped(), n.servers(), n.logs)
 	case peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED:
-		return n.noteStart(ctx, c)
+		return n.copies.Witness(ctx, c)
 	}
 
 	if !n.leads() {

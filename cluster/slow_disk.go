@@ -11,14 +11,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-const (
-	// defaultLeaderSync is how long the leader's disk may take for a sync. It leaves time for an
-	// election: no write shall wait for more than 5 s in all.
-	defaultLeaderSync = 3 * time.Second
-
-	// diskCheckInterval is the time between two checks for a hanging or a full disk.
-	diskCheckInterval = 100 * time.Millisecond
-)
+// diskCheckInterval is the time between two checks for a hanging or a full disk.
+const diskCheckInterval = 100 * time.Millisecond
 
 // checkLeaderDisk has the other voters elect another leader when this replica leads and its disk
 // hangs, unless a majority is as slow. slowDiskHandover can't do it: it needs Raft, which waits for

@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/proposal"
@@ -206,43 +204,4 @@ func (n *Node) fillMemberStats(stats *Stats) {
 	if n.options.Wire != nil {
 		stats.CertificateExpires = n.options.Wire.CertificateExpires()
 	}
-}
-
-// durationBounds end the buckets: from the sync of a fast SSD to the timeout of the disk watchdog.
-var durationBounds = [...]time.Duration{
-	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
-	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,
-	10 * time.Millisecond, 25 * time.Millisecond, 50 * time.Millisecond,
-	100 * time.Millisecond, 250 * time.Millisecond,
-	time.Second, 5 * time.Second, 20 * time.Second,
-}
-
-// histogram counts durations by bucket. It takes no lock.
-type histogram struct {
-	counts [len(durationBounds) + 1]atomic.Uint64 // the last bucket is above all bounds
-	sum    atomic.Int64
-}
-
-func (h *histogram) observe(took time.Duration) {
-	bucket, _ := slices.BinarySearch(durationBounds[:], took)
-	h.counts[bucket].Add(1)
-	h.sum.Add(int64(took))
-}
-
-// Durations is a histogram of how long an operation took.
-type Durations struct {
-	Count  uint64
-	Sum    time.Duration
-	AtMost map[time.Duration]uint64 // number of operations that took at most this long
-}
-
-// read returns the histogram with cumulative buckets.
-func (h *histogram) read() Durations {
-	out := Durations{Sum: time.Duration(h.sum.Load()), AtMost: map[time.Duration]uint64{}}
-	for i, bound := range durationBounds {
-		out.Count += h.counts[i].Load()
-		out.AtMost[bound] = out.Count
-	}
-	out.Count += h.counts[len(durationBounds)].Load()
-	return out
 }

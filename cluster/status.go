@@ -116,7 +116,7 @@ func (n *Node) clusterHealth(ctx context.Context) health.Cluster {
 	servers := n.servers()
 
 	// The connections to removed and moved members are closed on this occasion.
-	n.peers.Keep(mapped(servers, raftconf.PeerOf))
+	n.peers.Keep(raftconf.Peers(servers))
 
 	// This is the lowest staleness bound that the election timeout allows. An election fits into
 	// it, so an ordinary change of the leader doesn't make a member unhealthy by its silence.
@@ -140,3 +140,6 @@ func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportRespons
 	n.memory.gate.Observe(of.ID, usageOf(report))
 	return report, nil
 }
+
+// withoutRemoval returns the commands of a stop that save its data.
+func withoutRemoval(commands []string) []string { return commands[:max(0, len(commands)-1)] }

@@ -81,7 +81,38 @@ func (n components) MovedAddress(peer Peer) string {
 
 func (n components) OtherLeader() Peer { return n.otherLeader() }
 
-func (n components) StartTerm(ctx context.Context) (uint64, error) { return n.startTerm(ctx) }
+// StartTerm applies the first command of this replica's term. It bypasses the queue of proposals,
+// which accepts commands only once the term has started.
+func (n components) StartTerm(ctx context.Context) (uint64, error) {
+	// The clocks of the members date the entry.
+	if err := n.clockMonitor.Wait(ctx); err != nil {
+		return 0, err
+	}
+	term, err := n.term()
+	if err != nil {
+		n.failStop.Report(fmt.Errorf("reading Raft's term: %w", err))
+		return 0, err
+	}
+
+	command := store.EncodeCommand(store.Command{TermStart: &store.TermStart{
+		Term:       term,
+		Epoch:      randomEpoch(),
+		CheckValue: n.pseudonyms.CheckValue(),
+		Bound:      cmp.Or(n.options.MaxStaleness, defaultMaxStaleness),
+	}})
+	results, err := n.proposals.ProposeEntry(command)
+	if err != nil {
+		return 0, err
+	}
+
+	// A refusal is fatal, as for a replica with the pseudonym key of another cluster.
+	if err := results[0].Err; err != nil {
+		err = fmt.Errorf("beginning term %d: %w", term, err)
+		n.failStop.Report(err)
+		return 0, err
+	}
+	return term, nil
+}
 
 // Resign makes another voter the leader, because this replica can't start its term. No member is
 // healthy then, since none can prove to be fresh. So Resign tries all voters that answer, and
@@ -210,3 +241,14 @@ func (n components) WriteBackup(ctx context.Context, madeAt time.Time, w io.Writ
 }
 
 func (n components) NoteBackup(madeAt time.Time) { n.backedUp.record(madeAt) }
+
+// The following methods are for package copies.
+
+func (n components) PeerReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+	return n.memberReport(ctx, of)
+}
+
+func (n components) LastIndex() uint64 {
+	_, last := n.logs.Bounds()
+	return max(last, n.store.Applied()) // a received snapshot may be ahead of the log
+}

@@ -13,6 +13,15 @@ type Peer = struct {
 // PeerOf returns the id and address of a server.
 func PeerOf(s raft.Server) Peer { return Peer{ID: string(s.ID), Address: string(s.Address)} }
 
+// Peers returns the id and address of each server.
+func Peers(servers []raft.Server) []Peer {
+	peers := make([]Peer, len(servers))
+	for i, server := range servers {
+		peers[i] = PeerOf(server)
+	}
+	return peers
+}
+
 // Voter returns the entry of a voter.
 func Voter(id string, address raft.ServerAddress) raft.Server {
 	return raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: address}

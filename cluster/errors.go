@@ -1,0 +1,38 @@
+package cluster
+
+import (
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/keyfile"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
+	"github.com/consentd/consentd/cluster/internal/peernet"
+)
+
+var (
+	// ErrDataDir is returned by New, Start and Open when the data directory belongs to another
+	// program or node, is in use, or is damaged. The message contains advice.
+	ErrDataDir = datadir.ErrUnusable
+	// ErrPseudonymKey is returned when the key file is missing, unreadable, or belongs to another
+	// cluster. The message contains advice.
+	ErrPseudonymKey = keyfile.ErrUnusable
+	// ErrNotLeading is the cause of failed writes and freshness proofs while this replica doesn't
+	// lead the cluster.
+	ErrNotLeading = election.ErrNotLeading
+	// ErrClock is the cause of failed writes while this machine's clock is certainly wrong. Writes
+	// go on once the clock is corrected.
+	ErrClock = clock.ErrWrong
+	// ErrPlaintext is returned for connections to other machines without TLS, unless plaintext is
+	// allowed explicitly.
+	ErrPlaintext = peernet.ErrPlaintext
+	// ErrForming is returned by Start when this replica can neither bootstrap a cluster with the
+	// replicas that it finds nor join theirs. The message contains advice.
+	ErrForming = bootstrap.ErrForming
+	// ErrOutdatedPeer is returned by New, Start, Open and Join when a running member of the cluster
+	// is older than the last release. The message contains advice.
+	ErrOutdatedPeer = bootstrap.ErrOutdatedPeer
+	// ErrRemoved is the fatal error of a replica that was removed from its cluster, or that the
+	// cluster was founded without.
+	ErrRemoved = membership.ErrRemoved
+)

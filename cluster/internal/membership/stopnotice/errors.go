@@ -1,0 +1,172 @@
+package stopnotice
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/membership/copies"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/cluster/internal/raftlog"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// Error is the error of a replica that stops and knows the commands that fix it.
+type Error struct {
+	cause error
+	note  *peerv1.StoppedMember
+}
+
+func (e *Error) Error() string { return membernotes.DescribeStop(e.note.GetStop()) }
+
+func (e *Error) Unwrap() error { return e.cause }
+
+// replaceError returns the error of a replica that has to be replaced, after the given commands.
+func (n *Notifier) replaceError(cause error, commands ...string) *Error {
+	return &Error{cause, &peerv1.StoppedMember{Stop: &consentv1.MemberStop{
+		Error: cause.Error(), Commands: append(commands, n.command("remove "+n.dir.NodeID())),
+	}}}
+}
+
+// LostWrites returns the error of a replica with acknowledged writes that the leader's log lacks.
+// Its commands restore the replica's data into the cluster.
+func (n *Notifier) LostWrites(cause error) *Error {
+	return n.lastCopyError(cause,
+		"consentd cluster backup lost.backup "+n.options.OfflineFlags,
+		n.command("restore lost.backup --replace"))
+}
+
+// DifferentRecords returns the error of a replica with other records than most voters. Its commands
+// restore the replica's data, and then the cluster's own data again. The cluster so keeps its
+// consents, and gets the blocking events of both, because a restore drops none of these. agreedAt
+// is when the records were last found equal, or zero if that is unknown.
+func (n *Notifier) DifferentRecords(cause error, agreedAt time.Time) *Error {
+	stop := n.lastCopyError(cause,
+		n.command("backup now.backup"),
+		"consentd cluster backup other.backup "+n.options.OfflineFlags,
+		n.command("restore other.backup --replace"),
+		n.command("restore now.backup --replace"))
+
+	if !agreedAt.IsZero() {
+		stop.note.Stop.MissingSince = timestamppb.New(agreedAt)
+	}
+	return stop
+}
+
+// lastCopyError returns the error of a replica that may have the last copy of acknowledged writes.
+func (n *Notifier) lastCopyError(cause error, commands ...string) *Error {
+	stop := n.replaceError(cause, commands...)
+	stop.note.Stop.HasLastCopy = true
+	return stop
+}
+
+// The file datadir.LastCopyFile marks a data directory that may have the last copy of acknowledged
+// writes, or that is itself a copy. It contains the error. Start refuses the directory: the newest
+// entry may not be known as applied after a restart, and then an entry of the leader would replace
+// it.
+
+// positionLine follows the error of a last copy in datadir.LastCopyFile, for the notices of later
+// starts. Version 0.4.0 doesn't write it, and skips it.
+const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
+
+// RefuseCopy returns the fatal error of a replica that is a clone (membership.ErrRemoved) or an old
+// copy (copies.ErrOldCopy), with advice. All later starts return that error too.
+func (n *Notifier) RefuseCopy(cause error) error {
+	var err error
+	if errors.Is(cause, membership.ErrRemoved) {
+		err = fmt.Errorf("%w. For a test server, run 'consentd cluster backup FILE "+
+			"%s', start with an empty data directory and without --join and "+
+			"--bootstrap-expect, and restore FILE. If this is the original, stop the other "+
+			"one, run 'consentd cluster remove %s', and start with an empty data directory",
+			cause, n.options.OfflineFlags, n.dir.NodeID())
+	} else {
+		err = n.replaceError(cause)
+	}
+	return errors.Join(err, n.dir.Write(datadir.LastCopyFile, err.Error()))
+}
+
+// MarkLastCopy records a stop that all later starts return too, and returns the fatal error. It
+// adds the position of the last applied entry to the note, by which the other members tell whether
+// a restored backup is complete. applied is the index of the store.
+func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64) error {
+	note := stop.note
+	appliedByLog, _ := log.Applied() // after an error, the ledger knows nearly the same index
+	note.Applied = max(applied, appliedByLog)
+	var entry raft.Log
+	if log.GetLog(note.GetApplied(), &entry) == nil {
+		note.Term = entry.Term
+		note.WrittenUs = entry.AppendedAt.UnixMicro()
+	}
+
+	position := fmt.Sprintf(positionLine, note.GetApplied(), note.GetTerm(), note.GetWrittenUs())
+	return errors.Join(stop, n.dir.Write(datadir.LastCopyFile, stop.Error()+position))
+}
+
+// CheckLastCopy returns datadir.ErrUnusable or membership.ErrRemoved if this replica has stopped
+// for good. It rebuilds the error from the text of datadir.LastCopyFile, with commands that fit the
+// current options.
+func (n *Notifier) CheckLastCopy() error {
+	text, err := n.dir.Read(datadir.LastCopyFile)
+	if text == "" {
+		return datadir.Explain(err)
+	}
+	reason, _, _ := strings.Cut(text, ". ") // the commands follow
+
+	// A clone or an old copy that was refused at its start has no writes of its own.
+	if why, isClone := strings.CutPrefix(text, membership.ErrRemoved.Error()); isClone {
+		return fmt.Errorf("%w%s", membership.ErrRemoved, why)
+	}
+	if why, isOldCopy := strings.CutPrefix(reason, copies.ErrOldCopy.Error()); isOldCopy {
+		return n.replaceError(fmt.Errorf("%w%s", copies.ErrOldCopy, why))
+	}
+
+	// The remaining texts are from MarkLastCopy, which stops a replica for lost writes or for
+	// different records.
+	cause := fmt.Errorf("%w: %s", datadir.ErrUnusable, reason)
+	var stop *Error
+	if strings.HasPrefix(reason, raftfix.ErrCommittedLost.Error()) {
+		stop = n.LostWrites(cause)
+	} else {
+		stop = n.DifferentRecords(cause, time.Time{})
+	}
+
+	// Without a valid positionLine the numbers stay 0, which means that they are unknown.
+	if i := strings.LastIndex(text, "\napplied"); i >= 0 {
+		note := stop.note
+		_, _ = fmt.Sscanf(text[i:], positionLine, &note.Applied, &note.Term, &note.WrittenUs)
+	}
+	return stop
+}
+
+// command returns a command of 'consentd cluster' that works on the machine of this replica while
+// the replica is stopped. So the command names the addresses of the other replicas.
+func (n *Notifier) command(arguments string) string {
+	text := "consentd cluster " + arguments
+	others := slices.DeleteFunc(slices.Clone(n.options.Join), n.isOwnAPIAddress)
+	if len(others) > 0 {
+		text += " --addr " + strings.Join(others, ",")
+	}
+	return text
+}
+
+// isOwnAPIAddress reports whether an address has the host that this replica advertises, and a port
+// on which its API listens.
+func (n *Notifier) isOwnAPIAddress(address string) bool {
+	ownHost, _, _ := net.SplitHostPort(string(n.options.Address)) // empty after an error
+	host, port, err := net.SplitHostPort(address)
+	if err != nil || host != ownHost {
+		return false
+	}
+	return slices.ContainsFunc(n.options.Listen, func(listen string) bool {
+		return strings.HasSuffix(listen, ":"+port)
+	})
+}

@@ -1,0 +1,235 @@
+// Package stopnotice explains why a replica stops: to the operator, to the other members, and to
+// the replica's own next start.
+//
+// A replica that stops by itself tells the other members why, before its process ends. Otherwise
+// only its own log would have the reason, and a replica with the last copy of acknowledged writes
+// would look like any dead replica. The other members remember the reason (membernotes.Notes), show
+// it in the cluster's status, and don't remove such a replica until a backup of its data was
+// restored.
+package stopnotice
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/peernet"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// Notifier sends the stop notice of one replica, and receives the notices of the others. It is safe
+// for concurrent use.
+type Notifier struct {
+	options Options
+	dir     *datadir.Dir
+	notes   *membernotes.Notes
+}
+
+// Peers calls the other replicas.
+type Peers interface {
+	ChangeMembership(context.Context, raftconf.Peer, *peerv1.ChangeMembershipRequest) error
+}
+
+// Options configure a Notifier.
+type Options struct {
+	Dir    *datadir.Dir
+	Notes  *membernotes.Notes
+	Peers  Peers
+	Mux    *peernet.Mux // nil without a peer port
+	Logger *slog.Logger
+	Now    func() time.Time
+
+	Version string        // the version of the program
+	Rules   consent.Rules // the newest rules that it knows
+
+	// The following fields are for the commands that an error tells the operator to run.
+	Address      raft.ServerAddress // the address of this replica's peer port
+	Listen       []string           // the addresses of its API
+	Join         []string           // the API addresses of the replicas
+	OfflineFlags string             // the flags of commands that read its data directory
+}
+
+// New returns the Notifier of a replica whose data directory is open.
+func New(o Options) *Notifier { return &Notifier{options: o, dir: o.Dir, notes: o.Notes} }
+
+// timeout limits how long the other members may delay the end of a process.
+const timeout = 300 * time.Millisecond
+
+// lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
+// are lost. The cluster goes on answering ALLOW without that notice, so it is worth a wait.
+const lossNoticeTimeout = 5 * time.Second
+
+// Announce tells the other members why this replica stops, within timeout or
+// lossNoticeTimeout. It reads no disk, because that may hang. members is the configuration that the
+// disk had at the start.
+func (n *Notifier) Announce(err error, members []raft.Server) {
+	// A replica that isn't a member yet has
+	// acknowledged nothing that the other members could miss.
+	if n.dir.Binding().State != datadir.StateMember {
+		return
+	}
+	// A removed replica or a clone doesn't speak for a member. A replica that refuses an outdated
+	// peer has nothing wrong with it.
+	if nodeerr.IsAny(err, membership.ErrRemoved, bootstrap.ErrOutdatedPeer) {
+		return
+	}
+	note := n.stopNote(err)
+
+	// A start may fail before the mux has the identity that its connections need.
+	if mux := n.options.Mux; mux != nil {
+		if err := mux.SetIdentity(n.dir.Binding().ClusterID, n.dir.NodeID()); err != nil {
+			return
+		}
+	}
+
+	if membernotes.IsLoss(note.GetStop()) {
+		n.announceLoss(note, members)
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	_ = async.Wait(ctx, func() error { return n.send(ctx, note, members) }) // all may be dead
+}
+
+// stopNote returns the note that tells the other members about this replica's fatal error.
+func (n *Notifier) stopNote(err error) *peerv1.StoppedMember {
+	var note *peerv1.StoppedMember
+	switch stop, hasCommands := errors.AsType[*Error](err); {
+	case hasCommands:
+		note = stop.note
+	case errors.Is(err, datadir.ErrDamaged):
+		// A damaged directory doesn't recover, so the replica has to be replaced.
+		note = n.replaceError(err).note
+	default:
+		// Other failures, such as a full or hanging disk, may be gone at the next start.
+		note = &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
+	}
+
+	note.NodeId = n.dir.NodeID()
+	note.Stop.Time = timestamppb.New(n.options.Now())
+	note.Start = n.dir.Start()
+	note.Rules = uint32(n.options.Rules)
+	note.Version = n.options.Version
+	return note
+}
+
+// announceLoss retries a stop notice until one member has it. That member tells the other members.
+func (n *Notifier) announceLoss(note *peerv1.StoppedMember, members []raft.Server) {
+	ctx, cancel := context.WithTimeout(context.Background(), lossNoticeTimeout)
+	defer cancel()
+
+	for {
+		attempt, cancelAttempt := context.WithTimeout(ctx, bootstrap.DiscoveryTimeout)
+		err := async.Wait(ctx, func() error { return n.send(attempt, note, members) })
+		cancelAttempt()
+		if err == nil || pause.For(ctx, election.MaxBackoff) != nil {
+			return
+		}
+	}
+}
+
+// send sends a note to all other members. It returns an error if no member has taken the
+// note, and another attempt may help.
+func (n *Notifier) send(
+	ctx context.Context, note *peerv1.StoppedMember, members []raft.Server,
+) error {
+	notice := &peerv1.ChangeMembershipRequest{
+		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED, NodeId: n.dir.NodeID(),
+		Stopped: note,
+	}
+	answers := async.Map(n.notes.Peers(members), func(peer raftconf.Peer) error {
+		return n.options.Peers.ChangeMembership(ctx, peer, notice)
+	})
+	if slices.Contains(answers, nil) {
+		return nil
+	}
+
+	// A member that has removed this replica will refuse the next attempt too.
+	return errors.Join(slices.DeleteFunc(answers, func(err error) bool {
+		return errors.Is(err, consent.ErrUnknownMember)
+	})...)
+}
+
+// Receive remembers why another member has stopped. members and log are this replica's own.
+func (n *Notifier) Receive(
+	notice *peerv1.StoppedMember, members []raft.Server, log *raftlog.Store,
+) error {
+	id := notice.GetNodeId()
+	stop := notice.GetStop()
+	listed, _ := raftconf.Split(members, id)
+
+	// A notice without a stop would erase the known note. A replica that isn't a member mustn't
+	// stop the checks of this cluster.
+	if stop == nil || listed.ID == "" {
+		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
+	}
+	if n.notes.IsRetired(notice) {
+		return fmt.Errorf("%w: the writes of this data directory of %s were restored or given up",
+			consent.ErrUnknownMember, id)
+	}
+	n.options.Logger.Error("another replica has stopped", "replica", id, "error", membernotes.DescribeStop(stop))
+
+	// A service manager may start the replica again, which then sends its notice again. The first
+	// note stays, with its time: a newer note would replace the note about a restore that this
+	// replica hasn't seen yet.
+	if n.notes.StopOf(id).GetHasLastCopy() {
+		return nil
+	}
+
+	// The operator needs to know since when writes are missing. After a loss, this replica's log
+	// may show that. A replica with different records has the same log, so only its own comparison
+	// of the records can know the time.
+	if membernotes.IsLoss(stop) && stop.GetMissingSince() == nil {
+		stop = proto.CloneOf(stop)
+		stop.MissingSince = lastCommonTime(log, notice)
+	}
+
+	n.notes.NoteStop(notice, stop)
+	return nil
+}
+
+// lastCommonTime returns the time of the newest entry that this replica's log has in common with
+// the log of a stopped replica, or nil if the log doesn't reach back to it. All later entries here
+// are from a later term, or were written after the last write of the stopped replica.
+func lastCommonTime(log *raftlog.Store, stopped *peerv1.StoppedMember) *timestamppb.Timestamp {
+	first, last := log.Bounds()
+	entries := int(last - first + 1) //nolint:gosec // it fits in memory
+
+	// The binary search moves on to newer entries after each common entry. So the last common entry
+	// that it visits is the newest.
+	var common *timestamppb.Timestamp
+	sort.Search(entries, func(i int) (isLater bool) {
+		var entry raft.Log
+		err := log.GetLog(first+uint64(i), &entry) //nolint:gosec // at least 0
+		if entry.Term > stopped.GetTerm() || entry.AppendedAt.UnixMicro() > stopped.GetWrittenUs() {
+			return true
+		}
+
+		// An entry without a time leaves the result unknown, unless a newer common entry follows.
+		common = nil
+		if err == nil && !entry.AppendedAt.IsZero() {
+			common = timestamppb.New(entry.AppendedAt)
+		}
+		return false
+	})
+	return common
+}

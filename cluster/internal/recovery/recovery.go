@@ -1,0 +1,190 @@
+// Package recovery prepares a replica's databases for Raft, after any kind of stop.
+//
+// Raft assumes that its log, the state and the newest snapshot fit together, and panics or votes
+// twice if they don't. [Run] completes what a crash has interrupted, and refuses databases that
+// have lost data.
+package recovery
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/cluster/internal/snapshot"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// Databases are the open databases of a replica whose Raft doesn't run yet.
+type Databases struct {
+	Dir       *datadir.Dir
+	Log       *raftlog.Store
+	Ledger    *store.Store
+	Snapshots *snapshot.Store
+	Logger    *slog.Logger
+}
+
+// Run checks that log, ledger and snapshot are consistent. It completes the installation of a
+// snapshot that a crash has interrupted. It returns the newest configuration that it has read, also
+// with an error, so that the caller can tell the members why it stops.
+func Run(d Databases) (members []raft.Server, err error) {
+	newest := cmp.Or(d.Snapshots.Latest(), &snapshot.Info{})
+	if err := d.checkLog(newest); err != nil {
+		return nil, err
+	}
+
+	if err := d.bringLedgerTo(newest); err != nil {
+		return nil, err
+	}
+	if err := d.dropReplaced(newest); err != nil {
+		return nil, err
+	}
+
+	if err := d.checkLogBounds(newest); err != nil {
+		return nil, err
+	}
+	return d.scanLog(newest)
+}
+
+// bringLedgerTo restores the newest snapshot if the ledger is behind it. That happens after a stop
+// between receiving a snapshot from another replica and restoring it. A snapshot without a stream
+// covers only what the ledger has on disk, so a ledger that is behind it has lost data.
+func (d *Databases) bringLedgerTo(newest *snapshot.Info) error {
+	applied := d.Ledger.Applied()
+	if applied >= newest.Covers {
+		return nil
+	}
+	if !d.Snapshots.HasStream(newest) {
+		return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
+			"durable up to %d", d.Dir.Join(datadir.LedgerDir), applied, newest.Covers)
+	}
+
+	_, stream, err := d.Snapshots.Open(newest.Meta.ID)
+	if err != nil {
+		return err
+	}
+	return errors.Join(snapshot.Restore(d.Ledger, stream), stream.Close())
+}
+
+// checkLogBounds checks that the log follows the newest snapshot without a gap, and that the ledger
+// isn't ahead of both.
+func (d *Databases) checkLogBounds(newest *snapshot.Info) error {
+	first, last := d.Log.Bounds()
+	applied := d.Ledger.Applied()
+	switch {
+	case last != 0 && first > newest.Meta.Index+1:
+		// An empty log has no gap. It is normal after a snapshot from another replica.
+		return fmt.Errorf("the Raft log in %s begins at %d, and the snapshot ends at %d",
+			d.Dir.Join(datadir.LogDir), first, newest.Meta.Index)
+	case applied > max(last, newest.Meta.Index, newest.Covers):
+		// The stream of a received snapshot may cover more than the snapshot's index, so the ledger
+		// may be at Covers without any entry in the log.
+		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
+			"entries after %d", applied, d.Dir.Join(datadir.LogDir), last)
+	default:
+		return nil
+	}
+}
+
+// scanLog reads all entries that Raft reads at its start, so that a damaged entry is an error here
+// and not a panic there. It returns the newest configuration.
+func (d *Databases) scanLog(newest *snapshot.Info) ([]raft.Server, error) {
+	servers := newest.Meta.Configuration.Servers
+
+	// Raft reads the entries after the snapshot, and the last entry even if the snapshot covers it.
+	_, last := d.Log.Bounds()
+	from := min(newest.Meta.Index+1, max(last, 1))
+
+	err := d.Log.Verify(from, func(entry *raft.Log) error {
+		// Up to its index, the snapshot has the newest configuration already.
+		if entry.Type != raft.LogConfiguration || entry.Index <= newest.Meta.Index {
+			return nil
+		}
+		members, ok := raftfix.DecodeConfiguration(entry.Data)
+		if !ok {
+			return fmt.Errorf("the members in entry %d are damaged: %w", entry.Index,
+				raftlog.ErrDamaged)
+		}
+		servers = members.Servers
+		return nil
+	})
+	return servers, err
+}
+
+// checkLog checks that a member still has its log, term and vote. With a lost log Raft would
+// restart at term 0 after a snapshot: it could vote twice in one term, and would lack entries that
+// it acknowledged after the snapshot.
+func (d *Databases) checkLog(newest *snapshot.Info) error {
+	// Only a member has acknowledged anything.
+	if d.Dir.Binding().State != datadir.StateMember {
+		return nil
+	}
+
+	term, err := d.Log.GetUint64(raftlog.CurrentTermKey)
+	if err != nil {
+		return fmt.Errorf("reading Raft's term in %s: %w", d.Dir.Join(datadir.LogDir), err)
+	}
+
+	var lastEntry raft.Log
+	_, last := d.Log.Bounds()
+	if last != 0 {
+		if err := d.Log.GetLog(last, &lastEntry); err != nil {
+			return err
+		}
+	}
+	seenTerm := max(newest.Meta.Term, lastEntry.Term)
+
+	var lost string
+	switch {
+	case term == 0:
+		// Every member has stored a term, so this log was created anew.
+		lost = "is gone"
+	case term < seenTerm:
+		// Raft stores a term before any entry or snapshot of that term.
+		lost = fmt.Sprintf("is an older one: it knows of term %d, and this replica was in term %d",
+			term, seenTerm)
+	case !newest.Streamed && last < newest.Meta.Index:
+		// Raft keeps the newest entries after a local snapshot. Only a snapshot from another
+		// replica may be ahead of the log.
+		lost = fmt.Sprintf("is an older one: it ends at %d, and this replica took a snapshot at %d",
+			last, newest.Meta.Index)
+	default:
+		return nil
+	}
+	return fmt.Errorf("the Raft log in %s %s. A replica without its log must not go on under its "+
+		"old name: it may vote twice, and lack what it has acknowledged. Put the log back if you "+
+		"have moved it; if it is lost, this directory is too", d.Dir.Join(datadir.LogDir), lost)
+}
+
+// dropReplaced deletes the log if the newest snapshot was received from another replica and
+// replaces it. Raft deletes the log only after restoring the state, and a crash may come before.
+// No other replica may have the remaining entries, and as a leader this replica would replicate
+// them. If the log contains the snapshot's last entry, log and snapshot agree, and the entries
+// after it are kept because they may have been acknowledged.
+func (d *Databases) dropReplaced(newest *snapshot.Info) error {
+	end := newest.Meta
+	first, last := d.Log.Bounds()
+
+	// A local snapshot is made of this log, and so agrees with it. A log that begins after a
+	// received snapshot was written after the installation.
+	hasCoveredEntries := first != 0 && first <= end.Index
+	if !newest.Streamed || !hasCoveredEntries {
+		return nil
+	}
+
+	var entry raft.Log
+	switch err := d.Log.GetLog(end.Index, &entry); {
+	case err != nil && !errors.Is(err, raft.ErrLogNotFound):
+		return err
+	case err == nil && entry.Term == end.Term:
+		return nil
+	}
+
+	d.Logger.Info("deleting Raft log entries that a snapshot replaced", "first", first,
+		"last", last, "snapshot", end.Index)
+	return d.Log.DeleteRange(first, last)
+}

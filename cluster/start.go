@@ -1,0 +1,444 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/diskwatch"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/failstop"
+	"github.com/consentd/consentd/cluster/internal/freshness/readindex"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
+	"github.com/consentd/consentd/cluster/internal/membership/copies"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/stopnotice"
+	"github.com/consentd/consentd/cluster/internal/proposal"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/cluster/internal/raftlogger"
+	"github.com/consentd/consentd/cluster/internal/recovery"
+	"github.com/consentd/consentd/cluster/internal/snapshot"
+	"github.com/consentd/consentd/cluster/internal/spellings"
+	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// New opens the data directory and reads the pseudonym key. Afterwards the node answers Introduce,
+// and can be bound to a cluster; all other methods need Start. It returns ErrDataDir if the
+// directory can't be used, and ErrPseudonymKey if the key can't. Close has to be called even
+// without Start.
+func New(o Options) (*Node, error) {
+	if err := o.Validate(); err != nil {
+		return nil, fmt.Errorf("options: %w", err)
+	}
+	o = o.withDefaults()
+
+	n := &Node{
+		options: o,
+		log:     o.Logger,
+		peers:   o.Peers,
+		pacer:   pacer.New(),
+	}
+	n.lastMembers.Store(new([]raft.Server))
+	n.freshness = readindex.NewLoop(components{n}, o.Logger)
+	n.failStop = failstop.New(o.Logger, func(err error) {
+		n.freshness.Close()
+		n.announceStop(err)
+	})
+	n.states.node = n
+	n.memory = &memoryWatch{node: n}
+	rand.Read(n.instance[:])
+
+	if err := n.openDir(); err != nil {
+		n.announceStop(err)
+		return nil, errors.Join(err, n.Close())
+	}
+
+	n.attachToDir()
+	return n, nil
+}
+
+// openDir locks the data directory, checks the free space, and reads the pseudonym key.
+func (n *Node) openDir() (err error) {
+	o := n.options
+	fs, unwatch := diskwatch.ReportHangs(o.FS, o.DiskStall, n.failStop.Report)
+	n.onClose(unwatch)
+	fs = diskwatch.CountBytes(fs, &n.diskIOBytes)
+
+	n.dir, err = datadir.Open(durable.ManifestFS{FS: fs}, o.DataDir, o.NodeID)
+	if err != nil {
+		return err
+	}
+	n.onClose(n.dir.Close)
+
+	n.notes = membernotes.Open(n.dir, o.Logger)
+	n.stops = stopnotice.New(stopnotice.Options{
+		Dir: n.dir, Notes: n.notes, Peers: n.peers, Mux: o.Wire, Logger: n.log, Now: o.Now,
+		Version: o.Version, Rules: o.tuning.rules.Newest,
+		Address: n.address(), Listen: o.Listen, Join: o.Join, OfflineFlags: n.offlineFlags(),
+	})
+
+	if err := n.dir.LoadStarts(); err != nil {
+		return err
+	}
+	if err := n.refuseOutdatedMembers(); err != nil {
+		return err
+	}
+
+	n.backedUp = loadBackupTime(n.dir, n.log)
+	n.warnOfSlowEntry()
+
+	n.space, err = diskwatch.OpenSpace(n.dir.FS(), n.dir.Path(), o.MinFreeBytes, o.Logger)
+	if err != nil {
+		return datadir.Explain(err)
+	}
+
+	// The node mustn't join a cluster under an id that its certificate doesn't name.
+	if o.Wire != nil {
+		if err := o.Wire.CheckNodeID(n.dir.NodeID()); err != nil {
+			return err
+		}
+	}
+
+	key, err := loadKey(o, n.dir.Binding().State)
+	n.pseudonyms = store.NewPseudonymizer(key)
+	return err
+}
+
+// attachToDir creates the components that need the data directory and the key, but no database.
+func (n *Node) attachToDir() {
+	o := n.options
+	n.copies = copies.NewDetector(copies.Options{
+		Replica: components{n}, Peers: n.peers, Mux: o.Wire, Dir: n.dir, Notes: n.notes,
+		Warnings: &n.warnings, Logger: n.log, Address: n.address(), Instance: n.instance[:],
+	})
+	n.bootstrap = bootstrap.New(bootstrap.Options{
+		Replica: components{n}, Peers: n.peers, Dir: n.dir, FailStop: n.failStop, Logger: n.log,
+		Address: n.address(), Version: o.Version, Instance: n.instance[:],
+		KeyCheck: n.pseudonyms.CheckValue(), KeyFile: o.PseudonymKeyFile,
+		Join: o.Join, Expect: o.expectedReplicas(), Alone: o.bootstrapsAlone(),
+		Learner: o.Learner, Isolated: o.isolated(), DiscoveryDelay: o.tuning.discoveryDelay,
+	})
+}
+
+// warnOfSlowEntry warns if the last process was killed while it applied an entry: see
+// slowEntryFile.
+func (n *Node) warnOfSlowEntry() {
+	entry, _ := n.dir.Read(slowEntryFile)
+	if entry == "" {
+		return
+	}
+
+	n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed "+
+		"while it applied %s. It is applied again now. If that repeats, start this replica "+
+		"with more memory", entry))
+	_ = n.dir.Remove(slowEntryFile) // the next start would only repeat the warning
+}
+
+// Start runs the node. With a new data directory it bootstraps a cluster, alone or with other
+// replicas, or waits until it can join one. It returns when the node runs, or when the context
+// ends. Ready reports whether the node may answer checks. After an error only Close may be called.
+func (n *Node) Start(ctx context.Context) error {
+	err := n.start(ctx)
+
+	// The other members are told of a failure, but not of a start that was called off.
+	if err != nil && ctx.Err() == nil {
+		n.announceStop(err)
+	}
+	return err
+}
+
+func (n *Node) start(ctx context.Context) error {
+	if err := n.openState(ctx); err != nil {
+		return cmp.Or(ctx.Err(), err) // an interrupted start says nothing about the data
+	}
+
+	if err := n.bootstrap.Run(ctx); err != nil {
+		return err
+	}
+	if err := n.bootstrap.CheckClusterID(ctx); err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	// Without a peer port, a member of a larger cluster would run cut off from the other members.
+	if members := len(*n.lastMembers.Load()); members > 1 && n.options.isolated() {
+		return fmt.Errorf("%w: %s belongs to a cluster of %d replicas, which need to reach it: "+
+			"start it with --raft-listen. If the others are lost for good, run 'consentd cluster "+
+			"force-new %s' to create a new cluster from it", ErrForming, n.dir.NodeID(),
+			members, n.offlineFlags())
+	}
+
+	if err := n.startRaft(ctx); err != nil {
+		return err
+	}
+	n.startWorkers()
+	n.started.Store(true)
+	return nil
+}
+
+// openState opens the databases, and checks that this replica may run with their data.
+func (n *Node) openState(ctx context.Context) error {
+	if err := n.stops.CheckLastCopy(); err != nil {
+		return err
+	}
+	if err := n.openDatabases(ctx); err != nil {
+		return datadir.Explain(err)
+	}
+
+	// checkDatabases may install a snapshot.
+	stopWatching := context.AfterFunc(ctx, n.snapshots.Interrupt)
+	defer stopWatching()
+	if err := n.checkDatabases(); err != nil {
+		return datadir.Explain(err)
+	}
+
+	// The first leader sets the check value at the start of its term.
+	if check, isSet := n.store.KeyCheck(); isSet && check != n.pseudonyms.CheckValue() {
+		return fmt.Errorf("%w: %s isn't the key of this cluster: copy the key file from another "+
+			"replica or from your safe copy", ErrPseudonymKey, n.options.PseudonymKeyFile)
+	}
+	n.recordKeyPath()
+
+	if err := n.noteMigration(); err != nil {
+		return datadir.Explain(err)
+	}
+	return nil
+}
+
+// Open calls New and Start.
+func Open(ctx context.Context, o Options) (*Node, error) {
+	n, err := New(o)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.Start(ctx); err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	return n, nil
+}
+
+// openDatabases opens the Raft log, the ledger and the snapshots.
+func (n *Node) openDatabases(ctx context.Context) (err error) {
+	n.logs, err = raftlog.Open(raftlog.Options{
+		FS:       n.databaseFS(n.logSyncs.observe),
+		Dir:      n.dir.Join(datadir.LogDir),
+		Logger:   logs.Pebble{Log: n.log.With("component", "raft_log")},
+		Applied:  func() uint64 { return n.store.Applied() }, // n.store isn't set yet
+		OnDamage: func(err error) { n.failStop.Report(datadir.Explain(err)) },
+		Retention: raftlog.Retention{
+			MaxBytes:  uint64(n.options.LogRetentionBytes),
+			DiskLimit: n.logBudget,
+			DiskFull:  n.space.IsFull,
+		},
+	})
+	if err != nil {
+		return err
+	}
+	n.onClose(n.logs.Close)
+
+	n.store, err = store.OpenContext(ctx, n.storeOptions(n.dir.Join(datadir.LedgerDir)))
+	if err != nil {
+		return err
+	}
+	n.onClose(n.store.Close)
+	n.spellings = spellings.NewMapper(n.store, n.pseudonyms)
+
+	return n.openSnapshots()
+}
+
+// noSpaceTopic is the topic of the warning about a snapshot that doesn't fit on the disk.
+const noSpaceTopic = "not enough disk space for a snapshot"
+
+// openSnapshots opens the snapshots, after the log and the ledger.
+func (n *Node) openSnapshots() (err error) {
+	n.snapshots, err = snapshot.OpenStore(snapshot.Options{
+		FS:           n.dir.FS(),
+		Dir:          n.dir.Join(datadir.SnapshotsDir),
+		Source:       n.store,
+		Logger:       n.log,
+		ReserveBytes: n.space.BlockingFloor(),
+		RetainLog:    n.logs.RetainAfter,
+		OnBuild: func(took time.Duration, bytes int64) {
+			n.streams.observe(took)
+			n.streamBytes.Add(uint64(bytes)) //nolint:gosec // a size is never negative
+		},
+		OnReceive: func(err error) {
+			switch {
+			case errors.Is(err, snapshot.ErrNoSpace):
+				n.warnings.Show(noSpaceTopic, err.Error())
+			case err == nil:
+				n.warnings.End(noSpaceTopic)
+			}
+		},
+	})
+	return err
+}
+
+// checkDatabases prepares the databases for Raft, and sets n.lastMembers.
+func (n *Node) checkDatabases() error {
+	members, err := recovery.Run(recovery.Databases{
+		Dir: n.dir, Log: n.logs, Ledger: n.store, Snapshots: n.snapshots, Logger: n.log,
+	})
+	n.lastMembers.Store(&members)
+	return err
+}
+
+// startRaft starts Raft and the components that depend on it.
+func (n *Node) startRaft(ctx context.Context) error {
+	n.limitElectionTimeout()
+
+	// The start is recorded late, so that a loop of failed starts doesn't push out the start that
+	// the other members remember.
+	if err := n.dir.AddStart(n.instance[:]); err != nil {
+		return err
+	}
+	appliedBefore, err := n.logs.Applied()
+	if err != nil {
+		return err
+	}
+
+	network, err := n.openTransport()
+	if err != nil {
+		return err
+	}
+	if err := n.confirmStart(ctx, *n.lastMembers.Load()); err != nil {
+		return errors.Join(err, network.Close())
+	}
+
+	progress := new(proposal.Progress)
+	raftLog := progress.Watch(n.logs)
+	n.transport = raftfix.New(network, raftLog, n.snapshots, n.raftLedger(appliedBefore))
+	n.onClose(n.transport.Close)
+	n.logs.SetBeforeAck(n.becomeMember)
+
+	notifications := make(chan bool, 16)
+	machine := &fsm{
+		store: n.store, failStop: n.failStop, progress: progress, timer: &n.applyTimer, dir: n.dir,
+	}
+	n.raft, err = n.transport.NewRaft(raftConfig(n.options, n.dir.NodeID(), notifications), machine)
+	if err != nil {
+		return err
+	}
+	n.onClose(n.stopRaft)
+
+	n.attachToRaft(notifications, progress)
+	return nil
+}
+
+// limitElectionTimeout lowers the election timeout until an election fits into the staleness bound.
+// Options.Validate can't do that, because the cluster's bound is in the store.
+func (n *Node) limitElectionTimeout() {
+	longest := n.stalenessBound() / electionsPerBound
+	if n.options.tuning.electionTimeout > longest {
+		n.log.Warn("election timeout lowered to a quarter of the staleness bound",
+			"configured", n.options.tuning.electionTimeout, "effective", longest)
+		n.options.tuning.electionTimeout = longest
+	}
+}
+
+// raftLedger describes this replica's state to the transport. appliedBefore is the applied index
+// from before this start. After a power failure, the store may be behind it.
+func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
+	return raftfix.Ledger{
+		Applied: func() uint64 { return max(n.store.Applied(), appliedBefore) },
+		MayVote: n.copies.MayVote,
+		Failed:  n.failStop.Report,
+		Lost: func(err error) {
+			n.stopWithLastCopy(n.stops.LostWrites(fmt.Errorf("%w (other replicas run with an old copy of "+
+				"their data, such as an image of a disk)", err)))
+		},
+	}
+}
+
+// attachToRaft creates the components that need a running Raft. notifications has Raft's
+// notifications of won and lost leadership.
+func (n *Node) attachToRaft(notifications chan bool, progress *proposal.Progress) {
+	tuning := n.options.tuning
+	n.transfer = n.transport.LeaderTransfer(tuning.electionTimeout)
+	n.rules = membership.NewRulesGate(n.dir.NodeID(), tuning.rules.Newest, components{n}, n.notes)
+
+	n.clockMonitor = clock.NewMonitor(components{n}, n.dir.NodeID(), health.ReportTimeout, n.log)
+	n.entryClock = clock.NewEntryClock(n.clockMonitor, n.store, n.options.Version, n.log)
+
+	n.leader = election.NewTracker(components{n}, notifications, n.freshness, n.log)
+	n.leader.Observe(n.raft)
+
+	n.readIndex = readindex.NewQuerier(readindex.QuerierOptions{
+		Self: n.dir.NodeID(), Member: components{n}, Raft: n.raft, Leader: n.leader, Peers: n.peers,
+		FailStop: n.failStop, Pacer: n.pacer,
+	})
+	n.proposals = proposal.New(proposal.Options{
+		Replica: components{n}, Store: n.store, Leader: n.leader, Peers: n.peers,
+		FailStop: n.failStop, Warnings: &n.warnings, Logger: n.log,
+		Apply: n.transfer.Apply, Progress: progress, Clock: n.clockMonitor, EntryClock: n.entryClock,
+		Version: n.options.Version, Rules: tuning.rules, MaxWaiting: n.options.MaxWaiting,
+	})
+
+	n.changer = membership.NewChanger(membership.Options{
+		Self: n.dir.NodeID(), Replica: components{n}, Raft: n.raft, Notes: n.notes, Logger: n.log,
+		SettleTimeout: electionsPerBound * tuning.electionTimeout,
+	})
+	n.promoter = membership.NewPromoter(n.changer, tuning.promotionInterval)
+}
+
+// openTransport returns the network over which Raft reaches the other replicas.
+func (n *Node) openTransport() (raftfix.Network, error) {
+	mux := n.options.Wire
+	switch {
+	case n.options.tuning.transport != nil:
+		return n.options.tuning.transport(n.dir.NodeID()), nil
+	case mux == nil:
+		// Raft needs a transport even in a cluster of one.
+		_, transport := raft.NewInmemTransport(n.address())
+		return transport, nil
+	default:
+		if err := mux.SetIdentity(n.dir.Binding().ClusterID, n.dir.NodeID()); err != nil {
+			return nil, err
+		}
+		return mux.RaftTransport(raftlogger.New(n.log, errRestoring)), nil
+	}
+}
+
+// BecomeMember records that this replica is about to acknowledge its first Raft request.
+func (n *Node) becomeMember() error {
+	err := n.dir.BecomeMember()
+	if err != nil {
+		n.failStop.Report(err) // the state on disk after a failed write is unknown
+	}
+	return err
+}
+
+// stopRaft shuts Raft down. Raft waits for its goroutines, so a snapshot that one of them sends or
+// installs is interrupted.
+func (n *Node) stopRaft() error {
+	shutdown := n.raft.Shutdown()
+	n.snapshots.Interrupt()
+	if err := shutdown.Error(); err != nil {
+		return err
+	}
+
+	// An applied entry after the snapshot is committed, so the log never loses it again.
+	newest := n.snapshots.Latest()
+	_, last := n.logs.Bounds()
+	logContinues := newest != nil && min(last, n.store.Applied()) > newest.Covers
+	if logContinues && n.failStop.Err() == nil {
+		if err := n.snapshots.Adopt(); err != nil {
+			n.log.Warn("failed to rewrite the marker of a received snapshot", "error", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,57 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership/stopnotice"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/internal/pause"
+	"github.com/hashicorp/raft"
+)
+
+// announceStop tells the other members why this replica stops.
+func (n *Node) announceStop(err error) {
+	// New may have failed to open the data directory.
+	if n.stops != nil {
+		n.stops.Announce(err, *n.lastMembers.Load())
+	}
+}
+
+// stopWithLastCopy ends this replica for good, because it may have the last copy of acknowledged
+// writes.
+func (n *Node) stopWithLastCopy(stop *stopnotice.Error) {
+	n.failStop.Report(n.stops.MarkLastCopy(stop, n.logs, n.store.Applied()))
+}
+
+// confirmStart asks the other members to remember this start. If they find that this replica's data
+// is a copy, it returns a fatal error, which all later starts return too.
+func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
+	switch err := n.copies.Confirm(ctx, members); {
+	case err == nil:
+		return nil
+	case errors.Is(err, raftfix.ErrCommittedLost):
+		n.stopWithLastCopy(n.stops.LostWrites(err))
+		return n.failStop.Err()
+	default:
+		return n.stops.RefuseCopy(err)
+	}
+}
+
+// keepConfirming calls confirmStart until the replica stops.
+func (n *Node) keepConfirming(ctx context.Context) {
+	wait := election.MinBackoff
+	for pause.For(ctx, wait) == nil {
+		if err := n.confirmStart(ctx, n.servers()); err != nil {
+			n.failStop.Report(err)
+			return
+		}
+
+		// Elections may depend on the confirmation, so the attempts are frequent until then.
+		wait = election.MaxBackoff
+		if n.copies.IsConfirmed() {
+			wait = n.options.tuning.registerInterval
+		}
+	}
+}
