@@ -183,7 +183,8 @@ func checkTimes(t *testing.T, n *Node) {
 	times := view.Interval(n.options.Now())
 	after := consent.TimeOf(time.Now())
 	if times.Earliest > after || times.Latest < before || times.Latest-times.Earliest > 2*maxAhead {
-		t.Errorf("%s decides by %s to %s at %s", n.dir.NodeID(), times.Earliest, times.Latest, before)
+		t.Errorf("%s decides by %s to %s at %s", n.dir.NodeID(), times.Earliest, times.Latest,
+			before)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 )
 
 // TestMajorityElects has n1 miss changes of the members, and a withdrawal. After a power loss of
-// all, only a bare majority of the new voters returns, n1 among them. It elects a leader that has the
-// withdrawal.
+// all, only a bare majority of the new voters returns, n1 among them. It elects a leader that has
+// the withdrawal.
 func TestMajorityElects(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

@@ -65,7 +65,8 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 		// Even the return of all silent voters would make no majority.
 		return forceNewAdvice{
 			survivor: survivor.ID, onlyWay: true,
-			text: fmt.Sprintf("%s %s. First %s", newest, health.JoinIDs(stoppedForGood, " and "), steps),
+			text: fmt.Sprintf("%s %s. First %s", newest, health.JoinIDs(stoppedForGood, " and "),
+				steps),
 		}
 	case h.Leader == "":
 		return forceNewAdvice{

@@ -20,7 +20,7 @@ import (
 var errStopped = errors.New("this replica has stopped applying the log")
 
 // errRestoring refuses a snapshot while a backup is being restored through the log: after a crash,
-// the restore is repeated from there.
+// the restore is replayed from there.
 var errRestoring = errors.New("a backup is being restored: take the snapshot after it")
 
 // fsm applies the log to the store. Raft calls it from one goroutine.
@@ -118,7 +118,7 @@ func (f *fsm) Restore(stream io.ReadCloser) error {
 	err := snapshot.Restore(f.store, stream)
 	switch {
 	case errors.Is(err, context.Canceled):
-		// A shutdown is no fault. The next start installs the snapshot.
+		// A shutdown is no failure. The next start installs the snapshot.
 		f.stopped = true
 		return err
 	case err != nil:

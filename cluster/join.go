@@ -41,7 +41,8 @@ func (n *Node) Enrol(ctx context.Context, e *peerv1.EnrolRequest) (*peerv1.Enrol
 	}
 
 	isBound := e.GetClusterId() != ""
-	add := membership.AddRequest(e.GetNodeId(), e.GetAddress(), e.GetLearner(), isBound, e.GetInstance())
+	add := membership.AddRequest(e.GetNodeId(), e.GetAddress(), e.GetLearner(), isBound,
+		e.GetInstance())
 	if _, err := n.change(ctx, add); err != nil {
 		return nil, err
 	}

@@ -13,12 +13,23 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
+// A replica that finds acknowledged writes missing in the leader's log stops, and tells the others.
+// Any of these writes may be a withdrawal, so from then on every ALLOW may be wrong. The cluster
+// answers no check until an operator has restored the writes, or has given them up.
+//
+// The knowledge is the note about the stopped member: see package membernotes. It outlives
+// force-new.
+//
+// A replica with such a note returns views with a bound of zero, which are never fresh. So each
+// decision fails as it does on stale data. The proofs of freshness and the readiness go on, because
+// opt-outs, backups and the repair need them.
+
 // LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
 // returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh. It
 // takes no lock.
 func (n *Node) LostWrites() error { return n.notes.Loss() }
 
-// repairNoticeTimeout limits how long the reply to a repair waits for the other members.
+// repairNoticeTimeout limits how long the response to a repair waits for the other members.
 const repairNoticeTimeout = 3 * time.Second
 
 // waitRepairKnown returns once no member that answers reports the writes of a member as lost.

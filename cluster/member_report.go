@@ -51,7 +51,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 	}
 	n.notes.FillReport(report, n.servers())
 	report.Warnings = n.reportedWarnings()
-	n.addOptionalFigures(report)
+	n.addOptionalStats(report)
 
 	// The clock is read last, so that its time is as recent as possible when the caller gets it.
 	report.ClockUs = n.options.Now().UnixMicro()
@@ -97,8 +97,8 @@ func (n *Node) reportedWarnings() []string {
 	return warnings
 }
 
-// addOptionalFigures adds the figures to a report that not every replica has.
-func (n *Node) addOptionalFigures(report *peerv1.ReportResponse) {
+// addOptionalStats adds the statistics to a report that not every replica has.
+func (n *Node) addOptionalStats(report *peerv1.ReportResponse) {
 	if load := n.load.Load(); load != nil {
 		report.Load = (*load)()
 	}

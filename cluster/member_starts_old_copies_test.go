@@ -260,8 +260,8 @@ func TestOldCopyIsRefused(t *testing.T) {
 	})
 }
 
-// TestOldCopyIsRefusedAfterRestarts puts an old copy of a disk back that lacks no entry, but a start.
-// The others remember that on disk.
+// TestOldCopyIsRefusedAfterRestarts puts an old copy of a disk back that lacks no entry, but a
+// start. The others remember that on disk.
 func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,6 +15,9 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
+// Any replica accepts a request to change the members, and forwards it to the leader. The leader's
+// membership.Changer then makes the change.
+
 // maxLeaderlessElections is how many election timeouts a membership change waits for a leader.
 // An election takes less time, and the caller should learn of a longer absence.
 const maxLeaderlessElections = 8
@@ -46,7 +49,7 @@ func (n *Node) remove(
 	}
 
 	// The reports of the other members bring their notes. The leader checks for a last copy too,
-	// but the caller has to be told which writes it gives up, and the leader's reply doesn't say
+	// but the caller has to be told which writes it gives up, and the leader's response doesn't say
 	// that.
 	n.clusterHealth(ctx)
 	if err := n.notes.CheckLastCopy(id); err != nil {
@@ -188,7 +191,7 @@ func (n *Node) forwardChange(
 }
 
 // sendChange makes one attempt to have an epoch's leader make a change. After consent.ErrNoLeader
-// the attempt may be repeated.
+// the attempt may be retried.
 func (n *Node) sendChange(
 	ctx context.Context, epoch *election.Epoch, request *peerv1.ChangeMembershipRequest,
 ) error {
@@ -201,7 +204,8 @@ func (n *Node) sendChange(
 
 	err := n.peers.ChangeMembership(ctx, epoch.Remote(), request)
 	switch {
-	case nodeerr.IsAny(err, nil, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
+	case err == nil,
+		nodeerr.IsAny(err, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
 		// This is the leader's own answer.
 		return err
 	case errors.Is(err, consent.ErrUnreached):

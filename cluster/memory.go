@@ -70,7 +70,7 @@ func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 	usage := memgate.Usage{Applied: report.GetApplied()}
 
 	// The last release reports its resident memory, which garbage may fill far into the reserve.
-	// Its figures would stop writes during a rolling upgrade, so its limit stays unknown.
+	// Its values would stop writes during a rolling upgrade, so its limit stays unknown.
 	if isLastRelease := report.GetRestore() == nil; isLastRelease {
 		return usage
 	}
@@ -84,7 +84,7 @@ func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 func (w *memoryWatch) check(context.Context) {
 	n := w.node
 
-	// The gate ignores a member that has applied nothing, but this replica's figure is exact.
+	// The gate ignores a member that has applied nothing, but this replica's value is exact.
 	own := memgate.Usage{Applied: max(n.store.Applied(), 1)}
 	if n.options.Memory != nil {
 		own.Used, own.Limit = n.options.Memory()
@@ -119,7 +119,7 @@ func (w *memoryWatch) check(context.Context) {
 	w.show(slog.LevelError, topicMemoryExhausted, exhausted)
 }
 
-// fillStats sets the figures of the last check.
+// fillStats sets the results of the last check.
 func (w *memoryWatch) fillStats(stats *Stats) {
 	stats.MemoryFull = w.isRejecting.Load()
 	stats.MemoryTooSmallForRestore = w.noRestore.Load()

@@ -22,8 +22,8 @@ import (
 // TestNodeSurvivesPowerLoss repeatedly cuts the power of a whole node, log and ledger on one disk:
 // during writes, while snapshots truncate the log as far as Raft allows, and in the middle of
 // starts. It also cuts the power between two writes to the log's database, among them those of the
-// node's vote. Every acknowledged write has to be there afterwards, once, and a repeated request has to
-// return its first result. CHAOSRUNS is the number of disks.
+// node's vote. Every acknowledged write has to be there afterwards, once, and a repeated request
+// has to return its first result. CHAOSRUNS is the number of disks.
 func TestNodeSurvivesPowerLoss(t *testing.T) {
 	disks, cycles := chaos.Runs(t, 4), 15
 	rng := rand.New(rand.NewPCG(testcrash.Seed(t), 7))

@@ -115,7 +115,8 @@ func TestOldErasureIsntRepeated(t *testing.T) {
 	mustWrite(t, n, grant(t, "anna"))
 	erasure := scopeWithdrawal(t, "anna")
 	erasure.Events[0].Event = consent.Event{Kind: consent.Erased}
-	erasure.RequestID = requestid.Derive(erasure.RequestID, consent.TimeOf(time.Now().Add(-time.Hour)))
+	erasure.RequestID = requestid.Derive(erasure.RequestID,
+		consent.TimeOf(time.Now().Add(-time.Hour)))
 	if _, err := n.Write(t.Context(), erasure); !errors.Is(err, consent.ErrRequestExpired) {
 		t.Errorf("an erasure of an hour ago: %v", err)
 	}

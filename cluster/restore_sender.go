@@ -28,8 +28,8 @@ const (
 	restoreStepTimeout = 30 * time.Second
 )
 
-// restoreSender sends a stream through the log, at the pace of the slowest member. Each step can be
-// repeated.
+// restoreSender sends a stream through the log, at the pace of the slowest member. Each step is
+// idempotent.
 type restoreSender struct {
 	node    *Node
 	rules   consent.Rules        // the rules by which the restore is applied

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -82,7 +81,7 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 				t.Errorf("%s: %d bytes are unread, and the log has grown by %d", name, upload.Len(),
 					n.Stats().Last-last)
 			}
-			if names, err := n.dir.FS().List(n.dir.Join(datadir.SnapshotsDir)); err != nil || len(names) > 0 {
+			if names, err := snapshotFiles(n); err != nil || len(names) > 0 {
 				t.Errorf("%s: left behind: %q, %v", name, names, err)
 			}
 		}

@@ -152,7 +152,7 @@ func (n *Node) warnOfSlowEntry() {
 func (n *Node) Start(ctx context.Context) error {
 	err := n.start(ctx)
 
-	// The other members are told of a failure, but not of a start that was called off.
+	// The other members learn of a failure, but not of a canceled start.
 	if err != nil && ctx.Err() == nil {
 		n.announceStop(err)
 	}
@@ -297,6 +297,36 @@ func (n *Node) checkDatabases() error {
 	return err
 }
 
+// raftConfig returns the configuration of Raft. notices receives each gain and loss of leadership.
+func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
+	c := raft.DefaultConfig()
+	c.LocalID = raft.ServerID(nodeID)
+	c.Logger = raftlogger.New(o.Logger, errRestoring)
+	c.NotifyCh = notices
+	c.NoLegacyTelemetry = true
+
+	// A leader that loses its vote may stay in the cluster as a learner, and has to go on
+	// following: with ShutdownOnRemove, Raft would shut down without an error. A removed replica is
+	// stopped by its bootstrap.AddressKeeper instead.
+	c.ShutdownOnRemove = false
+
+	c.HeartbeatTimeout = o.tuning.electionTimeout
+	c.ElectionTimeout = o.tuning.electionTimeout
+	c.LeaderLeaseTimeout = o.tuning.electionTimeout
+	c.CommitTimeout = o.tuning.commitTimeout
+
+	c.BatchApplyCh = true
+	c.MaxAppendEntries = raftfix.MaxAppendEntries
+
+	c.SnapshotInterval = o.tuning.snapshotInterval
+	c.SnapshotThreshold = o.tuning.snapshotEntries
+	c.TrailingLogs = o.tuning.trailingLogs
+
+	// The ledger holds the state already, including the snapshot: see checkDatabases.
+	c.NoSnapshotRestoreOnStart = true
+	return c
+}
+
 // startRaft starts Raft and the components that depend on it.
 func (n *Node) startRaft(ctx context.Context) error {
 	n.limitElectionTimeout()
@@ -358,8 +388,8 @@ func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
 		MayVote: n.copies.MayVote,
 		Failed:  n.failStop.Report,
 		Lost: func(err error) {
-			n.stopWithLastCopy(n.stops.LostWrites(fmt.Errorf("%w (other replicas run with an old copy of "+
-				"their data, such as an image of a disk)", err)))
+			n.stopWithLastCopy(n.stops.LostWrites(fmt.Errorf("%w (other replicas run with an old "+
+				"copy of their data, such as an image of a disk)", err)))
 		},
 	}
 }
@@ -384,8 +414,9 @@ func (n *Node) attachToRaft(notifications chan bool, progress *proposal.Progress
 	n.proposals = proposal.New(proposal.Options{
 		Replica: components{n}, Store: n.store, Leader: n.leader, Peers: n.peers,
 		FailStop: n.failStop, Warnings: &n.warnings, Logger: n.log,
-		Apply: n.transfer.Apply, Progress: progress, Clock: n.clockMonitor, EntryClock: n.entryClock,
-		Version: n.options.Version, Rules: tuning.rules, MaxWaiting: n.options.MaxWaiting,
+		Apply: n.transfer.Apply, Progress: progress, 
+Clock: n.clockMonitor, EntryClock: n.entryClock,
+Version:    n.options.Version, Rules: tuning.rules, MaxWaiting: n.options.MaxWaiting,
 	})
 
 	n.changer = membership.NewChanger(membership.Options{
@@ -413,7 +444,7 @@ func (n *Node) openTransport() (raftfix.Network, error) {
 	}
 }
 
-// BecomeMember records that this replica is about to acknowledge its first Raft request.
+// becomeMember records that this replica is about to acknowledge its first Raft request.
 func (n *Node) becomeMember() error {
 	err := n.dir.BecomeMember()
 	if err != nil {

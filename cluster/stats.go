@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stats are the node's figures for metrics and the status page, read at about the same time.
+// Stats are the node's statistics for metrics and the status page, read at about the same time.
 type Stats struct {
 	NodeID  string
 	State   string // Raft's state: Leader, Follower, Candidate or Shutdown
@@ -91,7 +91,7 @@ type Stats struct {
 // maxWarningTopics limits Stats.Warnings, because each topic is a series of a metric.
 const maxWarningTopics = 20
 
-// Stats returns the node's figures.
+// Stats returns the node's statistics.
 func (n *Node) Stats() Stats {
 	stats := Stats{NodeID: n.dir.NodeID()}
 
@@ -160,7 +160,7 @@ func (n *Node) fillRaftStats(stats *Stats) {
 	}
 }
 
-// fillDiskStats sets the figures of the disk, the log, snapshots and backups.
+// fillDiskStats sets the statistics of the disk, the log, snapshots and backups.
 func (n *Node) fillDiskStats(stats *Stats) {
 	stats.StorageFull = n.space.IsFull()
 	stats.FreeBytes = n.space.Free()
@@ -179,7 +179,7 @@ func (n *Node) fillDiskStats(stats *Stats) {
 	}
 }
 
-// fillMemberStats sets the figures of the members, and of this replica's relation to them.
+// fillMemberStats sets the statistics of the members, and of this replica's relation to them.
 func (n *Node) fillMemberStats(stats *Stats) {
 	stats.Stopped = map[string]bool{}
 	stats.LastCopy = map[string]bool{}

@@ -61,7 +61,9 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 
 // memberStatus returns the status of one member of a cluster. If the member has stopped, it also
 // sets m.unhealthy to the reason.
-func (n *Node) memberStatus(cluster *health.Cluster, m *health.Member, advice forceNewAdvice) *consentv1.Member {
+func (n *Node) memberStatus(
+	cluster *health.Cluster, m *health.Member, advice forceNewAdvice,
+) *consentv1.Member {
 	stop := n.shownStop(m, advice)
 	if stop != nil {
 		m.Unhealthy = "has stopped: " + membernotes.DescribeStop(stop)

@@ -261,7 +261,7 @@ func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (strin
 			return "", err
 		}
 
-		// The error comes with an empty page of its own, so that the caller first gets the figures
+		// The error comes with an empty page of its own, so that the caller first gets the counts
 		// of the last page.
 		if len(subjects) == 0 {
 			return "", errUndoIncomplete

@@ -42,9 +42,10 @@ func TestProposalsOfOthers(t *testing.T) {
 			t.Errorf("on the leader: %v", err)
 		}
 		for name, command := range map[string][]byte{
-			"nothing":      nil,
-			"cut short":    write[:len(write)-1],
-			"a term start": store.EncodeCommand(store.Command{TermStart: &store.TermStart{Term: 9}}),
+			"nothing":   nil,
+			"cut short": write[:len(write)-1],
+			"a term " +
+				"start": store.EncodeCommand(store.Command{TermStart: &store.TermStart{Term: 9}}),
 			"a member": store.EncodeCommand(store.Command{
 				Member: &store.MemberCommand{ID: "n1", Removed: true},
 			}),

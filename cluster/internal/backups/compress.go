@@ -12,7 +12,7 @@ import (
 // A replica sends backups uncompressed, so that versions can be mixed. Backup files are compressed.
 // Readers accept both, because the first release wrote uncompressed files.
 
-// zstdMagic is the beginning of each zstd frame. An uncompressed backup begins with title.
+// zstdMagic is the beginning of each zstd frame. An uncompressed backup begins with its title.
 var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 
 // maxWindow limits the memory for reading a compressed backup. Writing uses 8 MiB.

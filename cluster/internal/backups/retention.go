@@ -18,9 +18,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Only intact backups of this cluster count as kept, and only they are deleted. The obvious way to
-// know them is to read them all. But that takes as long as making them, and would be repeated after
-// each restart and failover.
+// Only intact backups of this cluster are considered kept, and only they are deleted. The obvious
+// way to know them is to read them all. But that takes as long as making them, and would be
+// repeated after each restart and failover.
 //
 // So a verified file gets a mark: its modification time is set to the time in its name. Any later
 // write removes the mark, and every replica that shares the directory can see it. Files of older
@@ -78,7 +78,7 @@ func (s *Scheduler) deleteOld(ctx context.Context, justMade string) (kept int, e
 	return len(intact) + 1 - surplus, nil
 }
 
-// intactBackups returns the names that count as backups, in their order.
+// intactBackups returns the names of the intact backups, in their order.
 func (s *Scheduler) intactBackups(ctx context.Context, names []string) ([]string, error) {
 	states := map[string]backupState{}
 	readsLeft := readsPerBackup

@@ -52,7 +52,8 @@ func makeBackup(t *testing.T, subjects int) []byte {
 	write := &store.WriteCommand{Tenant: "shop", RequestID: id}
 	for i := range subjects {
 		write.Events = append(write.Events, store.KeyedEvent{
-			Key: pseudonyms.Of("shop", fmt.Sprint(i)), Event: consent.Event{Kind: consent.Withdrawn},
+			Key:   pseudonyms.Of("shop", fmt.Sprint(i)),
+			Event: consent.Event{Kind: consent.Withdrawn},
 		})
 	}
 	origin := Origin{ClusterID: testClusterID, KeyCheck: pseudonyms.CheckValue()}

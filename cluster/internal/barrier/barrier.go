@@ -23,8 +23,8 @@ import (
 const (
 	// reportTimeout limits one request for a report.
 	reportTimeout = 2 * time.Second
-	// silenceLimit is how long the requests to a member may fail before it counts as down. It is
-	// longer than reportTimeout, so that one lost request doesn't leave a member behind.
+	// silenceLimit is how long the requests to a member may fail before it is considered down. It
+	// is longer than reportTimeout, so that one lost request doesn't leave a member behind.
 	silenceLimit = 3 * time.Second
 
 	// applyPatience is how long a member may take to apply its next entry.
@@ -163,7 +163,7 @@ func (g goal) isReached(report *peerv1.ReportResponse) bool {
 
 // hasProgressed reports whether a member has worked towards the goal between two reports. Entries
 // after the goal's index don't count, because a member whose build hangs goes on applying them. A
-// restart counts, although the figures go back.
+// restart counts, although the counters decrease.
 func (g goal) hasProgressed(before, after *peerv1.ReportResponse) bool {
 	return before == nil ||
 		min(before.GetApplied(), g.index) != min(after.GetApplied(), g.index) ||

@@ -73,7 +73,7 @@ func (r *Reader) Varint() int64 {
 	return v
 }
 
-// Text reads a length and a text.
+// Text reads a length and a string.
 func (r *Reader) Text() string { return string(r.Take(r.Uvarint())) }
 
 // skip removes the n bytes of a number. n is 0 or less if the number is invalid.

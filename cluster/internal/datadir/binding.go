@@ -31,11 +31,11 @@ type Binding struct {
 // RefuseOther returns consent.ErrMembership for a replica that should be bound to another cluster.
 func (b Binding) RefuseOther(id string) error {
 	if b.Founder != "" {
-		return nodeerr.Refuse("%s is bound to cluster %s, which %s founds: if that one is lost, start %s "+
-			"with an empty data directory", id, b.ClusterID, b.Founder, id)
+		return nodeerr.Refuse("%s is bound to cluster %s, which %s founds: if that one is lost, "+
+			"start %s with an empty data directory", id, b.ClusterID, b.Founder, id)
 	}
-	return nodeerr.Refuse("%s belongs to cluster %s: to have it in another one, remove it there, and "+
-		"start it with an empty data directory", id, b.ClusterID)
+	return nodeerr.Refuse("%s belongs to cluster %s: to have it in another one, remove it there, "+
+		"and start it with an empty data directory", id, b.ClusterID)
 }
 
 // encode returns the lines of FORMAT that hold the binding.

@@ -51,7 +51,7 @@ const CheckInterval = time.Second
 const (
 	ballastFile      = "ballast"
 	ballastShare     = 4 // the ballast is this fraction of the floor
-	blockingShare    = 4 // blockingFloor is this fraction of the floor, and at most maxBlockingFloor
+	blockingShare    = 4 // blockingFloor is this fraction of the floor, up to the maximum
 	maxBlockingFloor = 64 << 20
 )
 

@@ -40,7 +40,8 @@ func TestFailedWriteStopsBeforeExit(t *testing.T) {
 	if _, err := fs.List(""); err == nil || !slices.Equal(steps, []string{"stop"}) {
 		t.Errorf("a failed read returned %v after the steps %q", err, steps)
 	}
-	if err := fs.MkdirAll("dir", 0o750); err == nil || !slices.Equal(steps, []string{"stop", "exit"}) {
+	err := fs.MkdirAll("dir", 0o750)
+	if err == nil || !slices.Equal(steps, []string{"stop", "exit"}) {
 		t.Errorf("a failed write returned %v after the steps %q", err, steps)
 	}
 }

@@ -67,7 +67,8 @@ func (s *guardedFS) checkRead(operation, path string, err error) error {
 
 // isHarmless reports whether a result is one that a healthy disk gives too.
 func isHarmless(err error) bool {
-	return nodeerr.IsAny(err, nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, vfs.ErrUnsupported)
+	return nodeerr.IsAny(err, nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed,
+		vfs.ErrUnsupported)
 }
 
 func (s *guardedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {

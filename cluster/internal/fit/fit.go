@@ -64,14 +64,14 @@ type Member struct {
 }
 
 // Check returns nil if a restore fits every member. Otherwise it returns a consent.ErrStorageFull
-// that names each member that lacks something, the figures and the remedy.
+// that names each member that lacks something, the sizes and the remedy.
 func Check(restore Restore, members []Member) error {
 	var faults []string
 	for _, member := range members {
-		if fault := restore.memoryFault(member); fault != "" {
+		if fault := restore.memoryShortage(member); fault != "" {
 			faults = append(faults, fault)
 		}
-		if fault := restore.diskFault(member); fault != "" {
+		if fault := restore.diskShortage(member); fault != "" {
 			faults = append(faults, fault)
 		}
 	}
@@ -98,8 +98,8 @@ func (r Restore) disk() int64 {
 	return r.Ledger + pieces + min(r.Stream, maxWorkingDisk)
 }
 
-// memoryFault returns a sentence about a member that lacks memory, or "".
-func (r Restore) memoryFault(m Member) string {
+// memoryShortage returns a sentence about a member that lacks memory, or "".
+func (r Restore) memoryShortage(m Member) string {
 	peak := m.MemoryUsed + r.memory()
 	if m.MemoryLimit <= 0 || peak <= usableMemory(m.MemoryLimit) {
 		return ""
@@ -126,8 +126,8 @@ func (r Restore) memoryFault(m Member) string {
 // usableMemory returns the part of a limit that a member may use during a restore.
 func usableMemory(limit int64) int64 { return limit - memlimit.Reserve(limit)/reserveShare }
 
-// diskFault returns a sentence about a member that lacks disk space, or "".
-func (r Restore) diskFault(m Member) string {
+// diskShortage returns a sentence about a member that lacks disk space, or "".
+func (r Restore) diskShortage(m Member) string {
 	missing := r.disk() + m.DiskFloor - m.DiskFree
 	if !m.DiskKnown || missing <= 0 {
 		return ""

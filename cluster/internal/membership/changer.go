@@ -131,7 +131,8 @@ func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRe
 		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_DEMOTE:
 			return c.demote(ctx, all, target)
 		default:
-			return nodeerr.Refuse("%s, which leads, doesn't know the change %s: upgrade it first", c.self,
+			return nodeerr.Refuse("%s, which leads, doesn't know the change %s: upgrade it first",
+				c.self,
 				kind)
 		}
 	})
@@ -200,13 +201,14 @@ func (c *Changer) exclusively(ctx context.Context, change func(*health.Cluster) 
 	return change(&all)
 }
 
-// waitHealthy returns the members' health. While a member is unhealthy, it repeats the collection
+// waitHealthy returns the members' health. While a member is unhealthy, it retries the collection
 // for up to settleTimeout, because members have different terms right after an election.
 func (c *Changer) waitHealthy(ctx context.Context) health.Cluster {
 	began := time.Now()
 	for {
 		all := c.replica.Health(ctx)
-		if health.CountHealthy(all.Members) == len(all.Members) || time.Since(began) >= c.settleTimeout {
+		allHealthy := health.CountHealthy(all.Members) == len(all.Members)
+		if allHealthy || time.Since(began) >= c.settleTimeout {
 			return all
 		}
 		time.Sleep(c.settleTimeout / 20)
@@ -233,7 +235,8 @@ func (c *Changer) add(
 		return err
 	}
 	if existing != nil {
-		return c.setAddress(ctx, "moving "+id+" to "+address, raftconf.Peer{ID: id, Address: address})
+		return c.setAddress(ctx, "moving "+id+" to "+address, raftconf.Peer{ID: id,
+			Address: address})
 	}
 
 	// A note under this id is about a former member.
@@ -277,9 +280,12 @@ func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershi
 //
 // If the claimant is a member and answers at the address, the address was reassigned, as happens
 // with containers. The former holder then gets a placeholder. Any other claimant is refused.
-func (c *Changer) freeAddress(ctx context.Context, all *health.Cluster, claimant raftconf.Peer) error {
+func (c *Changer) freeAddress(
+	ctx context.Context, all *health.Cluster, claimant raftconf.Peer,
+) error {
 	address := claimant.Address
-	i := slices.IndexFunc(all.Members, func(other health.Member) bool { return other.Address == address })
+	i := slices.IndexFunc(all.Members,
+		func(other health.Member) bool { return other.Address == address })
 	if i < 0 {
 		return nil
 	}
@@ -306,7 +312,9 @@ func (c *Changer) setAddress(ctx context.Context, description string, replica ra
 
 // releaseVoter returns nil if the remaining voters can go on without a member. If the member is
 // this replica, releaseVoter transfers leadership first and returns ErrTransferred.
-func (c *Changer) releaseVoter(ctx context.Context, all *health.Cluster, target *health.Member) error {
+func (c *Changer) releaseVoter(
+	ctx context.Context, all *health.Cluster, target *health.Member,
+) error {
 	if !target.Voter {
 		return nil // a learner belongs to no majority, and never leads
 	}
@@ -331,8 +339,8 @@ func (c *Changer) promote(ctx context.Context, all *health.Cluster, target *heal
 	}
 
 	if target.Unhealthy != "" {
-		return nodeerr.Refuse("%s %s: a voter has to be healthy and to have caught up; wait, and look "+
-			"at the cluster's status", target.ID, target.Unhealthy)
+		return nodeerr.Refuse("%s %s: a voter has to be healthy and to have caught up; wait, and "+
+			"look at the cluster's status", target.ID, target.Unhealthy)
 	}
 	if err := health.CheckVoters(append(all.Voters(), *target)); err != nil {
 		return err
@@ -397,7 +405,8 @@ func (c *Changer) setLearnerPreference(ctx context.Context, id string, staysLear
 
 	command := store.MemberCommand{ID: id, StaysLearner: staysLearner}
 	if err := c.replica.SetMember(ctx, command); err != nil {
-		return nodeerr.Refuse("it couldn't be recorded whether %s stays a learner (%w): try again", id, err)
+		return nodeerr.Refuse("it couldn't be recorded whether %s stays a learner (%w): try again",
+			id, err)
 	}
 	return nil
 }
@@ -420,7 +429,8 @@ func (c *Changer) waitRaft(ctx context.Context, description string, wait func() 
 		return nodeerr.Refuse("%s may or may not have happened (%w): look at the cluster's status",
 			description, err)
 	default:
-		return nodeerr.Refuse("%s failed (%w): try again, and look at the leader's log if it fails again",
+		return nodeerr.Refuse("%s failed (%w): try again, and look at the leader's log if it "+
+			"fails again",
 			description, err)
 	}
 }
@@ -453,11 +463,12 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 		// The request comes from the running member itself.
 		return nil
 	case existing.Report != nil:
-		return nodeerr.Refuse("two replicas call themselves %s: the one at %s belongs to the cluster, so "+
-			"give the one at %s another node id", existing.ID, existing.Address, add.GetAddress())
+		return nodeerr.Refuse("two replicas call themselves %s: the one at %s belongs to the "+
+			"cluster, so give the one at %s another node id", existing.ID, existing.Address,
+			add.GetAddress())
 	case existing.Voter && !add.GetBound():
-		return nodeerr.Refuse("%s is a voter, and the replica at %s that calls itself so has an empty "+
-			"data directory. If the data of %s is lost, run 'consentd cluster remove %s' on "+
+		return nodeerr.Refuse("%s is a voter, and the replica at %s that calls itself so has an "+
+			"empty data directory. If the data of %s is lost, run 'consentd cluster remove %s' on "+
 			"another replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
 			existing.ID)
 	default:
@@ -465,9 +476,6 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 		return nil
 	}
 }
-
-// Any replica accepts a request to change the members, and forwards it to the leader. The leader's
-// membership then makes the change.
 
 // ChangeTimeout is how long a membership change may take if the caller's context has no deadline. A
 // change that removes the leader's own vote also needs an election.

@@ -138,7 +138,8 @@ const slowDiskChecks = 4
 // check is called on the leader with the health of all members. While any disk is slow, it has an
 // entry stored: without writes, the measurements would stay as they are.
 func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
-	if slices.ContainsFunc(all.Members, func(m health.Member) bool { return all.SlowDisk(&m) != "" }) {
+	hasSlowDisk := func(m health.Member) bool { return all.SlowDisk(&m) != "" }
+	if slices.ContainsFunc(all.Members, hasSlowDisk) {
 		h.changer.replica.ProbeDisks()
 	}
 

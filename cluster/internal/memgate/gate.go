@@ -16,7 +16,7 @@
 // the gate adds to each report how much the leader's records have grown since the index that the
 // member had applied.
 //
-// Writes that are admitted but not yet applied are in no figure. Each bulk write is therefore
+// Writes that are admitted but not yet applied are in no measurement. Each bulk write is therefore
 // charged with a pessimistic estimate while it is in flight, and further bulk writes wait once the
 // charges exceed the room. Near the limit, an import proceeds one batch at a time.
 package memgate
@@ -127,8 +127,8 @@ func (g *Gate) Observe(id string, usage Usage) {
 }
 
 // Update sets the members, and returns why writes that add data are rejected and why blocking
-// events are. A text is empty while those writes are admitted. voters has every member by id, with
-// false for a learner. Reports expire only if Update is called regularly.
+// events are. A message is empty while those writes are admitted. voters has every member by id,
+// with false for a learner. Reports expire only if Update is called regularly.
 func (g *Gate) Update(voters map[string]bool, records Records) (data, blocking string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -143,8 +143,8 @@ func (g *Gate) Update(voters map[string]bool, records Records) (data, blocking s
 	return current.data.rejection, current.blocking.rejection
 }
 
-// Admit returns ErrBusy, or a consent.ErrStorageFull with a text about memory, unless a write may
-// be proposed. release is nil, or has to be called once the write is applied or dropped.
+// Admit returns ErrBusy, or a consent.ErrStorageFull with a message about memory, unless a write
+// may be proposed. release is nil, or has to be called once the write is applied or dropped.
 func (g *Gate) Admit(write Write, records Records) (release func(), err error) {
 	current := g.verdict.Load()
 	if current == nil || current.recordBytes != records.Bytes {

@@ -18,7 +18,7 @@ const streamPerRecordByte = 4
 // warning. It isn't safe for concurrent use.
 type Forecast struct {
 	// NoRestore is set while the records don't fit twice, and Low while less than one and a half
-	// reserves are free. Each has the figures and the remedy, or is empty.
+	// reserves are free. Each has the sizes and the remedy, or is empty.
 	NoRestore, Low string
 }
 

@@ -112,7 +112,7 @@ func (m *Mux) identifyPeer(raw net.Conn, deadline time.Time) (net.Conn, preface,
 // admit tells the peer that its connection is accepted, and hands the connection to the listener of
 // its protocol.
 func (m *Mux) admit(conn, raw net.Conn, kind byte, deadline time.Time) error {
-	if err := writeReply(conn, ""); err != nil {
+	if err := writeResponse(conn, ""); err != nil {
 		return err
 	}
 	if err := configureConn(raw, kind); err != nil {
@@ -183,7 +183,7 @@ func sendRefusal(conn, raw net.Conn, reason error) {
 	if raw.SetDeadline(time.Now().Add(drainTimeout)) != nil {
 		return
 	}
-	if writeReply(conn, reason.Error()) != nil {
+	if writeResponse(conn, reason.Error()) != nil {
 		return
 	}
 

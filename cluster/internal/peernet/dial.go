@@ -98,7 +98,7 @@ func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn,
 }
 
 // exchangePreface performs the TLS handshake, checks the other side's certificate, sends the
-// preface and reads the reply.
+// preface and reads the response.
 func (m *Mux) exchangePreface(ctx context.Context, raw net.Conn, p preface) (net.Conn, error) {
 	conn, err := m.secure(ctx, raw, false)
 	if err != nil {
@@ -111,7 +111,7 @@ func (m *Mux) exchangePreface(ctx context.Context, raw net.Conn, p preface) (net
 	if _, err := conn.Write(p.encode()); err != nil {
 		return nil, err
 	}
-	return conn, readReply(conn)
+	return conn, readResponse(conn)
 }
 
 // DialAs lets a replica that doesn't run yet call the members of a cluster. Their connections are

@@ -484,14 +484,14 @@ func FuzzReadPreface(f *testing.F) {
 
 func TestPrefaceReplies(t *testing.T) {
 	var b bytes.Buffer
-	if err := errors.Join(writeReply(&b, ""), readReply(&b)); err != nil {
+	if err := errors.Join(writeResponse(&b, ""), readResponse(&b)); err != nil {
 		t.Errorf("a welcome is read as %v", err)
 	}
 	long := strings.Repeat("ü", 200)
-	if err := writeReply(&b, long); err != nil {
+	if err := writeResponse(&b, long); err != nil {
 		t.Fatal(err)
 	}
-	if err := readReply(&b); err == nil || !strings.Contains(err.Error(), long[:254]) {
+	if err := readResponse(&b); err == nil || !strings.Contains(err.Error(), long[:254]) {
 		t.Errorf("a long refusal is read as %v", err)
 	}
 	if b.Len() != 0 {

@@ -14,8 +14,8 @@ import (
 //	"cnsntd\x00p", version, kind: 8 bytes, a byte, a byte
 //	cluster id, id of the sender, id of the receiver: a length byte and the text, each
 //
-// The reply is a zero byte if the connection is accepted, or a length byte and the reason for the
-// refusal. After an accepted preface the connection carries the protocol of its kind.
+// The response is a zero byte if the connection is accepted, or a length byte and the reason for
+// the refusal. After an accepted preface the connection carries the protocol of its kind.
 const (
 	prefaceMagic   = "cnsntd\x00p"
 	prefaceVersion = 1
@@ -103,11 +103,11 @@ func ReadEnds(r io.Reader) (from, to string, err error) {
 // nodeIDs match the ids of nodes and clusters.
 var nodeIDs = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
-// ValidNodeID reports whether a text can be the id of a node: 1 to 64 letters, digits, dots,
+// ValidNodeID reports whether a string can be the id of a node: 1 to 64 letters, digits, dots,
 // hyphens and underscores.
 func ValidNodeID(id string) bool { return nodeIDs.MatchString(id) }
 
-// readText reads a length byte and a text of that length.
+// readText reads a length byte and a string of that length.
 func readText(r io.Reader) (string, error) {
 	var length [1]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {
@@ -118,8 +118,8 @@ func readText(r io.Reader) (string, error) {
 	return string(text), err
 }
 
-// writeReply replies to a preface. It accepts the preface if there is no reason to refuse it.
-func writeReply(w io.Writer, reason string) error {
+// writeResponse responds to a preface. It accepts the preface if there is no reason to refuse it.
+func writeResponse(w io.Writer, reason string) error {
 	// A long reason is cut off between two characters.
 	for len(reason) > maxReason {
 		_, size := utf8.DecodeLastRuneInString(reason)
@@ -130,9 +130,9 @@ func writeReply(w io.Writer, reason string) error {
 	return err
 }
 
-// readReply reads the reply to a preface and no byte beyond it. It returns a refusal as an error
-// with the reason.
-func readReply(r io.Reader) error {
+// readResponse reads the response to a preface and no byte beyond it. It returns a refusal as an
+// error with the reason.
+func readResponse(r io.Reader) error {
 	reason, err := readText(r)
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):

@@ -96,9 +96,9 @@ func (t *RaftTransport) InstallSnapshot(
 		response, data)
 }
 
-// retryStaleConns repeats a request that failed on a pooled connection which the remote side has
+// retryStaleConns retries a request that failed on a pooled connection which the remote side has
 // closed, as after a restart. Without the retries, a candidate loses an election for each stale
-// connection. Repeating a vote request is safe, because the reply is the same vote.
+// connection. Retrying a vote request is safe, because the response is the same vote.
 func retryStaleConns(request func() error) (err error) {
 	// In the worst case all pooled connections are stale, and the last attempt dials anew.
 	for range pooledConns + 1 {

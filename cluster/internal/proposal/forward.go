@@ -18,7 +18,10 @@ func (p *Pipeline) submitRemote(batch []*Pending) (wait func() ([]store.Result, 
 	epoch := p.leader.Current()
 	if !epoch.IsRemote() {
 		// The leader has changed while the commands were queued.
-		return func() ([]store.Result, error) { return nil, outcome.NotWritten(consent.ErrNoLeader) }
+		return func() ([]store.Result, error) {
+			return nil,
+				outcome.NotWritten(consent.ErrNoLeader)
+		}
 	}
 
 	trace := traceBatch(batch)

@@ -60,7 +60,7 @@ type Pipeline struct {
 	ruleSet      consent.RuleSet
 }
 
-// Replica is the replica of a Pipeline. It answers the questions that concern the other
+// Replica is the replica of a Pipeline. It decides what concerns the other
 // members, the disks, the memory and a shutdown.
 type Replica interface {
 	// NewestKnownRules returns the newest rules that every member knows.
@@ -491,7 +491,7 @@ func (p *Pipeline) checkReplay(command *store.Command) error {
 		return nil
 	}
 
-	// Only an id that was made within moments of the present time counts as a new request.
+	// Only an id that was made within moments of the present time is accepted as a new request.
 	ahead := requestid.Time(id) - consent.TimeOf(p.clockMonitor.Time())
 	switch {
 	case ahead > maxRequestSkew:

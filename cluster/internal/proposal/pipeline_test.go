@@ -32,7 +32,9 @@ type scriptedPeers struct {
 	calls     atomic.Int64
 }
 
-func (p *scriptedPeers) Propose(ctx context.Context, _ raftconf.Peer, commands [][]byte) ([][]byte, error) {
+func (p *scriptedPeers) Propose(
+	ctx context.Context, _ raftconf.Peer, commands [][]byte,
+) ([][]byte, error) {
 	i := int(p.calls.Add(1)) - 1
 	outcome, err := p.responses[min(i, len(p.responses)-1)](ctx)
 	if err != nil {
@@ -91,9 +93,13 @@ func (f *testFollower) follow(id string) {
 
 func (f *testFollower) OtherLeader() raftconf.Peer { return *f.followed.Load() }
 
-func (*testFollower) StartTerm(context.Context) (uint64, error)             { return 0, raft.ErrNotLeader }
-func (*testFollower) Resign() error                                         { return nil }
-func (*testFollower) NewestKnownRules() consent.Rules                       { return consent.OldestRules }
+func (*testFollower) StartTerm(context.Context) (uint64, error) {
+	return 0, raft.ErrNotLeader
+}
+func (*testFollower) Resign() error { return nil }
+func (*testFollower) NewestKnownRules() consent.Rules {
+	return consent.OldestRules
+}
 func (*testFollower) AllowAfterReport(context.Context, consent.Rules) error { return nil }
 func (*testFollower) CheckSpace(*store.WriteCommand) error                  { return nil }
 func (*testFollower) AdmitMemory(*store.WriteCommand) (func(), error)       { return nil, nil }
@@ -169,14 +175,16 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 			consent.ErrOutcomeUnknown, 2},
 		{
 			"the leader's clock is wrong",
-			[]func(context.Context) ([]byte, error){respond(store.Result{}, outcome.NotWritten(clock.ErrWrong))},
+			[]func(context.Context) ([]byte, error){respond(store.Result{},
+				outcome.NotWritten(clock.ErrWrong))},
 			clock.ErrWrong, 1,
 		},
 		{
 			"nobody gets there", []func(context.Context) ([]byte, error){unreached},
 			consent.ErrNotWritten, 0,
 		},
-		{"nobody leads", []func(context.Context) ([]byte, error){notLeading}, election.ErrNotLeading, 0},
+		{"nobody leads", []func(context.Context) ([]byte, error){notLeading},
+			election.ErrNotLeading, 0},
 		{
 			"all get lost", []func(context.Context) ([]byte, error){lost},
 			consent.ErrOutcomeUnknown, 0,
@@ -358,7 +366,9 @@ type heldCall struct {
 func (c heldCall) answer() { close(c.done) }
 
 // Propose gives each command a stamp derived from its request id.
-func (p *heldPeers) Propose(ctx context.Context, _ raftconf.Peer, commands [][]byte) ([][]byte, error) {
+func (p *heldPeers) Propose(
+	ctx context.Context, _ raftconf.Peer, commands [][]byte,
+) ([][]byte, error) {
 	call := heldCall{ctx, commands, make(chan struct{})}
 	p.calls <- call
 	select {

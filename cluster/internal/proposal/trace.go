@@ -43,7 +43,9 @@ func (p *Progress) timesOf(index uint64) (stored, committed time.Time, ok bool) 
 }
 
 // Watch returns a Raft log that records in p when its entries were stored.
-func (p *Progress) Watch(log *raftlog.Store) raftfix.Log { return timedLog{Store: log, progress: p} }
+func (p *Progress) Watch(log *raftlog.Store) raftfix.Log {
+	return timedLog{Store: log, progress: p}
+}
 
 // timedLog implements Progress.Watch.
 type timedLog struct {

@@ -27,8 +27,8 @@ type busySubjects struct {
 	events map[store.Key]int
 }
 
-// ClearWarnings removes the counts of events and all warnings of the last day. Lasting faults renew
-// their warnings.
+// ClearWarnings removes the counts of events and all warnings of the last day. Lasting problems
+// renew their warnings.
 func (p *Pipeline) ClearWarnings(context.Context) {
 	p.busy.mu.Lock()
 	defer p.busy.mu.Unlock()

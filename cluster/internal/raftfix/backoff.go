@@ -18,7 +18,7 @@ import (
 // after an outage would get no entries for that long, and answer STALE. Heartbeats are never
 // further apart than half their timeout. So a failed call blocks here until a heartbeat succeeds:
 // Raft counts the whole outage as one failure, and tries again after 10 ms. This type sends nothing
-// again and returns only real results, and a blocked call doesn't count as contact with the
+// again and returns only real results, and a blocked call is no contact with the
 // follower.
 //
 // https://github.com/hashicorp/raft/pull/494 limits the wait for heartbeats alone, and

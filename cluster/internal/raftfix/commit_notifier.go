@@ -293,7 +293,7 @@ func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bo
 		// Only a leader's own entries are announced. A later leader may have sent this entry.
 		return false
 	case follower.sentCommit >= c.commit.Index:
-		// The index is on its way already.
+		// The index is in flight already.
 		return false
 	case follower.match < c.commit.Index:
 		// The follower lacks the entry. recordResponse notifies it once it has the entry.

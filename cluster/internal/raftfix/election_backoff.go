@@ -67,7 +67,7 @@ func (b *electionBackoff) reset() {
 	b.setTimeout(b.usual)
 }
 
-// RequestVote implements raft.Transport. It repeats a request without an answer while this replica
+// RequestVote implements raft.Transport. It retries a request without an answer while this replica
 // is a candidate in that term: the transport gives up before a slow disk has stored the vote, and a
 // voter gives a candidate the same vote again.
 func (b *electionBackoff) RequestVote(

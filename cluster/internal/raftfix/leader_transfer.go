@@ -65,7 +65,7 @@ func (e *pendingEntry) Error() error {
 //
 // It also works while this replica's disk is slow or hangs. An entry that isn't stored here within
 // the election timeout is in no other log, so the next leader doesn't need it. Its future returns
-// an error once the disk has answered, and the caller repeats the entry's commands.
+// an error once the disk has answered, and the caller retries the entry's commands.
 func (l *LeaderTransfer) To(target, address string) error {
 	if !l.running.CompareAndSwap(false, true) {
 		return raft.ErrLeadershipTransferInProgress

@@ -21,7 +21,7 @@ const (
 )
 
 // sendWindow is the size in bytes up to which the requests to one follower are extended. It adapts
-// to the link, because Raft repeats a request that has timed out: with a fixed size, a follower on
+// to the link, because Raft retries a request that has timed out: with a fixed size, a follower on
 // a slow link would never catch up.
 type sendWindow int
 

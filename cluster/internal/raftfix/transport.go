@@ -1,5 +1,5 @@
-// Package raftfix works around faults and omissions of hashicorp/raft. The comment of each
-// workaround says what Raft does wrong, and links the report. TestRaftStillNeeds has each fault
+// Package raftfix works around bugs and omissions of hashicorp/raft. The comment of each
+// workaround says what Raft does wrong, and links the report. TestRaftStillNeeds has each bug
 // happen to a plain Raft: where it fails, Raft is fixed, and the workaround can go.
 package raftfix
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// TermGuard keeps Raft's term from going back.
+// TermGuard keeps Raft's term from decreasing.
 //
 // Raft handles heartbeats on the goroutines of their connections, so that they don't wait for the
 // disk, and compares and sets its term there without a lock. So a heartbeat of term 50 could set a

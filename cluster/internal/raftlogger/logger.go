@@ -154,7 +154,8 @@ func (l *logger) Warn(msg string, args ...any) { l.Log(hclog.Warn, msg, args...)
 func (l *logger) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...) }
 
 func (l *logger) With(args ...any) hclog.Logger {
-	return &logger{Logger: l.Logger, log: l.log.With(args...), limiter: l.limiter, refusal: l.refusal}
+	return &logger{Logger: l.Logger, log: l.log.With(args...), limiter: l.limiter,
+		refusal: l.refusal}
 }
 
 // peerAddress returns the address of the replica that one of Raft's messages is about.

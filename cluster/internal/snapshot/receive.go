@@ -25,7 +25,7 @@ const (
 	blockBytes = 16 << 10
 
 	// syncBytes is the amount after which the file is synced, and the free space checked. A single
-	// sync at the end could take so long that the disk counts as hanging.
+	// sync at the end could take so long that the disk is considered hanging.
 	syncBytes = 8 << 20
 
 	// ledgerPercent estimates the size of a ledger from the size of its compressed stream. It

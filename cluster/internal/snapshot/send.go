@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// outgoingStream is the current state on its way to a follower. It takes no disk space, except for
+// outgoingStream is the current state in flight to a follower. It takes no disk space, except for
 // the values that are overwritten while the state is pinned.
 //
 // Raft announces the size of a stream before its first byte. A temporary file would give that size

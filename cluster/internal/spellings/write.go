@@ -21,7 +21,9 @@ const (
 
 // Command converts a write to a store command for all spellings of its subjects. The copies for
 // other spellings follow the caller's events.
-func (m *Mapper) Command(w consent.Write) *store.WriteCommand { return m.commandOf(w, copyNewConsents) }
+func (m *Mapper) Command(w consent.Write) *store.WriteCommand {
+	return m.commandOf(w, copyNewConsents)
+}
 
 // RetryCommand is Command for a request that may have been executed before. It also has the copies
 // of consents that Command leaves out because of an opt-out. The caller may only send it under a
@@ -165,7 +167,9 @@ func (m *Mapper) copyToOriginalID(
 }
 
 // copyToExisting extends a write by a copy of an event for each spelling that has a record.
-func (m *Mapper) copyToExisting(write *store.WriteCommand, spellings []string, event *consent.Event) {
+func (m *Mapper) copyToExisting(
+	write *store.WriteCommand, spellings []string, event *consent.Event,
+) {
 	for _, spelling := range spellings {
 		if key := m.pseudonyms.Of(write.Tenant, spelling); m.hasRecord(key) {
 			write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *event})

@@ -145,7 +145,8 @@ func (q *Querier) Answer(ctx context.Context) (uint64, error) {
 // call.
 func (q *Querier) confirmLeadership(ctx context.Context, epoch *election.Epoch) error {
 	self := raft.ServerID(q.self)
-	if err := confirmTerm(ctx, epoch.Local().Term, self, q.member.Servers(), q.peers.Term); err != nil {
+	err := confirmTerm(ctx, epoch.Local().Term, self, q.member.Servers(), q.peers.Term)
+	if err != nil {
 		return err
 	}
 
@@ -186,7 +187,7 @@ func confirmTerm(
 	defer cancel()
 
 	var voters, confirmed int
-	replies := make(chan error, len(servers)) // nil confirms the term
+	responses := make(chan error, len(servers)) // nil confirms the term
 	for _, server := range servers {
 		// A learner takes no part in elections, so its term proves nothing.
 		if server.Suffrage != raft.Voter {
@@ -202,11 +203,11 @@ func confirmTerm(
 			current, err := askTerm(ctx, raftconf.PeerOf(server))
 			switch {
 			case err != nil:
-				replies <- err
+				responses <- err
 			case current != term:
-				replies <- fmt.Errorf("%s is at term %d", server.ID, current)
+				responses <- fmt.Errorf("%s is at term %d", server.ID, current)
 			default:
-				replies <- nil
+				responses <- nil
 			}
 		}()
 	}
@@ -218,7 +219,7 @@ func confirmTerm(
 				confirmed, voters, term, lastErr)
 		}
 
-		if err := <-replies; err != nil {
+		if err := <-responses; err != nil {
 			lastErr = err
 		} else {
 			confirmed++

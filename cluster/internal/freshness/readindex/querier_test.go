@@ -139,7 +139,9 @@ func (*testVoter) Resign() error                             { return nil }
 func (*testVoter) Applied() uint64                           { return 8 }
 func (*testVoter) CommitIndex() uint64                       { return 9 }
 func (v *testVoter) State() raft.RaftState                   { return v.state }
-func (*testVoter) Servers() []raft.Server                    { return []raft.Server{{ID: "n1"}, {ID: "n2"}} }
+func (*testVoter) Servers() []raft.Server {
+	return []raft.Server{{ID: "n1"}, {ID: "n2"}}
+}
 
 func (*testVoter) Cover(context.Context, raftconf.Peer) (uint64, error) {
 	return 0, consent.ErrUnreached

@@ -143,7 +143,8 @@ func (k *AddressKeeper) logWait(cause error) {
 func (k *AddressKeeper) removedError() error {
 	b := k.bootstrap
 	return fmt.Errorf("%w: cluster %s has no replica %s, or removed it. To add it again, start "+
-		"it with an empty data directory", membership.ErrRemoved, b.dir.Binding().ClusterID, b.dir.NodeID())
+		"it with an empty data directory", membership.ErrRemoved, b.dir.Binding().ClusterID,
+		b.dir.NodeID())
 }
 
 // register makes the leader check that the configuration contains this replica with its address. It
@@ -153,7 +154,8 @@ func (k *AddressKeeper) register(ctx context.Context) error {
 	b := k.bootstrap
 	const isBound = true // the replica has its data, and isn't asking to be added as a new member
 	address := string(b.options.Address)
-	change := membership.AddRequest(b.dir.NodeID(), address, b.options.Learner, isBound, b.options.Instance)
+	change := membership.AddRequest(b.dir.NodeID(), address, b.options.Learner, isBound,
+		b.options.Instance)
 	if k.raft.State() == raft.Leader {
 		return k.member.ChangeMembership(ctx, change)
 	}

@@ -321,13 +321,16 @@ func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
 // to the log only after all of them have promised durably to belong to this cluster and no other,
 // so that there is never a second one. The others elect this replica before they have received the
 // configuration, because Raft grants votes while its configuration is empty.
-func (b *Bootstrapper) bootstrapWith(ctx context.Context, others []peerInfo) (wait string, err error) {
+func (b *Bootstrapper) bootstrapWith(
+	ctx context.Context, others []peerInfo,
+) (wait string, err error) {
 	if isFounder, err := b.becomeFounder(); err != nil || !isFounder {
 		return "", err
 	}
 
 	promise := &peerv1.PromiseRequest{
-		FounderId: b.dir.NodeID(), ClusterId: b.dir.Binding().ClusterID, KeyCheck: b.options.KeyCheck[:],
+		FounderId: b.dir.NodeID(), ClusterId: b.dir.Binding().ClusterID,
+		KeyCheck: b.options.KeyCheck[:],
 	}
 	promiseCtx, cancel := context.WithTimeout(ctx, DiscoveryTimeout)
 	defer cancel()
@@ -354,8 +357,7 @@ func (b *Bootstrapper) bootstrapWith(ctx context.Context, others []peerInfo) (wa
 }
 
 // Promise binds this replica to a cluster that another replica is founding, and returns once that
-// is durable. It returns consent.ErrMembership with the reason if it
-// refuses.
+// is durable. It returns consent.ErrMembership with the reason if it refuses.
 func (b *Bootstrapper) Promise(p *peerv1.PromiseRequest) error {
 	if err := b.checkPromise(p); err != nil {
 		b.log.Warn("refused to create a cluster with another replica",
@@ -385,13 +387,14 @@ func (b *Bootstrapper) checkPromise(p *peerv1.PromiseRequest) error {
 	case uuid.Validate(p.GetClusterId()) != nil || !peernet.ValidNodeID(founder):
 		return nodeerr.Refuse("%q of %q is no cluster", p.GetClusterId(), founder)
 	case founder == self:
-		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id", self)
+		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
+			self)
 	case b.options.Expect < 2:
 		return nodeerr.Refuse("%s isn't to found a cluster with others: start it with the same "+
 			"--bootstrap-expect", self)
 	case !bytes.Equal(p.GetKeyCheck(), b.options.KeyCheck[:]):
-		return nodeerr.Refuse("%s has another pseudonym key than %s: copy the key file of %s to %s on %s, "+
-			"and restart it", self, founder, founder, b.options.KeyFile, self)
+		return nodeerr.Refuse("%s has another pseudonym key than %s: copy the key file of %s to "+
+			"%s on %s, and restart it", self, founder, founder, b.options.KeyFile, self)
 	}
 	return nil
 }

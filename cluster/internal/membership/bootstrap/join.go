@@ -23,8 +23,8 @@ import (
 // reason if the cluster refuses, and consent.ErrNoLeader if no leader can be reached.
 func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
 	if b.options.Isolated {
-		return "", nodeerr.Refuse("%s can't be reached by other replicas: start it with --raft-listen",
-			b.dir.NodeID())
+		return "", nodeerr.Refuse(
+"%s can't be reached by other replicas: start it with --raft-listen", b.dir.NodeID())
 	}
 
 	seen, err := b.discover(ctx, addresses)
@@ -46,7 +46,9 @@ func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID 
 
 // joinVia asks the members of a cluster, one after the other, to add this replica, and binds it to
 // that cluster. It does nothing if the replica is bound to the cluster already.
-func (b *Bootstrapper) joinVia(ctx context.Context, members []peerInfo) (clusterID string, err error) {
+func (b *Bootstrapper) joinVia(
+	ctx context.Context, members []peerInfo,
+) (clusterID string, err error) {
 	b.bindMu.Lock()
 	defer b.bindMu.Unlock()
 
@@ -113,8 +115,8 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 
 	switch {
 	case b.options.Isolated:
-		return nodeerr.Refuse("%s can't be reached by other replicas: restart it with --raft-listen",
-			b.dir.NodeID())
+		return nodeerr.Refuse(
+"%s can't be reached by other replicas: restart it with --raft-listen", b.dir.NodeID())
 	case binding.State != datadir.StateMember:
 		// This is no refusal, so the caller tries another member, or tries again.
 		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
@@ -127,8 +129,8 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
 			b.dir.NodeID())
 	case !bytes.Equal(e.GetKeyCheck(), b.options.KeyCheck[:]):
-		return nodeerr.Refuse("%s has another pseudonym key than the cluster: copy %s of %s to the file "+
-			"that its --pseudonym-key-file names, and restart it", e.GetNodeId(),
+		return nodeerr.Refuse("%s has another pseudonym key than the cluster: copy %s of %s to "+
+			"the file that its --pseudonym-key-file names, and restart it", e.GetNodeId(),
 			b.options.KeyFile, b.dir.NodeID())
 	}
 	return nil
@@ -196,6 +198,6 @@ func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 	return fmt.Errorf("%w: %s is that of a replica of cluster %s, and the one to join at %s "+
 		"belongs to cluster %s: move the directory away to join that cluster with an empty one, "+
 		"or name the addresses of this directory's own cluster. If that one was made by 'consentd "+
-		"cluster force-new', stop what still runs of the one before it", datadir.ErrUnusable, b.dir.Path(),
-		own, foreign.api, foreign.GetClusterId())
+		"cluster force-new', stop what still runs of the one before it", datadir.ErrUnusable,
+		b.dir.Path(), own, foreign.api, foreign.GetClusterId())
 }

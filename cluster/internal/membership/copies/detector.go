@@ -43,7 +43,8 @@ import (
 
 // ErrOldCopy is the cause of the stop of a replica whose data lacks what the other members
 // remember.
-var ErrOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes", datadir.ErrUnusable)
+var ErrOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes",
+	datadir.ErrUnusable)
 
 // copyWarning is the topic of the warning about a clone that was refused.
 const copyWarning = "a copy of a replica"
@@ -255,7 +256,7 @@ func (d *Detector) announceStartTo(ctx context.Context, m health.Member, start [
 		// checkCopy hasn't seen what this member remembers, and the new start would overwrite it.
 		return consent.ErrUnreached
 	case start != nil && bytes.Equal(m.Report.GetOthersStarted()[d.dir.NodeID()], start):
-		// The member remembers the start already. An empty start is a question, and is always sent.
+		// The member remembers the start already. An empty start is a query, and is always sent.
 		return nil
 	}
 

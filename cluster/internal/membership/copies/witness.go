@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// NoteStart remembers the start of another member, if the calling process answers at the address
+// Witness remembers the start of another member, if the calling process answers at the address
 // that it names. It returns consent.ErrUnknownMember if the caller is a copy of a member that runs,
 // or that has another address.
 func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipRequest) error {
@@ -73,7 +73,9 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 }
 
 // callBack returns the report of the process that answers for a member at an address.
-func (d *Detector) callBack(ctx context.Context, peer raftconf.Peer) (*peerv1.ReportResponse, error) {
+func (d *Detector) callBack(
+	ctx context.Context, peer raftconf.Peer,
+) (*peerv1.ReportResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, health.ReportTimeout)
 	defer cancel()
 
@@ -92,10 +94,13 @@ func (d *Detector) callBack(ctx context.Context, peer raftconf.Peer) (*peerv1.Re
 }
 
 // refuseClone returns the refusal of a clone's start, and shows it in the cluster's status.
-func (d *Detector) refuseClone(notice *peerv1.ChangeMembershipRequest, originalAddress string) error {
+func (d *Detector) refuseClone(
+	notice *peerv1.ChangeMembershipRequest, originalAddress string,
+) error {
 	text := fmt.Sprintf("%s is at %s, and a replica that advertises %s has a copy of its data",
 		notice.GetNodeId(), originalAddress, notice.GetAddress())
-	d.options.Warnings.Show(copyWarning, "refused at "+d.replica.Now().UTC().Format(time.RFC3339)+": "+text)
+	d.options.Warnings.Show(copyWarning,
+		"refused at "+d.replica.Now().UTC().Format(time.RFC3339)+": "+text)
 	d.options.Logger.Error("refused a replica", "error", text)
 	return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
 }

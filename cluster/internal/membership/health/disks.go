@@ -47,7 +47,7 @@ func (c *Cluster) MajorityFaster(than *Member) bool {
 }
 
 // SlowDisk describes a member's slow disk as the end of a sentence about the member, or returns an
-// empty text if the disk isn't slow. It needs no leader.
+// empty string if the disk isn't slow. It needs no leader.
 func (c *Cluster) SlowDisk(m *Member) string {
 	const precision = 100 * time.Microsecond
 	slow := fmt.Sprintf("has a slow disk: storing a log entry takes it %s",

@@ -62,7 +62,7 @@ func Collect(
 		case err == nil:
 			m.Report = report
 		case errors.Is(err, consent.ErrUnreached):
-			m.Unhealthy = "can't be reached" + certificateFault(err)
+			m.Unhealthy = "can't be reached" + certificateProblem(err)
 		case ctx.Err() != nil:
 			m.Unhealthy = "doesn't answer"
 		default:
@@ -77,9 +77,9 @@ func Collect(
 	return all
 }
 
-// certificateFault returns the reason of a failed connection, for the end of a sentence, if it is
+// certificateProblem returns the reason of a failed connection, for the end of a sentence, if it is
 // about certificates. Other reasons, such as a refused connection, say nothing new.
-func certificateFault(err error) string {
+func certificateProblem(err error) string {
 	// The reason follows the node and its address in the text of the error.
 	_, reason, _ := strings.Cut(err.Error(), "connecting to node ")
 	_, reason, _ = strings.Cut(reason, ": ")

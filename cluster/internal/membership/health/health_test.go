@@ -281,7 +281,7 @@ func TestCertificateFault(t *testing.T) {
 			`node n1 at a:1: TLS: x509: certificate has expired or is not yet valid")`: ": TLS: x509: " +
 			"certificate has expired or is not yet valid",
 	} {
-		if got := certificateFault(errors.New(text)); got != want {
+		if got := certificateProblem(errors.New(text)); got != want {
 			t.Errorf("%s\ngot %q, want %q", text, got, want)
 		}
 	}

@@ -97,7 +97,7 @@ func (m *Member) checksumAt(index uint64) (sum uint64, ok bool) {
 }
 
 // DifferentState describes a member whose state differs from the state of other members, as the end
-// of a sentence about the member. It returns an empty text for a member with the state of most
+// of a sentence about the member. It returns an empty string for a member with the state of most
 // voters.
 func (c *Cluster) DifferentState(m *Member) string {
 	differing, index := c.otherStates(m)
@@ -115,5 +115,6 @@ func (c *Cluster) DifferentState(m *Member) string {
 			return ""
 		}
 	}
-	return fmt.Sprintf("has other records than %s after entry %d", JoinIDs(differing, " and "), index)
+	return fmt.Sprintf("has other records than %s after entry %d", JoinIDs(differing, " and "),
+		index)
 }

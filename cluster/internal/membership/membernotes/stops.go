@@ -41,18 +41,6 @@ func DescribeStop(s *consentv1.MemberStop) string {
 // data directory. The last of its commands removes it.
 func NeedsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()) > 0 }
 
-// A replica that finds acknowledged writes missing in the leader's log stops, and tells the others.
-// Any of these writes may be a withdrawal, so from then on every ALLOW may be wrong. The cluster
-// answers no check until an operator has restored the writes, or has given them up.
-//
-// The knowledge is the note about the stopped member (Notes). It isn't in the log, because
-// the log itself has failed, and there may be no leader. Notes are on disk, travel with reports
-// (note_exchange.go), and outlive force-new.
-//
-// A replica with such a note returns views with a bound of zero, which are never fresh. So each
-// decision fails as it does on stale data. The proofs of freshness and the readiness go on, because
-// opt-outs, backups and the repair need them.
-
 // IsLoss reports whether a member has stopped with writes that the cluster has lost and hasn't got
 // back. A member that has stopped because its records differ has a last copy too, but in that case
 // the majority is probably right.

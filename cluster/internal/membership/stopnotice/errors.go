@@ -69,11 +69,6 @@ func (n *Notifier) lastCopyError(cause error, commands ...string) *Error {
 	return stop
 }
 
-// The file datadir.LastCopyFile marks a data directory that may have the last copy of acknowledged
-// writes, or that is itself a copy. It contains the error. Start refuses the directory: the newest
-// entry may not be known as applied after a restart, and then an entry of the leader would replace
-// it.
-
 // positionLine follows the error of a last copy in datadir.LastCopyFile, for the notices of later
 // starts. Version 0.4.0 doesn't write it, and skips it.
 const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
@@ -114,6 +109,10 @@ func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64)
 // CheckLastCopy returns datadir.ErrUnusable or membership.ErrRemoved if this replica has stopped
 // for good. It rebuilds the error from the text of datadir.LastCopyFile, with commands that fit the
 // current options.
+//
+// That file marks a data directory that may have the last copy of acknowledged writes, or that is
+// itself a copy. A start has to refuse the directory: the newest entry may not be known as applied
+// after a restart, and then an entry of the leader would replace it.
 func (n *Notifier) CheckLastCopy() error {
 	text, err := n.dir.Read(datadir.LastCopyFile)
 	if text == "" {

@@ -3,7 +3,7 @@
 //
 // A replica that stops by itself tells the other members why, before its process ends. Otherwise
 // only its own log would have the reason, and a replica with the last copy of acknowledged writes
-// would look like any dead replica. The other members remember the reason (membernotes.Notes), show
+// would look like any dead replica. The other members remember the reason , show
 // it in the cluster's status, and don't remove such a replica until a backup of its data was
 // restored.
 package stopnotice
@@ -71,14 +71,14 @@ type Options struct {
 // New returns the Notifier of a replica whose data directory is open.
 func New(o Options) *Notifier { return &Notifier{options: o, dir: o.Dir, notes: o.Notes} }
 
-// timeout limits how long the other members may delay the end of a process.
-const timeout = 300 * time.Millisecond
+// noticeTimeout limits how long the other members may delay the end of a process.
+const noticeTimeout = 300 * time.Millisecond
 
 // lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
 // are lost. The cluster goes on answering ALLOW without that notice, so it is worth a wait.
 const lossNoticeTimeout = 5 * time.Second
 
-// Announce tells the other members why this replica stops, within timeout or
+// Announce tells the other members why this replica stops, within noticeTimeout or
 // lossNoticeTimeout. It reads no disk, because that may hang. members is the configuration that the
 // disk had at the start.
 func (n *Notifier) Announce(err error, members []raft.Server) {
@@ -105,7 +105,7 @@ func (n *Notifier) Announce(err error, members []raft.Server) {
 		n.announceLoss(note, members)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), noticeTimeout)
 	defer cancel()
 	_ = async.Wait(ctx, func() error { return n.send(ctx, note, members) }) // all may be dead
 }
@@ -186,7 +186,8 @@ func (n *Notifier) Receive(
 		return fmt.Errorf("%w: the writes of this data directory of %s were restored or given up",
 			consent.ErrUnknownMember, id)
 	}
-	n.options.Logger.Error("another replica has stopped", "replica", id, "error", membernotes.DescribeStop(stop))
+	n.options.Logger.Error("another replica has stopped", "replica", id, "error",
+		membernotes.DescribeStop(stop))
 
 	// A service manager may start the replica again, which then sends its notice again. The first
 	// note stays, with its time: a newer note would replace the note about a restore that this
