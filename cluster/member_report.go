@@ -4,9 +4,15 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 
@@ -39,7 +45,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		StorageFull:       n.space.IsFull(),
 		Rules:             uint32(n.options.tuning.rules.Newest),
 		LogSyncUs:         n.logs.SyncTime().Microseconds(),
-		Checksums:         n.states.checksums(),
+		Checksums:         checksumsOf(n.store),
 		FirstStart:        n.dir.FirstStart(),
 		LastBackupS:       unixSeconds(n.backedUp.last()),
 		DiskFreeBytes:     max(n.space.Free(), 0),
@@ -135,4 +141,83 @@ func (n *Node) lastContactMs() int64 {
 	default:
 		return n.options.Now().Sub(last).Milliseconds()
 	}
+}
+
+// reportedChecksums is the number of checksums in a report: a replica may be behind by as many
+// entries without commands.
+const reportedChecksums = 4
+
+// checksumsOf returns the newest checksums for a report, or none while they can't be compared.
+func checksumsOf(state *store.Store) []*peerv1.StateChecksum {
+	if state.Agreement() != store.Settled {
+		return nil
+	}
+
+	sums := state.Checksums()
+	newest := sums[max(0, len(sums)-reportedChecksums):]
+	var reported []*peerv1.StateChecksum
+	for _, s := range newest {
+		reported = append(reported, &peerv1.StateChecksum{Index: s.Index, Sum: s.Sum})
+	}
+	return reported
+}
+
+// agreementWarning returns the warning of an unsettled replica for the cluster's status, or "".
+func (n *Node) agreementWarning() string {
+	if n.store.Agreement() == store.Settled || len(n.servers()) == 1 {
+		return ""
+	}
+
+	outdated := n.notes.OlderThan(consent.OldestRules, n.servers())
+	switch {
+	case n.store.Agreement() == store.Migrated && len(outdated) > 0:
+		return "upgraded from an older release: no check is answered until the replicas have the " +
+			"same records. Start the others with this version too: " + strings.Join(outdated, "; ")
+	case n.store.Agreement() == store.Migrated:
+		return "upgraded from an older release: no check is answered until all replicas have the " +
+			"same records. If that takes long, start the members that are down with this version"
+	default:
+		return "applied writes of an older release: some records may differ until this replica " +
+			"has sent its own to the others. If that doesn't happen, start or remove the " +
+			"members that are down"
+	}
+}
+
+// clusterHealth collects the health of all members in this replica's configuration.
+func (n *Node) clusterHealth(ctx context.Context) health.Cluster {
+	leader := n.leaderID(n.leader.Current())
+	servers := n.servers()
+
+	// The connections to removed and moved members are closed on this occasion.
+	n.peers.Keep(raftconf.Peers(servers))
+
+	// This is the lowest staleness bound that the election timeout allows. An election fits into
+	// it, so an ordinary change of the leader doesn't make a member unhealthy by its silence.
+	maxSilence := electionsPerBound * n.options.tuning.electionTimeout
+	return health.Collect(ctx, servers, leader, maxSilence, n.memberReport)
+}
+
+// memberReport returns the report of a member, which may be this replica. It records the reports of
+// other members in the notes, and their memory in the gate.
+func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+	if of.ID == n.dir.NodeID() {
+		return n.Report(ctx)
+	}
+
+	report, err := n.peers.Report(ctx, of)
+	if err != nil {
+		return nil, err
+	}
+
+	n.notes.Record(of, report)
+	n.memory.gate.Observe(of.ID, usageOf(report))
+	return report, nil
+}
+
+// leaderID returns the id of an epoch's leader, or an empty string if there is none.
+func (n *Node) leaderID(epoch *election.Epoch) string {
+	if epoch.Local() != nil {
+		return n.dir.NodeID()
+	}
+	return epoch.Remote().ID
 }

@@ -18,10 +18,6 @@ import (
 // Any replica accepts a request to change the members, and forwards it to the leader. The leader's
 // membership.Changer then makes the change.
 
-// maxLeaderlessElections is how many election timeouts a membership change waits for a leader.
-// An election takes less time, and the caller should learn of a longer absence.
-const maxLeaderlessElections = 8
-
 // RemoveMember removes a member from the cluster. A leader transfers its leadership first. It
 // returns consent.ErrMembership with the reason if the member can't be removed, for example because
 // too few healthy voters would remain, consent.ErrUnknownMember if there is no member with this id,
@@ -234,12 +230,4 @@ func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error
 				consent.ErrNoLeader, former)
 		}
 	}
-}
-
-// leaderID returns the id of an epoch's leader, or an empty string if there is none.
-func (n *Node) leaderID(epoch *election.Epoch) string {
-	if epoch.Local() != nil {
-		return n.dir.NodeID()
-	}
-	return epoch.Remote().ID
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/memgate"
 	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/cluster/internal/warning"
 	"github.com/consentd/consentd/internal/memlimit"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
@@ -30,7 +31,12 @@ const (
 // memoryWatch connects a replica to the admission control for memory: see package memgate. Every
 // replica keeps its gate current, so a new leader knows the members' memory from its first write.
 type memoryWatch struct {
-	node *Node
+	self     string
+	measure  func() (used, limit int64) // Options.Memory; may be nil
+	store    *store.Store
+	warnings *warning.Set
+	log      *slog.Logger
+
 	gate memgate.Gate
 
 	// The following fields are for metrics.
@@ -55,13 +61,13 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 		HasBlocking:  write.HasDenials(),
 	}, w.records())
 	if errors.Is(err, memgate.ErrBusy) {
-		return nil, outcome.NotWritten(err) // makes commit retry, also on a replica that forwards
+		return nil, outcome.NotWritten(err) // makes Commit retry, also on a replica that forwards
 	}
 	return release, err
 }
 
 func (w *memoryWatch) records() memgate.Records {
-	bytes, at := w.node.store.RecordMemory()
+	bytes, at := w.store.RecordMemory()
 	return memgate.Records{Bytes: bytes, At: at}
 }
 
@@ -81,26 +87,24 @@ func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 }
 
 // check measures this replica's memory, and updates the gate and the warnings.
-func (w *memoryWatch) check(context.Context) {
-	n := w.node
-
+func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	// The gate ignores a member that has applied nothing, but this replica's value is exact.
-	own := memgate.Usage{Applied: max(n.store.Applied(), 1)}
-	if n.options.Memory != nil {
-		own.Used, own.Limit = n.options.Memory()
+	own := memgate.Usage{Applied: max(w.store.Applied(), 1)}
+	if w.measure != nil {
+		own.Used, own.Limit = w.measure()
 	}
-	w.gate.Observe(n.dir.NodeID(), own)
+	w.gate.Observe(w.self, own)
 	w.reserve.Store(memlimit.Reserve(own.Limit))
 
 	voters := map[string]bool{}
-	for _, server := range n.servers() {
+	for _, server := range members {
 		voters[string(server.ID)] = server.Suffrage == raft.Voter
 	}
 	records := w.records()
 	full, exhausted := w.gate.Update(voters, records)
 
 	// During a restore, the usage includes the second copy that the forecast is about.
-	if _, isRestoring := n.store.RestoreProgress(); !isRestoring {
+	if _, isRestoring := w.store.RestoreProgress(); !isRestoring {
 		w.forecast.Update(own, records.Bytes)
 	}
 	w.noRestore.Store(w.forecast.NoRestore != "")
@@ -109,7 +113,7 @@ func (w *memoryWatch) check(context.Context) {
 
 	// Only the leader's verdict has an effect.
 	switch {
-	case !n.leads():
+	case !leads:
 		full, exhausted = "", ""
 	case full != "" && exhausted == "":
 		full += ". Until then only blocking events are written"
@@ -119,25 +123,17 @@ func (w *memoryWatch) check(context.Context) {
 	w.show(slog.LevelError, topicMemoryExhausted, exhausted)
 }
 
-// fillStats sets the results of the last check.
-func (w *memoryWatch) fillStats(stats *Stats) {
-	stats.MemoryFull = w.isRejecting.Load()
-	stats.MemoryTooSmallForRestore = w.noRestore.Load()
-	stats.MemoryReserveBytes = w.reserve.Load()
-}
-
 // show keeps a warning in the cluster's status current, and logs its start and its end. An empty
 // text ends it.
 func (w *memoryWatch) show(level slog.Level, topic, text string) {
-	n := w.node
 	if text == "" {
-		if wasShown := n.warnings.End(topic); wasShown {
-			n.log.Info("memory warning ended", "warning", topic)
+		if wasShown := w.warnings.End(topic); wasShown {
+			w.log.Info("memory warning ended", "warning", topic)
 		}
 		return
 	}
 
-	if isNew := n.warnings.Show(topic, text); isNew {
-		n.log.Log(context.Background(), level, topic, "hint", text)
+	if isNew := w.warnings.Show(topic, text); isNew {
+		w.log.Log(context.Background(), level, topic, "hint", text)
 	}
 }

@@ -10,9 +10,12 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/barrier"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
 )
 
 const (
@@ -48,7 +51,7 @@ func newRestoreSender(
 		node:    n,
 		rules:   rules,
 		command: command,
-		members: barrier.New(ctx, restoreMembers{components{n}}),
+		members: barrier.New(ctx, restoreMembers{n}),
 		began:   time.Now(),
 	}
 }
@@ -227,12 +230,20 @@ func (s *restoreSender) step(
 }
 
 // restoreMembers implements barrier.Cluster.
-type restoreMembers struct{ components }
+type restoreMembers struct{ node *Node }
+
+func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }
+
+func (m restoreMembers) MemberReport(
+	ctx context.Context, member raft.Server,
+) (*peerv1.ReportResponse, error) {
+	return m.node.memberReport(ctx, raftconf.PeerOf(member))
+}
 
 func (m restoreMembers) Awaiting(ids []string) {
 	stage := ""
 	if len(ids) > 0 {
 		stage = "waiting for " + strings.Join(ids, ", ")
 	}
-	m.restoreActivity.setStage(stage)
+	m.node.restoreActivity.setStage(stage)
 }

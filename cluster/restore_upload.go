@@ -8,15 +8,12 @@ import (
 	"io"
 	"runtime"
 	"sync"
-	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/backups"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/cluster/internal/readonce"
 	"github.com/consentd/consentd/consent"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 )
 
@@ -177,65 +174,4 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	defer migrated.Close() //nolint:errcheck // it never fails, and ends the writing
 
 	return n.storeBackup(n.whileSpace(ctx, migrated), false)
-}
-
-// restoreActivity shows in the cluster's status what this replica does for a restore that it has
-// received. The caller of the restore gives up if the work stops.
-type restoreActivity struct {
-	stage atomic.Pointer[string]
-	work  atomic.Uint64 // the bytes that were verified, read or written before the first step
-}
-
-// setStage describes the current work. The empty string stands for none.
-func (a *restoreActivity) setStage(stage string) { a.stage.Store(&stage) }
-
-// Write counts bytes as work. It never fails.
-func (a *restoreActivity) Write(p []byte) (int, error) {
-	a.work.Add(uint64(len(p)))
-	return len(p), nil
-}
-
-func (a *restoreActivity) fillStatus(status *consentv1.GetClusterStatusResponse) {
-	status.RestoreWork = a.work.Load()
-	if stage := a.stage.Load(); stage != nil {
-		status.RestoreStage = *stage
-	}
-}
-
-// activeFS counts the access to its files as work for a restore.
-type activeFS struct {
-	vfs.FS
-	activity *restoreActivity
-}
-
-func (fs activeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	file, err := fs.FS.Create(name, category)
-	if err != nil {
-		return nil, err
-	}
-	return activeFile{file, fs.activity}, nil
-}
-
-func (fs activeFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
-	file, err := fs.FS.Open(name, options...)
-	if err != nil {
-		return nil, err
-	}
-	return activeFile{file, fs.activity}, nil
-}
-
-// activeFile is a file of an activeFS.
-type activeFile struct {
-	vfs.File
-	activity *restoreActivity
-}
-
-func (f activeFile) Write(p []byte) (int, error) {
-	f.activity.work.Add(uint64(len(p)))
-	return f.File.Write(p)
-}
-
-func (f activeFile) ReadAt(p []byte, offset int64) (int, error) {
-	f.activity.work.Add(uint64(len(p)))
-	return f.File.ReadAt(p, offset)
 }

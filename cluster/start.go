@@ -56,8 +56,6 @@ func New(o Options) (*Node, error) {
 		n.freshness.Close()
 		n.announceStop(err)
 	})
-	n.states.node = n
-	n.memory = &memoryWatch{node: n}
 	rand.Read(n.instance[:])
 
 	if err := n.openDir(); err != nil {
@@ -330,6 +328,10 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 // startRaft starts Raft and the components that depend on it.
 func (n *Node) startRaft(ctx context.Context) error {
 	n.limitElectionTimeout()
+	n.memory = &memoryWatch{
+		self: n.dir.NodeID(), measure: n.options.Memory,
+		store: n.store, warnings: &n.warnings, log: n.log,
+	}
 
 	// The start is recorded late, so that a loop of failed starts doesn't push out the start that
 	// the other members remember.
@@ -414,9 +416,9 @@ func (n *Node) attachToRaft(notifications chan bool, progress *proposal.Progress
 	n.proposals = proposal.New(proposal.Options{
 		Replica: components{n}, Store: n.store, Leader: n.leader, Peers: n.peers,
 		FailStop: n.failStop, Warnings: &n.warnings, Logger: n.log,
-		Apply: n.transfer.Apply, Progress: progress, 
-Clock: n.clockMonitor, EntryClock: n.entryClock,
-Version:    n.options.Version, Rules: tuning.rules, MaxWaiting: n.options.MaxWaiting,
+		Apply: n.transfer.Apply, Progress: progress,
+		Clock: n.clockMonitor, EntryClock: n.entryClock,
+		Version: n.options.Version, Rules: tuning.rules, MaxWaiting: n.options.MaxWaiting,
 	})
 
 	n.changer = membership.NewChanger(membership.Options{

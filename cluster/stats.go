@@ -101,7 +101,7 @@ func (n *Node) Stats() Stats {
 	stats.setProposals(n.proposals.Stats())
 	n.fillDiskStats(&stats)
 	n.fillMemberStats(&stats)
-	n.memory.fillStats(&stats)
+	stats.setMemory(n.memory)
 
 	for topic := range n.warnings.All() {
 		isAlert := topic != refoldWarning // an upgrade is no reason for an alert
@@ -116,6 +116,13 @@ func (n *Node) Stats() Stats {
 		stats.Age = n.now().Sub(proof.AsOf())
 	}
 	return stats
+}
+
+// setMemory sets the results of the last check.
+func (s *Stats) setMemory(w *memoryWatch) {
+	s.MemoryFull = w.isRejecting.Load()
+	s.MemoryTooSmallForRestore = w.noRestore.Load()
+	s.MemoryReserveBytes = w.reserve.Load()
 }
 
 func (s *Stats) setProposals(counts proposal.Stats) {
@@ -199,7 +206,7 @@ func (n *Node) fillMemberStats(stats *Stats) {
 	}
 
 	stats.FailuresTolerated = n.promoter.FailuresTolerated()
-	stats.StateDifferences = n.states.found.Load()
+	stats.StateDifferences = n.stateDifferences.Load()
 	stats.ClockOffset = n.clockMonitor.Offset()
 	if n.options.Wire != nil {
 		stats.CertificateExpires = n.options.Wire.CertificateExpires()

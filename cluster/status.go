@@ -5,9 +5,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
-	"github.com/consentd/consentd/cluster/internal/raftconf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -111,37 +109,6 @@ func (n *Node) shownStop(m *health.Member, advice forceNewAdvice) *consentv1.Mem
 
 // ReportLoad makes the load of this replica's API a part of its reports.
 func (n *Node) ReportLoad(load func() *consentv1.MemberLoad) { n.load.Store(&load) }
-
-// clusterHealth collects the health of all members in this replica's configuration.
-func (n *Node) clusterHealth(ctx context.Context) health.Cluster {
-	leader := n.leaderID(n.leader.Current())
-	servers := n.servers()
-
-	// The connections to removed and moved members are closed on this occasion.
-	n.peers.Keep(raftconf.Peers(servers))
-
-	// This is the lowest staleness bound that the election timeout allows. An election fits into
-	// it, so an ordinary change of the leader doesn't make a member unhealthy by its silence.
-	maxSilence := electionsPerBound * n.options.tuning.electionTimeout
-	return health.Collect(ctx, servers, leader, maxSilence, n.memberReport)
-}
-
-// memberReport returns the report of a member, which may be this replica. It records the reports of
-// other members in the notes, and their memory in the gate.
-func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
-	if of.ID == n.dir.NodeID() {
-		return n.Report(ctx)
-	}
-
-	report, err := n.peers.Report(ctx, of)
-	if err != nil {
-		return nil, err
-	}
-
-	n.notes.Record(of, report)
-	n.memory.gate.Observe(of.ID, usageOf(report))
-	return report, nil
-}
 
 // withoutRemoval returns the commands of a stop that save its data.
 func withoutRemoval(commands []string) []string { return commands[:max(0, len(commands)-1)] }

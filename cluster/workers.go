@@ -58,8 +58,9 @@ func (n *Node) startWorkers() {
 	})
 
 	workers := workerGroup{ctx: ctx, running: &n.workers, log: n.log}
-	n.memory.check(ctx) // before the first write
-	workers.every(memoryInterval, n.memory.check)
+	checkMemory := func(context.Context) { n.memory.check(n.servers(), n.leads()) }
+	checkMemory(ctx) // before the first write
+	workers.every(memoryInterval, checkMemory)
 	n.startClusterWorkers(workers)
 	n.proposals.Start(&n.workers)
 	n.startDiskWorkers(workers)
@@ -134,13 +135,14 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 			n.store.BuildSummaries)
 	}
 
+	states := &stateChecker{node: n}
 	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {
 		// The entry gives all members a checksum to compare. A cluster of one has nobody to compare
 		// with, and is spared the write.
 		if len(n.servers()) > 1 {
 			n.probeDisks()
 		}
-		n.states.check(ctx)
+		states.check(ctx)
 	})
 }
 

@@ -1,0 +1,30 @@
+package readindex
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
+)
+
+func TestStallCancelsWaitingReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c StallCanceller
+		wait := func(ctx context.Context) error { return pause.For(ctx, time.Minute) }
+
+		c.Set(true)
+		time.AfterFunc(time.Second, func() { c.Set(false) })
+		if err := c.WhilePossible(t.Context(), wait); !errors.Is(err, consent.ErrStale) {
+			t.Errorf("during a stall: %v, want %v", err, consent.ErrStale)
+		}
+
+		c.Set(true)
+		if err := c.WhilePossible(t.Context(), wait); err != nil {
+			t.Errorf("after the stall: %v", err)
+		}
+	})
+}
