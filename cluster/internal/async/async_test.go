@@ -13,12 +13,12 @@ import (
 func TestMapRunsInParallel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		got := Map([]time.Duration{3, 1, 2}, func(seconds time.Duration) time.Duration {
-			time.Sleep(seconds * time.Second)
+		got := Map([]int{3, 1, 2}, func(seconds int) int {
+			time.Sleep(time.Duration(seconds) * time.Second)
 			return seconds
 		})
 		took := time.Since(began)
-		if !slices.Equal(got, []time.Duration{3, 1, 2}) || took != 3*time.Second {
+		if !slices.Equal(got, []int{3, 1, 2}) || took != 3*time.Second {
 			t.Errorf("got %d after %s, want the order of the targets after 3s", got, took)
 		}
 	})

@@ -24,7 +24,7 @@ import (
 func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
 	if b.options.Isolated {
 		return "", nodeerr.Refuse(
-"%s can't be reached by other replicas: start it with --raft-listen", b.dir.NodeID())
+			"%s can't be reached by other replicas: start it with --raft-listen", b.dir.NodeID())
 	}
 
 	seen, err := b.discover(ctx, addresses)
@@ -116,7 +116,7 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 	switch {
 	case b.options.Isolated:
 		return nodeerr.Refuse(
-"%s can't be reached by other replicas: restart it with --raft-listen", b.dir.NodeID())
+			"%s can't be reached by other replicas: restart it with --raft-listen", b.dir.NodeID())
 	case binding.State != datadir.StateMember:
 		// This is no refusal, so the caller tries another member, or tries again.
 		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
