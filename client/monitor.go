@@ -216,7 +216,7 @@ const (
 func (m *monitor) remeasure() {
 	health := m.replica.health
 	for i := range remeasurements {
-		if pause.For(m.ctx, jittered(remeasureBackoff<<i)) != nil {
+		if pause.For(m.ctx, pause.Jittered(remeasureBackoff<<i)) != nil {
 			return
 		}
 		if health.IsCertainlyNear() {

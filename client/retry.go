@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -313,18 +312,18 @@ func (b *retryBackoff) next(err error) time.Duration {
 	switch {
 	case errors.As(err, &late):
 		// Callers with late answers then keep a replica busy for at most half of the time.
-		return jittered(late.took)
+		return pause.Jittered(late.took)
 	case errors.As(err, &remote) && remote.RetryAfter > 0:
-		return jittered(remote.RetryAfter << min(b.attempts-1, 4))
+		return pause.Jittered(remote.RetryAfter << min(b.attempts-1, 4))
 	case errors.Is(err, consent.ErrOverloaded):
-		return jittered(overloadDelay << min(b.attempts-1, 4))
+		return pause.Jittered(overloadDelay << min(b.attempts-1, 4))
 	case errors.Is(err, errSilentConn) && b.attempts > 1:
 		// A replica that is silent again may be overloaded.
-		return jittered(maxRetryDelay / 2 << min(b.attempts-2, 4))
+		return pause.Jittered(maxRetryDelay / 2 << min(b.attempts-2, 4))
 	case b.attempts == 1:
 		return 0
 	}
-	return jittered(min(minRetryDelay<<min(b.attempts-2, 10), maxRetryDelay))
+	return pause.Jittered(min(minRetryDelay<<min(b.attempts-2, 10), maxRetryDelay))
 }
 
 // nextRead returns the delay before the next attempt of a question, and whether to make it.
@@ -342,6 +341,3 @@ func (b *retryBackoff) nextRead(err error) (delay time.Duration, retry bool) {
 	}
 	return delay, b.attempts < maxReadAttempts
 }
-
-// jittered returns a random duration between d and 2d.
-func jittered(d time.Duration) time.Duration { return d + rand.N(d) }

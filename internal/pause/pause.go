@@ -3,6 +3,7 @@ package pause
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 )
 
@@ -18,3 +19,7 @@ func For(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	}
 }
+
+// Jittered returns a random duration between d and 2d, so that callers don't retry in step. d must
+// be positive.
+func Jittered(d time.Duration) time.Duration { return d + rand.N(d) }

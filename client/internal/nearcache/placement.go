@@ -1,8 +1,9 @@
 package nearcache
 
 import (
-	"math/rand/v2"
 	"time"
+
+	"github.com/consentd/consentd/internal/pause"
 )
 
 // Placement compares the replica of a stream with the other healthy replicas.
@@ -47,7 +48,7 @@ func (r *rebalancer) begin(now time.Time, afterMove bool) {
 	}
 
 	r.isMoved = afterMove
-	r.expiresAt = now.Add(jittered(streamLifetime))
+	r.expiresAt = now.Add(pause.Jittered(streamLifetime))
 	r.moveAt = time.Time{}
 }
 
@@ -63,10 +64,7 @@ func (r *rebalancer) isDue(now time.Time, p Placement) bool {
 		if now.Sub(r.failedAt) < moveRetryDelay {
 			delay = moveRetryDelay
 		}
-		r.moveAt = now.Add(jittered(delay))
+		r.moveAt = now.Add(pause.Jittered(delay))
 	}
 	return !now.Before(r.moveAt)
 }
-
-// jittered returns a random duration between d and 2d.
-func jittered(d time.Duration) time.Duration { return d + rand.N(d) }
